@@ -12,7 +12,9 @@ import pytest
 
 from pychain import native
 from pychain.cli.bench import python_sha256
+from pychain.cli.bench.labels import conclusions
 from pychain.cli.bench.measure import REPEATS, measure
+from pychain.cli.bench.rows import Row
 from pychain.cli.bench.scale import format_si
 from tests.cli.run import Shell
 from tests.cli.terminal import Terminal
@@ -65,7 +67,8 @@ def test_the_report_has_its_documented_shape(shell: Shell, tmp_path: Path) -> No
         assert row["name"] != library or row[f"ratio_to_{library}"] == 1
         assert row["name"] != python or row["ratio_to_python"] == 1
     drawn = picture.read_text(encoding="utf-8")
-    assert all(f"<!-- {row['name']} -->" in drawn for row in report["rows"])
+    for text in ("Python fallback", "fallback without the C core", "logarithmic scale", *sha256, *ed25519):
+        assert text in drawn
 
 
 def test_suites_can_be_chosen(shell: Shell) -> None:
@@ -77,16 +80,36 @@ def test_suites_can_be_chosen(shell: Shell) -> None:
 def test_the_table_names_the_machine_and_every_row(shell: Shell) -> None:
     shown = shell.ok("bench", "mining").out
     assert native.cpu().name in shown
-    for name in ("hashlib", "reference", "python", *kernels("sha256:")):
+    in_c = [f"C core, {name}" for name in kernels("sha256:")]
+    for name in ("simple loop with hashlib", "Python fallback", "SHA-256 written in Python", *in_c):
         assert f"\n  {name} " in shown
     assert max(map(len, shown.splitlines())) <= 100
+
+
+def test_the_closing_sentences_compare_the_kernel_in_use_with_the_real_fallback(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def row(benchmark: str, name: str, unit: str, rate: float) -> Row:
+        return Row(benchmark=benchmark, name=name, unit=unit, median=rate, min=rate, max=rate)
+
+    monkeypatch.setattr(native, "compiled", True)
+    monkeypatch.setitem(vars(native), "kernel", "sha256:used,ed25519:used")
+    rates = {"hashlib": 5e5, "reference": 7.7e5, "python": 2e3, "sha256:used": 34e6, "sha256:other": 9e6}
+    rows = [row("mining", name, "hashes/s", rate) for name, rate in rates.items()]
+    rows.append(row("mining, 64 versions", "sha256:used", "hashes/s", 40e6))
+    rates = {"libsodium": 1e4, "reference": 300, "ed25519:used": 2.5e4}
+    rows += [row("signatures", name, "checks/s", rate) for name, rate in rates.items()]
+    assert list(conclusions(rows)) == [
+        "Single signatures in the C core: 25.0 k checks/s, 2.5 times the fallback.",
+        "Mining in the C core: 34.00 MH/s, 44 times the Python fallback.",
+    ]
 
 
 def test_progress_is_shown_on_terminals_alone(shell: Shell) -> None:
     assert shell.ok("bench", "mining").err == ""
     with Terminal("bench", "mining", "--seconds", "0.005") as terminal:
         terminal.wait_for("mining: hashlib")
-        terminal.wait_for("pure Python")
+        terminal.wait_for("Python fallback")
         assert terminal.end() == 0
 
 

@@ -115,7 +115,7 @@ class BlockIndex:
         return self._states.find(_PRUNED, low) >= 0
 
     def _follow_tip(self) -> Entry:
-        """Drop the rows of blocks that have left the active chain, add unread rows up to the tip, and return the tip."""
+        """Drop the rows of blocks that have left the active chain, add unread rows, and return the tip."""
         queries = self._backend.queries
         tip, previous = queries.tip, queries.entry(self._tip_hash)
         kept = 1 + (0 if previous is None else queries.fork_point(previous, tip).height)

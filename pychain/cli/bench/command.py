@@ -11,6 +11,7 @@ from msgspec import UNSET, Struct
 
 from pychain import native
 from pychain.cli.arguments import FilePath, check_plot_path
+from pychain.cli.bench.labels import benchmark_label, conclusions, format_factor, row_label, speedup
 from pychain.cli.bench.measure import load_average
 from pychain.cli.bench.progress import progress_bar
 from pychain.cli.bench.rows import Plan, Row
@@ -19,7 +20,7 @@ from pychain.cli.bench.suites import SUITES
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_facts, print_json, print_table
 
-COLUMNS = ["", "rate", "spread", "against", "pure Python", "cycles", "of bound"]
+COLUMNS = ["", "rate", "vs fallback", "spread", "cycles", "of limit"]
 
 
 class Report(Struct):
@@ -48,7 +49,7 @@ class Report(Struct):
 def command(context: Context, suites: tuple[str, ...], seconds: float, plot: Path | None) -> None:
     """Measure hashing, signature and validation speed.
 
-    Compares each native kernel with hashlib, libsodium, OpenSSL and pure Python.
+    Compares the kernels of the C core with the fallback that pychain uses without it, and with hashlib and OpenSSL.
 
     \b
         pychain bench
@@ -57,7 +58,7 @@ def command(context: Context, suites: tuple[str, ...], seconds: float, plot: Pat
 
     Measures the CPU time of one thread five times per row, and shows the median and the spread. A busy machine lowers
     the results, so the load average is shown too. For mining kernels, `cycles` is the CPU cycles per hash, and `of
-    bound` compares that with the minimum that this CPU allows (docs/kernels.md).
+    limit` compares that with the minimum that this CPU allows (docs/kernels.md).
     """
     draw = None if plot is None else _make_plotter(plot)
     cpu, at_start = native.cpu(), load_average()
@@ -97,30 +98,28 @@ def _print_report(report: Report) -> None:
         [
             ("processor", report.cpu),
             ("instructions", ", ".join(report.features) or "none that the kernels use"),
-            ("compiler", report.compiler or "none: the native core is not built"),
+            ("compiler", report.compiler or "none: the C core is not built"),
             ("load", "unknown" if report.load is None else report.load),
             ("in use", native.kernel if native.compiled else native.fallback_reason),
         ]
     )
     table: list[list[str]] = []
     for benchmark, rows in groupby(report.rows, key=lambda row: row.benchmark):
-        table += [[""] * len(COLUMNS), [benchmark, *[""] * (len(COLUMNS) - 1)], *map(_format_row, rows)]
-    print_table(COLUMNS, table, right=COLUMNS[1:], spare=["spread", "cycles", "of bound"])
+        table += [[""] * len(COLUMNS), [benchmark_label(benchmark), *[""] * (len(COLUMNS) - 1)]]
+        table += [_format_row(row, report.rows) for row in rows]
+    print_table(COLUMNS, table, right=COLUMNS[1:], spare=["spread", "cycles", "of limit"])
+    click.echo()
+    for sentence in conclusions(report.rows):
+        click.echo(sentence)
 
 
-def _format_row(row: Row) -> list[str]:
+def _format_row(row: Row, rows: list[Row]) -> list[str]:
     """Returns the table cells of one result, in the order of COLUMNS. A value that does not apply is left empty."""
-    library, ratio = (
-        ("hashlib", row.ratio_to_hashlib)
-        if row.ratio_to_hashlib is not UNSET
-        else ("libsodium", row.ratio_to_libsodium)
-    )
     return [
-        f"  {row.name}",
+        f"  {row_label(row)}",
         f"{format_si(row.median)} {row.unit}",
+        f"{format_factor(speedup(row, rows))}x",
         f"{(row.max - row.min) / row.median:.1%}",
-        "" if ratio is UNSET else f"{format_si(ratio)} x {library}",
-        "" if row.ratio_to_python is UNSET else f"{format_si(row.ratio_to_python)} x",
         "" if row.cycles is UNSET else f"{row.cycles:,.0f}",
         "" if row.share_of_bound is UNSET else f"{row.share_of_bound:.0%}",
     ]

@@ -34,6 +34,8 @@ LEAVES = 10_000
 HASHES_PER_SEARCH = 1 << 24
 """Hashes per call to a native search. Every kernel finishes them in well under a second."""
 HASHLIB, REFERENCE, PYTHON, LIBSODIUM, OPENSSL = "hashlib", "reference", "python", "libsodium", "openssl"
+VERSION_ROLLING = f"mining, {native.MAX_VERSIONS} versions"
+"""The benchmark that tries many header versions for each nonce, as the node's miner does."""
 
 Work = Callable[[int], object]
 
@@ -94,10 +96,9 @@ def _mining() -> Iterator[Case]:
     yield Case("mining", HASHLIB, "hashes/s", loop(_hashlib_double))
     yield Case("mining", REFERENCE, "hashes/s", search_workload(reference.search))
     yield Case("mining", PYTHON, "hashes/s", loop(_python_double))
-    together = f"mining, {native.MAX_VERSIONS} versions"
     for case in (
         *_kernel_cases("sha256:", "mining", "hashes/s", search_workload(native.search)),
-        *_kernel_cases("sha256:", together, "hashes/s", search_rolling_versions, native.MAX_VERSIONS),
+        *_kernel_cases("sha256:", VERSION_ROLLING, "hashes/s", search_rolling_versions, native.MAX_VERSIONS),
     ):
         yield case._replace(searches=True)
 

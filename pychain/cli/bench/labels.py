@@ -1,0 +1,76 @@
+"""Describes benchmark results for people: the names of rows, the speedups, and the closing sentences.
+
+The fallback is the code that pychain really runs without the C core. It hashes with hashlib from Python, and checks
+valid signatures with libsodium. The rows that implement SHA-256 or Ed25519 in Python are not that fallback.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from pychain import native
+from pychain.base.text import format_hash_rate
+from pychain.cli.bench.rows import Row
+from pychain.cli.bench.scale import format_si
+from pychain.cli.bench.suites import HASHLIB, LIBSODIUM, OPENSSL, PYTHON, REFERENCE, VERSION_ROLLING
+
+C_CORE, FALLBACK, OTHER = "C core", "fallback without the C core", "for comparison"
+_SIGNATURE_UNITS = ("checks/s", "transfers/s")
+_HASHING_LABELS = {HASHLIB: "simple loop with hashlib", PYTHON: "SHA-256 written in Python"}
+_SIGNATURE_LABELS = {OPENSSL: "OpenSSL", REFERENCE: "Ed25519 written in Python"}
+
+
+def row_kind(row: Row) -> str:
+    """Returns C_CORE, FALLBACK or OTHER."""
+    if ":" in row.name:  # Only native kernels have names such as `sha256:avx2`.
+        return C_CORE
+    # The merkle benchmark has only one baseline. It runs the fallback, although its name in JSON is `hashlib`.
+    fallback = LIBSODIUM if row.unit in _SIGNATURE_UNITS else HASHLIB if row.unit == "leaves/s" else REFERENCE
+    return FALLBACK if row.name == fallback else OTHER
+
+
+def row_label(row: Row) -> str:
+    """Returns a name that says what the row measures."""
+    is_signature, kind = row.unit in _SIGNATURE_UNITS, row_kind(row)
+    if kind == C_CORE:
+        return f"C core, {row.name}"
+    if kind == FALLBACK:
+        return "fallback (libsodium)" if is_signature else "Python fallback"
+    return (_SIGNATURE_LABELS if is_signature else _HASHING_LABELS)[row.name]
+
+
+def benchmark_label(benchmark: str) -> str:
+    """Returns the heading of a benchmark. It differs from the name in JSON where that name is unclear."""
+    if benchmark == VERSION_ROLLING:
+        return "mining with version rolling"
+    return benchmark.replace(" a call", " per call")
+
+
+def speedup(row: Row, rows: Sequence[Row]) -> float:
+    """Returns the rate of `row` as a multiple of the fallback's rate in the same suite."""
+    suite = row.benchmark.partition(",")[0]
+    fallback = next(each for each in rows if each.benchmark.partition(",")[0] == suite and row_kind(each) == FALLBACK)
+    return row.median / fallback.median
+
+
+def format_factor(factor: float) -> str:
+    """Format a speedup with two or more significant digits and no exponent, such as 0.0035, 4.4, 44 or 1,260."""
+    return f"{factor:,.0f}" if factor >= 10 else f"{factor:#.2g}"
+
+
+def conclusions(rows: Sequence[Row]) -> Iterator[str]:
+    """Yield a sentence for each suite that compares the kernel in use with the fallback. Mining comes last."""
+    if not native.compiled:
+        yield "The C core is not built, so pychain runs on the fallback. Reinstall it with a C compiler."
+        return
+    # A suite's first benchmark is the one in which the kernels and the fallback do the same work.
+    measured = {row.benchmark.partition(",")[0]: row for row in reversed(rows) if row.name in native.kernel.split(",")}
+    for suite, what in (("chain", "Validation"), ("signatures", "Single signatures"), ("hashing", "Hashing")):
+        if suite in measured:
+            row = measured[suite]
+            factor = format_factor(speedup(row, rows))
+            yield f"{what} in the C core: {format_si(row.median)} {row.unit}, {factor} times the fallback."
+    if "mining" in measured:
+        row = measured["mining"]
+        factor = format_factor(speedup(row, rows))
+        yield f"Mining in the C core: {format_hash_rate(row.median)}, {factor} times the Python fallback."
