@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import dataclasses
+import inspect
 from collections.abc import Callable
-from typing import Any, ClassVar, NewType, NoReturn, TypeVar, dataclass_transform
+from typing import TYPE_CHECKING, Any, ClassVar, NewType, NoReturn, TypeVar, dataclass_transform
 
 import msgspec
 
@@ -46,7 +47,21 @@ class Record:
     """The base class of immutable values with named fields. Declare and construct a subclass like a dataclass."""
 
     def __init_subclass__(cls) -> None:
+        for name in inspect.get_annotations(cls):
+            default = vars(cls).get(name)
+            if isinstance(default, (list, dict, set)):
+                # `dataclass` would suggest a default_factory. The loader refuses the field with the right remedy.
+                setattr(cls, name, dataclasses.field(default_factory=default.copy))
         dataclasses.dataclass(frozen=True)(cls)
+        del cls.__setattr__, cls.__delattr__  # the inherited ones name the remedy
+
+    if not TYPE_CHECKING:  # a type checker would take `__setattr__` as a permission to assign
+
+        def __setattr__(self, name: str, value: object = None) -> NoReturn:
+            remedy = f"store replace(record, {name}=...) in its place"
+            raise dataclasses.FrozenInstanceError(f"a {type(self).__name__} cannot be changed; {remedy}")
+
+        __delattr__ = __setattr__
 
 
 class Transaction(msgspec.Struct, frozen=True, gc=False):

@@ -110,6 +110,8 @@ class TypeReader:
             types[field.name] = self.read(self.resolve(field.type, place), place)
             if field.default is not dataclasses.MISSING:
                 self.dump_default(types[field.name], field.default, place)
+            elif field.default_factory is not dataclasses.MISSING:
+                self.dump_default(types[field.name], field.default_factory(), place)
         record = self._records[cls] = RecordType(cls, Fields(types))
         return record
 

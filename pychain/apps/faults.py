@@ -44,29 +44,27 @@ def watch_faults(tree: ast.Module, faults: Faults) -> dict[str, Any]:
 
     A use of the clock or of randomness is recorded too, so that `pychain app check` can report it.
     """
-    _Watcher().visit(tree)
+    for node in list(ast.walk(tree)):
+        if isinstance(node, (ast.Try, ast.TryStar)):
+            _watch_try(node)
+        elif isinstance(node, ast.With):
+            _watch_with(node)
     return {"__watched__": (*MACHINE_ERRORS, ImpureError), "__faults__": faults}
 
 
-class _Watcher(ast.NodeTransformer):
-    def visit_Try(self, node: ast.Try | ast.TryStar) -> ast.AST:
-        self.generic_visit(node)
-        node.body = _wrap(node.body)
-        if node.finalbody and node.handlers:  # `finally` also sees the errors of the handlers and of `else`
-            finalbody, node.finalbody = node.finalbody, []
-            return ast.copy_location(ast.Try(_wrap([node]), [], [], finalbody), node)
-        return node
+def _watch_try(node: ast.Try | ast.TryStar) -> None:
+    node.body = _wrap(node.body)
+    if node.finalbody:  # `finally` also sees the errors of the handlers and of `else`
+        node.orelse = node.orelse and _wrap(node.orelse)
+        for handler in node.handlers:
+            handler.body = _wrap(handler.body)
 
-    def visit_TryStar(self, node: ast.TryStar) -> ast.AST:
-        return self.visit_Try(node)
 
-    def visit_With(self, node: ast.With) -> ast.AST:
-        if len(node.items) > 1:  # the first context manager also sees the errors of entering the others
-            node.body = [ast.copy_location(ast.With(node.items[1:], node.body), node)]
-            node.items = node.items[:1]
-        self.generic_visit(node)
-        node.body = _wrap(node.body)
-        return node
+def _watch_with(node: ast.With) -> None:
+    # A context manager also sees the errors of entering those after it, so each gets its own statement.
+    for item in reversed(node.items[1:]):
+        node.body = [ast.copy_location(ast.With([item], _wrap(node.body)), node)]
+    node.items, node.body = node.items[:1], _wrap(node.body)
 
 
 def _wrap(body: list[ast.stmt]) -> list[ast.stmt]:

@@ -13,6 +13,7 @@ import os
 import sys
 import threading
 from collections.abc import Callable, Iterator
+from types import ModuleType
 from typing import Any, NamedTuple
 
 from pychain.apps.declared import DeclarationError, Place
@@ -60,10 +61,7 @@ def load_application(file: AppFile, hrp: str, *, log: Callable[[str], None] | No
     lines = dict(_declaration_lines(tree))
     faults: Faults = {}
     names = builtins_of_plugins(_GUARDS) | watch_faults(tree, faults) | ({"print": _print_to(log)} if log else {})
-    name = f"pychain_app_{file.sha256[:16]}"
-    with _LOADING:
-        module = execute_module(name, file.path, tree, names)
-        del sys.modules[name]
+    module = _execute_copy(file, tree, names)
     try:
         return define_application(LoadedFile(file.path, file.sha256, vars(module), faults), hrp)
     except DeclarationError as error:
@@ -71,6 +69,20 @@ def load_application(file: AppFile, hrp: str, *, log: Callable[[str], None] | No
         raise ConfigError(f"{file.path}:{line}: {error}") from None
     except Exception as error:  # inspecting the file's objects can run its code
         raise to_config_error(module, file.path, error, otherwise=1) from None
+
+
+def _execute_copy(file: AppFile, tree: ast.Module, names: dict[str, Any]) -> ModuleType:
+    """Executes the file with these builtins, as a module that does not stay in `sys.modules`."""
+    name = f"pychain_app_{file.sha256[:16]}"
+    with _LOADING:
+        try:
+            module = execute_module(name, file.path, tree, names)
+        except ConfigError as error:
+            if isinstance(error.__context__, ModuleNotFoundError):
+                raise ConfigError(f"{error}; import only the standard library and pychain.apps") from None
+            raise
+        del sys.modules[name]
+    return module
 
 
 def _declaration_lines(tree: ast.Module) -> Iterator[tuple[Place, int]]:

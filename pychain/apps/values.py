@@ -347,8 +347,8 @@ def dump_untyped(value: Any, depth: int = 0) -> Any:
         if len(members) < len(value):
             raise MismatchError("has a dict with the same key as a str and as an int; use only one of these types")
         return members
-    remedy = "use sorted(...)" if isinstance(value, Iterable) else "use a str, a number, a list, a dict or a Record"
-    raise MismatchError(f"contains {quote(value)}; {'use .hex()' if isinstance(value, bytes) else remedy}")
+    remedy = "convert it to a str, a number, a list or a dict, and use sorted() for a set"
+    raise MismatchError(f"contains {quote(value)}, which JSON cannot hold; {remedy}")
 
 
 def _dump_name(name: object) -> str:

@@ -151,6 +151,7 @@ CATCHERS = (
     "try:\n    {}\nexcept* Exception:\n    pass",
     "try:\n    {}\nfinally:\n    return",
     "try:\n    1 / 0\nexcept Exception:\n    {}\nfinally:\n    return",
+    "try:\n    pass\nexcept Exception:\n    pass\nelse:\n    {}\nfinally:\n    return",
     "with contextlib.suppress(Exception):\n    {}",
     "with contextlib.suppress(Exception), {}:\n    pass",
 )

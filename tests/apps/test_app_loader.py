@@ -81,6 +81,7 @@ def test_other_types_are_refused_wherever_they_are_declared(written: str, remedy
         ("@view\ndef look(self, tx: Transaction): ...  # here", "only actions"),
         ("@on_payment\ndef pay(self, tx, more: int): ...  # here", "def pay(self, tx: Transaction)"),
         ("@on_payment\ndef a(self, tx): ...\n@on_payment\ndef b(self, tx): ...  # here", "call b from a"),
+        ("import pychain.apps.missing  # here", "import only the standard library"),
         ("def broken(:  # here", "SyntaxError"),
         ("return  # here", "SyntaxError"),
         ("raise SystemExit(3)  # here", "SystemExit"),
@@ -97,6 +98,23 @@ def test_mistakes_in_the_file() -> None:
     assert 'add name = "a"' in refusal(AppFile("a.py", start + b"class A(Application): ...  # here"))
     assert "own file" in refusal(AppFile("a.py", start + b"class A(Application): ...\nclass B(A): ...  # here"))
     assert "key of another row" in refusal(sample("", "class Node(Record):\n    next: 'Node | None'  # here"))
+
+
+def test_a_mutable_default_of_a_record_gets_the_right_remedy() -> None:
+    assert "use tuple[T, ...]" in refusal(sample("", "class Box(Record):\n    sizes: list[int] = []  # here"))
+    assert "the default" in refusal(sample("", "class Box(Record):\n    sizes: tuple[int, ...] = []  # here"))
+
+
+def test_a_record_is_immutable_and_may_be_decorated_as_a_dataclass() -> None:
+    for decorator, words in (("", "replace(record, size=...)"), ("@dataclasses.dataclass(frozen=True)", "Frozen")):
+        top = f"{decorator}\nclass Box(Record):\n    size: int"
+        chain = Chain(sample("@action\ndef act(self, tx, box: Box): box.size = 2", top))
+        assert words in str(chain.run("act", box={"size": 1}).reason)
+
+
+def test_a_long_chain_of_branches_loads() -> None:
+    branches = "".join(f"    elif n == {n}: return {n}\n" for n in range(400))
+    assert Chain(sample(f"@view\ndef look(self, n: int):\n    if n < 0: pass\n{branches}")).view("look", n=399) == 399
 
 
 def test_a_missing_file_is_named(tmp_path: Path) -> None:
