@@ -47,10 +47,9 @@ class Record:
     """The base class of immutable values with named fields. Declare and construct a subclass like a dataclass."""
 
     def __init_subclass__(cls) -> None:
-        for name in inspect.get_annotations(cls):
-            default = vars(cls).get(name)
-            if isinstance(default, (list, dict, set)):
-                # `dataclass` would suggest a default_factory. The loader refuses the field with the right remedy.
+        # For a mutable default, `dataclass` would suggest a default_factory. The loader names the right remedy.
+        for name, default in list(vars(cls).items()):
+            if isinstance(default, (list, dict, set)) and _is_field(cls, name):
                 setattr(cls, name, dataclasses.field(default_factory=default.copy))
         dataclasses.dataclass(frozen=True)(cls)
         del cls.__setattr__, cls.__delattr__  # the inherited ones name the remedy
@@ -62,6 +61,11 @@ class Record:
             raise dataclasses.FrozenInstanceError(f"a {type(self).__name__} cannot be changed; {remedy}")
 
         __delattr__ = __setattr__
+
+
+def _is_field(cls: type, name: str) -> bool:
+    annotations = inspect.get_annotations(cls)
+    return name in annotations and "ClassVar" not in str(annotations[name])
 
 
 class Transaction(msgspec.Struct, frozen=True, gc=False):

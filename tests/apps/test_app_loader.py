@@ -125,6 +125,7 @@ def test_a_missing_file_is_named(tmp_path: Path) -> None:
 def test_constants_helpers_and_mix_ins_are_allowed() -> None:
     body = "A: int = 1\nB: typing.ClassVar[list[int]] = []\nC: typing.Final = 2\ndef helper(self, x: float): ..."
     top = "class Owned:\n    owners: Table[str, Address]\n    @view\n    def size(self): return len(self.owners)"
+    top += "\nclass Box(Record):\n    SIZES: typing.ClassVar[list[int]] = []\n    NAMES = {}"
     content = sample(body, top).content.replace(b"(Application)", b"(Owned, Application)")
     for start in (b"", FUTURE):
         assert Chain(AppFile("a.py", start + content)).view("size") == 0
