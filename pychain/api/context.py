@@ -13,6 +13,7 @@ from pychain.api.services.block_index import BlockIndex
 from pychain.api.services.block_summaries import BlockSummaryCache
 from pychain.api.services.fees import FeeEstimator
 from pychain.api.services.forecast import SyncForecast
+from pychain.api.services.instamine import instamine_warnings
 from pychain.api.services.projection import Projection
 from pychain.api.services.records import Records
 from pychain.api.services.richest import RichestAccounts
@@ -61,7 +62,8 @@ class Context:
 
     def warnings(self) -> list[str]:
         """Returns the current warnings for the operator, one line each. The API and the live view show them."""
-        return [*self.queries.warnings(), *self.process.warnings]
+        too_fast = instamine_warnings(self.queries, self.clock.now().wall_s)
+        return [*self.queries.warnings(), *too_fast, *self.process.warnings]
 
     def stratum_info(self) -> StratumInfo:
         """Returns a snapshot of the Stratum miners and their shares. It is empty if the server is off."""

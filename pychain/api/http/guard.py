@@ -87,9 +87,9 @@ def _parse_host_header(host: bytes) -> str | None:
 
 
 def _is_same_address(name: str, local: str) -> bool:
-    """Returns True if `name` is the IP address `local` in any spelling. The zone of an IPv6 address is ignored."""
+    """Returns True if `name` is the IP address `local` in any spelling. A Host header has no IPv6 zone."""
     try:
-        return ip_address(name.partition("%")[0]) == ip_address(local.partition("%")[0])
+        return ip_address(name) == ip_address(local.partition("%")[0])
     except ValueError:
         return False
 

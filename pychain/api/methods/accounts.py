@@ -19,7 +19,7 @@ from pychain.api.methods.lookups import key_of, payable_key
 from pychain.api.render import encode_in_thread
 from pychain.api.services.statehash import state_hash
 from pychain.api.types import Address, Amount, Count, HashHex, Height
-from pychain.api.views.history import Confirmed, HistoryView, history_view, pending_history_view
+from pychain.api.views.history import Confirmed, HistoryView, allocation_view, history_view, pending_history_view
 from pychain.api.views.transactions import PendingPaymentView, pending_payment_view
 from pychain.base.errors import DecodeError
 from pychain.chain.address import encode_address
@@ -178,6 +178,7 @@ async def getaccounthistory(
     count: Annotated[int, Meta(ge=1, le=MAX_HISTORY, description="the page size")] = 100,
     before: HashHex | None = None,
     include_pending: bool = False,
+    include_allocation: bool = False,
 ) -> list[HistoryView]:
     """Returns an account's sent, received and mined transactions in the active chain, newest first.
 
@@ -186,8 +187,13 @@ async def getaccounthistory(
 
     With `include_pending`, the first page starts with all pending transfers from the account and the newest 1,000 to
     it. They do not count against `count`. They have 0 confirmations and may never be mined.
+
+    With `include_allocation`, the account's genesis allocation is the oldest entry. It has height 0, the direction
+    `in`, no counterparty, and the txid of the genesis coinbase.
     """
-    return await account_history(context, address, count, before, include_pending, lambda views, _: views)
+    return await account_history(
+        context, address, count, before, include_pending, include_allocation, lambda views, _: views
+    )
 
 
 async def account_history(
@@ -196,6 +202,7 @@ async def account_history(
     count: int,
     before: HashHex | None,
     include_pending: bool,
+    include_allocation: bool,
     shape: Callable[[list[HistoryView], int], Shape],
 ) -> Shape:
     """Build and encode one page of an account's history on a worker thread.
@@ -208,15 +215,20 @@ async def account_history(
     queries = context.queries
     key = key_of(context, address)
     last = None if before is None else parse_hash_hex(before)
-    if last is not None and queries.transaction(last) is None:
+    # The genesis coinbase is a valid cursor too, although no account's transactions include it.
+    is_at_end = last == queries.spec.genesis.transaction(0).txid
+    if last is not None and not is_at_end and queries.transaction(last) is None:
         # If the first page had only pending transfers, its last txid is a valid cursor. The next page is empty.
         if not include_pending or last not in queries.pending or queries.history(key, 1):
             raise RpcError(Code.INVALID_ADDRESS_OR_KEY, "No such transaction in the active chain: restart at page 1")
-        last = None
+        is_at_end = True
     # Collect everything that the node can change now, because `page` runs on another thread.
     waiting = _pending_transfers(queries, key) if include_pending and before is None else []
+    places = [] if is_at_end else queries.history(key, count, last)
+    has_room = include_allocation and not is_at_end and len(places) < count
+    allocation = allocation_view(queries.spec, key, queries.tip.height) if has_room else None
     blocks = []
-    for block_hash, locations in groupby(queries.history(key, count, last), lambda location: location.block_hash):
+    for block_hash, locations in groupby(places, lambda location: location.block_hash):
         entry = queries.entry(block_hash)
         assert entry is not None, "the store has a connected block that the tree does not have"
         block = Confirmed(block_hash, entry.height, entry.header.time, queries.confirmations(entry))
@@ -226,6 +238,8 @@ async def account_history(
 
     def page() -> Shape:
         views, pruned = _read_history(backend.read_body, hrp, key, blocks)
+        if allocation is not None:
+            views.append(allocation)
         return shape([pending_history_view(hrp, key, each) for each in waiting] + views, pruned)
 
     return await encode_in_thread(backend, page)

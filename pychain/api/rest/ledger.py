@@ -164,20 +164,25 @@ async def history(
     before: Annotated[HashHex, Meta(description="only transactions older than this txid")] | None = None,
     limit: Annotated[int, Meta(ge=1, le=MAX_HISTORY)] = 25,
     include_pending: bool = False,
+    include_allocation: bool = False,
 ) -> HistoryPage:
     """Returns an account's sent, received and mined transactions in the active chain, newest first.
 
     With `include_pending`, the first page starts with all pending transfers from the account and the newest 1,000 to
     it. They do not count against `limit`. They have 0 confirmations and may never be mined.
+
+    With `include_allocation`, the account's genesis allocation is the oldest entry. It has height 0, the direction
+    `in`, no counterparty, and the txid of the genesis coinbase.
     """
 
     def page(views: list[HistoryView], pruned: int) -> HistoryPage:
         """Build the page with its cursor. Only mined transactions count against `limit`, including pruned ones."""
         mined = [each for each in views if each.confirmations]
-        is_full = bool(mined) and len(mined) + pruned == limit
+        # Nothing is older than the allocation at height 0.
+        is_full = bool(mined) and len(mined) + pruned == limit and mined[-1].height != 0
         return HistoryPage(transactions=views, pruned=pruned, next=mined[-1].txid if is_full else None)
 
-    return await accounts.account_history(context, address, limit, before, include_pending, page)
+    return await accounts.account_history(context, address, limit, before, include_pending, include_allocation, page)
 
 
 @ledger.get("/account/{address}/qr", media=SVG_MEDIA, errors=NO_ADDRESS, example=("dpyc1...",))

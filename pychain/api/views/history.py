@@ -9,6 +9,7 @@ from msgspec import Meta, Struct
 from pychain.api.types import Address, Amount, HashHex, Height, Hex, UnixTime
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
+from pychain.chain.spec import ChainSpec
 from pychain.chain.transaction import Transaction, Transfer
 from pychain.ledger.pending import Pending
 
@@ -60,6 +61,25 @@ def history_view(hrp: str, key: bytes, transaction: Transaction, block: Confirme
         blockhash=hash_hex(block.hash),
         time=block.time,
         confirmations=block.confirmations,
+    )
+
+
+def allocation_view(spec: ChainSpec, key: bytes, tip_height: int) -> HistoryView | None:
+    """Build the history entry for the genesis allocation of the account `key`. Returns None if it has none."""
+    amount = dict(spec.allocations).get(key)
+    if amount is None:
+        return None
+    return HistoryView(
+        txid=hash_hex(spec.genesis.transaction(0).txid),
+        height=0,
+        blockhash=hash_hex(spec.genesis_hash),
+        time=spec.genesis_time,
+        direction="in",
+        counterparty=None,
+        amount=amount,
+        fee=0,
+        memo="",
+        confirmations=tip_height + 1,
     )
 
 

@@ -1,0 +1,50 @@
+"""Mining threads that rest."""
+
+from __future__ import annotations
+
+import threading
+import time
+
+import pytest
+
+from pychain import native
+from pychain.mining.threads import SearchThreads
+
+
+class HopelessJob:
+    """A job without a solution. At each slice it records the thread's CPU time and the elapsed time."""
+
+    target = 1
+    versions = (1,)
+
+    def __init__(self) -> None:
+        self.stop = native.StopFlag()
+        self.slices: list[tuple[float, float]] = []
+        self.has_worked = threading.Event()
+
+    def work(self) -> HopelessJob:
+        return self
+
+    def header(self) -> bytes:
+        self.slices.append((time.thread_time(), time.monotonic()))
+        if self.slices[-1][0] - self.slices[0][0] > 0.1:
+            self.has_worked.set()
+        return bytes(80)
+
+    def found(self, header: bytes, nonce: int, version: int) -> None:
+        raise AssertionError("no hash is below 2")
+
+
+def test_a_thread_uses_no_more_than_its_share_of_a_core(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.mining.threads.lower_priority", lambda: None)  # it would starve on a busy machine
+    job, failures = HopelessJob(), list[BaseException]()
+    threads = SearchThreads(1, failures.append)
+    threads.start(job, 0.1)
+    try:
+        assert job.has_worked.wait(120)
+    finally:
+        threads.close()
+    (first_cpu, first), (last_cpu, last) = job.slices[0], job.slices[-1]
+    # A busy machine can only lower this share.
+    assert (last_cpu - first_cpu) / (last - first) <= 0.15
+    assert failures == []
