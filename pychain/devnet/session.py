@@ -11,6 +11,7 @@ from pychain import native
 from pychain.base.units import format_coins
 from pychain.client import Client
 from pychain.devnet.audit import audit, wait_for_agreement
+from pychain.devnet.demo import ForkDemo
 from pychain.devnet.errors import DevnetError
 from pychain.devnet.keys import node_address
 from pychain.devnet.links import describe
@@ -38,6 +39,7 @@ class Session:
     json: print the network's state as JSON lines.
     hints: (description, command) pairs that suggest what to try in another terminal.
     companion: a context manager, such as the network view, that runs alongside the nodes and yields one more hint.
+    demo: a demonstration to run during the live view.
     """
 
     def __init__(
@@ -50,6 +52,7 @@ class Session:
         json: bool,
         hints: Hints = (),
         companion: Companion | None = None,
+        demo: ForkDemo | None = None,
     ) -> None:
         self._devnet = devnet
         self._mine = mine
@@ -58,6 +61,7 @@ class Session:
         self._json = json
         self._hints = hints
         self._companion = companion
+        self._demo = demo
         self._frames = NonBlockingWriter(sys.stdout)
         self._messages = NonBlockingWriter(sys.stderr) if json else self._frames
         """The output for messages. With --json it is standard error, so that standard output has only JSON."""
@@ -114,7 +118,7 @@ class Session:
         miners = {node_address(plan.spec, index): index for index in range(plan.count)}
         heading = f"pychain devnet · {plan.spec.name} · {plan.count} nodes, {plan.topology}"
         view = DevnetView(heading, miners, [node.api for node in self._devnet.nodes], self._hints)
-        watch = Watch(observer, traffic, view, self._current_faults, self._frames, json=self._json)
+        watch = Watch(observer, traffic, view, self._current_faults, self._frames, json=self._json, demo=self._demo)
         self._end_on_signals(watch)
         if self._mine:
             await self._devnet.mine()

@@ -41,6 +41,7 @@ class Moment:
     remaining_s: the seconds until the end, or None if the devnet runs until Ctrl-C.
     transfers: the number of transfers that the nodes have accepted.
     faults: a line for each fault of a link or node.
+    caption: text that explains what the demonstration is doing, if one runs.
     """
 
     snapshot: NetworkSnapshot
@@ -48,6 +49,7 @@ class Moment:
     remaining_s: float | None
     transfers: int
     faults: Sequence[str]
+    caption: str = ""
 
 
 class DevnetView:
@@ -77,6 +79,7 @@ class DevnetView:
             title(f"{self._heading} · {_clock(moment.elapsed_s)}", end, columns),
             Section(0, self._render_summary(moment)),
             Section(0, Text("\n".join(f"! {fault}" for fault in moment.faults), "bold red"), wraps=True),
+            Section(0, Text(moment.caption, "cyan"), wraps=True),
             Section(1, self._table(moment.snapshot, columns)),
             Section(2, self._tree(moment.snapshot, columns, BRANCHES_IF_TALL if rows >= TALL_ROWS else BRANCHES)),
             Section(3, self._render_mined_counts(moment.snapshot)),

@@ -9,6 +9,7 @@ from io import TextIOBase
 
 import msgspec
 
+from pychain.devnet.demo import ForkDemo
 from pychain.devnet.load import Traffic
 from pychain.devnet.observer import Observer
 from pychain.devnet.view import DevnetView, Moment
@@ -25,6 +26,7 @@ class Watch:
 
     refresh: called before each poll, and returns a line for each current fault.
     output: receives one line per poll if there is no terminal or if `json` is set.
+    demo: a demonstration to advance after each poll.
     """
 
     def __init__(
@@ -36,6 +38,7 @@ class Watch:
         output: TextIOBase,
         *,
         json: bool,
+        demo: ForkDemo | None = None,
     ) -> None:
         self._observer = observer
         self._refresh = refresh
@@ -43,6 +46,7 @@ class Watch:
         self._traffic = traffic
         self._view = view
         self._json = json
+        self._demo = demo
         self._ended = asyncio.Event()
         self._begin = time.monotonic()
         self._moment: Moment | None = None
@@ -81,7 +85,8 @@ class Watch:
         snapshot = await self._observer.poll()
         elapsed = time.monotonic() - self._begin
         remaining = None if seconds is None else seconds - elapsed
-        return Moment(snapshot, elapsed, remaining, self._traffic.sent, faults)
+        caption = "" if self._demo is None else await self._demo.advance(snapshot, elapsed)
+        return Moment(snapshot, elapsed, remaining, self._traffic.sent, faults, caption)
 
     def _sections(self, columns: int, rows: int) -> list[Section]:
         return [] if self._moment is None else self._view.sections(self._moment, columns, rows)

@@ -10,14 +10,17 @@ from itertools import chain
 from pathlib import Path
 
 import click
+from click.core import ParameterSource
 
 from pychain.base.errors import ConfigError
 from pychain.chain.spec import ChainSpec
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.devnet.common import dir_option_text, directory_of, directory_option, run_interruptible, run_on_devnet
 from pychain.cli.netview import serve_devnet_view, view_option
-from pychain.cli.output import print_facts, print_json, print_result, print_table
+from pychain.cli.output import print_facts, print_json, print_result, print_table, warn
+from pychain.daemon.new_network import measure_hash_rate
 from pychain.devnet import links as wiring
+from pychain.devnet.demo import ForkDemo, mining_load
 from pychain.devnet.directory import stop_devnet
 from pychain.devnet.errors import DevnetError
 from pychain.devnet.network import Devnet, Plan
@@ -26,6 +29,7 @@ from pychain.devnet.session import Session
 from pychain.devnet.status import NodeStatus, collect_status
 from pychain.devnet.topology import NAMES, named_links
 from pychain.devnet.view import Hints
+from pychain.system.terminal import is_drawable
 
 DEFAULT_NETWORK = "race"
 DEV_INTERVAL_S = 1.0
@@ -63,7 +67,7 @@ def _check_topology(_context: click.Context, _parameter: click.Parameter, topolo
     default=2.0,
     show_default=True,
     metavar="RATE",
-    help="Transfers per second between the nodes' keys.",
+    help="Transfers per second between the nodes' keys (not with --detach).",
 )
 @click.option(
     "--mine-interval",
@@ -74,6 +78,7 @@ def _check_topology(_context: click.Context, _parameter: click.Parameter, topolo
 )
 @click.option("--for", "seconds", type=click.FloatRange(0), metavar="SECONDS", help="Stop after this time.")
 @click.option("--detach", is_flag=True, help="Run the nodes in the background; `down` stops them.")
+@click.option("--no-demo", is_flag=True, help="On a terminal: mine at full speed, and do not cause a fork.")
 @view_option
 @directory_option
 @common_options
@@ -88,6 +93,7 @@ def up(
     interval_s: float | None,
     seconds: float | None,
     detach: bool,
+    no_demo: bool,
     view: bool,
     chosen: str | None,
 ) -> None:
@@ -102,17 +108,30 @@ def up(
 
     The devnet runs until Ctrl-C or the end of --for. Mining then stops, and two checks run: all nodes must agree on one
     tip, and on each node the balances must add up to the coins issued.
+
+    On a terminal, a new chain of the default network `race` begins with a demo. The miners are slowed to about one
+    block a second, and the last node is cut off for some seconds, so that you see a fork and its resolution. There is
+    no demo with --detach, --for, --json or --no-mine.
     """
     if detach and view:
         raise click.UsageError("--view cannot be used with --detach; run `pychain devnet view` afterwards")
-    network = absolute_network(context.options.setdefault("network", DEFAULT_NETWORK))
+    network = absolute_network(context.options.setdefault("network", os.getenv("PYCHAIN_NETWORK") or DEFAULT_NETWORK))
     directory = directory_of(chosen)
     fresh = chosen is None or read_record(directory) is None
     options = (*_plugin_options(context), *_interval_options(context.spec, interval_s, count))
+    is_watched = is_drawable() and not (detach or context.json) and seconds is None
+    has_demo = is_watched and mine and fresh and network == DEFAULT_NETWORK and count > 1 and not no_demo
+    load = mining_load(context.spec, count * threads, measure_hash_rate()) if has_demo else 1.0
+    if load < 1:
+        options = (*options, "--mine-load", str(load))
     topology = topology or (LARGE_TOPOLOGY if count >= MANY_NODES else "mesh")
     devnet = Devnet(Plan(directory, network, context.spec, count, topology, threads, options))
     hints = _hints(context.spec, directory, chosen)
     if detach:
+        if transfers and click.get_current_context().get_parameter_source("transfers") != ParameterSource.DEFAULT:
+            warn(
+                f"a detached devnet sends no transfers; run `pychain devnet load{dir_option_text(chosen)}` to send some"
+            )
         run_interruptible(_start_detached(devnet, mine=mine, fresh=chosen is None))
         _print_nodes(context, devnet)
         if not context.json:
@@ -127,6 +146,7 @@ def up(
         json=context.json,
         hints=hints,
         companion=partial(serve_devnet_view, directory, context.spec) if view else None,
+        demo=ForkDemo(devnet, load) if has_demo else None,
     )
     run_interruptible(session.run(seconds, fresh=chosen is None))
 

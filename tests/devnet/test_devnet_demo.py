@@ -1,0 +1,100 @@
+"""The first `devnet up` on a terminal shows a fork and its resolution, and says that it causes the fork."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from pychain.chain.spec import packaged_spec
+from pychain.devnet import links
+from pychain.devnet.demo import CUT_AT_S, MAX_CUT_S, MIN_CUT_S, ForkDemo, mining_load
+from pychain.devnet.directory import stop_devnet
+from pychain.devnet.record import require_record
+from tests.cli.terminal import Terminal
+
+
+class Stage:
+    """A demonstration on a mesh of three nodes that exists only as a record of its links."""
+
+    def __init__(self) -> None:
+        self.plan = SimpleNamespace(count=3)
+        self.record = SimpleNamespace(links=[links.Link(*pair, "") for pair in ((0, 1), (0, 2), (1, 2))])
+        devnet: Any = self
+        self._demo = ForkDemo(devnet, 0.08)
+
+    async def partition(self, groups: Iterable[Iterable[int]]) -> None:
+        self.record.links = links.partition(self.record.links, links.complete_groups(groups, 3))
+
+    @property
+    def cut(self) -> list[tuple[int, int]]:
+        return [link.nodes for link in self.record.links if link.cut]
+
+    def poll(self, elapsed_s: float, heights: tuple[int, ...], standing: str) -> str:
+        nodes = [SimpleNamespace(height=height) for height in heights]
+        snapshot: Any = SimpleNamespace(nodes=nodes, alive=nodes, standing=standing)
+        return asyncio.run(self._demo.advance(snapshot, elapsed_s))
+
+
+def test_the_node_stays_cut_off_until_both_sides_have_a_branch() -> None:
+    stage = Stage()
+    assert "8% of a core" in stage.poll(0, (0, 0, 0), "agree")
+    assert stage.cut == []
+    assert "on purpose" in stage.poll(CUT_AT_S, (8, 8, 8), "agree")
+    stage.poll(CUT_AT_S + MIN_CUT_S, (15, 15, 8), "behind")
+    assert stage.cut == [(0, 2), (1, 2)]
+    assert "connected again" in stage.poll(CUT_AT_S + MIN_CUT_S + 1, (15, 15, 10), "fork")
+    assert stage.cut == []
+    assert "reorganised" in stage.poll(20, (16, 16, 16), "agree")
+
+
+def test_no_reorganisation_is_claimed_if_there_was_no_fork() -> None:
+    stage = Stage()
+    stage.poll(CUT_AT_S, (0, 0, 0), "agree")
+    stage.poll(CUT_AT_S + MAX_CUT_S, (1, 1, 0), "behind")
+    assert stage.cut == []
+    assert "Demo" not in stage.poll(50, (1, 1, 1), "agree")
+
+
+@pytest.mark.parametrize("when_s", [0, CUT_AT_S])
+def test_a_partition_of_the_user_is_never_undone(when_s: float) -> None:
+    stage = Stage()
+    stage.poll(when_s, (8, 8, 8), "agree")
+    asyncio.run(stage.partition([[0]]))
+    for elapsed_s in (CUT_AT_S + 1, 100):
+        assert "Demo" not in stage.poll(elapsed_s, (20, 30, 30), "fork")
+    assert stage.cut == [(0, 1), (0, 2)]
+
+
+def test_the_load_gives_the_target_block_time_within_its_limits() -> None:
+    race = packaged_spec("race")  # A block takes 2^23 hashes at first.
+    assert [mining_load(race, 4, rate) for rate in (2**25, 1e5, 1e12)] == [pytest.approx(1 / 16, abs=1e-3), 1, 0.01]
+
+
+@pytest.mark.wide
+def test_the_first_command_shows_a_fork_and_its_resolution(tmp_path: Path) -> None:
+    with Terminal("devnet", "up", "-n", "3", "--dir", str(tmp_path / "devnet")) as terminal:
+        for text in ("cut off on purpose", "2 branches", "Demo over"):
+            terminal.wait_for(text)
+        terminal.press("\x03")
+        assert terminal.number("reorganisations on the way: ") > 0
+        assert terminal.end() == 0
+
+
+@pytest.mark.wide
+def test_up_uses_the_network_of_the_environment_and_warns_about_transfers_that_it_will_not_send(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PYCHAIN_NETWORK", "dev")
+    directory = tmp_path / "devnet"
+    try:
+        with Terminal("devnet", "up", "-n", "2", "--detach", "--transfers", "1", "--dir", str(directory)) as terminal:
+            terminal.wait_for("a detached devnet sends no transfers")
+            assert terminal.end() == 0
+        assert require_record(directory).network == "dev"
+    finally:
+        asyncio.run(stop_devnet(directory))
