@@ -13,7 +13,8 @@ getchainspec getchaintips getchaintxstats getconnectioncount getdifficulty getin
 getmempooldescendants getmempoolentry getmempoolinfo getmininginfo getnettotals getnetworkhashps getnetworkinfo
 getnodeaddresses getpeerinfo getrawmempool getrawtransaction getrpcinfo getstatehash getstratuminfo
 gettransferstatus help invalidateblock listbanned ping preciousblock pruneblockchain reconsiderblock
-rpc.discover sendrawtransaction setban setmining setmocktime setnetworkactive stop submitblock submitheader
+rpc.discover sendnewtransaction sendnewtransactions sendrawtransaction
+setban setmining setmocktime setnetworkactive stop submitblock submitheader
 syncwithvalidationinterfacequeue testmempoolaccept uptime validateaddress verifychain waitforblock
 waitforblockheight waitfornewblock
 """

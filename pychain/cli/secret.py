@@ -21,16 +21,19 @@ from pychain.base.input import decode_utf8
 from pychain.cli.arguments import FilePath
 from pychain.system.files import open_input
 from pychain.wallet.keystore import OpenWallet, SealedWallet, WrongPasswordError
+from pychain.wallet.keystore.passwords import (
+    BOM,
+    MAX_SECRET_CHARACTERS,
+    PASSWORD_VARIABLE,
+    password_candidates,
+    unlock_with_candidates,
+)
 
-PASSWORD_VARIABLE = "PYCHAIN_PASSWORD"
-MAX_SECRET_CHARACTERS = 4096
 _MAX_LINE_BYTES = 4 * MAX_SECRET_CHARACTERS + 10
 """Enough bytes to detect a line that is too long, since a character has at most 4 bytes in UTF-8."""
 STANDARD_INPUT = ("-", "/dev/stdin")
 TRIES = 3
 """Number of attempts at the password prompt."""
-_BOM = "\ufeff"
-"""The byte order mark, which some editors write before a text."""
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 
@@ -101,7 +104,7 @@ def password_for_update(wallet: SealedWallet, file: str | None) -> str:
     if text is None:
         # This prompts for the password. The second item of the result is the password that worked.
         return decrypt_wallet(wallet, file)[1]
-    candidates = _password_candidates(text)
+    candidates = password_candidates(text)
     # With several candidates, only decrypting the wallet shows which one is the password.
     return candidates[0] if len(candidates) == 1 else _try_candidates(wallet, text)[1]
 
@@ -112,7 +115,7 @@ def get_passphrase(file: str | None) -> str:
         return ""
     text = read_line(file, "passphrase")
     passphrase = validate_secret(text, "passphrase")
-    if text.startswith(_BOM):
+    if text.startswith(BOM):
         click.echo(
             "warning: the byte order mark before the passphrase is ignored. Earlier versions included it, so if your "
             "wallet is missing, put a second byte order mark before the passphrase",
@@ -141,7 +144,7 @@ def read_line(file: str, what: str) -> str:
     with secret_input(file, what) as source:
         while line := source.readline(_MAX_LINE_BYTES):
             text = line.decode("utf-8", "surrogateescape").rstrip("\r\n")
-            if text.removeprefix(_BOM):
+            if text.removeprefix(BOM):
                 return text
     raise empty_secret_error(file, what)
 
@@ -190,21 +193,13 @@ def _normalise_new_password(text: str) -> str:
     return validate_secret(text, "password").strip()
 
 
-def _password_candidates(text: str) -> list[str]:
-    """Returns the candidate forms of an existing password: stripped first, then as earlier versions read it."""
-    plain = text.removeprefix(_BOM)
-    return [each for each in dict.fromkeys((plain.strip(), plain, text[:MAX_SECRET_CHARACTERS])) if each]
-
-
 def _try_candidates(wallet: SealedWallet, text: str) -> tuple[OpenWallet, str]:
     """Try each candidate form of the password, and return the decrypted wallet with the form that worked."""
-    for password in _password_candidates(text):
-        try:
-            return wallet.unlock(password), password
-        except WrongPasswordError:
-            pass
-    validate_secret(text, "password")  # raises a more specific error if the text is malformed
-    raise WrongPasswordError
+    try:
+        return unlock_with_candidates(wallet, text)
+    except WrongPasswordError:
+        validate_secret(text, "password")  # raises a more specific error if the text is malformed
+        raise
 
 
 def _require_terminal(otherwise: str) -> None:

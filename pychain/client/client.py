@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from http import HTTPStatus
 from types import TracebackType
-from typing import Any, NamedTuple, TypeVar, overload
+from typing import TYPE_CHECKING, Any, NamedTuple, Self, TypeVar, overload
 
 import msgspec
 
+from pychain.base.errors import ConfigError
 from pychain.client.connection import Connection, Response
-from pychain.client.endpoint import Endpoint
-from pychain.client.errors import ClientError, RefusedError, UnauthorizedError, UnknownFormError
+from pychain.client.endpoint import Endpoint, endpoint_finder
+from pychain.client.errors import ClientError, NotConnectedError, RefusedError, UnauthorizedError, UnknownFormError
 from pychain.client.results import (
     Account,
     ChainInfo,
@@ -32,6 +34,14 @@ from pychain.client.results import (
     RawHeaders,
 )
 from pychain.client.transport import BlockingConnector, Connector
+from pychain.client.waiting import WAIT_S, AsyncScheduler, BlockingScheduler, Deadline, Scheduler
+
+# These modules need the C core or the package `apps`. They are imported on first use, to keep short commands fast.
+if TYPE_CHECKING:
+    from pychain.chain.signing import Signer
+    from pychain.client.apps import AsyncAppClient
+    from pychain.client.blocks import BlockEvent, BlockInfo
+    from pychain.client.payments import Payer
 
 T = TypeVar("T")
 
@@ -75,6 +85,10 @@ class _Answer(msgspec.Struct):
     error: _Error | None = None
 
 
+class _RestError(msgspec.Struct):
+    error: _Error
+
+
 class Client:
     """An async client for one node. Use it as an async context manager, or call `close` when you are done.
 
@@ -84,7 +98,40 @@ class Client:
     def __init__(self, endpoint: Endpoint) -> None:
         self.endpoint = endpoint
         self._idle: list[Connection] = []
+        self._pid = os.getpid()
+        """The process that owns the idle connections."""
         self._connector = Connector()
+        self._scheduler: Scheduler = AsyncScheduler()
+        self._find_endpoint: Callable[[], Endpoint] | None = None
+        """Reads the endpoint from the node's data directory, if the client knows that."""
+        self._shared_payer: Payer | None = None
+
+    @classmethod
+    def connect(
+        cls,
+        network: str | os.PathLike[str] | None = None,
+        *,
+        datadir: str | os.PathLike[str] | None = None,
+        url: str | None = None,
+        login: str | None = None,
+    ) -> Self:
+        """Returns a client for the node of a network or a data directory, or for the node at `url`.
+
+        network, datadir: as `--network` and `--datadir` of the commands. Either is enough. The client then finds the
+            node again after a restart, which changes the cookie and may change the port.
+        url: `http://HOST:PORT`, in place of `network` and `datadir`.
+        login: `user:password`. By default it comes from the cookie file or from `url`.
+
+        Raises UnreachableError if no node runs in the data directory, and ConfigError if the arguments are wrong.
+        """
+        if url is not None:
+            if network is not None or datadir is not None:
+                raise ConfigError("`url` selects the node by itself, so leave out `network` and `datadir`")
+            return cls(Endpoint.parse(url, login))
+        find_endpoint = endpoint_finder(network, datadir, login)
+        client = cls(find_endpoint())
+        client._find_endpoint = find_endpoint
+        return client
 
     async def __aenter__(self) -> Client:
         return self
@@ -96,8 +143,8 @@ class Client:
 
     async def close(self) -> None:
         """Close every idle connection."""
-        while self._idle:
-            await self._idle.pop().close()
+        while connection := self._pop_idle():
+            await connection.close()
 
     # --- calls
 
@@ -193,10 +240,16 @@ class Client:
     async def mempool_page(self, offset: int, limit: int) -> MempoolPage:
         """Returns a page of the mempool, highest fee rate first.
 
-        `offset` is at most 10,000, and `limit` at most 500.
+        `offset` is at most 10,000, and `limit` at most 500. Raises RefusedError for other values.
         """
         path = f"/api/v1/mempool?offset={offset}&limit={limit}"
-        text = await self._request_with_timeout(lambda connection: connection.get(path), CALL_TIMEOUT_S)
+        status, text = await self._request(lambda connection: connection.get(path), CALL_TIMEOUT_S)
+        if status != HTTPStatus.OK:
+            try:
+                error = msgspec.json.decode(text, type=_RestError).error
+            except (msgspec.MsgspecError, UnicodeDecodeError):
+                raise ClientError(f"the node refuses {path} with the status {status}: {_quote(text)}") from None
+            raise RefusedError(error.code, error.message)
         page: MempoolPage = _decode_result(_Answer(result=msgspec.Raw(text)), MempoolPage)
         return page
 
@@ -235,6 +288,89 @@ class Client:
         max_fee_rate = [0] if any_fee else []  # 0 means no limit. Without the parameter, the node's default applies.
         return await self.call("sendrawtransaction", raw_transfer.hex(), *max_fee_rate, result=str)
 
+    # --- payments, blocks and applications
+
+    @property
+    def _payer(self) -> Payer:
+        if self._shared_payer is None:
+            from pychain.client.payments import Payer
+
+            self._shared_payer = Payer(self, self._scheduler)
+        return self._shared_payer
+
+    async def address(self, signer: Signer) -> str:
+        """Returns the address of a signer on the node's network."""
+        return await self._payer.address(signer)
+
+    async def pay(
+        self,
+        signer: Signer,
+        to: str,
+        amount: int,
+        *,
+        memo: str | bytes = b"",
+        fee: int | None = None,
+        timeout_s: float = WAIT_S,
+    ) -> str:
+        """Sign a payment with the account's next sequence, send it, and return its txid without waiting for a block.
+
+        Concurrent calls each produce their own transfer. If the node's answer is lost, the same bytes are sent again.
+
+        amount, fee: in base units. The default fee is the node's estimate, or 0 on a network with free transfers.
+        memo: up to 512 bytes, which are public. Text is encoded as UTF-8.
+        timeout_s: how long to wait for room in the mempool, or for a node that has gone away or is still syncing.
+
+        Raises RefusedError if the node refuses the transfer, and InvalidPaymentError if an argument is invalid. Raises
+        UnreachableError if the node stays away. If its `txid` is not None, the node may have that transfer.
+        """
+        from pychain.client.payments import Order
+
+        order = Order(to, amount, memo.encode() if isinstance(memo, str) else memo, fee)
+        [txid] = await self._payer.pay(signer, [order], timeout_s)
+        return txid
+
+    async def wait(self, txid: str, *, confirmations: int = 1, timeout_s: float = WAIT_S) -> Located:
+        """Wait until a transaction has this many confirmations, also across restarts of the node, and return it.
+
+        Raises ClientError when the time is over.
+        """
+        from pychain.client.payments import wait_until_mined
+
+        return await wait_until_mined(Deadline(self, self._scheduler, timeout_s), txid, confirmations)
+
+    async def block(self, height_or_hash: int | str) -> BlockInfo:
+        """Returns a block of the active chain by its height, or a block of any branch by its hash.
+
+        Raises RefusedError if the node has no such block.
+        """
+        from pychain.client.blocks import fetch_block
+
+        if isinstance(height_or_hash, int):
+            height_or_hash = await self.call("getblockhash", height_or_hash, result=str)
+        return await fetch_block(self, (await self._payer.identity()).hrp, height_or_hash)
+
+    def follow(self, cursor: str | None = None, *, timeout_s: float | None = None) -> AsyncIterator[BlockEvent]:
+        """Yield each block that leaves or joins the active chain after `cursor`, also across restarts of the node.
+
+        Processed blocks that have left the chain come first, newest first, with the kind `disconnected`. New blocks
+        follow, oldest first, with the kind `connected`.
+
+        cursor: the hash of the last block that the program has processed, or None to start with block 1.
+        timeout_s: the iterator ends after this long without an event. With 0 it ends at the tip, and with None never.
+
+        Raises UnreachableError if the node is away when the time is over, and CursorError if the node has finished its
+        sync and does not know the cursor's block.
+        """
+        from pychain.client.blocks import follow_chain
+
+        return follow_chain(Deadline(self, self._scheduler, timeout_s), self._payer, cursor)
+
+    def app(self, name: str, *, dry_run: bool = True) -> AsyncAppClient:
+        """Returns the client of an application that the node runs. With `dry_run`, `send` tests each call first."""
+        from pychain.client.apps import AsyncAppClient
+
+        return AsyncAppClient(self, self._scheduler, self._payer, name, dry_run)
+
     # --- events
 
     async def events(self, *kinds: str) -> AsyncIterator[Event]:
@@ -243,7 +379,7 @@ class Client:
         Raises UnreachableError when the connection ends, and ClientError if the node rejects the request, for example
         because a kind is unknown.
         """
-        connection = await Connection.open(self.endpoint, self._connector)
+        connection = await self._open_connection()
         try:
             kind = ""
             async for line in connection.lines(EVENTS_PATH + (f"?types={','.join(kinds)}" if kinds else "")):
@@ -264,7 +400,7 @@ class Client:
         """
         requests = [_Request(number, call.method, call.params) for number, call in enumerate(calls)]
         body = msgspec.json.encode(requests[0] if len(requests) == 1 else requests)
-        text = await self._request_with_timeout(lambda connection: connection.post(RPC_PATH, body), timeout_s)
+        _, text = await self._request(lambda connection: connection.post(RPC_PATH, body), timeout_s)
         try:
             if len(requests) == 1:
                 return [msgspec.json.decode(text, type=_Answer)]
@@ -272,24 +408,26 @@ class Client:
             answers = {answer.id: answer for answer in msgspec.json.decode(text, type=list[_Answer])}
             return [answers[number] for number in range(len(requests))]
         except (msgspec.MsgspecError, UnicodeDecodeError, KeyError):
-            shown = text[:MAX_ERROR_CHARACTERS].decode("utf-8", "replace").strip()
-            raise ClientError(f"the answer is not JSON-RPC: {shown}") from None
+            raise ClientError(f"the answer is not JSON-RPC: {_quote(text)}") from None
 
-    async def _request_with_timeout(
-        self, ask: Callable[[Connection], Awaitable[Response]], timeout_s: float | None
-    ) -> bytes:
-        """Run one HTTP request with a timeout and return the response body. Raises ClientError if it times out."""
-        try:
-            async with self._connector.timeout(timeout_s):
-                return await self._request_body(ask)
-        except TimeoutError:
-            raise ClientError(f"the node at {self.endpoint.host_port} did not answer within {timeout_s:g} s") from None
-
-    async def _request_body(self, ask: Callable[[Connection], Awaitable[Response]]) -> bytes:
-        """Run one HTTP request on a pooled connection and return the body. Raises UnauthorizedError for status 401.
+    async def _request(self, ask: Callable[[Connection], Awaitable[Response]], timeout_s: float | None) -> Response:
+        """Run one HTTP request and return its response. Raises ClientError if it times out.
 
         ask: sends the request on the connection that it is given, and returns the response.
         """
+        try:
+            async with self._connector.timeout(timeout_s):
+                endpoint = self.endpoint
+                try:
+                    return await self._request_on_pooled_connection(ask)
+                except UnauthorizedError:  # The node has not executed the request, so repeating it is safe.
+                    if not await self._has_moved_from(endpoint):
+                        raise
+                return await self._request_on_pooled_connection(ask)
+        except TimeoutError:
+            raise ClientError(f"the node at {self.endpoint.host_port} did not answer within {timeout_s:g} s") from None
+
+    async def _request_on_pooled_connection(self, ask: Callable[[Connection], Awaitable[Response]]) -> Response:
         connection = await self._acquire_connection()
         try:
             response = await ask(connection)
@@ -300,30 +438,61 @@ class Client:
             self._idle.append(connection)
         else:
             await connection.close()
-        # Other error statuses are left to the caller, because their bodies can hold a JSON-RPC error.
-        if response.status == HTTPStatus.UNAUTHORIZED:
-            raise UnauthorizedError(f"the node at {self.endpoint.host_port} refuses this user and password")
-        return response.body
+        return response
 
     async def _acquire_connection(self) -> Connection:
         """Returns an idle connection that is still open, or opens a new one."""
-        while self._idle:
-            connection = self._idle.pop()
+        if self._pid != os.getpid():  # After a fork, two processes would read each other's responses.
+            await self.close()
+            self._pid = os.getpid()
+        while connection := self._pop_idle():
             if connection.is_reusable:
                 return connection
             await connection.close()
+        return await self._open_connection()
+
+    def _pop_idle(self) -> Connection | None:
+        """Remove and return an idle connection, in one step, because another thread may take the last one."""
+        try:
+            return self._idle.pop()
+        except IndexError:
+            return None
+
+    async def _open_connection(self) -> Connection:
+        """Connect to the node, which may have a new port since the last connection."""
+        endpoint = self.endpoint
+        try:
+            return await Connection.open(endpoint, self._connector)
+        except NotConnectedError:
+            if not await self._has_moved_from(endpoint):
+                raise
         return await Connection.open(self.endpoint, self._connector)
+
+    async def _has_moved_from(self, failed: Endpoint) -> bool:
+        """Read the node's endpoint from its data directory again. Returns True if it differs from `failed`."""
+        if self._find_endpoint is not None:
+            self.endpoint = self._find_endpoint()
+        if self.endpoint == failed:
+            return False
+        await self.close()
+        return True
 
 
 class LooplessClient(Client):
     """A `Client` on blocking sockets, whose coroutines never suspend and so need no event loop.
 
-    Run them one at a time with `transport.run_without_loop`. Commands use it to avoid importing asyncio.
+    Run them with `transport.run_without_loop`, from any thread. `BlockingClient` and the commands are built on it.
     """
 
     def __init__(self, endpoint: Endpoint) -> None:
         super().__init__(endpoint)
         self._connector = BlockingConnector()
+        self._scheduler = BlockingScheduler()
+
+
+def _quote(text: bytes) -> str:
+    """Returns the beginning of a response body, for an error message."""
+    return text[:MAX_ERROR_CHARACTERS].decode("utf-8", "replace").strip()
 
 
 def _decode_result(answer: _Answer, result: Any) -> Any:

@@ -10,7 +10,7 @@ import h11
 
 from pychain import __version__
 from pychain.client.endpoint import Endpoint
-from pychain.client.errors import ClientError, UnreachableError
+from pychain.client.errors import ClientError, NotConnectedError, UnauthorizedError, UnreachableError
 from pychain.client.transport import Connector, Transport
 
 CONNECT_TIMEOUT_S = 10.0
@@ -35,15 +35,15 @@ class Connection:
 
     @classmethod
     async def open(cls, endpoint: Endpoint, connector: Connector) -> Connection:
-        """Connect to a node. Raises UnreachableError if the connection fails or times out."""
+        """Connect to a node. Raises NotConnectedError if the connection fails or times out."""
         try:
             async with connector.timeout(CONNECT_TIMEOUT_S):
                 return cls(endpoint, await connector.open(endpoint))
         except TimeoutError:
-            raise UnreachableError(f"the node at {endpoint.host_port} does not answer") from None
+            raise NotConnectedError(f"the node at {endpoint.host_port} does not answer") from None
         except OSError as error:
             why = error.strerror or str(error)
-            raise UnreachableError(f"cannot connect to the node at {endpoint.host_port}: {why}") from None
+            raise NotConnectedError(f"cannot connect to the node at {endpoint.host_port}: {why}") from None
 
     @property
     def is_reusable(self) -> bool:
@@ -77,7 +77,13 @@ class Connection:
             raise UnreachableError(f"the node at {self._endpoint.host_port} closed the connection: {error}") from None
         if self._http.our_state is h11.DONE and self._http.their_state is h11.DONE:
             self._http.start_next_cycle()
+        self._check_login(response.status)
         return response
+
+    def _check_login(self, status: int) -> None:
+        """Raise UnauthorizedError for status 401. Other errors are left to the caller, who can read their bodies."""
+        if status == HTTPStatus.UNAUTHORIZED:
+            raise UnauthorizedError(f"the node at {self._endpoint.host_port} refuses this user and password")
 
     async def lines(self, path: str) -> AsyncIterator[bytes]:
         """GET an endless response and yield its lines.

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import base64
+import os
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
@@ -10,8 +12,8 @@ from urllib.parse import unquote, urlsplit
 import msgspec
 
 from pychain import __version__
-from pychain.base.errors import DecodeError
-from pychain.client.errors import ClientError, UnreachableError
+from pychain.base.errors import ConfigError, DecodeError
+from pychain.client.errors import ClientError, NotConnectedError, UnreachableError
 
 READY_FILE = "ready.json"
 COOKIE_FILE = ".cookie"
@@ -93,6 +95,29 @@ def endpoint_of(datadir: Path) -> Endpoint:
         raise ClientError(f"{datadir / READY_FILE} is not what a node writes: {error}") from None
 
 
+def endpoint_finder(
+    network: str | os.PathLike[str] | None, datadir: str | os.PathLike[str] | None, login: str | None
+) -> Callable[[], Endpoint]:
+    """Find a data directory as the commands do, and return a function that reads the current endpoint of its node.
+
+    login: `user:password` to use in place of the cookie.
+
+    Raises ConfigError if the network is unknown. The function raises it if the node is on another network.
+    """
+    from pychain.system.networks import locate
+
+    location = locate(network, datadir)
+    directory = location.datadir
+
+    def read_endpoint() -> Endpoint:
+        ready = _read_ready_file(directory)
+        if network is not None and ready.network != location.name:
+            raise ConfigError(f"the node in {directory} is on '{ready.network}', not on '{location.name}'")
+        return endpoint_of(directory) if login is None else Endpoint.parse(ready.api, login)
+
+    return read_endpoint
+
+
 def stratum_of(datadir: Path) -> str:
     """Returns the host:port of the Stratum server of the node that runs in `datadir`.
 
@@ -148,6 +173,6 @@ def _read(datadir: Path, name: str) -> bytes:
         with (datadir / name).open("rb") as file:
             return file.read(MAX_FILE_BYTES)
     except FileNotFoundError:
-        raise UnreachableError(f"no node runs in {datadir}; `pychain node` starts one") from None
+        raise NotConnectedError(f"no node runs in {datadir}; `pychain node` starts one") from None
     except OSError as error:
         raise ClientError(f"cannot read {error.filename}: {error.strerror}") from None

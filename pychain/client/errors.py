@@ -2,15 +2,43 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
 from pychain.base.errors import PychainError
+
+if TYPE_CHECKING:
+    from pychain.client.apps import Receipt
+
+# The codes of `RefusedError` that the client itself reacts to. docs/api.md lists all codes.
+NOT_FOUND = -5
+INVALID_PARAMETER = -8
+NOT_READY = -10
+ALREADY_MINED = -27
+METHOD_NOT_FOUND = -32601
+INTERNAL_ERROR = -32603
 
 
 class ClientError(PychainError):
     """A call to a node failed. This is the base class of all client errors."""
 
+    txids: Sequence[str] = ()
+    """If this error has ended `send_many`: the calls that the node had accepted until then."""
+
 
 class UnreachableError(ClientError):
-    """The node cannot be reached, because it is not running, refused the connection or closed it."""
+    """The node cannot be reached, because it is not running, refused the connection or closed it.
+
+    txid: the transfer that `pay` has sent without getting an answer, so the node may have it. None if there is none.
+    """
+
+    def __init__(self, message: str = "", txid: str | None = None) -> None:
+        super().__init__(message)
+        self.txid = txid
+
+
+class NotConnectedError(UnreachableError):
+    """No connection could be opened, so the node has certainly not received the request."""
 
 
 class UnauthorizedError(ClientError):
@@ -32,3 +60,49 @@ class RefusedError(ClientError):
         super().__init__(message)
         self.code = code
         self.message = message
+
+    @property
+    def reason(self) -> str:
+        """The message up to its first colon. For a refused transfer this is a code, such as `too-many-pending`."""
+        return self.message.partition(":")[0]
+
+    def __reduce__(self) -> tuple[object, ...]:
+        """Support pickling, which carries the error out of a worker process."""
+        return type(self), (self.code, self.message), self.__dict__
+
+
+class InvalidPaymentError(ClientError, ValueError):
+    """A payment's recipient, amount, fee or memo is invalid. Nothing was sent."""
+
+
+class CursorError(ClientError):
+    """The node does not know the block of a cursor, so `follow` cannot continue from it."""
+
+
+class CallError(ClientError):
+    """A call of an application was refused or has failed.
+
+    status: `refused` or `failed`.
+    reason: the text of `require`, or the place and the text of the exception.
+    receipt: the receipt of the call or of its dry run. It is None if the call could not be encoded.
+    """
+
+    def __init__(self, status: str, reason: str, receipt: Receipt | None = None) -> None:
+        super().__init__(status, reason)
+        self.status = status
+        self.reason = reason
+        self.receipt = receipt
+
+    def __str__(self) -> str:
+        return f"the call {'was refused' if self.status == 'refused' else 'failed'}: {self.reason}"
+
+
+def is_transient(error: ClientError) -> bool:
+    """Returns True if a call has ended without a decision by the node, so that repeating it may succeed.
+
+    The node may have executed the call nevertheless.
+    """
+    if isinstance(error, RefusedError):
+        return error.code == INTERNAL_ERROR or error.reason == "stopping"
+    # A plain ClientError is a timeout, or an answer that is not JSON-RPC, such as a proxy's error page.
+    return isinstance(error, UnreachableError) or type(error) is ClientError

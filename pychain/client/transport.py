@@ -6,7 +6,9 @@ blocking sockets, and asyncio is imported only inside the functions that need it
 
 from __future__ import annotations
 
+import select
 import socket
+import threading
 import time
 from collections.abc import AsyncIterator, Coroutine
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing, suppress
@@ -62,7 +64,10 @@ class _StreamTransport:
 
     @property
     def is_open(self) -> bool:
-        return not self._reader.at_eof() and not self._writer.is_closing()
+        if self._reader.at_eof() or self._writer.is_closing():
+            return False
+        # The event loop may not have run since the node closed the connection, so the socket is checked too.
+        return not _is_readable(self._writer.get_extra_info("socket").fileno())
 
     async def write(self, data: bytes) -> None:
         self._writer.write(data)
@@ -77,37 +82,46 @@ class _StreamTransport:
             await self._writer.wait_closed()
 
 
+class _Deadlines(threading.local):
+    """The deadlines of the nested `timeout` contexts of one thread."""
+
+    times: tuple[float, ...] = ()
+
+
 class BlockingConnector(Connector):
-    """Opens blocking sockets, without TLS. Their coroutines never suspend, so `run_without_loop` can run them."""
+    """Opens blocking sockets. Their coroutines never suspend, so `run_without_loop` can run them in any thread."""
 
     def __init__(self) -> None:
-        self._deadlines: list[float] = []
+        self._deadlines = _Deadlines()
 
     @asynccontextmanager
     async def timeout(self, timeout_s: float | None) -> AsyncIterator[None]:
         """Set a deadline for all socket operations inside the context. If contexts are nested, the earliest applies."""
-        before = self._deadlines
-        self._deadlines = before if timeout_s is None else [*before, time.monotonic() + timeout_s]
+        before = self._deadlines.times
+        self._deadlines.times = before if timeout_s is None else (*before, time.monotonic() + timeout_s)
         try:
             yield
         finally:
-            self._deadlines = before
+            self._deadlines.times = before
 
     def left_s(self) -> float | None:
         """Returns the seconds until the earliest deadline, or None if no deadline is set.
 
         Raises TimeoutError if that deadline has passed.
         """
-        left_s = min(self._deadlines) - time.monotonic() if self._deadlines else None
+        left_s = min(self._deadlines.times) - time.monotonic() if self._deadlines.times else None
         if left_s is not None and left_s <= 0:
             raise TimeoutError
         return left_s
 
     async def open(self, endpoint: Endpoint) -> Transport:
-        """Open a blocking TCP connection. Raises ConnectionError if the endpoint requires TLS."""
+        """Open a blocking TCP connection to the endpoint, with TLS if it requires it."""
+        connected = socket.create_connection((endpoint.host, endpoint.port), self.left_s())
         if endpoint.tls:
-            raise ConnectionError("a node's own API has no TLS")
-        return _SocketTransport(socket.create_connection((endpoint.host, endpoint.port), self.left_s()), self)
+            import ssl
+
+            connected = ssl.create_default_context().wrap_socket(connected, server_hostname=endpoint.host)
+        return _SocketTransport(connected, self)
 
 
 class _SocketTransport:
@@ -124,13 +138,7 @@ class _SocketTransport:
 
         The node may have closed it, for example while the user was typing.
         """
-        # Nothing should arrive between responses, so a readable socket is either closed or out of step.
-        try:
-            self._socket.setblocking(False)
-            self._socket.recv(1, socket.MSG_PEEK)
-        except OSError as error:
-            return isinstance(error, BlockingIOError)
-        return False
+        return self._socket.fileno() >= 0 and not _is_readable(self._socket.fileno())
 
     async def write(self, data: bytes) -> None:
         self._socket.settimeout(self._connector.left_s())
@@ -142,6 +150,13 @@ class _SocketTransport:
 
     async def close(self) -> None:
         self._socket.close()
+
+
+def _is_readable(descriptor: int) -> bool:
+    """Returns True if a read would not block. An idle connection is then either closed or out of step."""
+    poll = select.poll()
+    poll.register(descriptor, select.POLLIN)
+    return bool(poll.poll(0))
 
 
 def run_without_loop(calls: Coroutine[Any, Any, T]) -> T:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from hashlib import sha256
-from typing import Any, Protocol
+from typing import Any, Protocol, overload
 
 from pychain.base.units import COIN
 from pychain.chain.address import decode_address, encode_address
@@ -34,7 +34,8 @@ class Wallet:
     """A test account that sends and queries through one node. Get it with `node.wallet(0)`.
 
     The genesis block of `dev` funds wallets 0 to 9. Any other number or name is an account that starts empty. The keys
-    are publicly known. All amounts are in base units.
+    are publicly known. All amounts are in base units, and a memo is bytes or text. A wallet is also a signer for
+    `pychain.client`.
     """
 
     def __init__(self, node: Caller, index: int | str) -> None:
@@ -58,7 +59,9 @@ class Wallet:
         """Return the confirmed balance in base units. Transfers in the mempool are not counted."""
         return int(self._node.call("getaccount", self.address)["balance"])
 
-    def send(self, to: Wallet | str, amount: int, *, fee: int = FEE, memo: bytes = b"", any_fee: bool = False) -> str:
+    def send(
+        self, to: Wallet | str, amount: int, *, fee: int = FEE, memo: str | bytes = b"", any_fee: bool = False
+    ) -> str:
         """Sign a transfer, submit it to the node, and return its txid. It stays in the mempool until a block is mined.
 
         to: a wallet or an address.
@@ -71,25 +74,44 @@ class Wallet:
         # The second parameter is the highest fee rate that the node accepts, and 0 turns that check off.
         return str(self._node.call("sendrawtransaction", signed, *([0] if any_fee else [])))
 
+    @overload
+    def sign(self, message: bytes, /) -> bytes: ...
+
+    @overload
+    def sign(
+        self, to: Wallet | str, amount: int, *, fee: int = FEE, memo: str | bytes = b"", sequence: int | None = None
+    ) -> str: ...
+
     def sign(
         self,
-        to: Wallet | str,
-        amount: int,
+        to: Wallet | str | bytes,
+        amount: int | None = None,
         *,
         fee: int = FEE,
-        memo: bytes = b"",
+        memo: str | bytes = b"",
         sequence: int | None = None,
-    ) -> str:
+    ) -> str | bytes:
         """Sign a transfer and return it in hex, without submitting it.
 
         `sequence` is the account's nonce. By default it is the next one after the account's transfers in the node's
         mempool.
+
+        Given only bytes, this returns their signature, as a signer of `pychain.client` must.
         """
+        if isinstance(to, bytes) and amount is None:
+            return self._sign_message(to)
+        if isinstance(to, bytes) or amount is None:
+            raise TypeError("sign() takes a recipient and an amount, or only the bytes of a message")
         if sequence is None:
             sequence = int(self._node.call("getaccount", self.address)["pending_sequence"])
         return self.transfer(to, amount, sequence, fee=fee, memo=memo).raw.hex()
 
-    def transfer(self, to: Wallet | str, amount: int, sequence: int, *, fee: int = FEE, memo: bytes = b"") -> Transfer:
+    def _sign_message(self, message: bytes) -> bytes:
+        return self._key.sign(message)
+
+    def transfer(
+        self, to: Wallet | str, amount: int, sequence: int, *, fee: int = FEE, memo: str | bytes = b""
+    ) -> Transfer:
         """Sign a transfer with the given sequence number, without calling the node.
 
         Returns the `Transfer`, which has `raw` and `txid`. Raises TypeError if `amount` is not an integer.
@@ -98,7 +120,9 @@ class Wallet:
             raise TypeError(f"amount {amount!r} must be an integer in base units ({COIN:,} per coin)")
         address = to if isinstance(to, str) else to.address
         recipient = decode_address(self._node.spec.hrp, address)
-        return sign_transfer(self._key, self._node.spec.genesis_hash, sequence, Payment(recipient, amount, fee, memo))
+        return sign_transfer(
+            self._key, self._node.spec.genesis_hash, sequence, Payment(recipient, amount, fee, _to_bytes(memo))
+        )
 
     def __repr__(self) -> str:
         return f"<Wallet {self.index} {self.address}>"
@@ -134,17 +158,26 @@ class SharedWallet(Wallet):
     def public_key(self) -> bytes:
         return self.condition.account
 
-    def transfer(self, to: Wallet | str, amount: int, sequence: int, *, fee: int = FEE, memo: bytes = b"") -> Transfer:
+    def _sign_message(self, message: bytes) -> bytes:
+        raise TypeError("a multisig account has no key of its own, so it cannot be a signer; use its `send`")
+
+    def transfer(
+        self, to: Wallet | str, amount: int, sequence: int, *, fee: int = FEE, memo: str | bytes = b""
+    ) -> Transfer:
         """Build a transfer on the chosen spending path and sign it with the chosen members, without calling the
         node.
         """
         recipient = decode_address(self._node.spec.hrp, to if isinstance(to, str) else to.address)
-        draft = Draft(self.public_key, sequence, Payment(recipient, amount, fee, memo), None, self._spend)
+        draft = Draft(self.public_key, sequence, Payment(recipient, amount, fee, _to_bytes(memo)), None, self._spend)
         way = self._spend.way
         able = [self._members[key] for key in way.keys if key in self._members]
         for signer in self._signers or able[: way.needed]:
             draft = signer.signed(draft)
         return draft.transfer(self._node.spec.genesis_hash)
+
+
+def _to_bytes(memo: str | bytes) -> bytes:
+    return memo.encode() if isinstance(memo, str) else memo
 
 
 def _key_of(name: int | str) -> PrivateKey:

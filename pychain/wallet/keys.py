@@ -3,29 +3,16 @@
 from __future__ import annotations
 
 from hashlib import sha256
-from typing import Protocol
 
 from nacl.signing import SigningKey
 
 from pychain.base.entropy import Entropy
+from pychain.chain.signing import Signer as Signer
 from pychain.wallet.errors import WalletError
 
 SEED_BYTES = 32
 DEV_KEY_COUNT = 10
 """The number of well-known keys, which the genesis block of the `dev` network funds."""
-
-
-class Signer(Protocol):
-    """Anything that can sign for an account: a private key, or an agent that holds one."""
-
-    @property
-    def public_key(self) -> bytes:
-        """The account's 32-byte public key."""
-        ...
-
-    def sign(self, message: bytes) -> bytes:
-        """Return the 64-byte Ed25519 signature of `message`."""
-        ...
 
 
 class PrivateKey:

@@ -9,6 +9,8 @@ from pychain.base.codec import U64_MAX
 from pychain.base.errors import DecodeError
 from pychain.chain.condition import read_spending_path
 from pychain.chain.hashes import HASH_BYTES
+from pychain.chain.signing import Signer, sign_body
+from pychain.chain.signing import fee_for as fee_for
 from pychain.chain.transaction import (
     KEY_BYTES,
     MAX_MEMO_BYTES,
@@ -21,7 +23,6 @@ from pychain.chain.transaction import (
     transfer_body,
 )
 from pychain.wallet.errors import WalletError
-from pychain.wallet.keys import Signer
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,11 +75,6 @@ def check_sequence(sequence: int) -> None:
         raise WalletError(f"sequence {sequence} is not in 0 to {U64_MAX - 1}")
 
 
-def fee_for(size: int, rate: int) -> int:
-    """Return the fee in base units for a transfer of `size` bytes at `rate` base units per 1,000 bytes, rounded up."""
-    return -(-size * rate // 1000)
-
-
 def replacement_fee(old_fee: int, size: int, relay_rate: int, wanted: int = 0) -> int:
     """Return the lowest fee, but at least `wanted`, with which a transfer of `size` bytes can replace a pending one.
 
@@ -97,7 +93,7 @@ def sign_transfer(key: Signer, genesis_hash: bytes, sequence: int, payment: Paym
     """
     check_sequence(sequence)
     body = transfer_body(key.public_key, sequence, payment.recipient, payment.amount, payment.fee, payment.memo)
-    return new_transfer(body, key.sign(signing_message(genesis_hash, body)))
+    return sign_body(key, genesis_hash, body)
 
 
 def is_transfer_message(message: bytes, signer: bytes) -> bool:

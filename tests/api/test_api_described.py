@@ -69,6 +69,8 @@ def calls(node: ApiNode) -> dict[str, list[Any]]:
 
 CHANGING = {
     "sendrawtransaction",
+    "sendnewtransaction",
+    "sendnewtransactions",
     "setmining",
     "submitblock",
     "submitheader",

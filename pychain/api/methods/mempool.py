@@ -45,6 +45,14 @@ MAX_TESTED = 25
 TestedTransfers = Annotated[list[Hex], Meta(min_length=1, max_length=MAX_TESTED)]
 NOT_PENDING = {Code.INVALID_ADDRESS_OR_KEY: "the transaction is not in the mempool"}
 NOT_DECODED = {Code.DESERIALIZATION_ERROR: "the hex is not a transaction"}
+NOT_SUBMITTED = NOT_DECODED | {
+    Code.VERIFY_ERROR: "earlier transfers of the sender are missing, or the fee rate exceeds `maxfeerate`",
+    Code.VERIFY_REJECTED: "the transfer breaks a consensus or mempool rule",
+    Code.VERIFY_ALREADY_IN_CHAIN: "the transfer is already in the active chain",
+}
+MAX_SUBMITTED = 1_000
+"""The maximum number of transfers in one `sendnewtransactions` call, which is also the size limit of a batch."""
+SubmittedTransfers = Annotated[list[Hex], Meta(min_length=1, max_length=MAX_SUBMITTED)]
 UNSAFE_RECIPIENT = "unsafe-recipient"
 _NO_TXID = b""
 """A placeholder txid for parsing a transfer only to read its fee. Hashing would double the cost."""
@@ -85,6 +93,20 @@ class Acceptance(Struct, kw_only=True):
     fee: Amount | UnsetType = UNSET
     reject_reason: str | UnsetType = field(default=UNSET, name="reject-reason")
     reject_details: str | UnsetType = field(default=UNSET, name="reject-details")
+
+
+class SubmitError(Struct, kw_only=True):
+    """The error that `sendnewtransaction` would have returned for a transfer."""
+
+    code: int
+    message: str
+
+
+class Submitted(Struct, kw_only=True):
+    """The transfers that were accepted, and the error of the next one if it was refused."""
+
+    txids: list[HashHex]
+    error: SubmitError | None = None
 
 
 class TransferStatus(Struct, kw_only=True):
@@ -128,15 +150,7 @@ async def getrawtransaction(
     return with_chain_position(transaction_view(queries.spec.hrp, decode_transaction(raw)), queries, location)
 
 
-@group.method(
-    errors=NOT_DECODED
-    | {
-        Code.VERIFY_ERROR: "earlier transfers of the sender are missing, or the fee rate exceeds `maxfeerate`",
-        Code.VERIFY_REJECTED: "the transfer breaks a consensus or mempool rule",
-        Code.VERIFY_ALREADY_IN_CHAIN: "the transfer is already in the active chain",
-    },
-    example=("00",),
-)
+@group.method(errors=NOT_SUBMITTED, example=("00",))
 async def sendrawtransaction(
     context: Context, hexstring: Hex, maxfeerate: MaxFeeRate = DEFAULT_MAX_FEE_RATE, maxburnamount: Ignored = None
 ) -> HashHex:
@@ -148,17 +162,38 @@ async def sendrawtransaction(
     A transfer is rejected if the recipient's key is not a canonical curve point of large order, because anybody could
     spend its coins.
     """
-    raw = from_hex(hexstring, "TX")
-    with suppress(RuleError):  # The node reports a malformed transfer below.
-        check_fee_rate(parse_transfer(raw, _NO_TXID), maxfeerate)
-    refused = _check_recipient(raw)
-    if refused is None:
-        answer = await context.ask(SubmitTransfer(raw))
-        if not isinstance(answer, Refused):
-            assert isinstance(answer, bytes)
-            return hash_hex(answer)
-        refused = answer
-    raise _rejection_error(context, raw, refused)
+    return await _submit(context, hexstring, maxfeerate, is_new=False)
+
+
+@group.method(errors=NOT_SUBMITTED, example=("00",))
+async def sendnewtransaction(context: Context, hex: Hex, maxfeerate: MaxFeeRate = DEFAULT_MAX_FEE_RATE) -> HashHex:
+    """Works like `sendrawtransaction`, but never replaces or repeats a pending transfer. Returns the txid.
+
+    If any transfer with this sender and sequence is pending, even the same one, the error is -26 and its message begins
+    with `sequence-pending`. Of several programs that pay from one account at the same time, exactly one therefore gets
+    each sequence, and the others can safely sign again with the next one.
+    """
+    return await _submit(context, hex, maxfeerate, is_new=True)
+
+
+@group.method(
+    errors={Code.INVALID_PARAMETER: f"`rawtxs` is empty or has more than {MAX_SUBMITTED:,} items"}, example=(["00"],)
+)
+async def sendnewtransactions(
+    context: Context, rawtxs: SubmittedTransfers, maxfeerate: MaxFeeRate = DEFAULT_MAX_FEE_RATE
+) -> Submitted:
+    """Submits transfers in order as `sendnewtransaction` does, and stops at the first one that is refused.
+
+    A JSON-RPC batch would go on after a refusal. If another program had taken that sequence, the later transfers would
+    then be accepted, and be mined before the refused one could be sent again.
+    """
+    txids = []
+    for hexstring in rawtxs:
+        try:
+            txids.append(await _submit(context, hexstring, maxfeerate, is_new=True))
+        except RpcError as error:
+            return Submitted(txids=txids, error=SubmitError(code=int(error.code), message=error.message))
+    return Submitted(txids=txids)
 
 
 @group.method(consistent=True, example=("00" * 32,))
@@ -309,6 +344,24 @@ async def _find_mined(context: Context, txid: bytes, blockhash: HashHex | None) 
         if known_txid == txid:
             return (entry, position), block.transaction(position).raw
     raise RpcError(Code.INVALID_ADDRESS_OR_KEY, "No such transaction found in the provided block")
+
+
+async def _submit(context: Context, hexstring: Hex, maxfeerate: MaxFeeRate, is_new: bool) -> HashHex:
+    """Submit a transfer to the node and return its txid. Raises RpcError if it is refused.
+
+    is_new: refuse the transfer if its sequence is pending.
+    """
+    raw = from_hex(hexstring, "TX")
+    with suppress(RuleError):  # The node reports a malformed transfer below.
+        check_fee_rate(parse_transfer(raw, _NO_TXID), maxfeerate)
+    refused = _check_recipient(raw)
+    if refused is None:
+        answer = await context.ask(SubmitTransfer(raw, is_new))
+        if not isinstance(answer, Refused):
+            assert isinstance(answer, bytes)
+            return hash_hex(answer)
+        refused = answer
+    raise _rejection_error(context, raw, refused)
 
 
 def _check_recipient(raw: bytes) -> Refused | None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pychain.base.errors import DecodeError
+from pychain.wallet.errors import WalletError
 
 
 class KeystoreError(DecodeError):
@@ -14,3 +15,7 @@ class WrongPasswordError(KeystoreError):
 
     def __init__(self) -> None:
         super().__init__("wrong password")
+
+
+class SigningError(KeystoreError, WalletError):
+    """The wallet's agent has refused to sign, or has ended."""

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import socket
 import subprocess
 import time
 from collections.abc import Callable, Iterable
-from contextlib import chdir
 from pathlib import Path
 
 import msgspec
@@ -24,9 +24,11 @@ from pychain.wallet.keystore.agent import (
     Status,
     socket_name,
 )
-from pychain.wallet.keystore.errors import KeystoreError
+from pychain.wallet.keystore.errors import KeystoreError, SigningError
 
 _AGENT = "pychain.wallet.keystore.agent"
+_MAX_SOCKET_PATH_BYTES = 100
+"""Linux allows 107 bytes in the path of a Unix socket, and macOS 103."""
 
 
 class AgentKey:
@@ -42,11 +44,11 @@ class AgentKey:
         return self._public_key
 
     def sign(self, message: bytes) -> bytes:
-        """Have the agent sign `message`. Raises KeystoreError if it refuses or is no longer running."""
+        """Have the agent sign `message`. Raises SigningError if it refuses or is no longer running."""
         answer = _send_request(self._directory, self._name, Sign(self._public_key.hex(), message.hex()))
         if answer is None or answer.error:
             why = "it is locked again" if answer is None else answer.error
-            raise KeystoreError(f"wallet '{self._name}' did not sign: {why}")
+            raise SigningError(f"wallet '{self._name}' did not sign: {why}")
         return bytes.fromhex(answer.signature)
 
 
@@ -106,9 +108,22 @@ def _send_request(directory: Path, name: str, request: Request) -> Answer | None
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(CLIENT_TIMEOUT_S)
         try:
-            with chdir(directory):  # a socket path is limited to about 100 bytes
-                connection.connect(socket_name(name))
+            _connect(connection, directory / socket_name(name))
             connection.sendall(msgspec.json.encode(request) + b"\n")
             return msgspec.json.decode(connection.makefile("rb").readline(MAX_LINE_BYTES), type=Answer)
         except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
             return None
+
+
+def _connect(connection: socket.socket, path: Path) -> None:
+    """Connect to a Unix socket, however long its path is."""
+    if len(os.fsencode(path)) <= _MAX_SOCKET_PATH_BYTES:
+        connection.connect(os.fspath(path))
+        return
+    from tempfile import TemporaryDirectory
+
+    # A link gives the socket a short path. Changing the working directory would disturb the program's other threads.
+    with TemporaryDirectory(dir="/tmp") as short:
+        link = Path(short, "agent")
+        link.symlink_to(path.absolute())
+        connection.connect(os.fspath(link))

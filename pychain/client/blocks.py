@@ -1,0 +1,158 @@
+"""Reading blocks, and following the active chain through reorganisations."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from functools import cache, partial
+from typing import Literal
+
+from msgspec import Struct
+
+from pychain.base.errors import DecodeError
+from pychain.chain.address import encode_address
+from pychain.chain.block import decode_block
+from pychain.chain.hashes import hash_hex, parse_hash_hex
+from pychain.chain.transaction import Transfer
+from pychain.client.errors import NOT_FOUND, ClientError, CursorError, RefusedError, UnreachableError, is_transient
+from pychain.client.payments import Payer
+from pychain.client.results import ChainInfo, Header
+from pychain.client.waiting import Caller, Deadline
+
+BLOCK_TIMEOUT_S = 60.0
+"""The time limit for fetching one block, which may have many megabytes."""
+
+
+class TransferInfo(Struct, frozen=True):
+    """A transfer in a block. `sender` and `recipient` are addresses, and `amount` and `fee` are in base units."""
+
+    txid: str
+    sender: str
+    recipient: str
+    amount: int
+    fee: int
+    sequence: int
+    memo: bytes
+
+
+class BlockInfo(Struct, frozen=True):
+    """A block with its transfers.
+
+    time: the header's timestamp, in Unix seconds.
+    previous_hash: None for the genesis block.
+    miner, reward: the address that the coinbase pays, and its amount in base units, which includes the fees.
+    transfers: in block order, without the coinbase.
+    """
+
+    hash: str
+    height: int
+    time: int
+    previous_hash: str | None
+    miner: str
+    reward: int
+    transfers: list[TransferInfo]
+
+
+class BlockEvent(Struct, frozen=True):
+    """A block has joined or left the active chain. Pass `cursor` to `follow` to continue after this event."""
+
+    kind: Literal["connected", "disconnected"]
+    block: BlockInfo
+    cursor: str
+
+
+async def fetch_block(node: Caller, hrp: str, block_hash: str) -> BlockInfo:
+    """Returns a block of any branch. `hrp` is the network's address prefix."""
+    # The raw block is several times smaller than its JSON, and costs the node next to nothing.
+    block = decode_block(
+        bytes.fromhex(await node.call("getblock", block_hash, 0, result=str, timeout_s=BLOCK_TIMEOUT_S))
+    )
+    coinbase, address = block.coinbase, cache(partial(encode_address, hrp))
+    if coinbase is None:
+        raise ClientError(f"the block {block_hash} is invalid, because it does not begin with a coinbase")
+    transfers = [
+        TransferInfo(
+            hash_hex(each.txid),
+            address(each.sender),
+            address(each.recipient),
+            each.amount,
+            each.fee,
+            each.sequence,
+            each.memo,
+        )
+        for each in block.transactions
+        if isinstance(each, Transfer)
+    ]
+    previous_hash = hash_hex(block.header.prev_hash) if coinbase.height else None
+    miner = address(coinbase.recipient)
+    return BlockInfo(
+        hash_hex(block.hash), coinbase.height, block.header.time, previous_hash, miner, coinbase.amount, transfers
+    )
+
+
+async def follow_chain(deadline: Deadline, payer: Payer, cursor: str | None) -> AsyncIterator[BlockEvent]:
+    """Yield the events that lead from `cursor` to the node's tip, and then wait for more. See `Client.follow`.
+
+    Each step depends only on the cursor and on the node's chain at that moment. Nothing is read ahead, so a
+    reorganisation or a restart between two steps needs no special care.
+    """
+    if cursor is not None:
+        try:
+            cursor = hash_hex(parse_hash_hex(cursor))
+        except (DecodeError, TypeError):
+            raise CursorError(f"the cursor {cursor!r} is not a block hash; pass None to start with block 1") from None
+    deadline.restart()  # the caller may begin to iterate long after it has made the iterator
+    try:
+        chain = await payer.identity(deadline)
+        cursor = cursor or hash_hex(chain.genesis_hash)
+        while True:
+            event = await _next_event(deadline, chain.hrp, cursor)
+            if event is not None:
+                yield event
+                cursor = event.cursor
+                deadline.restart()
+            # This polls, because a long poll would end in virtual time on a simulated node.
+            elif not await deadline.pause():
+                return
+    except ClientError as error:
+        if is_transient(error) and not isinstance(error, UnreachableError):
+            raise UnreachableError(str(error)) from None
+        raise
+
+
+async def _next_event(node: Caller, hrp: str, cursor: str) -> BlockEvent | None:
+    """Returns the event that follows `cursor`, or None if there is none yet."""
+    header = await _find_header(node, cursor)
+    if header is None or header.confirmations < 0:
+        # A node that is behind the cursor lacks its block too, and must not make the program undo anything. The header
+        # is read again after the node's state, because the node may have caught up in between.
+        info = await node.call("getblockchaininfo", result=ChainInfo)
+        if info.initialblockdownload:
+            return None
+        header = await _find_header(node, cursor)
+        if header is None:
+            advice = "rebuild what the program has stored, and start with the cursor None"
+            raise CursorError(f"the node does not know the cursor's block {cursor}; {advice}")
+        if header.confirmations < 0:
+            is_ahead = int(header.chainwork, 16) > int(info.chainwork, 16) and info.headers >= header.height
+            if is_ahead and info.headers > info.blocks:
+                return None
+            assert header.previousblockhash is not None  # the genesis block is always active
+            return BlockEvent("disconnected", await fetch_block(node, hrp, cursor), header.previousblockhash)
+    if header.nextblockhash is None:
+        return None
+    try:
+        return BlockEvent("connected", await fetch_block(node, hrp, header.nextblockhash), header.nextblockhash)
+    except RefusedError as error:
+        if error.code != NOT_FOUND:
+            raise
+        return None  # `dev_revert` has removed the block just now
+
+
+async def _find_header(node: Caller, block_hash: str) -> Header | None:
+    """Returns the header of a block on any branch, or None if the node does not know it."""
+    try:
+        return await node.call("getblockheader", block_hash, result=Header)
+    except RefusedError as error:
+        if error.code != NOT_FOUND:
+            raise
+        return None

@@ -1,0 +1,144 @@
+"""Waiting and retrying, written once for asyncio, for threads and for the test kit's virtual time."""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+
+from pychain.client.errors import ClientError, is_transient
+
+if TYPE_CHECKING:
+    import asyncio
+
+T = TypeVar("T")
+
+WAIT_S = 60.0
+"""The default time limit for sending a payment, and for waiting until it is mined."""
+FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.01, 0.25
+"""The pause between two attempts doubles from the first value to the second."""
+SHORTEST_ATTEMPT_S, LONGEST_ATTEMPT_S = 3.0, 15.0
+"""The time limits of one call that is repeated if it fails. A node needs a moment to answer even if the caller's time
+is nearly over, and an answer that was lost without notice should not use up all of that time."""
+
+
+class Caller(Protocol):
+    """Sends JSON-RPC calls to one node, as `Client.call` does."""
+
+    async def call(self, method: str, *params: Any, result: type[T], timeout_s: float | None = ...) -> T: ...
+
+
+class Scheduler(Protocol):
+    """The clock, and the ways in which a task or thread waits."""
+
+    def now_s(self) -> float:
+        """Returns the seconds of a monotonic clock."""
+        ...
+
+    async def sleep(self, seconds: float) -> None: ...
+
+    def take_turn(self, key: int, timeout_s: float) -> AbstractAsyncContextManager[None]:
+        """Wait until no other task or thread has the turn for `key`, but go on without the turn after `timeout_s`."""
+        ...
+
+
+class AsyncScheduler:
+    """A `Scheduler` on the running asyncio event loop."""
+
+    def __init__(self) -> None:
+        self._locks: dict[int, asyncio.Lock] = {}
+
+    def now_s(self) -> float:
+        return time.monotonic()
+
+    async def sleep(self, seconds: float) -> None:
+        import asyncio
+
+        await asyncio.sleep(seconds)
+
+    @asynccontextmanager
+    async def take_turn(self, key: int, timeout_s: float) -> AsyncIterator[None]:
+        import asyncio
+
+        lock, has_turn = self._locks.setdefault(key, asyncio.Lock()), False
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                has_turn = await lock.acquire()
+        try:
+            yield
+        finally:
+            if has_turn:
+                lock.release()
+
+
+class BlockingScheduler:
+    """A `Scheduler` that blocks the calling thread, so its coroutines never suspend."""
+
+    def __init__(self, now_s: Callable[[], float] = time.monotonic, sleep: Callable[[float], object] = time.sleep):
+        self._now_s, self._sleep = now_s, sleep
+        self._locks: dict[int, threading.Lock] = {}
+
+    def now_s(self) -> float:
+        return self._now_s()
+
+    async def sleep(self, seconds: float) -> None:
+        self._sleep(seconds)
+
+    @asynccontextmanager
+    async def take_turn(self, key: int, timeout_s: float) -> AsyncIterator[None]:
+        lock = self._locks.setdefault(key, threading.Lock())
+        has_turn = lock.acquire(timeout=min(timeout_s, threading.TIMEOUT_MAX))
+        try:
+            yield
+        finally:
+            if has_turn:
+                lock.release()
+
+
+class Deadline:
+    """The time limit of one operation, which pauses and repeats calls until the time is over."""
+
+    def __init__(self, node: Caller, scheduler: Scheduler, timeout_s: float | None) -> None:
+        """Start the time limit. If `timeout_s` is None, the time is never over."""
+        self._node, self._scheduler = node, scheduler
+        self.timeout_s = math.inf if timeout_s is None else timeout_s
+        self.restart()
+
+    def restart(self) -> None:
+        """Grant the whole time again, because the operation has made progress."""
+        self._end_s = self._scheduler.now_s() + self.timeout_s
+        self._pause_s = FIRST_PAUSE_S
+
+    @property
+    def left_s(self) -> float:
+        return max(0.0, self._end_s - self._scheduler.now_s())
+
+    @property
+    def attempt_s(self) -> float:
+        """The time limit for the next call."""
+        return min(max(self.left_s, SHORTEST_ATTEMPT_S), LONGEST_ATTEMPT_S)
+
+    async def pause(self) -> bool:
+        """Pause before the next attempt. Returns False at once if the time is over."""
+        left_s = self.left_s
+        if left_s:
+            await self._scheduler.sleep(min(left_s, self._pause_s))
+            self._pause_s = min(2 * self._pause_s, LONGEST_PAUSE_S)
+        return bool(left_s)
+
+    async def call(self, method: str, *params: Any, result: type[T], timeout_s: float | None = None) -> T:
+        """Call a method that may safely be repeated, until the node answers it.
+
+        timeout_s: the time limit of each attempt, for a call that may take longer than usual.
+
+        Raises the last error when the time is over, and any other refusal at once.
+        """
+        while True:
+            try:
+                return await self._node.call(method, *params, result=result, timeout_s=timeout_s or self.attempt_s)
+            except ClientError as error:
+                if not is_transient(error) or not await self.pause():
+                    raise

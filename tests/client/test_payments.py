@@ -1,0 +1,300 @@
+"""`pay`, `wait`, `block` and `follow` against real nodes, with threads, processes, restarts and lost answers."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import multiprocessing
+import pickle
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pychain.base.errors import ConfigError
+from pychain.client import (
+    BlockEvent,
+    BlockingClient,
+    Client,
+    ClientError,
+    CursorError,
+    InvalidPaymentError,
+    RefusedError,
+    TransferInfo,
+    UnauthorizedError,
+    UnreachableError,
+)
+from pychain.testing import Node
+from pychain.wallet import dev_key
+from tests.daemon.process import TIMEOUT_S, Daemon
+
+KEY = dev_key(0)
+
+
+class CountingSigner:
+    """Development key 0, which counts its signatures and can run a function before each."""
+
+    public_key = KEY.public_key
+
+    def __init__(self, before: Any = lambda: None) -> None:
+        self.count, self._before = 0, before
+
+    def sign(self, message: bytes) -> bytes:
+        self.count += 1
+        self._before()
+        return KEY.sign(message)
+
+
+@pytest.fixture
+def node(pychain_network: Any) -> Node:
+    return pychain_network(1)[0]
+
+
+@pytest.fixture
+def client(node: Node) -> Iterator[BlockingClient]:
+    with BlockingClient.connect(url=node.url, login=node.login) as client:
+        yield client
+
+
+def steps(events: Any) -> list[tuple[str, str, str]]:
+    return [(event.kind, event.block.hash, event.cursor) for event in events]
+
+
+def test_the_blocking_client_has_every_method_with_the_same_parameters() -> None:
+    for name, method in inspect.getmembers(Client, callable):
+        if not name.startswith("_"):
+            blocking = getattr(BlockingClient, name)
+            assert not inspect.iscoroutinefunction(blocking)
+            assert inspect.signature(blocking).parameters == inspect.signature(method).parameters, name
+
+
+def test_a_payment_is_sent_awaited_and_read(node: Node, client: BlockingClient) -> None:
+    bob = node.wallet("bob")
+    txid = client.pay(KEY, bob.address, 700, memo="Miete für Mai")
+    back = client.pay(node.wallet(1), client.address(KEY), 5, fee=9)
+    with pytest.raises(ClientError, match=f"{txid} is still not mined"):
+        client.wait(txid, timeout_s=0.05)
+    first, _ = node.mine(2, to=bob)
+    assert client.wait(txid, confirmations=2).blockhash == first
+    with pytest.raises(ClientError, match="2 of 3 confirmations"):
+        client.wait(txid, confirmations=3, timeout_s=0)
+    with pytest.raises(ClientError, match="unknown to the node"):
+        client.wait("00" * 32, timeout_s=0)
+
+    block, shown = client.block(1), node.call("getblock", first, 2)
+    assert block == client.block(first)
+    assert (block.height, block.time, block.previous_hash) == (1, shown["time"], client.block(0).hash)
+    assert (block.miner, block.reward) == (bob.address, shown["tx"][0]["amount"])
+    assert [each.txid for each in block.transfers] == [each["txid"] for each in shown["tx"][1:]]
+    assert TransferInfo(back, node.wallet(1).address, node.wallet(0).address, 5, 9, 0, b"") in block.transfers
+    assert "Miete für Mai".encode() in [each.memo for each in block.transfers]
+    assert client.block(0).previous_hash is None
+
+
+@pytest.mark.parametrize(
+    "wrong", [{"amount": -1}, {"amount": 1.5}, {"amount": True}, {"fee": 2**64}, {"memo": "x" * 513}, {"to": "bob"}]
+)
+def test_an_invalid_payment_is_not_signed(client: BlockingClient, wrong: dict[str, Any]) -> None:
+    signer = CountingSigner()
+    with pytest.raises(InvalidPaymentError):
+        client.pay(signer, **{"to": client.address(KEY), "amount": 1} | wrong)
+    assert signer.count == 0
+
+
+def test_a_refusal_is_raised_at_once_and_can_be_pickled(node: Node, client: BlockingClient) -> None:
+    with pytest.raises(RefusedError, match="bad-tx-balance") as refused:
+        client.pay(node.wallet("poor"), client.address(KEY), 1, timeout_s=10 * TIMEOUT_S)
+    assert pickle.loads(pickle.dumps(refused.value)).code == -26
+
+
+def test_a_rest_error_is_a_refusal(client: BlockingClient) -> None:
+    with pytest.raises(RefusedError, match="limit") as refused:
+        client.mempool_page(0, 501)
+    assert refused.value.code == -8
+
+
+def test_pay_waits_for_room(node: Node, client: BlockingClient) -> None:
+    address = client.address(KEY)
+    for _ in range(64):
+        client.pay(KEY, address, 1)
+    with pytest.raises(RefusedError, match="too-many-pending"):
+        client.pay(KEY, address, 1, timeout_s=0.05)
+    signer = CountingSigner(lambda: signer.count == 2 and node.mine())
+    assert [client.pay(signer, address, 1)] == node.call("getrawmempool")
+
+
+def test_sendnewtransaction_gives_each_sequence_to_one_caller(node: Node, client: BlockingClient) -> None:
+    wallet = node.wallet(0)
+
+    def send(raw: str) -> str:
+        try:
+            client.call("sendnewtransaction", raw)
+        except RefusedError as error:
+            return f"{error.code} {error.reason}"
+        return "accepted"
+
+    for sequence in range(4):
+        raws = [wallet.sign(wallet, 1, fee=1_000 * (1 + number // 6), sequence=sequence) for number in range(12)]
+        with ThreadPoolExecutor(12) as pool:
+            assert sorted(pool.map(send, raws)) == ["-26 sequence-pending"] * 11 + ["accepted"]
+
+
+def test_sendnewtransactions_stops_at_the_first_refusal(node: Node) -> None:
+    wallet = node.wallet(0)
+    raws = [wallet.sign(wallet, 1, sequence=sequence) for sequence in (0, 1, 1, 2)]
+    sent = node.call("sendnewtransactions", raws)
+    assert (len(sent["txids"]), sent["error"]["code"]) == (2, -26)
+    assert node.call("getrawmempool") == sent["txids"]
+    assert node.call("sendnewtransactions", raws[3:])["error"] is None
+
+
+def test_a_payment_whose_sequence_is_taken_is_signed_again(node: Node, client: BlockingClient) -> None:
+    """The rival is first pending, and then identical and mined."""
+    address, rivals = client.address(KEY), []
+
+    def overtake() -> None:
+        if signer.count <= 2:
+            rivals.append(node.wallet(0).send(address, 1, fee=7))
+        if signer.count == 2:
+            node.mine()
+
+    signer = CountingSigner(overtake)
+    txid = client.pay(signer, address, 1, fee=7)
+    assert (signer.count, node.call("getrawmempool")) == (3, [txid])
+    assert txid not in rivals
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_identical_payments_from_threads_and_forked_processes_all_count(node: Node, client: BlockingClient) -> None:
+    bob = node.wallet("bob").address
+    client.chain_info()  # the children inherit this idle connection
+
+    def pay_from_threads() -> None:
+        with ThreadPoolExecutor(5) as pool:
+            assert len(set(pool.map(lambda _: client.pay(KEY, bob, 1), range(15)))) == 15
+
+    children = [multiprocessing.get_context("fork").Process(target=pay_from_threads) for _ in range(3)]
+    for child in children:
+        child.start()
+    pay_from_threads()
+    for child in children:
+        child.join(TIMEOUT_S)
+    assert [child.exitcode for child in children] == [0, 0, 0]
+    node.mine()
+    assert node.wallet("bob").balance() == 60
+
+
+def test_the_async_client_pays_concurrently_and_follows(node: Node) -> None:
+    async def run() -> tuple[list[str], list[BlockEvent]]:
+        async with Client.connect(url=node.url, login=node.login) as client:
+            address = await client.address(KEY)
+            txids = await asyncio.gather(*[client.pay(KEY, address, 1) for _ in range(20)])
+            waiting = asyncio.create_task(client.wait(txids[0]))
+            await client.call("generatetoaddress", 1, address)
+            assert (await waiting).confirmations == 1
+            return txids, [event async for event in client.follow(timeout_s=0)]
+
+    txids, [event] = asyncio.run(run())
+    assert sorted(txids) == sorted(each.txid for each in event.block.transfers)
+
+
+@pytest.mark.parametrize("fates", [["drop"], ["drop", "drop", "error"], ["error"]])
+def test_a_lost_answer_never_leads_to_a_second_transfer(node: Node, client: BlockingClient, fates: Any) -> None:
+    node.misbehave(next=fates, method="sendnewtransaction")
+    signer = CountingSigner()
+    assert [client.pay(signer, client.address(KEY), 1)] == node.call("getrawmempool")
+    assert signer.count == 1
+
+
+def test_a_transfer_in_doubt_is_not_signed_again_if_another_takes_its_sequence(
+    node: Node, client: BlockingClient
+) -> None:
+    node.misbehave(next=["error"], method="sendnewtransaction")
+    signer = CountingSigner(lambda: node.wallet(0).send(node.wallet(1), 5))
+    with pytest.raises(RefusedError, match="sequence-pending"):
+        client.pay(signer, client.address(KEY), 1, fee=50_000)
+    assert (signer.count, len(node.call("getrawmempool"))) == (1, 1)
+
+
+def test_the_error_names_the_transfer_if_the_node_stays_away(node: Node, client: BlockingClient) -> None:
+    node.misbehave(drop_connections=1, method="sendnewtransaction")
+    with pytest.raises(UnreachableError) as lost:
+        client.pay(KEY, client.address(KEY), 1, timeout_s=0.2)
+    assert [lost.value.txid] == node.call("getrawmempool")
+
+
+def test_every_payment_counts_once_through_a_faulty_api(node: Node, client: BlockingClient) -> None:
+    node.misbehave(drop_connections=0.15, rpc_errors=0.1)
+    for _ in range(20):
+        client.pay(KEY, node.wallet("bob").address, 1)
+    node.mine()
+    assert node.wallet("bob").balance() == 20
+
+
+def test_follow_undoes_a_branch_and_continues_from_any_cursor(node: Node, client: BlockingClient) -> None:
+    one, two, three = node.mine(3)
+    events = client.follow(timeout_s=0)
+    assert steps(next(events) for _ in range(3)) == [("connected", each, each) for each in (one, two, three)]
+    node.reorg(depth=2)
+    new = [node.call("getblockhash", height) for height in range(2, node.tip.height + 1)]
+    expected = [("disconnected", three, two), ("disconnected", two, one), *[("connected", each, each) for each in new]]
+    assert steps(events) == expected
+    for done, (_, _, cursor) in enumerate(expected, 1):
+        assert steps(client.follow(cursor, timeout_s=0)) == expected[done:]
+
+    node.call("invalidateblock", new[-1])
+    assert steps(client.follow(new[-1], timeout_s=0))[0] == ("disconnected", new[-1], new[-2])
+
+
+def test_follow_undoes_nothing_on_a_node_that_is_behind(pychain_network: Any) -> None:
+    net = pychain_network(2)
+    net.partition([0], [1])
+    hashes = net[0].mine(2)
+    for each in hashes:
+        net[1].call("submitheader", net[0].call("getblockheader", each, False))
+    with BlockingClient.connect(url=net[1].url, login=net[1].login) as client:
+        assert list(client.follow(hashes[-1], timeout_s=0)) == []
+
+
+def test_an_unknown_cursor_is_an_error(node: Node, client: BlockingClient) -> None:
+    snapshot = node.snapshot()
+    [lost] = node.mine()
+    node.revert(snapshot)
+    for cursor in (lost, "17"):
+        with pytest.raises(CursorError, match=cursor):
+            next(client.follow(cursor))
+
+
+def test_a_wrong_login_is_raised_at_once(node: Node) -> None:
+    with BlockingClient.connect(url=node.url, login="nobody:nothing") as client:
+        for ask in (lambda: next(client.follow()), lambda: client.wait("00" * 32)):
+            with pytest.raises(UnauthorizedError):
+                ask()
+
+
+def test_a_restarted_node_is_found_again(tmp_path: Path) -> None:
+    datadir, seen = tmp_path / "node", []
+    with pytest.raises(UnreachableError, match="no node runs"):
+        BlockingClient.connect(datadir=datadir)
+    with Daemon(datadir, network="dev").wait_ready():
+        with pytest.raises(ConfigError, match="'dev', not on 'test'"):
+            BlockingClient.connect("test", datadir=datadir)
+        client = BlockingClient.connect(datadir=str(datadir))
+        before, address = client.endpoint, client.address(KEY)
+        events = client.follow(timeout_s=TIMEOUT_S)
+        follower = threading.Thread(target=lambda: seen.append(next(events)))
+        follower.start()
+    with pytest.raises(UnreachableError):
+        next(client.follow(timeout_s=0.05))
+    with pytest.raises(UnreachableError) as away:
+        client.pay(KEY, address, 1, timeout_s=10 * TIMEOUT_S)
+    assert away.value.txid is None
+    with Daemon(datadir, network="dev").wait_ready(), client:
+        txid = client.pay(KEY, address, 1)
+        client.call("generatetoaddress", 1, address)
+        follower.join(TIMEOUT_S)
+        assert [each.txid for each in seen[0].block.transfers] == [txid]
+        assert client.endpoint.password != before.password

@@ -1,0 +1,76 @@
+"""`open_wallet`: where it gets the key from, and how it fails."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pychain.wallet import WalletError, dev_key, open_wallet
+from pychain.wallet.keystore import COSTS, Keystore, OpenWallet
+from pychain.wallet.keystore.unlocked import lock, unlock
+from pychain.wallet.payment import Payment, sign_transfer
+
+MAIN, SPARE = dev_key(1), dev_key(2)
+
+
+@pytest.fixture(scope="module")
+def datadir(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A data directory with a wallet, at a path that is too long for a socket."""
+    directory = tmp_path_factory.mktemp("open") / ("long" * 30)
+    wallet = OpenWallet().with_imported("spare", SPARE).with_imported("main", MAIN)
+    cheapest = next(iter(COSTS.values()))
+    Keystore(directory / "wallets").create(
+        "default", "secret", wallet.with_watched("boss", dev_key(3).public_key), cheapest
+    )
+    return directory
+
+
+@pytest.fixture(autouse=True)
+def _no_password(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("PYCHAIN_PASSWORD", raising=False)
+
+
+def signed(signer: Any) -> bytes:
+    return sign_transfer(signer, bytes(32), 0, Payment(MAIN.public_key, 1)).raw
+
+
+def test_the_password_comes_from_the_argument_or_the_environment(
+    datadir: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert signed(open_wallet(datadir=str(datadir), password="secret")) == signed(MAIN)
+    monkeypatch.setenv("PYCHAIN_PASSWORD", "secret\n")
+    assert signed(open_wallet(datadir=datadir, account="spare")) == signed(SPARE)
+
+
+def test_an_agent_comes_between_them(datadir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    unlock(datadir / "wallets", "default", [MAIN], 300)
+    try:
+        monkeypatch.setenv("PYCHAIN_PASSWORD", "wrong")
+        monkeypatch.setattr(os, "chdir", lambda path: pytest.fail("other threads would see this"))
+        signer = open_wallet(datadir=datadir)
+        assert signed(signer) == signed(MAIN)
+        with pytest.raises(WalletError, match="wrong password"):
+            open_wallet(datadir=datadir, password="wrong")
+    finally:
+        lock(datadir / "wallets", "default")
+    with pytest.raises(WalletError, match="locked again"):
+        signed(signer)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ({}, "PYCHAIN_PASSWORD"),
+        ({"name": "other"}, "no wallet 'other'"),
+        ({"account": "other"}, "no account 'other'"),
+        ({"account": "boss"}, "no key"),
+        ({"network": "nowhere"}, "'nowhere' is unknown"),
+        ({"password": "\udc80"}, "password"),
+    ],
+)
+def test_every_failure_is_a_wallet_error(datadir: Path, arguments: dict[str, Any], message: str) -> None:
+    with pytest.raises(WalletError, match=message):
+        open_wallet(datadir=datadir, **arguments)
