@@ -39,7 +39,7 @@ def list_(context: Context) -> None:
         click.echo(context.add_options_to_hints("No connections; `pychain peers add HOST:PORT` makes one."))
         return
     rows = [
-        (
+        [
             peer.id,
             peer.addr,
             peer.connection_type,
@@ -49,11 +49,15 @@ def list_(context: Context) -> None:
             f"{peer.bytessent:,}",
             format_table_time(peer.conntime),
             peer.subver or peer.state,
-        )
+        ]
         for peer in peers
     ]
     numbers = ["id", "ping ms", "received", "sent"]
     columns = ["id", "address", "kind", "transport", "ping ms", "received", "sent", "since", "agent"]
+    if any(peer.member for peer in peers):
+        columns.insert(1, "member")
+        for row, peer in zip(rows, peers, strict=True):
+            row.insert(1, peer.member or "")
     print_table(columns, rows, right=numbers, spare=["received", "sent", "since", "transport"])
 
 

@@ -141,6 +141,7 @@ class Peer(Struct, frozen=True):
     subver: str | None = None
     startingheight: int | None = None
     timeoffset: int | None = None
+    member: str | None = None
 
 
 class MempoolInfo(Struct, frozen=True):

@@ -6,8 +6,11 @@ simulation digests.
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from pychain.base.deadlines import Deadlines
 from pychain.base.entropy import Entropy, Random
+from pychain.base.networks import PACKAGED_NETWORKS
 from pychain.base.time import Now, seconds
 from pychain.ledger.effort import Effort
 from pychain.ledger.ledger import Ledger
@@ -26,7 +29,7 @@ from pychain.node.libp2p.reachability import ReachabilityProbe
 from pychain.node.libp2p.relays import Relays
 from pychain.node.queries import Queries
 from pychain.node.request_handlers import RequestHandlers
-from pychain.node.tables import Tables
+from pychain.node.tables import Table, Tables
 from pychain.p2p import limits
 from pychain.p2p.addresses import AddressManager
 from pychain.p2p.advertised_addresses import AdvertisedAddresses
@@ -46,6 +49,7 @@ from pychain.p2p.peers import Peers
 from pychain.p2p.ping import PingManager
 from pychain.p2p.presence import PeerPresence
 from pychain.p2p.protocol import ChannelSelector, PeerProtocol
+from pychain.p2p.refusals import RefusalWarnings
 from pychain.p2p.relay import RelayManager
 from pychain.p2p.requests import RequestTracker
 from pychain.p2p.saved_addresses import KEY_BYTES
@@ -57,6 +61,10 @@ from pychain.p2p.transfer_announcer import TransferAnnouncer
 from pychain.p2p.transfer_gossip import TransferGossip
 from pychain.p2p.transfer_recovery import TransferRecovery, hello_value
 from pychain.p2p.upgrade_signalling import UpgradeSignalling, encode_upgrades
+
+if TYPE_CHECKING:
+    from pychain.p2p.membership.dialler import MemberDialler
+    from pychain.p2p.membership.roster import Roster
 
 
 class Parts:
@@ -71,6 +79,7 @@ class Parts:
         """The timers of managers whose `poll` only sends messages. They do not need a turn."""
         self.outbox = self.ledger.outbox
         self._make_peers()
+        self._make_dialler()
         self._make_transfer_relay()
         self._make_relay()
         self._make_protocol()
@@ -102,14 +111,17 @@ class Parts:
         self.external = ExternalAddress(peers, ours, config.external, learns=not config.proxied)
         self.external.on_change = self._on_external_address
         self.announcer: Announcer | None = None
-        self.handshake = Handshake(peers, self._entropy, ours)
+        self.roster: Roster | None = None
+        self.handshake = self._make_handshake(ours)
+        self.refusals = RefusalWarnings(self.outbox)
+        joined_at = None if config.membership is None or config.connect_only else config.membership.joined_at
         self.slots = SlotManager(
             peers,
             random,
             self.addresses,
             self.misbehaviour,
             nonce=self.handshake.nonce,
-            manual=config.connect,
+            manual=config.connect if joined_at is None else (*config.connect, joined_at),
             connect_only=config.connect_only,
             max_outbound=config.max_outbound,
             max_blocks_only=config.max_blocks_only,
@@ -127,6 +139,26 @@ class Parts:
         )
         self.ping = PingManager(peers, self._entropy, random, seconds(config.ping_interval_s))
         self.fees = FeeFilterManager(peers)
+
+    def _make_handshake(self, ours: LocalHello) -> Handshake:
+        """Create the handshake. On a closed network, also create the roster against which it checks peers."""
+        config = self._config
+        if config.membership is None:
+            return Handshake(self.peers, self._entropy, ours)
+        from pychain.p2p.membership.handshake import ClosedHandshake  # imported late, as open networks do not need it
+        from pychain.p2p.membership.roster import Roster
+
+        assert config.libp2p is None, "gossipsub would accept blocks from peers that have sent no hello"
+        self.roster = Roster(config.membership, config.rulebook.spec, self.peers, ours)
+        return ClosedHandshake(self.peers, self._entropy, ours, self.roster)
+
+    def _make_dialler(self) -> None:
+        """Create the part that finds a closed network's members again, unless only manual peers may be dialled."""
+        self.dialler: MemberDialler | None = None
+        if self.roster is not None and not self._config.connect_only:
+            from pychain.p2p.membership.dialler import MemberDialler
+
+            self.dialler = MemberDialler(self.roster, self.peers, self.slots)
 
     def _on_external_address(self, now: Now) -> None:
         """Log this node's new public addresses, and advertise them to libp2p peers."""
@@ -248,6 +280,10 @@ class Parts:
         ]
         if not config.mine_alone:
             managers.append(PeerPresence(self._on_peer_presence))
+        managers += [each for each in (self.roster, self.dialler) if each is not None]
+        # A packaged network cannot be closed, so a peer that claims otherwise must not cause a warning.
+        if self.roster is not None or config.rulebook.spec.name not in PACKAGED_NETWORKS:
+            managers.append(self.refusals)
         self.bridge: GossipBridge | None = None
         if config.libp2p is not None:
             self.bridge = self._make_bridge(config.libp2p)
@@ -274,11 +310,10 @@ class Parts:
         pace = Pace(config.rulebook.spec, config.mine_interval_s, self._random())
         effort = Effort(config.rulebook.spec.spacing_s, config.mine_load, mines_alone=config.mine_alone)
         self.mining = Mining(ledger, pace, config.mine_to, refreshes=config.refreshes_template, effort=effort)
-        self.tables = Tables(
-            ledger,
-            {"bans": self.misbehaviour, "anchors": self.slots.anchors},
-            {"addresses": self.addresses},
-        )
+        tables: dict[str, Table] = {"bans": self.misbehaviour, "anchors": self.slots.anchors}
+        if self.dialler is not None:
+            tables["members"] = self.dialler
+        self.tables = Tables(ledger, tables, {"addresses": self.addresses})
         # The seeds are not used where the operator has configured peers to connect to.
         names = () if config.connect or config.connect_only else config.seeds
         self.seeds = Seeds(names, self.addresses, self.slots, peers, outbox, self.deadlines, proxied=config.proxied)
@@ -293,6 +328,7 @@ class Parts:
             self.ping,
             peers,
             self.relays,
+            self.roster,
             proxied=config.proxied,
         )
         self.queries = Queries(
@@ -306,4 +342,6 @@ class Parts:
             self.external,
             self.relays,
             peers,
+            self.refusals,
+            self.roster,
         )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
@@ -23,6 +23,9 @@ from pychain.p2p.limits import MAX_BLOCKS_ONLY, MAX_OUTBOUND, PING_INTERVAL_NS
 from pychain.p2p.manager import ManagerFactory
 from pychain.p2p.messages import STANDARD, Codec
 from pychain.p2p.netaddress import NetAddress
+
+if TYPE_CHECKING:
+    from pychain.p2p.membership.roster import Membership
 
 AGENT: Final = f"/pychain:{__version__}/"
 """The default user agent that a node sends to its peers."""
@@ -82,6 +85,8 @@ class NodeConfig:
     defences: the defences against eclipse attacks. Only simulations switch any off.
     external: this node's public addresses. If empty, the node learns them from its peers, unless it is `proxied`.
     codec: encodes and decodes messages. It is replaced if `managers` add message types.
+    membership: the credentials and manifest of a closed network's node, or None on an open network. It needs a
+        `channel` that authenticates, and no `libp2p`.
     """
 
     rulebook: Rulebook
@@ -108,5 +113,6 @@ class NodeConfig:
     defences: Defences = ALL_DEFENCES
     external: tuple[NetAddress, ...] = ()
     codec: Codec = STANDARD
+    membership: Membership | None = None
     mine_load: float = 1.0
     mine_alone: bool = True

@@ -14,7 +14,7 @@ from pychain.ledger.jobs import (
     VerifyBlocks,
     VerifyTransfers,
 )
-from pychain.p2p.streams import Dial, HangUp, Resolve, Send
+from pychain.p2p.streams import Dial, HangUp, Resolve, SaveManifest, Send
 
 __all__ = [
     "Commit",
@@ -25,6 +25,7 @@ __all__ = [
     "ReadBlocks",
     "Reply",
     "Resolve",
+    "SaveManifest",
     "Send",
     "StartMining",
     "StopMining",
@@ -45,6 +46,7 @@ Effect = (
     | Dial
     | Resolve
     | HangUp
+    | SaveManifest
     | Commit
     | VerifyBlocks
     | VerifyTransfers

@@ -219,7 +219,7 @@ class Node:
         parts.seeds.start(now)
         parts.isolation.start(now)
         behind_relays = config.libp2p is not None and config.libp2p.connect
-        if not (config.connect or behind_relays or config.seeds or len(parts.addresses)):
+        if not (parts.slots.manual or behind_relays or config.seeds or len(parts.addresses)):
             text = "no peers are configured or known: add one with --connect or `pychain peers add HOST:PORT`"
             parts.outbox.publish(Notice("info", text))
 

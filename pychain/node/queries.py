@@ -7,7 +7,7 @@ transfers it has sent. The mempool follows the working tip, which may be slightl
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
 from msgspec import Struct
 
@@ -34,8 +34,12 @@ from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.network_warnings import NetworkWarnings
 from pychain.p2p.peer import Peer, Traffic
 from pychain.p2p.peers import Peers
+from pychain.p2p.refusals import RefusalWarnings
 from pychain.p2p.slots import SlotManager
 from pychain.p2p.sync import SyncManager
+
+if TYPE_CHECKING:
+    from pychain.p2p.membership.roster import Roster
 
 BranchStatus = Literal["active", "valid-fork", "valid-headers", "headers-only", "invalid"]
 
@@ -82,6 +86,8 @@ class Queries:
         external: ExternalAddress,
         relays: Relays | None,
         peers: Peers,
+        refusals: RefusalWarnings,
+        roster: Roster | None,
     ) -> None:
         self._ledger = ledger
         self._tree = ledger.tree
@@ -94,6 +100,8 @@ class Queries:
         self._external = external
         self._relays = relays
         self._peers = peers
+        self._refusals = refusals
+        self._roster = roster
         self.mempool: MempoolReader = ledger.mempool
         self.pending = ledger.transfers.pending
         """The mempool, together with the transfers that were submitted here and cannot be in the mempool at the moment.
@@ -197,8 +205,15 @@ class Queries:
 
     def warnings(self) -> list[str]:
         """Returns the current warnings for the operator about the chain and the connections, one line each."""
-        parts = (self._ledger.stored_rules, self._ledger.finality, self._sync, self._isolation)
-        return [line for part in parts for line in part.warnings()]
+        parts = (
+            self._ledger.stored_rules,
+            self._ledger.finality,
+            self._sync,
+            self._isolation,
+            self._refusals,
+            self._roster,
+        )
+        return [line for part in parts if part is not None for line in part.warnings()]
 
     def status(self, entry: Entry) -> BranchStatus:
         """Returns the status of a block, with the values of getchaintips."""
@@ -257,6 +272,20 @@ class Queries:
 
     def peers(self) -> Iterable[Peer]:
         return self._peers.all()
+
+    @property
+    def member(self) -> str | None:
+        """This node's member name, or None on an open network."""
+        return None if self._roster is None else self._roster.name
+
+    @property
+    def manifest_serial(self) -> int | None:
+        """The serial number of the newest manifest, or None on an open network."""
+        return None if self._roster is None else self._roster.manifest.serial
+
+    def member_of(self, peer_id: int) -> str | None:
+        """A peer's member name. Returns None on an open network, or if the peer has not been accepted."""
+        return None if self._roster is None else self._roster.members.get(peer_id)
 
     def received(self) -> Traffic:
         """Traffic from all peers since the start."""

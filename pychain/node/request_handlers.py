@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
+from pychain.base.errors import DecodeError
 from pychain.base.time import Now
 from pychain.consensus.rules import RuleError
 from pychain.ledger.ledger import Ledger
@@ -38,6 +39,7 @@ from pychain.node.requests import (
     SetNetworking,
     SubmitBlock,
     SubmitHeader,
+    SubmitManifest,
     SubmitTransfer,
     SubmitTransfers,
     TestTransfer,
@@ -50,6 +52,9 @@ from pychain.p2p.netaddress import NO_PROXY, AddressError
 from pychain.p2p.peers import Peers
 from pychain.p2p.ping import PingManager
 from pychain.p2p.slots import SlotManager
+
+if TYPE_CHECKING:
+    from pychain.p2p.membership.roster import Roster
 
 
 class RequestHandlers:
@@ -65,12 +70,14 @@ class RequestHandlers:
         ping: PingManager,
         peers: Peers,
         relays: Relays | None,
+        roster: Roster | None,
         *,
         proxied: bool,
     ) -> None:
         """`proxied`: peers are dialled through a proxy."""
         self._proxied = proxied
         self._relays = relays
+        self._roster = roster
         self._blocks = blocks
         self._transfers = ledger.transfers
         self._outbox = ledger.outbox
@@ -106,6 +113,7 @@ class RequestHandlers:
             ClearBans: self._clear_bans,
             PingPeers: self._ping_peers,
             SetNetworking: self._set_networking,
+            SubmitManifest: self._submit_manifest,
         }
 
     def dispatch(self, request_id: int, request: Request, now: Now) -> None:
@@ -203,6 +211,17 @@ class RequestHandlers:
 
     def _set_networking(self, request_id: int, request: SetNetworking, now: Now) -> None:
         self._slots.set_active(request.active)
+        self._reply(request_id, None)
+
+    def _submit_manifest(self, request_id: int, request: SubmitManifest, now: Now) -> None:
+        if self._roster is None:
+            self._reply(request_id, Refused("bad-manifest", "this network is open, so it has no manifest"))
+            return
+        try:
+            self._roster.submit(request.manifest)
+        except DecodeError as error:
+            self._reply(request_id, Refused("bad-manifest", str(error)))
+            return
         self._reply(request_id, None)
 
     def _add_peer(self, request_id: int, request: AddPeer, now: Now) -> None:

@@ -11,6 +11,7 @@ from pychain.chain.header import Header
 from pychain.ledger.jobs import Answer as Answer
 from pychain.ledger.jobs import Refused as Refused
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint
+from pychain.p2p.messages import Manifest
 from pychain.p2p.netaddress import NetAddress
 
 INCONCLUSIVE = "inconclusive"
@@ -176,6 +177,12 @@ class SetNetworking(Struct, frozen=True):
     active: bool
 
 
+class SubmitManifest(Struct, frozen=True):
+    """Submit a closed network's new manifest. Answer: None once it is stored, or `Refused` ("bad-manifest")."""
+
+    manifest: Manifest
+
+
 class DropTransfers(Struct, frozen=True):
     """Drop the pending transfers of up to `accounts` accounts, and all transfers on their way into the mempool.
 
@@ -215,6 +222,7 @@ Request = (
     | ClearBans
     | PingPeers
     | SetNetworking
+    | SubmitManifest
     | DropTransfers
     | DropTransfer
 )

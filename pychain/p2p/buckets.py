@@ -40,6 +40,7 @@ MESSAGE_RATES: Final[dict[int, Rate]] = {
     MessageType.PUSH_BLOCKS: limits.PUSH_BLOCKS_RATE,
     MessageType.OBSERVED: limits.OBSERVED_RATE,
     MessageType.APP_DIGESTS: limits.APP_DIGESTS_RATE,
+    MessageType.MANIFEST: limits.MANIFEST_RATE,
     MessageType.GET_MEMPOOL: limits.GET_MEMPOOL_RATE,
     MessageType.INV_ACK: limits.INV_ACK_RATE,
 }

@@ -1,6 +1,7 @@
 """The handshake: each side sends hello once, without waiting for the other.
 
-A peer is refused if it is on another chain, uses an old protocol, or is this node itself.
+A peer is refused if it is on another chain, uses an old protocol, or is this node itself. Closed networks
+extend this in `membership.handshake`.
 """
 
 from __future__ import annotations
@@ -70,13 +71,19 @@ class Handshake(Manager):
         """Send our hello on a newly established channel, and start the timeout for the peer's hello."""
         self._peers[peer.peer_id] = peer
         self._start_timer(peer, now.mono_ns + HELLO_TIMEOUT_NS)
-        # A peer without encryption gets only a goodbye, which is sent when its hello arrives.
-        if peer.is_outdated:
-            return
+        if self.sends_first(peer):
+            self.send_hello(peer, now)
+
+    def sends_first(self, peer: Peer) -> bool:
+        """Whether we send our hello before the peer's has arrived. A peer without encryption gets only a goodbye."""
+        return not peer.is_outdated
+
+    def send_hello(self, peer: Peer, now: Now) -> None:
+        """Send our hello, and record the chain work that it reports."""
         peer.hello_work = self.ours.tip_work
         self._wire.send(peer.peer_id, self._hello(peer, now))
 
-    def on_hello(self, peer: Peer, hello: Hello) -> bool:
+    def on_hello(self, peer: Peer, hello: Hello, now: Now) -> bool:
         """Check a peer's hello. Returns True if the peer is now ready, and False if it was refused and disconnected."""
         self._forget(peer)
         refusal = self._refusal(peer, hello)

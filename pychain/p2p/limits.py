@@ -123,6 +123,9 @@ MAX_APPS: Final = 32
 MAX_APP_NAME: Final = 32
 """The most applications of a node, each of which is a process, and the longest name of an application."""
 
+MAX_MANIFEST_BODY: Final = 256 * KIB
+"""The largest body of a manifest. It fits an `UNASKED_FRAME`, and holds a spec with about 2,000 allocations."""
+
 MAX_NAMED_VALUES: Final = 32
 MAX_VALUE_NAME: Final = 32
 """The most named values in hello, and the longest name. This leaves room for many versions within hello's frame."""
@@ -503,6 +506,9 @@ GET_HEADERS_RATE: Final = Rate(tokens=100, period_ns=seconds(1), burst=50)
 
 HEADERS_RATE: Final = Rate(tokens=100, period_ns=seconds(1), burst=5000)
 """Messages; the burst lets a dev network mine thousands of blocks in a row."""
+
+MANIFEST_RATE: Final = Rate(tokens=20, period_ns=seconds(1), burst=200)
+"""Each costs a signature check. An honest peer sends one for each change that the administrator makes."""
 
 GET_MEMPOOL_RATE: Final = Rate(tokens=1, period_ns=seconds(5), burst=20)
 """An honest peer sends at most one in `GET_MEMPOOL_INTERVAL_NS`. `REPLAY_RATE` bounds the work for them."""

@@ -33,10 +33,14 @@ Work: TypeAlias = Annotated[bytes, Meta(min_length=32, max_length=32)]
 RawHeader: TypeAlias = Annotated[bytes, Meta(min_length=limits.HEADER_BYTES, max_length=limits.HEADER_BYTES)]
 RawTransaction: TypeAlias = Annotated[bytes, Meta(min_length=1, max_length=limits.MAX_TX_BYTES)]
 Hashes: TypeAlias = Annotated[tuple[Hash, ...], Meta(max_length=limits.MAX_INV)]
+Signature: TypeAlias = Annotated[bytes, Meta(min_length=64, max_length=64)]
+"""An Ed25519 signature."""
 NamedValues: TypeAlias = Annotated[
     dict[Annotated[str, Meta(max_length=limits.MAX_VALUE_NAME)], Raw], Meta(max_length=limits.MAX_NAMED_VALUES)
 ]
 """Optional values by name. They stay encoded, so that a node can ignore the names that it does not know."""
+MEMBER_VALUE: Final = "member"
+"""The named value of hello that proves the membership in a closed network."""
 
 
 class MessageError(DecodeError):
@@ -66,7 +70,7 @@ class MessageType(IntEnum):
     PUSH_BLOCKS = 18
     OBSERVED = 19
     APP_DIGESTS = 20
-    # 21 is reserved.
+    MANIFEST = 21
     GET_MEMPOOL = 22
     INV_ACK = 23
 
@@ -101,6 +105,8 @@ class GoodbyeCode(StrEnum):
     SHUTTING_DOWN = "shutting_down"
     WRONG_IDENTITY = "wrong_identity"
     OTHER_RULES = "other_rules"
+    NOT_MEMBER = "not_member"
+    REVOKED = "revoked"
 
 
 class Fields(Struct, array_like=True, frozen=True):
@@ -264,6 +270,13 @@ class FeeFilter(Fields, frozen=True):
     """Base units per 1,000 bytes."""
 
 
+class Manifest(Fields, frozen=True):
+    """The signed manifest of a closed network, which `membership.manifest` verifies and decodes."""
+
+    body: Annotated[bytes, Meta(max_length=limits.MAX_MANIFEST_BODY)]
+    signature: Signature
+
+
 class GetMempool(Fields, frozen=True):
     """Asks the receiver to announce all transactions of its mempool again (BIP 35's mempool)."""
 
@@ -304,6 +317,7 @@ Message: TypeAlias = (
     | PushBlocks
     | Observed
     | AppDigests
+    | Manifest
     | GetMempool
     | InvAck
 )
@@ -329,6 +343,7 @@ _CLASSES: Final[dict[int, type[Fields]]] = {
     MessageType.PUSH_BLOCKS: PushBlocks,
     MessageType.OBSERVED: Observed,
     MessageType.APP_DIGESTS: AppDigests,
+    MessageType.MANIFEST: Manifest,
     MessageType.GET_MEMPOOL: GetMempool,
     MessageType.INV_ACK: InvAck,
 }

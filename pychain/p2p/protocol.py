@@ -198,7 +198,7 @@ class PeerProtocol:
 
         If it is accepted and the peer gets a slot, notify all managers and publish `PeerUp`.
         """
-        if not self._handshake.on_hello(peer, hello):
+        if not self._handshake.on_hello(peer, hello, now):
             self._network_warnings.on_hello_refused(peer, hello, now)
             return
         if not self._slots.admit(peer, now):

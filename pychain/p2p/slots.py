@@ -153,6 +153,11 @@ class SlotManager(Manager):
         """Whether connections are made and accepted at all."""
         return self._active
 
+    @property
+    def has_free_slot(self) -> bool:
+        """Whether an automatic outbound slot is neither filled nor being dialled."""
+        return self._free_slot() is not None
+
     def set_active(self, active: bool) -> None:
         """Switch networking on or off. Switching it off disconnects all peers, and refuses new connections."""
         self._active = active

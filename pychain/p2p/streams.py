@@ -1,10 +1,11 @@
-"""The effects by which the peer protocol asks the runtime for network I/O, and the inputs that report the results."""
+"""The effects by which the peer protocol asks the runtime for I/O, and the inputs that report the results."""
 
 from __future__ import annotations
 
 from msgspec import Struct
 
 from pychain.p2p.endpoint import Endpoint
+from pychain.p2p.messages import Manifest
 from pychain.p2p.netaddress import NetAddress
 
 
@@ -105,6 +106,12 @@ class PeerClosed(Struct, frozen=True):
 
     peer: int
     reason: str
+
+
+class SaveManifest(Struct, frozen=True):
+    """Effect: store a closed network's new manifest durably, before the next effect. The next start must use it."""
+
+    manifest: Manifest
 
 
 class PeerUp(Struct, frozen=True, gc=False):

@@ -22,7 +22,7 @@ from pychain.ledger.ledger import Ledger
 from pychain.ledger.outcomes import Outcomes
 from pychain.p2p.limits import HASH_BYTES
 from pychain.p2p.manager import Manager
-from pychain.p2p.messages import GoodbyeCode, Hello
+from pychain.p2p.messages import MEMBER_VALUE, GoodbyeCode, Hello
 from pychain.p2p.peer import Peer
 from pychain.p2p.peers import Peers
 from pychain.p2p.timers import Timers
@@ -123,6 +123,9 @@ class UpgradeSignalling(Manager):
     def peer_ready(self, peer: Peer, now: Now) -> None:
         """Compare a new peer's upgrades with ours, replacing what was remembered from its earlier connections."""
         assert peer.hello is not None
+        # `pychain network join` has no chain yet, so it must not be reported as a node that lacks our upgrades.
+        if MEMBER_VALUE in peer.hello.named and not any(peer.hello.tip_work):
+            return
         for peer_id in [peer_id for peer_id, other in self._gone.items() if other.is_same_node(peer)]:
             self._forget(peer_id)
         difference = self._compare(peer.hello)

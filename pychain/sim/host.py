@@ -19,6 +19,8 @@ from operator import attrgetter
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, get_args
 
+from msgspec import structs
+
 from pychain import native
 from pychain.base.deadlines import NEVER
 from pychain.base.entropy import exponential
@@ -42,6 +44,7 @@ from pychain.node.effects import (
     ReadBlocks,
     Reply,
     Resolve,
+    SaveManifest,
     Send,
     StartMining,
     StopMining,
@@ -225,6 +228,7 @@ class Host:
             Dial: self._dial,
             Resolve: lambda effect: world.resolve(self, effect.name, effect.port),
             HangUp: lambda effect: world.hang_up(self, effect.peer, effect.reason),
+            SaveManifest: self._save_manifest,
             Commit: self._commit,
             VerifyBlocks: self._verify_blocks,
             VerifyTransfers: self._verify_transfers,
@@ -326,6 +330,12 @@ class Host:
             self.later(0, lambda: self.feed(DialFailed(dial.endpoint, "the other side dials")))
         else:
             self._world.dial(self, dial.endpoint)
+
+    def _save_manifest(self, effect: SaveManifest) -> None:
+        """Keep a closed network's new manifest for the node's next start."""
+        membership = self._config.membership
+        assert membership is not None
+        self._config = replace(self._config, membership=structs.replace(membership, manifest=effect.manifest))
 
     # --- start and stop
 

@@ -43,6 +43,7 @@ TYPES = {
     "push_blocks": 18,
     "observed": 19,
     "app_digests": 20,
+    "manifest": 21,
     "get_mempool": 22,
     "inv_ack": 23,
 }

@@ -32,6 +32,7 @@ STALE_BRANCH, LEFT_BRANCH = 20, 40
 
 CHANGE = {
     "submitheader",
+    "submitmanifest",
     "pruneblockchain",
     "preciousblock",
     "clearbanned",

@@ -263,6 +263,7 @@ WELL_FORMED: dict[str, bytes] = {
     "fee_filter": puppet.message("fee_filter", 0),
     "push_blocks": puppet.message("push_blocks", True),
     "app_digests": puppet.message("app_digests", []),
+    "manifest": puppet.message("manifest", b"", bytes(64)),
     "get_mempool": puppet.message("get_mempool"),
     "inv_ack": puppet.message("inv_ack", 1),
     "observed": puppet.message("observed", "/ip4/192.0.2.1/tcp/1"),

@@ -54,6 +54,7 @@ every_message: st.SearchStrategy[Message] = st.one_of(
     st.builds(messages.GetBlockTxs, block=hash32, positions=st.lists(u32, min_size=1, max_size=5).map(tuple)),
     st.builds(messages.BlockTxs, block=hash32, transactions=st.lists(raws, max_size=3).map(tuple)),
     st.builds(messages.PushBlocks, on=st.booleans()),
+    st.builds(messages.Manifest, body=st.binary(max_size=64), signature=st.binary(min_size=64, max_size=64)),
     st.builds(messages.GetMempool),
     st.builds(
         messages.AppDigests,

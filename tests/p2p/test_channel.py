@@ -110,7 +110,7 @@ class End:
         for message in self.peer.receive(plaintext):
             self.got.append(message)
             if isinstance(message, Hello):
-                self.handshake.on_hello(self.peer, message)
+                self.handshake.on_hello(self.peer, message, at(0))
 
     def take_sent(self) -> bytes:
         taken, self.sent = self.sent, b""

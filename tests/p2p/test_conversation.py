@@ -111,7 +111,7 @@ class Talker:
                     handler(peer, message, self.now)
 
     def on_hello(self, peer: Peer, hello: messages.Hello, now: Now) -> None:
-        if self.handshake.on_hello(peer, hello) and self.slots.admit(peer, now):
+        if self.handshake.on_hello(peer, hello, now) and self.slots.admit(peer, now):
             for manager in self.managers:
                 manager.peer_ready(peer, now)
 

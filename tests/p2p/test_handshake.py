@@ -54,7 +54,7 @@ def test_hello_goes_out_at_once_and_says_who_we_are(wire: RecordingWire, handsha
 def test_a_fitting_hello_makes_the_peer_ready(wire: RecordingWire, handshake: Handshake) -> None:
     peer = make_peer(1, secured=False, wire=wire)
     secure(handshake, peer, 0)
-    assert handshake.on_hello(peer, make_hello(nonce=3))
+    assert handshake.on_hello(peer, make_hello(nonce=3), at(0))
     assert peer.state is PeerState.READY
     assert peer.hello == make_hello(nonce=3)
     assert handshake.deadline() is None
@@ -72,7 +72,7 @@ def test_refusals_name_the_reason(wire: RecordingWire, handshake: Handshake) -> 
     for peer_id, (hello, code, words) in enumerate(refused):
         peer = make_peer(peer_id, secured=False, wire=wire)
         secure(handshake, peer, 0)
-        assert not handshake.on_hello(peer, hello)
+        assert not handshake.on_hello(peer, hello, at(0))
         assert peer.state is PeerState.CLOSING
         assert peer.goodbye_sent is not None
         assert peer.goodbye_sent.code == code
@@ -82,7 +82,7 @@ def test_refusals_name_the_reason(wire: RecordingWire, handshake: Handshake) -> 
 def test_a_newer_protocol_is_welcome(wire: RecordingWire, handshake: Handshake) -> None:
     peer = make_peer(1, secured=False, wire=wire)
     secure(handshake, peer, 0)
-    assert handshake.on_hello(peer, make_hello(protocol=2**32 - 1))
+    assert handshake.on_hello(peer, make_hello(protocol=2**32 - 1), at(0))
 
 
 def test_silence_ends_the_connection_after_ten_seconds(wire: RecordingWire, handshake: Handshake) -> None:

@@ -223,7 +223,7 @@ class WatchedHandshake(Watched):
     def on_hello(self, number: int) -> None:
         peer = self.peer(number)
         if peer is not None and peer.can_be_sent_to and peer.hello is None:
-            self.handshake.on_hello(peer, make_hello(protocol=number % 2))
+            self.handshake.on_hello(peer, make_hello(protocol=number % 2), self.now)
 
 
 class WatchedSlots(Watched):

@@ -49,6 +49,7 @@ EXAMPLES: Final[dict[str, Message]] = {
     "push_blocks": messages.PushBlocks(on=True),
     "observed": messages.Observed("/ip4/192.0.2.1/tcp/50000"),
     "app_digests": messages.AppDigests((messages.AppDigest("ballot", OBJECT, bytes(range(0x60, 0x80))),)),
+    "manifest": messages.Manifest(bytes.fromhex("9307a090"), bytes(64)),
     "get_mempool": messages.GetMempool(),
     "inv_ack": messages.InvAck(3000),
 }

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+from binascii import unhexlify
 from typing import Annotated, Literal, get_args
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from pychain import __version__
 from pychain.api.context import Context
 from pychain.api.errors import Code, RpcError, raise_if_refused
 from pychain.api.method import Group
-from pychain.api.types import Bytes, Count, FeeRate, UnixTime, Warnings
+from pychain.api.types import Bytes, Count, FeeRate, Hex, UnixTime, Warnings
 from pychain.api.views.peers import AddressNetwork, PeerId, PeerView, network_of, peer_view, time_offset
 from pychain.base.entropy import Random
 from pychain.node.requests import (
@@ -23,11 +24,13 @@ from pychain.node.requests import (
     RemovePeer,
     Request,
     SetNetworking,
+    SubmitManifest,
     TryPeer,
 )
 from pychain.p2p.address_table import AddressInfo
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint, is_relayed
 from pychain.p2p.limits import DEFAULT_BAN_S, PROTOCOL_VERSION
+from pychain.p2p.messages import Manifest
 from pychain.p2p.netaddress import AddressError
 from pychain.p2p.peer import Peer
 
@@ -85,6 +88,8 @@ class NetworkInfo(Struct, kw_only=True):
     knownaddresses: Annotated[int, Meta(description="the number of known peer addresses")]
     relayfee: FeeRate
     incrementalfee: FeeRate
+    member: Annotated[str, Meta(description="this node's member name, on a closed network")] | UnsetType = UNSET
+    manifest_serial: Annotated[int, Meta(description="the serial of a closed network's manifest")] | UnsetType = UNSET
     warnings: Warnings
 
 
@@ -156,6 +161,8 @@ def getnetworkinfo(context: Context) -> NetworkInfo:
         knownaddresses=queries.known_addresses(),
         relayfee=queries.mempool.limits.relay_fee,
         incrementalfee=queries.mempool.limits.relay_fee,
+        member=queries.member or UNSET,
+        manifest_serial=UNSET if queries.manifest_serial is None else queries.manifest_serial,
         warnings="; ".join(context.warnings()),
     )
 
@@ -171,6 +178,22 @@ async def setnetworkactive(context: Context, state: bool) -> bool:
     """Turns peer-to-peer networking on or off, and returns the new state."""
     await context.ask(SetNetworking(state))
     return context.queries.networking
+
+
+@group.method(
+    errors={Code.INVALID_PARAMETER: "the manifest is invalid or not newer than the node's, or the network is open"},
+    example=("93ce6b49d200a090", "00" * 64),
+)
+async def submitmanifest(context: Context, body: Hex, signature: Hex) -> None:
+    """Submits a closed network's new manifest. The node stores it, disconnects revoked members and forwards it.
+
+    `pychain network revoke` and `pychain network publish` sign a manifest and call this method.
+    """
+    try:
+        manifest = Manifest(unhexlify(body), unhexlify(signature))
+    except ValueError:
+        raise RpcError(Code.INVALID_PARAMETER, "body and signature must be an even number of hex digits") from None
+    raise_if_refused(await context.ask(SubmitManifest(manifest)), {"bad-manifest": Code.INVALID_PARAMETER})
 
 
 @group.method()

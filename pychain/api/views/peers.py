@@ -49,6 +49,7 @@ class PeerView(Struct, kw_only=True):
     listens_on: str | UnsetType = UNSET
     multiaddr: str
     peerid: Annotated[str, Meta(description="the peer's authenticated libp2p id")] | UnsetType = UNSET
+    member: Annotated[str, Meta(description="the peer's member name, on a closed network")] | UnsetType = UNSET
     transport: Annotated[str, Meta(description="the encryption: noise, libp2p, or plain if there is none")]
     protocols: Annotated[list[str], Meta(description="the protocols that a libp2p peer advertises")] | UnsetType = UNSET
 
@@ -86,6 +87,7 @@ def peer_view(peer: Peer, queries: Queries, now: Now) -> PeerView:
         relaytxes=peer.role.relays,
         multiaddr=str(peer.multiaddr),
         peerid=peer.identity or UNSET,
+        member=queries.member_of(peer.peer_id) or UNSET,
         transport=peer.channel.transport,
         protocols=[printable(name) for name in peer.channel.protocols] or UNSET,
         inbound=peer.inbound,

@@ -1,0 +1,17 @@
+"""Closed networks: a node accepts only peers that prove their membership in `hello`. Consensus does not change.
+
+The administrator's network key signs a certificate for each member, and a manifest with the chain spec and the
+revocation list. A node needs no list of members, because it can verify any certificate with the public network key.
+
+| module | job |
+|---|---|
+| `certificates` | keys, certificates, and the proof of membership in `hello` |
+| `invitation` | the text that carries a certificate to a new member |
+| `manifest` | signing and verifying manifests |
+| `handshake` | the exchange of `hello` between members |
+| `roster` | the current manifest, the names of connected members, and the relay of new manifests |
+| `dialler` | finding the other members again after a long time apart |
+| `joining` | the connection on which a new member fetches the manifest |
+
+docs/wire.md specifies the bytes. A node of an open network does not import this package.
+"""

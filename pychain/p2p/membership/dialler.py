@@ -1,0 +1,90 @@
+"""Keeps the addresses of the members that this node has met, and dials them while it lacks peers.
+
+The address table backs off for up to an hour and forgets an address after ten failures. A laptop that spends the night
+at home would therefore know nobody in the morning.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+from msgspec import Meta, msgpack
+
+from pychain.base.rolling import drop_oldest
+from pychain.base.time import Now, seconds
+from pychain.p2p import saved
+from pychain.p2p.endpoint import Endpoint
+from pychain.p2p.limits import MAX_ADDRESS_TEXT
+from pychain.p2p.manager import Manager
+from pychain.p2p.membership.certificates import MemberName
+from pychain.p2p.membership.roster import Roster
+from pychain.p2p.netaddress import NetAddress
+from pychain.p2p.peer import Peer
+from pychain.p2p.peers import Peers
+from pychain.p2p.slots import SlotManager
+
+MAX_MEMBER_ADDRESSES: Final = 512
+"""The most addresses that are kept. Beyond that, the address that was met least recently is dropped."""
+STEP_NS: Final = seconds(5)
+STEPS: Final = 10
+"""Each step dials a tenth of the addresses. So each is dialled every 50 s, and the dials do not come all at once."""
+
+_MAGIC: Final = b"pychain member addresses 1\n"
+_Address = Annotated[str, Meta(max_length=MAX_ADDRESS_TEXT)]
+_DECODER: Final = msgpack.Decoder(Annotated[dict[_Address, MemberName], Meta(max_length=MAX_MEMBER_ADDRESSES)])
+
+
+class MemberDialler(Manager):
+    """Dials the known members in turn, while this node has no peer or a free outbound slot."""
+
+    def __init__(self, roster: Roster, peers: Peers, slots: SlotManager) -> None:
+        self._roster = roster
+        self._peers = peers
+        self._slots = slots
+        self._names: dict[NetAddress, str] = {}
+        """The member that was last met at each address, least recently met first."""
+        self._step = 0
+        self._step_ns: int | None = None
+
+    def peer_ready(self, peer: Peer, now: Now) -> None:
+        """Remember where a member listens."""
+        address = peer.listen_address
+        if address is not None:
+            self._names.pop(address, None)
+            self._names[address] = self._roster.members[peer.peer_id]
+            drop_oldest(self._names, keep=MAX_MEMBER_ADDRESSES)
+            self._start(now.mono_ns + STEP_NS)
+
+    def _start(self, at_ns: int) -> None:
+        if self._step_ns is None:
+            self._step_ns = at_ns
+            self.wake(at_ns)
+
+    def poll(self, now: Now) -> None:
+        """Dial the addresses of the next step, if it is due."""
+        if self._step_ns is None or now.mono_ns < self._step_ns:
+            return
+        self._step_ns = now.mono_ns + STEP_NS
+        self._step = (self._step + 1) % STEPS
+        # One peer is not enough to stop, or the members would find each other in pairs that never merge.
+        if self._roster.members and not self._slots.has_free_slot:
+            return
+        connected = {peer.listen_address: None for peer in self._peers.all()}
+        for address, name in list(self._names.items())[self._step :: STEPS]:
+            if address not in connected and name not in self._roster.manifest.revoked:
+                self._slots.dial_once(Endpoint(address))
+
+    def deadline(self) -> int | None:
+        return self._step_ns
+
+    def dump(self) -> bytes:
+        """Serialise the addresses for storage."""
+        return saved.dump(_MAGIC, {str(address): name for address, name in self._names.items()})
+
+    def load(self, data: bytes) -> None:
+        """Add the addresses that `dump` serialised. Raises `DecodeError`, and changes nothing, if they are damaged."""
+        stored = {NetAddress.parse(text): name for text, name in saved.load(_MAGIC, data, _DECODER).items()}
+        self._names = stored | self._names
+        drop_oldest(self._names, keep=MAX_MEMBER_ADDRESSES)
+        if self._names:
+            self._start(at_ns=0)
