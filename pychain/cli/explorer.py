@@ -9,6 +9,7 @@ import click
 
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_result
+from pychain.client.endpoint import remote_url_of
 from pychain.system.streams import is_terminal
 
 
@@ -26,7 +27,9 @@ def command(context: Context, wanted: bool | None) -> None:
         pychain explorer --no-open --network dev
     """
     url = context.endpoint().url
-    print_result(context, {"explorer": url}, url)
+    remote = remote_url_of(context.datadir)
+    text = url if remote is None else f"{url}\nfrom other machines: {remote}"
+    print_result(context, {"explorer": url, "remote": remote}, text)
     if (is_desktop() and is_terminal(sys.stdout)) if wanted is None else wanted:
         import webbrowser
 

@@ -2,13 +2,21 @@
 
 from __future__ import annotations
 
+import os
+
 import click
 
 from pychain.chain.address import encode_address
+from pychain.chain.spec import ChainSpec
 from pychain.cli.arguments import to_base_units
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import coins, print_result
+from pychain.cli.payments import require_same_chain
 from pychain.cli.recipients import complete_recipients, parse_recipient
+from pychain.client import Client
+from pychain.wallet.errors import WalletError
+from pychain.wallet.keys import PrivateKey
+from pychain.wallet.keystore.faucet import FAUCET_FILE, read_faucet_key
 
 
 @click.command("faucet")
@@ -17,20 +25,41 @@ from pychain.cli.recipients import complete_recipients, parse_recipient
 @common_options
 @pass_context
 def command(context: Context, recipient: str, amount: int) -> None:
-    """Get coins on a development network.
+    """Pay coins from the faucet of a private or a development network.
 
-    Pays COINS (default: 100) to ADDRESS from a funded key. The default network is dev.
+    Pays COINS (default: 100) to ADDRESS. The default network is dev.
 
     \b
         pychain faucet dpyc1...
-        pychain faucet dpyc1... 2.5
+        pychain faucet officenet1... 2.5 --network office
 
-    If the node is not mining, a block with the payment is mined at once.
+    On a private network, this works where the network was created, because it pays from faucet.key in the data
+    directory. On a development network it pays from a funded key, and a node that is not mining mines a block at once.
     """
-    context.require_dev("the faucet is", "ask someone to pay to your `pychain wallet address`")
+    context.prefer_dev()
+    key_file = context.datadir / FAUCET_FILE
+    has_key = os.path.lexists(key_file)
+    if not has_key:
+        context.require_dev(
+            f"without a {FAUCET_FILE}, the faucet is",
+            "ask the network's administrator to run it, or someone with coins to use `pychain wallet send`",
+        )
     address = encode_address(context.spec.hrp, parse_recipient(context, recipient))
-    sent = context.query_node(lambda node: node.call("dev_fund", address, amount, timeout_s=None))
+    if has_key:
+        key = read_faucet_key(key_file)
+        sent = {"txid": context.query_node(lambda node: _pay(node, context.spec, key, address, amount)), "mined": False}
+    else:
+        sent = context.query_node(lambda node: node.call("dev_fund", address, amount, timeout_s=None))
     summary = f"sent {coins(amount)} coins" + ("" if sent["mined"] else ", which the next block will confirm")
     print_result(
         context, {"txid": sent["txid"], "amount": amount, "mined": sent["mined"]}, f"{summary}: {sent['txid']}"
     )
+
+
+async def _pay(node: Client, spec: ChainSpec, key: PrivateKey, address: str, amount: int) -> str:
+    """Pay from the faucet's key, and return the txid. Several commands may do this at the same time."""
+    await require_same_chain(node, spec)
+    available = (await node.account(encode_address(spec.hrp, key.public_key))).available
+    if amount > available:
+        raise WalletError(f"the faucet cannot pay {coins(amount)} coins, because it has only {coins(available)} left")
+    return await node.pay(key, address, amount)

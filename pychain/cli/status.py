@@ -11,6 +11,7 @@ from pychain.base.text import format_hash_rate, format_span
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_facts, print_json
 from pychain.client import Client
+from pychain.client.endpoint import remote_url_of
 from pychain.client.results import ChainInfo, Connections, MempoolInfo, MiningInfo
 
 
@@ -30,10 +31,12 @@ def command(context: Context) -> None:
 
     chain, network, mining, mempool = context.query_node(ask)
     warnings = "; ".join(filter(None, [context.outdated_node_warning(), chain.warnings]))
-    explorer = context.endpoint().url
+    explorer, remote = context.endpoint().url, remote_url_of(context.datadir)
     if context.json:
         facts = _status_json(chain, network, mining, mempool)
-        print_json(facts | {"warnings": warnings, "explorer": explorer, "datadir": str(context.datadir)})
+        print_json(
+            facts | {"warnings": warnings, "explorer": explorer, "remote": remote, "datadir": str(context.datadir)}
+        )
     else:
         age = max(0, int(time.time()) - chain.time)
         print_facts(
@@ -42,9 +45,9 @@ def command(context: Context) -> None:
                 ("height", f"{chain.blocks:,}, last block {format_span(age)} ago"),
                 ("sync", describe_sync(chain)),
                 ("peers", f"{network.connections_out} out, {network.connections_in} in"),
-                ("mining", _describe_mining(mining)),
+                ("mining", _describe_mining(mining, network)),
                 ("mempool", f"{mempool.size:,} transfers, {mempool.bytes:,} bytes"),
-                ("explorer", explorer),
+                ("explorer", explorer if remote is None else f"{explorer}, from other machines {remote}"),
                 ("warnings", warnings or "none"),
             ]
         )
@@ -58,9 +61,11 @@ def describe_sync(chain: ChainInfo) -> str:
     return f"{chain.verificationprogress:.2%}, block {chain.blocks:,} of {chain.headers:,}{left}"
 
 
-def _describe_mining(mining: MiningInfo) -> str:
+def _describe_mining(mining: MiningInfo, network: Connections) -> str:
     if mining.miningaddress is None:
         return "off"
+    if not mining.mining and not network.connections:
+        return f"paused, with no peer; to {mining.miningaddress}"
     how = format_hash_rate(mining.hashespersec) if mining.threads else "by other programs"
     return f"{how}, to {mining.miningaddress}"
 

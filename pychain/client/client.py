@@ -258,15 +258,23 @@ class Client:
         return await self.call("getaccount", address, result=Account)
 
     async def account_history(
-        self, address: str, count: int = 100, before: str | None = None, *, include_pending: bool = False
+        self,
+        address: str,
+        count: int = 100,
+        before: str | None = None,
+        *,
+        include_pending: bool = False,
+        include_allocation: bool = False,
     ) -> list[HistoryEntry]:
         """Returns up to `count` of an account's transactions in the active chain, newest first.
 
         before: the last txid of the previous page, to get the next page.
         include_pending: if True, the first page starts with the account's pending transfers, in addition to `count`.
+        include_allocation: if True, the last page ends with the account's genesis allocation, if it has one.
         """
-        pending = [True] if include_pending else []  # Nodes older than 0.3 reject this parameter.
-        return await self.call("getaccounthistory", address, count, before, *pending, result=list[HistoryEntry])
+        # Older nodes reject these parameters, so only those that are needed are sent.
+        flags = [include_pending, True] if include_allocation else [True] if include_pending else []
+        return await self.call("getaccounthistory", address, count, before, *flags, result=list[HistoryEntry])
 
     async def account_pending(self, address: str) -> list[PendingPayment]:
         """Returns the pending transfers that an account has sent, in sequence order."""

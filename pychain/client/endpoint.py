@@ -81,6 +81,7 @@ class _Ready(msgspec.Struct):
     version: str = ""
     network: str = ""
     stratum: str | None = None
+    api_remote: str | None = None
 
 
 def endpoint_of(datadir: Path) -> Endpoint:
@@ -127,6 +128,14 @@ def stratum_of(datadir: Path) -> str:
     if stratum is None:
         raise UnreachableError(f"the node in {datadir} serves no miners. Restart it with `--stratum-port`")
     return stratum
+
+
+def remote_url_of(datadir: Path) -> str | None:
+    """Returns the URL at which other machines reach the API of the node that runs in `datadir`, or None if they cannot.
+
+    Raises UnreachableError if no node runs there.
+    """
+    return _read_ready_file(datadir).api_remote
 
 
 def network_of(datadir: Path) -> str | None:

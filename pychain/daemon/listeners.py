@@ -3,15 +3,24 @@
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 import socket
-from collections.abc import Sequence
+import struct
+import sys
+from collections.abc import Iterator, Sequence
 
 BACKLOG = 128
 """The listen backlog."""
 PORT_TRIES = 16
 """How often port 0 is tried, because a port that is free on the first host may be taken on another."""
 _IPV6_ANY = "::"
+_GET_FLAGS, _GET_ADDRESS = (0xC0206911, 0xC0206921) if sys.platform == "darwin" else (0x8913, 0x8915)
+"""The ioctl requests SIOCGIFFLAGS and SIOCGIFADDR. See netdevice(7)."""
+_FLAGS_AT, _ADDRESS_AT = 16, 20
+"""The offsets of their results in a `struct ifreq`."""
+_LOOPBACK, _RUNNING = 0x8, 0x40
+"""The flags IFF_LOOPBACK and IFF_RUNNING."""
 
 
 def bind_listeners(hosts: Sequence[str], port: int) -> list[socket.socket]:
@@ -28,6 +37,31 @@ def bind_listeners(hosts: Sequence[str], port: int) -> list[socket.socket]:
             if error.errno != errno.EADDRINUSE or attempt == last:
                 raise
     raise AssertionError("unreachable")
+
+
+def reachable_host(every: str) -> str | None:
+    """Return an IP address at which other machines reach this one, or None if it has none.
+
+    Unlike `outward_host`, this also finds an IPv4 address in a network without a router, such as laptops on a switch.
+
+    every: the wildcard of the address family, `0.0.0.0` or `::`.
+    """
+    host = outward_host(every)
+    return host if host is not None or every == _IPV6_ANY else next(_interface_hosts(), None)
+
+
+def _interface_hosts() -> Iterator[str]:
+    """Yield the IPv4 address of each network interface that has a link, except loopback."""
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+        for _, name in socket.if_nameindex():
+            request = struct.pack("40s", os.fsencode(name))
+            try:
+                (flags,) = struct.unpack_from("H", fcntl.ioctl(probe, _GET_FLAGS, request), _FLAGS_AT)
+                address = fcntl.ioctl(probe, _GET_ADDRESS, request)[_ADDRESS_AT : _ADDRESS_AT + 4]
+            except OSError:  # the interface has no IPv4 address
+                continue
+            if flags & _RUNNING and not flags & _LOOPBACK:
+                yield socket.inet_ntoa(address)
 
 
 def outward_host(every: str) -> str | None:

@@ -16,7 +16,7 @@ from pychain.api.http.message import App
 from pychain.api.http.router import Router
 from pychain.api.http.server import MAX_CONNECTIONS, HttpServer
 from pychain.api.site import FILES, routes
-from pychain.daemon.listeners import outward_host
+from pychain.daemon.listeners import reachable_host
 from pychain.daemon.settings import COOKIE_USER, Settings
 from pychain.p2p.netaddress import NetAddress
 
@@ -62,7 +62,7 @@ class ApiServer:
 def remote_url(listener: socket.socket) -> str | None:
     """Return the API's URL for other machines, or None if it listens on loopback or this machine has no address."""
     bound, port = listener.getsockname()[:2]
-    host = outward_host(bound) if ip_address(bound).is_unspecified else bound
+    host = reachable_host(bound) if ip_address(bound).is_unspecified else bound
     if host is None or ip_address(host).is_loopback:
         return None
     return f"http://{NetAddress.observed(host, port).host_port}/"

@@ -14,10 +14,9 @@ from pathlib import Path
 
 import msgspec
 
-from pychain.chain.spec import MAX_SPEC_BYTES, PACKAGED_NETWORKS
 from pychain.devnet.errors import DevnetError
+from pychain.system.networks import find_network
 from pychain.system.processes import STOP_ON_EOF
-from pychain.system.reading import read_text
 
 HELP_TIMEOUT_S = 60.0
 """The timeout for printing the help, which takes half a second on an idle machine."""
@@ -83,10 +82,9 @@ def write_plain_spec(network: str, file: Path) -> None:
 
     The genesis block stays the same.
     """
-    if network in PACKAGED_NETWORKS:
+    text = find_network(network).spec_text
+    if text is None:
         text = (files("pychain.chain") / "networks" / f"{network}.toml").read_text("utf-8")
-    else:
-        text = read_text(network, MAX_SPEC_BYTES)
     # An explicit `plain` setting is kept. Otherwise it is added to the [node] table, which is created if necessary.
     if re.search(r"(?m)^\s*plain\s*=", text) is None:
         text, found = re.subn(r"(?m)^\s*\[node\].*$", r"\g<0>\nplain = true", text, count=1)

@@ -103,7 +103,7 @@ def test_the_explorer_s_address(shell: Shell, node: Daemon, monkeypatch: pytest.
     url = f"{node.ready['api']}/"
     assert shell.ok("explorer").out == f"{url}\n"
     assert opened == [], "in a pipe it is only printed"
-    assert shell.ok("explorer", "--open", "--json").json == {"explorer": url}
+    assert shell.ok("explorer", "--open", "--json").json == {"explorer": url, "remote": None}
     assert opened == [url]
     monkeypatch.setenv("DISPLAY", ":0")
     assert explorer.is_desktop()

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import json
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from pychain.chain.address import encode_address
 from pychain.daemon.new_network import new_network
 from pychain.system.networks import data_directory
+from pychain.wallet.keys import dev_key
 from tests.cli.payer import PASSWORD
 from tests.cli.run import Shell
 from tests.daemon.process import Daemon
@@ -52,3 +56,49 @@ def test_a_network_is_known_by_its_name_and_by_its_directory(shell: Shell, offic
     with Daemon(office.datadir, network=str(tmp_path / "other.toml")) as refused:
         assert refused.wait() != 0
     assert (office.datadir / "spec.toml").read_text() == (tmp_path / "office.toml").read_text()
+
+
+def test_the_faucet_pays_a_class_without_waiting_for_a_block(shell: Shell, office: Daemon) -> None:
+    pupils = [encode_address("officenet", dev_key(number).public_key) for number in range(10)]
+    paid = [shell.ok("faucet", each, "2.5", "--network", "office", "--json").json for each in pupils * 3]
+    assert {(each["amount"], each["mined"]) for each in paid} == {(250_000_000, False)}
+    assert sorted(office.rpc("getrawmempool")) == sorted(each["txid"] for each in paid)
+    assert "999924" in shell.fails(1, "faucet", pupils[0], "1000000", "--network", "office")
+
+    (office.datadir / "faucet.key").unlink()
+    assert "wallet send" in shell.fails(2, "faucet", pupils[0], "--network", "office")
+
+
+@pytest.mark.wide
+def test_faucets_that_run_at_the_same_time_each_pay(office: Daemon) -> None:
+    pupil = encode_address("officenet", dev_key(0).public_key)
+    command = [sys.executable, "-m", "pychain", "faucet", pupil, "--network", "office"]
+    running = [subprocess.Popen(command, stdout=subprocess.DEVNULL) for _ in range(12)]
+    assert [each.wait(120) for each in running] == [0] * 12
+    assert office.rpc("getaccount", pupil)["incoming"] == 12 * 100 * 10**8
+
+
+def test_an_allocation_is_the_oldest_entry_of_a_history(online: Shell, node: Daemon) -> None:
+    online("wallet", "create", "funded", "--kdf", "interactive")
+    online("wallet", "import", "seven", "--dev-key", "7", "--wallet", "funded")
+    address = encode_address("dpyc", dev_key(7).public_key)
+    node.rpc("generatetoaddress", 1, address)
+    mined, allocation = online.ok("wallet", "history", "--wallet", "funded", "--account", "seven", "--json").json
+    assert (allocation["height"], allocation["direction"], allocation["counterparty"]) == (0, "in", None)
+    assert allocation["txid"] == node.rpc("getblock", node.rpc("getblockhash", 0))["tx"][0]
+    assert allocation["amount"] == 1_000_000 * 10**8
+
+    def page(*arguments: object) -> list[str]:
+        return [each["txid"] for each in node.rpc("getaccounthistory", address, *arguments)]
+
+    assert page() == page(1, None, False, True) == [mined["txid"]]
+    assert page(1, mined["txid"], False, True) == [allocation["txid"]]
+    assert page(1, allocation["txid"], False, True) == []
+
+
+def test_blocks_that_come_too_fast_are_reported(shell: Shell, office: Daemon) -> None:
+    miner = encode_address("officenet", dev_key(0).public_key)
+    office.rpc("generatetoaddress", 99, miner, 10**9)
+    assert "too fast" not in office.rpc("getblockchaininfo")["warnings"]
+    office.rpc("generatetoaddress", 1, miner, 10**9)
+    assert "pychain network create" in shell.ok("status", "--network", "office").out

@@ -29,6 +29,7 @@ from pychain.devnet.session import Session
 from pychain.devnet.status import NodeStatus, collect_status
 from pychain.devnet.topology import NAMES, named_links
 from pychain.devnet.view import Hints
+from pychain.system.networks import is_spec_path
 from pychain.system.terminal import is_drawable
 
 DEFAULT_NETWORK = "race"
@@ -166,7 +167,10 @@ def _interval_options(spec: ChainSpec, interval_s: float | None, count: int) -> 
     """
     if not spec.dev:
         if interval_s is not None:
-            raise ConfigError(f"--mine-interval is only for dev networks, and '{spec.name}' is not one")
+            raise ConfigError(
+                f"--mine-interval is only for dev networks, and '{spec.name}' is not one; its nodes --mine at the pace "
+                "of the spec, and PYCHAIN_MINE_LOAD sets their --mine-load"
+            )
         return ()
     return ("--mine-interval", f"{(DEV_INTERVAL_S if interval_s is None else interval_s) * count:g}")
 
@@ -306,4 +310,4 @@ async def _start_detached(devnet: Devnet, *, mine: bool, fresh: bool) -> None:
 
 def absolute_network(network: str) -> str:
     """Returns a network name unchanged, or a spec's path made absolute, so that restarts work from any directory."""
-    return str(Path(network).expanduser().absolute()) if "/" in network or network.endswith(".toml") else network
+    return str(Path(network).expanduser().absolute()) if is_spec_path(network) else network

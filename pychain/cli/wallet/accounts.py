@@ -161,10 +161,11 @@ def history(context: Context, name: str, label: str | None, limit: int, before: 
 
     Pending payments come first, with 0 confirmations.
     """
-    own = address_of(context, context.keystore.load(name).account(label))
+    account = context.keystore.load(name).account(label)
+    own, is_funded = address_of(context, account), account.public_key in dict(context.spec.allocations)
 
     async def ask(node: Client) -> tuple[list[HistoryEntry], int | None]:
-        entries = await node.account_history(own, limit, before, include_pending=True)
+        entries = await node.account_history(own, limit, before, include_pending=True, include_allocation=is_funded)
         return entries, (await node.chain_info()).pruneheight if len(entries) < limit else None
 
     entries, pruned = context.query_node(ask)
@@ -200,7 +201,7 @@ def _history_row(entry: HistoryEntry, names: Mapping[str, str]) -> tuple[object,
         entry.direction,
         coins(-entry.amount if entry.direction == "out" else entry.amount),
         coins(entry.fee) if entry.direction in ("out", "self") else "",
-        names.get(entry.counterparty, entry.counterparty) if entry.counterparty else "",
+        "genesis" if entry.height == 0 else names.get(entry.counterparty or "", entry.counterparty or ""),
         entry.confirmations or "pending",
         memo_text(entry.memo),
         entry.txid,
