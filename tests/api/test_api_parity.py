@@ -40,6 +40,8 @@ CHANGE = {
     "invalidateblock",
     "reconsiderblock",
     "sendrawtransaction",
+    "sendnewtransaction",
+    "sendnewtransactions",
     "setmining",
     "submitblock",
     "generatetoaddress",
