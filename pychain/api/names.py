@@ -14,7 +14,7 @@ getmempooldescendants getmempoolentry getmempoolinfo getmininginfo getnettotals 
 getnodeaddresses getpeerinfo getrawmempool getrawtransaction getrpcinfo getstatehash getstratuminfo
 gettransferstatus help invalidateblock listbanned ping preciousblock pruneblockchain reconsiderblock
 rpc.discover sendnewtransaction sendnewtransactions sendrawtransaction
-setban setmining setmocktime setnetworkactive stop submitblock submitheader
+setban setmining setmocktime setnetworkactive stop submitblock submitheader submitmanifest
 syncwithvalidationinterfacequeue testmempoolaccept uptime validateaddress verifychain waitforblock
 waitforblockheight waitfornewblock
 """

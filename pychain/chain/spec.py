@@ -512,6 +512,11 @@ def packaged_spec(name: str) -> ChainSpec:
             f"network '{name}' is unknown; there are {', '.join(PACKAGED_NETWORKS)}, or a file's path"
             f"{did_you_mean(name, PACKAGED_NETWORKS)}"
         )
+    return parse_spec(packaged_text(name))
+
+
+def packaged_text(name: str) -> str:
+    """Return the TOML text of the spec of a network in `PACKAGED_NETWORKS`."""
     data = get_data("pychain.chain", f"networks/{name}.toml")
     assert data is not None
-    return parse_spec(data.decode())
+    return data.decode()

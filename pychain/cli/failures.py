@@ -23,6 +23,10 @@ _TYPE_NAMES = re.compile("not a valid (integer|float)( range)?")
 """Matches click's messages for invalid numbers, which use Python's type names."""
 _EXTRA = re.compile(r"(Got unexpected extra arguments?) \(.*\)")
 """Matches click's message for extra arguments, which would repeat a password given on the command line."""
+_INVITATION = re.compile(
+    r"pychain:[\w-]*@[^\s'\"`]*|(?<![a-z0-9])(?=[a-z]*[2-7])[a-z2-7]{230,250}(?![a-z0-9])", re.IGNORECASE
+)
+"""Matches an invitation to a closed network, or its code alone. It is a secret, wherever on a command line it lands."""
 
 Expected = click.ClickException | click.Abort | KeyboardInterrupt | UnicodeError | PychainError | OSError
 """The errors that are reported as one line. Any other exception is a bug, and shows its traceback."""
@@ -34,7 +38,7 @@ def report_error(error: Expected, context: Context) -> int:
         error.show()
         return error.exit_code
     exit_code, message = _describe(error)
-    message = context.add_options_to_hints(message)
+    message = _INVITATION.sub("(an invitation, not shown)", context.add_options_to_hints(message))
     with suppress(OSError):
         if context.json:
             click.echo(

@@ -50,6 +50,7 @@ _SECTIONS = {
         "miner": "mine for a Stratum server",
     },
     "Many nodes": {
+        "network": "create or join a private network, and manage its members",
         "devnet": "run a network of nodes on this machine",
         "sim": "simulate networks of real nodes in virtual time",
     },

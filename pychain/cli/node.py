@@ -146,7 +146,7 @@ def command(context: Context, /, stop_on_eof: bool, **flags: Any) -> None:
     A network whose spec uses your own retarget rule:
         pychain node --network ./mine.toml --plugin ./rule.py
     """
-    from pychain.daemon.daemon import run
+    from pychain.daemon.daemon import check_membership, run
 
     for name in ("connect", "bootstrap", "relay", "listen", "external", "watch", "api_allowed_hosts"):
         # An option that was not given becomes None, so that it does not override the configuration file.
@@ -157,6 +157,7 @@ def command(context: Context, /, stop_on_eof: bool, **flags: Any) -> None:
     if stop_on_eof:
         processes.stop_on_eof()
     settings.load_rulebook()  # fails early, so that a missing rule is reported as a configuration error
+    check_membership(settings)
     if fault := run(settings):
         raise PychainError(fault)
 

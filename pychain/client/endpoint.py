@@ -80,6 +80,7 @@ class _Ready(msgspec.Struct):
     api: str
     version: str = ""
     network: str = ""
+    p2p: str = ""
     stratum: str | None = None
     api_remote: str | None = None
 
@@ -143,6 +144,14 @@ def network_of(datadir: Path) -> str | None:
     try:
         return _read_ready_file(datadir).network
     except ClientError:
+        return None
+
+
+def p2p_port_of(datadir: Path) -> int | None:
+    """Returns the peer port of the node that runs in `datadir`, or None if no node listens there."""
+    try:
+        return int(_read_ready_file(datadir).p2p.rpartition(":")[2])
+    except (ClientError, ValueError):
         return None
 
 

@@ -24,6 +24,7 @@ from pychain.base.errors import ConfigError, PychainError, format_os_error
 from pychain.chain.block import Block
 from pychain.chain.hashes import hash_hex
 from pychain.daemon.backend import DaemonBackend, DaemonProcess, LoopSignal, prune_height_getter
+from pychain.daemon.closed import is_closed
 from pychain.daemon.datadir import DataDirectory, Ready
 from pychain.daemon.discovery.service import find_local_peers, follow_addresses, map_port
 from pychain.daemon.engine import Engine, disk_limits
@@ -54,6 +55,7 @@ from pychain.node.effects import (
     HangUp,
     Publish,
     Resolve,
+    SaveManifest,
     Send,
     StartMining,
     StopMining,
@@ -64,6 +66,7 @@ from pychain.p2p.limits import MAX_HALF_OPEN, MAX_INBOUND
 from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.secure_channel import channels
 from pychain.system.entropy import SystemEntropy
+from pychain.system.networks import is_spec_path
 from pychain.system.proxy import ProxyClient
 from pychain.system.signals import on_first_signal, unignored_signals
 from pychain.system.terminal import is_drawable
@@ -71,6 +74,8 @@ from pychain.system.terminal import is_drawable
 if TYPE_CHECKING:
     from pychain.daemon.live import LiveView
     from pychain.daemon.stratum.server import StratumServer
+    from pychain.p2p.membership.roster import Membership
+    from pychain.p2p.messages import Manifest
 
 _log = logging.getLogger(__name__)
 
@@ -110,6 +115,21 @@ def run(settings: Settings) -> str | None:
         if fault is not None:
             _log.error("%s", fault)
         return fault
+
+
+def check_membership(settings: Settings) -> None:
+    """Raise PychainError if the node would run a closed network as an open one, or lacks its files."""
+    file, name = settings.spec_file, settings.options.network
+    if is_closed(settings.datadir):
+        from pychain.daemon.closed.start import check_start  # imported late, as open networks do not need it
+
+        check_start(settings)
+    # The name was found in its default directory, and the node is about to run in another one.
+    elif file is not None and not is_spec_path(name) and is_closed(file.parent):
+        raise ConfigError(
+            f"'{name}' is a closed network, and {settings.datadir} has not joined it: ask its administrator for an "
+            f"invitation, and run 'pychain network join --datadir {settings.datadir}'"
+        )
 
 
 def _require_core(settings: Settings) -> None:
@@ -189,7 +209,8 @@ class Daemon:
         # KeyboardInterrupt, so that the operator can abort the start.
         for number in unignored_signals(_STOP_SIGNALS):
             signal.signal(number, signal.default_int_handler)
-        warnings = _warnings(directory)
+        check_membership(settings)  # under the directory's lock, which keeps `pychain network close` out
+        warnings = _warnings(settings, directory)
         for line in warnings:  # logged first, because one may explain why the store fails to open
             _log.warning("%s", line)
         identity = load_identity(directory.path, SystemEntropy())
@@ -395,8 +416,21 @@ class Daemon:
                 self._miner.start(template, recipient, load)
             case StopMining():
                 self._miner.stop()
+            case SaveManifest(manifest):
+                self._save_manifest(manifest)
             case _:
                 raise AssertionError("the driver and the engine handle the others")
+
+    def _save_manifest(self, manifest: Manifest) -> None:
+        """Store a closed network's new manifest. If that fails the node stops, or a restart would undo a revocation."""
+        from pychain.daemon.closed.files import manifest_file, write_files
+
+        membership = self._engine.node.config.membership
+        assert membership is not None
+        try:
+            write_files(self._directory.path, manifest_file(membership.credentials.network, manifest))
+        except OSError as error:
+            self._driver.abort(format_os_error(error))
 
     def _start_lookup(self, name: str, port: int) -> None:
         """Resolve a host name in the background, and feed the result to the node."""
@@ -428,13 +462,29 @@ class Daemon:
         )
 
 
-def _warnings(directory: DataDirectory) -> tuple[str, ...]:
-    """Return warnings for the operator about a missing C core or an unsafe data directory."""
-    return (*([] if native.fallback_reason is None else [native.fallback_reason]), *directory.warnings())
+def _warnings(settings: Settings, directory: DataDirectory) -> tuple[str, ...]:
+    """Return warnings for the operator about a missing C core, an unsafe data directory or a closed network."""
+    lines = [*([] if native.fallback_reason is None else [native.fallback_reason]), *directory.warnings()]
+    if is_closed(settings.datadir):
+        from pychain.daemon.closed.start import start_warnings
+
+        lines += start_warnings(settings)
+    return tuple(lines)
+
+
+def _membership(settings: Settings, identity: Identity) -> Membership | None:
+    """Return the node's membership in a closed network, or None on an open network."""
+    if not is_closed(settings.datadir):
+        return None
+    from pychain.daemon.closed.start import load_membership
+
+    return load_membership(settings, identity.public_key.data)
 
 
 def _node_config(settings: Settings, bound: tuple[NetAddress, ...], identity: Identity) -> NodeConfig:
     """Build the node's configuration from the settings, the bound P2P addresses and the node's key."""
+    membership = _membership(settings, identity)
+    accepts_plain = settings.spec.plain and membership is None
     libp2p = libp2p_config(settings, bound, identity)
     foreign = None if libp2p is None else libp2p_channel(libp2p, settings.spec.genesis_hash)
     return NodeConfig(
@@ -443,9 +493,7 @@ def _node_config(settings: Settings, bound: tuple[NetAddress, ...], identity: Id
         connect=settings.connect,
         connect_only=settings.options.connect_only,
         ping_interval_s=settings.options.ping_interval_s,
-        channel=channels(
-            identity, accepts_plain=settings.spec.plain, dials_plain=settings.options.plain, libp2p=foreign
-        ),
+        channel=channels(identity, accepts_plain=accepts_plain, dials_plain=settings.options.plain, libp2p=foreign),
         other_channel=foreign,
         libp2p=libp2p,
         seeds=settings.seeds,
@@ -457,6 +505,7 @@ def _node_config(settings: Settings, bound: tuple[NetAddress, ...], identity: Id
         mine_load=settings.mine_load,
         mine_alone=settings.mine_alone,
         mempool=settings.mempool,
+        membership=membership,
     )
 
 

@@ -139,6 +139,10 @@ class Driver:
         _log.critical("internal error, the node stops", exc_info=error)
         self._mark_stopped(f"internal error: {type(error).__name__}: {error} (the log has the traceback)")
 
+    def abort(self, fault: str) -> None:
+        """Stop the node after a local fault in one of its effects. Requests that are still open fail."""
+        self._mark_stopped(fault)
+
     def _process_inputs(self) -> None:
         """Handle queued inputs for one time slice, and schedule another slice if some remain."""
         now_ns = time.monotonic_ns()

@@ -26,6 +26,7 @@ from msgspec import Struct
 from pychain import native
 from pychain.api.meters import Meters
 from pychain.daemon.clock import Clock
+from pychain.daemon.closed import is_closed
 from pychain.daemon.driver import Driver
 from pychain.daemon.interpreter import ThreadTuning
 from pychain.daemon.pruner import KEPT_BLOCKS, Pruner
@@ -95,7 +96,11 @@ class Engine:
         # Pruning deletes whole files, so a pruned node keeps each file to an eighth of its target size.
         roll_bytes = min(ROLL_BYTES, max(MIN_ROLL_BYTES, limits.prune_bytes // 8)) if limits.prune_bytes else ROLL_BYTES
         self.store: WritableStore = LmdbStore(
-            directory, spec.genesis_hash, cache_bytes=limits.cache_bytes, roll_bytes=roll_bytes
+            directory,
+            spec.genesis_hash,
+            cache_bytes=limits.cache_bytes,
+            roll_bytes=roll_bytes,
+            closed=is_closed(directory),
         )
         stack.callback(self.store.close)
         self.prunes = limits.prune_bytes > 0

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 from collections.abc import Container, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
@@ -32,6 +32,7 @@ from pychain.system.networks import (
     CONFIG_FILE,
     Location,
     UnnamedSpecError,
+    data_directory,
     find_network,
     is_spec_path,
     locate,
@@ -244,7 +245,9 @@ class Settings:
     options: Options
     spec: ChainSpec
     spec_text: str | None
-    """The text of the chain spec, or None for a packaged network."""
+    """The text of the chain spec, or None for a packaged network. On a closed network it is the manifest's."""
+    spec_file: Path | None
+    """The file that has selected the network, or None for a packaged network."""
     datadir: Path
     listen: tuple[str, ...]
     p2p_port: int
@@ -263,10 +266,18 @@ class Settings:
     watched: tuple[bytes, ...]
     mempool: MempoolLimits
     api_users: Mapping[str, Credential]
+    given: frozenset[str] = frozenset()
+    """The names of the options that the operator has set explicitly."""
 
     @property
     def uses_libp2p(self) -> bool:
-        return self.spec.libp2p and self.options.libp2p
+        # Gossipsub delivers blocks without a hello, so it would bypass the check of membership.
+        return self.spec.libp2p and self.options.libp2p and not is_closed(self.datadir)
+
+    def check_spec(self, spec: ChainSpec) -> None:
+        """Raise ConfigError if a node could not start with `spec`, because of an unknown rule or an invalid seed."""
+        _parse_seeds(spec, has_proxy=True)
+        replace(self, spec=spec).load_rulebook()
 
     def load_rulebook(self) -> Rulebook:
         """Load the network's consensus rules, executing the plug-in files if there are any.
@@ -302,7 +313,18 @@ def load_settings(
     with _errors_name_variables(variables), _explain_unnamed_spec():
         location = locate(chosen.get("network"), chosen.get("datadir"), config, {})
         written = _from_file(config or location.datadir / CONFIG_FILE, required=config is not None)
-        return resolve(Options(**{"network": location.name, **written, **chosen}), location)
+        settings = resolve(Options(**{"network": location.name, **written, **chosen}), location)
+    return replace(settings, given=frozenset(written | chosen))
+
+
+def load_proxy(datadir: str | None, config: str | None, environ: Mapping[str, str] = os.environ) -> Proxy | None:
+    """Return the setting `proxy` without looking for a network, for a command that connects before it has one."""
+    config = config or environ.get("PYCHAIN_CONFIG")
+    written = {}
+    if config or datadir:
+        written = _from_file(Path(config) if config else data_directory(datadir, "") / CONFIG_FILE, required=False)
+    url = (written | _from_environment(environ)).get("proxy")
+    return None if url is None else _parse_proxy(url)
 
 
 def unknown_variables(environ: Mapping[str, str] = os.environ) -> list[str]:
@@ -319,6 +341,10 @@ def resolve(options: Options, location: Location | None = None) -> Settings:
     Raises ConfigError for the first invalid option.
     """
     location = location or find_network(options.network, options.datadir)
+    if is_closed(location.datadir):
+        from pychain.daemon.closed.spec import with_manifest_spec  # imported late, as open networks do not need it
+
+        location = with_manifest_spec(location)
     spec = _parse_spec_at(location)
     _check_features(options, spec)
     proxy = None if options.proxy is None else _parse_proxy(options.proxy)
@@ -335,6 +361,7 @@ def resolve(options: Options, location: Location | None = None) -> Settings:
         options=options,
         spec=spec,
         spec_text=location.spec_text,
+        spec_file=location.spec_file,
         datadir=location.datadir,
         listen=listen,
         p2p_port=spec.p2p_port if options.p2p_port is None else options.p2p_port,
@@ -392,8 +419,12 @@ def _refuse_onion_peers(direct: Iterable[Endpoint], relayed: Iterable[RelayedEnd
 
 def _check_libp2p(options: Options, spec: ChainSpec, *, has_relayed_peers: bool) -> None:
     """Raise ConfigError if an option needs libp2p, but the options or the chain spec disable it."""
-    if spec.libp2p and options.libp2p:
-        return
+    if not (spec.libp2p and options.libp2p):
+        refuse_libp2p_options(options, has_relayed_peers, "libp2p is switched off")
+
+
+def refuse_libp2p_options(options: Options, has_relayed_peers: bool, reason: str) -> None:
+    """Raise ConfigError, with the option's name and `reason`, if an option is set that needs libp2p."""
     needs_libp2p = {
         "bootstrap": options.bootstrap,
         "relay": options.relay,
@@ -402,7 +433,7 @@ def _check_libp2p(options: Options, spec: ChainSpec, *, has_relayed_peers: bool)
     }
     for name, value in needs_libp2p.items():
         if value:
-            raise ConfigError(f"{name}: libp2p is switched off")
+            raise ConfigError(f"{name}: {reason}")
 
 
 def _listen_hosts(options: Options, spec: ChainSpec) -> tuple[str, ...]:

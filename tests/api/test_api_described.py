@@ -74,6 +74,7 @@ CHANGING = {
     "setmining",
     "submitblock",
     "submitheader",
+    "submitmanifest",
     "preciousblock",
     "pruneblockchain",
     "generatetoaddress",

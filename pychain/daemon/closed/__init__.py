@@ -7,7 +7,8 @@
 | `network.key` | the secret network key; mode 0600 | only for the administrator |
 | `invited.json` | the names that were invited | only for the administrator |
 
-Every command imports this module, so it only checks which files exist. `files` reads and writes them.
+Every command imports this module, so it only checks which files exist. `files` reads and writes them, `spec`
+chooses the chain spec, `start` keeps a node from being opened by mistake, and `fetch` gets a new member's manifest.
 """
 
 from __future__ import annotations
@@ -19,6 +20,10 @@ MEMBER_FILE = "member.key"
 MANIFEST_FILE = "manifest.json"
 NETWORK_KEY_FILE = "network.key"
 INVITED_FILE = "invited.json"
+REPAIR_ADVICE = (
+    "Use your invitation again with `pychain network join`. The administrator restores a backup, or runs "
+    "`pychain network close --new-key` and invites everybody again"
+)
 
 
 def is_closed(datadir: Path) -> bool:

@@ -83,6 +83,7 @@ class LmdbStore:
         genesis_hash: bytes,
         *,
         read_only: bool = False,
+        closed: bool = False,
         cache_bytes: int = CACHE_BYTES,
         map_bytes: int = MAP_BYTES,
         roll_bytes: int = ROLL_BYTES,
@@ -90,6 +91,7 @@ class LmdbStore:
         """Open the store in `directory`, creating it if needed. The caller must ensure that only one process writes.
 
         read_only: open an existing store, which another process may be writing.
+        closed: the writer belongs to a closed network. The store then refuses all other writers from now on.
         cache_bytes: the approximate memory budget, not counting a commit in progress or the OS page cache.
         map_bytes: the initial size of LMDB's memory map.
         roll_bytes: the size at which a new block file is started.
@@ -97,7 +99,7 @@ class LmdbStore:
         Raises StoreRefusedError if the directory holds another chain or format, and StoreError if it cannot be used.
         """
         with _as_store_error(f"cannot open the store in {directory}"):
-            self._open(directory, genesis_hash, read_only, cache_bytes, map_bytes, roll_bytes)
+            self._open(directory, genesis_hash, read_only, closed, cache_bytes, map_bytes, roll_bytes)
         self._read_only = read_only
         self._memtable_limit = cache_bytes // 2
         self._pace = Pace()
@@ -110,6 +112,7 @@ class LmdbStore:
         directory: Path,
         genesis_hash: bytes,
         read_only: bool,
+        closed: bool,
         cache_bytes: int,
         map_bytes: int,
         roll_bytes: int,
@@ -129,7 +132,9 @@ class LmdbStore:
                 self._databases = find_databases(self._environment, directory, genesis_hash)
             else:
                 orphans = self._files.exist()
-                self._databases = open_databases(self._environment, directory, genesis_hash, orphans=orphans)
+                self._databases = open_databases(
+                    self._environment, directory, genesis_hash, orphans=orphans, closed=closed
+                )
                 # The snapshot was taken before the transaction that opened, and perhaps created, the databases.
                 self._environment.advance()
             self._end, newest = self._stored_end()

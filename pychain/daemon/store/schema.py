@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from pychain.base.formats import NewerFormatError
 from pychain.chain.hashes import hash_hex
+from pychain.daemon.closed import REPAIR_ADVICE
 from pychain.daemon.store.environment import Environment
 from pychain.daemon.store.errors import StoreRefusedError
 
@@ -19,6 +20,11 @@ UPGRADED_SCHEMA = 5
 """The same format, once the chain has a block under upgraded rules.
 
 The higher number keeps out versions that know no upgrades, which would treat such blocks as corruption.
+"""
+CLOSED_SCHEMA = 6
+"""The same format, once a node of a closed network has used the store.
+
+The higher number keeps out versions that know no membership, which would serve the chain to anyone.
 """
 
 TIP = b"tip"
@@ -60,13 +66,17 @@ class Databases(Struct, frozen=True):
 _NAMES = Databases.__struct_fields__
 
 
-def open_databases(environment: Environment, directory: Path, genesis_hash: bytes, *, orphans: bool) -> Databases:
+def open_databases(
+    environment: Environment, directory: Path, genesis_hash: bytes, *, orphans: bool, closed: bool
+) -> Databases:
     """Open the databases for writing, and create them in a new store.
 
     directory: used in error messages.
     orphans: True if block files exist. If the store then has no format version, it has lost its index.
+    closed: True if the directory has the files of a closed network.
 
-    Raises StoreRefusedError if the store has another chain or format, or has lost its index.
+    Raises StoreRefusedError if the store has another chain or format, has lost its index, or was closed and has lost
+    those files.
     """
 
     def open_all(transaction: lmdb.Transaction[bytes]) -> Databases:
@@ -80,6 +90,11 @@ def open_databases(environment: Environment, directory: Path, genesis_hash: byte
         else:
             transaction.put(_SCHEMA, _VERSION.pack(SCHEMA), db=databases.meta)
             transaction.put(_GENESIS, genesis_hash, db=databases.meta)
+        if closed:
+            transaction.put(_SCHEMA, _VERSION.pack(CLOSED_SCHEMA), db=databases.meta)
+        elif version == _VERSION.pack(CLOSED_SCHEMA):
+            lost = "belongs to a closed network, but its certificate and manifest are missing"
+            raise StoreRefusedError(f"{directory} {lost}. {REPAIR_ADVICE}")
         return databases
 
     return environment.write(open_all)
@@ -99,7 +114,8 @@ def find_databases(environment: Environment, directory: Path, genesis_hash: byte
 
 def mark_upgraded(transaction: lmdb.Transaction[bytes], databases: Databases) -> None:
     """Raise the store's format version to `UPGRADED_SCHEMA`, because it now has a block under upgraded rules."""
-    transaction.put(_SCHEMA, _VERSION.pack(UPGRADED_SCHEMA), db=databases.meta)
+    if transaction.get(_SCHEMA, db=databases.meta) == _VERSION.pack(SCHEMA):
+        transaction.put(_SCHEMA, _VERSION.pack(UPGRADED_SCHEMA), db=databases.meta)
 
 
 def _check_compatible(
@@ -107,8 +123,8 @@ def _check_compatible(
 ) -> None:
     """Raise StoreRefusedError unless the stored format version is supported and the genesis hash is ours."""
     number = _VERSION.unpack(version)[0] if version and len(version) == _VERSION.size else None
-    if number not in (SCHEMA, UPGRADED_SCHEMA):
-        if number is not None and number > UPGRADED_SCHEMA:
+    if number not in (SCHEMA, UPGRADED_SCHEMA, CLOSED_SCHEMA):
+        if number is not None and number > CLOSED_SCHEMA:
             raise StoreRefusedError(f"{directory}: {NewerFormatError('a store', number)}")
         found = "unknown" if number is None else number
         raise StoreRefusedError(f"{directory} is in store format {found}; this version reads only format {SCHEMA}")

@@ -21,7 +21,7 @@ from pychain.chain.block import Block
 from pychain.chain.hashes import hash_hex
 from pychain.consensus.state import ABSENT, Account
 from pychain.daemon.store import LmdbStore, StoreRefusedError
-from pychain.daemon.store.schema import SCHEMA, UPGRADED_SCHEMA
+from pychain.daemon.store.schema import CLOSED_SCHEMA, SCHEMA
 from pychain.daemon.store.sweep import Pace
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.store import Batch, DamagedStoreError, StoreError
@@ -81,9 +81,9 @@ def test_another_format_is_refused(written: Path, row: bytes, name: str) -> None
 
 
 def test_the_store_of_a_newer_version_is_refused_by_name(written: Path) -> None:
-    edit(written, "meta", lambda key, _: struct.pack("<I", UPGRADED_SCHEMA + 1), prefix=b"schema")
+    edit(written, "meta", lambda key, _: struct.pack("<I", CLOSED_SCHEMA + 1), prefix=b"schema")
     for _ in range(2):
-        with pytest.raises(StoreRefusedError, match=rf"written by a newer pychain \(format {UPGRADED_SCHEMA + 1}\)"):
+        with pytest.raises(StoreRefusedError, match=rf"written by a newer pychain \(format {CLOSED_SCHEMA + 1}\)"):
             LmdbStore(written, GENESIS)
 
 

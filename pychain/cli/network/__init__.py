@@ -1,0 +1,27 @@
+"""`pychain network`: create a private network, and manage its members."""
+
+from __future__ import annotations
+
+import click
+
+from pychain.cli.context import common_options
+from pychain.cli.network.administer import invite, publish, revoke
+from pychain.cli.network.create import close, create
+from pychain.cli.network.join import join
+from pychain.cli.network.show import show
+
+
+@click.group("network", commands=[create, invite, join, revoke, publish, close, show])
+@common_options
+def command() -> None:
+    """Create a private network, and invite or remove its members.
+
+    \b
+    The administrator:
+        pychain network create office
+        pychain node --network office
+        pychain network invite anna --network office
+    Anna, who pastes her invitation:
+        pychain network join
+        pychain node --network office
+    """

@@ -1,0 +1,111 @@
+"""`pychain network create` and `close`: the commands that make a network key."""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from os.path import lexists
+from pathlib import Path
+
+import click
+
+from pychain.base.errors import ConfigError, PychainError
+from pychain.base.networks import PACKAGED_NETWORKS
+from pychain.chain.spec import ChainSpec, parse_spec
+from pychain.cli.context import Context, common_options, pass_context
+from pychain.cli.network.directory import changing, has_chain, new_datadir, require_same_chain
+from pychain.cli.network.show import report
+from pychain.daemon.closed import NETWORK_KEY_FILE, is_closed
+from pychain.daemon.closed.files import DamagedFileError, administrator_files, read_manifest, write_files
+from pychain.p2p.membership.certificates import NetworkKey
+from pychain.p2p.membership.manifest import sign_manifest
+from pychain.system.entropy import SystemEntropy
+from pychain.system.networks import SPEC_FILE
+
+
+@click.command()
+@common_options
+@click.argument("name")
+@click.option("--block-time", type=int, default=10, metavar="SECONDS", help="Seconds between blocks (default: 10).")
+@click.option("--port", type=int, metavar="PORT", help="P2P port; the API uses the next one (default: random).")
+@click.option("--open", "is_open", is_flag=True, help="Accept any node that has the spec, without an invitation.")
+@pass_context
+def create(context: Context, name: str, block_time: int, port: int | None, is_open: bool) -> None:
+    """Create a network with a new chain and a faucet. Only invited members can connect to it.
+
+    \b
+        pychain network create office
+        pychain network create lab --block-time 30 --open
+    """
+    from pychain.daemon.new_network import new_network
+    from pychain.wallet.keystore.faucet import FAUCET_FILE
+
+    if context.options.get("network", name) != name:
+        raise ConfigError(f"--network names another network than '{name}'; leave it out")
+    new = new_network(name, block_time_s=block_time, port=port, closed=not is_open)
+    spec, datadir = parse_spec(new.spec_text), new_datadir(context, name)
+
+    def check() -> None:
+        if (
+            has_chain(datadir)
+            or is_closed(datadir)
+            or any(lexists(datadir / each) for each in (SPEC_FILE, FAUCET_FILE))
+        ):
+            raise PychainError(f"{datadir} already has a network; choose another name or another --datadir")
+
+    files = {SPEC_FILE: new.spec_text.encode()} if is_open else _closed_files(datadir, spec, new.spec_text)
+    with changing(datadir, check):
+        write_files(datadir, {FAUCET_FILE: new.faucet_file, **files})
+        lines = [
+            f"Created the {'open' if is_open else 'closed'} network '{name}' in {datadir}. Next:",
+            f"  `pychain wallet create --network {name}`",
+            f"  `pychain node --network {name} --mine`",
+            f"Other nodes need a copy of {datadir / SPEC_FILE}." if is_open else _invitation_advice(datadir, name),
+        ]
+        report(context, datadir, spec, "\n".join(lines))
+
+
+@click.command()
+@common_options
+@click.option("--new-key", is_flag=True, help="Replace a lost or stolen network key. All invitations become invalid.")
+@pass_context
+def close(context: Context, new_key: bool) -> None:
+    """Close an existing network, and become its administrator. Its chain stays.
+
+    The other nodes then need an invitation, and keep their chain when they join.
+
+    \b
+        pychain network close --network ./office.toml
+        pychain network close --new-key --network office
+    """
+    settings = context.settings
+    spec, datadir, text = settings.spec, settings.datadir, settings.spec_text
+    if text is None or spec.name in PACKAGED_NETWORKS:
+        raise ConfigError(f"'{spec.name}' is a packaged network and cannot be closed; select yours with --network")
+
+    def check() -> None:
+        if is_closed(datadir) and not new_key:
+            raise PychainError(f"'{spec.name}' is closed already. If its key is lost or stolen, add --new-key")
+        require_same_chain(datadir, spec.genesis_hash)
+
+    files = _closed_files(datadir, spec, text)
+    with changing(datadir, check):
+        write_files(datadir, files)
+        line = f"Closed the network '{spec.name}' in {datadir}. Every other node needs a new invitation:"
+        report(context, datadir, spec, f"{line}\n{_invitation_advice(datadir, spec.name)}")
+
+
+def _closed_files(datadir: Path, spec: ChainSpec, spec_text: str) -> dict[str, bytes]:
+    """Make a new network key and its first manifest, and return the files of the administrator's directory."""
+    key, previous = NetworkKey.generate(SystemEntropy()), None
+    with suppress(DamagedFileError):
+        previous = read_manifest(datadir)
+    manifest = sign_manifest(key, spec.genesis_hash, int(time.time()), spec_text, previous=previous)
+    return administrator_files(key, manifest)
+
+
+def _invitation_advice(datadir: Path, name: str) -> str:
+    return (
+        f"  `pychain network invite MEMBER --network {name}`\n"
+        f"Back up {datadir / NETWORK_KEY_FILE}, because nobody can be invited or revoked without it."
+    )

@@ -1,0 +1,63 @@
+"""What the `pychain network` commands share: choosing, checking and locking a data directory, and parsing --host."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+from pychain.base.errors import ConfigError, PychainError
+from pychain.cli.context import Context
+from pychain.daemon.datadir import DataDirectory, is_in_use
+from pychain.p2p.netaddress import NetAddress
+from pychain.system.changes import uninterruptible
+from pychain.system.networks import chosen_datadir, data_directory
+from pychain.system.reading import prefix_errors
+
+
+def parse_host(text: str) -> NetAddress:
+    """Parse the value of --host. The port is 0 if it has none. Raises ConfigError if it cannot be dialled."""
+    with prefix_errors("--host"):
+        address = NetAddress.parse(text, 0)
+    # Port 1 stands in for a missing port, so this is unusable only for its host or for an explicit port 0.
+    if not NetAddress.parse(text, 1).is_usable:
+        raise ConfigError(f"--host: nobody can connect to {text}")
+    return address
+
+
+def new_datadir(context: Context, name: str) -> Path:
+    """Returns the data directory that the user has chosen, or else the default one of the network `name`."""
+    return data_directory(chosen_datadir(context.options.get("datadir"), context.options.get("config")), name)
+
+
+def has_chain(datadir: Path) -> bool:
+    """Returns True if a node has stored a chain in the directory."""
+    return (datadir / "state" / "data.mdb").exists() or any((datadir / "blocks").glob("*"))
+
+
+def require_same_chain(datadir: Path, genesis: bytes) -> None:
+    """Raise StoreRefusedError if the directory holds a chain whose genesis hash is not `genesis`."""
+    if has_chain(datadir):
+        from pychain.daemon.store import LmdbStore
+
+        LmdbStore(datadir, genesis, read_only=True).close()
+
+
+def require_no_node(datadir: Path) -> None:
+    """Raise PychainError if a node runs in the directory."""
+    if is_in_use(datadir):
+        raise PychainError(f"a node runs in {datadir}; stop it first with `pychain stop --datadir {datadir}`")
+
+
+@contextmanager
+def changing(datadir: Path, check: Callable[[], object]) -> Iterator[None]:
+    """Create and lock a data directory for a change, so that no node starts in it meanwhile.
+
+    check: raises if the directory does not fit. It runs before the lock is taken, so that a refusal creates nothing,
+        and again afterwards, because another command may have held the lock in between.
+    """
+    require_no_node(datadir)
+    check()
+    with closing(DataDirectory(datadir)), uninterruptible():
+        check()
+        yield

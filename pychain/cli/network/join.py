@@ -1,0 +1,199 @@
+"""`pychain network join`: turn an invitation into a data directory."""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from contextlib import suppress
+from pathlib import Path
+
+import click
+
+from pychain.base.errors import ConfigError, DecodeError, PychainError
+from pychain.base.input import decode_utf8
+from pychain.base.networks import MAX_SPEC_BYTES, NETWORK_NAME, PACKAGED_NETWORKS
+from pychain.chain.spec import ChainSpec, parse_spec
+from pychain.cli.arguments import to_host
+from pychain.cli.context import Context, common_options, pass_context
+from pychain.cli.network.directory import changing, new_datadir, parse_host, require_same_chain
+from pychain.cli.network.show import report
+from pychain.cli.secret import is_terminal, secret_input
+from pychain.daemon.closed import INVITED_FILE, NETWORK_KEY_FILE, holds_network_key
+from pychain.daemon.closed.files import (
+    DamagedFileError,
+    Member,
+    member_files,
+    read_manifest,
+    read_member,
+    read_network_key,
+    write_files,
+)
+from pychain.p2p.membership.certificates import NetworkId
+from pychain.p2p.membership.invitation import MAX_INVITATION_CHARACTERS, Invitation, decode_invitation, is_incomplete
+from pychain.p2p.membership.manifest import VerifiedManifest
+from pychain.p2p.netaddress import NetAddress
+from pychain.system.networks import SPEC_FILE
+from pychain.system.reading import expand_home, read_text
+
+MAX_INPUT_BYTES = 4 * MAX_INVITATION_CHARACTERS + 1
+"""Enough to detect an invitation that is too long, because a character has at most 4 bytes."""
+REPLACED_KEY_FILE = f"{NETWORK_KEY_FILE}.replaced"
+
+
+@click.command()
+@common_options
+@click.argument("words", nargs=-1, metavar="[INVITATION]")
+@click.option("--invitation-file", metavar="FILE", help="Read the invitation from FILE ('-': standard input).")
+@click.option(
+    "--host", metavar="HOST[:PORT]", callback=to_host, help="Ask this member's node instead of the invitation's."
+)
+@click.option("--replace", is_flag=True, help="Accept a new network key, after `pychain network close --new-key`.")
+@pass_context
+def join(
+    context: Context, words: tuple[str, ...], invitation_file: str | None, host: str | None, replace: bool
+) -> None:
+    """Join a closed network with an invitation. A chain and wallets of the same network stay.
+
+    Without INVITATION, it asks for one. Prefer that or --invitation-file, because other users can see arguments.
+
+    \b
+        pychain network join
+        pychain network join --invitation-file anna.txt
+    """
+    from pychain.daemon.closed.fetch import fetch_manifest
+    from pychain.daemon.settings import load_proxy
+
+    given = None if host is None else parse_host(host)
+    invitation = _read_invitation(words, invitation_file)
+    if given is not None:
+        invitation = invitation._replace(address=NetAddress(given.host, given.port or invitation.address.port))
+    manifest = fetch_manifest(invitation, load_proxy(context.options.get("datadir"), context.options.get("config")))
+    spec = _checked_spec(manifest)
+    _refuse_other_name(context, spec)
+    datadir, name = new_datadir(context, spec.name), invitation.credentials.name
+
+    def check() -> None:
+        _check_directory(datadir, manifest.network, replace)
+        if name in _newest(datadir, manifest).revoked:
+            raise PychainError(f"the member '{name}' was revoked; ask for an invitation with another name")
+
+    with changing(datadir, check):
+        write_files(datadir, member_files(Member(*invitation), _newest(datadir, manifest)))
+        lines = [
+            *_retire_network_key(datadir),
+            f"Joined the network '{spec.name}' as '{name}', in {datadir}. Next:",
+            f"  `pychain wallet create --network {spec.name}`",
+            f"  `pychain node --network {spec.name} --mine`",
+        ]
+        report(context, datadir, spec, "\n".join(lines))
+
+
+def _read_invitation(words: tuple[str, ...], file: str | None) -> Invitation:
+    """Read the invitation from the arguments, a file or the terminal. Raises ConfigError if there is no valid one."""
+    if words and file is not None:
+        raise ConfigError("give either an invitation or --invitation-file, not both")
+    try:
+        # A wrapped invitation that was pasted without quotes arrives as several arguments.
+        return decode_invitation("".join(words) if words else decode_utf8(_read_input(file)))
+    except DecodeError as error:
+        raise ConfigError(str(error)) from None
+    except OSError as error:
+        raise ConfigError(error.strerror) from None
+
+
+def _read_input(file: str | None) -> bytes:
+    """Returns the contents of the invitation's file, or if that is None, what the user pastes on the terminal."""
+    if file is not None:
+        with secret_input(str(expand_home(Path(file))), "invitation") as source:
+            return source.read(MAX_INPUT_BYTES)
+    if not is_terminal():
+        raise ConfigError("an invitation is needed: run this on a terminal, or give --invitation-file")
+    click.echo("Paste your invitation: ", nl=False, err=True)
+    pasted = line = os.read(sys.stdin.fileno(), MAX_INPUT_BYTES)
+    # A wrapped invitation has several lines, and the terminal holds back the last one until the user presses Enter. A
+    # line that is left unread would reach the shell and its history.
+    while line.strip() and len(pasted) < MAX_INPUT_BYTES and is_incomplete(pasted.decode(errors="replace")):
+        click.echo("(continue, or press Enter again to stop) ", nl=False, err=True)
+        line = os.read(sys.stdin.fileno(), MAX_INPUT_BYTES)
+        pasted += line
+    return pasted
+
+
+def _checked_spec(manifest: VerifiedManifest) -> ChainSpec:
+    """Parse a manifest's spec. Raises PychainError if it has a packaged name or another genesis hash."""
+    try:
+        spec = parse_spec(manifest.spec_text)
+    except ConfigError as error:
+        raise PychainError(f"the network's spec cannot be used, and may need a newer pychain: {error}") from None
+    if spec.genesis_hash != manifest.network.genesis:
+        raise PychainError("the network's spec has another genesis hash than the invitation")
+    # The name selects the data directory, so it must not be one that the user has for a public network.
+    if spec.name in PACKAGED_NETWORKS:
+        raise PychainError(f"the network calls itself '{spec.name}', which is the name of a packaged network")
+    return spec
+
+
+def _refuse_other_name(context: Context, spec: ChainSpec) -> None:
+    """Raise PychainError if --network has a name that is not the invitation's network."""
+    named = context.options.get("network", spec.name)
+    if named != spec.name and re.match(NETWORK_NAME, named):
+        raise PychainError(f"the invitation is for the network '{spec.name}', not for '{named}'")
+
+
+def _check_directory(datadir: Path, network: NetworkId, replace: bool) -> None:
+    """Raise PychainError if the directory has another chain, this network's secret key, or another network key."""
+    stored = _stored_networks(datadir)
+    geneses = {each.genesis for each in stored} or _genesis_of_spec(datadir)
+    if geneses - {network.genesis}:
+        raise PychainError(f"{datadir} belongs to a network with another genesis hash; choose another --datadir")
+    keys = {each.key for each in stored}
+    if holds_network_key(datadir):
+        with suppress(DamagedFileError):
+            keys.add(own := read_network_key(datadir).public)
+            if own == network.key:
+                raise PychainError(f"{datadir} holds this network's secret key, so its node is a member already")
+    # Otherwise a former member could take over a node by sending its owner an invitation.
+    if keys - {network.key} and not replace:
+        raise PychainError(
+            f"{datadir} is closed under another network key. Add --replace only if you know that the network has a "
+            "new key, and that this invitation is from its administrator"
+        )
+    require_same_chain(datadir, network.genesis)
+
+
+def _stored_networks(datadir: Path) -> set[NetworkId]:
+    """Returns the networks of the member's file and the manifest. Damaged files are skipped, as `join` repairs them."""
+    found = set()
+    with suppress(DamagedFileError):
+        found.add(read_member(datadir).credentials.network)
+    with suppress(DamagedFileError):
+        found.add(read_manifest(datadir).network)
+    return found
+
+
+def _genesis_of_spec(datadir: Path) -> set[bytes]:
+    """Returns the genesis hash of the directory's `spec.toml`, if any. Raises PychainError if the file is invalid."""
+    file = datadir / SPEC_FILE
+    try:
+        return {parse_spec(read_text(file, MAX_SPEC_BYTES)).genesis_hash} if file.exists() else set()
+    except ConfigError:
+        raise PychainError(f"{file} is not a valid chain spec; move it away, or choose another --datadir") from None
+
+
+def _newest(datadir: Path, fetched: VerifiedManifest) -> VerifiedManifest:
+    """Returns the stored manifest if it is a newer one of the same network key, and otherwise `fetched`."""
+    with suppress(DamagedFileError):
+        stored = read_manifest(datadir)
+        if stored.network == fetched.network and stored.serial >= fetched.serial:
+            return stored
+    return fetched
+
+
+def _retire_network_key(datadir: Path) -> list[str]:
+    """Set aside the key of a former administrator, and return a line about that, or nothing if there is no key."""
+    if not holds_network_key(datadir):
+        return []
+    (datadir / NETWORK_KEY_FILE).replace(datadir / REPLACED_KEY_FILE)
+    (datadir / INVITED_FILE).unlink(missing_ok=True)
+    return [f"The previous network key is kept as {datadir / REPLACED_KEY_FILE}."]

@@ -1,0 +1,109 @@
+"""`pychain network show`, and the description of a network that the other commands print too."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+from msgspec import Struct
+
+from pychain.chain.hashes import hash_hex
+from pychain.chain.spec import ChainSpec
+from pychain.cli.context import Context, common_options, pass_context
+from pychain.cli.output import print_facts, print_json
+from pychain.client.endpoint import p2p_port_of
+from pychain.daemon.closed import holds_network_key, is_closed
+from pychain.daemon.closed.files import read_invited, read_membership
+from pychain.daemon.datadir import is_in_use
+from pychain.daemon.listeners import outward_host
+from pychain.p2p.netaddress import NetAddress
+from pychain.system.networks import SPEC_FILE
+
+
+class Description(Struct, kw_only=True):
+    """The JSON output of every `pychain network` command except `invite`.
+
+    spec: the path of the directory's `spec.toml`, or None if it has none.
+    invited: includes the revoked names. It is empty except in the administrator's directory.
+    address: the `HOST:PORT` that `invite` would use, or None if this machine has no network address.
+    """
+
+    network: str
+    genesis: str
+    datadir: str
+    spec: str | None
+    closed: bool = False
+    member: str | None = None
+    network_key: str | None = None
+    serial: int | None = None
+    revoked: list[str] = []
+    invited: list[str] = []
+    address: str | None
+
+
+@click.command()
+@common_options
+@pass_context
+def show(context: Context) -> None:
+    """Describe a network and its members. No node needs to run.
+
+    \b
+        pychain network show --network office
+    """
+    found = describe(context.datadir, context.spec)
+    if context.json:
+        print_json(found)
+        return
+    facts = {
+        "network": f"{found.network} ({'closed' if found.closed else 'open'})",
+        "genesis": found.genesis,
+        "data directory": found.datadir,
+        "spec": found.spec,
+        "member": found.member,
+        "network key": found.network_key,
+        "manifest": found.serial,
+        "invited": ", ".join(found.invited),
+        "revoked": ", ".join(found.revoked),
+        "address": found.address,
+    }
+    print_facts([(name, value) for name, value in facts.items() if value])
+
+
+def report(context: Context, datadir: Path, spec: ChainSpec, text: str) -> None:
+    """Print the result of a command: the network's description with --json, and otherwise `text`."""
+    if context.json:
+        print_json(describe(datadir, spec))
+    else:
+        click.echo(context.add_options_to_hints(text))
+
+
+def describe(datadir: Path, spec: ChainSpec) -> Description:
+    """Describe the network of a data directory. Raises DamagedFileError if it is closed and a file is damaged."""
+    address = own_address(datadir, spec)
+    found = Description(
+        network=spec.name,
+        genesis=hash_hex(spec.genesis_hash),
+        datadir=str(datadir),
+        spec=str(datadir / SPEC_FILE) if (datadir / SPEC_FILE).is_file() else None,
+        address=None if address is None else address.host_port,
+    )
+    if is_closed(datadir):
+        member, manifest = read_membership(datadir)
+        found.closed = True
+        found.member = member.credentials.name
+        found.network_key = manifest.network.key.hex()
+        found.serial = manifest.serial
+        found.revoked = sorted(manifest.revoked)
+        found.invited = sorted(manifest.revoked.union(read_invited(datadir))) if holds_network_key(datadir) else []
+    return found
+
+
+def own_port(datadir: Path, spec: ChainSpec) -> int:
+    """Returns the peer port of the node that runs in the directory, or else the spec's, which may be 0."""
+    return (is_in_use(datadir) and p2p_port_of(datadir)) or spec.p2p_port
+
+
+def own_address(datadir: Path, spec: ChainSpec) -> NetAddress | None:
+    """Returns the address at which other machines reach this node, or None if this machine has no network address."""
+    host = outward_host("0.0.0.0") or outward_host("::")
+    return None if host is None else NetAddress.observed(host, own_port(datadir, spec))

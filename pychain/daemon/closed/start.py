@@ -1,0 +1,82 @@
+"""Prepares the start of a closed network's node, and refuses every setting that would let strangers in."""
+
+from __future__ import annotations
+
+import logging
+from contextlib import suppress
+from pathlib import Path
+
+from pychain.base.errors import ConfigError
+from pychain.base.networks import MAX_SPEC_BYTES
+from pychain.daemon.closed.files import Member, read_membership
+from pychain.daemon.settings import Settings, refuse_libp2p_options
+from pychain.p2p.endpoint import Endpoint
+from pychain.p2p.membership.manifest import VerifiedManifest
+from pychain.p2p.membership.roster import Membership
+from pychain.p2p.netaddress import AddressError, NetAddress
+from pychain.system.networks import SPEC_FILE
+from pychain.system.reading import read_text
+
+_log = logging.getLogger(__name__)
+
+
+def check_start(settings: Settings) -> tuple[Member, VerifiedManifest]:
+    """Check that a closed network's node may start with these settings, and return its member and manifest.
+
+    Raises DamagedFileError if one of its files is damaged, and ConfigError if a setting would open the node.
+    """
+    member, manifest = read_membership(settings.datadir)
+    if settings.spec.genesis_hash != manifest.network.genesis:
+        raise ConfigError(f"{settings.datadir} belongs to a closed network with another genesis hash")
+    options = settings.options
+    if options.plain:
+        raise ConfigError("plain: a closed network allows encrypted connections only; remove this setting")
+    refuse_libp2p_options(options, bool(settings.connect_relayed), "this needs libp2p, which closed networks never use")
+    if not _is_loopback(options.api_host) and "api_open_reads" not in settings.given:
+        raise ConfigError(
+            f"api_host: anyone who reaches {options.api_host} could read this closed network's chain. Add "
+            "--api-open-reads (the setting api_open_reads) to allow that, or --no-api-open-reads to require a password"
+        )
+    return member, manifest
+
+
+def load_membership(settings: Settings, identity_key: bytes) -> Membership:
+    """Returns the membership of the node whose public identity key is `identity_key`. Raises like `check_start`."""
+    member, manifest = check_start(settings)
+    if manifest.spec_text != settings.spec_text:
+        _log.warning("the published chain spec cannot be read, so the previous one stays in use: update pychain")
+    joined_at = None if member.joined_at is None else Endpoint(member.joined_at)
+    return Membership(member.credentials, identity_key, manifest.message, joined_at)
+
+
+def start_warnings(settings: Settings) -> list[str]:
+    """Returns warnings about a spec file that is not used, and about a Stratum server that strangers can reach."""
+    options, file, lines = settings.options, settings.spec_file, []
+    if file is not None and _read_spec(file) != settings.spec_text:
+        line = f"{file} differs from the chain spec in this closed network's manifest, which is used instead"
+        # The directory's own copy is about to be replaced, so that warning must not outlast the start.
+        if file.absolute() == settings.datadir / SPEC_FILE:
+            _log.warning("%s and replaces it", line)
+        else:
+            lines.append(f"{line}. The administrator changes it with `pychain network publish`")
+    if options.stratum_port is not None and not _is_loopback(options.stratum_host):
+        lines.append(
+            f"Stratum listens on {options.stratum_host} and does not check membership: anyone who reaches it can mine "
+            "on this closed network, and sees its latest block"
+        )
+    return lines
+
+
+def _read_spec(file: Path) -> str | None:
+    """Returns the text of a spec file, or None if it can no longer be read."""
+    with suppress(ConfigError):
+        return read_text(file, MAX_SPEC_BYTES)
+    return None
+
+
+def _is_loopback(host: str) -> bool:
+    """Returns True if only this machine can reach a socket that listens on `host`."""
+    try:
+        return host == "localhost" or NetAddress(host, 0).is_loopback
+    except AddressError:
+        return False
