@@ -22,6 +22,8 @@ MAX_UNSENT_FOR_GOODBYE = 64 * 1024
 
 The peer would not read as far as the goodbye, and the queued bytes would stay in memory.
 """
+LARGE_FRAME = 64 * 1024
+"""A frame of this size is encrypted at once. It fills a Noise message, so joining it with more would only copy it."""
 
 
 class Peers:
@@ -120,6 +122,8 @@ class Peers:
             self.outbox.effects.append(Send(peer_id, frame))
         else:
             self.unsealed.setdefault(peer_id, []).append(frame)
+            if len(frame) >= LARGE_FRAME:
+                self._flush_peer(peer)
         # For a plaintext channel the queue length is computed inline, which saves a call for each message.
         if not peer.is_bare or peer.sent.bytes - peer.drained_bytes > self._unsent_limit:
             self._check_unsent(peer)

@@ -13,7 +13,7 @@ from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.framing import frame
 from pychain.p2p.limits import unsent_limit
 from pychain.p2p.messages import Block, Fields, Goodbye, GoodbyeCode, Ping, encode
-from pychain.p2p.peers import Peers
+from pychain.p2p.peers import LARGE_FRAME, Peers
 from pychain.p2p.streams import HangUp, Send
 from tests.p2p.test_secure_channel import ends, talk
 
@@ -75,7 +75,16 @@ def test_waiting_messages_leave_before_the_connection_closes(
 
 def test_waiting_messages_count_towards_the_limit_of_the_send_queue(peers: Peers) -> None:
     connect(peers, 1)
-    for _ in range(unsent_limit(MAX_BLOCK_BYTES) // MAX_BLOCK_BYTES + 1):
-        peers.send(1, Block(bytes(MAX_BLOCK_BYTES)))
+    for _ in range(unsent_limit(MAX_BLOCK_BYTES) // 50_000 + 1):
+        peers.send(1, Block(bytes(50_000)))
     assert not peers.by_id[1].is_open
     assert [type(effect) for effect in peers.outbox.pop_effects()] == [Send, Send, HangUp]
+
+
+def test_a_large_frame_leaves_at_once_behind_the_waiting_ones(peers: Peers) -> None:
+    remote = connect(peers, 1)
+    messages = [Ping(7), Block(bytes(LARGE_FRAME))]
+    for message in messages:
+        peers.send(1, message)
+    (send,) = peers.outbox.pop_effects()
+    assert remote.receive(send.data) == frames(*messages)
