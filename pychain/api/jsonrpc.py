@@ -7,7 +7,7 @@ still gets a response.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from http import HTTPStatus
 from types import CoroutineType
 from typing import Any
@@ -18,7 +18,7 @@ from pychain.api.errors import Code, RpcError, to_rpc_error
 from pychain.api.http.message import JSON, NO_SNIFF, Caller, Response
 from pychain.api.http.message import Request as HttpRequest
 from pychain.api.meters import CallMeter
-from pychain.api.method import Method
+from pychain.api.method import Batching, Method
 from pychain.api.runtime import Clock
 from pychain.api.unknown_methods import advice_for_unknown
 from pychain.base.text import MAX_NAME
@@ -33,6 +33,9 @@ MAX_REFUSED_CALLS = 4_000
 """A longer batch gets a single error, because one for each element could be forty times as large as the request."""
 MAX_BATCH_ANSWER_BYTES = 64_000_000
 """Once a batch's answers exceed this, no further calls are executed: the whole answer is held in memory."""
+MAX_RUN_CALLS = 250
+"""The most calls of a batch that are executed together. Their transfers fill one signature job, and preparing them
+takes a few milliseconds."""
 UNKNOWN = "unknown"
 """The name under which the metrics count calls of unknown methods."""
 BITCOINRPC_USER_AGENT = b"AuthServiceProxy/"
@@ -175,24 +178,20 @@ class JsonRpc:
         answers: list[bytes] = []
         room = MAX_BATCH_ANSWER_BYTES
         turn_ends_ns = self._mono_ns() + _SLICE_NS
-        for part in document:
-            try:
-                request = msgspec.convert(part, _Request)
-            except msgspec.ValidationError:
-                answers.append(_encode(_Failure2(_Error(Code.INVALID_REQUEST, "a request is an object"), None)))
-                continue
-            if wants_error:
-                request.jsonrpc = None
+        for run in self._split_into_runs([_to_request(part, wants_error) for part in document]):
             if room <= 0:
                 refused = RpcError(Code.MISC_ERROR, "not executed: earlier answers reached the batch's size limit")
-            if refused is not None:
-                done = _encode_failure(request, refused)
+            if run is None:
+                answers.append(_encode(_Failure2(_Error(Code.INVALID_REQUEST, "a request is an object"), None)))
+                continue
+            if refused is None:
+                results = await self._execute_run(run, http.caller)
             else:
-                outcome = self._start_call(request, http.caller)
-                done = outcome if isinstance(outcome, _CallResult) else await outcome
-            if not request.is_notification:
-                answers.append(done.body)
-                room -= len(done.body)
+                results = [_encode_failure(request, refused) for request in run]
+            for request, done in zip(run, results, strict=True):
+                if not request.is_notification:
+                    answers.append(done.body)
+                    room -= len(done.body)
             # Yield after each time slice, because a long batch of synchronous calls would otherwise stall the node.
             if self._mono_ns() >= turn_ends_ns:
                 await self._sleep(0)
@@ -200,6 +199,74 @@ class JsonRpc:
         if document and not answers:
             return _NOTHING
         return Response(HTTPStatus.OK, b"[" + b",".join(answers) + b"]", HEADERS)
+
+    def _batching_of(self, request: _Request | None) -> Batching | None:
+        """Returns how a request is executed together with others, or None if it is executed by itself."""
+        method = self._methods.get(request.method) if request is not None and isinstance(request.method, str) else None
+        return None if method is None else method.batching
+
+    def _split_into_runs(self, requests: Sequence[_Request | None]) -> Iterator[list[_Request] | None]:
+        """Split a batch into runs of calls that are executed together. Most methods have runs of one call.
+
+        None stands for an element of the batch that is not a request, both in `requests` and in the result.
+        """
+        run: list[_Request] = []
+        first: Batching | None = None
+        for request in requests:
+            batching = self._batching_of(request)
+            joins = first is not None and batching is not None and batching.execute is first.execute
+            if run and not (joins and len(run) < MAX_RUN_CALLS):
+                yield run
+                run = []
+            if not run:
+                first = batching
+            if request is None:
+                yield None
+            else:
+                run.append(request)
+        if run:
+            yield run
+
+    async def _execute_run(self, run: Sequence[_Request], caller: Caller) -> list[_CallResult]:
+        """Execute a run of calls, and return their encoded results."""
+        batching = self._batching_of(run[0])
+        if batching is None:
+            outcome = self._start_call(run[0], caller)
+            return [outcome if isinstance(outcome, _CallResult) else await outcome]
+        began_ns = self._mono_ns()
+        prepared = [self._prepare_call(request) for request in run]
+        items = [item for item in prepared if not isinstance(item, RpcError)]
+        running = batching.execute(self._context, items)
+        self._meter.start_waiting(running, run[0].method, began_ns)
+        try:
+            executed = iter(await running)
+        except Exception as error:
+            executed = iter([to_rpc_error(run[0].method, error)] * len(items))
+        finally:
+            self._meter.stop_waiting(running)
+        took_ns, results = self._mono_ns() - began_ns, []
+        for request, item in zip(run, prepared, strict=True):
+            result = item if isinstance(item, RpcError) else next(executed)
+            failed = isinstance(result, RpcError)
+            results.append(_encode_failure(request, result) if failed else _encode_success(request, result))
+            self._meter.record_call(request.method, took_ns, failed=failed)
+        return results
+
+    def _prepare_call(self, request: _Request) -> Any:
+        """Returns the item that a call contributes to its run, or the call's RpcError."""
+        method = self._methods[request.method]
+        assert method.batching is not None
+        try:
+            return method.batching.prepare(*method.bind(request.params))
+        except Exception as error:
+            return self._to_refusal(method.name, error)
+
+    def _to_refusal(self, name: str, error: Exception) -> RpcError:
+        """Convert the exception of a call into its RpcError. Bitcoin Core answers wrong parameters with the help."""
+        refusal = to_rpc_error(name, error)
+        if refusal.code is Code.INVALID_PARAMS and self._core_help is not None:
+            return RpcError(Code.MISC_ERROR, self._core_help(name))
+        return refusal
 
     def _start_call(self, request: _Request, caller: Caller) -> _CallResult | Awaitable[_CallResult]:
         """Call a method and encode its result or error. Returns an awaitable if the method is async."""
@@ -214,10 +281,7 @@ class JsonRpc:
                 return self._await_call(request, method, result, caller, began_ns)
             done = _encode_success(request, result)
         except Exception as error:
-            refusal = to_rpc_error(name, error)
-            if refusal.code is Code.INVALID_PARAMS and self._core_help is not None:
-                refusal = RpcError(Code.MISC_ERROR, self._core_help(name))
-            done = _encode_failure(request, refusal)
+            done = _encode_failure(request, self._to_refusal(name, error))
         self._meter.record_call(name, self._mono_ns() - began_ns, failed=done.failed)
         return done
 
@@ -246,6 +310,20 @@ class JsonRpc:
             advice = advice_for_unknown(name, self._methods)
             raise RpcError(Code.METHOD_NOT_FOUND, f"method '{name[:MAX_NAME]}' is unknown: {advice}")
         return method
+
+
+def _to_request(part: Any, wants_error: bool) -> _Request | None:
+    """Convert an element of a batch to a request. Returns None if it is not an object.
+
+    wants_error: whether the client needs 1.x responses, which always have the member `error`.
+    """
+    try:
+        request = msgspec.convert(part, _Request)
+    except msgspec.ValidationError:
+        return None
+    if wants_error:
+        request.jsonrpc = None
+    return request
 
 
 def _add_include_pending(request: _Request) -> None:

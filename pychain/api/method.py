@@ -7,7 +7,7 @@ convert from JSON. The first line of the docstring is the summary, and the rest 
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property, reduce
 from operator import or_
@@ -46,6 +46,18 @@ class Parameter(msgspec.Struct, frozen=True):
             return False
 
 
+class Batching(msgspec.Struct, frozen=True):
+    """How consecutive calls in a JSON-RPC batch are executed together, if their methods have the same `execute`.
+
+    prepare: takes the arguments of one call, without the context, and returns an item. It may raise RpcError.
+    execute: takes the context and a list of items, and returns the result or the RpcError of each, as if the calls had
+        been executed one after the other.
+    """
+
+    prepare: Callable[..., Any]
+    execute: Callable[[Any, Sequence[Any]], Awaitable[Sequence[Any]]]
+
+
 @dataclass(frozen=True)
 class Method:
     """An API method, with everything needed to call and document it.
@@ -55,6 +67,7 @@ class Method:
     aliases: maps Bitcoin Core's alternative parameter names to ours.
     waits: True if the call may wait for ever, so it is cancelled when the client disconnects.
     in_query: True if the parameters come from a query string, which cannot express null.
+    batching: how calls in a batch are executed together, or None if each is executed by itself.
 
     Type hints are read on first use. This speeds up startup, and most methods are never called.
     """
@@ -68,6 +81,7 @@ class Method:
     waits: bool
     function: Callable[..., Any]
     in_query: bool = False
+    batching: Batching | None = None
 
     @property
     def summary(self) -> str:
@@ -201,6 +215,7 @@ class Group:
         aliases: Mapping[str, str] | None = None,
         waits: bool = False,
         consistent: bool = False,
+        batching: Batching | None = None,
     ) -> Callable[[Function], Function]:
         """Returns a decorator that registers a function as a method of this group. See `describe` for the arguments."""
 
@@ -214,6 +229,7 @@ class Group:
                 aliases=aliases,
                 waits=waits,
                 consistent=consistent,
+                batching=batching,
                 dev_only=self._dev_only,
             )
             self._methods.append(method)
@@ -232,6 +248,7 @@ def describe(
     aliases: Mapping[str, str] | None = None,
     waits: bool = False,
     consistent: bool = False,
+    batching: Batching | None = None,
     dev_only: bool = False,
 ) -> Method:
     """Build a `Method` from a typed function. See `Method` for the other arguments.
@@ -247,6 +264,7 @@ def describe(
         aliases=aliases or {},
         dev_only=dev_only,
         waits=waits,
+        batching=batching,
         function=with_consistent_state(function) if consistent else function,
     )
 

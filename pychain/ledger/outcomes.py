@@ -98,17 +98,21 @@ class TipChange(Struct, frozen=True):
     touched: Collection[bytes]
 
 
-class Submission(Struct, frozen=True, gc=False):
+class Submission(Struct, gc=False):
     """A raw transfer from the API.
 
     request, position: the id of its request, and its index among the transfers of that request.
     is_new: whether it must be refused if a transfer with its sender and sequence is pending.
+    previous: a submission without whose acceptance this one must be refused, or None.
+    is_accepted: the result, or None while it is undecided.
     """
 
     raw: bytes
     request: int
     position: int
     is_new: bool
+    previous: Submission | None = None
+    is_accepted: bool | None = None
 
 
 class Candidate(Struct, gc=False):

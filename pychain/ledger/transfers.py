@@ -214,7 +214,7 @@ class TransferIntake:
 
     def _refuse_malformed(self, txid: bytes, error: RuleError, peer: int | None, submission: Submission | None) -> None:
         self._remember_rejection(txid)
-        self._outcomes.refused.append(Refusal(txid, self._parse_error(error), peer, submission))
+        self._report_refusal(Refusal(txid, self._parse_error(error), peer, submission))
 
     def _parse_error(self, error: RuleError) -> RuleError:
         """Returns the error to report for a malformed transfer.
@@ -254,7 +254,8 @@ class TransferIntake:
             if transfer.sender not in self._checks.by_sender:
                 # Only a check that did not count on unverified transfers may be reused by `_admit_verified`.
                 candidate.losses = self.mempool.losses
-                if transfer.txid in self._verified:
+                # A submission that depends on an earlier one must not overtake it.
+                if transfer.txid in self._verified and not (candidate.submission and candidate.submission.previous):
                     self._add(candidate, now)
                     continue
             if not self._checks.add(candidate):
@@ -265,20 +266,26 @@ class TransferIntake:
     def _check(self, candidate: Candidate, account: Account | None) -> None:
         """Run all checks except the signature's. Raises PolicyError if one fails."""
         transfer = candidate.transfer
-        if candidate.submission is not None and candidate.submission.is_new:
-            self._check_new(transfer)
+        if candidate.submission is not None:
+            self._check_submission(candidate.submission, transfer, is_final=False)
         if transfer.txid in self._checks.by_txid:
             raise PolicyError(Policy.KNOWN, "its signature is being checked")
         candidate.queue_index = self.mempool.check(transfer, self._checks.by_sender.get(transfer.sender), account)
         if candidate.is_own:
             self._holding.check_submission(transfer)
 
-    def _check_new(self, transfer: Transfer) -> None:
-        """Raise PolicyError if this transfer, or another one with its sender and sequence, is pending.
+    def _check_submission(self, submission: Submission, transfer: Transfer, *, is_final: bool) -> None:
+        """Raise PolicyError if a condition that the submitter has set is not met.
 
-        Another transfer that is being verified does not count yet, because it may be a forgery.
+        is_final: whether the transfer is about to enter the mempool, so that its predecessor must have been decided.
         """
-        if self.pending.at(transfer.sender, transfer.sequence) is not None or transfer.txid in self._checks.by_txid:
+        previous = submission.previous
+        if previous is not None and not previous.is_accepted and (is_final or previous.is_accepted is not None):
+            raise PolicyError(Policy.SEQUENCE_PENDING, "the transfer before it in its request is not accepted")
+        # Another transfer that is being verified does not count yet, because it may be a forgery.
+        if submission.is_new and (
+            self.pending.at(transfer.sender, transfer.sequence) is not None or transfer.txid in self._checks.by_txid
+        ):
             text = f"a transfer with sequence {transfer.sequence} is pending already"
             raise PolicyError(Policy.SEQUENCE_PENDING, text)
 
@@ -313,13 +320,13 @@ class TransferIntake:
         """
         transfer, policy = candidate.transfer, error.policy
         if policy is Policy.SEQUENCE_PENDING:  # the transfer itself may be fine, so nothing is remembered about it
-            self._outcomes.refused.append(Refusal(transfer.txid, error, None, candidate.submission))
+            self._report_refusal(Refusal(transfer.txid, error, None, candidate.submission))
             return
         is_deferred = transfer.txid in self.own.unmined and policy is not Policy.SEQUENCE_USED
         if candidate.is_own and (transfer.txid in self._pending or is_deferred):
             # A pending transfer was submitted again. It is an own transfer from now on, and is announced again.
             self.own.track(transfer, now.wall_s)
-            self._outcomes.accepted.append(candidate)
+            self._report_acceptance(candidate)
             return
         # A held transfer has lost its sequence, perhaps to another one, so its recipient may never get the coins.
         if policy is Policy.SEQUENCE_USED and candidate.peer is None and candidate.waiting_since is not None:
@@ -336,7 +343,17 @@ class TransferIntake:
         elif not policy.is_temporary and policy is not Policy.KNOWN and transfer.sender not in self._checks.by_sender:
             # Only if no transfer of this account is being verified, because a forged one may have caused the refusal.
             self._remember_rejection(transfer.txid)
-        self._outcomes.refused.append(Refusal(transfer.txid, error, candidate.peer, candidate.submission, waits))
+        self._report_refusal(Refusal(transfer.txid, error, candidate.peer, candidate.submission, waits))
+
+    def _report_refusal(self, refusal: Refusal) -> None:
+        self._outcomes.refused.append(refusal)
+        if refusal.submission is not None:
+            refusal.submission.is_accepted = False
+
+    def _report_acceptance(self, candidate: Candidate) -> None:
+        self._outcomes.accepted.append(candidate)
+        if candidate.submission is not None:
+            candidate.submission.is_accepted = True
 
     # --- from the signature check into the mempool
 
@@ -366,9 +383,9 @@ class TransferIntake:
         transfer = candidate.transfer
         try:
             # The tip or the mempool may have changed while the signature was being verified.
+            if candidate.submission is not None:
+                self._check_submission(candidate.submission, transfer, is_final=True)
             if not self.mempool.is_check_current(transfer, candidate.queue_index, candidate.losses):
-                if candidate.submission is not None and candidate.submission.is_new:
-                    self._check_new(transfer)
                 self.mempool.check(transfer, None, account)
             if candidate.is_own:
                 self._holding.check_submission(transfer)
@@ -389,7 +406,7 @@ class TransferIntake:
         transfer = candidate.transfer
         self._outcomes.mempool_changed = True
         self._outbox.publish(TransferAccepted(transfer))
-        self._outcomes.accepted.append(candidate)
+        self._report_acceptance(candidate)
         if transfer.sender in self.own.deferred:
             self._holding.on_entered(transfer, now.wall_s)
             # A transfer from elsewhere may have closed a gap before the deferred ones.

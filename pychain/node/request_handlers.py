@@ -168,9 +168,12 @@ class RequestHandlers:
         self._transfers.offer([Submission(request.raw, request_id, 0, request.is_new)])
 
     def _submit_transfers(self, request_id: int, request: SubmitTransfers, now: Now) -> None:
-        transfers = request.transfers
-        self._lists[request_id] = len(transfers), {}
-        self._transfers.offer([Submission(each.raw, request_id, at, each.is_new) for at, each in enumerate(transfers)])
+        submissions: list[Submission] = []
+        for position, each in enumerate(request.transfers):
+            previous = submissions[-1] if submissions and request.stops_at_refusal else None
+            submissions.append(Submission(each.raw, request_id, position, each.is_new, previous))
+        self._lists[request_id] = len(submissions), {}
+        self._transfers.offer(submissions)
 
     def _answer_submission(self, submission: Submission, answer: bytes | Refused) -> None:
         """Record the answer to one transfer, and reply to its request if that was the last one."""

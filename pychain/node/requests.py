@@ -59,9 +59,12 @@ class SubmitTransfers(Struct, frozen=True):
     """Submit one or more transfers in order, so that they share a signature batch and a write to the disk.
 
     Answer: a list with the answer to each `SubmitTransfer`, or one `Refused` for all if the node is stopping.
+
+    stops_at_refusal: refuse all transfers after the first one that is refused.
     """
 
     transfers: tuple[SubmitTransfer, ...]
+    stops_at_refusal: bool = False
 
 
 class TestTransfer(Struct, frozen=True):

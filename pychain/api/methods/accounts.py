@@ -16,7 +16,7 @@ from pychain.api.context import Context
 from pychain.api.errors import Code, RpcError
 from pychain.api.method import Group
 from pychain.api.methods.lookups import key_of, payable_key
-from pychain.api.render import encode_in_thread
+from pychain.api.render import encode_in_thread, encode_items_in_thread
 from pychain.api.services.statehash import state_hash
 from pychain.api.types import Address, Amount, Count, HashHex, Height
 from pychain.api.views.history import Confirmed, HistoryView, allocation_view, history_view, pending_history_view
@@ -108,20 +108,20 @@ def getaccount(context: Context, address: AddressOrCondition) -> AccountView:
     key = _account_of(context, address)
     account = queries.account(key)
     pending_sequence = queries.pending.next_sequence(key)  # This follows the working tip, which may be ahead.
-    queue = queries.pending.queue(key)
+    pending_count, pending_cost = queries.pending.totals(key)
     # Fetch one more than the limit, to find out whether the sum is incomplete.
     incoming = queries.mempool.paying(key, MAX_INCOMING + 1)
     return AccountView(
         address=encode_address(queries.spec.hrp, key),
         public_key=key.hex(),
         balance=account.balance,
-        available=max(0, account.balance - sum(pending.cost for pending in queue)),
+        available=max(0, account.balance - pending_cost),
         immature=queries.immature(key),
         incoming=sum(each.transfer.amount for each in incoming[:MAX_INCOMING] if each.transfer.sender != key),
         incoming_is_partial=len(incoming) > MAX_INCOMING,
         next_sequence=account.sequence,
         pending_sequence=pending_sequence,
-        pending=len(queue),
+        pending=pending_count,
     )
 
 
@@ -257,14 +257,16 @@ def _pending_transfers(queries: Queries, key: bytes) -> list[Pending]:
 
 
 @group.method(errors=NO_ADDRESS, consistent=True, example=("dpyc1...",))
-def getaccountpending(context: Context, address: Address) -> list[PendingPaymentView]:
+async def getaccountpending(context: Context, address: Address) -> list[PendingPaymentView]:
     """Returns the pending transfers that an account has sent, in sequence order.
 
     They include its transfers in the mempool, and transfers that were submitted to this node and are waiting outside
     the mempool after a reorganisation.
     """
-    queries = context.queries
-    return [pending_payment_view(queries.spec.hrp, each) for each in queries.pending.queue(key_of(context, address))]
+    hrp, queue = context.spec.hrp, context.queries.pending.queue(key_of(context, address))
+    return await encode_items_in_thread(
+        context.backend, queue, lambda some: [pending_payment_view(hrp, each) for each in some]
+    )
 
 
 def _read_history(

@@ -217,7 +217,7 @@ async def dev_fund(context: Context, address: Address, amount: Amount = 100 * CO
 
 def _available_balance(context: Context, key: PrivateKey) -> int:
     """Returns a key's balance minus the cost of its pending transfers, in base units."""
-    spent = sum(pending.cost for pending in context.queries.pending.queue(key.public_key))
+    _, spent = context.queries.pending.totals(key.public_key)
     return context.queries.account(key.public_key).balance - spent
 
 

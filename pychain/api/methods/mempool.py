@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import suppress
 from typing import Annotated, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType, field
 
-from pychain import native
 from pychain.api.context import Context
 from pychain.api.errors import Code, RpcError, not_found
-from pychain.api.method import Group
+from pychain.api.method import Batching, Group
 from pychain.api.methods.lookups import from_hex, load_block, require_block
 from pychain.api.render import encode_items_in_thread
 from pychain.api.services.feelimit import DEFAULT_MAX_FEE_RATE, EXCEEDED, MaxFeeRate, check_fee_rate
+from pychain.api.services.submissions import Prepared, prepare, recipient_refusal, submit
 from pychain.api.types import Amount, Bytes, FeeRate, HashHex, Hex, Ignored
 from pychain.api.views.transactions import (
     CoinbaseView,
@@ -27,16 +26,15 @@ from pychain.api.views.transactions import (
 from pychain.base.errors import DecodeError
 from pychain.chain.block import decode_block
 from pychain.chain.hashes import hash_hex, parse_hash_hex
-from pychain.chain.transaction import Transfer, decode_transaction, recipient_of
+from pychain.chain.transaction import Transfer, decode_transaction
 from pychain.consensus.rules import Rule, RuleError
 from pychain.consensus.semantic import check_strict_signatures
 from pychain.consensus.structure import parse_transfer
+from pychain.ledger.holding import DROPPED_A_TURN
 from pychain.ledger.mempool import Policy
 from pychain.ledger.pending import Pending
 from pychain.ledger.tree import Entry
-from pychain.node.requests import DropTransfer, Refused, SubmitTransfer, TestTransfer
-from pychain.wallet.errors import WalletError
-from pychain.wallet.payment import check_recipient
+from pychain.node.requests import DropTransfer, Refused, TestTransfer
 
 group = Group("mempool", "Transactions")
 
@@ -53,9 +51,6 @@ NOT_SUBMITTED = NOT_DECODED | {
 MAX_SUBMITTED = 1_000
 """The maximum number of transfers in one `sendnewtransactions` call, which is also the size limit of a batch."""
 SubmittedTransfers = Annotated[list[Hex], Meta(min_length=1, max_length=MAX_SUBMITTED)]
-UNSAFE_RECIPIENT = "unsafe-recipient"
-_NO_TXID = b""
-"""A placeholder txid for parsing a transfer only to read its fee. Hashing would double the cost."""
 
 
 class MempoolInfo(Struct, kw_only=True):
@@ -150,7 +145,15 @@ async def getrawtransaction(
     return with_chain_position(transaction_view(queries.spec.hrp, decode_transaction(raw)), queries, location)
 
 
-@group.method(errors=NOT_SUBMITTED, example=("00",))
+def _prepare_raw(hexstring: Hex, maxfeerate: MaxFeeRate, maxburnamount: Ignored = None) -> Prepared:
+    return prepare(from_hex(hexstring, "TX"), maxfeerate, is_new=False)
+
+
+def _prepare_new(hexstring: Hex, maxfeerate: MaxFeeRate) -> Prepared:
+    return prepare(from_hex(hexstring, "TX"), maxfeerate, is_new=True)
+
+
+@group.method(errors=NOT_SUBMITTED, example=("00",), batching=Batching(_prepare_raw, submit))
 async def sendrawtransaction(
     context: Context, hexstring: Hex, maxfeerate: MaxFeeRate = DEFAULT_MAX_FEE_RATE, maxburnamount: Ignored = None
 ) -> HashHex:
@@ -162,10 +165,10 @@ async def sendrawtransaction(
     A transfer is rejected if the recipient's key is not a canonical curve point of large order, because anybody could
     spend its coins.
     """
-    return await _submit(context, hexstring, maxfeerate, is_new=False)
+    return await _submit_one(context, _prepare_raw(hexstring, maxfeerate))
 
 
-@group.method(errors=NOT_SUBMITTED, example=("00",))
+@group.method(errors=NOT_SUBMITTED, example=("00",), batching=Batching(_prepare_new, submit))
 async def sendnewtransaction(context: Context, hex: Hex, maxfeerate: MaxFeeRate = DEFAULT_MAX_FEE_RATE) -> HashHex:
     """Works like `sendrawtransaction`, but never replaces or repeats a pending transfer. Returns the txid.
 
@@ -173,7 +176,7 @@ async def sendnewtransaction(context: Context, hex: Hex, maxfeerate: MaxFeeRate 
     with `sequence-pending`. Of several programs that pay from one account at the same time, exactly one therefore gets
     each sequence, and the others can safely sign again with the next one.
     """
-    return await _submit(context, hex, maxfeerate, is_new=True)
+    return await _submit_one(context, _prepare_new(hex, maxfeerate))
 
 
 @group.method(
@@ -187,13 +190,17 @@ async def sendnewtransactions(
     A JSON-RPC batch would go on after a refusal. If another program had taken that sequence, the later transfers would
     then be accepted, and be mined before the refused one could be sent again.
     """
-    txids = []
+    transfers: list[Prepared] = []
+    unprepared: list[RpcError] = []
     for hexstring in rawtxs:
         try:
-            txids.append(await _submit(context, hexstring, maxfeerate, is_new=True))
-        except RpcError as error:
-            return Submitted(txids=txids, error=SubmitError(code=int(error.code), message=error.message))
-    return Submitted(txids=txids)
+            transfers.append(_prepare_new(hexstring, maxfeerate))
+        except RpcError as refusal:
+            unprepared.append(refusal)
+            break
+    results = await submit(context, transfers, stops_at_refusal=True) + unprepared
+    errors = [SubmitError(code=int(each.code), message=each.message) for each in results if isinstance(each, RpcError)]
+    return Submitted(txids=[each for each in results if isinstance(each, str)], error=next(iter(errors), None))
 
 
 @group.method(consistent=True, example=("00" * 32,))
@@ -225,7 +232,13 @@ async def droptransaction(context: Context, txid: HashHex) -> None:
     This does not cancel the payment, because peers keep the transfer and may mine it. To cancel it, send another
     transfer with the same sequence and a higher fee.
     """
-    if isinstance(await context.ask(DropTransfer(parse_hash_hex(txid))), Refused):
+    wanted, reader = parse_hash_hex(txid), context.queries.pending
+    # A long queue is dropped from its end in several requests, so that the node does other work in between.
+    while (pending := reader.get(wanted)) is not None:
+        first = reader.last_from(pending.transfer, DROPPED_A_TURN)[0]
+        if first.txid == wanted or isinstance(await context.ask(DropTransfer(first.txid)), Refused):
+            break
+    if isinstance(await context.ask(DropTransfer(wanted)), Refused):
         raise RpcError(Code.INVALID_ADDRESS_OR_KEY, f"Transaction {txid} not in mempool")
 
 
@@ -346,46 +359,12 @@ async def _find_mined(context: Context, txid: bytes, blockhash: HashHex | None) 
     raise RpcError(Code.INVALID_ADDRESS_OR_KEY, "No such transaction found in the provided block")
 
 
-async def _submit(context: Context, hexstring: Hex, maxfeerate: MaxFeeRate, is_new: bool) -> HashHex:
-    """Submit a transfer to the node and return its txid. Raises RpcError if it is refused.
-
-    is_new: refuse the transfer if its sequence is pending.
-    """
-    raw = from_hex(hexstring, "TX")
-    with suppress(RuleError):  # The node reports a malformed transfer below.
-        check_fee_rate(parse_transfer(raw, _NO_TXID), maxfeerate)
-    refused = _check_recipient(raw)
-    if refused is None:
-        answer = await context.ask(SubmitTransfer(raw, is_new))
-        if not isinstance(answer, Refused):
-            assert isinstance(answer, bytes)
-            return hash_hex(answer)
-        refused = answer
-    raise _rejection_error(context, raw, refused)
-
-
-def _check_recipient(raw: bytes) -> Refused | None:
-    """Returns a refusal if a transfer pays a key that is not a canonical point of large order, and None otherwise."""
-    recipient = recipient_of(raw)
-    try:
-        if recipient is not None:
-            check_recipient(recipient)
-    except WalletError as error:
-        return Refused(UNSAFE_RECIPIENT, str(error))
-    return None
-
-
-def _rejection_error(context: Context, raw: bytes, refused: Refused) -> RpcError:
-    """Convert the node's rejection of a transfer into the RpcError that Bitcoin Core would return."""
-    message = f"{refused.code}: {refused.text}"
-    if refused.code == Rule.TX_ENCODING.code:
-        return RpcError(Code.DESERIALIZATION_ERROR, f"TX decode failed: {refused.text}")
-    if refused.code == Policy.SEQUENCE_GAP.value:
-        return RpcError(Code.VERIFY_ERROR, message)
-    # The sequence is also used up if another transfer took it. Only this very txid counts as already mined.
-    if refused.code == Policy.SEQUENCE_USED.value and context.queries.transaction(native.sha256d(raw)):
-        return RpcError(Code.VERIFY_ALREADY_IN_CHAIN, "Transaction already in block chain")
-    return RpcError(Code.VERIFY_REJECTED, message)
+async def _submit_one(context: Context, transfer: Prepared) -> HashHex:
+    """Submit one transfer and return its txid. Raises RpcError if it is refused."""
+    (result,) = await submit(context, [transfer])
+    if isinstance(result, RpcError):
+        raise result
+    return result
 
 
 def _get_pending(context: Context, txid: HashHex) -> Pending:
@@ -419,7 +398,7 @@ async def _list_pending(
 
 async def _test_acceptance(context: Context, raw: bytes, maxfeerate: MaxFeeRate) -> Acceptance:
     """Check one transfer for `testmempoolaccept` without submitting it. Raises RpcError if it cannot be decoded."""
-    refused: object = _check_recipient(raw) or await context.ask(TestTransfer(raw))
+    refused: object = recipient_refusal(raw) or await context.ask(TestTransfer(raw))
     try:
         transfer = parse_transfer(raw)
     except RuleError as error:

@@ -98,10 +98,8 @@ class Records:
 
     def _pending_txid(self, sender: bytes, sequence: int) -> bytes | None:
         """Returns the txid of the sender's pending transfer with this sequence, or None."""
-        for pending in self._backend.queries.pending.queue(sender):
-            if pending.transfer.sequence == sequence:
-                return pending.transfer.txid
-        return None
+        transfer = self._backend.queries.pending.at(sender, sequence)
+        return None if transfer is None else transfer.txid
 
     async def find_final_replacement(self, txid: bytes) -> bytes | None:
         """Returns the txid that finally replaced a dropped transfer, or None if no replacement is known.
