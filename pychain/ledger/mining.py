@@ -31,6 +31,7 @@ REFRESH_NS = 2 * NS
 """Minimum time before a template is replaced for transfers that pay better; a new tip replaces it at once."""
 LATE_S = 60
 """A warning is logged if mining must wait longer than this for the clock. Fast dev chains often wait for seconds."""
+WAITS_FOR_PEER = "mining is paused until a peer is connected; use --mine-alone to mine without peers"
 TRANSFERS_A_TURN = 2_500
 """Transfers considered for a template in one turn, a few ms of Python."""
 
@@ -111,7 +112,7 @@ class Mining:
         """Start or pause the search in this turn, because the node has got its first peer or lost its last one."""
         self.effort.has_peer = has_peer
         if self.recipient is not None:
-            text = "mining: a peer is connected" if has_peer else "mining waits for a peer (--mine-alone would not)"
+            text = "mining resumes, because a peer is connected" if has_peer else WAITS_FOR_PEER
             self._outbox.publish(Notice("info", text))
             self._wake(0)
 

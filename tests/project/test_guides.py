@@ -147,10 +147,23 @@ BY_HAND = {
         ],
     },
     "docs/private-network.md": {
-        "other machines": [
-            "pychain wallet create --network ./office.toml",
-            "pychain node --network ./office.toml --mine",
-            "pychain node --network ./office.toml --connect 192.0.2.1",
+        "three machines: test_private_network_page.py has them": [
+            "pychain network create office",
+            "pychain wallet create --network office",
+            "pychain node --network office --mine --api-host 0.0.0.0 --api-open-reads",
+            "pychain network invite anna --network office",
+            "pychain network join",
+            "pychain wallet create --network office",
+            "pychain node --network office --mine",
+            "pychain status --network office",
+            "pychain wallet address --network office",
+            "pychain faucet ANNAS_ADDRESS 100 --network office",
+            "pychain wallet address --network office",
+            "pychain wallet balance --network office",
+            "pychain wallet send ADMINS_ADDRESS 2.5 --memo coffee --network office",
+            "pychain explorer --network office",
+            "pychain network revoke anna --network office",
+            "pychain network show --network office",
         ],
     },
     "docs/operations/README.md": {

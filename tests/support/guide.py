@@ -37,7 +37,12 @@ _SHOWN_PEER, _SHOWN_API = "127.0.0.1:33700", "http://127.0.0.1:33701"
 
 def commands_by_hand(page: Path) -> list[str]:
     """The commands of a page that this does not run."""
-    return [line for block in _BY_HAND.findall(page.read_text("utf-8")) for line in block.splitlines()]
+    return [
+        line
+        for block in _BY_HAND.findall(page.read_text("utf-8"))
+        for line in block.splitlines()
+        if not line.startswith("#")
+    ]
 
 
 def blocks_by_hand(page: Path) -> int:

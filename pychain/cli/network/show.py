@@ -15,7 +15,7 @@ from pychain.client.endpoint import p2p_port_of
 from pychain.daemon.closed import holds_network_key, is_closed
 from pychain.daemon.closed.files import read_invited, read_membership
 from pychain.daemon.datadir import is_in_use
-from pychain.daemon.listeners import outward_host
+from pychain.daemon.listeners import reachable_host
 from pychain.p2p.netaddress import NetAddress
 from pychain.system.networks import SPEC_FILE
 
@@ -105,5 +105,5 @@ def own_port(datadir: Path, spec: ChainSpec) -> int:
 
 def own_address(datadir: Path, spec: ChainSpec) -> NetAddress | None:
     """Returns the address at which other machines reach this node, or None if this machine has no network address."""
-    host = outward_host("0.0.0.0") or outward_host("::")
+    host = reachable_host("0.0.0.0") or reachable_host("::")
     return None if host is None else NetAddress.observed(host, own_port(datadir, spec))

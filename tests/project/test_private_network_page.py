@@ -1,0 +1,131 @@
+"""docs/private-network.md, typed on three machines: network namespaces on one switch, each with an empty home."""
+
+from __future__ import annotations
+
+import json
+import os
+import pty
+import re
+import shlex
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+from urllib.request import ProxyHandler, build_opener
+
+import pytest
+
+from tests.support.nat import Place, internet
+
+PAGE = Path(__file__).parents[2] / "docs" / "private-network.md"
+STEP = re.compile(r"```sh by-hand\n# (\w+)\n(.*?)```\n(?:\n```text\n(.*?)```)?", re.DOTALL)
+"""Matches whose machine a block is for, its commands, and the output that the page shows."""
+WORD = re.compile(r"(?<!\S)[A-Za-z]+(?=[.,:]?(?!\S))")
+"""Matches the words of an output, but not its addresses, paths and numbers, which differ from run to run."""
+PATIENCE_S = 120
+
+
+class Machine:
+    """A user's machine. Its nodes run until `stack` closes."""
+
+    def __init__(self, place: Place, home: Path, stack: ExitStack) -> None:
+        self._inside, self._home, self._stack = place.inside, home, stack
+        inherited = {name: value for name, value in os.environ.items() if not name.startswith(("PYCHAIN_", "XDG_"))}
+        self._environment = inherited | {"HOME": str(home), "PYCHAIN_PASSWORD": "correct horse battery staple"}
+        home.mkdir()
+        # Without a router, commands must find the machine's address from its interfaces.
+        for family in ("-4", "-6"):
+            subprocess.run([*place.inside, "ip", family, "route", "delete", "default"], check=True)
+
+    def _command(self, line: str) -> list[str]:
+        return [*self._inside, sys.executable, "-m", *shlex.split(line)]
+
+    def run(self, line: str, stdin: int = subprocess.DEVNULL) -> str:
+        """Run a command that must succeed, and return its standard error and standard output."""
+        done = subprocess.run(
+            self._command(line), stdin=stdin, env=self._environment, capture_output=True, text=True, check=False
+        )
+        assert done.returncode == 0, f"{line}\n{done.stderr}"
+        return done.stderr + done.stdout
+
+    def paste(self, line: str, text: str) -> str:
+        """Run a command on a terminal, and paste `text` into it."""
+        keyboard, terminal = pty.openpty()
+        for descriptor in (keyboard, terminal):
+            self._stack.callback(os.close, descriptor)
+        os.write(keyboard, text.encode())
+        return self.run(line, terminal)
+
+    def start_node(self, line: str) -> None:
+        node = subprocess.Popen(self._command(f"{line} --allow-slow"), env=self._environment, stdin=subprocess.DEVNULL)
+        self._stack.callback(node.wait)
+        self._stack.callback(node.kill)
+        wait_until(lambda: node.poll() is not None or any(self._home.rglob("ready.json")))
+        assert node.poll() is None
+
+    def count_peers(self) -> int:
+        return int(self.run("pychain getconnectioncount --network office"))
+
+
+def wait_until(condition: Callable[[], bool]) -> None:
+    give_up = time.monotonic() + PATIENCE_S
+    while not condition():
+        assert time.monotonic() < give_up
+        time.sleep(0.5)
+
+
+def fetch(url: str) -> str:
+    with build_opener(ProxyHandler({})).open(url, timeout=PATIENCE_S) as response:
+        return str(response.read().decode())
+
+
+class Reader:
+    """Types the page's commands, and carries invitations and addresses between the machines as people would."""
+
+    def __init__(self, admin: Machine, anna: Machine) -> None:
+        self._machines = {"Administrator": admin, "Anna": anna}
+        self.outputs: dict[str, str] = {}
+        """The last output of each command, by its machine and its first words, such as "Anna wallet send"."""
+
+    def type(self, who: str, line: str) -> str:
+        machine = self._machines[who]
+        for name, owner in (("ANNAS_ADDRESS", "Anna"), ("ADMINS_ADDRESS", "Administrator")):
+            if name in line:
+                line = line.replace(name, self.outputs[f"{owner} wallet address"].strip())
+        name = " ".join(line.partition(" --")[0].split()[1:3])
+        if name == "node":
+            machine.start_node(line)
+            return ""
+        if name == "status":
+            wait_until(lambda: machine.count_peers() == 1)
+        if name == "wallet balance":
+            account = f"pychain getaccount {self.outputs['Anna wallet address']} --network office"
+            wait_until(lambda: json.loads(machine.run(account))["balance"] >= 100 * 10**8)
+        if name == "network join":
+            output = machine.paste(line, self.outputs["Administrator network invite"])
+        else:
+            output = machine.run(f"{line} --block-time 1" if name == "network create" else line)
+        self.outputs[f"{who} {name}"] = output
+        return output
+
+
+@pytest.mark.wide
+@pytest.mark.needs("ip")
+@pytest.mark.timeout(600)
+def test_the_page_leads_to_a_payment_that_another_machine_sees(tmp_path: Path) -> None:
+    with internet() as lan, ExitStack() as stack:
+        admin, anna = (Machine(lan.public(), tmp_path / name, stack) for name in ("admin", "anna"))
+        projector, reader = lan.public(), Reader(admin, anna)
+        for who, commands, shown in STEP.findall(PAGE.read_text("utf-8")):
+            output = "".join(reader.type(who, line) for line in commands.splitlines())
+            print(commands, output, sep="")
+            assert set(WORD.findall(shown)) <= set(WORD.findall(output))
+            if commands.startswith("pychain explorer"):
+                url, txid = output.split()[-1], reader.outputs["Anna wallet send"].split()[-1]
+                assert "<html" in projector.call(fetch, url)
+                history = f"{url}api/v1/account/{reader.outputs['Anna wallet address'].strip()}/history?limit=1000"
+                wait_until(lambda page=history, txid=txid: txid in projector.call(fetch, page))  # type: ignore[misc]
+        assert "Administrator explorer" in reader.outputs
+        wait_until(lambda: anna.count_peers() == 0)
