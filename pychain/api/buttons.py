@@ -20,7 +20,7 @@ from pychain.api.jsonrpc import JsonRpc
 from pychain.api.method import method_table
 from pychain.api.methods.control import GROUPS
 
-CALLS = ("generatetoaddress", "dev_automine", "dev_droptransaction", "dev_fund", "dev_shiftclock")
+CALLS = ("generatetoaddress", "dev_automine", "dev_callapp", "dev_droptransaction", "dev_fund", "dev_shiftclock")
 HEADER = b"x-pychain-page"
 MAX_BODY_BYTES = 4096
 """Enough for any one of these calls."""

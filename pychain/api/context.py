@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
 from pychain.api.backend import Backend
 from pychain.api.dev.automine import Automine
 from pychain.api.dev.faults import ApiFaults
@@ -19,6 +22,9 @@ from pychain.api.services.records import Records
 from pychain.api.services.richest import RichestAccounts
 from pychain.api.services.search import AbbreviationSearch
 from pychain.api.views.stratum import StratumInfo, stratum_info
+
+if TYPE_CHECKING:
+    from pychain.api.apps.application import RunningApp
 
 RUN_ID_BYTES = 4
 """The length of the random prefix of event ids, which distinguishes this run of the node from earlier runs."""
@@ -51,6 +57,8 @@ class Context:
         self.block_summaries = BlockSummaryCache(backend)
         self.block_index = BlockIndex(backend)
         self.automine = Automine(backend)
+        self.apps: Sequence[RunningApp] = ()
+        """The node's applications. The runtime sets them before it serves the API."""
         self.faults = ApiFaults(backend)
         self.broadcaster = Broadcaster(backend, Ring(backend.entropy.bytes(RUN_ID_BYTES).hex()))
         backend.listen(self.events.on_event)
@@ -63,7 +71,12 @@ class Context:
     def warnings(self) -> list[str]:
         """Returns the current warnings for the operator, one line each. The API and the live view show them."""
         too_fast = instamine_warnings(self.queries, self.clock.now().wall_s)
-        return [*self.queries.warnings(), *too_fast, *self.process.warnings]
+        return [
+            *self.queries.warnings(),
+            *too_fast,
+            *self.process.warnings,
+            *[line for app in self.apps for line in app.warnings()],
+        ]
 
     def stratum_info(self) -> StratumInfo:
         """Returns a snapshot of the Stratum miners and their shares. It is empty if the server is off."""

@@ -27,8 +27,8 @@ Function = TypeVar("Function", bound=Callable[..., Any])
 ROOT = "/api/v1"
 JSON_MEDIA = "application/json"
 BYTES_MEDIA = "application/octet-stream"
-MAX_QUERY_FIELDS = 16
-"""Bounds the work of parsing a query string. No endpoint has this many parameters."""
+MAX_QUERY_FIELDS = 64
+"""Bounds the work of parsing a query string. It leaves room for the arguments of an application's view."""
 _NO_CACHE = (b"cache-control", b"no-cache")
 """Clients may cache a response but must revalidate it with its ETag, because most responses change with the tip."""
 _STATUS = {
@@ -36,6 +36,7 @@ _STATUS = {
     Code.INVALID_PARAMETER: HTTPStatus.BAD_REQUEST,
     Code.INVALID_PARAMS: HTTPStatus.BAD_REQUEST,
     Code.TYPE_ERROR: HTTPStatus.BAD_REQUEST,
+    Code.VERIFY_REJECTED: HTTPStatus.BAD_REQUEST,
     Code.INTERNAL_ERROR: HTTPStatus.INTERNAL_SERVER_ERROR,
 }
 """The HTTP status for each error code. All other codes are treated as temporary failures and get 503."""
@@ -57,29 +58,38 @@ class ProblemView(msgspec.Struct):
 class Endpoint(msgspec.Struct, frozen=True):
     """A REST resource and the function that serves it.
 
-    path: the path below `/api/v1`, with at most one `{name}` parameter.
+    path: the path below `/api/v1`, in which a segment may be a `{name}` parameter.
     media: the content type. The function returns bytes unless the type is JSON.
+    whole_query: the parameter that receives all fields of the query as a dict, if their names are not fixed.
     """
 
     path: str
     method: Method
     media: str
+    whole_query: str | None = None
 
     @property
     def prefix(self) -> str:
-        """The full path up to its `{name}`, or the whole path if it has no parameter."""
+        """The full path up to its first `{name}`, or the whole path if it has no parameter."""
         return ROOT + self.path.partition("{")[0]
 
     @property
-    def path_parameter(self) -> str | None:
-        """The name of the path parameter, or None if the path has no parameter."""
-        _, _, rest = self.path.partition("{")
-        return rest.partition("}")[0] or None
+    def path_parameters(self) -> list[str]:
+        """The names of the path's parameters."""
+        return [segment[1:-1] for segment in self.path.split("/") if segment.startswith("{")]
 
-    @property
-    def suffix(self) -> str:
-        """The part of the path after its `{name}`."""
-        return self.path.partition("}")[2]
+    def match(self, segments: list[str]) -> dict[str, str] | None:
+        """Returns the path parameters by name, or None if a request's path, split at its slashes, is another path."""
+        patterns = (ROOT + self.path).split("/")
+        if len(patterns) != len(segments):
+            return None
+        given = {}
+        for pattern, segment in zip(patterns, segments, strict=True):
+            if pattern.startswith("{") and segment:
+                given[pattern[1:-1]] = unquote(segment)
+            elif pattern != segment:
+                return None
+        return given
 
 
 class Resources:
@@ -89,16 +99,18 @@ class Resources:
         self.title = title
         self.endpoints: list[Endpoint] = []
 
-    def get(self, path: str, *, media: str = JSON_MEDIA, **details: Any) -> Callable[[Function], Function]:
+    def get(
+        self, path: str, *, media: str = JSON_MEDIA, whole_query: str | None = None, **details: Any
+    ) -> Callable[[Function], Function]:
         """Returns a decorator that registers a function as the handler of GET requests at `path`.
 
-        media: the content type of the response.
+        media, whole_query: see `Endpoint`.
         details: keyword arguments for `describe`.
         """
 
         def register(function: Function) -> Function:
             method = describe(function, self.title, **details)
-            self.endpoints.append(Endpoint(path, replace(method, in_query=True), media))
+            self.endpoints.append(Endpoint(path, replace(method, in_query=True), media, whole_query))
             return function
 
         return register
@@ -114,20 +126,20 @@ class Rest:
 
     def handler(self, endpoints: list[Endpoint]) -> Callable[[Request], Response | Awaitable[Response]]:
         """Returns one HTTP handler for endpoints that share a prefix and differ only after their `{name}`."""
-        by_suffix = {endpoint.suffix: endpoint for endpoint in endpoints}
-        return partial(self._serve, by_suffix)
+        return partial(self._serve, endpoints)
 
-    def _serve(self, by_suffix: dict[str, Endpoint], request: Request) -> Response | Awaitable[Response]:
+    def _serve(self, endpoints: list[Endpoint], request: Request) -> Response | Awaitable[Response]:
         """Find the request's endpoint and call its function. An exception becomes an error response."""
         path, _, query = request.target.decode("ascii", "replace").partition("?")
         began_ns = self._mono_ns()
         try:
-            endpoint, given = _resolve(by_suffix, path)
+            endpoint, given = _resolve(endpoints, path)
         except RpcError as error:
             return error_response(error)
         try:
-            # The path parameter wins over a query field of the same name.
-            given = parse_query(query) | given
+            fields: dict[str, Any] = parse_query(query)
+            # A path parameter wins over a query field of the same name.
+            given = (fields if endpoint.whole_query is None else {endpoint.whole_query: fields}) | given
             method = endpoint.method
             result = method.function(self._context, *method.convert(given, strict=False))
             if inspect.isawaitable(result):
@@ -166,19 +178,15 @@ def parse_query(query: str) -> dict[str, str]:
     return fields
 
 
-def _resolve(by_suffix: dict[str, Endpoint], path: str) -> tuple[Endpoint, dict[str, str]]:
-    """Returns the endpoint that matches `path`, and its path parameter by name. A trailing slash is ignored.
+def _resolve(endpoints: list[Endpoint], path: str) -> tuple[Endpoint, dict[str, str]]:
+    """Returns the endpoint that matches `path`, and its path parameters by name. A trailing slash is ignored.
 
     Raises RpcError if no endpoint matches.
     """
-    path = path.removesuffix("/")
-    # Longer suffixes come first (see `site._group_by_prefix`), so `{block}/raw` is tried before `{block}`.
-    for suffix, endpoint in by_suffix.items():
-        if endpoint.path_parameter is None:
-            return endpoint, {}
-        name = path[len(endpoint.prefix) : len(path) - len(suffix)]
-        if path.endswith(suffix) and name and "/" not in name:
-            return endpoint, {endpoint.path_parameter: unquote(name)}
+    segments = path.removesuffix("/").split("/")
+    for endpoint in endpoints:
+        if (given := endpoint.match(segments)) is not None:
+            return endpoint, given
     raise RpcError(Code.INVALID_ADDRESS_OR_KEY, "there is no resource at this path. See /docs")
 
 

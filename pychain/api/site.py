@@ -20,6 +20,7 @@ from pychain.api.method import method_table
 from pychain.api.methods.control import GROUPS, help, openrpc
 from pychain.api.methods.core import with_core_variants
 from pychain.api.rest.activity import activity
+from pychain.api.rest.applications import applications
 from pychain.api.rest.branches import branches
 from pychain.api.rest.chain import chain
 from pychain.api.rest.find import find
@@ -30,7 +31,7 @@ RPC_PATH, CORE_PATH = "/rpc", "/"
 """Bitcoin Core's clients post to the root."""
 MIN_BODY_BYTES = 4 * 1024 * 1024
 """Large enough for a batch of 1,000 transfers with the longest memos."""
-RESOURCES = (node_resources, chain, activity, branches, ledger, find)
+RESOURCES = (node_resources, chain, activity, branches, ledger, find, applications)
 """All REST resources, in the order of the documentation."""
 FILES = (Files("pychain.api.explorer", "static", "/"), Files("pychain.api", "docs", "/docs/"))
 """The static files of the explorer and of the API documentation."""
@@ -74,17 +75,17 @@ def _rest(context: Context) -> Iterator[RouteDef]:
     """Yield one route for each path prefix of the REST resources."""
     rest = Rest(context, context.calls, context.clock)
     for prefix, endpoints in _group_by_prefix(RESOURCES).items():
-        below = any(endpoint.path_parameter is not None for endpoint in endpoints)
+        below = any(endpoint.path_parameters for endpoint in endpoints)
         yield RouteDef("GET", prefix, context.faults.wrap_handler(rest.handler(endpoints)), below=below)
 
 
 def _group_by_prefix(resources: Iterable[Resources]) -> dict[str, list[Endpoint]]:
-    """Group endpoints by path prefix. Within a group, the endpoint with the longest suffix comes first."""
+    """Group endpoints by path prefix."""
     found: dict[str, list[Endpoint]] = {}
     for section in resources:
         for endpoint in section.endpoints:
             found.setdefault(endpoint.prefix, []).append(endpoint)
-    return {prefix: sorted(each, key=lambda endpoint: -len(endpoint.suffix)) for prefix, each in found.items()}
+    return found
 
 
 def _metrics(context: Context, counters: Counters) -> Handler:

@@ -19,7 +19,7 @@ _OWN_WALLET = "\0"
 
 
 _SECTIONS = {
-    "Options": "network datadir mine connect p2p_port api_port",
+    "Options": "network datadir apps mine connect p2p_port api_port",
     "Mining": "threads mine_load mine_alone mine_interval_s stratum_port stratum_host",
     "Peers": "connect_only listen external map_port mdns proxy plain libp2p bootstrap relay relay_server",
     "Storage": "prune_mb cache_mb",
@@ -52,6 +52,7 @@ class _SectionedCommand(click.Command):
     flag_value=_OWN_WALLET,
     help="Mine to ADDRESS (default: the wallet 'default', on dev networks the first funded key).",
 )
+@click.option("--app", "apps", multiple=True, metavar="FILE", help="Run this application; may be repeated.")
 @click.option("--threads", type=int, metavar="N", help="Mining threads (default: 1); 0 only serves work to miners.")
 @click.option(
     "--mine-load",
@@ -143,12 +144,14 @@ def command(context: Context, /, stop_on_eof: bool, **flags: Any) -> None:
         pychain node --network test --stratum-port 3333
     A private chain, a block every 5 seconds, on any free ports:
         pychain node --network dev --mine --mine-interval 5 --p2p-port 0 --api-port 0
+    Develop an application, which is reloaded when its file changes:
+        pychain node --network dev --mine --app ballot.py
     A network whose spec uses your own retarget rule:
         pychain node --network ./mine.toml --plugin ./rule.py
     """
     from pychain.daemon.daemon import check_membership, run
 
-    for name in ("connect", "bootstrap", "relay", "listen", "external", "watch", "api_allowed_hosts"):
+    for name in ("apps", "connect", "bootstrap", "relay", "listen", "external", "watch", "api_allowed_hosts"):
         # An option that was not given becomes None, so that it does not override the configuration file.
         flags[name] = list(flags[name]) or None
     if flags["mine"] == _OWN_WALLET:

@@ -72,6 +72,7 @@ from pychain.system.signals import on_first_signal, unignored_signals
 from pychain.system.terminal import is_drawable
 
 if TYPE_CHECKING:
+    from pychain.daemon.apps.service import AppService
     from pychain.daemon.live import LiveView
     from pychain.daemon.stratum.server import StratumServer
     from pychain.p2p.membership.roster import Membership
@@ -97,8 +98,15 @@ _NO_THREAD = "can't start new thread"
 """The message of Python's RuntimeError when the system's thread limit is reached."""
 
 
+class AppSetupError(ConfigError):
+    """The node cannot run one of its applications. Like an invalid setting, it is raised rather than logged."""
+
+
 def run(settings: Settings) -> str | None:
-    """Run a node until it stops. Returns None after a clean stop, or else a one-line error message."""
+    """Run a node until it stops. Returns None after a clean stop, or else a one-line error message.
+
+    Raises AppSetupError if an application's file does not load, or needs blocks that have been pruned.
+    """
     options = settings.options
     with ExitStack() as stack:
         try:
@@ -153,6 +161,8 @@ def _run_event_loop(settings: Settings, directory: DataDirectory, supervisor: Su
         DAEMON_TUNING.apply()
         with asyncio.Runner(loop_factory=loop_factory()) as runner:
             return runner.run(_serve(settings, directory, supervisor, None if log is None else log.stream))
+    except AppSetupError:
+        raise
     except PychainError as error:
         return str(error)
     except OSError as error:
@@ -291,6 +301,7 @@ class Daemon:
 
     async def start(self) -> None:
         """Start the node, its listeners and its API, and then write `ready.json`."""
+        apps = await self._load_apps()
         for name in unknown_variables():
             _log.warning("%s is set, but is not a setting of a node", name)
         # The store has accepted the spec by now, so a spec of another chain never replaces the copy.
@@ -312,6 +323,8 @@ class Daemon:
         # The store found these blocks damaged while it opened, before there was a node to report them to.
         for damage in self._engine.store.damaged:
             self._driver.feed(BodyDamaged(damage.block_hash))
+        if apps is not None:
+            self.context.apps = apps.start()
         await self._transport.serve(self._listeners)
         await self._start_discovery()
         cookie = os.urandom(COOKIE_BYTES).hex()
@@ -328,6 +341,19 @@ class Daemon:
         self._directory.write_ready_file(ready)
         for line in startup_lines(ready, self._directory.path):
             _log.info("%s", line)
+
+    async def _load_apps(self) -> AppService | None:
+        """Load the applications in their child processes. Returns None if there are none."""
+        if not self._settings.options.apps:
+            return None
+        from pychain.daemon.apps.service import AppService  # a node without applications starts faster
+
+        service = AppService(self.context.backend, self._directory.path, self._stack)
+        try:
+            await service.load(self._settings.options.apps)
+        except ConfigError as error:
+            raise AppSetupError(str(error)) from None
+        return service
 
     async def _start_discovery(self) -> None:
         """Start tracking this host's addresses, and start port mapping and mDNS if they are enabled.
@@ -505,6 +531,7 @@ def _node_config(settings: Settings, bound: tuple[NetAddress, ...], identity: Id
         mine_load=settings.mine_load,
         mine_alone=settings.mine_alone,
         mempool=settings.mempool,
+        runs_apps=bool(settings.options.apps),
         membership=membership,
     )
 

@@ -26,7 +26,7 @@ from pychain.consensus.rulebook import Rulebook
 from pychain.daemon.closed import holds_network_key, is_closed
 from pychain.ledger.mempool import DEFAULT_MAX_BYTES, MempoolLimits, network_limits
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint, is_relayed
-from pychain.p2p.limits import PING_INTERVAL_NS
+from pychain.p2p.limits import MAX_APPS, PING_INTERVAL_NS
 from pychain.p2p.netaddress import NO_PROXY, AddressError, NetAddress
 from pychain.system.networks import (
     CONFIG_FILE,
@@ -61,6 +61,7 @@ Text = Annotated[str, msgspec.Meta(min_length=1, max_length=4096)]
 Texts = Annotated[list[Text], msgspec.Meta(max_length=256)]
 Accounts = Annotated[list[Text], msgspec.Meta(max_length=10_000)]
 """A list of addresses, long enough for all accounts of ten wallets."""
+AppFiles = Annotated[list[Text], msgspec.Meta(max_length=MAX_APPS)]
 Threads = Annotated[int, msgspec.Meta(ge=1, le=MAX_THREADS)]
 
 
@@ -81,6 +82,11 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     """Python files that define custom rules named in the chain spec, as `FILE.py` or `FILE.py:NAME`.
 
     The node executes them, so use only files that you trust.
+    """
+    apps: AppFiles = []
+    """The Python files of the applications to run. Their tables are stored under `apps/` in the data directory.
+
+    The node executes them without a sandbox, so use only files that you trust. It cannot prune blocks then.
     """
     datadir: Text | None = None
     """The directory for the chain, the log and the node's key.
@@ -391,6 +397,8 @@ def _check_features(options: Options, spec: ChainSpec) -> None:
         )
     if (options.walletnotify is not None) != bool(options.watch):
         raise ConfigError("set both walletnotify (the command) and watch (the addresses), or neither")
+    if options.apps and options.prune_mb:
+        raise ConfigError("prune_mb: a node with an application cannot prune, because a rebuild needs all blocks")
     if options.plain and not spec.plain:
         raise ConfigError(f"plain: the chain spec of '{spec.name}' allows encrypted connections only")
     if options.api_faults:
@@ -471,7 +479,7 @@ def _check_allowed_hosts(hosts: Iterable[str]) -> None:
 
 def _mempool_limits(options: Options, spec: ChainSpec, datadir: Path) -> MempoolLimits:
     """Return the mempool's limits: the network's defaults, with the operator's size limit and minimum fee rate."""
-    limits = network_limits(spec, is_closed=is_closed(datadir))
+    limits = network_limits(spec, is_closed=is_closed(datadir), runs_apps=bool(options.apps))
     relay_fee = limits.relay_fee if options.min_relay_fee is None else options.min_relay_fee
     return msgspec.structs.replace(limits, max_bytes=options.max_mempool_bytes, relay_fee=relay_fee)
 
@@ -543,7 +551,7 @@ def _from_environment(environ: Mapping[str, str]) -> dict[str, Any]:
     for name in _TYPES:
         variable = _variable_name(name)
         if text := environ.get(variable):
-            is_list = _TYPES[name] in (Texts, Texts | None, Accounts)
+            is_list = _TYPES[name] in (Texts, Texts | None, Accounts, AppFiles)
             value: object = [each.strip() for each in text.split(",") if each.strip()] if is_list else text
             values[name] = _convert(name, value, variable, strict=False)
     return values
@@ -568,8 +576,8 @@ def _from_file(path: Path, *, required: bool) -> dict[str, Any]:
     values = {name: _convert(name, value, f"{path}: {name}", strict=True) for name, value in table.items()}
     if "network" in values:
         values["network"] = resolve_relative_path(path, values["network"])
-    if "plugins" in values:
-        values["plugins"] = [resolve_relative_path(path, each) for each in values["plugins"]]
+    for name in values.keys() & ("plugins", "apps"):
+        values[name] = [resolve_relative_path(path, each) for each in values[name]]
     return values
 
 

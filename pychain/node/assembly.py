@@ -63,6 +63,7 @@ from pychain.p2p.transfer_recovery import TransferRecovery, hello_value
 from pychain.p2p.upgrade_signalling import UpgradeSignalling, encode_upgrades
 
 if TYPE_CHECKING:
+    from pychain.p2p.app_digests import AppDigestManager
     from pychain.p2p.membership.dialler import MemberDialler
     from pychain.p2p.membership.roster import Roster
 
@@ -250,6 +251,14 @@ class Parts:
             self._random(),
         )
 
+    def _make_app_digests(self) -> AppDigestManager:
+        """Create the exchange of applications' digests, and announce it in our hello."""
+        from pychain.p2p.app_digests import AppDigestManager  # imported late, as only nodes with applications need it
+
+        manager = AppDigestManager(self.peers)
+        self.handshake.ours.named |= manager.hello_value
+        return manager
+
     def _make_protocol(self) -> None:
         """Register the managers of all sub-protocols, and create the peer protocol that dispatches messages to them."""
         config, peers = self._config, self.peers
@@ -284,6 +293,10 @@ class Parts:
         # A packaged network cannot be closed, so a peer that claims otherwise must not cause a warning.
         if self.roster is not None or config.rulebook.spec.name not in PACKAGED_NETWORKS:
             managers.append(self.refusals)
+        self.app_digests: AppDigestManager | None = None
+        if config.runs_apps:
+            self.app_digests = self._make_app_digests()
+            managers.append(self.app_digests)
         self.bridge: GossipBridge | None = None
         if config.libp2p is not None:
             self.bridge = self._make_bridge(config.libp2p)
@@ -328,6 +341,7 @@ class Parts:
             self.ping,
             peers,
             self.relays,
+            self.app_digests,
             self.roster,
             proxied=config.proxied,
         )
@@ -342,6 +356,7 @@ class Parts:
             self.external,
             self.relays,
             peers,
+            self.app_digests,
             self.refusals,
             self.roster,
         )

@@ -84,6 +84,7 @@ class NodeConfig:
     read_transfers: parses raw transfers. It must give the same results as `semantic.read_transfers`.
     defences: the defences against eclipse attacks. Only simulations switch any off.
     external: this node's public addresses. If empty, the node learns them from its peers, unless it is `proxied`.
+    runs_apps: whether the runtime runs applications, so that the node exchanges their digests with its peers.
     codec: encodes and decodes messages. It is replaced if `managers` add message types.
     membership: the credentials and manifest of a closed network's node, or None on an open network. It needs a
         `channel` that authenticates, and no `libp2p`.
@@ -116,3 +117,4 @@ class NodeConfig:
     membership: Membership | None = None
     mine_load: float = 1.0
     mine_alone: bool = True
+    runs_apps: bool = False

@@ -29,6 +29,7 @@ from pychain.p2p.address_table import AddressInfo
 from pychain.p2p.addresses import AddressManager
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint
 from pychain.p2p.external import ExternalAddress
+from pychain.p2p.messages import AppDigest
 from pychain.p2p.misbehaviour import Ban, Misbehaviour, Offence
 from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.network_warnings import NetworkWarnings
@@ -39,6 +40,7 @@ from pychain.p2p.slots import SlotManager
 from pychain.p2p.sync import SyncManager
 
 if TYPE_CHECKING:
+    from pychain.p2p.app_digests import AppDigestManager
     from pychain.p2p.membership.roster import Roster
 
 BranchStatus = Literal["active", "valid-fork", "valid-headers", "headers-only", "invalid"]
@@ -86,6 +88,7 @@ class Queries:
         external: ExternalAddress,
         relays: Relays | None,
         peers: Peers,
+        app_digests: AppDigestManager | None,
         refusals: RefusalWarnings,
         roster: Roster | None,
     ) -> None:
@@ -100,6 +103,7 @@ class Queries:
         self._external = external
         self._relays = relays
         self._peers = peers
+        self._app_digests = app_digests
         self._refusals = refusals
         self._roster = roster
         self.mempool: MempoolReader = ledger.mempool
@@ -299,6 +303,10 @@ class Queries:
         """The heaviest known header that a peer has shown. Returns None if it has shown none."""
         block_hash = self._sync.best_header_of(peer_id)
         return None if block_hash is None else self.entry(block_hash)
+
+    def app_digests(self, name: str) -> list[AppDigest]:
+        """Returns the latest digest of each connected peer that runs the application with this name."""
+        return [] if self._app_digests is None else self._app_digests.received(name)
 
     def points(self, peer_id: int, now: Now) -> int:
         """A peer's misbehaviour points."""

@@ -17,6 +17,7 @@ from pychain.node.effects import Reply
 from pychain.node.libp2p.relays import Relays
 from pychain.node.requests import (
     AddPeer,
+    AnnounceApps,
     Answer,
     AwaitRest,
     Ban,
@@ -54,6 +55,7 @@ from pychain.p2p.ping import PingManager
 from pychain.p2p.slots import SlotManager
 
 if TYPE_CHECKING:
+    from pychain.p2p.app_digests import AppDigestManager
     from pychain.p2p.membership.roster import Roster
 
 
@@ -70,6 +72,7 @@ class RequestHandlers:
         ping: PingManager,
         peers: Peers,
         relays: Relays | None,
+        app_digests: AppDigestManager | None,
         roster: Roster | None,
         *,
         proxied: bool,
@@ -77,6 +80,7 @@ class RequestHandlers:
         """`proxied`: peers are dialled through a proxy."""
         self._proxied = proxied
         self._relays = relays
+        self._app_digests = app_digests
         self._roster = roster
         self._blocks = blocks
         self._transfers = ledger.transfers
@@ -113,6 +117,7 @@ class RequestHandlers:
             ClearBans: self._clear_bans,
             PingPeers: self._ping_peers,
             SetNetworking: self._set_networking,
+            AnnounceApps: self._announce_apps,
             SubmitManifest: self._submit_manifest,
         }
 
@@ -303,6 +308,11 @@ class RequestHandlers:
 
     def _clear_bans(self, request_id: int, request: ClearBans, now: Now) -> None:
         self._misbehaviour.clear_bans()
+        self._reply(request_id, None)
+
+    def _announce_apps(self, request_id: int, request: AnnounceApps, now: Now) -> None:
+        assert self._app_digests is not None
+        self._app_digests.announce(request.digests, now)
         self._reply(request_id, None)
 
     def _ping_peers(self, request_id: int, request: PingPeers, now: Now) -> None:

@@ -11,7 +11,7 @@ from pychain.chain.header import Header
 from pychain.ledger.jobs import Answer as Answer
 from pychain.ledger.jobs import Refused as Refused
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint
-from pychain.p2p.messages import Manifest
+from pychain.p2p.messages import AppDigest, Manifest
 from pychain.p2p.netaddress import NetAddress
 
 INCONCLUSIVE = "inconclusive"
@@ -202,6 +202,12 @@ class DropTransfer(Struct, frozen=True):
     txid: bytes
 
 
+class AnnounceApps(Struct, frozen=True):
+    """Send peers these digests of the applications. It needs `NodeConfig.runs_apps`. Answer: None."""
+
+    digests: tuple[AppDigest, ...]
+
+
 Request = (
     SubmitBlock
     | LoadBlocks
@@ -228,4 +234,5 @@ Request = (
     | SubmitManifest
     | DropTransfers
     | DropTransfer
+    | AnnounceApps
 )

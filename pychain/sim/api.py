@@ -37,6 +37,8 @@ from pychain.sim.entropy import SeededEntropy
 from pychain.sim.server import Operator, Server
 
 if TYPE_CHECKING:
+    from pychain.api.apps.application import Applications
+    from pychain.sim.apps import HostApps
     from pychain.sim.host import Host
     from pychain.sim.world import World
 
@@ -125,6 +127,9 @@ class HostApi:
 
     def __init__(self, host: Host, world: World) -> None:
         self.limit_s = LIMIT_S
+        self.apps: HostApps | None = None
+        """The host's applications. Set them before a host with `NodeConfig.runs_apps` starts."""
+        self._running_apps: Applications | None = None
         self._host = host
         self._world = world
         self._timers = Timers(world.heap)
@@ -192,7 +197,7 @@ class HostApi:
         return Pending(self, f"{what} to {self._host.name}", answer, cancel)
 
     def _server_for(self, request: Request) -> Server:
-        """Record a request in the trace, and return the server for it, which is created on first use after a start.
+        """Record a request in the trace, and return the server for it.
 
         Raises HostDownError if the host is down.
         """
@@ -200,6 +205,10 @@ class HostApi:
         self._world.trace.record(heap.now_ns, self._host.name, "Request", b" ".join(_traced_parts(request)))
         if not self._host.is_running:
             raise HostDownError(f"{self._host.name} is not running")
+        return self._running_server()
+
+    def _running_server(self) -> Server:
+        """Return the server of the running node, and create it if this is its first use after a start."""
         if self._server is None:
             # Each start of the node gets its own random stream, so a new server does not repeat the old one's values.
             self._lives += 1
@@ -229,6 +238,18 @@ class HostApi:
                 return False
         return True
 
+    def start_apps(self) -> None:
+        """Start the applications of a node that has just started. The host calls this."""
+        assert self.apps is not None
+        server = self._running_server()
+        self._running_apps = self.apps.start(server.backend, lambda notice: self._world.published(self._host, notice))
+        server.context.apps = self._running_apps.running
+
+    def _stop_apps(self) -> None:
+        apps, self._running_apps = self._running_apps, None
+        if apps is not None:
+            apps.close()
+
     def publish(self, event: Event) -> None:
         """Forward an event of the node to the API's subscribers. The host calls this."""
         if self._server is not None:
@@ -238,6 +259,7 @@ class HostApi:
         """Shut the server down after the node has stopped. The host calls this."""
         server, self._server = self._server, None
         if server is not None:
+            self._stop_apps()
             server.end()
 
     def crash(self) -> None:
@@ -245,6 +267,7 @@ class HostApi:
         server, self._server = self._server, None
         if server is not None:
             server.crash()
+            self._stop_apps()
 
 
 class EventSource:

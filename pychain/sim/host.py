@@ -368,6 +368,8 @@ class Host:
         self.feed(Start())
         for damage in self.store.damaged:
             self.feed(BodyDamaged(damage.block_hash))
+        if config.runs_apps:
+            self.api.start_apps()
 
     def stop(self) -> None:
         """Ask the node to shut down cleanly. It may need some virtual time to finish."""

@@ -33,13 +33,13 @@ class Server:
         self.backend = backend
         self.responses: dict[int, int] = {}
         self.connections: dict[Sink, EventStream] = {}
-        self._context = Context(backend)
+        self.context = Context(backend)
         self._routes = Routes()
-        self._routes.mount(routes(self._context, self))
+        self._routes.mount(routes(self.context, self))
         self._routes.mount(files)
-        self._context.start()
+        self.context.start()
         for event in past:
-            self._context.events.on_event(event)
+            self.context.events.on_event(event)
 
     def serve(self, request: Request, shape: Callable[[Response], T]) -> tuple[Future[T], Callable[[], None]]:
         """Serve a request. Returns a future of `shape(response)`, and a function that cancels the request.
@@ -99,7 +99,7 @@ class Server:
         self._close()
 
     def _close(self) -> None:
-        self._context.close()
+        self.context.close()
         for sink in list(self.connections):
             sink.close()
 

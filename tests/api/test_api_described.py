@@ -96,13 +96,23 @@ CHANGING = {
     "droptransaction",
 }
 """Methods that other tests cover."""
+NEED_AN_APPLICATION = {
+    "getapp",
+    "viewapp",
+    "getapprows",
+    "getappreceipt",
+    "listappreceipts",
+    "testappcall",
+    "dev_callapp",
+}
+"""test_api_applications.py compares the results of these methods with their schemas."""
 
 
 def test_every_result_is_as_its_schema_says(node: ApiNode, openrpc: Any) -> None:
     arguments = calls(node)
     assert not CHANGING & set(arguments)
     for method in openrpc["methods"]:
-        if method["name"] in CHANGING:
+        if method["name"] in CHANGING | NEED_AN_APPLICATION:
             continue
         given = arguments.get(method["name"], [])
         needed = sum(parameter["required"] for parameter in method["params"])
@@ -139,7 +149,7 @@ def test_every_example_has_an_answer(node: ApiNode, openapi: Any) -> None:
     for path, operation in openapi["paths"].items():
         parameters = operation["get"]["parameters"]
         needed = [each for each in parameters if each.get("required")]
-        if not needed:
+        if not needed or "/apps/" in path:
             continue
         (parameter,) = needed
         target = path.replace(f"{{{parameter['name']}}}", parameter["example"])

@@ -58,6 +58,7 @@ CHANGE = {
     "dev_shiftclock",
     "dev_reorg",
     "dev_fund",
+    "dev_callapp",
     "dev_droptransaction",
     "droptransaction",
 }
@@ -260,6 +261,13 @@ def calls(story: Story) -> dict[str, list[Any]]:
             [payer, 9, None, True],
         ],
         "getaccountpending": [[address(dev_key(3))]],
+        "listapps": [[]],
+        "getapp": [["ballot"]],
+        "viewapp": [["ballot", "result"]],
+        "getapprows": [["ballot", "polls"], ["ballot", "polls", None, 1001]],
+        "getappreceipt": [["ballot", unknown]],
+        "listappreceipts": [["ballot"]],
+        "testappcall": [["ballot", payer, "vote"]],
         "help": [[], ["getblock"], ["nothing"]],
         "rpc.discover": [[]],
         "getstatehash": [[]],
@@ -304,6 +312,12 @@ def resources(story: Story) -> dict[str, list[str]]:
         ],
         "/mempool/{txid}": [f"/mempool/{txid}" for txid in (story.pending, story.mined)],
         "/mempool": ["/mempool", "/mempool?limit=2&offset=1", "/mempool?nothing=1"],
+        "/apps": ["/apps"],
+        "/apps/{name}": ["/apps/ballot"],
+        "/apps/{name}/views/{view}": ["/apps/ballot/views/result?poll=lunch"],
+        "/apps/{name}/tables/{table}": ["/apps/ballot/tables/polls"],
+        "/apps/{name}/receipts": ["/apps/ballot/receipts"],
+        "/apps/{name}/receipts/{txid}": [f"/apps/ballot/receipts/{unknown}"],
         "/search": [
             f"/search?q={what}"
             for what in ("7", story.stale, story.mined, story.mined[:9], payer, payer[:14], unknown, "nothing")

@@ -362,7 +362,7 @@ async def verifychain(
 
 @group.method(
     errors={
-        Code.MISC_ERROR: "the node does not prune (see `prune_mb`)",
+        Code.MISC_ERROR: "the node does not prune (see `prune_mb`), or it runs an application",
         Code.INVALID_PARAMETER: "the height is above the tip",
     },
     waits=True,
@@ -374,6 +374,8 @@ async def pruneblockchain(context: Context, height: Height) -> int:
     Only whole block files are deleted, so some of these blocks may remain. The last 288 blocks are always kept.
     """
     process = context.process
+    if context.apps:
+        raise RpcError(Code.MISC_ERROR, "Cannot prune blocks because an application needs all of them.")
     if process.prune_height() is None:
         raise RpcError(Code.MISC_ERROR, "Cannot prune blocks because node is not in prune mode.")
     if height > context.queries.tip.height:

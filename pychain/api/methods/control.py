@@ -9,7 +9,7 @@ from msgspec import Meta, Struct
 from pychain.api.context import Context
 from pychain.api.errors import Code, RpcError, raise_if_refused
 from pychain.api.method import Group, method_table
-from pychain.api.methods import accounts, blockchain, dev, fees, mempool, mining, network
+from pychain.api.methods import accounts, applications, blockchain, dev, fees, mempool, mining, network
 from pychain.api.render import encode_in_thread
 from pychain.api.types import Height
 from pychain.api.unknown_methods import advice_for_unknown
@@ -19,7 +19,17 @@ from pychain.node.requests import AwaitRest
 
 group = Group("control", "The node")
 
-GROUPS = (blockchain.group, mempool.group, fees.group, mining.group, network.group, accounts.group, group, dev.group)
+GROUPS = (
+    blockchain.group,
+    mempool.group,
+    fees.group,
+    mining.group,
+    network.group,
+    accounts.group,
+    applications.group,
+    group,
+    dev.group,
+)
 """All groups, in the order of the documentation."""
 
 

@@ -7,11 +7,13 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta, Struct
 
+from pychain.api.consistency import wait_until_consistent
 from pychain.api.context import Context
 from pychain.api.dev.faults import Fates, Misbehaviour, Share
 from pychain.api.dev.reorg import MAX_DEPTH, reorganise
 from pychain.api.errors import Code, RpcError, out_of_range
 from pychain.api.method import Group
+from pychain.api.methods.applications import UNKNOWN_APP, AppName, Arguments, require_app
 from pychain.api.methods.lookups import from_hex, payable_key, require_transfer
 from pychain.api.methods.mempool import droptransaction
 from pychain.api.methods.mining import BAD_ADDRESS, generatetoaddress
@@ -19,6 +21,7 @@ from pychain.api.types import Address, Amount, ClockTime, HashHex, Hex
 from pychain.base.units import COIN, format_coins
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex, parse_hash_hex
+from pychain.ledger.mempool import Policy
 from pychain.node.requests import Refused, SubmitTransfer
 from pychain.wallet.keys import DEV_KEY_COUNT, PrivateKey, dev_key
 from pychain.wallet.payment import Payment, fee_for, sign_transfer
@@ -37,6 +40,8 @@ MAX_SHIFT_S = 10**9
 """About thirty years."""
 FUNDING_RATE = 1_000
 """The minimum fee rate of `dev_fund`, in base units per kilobyte."""
+RESEND_S = 0.005
+"""The pause before `dev_callapp` signs its call again with another sequence."""
 MIN_INTERVAL_S = 0.001
 MAX_INTERVAL_S = 1e6
 
@@ -213,6 +218,39 @@ async def dev_fund(context: Context, address: Address, amount: Amount = 100 * CO
             return Funding(txid=hash_hex(answer), mined=not mines)
     assert isinstance(answer, Refused)
     raise RpcError(Code.MISC_ERROR, f"no funded key can pay {format_coins(amount)} coins: {answer.text}")
+
+
+@group.method(
+    errors=UNKNOWN_APP
+    | {
+        Code.INVALID_PARAMETER: "the call does not fit in a memo",
+        Code.VERIFY_REJECTED: "the mempool refuses the transfer",
+    },
+    example=("ballot", "open", {"poll": "lunch", "options": ["soup", "rice"]}),
+)
+async def dev_callapp(
+    context: Context,
+    name: AppName,
+    action: str,
+    arguments: Arguments,
+    key: Annotated[int, Meta(ge=0, lt=DEV_KEY_COUNT, description="the development key that signs the call")] = 0,
+) -> HashHex:
+    """Sends a call to an application from a development key, without a dry run. Returns its txid."""
+    memo, signer, queries = require_app(context, name).call_memo(action, arguments), dev_key(key), context.queries
+    draft = Payment(signer.public_key, 0, memo=memo)
+    while True:
+        await wait_until_consistent(context)
+        sequence = queries.pending.next_sequence(signer.public_key)
+        payment = Payment(signer.public_key, 0, fee_for(draft.size, queries.mempool.sufficient_rate()), memo)
+        transfer = sign_transfer(signer, queries.spec.genesis_hash, sequence, payment)
+        answer = await context.ask(SubmitTransfer(transfer.raw, is_new=True))
+        if not isinstance(answer, Refused):
+            return hash_hex(transfer.txid)
+        if answer.code == Policy.SEQUENCE_PENDING.value:
+            # A concurrent call has taken this sequence, and its signature may still be being checked.
+            await context.clock.sleep(RESEND_S)
+        elif queries.pending.next_sequence(signer.public_key) == sequence:
+            raise RpcError(Code.VERIFY_REJECTED, answer.text)
 
 
 def _available_balance(context: Context, key: PrivateKey) -> int:

@@ -29,11 +29,15 @@ _TEXT_PROBLEMS = ("401", "403", "429")
 
 
 def examples(spec: ChainSpec) -> dict[str, str]:
-    """Returns example values by parameter name. They refer to genesis, so they work on every node of the network."""
+    """Returns example values by parameter name. They refer to genesis, so they work on every node of the network.
+
+    The examples for applications are those of the manual's ballot.
+    """
     genesis = spec.genesis.transactions[0]
     # The key is the first field of an allocation. A funded account makes a better example than an empty one.
     key = spec.allocations[0][0] if spec.allocations else genesis.recipient
-    return {"block": "tip", "txid": hash_hex(genesis.txid), "address": encode_address(spec.hrp, key), "q": "0"}
+    ballot = {"name": "ballot", "table": "polls", "view": "result"}
+    return {"block": "tip", "txid": hash_hex(genesis.txid), "address": encode_address(spec.hrp, key), "q": "0"} | ballot
 
 
 def document(resources: Iterable[Resources], example_values: Mapping[str, str]) -> dict[str, Any]:
@@ -88,9 +92,10 @@ def _parameter(
     """Build the OpenAPI object for one parameter, with its example if `example_values` has its name."""
     return {
         "name": parameter.name,
-        "in": "path" if parameter.name == endpoint.path_parameter else "query",
+        "in": "path" if parameter.name in endpoint.path_parameters else "query",
         "required": parameter.required,
         "schema": parameter_schema(parameter, schema),
+        **({"style": "form", "explode": True} if parameter.name == endpoint.whole_query else {}),
         **({"example": example_values[parameter.name]} if parameter.name in example_values else {}),
     }
 

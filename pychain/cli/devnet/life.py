@@ -77,6 +77,9 @@ def _check_topology(_context: click.Context, _parameter: click.Parameter, topolo
     metavar="S",
     help="On dev networks: mean seconds between blocks across all nodes (default: 1).",
 )
+@click.option(
+    "--app", "apps", multiple=True, metavar="FILE", help="Run this application on all nodes; may be repeated."
+)
 @click.option("--for", "seconds", type=click.FloatRange(0), metavar="SECONDS", help="Stop after this time.")
 @click.option("--detach", is_flag=True, help="Run the nodes in the background; `down` stops them.")
 @click.option("--no-demo", is_flag=True, help="On a terminal: mine at full speed, and do not cause a fork.")
@@ -92,6 +95,7 @@ def up(
     threads: int,
     transfers: float,
     interval_s: float | None,
+    apps: tuple[str, ...],
     seconds: float | None,
     detach: bool,
     no_demo: bool,
@@ -106,6 +110,7 @@ def up(
         pychain devnet up -n 8 --view
         pychain devnet up -n 2 --network dev --no-mine --detach
         pychain devnet up --network dev --mine-interval 10
+        pychain devnet up --network dev --app ballot.py
 
     The devnet runs until Ctrl-C or the end of --for. Mining then stops, and two checks run: all nodes must agree on one
     tip, and on each node the balances must add up to the coins issued.
@@ -119,7 +124,11 @@ def up(
     network = absolute_network(context.options.setdefault("network", os.getenv("PYCHAIN_NETWORK") or DEFAULT_NETWORK))
     directory = directory_of(chosen)
     fresh = chosen is None or read_record(directory) is None
-    options = (*_plugin_options(context), *_interval_options(context.spec, interval_s, count))
+    options = (
+        *_plugin_options(context),
+        *_app_options(context.spec, apps),
+        *_interval_options(context.spec, interval_s, count),
+    )
     is_watched = is_drawable() and not (detach or context.json) and seconds is None
     has_demo = is_watched and mine and fresh and network == DEFAULT_NETWORK and count > 1 and not no_demo
     load = mining_load(context.spec, count * threads, measure_hash_rate()) if has_demo else 1.0
@@ -158,6 +167,16 @@ def _plugin_options(context: Context) -> tuple[str, ...]:
     The paths are absolute, so that a restart works from any directory.
     """
     return tuple(chain.from_iterable(("--plugin", os.path.abspath(each)) for each in context.plugins))
+
+
+def _app_options(spec: ChainSpec, paths: tuple[str, ...]) -> tuple[str, ...]:
+    """Returns the --app options for the nodes. Raises ConfigError, before any node starts, if a file does not load."""
+    if not paths:
+        return ()
+    from pychain.daemon.apps.files import load_files  # imported late, because most devnets run no application
+
+    load_files(paths, spec.hrp)
+    return tuple(chain.from_iterable(("--app", os.path.abspath(each)) for each in paths))
 
 
 def _interval_options(spec: ChainSpec, interval_s: float | None, count: int) -> tuple[str, ...]:

@@ -1,0 +1,315 @@
+"""Keeps one application at the node's durable tip, and serves its reads there.
+
+One task gives the worker one job at a time, and always chooses the first of these that applies:
+
+1. Start the worker, if it is not running.
+2. Undo blocks that have left the active chain.
+3. Execute the next blocks, unless the application is stalled.
+4. Serve the oldest waiting read.
+
+A read therefore sees the tip, and delays a block by at most its own time limit. Each choice depends only on the
+worker's head and the node's tip, never on which events were seen, so crashes and reverts need no code of their own.
+Block tree entries are not kept across an `await`, because `dev_revert` deletes them.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from typing import Literal, NamedTuple
+
+from pychain.api.apps.jobs import Connect, Failure, Found, Moved, Read, Rewind, WorkerEndedError, WorkerHost
+from pychain.api.backend import Backend
+from pychain.api.consistency import must_wait_for_commit, wait_until_consistent
+from pychain.api.errors import Code, RpcError
+from pychain.api.runtime import Signal, Task
+from pychain.api.views.applications import AppState
+from pychain.apps.storage import Head
+from pychain.chain.hashes import HASH_BYTES
+
+READ_WAIT_S = 10.0
+"""How long a read waits for the application to reach the tip and to serve the reads before it."""
+MAX_WAITING_READS = 256
+"""Further reads are refused at once. It is more than the threads of a busy web server, and costs little memory."""
+MAX_DEATHS = 3
+"""The application is stalled if its worker ends this often in one block, or while it starts."""
+RETRY_S = 1.0
+"""The pause before the next try, if a block cannot be read or the worker does not start."""
+BATCH_BLOCKS, BATCH_BYTES = 500, 2_000_000
+"""A job ends with the block that reaches one of these limits. The worker stores a job's blocks in one transaction."""
+HISTORY_CHANGED = "its changed file gives other results for old blocks; make new rules depend on `tx.height`"
+
+Log = Callable[[Literal["info", "warning", "error"], str], None]
+
+
+class _Stall(NamedTuple):
+    """A block that cannot be executed on this machine."""
+
+    blockhash: bytes
+    error: str
+
+
+class _WaitingRead:
+    """A read in the queue. Its job is made when its turn comes, so that the job sees the mempool of the same tip."""
+
+    def __init__(self, make_job: Callable[[], Read], done: Signal) -> None:
+        self.make_job = make_job
+        self.done = done
+        self.result: Found | Failure | RpcError | None = None
+        self.is_retry = False
+
+    def finish(self, result: Found | Failure | RpcError) -> None:
+        self.result = result
+        self.done.set()
+
+
+class Follower:
+    """Drives the worker of one application.
+
+    log: writes a line to the node's log.
+    on_move: is called when the head has changed.
+    """
+
+    def __init__(self, backend: Backend, log: Log, on_move: Callable[[], None]) -> None:
+        self._backend = backend
+        self._queries = backend.queries
+        self._log = log
+        self._on_move = on_move
+        self._wakeup = backend.signal()
+        self.wake = self._wakeup.set
+        """Makes the follower compare its head with the node's tip."""
+        self._reads: deque[_WaitingRead] = deque()
+        self._serving: _WaitingRead | None = None
+        self._task: Task | None = None
+
+    def follow(self, host: WorkerHost) -> None:
+        """Start following the chain with a loaded file, in place of the previous file if there is one."""
+        self._stop()
+        self.host = host
+        self.head = host.description.genesis
+        self.history_changed = False
+        """Whether this file gave another digest than the previous file, at the block which that file had reached."""
+        self._digests = bytearray(self.head.digest)
+        """The digest at each height up to the head, for comparisons that cannot wait for the worker."""
+        self._replaced: Head | None = None
+        self._stall: _Stall | None = None
+        self._obstacle: str | None = None
+        """Why the worker does not start or the next block cannot be read. Unlike a stall, this is tried again."""
+        self._deaths: list[bytes | None] = []
+        """The blocks in which the worker has ended since its last success. None stands for no block."""
+        self._task = self._backend.spawn(self._run())
+
+    def close(self) -> None:
+        """End the worker, and fail the waiting reads."""
+        self._stop()
+        self._fail_reads(RpcError(Code.MISC_ERROR, "the node is stopping"))
+
+    def _stop(self) -> None:
+        """End the task and the worker. A read that is being served returns to the queue."""
+        if self._task is not None:
+            self._task.cancel()
+            self._task = None
+            self.host.close()
+        if self._serving is not None:
+            self._reads.appendleft(self._serving)
+            self._serving = None
+
+    # --- state
+
+    @property
+    def error(self) -> str | None:
+        """Why the application is stalled, or None if it is not."""
+        blocked = None if self._stall is None else self._queries.entry(self._stall.blockhash)
+        if self._stall and blocked and blocked.height == self.head.height + 1 and self._queries.is_active(blocked):
+            return self._stall.error
+        return self._obstacle
+
+    @property
+    def state(self) -> AppState:
+        if self.error is not None:
+            return "stalled"
+        return "ready" if self._is_at_tip else "syncing"
+
+    @property
+    def _is_at_tip(self) -> bool:
+        return self.host.is_open and self.head.blockhash == self._queries.tip.hash
+
+    def digest_at(self, blockhash: bytes) -> bytes | None:
+        """Returns the digest after a block, or None if the block is not the head or one of its ancestors."""
+        head, entry = self._queries.entry(self.head.blockhash), self._queries.entry(blockhash)
+        if head is None or entry is None or not head.descends_from(entry):
+            return None
+        return bytes(self._digests[entry.height * HASH_BYTES : (entry.height + 1) * HASH_BYTES])
+
+    # --- reads
+
+    async def read(self, make_job: Callable[[], Read]) -> Found | Failure:
+        """Execute a read at the node's tip. Raises RpcError if the application is stalled, behind or too busy."""
+        if len(self._reads) >= MAX_WAITING_READS:
+            raise self._not_ready(f"is too busy, with {MAX_WAITING_READS} reads waiting; try again later")
+        read = _WaitingRead(make_job, self._backend.signal())
+        self._reads.append(read)
+        self.wake()
+        # A read that has begun is not given up, because the worker's own time limit ends it.
+        while not await read.done.wait(READ_WAIT_S) and read.result is None:
+            if read is not self._serving:
+                self._reads.remove(read)
+                behind = f"is at block {self.head.height:,} of {self._queries.tip.height:,}"
+                why = "is busy with other reads" if self._is_at_tip else behind
+                raise self._not_ready(f"{why} after {READ_WAIT_S:g} seconds; try again later")
+        assert read.result is not None
+        if isinstance(read.result, RpcError):
+            raise read.result
+        return read.result
+
+    def _not_ready(self, why: str) -> RpcError:
+        return RpcError(Code.IN_INITIAL_DOWNLOAD, f"the application {self.host.description.name} {why}")
+
+    def _fail_reads(self, error: RpcError) -> None:
+        while self._reads:
+            self._reads.popleft().finish(RpcError(error.code, error.message))
+
+    async def _serve_read(self) -> None:
+        """Serve the oldest read, unless the tip moves while the chain and the mempool become consistent."""
+        if must_wait_for_commit(self._backend):
+            await wait_until_consistent(self._backend)
+            if not (self._reads and self._is_at_tip):
+                return
+        read = self._serving = self._reads.popleft()
+        try:
+            result = await self.host.run(read.make_job())
+        except WorkerEndedError as error:
+            # The worker may have been killed just before this read, so the read is blamed only the second time.
+            if error.is_timeout or read.is_retry:
+                read.finish(Failure("failed", str(error)))
+            else:
+                read.is_retry = True
+                self._reads.appendleft(read)
+        else:
+            assert not isinstance(result, Moved)
+            read.finish(result)
+        self._serving = None
+
+    # --- following the chain
+
+    async def _run(self) -> None:
+        while True:
+            self._wakeup.clear()
+            try:
+                await self._step()
+            except WorkerEndedError as error:
+                self._on_death(error)
+            if self._obstacle is not None:
+                self._fail_reads(self._not_ready(f"is stalled: {self._obstacle}"))
+                await self._backend.clock.sleep(RETRY_S)
+
+    async def _step(self) -> None:
+        """Do the most urgent job, or wait until there is one."""
+        queries = self._queries
+        if self._stall is not None and not self._is_active(self._stall.blockhash):
+            self._stall = None
+        if not self.host.is_open:
+            self._on_moved(await self.host.open(self.wake))
+        elif self._is_at_tip:
+            self._reset_failures()
+            await (self._serve_read() if self._reads else self._wakeup.wait())
+        elif not self._is_active(self.head.blockhash):
+            # After `dev_revert` the node no longer knows the head, so the fork is found one block at a time.
+            entry = queries.entry(self.head.blockhash)
+            height = self.head.height - 1 if entry is None else queries.fork_point(entry, queries.tip).height
+            self._on_moved(await self.host.run(Rewind(height)))
+            self._reset_failures()
+        elif hashes := self._next_hashes():
+            await self._connect(hashes)
+        else:
+            self._reset_failures()
+            self._fail_reads(self._not_ready(f"is stalled at block {self.head.height:,}: {self.error}"))
+            await self._wakeup.wait()
+
+    def _is_active(self, blockhash: bytes) -> bool:
+        entry = self._queries.entry(blockhash)
+        return entry is not None and self._queries.is_active(entry)
+
+    def _next_hashes(self) -> list[bytes]:
+        """Returns the hashes of the active blocks after the head, up to a batch and not including a stalled block."""
+        tip, hashes = self._queries.tip, []
+        for height in range(self.head.height + 1, min(self.head.height + BATCH_BLOCKS, tip.height) + 1):
+            blockhash = tip.ancestor(height).hash
+            if self._stall is not None and blockhash == self._stall.blockhash:
+                break
+            hashes.append(blockhash)
+        return hashes
+
+    async def _connect(self, hashes: list[bytes]) -> None:
+        """Execute the first of these blocks, and as many of the others as fit in one job."""
+        blocks = await self._backend.run_in_thread(partial(_read_blocks, self._backend, hashes))
+        if not blocks:
+            # The node downloads a damaged block again. A block that has left the chain meanwhile is no obstacle.
+            if self._is_active(hashes[0]):
+                self._set_obstacle(f"block {self.head.height + 1:,} cannot be read from the node's store")
+            return
+        first_height = self.head.height + 1
+        moved = self._on_moved(await self.host.run(Connect(blocks)))
+        self._reset_failures()
+        if moved.error is not None:
+            self._set_stall(hashes[moved.head.height + 1 - first_height], moved.error)
+
+    def _on_moved(self, moved: Moved | Found | Failure) -> Moved:
+        """Record the worker's new head, and return `moved`."""
+        assert isinstance(moved, Moved)
+        self.head = moved.head
+        self._digests[(moved.head.height + 1) * HASH_BYTES - len(moved.digests) :] = moved.digests
+        for line in moved.warnings:
+            self._log("warning", line)
+        if moved.replaced is not None:
+            self._log("info", "its file has changed, so its tables are rebuilt from block 1")
+            self._replaced = moved.replaced
+        if self._replaced is not None and (digest := self.digest_at(self._replaced.blockhash)) is not None:
+            self.history_changed = digest != self._replaced.digest
+            self._replaced = None
+            if self.history_changed:
+                self._log("warning", HISTORY_CHANGED)
+        self._on_move()
+        return moved
+
+    def _reset_failures(self) -> None:
+        """Forget the failed tries, because a job has succeeded or none is needed."""
+        self._deaths.clear()
+        self._obstacle = None
+
+    def _on_death(self, error: WorkerEndedError) -> None:
+        """Count an end of the worker, and stall the application if another try is pointless."""
+        self._deaths.append(error.blockhash)
+        if not error.is_timeout and self._deaths.count(error.blockhash) < MAX_DEATHS:
+            self._log("warning", f"{error}; starting it again")
+        elif error.blockhash is None:
+            self._set_obstacle(str(error))
+        else:
+            self._set_stall(error.blockhash, str(error))
+
+    def _set_stall(self, blockhash: bytes, error: str) -> None:
+        self._stall = _Stall(blockhash, error)
+        self._log("error", f"stalled: {error}")
+
+    def _set_obstacle(self, error: str) -> None:
+        if error != self._obstacle:
+            self._log("error", f"stalled: {error}")
+        self._obstacle = error
+
+
+def _read_blocks(backend: Backend, hashes: list[bytes]) -> list[bytes]:
+    """Read raw blocks on a thread, until they fill a job or one is missing or damaged."""
+    blocks, size = [], 0
+    for blockhash in hashes:
+        try:
+            raw = backend.read_body(blockhash)
+        except OSError:
+            break
+        if raw is None:
+            break
+        blocks.append(raw)
+        size += len(raw)
+        if size >= BATCH_BYTES:
+            break
+    return blocks

@@ -1,0 +1,163 @@
+"""Executes a follower's jobs. It runs where the application's code runs, and encodes the API's results there too."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+from msgspec import Raw
+
+from pychain.api.apps.jobs import (
+    Connect,
+    Description,
+    DryRun,
+    Failure,
+    Found,
+    GetReceipt,
+    GetRows,
+    Job,
+    ListReceipts,
+    Moved,
+    Read,
+    Rewind,
+    RunView,
+)
+from pychain.api.views.applications import AppReceipt, AppReceipts, AppRow, AppRows, AppViewResult
+from pychain.apps.definition import Definition
+from pychain.apps.errors import ArgumentError, MachineError, UnknownNameError, ViewFailedError, ViewRefusedError
+from pychain.apps.executor import Executor
+from pychain.apps.storage import Head, MemoryStorage, Receipt
+from pychain.chain.block import decode_block
+from pychain.chain.hashes import hash_hex
+from pychain.chain.transaction import decode_transfer
+
+MAX_WARNINGS = 20
+"""The most failed payment hooks that one job reports singly, because any sender can cause them."""
+_RECEIPT_CURSOR = re.compile(r"([0-9]{1,10})-([0-9]{1,9})")
+"""The height and the position of the last receipt of a page."""
+
+
+def describe(definition: Definition, genesis_hash: bytes) -> Description:
+    """Returns what the API shows of a loaded application."""
+    genesis = Executor(definition, genesis_hash, MemoryStorage()).head
+    return Description(definition.name, definition.file_sha256, definition.schemas(), genesis)
+
+
+class Worker:
+    """Executes jobs with one executor. `on_block` is called with the hash of each block before it is executed."""
+
+    def __init__(self, executor: Executor, on_block: Callable[[bytes], None] = lambda blockhash: None) -> None:
+        self._executor = executor
+        self._storage = executor.storage
+        self._on_block = on_block
+
+    def opened(self, replaced: Head | None) -> Moved:
+        """Returns the stored head with the digests of all its blocks."""
+        head = self._executor.head
+        digests = b"".join([self._head_at(height).digest for height in range(1, head.height + 1)])
+        return Moved(head, digests, replaced=replaced)
+
+    def run(self, job: Job) -> Moved | Found | Failure:
+        """Executes a job. Exceptions of the storage are not caught."""
+        if isinstance(job, Connect):
+            return self._connect(job.blocks)
+        if isinstance(job, Rewind):
+            while self._executor.head.height > job.height:
+                self._executor.disconnect()
+            return Moved(self._executor.head)
+        try:
+            return Found(msgspec.json.encode(self._read(job)))
+        except UnknownNameError as error:
+            return Failure("unknown", str(error))
+        except ArgumentError as error:
+            return Failure("invalid", str(error))
+        except ViewRefusedError as error:
+            return Failure("refused", str(error))
+        except (ViewFailedError, MachineError) as error:
+            return Failure("failed", str(error))
+
+    def _connect(self, blocks: list[bytes]) -> Moved:
+        """Executes blocks until one meets an error of the machine."""
+        digests, failed_hooks, stall = [], [], None
+        for block in map(decode_block, blocks):
+            self._on_block(block.hash)
+            try:
+                changes = self._executor.connect(block)
+            except MachineError as error:
+                stall = str(error)
+                break
+            digests.append(changes.head.digest)
+            failed_hooks += [each for each in changes.receipts if each.action is None and each.status == "failed"]
+        warnings = [f"the hook failed for payment {hash_hex(each.txid)}: {each.reason}" for each in failed_hooks]
+        if len(warnings) > MAX_WARNINGS:
+            warnings[MAX_WARNINGS:] = [f"the hook failed for {len(warnings) - MAX_WARNINGS:,} more payments"]
+        return Moved(self._executor.head, b"".join(digests), tuple(warnings), stall)
+
+    def _read(self, job: Read) -> AppViewResult | AppRows | AppReceipt | AppReceipts:
+        executor, head = self._executor, self._executor.head
+        at_head: dict[str, Any] = {
+            "height": head.height,
+            "blockhash": hash_hex(head.blockhash),
+            "digest": head.digest.hex(),
+        }
+        match job:
+            case RunView(view, arguments):
+                return AppViewResult(result=Raw(executor.view(view, msgspec.json.decode(arguments))), **at_head)
+            case GetRows(table, after, limit):
+                rows, cursor = executor.rows(table, after, limit)
+                page = [AppRow(key=Raw(key), value=Raw(value)) for key, value in rows]
+                return AppRows(rows=page, next=cursor, **at_head)
+            case DryRun(sender, action, arguments, pending, time):
+                transfers = [decode_transfer(raw) for raw in pending]
+                return self._show(executor.dry_run(sender, action, msgspec.json.decode(arguments), transfers, time))
+            case GetReceipt(txid, raw):
+                return self._show(self._find_receipt(txid, raw))
+            case ListReceipts(before, limit):
+                return self._list_receipts(before, limit)
+
+    def _find_receipt(self, txid: bytes, pending: bytes | None) -> Receipt:
+        """Returns the receipt of a mined or a pending transfer. Raises UnknownNameError if it has none."""
+        receipt = self._storage.receipt(txid)
+        if receipt is None and pending is not None:
+            receipt = self._executor.pending_receipt(decode_transfer(pending))
+        if receipt is None:
+            raise UnknownNameError(f"{self._executor.definition.name} has no receipt for {hash_hex(txid)}")
+        return receipt
+
+    def _list_receipts(self, before: str | None, limit: int) -> AppReceipts:
+        bound = None
+        if before is not None:
+            cursor = _RECEIPT_CURSOR.fullmatch(before)
+            if cursor is None:
+                raise ArgumentError(f"before must be the `next` of a page of receipts, not {before[:64]!r}")
+            bound = int(cursor[1]), int(cursor[2])
+        # One more receipt than the page holds shows whether there is another page.
+        found = self._storage.receipts(bound, limit + 1)
+        page = found[:limit]
+        return AppReceipts(
+            receipts=[self._show(each) for each in page],
+            next=f"{page[-1].height}-{page[-1].position}" if len(found) > limit else None,
+        )
+
+    def _show(self, receipt: Receipt) -> AppReceipt:
+        """Converts a receipt to the form that the API returns."""
+        is_mined = receipt.height > 0
+        return AppReceipt(
+            txid=hash_hex(receipt.txid) if receipt.txid else None,
+            status=receipt.status,
+            reason=receipt.reason,
+            result=Raw(receipt.result),
+            action=receipt.action,
+            arguments=None if receipt.arguments is None else msgspec.json.decode(receipt.arguments),
+            sender=receipt.sender,
+            height=receipt.height if is_mined else None,
+            blockhash=hash_hex(self._head_at(receipt.height).blockhash) if is_mined else None,
+            confirmations=self._executor.head.height - receipt.height + 1 if is_mined else 0,
+        )
+
+    def _head_at(self, height: int) -> Head:
+        head = self._storage.head_at(height)
+        assert head is not None
+        return head

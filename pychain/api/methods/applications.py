@@ -1,0 +1,121 @@
+"""JSON-RPC methods for applications. They exist on every node, so they import nothing that runs applications."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Annotated, Any
+
+from msgspec import Meta
+
+from pychain.api.context import Context
+from pychain.api.errors import Code, not_found
+from pychain.api.method import Group
+from pychain.api.methods.lookups import key_of
+from pychain.api.types import Address, HashHex
+from pychain.api.views.applications import AppDetails, AppReceipt, AppReceipts, AppRows, AppSummary, AppViewResult
+from pychain.base.text import MAX_NAME
+from pychain.chain.hashes import parse_hash_hex
+
+if TYPE_CHECKING:
+    from pychain.api.apps.application import RunningApp
+
+group = Group("applications", "Applications")
+
+AppName = Annotated[str, Meta(description="the name of an application")]
+Arguments = Annotated[dict[str, Any], Meta(description="the arguments by name")]
+Cursor = Annotated[str | None, Meta(description="the `next` of the previous page")]
+PageSize = Annotated[int, Meta(ge=1, le=1_000, description="the most items to return")]
+DEFAULT_PAGE_SIZE = 100
+
+UNKNOWN_APP = {Code.INVALID_ADDRESS_OR_KEY: "the node runs no such application"}
+_NOT_READY = {
+    Code.IN_INITIAL_DOWNLOAD: "the application is stalled, has not reached the tip in 10 seconds, or is too busy"
+}
+_BAD_PAGE = {Code.INVALID_PARAMETER: "the cursor or the limit is invalid"}
+
+
+def require_app(context: Context, name: str) -> RunningApp:
+    """Returns the application with this name. Raises RpcError if the node runs no such application."""
+    for app in context.apps:
+        if app.name == name:
+            return app
+    names = ", ".join(app.name for app in context.apps)
+    advice = f"It runs {names}" if names else "Start it with --app FILE"
+    raise not_found(f"this node runs no application {name[:MAX_NAME]!r}. {advice}")
+
+
+@group.method()
+def listapps(context: Context) -> list[AppSummary]:
+    """Returns the applications that this node runs, and their states."""
+    return [app.summary() for app in context.apps]
+
+
+@group.method(errors=UNKNOWN_APP, example=("ballot",))
+def getapp(context: Context, name: AppName) -> AppDetails:
+    """Returns the state of an application, and the JSON Schemas of its tables, actions and views."""
+    return require_app(context, name).details()
+
+
+@group.method(
+    errors={
+        Code.INVALID_ADDRESS_OR_KEY: "the application or the view is unknown",
+        Code.INVALID_PARAMETER: "an argument is unknown, missing or of the wrong type",
+        Code.VERIFY_REJECTED: "a `require` in the view failed",
+        Code.MISC_ERROR: "the view raised an exception, or used more than 2 seconds of CPU time",
+    }
+    | _NOT_READY,
+    example=("ballot", "result", {"poll": "lunch"}),
+)
+async def viewapp(context: Context, name: AppName, view: str, arguments: Arguments | None = None) -> AppViewResult:
+    """Runs a view of an application at the node's tip, and returns its result."""
+    return await require_app(context, name).view(view, arguments or {})
+
+
+@group.method(
+    errors={Code.INVALID_ADDRESS_OR_KEY: "the application or the table is unknown"} | _BAD_PAGE | _NOT_READY,
+    example=("ballot", "polls"),
+)
+async def getapprows(
+    context: Context, name: AppName, table: str, after: Cursor = None, limit: PageSize = DEFAULT_PAGE_SIZE
+) -> AppRows:
+    """Returns a page of the rows of an application's table, in key order."""
+    return await require_app(context, name).rows(table, after or None, limit)
+
+
+@group.method(
+    errors={Code.INVALID_ADDRESS_OR_KEY: "the application is unknown, or has no such receipt"} | _NOT_READY,
+    example=("ballot", "00" * 32),
+)
+async def getappreceipt(context: Context, name: AppName, txid: HashHex) -> AppReceipt:
+    """Returns the receipt of a call or a payment. A call in the mempool has the status `pending`."""
+    return await require_app(context, name).receipt(parse_hash_hex(txid))
+
+
+@group.method(errors=UNKNOWN_APP | _BAD_PAGE | _NOT_READY, example=("ballot",))
+async def listappreceipts(
+    context: Context, name: AppName, before: Cursor = None, limit: PageSize = DEFAULT_PAGE_SIZE
+) -> AppReceipts:
+    """Returns a page of the receipts of an application's mined calls and payments, newest first."""
+    return await require_app(context, name).receipts(before or None, limit)
+
+
+@group.method(
+    errors={
+        Code.INVALID_ADDRESS_OR_KEY: "the application is unknown, or the address is not valid on this network",
+        Code.MISC_ERROR: "the dry run used more than 2 seconds of CPU time, or met another error of the machine",
+    }
+    | _NOT_READY,
+    example=("ballot", "dpyc1...", "vote", {"poll": "lunch", "option": "soup"}),
+)
+async def testappcall(
+    context: Context,
+    name: AppName,
+    sender: Address,
+    action: str,
+    arguments: Arguments | None = None,  # noqa: PT028  # not a test
+) -> AppReceipt:
+    """Returns the receipt that a call would get in the next block, without sending it.
+
+    This dry run executes the sender's pending calls and then the new one, and keeps nothing. If the sender has more
+    than 100 pending transfers, it executes nothing and the status is `skipped`.
+    """
+    return await require_app(context, name).dry_run(key_of(context, sender), action, arguments or {})

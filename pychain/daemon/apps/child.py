@@ -1,0 +1,192 @@
+"""The program of an application's child process: `python -m pychain.daemon.apps.child SOCKET NOTE PARENT`.
+
+The arguments are the descriptors of the socket and the note (see `link`), and the node's process id. The child ends at
+any error that it does not expect. That is safe, because the node starts it again and only whole jobs are stored.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import mmap
+import os
+import resource
+import signal
+import socket
+import sqlite3
+import sys
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import NoReturn
+
+from msgspec import msgpack
+
+from pychain.api.apps.jobs import Connect, DryRun, Failure, Job, Message, Rewind, RunView
+from pychain.api.apps.worker import Worker, describe
+from pychain.apps.definition import Definition
+from pychain.apps.executor import Executor
+from pychain.apps.loader import AppFile, load_application
+from pychain.base.errors import ConfigError
+from pychain.daemon.apps.link import (
+    CALL_CPU_S,
+    CPU_KILL,
+    LENGTH,
+    NOTE_BYTES,
+    NOTED_TXID,
+    READ_CPU_S,
+    WAIT_KILL,
+    WAIT_S,
+    Load,
+    Open,
+    frame,
+)
+from pychain.daemon.apps.storage import SqliteStorage, open_storage
+
+MEMORY_BYTES = 2**30
+"""The limit of the child's address space. The tables are on disk, so an application needs far less."""
+KILL_AFTER_S = 0.5
+"""The CPU time after a limit at which the child is killed, because its code ignores the interruption or is in C."""
+RENEW_AFTER_S = 0.01
+"""Calls that begin within this time share one timer, because setting it costs as much as a short call."""
+_PR_SET_PDEATHSIG = 1
+
+
+class _Timer:
+    """Limits the CPU time of the application's code. It first calls `interrupt`, and then has the child killed."""
+
+    def __init__(self) -> None:
+        self.interrupt: Callable[[str], NoReturn] = _raise_timeout
+        self._cpu_s = 0.0
+        self._renew_at = 0.0
+        signal.signal(signal.SIGPROF, lambda *_: self.interrupt(f"used more than {self._cpu_s:g} seconds of CPU time"))
+        for number in (CPU_KILL, WAIT_KILL):
+            signal.signal(number, signal.SIG_DFL)  # the node may have been started with them ignored
+
+    def start(self, cpu_s: float, wait_s: float = 0) -> None:
+        """Allow `cpu_s` of CPU time from now on, and `wait_s` of real time unless it is 0."""
+        self._cpu_s = cpu_s
+        self._set(cpu_s + RENEW_AFTER_S, cpu_s + KILL_AFTER_S, wait_s)
+
+    def start_call(self) -> None:
+        """Allow the CPU time of one call from now on."""
+        if (now := time.monotonic()) >= self._renew_at:
+            self._renew_at = now + RENEW_AFTER_S
+            self.start(CALL_CPU_S)
+
+    def stop(self) -> None:
+        self._renew_at = 0.0
+        self._set(0, 0, 0)
+
+    def _set(self, interrupt_s: float, kill_s: float, wait_s: float) -> None:
+        signal.setitimer(signal.ITIMER_PROF, interrupt_s)
+        signal.setitimer(signal.ITIMER_VIRTUAL, kill_s)
+        signal.setitimer(signal.ITIMER_REAL, wait_s)
+
+
+def _raise_timeout(reason: str) -> NoReturn:
+    raise TimeoutError(f"the file {reason}")
+
+
+class _Child:
+    """Answers the node's messages."""
+
+    def __init__(self, note: mmap.mmap) -> None:
+        self._note = note
+        self._timer = _Timer()
+        self._is_connecting = False
+        self._definition: Definition
+        self._genesis_hash: bytes
+        self._storage: SqliteStorage
+        self._worker: Worker
+
+    def answer(self, message: Load | Open | Job) -> Message:
+        if isinstance(message, Load):
+            return self._load(message)
+        if isinstance(message, Open):
+            return self._open(Path(os.fsdecode(message.directory)))
+        if isinstance(message, (Connect, Rewind)):
+            return self._move(message)
+        if isinstance(message, (RunView, DryRun)):
+            self._timer.start(READ_CPU_S, WAIT_S)
+        result = self._worker.run(message)
+        self._timer.stop()
+        return result
+
+    def _load(self, load: Load) -> Message:
+        self._genesis_hash = load.genesis_hash
+        self._timer.start(CALL_CPU_S, WAIT_S)
+        try:
+            self._definition = load_application(AppFile(load.path, load.content), load.hrp)
+        except ConfigError as error:
+            return Failure("failed", str(error))
+        finally:
+            self._timer.stop()
+        return describe(self._definition, load.genesis_hash)
+
+    def _open(self, directory: Path) -> Message:
+        definition = self._definition
+        path = directory / f"{definition.name}.sqlite"
+        self._storage, replaced = open_storage(path, self._genesis_hash, definition.file_sha256)
+        executor = Executor(definition, self._genesis_hash, self._storage, self._on_call)
+        self._timer.interrupt = executor.interrupt
+        self._worker = Worker(executor, self._on_block)
+        return self._worker.opened(replaced)
+
+    def _move(self, job: Connect | Rewind) -> Message:
+        """Connect or undo blocks in one transaction."""
+        self._is_connecting = True
+        with self._storage.transaction():
+            result = self._worker.run(job)
+            self._timer.stop()
+            self._note[:] = bytes(NOTE_BYTES)
+        self._is_connecting = False
+        return result
+
+    def _on_block(self, blockhash: bytes) -> None:
+        self._note[:] = blockhash.ljust(NOTE_BYTES, b"\0")
+        self._timer.start_call()
+
+    def _on_call(self, txid: bytes) -> None:
+        # All calls of a dry run share the dry run's time.
+        if self._is_connecting:
+            self._note[NOTED_TXID] = txid
+            self._timer.start_call()
+
+
+def _serve(connection: socket.socket, child: _Child) -> None:
+    """Answer messages until the node closes the socket."""
+    decoder = msgpack.Decoder(Load | Open | Job)
+    with connection.makefile("rb") as incoming, suppress(ConnectionError):
+        while head := incoming.read(LENGTH.size):
+            message = decoder.decode(incoming.read(LENGTH.unpack(head)[0]))
+            connection.sendall(frame(child.answer(message)))
+
+
+def _limit_process(parent: int) -> None:
+    """Limit the memory of this process, and tie it to the node."""
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    with suppress(ValueError, OSError):  # the inherited limit is lower, or the system has no such limit
+        resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES, MEMORY_BYTES))
+    # A thread that waits for the node's end would never run while the application is in a long C function. On other
+    # systems the child ends when it next uses the socket, or at its time limit.
+    if sys.platform == "linux":
+        ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
+    if os.getppid() != parent:
+        sys.exit()
+
+
+def main() -> None:
+    connection, note, parent = map(int, sys.argv[1:])
+    _limit_process(parent)
+    for descriptor in (connection, note):
+        os.set_inheritable(descriptor, False)
+    try:
+        # The node kills a child whose socket closes. The copy keeps it open until the exit status is set.
+        _serve(socket.socket(fileno=os.dup(connection)), _Child(mmap.mmap(note, NOTE_BYTES)))
+    except (OSError, sqlite3.Error) as error:
+        sys.exit(f"cannot use its tables: {error}")
+
+
+if __name__ == "__main__":
+    main()

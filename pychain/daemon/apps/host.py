@@ -1,0 +1,257 @@
+"""The node's side of an application's child process: it starts the child, sends it jobs, and explains its end."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import mmap
+import os
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from msgspec import DecodeError, msgpack
+
+from pychain.api.apps.jobs import Description, DryRun, Failure, Found, Job, Message, Moved, RunView, WorkerEndedError
+from pychain.apps.loader import AppFile
+from pychain.base.errors import ConfigError, format_os_error
+from pychain.base.rate import Rate, TokenBucket
+from pychain.base.time import NS
+from pychain.chain.hashes import hash_hex
+from pychain.chain.spec import ChainSpec
+from pychain.daemon.apps.link import (
+    CALL_CPU_S,
+    CPU_KILL,
+    LENGTH,
+    NOTE_BYTES,
+    NOTED_BLOCK,
+    NOTED_TXID,
+    READ_CPU_S,
+    WAIT_KILL,
+    WAIT_S,
+    Load,
+    Open,
+    frame,
+)
+from pychain.p2p.messages import printable
+
+_log = logging.getLogger(__name__)
+
+OUTPUT_RATE = Rate(tokens=100, period_ns=NS, burst=2_000)
+"""The lines of an application's output that are logged. Anyone can make a view print, so the rest is dropped."""
+MAX_LINE_BYTES = 2_000
+"""A longer line of output is cut off in the log."""
+_READ_BYTES = 65_536
+_decode_result = msgpack.Decoder(Description | Moved | Found | Failure).decode
+
+
+class ChildHost:
+    """A `WorkerHost` that runs one version of an application's file in a child process. Call `load` first.
+
+    directory: holds the tables of all applications.
+    """
+
+    def __init__(self, file: AppFile, spec: ChainSpec, directory: Path) -> None:
+        self.file = file
+        self.description: Description
+        self.is_open = False
+        self._load = Load(printable(file.path, len(file.path)), file.content, spec.hrp, spec.genesis_hash)
+        self._directory = directory
+        self._output = _Output(Path(file.path).name)
+        self._child: _Child | None = None
+        self._on_end: Callable[[], None] = lambda: None
+
+    async def load(self) -> None:
+        """Start the child, load the file there and set `description`. Raises ConfigError if the file does not load."""
+        try:
+            self.description = await self._start()
+        except WorkerEndedError as error:
+            raise ConfigError(str(error)) from None
+
+    async def open(self, on_end: Callable[[], None]) -> Moved:
+        self._on_end = on_end
+        if self._child is None:
+            await self._start()
+        moved: Moved = await self._ask(Open(os.fsencode(self._directory)))
+        self.is_open = self._child is not None
+        return moved
+
+    async def run(self, job: Job) -> Moved | Found | Failure:
+        result: Moved | Found | Failure = await self._ask(job)
+        return result
+
+    def close(self) -> None:
+        child, self._child, self.is_open = self._child, None, False
+        if child is not None:
+            child.kill()
+
+    async def _start(self) -> Description:
+        """Start a child and load the file. Raises WorkerEndedError if that fails."""
+        try:
+            self._child = _Child(self._output, self._on_child_end)
+            await self._child.connect()
+        except OSError as error:
+            self.close()
+            raise WorkerEndedError(f"{self.file.path}: cannot start a process: {format_os_error(error)}") from None
+        try:
+            result: Description | Failure = await self._ask(self._load)
+        except WorkerEndedError as error:
+            raise WorkerEndedError(f"{self.file.path}:1: the file does not load: {error}") from None
+        if isinstance(result, Failure):
+            self.close()
+            raise WorkerEndedError(result.text)
+        return result
+
+    async def _ask(self, message: Message) -> Any:
+        if self._child is None:
+            raise WorkerEndedError("the application's process has ended")
+        return await self._child.ask(message)
+
+    def _on_child_end(self) -> None:
+        self._child, self.is_open = None, False
+        self._on_end()
+
+
+class _Child(asyncio.Protocol):
+    """One child process. `on_end` is called if it ends without `kill`. Raises OSError if it cannot be started."""
+
+    def __init__(self, output: _Output, on_end: Callable[[], None]) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._output = output
+        self._on_end = on_end
+        self._transport: asyncio.Transport | None = None
+        self._received = bytearray()
+        self._asked: tuple[Message, asyncio.Future[Message]] | None = None
+        self._is_killed = False
+        self._socket, theirs = socket.socketpair()
+        with theirs, tempfile.TemporaryFile() as note:
+            note.truncate(NOTE_BYTES)
+            self._note = mmap.mmap(note.fileno(), NOTE_BYTES)
+            self._process = _spawn(theirs.fileno(), note.fileno())
+        assert self._process.stdout is not None
+        self._stdout = self._process.stdout
+        os.set_blocking(self._stdout.fileno(), False)
+        self._loop.add_reader(self._stdout, self._read_output)
+
+    async def connect(self) -> None:
+        self._transport, _ = await self._loop.create_unix_connection(lambda: self, sock=self._socket)
+
+    def ask(self, message: Message) -> asyncio.Future[Message]:
+        """Send a message. Returns the future of the answer, which raises WorkerEndedError if the child ends first."""
+        assert self._transport is not None
+        answer: asyncio.Future[Message] = self._loop.create_future()
+        self._asked = message, answer
+        self._transport.write(frame(message))
+        return answer
+
+    def kill(self) -> None:
+        """End the child at once. Its tables are safe, because SQLite stores only whole transactions."""
+        if self._is_killed:
+            return
+        self._is_killed = True
+        self._process.kill()
+        self._process.wait()
+        self._read_output()
+        self._loop.remove_reader(self._stdout)
+        self._stdout.close()
+        if self._transport is not None:
+            self._transport.abort()
+
+    def data_received(self, data: bytes) -> None:
+        received = self._received
+        received += data
+        if len(received) < LENGTH.size or len(received) < LENGTH.size + LENGTH.unpack_from(received)[0]:
+            return
+        self._received = bytearray()
+        try:
+            result = _decode_result(memoryview(received)[LENGTH.size :])
+        except DecodeError:  # the application has written to the socket
+            self._process.kill()
+            return
+        asked, self._asked = self._asked, None
+        if asked is not None and not asked[1].done():
+            asked[1].set_result(result)
+
+    def connection_lost(self, error: Exception | None) -> None:
+        if self._is_killed:
+            return
+        # A child that has already ended keeps its own exit status.
+        self.kill()
+        self._on_end()
+        if self._asked is None:
+            _log.warning("%s: %s; starting it again", self._output.label, self._explain_end(None))
+        elif not self._asked[1].done():
+            self._asked[1].set_exception(self._explain_end(self._asked[0]))
+
+    def _read_output(self) -> None:
+        data = self._stdout.read(_READ_BYTES)
+        if data == b"":
+            self._loop.remove_reader(self._stdout)
+        elif data:
+            self._output.log(data)
+
+    def _explain_end(self, message: Message | None) -> WorkerEndedError:
+        """Returns the error for a child that has ended while it was working on `message`."""
+        status = self._process.returncode
+        if status == -CPU_KILL:
+            limit_s = READ_CPU_S if isinstance(message, (RunView, DryRun)) else CALL_CPU_S
+            text = f"the application used more than {limit_s:g} seconds of CPU time"
+        elif status == -WAIT_KILL:
+            text = f"the application did not answer within {WAIT_S:g} seconds"
+        elif status < 0:
+            text = f"the application's process was ended by signal {-status} ({signal.strsignal(-status)})"
+        else:
+            text = f"the application's process ended with exit code {status}"
+        blockhash, txid = self._note[NOTED_BLOCK], self._note[NOTED_TXID]
+        if any(txid):
+            text += f" (in transaction {hash_hex(txid)})"
+        is_timeout = status in (-CPU_KILL, -WAIT_KILL)
+        return WorkerEndedError(text, blockhash if any(blockhash) else None, is_timeout=is_timeout)
+
+
+def _spawn(connection: int, note: int) -> subprocess.Popen[bytes]:
+    """Start a child with these two descriptors. Its standard output and error go to one pipe."""
+    # Isolated mode would ignore the hash seed, so Python's other variables are removed instead.
+    environment = {name: value for name, value in os.environ.items() if not name.startswith(("PYTHON", "PYCHAIN_"))}
+    arguments = map(str, (connection, note, os.getpid()))
+    return subprocess.Popen(
+        [sys.executable, "-P", "-u", "-m", "pychain.daemon.apps.child", *arguments],
+        bufsize=0,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        pass_fds=(connection, note),
+        env=environment | {"PYTHONHASHSEED": "0", "PYTHONIOENCODING": "utf-8:backslashreplace"},
+        process_group=0,  # Ctrl-C is for the node, which then ends the child
+    )
+
+
+class _Output:
+    """Writes what an application prints to the node's log, line by line and with a rate limit."""
+
+    def __init__(self, label: str) -> None:
+        self.label = label
+        self._unfinished = b""
+        self._lines = TokenBucket(OUTPUT_RATE, time.monotonic_ns())
+        self._suppressed = 0
+
+    def log(self, data: bytes) -> None:
+        *lines, self._unfinished = (self._unfinished + data).split(b"\n")
+        if len(self._unfinished) > MAX_LINE_BYTES:
+            lines.append(self._unfinished)
+            self._unfinished = b""
+        now_ns = time.monotonic_ns()
+        for number, line in enumerate(lines):
+            if not self._lines.take(1, now_ns):
+                self._suppressed += len(lines) - number
+                return
+            if self._suppressed:
+                _log.warning("%s: %d printed lines were suppressed by the rate limit", self.label, self._suppressed)
+                self._suppressed = 0
+            _log.info("%s: %s", self.label, printable(line.decode("utf-8", "replace"), MAX_LINE_BYTES))

@@ -1,0 +1,51 @@
+"""What a node and the child process of an application share: messages on a socket, and a note in shared memory.
+
+A message is a 4-byte length and a MessagePack struct. The node sends `Load`, then `Open`, then jobs, and the child
+answers each before it gets the next. The note names the block and the transfer that the child is executing, so that the
+node can report them after the child has died without a word.
+"""
+
+from __future__ import annotations
+
+import signal
+import struct
+
+from msgspec import msgpack
+
+from pychain.api.apps.jobs import Message
+from pychain.chain.hashes import HASH_BYTES
+
+CALL_CPU_S = 10.0
+"""The CPU time of one call or payment hook, and of loading the file."""
+READ_CPU_S = 2.0
+"""The CPU time of one view or dry run."""
+WAIT_S = 30.0
+"""The real time of a view, of a dry run and of loading the file. It ends code that waits without using the CPU."""
+CPU_KILL, WAIT_KILL = signal.SIGVTALRM, signal.SIGALRM
+"""The signals with which the system ends a child that is over its CPU time or its real time."""
+
+LENGTH = struct.Struct("<I")
+NOTE_BYTES = 2 * HASH_BYTES
+NOTED_BLOCK, NOTED_TXID = slice(0, HASH_BYTES), slice(HASH_BYTES, NOTE_BYTES)
+"""The two parts of the note. Each is zero while there is no such block or transfer."""
+
+
+class Load(Message, frozen=True):
+    """Execute the contents of an application's file. Result: `Description`, or `Failure` if it does not load."""
+
+    path: str
+    content: bytes
+    hrp: str
+    genesis_hash: bytes
+
+
+class Open(Message, frozen=True):
+    """Open the loaded application's tables in a directory. Result: `Moved`."""
+
+    directory: bytes
+
+
+def frame(message: Message) -> bytes:
+    """Returns the bytes to send for a message."""
+    body = msgpack.encode(message)
+    return LENGTH.pack(len(body)) + body

@@ -1,0 +1,232 @@
+"""The tables, receipts and undo records of one application, in one SQLite file.
+
+The file is a cache. It is deleted and rebuilt if it has another format, belongs to another file or network, or is
+damaged. SQLite does not notice a changed byte inside a value, so the file also holds the sum of the CRC-32 of all its
+records. The sum is updated in each transaction and checked when the file is opened.
+"""
+
+from __future__ import annotations
+
+import shutil
+import sqlite3
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import closing, contextmanager
+from itertools import starmap
+from operator import add
+from pathlib import Path
+from typing import Final
+from zlib import crc32
+
+from msgspec import Raw, msgpack
+
+from pychain.apps.storage import BlockChanges, Head, Receipt
+from pychain.chain.hashes import HASH_BYTES
+
+FORMAT_VERSION: Final = 1
+"""Stored as SQLite's `user_version`. Raise it when the schema or the execution of applications changes."""
+CACHE_KB: Final = 32_000
+
+# A block's receipts are one record, because a record for each receipt would double the time of a replay.
+_SCHEMA: Final = f"""
+BEGIN;
+CREATE TABLE origin (genesis_hash BLOB, file_sha256 TEXT, checksum INTEGER);
+CREATE TABLE rows (key BLOB PRIMARY KEY, value BLOB) WITHOUT ROWID;
+CREATE TABLE heads (height INTEGER PRIMARY KEY, hash_and_digest BLOB);
+CREATE TABLE changes (height INTEGER PRIMARY KEY, undo BLOB, receipts BLOB);
+CREATE TABLE txids (txid BLOB PRIMARY KEY, height INTEGER, number INTEGER) WITHOUT ROWID;
+PRAGMA user_version = {FORMAT_VERSION};
+COMMIT;
+"""
+_DAMAGE: Final = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_ERROR)
+_decode_undo: Final = msgpack.Decoder(dict[bytes, bytes]).decode
+_decode_receipt: Final = msgpack.Decoder(Receipt).decode
+_decode_receipts: Final = msgpack.Decoder(list[Receipt]).decode
+_split_receipts: Final = msgpack.Decoder(list[Raw]).decode
+
+
+class SqliteStorage:
+    """A `Storage` in an SQLite database. Use `append` and `pop` inside a `transaction`."""
+
+    def __init__(self, database: sqlite3.Connection) -> None:
+        self._database = database
+        self._execute = database.execute
+        self._checksum: int = self._execute("SELECT checksum FROM origin").fetchone()[0]
+        self._head = self.head_at(self._execute("SELECT max(height) FROM heads").fetchone()[0] or 0)
+        self._is_writing = False
+
+    def close(self) -> None:
+        self._database.close()
+
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        """Store the blocks that are appended or removed inside, all or none. After an exception, close the storage."""
+        self._execute("BEGIN")
+        yield
+        # The executor turns a MemoryError into a stall, even if it comes from the middle of a write.
+        if self._is_writing:
+            raise sqlite3.OperationalError("a block was written only in part")
+        self._execute("UPDATE origin SET checksum = ?", (self._checksum,))
+        self._execute("COMMIT")
+
+    # --- reading
+
+    def head(self) -> Head | None:
+        return self._head
+
+    def head_at(self, height: int) -> Head | None:
+        found = self._execute("SELECT hash_and_digest FROM heads WHERE height = ?", (height,)).fetchone()
+        return None if found is None else Head(height, found[0][:HASH_BYTES], found[0][HASH_BYTES:])
+
+    def get(self, key: bytes) -> bytes:
+        found = self._execute("SELECT value FROM rows WHERE key = ?", (key,)).fetchone()
+        return found[0] if found else b""
+
+    def scan(self, low: bytes, high: bytes, reverse: bool) -> Iterator[tuple[bytes, bytes]]:
+        order = "DESC" if reverse else "ASC"
+        return self._execute(
+            f"SELECT key, value FROM rows WHERE key >= ? AND key < ? ORDER BY key {order}", (low, high)
+        )
+
+    def count(self, low: bytes, high: bytes) -> int:
+        return int(self._execute("SELECT count(*) FROM rows WHERE key >= ? AND key < ?", (low, high)).fetchone()[0])
+
+    def receipt(self, txid: bytes) -> Receipt | None:
+        query = "SELECT receipts, number FROM txids JOIN changes USING (height) WHERE txid = ?"
+        found = self._execute(query, (txid,)).fetchone()
+        return None if found is None else _decode_receipt(_split_receipts(found[0])[found[1]])
+
+    def receipts(self, before: tuple[int, int] | None, limit: int) -> list[Receipt]:
+        bound = before or (sys.maxsize, 0)
+        found: list[Receipt] = []
+        for (block,) in self._execute("SELECT receipts FROM changes WHERE height <= ? ORDER BY height DESC", bound[:1]):
+            found += [each for each in reversed(_decode_receipts(block)) if (each.height, each.position) < bound]
+            if len(found) >= limit:
+                break
+        return found[:limit]
+
+    # --- writing
+
+    def append(self, changes: BlockChanges) -> None:
+        self._is_writing = True
+        head = self._head = changes.head
+        record = head.height, head.blockhash + head.digest
+        self._execute("INSERT INTO heads VALUES (?, ?)", record)
+        self._checksum += _block_checksum(*record)
+        # Rows change only with a receipt, so most blocks of most chains end here.
+        if changes.receipts:
+            block = head.height, msgpack.encode(changes.undo), msgpack.encode(changes.receipts)
+            txids = _txid_records(changes.receipts)
+            self._execute("INSERT INTO changes VALUES (?, ?, ?)", block)
+            self._database.executemany("INSERT INTO txids VALUES (?, ?, ?)", txids)
+            self._checksum += _block_checksum(*block) + _txids_checksum(txids)
+            self._write_rows(changes.rows, changes.undo)
+        self._is_writing = False
+
+    def pop(self) -> None:
+        head = self._head
+        assert head is not None
+        self._execute("DELETE FROM heads WHERE height = ?", (head.height,))
+        self._checksum -= _block_checksum(head.height, head.blockhash + head.digest)
+        block = self._execute("SELECT height, undo, receipts FROM changes WHERE height = ?", (head.height,)).fetchone()
+        if block is not None:
+            undo, txids = _decode_undo(block[1]), _txid_records(_decode_receipts(block[2]))
+            self._execute("DELETE FROM changes WHERE height = ?", (head.height,))
+            self._database.executemany("DELETE FROM txids WHERE txid = ? AND height = ? AND number = ?", txids)
+            self._checksum -= _block_checksum(*block) + _txids_checksum(txids)
+            self._write_rows(undo, {key: self.get(key) for key in undo})
+        self._head = self.head_at(head.height - 1)
+
+    def _write_rows(self, new: dict[bytes, bytes], old: dict[bytes, bytes]) -> None:
+        """Replace the `old` values of some rows by their `new` values. An empty value stands for no row."""
+        written = [row for row in new.items() if row[1]]
+        self._database.executemany("INSERT OR REPLACE INTO rows VALUES (?, ?)", written)
+        self._database.executemany("DELETE FROM rows WHERE key = ?", [(key,) for key in new if not new[key]])
+        self._checksum += _rows_checksum(written) - _rows_checksum([row for row in old.items() if row[1]])
+
+
+def _txid_records(receipts: list[Receipt]) -> list[tuple[bytes, int, int]]:
+    return [(receipt.txid, receipt.height, number) for number, receipt in enumerate(receipts)]
+
+
+def _block_checksum(height: int, *values: bytes) -> int:
+    return crc32(b"".join(values), height)
+
+
+def _rows_checksum(rows: Iterable[tuple[bytes, bytes]]) -> int:
+    return sum(map(crc32, starmap(add, rows)))
+
+
+def _txids_checksum(records: Iterable[tuple[bytes, int, int]]) -> int:
+    return sum(crc32(txid, height) + number for txid, height, number in records)
+
+
+def open_storage(path: Path, genesis_hash: bytes, file_sha256: str) -> tuple[SqliteStorage, Head | None]:
+    """Open the tables that one application file has computed on one network, or create empty ones.
+
+    Returns the storage, and the head of the tables that were discarded because another file had computed them.
+    Raises OSError or sqlite3.Error if the disk fails.
+    """
+    path.parent.mkdir(mode=0o700, exist_ok=True)
+    replaced = None
+    if path.exists():
+        origin = _read_origin(path)
+        if origin == (genesis_hash, file_sha256):
+            return SqliteStorage(_connect(path)), None
+        if origin is None:
+            print(f"{path} is damaged or has another format, so it is rebuilt", file=sys.stderr)
+        elif origin[0] == genesis_hash:
+            with closing(SqliteStorage(_connect(path))) as other:
+                replaced = other.head()
+    _remove_database(path)
+    database = _connect(path)
+    database.executescript(_SCHEMA)
+    database.execute("INSERT INTO origin VALUES (?, ?, 0)", (genesis_hash, file_sha256))
+    return SqliteStorage(database), replaced
+
+
+def _connect(path: Path) -> sqlite3.Connection:
+    database = sqlite3.connect(path, isolation_level=None)
+    try:
+        # An exclusive lock saves system calls in each read. NORMAL may lose the last blocks in a power cut, which are
+        # then executed again.
+        for pragma in ("locking_mode = EXCLUSIVE", "journal_mode = WAL", "synchronous = NORMAL"):
+            database.execute(f"PRAGMA {pragma}")
+        database.execute(f"PRAGMA cache_size = -{CACHE_KB}")
+    except BaseException:
+        database.close()
+        raise
+    return database
+
+
+def _read_origin(path: Path) -> tuple[bytes, str] | None:
+    """Check a database. Returns its genesis hash and file hash, or None if it is damaged or has another format."""
+    if not path.is_file():
+        return None
+    try:
+        with closing(_connect(path)) as database:
+            execute = database.execute
+            if execute("PRAGMA user_version").fetchone() != (FORMAT_VERSION,):
+                return None
+            if execute("PRAGMA integrity_check(1)").fetchone() != ("ok",):
+                return None
+            genesis_hash, file_sha256, checksum = execute("SELECT * FROM origin").fetchone()
+            checksum -= _rows_checksum(execute("SELECT key, value FROM rows"))
+            checksum -= _txids_checksum(execute("SELECT txid, height, number FROM txids"))
+            checksum -= sum(starmap(_block_checksum, execute("SELECT height, hash_and_digest FROM heads")))
+            checksum -= sum(starmap(_block_checksum, execute("SELECT height, undo, receipts FROM changes")))
+    except (TypeError, ValueError):  # damage has changed the type of a value, or the number of values
+        return None
+    except sqlite3.DatabaseError as error:
+        # The low byte is the primary code. An error without a code comes from Python, for text that is not UTF-8.
+        if getattr(error, "sqlite_errorcode", sqlite3.SQLITE_CORRUPT) & 0xFF in _DAMAGE:
+            return None
+        raise
+    return None if checksum else (genesis_hash, file_sha256)
+
+
+def _remove_database(path: Path) -> None:
+    if path.is_dir():
+        shutil.rmtree(path)
+    for suffix in ("-wal", "-shm", "-journal", ""):
+        Path(f"{path}{suffix}").unlink(missing_ok=True)

@@ -1,0 +1,233 @@
+"""Applications in a real daemon: their child processes, limits, stalls, cache and changed files."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pytest
+
+from pychain.devnet.keys import node_address
+from tests.daemon.process import TIMEOUT_S, Daemon, RpcFailedError
+from tests.support.applications import BALLOT, DEV, TROUBLE, assert_equals_replay, send_notes
+
+MINER = node_address(DEV, 20)
+with_proc = pytest.mark.linux("/proc")
+
+
+def start(datadir: Path, *apps: object) -> Daemon:
+    return Daemon(datadir, network="dev", apps=[str(each) for each in apps]).wait_ready()
+
+
+def mine(node: Daemon, blocks: int = 1) -> list[str]:
+    return list(node.rpc("generatetoaddress", blocks, MINER))
+
+
+def status(node: Daemon, number: int = 0) -> Any:
+    return node.rpc("listapps")[number]
+
+
+def children(node: Daemon) -> list[int]:
+    pid = node.process.pid
+    found = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+    return [int(each) for each in found if b"pychain.daemon.apps.child" in Path(f"/proc/{each}/cmdline").read_bytes()]
+
+
+def is_running(pid: int) -> bool:
+    with suppress(OSError):
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] != "Z"
+    return False
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
+    with start(tmp_path_factory.mktemp("apps") / "node", TROUBLE, BALLOT) as daemon:
+        yield daemon
+
+
+@pytest.mark.parametrize(
+    ("how", "reason"),
+    [
+        ("exit", "exit code 7"),
+        pytest.param("memory", "MemoryError", marks=pytest.mark.linux("a limit of the address space")),
+        pytest.param("loop", "10 seconds of CPU time", marks=pytest.mark.wide),
+        pytest.param("power", "10 seconds of CPU time", marks=pytest.mark.long),
+        pytest.param("native", "10 seconds of CPU time", marks=pytest.mark.long),
+    ],
+)
+def test_a_call_that_cannot_finish_stalls_only_its_application(node: Daemon, how: str, reason: str) -> None:
+    before = node.height
+    txid = node.rpc("dev_callapp", "trouble", "act", {"how": how})
+    first, *_ = mine(node, 3)
+    node.until(lambda: status(node)["state"] == "stalled")
+    stalled = status(node)
+    assert stalled["height"] == before
+    assert txid in stalled["error"]
+    assert reason in stalled["error"]
+    assert txid in node.rpc("getblockchaininfo")["warnings"]
+    with pytest.raises(RpcFailedError, match="stalled"):
+        node.rpc("viewapp", "trouble", "show", {"how": "well"})
+    mine(node)
+    assert node.rpc("viewapp", "ballot", "result", {"poll": "lunch"})["height"] == before + 4
+
+    node.rpc("invalidateblock", first)
+    node.rpc("droptransaction", txid)
+    send_notes(node.rpc, Random(1), 2, key=1)
+    mine(node)
+    assert assert_equals_replay(node.rpc) >= 2
+    assert (status(node)["state"], status(node)["error"]) == ("ready", None)
+
+
+@pytest.mark.parametrize(
+    ("how", "reason"),
+    [
+        ("exit", "exit code 7"),
+        pytest.param("loop", r"trouble.py:\d+: .*2 seconds of CPU time", marks=pytest.mark.wide),
+        pytest.param("native", "2 seconds of CPU time", marks=pytest.mark.wide),
+    ],
+)
+def test_a_view_or_a_dry_run_never_stalls(node: Daemon, how: str, reason: str) -> None:
+    with pytest.raises(RpcFailedError, match=reason):
+        node.rpc("viewapp", "trouble", "show", {"how": how})
+    with pytest.raises(RpcFailedError, match=reason):
+        node.rpc("testappcall", "trouble", MINER, "act", {"how": how})
+    assert node.rpc("viewapp", "trouble", "join", {"name": "well"})["result"] == "well"
+    assert status(node)["error"] is None
+
+
+def test_the_child_has_a_fixed_hash_seed_and_prints_to_the_log(node: Daemon) -> None:
+    command = [sys.executable, "-S", "-c", "print(hash('announced'))"]
+    expected = int(subprocess.check_output(command, env={**os.environ, "PYTHONHASHSEED": "0"}))
+    assert node.rpc("viewapp", "trouble", "show", {"how": "announced"})["result"] == expected
+    node.until(lambda: "trouble.py: behaved as announced" in node.log)
+
+
+def test_concurrent_calls_of_one_key_are_all_sent(node: Daemon) -> None:
+    with ThreadPoolExecutor(8) as pool:
+        txids = set(pool.map(lambda _: node.rpc("dev_callapp", "trouble", "act", {"how": "well"}, 2), range(80)))
+    mine(node)
+    assert [node.rpc("getappreceipt", "trouble", txid)["status"] for txid in txids] == ["done"] * 80
+
+
+@with_proc
+def test_a_busy_child_ends_with_a_killed_node(tmp_path: Path) -> None:
+    with start(tmp_path / "node", TROUBLE) as node:
+        node.rpc("dev_callapp", "trouble", "act", {"how": "busy"})
+        node.rpc("dev_callapp", "trouble", "act", {"how": "native"})
+        mine(node)
+        node.until(lambda: "behaved as busy" in node.log)
+        (child,) = children(node)
+        os.kill(child, signal.SIGSTOP)  # so that its own time limit cannot end it
+    give_up = time.monotonic() + TIMEOUT_S
+    while is_running(child) and time.monotonic() < give_up:
+        time.sleep(0.01)
+    assert not is_running(child)
+
+
+@with_proc
+@pytest.mark.parametrize("kills", [pytest.param(8, marks=pytest.mark.wide), pytest.param(50, marks=pytest.mark.long)])
+def test_the_tables_equal_a_replay_after_kills(tmp_path: Path, kills: int) -> None:
+    random, node = Random(kills), start(tmp_path / "node", TROUBLE)
+    try:
+        for _ in range(kills):
+            send_notes(node.rpc, random, 15, key=random.randrange(10))
+            mine(node, 2)
+            # The kill comes while the child undoes and executes blocks, or just before or after.
+            node.rpc("dev_reorg", random.randrange(1, node.height + 1))
+            time.sleep(random.random() ** 3 / 50)
+            if random.random() < 0.5:
+                for child in children(node):
+                    os.kill(child, signal.SIGKILL)
+            else:
+                node.kill()
+                node = start(tmp_path / "node", TROUBLE)
+            assert assert_equals_replay(node.rpc) > 0
+        assert "is damaged" not in node.log
+    finally:
+        node.kill()
+
+
+def test_a_changed_file_rebuilds_the_tables(tmp_path: Path) -> None:
+    file, source = tmp_path / "trouble.py", Path(TROUBLE).read_text()
+    file.write_text(source)
+
+    def change(node: Daemon, text: str) -> Any:
+        before = status(node)["file_sha256"]
+        file.write_text(text)
+        node.until(lambda: status(node)["file_sha256"] != before and status(node)["state"] == "ready")
+        return status(node)
+
+    with start(tmp_path / "node", file) as node:
+        node.rpc("dev_callapp", "trouble", "note", {"number": 1, "text": "a"})
+        mine(node)
+        assert assert_equals_replay(node.rpc, str(file)) == 1
+        file.write_text("import os\nos.nothing\n")
+        node.until(lambda: f"{file}:2: " in (status(node)["error"] or ""))
+        assert node.rpc("viewapp", "trouble", "join", {"name": "", "view": [1]})["result"] == "a"
+
+        changed = change(node, source.replace("] = text", "] = text.upper()"))
+        assert (changed["history_changed"], changed["error"]) == (True, None)
+        assert "tx.height" in node.rpc("getblockchaininfo")["warnings"]
+        assert node.rpc("viewapp", "trouble", "join", {"name": "", "view": [1]})["result"] == "A"
+        assert change(node, file.read_text() + "# a comment\n")["history_changed"] is False
+
+
+@pytest.mark.wide
+def test_a_restart_keeps_the_cache_and_rebuilds_what_is_wrong(tmp_path: Path) -> None:
+    file, datadir = Path(shutil.copy(TROUBLE, tmp_path)), tmp_path / "node"
+    with start(datadir, file) as node:
+        node.rpc("dev_callapp", "trouble", "act", {"how": "counted"})
+        node.rpc("dev_callapp", "trouble", "note", {"number": 1, "text": "a"})
+        mine(node)
+        assert_equals_replay(node.rpc, str(file))
+        assert node.stop() == 0
+
+    def restart() -> tuple[int, bool]:
+        with start(datadir, file) as node:
+            assert assert_equals_replay(node.rpc, str(file)) == 2
+            history_changed = status(node)["history_changed"]
+            assert node.stop() == 0
+        return node.log.count("behaved as counted"), history_changed
+
+    assert restart() == (1, False)
+    for each in (datadir / "apps").iterdir():
+        each.write_bytes(b"damage" * 1000)
+    assert restart() == (2, False)
+    shutil.rmtree(datadir / "apps")
+    assert restart() == (3, False)
+    file.write_text(file.read_text().replace("] = text", "] = text.upper()"))
+    assert restart() == (4, True)
+    assert restart() == (4, False)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [
+        (["node", "--app", "broken.py"], "broken.py:2: "),
+        (["node", "--app", BALLOT, "--prune-mb", "100"], "prune_mb"),
+        pytest.param(["node", "--app", "exits.py"], "exits.py:1: ", marks=pytest.mark.wide),
+        pytest.param(["node", "--app", "missing.py"], "missing.py", marks=pytest.mark.wide),
+        pytest.param(["node", "--app", BALLOT, "--app", BALLOT], "also defined", marks=pytest.mark.wide),
+        pytest.param(["devnet", "up", "--dir", "net", "--app", "broken.py"], "broken.py:2: ", marks=pytest.mark.wide),
+    ],
+)
+def test_a_node_that_cannot_run_an_application_ends_with_one_line(
+    tmp_path: Path, arguments: list[str], expected: str
+) -> None:
+    (tmp_path / "broken.py").write_text("import os\nos.nothing\n")
+    (tmp_path / "exits.py").write_text("import os\nos._exit(0)\n")
+    ports = ["--p2p-port", "0", "--api-port", "0"] if arguments[0] == "node" else []
+    command = [sys.executable, "-m", "pychain", *arguments, "--network", "dev", "--datadir", "node", *ports]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+    assert (done.returncode, done.stderr.count("\n")) == (2, 1), done.stderr
+    assert expected in done.stderr

@@ -1,0 +1,110 @@
+"""The SQLite storage behaves like the storage in memory, and notices any damage that would change what it returns."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing, suppress
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from pychain.apps.storage import BlockChanges, Head, MemoryStorage, Receipt, Storage
+from pychain.daemon.apps.storage import open_storage
+
+GENESIS = bytes(32)
+
+
+def draw_block(random: Random, storage: Storage) -> BlockChanges:
+    head = storage.head()
+    height = 1 if head is None else head.height + 1
+    receipts = [
+        Receipt(random.randbytes(32), "done", None, b"null", "note", b"{}", "sender", height, 2 * number + 1)
+        for number in range(random.randrange(4))
+    ]
+    drawn = {bytes([random.randrange(20)]): random.choice([b"", random.randbytes(9)]) for _ in receipts * 2}
+    rows = {key: value for key, value in drawn.items() if value != storage.get(key)}
+    undo = {key: storage.get(key) for key in rows}
+    return BlockChanges(Head(height, random.randbytes(32), random.randbytes(32)), rows, undo, receipts)
+
+
+def contents(storage: Storage) -> list[object]:
+    receipts = storage.receipts(None, 1000)
+    return [
+        storage.head(),
+        [storage.head_at(height) for height in range(60)],
+        list(storage.scan(b"", b"\xff", reverse=False)),
+        list(storage.scan(b"\x03", b"\x10", reverse=True)),
+        storage.count(b"\x03", b"\x10"),
+        receipts,
+        [storage.receipt(each.txid) for each in receipts],
+        [storage.receipts((each.height, each.position), 3) for each in receipts],
+    ]
+
+
+def fill(path: Path) -> MemoryStorage:
+    """Append and remove random blocks, and return a storage in memory that has had the same."""
+    random, model = Random(1), MemoryStorage()
+    with closing(open_storage(path, GENESIS, "first")[0]) as storage:
+        for _ in range(60):
+            with storage.transaction():
+                if model.head() is not None and random.random() < 0.3:
+                    model.pop()
+                    storage.pop()
+                else:
+                    block = draw_block(random, model)
+                    model.append(block)
+                    storage.append(block)
+            assert contents(storage) == contents(model)
+    return model
+
+
+def test_it_keeps_whole_transactions_only(tmp_path: Path) -> None:
+    model = fill(tmp_path / "app")
+    storage, _ = open_storage(tmp_path / "app", GENESIS, "first")
+    with closing(storage), suppress(KeyError), storage.transaction():
+        storage.pop()
+        raise KeyError
+    storage, replaced = open_storage(tmp_path / "app", GENESIS, "first")
+    with closing(storage):
+        assert (contents(storage), replaced) == (contents(model), None)
+
+
+@pytest.mark.parametrize(("genesis", "is_comparable"), [(GENESIS, True), (b"\x01" * 32, False)])
+def test_tables_of_another_file_or_network_are_discarded(tmp_path: Path, genesis: bytes, is_comparable: bool) -> None:
+    model = fill(tmp_path / "app")
+    storage, replaced = open_storage(tmp_path / "app", genesis, "second")
+    with closing(storage):
+        assert (storage.head(), replaced) == (None, model.head() if is_comparable else None)
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "UPDATE rows SET value = x'31' WHERE key = (SELECT min(key) FROM rows)",
+        "UPDATE rows SET value = 1",
+        "DELETE FROM txids WHERE number = 2",
+        "DELETE FROM heads WHERE height = 3",
+        "DROP TABLE changes",
+        "DELETE FROM origin",
+        "PRAGMA user_version = 2",
+    ],
+)
+def test_a_changed_record_discards_the_tables(tmp_path: Path, statement: str) -> None:
+    fill(tmp_path / "app")
+    with closing(sqlite3.connect(tmp_path / "app", isolation_level=None)) as database:
+        database.execute(statement)
+    with closing(open_storage(tmp_path / "app", GENESIS, "first")[0]) as storage:
+        assert storage.head() is None
+
+
+def test_damaged_bytes_never_change_what_is_read(tmp_path: Path) -> None:
+    path, random = tmp_path / "app", Random(2)
+    allowed = [contents(fill(path)), contents(MemoryStorage())]
+    whole = path.read_bytes()
+    used = [index for index, byte in enumerate(whole) if byte]
+    flipped = [whole[:at] + bytes([whole[at] ^ 4]) + whole[at + 1 :] for at in random.sample(used, 40)]
+    for damaged in [b"", b"garbage" * 999, whole[: len(whole) // 2], *flipped]:
+        path.write_bytes(damaged)
+        with closing(open_storage(path, GENESIS, "first")[0]) as storage:
+            assert contents(storage) in allowed
