@@ -19,10 +19,13 @@ from dataclasses import replace
 from functools import partial
 from typing import Protocol
 
+from msgspec import structs
+
 from pychain.base.entropy import Random, jitter_duration
 from pychain.base.time import seconds
 from pychain.chain.block import Block
 from pychain.consensus.rulebook import Rulebook
+from pychain.ledger.mempool import DEFAULT_RELAY_FEE, MempoolLimits, network_limits
 from pychain.node.config import AGENT, NodeConfig
 from pychain.node.effects import Send
 from pychain.node.events import Event
@@ -226,7 +229,9 @@ class World:
         if name in self.hosts:
             raise ValueError(f"there is already a host named '{name}'")
         address = self.address_of(name)
-        base = config or NodeConfig(self.rulebook, mine_interval_s=0 if hash_rate else None)
+        base = config or NodeConfig(
+            self.rulebook, mine_interval_s=0 if hash_rate else None, mempool=self._mempool_limits()
+        )
         settings = replace(
             base,
             agent=SIMULATED_AGENT if base.agent == AGENT else base.agent,
@@ -245,6 +250,11 @@ class World:
         self._by_address[address] = host
         self.furnish(host)
         return host
+
+    def _mempool_limits(self) -> MempoolLimits:
+        """Returns the mempool limits that the spec sets. Unlike a daemon, a simulated node on `dev` asks for a fee."""
+        limits = network_limits(self.rulebook.spec)
+        return limits if limits.free_transfers else structs.replace(limits, relay_fee=DEFAULT_RELAY_FEE)
 
     def join(self, host: Host, hear: Callable[[Input], None]) -> Guest:
         """Connect a new host without a node to `host`, so that outside code can act as a peer.

@@ -1,0 +1,91 @@
+"""Submissions in a JSON-RPC batch share one signature job, and get the answers that single calls would get."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from pychain.api.methods import mempool
+from pychain.sim.host import Host
+from pychain.wallet.keys import dev_key
+from pychain.wallet.payment import Payment, sign_transfer
+from tests.api.node import SPEC, address
+from tests.api.simulated import pay, simulated
+
+Call = tuple[str, list[Any]]
+
+
+def signed(payer: int, sequence: int, fee: int = 0) -> str:
+    payment = Payment(dev_key(9).public_key, 1, fee)
+    return sign_transfer(dev_key(payer), SPEC.genesis_hash, sequence, payment).raw.hex()
+
+
+def forged(payer: int, sequence: int) -> str:
+    return signed(payer, sequence)[:-128] + signed(payer, sequence + 1)[-128:]
+
+
+def post(host: Host, body: object) -> Any:
+    return json.loads(host.api.request("POST", "/", json.dumps(body).encode()).body)
+
+
+def requests(calls: list[Call]) -> list[dict[str, Any]]:
+    return [{"jsonrpc": "2.0", "id": at, "method": name, "params": params} for at, (name, params) in enumerate(calls)]
+
+
+def record_jobs(host: Host, monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """Returns a list that receives the size of each signature job of the host."""
+    sizes: list[int] = []
+    checks = host.node._parts.ledger.transfers._checks
+    on_verified = checks.on_verified
+
+    def recording(job: int, valid: list[bool]) -> None:
+        sizes.append(len(valid))
+        on_verified(job, valid)
+
+    monkeypatch.setattr(checks, "on_verified", recording)
+    return sizes
+
+
+def test_a_run_of_submissions_is_one_signature_job(monkeypatch: pytest.MonkeyPatch) -> None:
+    host = simulated()
+    sizes = record_jobs(host, monkeypatch)
+    methods = ("sendrawtransaction", "sendnewtransaction")
+    calls: list[Call] = [(methods[at % 2], [signed(at % 3, at // 3)]) for at in range(30)]
+    answers = post(host, requests([*calls[:20], ("getmempoolinfo", []), *calls[20:]]))
+    assert [answer["id"] for answer in answers] == list(range(31))
+    assert answers[20]["result"]["size"] == 20
+    assert len(host.api.call("sendnewtransactions", [signed(4, at) for at in range(40)])["txids"]) == 40
+    assert sizes == [20, 10, 40]
+
+
+def test_a_batch_gets_the_answers_of_single_calls() -> None:
+    raws = [signed(0, 0), signed(0, 0), signed(0, 2), signed(0, 1), signed(0, 1, fee=9), signed(0, 1, fee=5)]
+    raws += [forged(1, 0), signed(1, 0), signed(1, 1), forged(2, 0), signed(2, 1), "00", "zz", signed(3, 0, 10**9), 7]
+    calls: list[Call] = [("sendrawtransaction", [raw]) for raw in raws]
+    calls += [("sendnewtransaction", [raw]) for raw in (signed(0, 0), signed(0, 2), signed(0, 2), signed(0, 2, 50))]
+    body = [*requests([*calls, ("sendrawtransaction", [])])]
+    single = simulated()
+    expected = [post(single, each) for each in body]
+    assert sum("result" in answer for answer in expected) == 7
+    assert post(simulated(), body) == expected
+
+
+@pytest.mark.parametrize("refused", [forged(1, 0), signed(1, 5), signed(2, 0), "00", "zz"])
+def test_a_list_of_new_transfers_stops_at_the_first_refusal(refused: str) -> None:
+    host = simulated()
+    earlier = host.api.call("sendrawtransaction", signed(2, 0))
+    result = host.api.call("sendnewtransactions", [signed(0, 0), refused, signed(0, 1), signed(2, 1), signed(3, 0)])
+    assert len(result["txids"]) == 1
+    assert result["error"] == post(host, requests([("sendnewtransaction", [refused])])[0])["error"]
+    assert host.api.call("getrawmempool") == [earlier, *result["txids"]]
+
+
+def test_a_long_queue_is_dropped_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(mempool, "DROPPED_A_TURN", 3)
+    host = simulated()
+    txids = [pay(host, 0) for _ in range(10)]
+    host.api.call("droptransaction", txids[2])
+    assert [each["txid"] for each in host.api.call("getaccountpending", address(dev_key(0)))] == txids[:2]
+    assert {host.api.call("gettransferstatus", txid)["reason"] for txid in txids[2:]} == {"dropped"}
