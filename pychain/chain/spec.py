@@ -97,6 +97,7 @@ class _Node(_Table):
     mine_load: MineLoad = 1.0
     free_transfers: bool | None = None
     max_pending_per_account: Annotated[int, msgspec.Meta(ge=1, le=10_000)] | None = None
+    min_relay_fee: Annotated[int, msgspec.Meta(ge=0, le=10**12)] | None = None
 
 
 BlockBytes = Annotated[int, msgspec.Meta(ge=MIN_BLOCK_BYTES_LIMIT, le=MAX_BLOCK_BYTES_LIMIT)]
@@ -230,6 +231,8 @@ class ChainSpec:
     """Whether closed and development networks accept transfers that cost nothing. None if the spec does not say."""
     max_pending_per_account: int | None = None
     """The number of pending transfers that one account may have. None if the spec does not say."""
+    min_relay_fee: int | None = None
+    """The default relay fee in base units per 1,000 bytes. None if the spec does not say."""
 
     def __post_init__(self) -> None:
         """Raise ConfigError if the values are out of range or contradict each other."""
@@ -399,6 +402,7 @@ def parse_spec(text: str) -> ChainSpec:
         mine_load=file.node.mine_load,
         free_transfers=file.node.free_transfers,
         max_pending_per_account=file.node.max_pending_per_account,
+        min_relay_fee=file.node.min_relay_fee,
     )
 
 

@@ -45,7 +45,7 @@ class Receipt(msgspec.Struct, frozen=True, kw_only=True):
     sender: str
     height: int | None = None
     blockhash: str | None = None
-    confirmations: int | None = 0
+    confirmations: int = 0
 
 
 class _Viewed(msgspec.Struct):
@@ -81,7 +81,7 @@ class AsyncAppClient:
         sender = await self._payer.address(signer)
         if self._dry_run:
             params = self.name, sender, action, dump_untyped(arguments)
-            _raise_if_unsuccessful(await self._node.call("testappcall", *params, result=Receipt))
+            raise_if_unsuccessful(await self._node.call("testappcall", *params, result=Receipt))
         [txid] = await self._payer.pay(signer, [Order(sender, 0, memo)], WAIT_S)
         return txid
 
@@ -104,11 +104,10 @@ class AsyncAppClient:
                 if error.code == NOT_READY and await deadline.pause():
                     continue
                 raise
-            depth = None if receipt is None else receipt.confirmations or 0
-            if receipt is not None and (depth or 0) >= confirmations:
-                return _raise_if_unsuccessful(receipt)
+            if receipt is not None and receipt.confirmations >= confirmations:
+                return raise_if_unsuccessful(receipt)
             if not await deadline.pause():
-                raise too_late(txid, depth, confirmations, deadline)
+                raise too_late(txid, None if receipt is None else receipt.confirmations, confirmations, deadline)
 
     async def receipt(self, txid: str) -> Receipt | None:
         """Returns the receipt of a call, or None if the node knows no such call."""
@@ -246,7 +245,7 @@ class _PlainCaller:
         return msgspec.convert(self._call(method, *params, timeout_s=timeout_s), result)
 
 
-def _raise_if_unsuccessful(receipt: Receipt) -> Receipt:
+def raise_if_unsuccessful(receipt: Receipt) -> Receipt:
     """Returns the receipt, or raises CallError if its call was refused or has failed."""
     if receipt.status in ("refused", "failed"):
         raise CallError(receipt.status, receipt.reason or "", receipt)

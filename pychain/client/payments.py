@@ -153,9 +153,7 @@ class Payer:
         chain, sender = await self.identity(), signer.public_key
         rate = 0
         mempool = await deadline.call("getmempoolinfo", result=MempoolInfo)
-        # An operator may set a relay fee in spite of `free_transfers`.
-        is_free = mempool.free_transfers and not mempool.minrelaytxfee
-        if not is_free and any(order.fee is None for order, _ in batch):
+        if not is_free(mempool) and any(order.fee is None for order, _ in batch):
             rate = (await deadline.call("estimatesmartfee", FEE_TARGET, result=FeeEstimate)).feerate
         # The sequence is read last, so that another payer has little time to take it.
         account = await deadline.call("getaccount", encode_address(chain.hrp, sender), result=Account)
@@ -250,6 +248,11 @@ class Payer:
             return is_taken and await locate(deadline, hash_hex(transfer.txid)) is None
         except ClientError:  # the next attempt reports it
             return False
+
+
+def is_free(mempool: MempoolInfo) -> bool:
+    """Returns True if transfers need no fee. An operator may have set a relay fee in spite of `free_transfers`."""
+    return mempool.free_transfers and not mempool.minrelaytxfee
 
 
 async def locate(node: Caller, txid: str) -> Located | None:

@@ -115,8 +115,9 @@ def network_limits(spec: ChainSpec, *, is_closed: bool = False, runs_apps: bool 
     # On an open network anyone could fill the mempool at no cost.
     is_free = wants_free and (spec.dev or is_closed)
     default_pending = MAX_PENDING_WITH_APPS if develops_apps else MAX_PENDING_PER_ACCOUNT
+    default_fee = 0 if spec.dev or is_free else DEFAULT_RELAY_FEE
     return MempoolLimits(
-        relay_fee=0 if spec.dev or is_free else DEFAULT_RELAY_FEE,
+        relay_fee=default_fee if spec.min_relay_fee is None else spec.min_relay_fee,
         max_pending_per_account=spec.max_pending_per_account or default_pending,
         free_transfers=is_free,
     )

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import click
 
+from pychain.cli.app.call import call
 from pychain.cli.app.check import check
 from pychain.cli.app.new import new
+from pychain.cli.app.reading import list_apps, table, view
 from pychain.cli.context import common_options
 
 
@@ -22,5 +24,5 @@ def command() -> None:
     """
 
 
-for _command in (new, check):
+for _command in (new, check, list_apps, call, view, table):
     command.add_command(_command)

@@ -1,0 +1,140 @@
+"""`pychain app list`, `view` and `table`, which read from the applications that a node runs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Literal, TypeVar
+
+import click
+import msgspec
+
+from pychain.base.errors import ConfigError
+from pychain.base.text import did_you_mean
+from pychain.cli.context import Context, common_options, pass_context
+from pychain.cli.failures import MAX_QUOTED
+from pychain.cli.output import print_json, print_table, warn
+from pychain.client import Client
+from pychain.client.errors import INVALID_PARAMETER, NOT_FOUND, RefusedError
+
+Command = TypeVar("Command", bound=Callable[..., Any])
+
+
+def _to_pairs(ctx: click.Context, parameter: click.Parameter, words: tuple[str, ...]) -> list[tuple[str, str]]:
+    """Click callback that splits each `ARG=VALUE` at its first equals sign."""
+    pairs = []
+    for word in words:
+        name, equals, value = word.partition("=")
+        if not equals:
+            raise click.BadParameter(f"'{word[:MAX_QUOTED]}' lacks an equals sign", ctx, parameter)
+        word.encode()  # raises the usual error for an argument that is not UTF-8
+        pairs.append((name, value))
+    return pairs
+
+
+arguments_argument: Callable[[Command], Command] = click.argument(
+    "pairs", metavar="[ARG=VALUE]...", nargs=-1, callback=_to_pairs
+)
+
+
+@click.command("list")
+@common_options
+@pass_context
+def list_apps(context: Context) -> None:
+    """List the node's applications with their state, height and digest."""
+    apps = context.query_node(lambda node: node.call("listapps"))
+    if context.json:
+        print_json(apps)
+        return
+    if not apps:
+        click.echo("The node runs no application. Start it with --app FILE.")
+        return
+    columns = ("name", "state", "height", "digest")
+    print_table(columns, ([app[name] for name in columns] for app in apps), right=["height"], ids=["digest"])
+    for app in apps:
+        if app["error"]:
+            warn(f"{app['name']}: {app['error']}")
+        if app["history_changed"]:
+            warn(f"{app['name']}: the changed file gives other results for old blocks than the previous file did")
+        if app["peers_differing"]:
+            warn(f"{app['name']}: peers with other tables at the same block: {app['peers_differing']}")
+
+
+@click.command("view")
+@click.argument("app", metavar="NAME")
+@click.argument("name", metavar="VIEW")
+@arguments_argument
+@common_options
+@pass_context
+def view(context: Context, app: str, name: str, pairs: list[tuple[str, str]]) -> None:
+    """Show the result of a view of an application, as JSON.
+
+    \b
+        pychain app view ballot result poll=lunch
+
+    Write text and addresses as they are, and any other value as JSON.
+    """
+
+    async def ask(node: Client) -> Any:
+        arguments = await parse_for(node, app, "view", name, pairs)
+        try:
+            return await node.call("viewapp", app, name, arguments)
+        except RefusedError as error:
+            if error.code != INVALID_PARAMETER:
+                raise
+            raise ConfigError(error.message) from None
+
+    viewed = context.query_node(ask)
+    print_json(viewed if context.json else viewed["result"])
+
+
+@click.command("table")
+@click.argument("app", metavar="NAME")
+@click.argument("name", metavar="TABLE")
+@common_options
+@pass_context
+def table(context: Context, app: str, name: str) -> None:
+    """Show all rows of a table of an application, in key order.
+
+    \b
+        pychain app table ballot counts
+    """
+
+    async def ask(node: Client) -> list[tuple[Any, Any]]:
+        await _fetch_schema(node, app, "table", name)
+        return await node.app(app).rows(name)
+
+    rows = context.query_node(ask)
+    if context.json:
+        print_json([{"key": key, "value": value} for key, value in rows])
+    elif rows:
+        print_table(("key", "value"), ([_cell(key), _cell(value)] for key, value in rows), notes=["value"])
+    else:
+        click.echo(f"The table {name} is empty.")
+
+
+async def parse_for(
+    node: Client, app: str, kind: Literal["action", "view"], name: str, pairs: list[tuple[str, str]]
+) -> dict[str, Any]:
+    """Convert `ARG=VALUE` pairs to the arguments of an action or a view. Raises ConfigError if a name is wrong."""
+    from pychain.apps.calls import parse_arguments
+
+    return parse_arguments(await _fetch_schema(node, app, kind, name), pairs)
+
+
+async def _fetch_schema(node: Client, app: str, kind: Literal["action", "view", "table"], name: str) -> Any:
+    """Returns the JSON Schema of an action, a view or a table. Raises ConfigError if the node does not know it."""
+    try:
+        schemas = (await node.call("getapp", app))[f"{kind}s"]
+    except RefusedError as error:
+        if error.code not in (NOT_FOUND, INVALID_PARAMETER):
+            raise
+        raise ConfigError(error.message) from None
+    if name not in schemas:
+        known = f"its {kind}s are {', '.join(schemas)}" if schemas else f"it has no {kind}s"
+        raise ConfigError(f"'{app}' has no {kind} '{name[:MAX_QUOTED]}'; {known}{did_you_mean(name, schemas)}")
+    return schemas[name]
+
+
+def _cell(value: object) -> str:
+    """Returns text as it is, and any other value as JSON, which is also how arguments are written."""
+    return value if isinstance(value, str) else msgspec.json.encode(value).decode()
