@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, overload
 
@@ -22,6 +22,7 @@ from pychain.wallet.keys import DEV_KEY_COUNT
 
 if TYPE_CHECKING:
     from pychain.sim.world import World as Simulation
+    from pychain.testing.closed import Administrator
 
 LOAD_AMOUNT = 1_000
 OTHER_IMAGE_SUFFIXES = {".png", ".jpg", ".jpeg", ".gif", ".pdf", ".webp"}
@@ -52,8 +53,11 @@ class Network:
     `net[0]`, `len(net)` and iteration work.
     """
 
-    def __init__(self, runtime: Runtime) -> None:
+    def __init__(self, runtime: Runtime, admin: Administrator | None = None) -> None:
         self._runtime = runtime
+        self._admin = admin
+        self._groups: Iterable[Collection[int]] = ()
+        """The sides of the current partition."""
         self.nodes = [Node(runtime, index) for index in range(runtime.count)]
         """All nodes, running or not, in index order."""
         for node in self.nodes:
@@ -81,6 +85,11 @@ class Network:
     def awake(self) -> list[Node]:
         """The nodes that are running and not paused."""
         return [node for node in self.nodes if node.is_awake]
+
+    @property
+    def _awake_members(self) -> list[Node]:
+        """The nodes that are running, not paused and not revoked."""
+        return [node for node in self.awake if self._admin is None or not self._admin.is_revoked(node.index)]
 
     @property
     def world(self) -> World:
@@ -118,11 +127,32 @@ class Network:
         Each group is a list of node indexes. Nodes that are in no group form one more group. The call replaces any
         earlier partition, and `heal` undoes it.
         """
-        self._runtime.partition(complete_groups(groups, len(self)))
+        self._groups = complete_groups(groups, len(self))
+        self._runtime.partition(self._groups)
 
     def heal(self) -> None:
         """Remove all partitions and lag. Killed and paused nodes stay killed and paused."""
+        self._groups = ()
         self._runtime.heal()
+
+    def revoke(self, index: int) -> None:
+        """Revoke the membership of a node in a network that was created with `closed=True`.
+
+        Node 0 publishes the revocation, so it must be running. The call returns when no running node that node 0 can
+        reach is still connected to the revoked node. From then on, `wait_converged` leaves that node out.
+
+        Raises ValueError for node 0, which is the administrator, and on an open network.
+        """
+        admin = self._admin
+        if admin is None:
+            raise ValueError("this network is open: create it with `closed=True` to revoke a node")
+        check_index(index, len(self))
+        if index == 0:
+            raise ValueError("node 0 is the administrator, and cannot be revoked")
+        admin.revoke(self.nodes[0], index)
+        side = next((group for group in self._groups if 0 in group), range(len(self)))
+        nodes = [node for node in self.awake if node.index in side]
+        self.wait(lambda: admin.is_enforced(nodes, index), what=f"the revocation of node {index}")
 
     def lag(
         self,
@@ -194,8 +224,8 @@ class Network:
 
     @property
     def _first_awake(self) -> Node:
-        """The first node that is running and not paused. Raises UnansweredError if there is no such node."""
-        awake = self.awake
+        """The first node that is running, not paused and not revoked. Raises UnansweredError if there is none."""
+        awake = self._awake_members
         if not awake:
             raise UnansweredError("all nodes of the network are killed or paused: restart or resume one")
         return awake[0]
@@ -282,8 +312,8 @@ class Network:
             raise WaitError(text, self)
 
     def wait_converged(self, timeout: float = WAIT_S) -> None:
-        """Wait until all running nodes have the same tip. Raises WaitError after `timeout` seconds."""
-        self.wait(lambda: len({node.tip for node in self.awake}) <= 1, timeout, "one tip for all")
+        """Wait until all running nodes that are not revoked have the same tip. Raises WaitError after `timeout` s."""
+        self.wait(lambda: len({node.tip for node in self._awake_members}) <= 1, timeout, "one tip for all")
 
     # --- checks and load
 
@@ -307,7 +337,7 @@ class Network:
         """
         txids = []
         for number in range(round(tps * seconds)):
-            awake = self.awake
+            awake = self._awake_members
             node = awake[
                 number % DEV_KEY_COUNT % len(awake)
             ]  # a key stays with its node, which knows its pending transfers

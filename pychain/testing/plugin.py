@@ -100,7 +100,7 @@ def pychain_seed(request: pytest.FixtureRequest) -> int:
 def pychain_network(
     request: pytest.FixtureRequest, _pychain_session: Session, pychain_seed: int
 ) -> Iterator[Callable[..., Network]]:
-    """A function that creates a `Network`: `pychain_network(3, topology="mesh", spec="dev", seed=None)`.
+    """A function that creates a `Network`: `pychain_network(3, topology="mesh", seed=None, closed=False)`.
 
     The arguments are those of `pychain.testing.network`, and the seed defaults to `pychain_seed`. The networks are
     closed when the test ends.
@@ -109,10 +109,15 @@ def pychain_network(
     world = world_of(request.node)
 
     def make(
-        count: int, topology: Any = "mesh", spec: str | os.PathLike[str] = "dev", seed: int | None = None
+        count: int,
+        topology: Any = "mesh",
+        spec: str | os.PathLike[str] = "dev",
+        seed: int | None = None,
+        *,
+        closed: bool = False,
     ) -> Network:
         chosen = pychain_seed if seed is None else seed
-        net = _pychain_session.network(count, world=world, topology=topology, spec=spec, seed=chosen)
+        net = _pychain_session.network(count, world=world, topology=topology, spec=spec, seed=chosen, closed=closed)
         networks.append(net)
         return net
 
@@ -135,10 +140,17 @@ def pychain_shared_network(
     networks = request.config.stash[NETWORKS] = []
 
     def make(
-        count: int, topology: Any = "mesh", spec: str | os.PathLike[str] = "dev", seed: int | None = None
+        count: int,
+        topology: Any = "mesh",
+        spec: str | os.PathLike[str] = "dev",
+        seed: int | None = None,
+        *,
+        closed: bool = False,
     ) -> Network:
         chosen = request.config.getoption("--pychain-seed") or 0 if seed is None else seed
-        net = _pychain_session.network(count, world=resolve_world(None), topology=topology, spec=spec, seed=chosen)
+        net = _pychain_session.network(
+            count, world=resolve_world(None), topology=topology, spec=spec, seed=chosen, closed=closed
+        )
         networks.append(net)
         return net
 

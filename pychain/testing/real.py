@@ -30,7 +30,7 @@ class RealNetwork(Runtime):
     def __init__(
         self, devnet: PooledDevnet, count: int, seed: int, loop: LoopThread, ended: Callable[[], None]
     ) -> None:
-        """Wrap the devnet. `close` calls `ended` after resetting the nodes, to return the devnet to the pool."""
+        """Wrap the devnet. `close` calls `ended`, which must reset or stop the nodes."""
         self.spec = devnet.plan.spec
         self.seed = seed
         self.count = count
@@ -137,6 +137,4 @@ class RealNetwork(Runtime):
         return self._devnet.nodes[node].process.is_running
 
     def close(self) -> None:
-        """Reset all nodes to the genesis block and return them to the pool."""
-        self._loop.run(self._devnet.clean(range(self.count)))
         self._on_close()

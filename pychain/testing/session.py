@@ -14,14 +14,15 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from pychain.chain.spec import PACKAGED_NETWORKS, ChainSpec
+from pychain.chain.spec import PACKAGED_NETWORKS, ChainSpec, packaged_text
 from pychain.daemon.settings import load_spec
 from pychain.devnet.network import Plan
 from pychain.devnet.pooled import PooledDevnet
 from pychain.devnet.programs import PLAIN, detect_features, write_plain_spec
 from pychain.devnet.stores import remove_stores
-from pychain.devnet.topology import Topology, links_of
+from pychain.devnet.topology import Links, Topology, links_of
 from pychain.system.files import make_directory
+from pychain.system.networks import find_network
 from pychain.testing.loop import LoopThread
 from pychain.testing.networks import Network
 from pychain.testing.real import RealNetwork
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
     from pychain.base.registry import Plugin
     from pychain.sim.participants import Participant
     from pychain.testing.async_api import WorkerThread
+    from pychain.testing.closed import Administrator
     from pychain.testing.netview.recording import Recording
     from pychain.testing.report import Report
     from pychain.testing.schedule import Schedule
@@ -64,12 +66,14 @@ class Session:
         seed: int = 0,
         participants: Mapping[int, Participant] | None = None,
         programs: Mapping[int, str] | None = None,
+        closed: bool = False,
     ) -> Network:
         """Return a network of `count` connected nodes whose chain has only the genesis block.
 
         spec: `dev`, or the path of a development network's chain spec.
         participants: the strategies of simulated nodes, by node index.
         programs: the `pychain` executables of other installations that real nodes run, by node index.
+        closed: make the nodes members of a closed network.
 
         Raises ValueError if the world or topology is invalid, or if the spec is not a development network.
         """
@@ -82,26 +86,40 @@ class Session:
         if not rules.dev:
             raise ValueError(f"'{rules.name}' is not a development network: set `dev = true` under [node] in its spec")
         links = links_of(topology, count, seed)
+        admin = _new_administrator(spec, rules, seed, links) if closed else None
         if world == "virtual":
             from pychain.testing.virtual import VirtualNetwork  # real networks do not need the simulator
 
-            return Network(VirtualNetwork.create(rules, count, links, seed, participants))
+            return Network(VirtualNetwork.create(rules, count, links, seed, participants, admin), admin)
         if self._loop is None:
             self._loop = LoopThread()
-        # A devnet with other programs bypasses the pool, because later tests expect nodes of this version.
-        free = [] if programs else self._free.setdefault(spec, [])
-        devnet = free.pop() if free else self._start(spec, rules, count, programs or {})
+        # Later tests expect open nodes of this version, so other devnets bypass the pool.
+        free = None if programs or closed else self._free.setdefault(spec, [])
+        devnet = free.pop() if free else self._start(spec, rules, count, programs or {}, admin)
         self._loop.run(devnet.grow(count))
         self._loop.run(devnet.connect(links, count))
-        # The callback runs when the network is closed, and returns the devnet to the pool.
-        return Network(RealNetwork(devnet, count, seed, self._loop, lambda: free.append(devnet)))
+        return Network(RealNetwork(devnet, count, seed, self._loop, lambda: self._release(devnet, count, free)), admin)
 
-    def _start(self, spec: str, rules: ChainSpec, count: int, programs: Mapping[int, str]) -> PooledDevnet:
+    def _release(self, devnet: PooledDevnet, count: int, free: list[PooledDevnet] | None) -> None:
+        """Reset the first `count` nodes of a devnet and return it to the pool `free`, or kill it if it has no pool."""
+        assert self._loop is not None
+        if free is None:
+            devnet.kill_all()
+        else:
+            self._loop.run(devnet.clean(range(count)))
+            free.append(devnet)
+
+    def _start(
+        self, spec: str, rules: ChainSpec, count: int, programs: Mapping[int, str], admin: Administrator | None
+    ) -> PooledDevnet:
         """Start a devnet of `count` unconnected nodes in the session's temporary directory."""
         assert self._loop is not None
         if self._directory is None:
             self._directory = _new_directory()
         directory = self._directory / f"devnet{len(self._all)}"
+        if admin is not None:
+            for index in range(count):
+                admin.write_directory(directory / f"node{index}", index)
         plan = Plan(directory, spec, rules, count, topology="apart")
         devnet = PooledDevnet(_with_programs(plan, programs) if programs else plan)
         self._loop.run(devnet.start())
@@ -118,6 +136,15 @@ class Session:
         if self._directory is not None:
             with suppress(OSError):
                 remove_stores(self._directory)
+
+
+def _new_administrator(spec: str, rules: ChainSpec, seed: int, links: Links) -> Administrator:
+    """Create the administrator of a closed network whose chain spec has the name or path `spec`."""
+    from pychain.testing.closed import Administrator
+
+    text = packaged_text(spec) if spec in PACKAGED_NETWORKS else find_network(spec, os.curdir).spec_text
+    assert text is not None
+    return Administrator(rules, text, seed, links)
 
 
 def _new_directory() -> Path:
@@ -201,6 +228,7 @@ def network(
     topology: Topology = "mesh",
     spec: str | os.PathLike[str] = "dev",
     seed: int = 0,
+    closed: bool = False,
 ) -> NetworkContext:
     """Start a network of `count` connected nodes for the duration of a `with` or `async with` block.
 
@@ -214,9 +242,12 @@ def network(
         pairs of node indexes.
     spec: `dev`, or the path of a development network's chain spec.
     seed: seeds a random topology, `Node.misbehave`, and all randomness of a virtual network.
+    closed: accept only members. Node 0 is the member `admin`, and node `i` is `node{i}`. See `Network.revoke`.
     """
     chosen = resolve_world(world)
-    return NetworkContext(lambda session: session.network(count, world=chosen, topology=topology, spec=spec, seed=seed))
+    return NetworkContext(
+        lambda session: session.network(count, world=chosen, topology=topology, spec=spec, seed=seed, closed=closed)
+    )
 
 
 def run_schedule(path: str | os.PathLike[str], *, world: World = "virtual", seed: int | None = None) -> Report:

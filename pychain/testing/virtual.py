@@ -42,6 +42,7 @@ from pychain.testing.sim_server.world_lock import WorldLock
 from pychain.wallet.keys import DEV_KEY_COUNT
 
 if TYPE_CHECKING:
+    from pychain.testing.closed import Administrator
     from pychain.testing.peer_connections import Hear, Line
 
 LATENCY_NS = 1_000_000
@@ -118,23 +119,31 @@ class VirtualNetwork(Runtime):
     @classmethod
     @_gc_disabled()
     def create(
-        cls, spec: ChainSpec, count: int, links: Links, seed: int, participants: Mapping[int, Participant] | None = None
+        cls,
+        spec: ChainSpec,
+        count: int,
+        links: Links,
+        seed: int,
+        participants: Mapping[int, Participant] | None = None,
+        admin: Administrator | None = None,
     ) -> VirtualNetwork:
         """Create a simulation of `count` nodes and run it until all `links` are connected.
 
         participants: the strategies of some nodes, by index. These nodes always have a block template, but find a block
             only when `find` is called.
+        admin: the administrator that makes the nodes members of a closed network, or None for an open network.
         """
         rulebook = Rulebook(spec)
         simulation = World(rulebook, seed, LinkModel(latency_ns=LATENCY_NS))
         config = NodeConfig(rulebook, ping_interval_s=PING_S, mempool=network_limits(spec))
         driven = participants or {}
         for index in range(count):
+            own = config if admin is None else admin.configure(config, index)
             simulation.add(
                 _name(index),
                 connect=[_name(one) for one, other in links if other == index],
                 hash_rate=HASH_RATE if spec.dev and index not in driven else 0,
-                config=replace(config, mine_interval_s=0) if index in driven else config,
+                config=replace(own, mine_interval_s=0) if index in driven else own,
                 mine_to=node_key(DEV_KEY_COUNT + index).public_key if index in driven else None,
                 participant=driven.get(index),
             )

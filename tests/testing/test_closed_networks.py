@@ -1,0 +1,77 @@
+"""`closed=True` and `Network.revoke`, in both worlds."""
+
+from __future__ import annotations
+
+import pytest
+
+from pychain.testing import Network, Node, network
+from pychain.testing.runtime import World
+
+WORLDS = ["virtual", pytest.param("real", marks=pytest.mark.wide)]
+
+
+def members(node: Node) -> list[str]:
+    return sorted(peer["member"] for peer in node.call("getpeerinfo") if "member" in peer)
+
+
+def heights(net: Network) -> list[int]:
+    return [node.tip.height for node in net]
+
+
+@pytest.mark.parametrize("world", WORLDS)
+def test_a_revoked_node_is_cut_off_and_stays_so_after_restarts(world: World) -> None:
+    with network(3, world=world, closed=True) as net:
+        assert [node.call("getnetworkinfo")["member"] for node in net] == ["admin", "node1", "node2"]
+        assert members(net[1]) == ["admin", "node2"]
+        net[2].mine(1)
+        net.wait_converged()
+        with pytest.raises(ValueError, match="administrator"):
+            net.revoke(0)
+
+        net.revoke(2)
+        assert [members(node) for node in net] == [["node1"], ["admin"], []]
+        net.wait(lambda: "revoked" in net[2].call("getnetworkinfo")["warnings"])
+        serial = net[0].call("getnetworkinfo")["manifest_serial"]
+
+        net[0].kill()
+        net[1].kill()
+        net[1].restart()
+        assert net[1].call("getnetworkinfo")["manifest_serial"] == serial
+        net[0].restart()
+        net[2].mine(5)
+        net[0].mine(1)
+        net.wait_converged()
+        assert heights(net) == [2, 2, 6]
+
+
+def test_revoke_waits_only_for_the_nodes_that_the_administrator_reaches() -> None:
+    with network(4, world="virtual", closed=True) as net:
+        net.partition([0, 1], [2, 3])
+        net.revoke(3)
+        assert "node3" in members(net[2])
+        net.heal()
+        net.wait(lambda: "node3" not in members(net[2]))
+
+
+def test_a_revoked_node_passes_nothing_on() -> None:
+    with network(3, world="virtual", topology="line", closed=True) as net:
+        net.revoke(1)
+        assert [members(node) for node in net] == [[], ["node2"], ["node1"]]
+
+
+def test_the_same_seed_gives_the_same_closed_run() -> None:
+    def digest() -> str:
+        with network(3, world="virtual", closed=True, seed=5) as net:
+            net.revoke(1)
+            assert net.simulation is not None
+            return net.simulation.trace.hexdigest()
+
+    assert digest() == digest()
+
+
+def test_an_open_network_has_no_members() -> None:
+    with network(2, world="virtual") as net:
+        assert not {"member", "manifest_serial"} & net[0].call("getnetworkinfo").keys()
+        assert members(net[0]) == []
+        with pytest.raises(ValueError, match="closed=True"):
+            net.revoke(1)
