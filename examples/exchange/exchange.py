@@ -16,26 +16,27 @@ Each withdrawal is made exactly once, by three rules:
    to send the transfer again, or to sign it again with a higher fee.
 2. The signed transfer is on the disk before any node sees it. After a crash, the exchange sends the same one.
 3. Only the blocks decide whether it is made. No answer or error of a node ever leads to a second sequence.
+
+This is why the exchange signs its transfers itself. `BlockingClient.pay` is safe against lost answers, but it cannot
+know what a program had sent before it was killed.
 """
 
 from __future__ import annotations
 
 import argparse
-import base64
 import fcntl
-import http.client
 import json
 import os
 import sys
 import time
-import urllib.request
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-if TYPE_CHECKING:
-    from hot_wallet import HotWallet
+from hot_wallet import HotWallet
+
+from pychain.client import BlockInfo, BlockingClient, ClientError, CursorError, RefusedError
 
 CONFIRMATIONS = 3
 """A deposit counts once its block has this many, its own included."""
@@ -52,19 +53,8 @@ LEAST_FEE, MOST_FEE = 1_000, 1_000_000
 """The range of a withdrawal's fee, in base units. The exchange pays it."""
 MAX_ID_BYTES = 64
 
-UNKNOWN_BLOCK = -5
-
-
-class NodeError(Exception):
-    """The node does not answer, or not with what was asked for. Try again later."""
-
-
-class RefusedError(NodeError):
-    """The node answers with an error of its own."""
-
-    def __init__(self, method: str, code: int) -> None:
-        super().__init__(f"{method}: error {code}")
-        self.code = code
+NodeError = ClientError
+"""The node does not answer, or not with what was asked for. Try again later."""
 
 
 class Exchange:
@@ -73,7 +63,8 @@ class Exchange:
     def __init__(
         self, url: str, login: str, addresses: Mapping[str, str], state: Path, hot_wallet: HotWallet | None = None
     ) -> None:
-        self._url, self._login, self._file, self._hot_wallet = url, login, state, hot_wallet
+        self._node = BlockingClient.connect(url=url, login=login)
+        self._file, self._hot_wallet = state, hot_wallet
         self._customers = {address: customer for customer, address in addresses.items()}
         known = json.loads(state.read_text(), object_pairs_hook=_unique) if state.exists() else {"blocks": []}
         self.blocks: list[dict[str, Any]] = known["blocks"]
@@ -235,54 +226,38 @@ class Exchange:
             os.close(directory)
 
     def _step(self) -> bool:
-        if self.blocks and not self._is_on_the_chain(self.blocks[-1]["hash"]):
-            self.blocks.pop()  # it was replaced: the blocks before it may have been, too
-            return True
-        # A node that syncs from scratch knows none of our blocks. Those that are settled must not be credited again.
-        height = 1 + (self.blocks[-1]["height"] if self.blocks else self._settled_height)
-        if height > self._call("getblockcount"):
+        """Applies the next event of the chain. Returns False if there is none."""
+        # Without a remembered block we go on after the settled ones, which must not be credited again.
+        cursor = self.blocks[-1]["hash"] if self.blocks else self._call("getblockhash", self._settled_height)
+        try:
+            event = next(self._node.follow(cursor, timeout_s=0), None)
+        except CursorError:  # the node has lost our last block, for example because it syncs from scratch
+            return bool(self.blocks and self.blocks.pop())
+        if event is None:
             return False
-        found = self._call("getblockhash", height)
-        block = self._call("getblock", found, 2)
-        follows = not self.blocks or block["previousblockhash"] == self.blocks[-1]["hash"]
-        if block["hash"] != found or not follows:
-            return False  # the chain has just changed, or an old answer came: the next look finds out
-        deposits: dict[str, int] = {}
-        for transaction in block["tx"]:
-            customer = self._customers.get(transaction["recipient"])
-            if customer is not None:
-                deposits[customer] = deposits.get(customer, 0) + transaction["amount"]
-        sent = [
-            [each["sequence"], [each["recipient"], each["amount"], each["memo"]]]
-            for each in block["tx"]
-            if each["type"] == "transfer" and each["sender"] == self._hot_address
-        ]
-        self.blocks.append({"height": height, "hash": found, "deposits": deposits, "sent": sent})
+        if event.kind == "disconnected":
+            return bool(self.blocks and self.blocks.pop())
+        self.blocks.append(self._summarise(event.block))
         if len(self.blocks) > KEPT:
             self._settle(self.blocks.pop(0))
         return True
 
-    def _is_on_the_chain(self, block_hash: str) -> bool:
-        """Asked by the hash: the height of a node that is behind, or gives old answers, would say no too often."""
-        try:
-            return bool(self._call("getblockheader", block_hash)["confirmations"] >= 0)
-        except RefusedError as error:
-            if error.code == UNKNOWN_BLOCK:  # the node was killed before the block was on its disk
-                return False
-            raise
+    def _summarise(self, block: BlockInfo) -> dict[str, Any]:
+        """Returns what the exchange remembers of a block. A mining reward counts as a deposit too."""
+        deposits: dict[str, int] = {}
+        payments = [(block.miner, block.reward), *[(each.recipient, each.amount) for each in block.transfers]]
+        for address, amount in payments:
+            if (customer := self._customers.get(address)) is not None:
+                deposits[customer] = deposits.get(customer, 0) + amount
+        sent = [
+            [each.sequence, [each.recipient, each.amount, each.memo.hex()]]
+            for each in block.transfers
+            if each.sender == self._hot_address
+        ]
+        return {"height": block.height, "hash": block.hash, "deposits": deposits, "sent": sent}
 
     def _call(self, method: str, *params: Any) -> Any:
-        body = json.dumps({"jsonrpc": "2.0", "id": 1, "method": method, "params": params}).encode()
-        login = "Basic " + base64.b64encode(self._login.encode()).decode()
-        request = urllib.request.Request(f"{self._url}/rpc", body, {"Authorization": login})
-        try:
-            with urllib.request.urlopen(request, timeout=TIMEOUT_S) as response:
-                answer = json.load(response)
-        except (OSError, http.client.HTTPException, ValueError) as error:
-            raise NodeError(f"{method}: {error}") from None
-        if "error" in answer:
-            raise RefusedError(method, answer["error"]["code"])
-        return answer["result"]
+        return self._node.call(method, *params, timeout_s=TIMEOUT_S)
 
 
 def _payment(id: str, withdrawal: dict[str, Any]) -> list[Any]:
@@ -330,8 +305,6 @@ def main(*words: str) -> None:
         parser.error("--hot-key, --network and --requests are needed together")
     hot_wallet = None
     if given.hot_key:
-        from hot_wallet import HotWallet
-
         hot_wallet = HotWallet.from_file(given.hot_key, given.network)
     addresses = dict(customer.split("=", 1) for customer in given.customers)
     with Path(given.state).with_suffix(".lock").open("w") as lock:

@@ -1,4 +1,4 @@
-"""The key from which the exchange pays withdrawals. Only this file needs the package pychain."""
+"""The key from which the exchange pays withdrawals."""
 
 from __future__ import annotations
 

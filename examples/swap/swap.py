@@ -23,14 +23,10 @@ The two chains must have different genesis blocks, because a transfer could othe
 
 from __future__ import annotations
 
-import base64
-import http.client
 import json
 import re
 import sys
 import time
-import urllib.error
-import urllib.request
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from hashlib import sha256
@@ -47,6 +43,7 @@ from pychain.chain import (
     parse_spec,
     payable_condition,
 )
+from pychain.client import BlockingClient, ClientError, RefusedError
 from pychain.wallet import Payment, PrivateKey, fee_for, sign_shared_transfer, sign_transfer
 
 CONFIRMATIONS = 6
@@ -67,10 +64,6 @@ MOST_FEE_SHARE = 4
 LEAST_AMOUNT = 100 * LEAST_FEE
 """A smaller deposit leaves no room to raise the fee for taking it."""
 FEE_REFUSALS = ("min-relay-fee-not-met", "insufficient-fee", "mempool-full")
-
-
-class RefusedError(Exception):
-    """A node refuses a call."""
 
 
 class Node(Protocol):
@@ -282,8 +275,8 @@ class Deposit:
         while fee <= min(self.amount // MOST_FEE_SHARE, balance):
             try:
                 self._node.call("sendrawtransaction", sign(fee).raw.hex(), 0)
-            except Exception as refused:  # of whatever class the node's client raises
-                if not any(reason in str(refused) for reason in FEE_REFUSALS):
+            except RefusedError as refused:
+                if refused.reason not in FEE_REFUSALS:
                     raise
                 fee *= 2
             else:
@@ -407,21 +400,10 @@ class Remote:
     """A node behind its API."""
 
     def __init__(self, url: str, login: str, spec: ChainSpec) -> None:
-        self._url, self.spec = url, spec
-        self._headers = {"Authorization": "Basic " + base64.b64encode(login.encode()).decode()}
+        self._client, self.spec = BlockingClient.connect(url=url, login=login), spec
 
     def call(self, method: str, *params: Any) -> Any:
-        body = json.dumps({"jsonrpc": "2.0", "id": 1, "method": method, "params": params}).encode()
-        try:
-            with urllib.request.urlopen(
-                urllib.request.Request(f"{self._url}/rpc", body, self._headers), timeout=10
-            ) as answer:
-                found = json.load(answer)
-        except urllib.error.HTTPError as refused:
-            found = json.load(refused)
-        if found.get("error"):
-            raise RefusedError(found["error"]["message"])
-        return found["result"]
+        return self._client.call(method, *params, timeout_s=10)
 
 
 def read_terms(path: Path) -> Terms:
@@ -459,7 +441,7 @@ def main() -> None:
         before = state
         try:
             state = swap.act()
-        except (OSError, http.client.HTTPException, ValueError, RefusedError) as error:
+        except (ClientError, ValueError) as error:
             state = f"trying again: {error}"  # giving up could lose the coins, because the timelocks go on
         if state != before:
             print(state, flush=True)

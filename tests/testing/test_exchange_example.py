@@ -33,8 +33,9 @@ def test_the_exchange(world: str, chosen: str, passed: int, tmp_path: Path) -> N
 @pytest.mark.foreign
 @pytest.mark.needs("node")
 def test_the_exchange_watched_by_node_js(tmp_path: Path) -> None:
-    (tmp_path / "pychain").write_text(f'#!/bin/sh\nexec "{sys.executable}" -m pychain "$@"\n')
-    (tmp_path / "pychain").chmod(0o755)
+    for name, options in (("pychain", "-m pychain"), ("python3", "")):
+        (tmp_path / name).write_text(f'#!/bin/sh\nexec "{sys.executable}" {options} "$@"\n')
+        (tmp_path / name).chmod(0o755)
     environment = {**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}", "TMPDIR": str(tmp_path)}
     words = ["node", "--test", "--test-reporter=tap", str(PROJECT / "exchange.test.mjs")]
     done = subprocess.run(words, env=environment, capture_output=True, text=True, check=False, timeout=PATIENCE_S)
