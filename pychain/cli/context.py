@@ -133,6 +133,16 @@ class Context:
 
         return Keystore(self.datadir / "wallets", self._find_wallet_elsewhere)
 
+    def network_advice(self) -> str | None:
+        """Returns advice to add --network if the user chose no network, and has a wallet or a node on another one."""
+        from pychain.daemon.datadir import is_in_use
+        from pychain.system.networks import other_networks
+
+        others = other_networks(self.location, lambda path: is_in_use(path) or any(path.glob("wallets/*.json")))
+        if not others:
+            return None
+        return f"the default is '{self.location.name}', but there is a wallet or node {_suggest_networks(others)}"
+
     def _find_wallet_elsewhere(self, name: str) -> str | None:
         """Returns advice to add --network if the user chose no network, and another one has the wallet `name`."""
         from pychain.system.networks import other_networks

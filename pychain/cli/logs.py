@@ -30,7 +30,8 @@ def command(context: Context, follow: bool, count: int) -> None:
     """
     path = context.datadir / LOG_FILE
     if not path.exists():
-        raise PychainError(f"there is no log in {context.datadir}, so no node has run there; `pychain node` starts one")
+        advice = context.network_advice() or "`pychain node` starts one"
+        raise PychainError(f"there is no log in {context.datadir}, so no node has run there; {advice}")
 
     def show(_: str, line: str) -> None:
         click.echo(msgspec.json.encode({"line": line}) if context.json else printable(line))

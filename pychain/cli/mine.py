@@ -38,7 +38,7 @@ def command(context: Context, count: int, to: str | None) -> None:
     """
     context.require_dev("blocks on demand are", "use `pychain node --mine`, with --mine-load to limit its CPU time")
     if to is None:
-        recipient = default_mining_address(context.spec, context.keystore)
+        recipient = default_mining_address(context)
     else:
         recipient = encode_address(context.spec.hrp, parse_recipient(context, to, "--to"))
 

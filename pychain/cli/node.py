@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from pychain.base.errors import ConfigError, PychainError
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.system import processes
-
-if TYPE_CHECKING:
-    from pychain.chain.spec import ChainSpec
-    from pychain.wallet.keystore import Keystore
 
 _OWN_WALLET = "\0"
 """The value of `--mine` without an address."""
@@ -155,7 +151,7 @@ def command(context: Context, /, stop_on_eof: bool, **flags: Any) -> None:
         # An option that was not given becomes None, so that it does not override the configuration file.
         flags[name] = list(flags[name]) or None
     if flags["mine"] == _OWN_WALLET:
-        flags["mine"] = default_mining_address(context.spec, context.keystore)
+        flags["mine"] = default_mining_address(context)
     settings = context.load_settings(flags)
     if stop_on_eof:
         processes.stop_on_eof()
@@ -165,7 +161,7 @@ def command(context: Context, /, stop_on_eof: bool, **flags: Any) -> None:
         raise PychainError(fault)
 
 
-def default_mining_address(spec: ChainSpec, keystore: Keystore) -> str:
+def default_mining_address(context: Context) -> str:
     """Returns the address of the first account of the wallet `default`, for mining without a given address.
 
     Without that wallet, a dev network uses dev key 0, and any other network raises ConfigError.
@@ -174,8 +170,10 @@ def default_mining_address(spec: ChainSpec, keystore: Keystore) -> str:
     from pychain.wallet.keys import dev_key
     from pychain.wallet.keystore import DEFAULT_WALLET
 
+    spec, keystore = context.spec, context.keystore
     if DEFAULT_WALLET in keystore.names():
         return encode_address(spec.hrp, keystore.load(DEFAULT_WALLET).accounts[0].public_key)
     if spec.dev:
         return encode_address(spec.hrp, dev_key(0).public_key)
-    raise ConfigError("--mine needs an address, or a wallet to mine to; create one with `pychain wallet create`")
+    advice = context.network_advice() or "create one with `pychain wallet create`"
+    raise ConfigError(f"--mine needs an address, or a wallet to mine to; {advice}")

@@ -85,9 +85,7 @@ def parse_recipient(context: Context, text: str, parameter: str = "ADDRESS") -> 
             choices = (each.qualified_name if each.wallet else each.address for each in named.values())
             raise click.BadParameter(f"'{text}' names several accounts: {', '.join(choices)}", param_hint=parameter)
         if not named:
-            raise click.BadParameter(
-                f"this is not an address, and no contact or account is called '{text}'", param_hint=parameter
-            )
+            raise _invalid(context, f"this is not an address, and no contact or account is called '{text}'", parameter)
         (text,) = named
     return parse_address(context, text, parameter)
 
@@ -97,7 +95,12 @@ def parse_address(context: Context, text: str, parameter: str = "ADDRESS") -> by
     try:
         return decode_address(context.spec.hrp, clean_pasted(text))
     except DecodeError as error:
-        raise click.BadParameter(str(error), param_hint=parameter) from None
+        raise _invalid(context, str(error), parameter) from None
+
+
+def _invalid(context: Context, reason: str, parameter: str) -> click.BadParameter:
+    """Returns the error for a recipient that is not valid here, which may be because --network was forgotten."""
+    return click.BadParameter("; ".join(filter(None, [reason, context.network_advice()])), param_hint=parameter)
 
 
 def looks_like_address(context: Context, text: str) -> bool:

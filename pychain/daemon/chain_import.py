@@ -77,7 +77,10 @@ def import_chain(settings: Settings, path: Path, report: Callable[[Progress], No
         try:
             BATCH_TUNING.apply()
             with asyncio.Runner(loop_factory=loop_factory()) as runner:
-                return runner.run(_load(settings, source, os.fstat(source.fileno()).st_size, report))
+                imported = runner.run(_load(settings, source, os.fstat(source.fileno()).st_size, report))
+            if settings.spec_text is not None:
+                directory.keep_spec(settings.spec_text)
+            return imported
         finally:
             directory.close()
 

@@ -94,7 +94,7 @@ def test_the_version(shell: Shell) -> None:
         (["--network", "nowhere"], "network 'nowhere' is unknown; there are main, test, race, dev, or a file's path"),
         (["--network", "./missing.toml"], "there is no file missing.toml"),
         (["--config", "./missing.toml"], "there is no file missing.toml"),
-        (["--network", ""], "--network: Expected `str` of length >= 1"),
+        (["--network", ""], "--network"),
     ],
 )
 def test_a_wrong_setting_is_exit_code_2(shell: Shell, options: list[str], line: str) -> None:

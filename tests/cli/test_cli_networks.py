@@ -12,6 +12,7 @@ import pytest
 
 from pychain.chain.address import encode_address
 from pychain.daemon.new_network import new_network
+from pychain.daemon.settings import load_settings
 from pychain.system.networks import data_directory
 from pychain.wallet.keys import dev_key
 from tests.cli.payer import PASSWORD
@@ -49,6 +50,9 @@ def test_a_network_is_known_by_its_name_and_by_its_directory(shell: Shell, offic
     shell("wallet", "create", "--kdf", "interactive", "--datadir", str(office.datadir))
     assert shell.ok("wallet", "address", "--network", "office").out.startswith("officenet1")
     assert "add --network office" in shell.fails(1, "wallet", "address")
+    address = shell.ok("wallet", "address", "--network", "office").out.strip()
+    for command in (["node", "--mine"], ["faucet", address], ["wallet", "send", address, "1"]):
+        assert "add --network office" in shell.fails(2, *command)
     assert "--network office" not in shell.fails(1, "wallet", "address", "--network", "main")
 
     # A spec of another chain is refused, and must not replace the copy.
@@ -102,3 +106,12 @@ def test_blocks_that_come_too_fast_are_reported(shell: Shell, office: Daemon) ->
     assert "too fast" not in office.rpc("getblockchaininfo")["warnings"]
     office.rpc("generatetoaddress", 1, miner, 10**9)
     assert "pychain network create" in shell.ok("status", "--network", "office").out
+
+
+def test_only_a_member_without_the_network_key_needs_a_peer_to_mine(shell: Shell) -> None:
+    datadir = Path(shell.ok("network", "create", "lab", "--json").json["datadir"])
+    assert load_settings({"network": "lab"}).mine_alone
+    (datadir / "network.key").unlink()
+    assert not load_settings({"network": "lab"}).mine_alone
+    chosen = load_settings({"network": "lab", "mine_alone": True, "mine_load": 1.0})
+    assert (chosen.mine_alone, chosen.mine_load) == (True, 1)

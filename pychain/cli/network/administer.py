@@ -164,7 +164,8 @@ def _administer(context: Context) -> Iterator[_Administration]:
     """
     datadir, name = context.datadir, context.spec.name
     if not is_closed(datadir):
-        advice = "select your network with --network" if not context.location.is_chosen else "it is not closed here"
+        advice = "it is not closed here" if context.location.is_chosen else "select your network with --network"
+        advice = context.network_advice() or advice
         raise PychainError(f"there is no network key for '{name}' in {datadir}; {advice}")
     if not holds_network_key(datadir):
         raise PychainError(f"there is no network key in {datadir}; only the administrator of '{name}' can do this")

@@ -64,7 +64,8 @@ def list_(context: Context) -> None:
         columns = ["wallet", "account", "kind", "address"]
         print_table(columns, [[row[column] for column in columns] for row in rows], notes=["address"])
     elif not keystore.names():
-        click.echo("No wallets yet; `pychain wallet create` makes one.")
+        advice = context.network_advice() or "`pychain wallet create` makes one"
+        click.echo(f"No wallets yet; {advice}.")
 
 
 @click.command()
