@@ -18,12 +18,11 @@ from urllib.request import ProxyHandler, build_opener
 import pytest
 
 from tests.support.nat import Place, internet
+from tests.support.output import Shown
 
 PAGE = Path(__file__).parents[2] / "docs" / "private-network.md"
 STEP = re.compile(r"```sh by-hand\n# (\w+)\n(.*?)```\n(?:\n```text\n(.*?)```)?", re.DOTALL)
 """Matches whose machine a block is for, its commands, and the output that the page shows."""
-WORD = re.compile(r"(?<!\S)[A-Za-z]+(?=[.,:]?(?!\S))")
-"""Matches the words of an output, but not its addresses, paths and numbers, which differ from run to run."""
 PATIENCE_S = 120
 
 
@@ -56,7 +55,7 @@ class Machine:
         for descriptor in (keyboard, terminal):
             self._stack.callback(os.close, descriptor)
         os.write(keyboard, text.encode())
-        return self.run(line, terminal)
+        return self.run(line, terminal).replace(": ", f": {text}", 1)  # A terminal echoes the text after the prompt.
 
     def start_node(self, line: str) -> None:
         node = subprocess.Popen(self._command(f"{line} --allow-slow"), env=self._environment, stdin=subprocess.DEVNULL)
@@ -121,7 +120,8 @@ def test_the_page_leads_to_a_payment_that_another_machine_sees(tmp_path: Path) -
         for who, commands, shown in STEP.findall(PAGE.read_text("utf-8")):
             output = "".join(reader.type(who, line) for line in commands.splitlines())
             print(commands, output, sep="")
-            assert set(WORD.findall(shown)) <= set(WORD.findall(output))
+            difference = Shown(shown or "...", numbers_vary=True).find_difference(output)
+            assert difference is None, difference
             if commands.startswith("pychain explorer"):
                 url, txid = output.split()[-1], reader.outputs["Anna wallet send"].split()[-1]
                 assert "<html" in projector.call(fetch, url)

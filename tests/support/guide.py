@@ -6,6 +6,9 @@ fenced as `sh background` is typed into a terminal of its own: its last command 
 page goes on when it is ready. Blocks fenced as `sh by-hand` need what no test has, and those under a comment
 `<!-- ... command -->` are run by others; test_guides.py names every command of them.
 
+A `text` block after a typed block must match what that block printed, on standard output and standard error together.
+output.py has the rules of the comparison.
+
 Nodes listen on free ports here. Where a page names the ports of the network `dev`, the first node's are meant.
 """
 
@@ -26,10 +29,10 @@ from typing import IO
 
 from pychain.wallet.keystore.unlocked import lock
 from tests.support import warm
+from tests.support.output import read_blocks
 
 PATIENCE_S = 500.0
 """Generous: a page is dozens of processes, and test machines are busy."""
-_BLOCK = re.compile(r"(?<! command -->\n)^```sh( background)?\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _BY_HAND = re.compile(r"^(?:```sh by-hand|<!-- \w+ command -->\n```sh)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _FREE_PORTS = "--p2p-port 0 --api-port 0"
 _SHOWN_PEER, _SHOWN_API = "127.0.0.1:33700", "http://127.0.0.1:33701"
@@ -59,7 +62,11 @@ class Guide:
     """A page, to be typed in an empty directory."""
 
     def __init__(self, page: Path, directory: Path) -> None:
-        self._blocks = [(bool(background), text) for background, text in _BLOCK.findall(page.read_text("utf-8"))]
+        blocks = read_blocks(page.read_text("utf-8"))
+        self._blocks = [
+            block for block in blocks if block.kind in ("sh", "sh background") and not block.comment.endswith("command")
+        ]
+        self._python_outputs = {block.text: block.shown for block in blocks if block.kind.startswith("python")}
         self._clone = directory
         self._ports: dict[str, str] = {}
         without_ours = [folder for folder in os.environ["PATH"].split(":") if not Path(folder, "pychain").exists()]
@@ -75,15 +82,22 @@ class Guide:
         return len(self._blocks)
 
     def type(self) -> str:
-        """Type it all, once `install` is done; gives what was printed."""
+        """Type the page, once `install` is done, and return what was printed.
+
+        Raises AssertionError if a command fails, or if the page shows other output than a block printed.
+        """
         nodes: list[subprocess.Popen[bytes]] = []
+        differences: list[str] = []
         with (self._clone / "shown").open("w+b") as shown, Terminal(self._clone, self._environment, shown) as terminal:
             try:
-                for is_background, text in self._blocks:
-                    if is_background:
-                        nodes.append(self._start(text))
-                    else:
-                        terminal.type(self._here(text))
+                for block in self._blocks:
+                    if block.kind == "sh background":
+                        assert block.shown is None, f"the output of a running node cannot be compared: {block.text}"
+                        nodes.append(self._start(block.text))
+                        continue
+                    printed = terminal.type(self._here(block.text))
+                    if block.shown and (difference := block.shown.find_difference(printed)):
+                        differences.append(f"{block.text}{difference}")
             finally:
                 for node in nodes:
                     os.killpg(node.pid, signal.SIGKILL)
@@ -93,12 +107,16 @@ class Guide:
                     subprocess.run(command, capture_output=True, check=False)
                 for socket in self._clone.rglob("*.agent"):
                     lock(socket.parent, socket.stem)
+        assert not differences, "\n".join(differences)
         return (self._clone / "shown").read_text("utf-8")
 
     def python(self, code: str, *arguments: str) -> str:
-        """Run a Python block of the page where the commands were typed."""
+        """Run a Python block of the page where the commands were typed, and compare the output shown after it."""
         words = [sys.executable, "-c", code, *arguments]
         done = subprocess.run(words, cwd=self._clone, capture_output=True, text=True, check=True, timeout=PATIENCE_S)
+        if shown := self._python_outputs.get(code):
+            difference = shown.find_difference(done.stdout)
+            assert difference is None, difference
         return done.stdout
 
     def install(self) -> None:
@@ -159,7 +177,7 @@ class Terminal:
         )
         os.close(its)
         self._say = f"echo >&{its}"
-        self._send("set -euxo pipefail")
+        self._send("set -euo pipefail; trap 'echo \"failed: $BASH_COMMAND\"' ERR")
 
     def __enter__(self) -> Terminal:
         return self
@@ -170,13 +188,15 @@ class Terminal:
         self._shell.communicate()
         self._done.close()
 
-    def type(self, text: str) -> None:
-        """Type a block, and wait until it is done. AssertionError where a command fails."""
+    def type(self, text: str) -> str:
+        """Type a block, and return what it printed. Raises AssertionError if a command fails."""
+        start = os.fstat(self._shown.fileno()).st_size
         self._send(f"eval {shlex.quote(text)} </dev/null\n{{ {self._say}; }} 2>/dev/null")
         is_ready, _, _ = select.select([self._done], [], [], PATIENCE_S)
-        if not is_ready or not self._done.readline():
-            self._shown.seek(0)
-            raise AssertionError(self._shown.read().decode(errors="replace"))
+        is_done = bool(is_ready and self._done.readline())
+        printed = Path(self._shown.name).read_bytes()[start:].decode(errors="replace")
+        assert is_done, f"{text}{printed}"
+        return printed
 
     def _send(self, line: str) -> None:
         assert self._shell.stdin is not None
