@@ -94,7 +94,7 @@ class Context:
         """The network's name and data directory. Unlike `settings`, this loads no chain code, and so is quick."""
         from pychain.system.networks import locate
 
-        return locate(*[self.options.get(name) for name in ("network", "datadir", "config")])
+        return locate(self.options.get("network"), self.options.get("datadir"), self.options.get("config"))
 
     @property
     def datadir(self) -> Path:

@@ -184,7 +184,7 @@ def _selection_from(environ: Mapping[str, str], **given: str | os.PathLike[str] 
 def _selection_in(config: Path, *, required: bool) -> dict[str, str]:
     """Return the settings `network` and `datadir`, as far as a configuration file has them."""
     table = read_config(config, required=required)
-    selection = {name: table[name] for name in ("network", "datadir") if name in table}
+    selection: dict[str, Any] = {name: table[name] for name in ("network", "datadir") if name in table}
     for name, value in selection.items():
         if not isinstance(value, str) or not value:
             raise ConfigError(f"{config}: {name}: expected a text in quotes, not {value!r}")
