@@ -66,11 +66,11 @@ def wrk(script: Path, url: str, seconds: float, pid: int) -> Load:
     return Load(float(rate[1]), used / int(requests[1]) * 1e6)
 
 
-def lua(directory: Path, authorization: str) -> Path:
+def lua(directory: Path, authorization: str, body: str = CALL) -> Path:
     """The request of wrk."""
     script = directory / "call.lua"
     script.write_text(
-        f"wrk.method = 'POST'\nwrk.body = '{CALL}'\nwrk.headers['Content-Type'] = 'application/json'\n"
+        f"wrk.method = 'POST'\nwrk.body = '{body}'\nwrk.headers['Content-Type'] = 'application/json'\n"
         f"wrk.headers['Authorization'] = '{authorization}'\n"
     )
     return script

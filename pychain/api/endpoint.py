@@ -139,9 +139,9 @@ class Rest:
         try:
             fields: dict[str, Any] = parse_query(query)
             # A path parameter wins over a query field of the same name.
-            given = (fields if endpoint.whole_query is None else {endpoint.whole_query: fields}) | given
+            values = (fields if endpoint.whole_query is None else {endpoint.whole_query: fields}) | given
             method = endpoint.method
-            result = method.function(self._context, *method.convert(given, strict=False))
+            result = method.function(self._context, *method.convert(values, strict=False))
             if inspect.isawaitable(result):
                 return self._await_result(endpoint, request, result, began_ns)
             response = _respond(endpoint, request, result)

@@ -68,8 +68,8 @@ class Storage(Protocol):
     def count(self, low: bytes, high: bytes) -> int:
         """Returns the number of rows with `low <= key < high`."""
 
-    def receipt(self, txid: bytes) -> Receipt | None:
-        """Returns a transfer's receipt, or None if it has none."""
+    def receipt(self, height: int, position: int) -> Receipt | None:
+        """Returns the receipt of the transfer at a position of a block, or None if it has none."""
 
     def receipts(self, before: tuple[int, int] | None, limit: int) -> list[Receipt]:
         """Returns up to `limit` receipts, newest first. `before` is an exclusive bound on their height and position."""
@@ -95,7 +95,6 @@ class MemoryStorage:
         self._values: dict[bytes, bytes] = {}
         self._keys: list[bytes] = []
         self._receipts: list[Receipt] = []
-        self._by_txid: dict[bytes, Receipt] = {}
 
     def head(self) -> Head | None:
         return self._blocks[-1].head if self._blocks else None
@@ -112,8 +111,9 @@ class MemoryStorage:
     def count(self, low: bytes, high: bytes) -> int:
         return bisect_left(self._keys, high) - bisect_left(self._keys, low)
 
-    def receipt(self, txid: bytes) -> Receipt | None:
-        return self._by_txid.get(txid)
+    def receipt(self, height: int, position: int) -> Receipt | None:
+        last = self.receipts((height, position + 1), 1)
+        return last[0] if last and (last[0].height, last[0].position) == (height, position) else None
 
     def receipts(self, before: tuple[int, int] | None, limit: int) -> list[Receipt]:
         end = len(self._receipts)
@@ -125,13 +125,11 @@ class MemoryStorage:
         self._blocks.append(changes)
         self._write(changes.rows)
         self._receipts += changes.receipts
-        self._by_txid.update({receipt.txid: receipt for receipt in changes.receipts})
 
     def pop(self) -> None:
         changes = self._blocks.pop()
         self._write(changes.undo)
-        for _ in changes.receipts:
-            del self._by_txid[self._receipts.pop().txid]
+        del self._receipts[len(self._receipts) - len(changes.receipts) :]
 
     def _write(self, rows: dict[bytes, bytes]) -> None:
         for key, value in rows.items():

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from pychain.api.apps.application import Applications
-from pychain.api.apps.jobs import Failure, Found, Job, Moved
+from pychain.api.apps.jobs import Connect, Failure, Found, Moved, Read, Rewind
 from pychain.api.apps.worker import Worker, describe
 from pychain.api.backend import Backend
 from pychain.apps.definition import Definition
@@ -59,11 +59,16 @@ class _DirectHost:
         self.is_open = True
         return self._worker.opened(self._replaced)
 
-    async def run(self, job: Job) -> Moved | Found | Failure:
+    async def move(self, job: Connect | Rewind) -> Moved:
         # The job runs before the wait, so a crash during the wait leaves blocks stored but not reported.
-        result = self._worker.run(job)
+        moved = self._worker.move(job)
         await self._clock.sleep(JOB_S)
-        return result
+        return moved
+
+    async def read(self, jobs: list[Read]) -> list[Found | Failure]:
+        result = self._worker.read(jobs[0])
+        await self._clock.sleep(JOB_S)
+        return [result]
 
     def close(self) -> None:
         self.is_open = False

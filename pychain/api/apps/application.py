@@ -70,7 +70,7 @@ class RunningApp:
         )
 
     def details(self) -> AppDetails:
-        return AppDetails(**msgspec.structs.asdict(self.summary()), **self._description.schemas)
+        return AppDetails(**msgspec.structs.asdict(self.summary()) | self._description.schemas)
 
     def warnings(self) -> list[str]:
         """Returns the problems that need the operator's attention, one line each."""
@@ -108,8 +108,10 @@ class RunningApp:
 
     async def receipt(self, txid: bytes) -> AppReceipt:
         def make_job() -> GetReceipt:
-            pending = self._queries.pending.get(txid)
-            return GetReceipt(txid, None if pending is None else pending.transfer.raw)
+            mined, pending = self._queries.transaction(txid), self._queries.pending.get(txid)
+            entry = None if mined is None else self._queries.entry(mined.block_hash)
+            place = (entry.height, mined.position) if mined and entry and self._queries.is_active(entry) else None
+            return GetReceipt(txid, place, None if pending is None else pending.transfer.raw)
 
         result: AppReceipt = await self._read(make_job)
         return result

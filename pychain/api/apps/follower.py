@@ -5,9 +5,9 @@ One task gives the worker one job at a time, and always chooses the first of the
 1. Start the worker, if it is not running.
 2. Undo blocks that have left the active chain.
 3. Execute the next blocks, unless the application is stalled.
-4. Serve the oldest waiting read.
+4. Serve the oldest waiting reads.
 
-A read therefore sees the tip, and delays a block by at most its own time limit. Each choice depends only on the
+A read therefore sees the tip, and reads delay a block by the time limit of one. Each choice depends only on the
 worker's head and the node's tip, never on which events were seen, so crashes and reverts need no code of their own.
 Block tree entries are not kept across an `await`, because `dev_revert` deletes them.
 """
@@ -32,6 +32,8 @@ READ_WAIT_S = 10.0
 """How long a read waits for the application to reach the tip and to serve the reads before it."""
 MAX_WAITING_READS = 256
 """Further reads are refused at once. It is more than the threads of a busy web server, and costs little memory."""
+BATCH_READS = 16
+"""The most reads in one message to the worker. A message costs more than a short view."""
 MAX_DEATHS = 3
 """The application is stalled if its worker ends this often in one block, or while it starts."""
 RETRY_S = 1.0
@@ -58,6 +60,9 @@ class _WaitingRead:
         self.done = done
         self.result: Found | Failure | RpcError | None = None
         self.is_retry = False
+        """Whether the worker has ended during this read, or during another one of the same message."""
+        self.is_late = False
+        """Whether its time to wait ran out while the worker had it."""
 
     def finish(self, result: Found | Failure | RpcError) -> None:
         self.result = result
@@ -80,7 +85,7 @@ class Follower:
         self.wake = self._wakeup.set
         """Makes the follower compare its head with the node's tip."""
         self._reads: deque[_WaitingRead] = deque()
-        self._serving: _WaitingRead | None = None
+        self._serving: list[_WaitingRead] = []
         self._task: Task | None = None
 
     def follow(self, host: WorkerHost) -> None:
@@ -106,14 +111,12 @@ class Follower:
         self._fail_reads(RpcError(Code.MISC_ERROR, "the node is stopping"))
 
     def _stop(self) -> None:
-        """End the task and the worker. A read that is being served returns to the queue."""
+        """End the task and the worker. Reads that are being served return to the queue."""
         if self._task is not None:
             self._task.cancel()
             self._task = None
             self.host.close()
-        if self._serving is not None:
-            self._reads.appendleft(self._serving)
-            self._serving = None
+        self._requeue_unserved()
 
     # --- state
 
@@ -151,13 +154,13 @@ class Follower:
         read = _WaitingRead(make_job, self._backend.signal())
         self._reads.append(read)
         self.wake()
-        # A read that has begun is not given up, because the worker's own time limit ends it.
-        while not await read.done.wait(READ_WAIT_S) and read.result is None:
-            if read is not self._serving:
+        if not await read.done.wait(READ_WAIT_S) and read.result is None:
+            if read not in self._serving:
                 self._reads.remove(read)
-                behind = f"is at block {self.head.height:,} of {self._queries.tip.height:,}"
-                why = "is busy with other reads" if self._is_at_tip else behind
-                raise self._not_ready(f"{why} after {READ_WAIT_S:g} seconds; try again later")
+                raise self._too_late()
+            # The worker may have begun this read, and then its own time limit ends it.
+            read.is_late = True
+            await read.done.wait()
         assert read.result is not None
         if isinstance(read.result, RpcError):
             raise read.result
@@ -170,26 +173,39 @@ class Follower:
         while self._reads:
             self._reads.popleft().finish(RpcError(error.code, error.message))
 
-    async def _serve_read(self) -> None:
-        """Serve the oldest read, unless the tip moves while the chain and the mempool become consistent."""
+    def _too_late(self) -> RpcError:
+        behind = f"is at block {self.head.height:,} of {self._queries.tip.height:,}"
+        why = "is busy with other reads" if self._is_at_tip else behind
+        return self._not_ready(f"{why} after {READ_WAIT_S:g} seconds; try again later")
+
+    async def _serve_reads(self) -> None:
+        """Serve the oldest reads, unless the tip moves while the chain and the mempool become consistent."""
         if must_wait_for_commit(self._backend):
             await wait_until_consistent(self._backend)
             if not (self._reads and self._is_at_tip):
                 return
-        read = self._serving = self._reads.popleft()
+        count = 1 if self._reads[0].is_retry else min(BATCH_READS, len(self._reads))
+        reads = self._serving = [self._reads.popleft() for _ in range(count)]
         try:
-            result = await self.host.run(read.make_job())
+            results = await self.host.read([read.make_job() for read in reads])
         except WorkerEndedError as error:
-            # The worker may have been killed just before this read, so the read is blamed only the second time.
-            if error.is_timeout or read.is_retry:
-                read.finish(Failure("failed", str(error)))
-            else:
+            # Another read or a kill from outside may be the cause, so a read is usually blamed only at a second try.
+            is_cause = count == 1 and (error.is_timeout or reads[0].is_retry)
+            results = [Failure("failed", str(error))] if is_cause else []
+            for read in reads:
                 read.is_retry = True
-                self._reads.appendleft(read)
-        else:
-            assert not isinstance(result, Moved)
+        for read, result in zip(reads, results, strict=False):
             read.finish(result)
-        self._serving = None
+        self._requeue_unserved()
+
+    def _requeue_unserved(self) -> None:
+        """Return the reads that the worker has not served to the front of the queue, unless their time is over."""
+        unserved, self._serving = [read for read in self._serving if read.result is None], []
+        for read in reversed(unserved):
+            if read.is_late:
+                read.finish(self._too_late())
+            else:
+                self._reads.appendleft(read)
 
     # --- following the chain
 
@@ -213,12 +229,12 @@ class Follower:
             self._on_moved(await self.host.open(self.wake))
         elif self._is_at_tip:
             self._reset_failures()
-            await (self._serve_read() if self._reads else self._wakeup.wait())
+            await (self._serve_reads() if self._reads else self._wakeup.wait())
         elif not self._is_active(self.head.blockhash):
             # After `dev_revert` the node no longer knows the head, so the fork is found one block at a time.
             entry = queries.entry(self.head.blockhash)
             height = self.head.height - 1 if entry is None else queries.fork_point(entry, queries.tip).height
-            self._on_moved(await self.host.run(Rewind(height)))
+            self._on_moved(await self.host.move(Rewind(height)))
             self._reset_failures()
         elif hashes := self._next_hashes():
             await self._connect(hashes)
@@ -250,14 +266,14 @@ class Follower:
                 self._set_obstacle(f"block {self.head.height + 1:,} cannot be read from the node's store")
             return
         first_height = self.head.height + 1
-        moved = self._on_moved(await self.host.run(Connect(blocks)))
+        moved = await self.host.move(Connect(blocks))
+        self._on_moved(moved)
         self._reset_failures()
         if moved.error is not None:
             self._set_stall(hashes[moved.head.height + 1 - first_height], moved.error)
 
-    def _on_moved(self, moved: Moved | Found | Failure) -> Moved:
-        """Record the worker's new head, and return `moved`."""
-        assert isinstance(moved, Moved)
+    def _on_moved(self, moved: Moved) -> None:
+        """Record the worker's new head."""
         self.head = moved.head
         self._digests[(moved.head.height + 1) * HASH_BYTES - len(moved.digests) :] = moved.digests
         for line in moved.warnings:
@@ -271,7 +287,6 @@ class Follower:
             if self.history_changed:
                 self._log("warning", HISTORY_CHANGED)
         self._on_move()
-        return moved
 
     def _reset_failures(self) -> None:
         """Forget the failed tries, because a job has succeeded or none is needed."""

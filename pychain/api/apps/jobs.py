@@ -56,9 +56,14 @@ class GetRows(Message, frozen=True):
 
 
 class GetReceipt(Message, frozen=True):
-    """Read a receipt. `pending` is the raw transfer, if it is in the mempool."""
+    """Read a receipt.
+
+    place: the height of the transfer's block and its position there, if it is mined.
+    pending: the raw transfer, if it is in the mempool.
+    """
 
     txid: bytes
+    place: tuple[int, int] | None
     pending: bytes | None
 
 
@@ -71,7 +76,6 @@ class ListReceipts(Message, frozen=True):
 
 Read = RunView | DryRun | GetRows | GetReceipt | ListReceipts
 """The jobs that change nothing. Their result is `Found` or `Failure`."""
-Job = Connect | Rewind | Read
 
 
 class Description(Message, frozen=True):
@@ -130,7 +134,7 @@ class WorkerEndedError(PychainError):
 
 
 class WorkerHost(Protocol):
-    """The place where the worker of one loaded file runs. It executes one job at a time."""
+    """The place where the worker of one loaded file runs. Await each call before the next."""
 
     @property
     def description(self) -> Description: ...
@@ -144,8 +148,12 @@ class WorkerHost(Protocol):
         """Start the worker on its stored tables. `on_end` is called if it ends by itself. Raises WorkerEndedError."""
         ...
 
-    async def run(self, job: Job, /) -> Moved | Found | Failure:
-        """Execute a job and return its result. Raises WorkerEndedError."""
+    async def move(self, job: Connect | Rewind, /) -> Moved:
+        """Connect or undo blocks. Raises WorkerEndedError."""
+        ...
+
+    async def read(self, jobs: list[Read], /) -> list[Found | Failure]:
+        """Execute the first read, and the next ones for as long as they are quick. Raises WorkerEndedError."""
         ...
 
     def close(self) -> None:

@@ -17,7 +17,6 @@ from pychain.api.apps.jobs import (
     Found,
     GetReceipt,
     GetRows,
-    Job,
     ListReceipts,
     Moved,
     Read,
@@ -59,14 +58,16 @@ class Worker:
         digests = b"".join([self._head_at(height).digest for height in range(1, head.height + 1)])
         return Moved(head, digests, replaced=replaced)
 
-    def run(self, job: Job) -> Moved | Found | Failure:
-        """Executes a job. Exceptions of the storage are not caught."""
+    def move(self, job: Connect | Rewind) -> Moved:
+        """Connects or undoes blocks. Exceptions of the storage are not caught."""
         if isinstance(job, Connect):
             return self._connect(job.blocks)
-        if isinstance(job, Rewind):
-            while self._executor.head.height > job.height:
-                self._executor.disconnect()
-            return Moved(self._executor.head)
+        while self._executor.head.height > job.height:
+            self._executor.disconnect()
+        return Moved(self._executor.head)
+
+    def read(self, job: Read) -> Found | Failure:
+        """Executes a read. Exceptions of the storage are not caught."""
         try:
             return Found(msgspec.json.encode(self._read(job)))
         except UnknownNameError as error:
@@ -112,18 +113,18 @@ class Worker:
             case DryRun(sender, action, arguments, pending, time):
                 transfers = [decode_transfer(raw) for raw in pending]
                 return self._show(executor.dry_run(sender, action, msgspec.json.decode(arguments), transfers, time))
-            case GetReceipt(txid, raw):
-                return self._show(self._find_receipt(txid, raw))
+            case GetReceipt():
+                return self._show(self._find_receipt(job))
             case ListReceipts(before, limit):
                 return self._list_receipts(before, limit)
 
-    def _find_receipt(self, txid: bytes, pending: bytes | None) -> Receipt:
+    def _find_receipt(self, job: GetReceipt) -> Receipt:
         """Returns the receipt of a mined or a pending transfer. Raises UnknownNameError if it has none."""
-        receipt = self._storage.receipt(txid)
-        if receipt is None and pending is not None:
-            receipt = self._executor.pending_receipt(decode_transfer(pending))
+        receipt = None if job.place is None else self._storage.receipt(*job.place)
+        if receipt is None and job.pending is not None:
+            receipt = self._executor.pending_receipt(decode_transfer(job.pending))
         if receipt is None:
-            raise UnknownNameError(f"{self._executor.definition.name} has no receipt for {hash_hex(txid)}")
+            raise UnknownNameError(f"{self._executor.definition.name} has no receipt for {hash_hex(job.txid)}")
         return receipt
 
     def _list_receipts(self, before: str | None, limit: int) -> AppReceipts:

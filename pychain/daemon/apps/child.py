@@ -22,7 +22,7 @@ from typing import NoReturn
 
 from msgspec import msgpack
 
-from pychain.api.apps.jobs import Connect, DryRun, Failure, Job, Message, Rewind, RunView
+from pychain.api.apps.jobs import Connect, DryRun, Failure, Message, Read, Rewind, RunView
 from pychain.api.apps.worker import Worker, describe
 from pychain.apps.definition import Definition
 from pychain.apps.executor import Executor
@@ -39,6 +39,8 @@ from pychain.daemon.apps.link import (
     WAIT_S,
     Load,
     Open,
+    Reads,
+    Results,
     frame,
 )
 from pychain.daemon.apps.storage import SqliteStorage, open_storage
@@ -49,6 +51,8 @@ KILL_AFTER_S = 0.5
 """The CPU time after a limit at which the child is killed, because its code ignores the interruption or is in C."""
 RENEW_AFTER_S = 0.01
 """Calls that begin within this time share one timer, because setting it costs as much as a short call."""
+QUICK_S = 0.005
+"""After this time the child leaves the other reads of a message to the node, which may have a block for it."""
 _PR_SET_PDEATHSIG = 1
 
 
@@ -100,18 +104,12 @@ class _Child:
         self._storage: SqliteStorage
         self._worker: Worker
 
-    def answer(self, message: Load | Open | Job) -> Message:
+    def answer(self, message: Load | Open | Connect | Rewind | Reads) -> Message:
         if isinstance(message, Load):
             return self._load(message)
         if isinstance(message, Open):
             return self._open(Path(os.fsdecode(message.directory)))
-        if isinstance(message, (Connect, Rewind)):
-            return self._move(message)
-        if isinstance(message, (RunView, DryRun)):
-            self._timer.start(READ_CPU_S, WAIT_S)
-        result = self._worker.run(message)
-        self._timer.stop()
-        return result
+        return self._read(message.jobs) if isinstance(message, Reads) else self._move(message)
 
     def _load(self, load: Load) -> Message:
         self._genesis_hash = load.genesis_hash
@@ -137,11 +135,23 @@ class _Child:
         """Connect or undo blocks in one transaction."""
         self._is_connecting = True
         with self._storage.transaction():
-            result = self._worker.run(job)
+            result = self._worker.move(job)
             self._timer.stop()
             self._note[:] = bytes(NOTE_BYTES)
         self._is_connecting = False
         return result
+
+    def _read(self, jobs: list[Read]) -> Message:
+        """Execute reads until the time for quick ones is over. Those that run the application's code have limits."""
+        results, until = [], time.monotonic() + QUICK_S
+        for job in jobs:
+            if isinstance(job, (RunView, DryRun)):
+                self._timer.start(READ_CPU_S, WAIT_S)
+            results.append(self._worker.read(job))
+            self._timer.stop()
+            if time.monotonic() > until:
+                break
+        return Results(results)
 
     def _on_block(self, blockhash: bytes) -> None:
         self._note[:] = blockhash.ljust(NOTE_BYTES, b"\0")
@@ -156,7 +166,7 @@ class _Child:
 
 def _serve(connection: socket.socket, child: _Child) -> None:
     """Answer messages until the node closes the socket."""
-    decoder = msgpack.Decoder(Load | Open | Job)
+    decoder = msgpack.Decoder(Load | Open | Connect | Rewind | Reads)
     with connection.makefile("rb") as incoming, suppress(ConnectionError):
         while head := incoming.read(LENGTH.size):
             message = decoder.decode(incoming.read(LENGTH.unpack(head)[0]))

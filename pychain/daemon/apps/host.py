@@ -18,7 +18,7 @@ from typing import Any
 
 from msgspec import DecodeError, msgpack
 
-from pychain.api.apps.jobs import Description, DryRun, Failure, Found, Job, Message, Moved, RunView, WorkerEndedError
+from pychain.api.apps.jobs import Connect, Description, Failure, Found, Message, Moved, Read, Rewind, WorkerEndedError
 from pychain.apps.loader import AppFile
 from pychain.base.errors import ConfigError, format_os_error
 from pychain.base.rate import Rate, TokenBucket
@@ -37,6 +37,8 @@ from pychain.daemon.apps.link import (
     WAIT_S,
     Load,
     Open,
+    Reads,
+    Results,
     frame,
 )
 from pychain.p2p.messages import printable
@@ -48,7 +50,7 @@ OUTPUT_RATE = Rate(tokens=100, period_ns=NS, burst=2_000)
 MAX_LINE_BYTES = 2_000
 """A longer line of output is cut off in the log."""
 _READ_BYTES = 65_536
-_decode_result = msgpack.Decoder(Description | Moved | Found | Failure).decode
+_decode_result = msgpack.Decoder(Description | Failure | Moved | Results).decode
 
 
 class ChildHost:
@@ -82,9 +84,13 @@ class ChildHost:
         self.is_open = self._child is not None
         return moved
 
-    async def run(self, job: Job) -> Moved | Found | Failure:
-        result: Moved | Found | Failure = await self._ask(job)
-        return result
+    async def move(self, job: Connect | Rewind) -> Moved:
+        moved: Moved = await self._ask(job)
+        return moved
+
+    async def read(self, jobs: list[Read]) -> list[Found | Failure]:
+        answer: Results = await self._ask(Reads(jobs))
+        return answer.results
 
     def close(self) -> None:
         child, self._child, self.is_open = self._child, None, False
@@ -200,7 +206,7 @@ class _Child(asyncio.Protocol):
         """Returns the error for a child that has ended while it was working on `message`."""
         status = self._process.returncode
         if status == -CPU_KILL:
-            limit_s = READ_CPU_S if isinstance(message, (RunView, DryRun)) else CALL_CPU_S
+            limit_s = READ_CPU_S if isinstance(message, Reads) else CALL_CPU_S
             text = f"the application used more than {limit_s:g} seconds of CPU time"
         elif status == -WAIT_KILL:
             text = f"the application did not answer within {WAIT_S:g} seconds"

@@ -12,7 +12,7 @@ import struct
 
 from msgspec import msgpack
 
-from pychain.api.apps.jobs import Message
+from pychain.api.apps.jobs import Failure, Found, Message, Read
 from pychain.chain.hashes import HASH_BYTES
 
 CALL_CPU_S = 10.0
@@ -43,6 +43,18 @@ class Open(Message, frozen=True):
     """Open the loaded application's tables in a directory. Result: `Moved`."""
 
     directory: bytes
+
+
+class Reads(Message, frozen=True):
+    """Execute the first of these reads, and the next ones for as long as they are quick. Result: `Results`."""
+
+    jobs: list[Read]
+
+
+class Results(Message, frozen=True):
+    """The results of the first reads of a `Reads`."""
+
+    results: list[Found | Failure]
 
 
 def frame(message: Message) -> bytes:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import shutil
 import sqlite3
 import sys
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
 from itertools import starmap
@@ -34,7 +35,6 @@ CREATE TABLE origin (genesis_hash BLOB, file_sha256 TEXT, checksum INTEGER);
 CREATE TABLE rows (key BLOB PRIMARY KEY, value BLOB) WITHOUT ROWID;
 CREATE TABLE heads (height INTEGER PRIMARY KEY, hash_and_digest BLOB);
 CREATE TABLE changes (height INTEGER PRIMARY KEY, undo BLOB, receipts BLOB);
-CREATE TABLE txids (txid BLOB PRIMARY KEY, height INTEGER, number INTEGER) WITHOUT ROWID;
 PRAGMA user_version = {FORMAT_VERSION};
 COMMIT;
 """
@@ -79,7 +79,8 @@ class SqliteStorage:
         return None if found is None else Head(height, found[0][:HASH_BYTES], found[0][HASH_BYTES:])
 
     def get(self, key: bytes) -> bytes:
-        found = self._execute("SELECT value FROM rows WHERE key = ?", (key,)).fetchone()
+        # `sqlite3` binds a bytearray directly, but first searches for an adapter for bytes.
+        found = self._execute("SELECT value FROM rows WHERE key = ?", (bytearray(key),)).fetchone()
         return found[0] if found else b""
 
     def scan(self, low: bytes, high: bytes, reverse: bool) -> Iterator[tuple[bytes, bytes]]:
@@ -91,10 +92,12 @@ class SqliteStorage:
     def count(self, low: bytes, high: bytes) -> int:
         return int(self._execute("SELECT count(*) FROM rows WHERE key >= ? AND key < ?", (low, high)).fetchone()[0])
 
-    def receipt(self, txid: bytes) -> Receipt | None:
-        query = "SELECT receipts, number FROM txids JOIN changes USING (height) WHERE txid = ?"
-        found = self._execute(query, (txid,)).fetchone()
-        return None if found is None else _decode_receipt(_split_receipts(found[0])[found[1]])
+    def receipt(self, height: int, position: int) -> Receipt | None:
+        block = self._execute("SELECT receipts FROM changes WHERE height = ?", (height,)).fetchone()
+        encoded = [] if block is None else _split_receipts(block[0])
+        index = bisect_left(encoded, position, key=lambda each: _decode_receipt(each).position)
+        receipt = _decode_receipt(encoded[index]) if index < len(encoded) else None
+        return receipt if receipt is not None and receipt.position == position else None
 
     def receipts(self, before: tuple[int, int] | None, limit: int) -> list[Receipt]:
         bound = before or (sys.maxsize, 0)
@@ -116,10 +119,8 @@ class SqliteStorage:
         # Rows change only with a receipt, so most blocks of most chains end here.
         if changes.receipts:
             block = head.height, msgpack.encode(changes.undo), msgpack.encode(changes.receipts)
-            txids = _txid_records(changes.receipts)
             self._execute("INSERT INTO changes VALUES (?, ?, ?)", block)
-            self._database.executemany("INSERT INTO txids VALUES (?, ?, ?)", txids)
-            self._checksum += _block_checksum(*block) + _txids_checksum(txids)
+            self._checksum += _block_checksum(*block)
             self._write_rows(changes.rows, changes.undo)
         self._is_writing = False
 
@@ -130,23 +131,20 @@ class SqliteStorage:
         self._checksum -= _block_checksum(head.height, head.blockhash + head.digest)
         block = self._execute("SELECT height, undo, receipts FROM changes WHERE height = ?", (head.height,)).fetchone()
         if block is not None:
-            undo, txids = _decode_undo(block[1]), _txid_records(_decode_receipts(block[2]))
+            undo = _decode_undo(block[1])
             self._execute("DELETE FROM changes WHERE height = ?", (head.height,))
-            self._database.executemany("DELETE FROM txids WHERE txid = ? AND height = ? AND number = ?", txids)
-            self._checksum -= _block_checksum(*block) + _txids_checksum(txids)
+            self._checksum -= _block_checksum(*block)
             self._write_rows(undo, {key: self.get(key) for key in undo})
         self._head = self.head_at(head.height - 1)
 
     def _write_rows(self, new: dict[bytes, bytes], old: dict[bytes, bytes]) -> None:
         """Replace the `old` values of some rows by their `new` values. An empty value stands for no row."""
         written = [row for row in new.items() if row[1]]
-        self._database.executemany("INSERT OR REPLACE INTO rows VALUES (?, ?)", written)
+        # Writing in key order visits each page once.
+        records = [(bytearray(key), bytearray(value)) for key, value in sorted(written)]
+        self._database.executemany("INSERT OR REPLACE INTO rows VALUES (?, ?)", records)
         self._database.executemany("DELETE FROM rows WHERE key = ?", [(key,) for key in new if not new[key]])
         self._checksum += _rows_checksum(written) - _rows_checksum([row for row in old.items() if row[1]])
-
-
-def _txid_records(receipts: list[Receipt]) -> list[tuple[bytes, int, int]]:
-    return [(receipt.txid, receipt.height, number) for number, receipt in enumerate(receipts)]
 
 
 def _block_checksum(height: int, *values: bytes) -> int:
@@ -155,10 +153,6 @@ def _block_checksum(height: int, *values: bytes) -> int:
 
 def _rows_checksum(rows: Iterable[tuple[bytes, bytes]]) -> int:
     return sum(map(crc32, starmap(add, rows)))
-
-
-def _txids_checksum(records: Iterable[tuple[bytes, int, int]]) -> int:
-    return sum(crc32(txid, height) + number for txid, height, number in records)
 
 
 def open_storage(path: Path, genesis_hash: bytes, file_sha256: str) -> tuple[SqliteStorage, Head | None]:
@@ -212,7 +206,6 @@ def _read_origin(path: Path) -> tuple[bytes, str] | None:
                 return None
             genesis_hash, file_sha256, checksum = execute("SELECT * FROM origin").fetchone()
             checksum -= _rows_checksum(execute("SELECT key, value FROM rows"))
-            checksum -= _txids_checksum(execute("SELECT txid, height, number FROM txids"))
             checksum -= sum(starmap(_block_checksum, execute("SELECT height, hash_and_digest FROM heads")))
             checksum -= sum(starmap(_block_checksum, execute("SELECT height, undo, receipts FROM changes")))
     except (TypeError, ValueError):  # damage has changed the type of a value, or the number of values

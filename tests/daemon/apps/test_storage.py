@@ -37,7 +37,7 @@ def contents(storage: Storage) -> list[object]:
         list(storage.scan(b"\x03", b"\x10", reverse=True)),
         storage.count(b"\x03", b"\x10"),
         receipts,
-        [storage.receipt(each.txid) for each in receipts],
+        [storage.receipt(height, position) for height in range(60) for position in range(7)],
         [storage.receipts((each.height, each.position), 3) for each in receipts],
     ]
 
@@ -83,7 +83,7 @@ def test_tables_of_another_file_or_network_are_discarded(tmp_path: Path, genesis
     [
         "UPDATE rows SET value = x'31' WHERE key = (SELECT min(key) FROM rows)",
         "UPDATE rows SET value = 1",
-        "DELETE FROM txids WHERE number = 2",
+        "UPDATE changes SET undo = x'80'",
         "DELETE FROM heads WHERE height = 3",
         "DROP TABLE changes",
         "DELETE FROM origin",

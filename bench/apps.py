@@ -1,0 +1,182 @@
+"""Applications: the CPU time of a replay against a plain script, and the rate of a view against `getblockcount`.
+
+    python bench/apps.py [--votes N] [--rounds N] [--seconds S] [--only replay|view]
+
+The replay executes blocks of votes in an application's child process, as a node does. Its time is that of the child and
+of the process that feeds it. The script decodes the same memos, and writes the same two rows for each vote to SQLite,
+with the same settings and one transaction for each block. The view reads one row of a real node. It and `getblockcount`
+are called in turns by `wrk` (Debian's package) over 16 connections.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import sqlite3
+import statistics
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import closing
+from hashlib import sha256
+from pathlib import Path
+
+import uvloop
+from api import CALL, lua, wrk
+from processes import exact_cpu_seconds
+
+from pychain.api.apps.jobs import Connect, Found, RunView
+from pychain.apps.calls import encode_call
+from pychain.apps.loader import read_application
+from pychain.base.codec import compact_size
+from pychain.chain.address import encode_address
+from pychain.chain.block import decode_block
+from pychain.chain.spec import packaged_spec
+from pychain.chain.transaction import SIGNATURE_BYTES, Transfer, new_coinbase, new_transfer, transfer_body
+from pychain.daemon.apps.host import ChildHost
+from pychain.devnet.keys import node_address
+from pychain.devnet.network import Devnet, Plan
+
+BALLOT = Path(__file__).parents[1] / "tests" / "apps" / "files" / "ballot.py"
+DEV = packaged_spec("dev")
+OPTIONS = ("soup", "rice", "salad")
+CALLS_IN_A_BLOCK = 2_000
+OPEN = {"poll": "lunch", "options": OPTIONS}
+
+
+def call(sender: bytes, action: str, **arguments: object) -> Transfer:
+    """Returns a call without a valid signature, which an application never sees."""
+    memo = encode_call("ballot", action, arguments)
+    return new_transfer(transfer_body(sender, 0, sender, 0, 0, memo), bytes(SIGNATURE_BYTES))
+
+
+def in_blocks(calls: list[Transfer]) -> list[list[Transfer]]:
+    return [calls[start : start + CALLS_IN_A_BLOCK] for start in range(0, len(calls), CALLS_IN_A_BLOCK)]
+
+
+def raw_blocks(contents: list[list[Transfer]]) -> Iterator[bytes]:
+    """Yields a chain of blocks with these calls. Their headers have only a version and the previous block's hash."""
+    previous = DEV.genesis_hash
+    for height, calls in enumerate(contents, 1):
+        transactions = [new_coinbase(height, bytes(32), 0, b""), *calls]
+        header = b"\1\0\0\0" + previous + bytes(44)
+        raw = header + compact_size(len(transactions)) + b"".join(each.raw for each in transactions)
+        previous = decode_block(raw).hash
+        yield raw
+
+
+def cpu_with_child() -> float:
+    children = Path(f"/proc/self/task/{os.getpid()}/children").read_text().split()
+    return time.process_time() + sum(exact_cpu_seconds(int(pid)) for pid in children)
+
+
+async def replay(directory: Path, admissions: list[bytes], votes: list[bytes]) -> tuple[float, dict[str, int]]:
+    """Returns the CPU seconds of executing the blocks of votes, and the poll's result."""
+    host = ChildHost(read_application(BALLOT), DEV, directory)
+    with closing(host):
+        await host.load()
+        await host.open(lambda: None)
+        await host.move(Connect(admissions))
+        began_s = cpu_with_child()
+        for block in votes:
+            await host.move(Connect([block]))
+        used_s = cpu_with_child() - began_s
+        (found,) = await host.read([RunView("result", b'{"poll":"lunch"}')])
+    assert isinstance(found, Found)
+    return used_s, json.loads(found.json)["result"]
+
+
+def script(directory: Path, votes: list[list[Transfer]]) -> tuple[float, dict[str, int]]:
+    """Returns the CPU seconds in which a plain script stores the votes, and the poll's result."""
+    blocks = [[(encode_address(DEV.hrp, each.sender), each.memo) for each in block] for block in votes]
+    with closing(sqlite3.connect(directory / "script.sqlite")) as database:
+        database.executescript("""
+            PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;
+            PRAGMA cache_size = -32000;
+            CREATE TABLE may_vote (poll, voter, value, PRIMARY KEY (poll, voter)) WITHOUT ROWID;
+            CREATE TABLE counts (poll, option, count, PRIMARY KEY (poll, option)) WITHOUT ROWID;
+        """)
+        with database:
+            admitted = [(sender,) for block in blocks for sender, _ in block]
+            database.executemany("INSERT INTO may_vote VALUES ('lunch', ?, 1)", admitted)
+        count = "INSERT INTO counts VALUES (?, ?, 1) ON CONFLICT DO UPDATE SET count = count + 1"
+        began_s = time.process_time()
+        for block in blocks:
+            with database:
+                for sender, memo in block:
+                    vote = json.loads(memo.partition(b" ")[2])
+                    database.execute("INSERT OR REPLACE INTO may_vote VALUES (?, ?, 0)", (vote["poll"], sender))
+                    database.execute(count, (vote["poll"], vote["option"]))
+        return time.process_time() - began_s, dict(database.execute("SELECT option, count FROM counts"))
+
+
+def spread(values: list[float], form: str) -> str:
+    return f"{statistics.median(values):{form}} ({min(values):{form}} to {max(values):{form}})"
+
+
+async def measure_replay(count: int, rounds: int) -> None:
+    owner, voters = bytes(32), [sha256(b"%d" % number).digest() for number in range(count)]
+    admit = [call(owner, "admit", poll="lunch", voter=encode_address(DEV.hrp, each)) for each in voters]
+    admissions = in_blocks([call(owner, "open", **OPEN), *admit])
+    votes = in_blocks([call(each, "vote", poll="lunch", option=OPTIONS[each[0] % len(OPTIONS)]) for each in voters])
+    raws, measured = list(raw_blocks(admissions + votes)), []
+    for _ in range(rounds):
+        with tempfile.TemporaryDirectory() as directory:
+            ours_s, result = await replay(Path(directory), raws[: len(admissions)], raws[len(admissions) :])
+            script_s, expected = script(Path(directory), votes)
+        assert result == expected
+        measured.append((ours_s, script_s))
+    print(f"CPU microseconds for each of {count:,} votes, median and range of {rounds} rounds:")
+    print(f"  replay  {spread([ours / count * 1e6 for ours, _ in measured], '.1f')}")
+    print(f"  script  {spread([theirs / count * 1e6 for _, theirs in measured], '.1f')}")
+    print(f"  ratio   {spread([ours / theirs for ours, theirs in measured], '.2f')}, the goal is at most 3")
+
+
+async def measure_view(rounds: int, seconds: float) -> None:
+    view = {"jsonrpc": "2.0", "id": 1, "method": "viewapp", "params": ["ballot", "result", {"poll": "lunch"}]}
+    with tempfile.TemporaryDirectory() as name:
+        directory = Path(name)
+        devnet = Devnet(Plan(directory / "net", "dev", DEV, 1, options=("--app", str(BALLOT))))
+        await devnet.start()
+        try:
+            node, voter = devnet.nodes[0], node_address(DEV, 0)
+            calls = {
+                "open": OPEN,
+                "admit": {"poll": "lunch", "voter": voter},
+                "vote": {"poll": "lunch", "option": "soup"},
+            }
+            for action, arguments in calls.items():
+                await node.client.call("dev_callapp", "ballot", action, arguments, result=str)
+            await node.client.call("generatetoaddress", 1, voter, result=list[str])
+            assert (await node.client.call("viewapp", *view["params"], result=dict))["result"] == {"soup": 1}
+
+            def rate(body: str) -> float:
+                request = lua(directory, node.process.endpoint().authorization, body)
+                return wrk(request, f"{node.api}/rpc", seconds, node.process.identity.pid).rate
+
+            measured = [(rate(json.dumps(view)), rate(CALL)) for _ in range(rounds)]
+        finally:
+            await devnet.stop()
+    print(f"requests per second, median and range of {rounds} rounds:")
+    print(f"  view           {spread([views for views, _ in measured], ',.0f')}")
+    print(f"  getblockcount  {spread([counts for _, counts in measured], ',.0f')}")
+    print(f"  ratio          {spread([views / counts for views, counts in measured], '.3f')}, the goal is at least 0.1")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description="The cost of replaying an application, and the rate of its views.")
+    parser.add_argument("--votes", type=int, default=50_000)
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--seconds", type=int, default=2)
+    parser.add_argument("--only", choices=["replay", "view"])
+    arguments = parser.parse_args()
+    print(f"load found {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores")
+    if arguments.only != "view":
+        uvloop.run(measure_replay(arguments.votes, arguments.rounds))
+    if arguments.only != "replay":
+        uvloop.run(measure_view(arguments.rounds, arguments.seconds))
+
+
+if __name__ == "__main__":
+    main()
