@@ -17,6 +17,7 @@ from pychain.wallet.keys import DEV_KEY_COUNT
 
 if TYPE_CHECKING:
     from pychain.api.dev.faults import Fate
+    from pychain.client.apps import AppClient
     from pychain.testing.networks import Network, Reorg, Snapshot
     from pychain.testing.peer_connections import Hear, Line
 
@@ -126,6 +127,15 @@ class Node:
         """
         ways = [Way(needed, tuple(each.public_key for each in members))] if isinstance(needed, int) else needed
         return SharedWallet(self, payable_condition(ways), members)
+
+    def app(self, name: str, dry_run: bool = True) -> AppClient:
+        """Return the client of an application that the network was given in `apps`. Its signers are `wallet`s.
+
+        dry_run: whether `send` first checks a call, and raises CallError instead of sending one that would not succeed.
+        """
+        from pychain.client.apps import app_over  # imported late, because most tests run no application
+
+        return app_over(self.call, self._runtime.now_s, self._runtime.sleep, name, dry_run=dry_run)
 
     def events(self, *kinds: str | Iterable[str], timeout_s: float = EVENTS_S) -> Listener:
         """Subscribe to the node's events and return an iterator over them.

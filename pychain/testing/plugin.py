@@ -114,10 +114,13 @@ def pychain_network(
         spec: str | os.PathLike[str] = "dev",
         seed: int | None = None,
         *,
+        apps: Sequence[str | os.PathLike[str]] = (),
         closed: bool = False,
     ) -> Network:
         chosen = pychain_seed if seed is None else seed
-        net = _pychain_session.network(count, world=world, topology=topology, spec=spec, seed=chosen, closed=closed)
+        net = _pychain_session.network(
+            count, world=world, topology=topology, spec=spec, seed=chosen, apps=apps, closed=closed
+        )
         networks.append(net)
         return net
 
@@ -145,11 +148,12 @@ def pychain_shared_network(
         spec: str | os.PathLike[str] = "dev",
         seed: int | None = None,
         *,
+        apps: Sequence[str | os.PathLike[str]] = (),
         closed: bool = False,
     ) -> Network:
         chosen = request.config.getoption("--pychain-seed") or 0 if seed is None else seed
         net = _pychain_session.network(
-            count, world=resolve_world(None), topology=topology, spec=spec, seed=chosen, closed=closed
+            count, world=resolve_world(None), topology=topology, spec=spec, seed=chosen, apps=apps, closed=closed
         )
         networks.append(net)
         return net

@@ -11,6 +11,7 @@ import tempfile
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -41,6 +42,11 @@ MEMORY = Path("/dev/shm")
 """A file system in memory, used if it exists. The data of test nodes need not be durable."""
 _PREFIX = "pychain-testing-"
 
+_AppFiles = tuple[tuple[str, bytes], ...]
+"""The absolute path and the contents of each application's file."""
+_PoolKey = tuple[str, _AppFiles]
+"""Tests share a devnet if they have the same chain spec and the same applications."""
+
 
 class Session:
     """Owns all networks of one test run and reuses real nodes between tests.
@@ -53,8 +59,9 @@ class Session:
         self._directory: Path | None = None
         self._rules: dict[str, ChainSpec] = {}
         """A cache of the chain specs, by name or path."""
-        self._free: dict[str, list[PooledDevnet]] = {}
+        self._free: dict[_PoolKey, list[PooledDevnet]] = {}
         self._all: list[PooledDevnet] = []
+        self._started = 0
 
     def network(
         self,
@@ -66,6 +73,7 @@ class Session:
         seed: int = 0,
         participants: Mapping[int, Participant] | None = None,
         programs: Mapping[int, str] | None = None,
+        apps: Sequence[str | os.PathLike[str]] = (),
         closed: bool = False,
     ) -> Network:
         """Return a network of `count` connected nodes whose chain has only the genesis block.
@@ -73,6 +81,7 @@ class Session:
         spec: `dev`, or the path of a development network's chain spec.
         participants: the strategies of simulated nodes, by node index.
         programs: the `pychain` executables of other installations that real nodes run, by node index.
+        apps: the files of the applications that every node runs.
         closed: make the nodes members of a closed network.
 
         Raises ValueError if the world or topology is invalid, or if the spec is not a development network.
@@ -87,40 +96,71 @@ class Session:
             raise ValueError(f"'{rules.name}' is not a development network: set `dev = true` under [node] in its spec")
         links = links_of(topology, count, seed)
         admin = _new_administrator(spec, rules, seed, links) if closed else None
+        files = _check_apps(apps, rules)
         if world == "virtual":
             from pychain.testing.virtual import VirtualNetwork  # real networks do not need the simulator
 
-            return Network(VirtualNetwork.create(rules, count, links, seed, participants, admin), admin)
+            return Network(
+                VirtualNetwork.create(rules, count, links, seed, participants, admin, [path for path, _ in files]),
+                admin,
+            )
         if self._loop is None:
             self._loop = LoopThread()
         # Later tests expect open nodes of this version, so other devnets bypass the pool.
-        free = None if programs or closed else self._free.setdefault(spec, [])
-        devnet = free.pop() if free else self._start(spec, rules, count, programs or {}, admin)
+        free = None if programs or closed else self._free.setdefault((spec, files), [])
+        if files and not free:
+            self._stop_idle_with_apps()
+        devnet = free.pop() if free else self._start(spec, rules, count, programs or {}, files, admin)
         self._loop.run(devnet.grow(count))
         self._loop.run(devnet.connect(links, count))
-        return Network(RealNetwork(devnet, count, seed, self._loop, lambda: self._release(devnet, count, free)), admin)
+        return Network(
+            RealNetwork(devnet, count, seed, self._loop, partial(self._release, devnet, count, files, free)), admin
+        )
 
-    def _release(self, devnet: PooledDevnet, count: int, free: list[PooledDevnet] | None) -> None:
-        """Reset the first `count` nodes of a devnet and return it to the pool `free`, or kill it if it has no pool."""
+    def _release(self, devnet: PooledDevnet, count: int, files: _AppFiles, free: list[PooledDevnet] | None) -> None:
+        """Reset the first `count` nodes of a devnet and return it to the pool `free`.
+
+        The devnet is stopped instead if it has no pool, or if the test has changed the file of an application.
+        """
         assert self._loop is not None
-        if free is None:
-            devnet.kill_all()
+        if free is None or not all(os.path.isfile(path) and Path(path).read_bytes() == old for path, old in files):
+            self._stop(devnet)
         else:
             self._loop.run(devnet.clean(range(count)))
             free.append(devnet)
 
+    def _stop_idle_with_apps(self) -> None:
+        """Stop the idle devnets that run applications, because a suite may write another file for each test."""
+        for (_, files), free in self._free.items():
+            while files and free:
+                self._stop(free.pop())
+
+    def _stop(self, devnet: PooledDevnet) -> None:
+        assert self._loop is not None
+        self._all.remove(devnet)
+        devnet.kill_all()  # their data is deleted, so a clean shutdown is wasted time
+        self._loop.run(devnet.stop())
+
     def _start(
-        self, spec: str, rules: ChainSpec, count: int, programs: Mapping[int, str], admin: Administrator | None
+        self,
+        spec: str,
+        rules: ChainSpec,
+        count: int,
+        programs: Mapping[int, str],
+        files: _AppFiles,
+        admin: Administrator | None,
     ) -> PooledDevnet:
         """Start a devnet of `count` unconnected nodes in the session's temporary directory."""
         assert self._loop is not None
         if self._directory is None:
             self._directory = _new_directory()
-        directory = self._directory / f"devnet{len(self._all)}"
+        directory = self._directory / f"devnet{self._started}"
+        self._started += 1
+        options = tuple([word for path, _ in files for word in ("--app", path)])
         if admin is not None:
             for index in range(count):
                 admin.write_directory(directory / f"node{index}", index)
-        plan = Plan(directory, spec, rules, count, topology="apart")
+        plan = Plan(directory, spec, rules, count, topology="apart", options=options)
         devnet = PooledDevnet(_with_programs(plan, programs) if programs else plan)
         self._loop.run(devnet.start())
         self._all.append(devnet)
@@ -129,9 +169,8 @@ class Session:
     def close(self) -> None:
         """Stop all nodes and remove their files."""
         if self._loop is not None:
-            for devnet in self._all:
-                devnet.kill_all()  # their data is deleted, so a clean shutdown is wasted time
-                self._loop.run(devnet.stop())
+            for devnet in [*self._all]:
+                self._stop(devnet)
             self._loop.close()
         if self._directory is not None:
             with suppress(OSError):
@@ -145,6 +184,19 @@ def _new_administrator(spec: str, rules: ChainSpec, seed: int, links: Links) -> 
     text = packaged_text(spec) if spec in PACKAGED_NETWORKS else find_network(spec, os.curdir).spec_text
     assert text is not None
     return Administrator(rules, text, seed, links)
+
+
+def _check_apps(apps: Sequence[str | os.PathLike[str]], spec: ChainSpec) -> _AppFiles:
+    """Load the applications once, so that a mistake in a file raises the same ConfigError in both worlds."""
+    if isinstance(apps, (str, os.PathLike)):
+        raise ValueError(f"apps must be a list of files: apps=[{os.fspath(apps)!r}]")
+    if not apps:
+        return ()
+    from pychain.daemon.apps.files import load_files
+
+    paths = [os.path.abspath(each) for each in apps]
+    load_files(paths, spec.hrp)
+    return tuple([(path, Path(path).read_bytes()) for path in paths])
 
 
 def _new_directory() -> Path:
@@ -171,7 +223,7 @@ def _with_programs(plan: Plan, programs: Mapping[int, str]) -> Plan:
     make_directory(plan.directory)
     file = plan.directory / "plain.toml"
     write_plain_spec(plan.network, file)
-    return replace(plan, network=str(file), options=(PLAIN,), programs=examined)
+    return replace(plan, network=str(file), options=(*plan.options, PLAIN), programs=examined)
 
 
 def _process_exists(pid: int) -> bool:
@@ -229,6 +281,7 @@ def network(
     spec: str | os.PathLike[str] = "dev",
     seed: int = 0,
     closed: bool = False,
+    apps: Sequence[str | os.PathLike[str]] = (),
 ) -> NetworkContext:
     """Start a network of `count` connected nodes for the duration of a `with` or `async with` block.
 
@@ -242,11 +295,14 @@ def network(
         pairs of node indexes.
     spec: `dev`, or the path of a development network's chain spec.
     seed: seeds a random topology, `Node.misbehave`, and all randomness of a virtual network.
+    apps: the files of the applications that every node runs. `Node.app` returns their clients.
     closed: accept only members. Node 0 is the member `admin`, and node `i` is `node{i}`. See `Network.revoke`.
     """
     chosen = resolve_world(world)
     return NetworkContext(
-        lambda session: session.network(count, world=chosen, topology=topology, spec=spec, seed=seed, closed=closed)
+        lambda session: session.network(
+            count, world=chosen, topology=topology, spec=spec, seed=seed, apps=apps, closed=closed
+        )
     )
 
 

@@ -126,16 +126,20 @@ class VirtualNetwork(Runtime):
         seed: int,
         participants: Mapping[int, Participant] | None = None,
         admin: Administrator | None = None,
+        apps: Sequence[str] = (),
     ) -> VirtualNetwork:
         """Create a simulation of `count` nodes and run it until all `links` are connected.
 
         participants: the strategies of some nodes, by index. These nodes always have a block template, but find a block
             only when `find` is called.
+        apps: the paths of the applications that every node runs.
         admin: the administrator that makes the nodes members of a closed network, or None for an open network.
         """
         rulebook = Rulebook(spec)
         simulation = World(rulebook, seed, LinkModel(latency_ns=LATENCY_NS))
-        config = NodeConfig(rulebook, ping_interval_s=PING_S, mempool=network_limits(spec))
+        config = NodeConfig(
+            rulebook, ping_interval_s=PING_S, runs_apps=bool(apps), mempool=network_limits(spec, runs_apps=bool(apps))
+        )
         driven = participants or {}
         for index in range(count):
             own = config if admin is None else admin.configure(config, index)
@@ -147,6 +151,8 @@ class VirtualNetwork(Runtime):
                 mine_to=node_key(DEV_KEY_COUNT + index).public_key if index in driven else None,
                 participant=driven.get(index),
             )
+        if apps:
+            _install_apps(simulation, apps)
         network = cls(simulation)
         degrees = [sum(index in link for link in links) for index in range(count)]
         simulation.start()
@@ -348,6 +354,15 @@ class VirtualNetwork(Runtime):
 
     def found(self, host: Host, block: object) -> None:
         """Ignore a mined block. The watcher interface requires this method."""
+
+
+def _install_apps(simulation: World, paths: Sequence[str]) -> None:
+    """Make every host load these applications at each start."""
+    from pychain.daemon.apps.files import load_files  # imported late, because most tests run no application
+    from pychain.sim.apps import HostApps
+
+    for host in simulation.hosts.values():
+        host.api.apps = HostApps(partial(load_files, paths, simulation.rulebook.spec.hrp))
 
 
 def _name(index: int) -> str:
