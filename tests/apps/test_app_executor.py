@@ -39,7 +39,7 @@ def test_a_vote_counts_once(ballot: Chain) -> None:
     assert (wrong.status, wrong.reason) == ("refused", "there is no such option")
     assert (again.status, again.reason) == ("refused", "you have no vote in this poll")
     assert ballot.view("result", poll="p") == {"x": 1}
-    assert ballot.storage.receipt(right.txid) == right
+    assert ballot.storage.receipt(right.height, right.position) == right
     assert ballot.storage.receipts(None, 2) == [again, right]
     assert [each.action for each in ballot.storage.receipts((2, 2), 9)] == ["vote", "admit", "open"]
 
@@ -50,7 +50,7 @@ def test_disconnecting_restores_rows_receipts_and_the_digest(ballot: Chain) -> N
     assert ballot.storage.head_at(1) == before[0] != ballot.executor.head
     ballot.executor.disconnect()
     assert (ballot.executor.head, ballot.rows(), ballot.storage.receipts(None, 9)) == before
-    assert ballot.storage.receipt(vote.txid) is ballot.storage.head_at(2) is None
+    assert ballot.storage.receipt(vote.height, vote.position) is ballot.storage.head_at(2) is None
     ballot.executor.disconnect()
     assert (ballot.executor.head, ballot.rows()) == (Chain("ballot").executor.head, [])
 

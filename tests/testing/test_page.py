@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import re
+from contextlib import closing
+from functools import partial
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from pychain.testing import network
+from pychain.testing.session import Session
+from tests.support.applications import FILES
 from tests.testing.runtimes import run_pytest
 
 PAGE = Path(__file__).parents[2] / "docs" / "testing.md"
@@ -16,7 +21,7 @@ BLOCK = re.compile(r'^```python file=(\S+)(?: replaces="([^"]*)")?\n(.*?)^```$',
 
 @pytest.mark.parametrize("world", [pytest.param("real", marks=pytest.mark.wide), "virtual"])
 def test_the_page(world: str, tmp_path: Path) -> None:
-    shop, test, repaired = BLOCK.findall(PAGE.read_text("utf-8"))
+    shop, test, repaired, _ = BLOCK.findall(PAGE.read_text("utf-8"))
     for name, _, text in (shop, test):
         (tmp_path / name).write_text(text)
     failed = run_pytest(tmp_path, "test_shop.py", f"--pychain-world={world}")
@@ -27,6 +32,14 @@ def test_the_page(world: str, tmp_path: Path) -> None:
     (tmp_path / name).write_text(before[: before.index(start)] + text)
     passed = run_pytest(tmp_path, "test_shop.py", f"--pychain-world={world}")
     assert passed.returncode == 0, passed.stdout
+
+
+def test_its_test_of_an_application(monkeypatch: pytest.MonkeyPatch) -> None:
+    names: dict[str, Any] = {}
+    exec(BLOCK.findall(PAGE.read_text("utf-8"))[-1][2], names)
+    monkeypatch.chdir(FILES)
+    with closing(Session()) as session:
+        names["test_a_reorganisation_takes_a_vote_back"](partial(session.network, world="virtual"))
 
 
 def test_its_other_snippets() -> None:
