@@ -57,8 +57,8 @@ class Session:
     def __init__(self) -> None:
         self._loop: LoopThread | None = None
         self._directory: Path | None = None
-        self._rules: dict[str, ChainSpec] = {}
-        """A cache of the chain specs, by name or path."""
+        self._dev_specs: dict[str, tuple[str, ChainSpec]] = {}
+        """The results of `_dev_spec`."""
         self._free: dict[_PoolKey, list[PooledDevnet]] = {}
         self._all: list[PooledDevnet] = []
         self._started = 0
@@ -78,22 +78,16 @@ class Session:
     ) -> Network:
         """Return a network of `count` connected nodes whose chain has only the genesis block.
 
-        spec: `dev`, or the path of a development network's chain spec.
+        spec: the name of a network, or the path of a chain spec. Without `dev = true`, a development copy is run.
         participants: the strategies of simulated nodes, by node index.
         programs: the `pychain` executables of other installations that real nodes run, by node index.
         apps: the files of the applications that every node runs.
         closed: make the nodes members of a closed network.
 
-        Raises ValueError if the world or topology is invalid, or if the spec is not a development network.
+        Raises ValueError if the world or topology is invalid.
         """
-        world, spec = resolve_world(world), os.fspath(spec)
-        if spec not in PACKAGED_NETWORKS and os.path.exists(spec):
-            spec = os.path.abspath(spec)  # a test may change the working directory
-        rules = self._rules.get(spec)
-        if rules is None:
-            rules = self._rules[spec] = load_spec(spec)
-        if not rules.dev:
-            raise ValueError(f"'{rules.name}' is not a development network: set `dev = true` under [node] in its spec")
+        world = resolve_world(world)
+        spec, rules = self._dev_spec(os.fspath(spec))
         links = links_of(topology, count, seed)
         admin = _new_administrator(spec, rules, seed, links) if closed else None
         files = _check_apps(apps, rules)
@@ -116,6 +110,27 @@ class Session:
         return Network(
             RealNetwork(devnet, count, seed, self._loop, partial(self._release, devnet, count, files, free)), admin
         )
+
+    def _dev_spec(self, spec: str) -> tuple[str, ChainSpec]:
+        """Return the name or path of a development network with its rules: `spec` itself, or else a copy of it."""
+        if spec not in PACKAGED_NETWORKS and os.path.exists(spec):
+            spec = os.path.abspath(spec)  # a test may change the working directory
+        if spec not in self._dev_specs:
+            runnable, rules = spec, load_spec(spec)
+            if not rules.dev:
+                from pychain.testing.dev_copy import dev_copy_text
+
+                copy = self._own_directory() / f"spec{len(self._dev_specs)}.toml"
+                copy.write_text(dev_copy_text(rules), "utf-8")
+                runnable, rules = str(copy), load_spec(str(copy))
+            self._dev_specs[spec] = runnable, rules
+        return self._dev_specs[spec]
+
+    def _own_directory(self) -> Path:
+        """Return the session's temporary directory, which is created on first use."""
+        if self._directory is None:
+            self._directory = _new_directory()
+        return self._directory
 
     def _release(self, devnet: PooledDevnet, count: int, files: _AppFiles, free: list[PooledDevnet] | None) -> None:
         """Reset the first `count` nodes of a devnet and return it to the pool `free`.
@@ -152,9 +167,7 @@ class Session:
     ) -> PooledDevnet:
         """Start a devnet of `count` unconnected nodes in the session's temporary directory."""
         assert self._loop is not None
-        if self._directory is None:
-            self._directory = _new_directory()
-        directory = self._directory / f"devnet{self._started}"
+        directory = self._own_directory() / f"devnet{self._started}"
         self._started += 1
         options = tuple([word for path, _ in files for word in ("--app", path)])
         if admin is not None:
@@ -293,7 +306,7 @@ def network(
         variable PYCHAIN_WORLD, then `real`.
     topology: `mesh`, `line`, `ring`, `star`, `apart` (no links), `random:K` (about K links per node), or a list of
         pairs of node indexes.
-    spec: `dev`, or the path of a development network's chain spec.
+    spec: the name of a network, or the path of a chain spec. Without `dev = true`, a development copy is run.
     seed: seeds a random topology, `Node.misbehave`, and all randomness of a virtual network.
     apps: the files of the applications that every node runs. `Node.app` returns their clients.
     closed: accept only members. Node 0 is the member `admin`, and node `i` is `node{i}`. See `Network.revoke`.
