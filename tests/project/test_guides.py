@@ -36,6 +36,8 @@ DOCS = ROOT / "docs"
 RUN_HERE = {
     "CONTRIBUTING.md",
     "README.md",
+    "docs/applications.md",
+    "docs/client.md",
     "docs/explorer.md",
     "docs/extending.md",
     "docs/faults.md",
@@ -50,6 +52,9 @@ RUN_HERE = {
     "docs/testing.md",
     "docs/tutorial.md",
     "docs/wallet.md",
+    "examples/ballot/README.md",
+    "examples/certificates/README.md",
+    "examples/custody/README.md",
     "examples/research/README.md",
 }
 """The pages with shell blocks; each has its test below, unless all are in BY_HAND."""
@@ -190,10 +195,19 @@ BY_HAND = {
     },
 }
 """Page -> why no test runs them -> the commands, all of them."""
+TYPED_ELSEWHERE = {
+    "docs/applications.md",
+    "examples/ballot/README.md",
+    "examples/certificates/README.md",
+    "examples/custody/README.md",
+}
+"""The pages whose `by-hand` blocks test_application_pages.py types."""
 
 
 PYTHON = {
     "README.md": ("project/test_readme.py",),
+    "docs/applications.md": ("project/test_application_pages.py",),
+    "docs/client.md": ("project/test_application_pages.py",),
     "docs/architecture.md": ("node/test_run_loop.py",),
     "docs/consensus.md": ("consensus/test_document.py",),
     "docs/extending.md": ("project/test_guides.py",),
@@ -227,6 +241,7 @@ def test_every_page_with_python_is_run() -> None:
 
 def test_the_commands_that_no_test_runs_are_these() -> None:
     shown = {name: sorted(commands_by_hand(page)) for name, page in pages().items() if commands_by_hand(page)}
+    shown = {name: commands for name, commands in shown.items() if name not in TYPED_ELSEWHERE}
     assert shown == {name: sorted(chain.from_iterable(reasons.values())) for name, reasons in BY_HAND.items()}
 
 

@@ -3,76 +3,17 @@
 from __future__ import annotations
 
 import json
-import os
-import pty
-import re
-import shlex
-import subprocess
-import sys
-import time
-from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
-from tests.support.nat import Place, internet
+from tests.support.machines import PATIENCE_S, STEP, Machine, wait_until
+from tests.support.nat import internet
 from tests.support.output import Shown
 
 PAGE = Path(__file__).parents[2] / "docs" / "private-network.md"
-STEP = re.compile(r"```sh by-hand\n# (\w+)\n(.*?)```\n(?:\n```text\n(.*?)```)?", re.DOTALL)
-"""Matches whose machine a block is for, its commands, and the output that the page shows."""
-PATIENCE_S = 120
-
-
-class Machine:
-    """A user's machine. Its nodes run until `stack` closes."""
-
-    def __init__(self, place: Place, home: Path, stack: ExitStack) -> None:
-        self._inside, self._home, self._stack = place.inside, home, stack
-        inherited = {name: value for name, value in os.environ.items() if not name.startswith(("PYCHAIN_", "XDG_"))}
-        self._environment = inherited | {"HOME": str(home), "PYCHAIN_PASSWORD": "correct horse battery staple"}
-        home.mkdir()
-        # Without a router, commands must find the machine's address from its interfaces.
-        for family in ("-4", "-6"):
-            subprocess.run([*place.inside, "ip", family, "route", "delete", "default"], check=True)
-
-    def _command(self, line: str) -> list[str]:
-        return [*self._inside, sys.executable, "-m", *shlex.split(line)]
-
-    def run(self, line: str, stdin: int = subprocess.DEVNULL) -> str:
-        """Run a command that must succeed, and return its standard error and standard output."""
-        done = subprocess.run(
-            self._command(line), stdin=stdin, env=self._environment, capture_output=True, text=True, check=False
-        )
-        assert done.returncode == 0, f"{line}\n{done.stderr}"
-        return done.stderr + done.stdout
-
-    def paste(self, line: str, text: str) -> str:
-        """Run a command on a terminal, and paste `text` into it."""
-        keyboard, terminal = pty.openpty()
-        for descriptor in (keyboard, terminal):
-            self._stack.callback(os.close, descriptor)
-        os.write(keyboard, text.encode())
-        return self.run(line, terminal).replace(": ", f": {text}", 1)  # A terminal echoes the text after the prompt.
-
-    def start_node(self, line: str) -> None:
-        node = subprocess.Popen(self._command(f"{line} --allow-slow"), env=self._environment, stdin=subprocess.DEVNULL)
-        self._stack.callback(node.wait)
-        self._stack.callback(node.kill)
-        wait_until(lambda: node.poll() is not None or any(self._home.rglob("ready.json")))
-        assert node.poll() is None
-
-    def count_peers(self) -> int:
-        return int(self.run("pychain getconnectioncount --network office"))
-
-
-def wait_until(condition: Callable[[], bool]) -> None:
-    give_up = time.monotonic() + PATIENCE_S
-    while not condition():
-        assert time.monotonic() < give_up
-        time.sleep(0.5)
 
 
 def fetch(url: str) -> str:

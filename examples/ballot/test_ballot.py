@@ -1,0 +1,71 @@
+"""The ballot and its front end. `pytest` uses a real node, and `pytest --pychain-world=virtual` a simulated one."""
+
+from pathlib import Path
+
+import pytest
+from web import create_app
+
+from pychain.client import CallError
+from pychain.wallet import dev_key
+from pychain.wallet.keystore import COSTS, Keystore, OpenWallet
+
+FILE = Path(__file__).with_name("ballot.py")
+
+
+@pytest.fixture
+def node(pychain_network):
+    return pychain_network(1, apps=[FILE])[0]
+
+
+@pytest.fixture
+def ballot(node):
+    """The ballot with a poll, to which the wallets 1 and 2 are admitted."""
+    app, owner = node.app("ballot"), node.wallet("owner")
+    app.send(owner, "open", poll="lunch", options=("soup", "<b>rice</b>"))
+    app.send_many(owner, [("admit", {"poll": "lunch", "voter": node.wallet(voter).address}) for voter in (1, 2)])
+    node.mine()
+    return app
+
+
+def test_each_admitted_voter_votes_once(node, ballot):
+    for voter in (1, 2):
+        ballot.send(node.wallet(voter), "vote", poll="lunch", option="soup")
+    node.mine()
+    ballot.send(node.wallet("owner"), "admit", poll="lunch", voter=node.wallet(1).address)
+    node.mine()
+    for voter in (1, "stranger"):
+        with pytest.raises(CallError, match="you have no vote"):
+            ballot.send(node.wallet(voter), "vote", poll="lunch", option="soup")
+    assert ballot.view("result", poll="lunch") == {"soup": 2}
+
+
+def test_the_rules_hold_without_a_dry_run(node, ballot):
+    stranger = node.wallet("stranger")
+    txid = node.app("ballot", dry_run=False).send(stranger, "admit", poll="lunch", voter=stranger.address)
+    node.mine()
+    assert ballot.receipt(txid).reason == "this is not your poll"
+
+
+def test_a_reorganisation_gives_the_vote_back(node, ballot):
+    txid = ballot.send(node.wallet(1), "vote", poll="lunch", option="soup")
+    node.mine()
+    node.reorg(1, drop=[txid])
+    assert ballot.view("result", poll="lunch") == {}
+
+
+def test_a_voter_votes_in_the_browser(node, ballot, tmp_path, monkeypatch):
+    wallet = OpenWallet().with_imported("main", dev_key(1))
+    Keystore(tmp_path / "wallets").create("anna", "secret", wallet, COSTS["interactive"])
+    monkeypatch.setenv("PYCHAIN_DATADIR", str(tmp_path))
+    browser = create_app(ballot).test_client()
+    form = {"wallet": "anna", "password": "secret", "poll": "lunch", "option": "soup"}
+
+    assert browser.post("/vote", data=form | {"password": ""}).status_code == 403
+    receipt = browser.post("/vote", data=form).location
+    assert "waiting for the next block" in browser.get(receipt).text
+    assert "you have no vote" in browser.post("/vote", data=form).text
+    node.mine()
+    assert "counted in block 2" in browser.get(receipt).text
+    page = browser.get("/").text
+    assert "soup: 1" in page
+    assert "<b>" not in page, "anyone can open a poll, so its texts must be escaped"

@@ -1,0 +1,99 @@
+"""docs/client.md, docs/applications.md and the READMEs of the example applications, typed as a reader would."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from pychain.apps.loader import load_application, read_application
+from tests.support.guide import Guide
+from tests.support.machines import STEP, WORD, Machine, wait_until
+from tests.support.nat import internet
+
+pytestmark = [pytest.mark.wide, pytest.mark.timeout(600)]
+
+ROOT = Path(__file__).parents[2]
+APPLICATIONS = ROOT / "docs" / "applications.md"
+FILE = re.compile(r"^```python file=(\S+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+OUTPUT = re.compile(r"^```sh\n[^`]*```\n\n```text\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+
+
+def type_page(page: Path, directory: Path) -> str:
+    """Type a page in an environment that has `python` and `pytest`, and return what was printed."""
+    guide = Guide(page, directory)
+    guide.install()
+    for name, options in (("python", ""), ("pytest", "-m pytest")):
+        command = directory / ".venv" / "bin" / name
+        command.write_text(f'#!/bin/sh\nexec "{sys.executable}" {options} "$@"\n')
+        command.chmod(0o755)
+    return guide.type()
+
+
+def words_by_line(text: str) -> list[list[str]]:
+    return [words for line in text.splitlines() if (words := WORD.findall(line))]
+
+
+@pytest.mark.parametrize("name", ["client.md", "applications.md"])
+def test_the_page_prints_what_it_shows(name: str, tmp_path: Path) -> None:
+    page = ROOT / "docs" / name
+    text = page.read_text("utf-8")
+    files = dict(FILE.findall(text))
+    assert len(files) == text.count("```python")
+    for file, code in files.items():
+        if "/" not in file:  # `pychain app new` writes the others
+            (tmp_path / file).write_text(code)
+    printed = words_by_line(type_page(page, tmp_path))
+    assert [line for line in words_by_line("".join(OUTPUT.findall(text))) if line not in printed] == []
+    assert {file: (tmp_path / file).read_text() for file in files} == files
+    for file in [file for file, code in files.items() if "pychain.apps" in code]:
+        load_application(read_application(str(tmp_path / file)), "dpyc")
+
+
+@pytest.mark.parametrize(
+    ("name", "printed"), [("ballot", "status  done"), ("certificates", "plagiarism"), ("custody", "seal intact")]
+)
+def test_the_commands_of_an_example_work(name: str, printed: str, tmp_path: Path) -> None:
+    """The installation and the web server are left out. The example's own tests cover its front end."""
+    here = shutil.copytree(ROOT / "examples" / name, tmp_path / name)
+    node, calls = re.findall(r"```sh by-hand\n(.*?)```", (here / "README.md").read_text("utf-8"), re.DOTALL)
+    node, calls = (re.sub(r"(?m)^(pip|flask) .*\n", "", block) for block in (node, calls))
+    start = ". .venv/bin/activate\nexport PYCHAIN_PASSWORD='correct horse battery staple'\n"
+    (tmp_path / "page.md").write_text(f"```sh background\n{start}{node}```\n\n```sh\n{start}{calls}```\n")
+    output = [line for line in type_page(tmp_path / "page.md", here).splitlines() if not line.startswith("+")]
+    assert printed in "\n".join(output)
+
+
+@pytest.mark.needs("ip")
+def test_three_machines_compute_the_same_table(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    text = APPLICATIONS.read_text("utf-8")
+    (tmp_path / "registry.py").write_text(dict(FILE.findall(text))["registry/registry.py"])
+    monkeypatch.chdir(tmp_path)
+    with internet() as lan, ExitStack() as stack:
+        machines = {who: Machine(lan.public(), tmp_path / who, stack) for who in ("Administrator", "Anna", "Ben")}
+        invitations = {}
+
+        def count_digests() -> int:
+            listed = [json.loads(each.run("pychain app list --network office --json")) for each in machines.values()]
+            return len({app["digest"] for (app,) in listed})
+
+        for who, commands, shown in STEP.findall(text):
+            machine, output = machines[who], ""
+            for line in commands.splitlines():
+                if line.startswith("pychain node"):
+                    machine.start_node(line)
+                elif line == "pychain network join":
+                    machine.paste(line, invitations[who.lower()])
+                elif "invite" in line:
+                    invitations[line.split()[3]] = machine.run(line)
+                else:
+                    if "table" in line:
+                        wait_until(lambda: count_digests() == 1)
+                    output += machine.run(f"{line} --block-time 1" if "network create" in line else line)
+            assert set(WORD.findall(shown)) <= set(WORD.findall(output))
+        assert machines["Anna"].run("pychain wallet address --network office").strip() in output
