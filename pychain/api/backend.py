@@ -204,8 +204,11 @@ class Backend(Protocol):
         """Send a request to the node and return its answer. Raises NodeEndedError if the node stops first."""
         ...
 
-    def listen(self, listener: Callable[[Event], None], /) -> None:
-        """Call `listener` synchronously with every event of the node. The listener must return quickly."""
+    def listen(self, listener: Callable[[Any], None], /, *kinds: type[Event]) -> None:
+        """Call `listener` synchronously with the node's events of these kinds, or with all if no kind is given.
+
+        The listener must return quickly.
+        """
         ...
 
     def subscribe(self, *kinds: type[Event]) -> Subscription:

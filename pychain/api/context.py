@@ -25,6 +25,7 @@ from pychain.api.views.stratum import StratumInfo, stratum_info
 
 if TYPE_CHECKING:
     from pychain.api.apps.application import RunningApp
+from pychain.node.events import NewTip
 
 RUN_ID_BYTES = 4
 """The length of the random prefix of event ids, which distinguishes this run of the node from earlier runs."""
@@ -62,7 +63,7 @@ class Context:
         self.faults = ApiFaults(backend)
         self.broadcaster = Broadcaster(backend, Ring(backend.entropy.bytes(RUN_ID_BYTES).hex()))
         backend.listen(self.events.on_event)
-        backend.listen(self.forecast.on_event)
+        backend.listen(self.forecast.on_event, NewTip)
 
     def uptime_ns(self) -> int:
         """Returns the nanoseconds since the node started."""

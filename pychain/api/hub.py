@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from types import TracebackType
+from typing import Any, get_args
 
 from pychain.api.runtime import Signal
 from pychain.node.events import Event
@@ -79,13 +80,17 @@ class EventHub:
     def __init__(self, signal: Callable[[], Signal]) -> None:
         """Create a hub. `signal` is the runtime's factory for signals."""
         self._signal = signal
-        self._listeners: list[Callable[[Event], None]] = []
+        self._listeners: dict[type[Event], list[Callable[[Event], None]]] = {kind: [] for kind in get_args(Event)}
         self._subscriptions: dict[Subscription, None] = {}
         self._closed = False
 
-    def listen(self, listener: Callable[[Event], None]) -> None:
-        """Call `listener` synchronously with every event. The listener must return quickly."""
-        self._listeners.append(listener)
+    def listen(self, listener: Callable[[Any], None], *kinds: type[Event]) -> None:
+        """Call `listener` synchronously with the events of these kinds, or with all if no kind is given.
+
+        The listener must return quickly. There is an event for every transfer, so name only the kinds that it needs.
+        """
+        for kind in kinds or self._listeners:
+            self._listeners[kind].append(listener)
 
     def subscribe(self, *kinds: type[Event]) -> Subscription:
         """Subscribe to future events of the given kinds, or to all events if no kind is given.
@@ -104,8 +109,8 @@ class EventHub:
         self._subscriptions.pop(subscription, None)
 
     def publish(self, event: Event) -> None:
-        """Pass an event to every listener, and then to every subscription."""
-        for listener in self._listeners:
+        """Pass an event to the listeners of its kind, and then to every subscription."""
+        for listener in self._listeners[type(event)]:
             listener(event)
         if self._subscriptions:
             # Iterate over a copy, because a subscription removes itself when its queue is full.

@@ -100,13 +100,13 @@ class EventMeter:
     def on_event(self, event: Event) -> None:
         """Add an event from the hub to the counters."""
         match event:
+            case TransferAccepted():
+                self.accepted += 1
             case NewTip():
                 self.connected += len(event.connected)
                 self.disconnected += len(event.disconnected)
                 if event.disconnected:
                     self.reorganisations.observe(len(event.disconnected))
-            case TransferAccepted():
-                self.accepted += 1
             case TransferDropped(_, reason):
                 self.dropped[reason] = self.dropped.get(reason, 0) + 1
             case BlockRefused(_, code, _):

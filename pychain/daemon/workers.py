@@ -62,8 +62,6 @@ MAX_INLINE_TRANSFERS = 16
 That takes 0.2 ms with AVX-512 IFMA, 0.5 ms without, and twice as long for bad signatures. Using a worker would cost
 more, because two threads must wake up and wait for the GIL.
 """
-ALL_CORES = 0
-"""The `threads` argument that lets the C core use every core. It is used while the event loop waits for the result."""
 MIN_BYTES_WITH_TRANSFER = HEADER_BYTES + 1 + MIN_TRANSACTION_BYTES + TRANSFER_BYTES
 """The size in bytes of the smallest block with a transfer.
 
@@ -131,9 +129,9 @@ class Workers:
         """
         durations = self._meters.transfer_checks
         if len(transfers) <= MAX_INLINE_TRANSFERS:
-            self._deliver_result(*_run_timed(lambda: self._run_transfer_checks(job, transfers, ALL_CORES)), durations)
+            self._deliver_result(*_run_timed(lambda: self._run_transfer_checks(job, transfers)), durations)
         else:
-            self._submit(self._verifiers, lambda: self._run_transfer_checks(job, transfers, threads=1), durations)
+            self._submit(self._verifiers, lambda: self._run_transfer_checks(job, transfers), durations)
 
     def read_blocks(self, effect: ReadBlocks) -> None:
         """Read blocks from disk on a reader thread, and deliver `BlocksRead`."""
@@ -206,9 +204,9 @@ class Workers:
                 keys.append(block.columns.keys)
         return self._prefetcher.submit(self._store.prefetch, keys) if keys else None
 
-    def _run_transfer_checks(self, job: int, transfers: tuple[Transfer, ...], threads: int) -> Input:
+    def _run_transfer_checks(self, job: int, transfers: tuple[Transfer, ...]) -> Input:
         """Check the signatures of transfers, and cache the valid ones. Returns `TransfersVerified`."""
-        valid = check_strict_signatures(self._spec, transfers, threads)
+        valid = check_strict_signatures(self._spec, transfers)
         # When these transfers arrive in a block, their signatures need not be checked again.
         self._signature_cache.add(
             transfer.txid for transfer, is_valid in zip(transfers, valid, strict=True) if is_valid

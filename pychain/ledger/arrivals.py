@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Iterable, Sequence
 
 AT_A_TIME = 50
-"""Transfers taken from one peer's queue before the next peer's."""
+"""Transfers taken from one peer's queue before the next peer's, if several have one."""
 MAX_ARRIVED = 1_000
 """Transfers queued per peer; the excess is dropped, and the peer is asked to announce it again. An honest peer sends
 only what it was asked for, which is less."""
@@ -48,7 +48,7 @@ class Arrivals:
         while self._queues and budget > 0:
             peer = next(iter(self._queues))
             queue = self._queues.pop(peer)
-            count = AT_A_TIME if budget > AT_A_TIME else budget
+            count = min(AT_A_TIME, budget) if self._queues else budget
             if len(queue) <= count:
                 taken = list(queue)
             else:

@@ -16,6 +16,9 @@ from pychain.consensus.accounts import AccountTable, decode_accounts, read_rows
 from pychain.consensus.state import Account, BulkAccountReader, Reward
 from pychain.ledger.store import Batch, IndexRecord, Store
 
+MIN_BULK_READ = 4
+"""Fewer accounts are read one by one, which is cheaper than packing their keys and unpacking their rows."""
+
 
 class AccountLayer:
     """Account changes on top of another account reader, which is never modified."""
@@ -74,6 +77,8 @@ class Overlay:
         return self._store.account(key)
 
     def accounts(self, keys: Sequence[bytes]) -> list[Account]:
+        if len(keys) < MIN_BULK_READ:
+            return [self.account(key) for key in keys]
         return decode_accounts(self.account_rows(b"".join(keys)))
 
     def account_rows(self, keys: bytes) -> bytes:

@@ -81,8 +81,11 @@ class OwnTransfers:
 
     def defer(self, transfer: Transfer) -> None:
         """Record that an unmined transfer is not in the mempool."""
-        if not self.is_deferred(transfer):
-            insort(self.deferred.setdefault(transfer.sender, []), transfer, key=_sequence_of)
+        deferred = self.deferred.setdefault(transfer.sender, [])
+        if not deferred or deferred[-1].sequence < transfer.sequence:  # as for nearly all of a disconnected block
+            deferred.append(transfer)
+        elif not self.is_deferred(transfer):
+            insort(deferred, transfer, key=_sequence_of)
 
     def undefer(self, transfer: Transfer) -> None:
         """Remove a transfer from the deferred ones, if it is among them. It is still tracked as unmined."""

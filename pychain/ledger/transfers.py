@@ -40,7 +40,7 @@ from pychain.ledger.orphans import Waiting
 from pychain.ledger.outbox import Outbox
 from pychain.ledger.outcomes import Arrival, Candidate, Outcomes, Refusal, Submission, TipChange
 from pychain.ledger.returning import Returning
-from pychain.ledger.signature_checks import MAX_CONTENDERS, SignatureChecks
+from pychain.ledger.signature_checks import BATCH, MAX_CONTENDERS, SignatureChecks
 from pychain.ledger.store import Store
 from pychain.ledger.tree import BlockTree
 
@@ -49,8 +49,8 @@ RECENT_REJECTS = 10_000
 
 Up to twice as many are kept, which is under 3 MB.
 """
-ARRIVED_A_TURN = 250
-"""Raw transfers processed in one turn, about 3 ms of Python."""
+ARRIVED_A_TURN = BATCH
+"""Raw transfers processed in one turn: one signature job, and about 2 ms of Python."""
 REBUILT_A_TURN = 1_000
 """Pending transfers processed in one turn after the tip moved, a few ms of Python including their events."""
 REBUILT_WITH_TIP = 100

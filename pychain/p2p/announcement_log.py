@@ -42,10 +42,10 @@ class AnnouncementLog:
 
     def add(self, txids: Sequence[bytes]) -> None:
         """Append txids to the log, and sweep some obsolete entries if there are many. `txids` must not be empty."""
-        for txid in txids:
-            self._numbers.append(self.end)
-            self._latest_number[txid] = self.end
-            self.end += 1
+        numbers = range(self.end, self.end + len(txids))
+        self._numbers.extend(numbers)
+        self._latest_number.update(zip(txids, numbers, strict=True))
+        self.end = numbers.stop
         self._txids += txids
         self.last = txids[-1]
         if len(self._txids) > 2 * len(self._pending) + _SPARE:
@@ -67,11 +67,9 @@ class AnnouncementLog:
         """Returns the txids at the indexes from `first` to before `last` that are in the mempool and have no later
         entry.
         """
-        current = []
-        for index, txid in enumerate(self._txids[first:last], first):
-            if txid in self._pending and self._latest_number.get(txid) == self._numbers[index]:
-                current.append(txid)
-        return current
+        pending, latest = self._pending, self._latest_number
+        entries = zip(self._txids[first:last], self._numbers[first:last], strict=True)
+        return [txid for txid, number in entries if txid in pending and latest.get(txid) == number]
 
     def _sweep(self, count: int) -> None:
         """Remove the obsolete entries among the next `count` entries. Each sweep continues where the last one ended."""

@@ -12,7 +12,9 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from pychain.base.entropy import Random, exponential, jitter_duration
-from pychain.base.time import NS, Now
+from pychain.base.rate import Rate, TokenBucket
+from pychain.base.time import NS, Now, earliest
+from pychain.p2p import limits
 from pychain.p2p.manager import Manager
 from pychain.p2p.peers import Peers
 from pychain.p2p.states import Role
@@ -22,6 +24,9 @@ HEAD_START_NS: Final = 2 * NS
 """The mean time by which the first peer gets a transfer before the others."""
 FIRST_PEER_NS: Final = 600 * NS
 """The mean time until another first peer is chosen. With a new one for each transfer, a spy would soon be chosen."""
+FIRST_PEER_RATE: Final = Rate(tokens=1, period_ns=limits.TRICKLE_OUTBOUND_NS, burst=10)
+"""Announcements to the first peer. An occasional transfer goes out at once. A steady stream is gathered for as long as
+ordinary relay would delay it, because a batch costs both nodes much less than single transfers."""
 
 
 class OwnAnnouncer(Manager):
@@ -39,8 +44,12 @@ class OwnAnnouncer(Manager):
         """The peer that gets our transfers first."""
         self._first_until_ns = 0
         self.held: dict[bytes, None] = {}
-        """The txids that were announced only to the first peer so far."""
+        """The txids that were announced at most to the first peer so far."""
         self._release_ns: int | None = None
+        self._bucket = TokenBucket(FIRST_PEER_RATE, 0)
+        self._gathered: list[bytes] = []
+        """The held txids that have not been announced to the first peer yet."""
+        self._gathered_until_ns: int | None = None
 
     def announce(self, txids: Sequence[bytes], now: Now) -> None:
         """Announce our own transfers from the mempool, even to peers that were known to have them.
@@ -49,12 +58,25 @@ class OwnAnnouncer(Manager):
         """
         self._announcer.forget_holders(txids)
         self.held.update(dict.fromkeys(txids))
-        first = self._first_peer(now) if self._hides_origins else None
-        if first is None or not self._announcer.announce_first(first, txids, now):
+        if not self._hides_origins or self._first_peer(now) is None:
             self._release(now)  # release the held ones too, so that an account's transfers stay in order
-        elif self._release_ns is None:
+            return
+        if self._release_ns is None:
             self._release_ns = now.mono_ns + exponential(self._random, HEAD_START_NS)
             self.wake(self._release_ns)
+        self._gathered += txids
+        if self._gathered_until_ns is None:
+            self._gathered_until_ns = self._bucket.next_token_ns(now.mono_ns)
+            self.wake(self._gathered_until_ns)
+        if now.mono_ns >= self._gathered_until_ns or len(self._gathered) >= limits.MAX_INV:
+            self._announce_first(now)
+
+    def _announce_first(self, now: Now) -> None:
+        """Announce the gathered transfers to the first peer. If it is gone or far behind, release all held ones."""
+        gathered, self._gathered, self._gathered_until_ns = self._gathered, [], None
+        self._bucket.take(1, now.mono_ns)
+        if self._first is None or not self._announcer.announce_first(self._first, gathered, now):
+            self._release(now)
 
     def on_inv(self, peer_id: int, txids: Iterable[bytes], now: Now) -> None:
         """Release the held transfers if a peer other than the first announces one of them, because it is spreading."""
@@ -63,6 +85,10 @@ class OwnAnnouncer(Manager):
 
     def _release(self, now: Now) -> None:
         """Announce all held transfers to all peers, through normal relay."""
+        # The first peer gets later transfers without a delay, so the gathered ones must not fall behind them.
+        if self._gathered and self._first is not None:
+            self._announcer.announce_first(self._first, self._gathered, now)
+        self._gathered, self._gathered_until_ns = [], None
         held, self.held, self._release_ns = self.held, {}, None
         self._announcer.announce(list(held), now)
 
@@ -81,8 +107,10 @@ class OwnAnnouncer(Manager):
         return self._first
 
     def poll(self, now: Now) -> None:
+        if self._gathered_until_ns is not None and now.mono_ns >= self._gathered_until_ns:
+            self._announce_first(now)
         if self._release_ns is not None and now.mono_ns >= self._release_ns:
             self._release(now)
 
     def deadline(self) -> int | None:
-        return self._release_ns
+        return earliest(self._release_ns, self._gathered_until_ns)

@@ -45,6 +45,17 @@ def test_one_peer_that_we_dialled_hears_of_them_first(stage: Stage) -> None:
     assert all(told(peer) == txids for peer in (*inbound, *outbound))
 
 
+def test_a_steady_stream_reaches_the_first_peer_in_batches_and_in_order(stage: Stage) -> None:
+    peer = stage.puppet(inbound=False)
+    txids = []
+    for sequence in range(60):
+        txids.append(submit(stage, sequence))
+        stage.wait(0.01)
+    stage.wait(0.2)
+    assert told(peer) == txids
+    assert len(peer.all("inv")) < 20
+
+
 def test_the_first_peer_stays_the_same_for_minutes(stage: Stage) -> None:
     outbound = [stage.puppet(inbound=False) for _ in range(8)]
     first = []

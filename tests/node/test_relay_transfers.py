@@ -161,7 +161,7 @@ def test_a_burst_is_looked_at_in_turns_and_a_flood_beyond_it_is_dropped(stage: S
     looked = []
     stage.watch(lambda: looked.append(stage.node._parts.ledger.transfers._arrived.count(peer.peer)))
     peer.send(message("txs", raws[:1000]) + message("txs", raws[1000:]))
-    assert looked[0] == 750
+    assert looked[0] == 1000 - 256
     assert looked[-1] == 0
     assert len(looked) < 8
     assert peer.closed is None

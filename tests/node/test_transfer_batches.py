@@ -25,7 +25,7 @@ NETWORK = Network(allocations=tuple((payer.key, 10**9) for payer in (*PAYERS, CA
 ROOT = genesis(NETWORK)
 BATCH = 256
 MOST_UNCHECKED = 4 * BATCH
-AT_A_TURN = 250
+AT_A_TURN = 256
 
 
 def pay(sender: Signer, sequence: int, fee: int = 1000) -> bytes:
@@ -202,7 +202,8 @@ def test_arrivals_are_bounded_for_each_peer_and_come_out_in_turn(puts: list[tupl
         assert 0 < sum(len(raws) for _, raws in taken) <= budget
         for peer, raws in taken:
             assert peer is not None
-            assert len(raws) <= AT_A_TIME
+            others_wait = any(len(got.get(other, [])) < len(kept[other]) for other in kept if other != peer)
+            assert len(raws) <= AT_A_TIME or not others_wait
             got.setdefault(peer, []).extend(raws)
     assert got == {peer: raws for peer, raws in kept.items() if raws}
 

@@ -11,7 +11,7 @@ from pychain.api.runtime import Task
 from pychain.api.services.generate import search_block
 from pychain.base.errors import PychainError
 from pychain.ledger.template import BlockTemplate
-from pychain.node.events import Event, TransferAccepted
+from pychain.node.events import TransferAccepted
 from pychain.node.requests import GetTemplate, SubmitBlock
 
 _log = logging.getLogger(__name__)
@@ -38,7 +38,7 @@ class Automine:
         """The public key that receives the rewards, or None while automatic mining is off."""
         self._failure = ""
         """The last logged reason for a failure to mine."""
-        backend.listen(self._on_event)
+        backend.listen(lambda event: self._transfer_arrived.set(), TransferAccepted)
 
     def set(self, mode: Mode, recipient: bytes) -> None:
         """Switch to the given mode, and pay the rewards to the public key `recipient`."""
@@ -54,10 +54,6 @@ class Automine:
         if self._task is not None:
             self._task.cancel()
             self._task = None
-
-    def _on_event(self, event: Event) -> None:
-        if isinstance(event, TransferAccepted):
-            self._transfer_arrived.set()
 
     async def _run(self, mode: Mode, recipient: bytes) -> None:
         """Mine in the given mode until the task is cancelled."""

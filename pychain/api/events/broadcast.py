@@ -57,6 +57,7 @@ class Broadcaster:
         self.listeners: dict[Listener, None] = {}
         self._backend = backend
         self._queries = backend.queries
+        self._hrp = backend.queries.spec.hrp
         self._wakeup = backend.signal()
         self._task: Task | None = None
         backend.listen(self._on_event)
@@ -84,7 +85,7 @@ class Broadcaster:
 
     def _on_event(self, event: Event) -> None:
         """Add the public form of a node event to the ring, and wake the sending task if there are listeners."""
-        for kind, make in to_api_events(event, self._queries):
+        for kind, make in to_api_events(event, self._queries, self._hrp):
             self.ring.add(kind, make)
         if self.listeners:
             self._wakeup.set()

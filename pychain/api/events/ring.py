@@ -29,15 +29,12 @@ class Chunk(NamedTuple):
     last: int
 
 
-class _BufferedEvent:
+class _BufferedEvent(msgspec.Struct, gc=False):
     """A buffered event. `make` builds its data when it is first sent, and `text` then caches the rendered bytes."""
 
-    __slots__ = ("make", "number", "text")
-
-    def __init__(self, number: int, make: Callable[[], EventView]) -> None:
-        self.number = number
-        self.make: Callable[[], EventView] | None = make
-        self.text = b""
+    number: int
+    make: Callable[[], EventView] | None
+    text: bytes = b""
 
 
 class Ring:

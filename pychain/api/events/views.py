@@ -96,25 +96,27 @@ VIEWS = (TipEvent, ReorgEvent, TxEvent, PeerEvent)
 LazyEvent = tuple[Kind, Callable[[], EventView]]
 
 
-def to_api_events(event: Event, queries: Queries) -> Iterator[LazyEvent]:
+def to_api_events(event: Event, queries: Queries, hrp: str) -> list[LazyEvent]:
     """Convert a node event into the events for listeners, as pairs of a kind and a function that builds the data.
 
-    Internal events yield nothing. The data is built only if somebody listens, so the functions must not depend on
+    Internal events give none. The data is built only if somebody listens, so the functions must not depend on
     anything that the node could forget in the meantime.
     """
     match event:
         case TransferAccepted():
-            yield "tx", partial(_tx, event.transfer, queries.spec.hrp, "accepted", UNSET)
+            return [("tx", partial(_tx, event.transfer, hrp, "accepted", UNSET))]
         case NewTip():
-            if event.disconnected:
-                yield "reorg", partial(reorg_view, event, fork_of(event, queries))
-            yield "tip", partial(_tip, event)
+            tip: LazyEvent = ("tip", partial(_tip, event))
+            return (
+                [("reorg", partial(reorg_view, event, fork_of(event, queries))), tip] if event.disconnected else [tip]
+            )
         case TransferDropped(transfer, reason):
-            yield "tx", partial(_tx, transfer, queries.spec.hrp, "dropped", reason)
+            return [("tx", partial(_tx, transfer, hrp, "dropped", reason))]
         case PeerUp(peer, address, inbound, agent):
-            yield "peer", partial(PeerEvent, id=peer, addr=address, status="up", inbound=inbound, subver=agent)
+            return [("peer", partial(PeerEvent, id=peer, addr=address, status="up", inbound=inbound, subver=agent))]
         case PeerDown(peer, address, reason):
-            yield "peer", partial(PeerEvent, id=peer, addr=address, status="down", reason=reason)
+            return [("peer", partial(PeerEvent, id=peer, addr=address, status="down", reason=reason))]
+    return []
 
 
 def _tip(event: NewTip) -> TipEvent:

@@ -20,7 +20,7 @@ from pychain.chain.block import transactions_at
 from pychain.chain.transaction import Transaction, Transfer
 from pychain.ledger.mempool import Policy
 from pychain.ledger.store import TransactionPlace
-from pychain.node.events import Event, NewTip, TransferAccepted, TransferDropped
+from pychain.node.events import NewTip, TransferAccepted, TransferDropped
 
 MAX_REORGS = 100
 MAX_DROPPED = 5_000
@@ -62,17 +62,19 @@ class Records:
         """The recent reorganisations, oldest first."""
         self.dropped: OrderedDict[bytes, Dropped] = OrderedDict()
         """The recently dropped transfers by txid, oldest first."""
-        backend.listen(self._on_event)
+        backend.listen(self._on_tip, NewTip)
+        backend.listen(self._on_accepted, TransferAccepted)
+        backend.listen(self._on_dropped, TransferDropped)
 
-    def _on_event(self, event: Event) -> None:
-        """Record a reorganisation or a dropped transfer. Forget a dropped transfer if it returns to the mempool."""
-        if isinstance(event, NewTip) and event.disconnected:
+    def _on_tip(self, event: NewTip) -> None:
+        """Record a new tip if it is a reorganisation."""
+        if event.disconnected:
             fork = fork_of(event, self._backend.queries)
             self.reorganisations.append(Reorganisation(self._backend.clock.now().wall_s, event, fork))
-        elif isinstance(event, TransferDropped):
-            self._drop(event.transfer, event.reason)
-        elif isinstance(event, TransferAccepted):
-            self.dropped.pop(event.transfer.txid, None)
+
+    def _on_accepted(self, event: TransferAccepted) -> None:
+        """Forget that a transfer was dropped, because it has returned to the mempool."""
+        self.dropped.pop(event.transfer.txid, None)
 
     def restore(self, reorganisations: Iterable[Reorganisation], dropped: Iterable[Dropped]) -> None:
         """Replace both records with those of a snapshot."""
@@ -87,8 +89,9 @@ class Records:
         own = self._backend.queries.dropped(txid)
         return self.dropped.get(txid) or (None if own is None else Dropped(own.transfer, own.reason, own.time))
 
-    def _drop(self, transfer: Transfer, reason: str) -> None:
+    def _on_dropped(self, event: TransferDropped) -> None:
         """Record a dropped transfer, and evict the oldest record if there are too many."""
+        transfer, reason = event.transfer, event.reason
         dropped = Dropped(transfer, reason, self._backend.clock.now().wall_s)
         if reason == Policy.REPLACED.value:
             dropped.replaced_by = self._pending_txid(transfer.sender, transfer.sequence)

@@ -48,8 +48,9 @@ def load(context: Context, rate: float, seconds: float, wait_s: float, chosen: s
         pychain devnet load
         pychain devnet load --rate 100 --seconds 60 --json
 
-    The transfers go between the nodes' keys. Each key pays through its own node, and may have 64 pending transfers. On
-    `dev` the keys are already funded. On other networks they spend their mining rewards, once those are mature.
+    The transfers go between the nodes' keys. Each key pays through its own node, and may have as many pending transfers
+    as the chain spec's `max_pending_per_account` allows, 64 by default. On `dev` the keys are already funded. On other
+    networks they spend their mining rewards, once those are mature.
     """
 
     async def act(devnet: Devnet) -> Report:
