@@ -91,10 +91,14 @@ class Context:
 
     @cached_property
     def location(self) -> Location:
-        """The network's name and data directory. Unlike `settings`, this loads no chain code, and so is quick."""
+        """The network's name and data directory. Unlike `settings`, this usually loads no chain code, and is quick."""
         from pychain.system.networks import locate
 
-        return locate(self.options.get("network"), self.options.get("datadir"), self.options.get("config"))
+        location = locate(self.options.get("network"), self.options.get("datadir"), self.options.get("config"))
+        if location.has_config:
+            # The whole file is checked, because a misspelt `datadir` would send the command to the wrong node.
+            self.load_settings()
+        return location
 
     @property
     def datadir(self) -> Path:

@@ -42,7 +42,8 @@ def command(context: Context, recipient: str, amount: int) -> None:
     if not has_key:
         context.require_dev(
             f"without a {FAUCET_FILE}, the faucet is",
-            "ask the network's administrator to run it, or someone with coins to use `pychain wallet send`",
+            "give your `pychain wallet address` to the network's administrator, or to anyone who can pay it with "
+            "`pychain wallet send`",
         )
     address = encode_address(context.spec.hrp, parse_recipient(context, recipient))
     if has_key:

@@ -42,6 +42,7 @@ class Location(NamedTuple):
     datadir: the absolute path of the data directory, which need not exist.
     spec_file, spec_text: the chain spec's path and contents, or None for a packaged network.
     is_chosen: False if nothing named a network, a data directory or a configuration file.
+    has_config: whether a configuration file applies. Only its `network` and `datadir` have been checked.
     """
 
     name: str
@@ -49,6 +50,7 @@ class Location(NamedTuple):
     spec_file: Path | None = None
     spec_text: str | None = None
     is_chosen: bool = True
+    has_config: bool = False
 
 
 def locate(
@@ -65,7 +67,8 @@ def locate(
     """
     chosen = _selection_from(environ, network=network, datadir=datadir, config=config)
     if "config" in chosen:
-        return find_network(**_selection_in(Path(chosen.pop("config")), required=True) | chosen)
+        written = _selection_in(Path(chosen.pop("config")), required=True)
+        return find_network(**written | chosen)._replace(has_config=True)
 
     # The file is in the data directory, which itself depends on the network. So look once without the file.
     first = find_network(**chosen) if "network" in chosen else None
@@ -76,7 +79,7 @@ def locate(
         raise ConfigError(
             f"{directory / CONFIG_FILE} sets another data directory, {found.datadir}: use --datadir to select it"
         )
-    return found._replace(is_chosen=bool(selection))
+    return found._replace(is_chosen=bool(selection), has_config=os.path.isfile(directory / CONFIG_FILE))
 
 
 def chosen_datadir(datadir: str | None, config: str | None, environ: Mapping[str, str] = os.environ) -> str | None:
