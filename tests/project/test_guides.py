@@ -276,10 +276,10 @@ TYPED = {
     "docs/private-network.md": ("2 nodes stopped",),
     "docs/simulation.md": ("\nidentical\n",),
     "docs/stamps.md": ("headers from genesis on, no node asked", "the proof is of another file"),
-    "docs/tutorial.md": ("valid-fork", "all 3 nodes agree", "headers from genesis on, no node asked"),
-    "docs/wallet.md": ("invoice 17",),
+    "docs/tutorial.md": (),
+    "docs/wallet.md": (),
 }
-"""The pages that are typed, and what must then be on the screen."""
+"""The pages that are typed, and what they must print in addition to the output that they show."""
 SIMULATED = ("docs/extending.md", "docs/simulation.md")
 """Half a minute of simulations each."""
 

@@ -128,6 +128,7 @@ class Guide:
         command = commands / "pychain"
         command.write_text(f"#!/bin/sh\n{warm.command('-m', 'pychain')}\n")
         command.chmod(0o755)
+        (commands / "python3").symlink_to(sys.executable)
         (commands / "activate").write_text(f"export PATH={shlex.quote(str(commands))}:$PATH\n")
 
     def _start(self, text: str) -> subprocess.Popen[bytes]:
