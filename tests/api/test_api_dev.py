@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from pychain.base.units import COIN
+from pychain.testing import network
 from pychain.wallet.keys import PrivateKey, dev_key
 from tests.api.node import ApiError, ApiNode, address
 from tests.api.web import EventSource
@@ -184,3 +185,13 @@ def test_dropping_a_pending_transaction(node: ApiNode) -> None:
     again = send(node, 0, 2)
     node.generate(1)
     assert node.call("getrawtransaction", again, True)["confirmations"] == 1
+
+
+@pytest.mark.parametrize("delay_ms", range(6))
+def test_a_revert_removes_a_block_that_is_just_arriving(delay_ms: int) -> None:
+    with network(2, world="virtual") as net:
+        snapshot = net.snapshot()
+        net[1].mine()
+        net.sleep(delay_ms / 1000)
+        net.revert(snapshot)
+        assert [node.tip.height for node in net] == [0, 0]

@@ -172,6 +172,8 @@ class Snapshots:
                 raise RevertError("cannot forget the blocks after the snapshot: peers or new blocks keep coming")
             await clock.sleep(pause_s)
             pause_s *= 2
+            # A block that was still being verified or written during the rewind may have become the tip since.
+            await self._rewind_to(snapshot.tip, invalidated)
         for block_hash in invalidated:
             if self._queries.entry(block_hash) is not None:
                 await self._ask(ReconsiderBlock(block_hash))
