@@ -28,14 +28,24 @@ class KeyFormat:
         self._parts = parts
         self._is_text = not any(isinstance(part, IntType) for part in parts)
         self._addresses = [(index, part.is_valid) for index, part in enumerate(parts) if isinstance(part, AddressType)]
+        self._last_key, self._last_encoded = object(), b""
+        """The last key without ints, because code usually writes the row that it has just read.
+
+        A key with ints is not remembered, because `True` would then pass for 1.
+        """
 
     def encode(self, key: Any) -> bytes:
         """Returns the bytes of a key. Raises MismatchError if it does not have the declared type."""
+        if key == self._last_key:
+            return self._last_encoded
         parts = key if self._is_tuple else (key,)
         if not isinstance(parts, tuple) or len(parts) != len(self._parts):
             found = f"a tuple of {len(key)}" if isinstance(key, tuple) else quote(key)
             raise MismatchError(f"must be {self.type.name}, not {found}")
-        return (self._is_text and self._encode_texts(parts)) or self._encode_parts(parts)
+        if self._is_text and (encoded := self._encode_texts(parts)):
+            self._last_key, self._last_encoded = key, encoded
+            return encoded
+        return self._encode_parts(parts)
 
     def _encode_texts(self, parts: tuple[Any, ...]) -> bytes | None:
         """Encodes a key without ints in one step, which halves the cost of a read. Returns None if it is invalid."""

@@ -7,6 +7,7 @@ any error that it does not expect. That is safe, because the node starts it agai
 from __future__ import annotations
 
 import ctypes
+import gc
 import mmap
 import os
 import resource
@@ -129,6 +130,7 @@ class _Child:
         executor = Executor(definition, self._genesis_hash, self._storage, self._on_call)
         self._timer.interrupt = executor.interrupt
         self._worker = Worker(executor, self._on_block)
+        gc.freeze()  # the modules live as long as the child, so collections need not scan them
         return self._worker.opened(replaced)
 
     def _move(self, job: Connect | Rewind) -> Message:

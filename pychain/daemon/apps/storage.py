@@ -51,6 +51,7 @@ class SqliteStorage:
     def __init__(self, database: sqlite3.Connection) -> None:
         self._database = database
         self._execute = database.execute
+        self._lookup = database.cursor()
         self._checksum: int = self._execute("SELECT checksum FROM origin").fetchone()[0]
         self._head = self.head_at(self._execute("SELECT max(height) FROM heads").fetchone()[0] or 0)
         self._is_writing = False
@@ -80,7 +81,7 @@ class SqliteStorage:
 
     def get(self, key: bytes) -> bytes:
         # `sqlite3` binds a bytearray directly, but first searches for an adapter for bytes.
-        found = self._execute("SELECT value FROM rows WHERE key = ?", (bytearray(key),)).fetchone()
+        found = self._lookup.execute("SELECT value FROM rows WHERE key = ?", (bytearray(key),)).fetchone()
         return found[0] if found else b""
 
     def scan(self, low: bytes, high: bytes, reverse: bool) -> Iterator[tuple[bytes, bytes]]:

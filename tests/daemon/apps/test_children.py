@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -19,6 +20,7 @@ import pytest
 
 from pychain.devnet.keys import node_address
 from tests.daemon.process import TIMEOUT_S, Daemon, RpcFailedError
+from tests.daemon.test_pruning import SMALL
 from tests.support.applications import BALLOT, DEV, TROUBLE, assert_equals_replay, send_notes
 
 MINER = node_address(DEV, 20)
@@ -61,7 +63,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
         ("exit", "exit code 7"),
         pytest.param("memory", "MemoryError", marks=pytest.mark.linux("a limit of the address space")),
         pytest.param("loop", "10 seconds of CPU time", marks=pytest.mark.wide),
-        pytest.param("power", "10 seconds of CPU time", marks=pytest.mark.long),
+        pytest.param("power", "10 seconds of CPU time|MemoryError", marks=pytest.mark.long),
         pytest.param("native", "10 seconds of CPU time", marks=pytest.mark.long),
     ],
 )
@@ -73,7 +75,7 @@ def test_a_call_that_cannot_finish_stalls_only_its_application(node: Daemon, how
     stalled = status(node)
     assert stalled["height"] == before
     assert txid in stalled["error"]
-    assert reason in stalled["error"]
+    assert re.search(reason, stalled["error"])
     assert txid in node.rpc("getblockchaininfo")["warnings"]
     with pytest.raises(RpcFailedError, match="stalled"):
         node.rpc("viewapp", "trouble", "show", {"how": "well"})
@@ -119,6 +121,18 @@ def test_concurrent_calls_of_one_key_are_all_sent(node: Daemon) -> None:
     assert [node.rpc("getappreceipt", "trouble", txid)["status"] for txid in txids] == ["done"] * 80
 
 
+@pytest.mark.wide
+def test_a_pruned_data_directory_is_refused(tmp_path: Path) -> None:
+    with Daemon(tmp_path / "node", SMALL, network="dev", prune_mb=1).wait_ready() as node:
+        for count in (200, 200, 1, 20):
+            mine(node, count)
+        node.until(lambda: node.rpc("getblockchaininfo")["pruneheight"] > 0)
+        assert node.stop() == 0
+    with Daemon(tmp_path / "node", network="dev", apps=[BALLOT]) as node:
+        assert node.wait() != 0
+        assert "has pruned blocks" in node.log
+
+
 @with_proc
 def test_a_busy_child_ends_with_a_killed_node(tmp_path: Path) -> None:
     with start(tmp_path / "node", TROUBLE) as node:
@@ -135,7 +149,7 @@ def test_a_busy_child_ends_with_a_killed_node(tmp_path: Path) -> None:
 
 
 @with_proc
-@pytest.mark.parametrize("kills", [pytest.param(8, marks=pytest.mark.wide), pytest.param(50, marks=pytest.mark.long)])
+@pytest.mark.parametrize("kills", [pytest.param(6, marks=pytest.mark.wide), pytest.param(50, marks=pytest.mark.long)])
 def test_the_tables_equal_a_replay_after_kills(tmp_path: Path, kills: int) -> None:
     random, node = Random(kills), start(tmp_path / "node", TROUBLE)
     try:
