@@ -51,13 +51,13 @@ def browser(chromium: Browser) -> Iterator[Browser]:
 def test_one_file_shows_a_whole_run(browser: Browser, page: str) -> None:
     browser.driver.get(page)
     browser.js(SCRUB, 0.5)
-    browser.says("Who is on which tip")
+    browser.says("Nodes by tip")
     assert len(browser.find(".branches li")) == 2
     browser.js(SCRUB, 1)
     browser.says("All nodes agree")
     browser.js(CLICK_TIP)
     browser.says("all after")
-    assert len(browser.find(".way li")) == 5
+    assert len(browser.find(".spread li")) == 5
     browser.one("#close").click()
     browser.says("All nodes agree")
     assert [url for url in browser.requests() if not url.startswith(("data:", "about:"))] == [page]
@@ -90,8 +90,12 @@ def test_a_phone_shows_it_too(browser: Browser, page: str) -> None:
     browser.view(PHONE)
     browser.driver.get(page)
     browser.js(SCRUB, 0.5)
-    browser.says("Who is on which tip")
+    browser.says("Nodes by tip")
     assert browser.overflow == 0
+    box = "return document.querySelector(arguments[0]).getBoundingClientRect().toJSON()"
+    tree, controls = browser.js(box, "#tree"), browser.js(box, "footer")
+    assert tree["bottom"] <= controls["top"], "the controls do not cover the fork tree"
+    assert controls["height"] < 3 * browser.js(box, "#play")["height"]
 
 
 def test_a_live_network_is_followed(browser: Browser) -> None:

@@ -1,17 +1,17 @@
-/** The fork tree of all nodes together: heights from left to right, the newest at the right, and who is on which tip. */
+/** The fork tree of all nodes together: heights from left to right, the newest at the right, with the number of nodes on each tip. */
 
 import { countUntil } from "./model.js";
 import { fit, markOf, trace } from "./marks.js";
 
 const PITCH_PX = 34;
-/** So close that a deep fork is seen from its beginning, but no closer. */
+/** The smallest distance between heights. The tree is compressed down to it to show where a deep fork begins. */
 const LEAST_PITCH_PX = 11;
 const LANE_PX = 44;
 const SIZE_PX = 8.5;
 const TOP_PX = 34;
 const RIGHT_PX = 26;
 const LABEL_PX = 30;
-/** A look this far back finds all blocks of the heights that are shown. */
+/** Searching this many recent blocks finds all blocks at the heights that are shown. */
 const LOOK_BACK = 400;
 
 export class ForkTree {
@@ -51,7 +51,7 @@ export class ForkTree {
     this.#heights(context, top, pitch, width, height, colours);
   }
 
-  /** The height of the oldest fork between two present tips. */
+  /** The height of the oldest fork between two current tips. */
   #lowestFork(state, top) {
     let lowest = top;
     for (const tip of state.on.keys()) {
@@ -62,7 +62,7 @@ export class ForkTree {
     return lowest;
   }
 
-  /** The block at a place of the canvas, or null. */
+  /** The block at a position on the canvas, or null. */
   blockAt(x, y) {
     const distance = (each) => Math.hypot(each.x - x, each.y - y);
     const nearest = this.#shown.reduce((best, each) => (best && distance(best) <= distance(each) ? best : each), null);

@@ -1,4 +1,4 @@
-/** The network as a graph: nodes by the tip that they are on, and messages on their way. */
+/** The network as a graph: nodes coloured by their tip, and messages in transit. */
 
 import { layout } from "./layout.js";
 import { fit, markOf, trace } from "./marks.js";
@@ -9,13 +9,13 @@ const MAX_RADIUS_PX = 26;
 const MIN_RADIUS_PX = 5;
 /** From this radius on, a node's number fits into it. */
 const LABEL_PX = 9;
-/** Nearby clicks count too: fingers are not exact. */
+/** A click this close to a node counts too, because a touch is not exact. */
 const REACH_PX = 10;
 /** With more links, a cross on each cut one would hide the others. */
 const MAX_CROSSES = 150;
 /** How long a node that has found a block is marked, in seconds on the screen. */
 const GLOW_S = 0.7;
-/** Short journeys take this long on the screen, or nobody would see them. */
+/** A message is animated for at least this long, because a faster one would be invisible. */
 const LEAST_S = 0.45;
 
 export class Graph {
@@ -44,8 +44,8 @@ export class Graph {
       this.#drawFinders(context, state, speed, colours);
       this.#drawHops(context, state.time, speed, colours);
     }
-    const told = chosen && countUntil(chosen.told, state.time);
-    const key = [state.changes, this.#placesOf, width, height, colours.text, chosen?.number, told, this.#model.main?.number].join();
+    const hops = chosen && countUntil(chosen.hops, state.time);
+    const key = [state.changes, this.#placesOf, width, height, colours.text, chosen?.number, hops, this.#model.main?.number].join();
     if (key === this.#drawn) return;
     this.#drawn = key;
     this.#drawStill(state, colours, chosen);
@@ -61,7 +61,7 @@ export class Graph {
     this.#drawNodes(context, state, colours, chosen);
   }
 
-  /** The number of the node at a place of the canvas, or null. */
+  /** The number of the node at a position on the canvas, or null. */
   nodeAt(x, y) {
     const distances = this.#places.map((place) => Math.hypot(place.x - x, place.y - y));
     const nearest = distances.indexOf(Math.min(...distances));
@@ -148,11 +148,11 @@ export class Graph {
     }
   }
 
-  /** Who told whom of a block, until now. */
+  /** Draws an arrow for each hop by which a block has spread so far. */
   #drawWay(context, chosen, time, colours) {
     context.setLineDash([]);
     context.strokeStyle = context.fillStyle = colours.branches[markOf(chosen.lane)];
-    for (const { at, source, target } of chosen.told) {
+    for (const { at, source, target } of chosen.hops) {
       if (at > time) break;
       context.lineWidth = 2.5;
       this.#line(context, source, target);
@@ -175,7 +175,7 @@ export class Graph {
 
   #drawNodes(context, state, colours, chosen) {
     const radius = this.#radius;
-    const told = chosen && new Map(chosen.told.map((hop) => [hop.target, hop.at]));
+    const arrivals = chosen && new Map(chosen.hops.map((hop) => [hop.target, hop.at]));
     context.textAlign = "center";
     context.textBaseline = "middle";
     context.font = `600 ${Math.round(radius * 0.85)}px ${colours.font}`;
@@ -185,7 +185,7 @@ export class Graph {
       const colour = tip ? colours.branches[markOf(lane)] : colours.quiet;
       const runs = state.states[number] === "running";
       const behind = !tip || (tip !== state.best && this.#model.isBehind(tip, state.best));
-      const unaware = told && chosen.finder !== number && !(told.get(number) <= state.time);
+      const unaware = arrivals && chosen.finder !== number && !(arrivals.get(number) <= state.time);
       context.globalAlpha = unaware ? 0.35 : 1;
       trace(context, lane, x, y, radius);
       const full = runs && !behind;
@@ -222,7 +222,7 @@ export class Graph {
   }
 }
 
-/** What fits into a node: the number at the end of its name, or how the name begins. */
+/** Returns a label that fits into a node: the number at the end of its name, or else the start of the name. */
 function labelOf(name) {
   return /\d+$/.exec(name)?.[0] ?? name.slice(0, 2);
 }

@@ -1,10 +1,10 @@
-/** Where the nodes of a graph are: springs along its links, and all nodes pushing each other away. */
+/** A force-directed layout, in which links pull their nodes together and all nodes push each other away. */
 
 const ROUNDS = 220;
 /** A graph with this share of all possible links looks best as a circle, and so does a ring. */
 const DENSE = 0.7;
 
-/** Places from 0 to 1 in both directions for `count` nodes; `links` are {one, other}. */
+/** Returns coordinates from 0 to 1 in both directions for `count` nodes; `links` are {one, other}. */
 export function layout(count, links) {
   const places = Array.from({ length: count }, (_, index) => {
     const angle = (2 * Math.PI * index) / count - Math.PI / 2;

@@ -1,4 +1,4 @@
-/** The page: where its data come from, its controls, and the loop that draws. */
+/** The network view's page: its data source, its controls, and the loop that draws. */
 
 import { bytes, count, number, seconds } from "../explorer/js/format.js";
 import { h, patch } from "../explorer/js/dom.js";
@@ -10,12 +10,12 @@ import { Model, countUntil } from "./model.js";
 import { Strip } from "./timeline.js";
 
 const SPEEDS = [0.01, 0.1, 0.5, 1, 2, 5, 10, 30, 60, 300, 1800];
-/** Blocks should come about this often, in seconds on the screen. */
+/** The default speed shows a block about this often, in seconds of playback. */
 const PACE_S = 1.5;
 const POLL_MS = 250;
-/** A live network is shown a little late, so that messages are known before they are to be seen. */
+/** A live network is shown with this delay, so that each message is known before its animation starts. */
 const LATE_S = 0.8;
-/** Names listed of a branch's nodes. */
+/** The maximum number of node names listed for a tip. */
 const NAMES = 14;
 const PLAY = "M8 5l11 7-11 7z";
 const PAUSE = "M8 5v14M16 5v14";
@@ -25,11 +25,11 @@ const model = new Model();
 const graph = new Graph(part("graph"), part("moving"), model);
 const tree = new ForkTree(part("tree"), model);
 const strip = new Strip(part("strip"), model);
-const still = matchMedia("(prefers-color-scheme: dark)");
-/** What is on the screen. time: of the network, in seconds. following: whether it stays at the end of a live one. */
+const darkScheme = matchMedia("(prefers-color-scheme: dark)");
+/** The playback state. `time` is the network's time in seconds, and `following` keeps it at the present of a live network. */
 const shown = { time: 0, speed: 1, playing: false, following: false, chosen: null };
 let colours = null;
-/** What the text beside the pictures says, so that it is written only when it changes. */
+/** Keys of what is displayed, so that each part is redrawn only when it changes. */
 let listed = "";
 let figured = "";
 let drawn = "";
@@ -64,7 +64,7 @@ function jump(time) {
   shown.time = Math.max(0, Math.min(model.now, time));
 }
 
-/** To the moment of the next block, or of the one before. */
+/** Jumps to the time of the next or the previous block. */
 function step(forward) {
   play(false);
   const known = countUntil(model.blocks, shown.time);
@@ -76,15 +76,15 @@ function choose(block) {
   listed = "";
 }
 
-// --- the text beside the pictures
+// --- the text next to the drawings
 
 function showFigures(state) {
   const figures = [
     ["height", state.best ? number(state.best.height) : "0"],
     ["tips", number(state.on.size)],
-    ["stale", number(state.stale)],
+    ["stale blocks", number(state.stale)],
     ["reorgs", number(state.reorganisations)],
-    ["sent", bytes(state.bytes)],
+    ["traffic", bytes(state.bytes)],
   ];
   const key = figures.join();
   if (key === figured) return;
@@ -93,14 +93,14 @@ function showFigures(state) {
 }
 
 function showDetails(state) {
-  const key = [shown.chosen?.number, shown.chosen && countUntil(shown.chosen.told, state.time), ...[...state.on].flatMap(([tip, nodes]) => [tip.number, ...nodes]), colours.text].join();
+  const key = [shown.chosen?.number, shown.chosen && countUntil(shown.chosen.hops, state.time), ...[...state.on].flatMap(([tip, nodes]) => [tip.number, ...nodes]), colours.text].join();
   if (key === listed) return;
   listed = key;
-  patch(part("details"), shown.chosen ? way(shown.chosen, state.time) : branches(state));
+  patch(part("details"), shown.chosen ? spread(shown.chosen, state.time) : branches(state));
   for (const canvas of part("details").querySelectorAll("canvas")) drawMark(canvas);
 }
 
-/** Who is on which tip. */
+/** Returns the list of tips, with the nodes on each. */
 function branches(state) {
   const tips = [...state.on].sort(([one, a], [other, b]) => other.height - one.height || b.length - a.length);
   const rows = tips.map(([tip, nodes]) => {
@@ -109,9 +109,9 @@ function branches(state) {
     return h("li", null,
       h("canvas", { "data-lane": tip.lane, "data-behind": model.isBehind(tip, state.best), "aria-hidden": "true" }),
       h("strong", null, count(nodes.length, "node")),
-      h("span", { class: "names" }, `at ${number(tip.height)} · ${tip.hash.slice(-8)} · ${names}${more}`));
+      h("span", { class: "names" }, `height ${number(tip.height)} · ${tip.hash.slice(-8)} · ${names}${more}`));
   });
-  const agree = state.on.size === 1 ? "All nodes agree" : state.on.size ? "Who is on which tip" : "No blocks yet";
+  const agree = state.on.size === 1 ? "All nodes agree" : state.on.size ? "Nodes by tip" : "No blocks yet";
   return [h("header", null, h("h2", null, agree)), h("ol", { class: "branches" }, rows)];
 }
 
@@ -126,22 +126,22 @@ function drawMark(canvas) {
   if (!("behind" in canvas.dataset)) context.fill();
 }
 
-/** How a block has spread: who told whom, and when. */
-function way(block, time) {
+/** Returns the list of the messages by which a block has spread, with their times. */
+function spread(block, time) {
   const name = (each) => model.nodes[each].name;
-  const told = block.told.slice(0, countUntil(block.told, time));
+  const hops = block.hops.slice(0, countUntil(block.hops, time));
   const after = (hop) => seconds(Math.max(0, hop.at - block.at));
   const others = model.nodes.length - 1;
-  const half = told[Math.ceil(others / 2) - 1];
+  const half = hops[Math.ceil(others / 2) - 1];
   const facts = [
-    block.finder === null ? null : `found by ${name(block.finder)}`,
+    block.finder === null ? null : `mined by ${name(block.finder)}`,
     half && `half of the nodes had it after ${after(half)}`,
-    told.length >= others && others > 0 ? `all after ${after(told.at(-1))}` : `${told.length} of ${others} others have it`,
+    hops.length >= others && others > 0 ? `all after ${after(hops.at(-1))}` : `${hops.length} of ${others} others have it`,
   ];
   return [
     h("header", null, h("h2", null, `Block ${number(block.height)}`), h("button", { class: "close", type: "button", id: "close" }, "Close")),
     h("p", { class: "summary quiet" }, facts.filter(Boolean).join(", ")),
-    h("ol", { class: "way" }, told.map((hop) => h("li", null, `${name(hop.source)} → ${name(hop.target)}`, h("span", { class: "ms quiet" }, after(hop))))),
+    h("ol", { class: "spread" }, hops.map((hop) => h("li", null, `${name(hop.source)} → ${name(hop.target)}`, h("span", { class: "ms quiet" }, after(hop))))),
   ];
 }
 
@@ -170,7 +170,7 @@ function frame(now) {
   requestAnimationFrame(frame);
 }
 
-/** Draw, unless all would look as it does. */
+/** Draws the frame, unless nothing has changed. */
 function draw() {
   const key = [shown.time, shown.speed, shown.chosen?.number, model.count, innerWidth, innerHeight].join();
   if (colours && key === drawn) return;
@@ -188,13 +188,13 @@ function draw() {
   part("clock").textContent = clock(shown.time);
 }
 
-// --- where the data come from
+// --- loading the data
 
 function begin() {
   part("title").textContent = model.title;
   document.title = `${model.title} · pychain`;
   part("live").hidden = !model.live;
-  part("hint").textContent = model.nodes.some((node) => node.url) ? "A node opens its explorer; a block shows its way" : "Click a block to see who told whom";
+  part("hint").textContent = model.nodes.some((node) => node.url) ? "Click a node to open its explorer, or a block to see how it spread" : "Click a block to see how it spread";
   setSpeed(model.live ? 1 : usualSpeed());
   if (model.live) follow(true);
   else play(true);
@@ -204,7 +204,7 @@ async function poll() {
   try {
     const response = await fetch(`recording?after=${model.count}`);
     const first = model.count === 0;
-    model.take(await response.json());
+    model.append(await response.json());
     if (first && model.count) begin();
   } catch {
     part("title").textContent = `${model.title || "network"} (ended)`;
@@ -249,11 +249,11 @@ const repaint = () => {
   colours = null;
 };
 part("theme").addEventListener("click", repaint);
-still.addEventListener("change", repaint);
+darkScheme.addEventListener("change", repaint);
 
 const inside = part("recording");
 if (inside) {
-  model.take(JSON.parse(inside.textContent));
+  model.append(JSON.parse(inside.textContent));
   begin();
 } else {
   part("save").hidden = false;

@@ -1,4 +1,4 @@
-/** Branches are told apart by colour and by shape, so that the view can be read without colours too. */
+/** Branches differ in colour and in shape, so that the view can be read without colours too. */
 
 const NAMES = ["main", "branch-1", "branch-2", "branch-3", "branch-4", "branch-5", "branch-6"];
 /** Corners of each shape, and the angle of the first; 0 is a circle. */
@@ -32,7 +32,7 @@ export function colours() {
   return found;
 }
 
-/** The place of a lane in the lists of colours and shapes. */
+/** The index of a lane in the lists of colours and shapes. */
 export function markOf(lane) {
   return lane < 0 ? NAMES.length - 1 : lane % NAMES.length;
 }
@@ -53,7 +53,7 @@ export function trace(context, lane, x, y, radius) {
   context.closePath();
 }
 
-/** Fit a canvas to its place on the screen; returns its context and its size in CSS pixels. */
+/** Fit a canvas to its size on the screen; returns its context and its size in CSS pixels. */
 export function fit(canvas) {
   const { clientWidth: width, clientHeight: height } = canvas;
   const scale = Math.min(2, devicePixelRatio || 1);

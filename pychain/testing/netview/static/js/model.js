@@ -34,7 +34,7 @@ export class Model {
     this.count = 0;
     /** {number, name, url, tips: [{at, block}], states: [{at, state}]} */
     this.nodes = [];
-    /** {number, hash, height, previousblockhash, finder, at, lane, told: [hop]}, in the order in which they were known. */
+    /** {number, hash, height, previousblockhash, finder, at, lane, hops: [hop]}, in the order in which they were known. */
     this.blocks = [];
     /** {one, other, states: [{at, state}]} by "one-other". */
     this.links = new Map();
@@ -52,8 +52,8 @@ export class Model {
     this.main = null;
   }
 
-  /** Take in an answer of the server, or a whole recording. */
-  take(news) {
+  /** Adds the events of a server response, or a whole recording. */
+  append(news) {
     if (news.whole) this.#clear();
     const known = this.blocks.length;
     this.title = news.title;
@@ -69,7 +69,7 @@ export class Model {
   }
 
   _block(at, hash, height, previousblockhash, finder) {
-    const block = { number: this.blocks.length, at, hash, height, previousblockhash, finder, lane: 0, told: [] };
+    const block = { number: this.blocks.length, at, hash, height, previousblockhash, finder, lane: 0, hops: [] };
     this.blocks.push(block);
     this.byHash.set(hash, block);
   }
@@ -83,7 +83,7 @@ export class Model {
   _hop(at, sent, source, target, block) {
     const hop = { at, sent, source, target, block: block === null ? null : this.blocks[block] };
     this.hops.push(hop);
-    hop.block?.told.push(hop);
+    hop.block?.hops.push(hop);
     this.longest = Math.max(this.longest, at - sent);
   }
 
@@ -104,7 +104,7 @@ export class Model {
   }
 
   /**
-   * Give each block its lane: 0 for the main chain, and one for each branch beside it. The main chain stays the same as
+   * Give each block its lane: 0 for the main chain, and one for each competing branch. The main chain stays the same as
    * long as some node is on it, so that colours do not change each time that two halves overtake each other.
    */
   #draw() {
@@ -158,12 +158,12 @@ export class Model {
       stale: best ? Math.max(0, known - (best.height - lowest + 1)) : 0,
       reorganisations: countUntil(this.reorganisations, time),
       bytes: lastUntil(this.traffic, time)?.total ?? 0,
-      /** The same number means the same picture of the nodes and links. */
+      /** Changes whenever the drawing of the nodes and links changes. */
       changes: countUntil(this.linkChanges, time) + countUntil(this.nodeChanges, time),
     };
   }
 
-  /** Whether a tip is on the way to another, so that its nodes only lack blocks. */
+  /** Whether a tip is an ancestor of another, so that its nodes only lack blocks. */
   isBehind(tip, best) {
     return tip !== best && this.#descends(best, tip);
   }
@@ -178,7 +178,7 @@ export class Model {
     return found;
   }
 
-  /** The messages that are to be seen at a moment, if each is shown for `least` seconds or more. */
+  /** The messages that are visible at a moment, if each is shown for `least` seconds or more. */
   hopsAt(time, least) {
     const shown = [];
     for (let index = countUntil(this.hops, time - least); index < this.hops.length; index += 1) {
