@@ -54,6 +54,7 @@ class Screen(NamedTuple):
 
 DESKTOP = Screen(1280, 900, mobile=False)
 PHONE = Screen(360, 780, mobile=True)
+TABLET = Screen(768, 1024, mobile=True)
 PROJECTOR = Screen(1920, 1080, mobile=False)
 MAX_SHOT_PX = 2_000
 """Of a picture's height."""

@@ -1,5 +1,5 @@
-"""A little network worth looking at: an hour of blocks at a difficulty that moves, transfers with memos, branches of
-every kind, a full mempool, peers, and a miner over Stratum."""
+"""A small network for screenshots. It has a changing difficulty, transfers with memos, a multisig account, calls to an
+application, branches of every kind, pending transfers, peers, and a Stratum miner."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from pychain.testing.chainspec.network import Network
 from pychain.wallet.keys import PrivateKey, dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 from tests.daemon.process import Daemon
+from tests.integration.explorer import multisig
 from tests.support.puppet import hello
 from tests.support.stranger import Stranger
 from tests.support.stratum import Miner
@@ -24,13 +25,21 @@ SPACING_S = 10
 BLOCKS = 240
 POW_LIMIT = 0xFFFF << 224
 """65,536 hashes a block at the least: quick to find, and the difficulty is no number like 10^-10."""
-MEMOS = (b"rent, November", b"thank you \xe2\x9d\xa4", b"", b"\x00\x01\x02", "καλημέρα".encode(), b"<b>not bold</b>")
+MEMOS = (
+    b"rent, November",
+    b"thank you \xe2\x9d\xa4",
+    b"",
+    b"invoice 2041: two crates of apples",
+    "καλημέρα".encode(),
+    b"lunch",
+)
+GUESTBOOK = Path(__file__).with_name("guestbook.py")
 KEYS = tuple(dev_key(number) for number in range(8))
 
 
 ROOM = 3_000
 """Bytes of a block: a handful of transfers fill it."""
-PENDING = 90
+PENDING = 3
 
 
 @dataclass
@@ -68,6 +77,13 @@ class Scene:
         self.sequences[sender] += 1
         txid: str = self.node.rpc("sendrawtransaction", transfer.raw.hex())
         return txid
+
+    def use_guestbook_and_multisig(self) -> None:
+        """Mine some calls, of which one is refused, and a payment from a multisig account."""
+        self.node.rpc("sendrawtransaction", multisig.spend(self.network.genesis_hash, 40 * COIN, 5_000, b"new roof"))
+        for title, text in (("harbour", "Calm water today"), ("market", "Fresh fish"), ("harbour", "Again")):
+            self.node.rpc("dev_callapp", "guestbook", "sign", {"title": title, "text": text, "tags": ["news"]}, 8)
+        self.node.rpc("dev_callapp", "guestbook", "rate", {"dataset": "market", "score": 5}, 9)
 
     def fork(self, depth: int, *, invalid: bool = False) -> None:
         """Blocks that lose against as many of the rival and one more."""
@@ -125,13 +141,15 @@ def scene(directory: Path) -> Iterator[Scene]:
         genesis_bits=0x1F00FFFF,
         genesis_time=began,
         start_time=began,
-        allocations=tuple((key.public_key, 10_000 * COIN) for key in KEYS),
+        allocations=tuple((key, 10_000 * COIN) for key in [*(key.public_key for key in KEYS), multisig.POLICY.account]),
         maturity=3,
     )
     spec = directory / "harbour.toml"
     spec.write_text(network.toml() + "\n[node]\ndev = true\n")
     with ExitStack() as stack:
-        shown = stack.enter_context(Daemon(directory / "shown", network=str(spec), stratum_port=0).wait_ready())
+        shown = stack.enter_context(
+            Daemon(directory / "shown", network=str(spec), stratum_port=0, apps=[str(GUESTBOOK)]).wait_ready()
+        )
         with Daemon(directory / "rival", network=str(spec)).wait_ready() as rival:
             play = Scene(network, shown, rival, dict.fromkeys(range(len(KEYS)), 0), dice)
             _play(play, began, now)
@@ -160,6 +178,8 @@ def _play(play: Scene, began: int, now: int) -> None:
         else:
             play.mine(1, play.dice.choice(KEYS[:3]))
     play.node.rpc("setmocktime", 0)
+    play.use_guestbook_and_multisig()
+    play.mine()
     for _ in range(PENDING):
         play.pay()
 

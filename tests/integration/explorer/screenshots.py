@@ -9,7 +9,9 @@ import sys
 import tempfile
 from pathlib import Path
 
+from pychain.chain.address import encode_address
 from tests.integration.explorer.browser import DESKTOP, PHONE, Browser
+from tests.integration.explorer.multisig import POLICY
 from tests.integration.explorer.scene import KEYS, Scene, scene
 
 SCREENS = {"desktop": DESKTOP, "phone": PHONE}
@@ -22,6 +24,7 @@ def pages(play: Scene) -> dict[str, tuple[str, str]]:
     tip = play.node.rpc("getblockcount")
     fullest = max(range(tip - 30, tip), key=lambda height: play.node.rpc("getblockstats", height)["txs"])
     mined = play.node.rpc("getblock", play.node.rpc("getblockhash", fullest))["tx"][-1]
+    call = play.node.rpc("listappreceipts", "guestbook")["receipts"][0]["txid"]
     return {
         "overview": ("/", "Latest transfers"),
         "blocks": ("/blocks", "Reward"),
@@ -29,6 +32,9 @@ def pages(play: Scene) -> dict[str, tuple[str, str]]:
         "transaction": (f"/tx/{mined}", "Signature"),
         "waiting": (f"/tx/{waiting}", "Signature"),
         "account": (f"/account/{play.address(KEYS[0])}", "History"),
+        "multisig": (f"/account/{encode_address(play.network.hrp, POLICY.account)}", "Multisig policy"),
+        "app": ("/app/guestbook", "Latest receipts"),
+        "call": (f"/tx/{call}", "Arguments"),
         "accounts": ("/accounts", "The richest"),
         "mempool": ("/mempool", "Highest fee rate first"),
         "peers": ("/peers", "This node"),

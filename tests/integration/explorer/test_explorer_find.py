@@ -67,8 +67,8 @@ def test_account_history_in_pages(node: ApiNode, browser: Browser) -> None:
     assert newest == [f"{start + height:,}" for height in range(30, 5, -1)]
     assert set(browser.texts("td .badge")) == {"mined"}
     browser.one(".pager a[rel=next]").click()
-    browser.until(lambda: len(browser.find("tbody tr")) == 6)
-    assert sorted(browser.texts("td .badge")) == ["mined"] * 5 + ["sent"]
+    browser.until(lambda: len(browser.find("tbody tr")) == 7)
+    assert sorted(browser.texts("td .badge")) == ["genesis allocation"] + ["mined"] * 5 + ["sent"]
     assert "\u22123.00000005" in browser.texts("td.amount")
     browser.one(".pager a[rel=prev]").click()
     browser.until(lambda: browser.texts("td[data-label=Block]") == newest)

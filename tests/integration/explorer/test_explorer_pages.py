@@ -129,6 +129,7 @@ def test_a_tap_shows_a_whole_hash(node: ApiNode, browser: Browser) -> None:
     hidden = "const head = arguments[0].querySelector('.head'); return head.scrollWidth > head.clientWidth + 1"
     name = browser.one(".facts div:first-child .long")
     assert browser.js(hidden, name)
+    browser.js("arguments[0].scrollIntoView({block: 'center'})", name)  # away from the tabs at the bottom
     name.click()
     browser.until(lambda: not browser.js(hidden, name))
     (mined,) = node.generate(1)

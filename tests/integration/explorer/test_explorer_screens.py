@@ -8,7 +8,7 @@ from selenium.webdriver.common.keys import Keys
 
 from pychain.wallet.keys import dev_key
 from tests.api.node import ApiNode, address
-from tests.integration.explorer.browser import DESKTOP, PHONE, PROJECTOR, SMALL_PHONE, Browser
+from tests.integration.explorer.browser import DESKTOP, PHONE, PROJECTOR, SMALL_PHONE, TABLET, Browser
 
 LEAST_CONTRAST = 4.5
 """WCAG 2.2, 1.4.3 (AA), for text of ordinary size."""
@@ -52,16 +52,21 @@ def test_page_fits_every_screen_and_names_its_parts(
     browser.view(SMALL_PHONE)
     browser.visit(route)
     browser.says(text)
-    for screen in (SMALL_PHONE, PHONE, DESKTOP, PROJECTOR):
+    for screen in (SMALL_PHONE, PHONE, TABLET, DESKTOP, PROJECTOR):
         browser.view(screen)
-        browser.until(lambda: browser.overflow <= 0)
+        browser.until(lambda: browser.overflow <= 0 and browser.js(CLIPPED_TABLES) == 0)
     assert browser.js(UNNAMED) == []
     assert browser.js("return document.querySelectorAll('h1').length") == 1
 
 
+CLIPPED_TABLES = """
+return [...document.querySelectorAll("table")]
+  .filter((table) => table.offsetWidth > table.parentElement.offsetWidth).length;
+"""
 UNNAMED = """
 return [...document.querySelectorAll("a, button, img, input, svg[role], table")]
   .filter((each) => !(each.getAttribute("aria-label") || each.getAttribute("alt") || each.textContent.trim()))
+  .filter((each) => !each.labels?.length)
   .map((each) => each.outerHTML.slice(0, 200));
 """
 

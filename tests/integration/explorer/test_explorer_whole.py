@@ -61,3 +61,10 @@ def test_a_mining_node_says_so(node: ApiNode, browser: Browser) -> None:
         browser.says("this node mines")
     finally:
         node.call("setmining", None)
+
+
+def test_a_genesis_allocation_is_the_oldest_entry_of_a_history(node: ApiNode, browser: Browser) -> None:
+    node.call("sendrawtransaction", node.transfer(dev_key(7), dev_key(1), 5))
+    browser.open(f"/account/{address(dev_key(7))}")
+    browser.until(lambda: browser.texts("td[data-label=Type]") == ["sent", "genesis allocation"])
+    assert not browser.one("#tabs [data-view=apps]").is_displayed(), "this node runs no application"

@@ -14,13 +14,17 @@ export async function get(path, parameters = {}, signal = undefined) {
   const query = given.length ? `?${new URLSearchParams(given)}` : "";
   const response = await fetch(`api/v1/${path}${query}`, { signal });
   const text = await response.text();
-  if (response.ok) return JSON.parse(text, exact);
+  if (response.ok) return parseJson(text);
   throw new ApiError(response.status, messageOf(text));
 }
 
-/** Parses integers above 2^53 as BigInt, if the browser provides a number's source text. */
+/** Parses JSON. Integers beyond 2^53 become BigInt, if the browser provides a number's source text. */
+export function parseJson(text) {
+  return JSON.parse(text, exact);
+}
+
 function exact(key, value, context) {
-  if (typeof value !== "number" || Number.isSafeInteger(value) || !/^\d+$/.test(context?.source ?? "")) return value;
+  if (typeof value !== "number" || Number.isSafeInteger(value) || !/^-?\d+$/.test(context?.source ?? "")) return value;
   return BigInt(context.source);
 }
 

@@ -100,16 +100,35 @@ export function count(value, noun) {
 }
 
 /**
- * A memo's text if it is UTF-8 and all printable, else null. Control and format characters (including those that
- * change the direction of text) are not printable, except line ends, the soft hyphen, and the joiners of Persian, Hindi
- * and emoji.
+ * Matches characters that are not printable. These are control and format characters, including those that change the
+ * direction of text. Line ends, the soft hyphen, and the joiners of Persian, Hindi and emoji count as printable.
  */
-export function memoText(hex) {
+const UNPRINTABLE = /(?![\r\n\u00ad\u200c\u200d])[\p{C}\p{Zl}\p{Zp}]/gu;
+
+/** Decodes UTF-8 from hex. Throws on invalid bytes if `fatal` is set, and replaces them otherwise. */
+export function utf8Text(hex, { fatal }) {
   const raw = Uint8Array.from(hex.match(/../g) ?? [], (pair) => parseInt(pair, 16));
+  return new TextDecoder("utf-8", { fatal, ignoreBOM: true }).decode(raw);
+}
+
+/** Returns a memo's text if it is UTF-8, printable and not blank. Returns null otherwise. */
+export function memoText(hex) {
   try {
-    const text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(raw);
-    return /^[^\p{C}\p{Zl}\p{Zp}]+$/u.test(text.replaceAll(/[\r\n\u00ad\u200c\u200d]/g, "")) && text.trim() ? text : null;
+    const text = utf8Text(hex, { fatal: true });
+    return text.search(UNPRINTABLE) < 0 && /[^\s\u00ad\u200c\u200d]/.test(text) ? text : null;
   } catch {
     return null;
   }
+}
+
+/** Returns a text with its unprintable characters written as escapes, such as \u{202e}. */
+export function visible(text) {
+  return text.replace(UNPRINTABLE, (character) => `\\u{${character.codePointAt(0).toString(16)}}`);
+}
+
+/** Returns a value as JSON for people, with spaces and with unprintable characters escaped. It accepts BigInt. */
+export function jsonText(value) {
+  if (Array.isArray(value)) return `[${value.map(jsonText).join(", ")}]`;
+  if (value && typeof value === "object") return `{${Object.entries(value).map(([key, each]) => `${jsonText(key)}: ${jsonText(each)}`).join(", ")}}`;
+  return typeof value === "string" ? visible(JSON.stringify(value)) : String(value);
 }

@@ -1,6 +1,7 @@
 /** The frame around the pages: routes, search, theme, and the node's state. */
 
 import { get } from "./api.js";
+import { appNames, forgetCalls } from "./calls.js";
 import { h } from "./dom.js";
 import { number } from "./format.js";
 import { Live } from "./live.js";
@@ -9,6 +10,8 @@ import { empty, listenForClicks, tick } from "./parts.js";
 import { theme } from "./theming.js";
 import { account } from "./views/account.js";
 import { accounts } from "./views/accounts.js";
+import { app } from "./views/app.js";
+import { apps } from "./views/apps.js";
 import { block } from "./views/block.js";
 import { blocks } from "./views/blocks.js";
 import { charts } from "./views/charts.js";
@@ -20,9 +23,9 @@ import { peers } from "./views/peers.js";
 import { search as searching } from "./views/search.js";
 import { transaction } from "./views/transaction.js";
 
-const VIEWS = { account, accounts, block, blocks, charts, forks, mempool, mining, overview, peers, search: searching, tx: transaction };
+const VIEWS = { account, accounts, app, apps, block, blocks, charts, forks, mempool, mining, overview, peers, search: searching, tx: transaction };
 /** The tab to highlight for pages that have no tab of their own. */
-const HOME = { account: "accounts", block: "blocks", tx: "blocks" };
+const HOME = { account: "accounts", app: "apps", block: "blocks", tx: "blocks" };
 /** A shorter interruption, such as a restart, does not show the banner. */
 const AWAY_MS = 1_500;
 
@@ -35,8 +38,9 @@ let hasHeight = false;
 function route() {
   const [path, query = ""] = location.hash.replace(/^#\/?/, "").split("?");
   const [view = "", name = ""] = path.split("/").map(decoded);
-  const open = VIEWS[view || "overview"];
+  const open = Object.hasOwn(VIEWS, view || "overview") && VIEWS[view || "overview"];
   page?.end();
+  forgetCalls();
   hasHeight = false;
   main.replaceChildren();
   scrollTo(0, 0);
@@ -81,6 +85,7 @@ function key(event) {
 }
 
 async function showNode() {
+  forgetCalls({ restarted: true });
   try {
     const status = await get("status");
     const { name } = status.development ?? {};
@@ -90,6 +95,7 @@ async function showNode() {
     chip.hidden = false;
     document.getElementById("version").textContent = `pychain ${status.version} · node ${status.node_id.slice(0, 12)}`;
     showTip(status);
+    document.body.toggleAttribute("data-apps", (await appNames()).length > 0);
   } catch {
     // The stream shows whether the node is up; this is read again at the next resync.
   }
@@ -119,6 +125,7 @@ function showState() {
 
 live.addEventListener("state", showState);
 live.addEventListener("resync", showNode);
+live.addEventListener("reorg", () => forgetCalls());
 live.addEventListener("tip", (event) => hasHeight || showTip(event.detail));
 live.addEventListener("shown", (event) => {
   hasHeight = true;

@@ -1,11 +1,14 @@
 /** Memos in lists and on a transaction's page. Any sender chooses them, so they are only ever inserted as text. */
 
+import { callLine, decodeCall } from "./calls.js";
 import { h } from "./dom.js";
 import { count, memoText } from "./format.js";
 
-/** Returns a transaction's memo on one line, or null if it has none. */
+/** Returns a transaction's memo or decoded call on one line, or null if it has none. */
 export function memoLine(tx) {
   if (!tx.memo) return null;
+  const call = decodeCall(tx);
+  if (call) return callLine(tx, call);
   const text = memoText(tx.memo);
   if (text === null) return h("span", { class: "clipped quiet", title: tx.memo }, `binary memo, ${count(tx.memo.length / 2, "byte")}`);
   return h("span", { class: "clipped", dir: "auto", title: text }, text);

@@ -148,7 +148,7 @@ export function table(label, columns, rows, key) {
     const content = column.cell(row);
     return h("td", { role: "cell", class: content === null ? `${column.kind} none` : column.kind, "data-label": column.title }, content ?? "–");
   };
-  return h(
+  const element = h(
     "table",
     { role: "table", "aria-label": label },
     h("thead", { role: "rowgroup" },
@@ -158,6 +158,7 @@ export function table(label, columns, rows, key) {
       rows.map((row) => h("tr", { role: "row", "data-key": key(row) }, columns.map((column) => cell(column, row)))),
     ),
   );
+  return h("div", { class: "scrolls" }, element);
 }
 
 export const badge = (text, kind) => h("span", { class: `badge ${kind}` }, text);

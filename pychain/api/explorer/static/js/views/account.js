@@ -1,5 +1,6 @@
 /** One account: its balance, and its transactions, newest first. */
 
+import { decodeCall } from "../calls.js";
 import { h } from "../dom.js";
 import { coins, count, number } from "../format.js";
 import { MEMO_COLUMN } from "../memos.js";
@@ -10,8 +11,8 @@ const LIMIT = 25;
 const DIRECTIONS = { in: ["received", "good"], out: ["sent", ""], self: ["to itself", ""], mined: ["mined", "good"] };
 
 const COLUMNS = [
-  { title: "Type", kind: "key", cell: (tx) => badge(...DIRECTIONS[tx.direction]) },
-  { title: "Transaction", kind: "short", cell: (tx) => transactionLink(tx.txid) },
+  { title: "Type", kind: "key", cell: (tx) => (tx.height === 0 ? badge("genesis allocation", "good") : decodeCall(tx) ? badge("call", "") : badge(...DIRECTIONS[tx.direction])) },
+  { title: "Transaction", kind: "short", cell: (tx) => (tx.height === 0 ? null : transactionLink(tx.txid)) },
   { title: "From or to", kind: "short", cell: (tx) => (tx.counterparty && accountLink(tx.counterparty)) },
   MEMO_COLUMN,
   { title: "Amount", kind: "number amount", cell: (tx) => amount(tx) },
@@ -27,7 +28,7 @@ export function account(page) {
     const state = await page.get(`account/${page.name}`);
     let history;
     try {
-      history = await page.get(`account/${page.name}/history`, { before, limit: LIMIT, include_pending: true });
+      history = await page.get(`account/${page.name}/history`, { before, limit: LIMIT, include_pending: true, include_allocation: true });
     } catch (error) {
       history = { error };
     }
@@ -92,5 +93,5 @@ function amount(tx) {
   const spent = tx.direction === "out" || tx.direction === "self";
   const units = spent ? BigInt(tx.fee) + (tx.direction === "out" ? BigInt(tx.amount) : 0n) : BigInt(tx.amount);
   const title = spent && tx.fee ? `fee ${coins(tx.fee)} included` : null;
-  return h("span", { class: spent ? "less" : "more", title }, `${spent && units ? "−" : "+"}${coins(units)}`);
+  return h("span", { class: spent ? "less" : "more", title }, `${units ? (spent ? "−" : "+") : ""}${coins(units)}`);
 }

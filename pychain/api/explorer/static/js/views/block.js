@@ -105,7 +105,7 @@ function transactions(header, content, offset) {
     card(
       "Transactions",
       h("span", { class: "quiet" }, content.tx.length ? shown : "none here"),
-      table("Transactions", COLUMNS, content.tx, (tx) => tx.txid),
+      table("Transactions", COLUMNS, content.tx.map((tx) => ({ ...tx, confirmations: header.confirmations })), (tx) => tx.txid),
     ),
     pager(offset > 0 ? at(Math.max(0, offset - LIMIT)) : null, content.next === null ? null : at(content.next), ["Previous", "Next"]),
   ];

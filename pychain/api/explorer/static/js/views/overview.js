@@ -1,5 +1,6 @@
 /** The first page: a live summary of the node. */
 
+import { decodeCall } from "../calls.js";
 import { controls, developmentTiles } from "../development.js";
 import { h } from "../dom.js";
 import { bytes, coins, count, duration, hashRate, number, percent, quantity } from "../format.js";
@@ -117,9 +118,9 @@ function transactions({ transfers, complete, pruned }) {
       { "data-key": tx.txid },
       h("div", { class: "middle" },
         h("a", { class: "subject", href: `#/tx/${tx.txid}` }, memoLine(tx) ?? long(tx.txid)),
-        h("span", { class: "quiet route" }, accountLink(tx.sender), "→", accountLink(tx.recipient)),
+        h("span", { class: "quiet route" }, accountLink(tx.sender), !decodeCall(tx) && ["→", accountLink(tx.recipient)]),
       ),
-      h("div", { class: "end" }, h("span", { class: "amount" }, coins(tx.amount)), chainStatus(tx)),
+      h("div", { class: "end" }, h("span", { class: "amount" }, decodeCall(tx) ? "call" : coins(tx.amount)), chainStatus(tx)),
     ),
   );
   return card("Latest transfers", all, h("ol", { class: "feed", id: "latest-transfers" }, rows), gap && h("p", { class: "more-rows quiet" }, gap));

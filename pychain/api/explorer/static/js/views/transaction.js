@@ -1,8 +1,9 @@
 /** One transaction: a transfer or a coinbase, in the mempool, in a block, or replaced. */
 
+import { appNames, decodeCall, receiptOutcome, statusBadge } from "../calls.js";
 import { dropping } from "../development.js";
 import { h } from "../dom.js";
-import { bytes, coins, count, date, duration, number, quantity } from "../format.js";
+import { bytes, coins, count, date, duration, jsonText, number, quantity, visible } from "../format.js";
 import { wholeMemo } from "../memos.js";
 import { multisigBadge, policyCard } from "../multisig.js";
 import { accountLink, badge, card, copyButton, facts, heading, heightLink, long, since, sources, sum, transactionLink } from "../parts.js";
@@ -20,13 +21,16 @@ export function transaction(page) {
     const tx = await page.get(`tx/${page.name}`, { include_dropped: true });
     const pending = tx.confirmations === 0 ? await waiting(page, tx.txid) : null;
     const status = pending && (await page.get("status"));
-    const title = tx.type === "coinbase" ? "Coinbase" : "Transfer";
+    const call = decodeCall(tx);
+    const isRunHere = call && (await appNames()).includes(call.app);
+    const receipt = isRunHere && tx.confirmations >= 0 ? await page.get(`apps/${call.app}/receipts/${tx.txid}`).catch((error) => ({ error })) : null;
+    const title = tx.type === "coinbase" ? "Coinbase" : call ? "Call" : "Transfer";
     page.show(
       `${title} ${tx.txid.slice(0, 8)}`,
       heading(title, chainStatus(tx), pending && h("span", { class: "quiet" }, expectation(pending))),
       tx.type === "dropped" && dropped(tx),
       pending && status.development && dropping(tx.txid),
-      payment(tx),
+      call ? callCard(tx, call, isRunHere, receipt) : payment(tx),
       tx.shared && policyCard(tx.shared),
       card("Details", sources(`tx/${tx.txid}`, `transaction-${tx.txid.slice(0, 8)}.bin`), details(tx, pending)),
       bytesOf(tx),
@@ -74,6 +78,23 @@ function payment(tx) {
     h("p", { class: "amount" }, sum(tx.amount), h("span", { class: "unit" }, " coins")),
     h("div", null, h("span", { class: "quiet" }, "from"), tx.type === "coinbase" ? badge("coinbase", "good") : accountLink(tx.sender), tx.shared && multisigBadge(tx.shared)),
     h("div", null, h("span", { class: "quiet" }, "to"), accountLink(tx.recipient)),
+  );
+}
+
+/** Returns the card of a call. `receipt` is null if the node has none, and {error} if it could not be read. */
+function callCard(tx, call, isRunHere, receipt) {
+  const quiet = (text) => h("span", { class: "quiet" }, text);
+  const values = Object.entries(call.arguments ?? {}).map(([name, value]) => h("span", { class: "memo" }, quiet(`${visible(name)} = `), jsonText(value)));
+  const outcome = receipt && !receipt.error && receiptOutcome(receipt);
+  return card(
+    call.action === null ? `Malformed call to ${call.app}` : `${call.app}.${call.action}`,
+    isRunHere ? h("a", { href: `#/app/${call.app}` }, "Application") : quiet("this node does not run this application"),
+    facts([
+      ["Sender", accountLink(tx.sender)],
+      call.action !== null && ["Arguments", values.length ? values : quiet("none")],
+      receipt && ["Status", receipt.error ? quiet(`unknown: ${visible(receipt.error.message)}`) : statusBadge(receipt.status)],
+      outcome && [receipt.reason === null ? "Result" : "Reason", outcome],
+    ]),
   );
 }
 
