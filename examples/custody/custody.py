@@ -27,10 +27,10 @@ class Custody(Application):
         self.record_holder(tx, item, 0, note)
 
     @action
-    def offer(self, tx: Transaction, item: str, to: Address | None) -> None:
-        """Offers an item to its next holder, or withdraws the offer if `to` is null."""
+    def offer(self, tx: Transaction, item: str, to: Address) -> None:
+        """Offers an item to its next holder. An offer to oneself withdraws the previous offer."""
         require(item in self.items and self.items[item].holder == tx.sender, "you do not hold this item")
-        self.items[item] = replace(self.items[item], offered_to=to)
+        self.items[item] = replace(self.items[item], offered_to=None if to == tx.sender else to)
 
     @action
     def accept(self, tx: Transaction, item: str, note: str = "") -> None:

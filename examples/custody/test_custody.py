@@ -41,7 +41,7 @@ def test_a_handover_needs_both_sides(node, custody):
 def test_the_miner_decides_between_a_withdrawal_and_an_acceptance(node, custody):
     """Both calls pass their dry runs, so only the receipt shows which one has won."""
     accepted = custody.send(node.wallet("courier"), "accept", item="sample")
-    withdrawn = custody.send(node.wallet("lab"), "offer", item="sample", to=None)
+    withdrawn = custody.send(node.wallet("lab"), "offer", item="sample", to=node.wallet("lab").address)
     node.mine(txs=[withdrawn, accepted])
     assert [custody.receipt(txid).status for txid in (withdrawn, accepted)] == ["done", "refused"]
 

@@ -18,6 +18,9 @@ ALREADY_MINED = -27
 METHOD_NOT_FOUND = -32601
 INTERNAL_ERROR = -32603
 
+_STOPPING = ("stopping", "the node is stopping", "the node has stopped", "the node stopped before it answered")
+"""The reasons with which a node fails calls while it shuts down. They have no error code of their own."""
+
 
 class ClientError(PychainError):
     """A call to a node failed. This is the base class of all client errors."""
@@ -103,6 +106,6 @@ def is_transient(error: ClientError) -> bool:
     The node may have executed the call nevertheless.
     """
     if isinstance(error, RefusedError):
-        return error.code == INTERNAL_ERROR or error.reason == "stopping"
+        return error.code == INTERNAL_ERROR or error.reason in _STOPPING
     # A plain ClientError is a timeout, or an answer that is not JSON-RPC, such as a proxy's error page.
     return isinstance(error, UnreachableError) or type(error) is ClientError

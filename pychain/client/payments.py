@@ -170,29 +170,36 @@ class Payer:
 
         Returns the refusal of the first transfer that was not accepted, whose payment may be signed again, or None.
         """
-        try:
-            if len(transfers) == 1:
-                txids.append(await self._submit(transfers[0], deadline))
+        before = len(txids)
+        while True:
+            try:
+                await self._submit_all(transfers, txids, deadline)
                 return None
-            raws = [transfer.raw.hex() for transfer in transfers]
-            sent = await self._node.call(
-                "sendnewtransactions", raws, *self._max_fee_rate, result=_Submitted, timeout_s=deadline.attempt_s
-            )
-            txids += sent.txids
-            if sent.error is None:
-                return None
-            transfers = transfers[len(sent.txids) :]
-            raise RefusedError(sent.error.code, sent.error.message)
-        except ClientError as error:
-            if not is_transient(error):
+            except NotConnectedError as error:  # nothing was sent, so nothing is in doubt yet
+                if not await deadline.pause():
+                    raise UnreachableError(str(error), hash_hex(transfers[0].txid)) from None
+            except ClientError as error:
+                if is_transient(error):
+                    break
                 if isinstance(error, RefusedError):
                     return error
                 raise
-        for transfer in transfers:
+        for transfer in transfers[len(txids) - before :]:
             txids.append(await self._resend(transfer, deadline))
             if len(transfers) > 1:
                 deadline.restart()
         return None
+
+    async def _submit_all(self, transfers: list[Transfer], txids: list[str], deadline: Deadline) -> None:
+        """Make one attempt to submit transfers, and append the accepted ones to `txids`. Raises the first refusal."""
+        if len(transfers) == 1:
+            txids.append(await self._submit(transfers[0], deadline))
+            return
+        params = [[transfer.raw.hex() for transfer in transfers], *self._max_fee_rate]
+        sent = await self._node.call("sendnewtransactions", *params, result=_Submitted, timeout_s=deadline.attempt_s)
+        txids += sent.txids
+        if sent.error is not None:
+            raise RefusedError(sent.error.code, sent.error.message)
 
     async def _submit(self, transfer: Transfer, deadline: Deadline) -> str:
         """Make one attempt to submit a transfer, and return its txid."""

@@ -9,9 +9,11 @@ import pickle
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 from pychain.base.errors import ConfigError
@@ -27,6 +29,9 @@ from pychain.client import (
     UnauthorizedError,
     UnreachableError,
 )
+from pychain.client.payments import Order, Payer
+from pychain.client.transport import run_without_loop
+from pychain.client.waiting import BlockingScheduler
 from pychain.testing import Node
 from pychain.wallet import dev_key
 from tests.daemon.process import TIMEOUT_S, Daemon
@@ -298,3 +303,45 @@ def test_a_restarted_node_is_found_again(tmp_path: Path) -> None:
         follower.join(TIMEOUT_S)
         assert [each.txid for each in seen[0].block.transfers] == [txid]
         assert client.endpoint.password != before.password
+
+
+@pytest.mark.wide
+def test_a_payment_that_never_reached_a_stopped_node_may_be_signed_again(tmp_path: Path) -> None:
+    """Another program takes the sequence just when the node is back."""
+    datadir, rivals = tmp_path / "node", []
+    with ExitStack() as first, ExitStack() as second:
+        first.enter_context(Daemon(datadir, network="dev")).wait_ready()
+        client = second.enter_context(BlockingClient.connect(datadir=datadir))
+        address, signer = client.address(KEY), CountingSigner(first.close)
+
+        def restart(seconds: float) -> None:
+            if not rivals:
+                second.enter_context(Daemon(datadir, network="dev")).wait_ready()
+                rivals.append(client.pay(KEY, address, 2))
+
+        payer = Payer(client._client, BlockingScheduler(sleep=restart))
+        txids = run_without_loop(payer.pay(signer, [Order(address, 1, b"")], TIMEOUT_S))
+        assert (signer.count, client.call("getrawmempool")) == (2, rivals + txids)
+
+
+def test_a_node_that_is_shutting_down_has_not_refused_anything(node: Node) -> None:
+    class Stopping:
+        """Fails the first two submissions, although they reach the node."""
+
+        def __init__(self) -> None:
+            self.errors = [
+                RefusedError(-1, "the node has stopped"),
+                RefusedError(-26, "stopping: the node is stopping"),
+            ]
+
+        async def call(self, method: str, *params: Any, result: Any, timeout_s: float | None = None) -> Any:
+            try:
+                return msgspec.convert(node.call(method, *params), result)
+            finally:
+                if method == "sendnewtransaction" and self.errors:
+                    raise self.errors.pop()
+
+    payer = Payer(Stopping(), BlockingScheduler())
+    assert run_without_loop(payer.pay(KEY, [Order(node.wallet(1).address, 1, b"")], TIMEOUT_S)) == node.call(
+        "getrawmempool"
+    )

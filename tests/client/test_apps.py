@@ -1,0 +1,235 @@
+"""`AppClient` in the test kit, and both clients and the `pychain app` commands against a daemon."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pychain.apps import Record
+from pychain.cli.main import run as run_command
+from pychain.client import BlockingClient, CallError, Client, ClientError, RefusedError
+from pychain.client import apps as apps_module
+from pychain.testing import Node, network
+from pychain.wallet import dev_key
+from tests.daemon.process import Daemon
+
+SOURCE = """
+from pychain.apps import Application, Record, Table, Transaction, action, require, view
+
+class Point(Record):
+    x: int
+    y: int
+
+class Log(Application):
+    name = "log"
+    lines: Table[int, str]
+
+    @action
+    def add(self, tx: Transaction, text: str, share: int = 1) -> int:
+        require(text, "the text is empty")
+        number = max((key for key, _ in self.lines.items(reverse=True, limit=1)), default=0) + 1 // share
+        self.lines[number] = text
+        return number
+
+    @view
+    def area(self, corner: Point) -> int:
+        require(corner.x, "x is zero")
+        return corner.x * corner.y
+"""
+
+
+class Point(Record):
+    x: int
+    y: int
+
+
+@pytest.fixture(scope="module")
+def file(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    path = tmp_path_factory.mktemp("app") / "log.py"
+    path.write_text(SOURCE)
+    return path
+
+
+@pytest.fixture
+def node(file: Path) -> Iterator[Node]:
+    with network(1, world="virtual", apps=[file]) as net:
+        yield net[0]
+
+
+def test_a_call_is_pending_and_then_done(node: Node) -> None:
+    app, anna = node.app("log"), node.wallet("anna")
+    txid = app.send(anna, "add", text="first")
+    assert getattr(app.receipt(txid), "status", None) == "pending"
+    with pytest.raises(ClientError, match="still not mined"):
+        app.wait(txid, timeout_s=5)
+    [block] = node.mine()
+    receipt = app.wait(txid)
+    assert (receipt.result, receipt.arguments, receipt.sender) == (1, {"text": "first"}, anna.address)
+    assert (receipt.height, receipt.blockhash, receipt.confirmations) == (1, block, 1)
+    assert app.receipt("00" * 32) is None
+    with pytest.raises(RefusedError, match="other"):
+        node.app("other").receipt(txid)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "status", "reason"),
+    [
+        ({"text": ""}, "refused", "the text is empty"),
+        ({"text": "a", "share": 0}, "failed", "log.py:"),
+        ({"text": 5}, "refused", "bad-call"),
+    ],
+)
+def test_an_unsuccessful_call_raises_in_send_or_in_wait(node: Node, arguments: Any, status: str, reason: str) -> None:
+    with pytest.raises(CallError, match=reason) as tried:
+        node.app("log").send(node.wallet(0), "add", **arguments)
+    assert node.call("getrawmempool") == []
+    txid = node.app("log", dry_run=False).send(node.wallet(0), "add", **arguments)
+    node.mine()
+    with pytest.raises(CallError) as mined:
+        node.app("log").wait(txid)
+    assert (mined.value.status, mined.value.reason) == (tried.value.status, tried.value.reason)
+    assert mined.value.status == status
+
+
+def test_a_call_that_is_too_long_stops_the_whole_list(node: Node) -> None:
+    with pytest.raises(CallError, match="512"):
+        node.app("log").send_many(node.wallet(0), [("add", {"text": "a"}), ("add", {"text": "a" * 512})])
+    assert node.call("getrawmempool") == []
+
+
+def test_a_view_takes_records_and_raises_the_nodes_codes(node: Node) -> None:
+    app = node.app("log")
+    assert app.view("area", corner=Point(2, 3)) == 6
+    for name, corner, code in (("area", Point(0, 1), -26), ("area", 1, -8), ("area", b"", -8), ("volume", 1, -5)):
+        with pytest.raises(RefusedError) as refused:
+            app.view(name, corner=corner)
+        assert refused.value.code == code
+
+
+def test_the_pages_of_a_table_belong_to_one_state(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(apps_module, "PAGE_ROWS", 2)
+    node.app("log").send_many(node.wallet(0), [("add", {"text": text}) for text in "abc"])
+    node.mine()
+    changes = [lambda: node.call("invalidateblock", node.tip.hash)]
+
+    def call(method: str, *params: Any, timeout_s: float) -> Any:
+        page = node.call(method, *params)
+        if changes:
+            changes.pop()()
+        return page
+
+    assert node.app("log").rows("lines") == [(1, "a"), (2, "b"), (3, "c")]
+    assert apps_module.app_over(call, lambda: node.now_s, node.network.sleep, "log").rows("lines") == []
+
+
+def test_send_many_waits_for_room_and_reports_what_was_sent(file: Path) -> None:
+    with network(1, world="virtual", spec="test", apps=[file]) as net:
+        app, calls = net[0].app("log"), [("add", {"text": str(number)}) for number in range(150)]
+        with pytest.raises(RefusedError, match="too-many-pending") as full:
+            app.send_many(net[0].wallet(0), calls, timeout_s=1)
+        assert list(full.value.txids) == net[0].call("getrawmempool")
+        mining = apps_module.app_over(net[0].call, lambda: net[0].now_s, lambda seconds: net[0].mine(), "log")
+        mining.send_many(net[0].wallet(0), calls[64:])
+        net[0].mine()
+        assert [text for _, text in app.rows("lines")] == [str(number) for number in range(150)]
+
+
+# --- a daemon
+
+
+@pytest.fixture(scope="module")
+def datadir(file: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    with Daemon(tmp_path_factory.mktemp("node") / "data", network="dev", apps=[str(file)]).wait_ready() as daemon:
+        yield daemon.datadir
+
+
+def mine(datadir: Path) -> None:
+    with BlockingClient.connect(datadir=datadir) as client:
+        client.call("generatetoaddress", 1, client.address(dev_key(9)))
+
+
+def test_concurrent_lists_keep_their_order_and_survive_a_lost_answer(datadir: Path) -> None:
+    def send(name: str) -> None:
+        with BlockingClient.connect(datadir=datadir) as client:
+            client.app("log").send_many(dev_key(1), [("add", {"text": f"{name} {number}"}) for number in range(250)])
+
+    with ThreadPoolExecutor(3) as pool, BlockingClient.connect(datadir=datadir) as client:
+        list(pool.map(send, "abc"))
+        client.call("dev_misbehave", 0, 0, 0, 0, ["drop", "error"], "sendnewtransactions")
+        send("d")
+        mine(datadir)
+        lines = [text.split() for _, text in client.app("log").rows("lines")]
+    for name in "abcd":
+        assert [int(line[1]) for line in lines if line[0] == name] == list(range(250))
+
+
+def test_the_async_client_has_the_same_methods(datadir: Path) -> None:
+    async def run() -> None:
+        async with Client.connect(datadir=datadir) as client:
+            app = client.app("log")
+            txid = await app.send(dev_key(2), "add", text="async")
+            mine(datadir)
+            assert ((await app.wait(txid)).result, "async") in await app.rows("lines")
+            assert await app.view("area", corner={"x": 2, "y": 2}) == 4
+
+    asyncio.run(run())
+
+
+Command = Callable[..., tuple[int, Any, str]]
+
+
+@pytest.fixture
+def command(datadir: Path, capsys: pytest.CaptureFixture[str]) -> Command:
+    """Runs `pychain app ... --json`, and returns its exit code, its result and its error."""
+
+    def run(*words: str) -> tuple[int, Any, str]:
+        code = run_command(["app", *words, "--datadir", str(datadir), "--json"])
+        output, error = capsys.readouterr()
+        return code, json.loads(output or "null"), error
+
+    return run
+
+
+def test_the_commands_send_and_read(command: Command, datadir: Path) -> None:
+    code, receipt, error = command("call", "log", "add", "text=a=b", "--dev-key", "3", "--wait", "--timeout", "0.05")
+    assert (code, receipt["status"], "--mine" in error) == (1, "pending", True)
+    code, receipt, _ = command("call", "log", "add", "text=", "--dev-key", "3")
+    assert (code, receipt["status"], receipt["txid"]) == (1, "refused", None)
+    code, receipt, _ = command(
+        "call", "log", "add", "text=", "--dev-key", "3", "--force", "--fee", "0.5", "--max-fee=1"
+    )
+    assert (code, receipt["status"], receipt["arguments"]) == (0, "pending", {"text": ""})
+    assert command("call", "log", "add", "text=x", "--dev-key", "3", "--fee", "0.5")[0] == 1
+    mine(datadir)
+    assert command("table", "log", "lines")[1][-1]["value"] == "a=b"
+    assert command("view", "log", "area", 'corner={"x":2,"y":4}')[1]["result"] == 8
+    assert command("view", "log", "area", 'corner={"x":0,"y":4}')[0] == 1
+    assert [(app["name"], app["state"]) for app in command("list")[1]] == [("log", "ready")]
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "table other lines",
+        "table BAD! lines",
+        "table log other",
+        "view log other",
+        "view log area",
+        "view log area corner=5",
+        "view log area corner",
+        "call log other --dev-key 0",
+        "call log add text=a share=true --dev-key 0",
+        "call log add text=a text=b --dev-key 0",
+        "call log add text=a --dev-key 0 --wallet other",
+        f"call log add text={'a' * 512} --dev-key 0",
+    ],
+    ids=lambda words: words[:50],
+)
+def test_wrong_names_and_arguments_are_usage_errors(command: Command, words: str) -> None:
+    assert command(*words.split())[:2] == (2, None)
