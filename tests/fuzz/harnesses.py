@@ -5,7 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-from tests.fuzz import app_decoders, core_examples, libp2p_decoders, peer_decoders, relay_decoders, service_decoders
+from tests.fuzz import (
+    app_decoders,
+    core_examples,
+    libp2p_decoders,
+    membership_decoders,
+    peer_decoders,
+    relay_decoders,
+    service_decoders,
+)
 
 
 class Harness(NamedTuple):
@@ -38,5 +46,7 @@ HARNESSES = {
     "http": Harness(service_decoders.http, service_decoders.http_examples),
     "chain_file": Harness(service_decoders.chain_file, service_decoders.chain_file_examples),
     "app_calls": Harness(app_decoders.calls, app_decoders.call_examples, longest=512),
+    "invitations": Harness(membership_decoders.invitations, membership_decoders.invitation_examples, longest=512),
+    "manifests": Harness(membership_decoders.manifests, membership_decoders.manifest_examples, longest=512),
     "tables": Harness(service_decoders.tables, service_decoders.table_examples),
 }

@@ -1,0 +1,380 @@
+"""`pychain network`, as the administrator and the members use it."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import socket
+import stat
+import subprocess
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from pychain.chain.address import encode_address
+from pychain.chain.spec import packaged_text, parse_spec
+from pychain.cli.main import run
+from pychain.daemon.closed import fetch
+from pychain.daemon.closed.files import write_files
+from pychain.testing.closed import Administrator
+from pychain.wallet.keys import dev_key
+from tests.cli.payer import PASSWORD
+from tests.cli.run import Shell
+from tests.cli.terminal import Terminal
+from tests.daemon.process import TIMEOUT_S, Daemon
+
+TEXT = packaged_text("dev").replace('name = "dev"', 'name = "office"')
+SPEC = parse_spec(TEXT)
+ADDRESS = encode_address(SPEC.hrp, dev_key(0).public_key)
+UPGRADE = "\n[upgrades]\nmax_block_bytes = {{ height = {}, value = 2000000 }}\n"
+LOCAL = ("--listen", "127.0.0.1", "--p2p-port", "0", "--api-port", "0")
+
+
+@pytest.fixture
+def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Shell:
+    """A shell in a directory that has the spec `office.toml`."""
+    monkeypatch.chdir(tmp_path)
+    Path("office.toml").write_text(TEXT)
+    return Shell(capsys)
+
+
+@pytest.fixture(scope="module")
+def admin(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
+    """The administrator's node of a network that the tests of this file share."""
+    spec = tmp_path_factory.mktemp("office") / "office.toml"
+    spec.write_text(TEXT)
+    assert run(["network", "close", "--network", str(spec), "--datadir", str(spec.parent / "admin")]) == 0
+    with Daemon(spec.parent / "admin").wait_ready() as daemon:
+        yield daemon
+
+
+def invite(shell: Shell, datadir: Path | str, name: str, host: str = "127.0.0.1") -> str:
+    return shell.ok("network", "invite", name, "--datadir", str(datadir), "--host", host).out.strip()
+
+
+def files(directory: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() if path.is_file() else b"" for path in directory.rglob("*")}
+
+
+def refused(shell: Shell, code: int, *words: str) -> str:
+    """Run `pychain network ...`, which must fail with one line and change no file of this test."""
+    before = files(Path.cwd())
+    line = shell.fails(code, "network", *words)
+    assert files(Path.cwd()) == before
+    return line
+
+
+# --- without a node
+
+
+def test_create_and_show(shell: Shell, home: Path) -> None:
+    made = shell.ok("network", "create", "lab", "--port", "23456", "--json").json
+    datadir = Path(made["datadir"])
+    assert datadir.is_relative_to(home)
+    assert made == shell.ok("network", "show", "--network", "lab", "--json").json
+    assert {**made, "address": None} == {
+        "network": "lab",
+        "genesis": parse_spec((datadir / "spec.toml").read_text()).genesis_hash[::-1].hex(),
+        "datadir": str(datadir),
+        "spec": str(datadir / "spec.toml"),
+        "closed": True,
+        "member": "admin",
+        "network_key": bytes.fromhex(made["network_key"])[:32].hex(),
+        "serial": int(made["serial"]),
+        "revoked": [],
+        "invited": [],
+        "address": None,
+    }
+    assert made["address"] is None or made["address"].endswith(":23456")
+    for name in ("network.key", "faucet.key", "member.key"):
+        assert stat.S_IMODE((datadir / name).stat().st_mode) == 0o600
+    refused(shell, 1, "create", "lab")
+    refused(shell, 1, "close", "--network", "lab")
+    refused(shell, 2, "show", "--network", "nowhere")
+    line = shell.fails(2, "node", "--network", "lab", "--datadir", "other", *LOCAL)
+    assert "join" in line
+    assert not Path("other").exists()
+
+
+def test_an_open_network_has_no_members(shell: Shell) -> None:
+    made = shell.ok("network", "create", "lab", "--open", "--datadir", "lab", "--json").json
+    assert [made[name] for name in ("closed", "member", "network_key", "serial")] == [False, None, None, None]
+    assert shell.ok("network", "show", "--network", "test", "--json").json["spec"] is None
+    for words in (("invite", "anna"), ("revoke", "anna"), ("publish", "office.toml")):
+        assert "no network key" in refused(shell, 1, *words, "--datadir", "lab")
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "create main",
+        "create Lab",
+        "create lab --block-time 601",
+        "create lab --network other",
+        "close",
+        "close --network dev",
+        "invite",
+        "invite anna admin",
+        "invite _anna",
+        "invite anna --host 0.0.0.0",
+        "invite anna --host 127.0.0.1:0",
+        "revoke admin",
+        "publish missing.toml",
+        "join",
+        "join nonsense",
+        "join --invitation-file missing",
+        "join --invitation-file office.toml",
+    ],
+)
+def test_invalid_arguments(shell: Shell, words: str) -> None:
+    refused(shell, 2, *words.split())
+
+
+def test_invite_repeats_its_codes_and_revoke_needs_a_node(shell: Shell) -> None:
+    shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
+    words = ("network", "invite", "zoe", "anna", "--datadir", "a", "--host", "[::1]:7")
+    lines = shell.ok(*words).out.splitlines()
+    assert [line.partition("/")[0] for line in lines] == ["pychain:zoe@[::1]:7", "pychain:anna@[::1]:7"]
+    assert shell.ok(*words, "--json").json == {
+        "invitations": [{"member": "zoe", "invitation": lines[0]}, {"member": "anna", "invitation": lines[1]}]
+    }
+    assert shell.ok("network", "show", "--datadir", "a", "--json").json["invited"] == ["anna", "zoe"]
+    assert "ben" in refused(shell, 1, "revoke", "anna", "ben", "--datadir", "a")
+    refused(shell, 3, "revoke", "anna", "--datadir", "a")
+    refused(shell, 3, "publish", "office.toml", "--datadir", "a")
+
+
+def test_no_error_shows_an_invitation(shell: Shell) -> None:
+    shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
+    text = invite(shell, "a", "anna", "127.0.0.1:9")
+    code = text.partition("/")[2]
+    for secret in (text, code, text.upper()):
+        for words in (
+            [secret],
+            ["network", secret],
+            ["network", "show", secret],
+            ["network", "create", secret],
+            ["network", "invite", secret],
+            ["network", "publish", secret],
+            ["network", "join", secret[:-1]],
+            ["network", "join", secret, secret],
+            ["network", "join", f"--invitation={secret}"],
+            ["network", "join", "--invitation-file", secret],
+            ["network", "join", "--host", secret],
+            ["network", "show", "--config", secret],
+            ["node", "--network", secret],
+            ["node", "--connect", secret],
+        ):
+            for extra in ([], ["--json"]):
+                result = shell(*words, *extra)
+                assert result.code in (1, 2)
+                # The first 102 characters are the genesis hash and the public key.
+                assert code[103:115] not in (result.out + result.err).lower(), words
+
+
+@pytest.mark.parametrize(
+    "flags",
+    [
+        "--plain",
+        "--relay-server",
+        "--bootstrap 127.0.0.1:9",
+        "--relay 127.0.0.1:9",
+        "--api-host 0.0.0.0",
+        "--network test",
+    ],
+)
+def test_settings_that_would_open_a_closed_node(shell: Shell, flags: str) -> None:
+    Path("office.toml").write_text(TEXT.replace("[node]", "[node]\nplain = true"))
+    shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
+    assert "closed network" in shell.fails(2, "node", "--datadir", "a", *LOCAL, *flags.split())
+
+
+@pytest.mark.parametrize("name", ["member.key", "manifest.json", "network.key"])
+@pytest.mark.parametrize("damage", ["missing", "empty", "changed", "foreign"])
+def test_a_damaged_file_gets_one_line_and_a_new_key_repairs_it(shell: Shell, name: str, damage: str) -> None:
+    for datadir in ("a", "other"):
+        shell.ok("network", "close", "--network", "./office.toml", "--datadir", datadir)
+    path = Path("a", name)
+    document = json.loads(path.read_text())
+    field = next(each for each in ("secret", "body", "invitation_key") if each in document)
+    value = document[field]
+    if damage == "missing":
+        path.unlink()
+    elif damage == "foreign":
+        shutil.copy(Path("other", name), path)
+    else:
+        changed = json.dumps(document | {field: value[:4] + "AB"[value[4] == "A"] + value[5:]})
+        path.write_text("" if damage == "empty" else changed)
+    line = refused(shell, 1, "invite", "anna", "--datadir", "a", "--host", "127.0.0.1:9")
+    assert value[6:16] not in line
+    if name != "network.key":
+        line = shell.fails(1, "node", "--datadir", "a", *LOCAL)
+        assert "network join" in line
+        assert "close --new-key" in line
+    shell.ok("network", "close", "--new-key", "--datadir", "a")
+    invite(shell, "a", "anna", "127.0.0.1:9")
+
+
+def test_a_failed_write_changes_no_file(tmp_path: Path) -> None:
+    (tmp_path / "first").write_bytes(b"old")
+    (tmp_path / "last.part").mkdir()
+    with pytest.raises(OSError, match="last"):
+        write_files(tmp_path, {"first": b"new", "last": b"new"})
+    assert (tmp_path / "first").read_bytes() == b"old"
+
+
+def test_join_gives_up_when_no_node_answers(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fetch, "JOIN_TIMEOUT_S", 0.05)
+    shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        refused(shell, 3, "join", invite(shell, "a", "anna", f"127.0.0.1:{silent.getsockname()[1]}"))
+
+
+# --- with the administrator's node
+
+
+def test_join_and_revoke(shell: Shell, admin: Daemon, home: Path) -> None:
+    text, here = invite(shell, admin.datadir, "anna"), ("--datadir", str(admin.datadir))
+    assert text.startswith(f"pychain:anna@{admin.p2p}/")
+    Path("anna.txt").write_text(f"{text[:70]}\r\n{text[70:].upper()}\n", "utf-8-sig")
+    joined = shell.ok("network", "join", "--invitation-file", "anna.txt", "--json").json
+    assert (joined["member"], joined["invited"]) == ("anna", [])
+    assert Path(joined["datadir"]).is_relative_to(home)
+    assert Path(joined["spec"]).read_text() == TEXT
+    refused(shell, 1, "invite", "ben", "--network", "office")
+    with Daemon(Path(joined["datadir"]), network="office").wait_ready() as anna:
+        admin.until(lambda: "anna" in shell.ok("peers", "list", *here).out)
+        assert "a node runs" in shell.fails(1, "network", "join", text)
+        assert "a node runs" in shell.fails(1, "network", "close", "--new-key", "--network", "office")
+        shell.ok("network", "join", invite(shell, admin.datadir, "ben"), "--host", anna.p2p, "--datadir", "ben")
+        assert "anna" in shell.ok("network", "revoke", "anna", *here, "--json").json["revoked"]
+        anna.until(lambda: "revoked" in anna.rpc("getnetworkinfo")["warnings"])
+
+        # Anna's node has not seen the newest manifest, and must not replace it.
+        ben = invite(shell, admin.datadir, "ben")
+        serial = shell.ok("network", "join", ben, "--datadir", "ben", "--json").json["serial"]
+        assert serial > joined["serial"]
+        assert (
+            shell.ok("network", "join", ben, "--host", anna.p2p, "--datadir", "ben", "--json").json["serial"] == serial
+        )
+    assert "revoked" in refused(shell, 1, "join", text, "--datadir", "again")
+    assert "revoked" in refused(shell, 1, "invite", "carl", "anna", *here)
+    assert text[-100:] not in admin.log + anna.log
+
+
+def test_join_refuses_a_directory_that_does_not_fit(shell: Shell, admin: Daemon) -> None:
+    text = invite(shell, admin.datadir, "dora")
+    shell.ok("network", "create", "lab", "--open", "--datadir", "lab")
+    assert "genesis" in refused(shell, 1, "join", text, "--datadir", "lab", "--replace")
+    assert "lab" in refused(shell, 1, "join", text, "--network", "lab")
+    Path("copy").mkdir()
+    shutil.copy(admin.datadir / "network.key", "copy")
+    assert "secret key" in refused(shell, 1, "join", text, "--datadir", "copy", "--replace")
+
+    shell.ok("network", "close", "--network", "./office.toml", "--datadir", "old")
+    assert "not_member" in refused(shell, 1, "join", invite(shell, "old", "dora", admin.p2p), "--datadir", "new")
+    assert "--replace" in refused(shell, 1, "join", text, "--datadir", "old")
+    assert shell.ok("network", "join", text, "--datadir", "old", "--replace", "--json").json["member"] == "dora"
+    assert not Path("old/network.key").exists()
+
+    Path("old/manifest.json").write_text("damaged")
+    shell.ok("network", "join", text, "--datadir", "old")
+    shell.ok("network", "show", "--datadir", "old")
+
+
+@pytest.mark.wide
+def test_join_reads_a_wrapped_invitation_from_the_terminal(shell: Shell, admin: Daemon) -> None:
+    text = invite(shell, admin.datadir, "eve")
+    with Terminal("network", "join") as terminal:
+        terminal.wait_for("invitation")
+        for start in range(0, len(text), 100):
+            terminal.type(text[start : start + 100])
+        terminal.wait_for("Joined the network 'office' as 'eve'")
+        assert terminal.wait() == 0
+
+
+@pytest.mark.wide
+def test_join_refuses_a_packaged_name_and_an_open_node(shell: Shell, tmp_path: Path) -> None:
+    Administrator(SPEC, packaged_text("dev"), seed=1).write_directory(tmp_path / "a", 0)
+    with Daemon(tmp_path / "a").wait_ready() as closed, Daemon(tmp_path / "o", network="dev").wait_ready() as other:
+        text = invite(shell, "a", "anna", closed.p2p)
+        assert "packaged" in shell.fails(1, "network", "join", text, "--datadir", "b")
+        assert "not a member" in shell.fails(1, "network", "join", text, "--datadir", "b", "--host", other.p2p)
+    assert not Path("b").exists()
+
+
+@pytest.mark.wide
+def test_a_published_spec_is_used_from_the_next_start(shell: Shell, tmp_path: Path) -> None:
+    shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
+
+    def publish(text: str) -> tuple[str, ...]:
+        Path("new.toml").write_text(text)
+        return ("network", "publish", "new.toml", "--datadir", "a")
+
+    with Daemon(tmp_path / "a").wait_ready() as node:
+        node.rpc("generatetoaddress", 3, ADDRESS)
+        shell.fails(1, *publish(TEXT.replace('"office"', '"other"')))
+        shell.fails(1, *publish(packaged_text("test").replace('name = "test"', 'name = "office"')))
+        shell.fails(1, *publish(TEXT + UPGRADE.format(3)))
+        shell.fails(2, *publish(TEXT + '\n[upgrades]\nretarget = { height = 9, rule = "unknown" }\n'))
+        shell.ok(*publish(TEXT + UPGRADE.format(4)))
+        assert "restart" in node.rpc("getblockchaininfo")["warnings"]
+        assert Path("a/spec.toml").read_text() == TEXT
+        shell.ok("network", "join", invite(shell, "a", "anna"), "--datadir", "b")
+        assert Path("b/spec.toml").read_text() == TEXT + UPGRADE.format(4)
+
+    with Daemon(tmp_path / "a", network="./office.toml").wait_ready() as node:
+        assert Path("a/spec.toml").read_text() == TEXT + UPGRADE.format(4)
+        shell.ok("network", "join", invite(shell, "a", "anna"), "--datadir", "b")
+        (warning,) = node.rpc("getblockchaininfo")["warnings"].split("; ")
+        assert "office.toml differs" in warning
+        node.rpc("generatetoaddress", 2, ADDRESS)
+        shell.fails(1, *publish(TEXT + UPGRADE.format(100)))
+        assert node.stop() == 0
+
+    # The store remembers that it is closed, also after a block under upgraded rules.
+    for name in ("member.key", "manifest.json", "network.key"):
+        Path("a", name).unlink()
+    with Daemon(tmp_path / "a") as node:
+        assert node.wait() == 1
+        assert "close --new-key" in node.log
+
+
+@pytest.mark.long
+@pytest.mark.skipif("RELEASED_PYCHAIN" not in os.environ, reason="RELEASED_PYCHAIN does not name pychain 0.3")
+def test_a_chain_of_the_last_release_is_closed(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
+    old = [os.environ["RELEASED_PYCHAIN"], "--network", "./office.toml", "--datadir"]
+
+    def call_old(*words: str) -> str:
+        return subprocess.run([*old, "a", *words], capture_output=True, text=True, check=True, timeout=TIMEOUT_S).stdout
+
+    with subprocess.Popen([*old, "a", "node", *LOCAL, "--stop-on-eof"], stdin=subprocess.PIPE) as process:
+        while not Path("a/ready.json").exists():
+            assert process.poll() is None
+            time.sleep(0.05)
+        call_old("wallet", "create")
+        address = json.loads(call_old("wallet", "address", "--json"))["address"]
+        call_old("faucet", address, "7")
+        call_old("mine", "20")
+        questions = [("rpc", "getblockhash", "0"), ("rpc", "getbestblockhash"), ("wallet", "balance", "--json")]
+        before = [call_old(*words) for words in questions]
+        assert "a node runs" in shell.fails(1, "network", "close", "--network", "./office.toml", "--datadir", "a")
+    shutil.copytree("a", "b")
+
+    shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
+    with Daemon(tmp_path / "a", network="./office.toml").wait_ready() as admin:
+        shell.ok("network", "join", invite(shell, "a", "anna"), "--datadir", "b")
+        with Daemon(tmp_path / "b", connect_only=True).wait_ready():
+            for datadir in ("a", "b"):
+                after = [shell.ok(*words, "--datadir", datadir).out for words in questions]
+                assert after[:2] == before[:2]
+                assert json.loads(after[2]).items() >= json.loads(before[2]).items()
+        assert admin.rpc("verifychain") is True
+        assert admin.stop() == 0
+    again = subprocess.run([*old, "a", "node", *LOCAL], capture_output=True, text=True, check=False, timeout=TIMEOUT_S)
+    assert again.returncode == 1
+    assert "newer pychain" in again.stderr

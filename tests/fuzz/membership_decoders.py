@@ -1,0 +1,66 @@
+"""Harnesses for closed networks: invitations, the value `member` of hello, and manifests.
+
+A fuzzer cannot guess a checksum or a signature, so each input is also tried with correct ones.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+import msgspec
+
+from pychain.libp2p.keys import peer_id
+from pychain.p2p.membership.certificates import NetworkId, verify_member
+from pychain.p2p.membership.invitation import InvitationError, decode_invitation, encode_invitation, is_incomplete
+from pychain.p2p.membership.manifest import ManifestError, verify_manifest
+from pychain.p2p.messages import Hello, Manifest
+from tests.support.membership import Card, manifest, public, sign
+
+SEED = b"n" * 32
+GENESIS = bytes(range(32))
+NETWORK = NetworkId(GENESIS, public(SEED))
+ANNA = Card.issue(SEED, GENESIS, "anna")
+IDENTITY_KEY = public(b"k" * 32)
+
+
+def invitations(data: bytes) -> None:
+    """Only Anna's credentials may come out, and they must survive being written again."""
+    text = data.decode(errors="surrogateescape")
+    payload = data.ljust(144)
+    with_checksum = Card("anna", payload[:32], payload[32:64], payload[64:80], payload[80:144])
+    for candidate in (text, ANNA.invitation(text), with_checksum.invitation("192.0.2.1:1")):
+        is_cut_short = is_incomplete(candidate)
+        with suppress(InvitationError):
+            found = decode_invitation(candidate)
+            assert not is_cut_short
+            assert Card.read(encode_invitation(found)) == ANNA
+            assert decode_invitation(encode_invitation(found)) == found
+
+
+def invitation_examples() -> Iterator[bytes]:
+    for address in ("192.0.2.1:20000", "[2001:db8::1]:1", "node.example:80"):
+        yield address.encode()
+        yield ANNA.invitation(address).encode()
+    yield b"".join(ANNA[1:])
+
+
+def manifests(data: bytes) -> None:
+    """A signed body is read as a plain decoder reads it, an unsigned one is refused, and only Anna is a member."""
+    with suppress(ManifestError):
+        verify_manifest(NETWORK, Manifest(data[64:], data[:64]))
+        raise AssertionError("a manifest without a signature was accepted")
+    with suppress(ManifestError):
+        found = verify_manifest(NETWORK, Manifest(data, sign(SEED, b"pychain/manifest/v1" + GENESIS + data)))
+        elements = msgspec.msgpack.decode(data, type=list[msgspec.Raw])
+        serial, spec, revoked = map(msgspec.msgpack.decode, elements[:3])
+        assert (found.serial, found.spec_text, found.revoked, found.message.body) == (serial, spec, {*revoked}, data)
+    hello = Hello(1, "", GENESIS, 0, 0, bytes(32), 0, 0, 0, {"member": msgspec.Raw(data)})
+    member = verify_member(NETWORK, hello, peer_id(IDENTITY_KEY))
+    assert member is None or [member.name, member.member_key, member.certificate] == ANNA.member(IDENTITY_KEY)[:3]
+
+
+def manifest_examples() -> Iterator[bytes]:
+    yield manifest(SEED, GENESIS, 1, "")[0]
+    yield manifest(SEED, GENESIS, 1_800_000_000, 'name = "office"', ["anna", "ben"], {"later": [b"x"]})[0]
+    yield msgspec.msgpack.encode(ANNA.member(IDENTITY_KEY, 7))

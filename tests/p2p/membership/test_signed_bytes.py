@@ -1,0 +1,100 @@
+"""Certificates, invitations and manifests, compared with a second implementation of docs/wire.md."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+from pychain.p2p.limits import MAX_MANIFEST_BODY
+from pychain.p2p.membership.certificates import NetworkKey
+from pychain.p2p.membership.invitation import Invitation, InvitationError, decode_invitation, encode_invitation
+from pychain.p2p.membership.manifest import ManifestError, sign_manifest, verify_manifest
+from pychain.p2p.messages import Manifest
+from pychain.p2p.netaddress import NetAddress
+from tests.support.membership import Card, flip, manifest
+
+GENESIS = bytes(range(32))
+KEY = NetworkKey(b"n" * 32, b"i" * 32)
+ANNA = KEY.certify(GENESIS, "anna")
+CARD = Card.issue(KEY.seed, GENESIS, "anna", ANNA.secret)
+TEXT = CARD.invitation("192.0.2.1:20000")
+
+
+@pytest.mark.parametrize("address", ["192.0.2.1:20000", "[2001:db8::1]:1", "node.example:65535"])
+def test_an_invitation_has_the_documented_text(address: str) -> None:
+    invitation = Invitation(ANNA, NetAddress.parse(address))
+    assert encode_invitation(invitation) == CARD.invitation(address)
+    assert decode_invitation(CARD.invitation(address)) == invitation
+
+
+def test_the_proof_has_the_documented_bytes() -> None:
+    assert bytes(ANNA.hello_value(b"k" * 32, 7)["member"]) == msgspec.msgpack.encode(CARD.member(b"k" * 32, 7))
+
+
+def test_each_name_has_its_own_secret_and_no_repr_shows_it() -> None:
+    assert KEY.certify(GENESIS, "anna") == ANNA
+    assert KEY.certify(GENESIS, "ben").secret != ANNA.secret
+    assert NetworkKey(KEY.seed, b"j" * 32).certify(GENESIS, "anna").secret != ANNA.secret
+    assert repr(ANNA.secret) not in repr(decode_invitation(TEXT))
+    assert "nnnn" not in repr(KEY)
+
+
+def test_case_and_white_space_are_ignored() -> None:
+    wrapped = "\r\n \t".join(TEXT.upper()[start : start + 7] for start in range(0, len(TEXT), 7))
+    assert decode_invitation(f"\ufeff\u00a0{wrapped}\u200b\n") == decode_invitation(TEXT)
+
+
+def test_one_wrong_character_in_the_name_or_code_is_refused() -> None:
+    for position in [*range(TEXT.index("anna"), TEXT.index("@")), *range(TEXT.index("/") + 1, len(TEXT))]:
+        for other in {"a", "7", "1", "=", "é", "", "aa"} - {TEXT[position]}:
+            with pytest.raises(InvitationError) as refused:
+                decode_invitation(TEXT[:position] + other + TEXT[position + 1 :])
+            assert TEXT[-100:-88] not in str(refused.value)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "",
+        TEXT.partition("/")[2],
+        f"{TEXT}\n{TEXT}",
+        TEXT + " " * 5000,
+        CARD.invitation("192.0.2.1"),
+        CARD.invitation("0.0.0.0:1"),
+        CARD._replace(name="ben").invitation("192.0.2.1:1"),
+        CARD._replace(secret=bytes(16)).invitation("192.0.2.1:1"),
+        Card.issue(KEY.seed, GENESIS, "-anna").invitation("192.0.2.1:1"),
+    ],
+    ids=["empty", "code", "two", "long", "no port", "no host", "other name", "other secret", "invalid name"],
+)
+def test_other_invalid_invitations(text: str) -> None:
+    with pytest.raises(InvitationError):
+        decode_invitation(text)
+
+
+def test_a_manifest_has_the_documented_bytes() -> None:
+    signed = sign_manifest(KEY, GENESIS, 100, "spec", {"zoe", "ben"})
+    assert signed.message == Manifest(*manifest(KEY.seed, GENESIS, 100, "spec", ["ben", "zoe"]))
+
+
+def test_the_next_manifest_is_newer_and_keeps_further_elements() -> None:
+    previous = verify_manifest(ANNA.network, Manifest(*manifest(KEY.seed, GENESIS, 100, "spec", [], {"app": b"x"})))
+    for wall_s, serial in ((5, 101), (100, 101), (200, 200)):
+        following = sign_manifest(KEY, GENESIS, wall_s, "new", (), previous)
+        assert msgspec.msgpack.decode(following.message.body) == [serial, "new", [], {"app": b"x"}]
+
+
+def test_a_manifest_with_one_changed_bit_is_refused() -> None:
+    body, signature = manifest(KEY.seed, GENESIS, 100, "spec", ["ben"])
+    changed = [Manifest(flip(body, bit), signature) for bit in range(8 * len(body))]
+    changed += [Manifest(body, flip(signature, bit)) for bit in range(8 * len(signature))]
+    for message in changed:
+        with pytest.raises(ManifestError):
+            verify_manifest(ANNA.network, message)
+
+
+def test_the_size_limit_of_a_manifest() -> None:
+    overhead = len(manifest(KEY.seed, GENESIS, 1, "x" * 70_000)[0]) - 70_000
+    assert len(sign_manifest(KEY, GENESIS, 1, "x" * (MAX_MANIFEST_BODY - overhead)).message.body) == MAX_MANIFEST_BODY
+    with pytest.raises(ManifestError, match=str(MAX_MANIFEST_BODY)):
+        sign_manifest(KEY, GENESIS, 1, "x" * (MAX_MANIFEST_BODY - overhead + 1))

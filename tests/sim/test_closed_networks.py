@@ -1,0 +1,145 @@
+"""Closed networks in simulations: revocations under faults, and members that meet again after a night apart."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from random import Random
+
+import pytest
+
+from pychain.chain.spec import packaged_spec, packaged_text
+from pychain.consensus.rulebook import Rulebook
+from pychain.devnet.keys import node_address
+from pychain.node.config import NodeConfig
+from pychain.node.events import PeerDown
+from pychain.node.requests import AddPeer
+from pychain.p2p.endpoint import Endpoint
+from pychain.p2p.messages import MessageType
+from pychain.sim.host import Host
+from pychain.sim.world import World
+from pychain.testing import network
+from pychain.testing.closed import Administrator, member_name
+
+SPEC = packaged_spec("dev")
+HOUR_S = 3600
+
+
+def peers_of(host: Host) -> set[str]:
+    queries = host.node.queries
+    return {name for peer in queries.peers() if (name := queries.member_of(peer.peer_id))}
+
+
+def reached_from(start: str, links: dict[str, set[str]]) -> set[str]:
+    """The names that are connected to `start`, over links between the keys of `links`."""
+    reached = {start}
+    while further := {other for name in reached for other in links[name] if other in links} - reached:
+        reached |= further
+    return reached
+
+
+@pytest.mark.parametrize("seed", [0, *[pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 100)]])
+def test_a_revocation_reaches_every_connected_member_under_crashes_and_partitions(seed: int) -> None:
+    random = Random(seed)
+    with network(20, world="virtual", topology="random:6", seed=seed, closed=True) as net:
+        world = net.simulation
+        assert world is not None
+        hosts = {member_name(index): host for index, host in enumerate(world.hosts.values())}
+        admin, revoked = net._admin, set[str]()
+        assert admin is not None
+        for victim in random.sample(range(1, 20), 3):
+            down = random.sample(range(1, 20), 3)
+            apart = random.sample(range(1, 20), random.randrange(8))
+            for index in down:
+                net[index].kill()
+            net.partition(*[group for group in (apart, sorted(set(range(20)) - set(apart))) if group])
+            for _ in range(3):
+                random.choice(net.awake).mine(1)
+                net.sleep(random.uniform(0, 20))
+
+            revoked.add(member_name(victim))
+            away = revoked | {member_name(index) for index in down + apart}
+            connected = reached_from("admin", {name: peers_of(hosts[name]) for name in hosts.keys() - away})
+            admin.revoke(net[0], victim)
+            net.sleep(5)
+            for name in connected:
+                assert hosts[name].node.queries.manifest_serial == admin.manifest.serial
+                assert not peers_of(hosts[name]) & revoked
+
+            net.heal()
+            for index in down:
+                net[index].restart()
+            net.sleep(60)
+
+        # The revoked nodes may have been a member's only links, and the kit's nodes dial no others.
+        members = [node for node in net if member_name(node.index) not in revoked]
+        for node in members[1:]:
+            if not peers_of(hosts[member_name(node.index)]) - revoked:
+                hosts[member_name(node.index)].ask(AddPeer(Endpoint(hosts["admin"].address)))
+        net[0].mine(10)
+        net.wait_converged(120)
+        assert {node.call("getnetworkinfo")["manifest_serial"] for node in members} == {admin.manifest.serial}
+        assert not any(peers_of(hosts[member_name(node.index)]) & revoked for node in members)
+
+
+def office(count: int) -> tuple[World, list[Host]]:
+    """Members that have all joined at the administrator's node, and worked for ten minutes until that was stopped."""
+    rulebook = Rulebook(SPEC)
+    world, admin = World(rulebook, seed=1), Administrator(SPEC, packaged_text("dev"), seed=1)
+    for index in range(count + 1):
+        config = admin.configure(NodeConfig(rulebook), index)
+        world.add(member_name(index), ["admin"] if index else [], discover=True, config=config)
+    world.start()
+    world.run_for(600)
+    world.hosts["admin"].crash()
+    return world, [*world.hosts.values()][1:]
+
+
+def is_one_network(members: list[Host]) -> bool:
+    return len(reached_from(members[0].name, {host.name: peers_of(host) for host in members})) == len(members)
+
+
+@pytest.mark.parametrize(
+    ("count", "hours", "household"),
+    [(4, 5, 1), pytest.param(30, 16, 1, marks=pytest.mark.long), pytest.param(30, 5, 2, marks=pytest.mark.long)],
+)
+def test_members_find_each_other_after_a_night_apart(count: int, hours: int, household: int) -> None:
+    """`household`: how many members spend the night together, and so never lack a peer."""
+    world, members = office(count)
+    world.network.partition([[host.name for host in members[at : at + household]] for at in range(0, count, household)])
+    world.run_for(hours * HOUR_S)
+    for host in members[::2]:
+        host.crash()
+        host.start()
+    world.run_for(60)
+    assert max(len(peers_of(host)) for host in members) < household
+    world.heal()
+    world.run_for(60)
+    assert is_one_network(members)
+
+
+def test_one_new_address_is_enough_when_all_have_changed() -> None:
+    world, members = office(4)
+    for host in members:
+        world.move(host)
+    world.run_for(300)
+    assert not any(map(peers_of, members))
+    for host in members[1:]:
+        host.ask(AddPeer(Endpoint(members[0].address)))
+    world.run_for(300)
+    members[0].crash()
+    world.run_for(120)
+    assert is_one_network(members[1:])
+
+
+def test_a_dialled_stranger_receives_one_hello_and_nothing_else() -> None:
+    rulebook = Rulebook(SPEC)
+    world, admin = World(rulebook, seed=1), Administrator(SPEC, packaged_text("dev"), seed=1)
+    open_node = replace(admin.configure(NodeConfig(rulebook), 1), membership=None)
+    stranger = world.add("stranger", config=open_node)
+    member = world.add("admin", ["stranger"], config=admin.configure(NodeConfig(rulebook), 0))
+    world.start()
+    stranger.api.call("generatetoaddress", 5, node_address(SPEC, 0))
+    world.run_for(60)
+    refusals = [event for event in member.events if isinstance(event, PeerDown) and "not_member" in event.reason]
+    assert member.node.queries.sent().messages == {MessageType.HELLO: len(refusals), MessageType.GOODBYE: len(refusals)}
+    assert member.node.queries.best_header.height == 0
