@@ -20,6 +20,9 @@ _DOCUMENTS = {
     b"pychain-contacts": "an address book",
     b"pychain-shared-account": "a shared account with the confirmations of its members",
     b"pychain-faucet-key": "the key of a faucet",
+    b"pychain-network-key": "the secret key of a closed network",
+    b"pychain-member": "the secret of a closed network's member",
+    b"pychain-manifest": "the manifest of a closed network",
     b"pychain-stamp": "the proof of a stamp",
 }
 _MEMBER_SIGNATURE = re.compile(rb'"signatures"\s*:\s*\{\s*"')

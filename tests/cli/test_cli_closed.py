@@ -19,6 +19,9 @@ from pychain.chain.spec import packaged_text, parse_spec
 from pychain.cli.main import run
 from pychain.daemon.closed import fetch
 from pychain.daemon.closed.files import write_files
+from pychain.daemon.closed.start import check_start, start_warnings
+from pychain.daemon.settings import load_settings
+from pychain.daemon.store import LmdbStore
 from pychain.testing.closed import Administrator
 from pychain.wallet.keys import dev_key
 from tests.cli.payer import PASSWORD
@@ -151,7 +154,7 @@ def test_no_error_shows_an_invitation(shell: Shell) -> None:
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
     text = invite(shell, "a", "anna", "127.0.0.1:9")
     code = text.partition("/")[2]
-    for secret in (text, code, text.upper()):
+    for secret in (text, code.upper()):
         for words in (
             [secret],
             ["network", secret],
@@ -216,6 +219,31 @@ def test_a_damaged_file_gets_one_line_and_a_new_key_repairs_it(shell: Shell, nam
         assert "close --new-key" in line
     shell.ok("network", "close", "--new-key", "--datadir", "a")
     invite(shell, "a", "anna", "127.0.0.1:9")
+
+
+@pytest.mark.parametrize("name", ["member.key", "manifest.json", "network.key", "invited.json"])
+def test_a_file_of_a_newer_version_is_refused_and_kept(shell: Shell, name: str) -> None:
+    shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
+    path = Path("a", name)
+    path.write_text(json.dumps(json.loads(path.read_text()) | {"version": 2}))
+    assert "newer pychain" in refused(shell, 1, "invite", "anna", "--datadir", "a", "--host", "127.0.0.1:9")
+
+
+def test_close_refuses_a_directory_with_another_network(shell: Shell) -> None:
+    shell.ok("network", "create", "lab", "--open", "--datadir", "spec")
+    LmdbStore(Path("chain"), bytes(32)).close()
+    for datadir in ("spec", "chain"):
+        assert "genesis" in refused(shell, 1, "close", "--network", "./office.toml", "--datadir", datadir)
+        refused(shell, 1, "create", "office", "--datadir", datadir)
+
+
+def test_other_machines_get_the_api_and_stratum_only_on_request(shell: Shell) -> None:
+    shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
+    flags = {"datadir": "a", "api_host": "0.0.0.0", "stratum_host": "0.0.0.0", "stratum_port": 0}
+    check_start(load_settings(flags, {"PYCHAIN_API_OPEN_READS": "true"}))
+    settings = load_settings({**flags, "api_open_reads": False})
+    check_start(settings)
+    assert ["Stratum" in line for line in start_warnings(settings)] == [True]
 
 
 def test_a_failed_write_changes_no_file(tmp_path: Path) -> None:
@@ -372,7 +400,8 @@ def test_a_chain_of_the_last_release_is_closed(shell: Shell, tmp_path: Path, mon
             for datadir in ("a", "b"):
                 after = [shell.ok(*words, "--datadir", datadir).out for words in questions]
                 assert after[:2] == before[:2]
-                assert json.loads(after[2]).items() >= json.loads(before[2]).items()
+                (account,) = json.loads(after[2])
+                assert account.items() >= json.loads(before[2])[0].items()
         assert admin.rpc("verifychain") is True
         assert admin.stop() == 0
     again = subprocess.run([*old, "a", "node", *LOCAL], capture_output=True, text=True, check=False, timeout=TIMEOUT_S)

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
 from pychain.base.errors import ConfigError, PychainError
+from pychain.base.networks import MAX_SPEC_BYTES
+from pychain.chain.spec import parse_spec
 from pychain.cli.context import Context
+from pychain.daemon.closed.files import DamagedFileError, read_manifest, read_member
 from pychain.daemon.datadir import DataDirectory, is_in_use
+from pychain.p2p.membership.certificates import NetworkId
 from pychain.p2p.netaddress import NetAddress
 from pychain.system.changes import uninterruptible
-from pychain.system.networks import chosen_datadir, data_directory
-from pychain.system.reading import prefix_errors
+from pychain.system.networks import SPEC_FILE, chosen_datadir, data_directory
+from pychain.system.reading import prefix_errors, read_text
 
 
 def parse_host(text: str) -> NetAddress:
@@ -36,11 +40,34 @@ def has_chain(datadir: Path) -> bool:
 
 
 def require_same_chain(datadir: Path, genesis: bytes) -> None:
-    """Raise StoreRefusedError if the directory holds a chain whose genesis hash is not `genesis`."""
+    """Raise PychainError if the directory has a spec, a manifest or a chain whose genesis hash is not `genesis`."""
+    # The manifest of a closed directory overrides `spec.toml`, which may be damaged.
+    geneses = {each.genesis for each in stored_networks(datadir)} or _genesis_of_spec(datadir)
+    if geneses - {genesis}:
+        raise PychainError(f"{datadir} belongs to a network with another genesis hash; choose another --datadir")
     if has_chain(datadir):
-        from pychain.daemon.store import LmdbStore
+        from pychain.daemon.store.schema import check_genesis  # imported late, because LMDB is slow to load
 
-        LmdbStore(datadir, genesis, read_only=True).close()
+        check_genesis(datadir, genesis)
+
+
+def stored_networks(datadir: Path) -> set[NetworkId]:
+    """Returns the networks of the member's file and the manifest. Damaged files are skipped, as `join` repairs them."""
+    found = set()
+    with suppress(DamagedFileError):
+        found.add(read_member(datadir).credentials.network)
+    with suppress(DamagedFileError):
+        found.add(read_manifest(datadir).network)
+    return found
+
+
+def _genesis_of_spec(datadir: Path) -> set[bytes]:
+    """Returns the genesis hash of the directory's `spec.toml`, if any. Raises PychainError if the file is invalid."""
+    file = datadir / SPEC_FILE
+    try:
+        return {parse_spec(read_text(file, MAX_SPEC_BYTES)).genesis_hash} if file.exists() else set()
+    except ConfigError:
+        raise PychainError(f"{file} is not a valid chain spec; move it away, or choose another --datadir") from None
 
 
 def require_no_node(datadir: Path) -> None:

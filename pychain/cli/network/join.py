@@ -12,11 +12,11 @@ import click
 
 from pychain.base.errors import ConfigError, DecodeError, PychainError
 from pychain.base.input import decode_utf8
-from pychain.base.networks import MAX_SPEC_BYTES, NETWORK_NAME, PACKAGED_NETWORKS
+from pychain.base.networks import NETWORK_NAME, PACKAGED_NETWORKS
 from pychain.chain.spec import ChainSpec, parse_spec
 from pychain.cli.arguments import to_host
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.network.directory import changing, new_datadir, parse_host, require_same_chain
+from pychain.cli.network.directory import changing, new_datadir, parse_host, require_same_chain, stored_networks
 from pychain.cli.network.show import report
 from pychain.cli.secret import is_terminal, secret_input
 from pychain.daemon.closed import INVITED_FILE, NETWORK_KEY_FILE, holds_network_key
@@ -25,7 +25,6 @@ from pychain.daemon.closed.files import (
     Member,
     member_files,
     read_manifest,
-    read_member,
     read_network_key,
     write_files,
 )
@@ -33,8 +32,7 @@ from pychain.p2p.membership.certificates import NetworkId
 from pychain.p2p.membership.invitation import MAX_INVITATION_CHARACTERS, Invitation, decode_invitation, is_incomplete
 from pychain.p2p.membership.manifest import VerifiedManifest
 from pychain.p2p.netaddress import NetAddress
-from pychain.system.networks import SPEC_FILE
-from pychain.system.reading import expand_home, read_text
+from pychain.system.reading import expand_home
 
 MAX_INPUT_BYTES = 4 * MAX_INVITATION_CHARACTERS + 1
 """Enough to detect an invitation that is too long, because a character has at most 4 bytes."""
@@ -143,11 +141,8 @@ def _refuse_other_name(context: Context, spec: ChainSpec) -> None:
 
 def _check_directory(datadir: Path, network: NetworkId, replace: bool) -> None:
     """Raise PychainError if the directory has another chain, this network's secret key, or another network key."""
-    stored = _stored_networks(datadir)
-    geneses = {each.genesis for each in stored} or _genesis_of_spec(datadir)
-    if geneses - {network.genesis}:
-        raise PychainError(f"{datadir} belongs to a network with another genesis hash; choose another --datadir")
-    keys = {each.key for each in stored}
+    require_same_chain(datadir, network.genesis)
+    keys = {each.key for each in stored_networks(datadir)}
     if holds_network_key(datadir):
         with suppress(DamagedFileError):
             keys.add(own := read_network_key(datadir).public)
@@ -159,26 +154,6 @@ def _check_directory(datadir: Path, network: NetworkId, replace: bool) -> None:
             f"{datadir} is closed under another network key. Add --replace only if you know that the network has a "
             "new key, and that this invitation is from its administrator"
         )
-    require_same_chain(datadir, network.genesis)
-
-
-def _stored_networks(datadir: Path) -> set[NetworkId]:
-    """Returns the networks of the member's file and the manifest. Damaged files are skipped, as `join` repairs them."""
-    found = set()
-    with suppress(DamagedFileError):
-        found.add(read_member(datadir).credentials.network)
-    with suppress(DamagedFileError):
-        found.add(read_manifest(datadir).network)
-    return found
-
-
-def _genesis_of_spec(datadir: Path) -> set[bytes]:
-    """Returns the genesis hash of the directory's `spec.toml`, if any. Raises PychainError if the file is invalid."""
-    file = datadir / SPEC_FILE
-    try:
-        return {parse_spec(read_text(file, MAX_SPEC_BYTES)).genesis_hash} if file.exists() else set()
-    except ConfigError:
-        raise PychainError(f"{file} is not a valid chain spec; move it away, or choose another --datadir") from None
 
 
 def _newest(datadir: Path, fetched: VerifiedManifest) -> VerifiedManifest:

@@ -31,14 +31,10 @@ def fetch_manifest(invitation: Invitation, proxy: Proxy | None = None) -> Verifi
     """
     if invitation.address.is_onion and proxy is None:
         raise AddressError(NO_PROXY)
-    # `asyncio.run` would wait for a DNS lookup that hangs, long after the timeout.
-    loop = asyncio.new_event_loop()
     try:
-        return loop.run_until_complete(_keep_trying(invitation, None if proxy is None else ProxyClient(proxy)))
+        return asyncio.run(_keep_trying(invitation, None if proxy is None else ProxyClient(proxy)))
     except JoinRefusedError as error:
         raise JoinRefusedError(f"cannot join through the node at {invitation.address.host_port}: {error}") from None
-    finally:
-        loop.close()
 
 
 async def _keep_trying(invitation: Invitation, proxy: ProxyClient | None) -> VerifiedManifest:

@@ -126,7 +126,9 @@ class Environment:
     newest: moves after every write.
     """
 
-    def __init__(self, directory: Path, *, read_only: bool, map_bytes: int) -> None:
+    def __init__(self, directory: Path, *, read_only: bool, map_bytes: int, locks: bool = True) -> None:
+        """Open the directory. Without `locks`, LMDB's lock file stays untouched, so no process may write meanwhile."""
+        self._locks = locks
         self._directory = directory
         self._read_only = read_only
         try:
@@ -151,6 +153,7 @@ class Environment:
             map_size=map_bytes,
             readonly=self._read_only,
             create=not self._read_only,
+            lock=self._locks,
             mode=0o700,
             max_dbs=_MAX_DATABASES,
             max_spare_txns=0,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import struct
+from contextlib import closing
 from pathlib import Path
 
 import lmdb
@@ -11,7 +12,7 @@ from msgspec import Struct
 from pychain.base.formats import NewerFormatError
 from pychain.chain.hashes import hash_hex
 from pychain.daemon.closed import REPAIR_ADVICE
-from pychain.daemon.store.environment import Environment
+from pychain.daemon.store.environment import SMALL_MAP_BYTES, Environment
 from pychain.daemon.store.errors import StoreRefusedError
 
 SCHEMA = 4
@@ -110,6 +111,12 @@ def find_databases(environment: Environment, directory: Path, genesis_hash: byte
     version, stored_genesis = (environment.pinned.get(databases.meta, key) for key in (_SCHEMA, _GENESIS))
     _check_compatible(directory, version, stored_genesis, genesis_hash)
     return databases
+
+
+def check_genesis(directory: Path, genesis_hash: bytes) -> None:
+    """Raise StoreRefusedError if a stopped node's store has another chain or format. No file is changed."""
+    with closing(Environment(directory / "state", read_only=True, map_bytes=SMALL_MAP_BYTES, locks=False)) as opened:
+        find_databases(opened, directory, genesis_hash)
 
 
 def mark_upgraded(transaction: lmdb.Transaction[bytes], databases: Databases) -> None:
