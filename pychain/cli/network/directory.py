@@ -48,7 +48,10 @@ def require_same_chain(datadir: Path, genesis: bytes) -> None:
     if has_chain(datadir):
         from pychain.daemon.store.schema import check_genesis  # imported late, because LMDB is slow to load
 
-        check_genesis(datadir, genesis)
+        try:
+            check_genesis(datadir, genesis)
+        except ConfigError as error:  # the directory does not fit, which is not a usage error
+            raise PychainError(str(error)) from None
 
 
 def stored_networks(datadir: Path) -> set[NetworkId]:
