@@ -7,8 +7,10 @@ checksum included. So an address is the XOR of the zero key's address and one ta
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import cache, reduce
 from operator import getitem, xor
+from typing import cast
 
 from pychain.apps.authoring import Address
 from pychain.base.errors import DecodeError
@@ -18,7 +20,9 @@ from pychain.chain.transaction import KEY_BYTES
 SYMBOLS = 58
 """The number of characters after the separator: 52 for the key and 6 for the checksum."""
 _BITS_AFTER_KEY = 5 * SYMBOLS - 8 * KEY_BYTES
-_MAX_REMEMBERED = 4096
+_MAX_REMEMBERED = 16_384
+_MIN_BULK = 100
+"""Fewer keys are encoded faster one by one."""
 
 _TO_CHARACTERS = bytes.maketrans(bytes(range(32)), CHARSET.encode())
 _TO_SYMBOLS = bytes.maketrans(CHARSET.encode(), bytes(range(32)))
@@ -44,6 +48,14 @@ def _flips() -> tuple[tuple[int, ...], ...]:
     return tuple(tables)
 
 
+@cache
+def _symbol_flips() -> tuple[tuple[tuple[int, bytes], ...], ...]:
+    """Returns `_flips` by symbol: the positions in the key that affect it, each with a table for `bytes.translate`."""
+    rows = [b"".join([flip.to_bytes(SYMBOLS) for flip in table]) for table in _flips()]
+    tables = [[row[symbol::SYMBOLS] for row in rows] for symbol in range(SYMBOLS)]
+    return tuple(tuple((position, table) for position, table in enumerate(each) if any(table)) for each in tables)
+
+
 class Addresses:
     """The addresses with the prefix `hrp`. Recent ones are remembered, because a call usually stores its sender."""
 
@@ -61,6 +73,24 @@ class Addresses:
             self._valid.clear()
         self._valid.add(address)
         return address  # type: ignore[return-value]  # calling `Address` would cost time
+
+    def encode_many(self, keys: Sequence[bytes]) -> list[Address]:
+        """Returns the addresses of these keys. A long list is encoded one symbol at a time, for all keys at once."""
+        count = len(keys)
+        if count < _MIN_BULK:
+            return [self.encode(key) for key in keys]
+        joined = b"".join(keys)
+        columns = [joined[position::KEY_BYTES] for position in range(KEY_BYTES)]
+        symbols = bytearray(self._zero.to_bytes(SYMBOLS) * count)
+        for symbol, tables in enumerate(_symbol_flips()):
+            column = int.from_bytes(symbols[symbol::SYMBOLS])
+            for position, table in tables:
+                column ^= int.from_bytes(columns[position].translate(table))
+            symbols[symbol::SYMBOLS] = column.to_bytes(count)
+        text = symbols.translate(_TO_CHARACTERS).decode()
+        addresses = [self._start + text[at : at + SYMBOLS] for at in range(0, len(text), SYMBOLS)]
+        self._valid = set(addresses)
+        return cast("list[Address]", addresses)
 
     def is_valid(self, text: str) -> bool:
         """Returns True if `text` is a lower-case address of this network."""

@@ -10,13 +10,14 @@ as a whole or not at all. The digest lets nodes compare their rows, and changes 
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import lru_cache, partial
 from hashlib import sha256
 from typing import Any, NoReturn, TypeVar
 
 import msgspec
 
-from pychain.apps.authoring import Transaction
+from pychain.apps.authoring import Address, Transaction
 from pychain.apps.calls import call_prefix, decode_call, encode_call, is_call
 from pychain.apps.definition import Definition, Method
 from pychain.apps.errors import (
@@ -38,6 +39,7 @@ from pychain.chain.transaction import SIGNATURE_BYTES, Transfer, new_transfer, t
 MAX_DRY_RUN_PENDING = 100
 """A dry run is skipped behind more pending transfers, because filling a long queue would take quadratic time."""
 
+_MAX_DECODED_CALLS = 256
 _DIGEST_DOMAIN = b"pychain/app/v1"
 _pack_length = struct.Struct("<I").pack
 
@@ -62,7 +64,9 @@ class Executor:
         self._on_start = on_start
         self._genesis = Head(0, genesis_hash, sha256(_DIGEST_DOMAIN + genesis_hash + definition.name.encode()).digest())
         self._prefix = call_prefix(definition.name)
-        self._parameters = {name: method.parameters for name, method in definition.actions.items()}
+        parameters = {name: method.parameters for name, method in definition.actions.items()}
+        # Many senders make the same call, as in a vote. Actions get copies of mutable data, so it can be shared.
+        self._decode_call = lru_cache(_MAX_DECODED_CALLS)(partial(decode_call, actions=parameters))
         self._rows = Rows(storage, definition.file.faults)
         self._runner = Runner(definition, self._rows)
 
@@ -160,15 +164,16 @@ class Executor:
         """Ends the running method with a MachineError. A runtime calls this from the signal handler of its timer."""
         self._runner.interrupt(reason)
 
-    def _execute(self, transfers: Iterable[Transfer], head: Head, time: int) -> tuple[bytes, list[Receipt]]:
+    def _execute(self, transfers: Sequence[Transfer], head: Head, time: int) -> tuple[bytes, list[Receipt]]:
         """Executes the transfers of the block after `head`. Returns the digest and the receipts."""
         rows, height, digest, receipts = self._rows, head.height + 1, head.digest, []
         rows.reset(is_writable=True)
-        for position, transfer in enumerate(transfers, 1):  # the coinbase has position 0
+        senders = self.definition.addresses.encode_many([transfer.sender for transfer in transfers])
+        for position, (transfer, sender) in enumerate(zip(transfers, senders, strict=True), 1):  # 0 is the coinbase
             if transfer.amount:
-                receipt = self._execute_payment(transfer, height, position, time)
+                receipt = self._execute_payment(transfer, sender, height, position, time)
             else:
-                receipt = self._execute_call(transfer, height, position, time)
+                receipt = self._execute_call(transfer, sender, height, position, time)
             if receipt is None:
                 continue
             if receipt.status != "done":
@@ -180,23 +185,26 @@ class Executor:
             receipts.append(receipt)
         return digest, receipts
 
-    def _execute_call(self, transfer: Transfer, height: int, position: int, time: int) -> Receipt | None:
+    def _execute_call(
+        self, transfer: Transfer, sender: Address, height: int, position: int, time: int
+    ) -> Receipt | None:
         if not is_call(transfer, self._prefix):
             return None
-        txid, memo, sender = transfer.txid, transfer.memo, self.definition.addresses.encode(transfer.sender)
+        txid, memo = transfer.txid, transfer.memo
         try:
-            action, arguments, text = decode_call(memo[len(self._prefix) :], self._parameters)
+            action, arguments, text = self._decode_call(memo[len(self._prefix) :])
         except BadCallError as error:
             return Receipt(txid, "refused", str(error), NO_RESULT, None, None, sender, height, position)
         tx = Transaction(hash_hex(txid), sender, sender, 0, memo, height, time)
         status, reason, result = self._run(self.definition.actions[action], txid, tx, arguments)
         return Receipt(txid, status, reason, result, action, text, sender, height, position)
 
-    def _execute_payment(self, transfer: Transfer, height: int, position: int, time: int) -> Receipt | None:
+    def _execute_payment(
+        self, transfer: Transfer, sender: Address, height: int, position: int, time: int
+    ) -> Receipt | None:
         if self.definition.hook is None:
             return None
-        txid, encode = transfer.txid, self.definition.addresses.encode
-        sender, recipient = encode(transfer.sender), encode(transfer.recipient)
+        txid, recipient = transfer.txid, self.definition.addresses.encode(transfer.recipient)
         tx = Transaction(hash_hex(txid), sender, recipient, transfer.amount, transfer.memo, height, time)
         status, reason, result = self._run(self.definition.hook, txid, tx, {})
         return Receipt(txid, status, reason, result, None, None, sender, height, position)
@@ -212,7 +220,7 @@ class Executor:
     def _unexecuted_receipt(self, call: Transfer, status: Status) -> Receipt:
         sender = self.definition.addresses.encode(call.sender)
         try:
-            action, _, text = decode_call(call.memo[len(self._prefix) :], self._parameters)
+            action, _, text = self._decode_call(call.memo[len(self._prefix) :])
         except BadCallError:
             return Receipt(call.txid, status, None, NO_RESULT, None, None, sender, 0, 0)
         return Receipt(call.txid, status, None, NO_RESULT, action, text, sender, 0, 0)

@@ -52,6 +52,8 @@ def test_canonical_json_is_that_of_the_standard_library() -> None:
 @pytest.mark.parametrize("hrp", ["dpyc", "a", "town"])
 def test_the_fast_addresses_are_the_ordinary_ones(hrp: str) -> None:
     random = Random(hrp)
+    many = [random.randbytes(32) for _ in range(150)]
+    assert Addresses(hrp).encode_many(many) == [encode_address(hrp, key) for key in many]
     for key in [bytes(32), b"\xff" * 32, *[random.randbytes(32) for _ in range(50)]]:
         text = encode_address(hrp, key)
         assert Addresses(hrp).encode(key) == text
