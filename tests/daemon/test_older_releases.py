@@ -15,7 +15,9 @@ import pytest
 from tests.daemon.process import Daemon
 
 ROOT = Path(__file__).parents[2]
-FIRST, SECOND = "4330133", "f4a4d80"
+COMMITS = {"0.1": "4330133", "0.2": "f4a4d80"}
+"""The commit of each release that these tests check out."""
+FIRST, SECOND = "0.1", "0.2"
 PRELUDE = """
 import os
 sys.path.insert(0, os.environ["PYTHONPATH"])  # before the working directory
@@ -31,14 +33,14 @@ Start = Callable[..., Daemon]
 def trees(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
     """The source of each release."""
     found = {}
-    for commit in (FIRST, SECOND):
+    for version, commit in COMMITS.items():
         archive = subprocess.run(["git", "archive", commit, "pychain"], cwd=ROOT, capture_output=True, check=False)
         if archive.returncode:
             pytest.skip("the repository's history is not here")
-        found[commit] = tmp_path_factory.mktemp(commit)
+        found[version] = tmp_path_factory.mktemp("release")
         with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
             files.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.3 and older have none
-            files.extractall(found[commit])
+            files.extractall(found[version])
     return found
 
 

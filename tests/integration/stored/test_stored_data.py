@@ -83,7 +83,7 @@ def differences(old: Any, new: Any, where: str = "") -> Iterator[str]:
 
 
 def mined(method: str, answer: Any) -> Any:
-    """The answer without pending payments, which f4a4d80 had in the history too."""
+    """The answer without pending payments, which version 0.2 had in the history too."""
     return [each for each in answer if each["confirmations"]] if method == "getaccounthistory" else answer
 
 
@@ -141,7 +141,7 @@ def test_a_devnet_is_kept(stored: Stored, tmp_path: Path) -> None:
 
 def test_the_data_of_0_3_has_each_of_its_formats(tmp_path: Path) -> None:
     """Otherwise the tests here would pass without having opened one of them."""
-    Stored(Path(__file__).with_name("b8ed1ce"), tmp_path)
+    Stored(Path(__file__).with_name("0.3"), tmp_path)
     files = [path.read_bytes() for path in tmp_path.rglob("*") if path.suffix in (".json", ".proof", ".trace")]
     named = re.findall(r'"format": ?"pychain-([\w-]+)",\s*"version": ?(\d)', b"".join(files).decode(errors="replace"))
     assert {" ".join(each) for each in named} == {
