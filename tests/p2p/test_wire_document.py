@@ -43,7 +43,7 @@ def rows(text: str, header: str) -> list[list[str]]:
 
 def example(name: str) -> bytes:
     """The bytes shown in a message's section, or those of another example with another type."""
-    alike = re.search(r"^Its example is that of \[(\w+)\].* with type (..)", section(name), re.MULTILINE)
+    alike = re.search(r"^The example for \[(\w+)\].* with type (..)", section(name), re.MULTILINE)
     if alike is not None:
         other = example(alike[1])
         return other[:4] + bytes.fromhex(alike[2]) + other[5:]

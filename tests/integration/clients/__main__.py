@@ -14,18 +14,21 @@ from tests.integration.clients.tools import TOOLS
 PAGE = Path(__file__).parents[3] / "docs" / "compatibility.md"
 HEAD = """# Clients and tools that work with a node
 
-<!-- Written by `python -m tests.integration.clients` from what the tests saw; a test compares the two. -->
+<!-- Written by `python -m tests.integration.clients` from the results of the tests. A test compares the two. -->
 
-JSON-RPC has Bitcoin Core's names, parameters and error codes wherever the meaning is Core's, so programs made for Core
-work unmodified. They call at `/`, and get Core's form also where programs for this node get another at `/rpc`
-([the API](api.md) lists these). `warnings` are one text, as in Core 27.
+This page lists the Bitcoin Core clients that work with a node unmodified, and the calls that were tested with each.
+They work because JSON-RPC uses Core's method names, parameters and error codes wherever the meaning is the same.
 
-Each client below runs in the tests against a real node, and gets what a plain call over HTTP gets. An error is listed
-with its code.
+Point a Core client at the path `/`. A few answers have Core's format at `/` and another format at `/rpc`, and
+[the API reference](api.md) lists them. `warnings` is a single string, as in Core 27.
 
-The chain itself differs: amounts are integers in base units (100,000,000 per coin), addresses are those of the network,
-and a transaction is a signed transfer between accounts. So a client's own decoder of Bitcoin's transactions and whole
-blocks does not fit; `getblock` with verbosity 1 or 2 and `getrawtransaction` with verbosity 1 give them as JSON."""
+The tests run each client against a real node, and compare its results with those of plain HTTP calls. The rows named
+"errors" show the error code that a failing call returns.
+
+The chain itself differs from Bitcoin's. Amounts are integers in base units (100,000,000 per coin), addresses have the
+network's own format, and a transaction is a signed transfer between accounts. So a client cannot decode raw
+transactions or blocks with its Bitcoin decoder. Request them as JSON instead, using `getblock` with verbosity 1 or 2
+and `getrawtransaction` with verbosity 1."""
 
 
 def sections_of(page: str) -> dict[str, str]:

@@ -43,7 +43,7 @@ def section(tool: Tool, steps: Iterable[Step]) -> str:
         else:
             areas.setdefault(step.area, {})[step.what] = None
     about = f"{tool.language}, {tool.version}."
-    lines = [f"## {tool.name}", "", about, "", "| tried, and works | |", "|---|---|"]
+    lines = [f"## {tool.name}", "", about, "", "| area | tested and working |", "|---|---|"]
     lines += [f"| {area} | {', '.join(calls)} |" for area, calls in areas.items()]
     if failing:
         lines += ["", f"Does not work: {', '.join(failing)}."]

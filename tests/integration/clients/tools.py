@@ -13,7 +13,7 @@ TOOLS = (
     Tool(
         "bitcoin-cli",
         "29 or newer",
-        "Bitcoin Core's command, as Debian's `bitcoin-knots` has it",
+        "Bitcoin Core's command-line client, from Debian's `bitcoin-knots`",
         NEEDS,
         run_bitcoin_cli,
     ),
