@@ -129,7 +129,7 @@ def check_membership(settings: Settings) -> None:
     """Raise PychainError if the node would run a closed network as an open one, or lacks its files."""
     file, name = settings.spec_file, settings.options.network
     if is_closed(settings.datadir):
-        from pychain.daemon.closed.start import check_start  # imported late, as open networks do not need it
+        from pychain.daemon.closed_start import check_start  # imported late, as open networks do not need it
 
         check_start(settings)
     # The name was found in its default directory, and the node is about to run in another one.
@@ -492,7 +492,7 @@ def _warnings(settings: Settings, directory: DataDirectory) -> tuple[str, ...]:
     """Return warnings for the operator about a missing C core, an unsafe data directory or a closed network."""
     lines = [*([] if native.fallback_reason is None else [native.fallback_reason]), *directory.warnings()]
     if is_closed(settings.datadir):
-        from pychain.daemon.closed.start import start_warnings
+        from pychain.daemon.closed_start import start_warnings
 
         lines += start_warnings(settings)
     return tuple(lines)
@@ -502,7 +502,7 @@ def _membership(settings: Settings, identity: Identity) -> Membership | None:
     """Return the node's membership in a closed network, or None on an open network."""
     if not is_closed(settings.datadir):
         return None
-    from pychain.daemon.closed.start import load_membership
+    from pychain.daemon.closed_start import load_membership
 
     return load_membership(settings, identity.public_key.data)
 

@@ -19,7 +19,7 @@ from pychain.chain.spec import packaged_text, parse_spec
 from pychain.cli.main import run
 from pychain.daemon.closed import fetch
 from pychain.daemon.closed.files import write_files
-from pychain.daemon.closed.start import check_start, start_warnings
+from pychain.daemon.closed_start import check_start, start_warnings
 from pychain.daemon.settings import load_settings
 from pychain.daemon.store import LmdbStore
 from pychain.testing.closed import Administrator

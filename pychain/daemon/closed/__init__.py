@@ -8,7 +8,7 @@
 | `invited.json` | the names that were invited | only for the administrator |
 
 Every command imports this module, so it only checks which files exist. `files` reads and writes them, `spec`
-chooses the chain spec, `start` keeps a node from being opened by mistake, and `fetch` gets a new member's manifest.
+chooses the chain spec, and `fetch` gets a new member's manifest. `daemon.closed_start` checks a node's settings.
 """
 
 from __future__ import annotations
