@@ -21,6 +21,8 @@ from tests.support.applications import BALLOT, TROUBLE, assert_equals_replay, se
 from tests.testing.runtimes import in_both_runtimes
 
 simulated = pytest.mark.pychain(world="virtual")
+SETTLE_S = 30
+"""Enough virtual time for all blocks to arrive, because the tip must not move during a comparison."""
 MakeNetwork = Callable[..., Network]
 
 
@@ -265,6 +267,7 @@ def run_with_faults(net: Network, random: Random) -> None:
             snapshot = None
         elif step == 7 and node.tip.height:
             node.call("invalidateblock", block := node.call("getblockhash", random.randrange(node.tip.height) + 1))
+            net.sleep(SETTLE_S)
             assert_equals_replay(node.call)
             node.call("reconsiderblock", block)
         elif snapshot is not None:
@@ -290,7 +293,7 @@ def test_the_tables_equal_a_replay_after_faults(pychain_network: MakeNetwork, se
             if not node.is_awake:
                 node.restart()
         net.heal()
-        net.sleep(60)
+        net.sleep(2 * SETTLE_S)
         receipts += sum(assert_equals_replay(node.call) for node in net)
         assert [node.call("getapp", "trouble")["peers_differing"] for node in net] == [0, 0, 0]
     assert receipts > 10 * len(seeds)

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from pychain.api.apps.application import Applications, RunningApp
 from pychain.api.backend import Backend
+from pychain.api.runtime import Task
 from pychain.apps.loader import AppFile, read_application
 from pychain.base.errors import ConfigError
 from pychain.daemon.apps.files import check_distinct
@@ -63,34 +64,57 @@ class AppService:
             raise
         return host
 
-    async def _watch(self, app: RunningApp, running: AppFile) -> None:
-        """Poll an application's file, and run each new version that loads."""
-        tried: AppFile | None = running
-        while True:
-            await asyncio.sleep(WATCH_INTERVAL_S)
-            file = None
-            try:
+    async def _watch(self, app: RunningApp, first: AppFile) -> None:
+        """Poll an application's file, and try to run each new version."""
+        seen: AppFile | None = first
+        loading: Task | None = None
+        try:
+            while True:
+                await asyncio.sleep(WATCH_INTERVAL_S)
                 # The contents are compared, because a quick edit may change neither the size nor the time of a file.
-                file = await self._backend.run_in_thread(partial(read_application, running.path))
-                if file == running:
-                    app.load_error = None
-                elif file != tried:
-                    await self._replace(app, file)
-                    running = file
-            except ConfigError as error:
-                if str(error) != app.load_error:
-                    app.log("warning", f"its changed file does not load, so the previous one keeps running: {error}")
-                app.load_error = str(error)
-            tried = file
+                file = await self._read(app, first.path)
+                if file == seen:
+                    continue
+                # A version with an endless loop at its top level must not delay the version that repairs it.
+                if loading is not None:
+                    loading.cancel()
+                seen = file
+                if file is not None:
+                    loading = self._backend.spawn(self._replace(app, file))
+        finally:
+            if loading is not None:
+                loading.cancel()
+
+    async def _read(self, app: RunningApp, path: str) -> AppFile | None:
+        """Read an application's file. Returns None if that fails, and reports why."""
+        try:
+            return await self._backend.run_in_thread(partial(read_application, path))
+        except ConfigError as error:
+            _report_load_error(app, error)
+            return None
 
     async def _replace(self, app: RunningApp, file: AppFile) -> None:
-        """Run a changed file. Raises ConfigError if it does not load, or has the name of another application."""
-        host = await self._load(file)
-        others = [(other.name, each.file.path) for other, each in zip(self._running, self._hosts, strict=True)]
-        del others[self._running.index(app)]
+        """Run a changed file, unless it does not load or has the name of another application."""
+        if file.sha256 == app.summary().file_sha256:
+            app.load_error = None
+            return
+        try:
+            host = await self._load(file)
+        except ConfigError as error:
+            _report_load_error(app, error)
+            return
+        paths = [each.file.path for each in self._hosts]
+        others = [(other.name, path) for other, path in zip(self._running, paths, strict=True) if other is not app]
         try:
             check_distinct([*others, (host.description.name, file.path)])
-        except ConfigError:
+        except ConfigError as error:
             host.close()
-            raise
-        app.replace_file(host)
+            _report_load_error(app, error)
+        else:
+            app.replace_file(host)
+
+
+def _report_load_error(app: RunningApp, error: ConfigError) -> None:
+    if str(error) != app.load_error:
+        app.log("warning", f"its changed file does not load, so the previous one keeps running: {error}")
+    app.load_error = str(error)

@@ -95,7 +95,7 @@ def test_a_call_that_cannot_finish_stalls_only_its_application(node: Daemon, how
     [
         ("exit", "exit code 7"),
         pytest.param("loop", r"trouble.py:\d+: .*2 seconds of CPU time", marks=pytest.mark.wide),
-        pytest.param("native", "2 seconds of CPU time", marks=pytest.mark.wide),
+        pytest.param("native", "2 seconds of CPU time", marks=pytest.mark.long),
     ],
 )
 def test_a_view_or_a_dry_run_never_stalls(node: Daemon, how: str, reason: str) -> None:
@@ -188,9 +188,12 @@ def test_a_changed_file_rebuilds_the_tables(tmp_path: Path) -> None:
         file.write_text("import os\nos.nothing\n")
         node.until(lambda: f"{file}:2: " in (status(node)["error"] or ""))
         assert node.rpc("viewapp", "trouble", "join", {"name": "", "view": [1]})["result"] == "a"
+        file.write_text("print('looping')\nwhile True:\n    pass\n")
+        node.until(lambda: "looping" in node.log)
 
         changed = change(node, source.replace("] = text", "] = text.upper()"))
         assert (changed["history_changed"], changed["error"]) == (True, None)
+        assert "CPU time" not in node.log, "the version with the loop was given up"
         assert "tx.height" in node.rpc("getblockchaininfo")["warnings"]
         assert node.rpc("viewapp", "trouble", "join", {"name": "", "view": [1]})["result"] == "A"
         assert change(node, file.read_text() + "# a comment\n")["history_changed"] is False
