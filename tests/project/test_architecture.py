@@ -101,6 +101,11 @@ def has_io(module: str) -> bool:
     return any(module == name or module.startswith(f"{name}.") for name in [f"pychain.{each}" for each in WITH_IO])
 
 
+def is_lazy_export(path: Path, module: str) -> bool:
+    """Returns whether a package's `__init__.py` only names one of its own modules, to be loaded on first use."""
+    return path.name == "__init__.py" and module.startswith(module_name(path)) and "lazy_exports(" in path.read_text()
+
+
 def core_sources() -> list[Path]:
     return [path for package in PACKAGES for path in sources(package) if not has_io(module_name(path))]
 
@@ -173,7 +178,7 @@ def test_the_core_imports_nothing_that_does_io() -> None:
         f"{path.relative_to(ROOT)} imports {module}"
         for path in core_sources()
         for module in imports(path)
-        if (module.split(".")[0] in BANNED_IN_THE_CORE or has_io(module))
+        if (module.split(".")[0] in BANNED_IN_THE_CORE or (has_io(module) and not is_lazy_export(path, module)))
         and (str(path.relative_to(PACKAGE)), module.split(".")[0]) not in EXEMPT
     ]
     assert not wrong, "\n".join(wrong)

@@ -21,7 +21,7 @@ from tests.support.output import Shown, read_blocks
         ("txid 6f1c...e2a9", f"txid {'ab' * 32}"),
         (f"to dpyc1{'q' * 58}.", f"to dpyc1{'z' * 58}."),
         ("http://127.0.0.1:33701/", "http://127.0.0.1:4000/"),
-        ("in /home/anna/dev.", "in /tmp/clone0/home."),
+        ("in /srv/nodes/dev.", "in /tmp/clone0/home."),
         ("height 4, 900 ms ago, at 2026-01-02 03:04:05", "height 17, 1.2 s ago, at 2027-11-12 13:14:15"),
         ("4.00 MH/s", "950 kH/s"),
     ],

@@ -11,9 +11,9 @@ from pychain.api.context import Context
 from pychain.api.errors import Code, RpcError, not_found
 from pychain.api.method import Batching, Group
 from pychain.api.methods.lookups import from_hex, load_block, require_block
+from pychain.api.methods.submissions import Prepared, prepare, recipient_refusal, submit
 from pychain.api.render import encode_items_in_thread
 from pychain.api.services.feelimit import DEFAULT_MAX_FEE_RATE, EXCEEDED, MaxFeeRate, check_fee_rate
-from pychain.api.services.submissions import Prepared, prepare, recipient_refusal, submit
 from pychain.api.types import Amount, Bytes, FeeRate, HashHex, Hex, Ignored
 from pychain.api.views.transactions import (
     CoinbaseView,
