@@ -70,7 +70,8 @@ class RunningApp:
         )
 
     def details(self) -> AppDetails:
-        return AppDetails(**msgspec.structs.asdict(self.summary()) | self._description.schemas)
+        fields: dict[str, Any] = msgspec.structs.asdict(self.summary()) | self._description.schemas
+        return AppDetails(**fields)
 
     def warnings(self) -> list[str]:
         """Returns the problems that need the operator's attention, one line each."""
