@@ -13,6 +13,7 @@ import pytest
 from pychain.testing import network
 from pychain.testing.session import Session
 from tests.support.applications import FILES
+from tests.support.output import read_blocks
 from tests.testing.runtimes import run_pytest
 
 PAGE = Path(__file__).parents[2] / "docs" / "testing.md"
@@ -26,7 +27,8 @@ def test_the_page(world: str, tmp_path: Path) -> None:
         (tmp_path / name).write_text(text)
     failed = run_pytest(tmp_path, "test_shop.py", f"--pychain-world={world}")
     assert failed.returncode == 1, failed.stdout
-    assert "assert 500 == " in failed.stdout
+    (shown,) = [block.shown for block in read_blocks(PAGE.read_text("utf-8")) if block.shown]
+    assert shown.find_difference(failed.stdout) is None
     name, start, text = repaired
     before = (tmp_path / name).read_text()
     (tmp_path / name).write_text(before[: before.index(start)] + text)
