@@ -86,7 +86,10 @@ INTERNAL = ["internal"]
 """The record of a member of a public class that is not public itself."""
 NEEDS, DEFAULT = "needs ", "default "
 """How facts begin that break callers when they are new: one must give more, or gets something else."""
-GIVEN = "devnet.DevnetNode node.Queries sim.Host sim.HostApi sim.Stage testing.Network testing.Node testing.Wallet"
+GIVEN = (
+    "apps.Table apps.Transaction client.AppClient client.AsyncAppClient devnet.DevnetNode node.Queries sim.Host "
+    "sim.HostApi sim.Stage testing.Network testing.Node testing.Wallet"
+)
 """Classes whose objects a program is given, and never makes: their constructors are not public."""
 DESCRIPTION = re.compile(r""", description=(["']).*?\1(?=\))""")
 """The help text in the annotation of a parameter, which is not public."""

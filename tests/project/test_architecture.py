@@ -181,7 +181,6 @@ def test_the_core_imports_nothing_that_does_io() -> None:
         if (module.split(".")[0] in BANNED_IN_THE_CORE or (has_io(module) and not is_lazy_export(path, module)))
         and (str(path.relative_to(PACKAGE)), module.split(".")[0]) not in EXEMPT
         # `pychain.wallet` exports `open_wallet` lazily, so its core is still imported without the keystore.
-        and not (path == PACKAGE / "wallet" / "__init__.py" and module.startswith("pychain.wallet.keystore.opening"))
     ]
     assert not wrong, "\n".join(wrong)
 

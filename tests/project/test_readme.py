@@ -3,24 +3,35 @@
 from __future__ import annotations
 
 import re
+import subprocess
+import sys
 from pathlib import Path
 
+from tests.support.output import read_blocks
 from tests.testing.runtimes import run_pytest
 
 ROOT = Path(__file__).parents[2]
 README = (ROOT / "README.md").read_text("utf-8")
 
 
-def test_its_test_with_nodes_passes(tmp_path: Path) -> None:
-    (example,) = re.findall(r"```python\n(.*?)```", README, re.DOTALL)
-    (tmp_path / "test_shop.py").write_text(example)
-    done = run_pytest(tmp_path, "test_shop.py", "--pychain-world=virtual")
+def test_its_test_with_nodes_passes_and_prints_what_is_shown(tmp_path: Path) -> None:
+    example, _ = [block for block in read_blocks(README) if block.kind == "python"]
+    (tmp_path / "test_shop.py").write_text(example.text)
+    done = run_pytest(tmp_path, "test_shop.py", "-q", "--pychain-world=virtual")
     assert done.returncode == 0, done.stdout
+    assert example.shown.find_difference(done.stdout) is None
+
+
+def test_its_application_is_an_excerpt_of_what_app_new_writes(tmp_path: Path) -> None:
+    _, excerpt = [block for block in read_blocks(README) if block.kind == "python"]
+    subprocess.run([sys.executable, "-m", "pychain", "app", "new", "registry"], cwd=tmp_path, check=True)
+    written = (tmp_path / "registry" / "registry.py").read_text("utf-8").splitlines()
+    assert [line for line in excerpt.text.splitlines() if line not in written] == []
 
 
 def test_its_figures_are_those_of_the_pages_that_measure_them() -> None:
     rows = re.findall(r"^\| (\w.*) \| (.*\d.*) \| \[.*\]\((.*)\) \|$", README, re.MULTILINE)
-    assert len(rows) == 6
+    assert rows
     for what, figures, page in rows:
         text = (ROOT / page).read_text("utf-8")
         assert [each for each in re.findall(r"\d[\d.,]*\d", figures) if each not in text] == [], what

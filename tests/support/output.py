@@ -16,7 +16,7 @@ from typing import NamedTuple
 _NUMBER = r"[-+]?\d+(?:[.,]\d+)*(?:e[-+]?\d+)?"
 _DOTS = r"(?:\.\.\.|…)"
 _DURATION = rf"{_NUMBER} ?(?:[nµum]?s|min|h|(?:second|minute|hour|day|year)s?)\b"
-_RATE = rf"{_NUMBER} ?(?:[kMGTP]?H|[kKMG]?i?B)?/s\b"
+_RATE = rf"{_NUMBER} ?(?:[kMGTP]?H|(?:[kMG] )?hashes|[kKMG]?i?B)?/s\b"
 _DATE = r"\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d)?)?|\d\d:\d\d:\d\d(?:\.\d+)?"
 _ENDPOINT = r"\d+\.\d+\.\d+\.\d+(?::\d+)?"
 _VARYING = (
