@@ -10,7 +10,9 @@ import io
 import re
 import shutil
 import tarfile
+import zlib
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import msgspec
@@ -67,18 +69,17 @@ def export_devnet(directory: Path, file: Path) -> int:
 def import_devnet(file: Path, directory: Path) -> Record:
     """Unpack an archive into `directory` and return its record. `Devnet.start` can then continue the devnet.
 
-    Raises DevnetError if the directory already has a devnet or if the file is not a valid archive.
+    Raises DevnetError if the directory already has a devnet or if the file is not a valid archive. A failed
+    import removes what it has unpacked, and nothing else.
     """
     if read_record(directory) is not None:
         raise DevnetError(f"there is a devnet in {directory} already")
     make_directory(directory)
     try:
-        with tarfile.open(file, mode="r:gz") as archive:
-            record = _unpack(archive, directory)
-    except (tarfile.TarError, EOFError, DecodeError, OSError) as error:
-        # Remove what was already unpacked, so that a failed import leaves no partial stores.
-        for store in directory.glob("node*"):
-            shutil.rmtree(store)
+        with ExitStack() as undo, tarfile.open(file, mode="r:gz") as archive:
+            record = _unpack(archive, directory, undo)
+            undo.pop_all()
+    except (tarfile.TarError, zlib.error, EOFError, DecodeError, OSError) as error:
         raise DevnetError(f"{file} cannot be imported: {error}") from None
     if record.network == SPEC_FILE:
         record = msgspec.structs.replace(record, network=str(directory / SPEC_FILE))
@@ -99,8 +100,10 @@ def _add(archive: tarfile.TarFile, name: str, content: bytes) -> None:
     archive.addfile(member, io.BytesIO(content))
 
 
-def _unpack(archive: tarfile.TarFile, directory: Path) -> Record:
-    """Extract the archive into `directory` and return its record.
+def _unpack(archive: tarfile.TarFile, directory: Path, undo: ExitStack) -> Record:
+    """Extract the archive into `directory` and return its record. No existing file is replaced.
+
+    undo: receives a callback that removes each file and directory that is created.
 
     Raises TarError for a member that is not part of a devnet.
     """
@@ -120,7 +123,10 @@ def _unpack(archive: tarfile.TarFile, directory: Path) -> Record:
             raise tarfile.TarError(f"'{member.name}' is not part of a devnet")
         path = directory / member.name
         for parent in (path.parent.parent, path.parent):
-            make_directory(parent)
+            if not parent.exists():
+                make_directory(parent)
+                undo.callback(parent.rmdir)
         with path.open("xb") as target:
+            undo.callback(path.unlink)
             shutil.copyfileobj(source, target)
     return record

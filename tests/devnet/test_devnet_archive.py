@@ -59,6 +59,23 @@ def test_an_archive_with_other_files(name: str, tmp_path: Path) -> None:
     assert not [*tmp_path.rglob("evil")]
 
 
+@pytest.mark.parametrize("last", ["evil", "node1/state/mine"])
+def test_a_failed_import_removes_only_what_it_unpacked(last: str, tmp_path: Path) -> None:
+    there = tmp_path / "there"
+    for name in ("node_modules/mine", "node1/state/mine", "nodes.txt"):
+        (there / name).parent.mkdir(parents=True, exist_ok=True)
+        (there / name).write_text("mine")
+    before = sorted(there.rglob("*"))
+    write_record(tmp_path, Record("dev", "full", []))
+    with tarfile.open(tmp_path / "bad.tar.gz", "w:gz") as archive:
+        for name in ("devnet.json", "network.toml", "node0/state/new", "node1/state/new", last):
+            archive.add(tmp_path / "devnet.json", name)
+    with pytest.raises(DevnetError, match="cannot be imported"):
+        import_devnet(tmp_path / "bad.tar.gz", there)
+    assert sorted(there.rglob("*")) == before
+    assert (there / "node1/state/mine").read_text() == "mine"
+
+
 def test_a_file_that_is_no_archive(tmp_path: Path) -> None:
     (tmp_path / "bad").write_bytes(b"bad")
     with pytest.raises(DevnetError, match="cannot be imported"):
