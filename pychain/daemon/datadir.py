@@ -4,6 +4,7 @@
 |---|---|---|
 | `.lock` | locked with `flock`; holds the pid, for error messages | always |
 | `spec.toml` | a copy of the chain spec, by which commands know the network | unless the network is packaged |
+| `spec.toml.1`, ... | earlier contents of `spec.toml` | after it was replaced |
 | `ready.json` | where the node listens, see `Ready` | while the node serves |
 | `.cookie` | `__cookie__:<secret>`, the API password of local programs, mode 0600 | while the node runs |
 
@@ -15,7 +16,7 @@ from __future__ import annotations
 import fcntl
 import os
 import stat
-from contextlib import suppress
+from itertools import count
 from pathlib import Path
 
 import msgspec
@@ -94,10 +95,10 @@ class DataDirectory:
         self._write(_READY, msgspec.json.encode(ready) + b"\n", private=False)
 
     def keep_spec(self, text: str) -> None:
-        """Write `spec.toml`, unless it has this text already."""
-        with suppress(ConfigError):  # a missing or damaged copy is replaced
-            if read_text(self.path / SPEC_FILE, MAX_SPEC_BYTES) == text:
-                return
+        """Write `spec.toml`, unless it has this text already. A file with another text is backed up first."""
+        if _has_spec(self.path, text):
+            return
+        back_up_spec(self.path, text)
         self._write(SPEC_FILE, text.encode(), private=False)
 
     def close(self) -> None:
@@ -128,6 +129,33 @@ class DataDirectory:
         """Replace a file in the directory atomically. A `private` file is readable only by its owner."""
         with atomic_replace(self.path / name, private=private) as file:
             file.write(content)
+
+
+def back_up_spec(datadir: Path, new_text: str) -> None:
+    """Copy `spec.toml` to the first free name of `spec.toml.1`, `spec.toml.2`, ..., before `new_text` replaces it.
+
+    Does nothing if the file is missing or has that text already.
+    """
+    import logging  # imported late, because short commands load this module
+    import shutil
+
+    file = datadir / SPEC_FILE
+    if not file.is_file() or _has_spec(datadir, new_text):
+        return
+    names = (datadir / f"{SPEC_FILE}.{number}" for number in count(1))
+    backup = next(name for name in names if not os.path.lexists(name))
+    # Copy instead of renaming, so that a crash cannot leave the directory without a spec.
+    with file.open("rb") as source, atomic_replace(backup) as target:
+        shutil.copyfileobj(source, target)
+    logging.getLogger(__name__).warning("%s is replaced; its old content is kept in %s", file, backup)
+
+
+def _has_spec(datadir: Path, text: str) -> bool:
+    """Return True if the directory's `spec.toml` is readable and has this text."""
+    try:
+        return read_text(datadir / SPEC_FILE, MAX_SPEC_BYTES) == text
+    except ConfigError:
+        return False
 
 
 def is_in_use(path: Path) -> bool:

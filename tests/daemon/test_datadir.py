@@ -104,6 +104,7 @@ def test_ready_has_the_promised_fields_and_goes_with_the_node(tmp_path: Path) ->
     directory = DataDirectory(tmp_path)
     directory.write_ready_file(READY)
     assert json.loads((tmp_path / "ready.json").read_text()) == {
+        "api_remote": None,
         "pid": 1,
         "version": "0.1.0",
         "network": "dev",
@@ -202,3 +203,14 @@ def test_the_lock_is_not_inherited(tmp_path: Path) -> None:
         directory.close()
         DataDirectory(tmp_path).close()
         program.communicate(b"\n")
+
+
+def test_a_replaced_spec_is_backed_up(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    (tmp_path / "spec.toml").write_bytes(b"mine \xff")
+    directory = DataDirectory(tmp_path)
+    for text in ("first", "first", "second"):
+        directory.keep_spec(text)
+    directory.close()
+    found = {file.name: file.read_bytes() for file in tmp_path.glob("spec.toml*")}
+    assert found == {"spec.toml": b"second", "spec.toml.1": b"mine \xff", "spec.toml.2": b"first"}
+    assert "spec.toml.1" in caplog.text

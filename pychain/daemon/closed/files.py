@@ -15,6 +15,7 @@ from msgspec import Meta, Struct
 from pychain.base.errors import ConfigError, DecodeError, PychainError
 from pychain.base.formats import NewerFormatError, decode_document, encode_document
 from pychain.daemon.closed import INVITED_FILE, MANIFEST_FILE, MEMBER_FILE, NETWORK_KEY_FILE, REPAIR_ADVICE
+from pychain.daemon.datadir import back_up_spec
 from pychain.p2p.membership.certificates import (
     ADMIN,
     SECRET_BYTES,
@@ -210,8 +211,10 @@ def write_files(datadir: Path, files: Mapping[str, bytes]) -> None:
     """Replace files in a directory, in the given order. All except `spec.toml` get mode 0600.
 
     Every file is written before the first one is renamed, so a full disk changes nothing. `spec.toml` must come last,
-    or a crash in between would leave a directory that runs as an open node.
+    or a crash in between would leave a directory that runs as an open node. A different `spec.toml` is backed up.
     """
+    if SPEC_FILE in files:
+        back_up_spec(datadir, files[SPEC_FILE].decode())
     with ExitStack() as stack:
         # The stack renames the files in reverse order.
         for name, content in reversed([*files.items()]):
