@@ -126,6 +126,8 @@ def test_a_detached_devnet_is_broken_and_healed(tmp_path: Path) -> None:
         (("partition", "0,1", "1"), "node1 is in two groups"),
         (("partition", "0-2"), "there is no node2: there are node0 to node1"),
         (("partition", "a"), "'a' is not a group of nodes such as 0,1 or 0-3"),
+        (("partition", "0-9999999999"), "is not a rising range"),
+        (("partition", "1-0"), "is not a rising range"),
         (("partition", "0,"), "'0,' is not a group of nodes"),
         (("partition",), "missing argument 'GROUP...'"),
         (("chaos", "--depth", "3..1"), "'3..1' is not a depth"),

@@ -10,7 +10,7 @@ from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.devnet.common import MAX_DIGITS, NODE, directory_option, node_argument, run_on_devnet
 from pychain.cli.output import print_result
 from pychain.devnet import links as wiring
-from pychain.devnet.network import Devnet
+from pychain.devnet.network import MAX_NODES, Devnet
 
 
 def _to_groups(ctx: click.Context, parameter: click.Parameter, value: tuple[str, ...]) -> list[list[int]]:
@@ -22,6 +22,8 @@ def _to_groups(ctx: click.Context, parameter: click.Parameter, value: tuple[str,
             first, dash, last = part.replace("node", "").partition("-")
             if not first.isdecimal() or (dash and not last.isdecimal()) or len(part) > 2 * MAX_DIGITS:
                 raise click.BadParameter(f"'{text}' is not a group of nodes such as 0,1 or 0-3", ctx, parameter)
+            if dash and not int(first) <= int(last) < MAX_NODES:
+                raise click.BadParameter(f"'{part}' is not a rising range within 0-{MAX_NODES - 1}", ctx, parameter)
             group.extend(range(int(first), int(last or first) + 1))
         groups.append(group)
     return groups

@@ -34,17 +34,20 @@ def compare(context: Context, file: Path, seeds: str) -> None:
 
     The real runs are sequential, and each takes as long as the schedule. The exit code is 1 if a metric differs.
     """
+    from pychain.sim.participants import PARTICIPANTS
+    from pychain.system.plugins import load_plugins
     from pychain.testing.report import compare as compare_reports  # imported late, since it loads both runtimes
     from pychain.testing.schedule import read_schedule
     from pychain.testing.session import run
 
-    schedule, chosen = read_schedule(file, "real", "virtual"), parse_seeds(seeds)
+    plugins = load_plugins(context.plugins, PARTICIPANTS)
+    schedule, chosen = read_schedule(file, "real", "virtual", plugins=plugins), parse_seeds(seeds)
 
     def reports(world: World) -> list[Report]:
         found = []
         for seed in chosen:
             with progress(f"{world}, seed {seed}", "s") as bar:
-                found.append(run(schedule, world=world, seed=seed, progress=bar))
+                found.append(run(schedule, world=world, seed=seed, plugins=plugins, progress=bar))
         return found
 
     differences = compare_reports(reports("real"), reports("virtual"))
