@@ -35,7 +35,8 @@ _METHODS_BY_ADVICE: dict[str, str] = {
         "walletcreatefundedpsbt walletprocesspsbt finalizepsbt decodepsbt signmessage signmessagewithprivkey "
         "verifymessage"
     ),
-    _SCRIPTS: "decodescript getdescriptorinfo deriveaddresses createmultisig addmultisigaddress",
+    _SCRIPTS: "decodescript getdescriptorinfo deriveaddresses",
+    "multisig accounts need no script: see `pychain wallet shared --help`": "createmultisig addmultisigaddress",
     _FILTERS: "getblockfilter getcfilter getcfilterheader",
     _MINING: "getgenerate setgenerate gethashespersec",
     _EVENTS: "getzmqnotifications notifyblocks notifynewtransactions loadtxfilter rescanblocks",

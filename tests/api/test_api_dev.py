@@ -8,8 +8,9 @@ from typing import Any
 
 import pytest
 
+from pychain.api.dev.snapshots import RevertError, Snapshots
 from pychain.base.units import COIN
-from pychain.testing import network
+from pychain.testing import RpcError, network
 from pychain.wallet.keys import PrivateKey, dev_key
 from tests.api.node import ApiError, ApiNode, address
 from tests.api.web import EventSource
@@ -195,3 +196,18 @@ def test_a_revert_removes_a_block_that_is_just_arriving(delay_ms: int) -> None:
         net.sleep(delay_ms / 1000)
         net.revert(snapshot)
         assert [node.tip.height for node in net] == [0, 0]
+
+
+def test_a_revert_that_cannot_forget_blocks_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def time_out(*arguments: object) -> None:
+        raise RevertError("timed out")
+
+    monkeypatch.setattr(Snapshots, "_forget_later_blocks", time_out)
+    with network(1, world="virtual") as net:
+        node = net[0]
+        snapshot = node.call("dev_snapshot")
+        node.mine(2)
+        with pytest.raises(RpcError, match="timed out"):
+            node.call("dev_revert", snapshot)
+        assert node.tip.height == 2
+        assert node.call("getnetworkinfo")["networkactive"]

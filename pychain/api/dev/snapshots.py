@@ -93,8 +93,8 @@ class Snapshots:
     async def revert(self, number: int) -> bool:
         """Revert to a snapshot, and delete it and all later snapshots. Concurrent reverts run one at a time.
 
-        Returns False if no snapshot has this number. Raises RevertError if the node cannot go back. If the snapshot's
-        tip cannot be reached, the node is left unchanged.
+        Returns False if no snapshot has this number. Raises RevertError if the node cannot go back, and then
+        leaves the node unchanged.
         """
         while self._reverting:
             await self._revert_finished.wait()
@@ -117,13 +117,13 @@ class Snapshots:
         invalidated: list[bytes] = []
         try:
             await self._rewind_to(snapshot.tip, invalidated)
+            await self._forget_later_blocks(snapshot, invalidated)
         except RevertError:
             # Undo the partial revert, so that the node is left as it was.
             for block_hash in reversed(invalidated):
                 await self._ask(ReconsiderBlock(block_hash))
             await self._ask(SetNetworking(is_networking))
             raise
-        await self._forget_later_blocks(snapshot, invalidated)
         # Empty the mempool in batches, so that no single turn of the node takes long.
         await self._ask(DropTransfers(_ACCOUNTS_PER_TURN))
         while len(self._queries.mempool):

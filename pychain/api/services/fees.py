@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from pychain.api.backend import Backend
+from pychain.api.services.mempool_scan import MempoolScan
 from pychain.base.time import seconds
 from pychain.chain.block import Block, decode_block
 from pychain.chain.transaction import MAX_MEMO_BYTES, TRANSFER_BYTES, Transfer
@@ -81,9 +82,7 @@ class FeeEstimator:
         self._backend = backend
         self._floors: dict[bytes, int] = {}
         """The minimum fee rate of each block in the last estimate, by block hash."""
-        self._rates_and_sizes: list[RateAndSize] = []
-        self._last_scan: tuple[int, int] | None = None
-        """The mempool's revision at the last scan, and the time (monotonic ns)."""
+        self._offers = MempoolScan(backend, self._scan_mempool, FRESH_NS)
 
     async def rate(self, target: int) -> int:
         """Returns the base units per 1,000 bytes that a transfer should pay to be mined within `target` blocks."""
@@ -92,7 +91,7 @@ class FeeEstimator:
         floors = await self._recent_floors()
         # The mempool may be smaller than `target` blocks, and the transfer has to fit into it as well.
         room = min(target * queries.next_rules.max_block_bytes, limits.max_bytes - TRANSFER_BYTES - MAX_MEMO_BYTES)
-        offers = await self._scan_mempool()
+        offers = await self._offers.result()
         return max(
             recent_rate(floors, target, limits.relay_fee),
             await self._backend.run_in_thread(lambda: overtaking_rate(offers, room, limits.relay_fee)),
@@ -126,16 +125,6 @@ class FeeEstimator:
         return await self._backend.run_in_thread(lambda: block_floor(decode_block(raw), max_bytes, relay_fee))
 
     async def _scan_mempool(self) -> list[RateAndSize]:
-        """Returns the fee rate and size of each mempool transfer, highest rate first.
-
-        The last result is reused unless the mempool has changed and the result is older than `FRESH_NS`.
-        """
-        mempool, now_ns = self._backend.queries.mempool, self._backend.clock.mono_ns()
-        if self._last_scan is not None:
-            revision, at_ns = self._last_scan
-            if revision == mempool.revision or now_ns - at_ns < FRESH_NS:
-                return self._rates_and_sizes
-        self._last_scan = (mempool.revision, now_ns)
-        entries = list(mempool.entries())
-        self._rates_and_sizes = await self._backend.run_in_thread(lambda: rates_and_sizes(entries))
-        return self._rates_and_sizes
+        """Returns the fee rate and size of each mempool transfer, highest rate first."""
+        entries = list(self._backend.queries.mempool.entries())
+        return await self._backend.run_in_thread(lambda: rates_and_sizes(entries))

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from pychain.api.backend import Backend
+from pychain.api.services.mempool_scan import MempoolScan
 from pychain.base.time import seconds
 from pychain.ledger.pending import Pending, fee_rate
 from pychain.ledger.template import Selection
@@ -33,10 +34,7 @@ class Projection:
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
-        self._blocks: list[Projected] = []
-        self._block_numbers: dict[bytes, int] = {}
-        self._last_run: tuple[int, int] | None = None
-        """The mempool's revision at the last selection, and its time (monotonic ns)."""
+        self._projected = MempoolScan(backend, self._project, FRESH_NS)
 
     def interval_s(self) -> float:
         """Returns the mean seconds between recent blocks, or the target spacing if the chain is too short."""
@@ -49,20 +47,19 @@ class Projection:
 
     async def block_number_of(self, txid: bytes) -> int | None:
         """Returns which projected block contains a transfer (1 for the next block), or None if none contains it."""
-        await self.blocks()
-        return self._block_numbers.get(txid)
+        _, block_numbers = await self._projected.result()
+        return block_numbers.get(txid)
 
     async def blocks(self) -> list[Projected]:
         """Returns up to `MAX_BLOCKS` projected blocks, the next one first. The result can be `FRESH_NS` out of date."""
-        mempool, now_ns = self._backend.queries.mempool, self._backend.clock.mono_ns()
-        if self._last_run is not None:
-            revision, at_ns = self._last_run
-            if revision == mempool.revision or now_ns - at_ns < FRESH_NS:
-                return self._blocks
-        self._last_run = (mempool.revision, now_ns)
-        entries, room = list(mempool.entries()), self._backend.queries.next_rules.max_block_bytes
-        self._blocks, self._block_numbers = await self._backend.run_in_thread(lambda: project(entries, room))
-        return self._blocks
+        blocks, _ = await self._projected.result()
+        return blocks
+
+    async def _project(self) -> tuple[list[Projected], dict[bytes, int]]:
+        """Returns the projected blocks, and the number of each transfer's block by txid."""
+        queries = self._backend.queries
+        entries, room = list(queries.mempool.entries()), queries.next_rules.max_block_bytes
+        return await self._backend.run_in_thread(lambda: project(entries, room))
 
 
 def project(entries: Iterable[Pending], max_block_bytes: int) -> tuple[list[Projected], dict[bytes, int]]:
