@@ -233,9 +233,9 @@ class Network:
     # --- time and state
 
     def advance(self, seconds: int) -> None:
-        """Move the clocks of all running nodes forward by `seconds`, without waiting.
+        """Move the clocks of all nodes forward by `seconds`, without waiting.
 
-        The clocks of real nodes jump, and lose any offset that `Node.clock` has set. A virtual network simulates
+        The clocks of real nodes jump, and keep any offset that `Node.clock` has set. A virtual network simulates
         the whole interval, with all its events. Raises ValueError if `seconds` is negative.
         """
         if seconds < 0:
@@ -333,14 +333,15 @@ class Network:
         """Send `tps` transfers per second for `seconds`, and return their txids.
 
         The funded wallets take turns, each paying the next one, and are spread over the running nodes. Raises RpcError
-        if a node rejects a transfer.
+        if a node rejects a transfer, and UnansweredError if no node is running.
         """
         txids = []
         for number in range(round(tps * seconds)):
             awake = self._awake_members
-            node = awake[
-                number % DEV_KEY_COUNT % len(awake)
-            ]  # a key stays with its node, which knows its pending transfers
+            if not awake:
+                raise UnansweredError("no node is running, so no transfer can be sent: restart or resume one")
+            # A key stays with its node, which knows its pending transfers.
+            node = awake[number % DEV_KEY_COUNT % len(awake)]
             payer, payee = node.wallet(number % DEV_KEY_COUNT), node.wallet((number + 1) % DEV_KEY_COUNT)
             txids.append(payer.send(payee, LOAD_AMOUNT))
             self.sleep(1 / tps)

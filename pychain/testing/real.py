@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any
@@ -37,7 +38,8 @@ class RealNetwork(Runtime):
         self._devnet = devnet
         self._loop = loop
         self._on_close = ended
-        self._offset_s = 0
+        self._offsets_s: defaultdict[int, int] = defaultdict(int)
+        """How many seconds each node's clock is ahead, by node index."""
 
     # --- calls
 
@@ -51,6 +53,8 @@ class RealNetwork(Runtime):
         # `batch` returns the node's error response instead of raising it.
         if isinstance(answer, RefusedError):
             raise answer
+        if method == "dev_shiftclock":
+            self._offsets_s[node] = params["seconds"] if isinstance(params, dict) else params[0]
         return answer
 
     def find(self, node: int, address: str) -> list[str]:
@@ -102,10 +106,21 @@ class RealNetwork(Runtime):
         time.sleep(seconds)
 
     def advance(self, seconds: int) -> None:
-        """Add `seconds` to the network's clock offset, and set that offset on every running node."""
-        self._offset_s += seconds
-        for node in filter(self.is_awake, range(self.count)):
-            self.call(node, "dev_shiftclock", [self._offset_s], CALL_TIMEOUT_S)
+        """Add `seconds` to every node's clock offset. A node that is down gets its offset when it comes back."""
+        for node in range(self.count):
+            self._set_offset(node, self._offsets_s[node] + seconds)
+
+    def _set_offset(self, node: int, offset_s: int) -> None:
+        """Set a node's clock offset, or only remember it if the node is down."""
+        if self.is_awake(node):
+            self.call(node, "dev_shiftclock", [offset_s], CALL_TIMEOUT_S)
+        else:
+            self._offsets_s[node] = offset_s
+
+    def _restore_offset(self, node: int) -> None:
+        """Give a node that was down its clock offset, which it has forgotten or missed."""
+        if self._offsets_s[node]:
+            self._set_offset(node, self._offsets_s[node])
 
     # --- faults
 
@@ -124,6 +139,7 @@ class RealNetwork(Runtime):
 
     def restart(self, node: int) -> None:
         self._loop.run(self._devnet.restart(node))
+        self._restore_offset(node)
 
     def pause(self, node: int) -> None:
         if self._is_running(node):
@@ -132,6 +148,7 @@ class RealNetwork(Runtime):
     def resume(self, node: int) -> None:
         if self._is_running(node):
             self._loop.run(self._devnet.resume(node))
+            self._restore_offset(node)
 
     def _is_running(self, node: int) -> bool:
         return self._devnet.nodes[node].process.is_running

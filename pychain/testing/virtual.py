@@ -315,7 +315,8 @@ class VirtualNetwork(Runtime):
             loss=quality.loss,
         )
         for source, target in permutations(range(self.count), 2) if pairs is None else pairs:
-            self.simulation.network.set_one_way_link(self._hosts[source].name, self._hosts[target].name, model)
+            ends = self._hosts[source].name, self._hosts[target].name
+            self._lock.run(partial(self.simulation.network.set_one_way_link, *ends, model))
 
     def kill(self, node: int) -> None:
         self._lock.run(self._hosts[node].crash)

@@ -337,3 +337,16 @@ def test_a_network_is_given_back_once(pychain_network: MakeNetwork) -> None:
     one, other = pychain_network(1), pychain_network(1)
     one[0].mine()
     assert other[0].tip.height == 0
+
+
+def test_advancing_keeps_an_offset_and_reaches_a_node_that_is_down(pychain_network: MakeNetwork) -> None:
+    net = pychain_network(1)
+    node = net[0]
+    begun = node.rpc.getblock(node.mine()[0]).time
+    node.clock(1000)
+    node.pause()
+    with pytest.raises(UnansweredError):
+        net.load(tps=1)
+    net.advance(100)
+    node.resume()
+    assert node.rpc.getblock(node.mine()[0]).time - begun >= 1099
