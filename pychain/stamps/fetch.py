@@ -138,7 +138,12 @@ async def _download_headers(node: Client, height: int, header: bytes) -> bytes |
         raw = bytearray()
         while True:
             count = len(raw) // HEADER_BYTES
-            more = await node.raw_headers(count + 1)
+            try:
+                more = await node.raw_headers(count + 1)
+            except RefusedError:
+                if await node.call("getblockcount", result=int) > count:
+                    raise
+                break  # a reorganisation has shortened the chain
             if raw and decode_header(more[:HEADER_BYTES]).prev_hash != decode_header(bytes(raw[-HEADER_BYTES:])).hash:
                 break  # a reorganisation
             raw += more
