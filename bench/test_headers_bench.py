@@ -11,6 +11,7 @@ import pytest
 from pytest_benchmark.fixture import BenchmarkFixture
 
 from pychain import native
+from pychain.base.deadlines import Deadlines
 from pychain.base.entropy import Random
 from pychain.base.time import Now
 from pychain.chain.hashes import HASH_BYTES
@@ -19,10 +20,12 @@ from pychain.chain.spec import ChainSpec, packaged_spec
 from pychain.chain.target import target_from_bits
 from pychain.consensus.rulebook import Rulebook
 from pychain.ledger.entry import EntryBranch
-from pychain.ledger.headers import SALT_BYTES, HeaderIntake, HeaderList, Presync
+from pychain.ledger.headers import SALT_BYTES, HeaderIntake, Presync
+from pychain.ledger.outcomes import HeaderList, Outcomes
 from pychain.ledger.store import IndexSlice, Status
 from pychain.ledger.tree import BlockTree
 from pychain.p2p.limits import MAX_HEADERS
+from pychain.sim.entropy import SeededEntropy
 
 RULES = ("fixed", "asert", "lwma", "bitcoin")
 BEFORE = 300
@@ -47,7 +50,7 @@ def chain_of(spec: ChainSpec, count: int) -> list[Header]:
         root = height.to_bytes(HASH_BYTES, "little")
         nonce, _ = native.search(new_header(1, entry.hash, root, time, bits, 0).raw, target_from_bits(bits), 0, 1 << 24)
         assert nonce is not None
-        entry = tree.add(new_header(1, entry.hash, root, time, bits, nonce))
+        entry = tree.entry(tree.grow(new_header(1, entry.hash, root, time, bits, nonce), entry.row))
         headers.append(entry.header)
     return headers
 
@@ -63,9 +66,8 @@ class Chain:
 
     def intake(self) -> HeaderIntake:
         tree = BlockTree(Rulebook(self.spec))
-        for header in self.before:
-            tree.add(header)
-        return HeaderIntake(tree, Random(1), lambda headers, now: None)
+        tree.extend(self.before, tree.genesis.row)
+        return HeaderIntake(tree, SeededEntropy(1, "headers"), Outcomes(), Deadlines())
 
 
 @pytest.fixture(scope="module", params=RULES)
@@ -101,7 +103,8 @@ def test_presync(benchmark: BenchmarkFixture, chain: Chain) -> None:
         presync = Presync(chain.spec, start, 1, bytes(SALT_BYTES), chain.now.wall_s)
         presync.process_headers(headers)
         assert presync.start_second_pass()
-        assert presync.process_headers(headers)
+        presync.process_headers(headers)
+        assert presync.ready
 
     benchmark(both)
 
