@@ -116,6 +116,10 @@ class Mining:
             self._outbox.publish(Notice("info", text))
             self._wake(0)
 
+    def waiting_requests(self) -> list[int]:
+        """Returns the ids of the requests that still wait for a template."""
+        return list(self._template_requests)
+
     def request_template(self, request_id: int) -> None:
         """Queue a request for a template on the working tip. It is answered once the transfers are selected."""
         self._template_requests.append(request_id)

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import time
 from contextlib import suppress
 from types import TracebackType
 from typing import Final, Protocol
@@ -274,10 +275,13 @@ class Host:
         while True:
             try:
                 link = await self._get_link(peer)
-                pause_s = FIRST_PAUSE_S
+                opened_s = time.monotonic()
                 await link.closed.wait()
+                lasted_s = time.monotonic() - opened_s
             except OSError:
-                pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
+                lasted_s = 0.0
+            # A peer that accepts and closes at once counts as a failure, or it would be redialled without backoff.
+            pause_s = FIRST_PAUSE_S if lasted_s > pause_s else min(2 * pause_s, LONGEST_PAUSE_S)
             await asyncio.sleep(pause_s)
 
     def _remember_addresses(self, peer: PeerId, *addresses: Multiaddr) -> None:

@@ -150,7 +150,8 @@ class RequestHandlers:
         submissions = [each.submission for each in outcomes.refused] + [each.submission for each in outcomes.accepted]
         decided = [each.request for each in submissions if each is not None]
         # A request with several transfers appears several times, and must be answered once.
-        for request_id in dict.fromkeys((*decided, *self._blocks.waiting(), *self._transfers.requests())):
+        waiting = (*self._blocks.waiting(), *self._transfers.requests(), *self._mining.waiting_requests())
+        for request_id in dict.fromkeys((*decided, *waiting)):
             if request_id is not None:
                 self.refuse(request_id)
 

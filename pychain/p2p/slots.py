@@ -522,7 +522,7 @@ class HalfOpen(Manager):
     def __init__(self, wire: Wire, most: int = MAX_HALF_OPEN) -> None:
         self._wire = wire
         self._most = most
-        self._groups: dict[str, dict[int, None]] = {}
+        self._groups: dict[str, dict[int, Peer]] = {}
         """The connections by network group, oldest first. Each private or loopback host is a group by itself."""
         self._count = 0
 
@@ -530,11 +530,14 @@ class HalfOpen(Manager):
         """Track a new inbound connection. Over the limit, drop the oldest one of the largest network group."""
         if not peer.inbound:
             return
-        self._groups.setdefault(peer.address.source_group, {})[peer.peer_id] = None
+        self._groups.setdefault(peer.address.source_group, {})[peer.peer_id] = peer
         self._count += 1
         if self._count > self._most:
             largest = max(self._groups.values(), key=len)
-            self._wire.drop(next(iter(largest)), "too many connections without a handshake")
+            oldest = next(iter(largest.values()))
+            # Forget it now, or a burst would choose the same connection again until its close is reported.
+            self._forget(oldest)
+            self._wire.drop(oldest.peer_id, "too many connections without a handshake")
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
         self._forget(peer)

@@ -13,6 +13,7 @@ from pychain.ledger.store import Batch
 from pychain.ledger.template import BlockTemplate
 from pychain.node.effects import Commit, ReadBlocks
 from pychain.node.events import BlockRefused
+from pychain.node.inputs import Stop
 from pychain.node.requests import GetTemplate, InvalidateBlock, ReconsiderBlock, SubmitBlock, SubmitHeader
 from pychain.testing.chainspec.forge import Forged, forge
 from pychain.testing.chainspec.network import Network
@@ -278,3 +279,11 @@ def test_no_change_of_the_spec_undoes_invalidateblock(height: int, has_bodies: b
 def test_a_start_with_the_same_spec_writes_nothing() -> None:
     stage = node_with(AT_5, *TRUNK, *MARKED)
     assert Stage(AT_5, store=stage.store, held_back=(Commit,)).held == []
+
+
+def test_a_template_request_that_still_waits_is_answered_at_a_stop() -> None:
+    stage = Stage(AT_5, store=node_with(PLAIN, *TRUNK, *UNMARKED).store, held_back=(ReadBlocks,))
+    request = stage.ask_later(GetTemplate())
+    stage.feed(Stop())
+    stage.release()
+    assert request in stage.answers

@@ -54,3 +54,11 @@ def test_local_hosts_are_told_apart() -> None:
     door.open("127.0.0.1")
     assert door.wire.dropped == [peers[0].peer_id]
     assert other.is_open
+
+
+def test_a_burst_drops_a_different_connection_each_time() -> None:
+    wire = RecordingWire()
+    half_open = HalfOpen(wire, 2)
+    for number in range(1, 6):
+        half_open.peer_opened(make_peer(number, "30.1.0.1", 50_000 + number, inbound=True, wire=wire))
+    assert wire.dropped == [1, 2, 3]

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 from pychain.base.entropy import Random
 from pychain.base.errors import DecodeError
+from pychain.base.rolling import drop_oldest
 from pychain.base.time import Now, seconds
 from pychain.chain.block import Block
 from pychain.chain.hashes import hash_hex
@@ -50,6 +51,8 @@ TRANSACTION_DELAY_NS: Final = seconds(1)
 """The mean delay before a transaction is published, during which another node may publish it first."""
 OWN_DELAY_NS: Final = seconds(10)
 """The longer delay for transactions submitted here, so that other nodes usually appear as their publishers."""
+MAX_AWAITING_VERDICT: Final = 10_000
+"""The most gossiped transactions whose verdict is awaited. Beyond that, the oldest are forgotten."""
 MAX_WAITING: Final = 10_000
 """The most messages that wait to be published. Further ones are not published."""
 MAX_FORWARD_DEPTH: Final = 6
@@ -200,6 +203,8 @@ class GossipBridge(Manager):
         if txid in self._awaiting_verdict or not self._ledger.transfers.select_unknown_txids((txid,)):
             return Verdict.IGNORE
         self._awaiting_verdict[txid] = arrived.identifier
+        # The mempool gives no verdict on a transaction that it skips, so some entries are never removed otherwise.
+        drop_oldest(self._awaiting_verdict, keep=MAX_AWAITING_VERDICT)
         # No peer is blamed for it, because gossip also passes through programs that validate nothing.
         self._ledger.transfers.submit((arrived.data,), peer=None)
         return None
@@ -209,6 +214,7 @@ class GossipBridge(Manager):
     def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
         """Give the router the mempool's verdicts, and schedule new transactions and blocks for publishing."""
         if not self._links:
+            self._awaiting_verdict.clear()
             return
         for refusal in outcomes.refused:
             identifier = self._awaiting_verdict.pop(refusal.txid, None)
