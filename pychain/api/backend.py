@@ -220,7 +220,10 @@ class Backend(Protocol):
         ...
 
     def read_body(self, block_hash: bytes, /) -> bytes | None:
-        """Read a serialised block like `body`, but blocking. Use it in functions that `run_in_thread` runs."""
+        """Read a serialised block like `body`, but blocking. Use it in functions that `run_in_thread` runs.
+
+        Returns None if the block is not stored.
+        """
         ...
 
     def run_in_thread(self, work: Callable[[], T], /) -> Awaitable[T]:

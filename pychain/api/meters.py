@@ -61,8 +61,11 @@ class CallMeter:
 
     def __init__(self) -> None:
         self.durations: dict[str, Distribution] = {}
+        """The durations of finished calls in nanoseconds, by method name."""
         self.errors: dict[str, int] = {}
+        """The number of failed calls, by method name."""
         self._waiting: dict[object, tuple[str, int]] = {}
+        """The method name and start time (ns) of each async call in progress, by the object that identifies it."""
 
     def start_waiting(self, call: object, name: str, began_ns: int) -> None:
         """Record that an async call is in progress. `call` is any object that identifies it."""
@@ -94,8 +97,10 @@ class EventMeter:
         self.disconnected = 0
         self.reorganisations = Distribution(DEPTHS)
         self.refused: dict[str, int] = {}
+        """The number of refused transfers, by error code."""
         self.accepted = 0
         self.dropped: dict[str, int] = {}
+        """The number of transfers dropped from the mempool, by reason."""
 
     def on_event(self, event: Event) -> None:
         """Add an event from the hub to the counters."""

@@ -77,7 +77,10 @@ class Executor:
 
     @property
     def impurity(self) -> str | None:
-        """Describes the use of the clock or of randomness in the last method that ran, even if it caught the error."""
+        """Describes the use of the clock or of randomness in the last method that ran, even if it caught the error.
+
+        None if that method used neither.
+        """
         return self._runner.impurity
 
     def connect(self, block: Block) -> BlockChanges:

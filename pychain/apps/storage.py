@@ -93,6 +93,7 @@ class MemoryStorage:
     def __init__(self) -> None:
         self._blocks: list[BlockChanges] = []
         self._values: dict[bytes, bytes] = {}
+        """The stored values, by encoded key."""
         self._keys: list[bytes] = []
         self._receipts: list[Receipt] = []
 

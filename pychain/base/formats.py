@@ -23,7 +23,7 @@ _TRUNCATED = "Input data was truncated"
 
 
 class NewerFormatError(DecodeError):
-    """The data was written by a newer version. It is not corrupt, so it must not be overwritten."""
+    """The data was written by a newer pychain version. It is not corrupt, so it must not be overwritten."""
 
     def __init__(self, what: str, version: int) -> None:
         super().__init__(f"{what} written by a newer pychain (format {version})")

@@ -14,7 +14,9 @@ PACKET_BYTES = 1_460
 def link_delay_ns(size: int, lag_ns: int, jitter_ns: int, loss: float, below: Callable[[int], int]) -> int:
     """Return a random delay for `size` bytes on a link: latency, plus jitter, plus TCP retransmissions.
 
-    loss: the probability that a packet is lost.
+    lag_ns: the fixed one-way latency.
+    jitter_ns: the upper bound of a uniformly random extra delay.
+    loss: the probability that a packet is lost, below 1.
     below: a random source that returns an integer from 0 to its argument minus 1.
     """
     delay_ns = lag_ns

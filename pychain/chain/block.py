@@ -103,10 +103,12 @@ class Block:
         self.coinbase = first if isinstance(first, Coinbase) else None
         """The coinbase, if the first transaction is one."""
         self._moves_and_keys: tuple[list[Move], list[bytes]] | None = None
+        """The cached moves of the transfers and the account keys that they touch. None until needed."""
         self._columns = None if self.count > 1 else _NO_TRANSFERS
         self._transactions: tuple[Transaction, ...] | None = None
         self._types = _COINBASE_ONLY_TYPES if self.count == 1 and first is not None else None
         self._locks: tuple[int, int] | None = None if self.count > 1 else (0, 0)
+        """The highest height lock and latest time lock of the multisig transfers. None until needed."""
 
     @property
     def transactions(self) -> tuple[Transaction, ...]:

@@ -61,7 +61,7 @@ class Upgrade:
 class HeightRules(NamedTuple):
     """The rules that apply at one height.
 
-    transaction_types: the allowed types, one byte each. Any other type needs a newer version.
+    transaction_types: the allowed types, one byte each. Any other type needs a newer pychain version.
     retarget: the name of the rule that sets the block's bits.
     mark: the prefix of the coinbase's extra at an activation height, otherwise empty.
     """
@@ -127,7 +127,10 @@ class Upgrades:
 
     @cached_property
     def optional_mark(self) -> int | None:
-        """The height at which a block is valid with or without its mark, because no rule changes there."""
+        """The height at which a block is valid with or without its mark, because no rule changes there.
+
+        None if there is no such height.
+        """
         height = self.shared_accounts_mark
         return None if any(upgrade.height == height for upgrade in self.all) else height
 

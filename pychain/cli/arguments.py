@@ -37,7 +37,10 @@ class FilePath(click.Path):
 
 
 def to_base_units(ctx: click.Context, parameter: click.Parameter, value: str | None) -> int | None:
-    """Click callback that converts an amount in coins, such as `1.5`, to base units."""
+    """Click callback that converts an amount in coins, such as `1.5`, to base units.
+
+    Returns None if the option was not given.
+    """
     try:
         return None if value is None else parse_coins(value)
     except DecodeError as error:
@@ -45,7 +48,10 @@ def to_base_units(ctx: click.Context, parameter: click.Parameter, value: str | N
 
 
 def to_seconds(ctx: click.Context, parameter: click.Parameter, value: str | None) -> float | None:
-    """Click callback that converts a duration such as `30s` or `2m` to seconds. A plain number means seconds."""
+    """Click callback that converts a duration such as `30s` or `2m` to seconds. A plain number means seconds.
+
+    Returns None if the option was not given.
+    """
     try:
         found = None if value is None else parse_duration(value if value[-1:].isalpha() else f"{value}s")
     except ConfigError as error:
@@ -56,7 +62,10 @@ def to_seconds(ctx: click.Context, parameter: click.Parameter, value: str | None
 
 
 def to_utf8(ctx: click.Context, parameter: click.Parameter, value: str | None) -> bytes | None:
-    """Click callback that encodes text as UTF-8. It rejects undecodable bytes from a shell in another encoding."""
+    """Click callback that encodes text as UTF-8. It rejects undecodable bytes from a shell in another encoding.
+
+    Returns None if the option was not given.
+    """
     try:
         return None if value is None else value.encode()
     except UnicodeEncodeError:
@@ -64,7 +73,10 @@ def to_utf8(ctx: click.Context, parameter: click.Parameter, value: str | None) -
 
 
 def to_bytes(ctx: click.Context, parameter: click.Parameter, value: str | None) -> bytes | None:
-    """Click callback that decodes a hex string."""
+    """Click callback that decodes a hex string.
+
+    Returns None if the option was not given.
+    """
     try:
         return None if value is None else bytes.fromhex(value)
     except ValueError:
@@ -72,7 +84,10 @@ def to_bytes(ctx: click.Context, parameter: click.Parameter, value: str | None) 
 
 
 def to_hash(ctx: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
-    """Click callback that validates a block hash or txid, and returns it as lower-case hex without `0x`."""
+    """Click callback that validates a block hash or txid, and returns it as lower-case hex without `0x`.
+
+    Returns None if the option was not given.
+    """
     if value is None:
         return None
     if "…" in value:
@@ -84,7 +99,10 @@ def to_hash(ctx: click.Context, parameter: click.Parameter, value: str | None) -
 
 
 def to_host(ctx: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
-    """Click callback that removes invisible characters and surrounding whitespace from a HOST or HOST:PORT."""
+    """Click callback that removes invisible characters and surrounding whitespace from a HOST or HOST:PORT.
+
+    Returns None if the option was not given.
+    """
     return None if value is None else strip_invisible(value).strip()
 
 

@@ -138,7 +138,10 @@ class Context:
         return Keystore(self.datadir / "wallets", self._find_wallet_elsewhere)
 
     def network_advice(self) -> str | None:
-        """Returns advice to add --network if the user chose no network, and has a wallet or a node on another one."""
+        """Returns advice to add --network if the user chose no network, and has a wallet or a node on another one.
+
+        Otherwise returns None.
+        """
         from pychain.daemon.datadir import is_in_use
         from pychain.system.networks import other_networks
 
@@ -148,7 +151,10 @@ class Context:
         return f"the default is '{self.location.name}', but there is a wallet or node {_suggest_networks(others)}"
 
     def _find_wallet_elsewhere(self, name: str) -> str | None:
-        """Returns advice to add --network if the user chose no network, and another one has the wallet `name`."""
+        """Returns advice to add --network if the user chose no network, and another one has the wallet `name`.
+
+        Otherwise returns None.
+        """
         from pychain.system.networks import other_networks
         from pychain.wallet.keystore import Keystore
 
@@ -225,7 +231,10 @@ class Context:
             raise self._find_node_elsewhere() or error from None
 
     def _find_node_elsewhere(self) -> UnreachableError | None:
-        """Returns an error that advises to add --network if the user chose no network, and another one has a node."""
+        """Returns an error that advises to add --network if the user chose no network, and another one has a node.
+
+        Otherwise returns None.
+        """
         from pychain.client import UnreachableError
         from pychain.daemon.datadir import is_in_use
         from pychain.system.networks import other_networks

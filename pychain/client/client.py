@@ -460,7 +460,10 @@ class Client:
         return await self._open_connection()
 
     def _pop_idle(self) -> Connection | None:
-        """Remove and return an idle connection, in one step, because another thread may take the last one."""
+        """Remove and return an idle connection, in one step, because another thread may take the last one.
+
+        Returns None if no connection is idle.
+        """
         try:
             return self._idle.pop()
         except IndexError:

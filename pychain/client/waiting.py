@@ -50,6 +50,7 @@ class AsyncScheduler:
 
     def __init__(self) -> None:
         self._locks: dict[int, asyncio.Lock] = {}
+        """The lock of each key."""
 
     def now_s(self) -> float:
         return time.monotonic()
@@ -80,6 +81,7 @@ class BlockingScheduler:
     def __init__(self, now_s: Callable[[], float] = time.monotonic, sleep: Callable[[float], object] = time.sleep):
         self._now_s, self._sleep = now_s, sleep
         self._locks: dict[int, threading.Lock] = {}
+        """The lock of each key."""
 
     def now_s(self) -> float:
         return self._now_s()

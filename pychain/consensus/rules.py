@@ -33,7 +33,7 @@ class Blame(Enum):
     BLOCK = "block"
     """The block is permanently invalid; a peer may have relayed it in good faith before checking it."""
     VERSION = "version"
-    """The block follows the rules of a newer version.
+    """The block follows the rules of a newer pychain version.
 
     It stays invalid until this node is upgraded, and the peer that sent it is not at fault.
     """

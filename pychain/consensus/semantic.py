@@ -120,7 +120,7 @@ def check_transactions(spec: ChainSpec, block: Block, height: int) -> None:
 
     Signatures are not checked. Raises RuleError for the first violation.
     """
-    # This comes first, because a newer version may have changed any of the rules below.
+    # This comes first, because a newer pychain version may have changed any of the rules below.
     later = find_unknown_rule(rules_at(spec, height), block)
     if later is not None:
         raise RuleError(Rule.NEEDS_NEWER, later)

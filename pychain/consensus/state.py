@@ -155,6 +155,7 @@ class EmptyBlocks:
         self._spec = spec
         self._accounts = accounts
         self.changes: dict[bytes, Account] = {}
+        """The new state of each changed account, by account key."""
 
     def connect(self, block: Block, height: int, matured: Reward | None) -> bytes:
         """Apply the next coinbase-only block and return its undo record. Raises RuleError if the coinbase is wrong."""

@@ -70,9 +70,11 @@ def parse_block(spec: ChainSpec, raw: bytes, height: int | None = None) -> Block
 
 
 def find_unknown_rule(rules: HeightRules, block: Block) -> str | None:
-    """Return the reason why a block needs a newer version (an unknown transaction type or upgrade mark), or None.
+    """Return the reason why a block needs a newer pychain version (an unknown transaction type or upgrade mark), or
+    None.
 
-    No other rule about its contents applies to such a block, because a newer version may have changed any of them.
+    No other rule about its contents applies to such a block, because a newer pychain version may have changed any of
+    them.
     """
     # Deleting the allowed types leaves the unknown ones.
     later = block.types.translate(None, rules.transaction_types)

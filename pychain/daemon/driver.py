@@ -86,6 +86,7 @@ class Driver:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ns = 0
         self._pending_answers: dict[int, asyncio.Future[Answer]] = {}
+        """The future for each unanswered request, by request id."""
         self._unsent_requests: list[Asked] = []
         """Requests that have not been fed to the node yet."""
         self._previous_request_count = 0

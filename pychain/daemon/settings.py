@@ -324,7 +324,10 @@ def load_settings(
 
 
 def load_proxy(datadir: str | None, config: str | None, environ: Mapping[str, str] = os.environ) -> Proxy | None:
-    """Return the setting `proxy` without looking for a network, for a command that connects before it has one."""
+    """Return the setting `proxy` without looking for a network, for a command that connects before it has one.
+
+    Returns None if no proxy is set.
+    """
     config = config or environ.get("PYCHAIN_CONFIG")
     written = {}
     if config or datadir:

@@ -52,6 +52,7 @@ class Transport:
         """The number of connections that were refused because all slots were taken or the node was stopping."""
         self._peer_ids = itertools.count(1)
         self._connections: dict[int, Connection] = {}
+        """The connections, by peer id."""
         self._inbound = 0
         """The number of inbound connections that are not closing."""
         self._ending: dict[Connection, None] = {}

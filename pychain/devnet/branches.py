@@ -40,7 +40,9 @@ class Branches:
 
     def __init__(self) -> None:
         self._blocks: dict[str, MinedBlock] = {}
+        """The blocks fetched so far, by hex hash."""
         self._parents: dict[str, str | None] = {}
+        """The hash of each fetched block's parent, by hex hash. Genesis has None."""
 
     async def fetch_branch(self, client: Client, tip: str) -> None:
         """Fetch the blocks from `tip` back to the first cached block, at most RECENT_BLOCKS.

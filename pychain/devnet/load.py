@@ -220,6 +220,7 @@ class _LoadSender:
         self._payer = _Payer(spec, node.index, nodes, MEMO)
         self._client = node.client
         self._seen: dict[str, None] = {}
+        """The set of hex hashes of the blocks already seen."""
         self.pending: dict[str, float] = {}
         """Accepted txids that are not in a block yet, with the time of submission."""
         self.submitted = 0

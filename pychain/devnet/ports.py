@@ -22,6 +22,7 @@ class Ports:
 
     def __init__(self) -> None:
         self._held: dict[int, list[socket.socket]] = {}
+        """The sockets that reserve each node's ports, by node index."""
 
     def of(self, node: int) -> list[str]:
         """Return a node's three ports, reserving them on first use.

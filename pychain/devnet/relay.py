@@ -91,6 +91,7 @@ class _Pipe:
         self._ended = ended
         self._loop = asyncio.get_running_loop()
         self._held: deque[tuple[float, bytes]] = deque()
+        """The delayed data as (due time, bytes), oldest first."""
         self._held_bytes = 0
         self._timer: asyncio.TimerHandle | None = None
         self._sink_full = False
@@ -229,6 +230,7 @@ class _Connection:
         self._wire = wire
         self._connecting: asyncio.Task[None] | None = None
         self._pipes: tuple[_Pipe, _Pipe] | None = None
+        """The pipes of the two directions, or None until they are set up."""
         self.near = _End(self)
         self.far = _End(self)
 
@@ -329,6 +331,7 @@ class Relay:
 
     def __init__(self) -> None:
         self._wires: dict[tuple[int, int], _ProxiedLink] = {}
+        """The proxied links, by their pair of node indexes."""
 
     @property
     def links(self) -> list[Link]:

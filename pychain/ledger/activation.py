@@ -246,7 +246,8 @@ class Activation:
             return self._connect_full(transition, block)
         except RuleError as error:
             self._transition = None
-            # A block that needs a newer version is not stored as invalid, so that an updated node checks it again.
+            # A block that needs a newer pychain version is not stored as invalid, so that an updated node checks it
+            # again.
             is_newer = error.rule.blame is Blame.VERSION
             (self._tree.mark_needs_newer if is_newer else self._tree.invalidate)(transition.to_connect[-1])
             self._outcomes.invalid.append(InvalidBlock(transition.to_connect[-1], error))
@@ -431,7 +432,8 @@ class Finality:
             self.check_best_header()
 
     def check_best_header(self) -> None:
-        """Exclude branches that would disconnect a final block, until the best header is one that the chain can reach.
+        """Exclude branches that would disconnect a finalized block, until the best header is one that the chain can
+        reach.
 
         This keeps sync from downloading blocks that could never be connected.
         """

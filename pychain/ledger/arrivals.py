@@ -17,6 +17,7 @@ class Arrivals:
 
     def __init__(self) -> None:
         self._queues: dict[int | None, deque[bytes]] = {}
+        """The queued raw transactions, by the id of the peer that sent them, or None if there is no such peer."""
 
     def __bool__(self) -> bool:
         return bool(self._queues)

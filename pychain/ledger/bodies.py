@@ -57,17 +57,25 @@ class Bodies:
         self._outbox = outbox
         self._outcomes = outcomes
         self._queued: list[tuple[Verification, bytes]] = []
+        """The blocks for the next verification job, each with its raw bytes."""
         self._queued_bytes = 0
         self._verifying: dict[int, list[Verification]] = {}
+        """The blocks of each running verification job, by job id."""
         self._under_verification: dict[bytes, int] = {}
         """Number of pending verifications of each block."""
         self._recent: OrderedDict[bytes, Block] = OrderedDict()
+        """The cache of decoded blocks, by hash."""
         self._recent_bytes = 0
         self._reading: dict[int, tuple[bytes, ...]] = {}
+        """The block hashes of each running disk read, by job id."""
         self._being_read: dict[bytes, None] = {}
+        """The set of all hashes in `_reading`."""
         self._expected: dict[bytes, None] = {}
+        """The set of hashes of blocks that are being rebuilt from compact blocks, and so need no download."""
         self._damaged: dict[bytes, None] = {}
+        """The set of hashes of stored blocks that could not be read."""
         self._in_repair: dict[bytes, None] = {}
+        """The set of hashes of stored blocks that are being downloaded again."""
 
     def verify(self, entry: Entry, raw: bytes, peer: int | None, asked: bool) -> None:
         """Queue a body for verification, unless it is stored or already being verified.
@@ -170,7 +178,8 @@ class Bodies:
             self._cache_block(result)
         self._tree.mark_bodies_stored(arrived)
         for broken in invalid:
-            # A block that needs a newer version is not stored as invalid, so that an updated node checks it again.
+            # A block that needs a newer pychain version is not stored as invalid, so that an updated node checks it
+            # again.
             is_newer = broken.error.rule.blame is Blame.VERSION
             (self._tree.mark_needs_newer if is_newer else self._tree.invalidate)(broken.entry)
         self._outcomes.bodies += verified

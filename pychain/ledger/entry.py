@@ -137,6 +137,7 @@ class EntryBranch:
     def __init__(self, entry: Entry) -> None:
         self._index = entry.index
         self._known: dict[int, Header] = {}
+        """The cached headers of this branch, by height."""
         self._last_times: deque[int] = deque(maxlen=MEDIAN_TIME_SPAN)
         self.row = entry.row
         """The row of the branch's last header that is in the index."""

@@ -62,6 +62,7 @@ class QueueEnds:
         """The heap that replaces the present one once all of `_sweep` has been moved."""
         self._sweep: list[bytes] = []
         self._unranked: dict[bytes, None] = {}
+        """The set of senders whose queues have yet to be ranked."""
 
     def __len__(self) -> int:
         return len(self._heap) + len(self._next)

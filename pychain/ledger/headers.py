@@ -65,6 +65,7 @@ class HeaderIntake:
         """The number of queued headers, by peer."""
         self._early = EarlyBlocks(tree.rulebook.spec.max_future_s)
         self._presyncs: dict[int, Presync] = {}
+        """The presyncs in progress, by peer id."""
         self._branch = EntryBranch(tree.tip)
         """The branch of the last accepted header, up to that header."""
 
@@ -172,7 +173,8 @@ class HeaderIntake:
         Raises RuleError if the parent is unknown or invalid.
         """
         branch, headers = self._branch_to(header.prev_hash), self._tree.headers
-        # A branch that only needs a newer version may still grow, so that the node can warn when it is the heaviest.
+        # A branch that only needs a newer pychain version may still grow, so that the node can warn when it is the
+        # heaviest.
         if headers.has(branch.row, INVALID_BRANCH) and not headers.has(branch.row, NEWER_BRANCH):
             raise RuleError(Rule.PREVIOUS_INVALID)
         return branch

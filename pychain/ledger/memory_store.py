@@ -130,6 +130,7 @@ class MemoryStore:
         self._bodies: dict[bytes, bytes] = {}
         """By hash, oldest first."""
         self._broken: dict[bytes, None] = {}
+        """The set of hashes of blocks that count as damaged."""
         self.pruned_below = 0
         """The height below which bodies have been pruned, or 0."""
         self._newest: tuple[bytes, ...] = ()

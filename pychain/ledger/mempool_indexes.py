@@ -27,6 +27,7 @@ class Recipients:
         """`by_txid` is the mempool's own table."""
         self._by_txid = by_txid
         self._lists: dict[int, list[bytes]] = {}
+        """Lists of txids, by the hash of the recipient key modulo `LISTS`."""
         self._size = 0
         self._to_sweep: list[int] = []
 

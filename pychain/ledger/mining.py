@@ -74,12 +74,14 @@ class Mining:
         self._selection: Selection | None = None
         """The latest selection of transfers, for the tip and mempool revision in `_selected`."""
         self._selected: tuple[Entry, int] = (ledger.tip, -1)
+        """The tip and the mempool revision of the latest selection."""
         self._is_selecting = False
         self._submitted: bytes | None = None
         """The hash of the last block that was mined or submitted here."""
         self._is_late = False
         """Whether the clock is far behind the chain, as after it was set back."""
         self._cached: tuple[Selection, int, BlockTemplate] | None = None
+        """The last template, as (its selection, its Unix time, the template), or None if there is none."""
 
     def next_bits(self, entry: Entry) -> int:
         """Returns the difficulty bits that the block after `entry` must have."""

@@ -50,7 +50,9 @@ class WaitingTransfers:
         self._max_per_peer = MAX_WAITING_PER_PEER + extra
         self._max_waiting = MAX_WAITING_TRANSFERS + extra
         self._by_sender: dict[bytes, dict[int, list[Waiting]]] = {}
+        """The waiting transfers, by sender key and then by sequence."""
         self._by_peer: dict[int | None, dict[bytes, Waiting]] = {}
+        """The waiting transfers, by the id of the peer that sent them and then by txid."""
         self.by_txid: dict[bytes, Waiting] = {}
         """All waiting transfers. Do not modify it."""
 
@@ -143,6 +145,7 @@ class EarlyBlocks:
     def __init__(self, max_future_s: int) -> None:
         self._max_future_s = max_future_s
         self._blocks: dict[bytes, EarlyBlock] = {}
+        """The blocks that are too far ahead of our clock, by hash."""
 
     def __len__(self) -> int:
         return len(self._blocks)

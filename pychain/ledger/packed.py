@@ -28,7 +28,7 @@ LINKED = 1 << 6
 INVALID_BRANCH = 1 << 7
 """This block or an ancestor of it is invalid."""
 NEWER_BRANCH = 1 << 5
-"""Invalid only because this block or an ancestor needs a newer version."""
+"""Invalid only because this block or an ancestor needs a newer pychain version."""
 _BODY = int(Status.BODY)
 _STATUS_MASK = 0x0F
 _STATUSES = tuple(Status(value) for value in range(_STATUS_MASK + 1))

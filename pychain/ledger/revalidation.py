@@ -127,7 +127,10 @@ class StoredRules:
 
     @property
     def first_shared_height(self) -> int | None:
-        """The height of the first payment from a shared account, on a network with an optional mark."""
+        """The height of the first payment from a shared account, on a network with an optional mark.
+
+        None if no such payment is recorded on the active chain.
+        """
         return self._active_height(self._record.first_shared)
 
     @property

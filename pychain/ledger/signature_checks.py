@@ -49,10 +49,13 @@ class SignatureChecks:
         self._signatures = 0
         """The sum of the values of `by_txid`."""
         self._contenders: dict[tuple[bytes, int], list[Candidate]] = {}
+        """The candidates that compete for the same (sender key, sequence)."""
         self._batch: deque[Candidate] = deque()
         """Transfers for the next jobs."""
         self._jobs: dict[int, list[Candidate]] = {}
+        """The candidates of each signature job, by job id."""
         self._results: dict[int, Sequence[bool]] = {}
+        """Whether each candidate of a finished job is validly signed, by job id."""
 
     @property
     def has_room(self) -> bool:

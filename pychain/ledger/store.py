@@ -206,7 +206,7 @@ class Store(Protocol):
         ...
 
     def table(self, name: str) -> bytes | None:
-        """The content of one of the node's small tables."""
+        """Returns the content of one of the node's small tables, or None if it was never written."""
         ...
 
     def body(self, block_hash: bytes) -> bytes | None:

@@ -137,6 +137,7 @@ class Selection:
     def __init__(self, queues: Iterable[Queue], max_block_bytes: int) -> None:
         self._unranked = enumerate(queues)
         self._ranked: list[tuple[int, int, list[Chunk], Queue]] = []
+        """A heap of (negated fee rate, tie-breaking order, chunks, their queue), best rate first."""
         self._room = max_block_bytes - _FRAME_BYTES
         self._misses = 0
         self.transfers: list[Transfer] = []

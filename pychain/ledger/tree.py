@@ -43,7 +43,11 @@ class BlockTree:
     """All entries by hash, the active chain by height, and the candidate for the next tip."""
 
     def __init__(self, rulebook: Rulebook) -> None:
-        """Create a tree that has only genesis, as its active tip."""
+        """Create a tree that has only genesis, as its active tip.
+
+        Headers are packed into `headers`, and a header's index there is called its row. Genesis is row 0. An `Entry`
+        object is created for a row only on demand.
+        """
         self.rulebook = rulebook
         self.headers = PackedHeaders(rulebook.spec.genesis.header)
         self.headers.set(0, _READY | _CONNECTED | LINKED)
@@ -62,11 +66,11 @@ class BlockTree:
         self._precious: dict[int, int] = {}
         """Rows preferred by `prefer`, with negative arrival numbers. A later call gets a lower number, and so wins."""
         self._final = 0
-        """Row of the highest block known to be final (`finalize`)."""
+        """Row of the highest block known to be finalized (`finalize`)."""
         self._heaviest_excluded: int | None = None
-        """The row of the heaviest valid header found on a branch that lacks the final block."""
+        """The row of the heaviest valid header found on a branch that lacks the finalized block."""
         self._heaviest_needing_newer: int | None = None
-        """Row of the heaviest header on branches that need a newer version."""
+        """Row of the heaviest header on branches that need a newer pychain version."""
         self._changed: dict[int, None] = {0: None}
         """Rows that the store lacks or has in an older state."""
         self.genesis = self.entry(0)
@@ -111,7 +115,7 @@ class BlockTree:
     def best_excluded(self) -> Entry | None:
         """A valid header that is heavier than `best_header` but can never become active, or None.
 
-        Its branch leaves the active chain below the final block.
+        Its branch leaves the active chain below the finalized block.
         """
         return (
             None
@@ -121,7 +125,10 @@ class BlockTree:
 
     @property
     def first_needing_newer(self) -> Entry | None:
-        """The first block that needs a newer version, if it is on the heaviest branch of all. Otherwise None."""
+        """The first block that needs a newer pychain version, if it is on the heaviest branch of all.
+
+        Otherwise None.
+        """
         if self._heaviest_needing_newer is None or self._weight(self._heaviest_needing_newer) <= self._best_weight:
             return None
         last_known = self._last_before(self._heaviest_needing_newer, self._is_invalid)
@@ -327,22 +334,22 @@ class BlockTree:
         self._clear_invalid_marks([row for row in self._invalid if entry.descends_from(self.entry(row))])
 
     def is_final(self, entry: Entry) -> bool:
-        """Whether this block is known to be final: the highest such block or an ancestor of it."""
+        """Whether this block is known to be finalized: the highest such block or an ancestor of it."""
         return self.entry(self._final).descends_from(entry)
 
     def is_excluded(self, entry: Entry) -> bool:
-        """Whether this block can never become active, since its branch leaves the chain below the final block."""
+        """Whether this block can never become active, since its branch leaves the chain below the finalized block."""
         return bool(self._final) and not _are_related(entry, self.entry(self._final))
 
     def _includes_final_block(self, row: int) -> bool:
-        """Whether the branch up to `row` has the final block."""
+        """Whether the branch up to `row` has the finalized block."""
         if not self._final:
             return True
         height = self.headers.height(self._final)
         return self.headers.height(row) >= height and self.headers.ancestor(row, height) == self._final
 
     def _record_excluded(self, row: int) -> None:
-        """Remember the heaviest header on a branch that lacks the final block."""
+        """Remember the heaviest header on a branch that lacks the finalized block."""
         if self._heaviest_excluded is None or self._weight(row) > self._weight(self._heaviest_excluded):
             self._heaviest_excluded = row
 
@@ -364,7 +371,7 @@ class BlockTree:
         self.recompute_best()
 
     def _record_needs_newer(self, row: int) -> None:
-        """Remember the heaviest header on a branch that needs a newer version."""
+        """Remember the heaviest header on a branch that needs a newer pychain version."""
         if self._heaviest_needing_newer is None or self._weight(row) > self._weight(self._heaviest_needing_newer):
             self._heaviest_needing_newer = row
 
@@ -420,12 +427,16 @@ class BlockTree:
                 self._update_candidate((linked,))
 
     def _mark_branch_invalid(self, row: int) -> None:
-        """Flag a row and its descendants as invalid. Without a stored INVALID mark, they only need a newer version."""
+        """Flag a row and its descendants as invalid.
+
+        Without a stored INVALID mark, they only need a newer pychain version.
+        """
         self._invalid[row] = None
         headers = self.headers
         is_permanent = headers.has(row, _INVALID)
         for descendant in headers.descendants(row):
-            # A stored INVALID mark overrides "needs a newer version", because no update would make this branch valid.
+            # A stored INVALID mark overrides "needs a newer pychain version", because no update would make this branch
+            # valid.
             if is_permanent:
                 headers.clear(descendant, NEWER_BRANCH)
                 headers.set(descendant, INVALID_BRANCH)

@@ -109,6 +109,7 @@ class Connection:
         self._envelope = envelope
         self._upgrade = Upgrade(identity, dialled, entropy, window, max_streams)
         self._streams: dict[int, _Stream] = {}
+        """The open streams, by stream id."""
         self._pinging: int | None = None
         self._pings: list[bytes] = []
         """For each unanswered ping, the bytes that are still expected back."""
@@ -226,7 +227,7 @@ class Connection:
     # --- time
 
     def deadline(self) -> int | None:
-        """When `poll` should be called next, monotonic ns."""
+        """When `poll` should be called next, in monotonic ns, or None if nothing is due."""
         return self._next_check_ns
 
     def poll(self, now_ns: int) -> bool:

@@ -118,7 +118,10 @@ class HolePuncher:
         self._connection.send(self._stream, add_length_prefix(message.encode()))
 
     def _on_data(self, now_ns: int) -> Punch | None:
-        """Process the buffered messages, and return a `Punch` if the exchange is complete. Raises DecodeError."""
+        """Process the buffered messages, and return a `Punch` if the exchange is complete. Raises DecodeError.
+
+        Returns None if more messages are needed.
+        """
         punch = None
         while (encoded := pop_prefixed(self._incoming, MAX_RELAY_MESSAGE)) is not None:
             message = PunchMessage.decode(encoded)

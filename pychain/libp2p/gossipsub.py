@@ -151,6 +151,7 @@ class Gossipsub:
         self._seen = SeenCache()
         self._cache = MessageCache()
         self._pending: dict[bytes, _Pending] = {}
+        """The messages that await the application's verdict, by message id."""
         self._pending_bytes = 0
         self._promises: dict[bytes, tuple[PeerId, int]] = {}
         """For requested message ids, the peer that must deliver the message and its deadline."""
@@ -404,7 +405,7 @@ class Gossipsub:
     # --- time
 
     def deadline(self) -> int | None:
-        """When `poll` should be called next, monotonic ns; 0 for now."""
+        """When `poll` should be called next, in monotonic ns. 0 means now. It is never None."""
         return self._next_ns or 0
 
     def poll(self, now_ns: int) -> None:

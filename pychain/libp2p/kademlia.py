@@ -98,7 +98,9 @@ class Kademlia:
         self._provided: dict[bytes, int] = {}
         """Our own keys, and when each is announced next."""
         self._searches: dict[int, _Search] = {}
+        """The searches in progress, by search number."""
         self._asked: dict[int, _PendingRequest] = {}
+        """The requests that await an answer, by request number."""
         self._count = 0
         self._output: list[Question] = []
         self._found: list[Found] = []
@@ -197,7 +199,7 @@ class Kademlia:
         return self._start_search(DhtMessage(Kind.GET_PROVIDERS, key), self.providers(key, now_ns))
 
     def provide(self, key: bytes) -> None:
-        """Announce ourselves as a provider of a key, and republish that until `withdraw` is called."""
+        """Schedule the announcement that we provide a key. `poll` sends it, and repeats it until `withdraw`."""
         self._provided[key] = 0
 
     def withdraw(self, key: bytes) -> None:

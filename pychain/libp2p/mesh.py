@@ -59,11 +59,14 @@ class Meshes:
         self._random = random
         self._degrees = degrees
         self._meshes: dict[str, dict[PeerId, None]] = {}
+        """The set of peers in our mesh, by topic."""
         self._fanout: dict[str, tuple[dict[PeerId, None], int]] = {}
         """For each topic that we publish to without having joined it, the fanout peers and our last publish time."""
         self._subscribers: dict[str, dict[PeerId, None]] = {}
+        """The set of subscribed peers, by topic."""
         self._outbound: dict[PeerId, bool] = {}
         self._backoffs: dict[tuple[str, PeerId], int] = {}
+        """When each backoff ends (monotonic ns), by (topic, peer)."""
         self._changes: list[Change] = []
         self._beats = 0
 

@@ -21,7 +21,9 @@ class SeenCache:
 
     def __init__(self) -> None:
         self._young: dict[bytes, None] = {}
+        """The set of message ids in the current generation."""
         self._old: dict[bytes, None] = {}
+        """The set of message ids in the previous generation."""
         self._since_ns = 0
 
     def __contains__(self, identifier: bytes) -> bool:
@@ -47,6 +49,7 @@ class MessageCache:
 
     def __init__(self) -> None:
         self._messages: dict[bytes, CachedMessage] = {}
+        """The cached messages, by message id."""
         self._windows: deque[list[bytes]] = deque([[]])
         self._size = 0
 

@@ -160,7 +160,7 @@ class Multiaddr(Struct, frozen=True):
 
     @property
     def peer_id(self) -> PeerId | None:
-        """The peer at the end of the address, if it names one."""
+        """The peer at the end of the address, or None if it names none."""
         name, value = self.parts[-1]
         return PeerId(value) if name == "p2p" else None
 

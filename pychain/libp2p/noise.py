@@ -83,6 +83,7 @@ class Handshake:
         self._dialled = dialled
         self._own = {"e": ephemeral, "s": static}
         self._remote: dict[str, bytes] = {}
+        """The other side's public keys, by Noise token: "e" is ephemeral and "s" is static."""
         self._chaining_key = self._hash = PROTOCOL
         self._cipher: Cipher | None = None
         self._step = 0

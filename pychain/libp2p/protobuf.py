@@ -139,6 +139,7 @@ class Fields:
         Raises ProtobufError, unless `is_whole` is False: then the fields before the error are kept.
         """
         self._values: dict[int, list[int | bytes]] = {}
+        """The values of each field, by field number."""
         try:
             for field, value in fields(message, most):
                 self._values.setdefault(field, []).append(value)

@@ -26,6 +26,7 @@ class Providers:
 
     def __init__(self) -> None:
         self._keys: dict[bytes, dict[PeerId, _Provider]] = {}
+        """The provider records, by DHT key and then by provider."""
 
     def add(self, key: bytes, contact: Contact, network: str, now_ns: int) -> None:
         """Store or renew the record that a peer provides a key, evicting old records if a limit is exceeded."""

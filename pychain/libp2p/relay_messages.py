@@ -175,7 +175,10 @@ def _decode_kind(kinds: type[K], value: int | None) -> K:
 
 
 def _decode_status(value: int | None) -> Status | None:
-    """Convert a status field to a `Status`. Unknown codes count as CONNECTION_FAILED."""
+    """Convert a status field to a `Status`. Unknown codes count as CONNECTION_FAILED.
+
+    Returns None if the field is absent.
+    """
     if value is None:
         return None
     return Status(value) if value in Status.__members__.values() else Status.CONNECTION_FAILED

@@ -45,6 +45,7 @@ class RoutingTable:
     def __init__(self, ours: PeerId) -> None:
         self._ours = peer_position(ours)
         self._buckets: dict[int, dict[PeerId, _Entry]] = {}
+        """The peers of each bucket, by bucket index."""
 
     def __len__(self) -> int:
         return sum(map(len, self._buckets.values()))

@@ -57,7 +57,7 @@ class Upgrade:
 
     @property
     def remote(self) -> PeerId | None:
-        """The identity that the other side has proved."""
+        """The identity that the other side has proved, or None until it has."""
         return self._secured.remote
 
     def output(self) -> bytes:

@@ -123,6 +123,7 @@ class Yamux:
         """The parity of the stream ids that we assign."""
         self._next = 1 if dialled else 2
         self._streams: dict[int, _Stream] = {}
+        """The open streams, by stream id."""
         self._counts = {True: 0, False: 0}
         """Open streams, ours and the other side's."""
         self._incoming = b""

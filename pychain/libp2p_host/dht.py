@@ -37,6 +37,7 @@ class Dht:
         self._max_answer = max_answer
         self._links: dict[Link, KademliaLink] = {}
         self._searches: dict[int, asyncio.Future[tuple[Contact, ...]]] = {}
+        """The future for each search's result, by search number."""
         self._dials: dict[asyncio.Task[None], None] = {}
         self._timer: asyncio.TimerHandle | None = None
         host.add(self)

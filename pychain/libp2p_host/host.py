@@ -88,6 +88,7 @@ class Host:
         self._max_streams = max_streams
         self._max_connections = max_connections
         self._handlers: dict[str, Serve] = {}
+        """The function that serves inbound streams, by protocol id."""
         self._services: list[Service] = []
         self._servers: list[asyncio.Server] = []
         self.addresses: tuple[Multiaddr, ...] = ()

@@ -54,7 +54,9 @@ class Link(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._overhead = TokenBucket(OVERHEAD_RATE, time.monotonic_ns())
         self._streams: dict[int, Stream] = {}
+        """The open streams, by stream id."""
         self._opening: dict[int, asyncio.Future[Stream]] = {}
+        """The future for each outbound stream that is still being negotiated, by stream id."""
         self._pings: deque[asyncio.Future[None]] = deque()
         self._timer = loop.call_later(TIMEOUT_S, self._on_timer)
 

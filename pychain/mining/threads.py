@@ -81,6 +81,7 @@ class HashMeter:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._samples: deque[tuple[int, int]] = deque()
+        """Recent (time in ns, hash count) pairs, oldest first."""
         self._in_window = 0
         self._since_ns: int | None = None
         self.total = 0

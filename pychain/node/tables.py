@@ -64,8 +64,8 @@ class PendingTable:
 class Tables:
     """Loads the tables at the start, and puts changed tables into commits.
 
-    A table that a newer version wrote is backed up under another name before this version writes its own. After an
-    upgrade, the newer version merges the backup with what was written in the meantime.
+    A table that a newer pychain version wrote is backed up under another name before this version writes its own. After
+    an upgrade, the newer version merges the backup with what was written in the meantime.
     """
 
     def __init__(
@@ -74,13 +74,18 @@ class Tables:
         tables: Mapping[str, Table],
         addresses: Mapping[str, Table],
     ) -> None:
-        """`tables` are saved every minute, and `addresses` less often. Both are keyed by their names on disk."""
+        """Set up the periodic saving of the node's small state, such as bans, known addresses and the mempool.
+
+        tables: the tables that are saved every minute, by their names in the store.
+        addresses: the tables of peer addresses, by name. They are saved less often.
+        """
         self._ledger = ledger
         self._pool = {_MEMPOOL: PendingTable(ledger.transfers)}
         self.own = OwnTable(ledger)
         self._frequently_saved = tables
         self._tables = {**addresses, **tables}
         self._last: dict[str, bytes] = {}
+        """The last saved content of each table, by name. An unchanged table is not written again."""
         self._backup_writes: dict[str, dict[str, bytes]] = {}
         """For each table, the backup rows to write or clear in the commit that next writes the table."""
         self._next_save_ns: int | None = None

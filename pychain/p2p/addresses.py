@@ -56,6 +56,7 @@ class AddressManager(Manager):
         self._random = random
         self._table = AddressTable(key, random, defences)
         self._peer_states: dict[int, _PeerState] = {}
+        """The address exchange state of each peer, by peer id."""
         self._relay = AddressRelay(wire, random, self.wake)
         self.additions = 0
         """Counts the additions to the table.
@@ -168,7 +169,8 @@ class AddressManager(Manager):
     def on_addrs(self, peer: Peer, addrs: Addrs, now: Now) -> None:
         """Add the addresses that a peer has sent, within its rate limit, and relay those that are new and fresh.
 
-        Unusable entries are skipped without a penalty, because they may be of a kind that a newer version supports.
+        Unusable entries are skipped without a penalty, because they may be of a kind that a newer pychain version
+        supports.
         """
         state = self._peer_states.get(peer.peer_id)
         if state is None:
@@ -276,9 +278,11 @@ class AddressRelay:
         self._wake = wake
         self._random = random
         self._peers: dict[int, Peer] = {}
+        """The connected peers, by peer id."""
         self._allowed: dict[int, TokenBucket] = {}
         """Our copy of each peer's rate limit for addresses. The peer would drop addresses beyond it."""
         self._waiting: dict[int, list[AddressEntry]] = {}
+        """The addresses still to be sent to each peer, by peer id."""
         self._timers: Timers[int] = Timers()
 
     def peer_ready(self, peer: Peer, now: Now) -> None:

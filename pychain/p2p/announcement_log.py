@@ -95,7 +95,9 @@ class Holders:
     def __init__(self, capacity: int) -> None:
         self._capacity = capacity
         self._young: dict[bytes, int] = {}
+        """The current generation: a bit mask of the peers that have each transaction, by txid."""
         self._old: dict[bytes, int] = {}
+        """The previous generation, in the same form as `_young`."""
         self._used = 0
         """The mask of the bits that are assigned to peers."""
 

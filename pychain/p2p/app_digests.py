@@ -36,6 +36,7 @@ class AppDigestManager(Manager):
         self._sent: dict[int, tuple[AppDigest, ...]] = {}
         """The digests last sent to each peer that runs applications."""
         self._received: dict[int, dict[str, AppDigest]] = {}
+        """The digests that each peer sent last, by peer id and then by application name."""
         self._timers: Timers[int] = Timers()
         """A peer's timer runs while it must not be sent another message."""
 

@@ -228,6 +228,7 @@ class CompactBlocks(Manager):
         self._subscribers: dict[int, Peer] = {}
         """The peers that asked us to push blocks to them."""
         self._pushed: dict[bytes, Block] = {}
+        """The blocks that were recently pushed to peers, by hash."""
         self._pushed_height = 0
 
     def handlers(self) -> Mapping[type[Fields], Handler]:

@@ -49,7 +49,9 @@ class ExternalAddress(Manager):
         self._mapped: NetAddress | None = None
         self._is_reachable = True
         self._peers: dict[int, Peer] = {}
+        """The connected peers, by peer id."""
         self._observations: dict[int, _Observation] = {}
+        """The address at which each peer sees this node, by peer id."""
         self._learnt: dict[int, str] = {}
         """For each IP version, the host on which peers agree."""
         self.addresses = self._configured_addresses

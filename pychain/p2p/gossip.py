@@ -310,7 +310,8 @@ class Gossip(Manager):
         """Replan the sync around an invalid block, and penalise the peer that sent it unrequested."""
         self._sync.replan()
         sender = self._unasked.pop(invalid.entry.hash, None)
-        # A block that uses features we do not know may be valid for a newer version, so its sender is not at fault.
+        # A block that uses features we do not know may be valid for a newer pychain version, so its sender is not at
+        # fault.
         if invalid.error.rule.blame is not Blame.VERSION:
             self._penalise(sender, Offence.INVALID_BLOCK, str(invalid.error), now)
 

@@ -48,6 +48,7 @@ class Guests(Manager):
         self._peers = peers
         self._configured = {endpoint.address: endpoint for endpoint in named}
         self._guests: dict[int, Peer] = {}
+        """The admitted guests, by peer id."""
         self._dialling: dict[NetAddress, None] = {}
         self._timers: Timers[NetAddress] = Timers()
         """When to dial each configured guest."""

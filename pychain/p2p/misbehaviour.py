@@ -116,6 +116,7 @@ class Misbehaviour(Manager):
     def __init__(self, wire: Wire) -> None:
         self._wire = wire
         self._scores: dict[int, _Score] = {}
+        """The misbehaviour score of each peer, by peer id."""
         self._discouraged: dict[str, int] = {}
         """Maps each discouraged host to the monotonic time at which that ends, oldest first."""
         self._bans: dict[IPNetwork, Ban] = {}

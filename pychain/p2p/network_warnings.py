@@ -1,5 +1,5 @@
-"""Warnings that this node is cut off from others: the best chain needs a newer version, peers run an older version, or
-the node mines without peers.
+"""Warnings that this node is cut off from others: the best chain needs a newer pychain version, peers run an older
+version, or the node mines without peers.
 
 Versions before 0.2 have no secure channel. Whichever side dialled, they get a goodbye in plaintext, so that their
 operators see the reason too.
@@ -46,7 +46,7 @@ MINES_ALONE: Final = (
 
 
 def _needs_update_warning(first: Entry) -> str:
-    """Returns the warning that the best chain needs a newer version, starting at block `first`."""
+    """Returns the warning that the best chain needs a newer pychain version, starting at block `first`."""
     return (
         f"the chain with most work needs a newer pychain, from block {first.height} ({hash_hex(first.hash)}) on: "
         "update this node, and the network's chain spec. Until then it stays on the chain that it can check"
@@ -85,7 +85,7 @@ class NetworkWarnings(Manager):
         self._knows_other_nodes = has_seeds
         """Whether this node has seeds or has had a peer, which shows that other nodes exist."""
         self._warned_block: Entry | None = None
-        """The first block that needs a newer version, as of the last such warning."""
+        """The first block that needs a newer pychain version, as of the last such warning."""
         self._older: dict[str, _OldPeer] = {}
         """The peers with old versions, by host."""
         self._expiry: Timers[str] = Timers()
@@ -108,7 +108,10 @@ class NetworkWarnings(Manager):
     # --- the chain
 
     def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
-        """Log a warning if the chain with the most work now needs a newer version. Each such block is reported once."""
+        """Log a warning if the chain with the most work now needs a newer pychain version.
+
+        Each such block is reported once.
+        """
         if not (outcomes.headers or outcomes.invalid or outcomes.tips):
             return
         beyond = self._tree.first_needing_newer

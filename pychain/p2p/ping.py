@@ -46,6 +46,7 @@ class PingManager(Manager):
         self._entropy = entropy
         self._random = random
         self._peers: dict[int, _PingState] = {}
+        """The ping state of each peer, by peer id."""
         self._check_ns: int | None = None
         """When to check for silent peers next, or None if there are no peers."""
         self._pending: dict[int, int] = {}

@@ -15,6 +15,7 @@ class PeerPresence(Manager):
     def __init__(self, on_change: Callable[[bool], None]) -> None:
         self._on_change = on_change
         self._ready: dict[int, None] = {}
+        """The set of ids of the peers that have completed the handshake."""
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
         self._ready[peer.peer_id] = None

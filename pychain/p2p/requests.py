@@ -110,7 +110,9 @@ class RequestTracker(Manager):
         """Called with a peer whose announcement was ignored, or whose delivery timed out."""
         self._throttled: Timers[int] = Timers()
         self._wanted: dict[bytes, _Wanted] = {}
+        """The announced transactions that we still want, by txid."""
         self._announcers: dict[int, _Announcer] = {}
+        """The request state of each peer, by peer id."""
         self._requests: deque[_Request] = deque()
         """The requests in flight, oldest first, which is also the order in which they time out."""
 

@@ -87,11 +87,13 @@ class Serving(Manager):
         self._announcer = announcer
         self._peers = peers
         self._queues: dict[int, deque[bytes]] = {}
+        """The hashes of the requested blocks that are still to be sent, by peer id."""
         self._headers: dict[int, GetHeaders] = {}
         """Each peer's latest `get_headers` that has not been answered yet."""
         self._reads: dict[int, int] = {}
         """Maps the job number of each pending disk read to its peer. A peer has at most one read at a time."""
         self._reading: dict[int, None] = {}
+        """The set of ids of the peers that wait for a disk read."""
         self._waiting: dict[int, None] = {}
         """The peers whose blocks are waiting for space in the shared budget."""
         self._served: dict[int, int] = {}

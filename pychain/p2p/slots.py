@@ -646,6 +646,7 @@ class Anchors:
     def __init__(self) -> None:
         self.to_dial: list[NetAddress] = []
         self._connected: dict[int, NetAddress] = {}
+        """The addresses of the connected anchors, by peer id."""
 
     def add(self, peer_id: int, address: NetAddress) -> None:
         self._connected[peer_id] = address

@@ -67,6 +67,7 @@ class SyncManager(Manager):
         self._timeout_ns = limits.block_timeout_ns(spacing_s)
         self._retry_ns = limits.tip_patience_ns(spacing_s)
         self._peers: dict[int, Source] = {}
+        """The download state of each peer, by peer id."""
         self._busy: dict[int, Source] = {}
         """The peers that have pending requests. A peer is removed at the first poll after its last request ends."""
         self._lacking: dict[int, Source] = {}
@@ -281,7 +282,10 @@ class SyncManager(Manager):
             self._on_synced(now)
 
     def deadline(self) -> int | None:
-        """Returns the earliest time at which a request times out, or at which a postponed request can be sent."""
+        """Returns the earliest time at which a request times out, or at which a postponed request can be sent.
+
+        Returns None if nothing is due.
+        """
         due_ns = earliest(self._headers.deadline(), self._targets.deadline(), self._allowed_ns)
         if self._retry_timers.live:
             due_ns = earliest(due_ns, self._retry_timers.deadline())

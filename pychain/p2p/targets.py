@@ -103,7 +103,10 @@ class Targets:
         self._set_withheld(None if best in awaited else best)
 
     def deadline(self) -> int | None:
-        """Returns when a missing block becomes overdue, or when the node stops waiting for it."""
+        """Returns when a missing block becomes overdue, or when the node stops waiting for it.
+
+        Returns None if nothing is due.
+        """
         return self._due_ns
 
     def warnings(self) -> list[str]:

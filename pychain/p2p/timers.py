@@ -16,6 +16,7 @@ class Timers(Generic[K]):
 
     def __init__(self) -> None:
         self._heap: list[tuple[int, int, K]] = []
+        """A heap of (due time in ns, serial number, key). It may hold entries of cancelled timers."""
         self.live: dict[K, int] = {}
         """Maps the key of each running timer to the serial of its heap entry. Read-only for other classes."""
         self._serial = 0

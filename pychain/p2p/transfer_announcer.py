@@ -117,6 +117,7 @@ class TransferAnnouncer(Manager):
         self._hides_origins = hides_origins
         self._trickle = trickle
         self._receivers: dict[int, _Receiver] = {}
+        """The announcement state of each peer, by peer id."""
         self._inbound: dict[int, _Receiver] = {}
         """The receivers that share one timer."""
         self._holders = Holders(limits.KNOWN_TXS)

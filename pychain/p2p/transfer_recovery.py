@@ -60,6 +60,7 @@ class TransferRecovery(Manager):
         self._ledger = ledger
         self._tracked = tracked
         self._sources: dict[int, _Source] = {}
+        """The recovery state of each peer, by peer id."""
         self._unacknowledged: dict[int, _Source] = {}
         """The sources that have announced enough for an acknowledgement."""
         self._timers: Timers[int] = Timers()

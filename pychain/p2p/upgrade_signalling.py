@@ -113,6 +113,7 @@ class UpgradeSignalling(Manager):
         self._peers = peers
         self._upgrades = ledger.tree.rulebook.spec.upgrades
         self._connected: dict[int, _DivergentPeer] = {}
+        """The connected peers whose upgrade schedule differs from ours, by peer id."""
         self._gone: dict[int, _DivergentPeer] = {}
         """Peers with other rules that have left, by the id of their last connection, the oldest first."""
         self._expiry: Timers[int] = Timers()

@@ -91,6 +91,7 @@ class AccessLinks:
         self.loss = loss
         self._bandwidth = bandwidth
         self._links: dict[str, tuple[Uplink, Downlink]] = {}
+        """The two directions of each host's access link, by host name."""
 
     def install(self) -> None:
         """Make all new connections of the network use these access links."""

@@ -54,6 +54,7 @@ class BlockPadding:
             MessageType.COMPACT_BLOCK: SHORT_ID_BYTES * transfers,
             MessageType.BLOCK_TXS: block_bytes * MISSING_PERCENT // 100,
         }
+        """The extra bytes of a transaction, by its type."""
 
     def pad_frames(self, data: bytes, source: Host, target: Host) -> tuple[bytes, int]:
         """Return the bytes to send in place of these frames, and the number of padding bytes to send before them.

@@ -66,7 +66,9 @@ class Chronicle:
         self.reorganisations = 0
         self.deepest = 0
         self._found_ns: dict[bytes, int] = {}
+        """The virtual time at which each block was mined, by hash."""
         self._reached: dict[tuple[bytes, str], None] = {}
+        """The set of (block hash, host name) pairs of blocks that have reached a host."""
 
     def found(self, host: Host, block: Block) -> None:
         self.finder[block.hash] = host.name

@@ -16,8 +16,10 @@ class Directory:
         """`port`: the port on which every host listens."""
         self._port = port
         self._addresses: dict[str, NetAddress] = {}
+        """The address of each host, by host name."""
         self._taken: set[NetAddress] = set()
         self._names: dict[str, tuple[NetAddress, ...] | None] = {}
+        """The addresses that each DNS name resolves to."""
 
     def address_of(self, host: str) -> NetAddress:
         """Return a host's unique public IPv4 address, assigning it on first use.

@@ -71,6 +71,7 @@ class DrivenHost(Host):
         self.random = Random(world.seed ^ int.from_bytes(native.sha256d(name.encode())[:8], "big"))
         """The random generator for the participant's choices."""
         self._connections: dict[int, _Connection] = {}
+        """The connections, by peer id."""
         self._offered: StartMining | None = None
         self._work: Work | None = None
         self._send = self._intercept
@@ -79,6 +80,7 @@ class DrivenHost(Host):
         self.is_answering = False
         """True while the message passed to `Participant.outgoing` is a response to a request of the peer."""
         self._announced: dict[bytes, None] = {}
+        """The set of hashes of announced blocks."""
         self._awaited: dict[bytes, list[Callable[[Entry], None]]] = {}
         """The callbacks of `once_here` that still wait, by block hash."""
 

@@ -156,6 +156,7 @@ class Trace:
         self.wanted = range(0)
         """The numbers (from 1) of the events to keep in full, for `kept`."""
         self._kept: dict[int, tuple[int, str, str, object]] = {}
+        """The recorded events as (time in ns, host name, kind, detail), by event number."""
 
     @property
     def events(self) -> int:

@@ -206,6 +206,7 @@ class Host:
         """The time spent mining since the last start. While mining, the time at which mining began is subtracted."""
         self._api: HostApi | None = None
         self._replies: dict[int, Callable[[Answer], None]] = {}
+        """The callback for each unanswered request, by request id."""
         self._world = world
         self._config = config
         self._node: Node | None = None

@@ -116,7 +116,7 @@ def best_strategy(alpha: float, gamma: float) -> tuple[Strategy, float]:
 
 
 class _Move(NamedTuple):
-    """An action in a state, with each side's expected final blocks and each next state's (probability, index)."""
+    """An action in a state, with each side's expected finalized blocks and each next state's (probability, index)."""
 
     action: Action
     own: float
@@ -154,7 +154,7 @@ class _Race:
     def solve(self, own: float, honest: float) -> float:
         """Return the expected value of a race under the best actions, computed by value iteration.
 
-        own, honest: the reward for each final block of the attacker and of the honest miners.
+        own, honest: the reward for each finalized block of the attacker and of the honest miners.
         """
         values = self._values
         moves = [[(own * a + honest * b, after) for _, a, b, after in several] for several in self._moves]

@@ -53,8 +53,11 @@ class SeriesRecorder:
     def __init__(self, world: World) -> None:
         self._world = world
         self._blocks: dict[bytes, tuple[int, Host, Block]] = {}
+        """The (time in ns, miner, block) of each mined block, by hash."""
         self._depths: dict[int, int] = {}
+        """The number of reorganisations, by depth."""
         self._tips: dict[str, NewTip] = {}
+        """The latest tip of each node, by host name."""
         self._sent: list[int] = []
         self._span_ns = NS
         self._previous_tap: Tap | None = world.tap
@@ -128,7 +131,10 @@ class SeriesRecorder:
         )
 
     def _chain(self) -> dict[bytes, None]:
-        """Return the hashes of the mined blocks in the chain of the highest tip of any node."""
+        """Return the set of block hashes on the longest chain that any node has as its active chain.
+
+        It has only blocks that were mined during the run, newest first.
+        """
         chain: dict[bytes, None] = {}
         highest = max(self._tips.values(), key=lambda tip: tip.height, default=None)
         at = None if highest is None else highest.header.hash

@@ -32,6 +32,7 @@ class Server:
         """`past`: the events that the node published before the first request."""
         self.backend = backend
         self.responses: dict[int, int] = {}
+        """The number of responses, by HTTP status."""
         self.connections: dict[Sink, EventStream] = {}
         self.context = Context(backend)
         self._routes = Routes()

@@ -101,6 +101,7 @@ class Stage:
         self._watch = watch
         self._distance_s = distance_s
         self._opened: tuple[World, Chronicle] | None = None
+        """The world and its chronicle, or None until they are created."""
         self._inspector: Inspector | None = None
 
     @property

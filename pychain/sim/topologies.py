@@ -80,6 +80,7 @@ class TableTopology(Topology):
     def __init__(self, name: str, rows: Iterable[Sequence[float]]) -> None:
         self.name = name
         self._links: dict[int, dict[int, None]] = {}
+        """The set of nodes that each node dials, by node number."""
         for dialling, dialled in rows:
             if dialling != int(dialling) or dialled != int(dialled) or min(dialling, dialled) < 0:
                 raise ConfigError(f"nodes have the numbers 0, 1, ..., not {dialling:g} and {dialled:g}")

@@ -1,7 +1,7 @@
 """Recognises files that cannot be made again, so that no command writes its output over one.
 
 Files are recognised by their content, because their names say nothing. The patterns are loose on purpose: they also
-match a file that is damaged, saved in another encoding, or written by a newer version.
+match a file that is damaged, saved in another encoding, or written by a newer pychain version.
 """
 
 from __future__ import annotations

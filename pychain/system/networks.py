@@ -83,7 +83,10 @@ def locate(
 
 
 def chosen_datadir(datadir: str | None, config: str | None, environ: Mapping[str, str] = os.environ) -> str | None:
-    """Return the setting `datadir` without looking for a network, for commands that set up a new one."""
+    """Return the setting `datadir` without looking for a network, for commands that set up a new one.
+
+    Returns None if it is not set.
+    """
     chosen = _selection_from(environ, datadir=datadir, config=config)
     written = _selection_in(Path(chosen["config"]), required=True) if "config" in chosen else {}
     return (written | chosen).get("datadir")

@@ -34,6 +34,7 @@ class Consumer:
     def __init__(self, node: Node) -> None:
         self._node = node
         self._wrong_since: dict[tuple[str, str], float] = {}
+        """When each wrong value was first seen, in seconds, by (what was checked, the wrong value)."""
 
     def check(
         self,

@@ -132,12 +132,14 @@ class Puppet:
         self.genesis = genesis
         self.said: list[Said] = []
         self.farewell: tuple[str, str] | None = None
+        """The (code, text) of the node's goodbye, or None if it has sent none."""
         self.closed: str | None = None
         self.polite = True
         self._frame_limit = frame_limit
         self._nonce = nonce
         self._stream = b""
         self._taken: dict[str, int] = {}
+        """How many received messages the test has consumed, by message name."""
 
     # --- to the node
 
@@ -221,10 +223,12 @@ class ChainPuppet(Puppet):
         super().__init__(*arguments)
         self.chain: list[Any] = []
         self._heights: dict[bytes, int] = {}
+        """The height of each block of the puppet's chain, by hash."""
         self.follow(())
         self.silent: set[str] = set()
         self.lacks: set[bytes] = set()
         self.swaps: dict[bytes, bytes] = {}
+        """Raw blocks to send instead of the real ones, by the requested block's hash."""
         self.served: list[bytes] = []
 
     @property

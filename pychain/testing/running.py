@@ -78,12 +78,15 @@ class Run:
         self._random = Random(seed)
         self._seed = seed
         self._agenda: list[tuple[float, int, Callable[[], None]]] = []
+        """A heap of (due time in seconds, tie-breaking number, action)."""
         self._numbers = count()
         self._begun_s = net.now_s
         self._stopped = False
         self._payments = Payments(net)
         self._tips: dict[int, Tip] = {}
+        """The last known tip of each node, by node index."""
         self._mined: dict[str, _Found] = {}
+        """When and on which node each block was mined, by hex hash."""
         self._arrived_s: list[float] = []
         self._depths: list[int] = []
         self._by_height = [number for number, step in enumerate(schedule.at) if step.height is not None]

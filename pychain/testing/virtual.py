@@ -108,6 +108,7 @@ class VirtualNetwork(Runtime):
         self._logs: dict[str, deque[tuple[int, NodeEvent]]] = {
             host.name: deque(maxlen=LOG_EVENTS) for host in self._hosts
         }
+        """The recent (time in ns, event) pairs of each node, by host name."""
         self.password = secrets.token_hex(PASSWORD_BYTES)
         """The API password for programs that use the nodes over real connections."""
         self._lock = WorldLock()

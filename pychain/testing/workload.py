@@ -32,7 +32,9 @@ class Payments:
         self._net = net
         self._sequences = [0] * DEV_KEY_COUNT
         self._sent: dict[str, _Sent] = {}
+        """The transfers that were sent, by hex txid."""
         self._searched: dict[str, None] = {}
+        """The set of hex hashes of the blocks that were already searched for them."""
         self.confirmed_s: dict[str, float] = {}
         """The seconds from sending each transfer until its first block, by txid."""
 

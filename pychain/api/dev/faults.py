@@ -104,6 +104,7 @@ class ApiFaults:
         self._clock = backend.clock
         self._random = Random(int.from_bytes(backend.entropy.bytes(8), "big"))
         self._first_responses: OrderedDict[tuple[bytes, bytes], Response] = OrderedDict()
+        """The first response to each request, by (target, body). It is replayed as a stale response."""
         self._config = NONE
         self._planned: deque[Fate] = deque()
 

@@ -68,6 +68,7 @@ class Snapshots:
         self._ask = backend.ask
         self._queries = backend.queries
         self._snapshots: dict[int, Snapshot] = {}
+        """The snapshots by number, oldest first."""
         self._last_number = 0 if self._queries.is_first_run else None
         self._reverting = False
         self._revert_finished = backend.signal()

@@ -50,6 +50,7 @@ class Ring:
         self._kept: dict[Kind, deque[_BufferedEvent]] = {kind: deque() for kind in KINDS}
         self._last_evicted: dict[Kind, int] = dict.fromkeys(KINDS, 0)
         self._chunks: dict[tuple[int, tuple[Kind, ...]], Chunk] = {}
+        """Rendered events, by the `since` and `kinds` of the request."""
 
     def add(self, kind: Kind, make: Callable[[], EventView]) -> None:
         """Append an event, and evict the oldest event of its kind if there are too many.

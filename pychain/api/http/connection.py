@@ -94,6 +94,7 @@ class Connection(asyncio.Protocol):
         self._head_bytes = 0
         self._target = b""
         self._headers: dict[bytes, bytes] = {}
+        """The value of each header of the current request, by name."""
         self._incoming: Request | None = None
         self._pieces: list[bytes] = []
         self._size = 0

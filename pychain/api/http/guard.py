@@ -39,6 +39,7 @@ class HostGuard:
         self._allowed = frozenset(map(_extract_host, allowed))
         self._wildcard_suffixes = tuple(each.removeprefix("*") for each in self._allowed if each.startswith("*."))
         self._known: dict[bytes, None] = {}
+        """The set of `Host` header values that were already accepted."""
 
     def allows(self, host: bytes, local: str = "") -> bool:
         """Returns True if the Host header, a name or address with an optional port (RFC 9110, 7.2), is allowed.

@@ -21,6 +21,7 @@ class RateLimiter:
         """Allow each address `per_second` requests per second on average. 0 disables the limit."""
         self._gap_ns = NS // per_second if per_second else 0
         self._full_at_ns: dict[str, int] = {}
+        """When each client's allowance is full again, by client key."""
 
     def allows(self, remote: str) -> bool:
         """Count a request from the address `remote`. Returns True if it is within the limit."""

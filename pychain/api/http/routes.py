@@ -26,7 +26,9 @@ class Routes:
 
     def __init__(self) -> None:
         self._exact: dict[bytes, Endpoints] = {}
+        """The endpoints of each exact path."""
         self._prefixes: dict[bytes, Endpoints] = {}
+        """The endpoints that serve everything below a path, by that path."""
 
     def mount(self, routes: Iterable[RouteDef]) -> None:
         """Add routes to the table."""

@@ -36,6 +36,7 @@ class HttpServer:
         self.connections: dict[Connection, str] = {}
         """Maps each open connection to its client's host, which is empty for loopback."""
         self.responses: dict[int, int] = {}
+        """The number of responses, by HTTP status."""
         self._hosts: dict[str, int] = {}
         """Number of connections of each host."""
         self._max_connections = max_connections

@@ -18,6 +18,7 @@ class BlockSummaryCache:
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self._known: OrderedDict[bytes, BlockContent] = OrderedDict()
+        """The cached summaries, by block hash."""
 
     async def get_summary(self, entry: Entry) -> BlockContent | None:
         """Returns a block's summary, reading the block on a cache miss. Returns None if its body is not stored."""

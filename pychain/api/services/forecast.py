@@ -27,6 +27,7 @@ class SyncForecast:
         self._state = state
         self._mono_ns = mono_ns
         self._samples: deque[tuple[int, float]] = deque(maxlen=SAMPLES)
+        """Recent (time in ns, sync progress) pairs, oldest first."""
 
     def on_event(self, event: Event) -> None:
         """Sample the sync progress if the event is a new tip and the last sample is old enough."""

@@ -44,7 +44,10 @@ A large mesh mostly carries duplicates: 50 nodes use three times the CPU time. B
 
 
 def _check_topology(_context: click.Context, _parameter: click.Parameter, topology: str | None) -> str | None:
-    """Click callback that rejects an unknown topology."""
+    """Click callback that rejects an unknown topology.
+
+    Returns the topology, or None if the option was not given.
+    """
     try:
         if topology is not None:
             named_links(topology, 1)

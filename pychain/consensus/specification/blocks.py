@@ -109,7 +109,7 @@ def check_body(block: Block) -> None:
 def check_version(network: Network, block: Block, height: int) -> None:
     """Raise BrokenRuleError if the block has an unknown upgrade mark or transaction type.
 
-    A newer version may change any rule that is checked after this one.
+    A newer pychain version may change any rule that is checked after this one.
     """
     first = block.transactions[0]
     has_unknown_mark = isinstance(first, Coinbase) and first.marks_new_rules and not is_marked(network, first, height)

@@ -51,7 +51,7 @@ class Node:
 
     @property
     def needs_newer(self) -> bool:
-        """Whether the only failures on this branch are due to rules of a newer version."""
+        """Whether the only failures on this branch are due to rules of a newer pychain version."""
         return {node.failure for node in self.branch() if node.failure} == {NEWER}
 
     @property
@@ -156,7 +156,7 @@ class Chain:
         try:
             check_header_on(self.network, [node.header for node in parent.branch()], header)
         except BrokenRuleError:
-            if parent.is_invalid:  # the parent needs a newer version, which may have other header rules too
+            if parent.is_invalid:  # the parent needs a newer pychain version, which may have other header rules too
                 raise BrokenRuleError(NEWER) from None
             raise
         check_not_too_new(self.network, header, self.clock)

@@ -20,7 +20,7 @@ BECH32_SYMBOLS = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
 class HeightRules(NamedTuple):
     """The rules that apply at one height.
 
-    transaction_types: the allowed types. Any other type needs a newer version.
+    transaction_types: the allowed types. Any other type needs a newer pychain version.
     mark: the prefix of the coinbase's extra at an activation height, otherwise empty.
     """
 

@@ -10,7 +10,7 @@ class Rule(NamedTuple):
 
     level: "structure" needs only the bytes, "semantic" only the block, and "contextual" the parent and its state.
     blame: "header" or "block" if that object is permanently invalid, "body" if the bytes are not the block's real body,
-        "version" if the block needs a newer version, and "nobody" if validity cannot be decided yet.
+        "version" if the block needs a newer pychain version, and "nobody" if validity cannot be decided yet.
     """
 
     level: str

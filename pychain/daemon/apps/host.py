@@ -134,6 +134,7 @@ class _Child(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._received = bytearray()
         self._asked: tuple[Message, asyncio.Future[Message]] | None = None
+        """The request in progress and the future for its answer, or None if there is none."""
         self._is_killed = False
         self._socket, theirs = socket.socketpair()
         with theirs, tempfile.TemporaryFile() as note:

@@ -125,6 +125,7 @@ class PoolSession:
         self._roll_versions = roll_versions
         self._ids = itertools.count(1)
         self._response_handlers: dict[bytes, Callable[[Answer], None]] = {}
+        """The callback for each unanswered call, by the call's id as JSON text."""
         self._events: list[Event] = []
         self._extranonce1 = b""
         self._extranonce2_bytes = 0

@@ -16,6 +16,7 @@ class Table:
         self.size = row_size(size)
         self.count = 0
         self._rows: dict[bytes, bytes] = {}
+        """The whole rows, by the key that each begins with."""
         self.put(rows)
 
     def put(self, rows: Bytes, *, replace: bool = True) -> None:

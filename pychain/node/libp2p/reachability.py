@@ -91,10 +91,12 @@ class ReachabilityProbe(Manager):
         self._entropy = entropy
         self._on_verdict = on_verdict
         self._servers: dict[int, _Server] = {}
+        """The AutoNAT state of each connection, by peer id."""
         self._expected_dial_backs = DialBacks()
         self._dial_backs_by_address: dict[NetAddress, _DialBack] = {}
         self._rate = TokenBucket(ALL_DIAL_BACKS_RATE, 0)
         self._networks: dict[str, TokenBucket] = {}
+        """The rate limit on dial-backs, by network group."""
         self.votes = ReachabilityVotes()
         guests.on_failure = self._on_failure
 

@@ -85,6 +85,7 @@ class Relays(Manager):
         self._bootstrap_addresses = {endpoint.address for endpoint in config.bootstrap}
         self._needs_relay = False
         self._relays: dict[int, _Relay] = {}
+        """The relay state of each connection, by peer id."""
         self.punching = HolePunching(peers)
         self._wanted: dict[PeerId, RelayedEndpoint] = {}
         self._timers: Timers[PeerId] = Timers()

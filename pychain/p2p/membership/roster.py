@@ -104,7 +104,8 @@ class Roster(Manager):
         manifest = verify_manifest(self.manifest.network, message)
         if manifest.serial <= self.manifest.serial:
             return
-        # A spec that we cannot parse may be meant for a newer version. Its revocations must apply here all the same.
+        # A spec that we cannot parse may be meant for a newer pychain version. Its revocations must apply here all the
+        # same.
         with suppress(ConfigError):
             if self._has_foreign_spec(manifest):
                 return

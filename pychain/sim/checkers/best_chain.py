@@ -37,6 +37,7 @@ class BestChainChecker:
         self._chains = chains
         self._links = links
         self._oracles: list[tuple[Rulebook, Oracle]] = [(case.scene.rulebook, case.oracle)]
+        """Each rulebook in use, with the oracle that judges by it."""
         self._offers: dict[Link, _Offer] = {}
 
     def check(self) -> None:

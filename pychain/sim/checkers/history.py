@@ -23,9 +23,12 @@ class History:
         self._oracle = oracle
         self._indexed_blocks = 0
         self._by_txid: dict[bytes, Payment] = {}
+        """The payments, by txid."""
         self._by_slot: dict[Slot, list[Payment]] = {}
         self._by_recipient: dict[bytes, list[Payment]] = {}
+        """The payments to each account, by recipient key."""
         self._blocks: dict[bytes, list[JudgedBlock]] = {}
+        """The blocks that contain each payment, by txid."""
         self._contested: dict[bytes, int] = {}
         """By account, the lowest sequence for which it has signed several transfers."""
         self.bytes = 0

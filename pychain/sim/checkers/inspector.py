@@ -38,6 +38,7 @@ class Inspector:
         self._scene = scene
         self._distance_ns = seconds(distance_s)
         self._seen: dict[tuple[str, str], None] = {}
+        """The set of (rule, host name) pairs for which a violation was recorded."""
         case = CheckContext(scene, self.oracle, self._report)
         self.links = Links(case)
         self.chains = ChainChecker(case)

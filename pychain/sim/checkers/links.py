@@ -45,6 +45,7 @@ class Links:
     def __init__(self, case: CheckContext) -> None:
         self._case = case
         self._links: dict[str, dict[int, Link]] = {}
+        """The links, by host name and then by peer id."""
         self._disturbed_ns: dict[str, int] = {}
         """When a host was last seen down, paused, or with a slow or full disk."""
         self._caught_up_ns: dict[str, int] = {}

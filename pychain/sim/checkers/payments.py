@@ -71,6 +71,7 @@ class PaymentChecker:
         self._case = case
         self._history = History(case.oracle)
         self._nodes: dict[str, _NodePayments] = {}
+        """The payment state of each node, by host name."""
         self._holders: dict[bytes, dict[str, None]] = {}
         """By txid, the nodes that have accepted a transfer into their mempools or from their users."""
 

@@ -28,6 +28,7 @@ class PeerRequests:
         self._headers: dict[str, int] = {}
         """The number of unanswered `GetHeaders` requests of each peer."""
         self._blocks: dict[tuple[str, bytes], None] = {}
+        """The set of (peer name, block hash) pairs of announced blocks."""
 
     def record_request(self, peer: str, message: Fields) -> None:
         """Record a peer's message if it requests headers or blocks."""

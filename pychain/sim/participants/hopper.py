@@ -26,7 +26,10 @@ class Hopper(Participant):
             other._other = self
 
     def work(self, work: Work) -> Work | None:
-        """Update this chain's cost, switch chains if that pays, and return the work only if this chain is chosen."""
+        """Update this chain's cost, switch chains if that pays, and return the work only if this chain is chosen.
+
+        Returns None if the other chain is chosen.
+        """
         self._cost = work_from_bits(work.template.bits) / work.template.coinbase_amount
         other = self._other
         if other is not None:

@@ -44,7 +44,7 @@ class Strategist(Withholding):
         return True
 
     def announcement(self, peer: str, message: Headers | Inv | CompactBlock) -> Fields | None:
-        """Suppress every announcement of the node. Blocks are published only through `release`."""
+        """Return None, which suppresses every announcement of the node. Only `release` publishes blocks."""
         return None
 
     def public_grew(self, entry: Entry) -> None:

@@ -26,7 +26,10 @@ class Sybil(Participant):
         self.host.after(1, self._advertise_allies)
 
     def outgoing(self, peer: str, message: Fields) -> Fields | None:
-        """Replace the node's address messages by addresses of sybils, and drop all headers, blocks and inventories."""
+        """Replace the node's address messages by addresses of sybils, and drop all headers, blocks and inventories.
+
+        Returns the message to send, or None to drop it.
+        """
         if isinstance(message, Addrs):
             return self._addresses()
         return None if isinstance(message, (Headers, Inv, Block, BlockTxs, CompactBlock)) else message

@@ -83,7 +83,10 @@ class Withholding(Participant):
         """Called when another miner's block, `entry`, has made the public chain longer."""
 
     def outgoing(self, peer: str, message: Fields) -> Fields | Delayed | None:
-        """Remove from an outgoing message whatever would reveal a hidden block to the peer."""
+        """Remove from an outgoing message whatever would reveal a hidden block to the peer.
+
+        Returns the message to send, or None to drop it.
+        """
         match message:
             case Headers():
                 return self.answer(peer, message) if self.host.is_answering else self.announcement(peer, message)

@@ -61,7 +61,9 @@ class _Host:
         self.name: PeerId = peer_id(number.to_bytes(32, "big"))
         self.router = Gossipsub(None, Random(random.u64()), _message_id)
         self.links: dict[PeerId, tuple[_Host, int]] = {}
+        """Each neighbour and the delay to it in ns, by its peer id."""
         self.heard: dict[bytes, None] = {}
+        """The set of message contents that this host has published or received."""
 
 
 def _message_id(message: Message) -> bytes:
@@ -78,6 +80,7 @@ class _Network:
         self._gossip = gossip
         self.hosts = [_Host(number, stage.random) for number in range(gossip.hosts)]
         self._published: dict[bytes, int] = {}
+        """The virtual time (ns) at which each message was published, by its content."""
         self.delays_ns: list[int] = []
         self.copies = 0
         """The number of messages received, including duplicates."""

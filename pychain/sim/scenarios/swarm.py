@@ -34,7 +34,7 @@ RECOVERY_S = 60
 IDLE_BLOCKS = 3
 """The number of blocks after `RECOVERY_S` within which a waiting payment must be mined."""
 MIN_STEP_S = 10
-"""The minimum time between two of the final blocks."""
+"""The minimum time between two of the blocks at the end of a run."""
 
 
 class Swarm(Parameters, frozen=True, kw_only=True):

@@ -14,6 +14,7 @@ class Coverage:
 
     def __init__(self) -> None:
         self.features: dict[str, None] = {}
+        """The set of features that the run has reached."""
 
     def found(self, host: Host, block: Block) -> None:
         """Do nothing, because blocks are covered through the events that they cause."""

@@ -76,7 +76,12 @@ class Layout:
             stage.inspector.chains.set_initial_tip(host, stage.inspector.chains.heaviest)
 
     def _add(self, name: str, connect: Sequence[str], rulebook: Rulebook, hash_rate: float = 0) -> Host:
-        """Add a host with the plan's settings for encryption, discovery and the mempool."""
+        """Add a simulated node with the plan's settings for encryption, discovery and the mempool, and return it.
+
+        connect: the names of the hosts that it dials.
+        rulebook: the consensus rules that it follows.
+        hash_rate: its hashes per second. With 0 it does not mine.
+        """
         plan, world = self._plan, self._stage.world
         config = NodeConfig(rulebook, mine_interval_s=0 if hash_rate else None)
         if plan.is_encrypted:

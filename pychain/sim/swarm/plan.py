@@ -159,7 +159,10 @@ def _payments(random: Random, spec: ChainSpec) -> Payments:
 
 
 def _fork(random: Random, spec: ChainSpec) -> HardFork | None:
-    """Draw a hard fork for half of the runs. Most activate during the run, and a few start from a long chain."""
+    """Draw a hard fork for half of the runs. Most activate during the run, and a few start from a long chain.
+
+    Returns None for a run without a fork.
+    """
     # Of the 32 kinds, 0 and 1 start from a long chain, 2 to 4 activate too late to be reached, 5 to 15 activate within
     # a few blocks, and the rest have no fork.
     kind = random.below(32)

@@ -62,7 +62,10 @@ class Row(Struct, kw_only=True, omit_defaults=True):
     difference: dict[str, Measure] = {}
 
     def most_precise(self, name: str) -> Measure | None:
-        """Return the most precise statistic of a metric: its paired difference, else adjusted, else plain."""
+        """Return the most precise statistic of a metric: its paired difference, else adjusted, else plain.
+
+        Returns None if the metric was not measured.
+        """
         return self.difference.get(name) or self.adjusted.get(name) or self.figures.get(name)
 
 

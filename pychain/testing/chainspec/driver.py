@@ -47,14 +47,18 @@ class ChainDriver(Protocol):
     """
 
     def submit(self, raw: bytes) -> Verdict | None:
-        """Validate a raw block fully and update the tip.
+        """Validate a serialised block fully, update the tip, and return the chain's verdict on the block.
 
-        A block that was already submitted gets the same verdict as before.
+        A block that was already submitted gets the same verdict as before. Returns None if the chain does not report
+        verdicts, so that only its tip can be checked.
         """
         ...
 
     def submit_transaction(self, raw: bytes) -> Verdict | None:
-        """Check the structure and signatures of a single transaction (levels 1 and 2), but not the sender's funds."""
+        """Check the structure and signatures of a single transaction (levels 1 and 2), but not the sender's funds.
+
+        Returns the verdict, or None if the chain does not report one.
+        """
         ...
 
     def tip(self) -> bytes:
@@ -62,7 +66,7 @@ class ChainDriver(Protocol):
         ...
 
     def account(self, key: bytes) -> tuple[int, int] | None:
-        """Return the account's (balance, next sequence) at the tip."""
+        """Return the account's (balance, next sequence) at the tip, or None if the chain does not report it."""
         ...
 
     def set_clock(self, wall_s: int) -> None:

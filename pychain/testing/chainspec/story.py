@@ -47,6 +47,7 @@ class Story:
         self.steps: list[Step] = []
         self._tip = self.genesis
         self._names: dict[bytes, str] = {self.genesis.hash: "genesis"}
+        """The name of each block in the test case, by hash."""
 
     # --- making
 

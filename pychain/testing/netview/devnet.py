@@ -48,10 +48,13 @@ class DevnetRecorder:
         self._begun = time.monotonic()
         self._miners = {node_address(spec, node.index): node.index for node in self._devnet.nodes}
         self._links: dict[tuple[int, int], LinkState] = {}
+        """The last state of each link, by its pair of node indexes."""
         self._states: dict[int, NodeState] = {}
+        """The last state of each node, by node index."""
         self._seen: dict[str, dict[int, float]] = {}
         """The time at which each node first had a block or transfer, by hash and node index."""
         self._sent: dict[int, int] = {}
+        """The total bytes that each node had sent at the last poll, by node index."""
         self._bytes = 0
 
     @property

@@ -131,6 +131,7 @@ class Recording:
         list.
         """
         self._blocks: dict[str, int] = {}
+        """The number of each block in the recording, by hex hash."""
 
     def add(self, happening: RecordedEvent) -> None:
         """Append an event, and compact the recording if it has grown too large."""

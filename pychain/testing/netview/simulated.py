@@ -84,12 +84,16 @@ class SimulationRecorder:
         self._recording = recording
         self._limit = frame_limit(world.rulebook.spec.largest_block_bytes)
         self._nodes: dict[str, int] = {}
+        """The index of each node, by host name."""
         self._names: list[str] = []
         self._states: dict[str, NodeState] = {}
+        """The last state of each node, by host name."""
         self._ends: dict[tuple[int, int], int] = {}
         """The number of open connection ends between each pair of nodes."""
         self._links: dict[tuple[int, int], LinkState] = {}
+        """The last state of each link, by its pair of node indexes."""
         self._in_flight: dict[tuple[str, int], _InFlight] = {}
+        """The data in flight on each connection, by (receiving host's name, its end of the connection)."""
         self._received: dict[tuple[bytes, int], None] = {}
         """The (block hash, node number) pairs for which the node has already received or mined the block."""
         self._bytes = 0

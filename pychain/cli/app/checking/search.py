@@ -39,6 +39,7 @@ class Search:
         self._record: list[Executed] = []
         self._problems: dict[object, Problem] = {}
         self.actions: dict[str, dict[str, int]] = {}
+        """The number of calls, by action name and then by status."""
 
     @property
     def problems(self) -> list[Problem]:

@@ -17,6 +17,7 @@ class RoundRobin(Generic[Member]):
 
     def __init__(self) -> None:
         self._hosts: OrderedDict[str, deque[Member]] = OrderedDict()
+        """The queued members, by host. The hosts take turns in this order."""
 
     def __bool__(self) -> bool:
         return bool(self._hosts)

@@ -79,7 +79,9 @@ class JobCache:
         # Not from 1: a miner that reconnects to a restarted node must not mistake a new job for an old one.
         self._numbers = itertools.count(int.from_bytes(entropy.bytes(3), "big") + 1)
         self._works: dict[tuple[bytes, int], Work] = {}
+        """The cached work, by (recipient key, size of extranonce2)."""
         self._submitted: dict[bytes, None] = {}
+        """The set of parent hashes on which a block was already submitted."""
         self.template: BlockTemplate | None = None
         self.target = 0
         self.network_difficulty = 0.0

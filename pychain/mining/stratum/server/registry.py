@@ -75,6 +75,7 @@ class Registry:
     def __init__(self, now_ns: int) -> None:
         self.total = Tally(ShareMeter(now_ns))
         self._workers: OrderedDict[str, Worker] = OrderedDict()  # the last seen at the end
+        """The workers, by Stratum user name."""
         self._connected = 0
 
     @property

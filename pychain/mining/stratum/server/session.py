@@ -108,9 +108,11 @@ class Session:
         self._extranonce2_bytes = EXTRANONCE2_BYTES
         self._effects: list[Effect] = []
         self._sent: OrderedDict[str, _SentJob] = OrderedDict()
+        """The jobs sent to this miner, by job id, oldest first."""
         self._sent_difficulty: float | None = None
         self._current_work: Work | None = None
         self._solved: tuple[Block, Worker] | None = None
+        """The block that a share has just solved and its worker, or None if there is none."""
         self._mask = 0
         self._faults = 0
         self._bad_shares = 0
