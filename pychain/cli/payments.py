@@ -148,14 +148,15 @@ async def require_funds(node: Client, sender: AccountInfo, account: Account, cos
 
     An empty account can send a transfer that costs nothing only if the node has `free_transfers`.
     """
+    incoming = f"; {format_coins(account.incoming)} are incoming, but not mined yet" if account.incoming else ""
     if account.balance == 0 and (cost > 0 or not (await node.mempool_info()).free_transfers):
         immature = f", {format_coins(account.immature)} are immature" if account.immature else ""
-        raise WalletError(f"account '{sender.label}' has no coins yet{immature}")
+        raise WalletError(f"account '{sender.label}' has no coins yet{immature}{incoming}")
     if cost > account.available:
         immature = f", {format_coins(account.immature)} more are immature" if account.immature else ""
         raise WalletError(
             f"{format_coins(cost)} coins are needed, account '{sender.label}' has "
-            f"{format_coins(account.available)} available{immature}"
+            f"{format_coins(account.available)} available{immature}{incoming}"
         )
 
 

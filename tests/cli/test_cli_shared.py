@@ -44,10 +44,11 @@ def test_three_people_pay_together(
     file = f"{label}.json"
     fund(node, addresses["alice"], 50)
     assert "not all members" in online("wallet", "send", label, "1", *own).err
-    for shell in others.values():
-        shell.ok("wallet", "shared", "add", file, "--yes", "--json")
+    assert "back to the account's creator" in others["bob"]("wallet", "shared", "add", file, "--yes").err
+    others["carol"].ok("wallet", "shared", "add", file, "--yes", "--json")
     assert online.ok("wallet", "shared", "add", file, "--yes", *own, "--json").json["waits_for"] == []
     online.ok("wallet", "send", label, "20", *own)
+    assert "are incoming, but not mined" in online.fails(1, "wallet", "send", MINER, "5", "--account", label, *own)
     mine(node)
 
     paid = online("wallet", "send", MINER, "5", "--account", label, "--output", "pay.json", *own, "--json").json

@@ -106,7 +106,9 @@ def _read_input(file: str | None) -> bytes:
         with secret_input(str(expand_home(Path(file))), "invitation") as source:
             return source.read(MAX_INPUT_BYTES)
     if not is_terminal():
-        raise ConfigError("an invitation is needed: run this on a terminal, or give --invitation-file")
+        raise ConfigError(
+            "an invitation is needed: run this on a terminal, or give --invitation-file FILE (`-` is standard input)"
+        )
     click.echo("Paste your invitation: ", nl=False, err=True)
     pasted = line = os.read(sys.stdin.fileno(), MAX_INPUT_BYTES)
     # A wrapped invitation has several lines, and the terminal holds back the last one until the user presses Enter. A

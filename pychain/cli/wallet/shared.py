@@ -159,7 +159,7 @@ def add(context: Context, file: str, label: str | None, name: str, yes: bool, pa
     existing = context.keystore.load(name).account_of(found.condition.account)
     label = label or (found.name if existing is None else existing.label)
     account, path, known = _join(context, name, label, found, file, password_file)
-    _print_account(context, known, account, path)
+    _print_account(context, known, account, path, has_joined=existing is None)
 
 
 @shared.command()
@@ -327,13 +327,20 @@ def _publish(
 
 
 def _print_account(
-    context: Context, known: AccountInfo, account: SharedAccount, file: Path, *, is_published: bool = False
+    context: Context,
+    known: AccountInfo,
+    account: SharedAccount,
+    file: Path,
+    *,
+    is_published: bool = False,
+    has_joined: bool = False,
 ) -> None:
     """Print a shared account and the members who have not confirmed it, with advice on what to do next.
 
     known: the account as the wallet has it.
     account: the same account with its members' confirmations.
     file: where the account's file was written. If that is standard output, nothing more is printed.
+    has_joined: the account is new in this wallet, and came from someone else's file.
     """
     named = key_name_lookup(context)
     missing = [] if known.agreed else [named(key) for key in account.missing]
@@ -348,11 +355,12 @@ def _print_account(
     }
     _print_fields(context, facts)
     if missing and not context.json:
-        note(
-            f"Send {file} to the members that have not confirmed, for `pychain wallet shared add "
-            f"{shell_path(file.name)}`. Do not pay to the account before all have, because a member that cannot sign "
-            "might lock the coins for ever."
-        )
+        command = f"`pychain wallet shared add {shell_path(file.name)}`"
+        if has_joined:
+            note(f"Send {file} back to the account's creator, who merges the confirmations with {command}.")
+        else:
+            note(f"Send {file} to the members that have not confirmed. Each runs {command} and sends the file back.")
+        note("Do not pay to the account until all members have confirmed, or the coins might be locked for ever.")
     if not is_published and not context.json:
         note("The recovery phrase does not restore this account. Keep the file, or run `pychain wallet backup`.")
 

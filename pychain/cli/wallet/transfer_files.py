@@ -90,7 +90,8 @@ class TransferOutput:
         """Write a shared account's payment to its file, and print how the remaining members sign it."""
         draft, path = self.write(draft)
         if path is not None and not draft.is_signed:
-            note(f"More members have to sign: send them {path}, for `pychain wallet sign {shell_path(str(path))}`.")
+            command = f"`pychain wallet sign {shell_path(str(path))}`"
+            note(f"More members have to sign. Send them {path}. They run {command}.")
 
     def _file_has_same_payment(self, draft: Draft, path: Path) -> bool:
         """Returns True if the file at `path` holds the same payment as `draft`."""
