@@ -24,7 +24,10 @@ _TYPE_NAMES = re.compile("not a valid (integer|float)( range)?")
 _EXTRA = re.compile(r"(Got unexpected extra arguments?) \(.*\)")
 """Matches click's message for extra arguments, which would repeat a password given on the command line."""
 _INVITATION = re.compile(
-    r"pychain:[\w-]*@[^\s'\"`]*|(?<![a-z0-9])(?=[a-z]*[2-7])[a-z2-7]{230,250}(?![a-z0-9])", re.IGNORECASE
+    r"pychain:(?!NAME@HOST:PORT/CODE)[\w-]*@[^\s'\"`]*"  # but not the form, which an error explains
+    r"(?:(?:[\s>]|\\[rn])+[a-z2-7]{16,})*"  # the further lines of a wrapped invitation
+    r"|(?<![a-z0-9])(?=[a-z]*[2-7])[a-z2-7]{230,250}(?![a-z0-9])",
+    re.IGNORECASE,
 )
 """Matches an invitation to a closed network, or its code alone. It is a secret, wherever on a command line it lands."""
 

@@ -8,6 +8,7 @@ import shutil
 import socket
 import stat
 import subprocess
+import textwrap
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -148,6 +149,19 @@ def test_invite_repeats_its_codes_and_revoke_needs_a_node(shell: Shell) -> None:
     assert "ben" in refused(shell, 1, "revoke", "anna", "ben", "--datadir", "a")
     refused(shell, 3, "revoke", "anna", "--datadir", "a")
     refused(shell, 3, "publish", "office.toml", "--datadir", "a")
+
+
+def test_the_error_for_other_text_shows_the_form_of_an_invitation(shell: Shell) -> None:
+    assert "pychain:NAME@HOST:PORT/CODE" in refused(shell, 2, "join", "nonsense")
+
+
+@pytest.mark.parametrize("line_break", [" ", "\r\n", "\n> "])
+def test_no_error_shows_the_further_lines_of_a_wrapped_invitation(shell: Shell, line_break: str) -> None:
+    shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
+    lines = textwrap.wrap(invite(shell, "a", "anna", "127.0.0.1:9"), 72)
+    for words in (["network"], ["network", "publish"], ["network", "join", "--host"], ["node", "--network"]):
+        error = shell.fails(2, *words, line_break.join(lines))
+        assert not [line for line in lines[1:] if line[:16] in error]
 
 
 def test_no_error_shows_an_invitation(shell: Shell) -> None:

@@ -14,7 +14,7 @@ from hashlib import sha256
 from typing import Final, NamedTuple
 
 from pychain.base.errors import DecodeError
-from pychain.base.input import strip_invisible
+from pychain.base.input import clean_pasted
 from pychain.p2p.membership.certificates import Credentials, NetworkId, is_member_name
 from pychain.p2p.netaddress import AddressError, NetAddress
 
@@ -23,6 +23,7 @@ MAX_INVITATION_CHARACTERS: Final = 4096
 CODE_CHARACTERS: Final = 240
 _SCHEME: Final = "pychain:"
 _PARTS: Final = re.compile(rf"{_SCHEME}([^@]*)@([^/]*)/(.*)")
+_MAIL_QUOTE: Final = re.compile(r"^[ \t>]+", re.MULTILINE)
 _BASE32: Final = re.compile("[a-z2-7]*")
 _PAYLOAD: Final = struct.Struct("32s32s16s64s")
 """The genesis hash, the public network key, the secret and the certificate."""
@@ -54,7 +55,7 @@ def encode_invitation(invitation: Invitation) -> str:
 
 
 def decode_invitation(text: str) -> Invitation:
-    """Parse an invitation, ignoring case and white space, and verify its checksum and its certificate.
+    """Parse an invitation, ignoring case, white space and quoting, and verify its checksum and its certificate.
 
     Raises InvitationError if it is invalid.
     """
@@ -78,8 +79,8 @@ def is_incomplete(text: str) -> bool:
 
 
 def _compact(text: str) -> str:
-    """Undo what mail and chat programs do to a long line: they wrap it, and some insert invisible characters."""
-    return strip_invisible("".join(text.split())).lower()
+    """Undo what mail and chat programs do to a long line: they wrap it, quote it, and insert invisible characters."""
+    return clean_pasted(_MAIL_QUOTE.sub("", text)).lower()
 
 
 def _decode_credentials(name: str, code: str) -> Credentials:

@@ -44,6 +44,11 @@ def test_case_and_white_space_are_ignored() -> None:
     assert decode_invitation(f"\ufeff\u00a0{wrapped}\u200b\n") == decode_invitation(TEXT)
 
 
+@pytest.mark.parametrize("form", ["> {}\r\n> {}\r\n", " > > {}\n>>{}", '"{}{}"', "<{}\n{}>", "`{}{}`."])
+def test_the_quoting_of_mail_and_chat_programs_is_ignored(form: str) -> None:
+    assert decode_invitation(form.format(TEXT[:70], TEXT[70:])) == decode_invitation(TEXT)
+
+
 def test_one_wrong_character_in_the_name_or_code_is_refused() -> None:
     for position in [*range(TEXT.index("anna"), TEXT.index("@")), *range(TEXT.index("/") + 1, len(TEXT))]:
         for other in {"a", "7", "1", "=", "é", "", "aa"} - {TEXT[position]}:
