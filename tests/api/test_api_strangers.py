@@ -42,13 +42,19 @@ OPERATIONS = [
 ]
 
 
+def has_invalid_values(operation: APIOperation) -> bool:
+    """Returns whether a parameter can be wrong. In a URL, every value is a valid string."""
+    schemas = [parameter["schema"] for parameter in operation.definition.raw["parameters"]]
+    return any(schema.get("type") != "string" or schema.keys() - {"type", "description"} for schema in schemas)
+
+
 @pytest.mark.parametrize(
     ("operation", "mode"),
     [
         pytest.param(operation, mode, id=f"{operation.path}-{mode.value}")
         for operation in OPERATIONS
         for mode in GenerationMode
-        if mode is GenerationMode.POSITIVE or operation.definition.raw["parameters"]
+        if mode is GenerationMode.POSITIVE or has_invalid_values(operation)
     ],
 )
 def test_every_operation_answers_as_described(node: ApiNode, operation: APIOperation, mode: GenerationMode) -> None:

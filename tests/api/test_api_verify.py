@@ -65,7 +65,7 @@ class World:
         backend = SimpleNamespace(
             queries=self.lone.node.queries,
             store=self.lone.store,
-            machine=SimpleNamespace(prune_height=lambda: None),
+            process=SimpleNamespace(prune_height=lambda: None),
             body=body,
             run_in_thread=asyncio.to_thread,
             clock=Clock(),

@@ -62,7 +62,7 @@ def context(hub: EventHub | None = None, **changes: Any) -> Any:
     return SimpleNamespace(
         spec=parts["spec"],
         queries=queries,
-        machine=SimpleNamespace(miner=miner, addresses=parts["bound"], stratum=parts["stratum"]),
+        process=SimpleNamespace(miner=miner, addresses=parts["bound"], stratum=parts["stratum"]),
         clock=SimpleNamespace(now=lambda: Now(0, 1_700_000_090)),
         backend=hub or EventHub(LoopSignal),
         uptime_ns=lambda: 0,

@@ -163,7 +163,7 @@ def test_a_pruned_node_answers_one_request_with_few_messages(chain: list[Forged]
     stage.store.prune(below=200, keep_bytes=0)
     peer = Stage(NETWORK, store=stage.store).puppet()
     peer.say("want", BLOCK, [block.hash for block in chain[:128]])
-    assert [len(fields[1]) for fields in peer.all("missing")] == [64, 64]
+    assert [len(fields[1]) for fields in peer.all("missing")] == [128]
 
 
 def test_blocks_of_another_branch_that_come_after_their_timeout_are_no_offence(chain: list[Forged]) -> None:

@@ -40,7 +40,11 @@ arguments_argument: Callable[[Command], Command] = click.argument(
 @common_options
 @pass_context
 def list_apps(context: Context) -> None:
-    """List the node's applications with their state, height and digest."""
+    """List the node's applications with their state, height and digest.
+
+    \b
+        pychain app list --network dev
+    """
     apps = context.query_node(lambda node: node.call("listapps"))
     if context.json:
         print_json(apps)
