@@ -50,8 +50,8 @@ DEFAULT_EXPIRY_S = 72 * 3600
 """A transfer that was not mined in three days is dropped."""
 LARGEST_TRANSFER_BYTES = 4096
 """No transfer is longer, not even a multisig transfer with the longest condition and memo."""
-UNINDEXED = 500
-"""Up to this many transfers, the recipient index is built only on demand, which takes under a millisecond."""
+UNINDEXED = 5_000
+"""Up to this many transfers, the recipient index is built only on demand, which takes about two milliseconds."""
 
 
 class Policy(Enum):

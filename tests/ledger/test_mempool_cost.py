@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import sys
 import tracemalloc
+from collections.abc import Callable
 from functools import partial
 
 import pytest
 
 from pychain.chain.transaction import TRANSFER_BYTES
-from pychain.ledger.mempool import Mempool, MempoolLimits
+from pychain.ledger.mempool import Mempool, MempoolLimits, Policy
 from tests.ledger.pool_model import Chain, key, transfer
 from tests.ledger.pool_steps import MEMO, RICH, WHOLE, connect, refusal, take
 from tests.support.operations import operations_of
@@ -83,3 +85,54 @@ def test_memory_of_a_pending_transfer() -> None:
         tracemalloc.stop()
     assert len(pool) == len(keys)
     assert used / len(pool) <= 1_000
+
+
+def lines_of(call: Callable[[], object]) -> int:
+    """Returns the number of Python lines that run during `call`."""
+    events: list[str] = []
+
+    def trace(frame, event, arg):
+        events.append(event)
+        return trace
+
+    before = sys.gettrace()
+    sys.settrace(trace)
+    try:
+        call()
+    finally:
+        sys.settrace(before)
+    return events.count("line")
+
+
+def long_queue(length: int, max_bytes: int = 10**9) -> tuple[Mempool, Chain]:
+    chain = Chain({A: RICH, B: RICH})
+    pool = Mempool(MempoolLimits(max_bytes, 0, max_pending_per_account=10_000), chain)
+    take(pool, *[transfer(A, sequence, 100) for sequence in range(length)])
+    return pool, chain
+
+
+def test_no_step_costs_more_in_a_long_queue() -> None:
+    """Lines are counted, because a loop over the queue need not make any calls."""
+
+    def costs(length: int) -> list[int]:
+        pool, chain = long_queue(length, (length + 1) * TRANSFER_BYTES)
+
+        def mine() -> None:
+            connect(pool, chain, transfer(A, 0, 100))
+            pool.rebuild_stale(WHOLE)
+
+        append = partial(take, pool, transfer(A, length, 100))
+        replace = partial(take, pool, transfer(A, 5, 200))
+        evict = partial(take, pool, transfer(B, 0, 9_999))
+        withdraw = partial(pool.withdraw, transfer(A, length - 2, 100).txid)
+        return [lines_of(step) for step in (append, replace, evict, withdraw, mine)]
+
+    assert costs(2_000) == costs(100)
+
+
+def test_a_well_paying_end_does_not_protect_a_long_cheap_queue() -> None:
+    pool, _ = long_queue(900, 1_000 * TRANSFER_BYTES)
+    take(pool, *[transfer(A, sequence, 1_000) for sequence in range(900, 1_000)])
+    assert refusal(pool, transfer(B, 0, 190)) is Policy.FULL
+    take(pool, transfer(B, 0, 191))
+    assert pool.totals(A)[0] == 999
