@@ -42,7 +42,7 @@ class Buttons:
         self._key = ""
 
     def routes(self) -> Iterator[RouteDef]:
-        """Yield the route that issues the key and the route that accepts calls."""
+        """Yield the routes for the explorer's buttons: one issues the anti-CSRF key, and the other accepts calls."""
         yield RouteDef("GET", "/dev/key", self._serve_key)
         yield RouteDef("POST", "/dev/rpc", self._serve_call, body_limit=MAX_BODY_BYTES)
 

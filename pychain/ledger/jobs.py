@@ -71,7 +71,7 @@ class ReadBlocks(Struct, frozen=True):
     most_bytes: int
 
     def blocks(self, read: Callable[[bytes, bool], Block | bytes | None]) -> tuple[Block | bytes | None, ...]:
-        """Read the requested blocks up to `most_bytes`, and return them for `BlocksRead`.
+        """Read the requested blocks until their size reaches `most_bytes`, and return them for `BlocksRead`.
 
         read: the runtime's function that reads one block, given its hash and whether to decode it.
         """

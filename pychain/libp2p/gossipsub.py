@@ -363,7 +363,8 @@ class Gossipsub:
         self._seen.add(identifier, now_ns)
         self._pending[identifier] = _Pending(message, {sender: None})
         self._pending_bytes += len(raw)
-        # Send IDONTWANT before validation, to stop duplicates early. Only v1.2 peers (index 0) understand it.
+        # Send IDONTWANT before validation, to stop duplicates early. Only v1.2 has it. `version` is an index into the
+        # list of protocols, which has the newest first.
         if len(raw) >= DONT_WANT_BYTES:
             for name in self.meshes.mesh(message.topic):
                 if name != sender and self._peers[name].version == 0:

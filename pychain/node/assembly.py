@@ -129,7 +129,7 @@ class Parts:
             feelers=config.defences.feelers,
         )
         self.adoption = UpgradeSignalling(self.ledger, peers)
-        self.isolation = NetworkWarnings(
+        self.network_warnings = NetworkWarnings(
             self.ledger,
             peers,
             self.slots,
@@ -283,7 +283,7 @@ class Parts:
             self.tips,
             self.gossip,
             self.transfer_gossip,
-            self.isolation,
+            self.network_warnings,
             self.adoption,
             *others,
         ]
@@ -313,7 +313,7 @@ class Parts:
             self.guests,
             self.handshake,
             self.slots,
-            self.isolation,
+            self.network_warnings,
             managers,
         )
 
@@ -347,7 +347,7 @@ class Parts:
         )
         self.queries = Queries(
             ledger,
-            self.isolation,
+            self.network_warnings,
             self.mining,
             self.sync,
             self.slots,

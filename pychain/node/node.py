@@ -180,7 +180,7 @@ class Node:
         if outcomes:
             if outcomes.tips:
                 self._update_hello()
-            parts.isolation.on_outcomes(outcomes, now)
+            parts.network_warnings.on_outcomes(outcomes, now)
             parts.adoption.on_outcomes(outcomes, now)
             parts.gossip.on_outcomes(outcomes, now)
             parts.transfer_gossip.on_outcomes(outcomes, now)
@@ -217,7 +217,7 @@ class Node:
         parts.fees.set_floor(config.mempool.relay_fee, now)
         parts.mining.start(now)
         parts.seeds.start(now)
-        parts.isolation.start(now)
+        parts.network_warnings.start(now)
         behind_relays = config.libp2p is not None and config.libp2p.connect
         if not (parts.slots.manual or behind_relays or config.seeds or len(parts.addresses)):
             text = "no peers are configured or known: add one with --connect or `pychain peers add HOST:PORT`"
@@ -270,7 +270,7 @@ class Node:
         address, guests = failed.endpoint.address, self._parts.guests
         if self._parts.relays is not None and self._parts.relays.punching.pop_callback(address):
             return
-        if self._parts.isolation.pop_goodbye_dial(address):
+        if self._parts.network_warnings.pop_goodbye_dial(address):
             return
         (guests if guests.is_dialling(address) else self._parts.slots).dial_failed(address, now)
 

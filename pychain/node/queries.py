@@ -79,7 +79,7 @@ class Queries:
     def __init__(
         self,
         ledger: Ledger,
-        isolation: NetworkWarnings,
+        network_warnings: NetworkWarnings,
         mining: Mining,
         sync: SyncManager,
         slots: SlotManager,
@@ -94,7 +94,7 @@ class Queries:
     ) -> None:
         self._ledger = ledger
         self._tree = ledger.tree
-        self._isolation = isolation
+        self._network_warnings = network_warnings
         self._mining = mining
         self._sync = sync
         self._slots = slots
@@ -213,7 +213,7 @@ class Queries:
             self._ledger.stored_rules,
             self._ledger.finality,
             self._sync,
-            self._isolation,
+            self._network_warnings,
             self._refusals,
             self._roster,
         )

@@ -56,7 +56,7 @@ class Channel(Protocol):
 
     @property
     def is_outdated(self) -> bool:
-        """Whether the remote side uses plaintext although we require encryption. It only gets a goodbye."""
+        """Whether the peer uses the plaintext protocol of 0.1, which we refuse, so it must be disconnected."""
         ...
 
     @property
@@ -129,6 +129,7 @@ class ChannelBase:
         return cast(Channel, self)
 
     def leave(self, *, is_fault: bool) -> bytes:
+        """Returns the bytes to send before closing, which are none by default. `is_fault`: the peer broke a rule."""
         return b""
 
     def pop_overhead(self) -> int:

@@ -53,7 +53,7 @@ class PeerProtocol:
         guests: Guests,
         handshake: Handshake,
         slots: SlotManager,
-        isolation: NetworkWarnings,
+        network_warnings: NetworkWarnings,
         managers: Sequence[Manager],
     ) -> None:
         """Build the dispatch table. Raises `ConfigError` if two managers handle the same message type.
@@ -67,7 +67,7 @@ class PeerProtocol:
         self._guests = guests
         self._handshake = handshake
         self._slots = slots
-        self._network_warnings = isolation
+        self._network_warnings = network_warnings
         self._managers = managers
         self._libp2p_managers = [each for each in managers if type(each).channel_spoke is not Manager.channel_spoke]
         """The managers that override `channel_spoke`. They are called after every read on a libp2p connection."""

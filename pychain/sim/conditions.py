@@ -153,7 +153,7 @@ class NattedHosts:
 def _bandwidth(world: World, conditions: Conditions, regions: Regions) -> Bandwidth | None:
     """Install the regional latencies, and return a function that gives each host's bandwidth.
 
-    Returns None if the conditions need no access links.
+    Returns None if the conditions have no regions, bandwidth limits or packet loss.
     """
     of_region = None
     if regions.names:

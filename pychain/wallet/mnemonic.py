@@ -80,12 +80,12 @@ def _has_other_readings(text: str, words: list[str], is_mnemonic: Callable[[list
 
     This matters because 1 in 16 wrong orders of twelve words has a valid checksum, and would open another wallet.
     """
-    # Numbers settle the order.
+    # Numbered words have only one order.
     if re.search(r"\d", text):
         return False
-    left = iter(words)
-    # `words` has the abbreviations expanded, so it is cut into rows by the number of words on each line.
-    rows = [[*islice(left, len(_PART.findall(line)))] for line in text.splitlines() if line.strip()]
+    remaining = iter(words)
+    # The text may have abbreviations, so take the full words from `words`, as many for each row as its line has.
+    rows = [[*islice(remaining, len(_PART.findall(line)))] for line in text.splitlines() if line.strip()]
     down = [word for column in zip_longest(*rows) for word in column if word is not None]
     by_columns = _COLUMNS.search(text) is not None and down != words and is_mnemonic(down)
     return by_columns or (len(rows) > 1 and all(map(is_mnemonic, rows)))

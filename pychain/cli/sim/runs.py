@@ -54,7 +54,7 @@ def speed_reporter() -> Iterator[Callable[[int, float], None]]:
 
 
 def warn_of_unreached_traces(choice: Choice, reports: Iterable[Report]) -> None:
-    """Warn if runs ended before their hash-rate trace changed anything, because they look like runs with the trace."""
+    """Warn if runs ended before the first step of their hash-rate trace, which then had no effect on them."""
     parameters = [name for name, registry in choice.scenario.registries().items() if registry is HASH_TRACES]
     shortest_s: dict[str, float] = {}
     for report in reports:
