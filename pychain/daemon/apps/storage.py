@@ -162,7 +162,7 @@ def open_storage(path: Path, genesis_hash: bytes, file_sha256: str) -> tuple[Sql
     Returns the storage, and the head of the tables that were discarded because another file had computed them.
     Raises OSError or sqlite3.Error if the disk fails.
     """
-    path.parent.mkdir(mode=0o700, exist_ok=True)
+    _prepare_directory(path)
     replaced = None
     if path.exists():
         origin = _read_origin(path)
@@ -173,7 +173,8 @@ def open_storage(path: Path, genesis_hash: bytes, file_sha256: str) -> tuple[Sql
         elif origin[0] == genesis_hash:
             with closing(SqliteStorage(_connect(path))) as other:
                 replaced = other.head()
-    _remove_database(path)
+    for file in _database_files(path):
+        file.unlink(missing_ok=True)
     database = _connect(path)
     database.executescript(_SCHEMA)
     database.execute("INSERT INTO origin VALUES (?, ?, 0)", (genesis_hash, file_sha256))
@@ -219,8 +220,16 @@ def _read_origin(path: Path) -> tuple[bytes, str] | None:
     return None if checksum else (genesis_hash, file_sha256)
 
 
-def _remove_database(path: Path) -> None:
-    if path.is_dir():
-        shutil.rmtree(path)
-    for suffix in ("-wal", "-shm", "-journal", ""):
-        Path(f"{path}{suffix}").unlink(missing_ok=True)
+def _prepare_directory(path: Path) -> None:
+    """Create the directory of a database. Remove a file in its place, and directories in place of SQLite's files."""
+    if path.parent.is_file():
+        path.parent.unlink(missing_ok=True)
+    path.parent.mkdir(mode=0o700, exist_ok=True)
+    for file in _database_files(path):
+        if file.is_dir():
+            shutil.rmtree(file)
+
+
+def _database_files(path: Path) -> list[Path]:
+    """Returns the files of a database. The main file is last, so that removing them never leaves a log without it."""
+    return [Path(f"{path}{suffix}") for suffix in ("-wal", "-shm", "-journal", "")]

@@ -108,3 +108,12 @@ def test_damaged_bytes_never_change_what_is_read(tmp_path: Path) -> None:
         path.write_bytes(damaged)
         with closing(open_storage(path, GENESIS, "first")[0]) as storage:
             assert contents(storage) in allowed
+
+
+@pytest.mark.parametrize("obstacle", ["apps", "apps/app/file", "apps/app-wal/file", "apps/app-journal/file"])
+def test_a_file_and_a_directory_in_each_others_place_are_replaced(tmp_path: Path, obstacle: str) -> None:
+    (tmp_path / obstacle).parent.mkdir(parents=True, exist_ok=True)
+    (tmp_path / obstacle).write_text("damage")
+    model = fill(tmp_path / "apps" / "app")
+    with closing(open_storage(tmp_path / "apps" / "app", GENESIS, "first")[0]) as storage:
+        assert contents(storage) == contents(model)
