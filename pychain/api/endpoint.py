@@ -167,9 +167,11 @@ class Rest:
 
 
 def parse_query(query: str) -> dict[str, str]:
-    """Parse a query string. Raises RpcError if it has too many fields or repeats one."""
+    """Parse a query string. Raises RpcError if it has too many fields, repeats one, or is not UTF-8."""
     try:
-        pairs = parse_qsl(query, keep_blank_values=True, max_num_fields=MAX_QUERY_FIELDS)
+        pairs = parse_qsl(query, keep_blank_values=True, errors="strict", max_num_fields=MAX_QUERY_FIELDS)
+    except UnicodeDecodeError:
+        raise out_of_range("a field of the query is not UTF-8 text") from None
     except ValueError:
         raise out_of_range(f"a query has at most {MAX_QUERY_FIELDS} fields") from None
     fields = dict(pairs)

@@ -116,6 +116,7 @@ def test_pages_of_rows_and_receipts(node: Node) -> None:
         ("/apps/trouble/tables/nothing", 404, -5),
         (f"/apps/trouble/receipts/{'ab' * 32}", 404, -5),
         ("/apps/trouble/views/show", 400, -8),
+        ("/apps/trouble/views/join?name=%ff&view=[1]", 400, -8),
         ("/apps/trouble/views/show?how=a&more=1", 400, -8),
         ("/apps/trouble/views/join?name=a&view=[true]", 400, -8),
         ("/apps/trouble/views/join?name=a&view=one", 400, -8),
