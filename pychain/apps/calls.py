@@ -55,6 +55,8 @@ def encode_call(app: str, action: str, arguments: Mapping[str, object]) -> bytes
     for name in (app, action):
         if not is_name(name):
             raise BadCallError(f"{quote(name)} is not a valid name; {NAME_RULE}")
+    if not isinstance(arguments, Mapping):
+        raise BadCallError(f"the arguments must be a dict, not {quote(arguments)}; use {{}} if there are none")
     try:
         text = canonical_json(dump_untyped(arguments))
     except MismatchError as error:

@@ -161,3 +161,11 @@ def test_the_schemas_describe_the_json() -> None:
         assert validator.is_valid({"key": 1, "value": item | change})
     for change in ({"holder": "x"}, {"size": [1]}, {"size": [1, 2**63]}, {"fragile": 0}, {"more": 1}):
         assert not validator.is_valid({"key": 1, "value": item | change})
+
+
+def test_a_file_saved_on_windows_loads_or_names_the_right_encoding() -> None:
+    file = sample("rows: Table[str, int]")
+    text = file.content.decode().replace("\n", "\r\n")
+    assert load_application(file._replace(content=text.encode("utf-8-sig")), HRP).name
+    with pytest.raises(ConfigError, match=r":1: .* save it as UTF-8"):
+        load_application(file._replace(content=text.encode("utf-16")), HRP)

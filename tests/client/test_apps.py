@@ -103,6 +103,13 @@ def test_a_call_that_is_too_long_stops_the_whole_list(node: Node) -> None:
     assert node.call("getrawmempool") == []
 
 
+@pytest.mark.parametrize("arguments", [None, ["a"], "a"])
+def test_arguments_that_are_no_dict_are_not_sent(node: Node, arguments: Any) -> None:
+    with pytest.raises(CallError, match="must be a dict"):
+        node.app("log").send_many(node.wallet(0), [("add", arguments)])
+    assert node.call("getrawmempool") == []
+
+
 def test_a_view_takes_records_and_raises_the_nodes_codes(node: Node) -> None:
     app = node.app("log")
     assert app.view("area", corner=Point(2, 3)) == 6
@@ -233,3 +240,7 @@ def test_the_commands_send_and_read(command: Command, datadir: Path) -> None:
 )
 def test_wrong_names_and_arguments_are_usage_errors(command: Command, words: str) -> None:
     assert command(*words.split())[:2] == (2, None)
+
+
+def test_a_call_without_a_node_exits_with_3(tmp_path: Path) -> None:
+    assert run_command(["app", "call", "log", "add", "--dev-key", "0", "--datadir", str(tmp_path)]) == 3
