@@ -30,7 +30,8 @@ def shell(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -
 def office(tmp_path: Path) -> Iterator[Daemon]:
     """A node that was started with the path of a spec, in the default directory of that network."""
     made, datadir = new_network("office", closed=False, hash_rate=1000), data_directory(None, "office")
-    (tmp_path / "office.toml").write_text(made.spec_text)
+    # With a fixed difficulty, a hundred blocks in a row stay cheap.
+    (tmp_path / "office.toml").write_text(made.spec_text.replace('"lwma"\nparams = { window = 30 }', '"fixed"'))
     datadir.mkdir(parents=True)
     (datadir / "faucet.key").write_bytes(made.faucet_file)
     with Daemon(datadir, network=str(tmp_path / "office.toml")).wait_ready() as node:

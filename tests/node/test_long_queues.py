@@ -141,7 +141,8 @@ def test_a_queue_reaches_the_miner_through_several_peers(length: int, seed: int)
 
     raws = payments(length)
     origin.ask(request(raws[: length // 2]))
-    wait_for_queue(miner, length // 2)
+    for host in (miner, relays[0]):
+        wait_for_queue(host, length // 2)
     # One relay mines the first half, but the miner's longer branch lacks it.
     world.cut([origin, *relays], [miner])
     mine(relays[0], 1)

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from pychain.base.rate import Rate
 from pychain.ledger.holding import Holding
 from pychain.ledger.mempool import Policy
 from pychain.ledger.own import OwnTransfers
@@ -87,6 +88,9 @@ def broken_rules(seed: int, genes: str) -> list[str]:
 )
 def test_a_missing_fix_is_found(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     owner, method, replacement, genes, rule = FAULTS[name]
+    if owner is InvWindow:
+        # A node also gathers the announcements of its own transfers, which would hide that the window has no rate.
+        monkeypatch.setattr("pychain.p2p.own_transfers.FIRST_PEER_RATE", Rate(tokens=1, period_ns=1, burst=10**6))
     with monkeypatch.context() as patch:
         patch.setattr(owner, method, replacement)
         seed = next((seed for seed in range(MAX_RUNS) if rule in broken_rules(seed, genes)), None)
