@@ -11,7 +11,7 @@ from pychain.api.context import Context
 from pychain.api.errors import Code, RpcError, not_found
 from pychain.api.method import Batching, Group
 from pychain.api.methods.lookups import from_hex, load_block, require_block
-from pychain.api.methods.submissions import Prepared, prepare, recipient_refusal, submit
+from pychain.api.methods.submissions import Prepared, prepare, recipient_refusal, submit, submit_one
 from pychain.api.render import encode_items_in_thread
 from pychain.api.services.feelimit import DEFAULT_MAX_FEE_RATE, EXCEEDED, MaxFeeRate, check_fee_rate
 from pychain.api.types import Amount, Bytes, FeeRate, HashHex, Hex, Ignored
@@ -165,7 +165,7 @@ async def sendrawtransaction(
     A transfer is rejected if the recipient's key is not a canonical curve point of large order, because anybody could
     spend its coins.
     """
-    return await _submit_one(context, _prepare_raw(hexstring, maxfeerate))
+    return await submit_one(context, _prepare_raw(hexstring, maxfeerate))
 
 
 @group.method(errors=NOT_SUBMITTED, example=("00",), batching=Batching(_prepare_new, submit))
@@ -176,7 +176,7 @@ async def sendnewtransaction(context: Context, hex: Hex, maxfeerate: MaxFeeRate 
     with `sequence-pending`. Of several programs that pay from one account at the same time, exactly one therefore gets
     each sequence, and the others can safely sign again with the next one.
     """
-    return await _submit_one(context, _prepare_new(hex, maxfeerate))
+    return await submit_one(context, _prepare_new(hex, maxfeerate))
 
 
 @group.method(
@@ -357,14 +357,6 @@ async def _find_mined(context: Context, txid: bytes, blockhash: HashHex | None) 
         if known_txid == txid:
             return (entry, position), block.transaction(position).raw
     raise RpcError(Code.INVALID_ADDRESS_OR_KEY, "No such transaction found in the provided block")
-
-
-async def _submit_one(context: Context, transfer: Prepared) -> HashHex:
-    """Submit one transfer and return its txid. Raises RpcError if it is refused."""
-    (result,) = await submit(context, [transfer])
-    if isinstance(result, RpcError):
-        raise result
-    return result
 
 
 def _get_pending(context: Context, txid: HashHex) -> Pending:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import lru_cache
 
 from msgspec import Struct
 
@@ -20,6 +21,8 @@ from pychain.wallet.errors import WalletError
 from pychain.wallet.payment import check_recipient
 
 UNSAFE_RECIPIENT = "unsafe-recipient"
+CACHED_RECIPIENTS = 16_384
+"""How many recipients' checks are remembered, about 3 MB. A check decompresses a curve point, and recipients repeat."""
 _NO_TXID = b""
 """A placeholder txid for parsing a transfer only to read its fields. Hashing would double the cost."""
 
@@ -52,12 +55,25 @@ def prepare(raw: bytes, maxfeerate: MaxFeeRate, *, is_new: bool) -> Prepared:
 def recipient_refusal(raw: bytes) -> Refused | None:
     """Returns a refusal if a transfer pays a key that is not a canonical point of large order, and None otherwise."""
     recipient = recipient_of(raw)
+    return None if recipient is None else _key_refusal(recipient)
+
+
+@lru_cache(maxsize=CACHED_RECIPIENTS)
+def _key_refusal(recipient: bytes) -> Refused | None:
     try:
-        if recipient is not None:
-            check_recipient(recipient)
+        check_recipient(recipient)
     except WalletError as error:
         return Refused(UNSAFE_RECIPIENT, str(error))
     return None
+
+
+async def submit_one(context: Context, transfer: Prepared) -> str:
+    """Submit one transfer and return its txid. Raises RpcError if it is refused."""
+    answer = await context.ask(transfer.request)
+    if isinstance(answer, bytes):
+        return hash_hex(answer)
+    assert isinstance(answer, Refused)
+    raise _rejection_error(context, transfer.request.raw, answer)
 
 
 async def submit(
