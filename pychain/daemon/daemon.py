@@ -28,7 +28,7 @@ from pychain.daemon.closed import is_closed
 from pychain.daemon.datadir import DataDirectory, Ready
 from pychain.daemon.discovery.service import find_local_peers, follow_addresses, map_port
 from pychain.daemon.engine import Engine, disk_limits
-from pychain.daemon.event_log import EventLog
+from pychain.daemon.event_log import EventLog, logged_kinds
 from pychain.daemon.greeting import banner, startup_lines
 from pychain.daemon.identity import load_identity
 from pychain.daemon.interpreter import DAEMON_TUNING
@@ -309,7 +309,7 @@ class Daemon:
             self._directory.keep_spec(self._settings.spec_text)
         # The loaded header index lives as long as the node. Scanning it in every full collection would stall the loop.
         gc.freeze()
-        self._events.listen(EventLog().log)
+        self._events.listen(EventLog().log, *logged_kinds())
         self._watchdog.start()
         self._stack.callback(self._watchdog.stop)
         self._stack.push_async_callback(self._engine.workers.close)

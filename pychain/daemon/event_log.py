@@ -5,17 +5,25 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable
+from typing import get_args
 
 from pychain.base.rate import Rate, TokenBucket
 from pychain.base.time import NS
 from pychain.daemon.log import log_event
-from pychain.node.events import BlockRefused, Event, PeerDown, PeerUp
+from pychain.node.events import BlockRefused, Event, PeerDown, PeerUp, TransferAccepted, TransferDropped
 
 _log = logging.getLogger(__name__)
 
 PEER_LINE_RATE = Rate(tokens=1, period_ns=2 * NS, burst=100)
 """30 lines a minute, with bursts of 100. Even a busy node's peers change less often."""
 _PEER_TRIGGERED = (PeerUp, PeerDown, BlockRefused)
+_DEBUG_ONLY = (TransferAccepted, TransferDropped)
+
+
+def logged_kinds() -> list[type[Event]]:
+    """Returns the kinds of events to log. Those of transfers, thousands per second, appear only at the debug level."""
+    is_debugging = _log.isEnabledFor(logging.DEBUG)
+    return [kind for kind in get_args(Event) if is_debugging or kind not in _DEBUG_ONLY]
 
 
 class EventLog:

@@ -155,8 +155,6 @@ def _is_at(stream: TextIO, path: str) -> bool:
 
 def log_event(event: Event) -> None:
     """Log an event. Its fields are added for the JSON format."""
-    if isinstance(event, (TransferAccepted, TransferDropped)) and not _log.isEnabledFor(logging.DEBUG):
-        return  # there can be thousands per second, so skip the formatting
     level, text, fields = describe(event)
     _log.log(level, "%s", text, extra={"fields": {"event": type(event).__name__, **fields}})
 

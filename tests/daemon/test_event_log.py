@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from pychain.base.time import NS
-from pychain.daemon.event_log import EventLog
-from pychain.node.events import Notice, PeerDown
+from pychain.daemon.event_log import EventLog, logged_kinds
+from pychain.node.events import Notice, PeerDown, TransferAccepted, TransferDropped
 
 
 def test_a_crowd_writes_a_bounded_number_of_lines(caplog: pytest.LogCaptureFixture) -> None:
@@ -32,3 +32,11 @@ def test_a_calm_node_leaves_nothing_out(caplog: pytest.LogCaptureFixture) -> Non
         now += 2 * NS
         log.log(PeerDown(number, "/ip4/192.0.2.1/tcp/1", "timed out"))
     assert len(caplog.records) == 500
+
+
+def test_transfers_are_logged_only_at_the_debug_level(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("DEBUG", "pychain")
+    when_debugging = set(logged_kinds())
+    caplog.set_level("INFO", "pychain")
+    assert when_debugging - set(logged_kinds()) == {TransferAccepted, TransferDropped}
+    assert {Notice, PeerDown} <= set(logged_kinds())

@@ -38,7 +38,9 @@ class Automine:
         """The public key that receives the rewards, or None while automatic mining is off."""
         self._failure = ""
         """The last logged reason for a failure to mine."""
-        backend.listen(lambda event: self._transfer_arrived.set(), TransferAccepted)
+        # Only development networks mine automatically, and a busy network should not pay for the listener.
+        if backend.queries.spec.dev:
+            backend.listen(lambda event: self._transfer_arrived.set(), TransferAccepted)
 
     def set(self, mode: Mode, recipient: bytes) -> None:
         """Switch to the given mode, and pay the rewards to the public key `recipient`."""
