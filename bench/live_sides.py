@@ -46,7 +46,7 @@ class Side(ABC):
         """Prepare the chain and return encoded transfers. Transfer n is paid by account n modulo `ACCOUNTS`."""
 
     def count_peers(self, node: Daemon) -> int:
-        return sum(bool(peer["subver"]) for peer in node.call("getpeerinfo"))
+        return sum(bool(peer.get("subver")) for peer in node.call("getpeerinfo"))
 
     def mine(self, node: Daemon) -> None:
         node.call("generatetoaddress", 1, self.address)

@@ -86,7 +86,7 @@ def test_a_node_connects_to_peers_behind_relays_from_its_start(other: ApiNode, t
     peer = f"{relay}/p2p-circuit/p2p/{relay.rpartition('/')[2]}"
     with ApiNode(tmp_path / "node", connect=[peer]) as node:
         assert node.call("getnetworkinfo")["addednodes"] == [peer]
-        until(lambda: any(each["transport"] == "libp2p" for each in other.call("getpeerinfo")))
+        until(lambda: any(each.get("transport") == "libp2p" for each in other.call("getpeerinfo")))
 
 
 def test_a_peer_behind_a_relay_is_added_and_removed(node: ApiNode, other: ApiNode) -> None:

@@ -35,7 +35,7 @@ def test_a_peer_gets_every_transfer_and_stays_connected(tmp_path, count, pause_s
         Daemon(tmp_path / "peer", network=str(spec)).wait_ready() as peer,
         Daemon(tmp_path / "payer", network=str(spec), connect=[peer.p2p], connect_only=True).wait_ready() as payer,
     ):
-        payer.until(lambda: any(each["subver"] for each in payer.rpc("getpeerinfo")))
+        payer.until(lambda: any(each["state"] == "ready" for each in payer.rpc("getpeerinfo")))
         if pause_s:
             peer.process.send_signal(signal.SIGSTOP)
         resume_at = time.monotonic() + pause_s

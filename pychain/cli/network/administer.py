@@ -101,7 +101,7 @@ def _invitation_address(context: Context, given: NetAddress | None) -> NetAddres
 @_members_argument
 @pass_context
 def revoke(context: Context, members: tuple[str, ...]) -> None:
-    """Remove each MEMBER from the network for good. The node must run, because it passes the change on.
+    """Remove each MEMBER from the network permanently. The node must run, because it passes the change on.
 
     \b
         pychain network revoke anna --network office
