@@ -19,9 +19,9 @@ MODULES = MappingProxyType(
         "mining outbox holding outcomes overlay own packed returning signature_checks template "
         "transfers tree orphans",
         "node": "assembly block_requests node request_handlers tables",
-        "p2p": "address_table addresses announcement_log buckets compact fees framing gossip header_sync inv_window "
-        "network_warnings own_transfers peer peers ping protocol relay requests serving slots sources sync timers "
-        "transfer_announcer transfer_gossip transfer_recovery",
+        "p2p": "address_table addresses buckets compact framing gossip header_sync network_warnings peer peers ping "
+        "protocol relay serving slots sources sync timers",
+        "p2p/transfers": "announcement_log announcer fee_filter gossip inv_window local_announcer recovery requests",
         "sim": "access driven entropy events host network send_acks shared world",
     }
 )

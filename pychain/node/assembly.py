@@ -36,7 +36,6 @@ from pychain.p2p.advertised_addresses import AdvertisedAddresses
 from pychain.p2p.compact import CompactBlocks
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.external import ExternalAddress
-from pychain.p2p.fees import FeeFilterManager
 from pychain.p2p.gossip import Gossip
 from pychain.p2p.handshake import LIBP2P_SERVICE, Handshake, LocalHello
 from pychain.p2p.libp2p_peers import Guests
@@ -44,22 +43,23 @@ from pychain.p2p.manager import Manager, Surroundings
 from pychain.p2p.messages import Codec
 from pychain.p2p.misbehaviour import Misbehaviour
 from pychain.p2p.network_warnings import NetworkWarnings
-from pychain.p2p.own_transfers import OwnAnnouncer
 from pychain.p2p.peers import Peers
 from pychain.p2p.ping import PingManager
 from pychain.p2p.presence import PeerPresence
 from pychain.p2p.protocol import ChannelSelector, PeerProtocol
 from pychain.p2p.refusals import RefusalWarnings
 from pychain.p2p.relay import RelayManager
-from pychain.p2p.requests import RequestTracker
 from pychain.p2p.saved_addresses import KEY_BYTES
 from pychain.p2p.serving import Serving
 from pychain.p2p.slots import Seeds, SlotManager
 from pychain.p2p.sync import SyncManager
 from pychain.p2p.tip_announcer import TipAnnouncer
-from pychain.p2p.transfer_announcer import TransferAnnouncer
-from pychain.p2p.transfer_gossip import TransferGossip
-from pychain.p2p.transfer_recovery import TransferRecovery, hello_value
+from pychain.p2p.transfers.announcer import TransferAnnouncer
+from pychain.p2p.transfers.fee_filter import FeeFilterManager
+from pychain.p2p.transfers.gossip import TransferGossip
+from pychain.p2p.transfers.local_announcer import OwnAnnouncer
+from pychain.p2p.transfers.recovery import TransferRecovery, hello_value
+from pychain.p2p.transfers.requests import RequestTracker
 from pychain.p2p.upgrade_signalling import UpgradeSignalling, encode_upgrades
 
 if TYPE_CHECKING:

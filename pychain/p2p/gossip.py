@@ -42,7 +42,7 @@ from pychain.p2p.peers import Peers
 from pychain.p2p.relay import RelayManager
 from pychain.p2p.sync import SyncManager
 from pychain.p2p.tip_announcer import TipAnnouncer
-from pychain.p2p.transfer_gossip import TransferGossip
+from pychain.p2p.transfers.gossip import TransferGossip
 
 COMPETING_DEPTH = 16
 """A competing branch with as much work as the tip is downloaded if at most this many of its bodies are missing."""

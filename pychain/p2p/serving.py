@@ -36,7 +36,7 @@ from pychain.p2p.messages import (
 )
 from pychain.p2p.peer import Peer
 from pychain.p2p.peers import Peers
-from pychain.p2p.transfer_announcer import TransferAnnouncer
+from pychain.p2p.transfers.announcer import TransferAnnouncer
 
 READ_BYTES = 512 * 1024
 READ_BLOCKS = limits.SYNC_BLOCKS_A_PEER

@@ -89,7 +89,7 @@ def test_without_a_peer_that_we_dialled_all_are_told(stage: Stage) -> None:
 
 
 def test_a_new_peer_does_not_hear_of_one_during_the_head_start(stage: Stage, monkeypatch) -> None:
-    monkeypatch.setattr("pychain.p2p.own_transfers.HEAD_START_NS", 10**15)
+    monkeypatch.setattr("pychain.p2p.transfers.local_announcer.HEAD_START_NS", 10**15)
     stage.puppet(inbound=False)
     submit(stage, 0)
     monitor = stage.puppet()
@@ -99,7 +99,7 @@ def test_a_new_peer_does_not_hear_of_one_during_the_head_start(stage: Stage, mon
 
 
 def test_those_that_are_held_go_first_when_the_first_peer_is_gone(stage: Stage, monkeypatch) -> None:
-    monkeypatch.setattr("pychain.p2p.own_transfers.HEAD_START_NS", 10**15)
+    monkeypatch.setattr("pychain.p2p.transfers.local_announcer.HEAD_START_NS", 10**15)
     listener, first = stage.puppet(), stage.puppet(inbound=False)
     txids = [submit(stage, 0)]
     first.leave()

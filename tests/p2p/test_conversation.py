@@ -26,9 +26,9 @@ from pychain.p2p.misbehaviour import Misbehaviour
 from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.peer import Peer
 from pychain.p2p.ping import PingManager
-from pychain.p2p.requests import RequestTracker
 from pychain.p2p.slots import SlotManager
-from pychain.p2p.transfer_announcer import TransferAnnouncer
+from pychain.p2p.transfers.announcer import TransferAnnouncer
+from pychain.p2p.transfers.requests import RequestTracker
 from tests.p2p.recording import FRAME_LIMIT, GENESIS, START_S, CountedEntropy, digest, pending_with_rate
 from tests.p2p.slot_node import SECRET
 

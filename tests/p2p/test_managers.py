@@ -12,7 +12,6 @@ from pychain.base.entropy import Random
 from pychain.base.time import NS, Now
 from pychain.p2p.addresses import AddressManager
 from pychain.p2p.endpoint import Endpoint
-from pychain.p2p.fees import FeeFilterManager
 from pychain.p2p.handshake import Handshake, LocalHello
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import FeeFilter, GoodbyeCode, Ping, Pong
@@ -20,9 +19,10 @@ from pychain.p2p.misbehaviour import Misbehaviour
 from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.peer import Peer
 from pychain.p2p.ping import PingManager
-from pychain.p2p.requests import RequestTracker
 from pychain.p2p.slots import SlotManager
-from pychain.p2p.transfer_announcer import TransferAnnouncer
+from pychain.p2p.transfers.announcer import TransferAnnouncer
+from pychain.p2p.transfers.fee_filter import FeeFilterManager
+from pychain.p2p.transfers.requests import RequestTracker
 from tests.p2p.recording import (
     GENESIS,
     START_S,

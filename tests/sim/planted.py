@@ -24,7 +24,7 @@ from pychain.ledger.tree import BlockTree
 from pychain.p2p.compact import CompactBlocks
 from pychain.p2p.misbehaviour import Misbehaviour
 from pychain.p2p.relay import RelayManager
-from pychain.p2p.transfer_announcer import TransferAnnouncer
+from pychain.p2p.transfers.announcer import TransferAnnouncer
 
 Plant = Callable[[pytest.MonkeyPatch], None]
 

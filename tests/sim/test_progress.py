@@ -14,10 +14,10 @@ from pychain.ledger.own import OwnTransfers
 from pychain.ledger.transfers import TransferIntake
 from pychain.node.own_table import OwnTable
 from pychain.p2p.buckets import Buckets
-from pychain.p2p.inv_window import InvWindow
 from pychain.p2p.messages import Ping
 from pychain.p2p.targets import Targets
-from pychain.p2p.transfer_announcer import TransferAnnouncer
+from pychain.p2p.transfers.announcer import TransferAnnouncer
+from pychain.p2p.transfers.inv_window import InvWindow
 from pychain.sim.play import play
 from pychain.sim.scenarios.swarm import SWARM
 from tests.sim.genes import PLAIN, ROOMY, episodes, gene
@@ -90,7 +90,9 @@ def test_a_missing_fix_is_found(name: str, monkeypatch: pytest.MonkeyPatch) -> N
     owner, method, replacement, genes, rule = FAULTS[name]
     if owner is InvWindow:
         # A node also gathers the announcements of its own transfers, which would hide that the window has no rate.
-        monkeypatch.setattr("pychain.p2p.own_transfers.FIRST_PEER_RATE", Rate(tokens=1, period_ns=1, burst=10**6))
+        monkeypatch.setattr(
+            "pychain.p2p.transfers.local_announcer.FIRST_PEER_RATE", Rate(tokens=1, period_ns=1, burst=10**6)
+        )
     with monkeypatch.context() as patch:
         patch.setattr(owner, method, replacement)
         seed = next((seed for seed in range(MAX_RUNS) if rule in broken_rules(seed, genes)), None)

@@ -26,11 +26,11 @@ from pychain.base.rate import TokenBucket
 from pychain.base.time import Now
 from pychain.ledger.pending import Pending, fee_rate
 from pychain.p2p import limits
-from pychain.p2p.announcement_log import AnnouncementLog, Holders
-from pychain.p2p.inv_window import InvWindow
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import FeeFilter, Fields, GetMempool, Inv, InvAck, Kind
 from pychain.p2p.peer import Peer
+from pychain.p2p.transfers.announcement_log import AnnouncementLog, Holders
+from pychain.p2p.transfers.inv_window import InvWindow
 from pychain.p2p.wire import Wire
 
 MAX_URGENT: Final = 10_000

@@ -13,7 +13,7 @@ from pychain.base.time import NS, Now
 from pychain.p2p import limits
 from pychain.p2p.messages import Kind, Want
 from pychain.p2p.peer import Peer
-from pychain.p2p.requests import RequestTracker
+from pychain.p2p.transfers.requests import RequestTracker
 from tests.p2p.recording import START_S, RecordingWire, at, digest, make_hello, make_peer
 
 TIMEOUT_NS = 5 * NS

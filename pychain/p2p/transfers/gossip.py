@@ -2,8 +2,8 @@
 
 A transfer is announced once on each connection, and three mechanisms repair what is lost on the way:
 
-1. A new peer gets announcements of the whole mempool (`transfer_announcer`).
-2. A node that knows that it has missed something asks that peer to announce its mempool again (`transfer_recovery`).
+1. A new peer gets announcements of the whole mempool (`announcer`).
+2. A node that knows that it has missed something asks that peer to announce its mempool again (`recovery`).
 3. If a block has room for a transfer that has long been pending, every node that has the transfer announces its mempool
    again (this module). This covers the losses that nobody noticed, and peers of older versions. It does not show where
    the transfer came from, because all nodes do it.
@@ -26,12 +26,12 @@ from pychain.p2p import limits
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import Fields, Txs
 from pychain.p2p.misbehaviour import Misbehaviour, Offence
-from pychain.p2p.own_transfers import OwnAnnouncer
 from pychain.p2p.peer import Peer
 from pychain.p2p.peers import Peers
-from pychain.p2p.requests import RequestTracker
-from pychain.p2p.transfer_announcer import TransferAnnouncer
-from pychain.p2p.transfer_recovery import TransferRecovery
+from pychain.p2p.transfers.announcer import TransferAnnouncer
+from pychain.p2p.transfers.local_announcer import OwnAnnouncer
+from pychain.p2p.transfers.recovery import TransferRecovery
+from pychain.p2p.transfers.requests import RequestTracker
 
 _MEMPOOL_UPDATE_NS: Final = seconds(1)
 """The delay after a new block that lets the mempool remove the block's transfers."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pychain.p2p.announcement_log import Holders
+from pychain.p2p.transfers.announcement_log import Holders
 from tests.p2p.recording import digest
 
 steps = st.lists(

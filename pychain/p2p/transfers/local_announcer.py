@@ -18,7 +18,7 @@ from pychain.p2p import limits
 from pychain.p2p.manager import Manager
 from pychain.p2p.peers import Peers
 from pychain.p2p.states import Role
-from pychain.p2p.transfer_announcer import TransferAnnouncer
+from pychain.p2p.transfers.announcer import TransferAnnouncer
 
 HEAD_START_NS: Final = 2 * NS
 """The mean time by which the first peer gets a transfer before the others."""

@@ -13,11 +13,11 @@ from msgspec import structs
 from pychain.base.entropy import Random
 from pychain.base.time import NS, Now
 from pychain.p2p import limits
-from pychain.p2p.announcement_log import AnnouncementLog
 from pychain.p2p.buckets import Buckets
 from pychain.p2p.messages import FeeFilter, GetMempool, InvAck
-from pychain.p2p.transfer_announcer import TransferAnnouncer
-from pychain.p2p.transfer_recovery import hello_value
+from pychain.p2p.transfers.announcement_log import AnnouncementLog
+from pychain.p2p.transfers.announcer import TransferAnnouncer
+from pychain.p2p.transfers.recovery import hello_value
 from tests.p2p.recording import RecordingWire, digest, make_hello, make_peer, pending_with_rate
 
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from pychain.p2p.fees import FeeFilterManager
 from pychain.p2p.messages import FeeFilter
+from pychain.p2p.transfers.fee_filter import FeeFilterManager
 from tests.p2p.recording import RecordingWire, at, make_hello, make_peer
 
 

@@ -1,0 +1,1 @@
+"""The relay of transfers between peers. `gossip` connects the parts with the mempool, so start reading there."""
