@@ -13,6 +13,7 @@ import sys
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
+from functools import lru_cache
 from itertools import starmap
 from operator import add
 from pathlib import Path
@@ -27,6 +28,8 @@ from pychain.chain.hashes import HASH_BYTES
 FORMAT_VERSION: Final = 1
 """Stored as SQLite's `user_version`. Raise it when the schema or the execution of applications changes."""
 CACHE_KB: Final = 32_000
+CACHED_BLOCKS: Final = 4
+"""Clients ask for the receipts of a block one after the other, so the last blocks that were read stay in memory."""
 
 # A block's receipts are one record, because a record for each receipt would double the time of a replay.
 _SCHEMA: Final = f"""
@@ -41,7 +44,6 @@ COMMIT;
 _DAMAGE: Final = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_ERROR)
 _decode_undo: Final = msgpack.Decoder(dict[bytes, bytes]).decode
 _decode_receipt: Final = msgpack.Decoder(Receipt).decode
-_decode_receipts: Final = msgpack.Decoder(list[Receipt]).decode
 _split_receipts: Final = msgpack.Decoder(list[Raw]).decode
 
 
@@ -55,6 +57,7 @@ class SqliteStorage:
         self._checksum: int = self._execute("SELECT checksum FROM origin").fetchone()[0]
         self._head = self.head_at(self._execute("SELECT max(height) FROM heads").fetchone()[0] or 0)
         self._is_writing = False
+        self._encoded_receipts = lru_cache(CACHED_BLOCKS)(self._read_receipts)
 
     def close(self) -> None:
         self._database.close()
@@ -94,25 +97,31 @@ class SqliteStorage:
         return int(self._execute("SELECT count(*) FROM rows WHERE key >= ? AND key < ?", (low, high)).fetchone()[0])
 
     def receipt(self, height: int, position: int) -> Receipt | None:
-        block = self._execute("SELECT receipts FROM changes WHERE height = ?", (height,)).fetchone()
-        encoded = [] if block is None else _split_receipts(block[0])
-        index = bisect_left(encoded, position, key=lambda each: _decode_receipt(each).position)
+        encoded = self._encoded_receipts(height)
+        index = bisect_left(encoded, position, key=_position_of)
         receipt = _decode_receipt(encoded[index]) if index < len(encoded) else None
         return receipt if receipt is not None and receipt.position == position else None
 
     def receipts(self, before: tuple[int, int] | None, limit: int) -> list[Receipt]:
-        bound = before or (sys.maxsize, 0)
+        last, position = before or (sys.maxsize, 0)
         found: list[Receipt] = []
-        for (block,) in self._execute("SELECT receipts FROM changes WHERE height <= ? ORDER BY height DESC", bound[:1]):
-            found += [each for each in reversed(_decode_receipts(block)) if (each.height, each.position) < bound]
-            if len(found) >= limit:
+        for (height,) in self._execute("SELECT height FROM changes WHERE height <= ? ORDER BY height DESC", (last,)):
+            encoded = self._encoded_receipts(height)
+            end = bisect_left(encoded, position, key=_position_of) if height == last else len(encoded)
+            found += map(_decode_receipt, reversed(encoded[max(end - limit + len(found), 0) : end]))
+            if len(found) == limit:
                 break
-        return found[:limit]
+        return found
+
+    def _read_receipts(self, height: int) -> list[Raw]:
+        block = self._execute("SELECT receipts FROM changes WHERE height = ?", (height,)).fetchone()
+        return [] if block is None else _split_receipts(block[0])
 
     # --- writing
 
     def append(self, changes: BlockChanges) -> None:
         self._is_writing = True
+        self._encoded_receipts.cache_clear()
         head = self._head = changes.head
         record = head.height, head.blockhash + head.digest
         self._execute("INSERT INTO heads VALUES (?, ?)", record)
@@ -128,6 +137,7 @@ class SqliteStorage:
     def pop(self) -> None:
         head = self._head
         assert head is not None
+        self._encoded_receipts.cache_clear()
         self._execute("DELETE FROM heads WHERE height = ?", (head.height,))
         self._checksum -= _block_checksum(head.height, head.blockhash + head.digest)
         block = self._execute("SELECT height, undo, receipts FROM changes WHERE height = ?", (head.height,)).fetchone()
@@ -146,6 +156,10 @@ class SqliteStorage:
         self._database.executemany("INSERT OR REPLACE INTO rows VALUES (?, ?)", records)
         self._database.executemany("DELETE FROM rows WHERE key = ?", [(key,) for key in new if not new[key]])
         self._checksum += _rows_checksum(written) - _rows_checksum([row for row in old.items() if row[1]])
+
+
+def _position_of(receipt: Raw) -> int:
+    return _decode_receipt(receipt).position
 
 
 def _block_checksum(height: int, *values: bytes) -> int:
