@@ -26,7 +26,7 @@ class ViewRefusedError(PychainError):
 
 
 class ViewFailedError(PychainError):
-    """A view raised an exception. The message begins with the file and the line."""
+    """A view raised an exception. The message begins with the file and the line, and ends with the traceback."""
 
 
 class MachineError(PychainError):

@@ -113,9 +113,11 @@ class Executor:
         except MismatchError as error:
             raise ArgumentError(f"the argument {error.explain()}") from None
         self._rows.reset()
-        status, reason, result = self._runner.run(method, None, data)
-        if status != "done":
-            raise ViewRefusedError(reason) if status == "refused" else ViewFailedError(reason)
+        status, reason, result, frames = self._runner.run(method, None, data)
+        if status == "refused":
+            raise ViewRefusedError(reason)
+        if frames is not None:
+            raise ViewFailedError(f"{reason}; traceback: {', '.join(frames)}")
         return result
 
     def rows(self, table: str, after: str | None, limit: int) -> tuple[list[tuple[bytes, bytes]], str | None]:
@@ -177,15 +179,17 @@ class Executor:
                 receipt = self._execute_payment(transfer, sender, height, position, time)
             else:
                 receipt = self._execute_call(transfer, sender, height, position, time)
-            if receipt is None:
-                continue
-            if receipt.status != "done":
-                rows.roll_back_call()
-            elif changed := rows.commit_call():
-                digest = _next_digest(digest, transfer.txid, changed)
-            elif transfer.amount:
-                continue  # most payments do not concern the application, so they get no receipt
-            receipts.append(receipt)
+            if receipt is not None:
+                if receipt.status != "done":
+                    rows.roll_back_call()
+                elif changed := rows.commit_call():
+                    digest = _next_digest(digest, transfer.txid, changed)
+                elif transfer.amount:
+                    receipt = None  # most payments do not concern the application, so they get no receipt
+            if receipt is not None:
+                receipts.append(receipt)
+            elif transfer.amount and transfer.memo.startswith(self._prefix):
+                receipts.append(self._refuse_coins(transfer, sender, height, position))
         return digest, receipts
 
     def _execute_call(
@@ -199,8 +203,8 @@ class Executor:
         except BadCallError as error:
             return Receipt(txid, "refused", str(error), NO_RESULT, None, None, sender, height, position)
         tx = Transaction(hash_hex(txid), sender, sender, 0, memo, height, time)
-        status, reason, result = self._run(self.definition.actions[action], txid, tx, arguments)
-        return Receipt(txid, status, reason, result, action, text, sender, height, position)
+        status, reason, result, frames = self._run(self.definition.actions[action], txid, tx, arguments)
+        return Receipt(txid, status, reason, result, action, text, sender, height, position, frames)
 
     def _execute_payment(
         self, transfer: Transfer, sender: Address, height: int, position: int, time: int
@@ -209,8 +213,14 @@ class Executor:
             return None
         txid, recipient = transfer.txid, self.definition.addresses.encode(transfer.recipient)
         tx = Transaction(hash_hex(txid), sender, recipient, transfer.amount, transfer.memo, height, time)
-        status, reason, result = self._run(self.definition.hook, txid, tx, {})
-        return Receipt(txid, status, reason, result, None, None, sender, height, position)
+        status, reason, result, frames = self._run(self.definition.hook, txid, tx, {})
+        return Receipt(txid, status, reason, result, None, None, sender, height, position, frames)
+
+    def _refuse_coins(self, transfer: Transfer, sender: Address, height: int, position: int) -> Receipt:
+        """Returns the receipt of a payment that has the memo of a call, so that its sender learns why nothing ran."""
+        recipient = self.definition.addresses.encode(transfer.recipient)
+        reason = str(BadCallError(f"a call cannot carry coins; they went to {recipient}"))
+        return Receipt(transfer.txid, "refused", reason, NO_RESULT, None, None, sender, height, position)
 
     def _run(self, method: Method, txid: bytes, tx: Transaction, arguments: dict[str, Any]) -> Outcome:
         if self._on_start is not None:

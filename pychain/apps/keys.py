@@ -14,6 +14,11 @@ from pychain.apps.values import MIN_INT, AddressType, IntType, MismatchError, St
 _INT_BYTES = 8
 
 
+def table_of(key: bytes) -> str:
+    """Returns the name of the table that an encoded key belongs to."""
+    return key[: key.index(0)].decode()
+
+
 class KeyFormat:
     """Encodes and decodes the keys of one table. Raises MismatchError if `key_type` cannot be a key."""
 

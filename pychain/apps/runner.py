@@ -23,12 +23,14 @@ from pychain.apps.values import MismatchError, dump_untyped
 from pychain.base.errors import ImpureError
 from pychain.base.text import printable
 
-Outcome = tuple[Status, str | None, bytes]
-"""The status, the reason and the JSON of the result."""
+Outcome = tuple[Status, str | None, bytes, tuple[str, ...] | None]
+"""The status, the reason, the JSON of the result, and the traceback of a failure."""
 
 NO_RESULT = b"null"
 MAX_ERROR_CHARACTERS = 500
 """An exception's message is cut here, because it may quote a whole row."""
+MAX_FRAMES = 20
+"""A traceback keeps this many of the innermost frames, because every node stores it."""
 
 
 class Runner:
@@ -53,7 +55,7 @@ class Runner:
         try:
             function, values = getattr(self._instance, method.name), method.parameters.build(arguments)
             result = function(**values) if tx is None else function(tx, **values)
-            outcome = "done", None, NO_RESULT if result is None else _encode_result(result)
+            outcome = "done", None, NO_RESULT if result is None else _encode_result(result), None
         except BaseException as error:
             outcome = self._on_exception(method, error)
         if self._faults:
@@ -71,8 +73,10 @@ class Runner:
         if isinstance(error, (*MACHINE_ERRORS, ImpureError)):
             self._faults.setdefault(type(error), error)
         if isinstance(error, RequirementError) and method is not self._definition.hook:
-            return "refused", _message_of(error), NO_RESULT
-        return "failed", self._describe(method, error), NO_RESULT
+            return "refused", _message_of(error), NO_RESULT, None
+        frames = self._find_frames(method, error)[-MAX_FRAMES:]
+        lines = [printable(f"{self._definition.locate(line).removesuffix(': ')} in {name}") for line, name in frames]
+        return "failed", self._describe(method, error), NO_RESULT, tuple(lines)
 
     def _on_faults(self, method: Method) -> None:
         for error in self._faults.values():
@@ -85,12 +89,18 @@ class Runner:
     def _describe(self, method: Method, error: BaseException) -> str:
         """Returns one line for an exception, which begins with the innermost line of the application's file."""
         path = self._definition.file.path
-        lines = [line for frame, line in traceback.walk_tb(error.__traceback__) if frame.f_code.co_filename == path]
-        line = lines[-1] if lines else method.line
+        line, _ = self._find_frames(method, error)[-1]
         text = _message_of(error).removeprefix(f"{path}:{line}: ")[:MAX_ERROR_CHARACTERS]
         if not isinstance(error, (RequirementError, ImpureError, Interruption)):
             text = f"{type(error).__name__}: {text}".removesuffix(": ")
         return printable(self._definition.locate(line) + text)
+
+    def _find_frames(self, method: Method, error: BaseException) -> list[tuple[int, str]]:
+        """Returns the line and the function of each frame that an exception has in the application's file."""
+        path, frames = self._definition.file.path, traceback.walk_tb(error.__traceback__)
+        found = [(line, frame.f_code.co_name) for frame, line in frames if frame.f_code.co_filename == path]
+        # A result that JSON cannot hold fails after the method has returned.
+        return found or [(method.line, method.name)]
 
 
 def _encode_result(result: object) -> bytes:

@@ -28,6 +28,7 @@ class Receipt(msgspec.Struct, frozen=True, gc=False, array_like=True):
     txid: empty in a dry run.
     result, arguments: JSON. `action` and `arguments` are None for a payment and for a malformed call.
     height, position: the block and the transfer's index in it. Both are 0 if the call is not in a block.
+    traceback: the frames of a failure, outermost first. Receipts that release 0.4 has stored lack the field.
     """
 
     txid: bytes
@@ -39,6 +40,7 @@ class Receipt(msgspec.Struct, frozen=True, gc=False, array_like=True):
     sender: str
     height: int
     position: int
+    traceback: tuple[str, ...] | None = None
 
 
 class BlockChanges(msgspec.Struct, frozen=True):

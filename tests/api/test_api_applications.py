@@ -69,7 +69,7 @@ def test_a_receipt_from_the_dry_run_to_its_block(node: Node) -> None:
     sender, arguments = node.wallet(0).address, {"number": 1, "text": "a"}
     dry = node.call("testappcall", "trouble", sender, "note", arguments)
     assert dry == {
-        **dict.fromkeys(("txid", "reason", "height", "blockhash")),
+        **dict.fromkeys(("txid", "reason", "traceback", "height", "blockhash")),
         "status": "done",
         "result": 1,
         "action": "note",

@@ -58,7 +58,8 @@ def test_disconnecting_restores_rows_receipts_and_the_digest(ballot: Chain) -> N
 def test_only_a_transfer_of_nothing_to_oneself_is_a_call(ballot: Chain) -> None:
     memo = ballot.call("open", poll="q", options=()).memo
     others = ballot.transfer(memo, to=BOB), ballot.transfer(memo, amount=1), ballot.transfer(b" " + memo)
-    assert ballot.mine(*others) == []
+    assert [each.txid for each in ballot.mine(*others)] == [others[1].txid]
+    assert len(ballot.executor.rows("polls", None, 9)[0]) == 1
     assert [ballot.executor.pending_receipt(each) for each in others] == [None] * 3
 
 
@@ -78,6 +79,43 @@ def test_a_payment_has_a_receipt_only_if_it_changes_a_row_or_fails() -> None:
     assert done == Receipt(paid.txid, "done", None, b"null", None, None, address(ALICE), 1, 2)
     assert (failed.txid, failed.status) == (too_much.txid, "failed")
     assert shop.rows() == [("paid\0order\ufffd\ufffd\0".encode(), b"5")]
+
+
+@pytest.mark.parametrize("hook", ["", "@on_payment\ndef hook(self, tx): pass"])
+def test_coins_with_a_calls_memo_get_a_receipt_and_leave_the_digest(hook: str) -> None:
+    chain = Chain(sample(f"rows: Table[int, int]\n@action\ndef act(self, tx): self.rows[1] = 1\n{hook}"))
+    digest, coins = chain.executor.head.digest, chain.transfer(chain.call("act").memo, to=BOB, amount=5)
+    other_application = chain.transfer(b"app:samples.act {}", amount=5)
+    reason = f"bad-call: a call cannot carry coins; they went to {address(BOB)}"
+    assert chain.mine(other_application, coins) == [
+        Receipt(coins.txid, "refused", reason, b"null", None, None, address(ALICE), 1, 2)
+    ]
+    assert (chain.executor.head.digest, chain.rows()) == (digest, [])
+
+
+def test_coins_with_a_calls_memo_keep_the_receipt_of_the_hook() -> None:
+    shop = Chain("shop")
+    (receipt,) = shop.mine(shop.transfer(b"app:shop.buy {}", to=SHOP, amount=5))
+    assert (receipt.status, len(shop.rows())) == ("done", 1)
+
+
+def test_traceback_has_the_frames_of_the_file_outermost_first() -> None:
+    chain = acting("return divide(0)  # here", "def divide(by):\n    return __import__('fractions').Fraction(1, by)")
+    line = marked_line(chain.file)
+    frames = f"sample.py:{line - 3} in act", f"sample.py:{line} in look", "sample.py:4 in divide"
+    assert chain.run("act").traceback == chain.executor.dry_run(ALICE, "act", {}, [], TIME).traceback == frames
+    with pytest.raises(ViewFailedError, match=f"^sample.py:4: ZeroDivisionError.*{', '.join(frames[1:])}$"):
+        chain.view("look")
+
+
+def test_traceback_keeps_the_innermost_frames() -> None:
+    chain = acting("descend(30)", "def descend(depth):\n    if depth:\n        descend(depth - 1)\n    raise KeyError")
+    assert chain.run("act").traceback == ("sample.py:5 in descend",) * 19 + ("sample.py:6 in descend",)
+
+
+@pytest.mark.parametrize("statement", ["pass", "require(False, 'no')"])
+def test_traceback_is_none_unless_the_call_failed(statement: str) -> None:
+    assert acting(statement).run("act").traceback is None
 
 
 def test_a_hook_cannot_refuse() -> None:

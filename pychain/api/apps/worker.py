@@ -27,6 +27,7 @@ from pychain.api.views.applications import AppReceipt, AppReceipts, AppRow, AppR
 from pychain.apps.definition import Definition
 from pychain.apps.errors import ArgumentError, MachineError, UnknownNameError, ViewFailedError, ViewRefusedError
 from pychain.apps.executor import Executor
+from pychain.apps.keys import table_of
 from pychain.apps.storage import Head, MemoryStorage, Receipt
 from pychain.chain.block import decode_block
 from pychain.chain.hashes import hash_hex
@@ -51,6 +52,8 @@ class Worker:
         self._executor = executor
         self._storage = executor.storage
         self._on_block = on_block
+        self._revisions: dict[str, str] = {}
+        """For each table that has not changed since it was read, the digest at that read."""
 
     def opened(self, replaced: Head | None) -> Moved:
         """Returns the stored head with the digests of all its blocks."""
@@ -62,6 +65,7 @@ class Worker:
         """Connects or undoes blocks. Exceptions of the storage are not caught."""
         if isinstance(job, Connect):
             return self._connect(job.blocks)
+        self._revisions.clear()
         while self._executor.head.height > job.height:
             self._executor.disconnect()
         return Moved(self._executor.head)
@@ -90,6 +94,9 @@ class Worker:
                 stall = str(error)
                 break
             digests.append(changes.head.digest)
+            if self._revisions:
+                for table in {table_of(key) for key in changes.rows}:
+                    self._revisions.pop(table, None)
             failed_hooks += [each for each in changes.receipts if each.action is None and each.status == "failed"]
         warnings = [f"the hook failed for payment {hash_hex(each.txid)}: {each.reason}" for each in failed_hooks]
         if len(warnings) > MAX_WARNINGS:
@@ -109,7 +116,8 @@ class Worker:
             case GetRows(table, after, limit):
                 rows, cursor = executor.rows(table, after, limit)
                 page = [AppRow(key=Raw(key), value=Raw(value)) for key, value in rows]
-                return AppRows(rows=page, next=cursor, **at_head)
+                revision = self._revisions.setdefault(table, head.digest.hex())
+                return AppRows(rows=page, next=cursor, revision=revision, **at_head)
             case DryRun(sender, action, arguments, pending, time):
                 transfers = [decode_transfer(raw) for raw in pending]
                 return self._show(executor.dry_run(sender, action, msgspec.json.decode(arguments), transfers, time))
@@ -149,6 +157,7 @@ class Worker:
             txid=hash_hex(receipt.txid) if receipt.txid else None,
             status=receipt.status,
             reason=receipt.reason,
+            traceback=None if receipt.traceback is None else list(receipt.traceback),
             result=Raw(receipt.result),
             action=receipt.action,
             arguments=None if receipt.arguments is None else msgspec.json.decode(receipt.arguments),

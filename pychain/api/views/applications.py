@@ -57,6 +57,7 @@ class AppRows(Struct, kw_only=True):
 
     rows: list[AppRow]
     next: Next
+    revision: Annotated[str, Meta(description="opaque; pages with the same revision belong to one state of the table")]
     height: Height
     blockhash: HashHex
     digest: Digest
@@ -68,6 +69,9 @@ class AppReceipt(Struct, kw_only=True):
     txid: Annotated[HashHex | None, Meta(description="null in a dry run")]
     status: Literal["done", "refused", "failed", "pending", "skipped"]
     reason: Annotated[str | None, Meta(description="why it was refused or has failed")]
+    traceback: Annotated[
+        list[str] | None, Meta(description="`FILE:LINE in FUNCTION` for each frame of a failure, outermost first")
+    ]
     result: Annotated[Any, Meta(description="the action's return value")]
     action: Annotated[str | None, Meta(description="null for a payment or a malformed call")]
     arguments: dict[str, Any] | None

@@ -8,6 +8,7 @@ from pathlib import Path
 from random import Random
 
 import pytest
+from msgspec import msgpack
 
 from pychain.apps.storage import BlockChanges, Head, MemoryStorage, Receipt, Storage
 from pychain.daemon.apps.storage import open_storage
@@ -57,6 +58,11 @@ def fill(path: Path) -> MemoryStorage:
                     storage.append(block)
             assert contents(storage) == contents(model)
     return model
+
+
+def test_receipt_of_release_0_4_has_no_traceback() -> None:
+    stored = [bytes(32), "failed", "a.py:1: KeyError", b"null", "note", b"{}", "sender", 1, 1]
+    assert msgpack.decode(msgpack.encode(stored), type=Receipt).traceback is None
 
 
 def test_it_keeps_whole_transactions_only(tmp_path: Path) -> None:
