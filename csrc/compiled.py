@@ -15,9 +15,9 @@ MODULES = MappingProxyType(
     {
         "base": "deadlines entropy rate rolling",
         "consensus": "contextual",
-        "ledger": "account_queue activation arrivals bodies commits eviction headers ledger mempool mempool_indexes "
-        "mining outbox holding outcomes overlay own packed returning signature_checks template "
-        "transfers tree orphans",
+        "ledger": "activation bodies commits headers ledger mining outbox outcomes overlay packed policy template tree",
+        "ledger/mempool": "account_queue admission arrivals disconnected eviction held indexes local orphans pool "
+        "signature_checks",
         "node": "assembly block_requests node request_handlers tables",
         "p2p": "address_table addresses buckets compact framing gossip header_sync network_warnings peer peers ping "
         "protocol relay serving slots sources sync timers",

@@ -34,7 +34,7 @@ from pychain.daemon.settings import Options
 from pychain.daemon.store import LmdbStore
 from pychain.daemon.store.block_files import ROLL_BYTES
 from pychain.daemon.workers import Workers
-from pychain.ledger.signature_cache import SignatureCache
+from pychain.ledger.mempool.signature_cache import SignatureCache
 from pychain.ledger.store import WritableStore
 from pychain.node.config import NodeConfig
 from pychain.node.effects import Commit, Effect, Publish, ReadBlocks, VerifyBlocks, VerifyTransfers

@@ -39,7 +39,7 @@ from pychain.consensus.semantic import (
 )
 from pychain.daemon.committer import Committer
 from pychain.daemon.interpreter import ThreadTuning
-from pychain.ledger.signature_cache import SignatureCache
+from pychain.ledger.mempool.signature_cache import SignatureCache
 from pychain.ledger.store import Batch, DamagedBlockError, WritableStore
 from pychain.node.effects import ReadBlocks, VerifyBlocks
 from pychain.node.inputs import (

@@ -34,7 +34,7 @@ from pychain.consensus.contextual import check_header_in_context, check_not_too_
 from pychain.consensus.rules import Rule, RuleError
 from pychain.consensus.semantic import check_proof_of_work
 from pychain.ledger.entry import Entry, EntryBranch
-from pychain.ledger.orphans import EarlyBlock, EarlyBlocks
+from pychain.ledger.mempool.orphans import EarlyBlock, EarlyBlocks
 from pychain.ledger.outcomes import HeaderList, Outcomes
 from pychain.ledger.packed import INVALID_BRANCH, NEWER_BRANCH
 from pychain.ledger.tree import BlockTree

@@ -45,14 +45,14 @@ from pychain.ledger.commits import Commits
 from pychain.ledger.events import BlockRefused, Notice
 from pychain.ledger.headers import HeaderIntake
 from pychain.ledger.jobs import BlocksRead, BlocksVerified, CommitDone, TransfersVerified
-from pychain.ledger.mempool import Mempool, MempoolLimits
-from pychain.ledger.next_block import next_block_refusal
+from pychain.ledger.mempool.admission import TransferIntake
+from pychain.ledger.mempool.next_block import next_block_refusal
+from pychain.ledger.mempool.pool import Mempool, MempoolLimits
 from pychain.ledger.outbox import Outbox
 from pychain.ledger.outcomes import HeaderList, Outcomes
 from pychain.ledger.overlay import Overlay
 from pychain.ledger.revalidation import StoredRules
 from pychain.ledger.store import Store
-from pychain.ledger.transfers import TransferIntake
 from pychain.ledger.tree import BlockTree, Entry
 
 BEHIND_BLOCKS = 6

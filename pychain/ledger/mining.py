@@ -18,10 +18,10 @@ from pychain.ledger.entry import EntryBranch
 from pychain.ledger.events import Notice
 from pychain.ledger.jobs import Refused, Reply, StartMining, StopMining
 from pychain.ledger.ledger import Ledger
-from pychain.ledger.mempool import Policy
-from pychain.ledger.next_block import invalid_transfers
+from pychain.ledger.mempool.next_block import invalid_transfers
+from pychain.ledger.mempool.pending import Queue
 from pychain.ledger.outcomes import InvalidBlock, Outcomes
-from pychain.ledger.pending import Queue
+from pychain.ledger.policy import Policy
 from pychain.ledger.template import BlockTemplate, Selection, template_on
 from pychain.ledger.tree import Entry
 

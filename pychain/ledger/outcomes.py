@@ -15,7 +15,7 @@ from pychain.chain.block import Block
 from pychain.chain.header import Header
 from pychain.chain.transaction import Transfer
 from pychain.consensus.rules import Blame, RuleError
-from pychain.ledger.mempool import Policy, PolicyError
+from pychain.ledger.policy import Policy, PolicyError
 from pychain.ledger.tree import Entry
 
 

@@ -18,7 +18,7 @@ from pychain.consensus.rulebook import Rulebook
 from pychain.consensus.subsidy import subsidy
 from pychain.consensus.upgrades import rules_at
 from pychain.ledger.entry import Entry, EntryBranch
-from pychain.ledger.pending import Queue
+from pychain.ledger.mempool.pending import Queue
 
 BLOCK_VERSION = 1
 _FRAME_BYTES = HEADER_BYTES + 5 + COINBASE_BYTES + MAX_EXTRA_BYTES

@@ -24,8 +24,8 @@ from pychain.base.time import Now
 from pychain.chain.block import decode_block
 from pychain.chain.transaction import Transfer, decode_transfer
 from pychain.ledger.ledger import Ledger
-from pychain.ledger.own import DroppedTransfer, MinedIn
-from pychain.ledger.pending import Pending
+from pychain.ledger.mempool.local import DroppedTransfer, MinedIn
+from pychain.ledger.mempool.pending import Pending
 from pychain.ledger.store import DamagedBlockError
 from pychain.p2p import saved
 from pychain.p2p.messages import U32, U64, Hash

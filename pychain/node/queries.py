@@ -19,8 +19,8 @@ from pychain.consensus.upgrades import HeightRules, rules_at
 from pychain.ledger.entry import median_time
 from pychain.ledger.ledger import Ledger
 from pychain.ledger.mempool import MempoolReader
+from pychain.ledger.mempool.local import DroppedTransfer
 from pychain.ledger.mining import Mining
-from pychain.ledger.own import DroppedTransfer
 from pychain.ledger.store import Status, TransactionPlace
 from pychain.ledger.tree import Entry
 from pychain.libp2p.multiaddr import Multiaddr

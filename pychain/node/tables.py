@@ -12,8 +12,8 @@ from pychain.base.errors import DecodeError
 from pychain.base.formats import NewerFormatError
 from pychain.base.time import NS, Now
 from pychain.ledger.ledger import Ledger
+from pychain.ledger.mempool.admission import TransferIntake
 from pychain.ledger.outcomes import Outcomes
-from pychain.ledger.transfers import TransferIntake
 from pychain.node.own_table import OwnTable
 from pychain.p2p import saved
 

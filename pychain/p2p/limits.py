@@ -493,7 +493,7 @@ WANT_RATE: Final = Rate(tokens=50_000, period_ns=seconds(1), burst=100_000)
 """Requested hashes. The send queue bounds the bytes that are served for them."""
 
 TXS_RATE: Final = Rate(tokens=50_000, period_ns=seconds(1), burst=100_000)
-"""Received transactions. `ledger.transfers` bounds the unrequested ones, and serves the peers in turn."""
+"""Received transactions. `ledger.mempool.arrivals` bounds the unrequested ones, and serves the peers in turn."""
 
 GET_BLOCK_TXS_RATE: Final = Rate(tokens=50, period_ns=seconds(1), burst=200)
 """An honest peer sends one a block, and blocks come quickly on dev networks. The send queue bounds the bytes."""

@@ -85,7 +85,7 @@ def test_a_transfer_that_returns_was_not_dropped(host: Host) -> None:
 
 def test_only_the_last_dropped_transfers(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(records, "MAX_DROPPED", 2)
-    monkeypatch.setattr("pychain.ledger.own.MAX_DROPPED", 2)
+    monkeypatch.setattr("pychain.ledger.mempool.local.MAX_DROPPED", 2)
     txids = [pay(host, 0, fee=fee, sequence=0) for fee in range(1, 5)]
     assert [host.api.get(f"/tx/{txid}?include_dropped=true").status for txid in txids] == [404, 200, 200, 200]
 

@@ -7,7 +7,7 @@ from pychain.api.services.projection import MAX_BLOCKS, project
 from pychain.base.time import NS
 from pychain.chain.address import encode_address
 from pychain.chain.transaction import TRANSFER_BYTES
-from pychain.ledger.pending import Pending
+from pychain.ledger.mempool.pending import Pending
 from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 from tests.api.node import SPEC, address

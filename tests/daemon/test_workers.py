@@ -19,7 +19,7 @@ from pychain.daemon import workers as workers_module
 from pychain.daemon.interpreter import DAEMON_TUNING
 from pychain.daemon.workers import Workers
 from pychain.ledger.memory_store import MemoryStore
-from pychain.ledger.signature_cache import SignatureCache
+from pychain.ledger.mempool.signature_cache import SignatureCache
 from pychain.ledger.store import Batch, DamagedBlockError, StoreFullError
 from pychain.node.effects import ReadBlocks, VerifyBlocks
 from pychain.node.inputs import (

@@ -9,7 +9,7 @@ from pychain.api.services.fees import RateAndSize, block_floor, overtaking_rate,
 from pychain.chain.block import Block, new_block
 from pychain.chain.header import new_header
 from pychain.chain.transaction import Transfer, new_coinbase, new_transfer, transfer_body
-from pychain.ledger.pending import Pending
+from pychain.ledger.mempool.pending import Pending
 
 RELAY = 1_000
 

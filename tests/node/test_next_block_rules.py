@@ -8,8 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from pychain import native
-from pychain.ledger import signature_checks
-from pychain.ledger.mempool import MempoolLimits
+from pychain.ledger.mempool import MempoolLimits, signature_checks
 from pychain.node.config import NodeConfig
 from pychain.node.effects import Commit, StartMining, VerifyTransfers
 from pychain.node.events import Notice

@@ -19,8 +19,8 @@ from pychain.chain.header import Header
 from pychain.ledger import template
 from pychain.ledger.entry import EntryBranch
 from pychain.ledger.headers import HeaderIntake
+from pychain.ledger.mempool.pending import Queue
 from pychain.ledger.overlay import Overlay
-from pychain.ledger.pending import Queue
 from pychain.node.effects import Commit, Effect, VerifyBlocks
 from pychain.node.inputs import BlocksVerified, Input, Tick
 from pychain.node.requests import GetTemplate

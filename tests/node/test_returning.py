@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from pychain.chain.block import Block, decode_block
 from pychain.chain.transaction import Transfer
 from pychain.consensus.state import ABSENT, Account
-from pychain.ledger.returning import Returning
+from pychain.ledger.mempool.disconnected import Returning
 from pychain.testing.chainspec.forge import forge, genesis
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network

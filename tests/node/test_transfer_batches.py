@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pychain.ledger.arrivals import AT_A_TIME, MAX_ARRIVED, Arrivals
+from pychain.ledger.mempool.arrivals import AT_A_TIME, MAX_ARRIVED, Arrivals
 from pychain.node.effects import VerifyTransfers
 from pychain.node.inputs import Asked, AskedTogether, BytesReceived, Stop
 from pychain.node.requests import GetTemplate, Refused, SubmitTransfer

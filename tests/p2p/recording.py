@@ -8,7 +8,7 @@ from typing import TypeVar
 
 from pychain.base.time import NS, Now
 from pychain.chain.transaction import Transfer
-from pychain.ledger.pending import Pending
+from pychain.ledger.mempool.pending import Pending
 from pychain.libp2p.keys import PeerId
 from pychain.p2p.channel import Channel
 from pychain.p2p.endpoint import Endpoint

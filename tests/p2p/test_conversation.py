@@ -15,7 +15,7 @@ import pytest
 from pychain.base.deadlines import NEVER, Deadlines
 from pychain.base.entropy import Random
 from pychain.base.time import NS, Now
-from pychain.ledger.pending import Pending
+from pychain.ledger.mempool.pending import Pending
 from pychain.p2p import messages
 from pychain.p2p.addresses import AddressManager
 from pychain.p2p.endpoint import Endpoint

@@ -17,8 +17,8 @@ from pychain.consensus.rulebook import Rulebook
 from pychain.ledger import activation, mining, template
 from pychain.ledger import activation as finality
 from pychain.ledger.memory_store import MemoryStore
+from pychain.ledger.mempool.disconnected import Returning
 from pychain.ledger.mining import Mining
-from pychain.ledger.returning import Returning
 from pychain.ledger.template import Selection
 from pychain.ledger.tree import BlockTree
 from pychain.p2p.compact import CompactBlocks

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from pychain.base.rate import Rate
-from pychain.ledger.holding import Holding
 from pychain.ledger.mempool import Policy
-from pychain.ledger.own import OwnTransfers
-from pychain.ledger.transfers import TransferIntake
+from pychain.ledger.mempool.admission import TransferIntake
+from pychain.ledger.mempool.held import Holding
+from pychain.ledger.mempool.local import OwnTransfers
 from pychain.node.own_table import OwnTable
 from pychain.p2p.buckets import Buckets
 from pychain.p2p.messages import Ping

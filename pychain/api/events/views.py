@@ -13,7 +13,7 @@ from pychain.api.views.targets import bits_hex, difficulty
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
 from pychain.chain.transaction import Transfer
-from pychain.ledger.pending import fee_rate
+from pychain.ledger.mempool.pending import fee_rate
 from pychain.node.events import Event, NewTip, PeerDown, PeerUp, TransferAccepted, TransferDropped
 from pychain.node.queries import Queries
 

@@ -27,7 +27,7 @@ from pychain.chain.block import transactions_at
 from pychain.chain.condition import decode_condition
 from pychain.chain.hashes import hash_hex, parse_hash_hex
 from pychain.consensus.subsidy import supply_at
-from pychain.ledger.pending import Pending
+from pychain.ledger.mempool.pending import Pending
 from pychain.ledger.store import TransactionPlace
 from pychain.node.queries import Queries
 

@@ -30,9 +30,9 @@ from pychain.chain.transaction import Transfer, decode_transaction
 from pychain.consensus.rules import Rule, RuleError
 from pychain.consensus.semantic import check_strict_signatures
 from pychain.consensus.structure import parse_transfer
-from pychain.ledger.holding import DROPPED_A_TURN
 from pychain.ledger.mempool import Policy
-from pychain.ledger.pending import Pending
+from pychain.ledger.mempool.held import DROPPED_A_TURN
+from pychain.ledger.mempool.pending import Pending
 from pychain.ledger.tree import Entry
 from pychain.node.requests import DropTransfer, Refused, TestTransfer
 

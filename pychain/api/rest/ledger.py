@@ -24,7 +24,7 @@ from pychain.api.views.history import HistoryView
 from pychain.api.views.transactions import CoinbaseView, PendingView, TransferView, pending_view, transaction_view
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex, parse_hash_hex
-from pychain.ledger.pending import Pending
+from pychain.ledger.mempool.pending import Pending
 
 ledger = Resources("Transactions and accounts")
 

@@ -12,7 +12,7 @@ from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import ChainSpec
 from pychain.chain.transaction import Transfer
 from pychain.consensus.subsidy import subsidy
-from pychain.ledger.pending import fee_rate
+from pychain.ledger.mempool.pending import fee_rate
 
 _PERCENTILES = (10, 25, 50, 75, 90)
 

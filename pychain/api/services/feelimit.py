@@ -11,7 +11,7 @@ from pychain.api.errors import Code, RpcError, out_of_range
 from pychain.base.errors import DecodeError
 from pychain.base.units import COIN, format_coins, parse_coins
 from pychain.chain.transaction import Transfer
-from pychain.ledger.pending import fee_rate
+from pychain.ledger.mempool.pending import fee_rate
 
 MaxFeeRate = Annotated[
     float | str | bool | None,

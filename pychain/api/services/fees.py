@@ -16,7 +16,7 @@ from pychain.base.time import seconds
 from pychain.chain.block import Block, decode_block
 from pychain.chain.transaction import MAX_MEMO_BYTES, TRANSFER_BYTES, Transfer
 from pychain.consensus.upgrades import rules_at
-from pychain.ledger.pending import Pending, fee_rate
+from pychain.ledger.mempool.pending import Pending, fee_rate
 
 FRESH_NS = seconds(2)
 """How long a scan of the mempool is reused, because sorting a full mempool is slow."""

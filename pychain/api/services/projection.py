@@ -8,7 +8,7 @@ from typing import NamedTuple
 from pychain.api.backend import Backend
 from pychain.api.services.mempool_scan import MempoolScan
 from pychain.base.time import seconds
-from pychain.ledger.pending import Pending, fee_rate
+from pychain.ledger.mempool.pending import Pending, fee_rate
 from pychain.ledger.template import Selection
 
 MAX_BLOCKS = 8

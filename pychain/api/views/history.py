@@ -11,7 +11,7 @@ from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import ChainSpec
 from pychain.chain.transaction import Transaction, Transfer
-from pychain.ledger.pending import Pending
+from pychain.ledger.mempool.pending import Pending
 
 Direction = Annotated[
     Literal["in", "out", "self", "mined"],

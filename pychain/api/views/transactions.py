@@ -11,7 +11,7 @@ from pychain.chain.address import encode_address
 from pychain.chain.condition import Lock, decode_condition
 from pychain.chain.hashes import hash_hex
 from pychain.chain.transaction import SharedTransfer, Transaction, Transfer, signatures_of
-from pychain.ledger.pending import Pending
+from pychain.ledger.mempool.pending import Pending
 from pychain.ledger.tree import Entry
 from pychain.node.queries import Queries
 

@@ -24,7 +24,7 @@ from pychain.base.deadlines import NEVER
 from pychain.base.entropy import WAIT_BITS, Random
 from pychain.base.rate import TokenBucket
 from pychain.base.time import Now
-from pychain.ledger.pending import Pending, fee_rate
+from pychain.ledger.mempool.pending import Pending, fee_rate
 from pychain.p2p import limits
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import FeeFilter, Fields, GetMempool, Inv, InvAck, Kind

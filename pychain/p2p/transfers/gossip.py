@@ -20,8 +20,8 @@ from pychain.chain.transaction import MAX_EXTRA_BYTES
 from pychain.consensus.upgrades import rules_at
 from pychain.ledger.ledger import Ledger
 from pychain.ledger.mempool import Policy, PolicyError
+from pychain.ledger.mempool.pending import Pending
 from pychain.ledger.outcomes import Candidate, Outcomes, Refusal
-from pychain.ledger.pending import Pending
 from pychain.p2p import limits
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import Fields, Txs

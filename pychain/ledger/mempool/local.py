@@ -24,9 +24,10 @@ from msgspec import Struct
 from pychain.base.rolling import drop_oldest
 from pychain.chain.block import Block
 from pychain.chain.transaction import Transfer
-from pychain.ledger.mempool import Mempool, Policy
+from pychain.ledger.mempool.pending import Pending, Queue
+from pychain.ledger.mempool.pool import Mempool
 from pychain.ledger.outcomes import TipChange
-from pychain.ledger.pending import Pending, Queue
+from pychain.ledger.policy import Policy
 
 KEPT_BLOCKS: Final = 100
 """A mined transfer is offered again after a reorganisation up to this depth."""

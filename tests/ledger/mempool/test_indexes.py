@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from pychain.ledger.mempool_indexes import LISTS, SLACK, Recipients
-from pychain.ledger.pending import Pending
-from tests.ledger.pool_model import key, transfer
+from pychain.ledger.mempool.indexes import LISTS, SLACK, Recipients
+from pychain.ledger.mempool.pending import Pending
+from tests.ledger.mempool.pool_model import key, transfer
 
 PAYEES = [key(number) for number in range(2 * LISTS)]
 

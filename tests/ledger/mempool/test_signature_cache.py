@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pychain.ledger.signature_cache import SignatureCache
+from pychain.ledger.mempool.signature_cache import SignatureCache
 
 
 @given(st.lists(st.lists(st.binary(min_size=1, max_size=1), max_size=9)), st.integers(1, 20))

@@ -16,7 +16,7 @@ from hypothesis.stateful import (
 
 from pychain.chain.transaction import Transfer
 from pychain.ledger.mempool import Mempool, MempoolLimits, PolicyError
-from tests.ledger.pool_model import MAX_PENDING, Chain, PoolModel, cost, key, transfer
+from tests.ledger.mempool.pool_model import MAX_PENDING, Chain, PoolModel, cost, key, transfer
 from tests.support.examples import examples
 
 SENDERS = [key(number) for number in range(1, 5)]

@@ -16,8 +16,8 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from pychain.chain.transaction import TRANSFER_BYTES
-from pychain.ledger.account_queue import AccountQueue
-from pychain.ledger.pending import Pending
+from pychain.ledger.mempool.account_queue import AccountQueue
+from pychain.ledger.mempool.pending import Pending
 
 MAX_ENTRIES_PER_ACCOUNT = 2
 """The heap is rebuilt when it has this many entries per account, since most of them must be stale."""

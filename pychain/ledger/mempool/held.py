@@ -18,11 +18,12 @@ from typing import Final
 from pychain.chain.transaction import Transfer
 from pychain.consensus.state import AccountReader
 from pychain.ledger.events import TransferDropped
-from pychain.ledger.mempool import Mempool, Policy, PolicyError
-from pychain.ledger.orphans import Waiting, WaitingTransfers
+from pychain.ledger.mempool.local import OwnTransfers, PendingReader
+from pychain.ledger.mempool.orphans import Waiting, WaitingTransfers
+from pychain.ledger.mempool.pool import Mempool
 from pychain.ledger.outbox import Outbox
 from pychain.ledger.outcomes import Outcomes
-from pychain.ledger.own import OwnTransfers, PendingReader
+from pychain.ledger.policy import Policy, PolicyError
 
 DROPPED_A_TURN: Final = 1_000
 """Own transfers that expire or are dropped in one turn: a few milliseconds, including their events."""

@@ -11,7 +11,7 @@ from pychain.consensus.semantic import check_strict_signatures, read_transfers
 from pychain.consensus.state import Account, AccountReader
 from pychain.consensus.structure import reject_if_inactive
 from pychain.ledger.entry import EntryBranch
-from pychain.ledger.mempool import Policy, PolicyError
+from pychain.ledger.policy import Policy, PolicyError
 from pychain.ledger.tree import BlockTree
 
 

@@ -8,8 +8,8 @@ import pytest
 
 from pychain.chain.spec import packaged_spec
 from pychain.ledger.mempool import Mempool, MempoolLimits, Policy, network_limits
-from tests.ledger.pool_model import Chain, key, transfer
-from tests.ledger.pool_steps import refusal, take
+from tests.ledger.mempool.pool_model import Chain, key, transfer
+from tests.ledger.mempool.pool_steps import refusal, take
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from hashlib import sha256
 
 from pychain.chain.transaction import SIGNATURE_BYTES, Transfer, new_transfer, transfer_body
 from pychain.consensus.state import ABSENT, Account
-from pychain.ledger.pending import Pending
+from pychain.ledger.mempool.pending import Pending
 from pychain.ledger.template import chunks_of
 
 MAX_PENDING = 64

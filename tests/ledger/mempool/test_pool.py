@@ -9,8 +9,8 @@ import pytest
 from pychain.chain.transaction import Transfer
 from pychain.consensus.state import Account
 from pychain.ledger.mempool import UNINDEXED, Change, Mempool, MempoolLimits, Policy
-from tests.ledger.pool_model import MAX_PENDING, Chain, cost, key, rate, transfer
-from tests.ledger.pool_steps import MEMO, RICH, WHOLE, connect, refusal, take, unverified
+from tests.ledger.mempool.pool_model import MAX_PENDING, Chain, cost, key, rate, transfer
+from tests.ledger.mempool.pool_steps import MEMO, RICH, WHOLE, connect, refusal, take, unverified
 
 A, B, C, POOR = key(1), key(2), key(3), key(4)
 SIZE = 155

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from pychain.chain.transaction import Transfer
-from pychain.ledger.account_queue import Unverified
 from pychain.ledger.mempool import Mempool, Policy, PolicyError
-from tests.ledger.pool_model import Chain
+from pychain.ledger.mempool.account_queue import Unverified
+from tests.ledger.mempool.pool_model import Chain
 
 RICH = 10**12
 """A balance that covers whatever comes."""

@@ -16,8 +16,8 @@ from collections.abc import Iterator, Sequence
 from itertools import chain
 
 from pychain.chain.transaction import SharedTransfer, Transfer
-from pychain.ledger.account_queue import Unverified
 from pychain.ledger.jobs import VerifyTransfers
+from pychain.ledger.mempool.account_queue import Unverified
 from pychain.ledger.outbox import Outbox
 from pychain.ledger.outcomes import Candidate
 

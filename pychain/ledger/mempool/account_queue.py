@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pychain.chain.transaction import Transfer
-from pychain.ledger.pending import Pending
+from pychain.ledger.mempool.pending import Pending
 
 
 class AccountQueue:

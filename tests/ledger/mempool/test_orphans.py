@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from pychain.chain.header import Header, new_header
 from pychain.chain.transaction import Transfer
 from pychain.ledger.mempool import Policy
-from pychain.ledger.orphans import EarlyBlock, EarlyBlocks, Waiting, WaitingTransfers
-from tests.ledger.pool_model import key, transfer
+from pychain.ledger.mempool.orphans import EarlyBlock, EarlyBlocks, Waiting, WaitingTransfers
+from tests.ledger.mempool.pool_model import key, transfer
 
 MAX_PER_PEER = 256
 MAX_PER_SEQUENCE = 4

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sized
 from typing import Protocol
 
 from pychain.chain.hashes import HASH_BYTES
-from pychain.ledger.pending import Pending
+from pychain.ledger.mempool.pending import Pending
 
 # The pending transfers by recipient, so that a recipient can see a payment before it is mined.
 #

@@ -11,8 +11,8 @@ import pytest
 
 from pychain.chain.transaction import TRANSFER_BYTES
 from pychain.ledger.mempool import Mempool, MempoolLimits, Policy
-from tests.ledger.pool_model import Chain, key, transfer
-from tests.ledger.pool_steps import MEMO, RICH, WHOLE, connect, refusal, take
+from tests.ledger.mempool.pool_model import Chain, key, transfer
+from tests.ledger.mempool.pool_steps import MEMO, RICH, WHOLE, connect, refusal, take
 from tests.support.operations import operations_of
 
 A, B, POOR = key(1), key(2), key(4)

@@ -11,7 +11,8 @@ from msgspec import Struct
 
 from pychain.chain.header import Header
 from pychain.chain.transaction import Transfer
-from pychain.ledger.mempool import MAX_PENDING_PER_ACCOUNT, Policy
+from pychain.ledger.mempool.pool import MAX_PENDING_PER_ACCOUNT
+from pychain.ledger.policy import Policy
 
 MAX_WAITING_TRANSFERS = 2_000
 """The limit for all accounts together. It is under 2 MB with the longest memos, and 6 MB with multisig conditions."""

@@ -7,10 +7,10 @@ from random import Random
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pychain.ledger.account_queue import AccountQueue
-from pychain.ledger.eviction import MAX_ENTRIES_PER_ACCOUNT, STEP, QueueEnds, Victim
-from pychain.ledger.pending import Pending
-from tests.ledger.pool_model import Chain, PoolModel, key, transfer
+from pychain.ledger.mempool.account_queue import AccountQueue
+from pychain.ledger.mempool.eviction import MAX_ENTRIES_PER_ACCOUNT, STEP, QueueEnds, Victim
+from pychain.ledger.mempool.pending import Pending
+from tests.ledger.mempool.pool_model import Chain, PoolModel, key, transfer
 from tests.support.examples import examples
 
 

@@ -23,20 +23,19 @@ consensus. Their codes are in `Policy`.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from enum import Enum
 from itertools import islice
 from typing import Any, NamedTuple, Protocol
 
 from msgspec import Struct
 
-from pychain.base.errors import PychainError
 from pychain.chain.spec import ChainSpec
 from pychain.chain.transaction import SHARED_TYPE, TRANSFER_BYTES, SharedTransfer, Transfer
 from pychain.consensus.state import Account, BulkAccountReader
-from pychain.ledger.account_queue import AccountQueue, Unverified
-from pychain.ledger.eviction import QueueEnds, Victim
-from pychain.ledger.mempool_indexes import PackedTxids, Recipients
-from pychain.ledger.pending import Pending, Queue, fee_rate
+from pychain.ledger.mempool.account_queue import AccountQueue, Unverified
+from pychain.ledger.mempool.eviction import QueueEnds, Victim
+from pychain.ledger.mempool.indexes import PackedTxids, Recipients
+from pychain.ledger.mempool.pending import Pending, Queue, fee_rate
+from pychain.ledger.policy import Policy, PolicyError
 
 MAX_PENDING_PER_ACCOUNT = 64
 """The default of `max_pending_per_account`. It bounds how much of the pool one funded key can fill cheaply."""
@@ -52,45 +51,6 @@ LARGEST_TRANSFER_BYTES = 4096
 """No transfer is longer, not even a multisig transfer with the longest condition and memo."""
 UNINDEXED = 5_000
 """Up to this many transfers, the recipient index is built only on demand, which takes about two milliseconds."""
-
-
-class Policy(Enum):
-    """Why the mempool rejects a transfer that no consensus rule forbids, or drops one. The value is the code."""
-
-    KNOWN = "txn-already-in-mempool"
-    SEQUENCE_USED = "bad-tx-sequence-used"
-    SEQUENCE_GAP = "bad-tx-sequence-gap"
-    SEQUENCE_PENDING = "sequence-pending"
-    TOO_MANY_PENDING = "too-many-pending"
-    UNFUNDED = "bad-tx-balance"
-    SIGNATURE = "bad-tx-signature"
-    LOCKED = "non-final"
-    INACTIVE = "needs-newer-version"
-    RELAY_FEE = "min-relay-fee-not-met"
-    REPLACEMENT_FEE = "insufficient-fee"
-    FULL = "mempool-full"
-    EXPIRED = "expired"
-    REPLACED = "replaced"
-    CONFLICT = "conflict"
-    DROPPED = "dropped"
-    INVALID = "invalid-in-block"
-
-    @property
-    def is_temporary(self) -> bool:
-        """Whether later blocks can make the transfer acceptable, so that it is worth keeping."""
-        return self in _TEMPORARY
-
-
-_TEMPORARY = (Policy.SEQUENCE_GAP, Policy.TOO_MANY_PENDING, Policy.UNFUNDED, Policy.LOCKED, Policy.INACTIVE)
-
-
-class PolicyError(PychainError):
-    """The mempool has rejected a transfer. `policy` is the reason."""
-
-    def __init__(self, policy: Policy, detail: str) -> None:
-        super().__init__(f"{policy.value}: {detail}")
-        self.policy = policy
-        self.detail = detail
 
 
 class MempoolLimits(Struct, frozen=True):

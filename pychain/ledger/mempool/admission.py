@@ -32,15 +32,16 @@ from pychain.consensus.rules import RuleError
 from pychain.consensus.semantic import ReadTransfer
 from pychain.consensus.state import Account, BulkAccountReader
 from pychain.consensus.structure import reject_if_inactive
-from pychain.ledger.arrivals import Arrivals
 from pychain.ledger.events import TransferAccepted
-from pychain.ledger.holding import Holding
-from pychain.ledger.mempool import Mempool, Policy, PolicyError
-from pychain.ledger.orphans import Waiting
+from pychain.ledger.mempool.arrivals import Arrivals
+from pychain.ledger.mempool.disconnected import Returning
+from pychain.ledger.mempool.held import Holding
+from pychain.ledger.mempool.orphans import Waiting
+from pychain.ledger.mempool.pool import Mempool
+from pychain.ledger.mempool.signature_checks import BATCH, MAX_CONTENDERS, SignatureChecks
 from pychain.ledger.outbox import Outbox
 from pychain.ledger.outcomes import Arrival, Candidate, Outcomes, Refusal, Submission, TipChange
-from pychain.ledger.returning import Returning
-from pychain.ledger.signature_checks import BATCH, MAX_CONTENDERS, SignatureChecks
+from pychain.ledger.policy import Policy, PolicyError
 from pychain.ledger.store import Store
 from pychain.ledger.tree import BlockTree
 
