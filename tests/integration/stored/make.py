@@ -364,6 +364,56 @@ def write_tool_files(release: Release) -> str:
     return release.python(SAVE_A_CHAIN).strip()
 
 
+BALLOT = Path(__file__).parents[3] / "examples" / "ballot" / "ballot.py"
+CLOSED_QUESTIONS = (("getapprows", "ballot", "polls"), ("getapprows", "ballot", "counts"))
+
+
+def write_closed_network(release: Release) -> dict[str, Any]:
+    """Write the formats that came with 0.4, and return the release's answers.
+
+    The administrator (`node`) has invited `anna` and `eve`, and revoked `eve`. Anna's node has met the administrator's.
+    Both run the ballot. The administrator's node was killed with a payment that only its log of own transfers has.
+    """
+    here, anna = ("--datadir", "node"), ("--datadir", "anna")
+    (release.home / "node").mkdir(mode=0o700, parents=True)
+    (release.home / "office.toml").write_text(SPEC)
+    (release.home / "ballot.py").write_bytes(BALLOT.read_bytes())
+    (release.home / "passphrase.txt").write_text("twenty-fifth word\n")
+    (release.home / "node" / "pychain.toml").write_text(SETTINGS.replace('network = "office.toml"\n', ""))
+    release.do("network", "close", "--network", "office.toml", *here)
+    release.do("network", "create", "lab", "--datadir", "lab")  # only `create` makes a faucet
+    release.do("wallet", "create", "--kdf", "interactive", "--passphrase-file", "passphrase.txt", *here)
+    release.do("wallet", "export", "--output", "phrase.json", *here)
+    own = release.do("wallet", "address", *here)["address"]
+    spare = release.do("wallet", "address", "--new", "spare", *here)["address"]
+    with release.node("node", "--app", "ballot.py") as node:
+        node.mine(5, own)
+        for name in ("anna", "eve"):
+            invitation = release.says("network", "invite", name, "--host", node.ready["p2p"], *here)
+            (release.home / f"{name}.txt").write_text(invitation or "")
+        release.do("network", "join", "--invitation-file", "anna.txt", *anna)
+        release.do("network", "revoke", "eve", *here)
+        release.do("wallet", "send", spare, "3", "--fee", "0.001", *here)
+        calls = (("open", 'options=["soup","rice"]'), ("admit", f"voter={own}"), ("vote", "option=soup"))
+        txids = []
+        for action, argument in calls:
+            txids.append(release.do("app", "call", "ballot", action, "poll=lunch", argument, *here)["txid"])
+            node.mine(1, own)
+        with release.node("anna", "--app", "ballot.py") as member:
+            member.ask("waitforblockheight", node.ask("getblockcount"))
+        asked = (*CLOSED_QUESTIONS, *(("getappreceipt", "ballot", txid) for txid in txids))
+        answers = {
+            "address": own,
+            "asked": [[question, node.ask(*question)] for question in asked],
+            "digest": node.ask("getapp", "ballot")["digest"],
+            "show": release.do("network", "show", *here),
+        }
+    with release.node("node", "--app", "ballot.py") as node:
+        answers["sweep"] = release.do("wallet", "send", own, "all", "--account", "spare", "--fee", "0.001", *here)
+        os.kill(node.ready["pid"], signal.SIGKILL)
+    return answers
+
+
 def make(program: Path, target: Path) -> None:
     """Make the directory."""
     with tempfile.TemporaryDirectory() as name:
@@ -390,6 +440,8 @@ def make(program: Path, target: Path) -> None:
         if release.says("wallet", "shared", "--help") is not None:
             answers["kit"] = write_tool_files(release)
             answers["multisig"] = write_multisig(Release(program, release.home / "multisig"))
+        if release.says("network", "close", "--help") is not None:
+            answers["closed"] = write_closed_network(Release(program, release.home / "closed"))
         pack(release.home, target, answers)
 
 
@@ -402,9 +454,9 @@ def pack(home: Path, target: Path, answers: dict[str, Any]) -> None:
 
 
 def _is_kept(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
-    """Leave out what has served its time: locks, logs and the second node."""
+    """Leave out locks, text logs and the second node. The log of own transfers is data, so it stays."""
     gone = entry.name.startswith("./other") or entry.name.endswith((".lock", "lock.mdb", ".log"))
-    return None if gone else entry
+    return None if gone and "own-transfers" not in entry.name else entry
 
 
 if __name__ == "__main__":
