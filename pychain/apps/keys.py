@@ -63,10 +63,10 @@ class KeyFormat:
                 return None
         return self._start + joined + b"\0" if joined.count(0) == len(parts) - 1 else None
 
-    def _encode_parts(self, parts: tuple[Any, ...]) -> bytes:
-        """Encodes the first parts of a key, or all of them."""
+    def _encode_parts(self, parts: tuple[Any, ...], first: int = 0) -> bytes:
+        """Encodes some parts of a key, behind the table's name. `first` is the index of the first of them."""
         encoded = self._start
-        for index, part in enumerate(parts):
+        for index, part in enumerate(parts, first):
             try:
                 plain = self._parts[index].dump(part)
             except MismatchError as error:
@@ -81,6 +81,12 @@ class KeyFormat:
         low = self._encode_parts(prefix)
         stem = low.rstrip(b"\xff")  # an int may end in 0xff, which has no successor
         return low, stem[:-1] + bytes([stem[-1] + 1])
+
+    def encode_part(self, index: int, part: Any) -> bytes:
+        """Returns the bytes of one part of a key. Raises MismatchError if the key cannot have it at this index."""
+        if index >= len(self._parts):
+            raise MismatchError(f"bounds the part after the prefix, but the prefix is a whole {self.type.name}")
+        return self._encode_parts((part,), index).removeprefix(self._start)
 
     def decode(self, encoded: bytes) -> Any:
         """Returns the key that has these bytes."""

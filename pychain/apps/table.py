@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, MutableMapping
+from collections.abc import Callable, Iterator, MutableMapping
+from functools import partial
 from typing import Any, TypeVar, overload
 
 from pychain.apps.keys import KeyFormat
@@ -88,18 +89,39 @@ class Table(MutableMapping[K, V]):
         return f"<table {self._name}>"
 
     def items(  # type: ignore[override]
-        self, *prefix: str | int, reverse: bool = False, limit: int | None = None
+        self,
+        *prefix: str | int,
+        start: str | int | None = None,
+        stop: str | int | None = None,
+        after: K | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
     ) -> list[tuple[K, V]]:
         """Returns the rows whose keys begin with the parts in `prefix`, as pairs of key and value in key order.
 
+        start, stop: only keys with `start <= part < stop`, where `part` is the one that follows the prefix.
+        after: only rows that follow this whole key in the direction of the result. The key need not exist.
         reverse: begin with the last row.
         limit: return at most this many rows.
+
+        Raises TypeError for a bound of the wrong type, and ValueError for one that no key can hold.
         """
         if limit is not None and (type(limit) is not int or not 0 <= limit <= sys.maxsize):
             raise ValueError(f"limit must be None or an int that is not negative, not {quote(limit)}")
-        return [
-            (self._keys.decode(key), self._decode(value)) for key, value in self._scan(prefix, bool(reverse), limit)
-        ]
+        encode_part = partial(self._keys.encode_part, len(prefix))
+        first, end = self._encode_bound("start", start, encode_part), self._encode_bound("stop", stop, encode_part)
+        last = self._encode_bound("after", after, self._keys.encode)
+        try:
+            stem, high = self._keys.span(prefix)
+        except InvalidValueError:  # no row has such a key, and a caller may have chosen it
+            return []
+        except MismatchError as error:
+            raise self._type_error("key", error) from None
+        low, high = stem + first, stem + end if end else high
+        if last:
+            low, high = (low, min(high, last)) if reverse else (max(low, last + b"\0"), high)
+        rows = self._rows.scan(low, high, reverse=bool(reverse), limit=limit)
+        return [(self._keys.decode(key), self._decode(value)) for key, value in rows]
 
     def popitem(self) -> tuple[K, V]:
         """Deletes the first row, and returns its key and value. Raises KeyError if the table is empty."""
@@ -125,16 +147,15 @@ class Table(MutableMapping[K, V]):
             raise self._type_error("key", error) from None
         return self._rows.get(encoded)
 
-    def _scan(
-        self, prefix: tuple[object, ...] = (), reverse: bool = False, limit: int | None = None
-    ) -> list[tuple[bytes, bytes]]:
+    def _scan(self, reverse: bool = False, limit: int | None = None) -> list[tuple[bytes, bytes]]:
+        return self._rows.scan(*self._keys.span(), reverse=reverse, limit=limit)
+
+    def _encode_bound(self, name: str, bound: object, encode: Callable[[object], bytes]) -> bytes:
+        """Returns the bytes of a bound of `items`, which are empty if there is no bound."""
         try:
-            low, high = self._keys.span(prefix)
-        except InvalidValueError:
-            return []
+            return b"" if bound is None else encode(bound)
         except MismatchError as error:
-            raise self._type_error("key", error) from None
-        return self._rows.scan(low, high, reverse=reverse, limit=limit)
+            raise self._type_error(name, error) from None
 
     def _decode(self, encoded: bytes) -> V:
         if encoded != self._last[0]:

@@ -34,21 +34,39 @@ class Model(dict[tuple[int, str], int]):
     def __reversed__(self) -> Any:
         return reversed([*self])
 
-    def items(self, *prefix: Any, reverse: bool = False, limit: int | None = None) -> Any:
-        return [(key, self[key]) for key in (reversed(self) if reverse else self) if key[: len(prefix)] == prefix][
-            :limit
-        ]
+    def items(self, *prefix: Any, reverse: bool = False, limit: int | None = None, **bounds: Any) -> Any:
+        conditions = {
+            "start": lambda key, start: key[len(prefix)] >= start,
+            "stop": lambda key, stop: key[len(prefix)] < stop,
+            "after": lambda key, after: key < after if reverse else key > after,
+        }
+        keys = [key for key in sorted(self.keys(), reverse=reverse) if key[: len(prefix)] == prefix]
+        keys = [key for key in keys if all(conditions[name](key, bound) for name, bound in bounds.items())]
+        return [(key, self[key]) for key in keys[:limit]]
 
     def popitem(self) -> Any:
         return next((key, self.pop(key)) for key in self)
 
 
+def draw_key(random: Random) -> tuple[int, str]:
+    return random.choice((-(2**63), -1, 0, 255, 256, 2**63 - 1)), random.choice(("", "a", "ab", "é", "\uffff", "😀"))
+
+
+def draw_items(random: Random) -> str:
+    prefix = draw_key(random)[: random.choice((0, 0, 1, 1, 2))]
+    bounds: dict[str, object] = {"after": draw_key(random)}
+    if len(prefix) < 2:
+        bounds |= {name: draw_key(random)[len(prefix)] for name in ("start", "stop")}
+    options = {name: bound for name, bound in bounds.items() if random.random() < 0.4}
+    options |= {"reverse": random.random() < 0.5, "limit": random.choice((None, None, 0, 1, 3))}
+    return f"t.items(*{prefix}, **{options})"
+
+
 def draw_code(random: Random) -> str:
-    key = random.choice((-(2**63), -1, 0, 255, 256, 2**63 - 1)), random.choice(("", "a", "ab", "é"))
-    options = f"reverse={random.random() < 0.5}, limit={random.choice((None, 0, 1, 3))}"
+    key = draw_key(random)
     writes = [f"t.update({{{key}: {random.randrange(3)}}})", f"t.setdefault({key}, 7)"] * 3
     deletes = [f"t.pop({key}, None)", "t.popitem() if t else None", "t.clear() if len(t) > 12 else None"]
-    reads = [f"t.items(*{key[: random.randrange(3)]}, {options})"] * 3 + [f"t.get({key})", f"{key} in t"]
+    reads = [draw_items(random)] * 6 + [f"t.get({key})", f"{key} in t"]
     return random.choice([*writes, *deletes, *reads, "len(t)", "list(t)", "list(reversed(t))"])
 
 
@@ -101,3 +119,20 @@ def test_values_come_back_with_their_declared_types() -> None:
     chain = Chain(sample(body, top))
     assert chain.run("put", box={"sizes": [[1, ""]]}).result == b"\"[('red', Box(sizes=((1, ''), (2, 'red'))))]\""
     assert chain.run("put", box={"sizes": []}).reason == "a box has sizes"
+
+
+@pytest.mark.parametrize(
+    ("arguments", "reason"),
+    [
+        ("start='a'", "TypeError: table rows: start[0] must be int"),
+        ("stop=True", "TypeError: table rows: stop[0] must be int"),
+        ("1, stop=2", "TypeError: table rows: stop[1] must be str"),
+        ("1, 'a', start='a'", "TypeError: table rows: start bounds the part after the prefix"),
+        ("after=1", "TypeError: table rows: after must be tuple[int, str]"),
+        ("stop=2**63", "ValueError: table rows: stop[0] must fit in 64 bits"),
+        ("1, start=chr(0)", "ValueError: table rows: start[1] must not contain NUL"),
+        ("after=(1, chr(0xD800))", "ValueError: table rows: after[1] must be valid Unicode"),
+    ],
+)
+def test_items_refuses_a_wrong_bound(arguments: str, reason: str) -> None:
+    assert reason in str(Chain(sample(BODY)).run("run", code=f"t.items({arguments})", keep=True).reason)
