@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import inspect
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, ClassVar, NewType, NoReturn, TypeVar, dataclass_transform
+from typing import TYPE_CHECKING, Any, ClassVar, Literal, NewType, NoReturn, TypeVar, dataclass_transform, overload
 
 import msgspec
 
@@ -115,12 +115,23 @@ def _mark(method: _Method, role: str) -> _Method:
     return method
 
 
+@overload
+def require(condition: Literal[False], reason: str) -> NoReturn: ...
+@overload
+def require(condition: object, reason: str) -> None: ...
 def require(condition: object, reason: str) -> None:
-    """Refuses the call or view with the text `reason`, unless `condition` is true. A refused call changes nothing."""
+    """Refuses the call or view with the text `reason`, unless `condition` is true. A refused call changes nothing.
+
+    A type checker learns nothing from a condition, but knows that `if row is None: require(False, ...)` excludes None.
+    """
     if not condition:
         raise RequirementError(reason)
 
 
-def replace(record: _Record, /, **changes: Any) -> _Record:
-    """Returns a copy of a record in which the given fields have new values."""
-    return dataclasses.replace(record, **changes)  # type: ignore[type-var]
+if TYPE_CHECKING:  # type checkers compare the changes with the fields only for the standard function
+    from dataclasses import replace as replace
+else:
+
+    def replace(record: _Record, /, **changes: Any) -> _Record:
+        """Returns a copy of a record in which the given fields have new values."""
+        return dataclasses.replace(record, **changes)
