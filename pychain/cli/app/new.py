@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import sys
 from importlib.util import find_spec
 from pathlib import Path
@@ -10,6 +11,7 @@ from string import Template
 import click
 
 from pychain.base.errors import ConfigError, PychainError
+from pychain.base.text import shell_word
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.failures import MAX_QUOTED
 from pychain.cli.output import print_json
@@ -85,7 +87,7 @@ _README = """\
 
 An application for pychain. `$name.py` has its tables, actions and views.
 
-Check that every node will compute the same tables, and run the tests:
+Check that every node will compute the same tables, and run the tests. They need pytest in pychain's environment.
 
 ```sh
 pychain app check $name.py
@@ -135,7 +137,22 @@ def new(context: Context, name: str) -> None:
         print_json({"directory": name, "files": list(files)})
     else:
         click.echo("\n".join(f"created {path}" for path in files))
-        click.echo(f"Next, run `cd {name}`, `pychain app check {name}.py` and `pytest`.")
+        click.echo(_describe_next_steps(name))
+
+
+def _describe_next_steps(name: str) -> str:
+    """Returns the commands that check and test a new application in this installation."""
+    python, pychain, pytest = shell_word(sys.executable), shutil.which("pychain"), shutil.which("pytest")
+    # The pytest of another environment cannot import pychain.
+    is_ours = pychain and pytest and Path(pytest).resolve().parent == Path(pychain).resolve().parent
+    steps = [f"cd {name}", f"{'pychain' if pychain else f'{python} -m pychain'} app check {name}.py"]
+    if find_spec("pytest") is None:
+        # Environments that uv has made, as for `uv tool install`, have no pip.
+        steps.append(
+            f"{python} -m pip install pytest" if find_spec("pip") else f"uv pip install --python {python} pytest"
+        )
+    steps.append("pytest" if is_ours else f"{python} -m pytest")
+    return f"Next, run {', '.join(f'`{step}`' for step in steps[:-1])} and `{steps[-1]}`."
 
 
 def _check_name(name: str) -> None:
