@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -73,7 +74,7 @@ def test_each_planted_mistake_is_found_alone(offline: Shell, name: str) -> None:
 @pytest.mark.parametrize("name", ["ballot", pytest.param("shop", marks=pytest.mark.wide)])
 def test_nothing_is_found_in_a_correct_application(offline: Shell, name: str) -> None:
     report = json.loads(offline.ok("app", "check", str(FILES / f"{name}.py"), "--json").out)
-    assert (report["ok"], report["problems"]) == (True, [])
+    assert (report["ok"], report["problems"], report["warnings"]) == (True, [], [])
     assert list(report["actions"]) == {"ballot": ["open", "admit", "vote"], "shop": []}[name]
     assert all(counts["done"] and counts["refused"] and not counts["failed"] for counts in report["actions"].values())
 
@@ -94,6 +95,46 @@ def test_exceptions_are_listed_but_pass(offline: Shell) -> None:
     report = check(offline, body)
     assert (report["ok"], kinds(report), len(report["problems"])) == (True, {("exception", "paid")}, 1)
     assert "No generated call of never succeeded" in offline.ok("app", "check", "sample.py").out
+
+
+RAFFLE = """
+rounds: Table[str, int]
+@action
+def start(self, tx, title: str):
+    self.rounds[title] = 0
+@on_payment
+def buy(self, tx):
+    if {condition}:
+        self.rounds[tx.text[7:]] = {value}  # here
+"""
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize(
+    "condition",
+    [
+        "tx.text.startswith('ticket ') and tx.text[7:] in self.rounds",
+        "tx.text.split(':')[0] == KIND and tx.text[7:] in self.rounds",
+        "re.fullmatch(r'ticket (\\d+)', tx.text)",
+        "tx.memo == b'one ticket please'",
+    ],
+)
+def test_check_reaches_a_hook_behind_its_memo(offline: Shell, condition: str) -> None:
+    body = RAFFLE.format(condition=condition, value="random.randrange(9)")
+    assert kinds(check(offline, body, "import re\nKIND = 'ticket'")) == {("nondeterministic", "buy")}
+
+
+def test_check_warns_of_unreached_code_and_of_data_files(offline: Shell) -> None:
+    Path("prices.csv").write_text("1")
+    top = "import pathlib, tomllib\nPRICE = int(pathlib.Path('prices.csv').read_text())"
+    file = sample(RAFFLE.format(condition="len(tx.text) == 333", value="PRICE"), top)
+    Path("sample.py").write_bytes(file.content)
+    *_, counts, hook, lines, data, verdict = offline.ok("app", "check", "sample.py").out.splitlines()
+    assert counts.split() == ["buy", "0", "0", "0"]
+    assert "No generated call of buy succeeded" in hook
+    assert f"lines of sample.py: {marked_line(file)}." in lines
+    assert "sample.py:4 reads prices.csv" in data
+    assert "warnings" in verdict
 
 
 @pytest.mark.wide
@@ -136,6 +177,27 @@ def test_new_writes_three_files_and_overwrites_nothing(offline: Shell) -> None:
     assert Path(files[0]).read_text() == "mine"
 
 
+@pytest.mark.parametrize(
+    ("programs", "modules", "steps"),
+    [
+        ("a/pychain a/pytest", "pytest", "`pychain app check registry.py` and `pytest`."),
+        ("a/pychain b/pytest", "pytest", "`pychain app check registry.py` and `PYTHON -m pytest`."),
+        ("", "pip", "`PYTHON -m pychain app check registry.py`, `PYTHON -m pip install pytest` and `PYTHON -m pytest`"),
+        ("a/pychain", "", "`uv pip install --python PYTHON pytest` and `PYTHON -m pytest`."),
+    ],
+)
+def test_new_prints_the_steps_that_work_in_this_installation(
+    offline: Shell, monkeypatch: pytest.MonkeyPatch, programs: str, modules: str, steps: str
+) -> None:
+    for program in map(Path, programs.split()):
+        program.parent.mkdir(exist_ok=True)
+        program.touch(0o755)
+    monkeypatch.setenv("PATH", "a:b")
+    monkeypatch.setattr(sys, "executable", "PYTHON")
+    monkeypatch.setattr(import_module("pychain.cli.app.new"), "find_spec", dict.fromkeys(modules.split(), True).get)
+    assert steps in offline.ok("app", "new", "registry").out
+
+
 @pytest.mark.parametrize("name", ["Shop", "my-app", "../up", "", "a" * 33, "json", "test", "pychain", "pytest"])
 def test_new_refuses_a_name(offline: Shell, name: str, tmp_path: Path) -> None:
     assert f"'{name}'" in offline.fails(2, "app", "new", name)
@@ -159,8 +221,16 @@ def test_mypy_checks_an_application(offline: Shell, tmp_path: Path) -> None:
         "self.counts[poll, option] =": "self.counts[poll] =",
         "Poll(owner=tx.sender,": "Poll(owner=poll,",
         "self.may_vote[poll, tx.sender] = False": "self.polls[poll].options = ()",
+        "replace(found, options=())": "replace(found, option=())",
     }
-    text = (FILES / "ballot.py").read_text()
+    narrowing = """
+from pychain.apps import replace
+def close(found: Poll | None) -> Poll:
+    if found is None:
+        require(False, "there is no such poll")
+    return replace(found, options=())
+"""
+    text = (FILES / "ballot.py").read_text() + narrowing
     for right, mistake in wrong.items():
         text = text.replace(right, mistake)
     Path("wrong.py").write_text(text)

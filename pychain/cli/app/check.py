@@ -21,7 +21,8 @@ def check(context: Context, file: str, seed: int) -> None:
 
     Generates calls, payments and views from the declared types, and compares several executions of each. This finds
     globals, caches, mutable defaults, set order, hash(), clocks, random numbers and environment variables. It needs no
-    node. Exceptions are listed too, but do not fail the check, because they are the same on all nodes.
+    node. Exceptions are listed too, but do not fail the check, because they are the same on all nodes. Warnings name
+    the code that the check has not reached, and the data files that the code reads.
 
     \b
         pychain app check registry/registry.py
@@ -35,12 +36,16 @@ def check(context: Context, file: str, seed: int) -> None:
     is_ok = all(problem.kind == "exception" for problem in search.problems)
     if context.json:
         problems = [problem._asdict() for problem in search.problems]
-        print_json({"ok": is_ok, "actions": search.actions, "problems": problems})
+        counts = {"actions": search.actions, "hook": search.hook}
+        print_json({"ok": is_ok, **counts, "problems": problems, "warnings": search.warnings})
     else:
-        _print_counts(search.actions)
+        _print_counts(search.actions | search.hook)
+        for warning in search.warnings:
+            click.echo(escape_controls(f"warning: {warning}"))
         for kind, action, message in search.problems:
             click.echo(escape_controls(f"{kind} in {action or file}: {message}"))
-        click.echo("ok: all executions agreed" if is_ok else "not ok: nodes that run this file may disagree or stall")
+        verdict = "ok: all executions agreed" + (", but what the warnings name is unchecked" if search.warnings else "")
+        click.echo(verdict if is_ok else "not ok: nodes that run this file may disagree or stall")
     if not is_ok:
         raise click.exceptions.Exit(FAILED)
 
@@ -49,7 +54,3 @@ def _print_counts(actions: dict[str, dict[str, int]]) -> None:
     if actions:
         columns = ("done", "refused", "failed")
         print_table(("action", *columns), [(name, *counts.values()) for name, counts in actions.items()], right=columns)
-    if unreached := [name for name, counts in actions.items() if not counts["done"]]:
-        click.echo(
-            f"No generated call of {', '.join(unreached)} succeeded, so the check did not reach all of the code."
-        )

@@ -16,6 +16,7 @@ from random import Random
 from pychain.apps.loader import AppFile
 from pychain.base.errors import ConfigError
 from pychain.cli.app.checking import worker
+from pychain.cli.app.checking.reach import DataFile, Reached, find_unreached
 from pychain.cli.app.checking.steps import Step, find_constants
 from pychain.cli.app.checking.trial import Executed, Problem
 from pychain.cli.app.checking.worker import CPU_SECONDS, WAIT_SECONDS, Job, Loaded, Report
@@ -32,19 +33,42 @@ _TIMEOUTS = {
 
 
 class Search:
-    """One check of a file. After `run`, `actions` has the counts of each action's statuses."""
+    """One check of a file. After `run`, it has the counts of statuses, the problems and the warnings."""
 
     def __init__(self, file: AppFile, seed: int) -> None:
-        self._job = Job(file, find_constants(parse_source(file.path, file.content)), seed)
+        self._tree = parse_source(file.path, file.content)
+        self._job = Job(file, find_constants(self._tree), seed)
+        self._reached: set[int] = set()
+        self._data_files: list[DataFile] = []
         self._record: list[Executed] = []
         self._problems: dict[object, Problem] = {}
         self.actions: dict[str, dict[str, int]] = {}
         """The number of calls, by action name and then by status."""
+        self.hook: dict[str, dict[str, int]] = {}
+        """The same for the payment hook, if there is one. A payment is `done` only if it has changed a row."""
 
     @property
     def problems(self) -> list[Problem]:
         """The first example of each problem."""
         return list(self._problems.values())
+
+    @property
+    def warnings(self) -> list[str]:
+        """Describes the code and the data that the check says nothing about."""
+        name, lines = os.path.basename(self._job.file.path), []
+        if never := [method for method, counts in (self.actions | self.hook).items() if not counts["done"]]:
+            lines.append(
+                f"No generated call of {', '.join(never)} succeeded, so the check did not reach all of the code."
+            )
+        if unreached := find_unreached(self._tree, self._reached):
+            spans = ", ".join(f"{each[0]}-{each[-1]}" if len(each) > 1 else str(each[0]) for each in unreached)
+            lines.append(f"The check did not execute these lines of {name}: {spans}. Read them, or try another --seed.")
+        lines += [
+            f"{name}:{line} reads {path}. Nodes with another copy compute other tables, so put the data into "
+            "the application's file, or send it in calls."
+            for path, line in self._data_files
+        ]
+        return lines
 
     def run(self) -> None:
         """Runs the first process and the replays. Raises ConfigError if the file does not load."""
@@ -74,14 +98,19 @@ class Search:
                 case ConfigError():
                     self._on_load_error(job, report)
                     return False
-                case Loaded() if job.record is None:
+                case Loaded():
                     self.actions = {name: dict.fromkeys(_COUNTED, 0) for name in report.actions}
+                    self.hook = {report.hook: dict.fromkeys(_COUNTED, 0)} if report.hook else {}
+                case Reached():
+                    self._reached.add(report.line)
+                case DataFile():
+                    self._data_files.append(report)
                 case Step():
                     step = report
                 case Executed():
                     self._record.append(report)
-                    if report.step.role == "action" and report.result.status in _COUNTED:
-                        self.actions[report.step.name][report.result.status] += 1
+                    if report.step.role != "view" and report.result.status in _COUNTED:
+                        (self.actions | self.hook)[report.step.name][report.result.status] += 1
                 case Problem():
                     self._add(report)
         self._on_death(job, step, done.returncode, done.stderr.decode("utf-8", "replace"))

@@ -1,13 +1,15 @@
 """Draws calls, payments and views from an application's declared types.
 
 Most values come from small pools, or from earlier calls that succeeded, so that calls meet each other's rows. The
-others are edge cases and the constants in the file, which lead past checks such as `tx.sender == ADMIN`.
+others are edge cases and the constants in the file, which lead past checks such as `tx.sender == ADMIN`. The memo of a
+payment is usually a literal of the file followed by known values, as in `order 17`.
 """
 
 from __future__ import annotations
 
 import ast
-from collections.abc import Sequence
+import re
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from hashlib import sha256
@@ -30,6 +32,7 @@ from pychain.apps.values import (
 )
 from pychain.base.errors import DecodeError
 from pychain.chain.address import decode_address
+from pychain.chain.transaction import MAX_MEMO_BYTES
 
 Role = Literal["action", "view", "payment"]
 T = TypeVar("T")
@@ -43,6 +46,7 @@ _ACCOUNTS = tuple(sha256(name).digest() for name in (b"alice", b"bob", b"carol")
 _MAX_CONSTANT = 2**62
 _MAX_CONSTANT_CHARACTERS = 100
 _RARE_SHARE = 0.3
+_SEPARATORS = (" ", " ", ":", "")
 _ATTEMPTS = 10
 """How often a call is drawn again if it does not fit in a memo."""
 
@@ -66,12 +70,17 @@ class Step(NamedTuple):
 
 
 class Constants(NamedTuple):
-    """The literals in a file. `hrp` is the prefix of its first address, or else that of the development network."""
+    """The literals in a file. `hrp` is the prefix of its first address, or else that of the development network.
+
+    memos, hook_memos: the texts that a memo may begin with, from the whole file and from the payment hook.
+    """
 
     hrp: str
     accounts: list[bytes]
     texts: list[str]
     numbers: list[int]
+    memos: list[str]
+    hook_memos: list[str]
 
 
 def find_constants(tree: ast.Module) -> Constants:
@@ -87,7 +96,31 @@ def find_constants(tree: ast.Module) -> Constants:
             key = decode_address(hrp, text)
             accounts.setdefault(hrp, []).append(key)
     hrp = next(iter(accounts), _DEV_PREFIX)
-    return Constants(hrp, accounts.get(hrp, []), texts, [*numbers, *[number + 1 for number in numbers]])
+    numbers += [number + 1 for number in numbers]
+    hook_memos = [memo for node in ast.walk(tree) if _is_hook(node) for memo in _find_memos(node)]
+    return Constants(hrp, accounts.get(hrp, []), texts, numbers, list(_find_memos(tree)), hook_memos)
+
+
+def _is_hook(node: ast.AST) -> bool:
+    decorators = node.decorator_list if isinstance(node, ast.FunctionDef) else []
+    return any(ast.unparse(each).endswith("on_payment") for each in decorators)
+
+
+def _find_memos(node: ast.AST) -> Iterator[str]:
+    """Yields the literals below a node that are not docstrings or messages, and of a pattern only its fixed start."""
+    match node:
+        case ast.Expr(value=ast.Constant()) | ast.Raise():
+            return
+        case ast.Call(func=ast.Name(id="require"), args=[condition, *_]):
+            yield from _find_memos(condition)
+        case ast.Constant(value=str() | bytes() as value):
+            text = value if isinstance(value, str) else value.decode("utf-8", "replace")
+            start = re.split(r"[(\[{\\]", text.removeprefix("^"))[0]
+            if start.strip() and start.isprintable():
+                yield start
+        case _:
+            for child in ast.iter_child_nodes(node):
+                yield from _find_memos(child)
 
 
 class StepSource:
@@ -96,6 +129,8 @@ class StepSource:
     def __init__(self, definition: Definition, constants: Constants, random: Random) -> None:
         self._definition = definition
         self._random = random
+        self._memos = constants.memos
+        self._hook_memos = constants.hook_memos or constants.memos
         self._accounts = [*_ACCOUNTS, *constants.accounts]
         self._rare_texts = [*_RARE_TEXTS, *constants.texts]
         self._rare_numbers = [*_RARE_NUMBERS, *constants.numbers]
@@ -108,7 +143,7 @@ class StepSource:
         """Returns a step that executes this method."""
         step, sender = partial(Step, role, method.name, method.line), self._random.choice(self._accounts)
         if role == "payment":
-            memo = self._text().encode() if self._random.random() < 0.95 else b"\xff\0"
+            memo = self._memo().encode()[:MAX_MEMO_BYTES] if self._random.random() < 0.95 else b"\xff\0"
             return step({}, sender, self._random.choice(self._accounts), max(self._number(), 1), memo)
         if role == "view":
             return step(self._fields(method.parameters))
@@ -154,6 +189,17 @@ class StepSource:
             case RecordType(fields=fields):
                 return self._fields(fields)
         return random.random() < 0.5
+
+    def _memo(self) -> str:
+        random = self._random
+        if not self._memos or random.random() < _RARE_SHARE:
+            return self._text()
+        memo, separator = self._choose(self._hook_memos, self._memos), random.choice(_SEPARATORS)
+        known = [each for values in self._successful.values() for each in values if type(each) in (str, int)]
+        for _ in range(random.choice((0, 1, 1, 1, 2))):
+            value = self._choose(known or _NUMBERS, [self._text(), self._number()])
+            memo += f"{separator if memo[-1].isalnum() else ''}{value}"
+        return memo
 
     def _text(self) -> str:
         return self._choose(_TEXTS, [*self._rare_texts, *self._txids[-3:]])  # rows are often named by their txid

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
 from random import Random
 from typing import Literal, NamedTuple
 
@@ -21,6 +22,8 @@ _CHAINS = 4
 """Each chain begins with empty tables, because many actions succeed only once for a value from a small pool."""
 _STEPS_PER_METHOD = 40
 """The average number of steps that each method gets in each chain."""
+_HOOK_WEIGHT = 3
+"""The payment hook counts as this many methods, because its input has no types to draw from."""
 _RELOADS = 30
 """How often a replay that reloads the file does so. Loading costs as much as fifty steps."""
 _START_TIME = 1_800_000_000
@@ -70,18 +73,19 @@ class Trial:
         """The current copy of the application."""
         return self._executor.definition
 
-    def explore(self, constants: Constants, seed: int) -> None:
-        """Draws steps and executes each one twice."""
+    def explore(self, constants: Constants, seed: int, tracing: Callable[[], AbstractContextManager[None]]) -> None:
+        """Draws steps and executes each one twice, the first time inside `tracing`."""
         definition, random = self.definition, Random(seed)
         methods: list[tuple[Role, Method]] = [("action", each) for each in definition.actions.values()]
         methods += [("view", each) for each in definition.views.values()]
-        methods += [("payment", definition.hook)] if definition.hook else []
+        methods += [("payment", definition.hook)] * _HOOK_WEIGHT if definition.hook else []
         for _ in range(_CHAINS):
             self._rewind(0)
             source = StepSource(definition, constants, random)
             for _ in range(_STEPS_PER_METHOD * len(methods)):
                 step, other = (source.draw(*random.choice(methods)) for _ in range(2))
-                first = self._attempt(step)
+                with tracing():
+                    first = self._attempt(step)
                 self._attempt(other)  # a reorganisation also executes calls that then leave the chain
                 self._compare(step, first, self._attempt(step), "after a rollback", _USE_TABLES)
                 self._report(Executed(self._executor.head.height, step, first))

@@ -18,6 +18,7 @@ from typing import BinaryIO, NamedTuple
 from pychain.apps.definition import Definition
 from pychain.apps.loader import AppFile, load_application
 from pychain.base.errors import ConfigError
+from pychain.cli.app.checking.reach import DataFile, Observer, Reached
 from pychain.cli.app.checking.steps import Constants, Step
 from pychain.cli.app.checking.trial import Executed, Problem, Trial
 
@@ -39,12 +40,13 @@ class Job(NamedTuple):
 
 
 class Loaded(NamedTuple):
-    """The file was loaded, and has these actions."""
+    """The file was loaded, and has these actions and this payment hook."""
 
     actions: list[str]
+    hook: str | None
 
 
-Report = Loaded | Step | Executed | Problem | ConfigError | None
+Report = Loaded | Step | Executed | Problem | Reached | DataFile | ConfigError | None
 """A `Step` is reported before it is executed, and None at the end."""
 
 
@@ -55,22 +57,28 @@ def main() -> None:
         os.environ.clear()  # Python has needed a few variables to start
     output = _prepare_process()
 
-    def report(message: Report) -> None:
-        _start_timers()
+    def write(message: Report) -> None:
         pickle.dump(message, output)
         output.flush()
+
+    def report(message: Report) -> None:
+        _start_timers()
+        write(message)
 
     def load() -> Definition:
         _start_timers()
         return load_application(job.file, job.constants.hrp)
 
     try:
-        trial = Trial(load, report)
-        report(Loaded(list(trial.definition.actions)))
         if job.record is None:
-            trial.explore(job.constants, job.seed)
+            observer = Observer(job.file.path, write)
+            with observer.tracing():
+                trial = Trial(load, report)
+            hook = trial.definition.hook
+            report(Loaded(list(trial.definition.actions), hook.name if hook else None))
+            trial.explore(job.constants, job.seed, observer.tracing)
         else:
-            trial.replay(job.record, reloads=job.reloads)
+            Trial(load, report).replay(job.record, reloads=job.reloads)
     except ConfigError as error:
         report(error)
     report(None)
