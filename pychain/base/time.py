@@ -20,10 +20,12 @@ class Now(Struct, frozen=True, gc=False):
 
     mono_ns: monotonic nanoseconds, used for all deadlines and timeouts.
     wall_s: Unix seconds by the node's (possibly mocked) clock, used for consensus. From 0 to `MAX_WALL_S`.
+    is_mocked: whether `setmocktime` has frozen `wall_s`, so that it says nothing about the machine's clock.
     """
 
     mono_ns: int
     wall_s: int
+    is_mocked: bool = False
 
 
 def wall_time(machine_s: int) -> int:

@@ -23,7 +23,7 @@ class Clock:
     sleep = staticmethod(asyncio.sleep)
 
     def now(self) -> Now:
-        return Now(time.monotonic_ns(), self.wall_s())
+        return Now(time.monotonic_ns(), self.wall_s(), self._mocked_s is not None)
 
     def wall_s(self) -> int:
         """Return the node's wall time in Unix seconds: the mock time if set, else the system's plus `offset_s`."""

@@ -29,6 +29,7 @@ from pychain.node.events import (
     TransferAccepted,
     TransferDropped,
 )
+from pychain.p2p.peer import name_peer
 from pychain.system.files import open_internal
 from pychain.system.streams import NonBlockingWriter
 
@@ -175,15 +176,21 @@ def describe(event: Event) -> tuple[int, str, Fields]:
             txid = hash_hex(transfer.txid)
             fields: Fields = {"txid": txid, "reason": reason}
             return logging.DEBUG, f"transfer {txid} dropped: {reason}", fields
-        case PeerUp(peer, address, inbound, agent):
+        case PeerUp(peer, address, inbound, agent, member):
             direction = "from" if inbound else "to"
             fields = {"peer": peer, "address": address, "inbound": inbound, "agent": agent}
-            return logging.INFO, f"peer {peer} connected {direction} {address}, {agent}", fields
-        case PeerDown(peer, address, reason):
+            text = f"{name_peer(peer, member)} connected {direction} {address}, {agent}"
+            return logging.INFO, text, _with_member(fields, member)
+        case PeerDown(peer, address, reason, member):
             fields = {"peer": peer, "address": address, "reason": reason}
-            return logging.INFO, f"peer {peer} at {address} disconnected: {reason}", fields
+            text = f"{name_peer(peer, member)} at {address} disconnected: {reason}"
+            return logging.INFO, text, _with_member(fields, member)
         case Notice(notice_level, text):
             return getattr(logging, notice_level.upper()), text, {}
+
+
+def _with_member(fields: Fields, member: str | None) -> Fields:
+    return fields if member is None else fields | {"member": member}
 
 
 def _describe_tip(event: NewTip) -> tuple[int, str, Fields]:

@@ -64,6 +64,16 @@ class AppDigestManager(Manager):
         """Returns the latest digest of each connected peer that runs the application with this name."""
         return [digests[name] for digests in self._received.values() if name in digests]
 
+    @property
+    def ours(self) -> tuple[AppDigest, ...]:
+        """The digests of this node's applications."""
+        return self._ours
+
+    def received_from(self, peer_id: int) -> tuple[AppDigest, ...] | None:
+        """Returns the latest digests of a peer, or None if it has sent none."""
+        digests = self._received.get(peer_id)
+        return None if digests is None else tuple(digests.values())
+
     def poll(self, now: Now) -> None:
         for peer_id in self._timers.due(now.mono_ns):
             self._send(peer_id, now)

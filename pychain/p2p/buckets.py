@@ -43,6 +43,8 @@ MESSAGE_RATES: Final[dict[int, Rate]] = {
     MessageType.MANIFEST: limits.MANIFEST_RATE,
     MessageType.GET_MEMPOOL: limits.GET_MEMPOOL_RATE,
     MessageType.INV_ACK: limits.INV_ACK_RATE,
+    MessageType.CLOCK: limits.CLOCK_RATE,
+    MessageType.MEMBER_REPORTS: limits.MEMBER_REPORTS_RATE,
 }
 """The rate limit of each message type.
 

@@ -126,6 +126,12 @@ MAX_APP_NAME: Final = 32
 MAX_MANIFEST_BODY: Final = 256 * KIB
 """The largest body of a manifest. It fits an `UNASKED_FRAME`, and holds a spec with about 2,000 allocations."""
 
+MAX_MEMBER_REPORTS: Final = 32
+"""The most reports in one `member_reports`. With `MAX_APPS` applications each, they fit an `UNASKED_FRAME`."""
+
+MAX_CLOCK_OFFSET_S: Final = 2**32
+"""The largest difference of two clocks that a report holds. No two times of block headers differ by more."""
+
 MAX_NAMED_VALUES: Final = 32
 MAX_VALUE_NAME: Final = 32
 """The most named values in hello, and the longest name. This leaves room for many versions within hello's frame."""
@@ -518,6 +524,12 @@ INV_ACK_RATE: Final = Rate(tokens=100, period_ns=seconds(1), burst=200)
 
 APP_DIGESTS_RATE: Final = Rate(tokens=2, period_ns=seconds(1), burst=300)
 """An honest peer sends one in `APP_DIGESTS_INTERVAL_NS`. The burst covers those that pile up while we are paused."""
+
+CLOCK_RATE: Final = Rate(tokens=4, period_ns=seconds(1), burst=300)
+"""An honest peer sends at most two in a second, and only while somebody keeps setting its clock."""
+
+MEMBER_REPORTS_RATE: Final = Rate(tokens=40, period_ns=seconds(1), burst=2000)
+"""An honest peer sends at most 17 in a second, which hold its own report and those of 512 other members."""
 
 OBSERVED_RATE: Final = Rate(tokens=1, period_ns=seconds(60), burst=3)
 """An honest peer sends one on each connection."""

@@ -19,6 +19,7 @@ from typing import Annotated, Final, TypeAlias
 from msgspec import Meta, MsgspecError, Raw, Struct, msgpack
 
 from pychain.base.errors import ConfigError, DecodeError
+from pychain.base.networks import NETWORK_NAME
 from pychain.p2p import limits
 from pychain.p2p.limits import LENGTH_BYTES
 
@@ -41,6 +42,8 @@ NamedValues: TypeAlias = Annotated[
 """Optional values by name. They stay encoded, so that a node can ignore the names that it does not know."""
 MEMBER_VALUE: Final = "member"
 """The named value of hello that proves the membership in a closed network."""
+MOCK_TIME_VALUE: Final = "mock_time"
+"""The named value of hello that marks its time as set by `setmocktime`."""
 
 
 class MessageError(DecodeError):
@@ -73,6 +76,8 @@ class MessageType(IntEnum):
     MANIFEST = 21
     GET_MEMPOOL = 22
     INV_ACK = 23
+    CLOCK = 24
+    MEMBER_REPORTS = 25
 
 
 class Kind(IntEnum):
@@ -288,6 +293,38 @@ class InvAck(Fields, frozen=True):
     """The total number of txids announced on this connection that the sender has received, given up or not needed."""
 
 
+class Clock(Fields, frozen=True):
+    """Replaces the time of the sender's hello, after its clock was set."""
+
+    time: U64
+    """Unix seconds."""
+    is_mocked: bool
+    """Whether `setmocktime` has frozen the clock."""
+
+
+class MemberReport(Fields, frozen=True):
+    """What the sender knows about one member of a closed network. A value that it does not know is None."""
+
+    name: Annotated[str, Meta(pattern=NETWORK_NAME)]
+    age_s: U32
+    """The seconds since the member was last seen."""
+    online: bool
+    agent: Annotated[str, Meta(max_length=limits.MAX_AGENT)]
+    height: U64 | None = None
+    clock_offset_s: Annotated[int, Meta(ge=-limits.MAX_CLOCK_OFFSET_S, le=limits.MAX_CLOCK_OFFSET_S)] | None = None
+    """The seconds by which the member's clock is ahead of the sender's."""
+    manifest_serial: U64 | None = None
+    manifest_digest: Hash | None = None
+    rules_digest: Hash | None = None
+    apps: Annotated[tuple[AppDigest, ...], Meta(max_length=limits.MAX_APPS)] | None = None
+
+
+class MemberReports(Fields, frozen=True):
+    """Reports on the sender itself, or on other members."""
+
+    reports: Annotated[tuple[MemberReport, ...], Meta(max_length=limits.MAX_MEMBER_REPORTS)]
+
+
 class Goodbye(Fields, frozen=True):
     """The last message on a connection, with the reason for closing it."""
 
@@ -320,6 +357,8 @@ Message: TypeAlias = (
     | Manifest
     | GetMempool
     | InvAck
+    | Clock
+    | MemberReports
 )
 
 _CLASSES: Final[dict[int, type[Fields]]] = {
@@ -346,6 +385,8 @@ _CLASSES: Final[dict[int, type[Fields]]] = {
     MessageType.MANIFEST: Manifest,
     MessageType.GET_MEMPOOL: GetMempool,
     MessageType.INV_ACK: InvAck,
+    MessageType.CLOCK: Clock,
+    MessageType.MEMBER_REPORTS: MemberReports,
 }
 _RELAYED: Final = (Inv, Want, Txs, Headers)
 """The message types that a shared codec caches. Many nodes send identical ones, and none is as large as a block."""

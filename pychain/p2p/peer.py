@@ -75,6 +75,11 @@ class Traffic:
             self.messages[kind] = self.messages.get(kind, 0) + count
 
 
+def name_peer(peer_id: int, member: str | None) -> str:
+    """Returns how the log refers to a peer: `peer 4`, or `peer 4 (anna)` on a closed network."""
+    return f"peer {peer_id}" if member is None else f"peer {peer_id} ({member})"
+
+
 class RoundTrip(Struct):
     """Measured ping times in nanoseconds, None before the first pong."""
 
@@ -125,6 +130,7 @@ class Peer:
         "last_transaction_ns",
         "listen_address",
         "manual",
+        "member",
         "opened_at",
         "peer_id",
         "received",
@@ -181,6 +187,8 @@ class Peer:
         """The chain work that our hello reported to this peer."""
         self.hello: Hello | None = None
         """The peer's hello, once accepted."""
+        self.member: str | None = None
+        """The member name that the peer has proved on a closed network, even if it was then refused."""
         self.goodbye_sent: Goodbye | None = None
         self.goodbye_received: Goodbye | None = None
         self.last_block_ns: int | None = None

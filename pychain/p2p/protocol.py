@@ -159,7 +159,8 @@ class PeerProtocol:
         for manager in self._managers:
             manager.peer_closed(peer, now)
         if peer.hello or peer.goodbye_reason or not peer.inbound:  # a silent inbound connection is not worth an event
-            self._peers.outbox.publish(PeerDown(peer_id, str(peer.multiaddr), peer.goodbye_reason or printable(reason)))
+            reason = peer.goodbye_reason or printable(reason)
+            self._peers.outbox.publish(PeerDown(peer_id, str(peer.multiaddr), reason, peer.member))
 
     def _advance_channel(self, peer: Peer, now: Now) -> None:
         """Send the channel's pending handshake bytes.
@@ -205,7 +206,8 @@ class PeerProtocol:
             return
         for manager in self._managers:
             manager.peer_ready(peer, now)
-        self._peers.outbox.publish(PeerUp(peer.peer_id, str(peer.multiaddr), peer.inbound, printable(hello.agent)))
+        agent = printable(hello.agent)
+        self._peers.outbox.publish(PeerUp(peer.peer_id, str(peer.multiaddr), peer.inbound, agent, peer.member))
 
 
 def _ignore(peer: Peer, message: Fields | None, now: Now) -> None:

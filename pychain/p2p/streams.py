@@ -114,18 +114,20 @@ class SaveManifest(Struct, frozen=True):
     manifest: Manifest
 
 
-class PeerUp(Struct, frozen=True, gc=False):
-    """Event: a peer's handshake is complete."""
+class PeerUp(Struct, frozen=True, gc=False, omit_defaults=True):
+    """Event: a peer's handshake is complete. `member` is its name on a closed network."""
 
     peer: int
     address: str
     inbound: bool
     agent: str
+    member: str | None = None
 
 
-class PeerDown(Struct, frozen=True, gc=False):
-    """Event: a connection has ended."""
+class PeerDown(Struct, frozen=True, gc=False, omit_defaults=True):
+    """Event: a connection has ended. `member` is the name that the peer has proved on a closed network."""
 
     peer: int
     address: str
     reason: str
+    member: str | None = None

@@ -275,7 +275,7 @@ class Host:
     def now(self) -> Now:
         """The current monotonic and wall-clock time as the node sees it."""
         now_ns = self._world.heap.now_ns
-        return Now(now_ns, self._clock.read(now_ns))
+        return Now(now_ns, self._clock.read(now_ns), self._clock.mocked_s is not None)
 
     @property
     def machine_s(self) -> int:
@@ -460,7 +460,7 @@ class Host:
         log, now_ns = world.trace.log, world.heap.now_ns
         what, detail = TRACED[type(incoming)]
         log += (now_ns, name, what, incoming if detail is None else detail(incoming))
-        now = Now(now_ns, clock.wall_s if now_ns < clock.until_ns else clock.read(now_ns))
+        now = Now(now_ns, clock.wall_s if now_ns < clock.until_ns else clock.read(now_ns), clock.mocked_s is not None)
         for effect in node.handle(incoming, now):
             if type(effect) is Send:  # the most common effect
                 log += (now_ns, name, "Send", effect)

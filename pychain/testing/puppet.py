@@ -46,6 +46,8 @@ TYPES = {
     "manifest": 21,
     "get_mempool": 22,
     "inv_ack": 23,
+    "clock": 24,
+    "member_reports": 25,
 }
 NAMES = {number: name for name, number in TYPES.items()}
 TRANSACTION, BLOCK, COMPACT_BLOCK = 1, 2, 3

@@ -266,5 +266,7 @@ WELL_FORMED: dict[str, bytes] = {
     "manifest": puppet.message("manifest", b"", bytes(64)),
     "get_mempool": puppet.message("get_mempool"),
     "inv_ack": puppet.message("inv_ack", 1),
+    "clock": puppet.message("clock", 1_800_000_000, False),
+    "member_reports": puppet.message("member_reports", []),
     "observed": puppet.message("observed", "/ip4/192.0.2.1/tcp/1"),
 }

@@ -16,6 +16,20 @@ kinds = st.sampled_from((Kind.TRANSACTION, Kind.BLOCK))
 raws = st.binary(min_size=1, max_size=300)
 ports = st.integers(1, 65535)
 
+member_reports = st.builds(
+    messages.MemberReport,
+    name=st.sampled_from(("anna", "b-2")),
+    age_s=u32,
+    online=st.booleans(),
+    agent=st.text(max_size=256),
+    height=st.none() | u64,
+    clock_offset_s=st.none() | st.integers(-(2**32), 2**32),
+    manifest_serial=st.none() | u64,
+    manifest_digest=st.none() | hash32,
+    rules_digest=st.none() | hash32,
+    apps=st.sampled_from((None, ())),
+)
+
 hellos = st.builds(
     messages.Hello,
     protocol=u32,
@@ -61,6 +75,8 @@ every_message: st.SearchStrategy[Message] = st.one_of(
         apps=st.lists(st.builds(messages.AppDigest, st.text(max_size=32), hash32, hash32), max_size=3).map(tuple),
     ),
     st.builds(messages.InvAck, count=st.integers(0, 2**64 - 1)),
+    st.builds(messages.Clock, time=u64, is_mocked=st.booleans()),
+    st.builds(messages.MemberReports, reports=st.lists(member_reports, max_size=3).map(tuple)),
     st.builds(messages.Observed, address=st.text(max_size=128)),
     st.builds(messages.FeeFilter, fee_per_kb=u64),
     st.builds(messages.Goodbye, code=st.text(max_size=32), text=st.text(max_size=256)),

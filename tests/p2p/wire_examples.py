@@ -52,4 +52,8 @@ EXAMPLES: Final[dict[str, Message]] = {
     "manifest": messages.Manifest(bytes.fromhex("9307a090"), bytes(64)),
     "get_mempool": messages.GetMempool(),
     "inv_ack": messages.InvAck(3000),
+    "clock": messages.Clock(1_800_000_000, is_mocked=False),
+    "member_reports": messages.MemberReports(
+        (messages.MemberReport("anna", 3, True, "/pychain:0.5.0/", 300, -2, 1_800_000_000, OBJECT, OBJECT, ()),)
+    ),
 }

@@ -35,6 +35,7 @@ class ClosedHandshake(Handshake):
         """
         manifest = self._roster.manifest
         member = verify_member(manifest.network, hello, peer.identity)
+        peer.member = None if member is None else member.name
         if member is None or member.name in manifest.revoked:
             self._wire.hang_up(peer.peer_id, *(NOT_MEMBER if member is None else REVOKED))
             return False
