@@ -5,8 +5,9 @@ from __future__ import annotations
 import click
 
 from pychain.cli.context import common_options
-from pychain.cli.network.administer import invite, publish, revoke
+from pychain.cli.network.administer import publish, revoke
 from pychain.cli.network.create import close, create
+from pychain.cli.network.invite import invite
 from pychain.cli.network.join import join
 from pychain.cli.network.show import show
 
