@@ -6,6 +6,7 @@ import heapq
 from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cached_property
+from typing import TYPE_CHECKING
 
 from pychain import native
 from pychain.chain.block import Block, new_block
@@ -18,7 +19,9 @@ from pychain.consensus.rulebook import Rulebook
 from pychain.consensus.subsidy import subsidy
 from pychain.consensus.upgrades import rules_at
 from pychain.ledger.entry import Entry, EntryBranch
-from pychain.ledger.mempool.pending import Queue
+
+if TYPE_CHECKING:
+    from pychain.ledger.mempool.pending import Queue
 
 BLOCK_VERSION = 1
 _FRAME_BYTES = HEADER_BYTES + 5 + COINBASE_BYTES + MAX_EXTRA_BYTES
