@@ -17,7 +17,7 @@ from urllib.parse import parse_qsl, unquote
 import msgspec
 
 from pychain.api.errors import Code, RpcError, out_of_range, to_rpc_error
-from pychain.api.http.message import JSON, NO_SNIFF, Request, Response
+from pychain.api.http.message import NO_SNIFF, Audience, Request, Response, problem_response
 from pychain.api.meters import CallMeter
 from pychain.api.method import Method, describe
 from pychain.api.runtime import Clock
@@ -61,12 +61,16 @@ class Endpoint(msgspec.Struct, frozen=True):
     path: the path below `/api/v1`, in which a segment may be a `{name}` parameter.
     media: the content type. The function returns bytes unless the type is JSON.
     whole_query: the parameter that receives all fields of the query as a dict, if their names are not fixed.
+    audience: who may read the resource without a password. Endpoints with the same `prefix` must agree on it.
+    without_peers: takes the context and a result, and returns the result for a reader that may not see peers.
     """
 
     path: str
     method: Method
     media: str
     whole_query: str | None = None
+    audience: Audience = Audience.ACCOUNTS
+    without_peers: Callable[[Any, Any], Any] | None = None
 
     @property
     def prefix(self) -> str:
@@ -100,17 +104,24 @@ class Resources:
         self.endpoints: list[Endpoint] = []
 
     def get(
-        self, path: str, *, media: str = JSON_MEDIA, whole_query: str | None = None, **details: Any
+        self,
+        path: str,
+        *,
+        media: str = JSON_MEDIA,
+        whole_query: str | None = None,
+        audience: Audience = Audience.ACCOUNTS,
+        without_peers: Callable[[Any, Any], Any] | None = None,
+        **details: Any,
     ) -> Callable[[Function], Function]:
         """Returns a decorator that registers a function as the handler of GET requests at `path`.
 
-        media, whole_query: see `Endpoint`.
+        media, whole_query, audience, without_peers: see `Endpoint`.
         details: keyword arguments for `describe`.
         """
 
         def register(function: Function) -> Function:
-            method = describe(function, self.title, **details)
-            self.endpoints.append(Endpoint(path, replace(method, in_query=True), media, whole_query))
+            method = replace(describe(function, self.title, **details), in_query=True)
+            self.endpoints.append(Endpoint(path, method, media, whole_query, audience, without_peers))
             return function
 
         return register
@@ -144,7 +155,7 @@ class Rest:
             result = method.function(self._context, *method.convert(values, strict=False))
             if inspect.isawaitable(result):
                 return self._await_result(endpoint, request, result, began_ns)
-            response = _respond(endpoint, request, result)
+            response = self._respond(endpoint, request, result)
         except Exception as error:
             response = error_response(to_rpc_error(path, error))
         return self._record_call(endpoint, response, began_ns)
@@ -154,10 +165,16 @@ class Rest:
     ) -> Response:
         """Wait for the result of an async endpoint, and return it or its error as a response."""
         try:
-            response = _respond(endpoint, request, await result)
+            response = self._respond(endpoint, request, await result)
         except Exception as error:
             response = error_response(to_rpc_error(endpoint.path, error))
         return self._record_call(endpoint, response, began_ns)
+
+    def _respond(self, endpoint: Endpoint, request: Request, result: Any) -> Response:
+        """Encode what the request may see of an endpoint's result."""
+        if not request.sees_peers and endpoint.without_peers is not None:
+            result = endpoint.without_peers(self._context, result)
+        return _encode_result(endpoint, request, result)
 
     def _record_call(self, endpoint: Endpoint, response: Response, began_ns: int) -> Response:
         """Record the request's duration and outcome in the metrics, and return `response` unchanged."""
@@ -194,9 +211,7 @@ def _resolve(endpoints: list[Endpoint], path: str) -> tuple[Endpoint, dict[str, 
 
 def error_response(error: RpcError) -> Response:
     """Convert an RpcError into a JSON response with the matching HTTP status."""
-    status = _STATUS.get(error.code, HTTPStatus.SERVICE_UNAVAILABLE)
-    body = msgspec.json.encode(ProblemView(Problem(error.code, error.message)))
-    return Response(status, body, (JSON, NO_SNIFF, _NO_CACHE))
+    return problem_response(_STATUS.get(error.code, HTTPStatus.SERVICE_UNAVAILABLE), error.code, error.message)
 
 
 def extract_error_message(body: bytes) -> str:
@@ -207,7 +222,7 @@ def extract_error_message(body: bytes) -> str:
         return body.decode("utf-8", "replace").strip()
 
 
-def _respond(endpoint: Endpoint, request: Request, result: Any) -> Response:
+def _encode_result(endpoint: Endpoint, request: Request, result: Any) -> Response:
     """Encode an endpoint's result with an ETag. Returns 304 if the client already has this version."""
     is_encoded = isinstance(result, msgspec.Raw) or endpoint.media != JSON_MEDIA
     body = result if is_encoded else msgspec.json.encode(result)

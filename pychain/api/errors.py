@@ -60,6 +60,10 @@ class RpcError(PychainError):
         self.message = message
 
 
+class ForbiddenError(RpcError):
+    """The caller has logged in, but has no right to make this call. The HTTP status is 403."""
+
+
 def not_found(message: str) -> RpcError:
     """Returns the error that Bitcoin Core uses for an unknown block or transaction."""
     return RpcError(Code.INVALID_ADDRESS_OR_KEY, message)

@@ -14,7 +14,7 @@ from typing import Any
 
 import msgspec
 
-from pychain.api.errors import Code, RpcError, to_rpc_error
+from pychain.api.errors import Code, ForbiddenError, RpcError, to_rpc_error
 from pychain.api.http.message import JSON, NO_SNIFF, Caller, Response
 from pychain.api.http.message import Request as HttpRequest
 from pychain.api.meters import CallMeter
@@ -358,10 +358,12 @@ def _encode_failure(request: _Request, error: RpcError) -> _CallResult:
     """Encode an error response in the JSON-RPC version of the request."""
     request_id = None if request.id is msgspec.UNSET else request.id
     failure = _Error(error.code, error.message)
-    if request.is_2:
-        return _CallResult(HTTPStatus.OK, _encode(_Failure2(failure, request_id)), failed=True)
-    status = _STATUS_1.get(error.code, HTTPStatus.INTERNAL_SERVER_ERROR)
-    return _CallResult(status, _encode(_Answer1(None, failure, request_id)), failed=True)
+    if isinstance(error, ForbiddenError):
+        status = HTTPStatus.FORBIDDEN
+    else:
+        status = HTTPStatus.OK if request.is_2 else _STATUS_1.get(error.code, HTTPStatus.INTERNAL_SERVER_ERROR)
+    answer = _Failure2(failure, request_id) if request.is_2 else _Answer1(None, failure, request_id)
+    return _CallResult(status, _encode(answer), failed=True)
 
 
 def _respond(request: _Request, done: _CallResult) -> Response:

@@ -14,11 +14,12 @@ from pychain.api.buttons import Buttons
 from pychain.api.context import Context
 from pychain.api.endpoint import ROOT, Endpoint, Resources, Rest
 from pychain.api.events.stream import Events
-from pychain.api.http.message import JSON, NO_SNIFF, Counters, Files, Handler, Request, Response, RouteDef
+from pychain.api.http.message import JSON, NO_SNIFF, Audience, Counters, Files, Handler, Request, Response, RouteDef
 from pychain.api.jsonrpc import JsonRpc
 from pychain.api.method import method_table
 from pychain.api.methods.control import GROUPS, help, openrpc
 from pychain.api.methods.core import with_core_variants
+from pychain.api.read_only import read_only
 from pychain.api.rest.activity import activity
 from pychain.api.rest.applications import applications
 from pychain.api.rest.branches import branches
@@ -43,11 +44,12 @@ def routes(context: Context, counters: Counters) -> Iterator[RouteDef]:
     yield from _rest(context)
     if context.spec.dev:
         yield from Buttons(context).routes()
-    yield RouteDef("GET", f"{ROOT}/events", context.faults.wrap_handler(Events(context.broadcaster).serve))
+    events = context.faults.wrap_handler(Events(context.broadcaster).serve)
+    yield RouteDef("GET", f"{ROOT}/events", events, audience=Audience.ACCOUNTS)
     yield RouteDef("GET", "/metrics", _metrics(context, counters))
     spec = context.spec
-    yield RouteDef("GET", "/openapi.json", _document(context, lambda: _openapi(context)))
-    yield RouteDef("GET", "/openrpc.json", _document(context, lambda: openrpc(spec.dev)))
+    yield RouteDef("GET", "/openapi.json", _document(context, lambda: _openapi(context)), audience=Audience.ACCOUNTS)
+    yield RouteDef("GET", "/openrpc.json", _document(context, lambda: openrpc(spec.dev)), audience=Audience.ACCOUNTS)
 
 
 def _openapi(context: Context) -> dict[str, Any]:
@@ -60,15 +62,16 @@ def _openapi(context: Context) -> dict[str, Any]:
 def _rpc(context: Context) -> Iterator[RouteDef]:
     """Yield the two JSON-RPC routes: `/rpc`, and `/` for Bitcoin Core's clients."""
     methods = method_table(GROUPS, dev=context.spec.dev)
-    servers = {
-        RPC_PATH: JsonRpc(methods, context, context.calls, context.clock),
-        CORE_PATH: JsonRpc(with_core_variants(methods), context, context.calls, context.clock, partial(help, context)),
-    }
     # `submitblock` must accept the largest block in hex, with some room for the JSON around it.
     block_hex_bytes = 2 * context.spec.largest_block_bytes
     limit = max(MIN_BODY_BYTES, block_hex_bytes + block_hex_bytes // 8)
-    for path, rpc in servers.items():
-        yield RouteDef("POST", path, context.faults.wrap_handler(rpc.serve), locked=True, body_limit=limit)
+    variants = ((RPC_PATH, methods, None), (CORE_PATH, with_core_variants(methods), partial(help, context)))
+    for path, table, core_help in variants:
+        full, reading = [
+            context.faults.wrap_handler(JsonRpc(each, context, context.calls, context.clock, core_help).serve)
+            for each in (table, read_only(table))
+        ]
+        yield RouteDef("POST", path, full, locked=True, body_limit=limit, read_only_handler=reading)
 
 
 def _rest(context: Context) -> Iterator[RouteDef]:
@@ -76,7 +79,10 @@ def _rest(context: Context) -> Iterator[RouteDef]:
     rest = Rest(context, context.calls, context.clock)
     for prefix, endpoints in _group_by_prefix(RESOURCES).items():
         below = any(endpoint.path_parameters for endpoint in endpoints)
-        yield RouteDef("GET", prefix, context.faults.wrap_handler(rest.handler(endpoints)), below=below)
+        audience = endpoints[0].audience
+        assert all(endpoint.audience is audience for endpoint in endpoints), f"{prefix} has several audiences"
+        handler = context.faults.wrap_handler(rest.handler(endpoints))
+        yield RouteDef("GET", prefix, handler, below=below, audience=audience)
 
 
 def _group_by_prefix(resources: Iterable[Resources]) -> dict[str, list[Endpoint]]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from http import HTTPStatus
 
 from pychain.api.endpoint import error_response, parse_query
@@ -38,8 +39,14 @@ class EventStream:
         last_event_id: str | None,
         *,
         needs_data: bool = False,
+        is_logged_in: Callable[[], bool] | None = None,
     ) -> None:
-        """Create the stream. Set `needs_data` for clients that ignore an id without data (see `greeting`)."""
+        """Create the stream.
+
+        needs_data: True for clients that ignore an id without data (see `greeting`).
+        is_logged_in: the stream ends when this function returns False.
+        """
+        self._is_logged_in = is_logged_in
         self._needs_data = needs_data
         self._broadcaster = broadcaster
         self._kinds = kinds
@@ -89,6 +96,7 @@ class EventStream:
 
         A listener that has fallen out of the ring is disconnected if it is not reading, and gets a `reset` otherwise.
         """
+        self._end_if_logged_out()
         ring = self._broadcaster.ring
         while self._sink is not None and self._last_sent < ring.last:
             covered = ring.covers(self._last_sent, self._kinds)
@@ -108,12 +116,23 @@ class EventStream:
 
     def send_heartbeat(self, now_ns: int) -> None:
         """Send a keep-alive comment, or abort the connection if the client has not read for `STALL_S`."""
+        self._end_if_logged_out()
         if self._sink is None:
             return
         if self._paused_since_ns is None:
             self._sink.write(_HEARTBEAT)
         elif self._paused_since_ns < now_ns - seconds(STALL_S):
             self._sink.abort()
+
+    def _end_if_logged_out(self) -> None:
+        """End the stream if the cookie that opened it has expired, or its account was revoked."""
+        if self._is_logged_in is not None and self._sink is not None and not self._is_logged_in():
+            sink, self._sink = self._sink, None
+            # A clean end would wait for a client that does not read.
+            if self._paused_since_ns is None:
+                sink.close()
+            else:
+                sink.abort()
 
     def _render_reset(self) -> bytes:
         """Render the `reset` event for a listener that has missed events."""
@@ -150,9 +169,10 @@ class Events:
         header = request.headers.get(b"last-event-id")
         return EventStream(
             self._broadcaster,
-            kinds,
+            kinds if request.sees_peers else tuple(kind for kind in kinds if kind != "peer"),
             header.decode("ascii", "replace") if header is not None else last_event_id,
             needs_data=request.headers.get(b"user-agent") == NODEJS_USER_AGENT,
+            is_logged_in=request.is_logged_in,
         )
 
 

@@ -68,12 +68,14 @@ class Connection(asyncio.Protocol):
     is_half_closed: True if the client has closed its sending side.
     """
 
-    def __init__(self, owner: Owner) -> None:
+    def __init__(self, owner: Owner, *, is_tls: bool = False) -> None:
         self._owner = owner
+        self._is_tls = is_tls
         self._parser = httptools.HttpRequestParser(self)
         # Ignore data after a request with `Connection: close`, and accept headers that end in a bare LF.
         self._parser.set_dangerous_leniencies(lenient_data_after_close=True, lenient_optional_cr_before_lf=True)
         self._transport: asyncio.Transport = cast(asyncio.Transport, None)
+        self._source = ""
         self._remote = ""
         self._local = ""
         self._queue: deque[Request] = deque()
@@ -109,13 +111,17 @@ class Connection(asyncio.Protocol):
         """The client's IP address or IPv6 /64 for connection limits, or an empty string for loopback."""
         return self._remote and subscriber_network(self._remote)
 
+    def set_source(self, address: str) -> None:
+        """Record the client's IP address."""
+        self._source = address
+        self._remote = "" if address.startswith("127.") or address == "::1" else address
+
     # --- called by the transport
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Start the request timeout for a new connection. Refuse the connection with 503 if no slot is free."""
         self._transport = cast(asyncio.Transport, transport)
-        remote = str((transport.get_extra_info("peername") or ("",))[0])
-        self._remote = "" if remote.startswith("127.") or remote == "::1" else remote
+        self.set_source(str((transport.get_extra_info("peername") or ("",))[0]))
         self._local = str((transport.get_extra_info("sockname") or ("",))[0])
         self._transport.set_write_buffer_limits(high=WRITE_BUFFER_BYTES)
         self.incomplete_since = self._owner.tick
@@ -161,9 +167,9 @@ class Connection(asyncio.Protocol):
     def eof_received(self) -> bool:
         """Handle the client's half-close. Returns True to keep the connection open for outstanding responses.
 
-        An event stream is closed.
+        An event stream is closed, and so is a TLS connection, because the event loop cannot keep that half open.
         """
-        if self._closing or self._stream is not None or (self._current is None and not self._queue):
+        if self._is_tls or self._closing or self._stream is not None or (self._current is None and not self._queue):
             return False
         self.is_half_closed = True
         self._reading = False  # A partly received request can never complete.
@@ -257,7 +263,8 @@ class Connection(asyncio.Protocol):
             host, self._target = split_target(self._target)
             if host is not None and self._headers.get(b"host") != b"":
                 self._headers[b"host"] = host
-        request = Request(method, self._target, self._headers, self._remote, self, keep_alive, local=self._local)
+        request = Request(method, self._target, self._headers, self._remote, self, keep_alive)
+        request.local, request.source, request.is_tls = self._local, self._source, self._is_tls
         route = self._owner.app.route(request)
         limit = route.body_limit
         request.route = route

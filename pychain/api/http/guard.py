@@ -12,7 +12,7 @@ import binascii
 import hmac
 import os
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from ipaddress import ip_address
 from typing import NamedTuple
@@ -60,12 +60,20 @@ class HostGuard:
 
     def _is_always_allowed(self, name: str) -> bool:
         """Returns True if a host is loopback or was configured."""
-        if name in self._allowed or name in _LOOPBACK_NAMES or name.endswith(self._wildcard_suffixes):
-            return True
-        try:
-            return ip_address(name).is_loopback
-        except ValueError:
-            return False
+        return name in self._allowed or name.endswith(self._wildcard_suffixes) or _is_loopback(name)
+
+
+def is_loopback_host(host: bytes) -> bool:
+    """Returns True if a Host header names this machine by a loopback name or address."""
+    name = _parse_host_header(host)
+    return name is not None and _is_loopback(name)
+
+
+def _is_loopback(name: str) -> bool:
+    try:
+        return name in _LOOPBACK_NAMES or ip_address(name).is_loopback
+    except ValueError:
+        return False
 
 
 def _parse_host_header(host: bytes) -> str | None:
@@ -137,11 +145,15 @@ def parse_credential(text: str) -> Credential:
 class BasicAuth:
     """HTTP basic authentication (RFC 7617) against a table of users."""
 
-    def __init__(self, users: Mapping[str, Credential]) -> None:
-        """Create the check from credentials by user name, including the cookie's user `__cookie__`."""
+    def __init__(self, users: Mapping[str, Credential], read_only: Collection[str] = ()) -> None:
+        """Create the check from credentials by user name, including the cookie's user `__cookie__`.
+
+        read_only: the names of the users that may only read.
+        """
+        self._read_only = {name.encode() for name in read_only}
         self._users = {name.encode(): user for name, user in users.items()}
-        self._accepted: dict[bytes, None] = {}
-        """Caches valid headers, to avoid an HMAC for each request.
+        self._accepted: dict[bytes, bytes] = {}
+        """Caches the user of each valid header, to avoid an HMAC for each request.
 
         Lookup times leak nothing, because the dict uses a keyed hash and compares contents only if the hashes are
         equal.
@@ -149,29 +161,35 @@ class BasicAuth:
 
     def allows(self, authorization: bytes | None) -> bool:
         """Returns True if the Authorization header has a valid user name and password."""
-        if authorization is None:
-            return False
-        if authorization in self._accepted:
-            return True
-        if not self._check_uncached(authorization):
-            return False
-        if len(self._accepted) >= MAX_ACCEPTED:
-            self._accepted.clear()
-        self._accepted[authorization] = None
-        return True
+        return self._find_user(authorization) is not None
 
-    def _check_uncached(self, authorization: bytes) -> bool:
-        """Decode a Basic Authorization header and verify its password, without using the cache."""
+    def is_read_only(self, authorization: bytes | None) -> bool:
+        """Returns True if the Authorization header is valid, and its user may only read."""
+        return self._find_user(authorization) in self._read_only
+
+    def _find_user(self, authorization: bytes | None) -> bytes | None:
+        """Returns the name of the user of an Authorization header, or None if the header is missing or invalid."""
+        if authorization is None:
+            return None
+        user = self._accepted.get(authorization)
+        if user is None and (user := self._check_uncached(authorization)) is not None:
+            if len(self._accepted) >= MAX_ACCEPTED:
+                self._accepted.clear()
+            self._accepted[authorization] = user
+        return user
+
+    def _check_uncached(self, authorization: bytes) -> bytes | None:
+        """Decode a Basic Authorization header, and return its user's name if the password is right."""
         scheme, _, encoded = authorization.partition(b" ")
         if scheme.lower() != b"basic":
-            return False
+            return None
         try:
             name, _, password = base64.b64decode(encoded.strip(), validate=True).partition(b":")
         except (binascii.Error, ValueError):
-            return False
+            return None
         known = self._users.get(name)
         fits = (known or _NOBODY).matches(password)  # an unknown name takes as long as a wrong password
-        return fits and known is not None
+        return name if fits and known is not None else None
 
 
 def _digest(salt: str, password: bytes) -> str:

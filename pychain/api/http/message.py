@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sized
+from enum import Enum, auto
 from http import HTTPStatus
 from typing import NamedTuple, Protocol
 
-from msgspec import Struct
+from msgspec import Struct, json
 
 Header = tuple[bytes, bytes]
 
@@ -33,6 +34,10 @@ class Request(Struct, gc=False):
     keep_alive: True if another request may follow on the connection.
     route: the handler, once the application has chosen it.
     local: the IP address on which the request arrived.
+    source: the client's IP address, also on loopback.
+    is_tls: True if the request came by TLS.
+    sees_peers: False if the answer must not contain the name or address of a peer. The router sets it.
+    is_logged_in: if only a browser's cookie has admitted the request, a function that says if it is still valid.
     """
 
     method: bytes
@@ -44,6 +49,10 @@ class Request(Struct, gc=False):
     body: bytes = b""
     route: Route | None = None
     local: str = ""
+    source: str = ""
+    is_tls: bool = False
+    sees_peers: bool = True
+    is_logged_in: Callable[[], bool] | None = None
 
     def matches_etag(self, tag: bytes) -> bool:
         """Returns True if If-None-Match is `*` or lists the ETag `tag`, weak or strong (RFC 9110, 13.1.2)."""
@@ -111,6 +120,21 @@ class Route(NamedTuple):
     body_limit: int | None = None
 
 
+class Audience(Enum):
+    """Who may use a route without a password."""
+
+    PUBLIC = auto()
+    """Anyone."""
+    ACCOUNTS = auto()
+    """Anyone if reads are open, and otherwise a browser that has logged in with a named account."""
+    READERS = auto()
+    """Anyone if reads are open."""
+    PEERS = auto()
+    """Like READERS, but only on the node's machine if the node hides its peers."""
+    OPERATOR = auto()
+    """Like READERS, but always only on the node's machine."""
+
+
 class RouteDef(NamedTuple):
     """An entry in a site's routing table.
 
@@ -118,6 +142,9 @@ class RouteDef(NamedTuple):
     locked: True if the route always needs a password.
     body_limit: the maximum size of the JSON body, or None if the route accepts no body.
     below: True if the route serves every path that starts with `path`.
+    audience: who may use the route without a password, unless it is locked.
+    secure: True if the route needs TLS or loopback.
+    read_only_handler: serves a locked route for read-only users, who are otherwise refused.
     """
 
     method: str
@@ -126,6 +153,9 @@ class RouteDef(NamedTuple):
     locked: bool = False
     body_limit: int | None = None
     below: bool = False
+    audience: Audience = Audience.READERS
+    secure: bool = False
+    read_only_handler: Handler | None = None
 
 
 class Files(NamedTuple):
@@ -152,6 +182,12 @@ class App(Protocol):
     def route(self, request: Request) -> Route:
         """Returns the handler and body limit for a request whose body has not been read yet."""
         ...
+
+
+def problem_response(status: HTTPStatus, code: int, message: str) -> Response:
+    """Build an error response in the format of the REST resources. `code` is a JSON-RPC error code."""
+    body = json.encode({"error": {"code": code, "message": message}})
+    return Response(status.value, body, (JSON, NO_SNIFF, (b"cache-control", b"no-cache")))
 
 
 def text_response(status: HTTPStatus, text: str, *headers: Header) -> Response:

@@ -1,62 +1,100 @@
 """Routes requests and enforces access control.
 
-Reads (GET) are open to anyone who reaches the port with an allowed Host, like Bitcoin Core's REST interface, unless the
-operator requires a password for them. JSON-RPC calls (POST) need a password.
+A request may have three kinds of credentials, and gets whatever one of them allows:
+
+| credentials | allow |
+|---|---|
+| none | reads (GET), like Bitcoin Core's REST interface, unless the operator requires a password for them |
+| an API user's password | everything, or only reads if the user is read-only |
+| the cookie of a browser's login | the routes for `Audience.ACCOUNTS` |
+
+A request is *local* if it comes from loopback with a loopback Host, and not through a proxy. It is *secure* if it is
+local, came by TLS, or came from a trusted proxy. Forwarding headers are never read, because any client can send them.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable, Collection
 from functools import partial
 from http import HTTPStatus
+from typing import Protocol
 
-from pychain.api.http.guard import MAX_HOST_BYTES, BasicAuth, HostGuard
+from pychain.api.errors import Code
+from pychain.api.http.guard import MAX_HOST_BYTES, BasicAuth, HostGuard, is_loopback_host
 from pychain.api.http.limiter import RateLimiter
-from pychain.api.http.message import JSON, Request, Response, Route, text_response
-from pychain.api.http.routes import NOT_JSON, Routes, has_acceptable_content_type
+from pychain.api.http.message import JSON, Audience, Request, Response, Route, problem_response, text_response
+from pychain.api.http.routes import NOT_JSON, Endpoint, Routes, has_acceptable_content_type
 
 FAILED_LOGIN_DELAY_S = 0.25
 """The delay after a wrong password, which slows down guessing. Bitcoin Core uses the same value."""
 MAX_CACHED_ROUTES = 64
 """The size of the cache of accepted request heads. Few local programs call often."""
 
+_Head = tuple[str | bytes | None, ...]
+
+
+class Cookies(Protocol):
+    """Checks the cookies that browsers get when they log in."""
+
+    def is_present(self, request: Request) -> bool:
+        """Returns True if the request has this node's cookie, valid or not."""
+        ...
+
+    def verify(self, request: Request) -> Callable[[], bool] | None:
+        """Returns None unless the request has a valid cookie, and else a function that says if it is still valid."""
+        ...
+
 
 class Router(Routes):
-    """Checks the Host, rate limit, password and content type of each request before it is routed."""
+    """Checks the Host, rate limit, credentials and content type of each request before it is routed."""
 
-    def __init__(self, hosts: HostGuard, auth: BasicAuth, limiter: RateLimiter, *, open_reads: bool) -> None:
+    def __init__(
+        self,
+        hosts: HostGuard,
+        auth: BasicAuth,
+        limiter: RateLimiter,
+        *,
+        open_reads: bool,
+        hides_peers: bool = False,
+        trusted_proxies: Collection[str] = (),
+        cookies: Cookies | None = None,
+    ) -> None:
+        """Create a router without routes.
+
+        hides_peers: show the names and addresses of peers only to local requests and API users.
+        trusted_proxies: the IP addresses of TLS proxies, in their canonical form.
+        cookies: None if browsers cannot log in.
+        """
         super().__init__()
         self._hosts = hosts
         self._auth = auth
         self._limiter = limiter
         self._open_reads = open_reads
-        self._cached_routes: dict[tuple[str | bytes | None, ...], Route] = {}
+        self._hides_peers = hides_peers
+        self._trusted_proxies = trusted_proxies
+        self._cookies = cookies
+        self._cached_routes: dict[_Head, Route] = {}
         """Caches the routes of accepted local calls, keyed by all checked parts of the head.
 
-        As in `BasicAuth`, lookup times leak nothing about a password.
+        It has only locked routes, because a password stays valid and a cookie does not. As in `BasicAuth`, lookup times
+        leak nothing about a password.
         """
 
     def route(self, request: Request) -> Route:
         """Returns the route for a request. A rejected request gets a route that sends the error and accepts no body."""
         # Remote requests bypass the cache, because each of them must count against the rate limit.
         if request.remote or request.method != b"POST":
-            return self._check(request)
+            return self._check(request, None)
         header = request.headers.get
         content_type = header(b"content-type")
         head = (request.local, request.target, header(b"host"), header(b"authorization"), content_type)
-        route = self._cached_routes.get(head)
-        if route is None:
-            route = self._check(request)
-            if route.body_limit is not None and content_type == JSON[1]:  # Other content types depend on more headers.
-                if len(self._cached_routes) >= MAX_CACHED_ROUTES:
-                    self._cached_routes.clear()
-                self._cached_routes[head] = route
-        return route
+        # Other content types depend on more headers.
+        return self._cached_routes.get(head) or self._check(request, head if content_type == JSON[1] else None)
 
-    def _check(self, request: Request) -> Route:
+    def _check(self, request: Request, cache_key: _Head | None) -> Route:
         """Run all access checks on a request. Returns its route, or a route that sends the first error."""
-        headers = request.headers
-        host = headers.get(b"host", b"")
+        host = request.headers.get(b"host", b"")
         if not self._hosts.allows(host, request.local):
             return _fixed_route(_host_not_allowed(host) if host else _NO_HOST)
         if request.remote and not self._limiter.allows(request.remote):
@@ -64,9 +102,68 @@ class Router(Routes):
         endpoint = self.find(request)
         if isinstance(endpoint, Response):
             return _fixed_route(endpoint)
-        if (endpoint.locked or not self._open_reads) and not self._auth.allows(headers.get(b"authorization")):
-            return _REFUSE_LOGIN
-        return endpoint.route if has_acceptable_content_type(request, endpoint.route) else _fixed_route(NOT_JSON)
+        if endpoint.secure and not self._is_secure(request):
+            return _fixed_route(_NEEDS_HTTPS)
+        route = self._authorise_call(request, endpoint) if endpoint.locked else self._authorise(request, endpoint)
+        if not has_acceptable_content_type(request, route):
+            return _fixed_route(NOT_JSON)
+        if cache_key is not None and endpoint.locked and route.body_limit is not None:
+            if len(self._cached_routes) >= MAX_CACHED_ROUTES:
+                self._cached_routes.clear()
+            self._cached_routes[cache_key] = route
+        return route
+
+    def _authorise_call(self, request: Request, endpoint: Endpoint) -> Route:
+        """Returns the route of a locked endpoint that fits the request's user, or a refusal."""
+        authorization = request.headers.get(b"authorization")
+        if not self._auth.allows(authorization):
+            return self._ask_for_login(request)
+        if self._auth.is_read_only(authorization):
+            return endpoint.read_only_route or _fixed_route(_READ_ONLY)
+        return endpoint.route
+
+    def _authorise(self, request: Request, endpoint: Endpoint) -> Route:
+        """Returns the endpoint's route if the request is in its audience, or a refusal. Records what it may see."""
+        audience, authorization = endpoint.audience, request.headers.get(b"authorization")
+        is_user = self._auth.allows(authorization)
+        if is_user and not (request.method == b"POST" and self._auth.is_read_only(authorization)):
+            return endpoint.route
+        is_open = self._open_reads
+        request.sees_peers = is_open and (not self._hides_peers or self._is_local(request))
+        if audience is Audience.PUBLIC:
+            return endpoint.route
+        if is_open:
+            is_hidden = audience is Audience.PEERS and not request.sees_peers
+            if not is_hidden and (audience is not Audience.OPERATOR or self._is_local(request)):
+                return endpoint.route
+            # Only a wrong password gets a 401, which would make a browser interrupt an open page with its dialog.
+            return self._ask_for_login(request) if _has_password(request) else _fixed_route(_HIDDEN)
+        if self._cookies is not None and audience is not Audience.READERS and self._is_secure(request):
+            request.is_logged_in = self._cookies.verify(request)
+            if request.is_logged_in is not None:
+                return endpoint.route if audience is Audience.ACCOUNTS else _fixed_route(_HIDDEN)
+        return _fixed_route(_READ_ONLY) if is_user else self._ask_for_login(request)
+
+    def _ask_for_login(self, request: Request) -> Route:
+        """Returns a route that sends 401. A page that logs in by itself gets a challenge that opens no dialog."""
+        if self._cookies is not None and (
+            request.headers.get(b"authorization", b"").strip().lower() == b"pychain"
+            or (self._is_secure(request) and self._cookies.is_present(request))
+        ):
+            return _REFUSE_PAGE
+        return _REFUSE_PASSWORD
+
+    def _is_local(self, request: Request) -> bool:
+        """Returns True if a request is from this machine. A local proxy may have replaced the Host of a remote one."""
+        is_direct = not request.remote and request.source not in self._trusted_proxies
+        return is_direct and is_loopback_host(request.headers.get(b"host", b""))
+
+    def _is_secure(self, request: Request) -> bool:
+        return request.is_tls or request.source in self._trusted_proxies or self._is_local(request)
+
+
+def _has_password(request: Request) -> bool:
+    return request.headers.get(b"authorization", b"").lower().startswith(b"basic ")
 
 
 def _host_not_allowed(host: bytes) -> Response:
@@ -83,20 +180,35 @@ _NO_HOST = text_response(HTTPStatus.BAD_REQUEST, "a request needs one Host heade
 _TOO_MANY = text_response(
     HTTPStatus.TOO_MANY_REQUESTS, "too many requests; api_rate_limit sets the limit", (b"retry-after", b"1")
 )
-_LOGIN = text_response(
-    HTTPStatus.UNAUTHORIZED,
-    "user and password are missing or wrong. Use those in the file .cookie in the node's data directory",
-    (b"www-authenticate", b'Basic realm="pychain"'),
+_NEEDS_HTTPS = problem_response(
+    HTTPStatus.FORBIDDEN,
+    Code.VERIFY_REJECTED,
+    "needs-https: this route needs a secure connection. Use the node's https address, which `pychain explorer` shows",
 )
+_HIDDEN = problem_response(
+    HTTPStatus.FORBIDDEN,
+    Code.MISC_ERROR,
+    "this node shows its members and peers only on its own machine, and to API users with a password",
+)
+_READ_ONLY = problem_response(HTTPStatus.FORBIDDEN, Code.MISC_ERROR, "this API user can only read")
 
 
-async def _refuse_login(request: Request) -> Response:
-    """Return 401 after a delay that slows down password guessing."""
+async def _answer_late(response: Response, request: Request) -> Response:
+    """Return `response` after a delay that slows down password guessing."""
     await asyncio.sleep(FAILED_LOGIN_DELAY_S)
-    return _LOGIN
+    return response
 
 
-_REFUSE_LOGIN = Route(_refuse_login)
+def _unauthorised_route(text: str, challenge: bytes) -> Route:
+    return Route(partial(_answer_late, text_response(HTTPStatus.UNAUTHORIZED, text, (b"www-authenticate", challenge))))
+
+
+_REFUSE_PASSWORD = _unauthorised_route(
+    "user and password are missing or wrong. Programs on the node's machine use the file .cookie in its data "
+    "directory. For anyone else, the operator creates a user with `pychain rpc-auth NAME --read-only`",
+    b'Basic realm="pychain"',
+)
+_REFUSE_PAGE = _unauthorised_route("this needs a login with a named account's key, or an API password", b"Pychain")
 
 
 def _fixed_route(response: Response) -> Route:

@@ -7,14 +7,17 @@ from http import HTTPStatus
 from typing import NamedTuple
 
 from pychain.api.http.heads import decode_unreserved
-from pychain.api.http.message import Request, Response, Route, RouteDef, text_response
+from pychain.api.http.message import Audience, Request, Response, Route, RouteDef, text_response
 
 
 class Endpoint(NamedTuple):
-    """The handler of one HTTP method at a path, and whether it always needs a password."""
+    """The handler of one HTTP method at a path, and who may use it. See `RouteDef`."""
 
     route: Route
     locked: bool
+    audience: Audience
+    secure: bool
+    read_only_route: Route | None
 
 
 Endpoints = Mapping[bytes, Endpoint]
@@ -34,7 +37,9 @@ class Routes:
         """Add routes to the table."""
         for each in routes:
             table = self._prefixes if each.below else self._exact
-            path, endpoint = each.path.encode(), Endpoint(Route(each.handler, each.body_limit), each.locked)
+            path, route = each.path.encode(), Route(each.handler, each.body_limit)
+            read_only = None if each.read_only_handler is None else Route(each.read_only_handler, each.body_limit)
+            endpoint = Endpoint(route, each.locked, each.audience, each.secure, read_only)
             endpoints = {**table.get(path, {}), each.method.encode(): endpoint}
             if each.method == "GET":
                 endpoints[b"HEAD"] = endpoint

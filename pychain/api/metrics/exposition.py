@@ -30,7 +30,8 @@ class Exposition:
         """Answer a scrape in OpenMetrics if the client accepts it, as Prometheus does, and in plain text otherwise."""
         encode, content_type = choose_encoder(request.headers.get(b"accept", b"").decode("latin-1"))
         process = self._context.process
-        gathered = _FixedCollector([*families(self._context, self._counters), *process.process_metrics()])
+        own = families(self._context, self._counters, names_workers=request.sees_peers)
+        gathered = _FixedCollector([*own, *process.process_metrics()])
         body = await self._context.backend.run_in_thread(lambda: encode(gathered))
         return Response(HTTPStatus.OK, body, ((b"content-type", content_type.encode()), NO_SNIFF))
 

@@ -29,15 +29,20 @@ MAX_WORKERS_SHOWN = 100
 """Only this many of the fastest workers get their own series, because miners can invent any number of worker names."""
 
 
-def families(context: Context, counters: Counters) -> Iterator[Metric]:
-    """Yield all metric families of the node, with their current values."""
+def families(context: Context, counters: Counters, *, names_workers: bool = True) -> Iterator[Metric]:
+    """Yield all metric families of the node, with their current values.
+
+    names_workers: False to leave out the series of Stratum workers, whose names often say who mines.
+    """
     yield from _chain(context)
     yield from _peers(context)
     yield from _mempool(context)
     yield from _work(context)
     yield from _mining(context)
     if (server := context.process.stratum) is not None:
-        yield from _stratum(server, context.clock.mono_ns())
+        yield from _stratum(server)
+        if names_workers:
+            yield from _stratum_workers(server, context.clock.mono_ns())
     yield from _api(context, counters)
 
 
@@ -141,8 +146,8 @@ def _mining(context: Context) -> Iterator[Metric]:
     yield _gauge("pychain_network_hashes_per_second", "The network's hash rate, from its last blocks.", rate)
 
 
-def _stratum(server: Stratum, now_ns: int) -> Iterator[Metric]:
-    """Yield the metrics for the Stratum server and its fastest workers."""
+def _stratum(server: Stratum) -> Iterator[Metric]:
+    """Yield the metrics for the Stratum server as a whole."""
     total = server.registry.total
     yield _gauge("pychain_stratum_connections", "Connections of miners.", len(server.sessions))
     shares = CounterMetricFamily("pychain_stratum_shares", "Shares by result.", labels=["result"])
@@ -151,6 +156,10 @@ def _stratum(server: Stratum, now_ns: int) -> Iterator[Metric]:
         shares.add_metric([code.name.lower()], count)
     yield shares
     yield _counter("pychain_stratum_blocks", "Blocks found by miners that became the tip.", total.blocks)
+
+
+def _stratum_workers(server: Stratum, now_ns: int) -> Iterator[Metric]:
+    """Yield the metrics for the fastest Stratum workers."""
     rates = GaugeMetricFamily(
         "pychain_stratum_worker_hashes_per_second", "Hash rate of each worker, from its shares.", labels=["worker"]
     )

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec import UNSET, Meta, Struct, UnsetType, structs
 
 from pychain import __version__
 from pychain.api.context import Context
 from pychain.api.endpoint import Resources
+from pychain.api.http.message import Audience
 from pychain.api.methods import dev, mempool, mining, network
 from pychain.api.methods.dev import AutomineView
 from pychain.api.methods.mempool import MempoolInfo
 from pychain.api.methods.mining import MiningInfo
 from pychain.api.methods.network import NetworkInfo
+from pychain.api.privacy import without_peers
 from pychain.api.types import Address, Count, Difficulty, HashHex, Height, Share, UnixTime, Work
 from pychain.api.views.peers import PeerView
 from pychain.api.views.stratum import StratumInfo
@@ -80,7 +82,11 @@ class Status(Struct, kw_only=True):
     development: Development | UnsetType = UNSET
 
 
-@node_resources.get("/status")
+def _hide_in_warnings(context: Context, view: Status) -> Status:
+    return structs.replace(view, warnings=without_peers(view.warnings, context.queries))
+
+
+@node_resources.get("/status", without_peers=_hide_in_warnings)
 def status(context: Context) -> Status:
     """Returns a summary of the node's tip, sync progress, peers, mempool and mining."""
     queries, spec = context.queries, context.spec
@@ -129,19 +135,19 @@ def _development(context: Context) -> Development:
     )
 
 
-@node_resources.get("/peers")
+@node_resources.get("/peers", audience=Audience.PEERS)
 def peers(context: Context) -> list[PeerView]:
     """Returns the state, traffic and latency of every peer connection."""
     return network.getpeerinfo(context)
 
 
-@node_resources.get("/network")
+@node_resources.get("/network", audience=Audience.PEERS)
 def network_view(context: Context) -> NetworkInfo:
     """Returns the node's version, addresses and connection counts."""
     return network.getnetworkinfo(context)
 
 
-@node_resources.get("/mining/stratum")
+@node_resources.get("/mining/stratum", audience=Audience.PEERS)
 def stratum(context: Context) -> StratumInfo:
     """Returns the Stratum miners and their shares."""
     return context.stratum_info()
