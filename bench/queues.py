@@ -2,7 +2,7 @@
 
     python bench/queues.py [--rounds N]
 
-Each transfer is one request to a node in this process, and includes its signature check and the log of own transfers.
+Each transfer is one request to a node in this process, and includes its signature check and the log of local transfers.
 The time of a position is the median over that transfer and its neighbours, in all rounds. The program fails if the
 ratio is above 1.5. It also reports the node's longest turn while the queue is filled, mined and reorganised.
 """

@@ -125,6 +125,7 @@ MOVED = MappingProxyType(
         "node.mining": "ledger.mining",
         "node.outbox": "ledger.outbox",
         "node.outcomes": "ledger.outcomes",
+        "node.own_table": "node.local_table",
         "node.own_transfers": "p2p.transfers.local_announcer",
         "node.pace": "ledger.mining",
         "node.peer_protocol": "p2p.protocol",

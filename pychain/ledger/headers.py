@@ -33,8 +33,8 @@ from pychain.chain.target import work_from_bits
 from pychain.consensus.contextual import check_header_in_context, check_not_too_new
 from pychain.consensus.rules import Rule, RuleError
 from pychain.consensus.semantic import check_proof_of_work
+from pychain.ledger.early_blocks import EarlyBlock, EarlyBlocks
 from pychain.ledger.entry import Entry, EntryBranch
-from pychain.ledger.mempool.orphans import EarlyBlock, EarlyBlocks
 from pychain.ledger.outcomes import HeaderList, Outcomes
 from pychain.ledger.packed import INVALID_BRANCH, NEWER_BRANCH
 from pychain.ledger.tree import BlockTree

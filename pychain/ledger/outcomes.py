@@ -120,7 +120,7 @@ class Candidate(Struct, gc=False):
     disconnected block.
 
     is_own: whether it was submitted to this node, now or earlier.
-    waiting_since: the wall second at which it began to wait outside the mempool, None if it has not.
+    orphan_since: the wall second at which it began to wait outside the mempool, None if it has not.
     queue_index, losses: arguments of `Mempool.is_check_current`.
     """
 
@@ -128,7 +128,7 @@ class Candidate(Struct, gc=False):
     peer: int | None
     submission: Submission | None = None
     is_own: bool = False
-    waiting_since: int | None = None
+    orphan_since: int | None = None
     queue_index: int = 0
     losses: int = -1
 

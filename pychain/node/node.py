@@ -176,7 +176,7 @@ class Node:
                 parts.gossip.verify_attached_bodies(checked, now)
             ledger.work(now, moving=moving)
         # Submitted transfers are on the disk before their requests are answered and before they are announced.
-        parts.tables.own.write_log()
+        parts.tables.local.write_log()
         if outcomes:
             if outcomes.tips:
                 self._update_hello()

@@ -266,7 +266,7 @@ class Queries:
 
     def dropped(self, txid: bytes) -> DroppedTransfer | None:
         """Returns when and why this node dropped a transfer that was submitted to it, or None if there is no record."""
-        return self._ledger.transfers.own.dropped.get(txid)
+        return self._ledger.transfers.local.dropped.get(txid)
 
     def history(self, key: bytes, limit: int, before: bytes | None = None) -> list[TransactionPlace]:
         """Up to `limit` transactions of an account in the active chain, newest first, all older than `before`."""

@@ -1,4 +1,4 @@
-"""The node's small tables on disk: known addresses, anchors, bans, own transfers and the mempool. They are saved
+"""The node's small tables on disk: known addresses, anchors, bans, local transfers and the mempool. They are saved
 regularly, and when the node stops."""
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from pychain.base.time import NS, Now
 from pychain.ledger.ledger import Ledger
 from pychain.ledger.mempool.admission import TransferIntake
 from pychain.ledger.outcomes import Outcomes
-from pychain.node.own_table import OwnTable
+from pychain.node.local_table import LocalTable
 from pychain.p2p import saved
 
 SAVE_INTERVAL_NS = 60 * NS
@@ -24,7 +24,8 @@ ADDRESSES_INTERVAL_NS = 15 * 60 * NS
 MAX_POOL_BYTES_A_TURN = 4 * 1024 * 1024
 """A larger mempool is saved only at a clean stop (as Core does always), since saving it takes too long for a turn."""
 
-_OWN = "own"
+_LOCAL = "own"
+"""The stored name of the table of local transfers."""
 _MEMPOOL = "mempool"
 _MEMPOOL_MAGIC = b"pychain mempool 1\n"
 """The table is a list of raw transfers, each of which is checked again when it is loaded. A program skips those of a
@@ -81,7 +82,7 @@ class Tables:
         """
         self._ledger = ledger
         self._pool = {_MEMPOOL: PendingTable(ledger.transfers)}
-        self.own = OwnTable(ledger)
+        self.local = LocalTable(ledger)
         self._frequently_saved = tables
         self._tables = {**addresses, **tables}
         self._last: dict[str, bytes] = {}
@@ -101,9 +102,9 @@ class Tables:
         self._next_save_ns = now.mono_ns + SAVE_INTERVAL_NS
         self._next_full_save_ns = self._next_save_ns  # a new node has learned the first ones by then
         self._wake(self._next_save_ns)
-        tables: dict[str, Table] = {**self._tables, _OWN: self.own, **self._pool}
+        tables: dict[str, Table] = {**self._tables, _LOCAL: self.local, **self._pool}
         notices = [notice for name, table in tables.items() for notice in self._load(name, table)]
-        return notices + self.own.recover(now)
+        return notices + self.local.recover(now)
 
     def _load(self, name: str, table: Table) -> Iterator[str]:
         """Load a table and the backups of it that an older version made.
@@ -140,14 +141,14 @@ class Tables:
             self._save(self._tables if is_full else self._frequently_saved)
             if self._ledger.mempool.bytes <= MAX_POOL_BYTES_A_TURN:
                 self._save(self._pool)
-            if self._ledger.transfers.own.unmined_bytes <= MAX_POOL_BYTES_A_TURN:
-                self._save_own()
+            if self._ledger.transfers.local.unmined_bytes <= MAX_POOL_BYTES_A_TURN:
+                self._save_local()
 
     def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
-        """Write the log of own transfers, and schedule a save. The node calls this in every turn, before the commit."""
-        self.own.write_log()
-        if self.own.needs_checkpoint:
-            self._save_own()
+        """Write the log of local transfers, and schedule a save. The node calls this before each turn's commit."""
+        self.local.write_log()
+        if self.local.needs_checkpoint:
+            self._save_local()
         # The turn of a save does not schedule another save, so that an idle node stays idle.
         if self._next_save_ns is None and not self._saved_this_turn:
             self._next_save_ns = now.mono_ns + SAVE_INTERVAL_NS
@@ -161,17 +162,17 @@ class Tables:
         """Put every table that changed since it was last saved into the next commit."""
         self._save(self._tables)
         self._save(self._pool)
-        self._save_own()
+        self._save_local()
 
     def on_committed(self) -> None:
-        """Discard the old log segments of own transfers, if their checkpoint is durable now."""
-        if not self._ledger.overlay.has_table(_OWN):
-            self.own.on_checkpoint_durable()
+        """Discard the old log segments of local transfers, if their checkpoint is durable now."""
+        if not self._ledger.overlay.has_table(_LOCAL):
+            self.local.on_checkpoint_durable()
 
-    def _save_own(self) -> None:
-        """Put a checkpoint of the own transfers into the next commit."""
-        self.own.begin_checkpoint()
-        self._save({_OWN: self.own})
+    def _save_local(self) -> None:
+        """Put a checkpoint of the local transfers into the next commit."""
+        self.local.begin_checkpoint()
+        self._save({_LOCAL: self.local})
 
     def _save(self, tables: Mapping[str, Table]) -> None:
         """Put each of these tables into the next commit, if its content has changed since it was last saved."""

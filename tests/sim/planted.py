@@ -17,7 +17,7 @@ from pychain.consensus.rulebook import Rulebook
 from pychain.ledger import activation, mining, template
 from pychain.ledger import activation as finality
 from pychain.ledger.memory_store import MemoryStore
-from pychain.ledger.mempool.disconnected import Returning
+from pychain.ledger.mempool.disconnected import DisconnectedTransfers
 from pychain.ledger.mining import Mining
 from pychain.ledger.template import Selection
 from pychain.ledger.tree import BlockTree
@@ -127,7 +127,7 @@ def blocks_are_empty(patch: pytest.MonkeyPatch) -> None:
 
 
 def reorganisations_lose_transfers(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Returning, "on_tip_change", nothing)
+    patch.setattr(DisconnectedTransfers, "on_tip_change", nothing)
 
 
 def all_signatures_are_valid(patch: pytest.MonkeyPatch) -> None:

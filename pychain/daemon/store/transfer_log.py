@@ -103,5 +103,5 @@ class FileLog:
         return sorted([int(match[1]) for match in matches if match])
 
     def _failure(self, verb: str, error: OSError) -> StoreError:
-        text = f"cannot {verb} the log of own transfers in {self._directory}: {error.strerror}"
+        text = f"cannot {verb} the log of local transfers in {self._directory}: {error.strerror}"
         return StoreError(text, error.errno)

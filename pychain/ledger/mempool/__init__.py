@@ -1,4 +1,28 @@
-"""The mempool, and the path of a transfer into it and out of it. Start reading at `admission`."""
+"""The mempool, and the states of a transfer on its way into it and out of it.
+
+                                   ┌─────── disconnected <────┐
+                                   v                          │
+    arrived ──> unverified ──> in the mempool ───────────> mined
+       │            ^            │    ^    │
+       │            │  not local │    │    v
+       └───────> orphan <────────┤    │  dropped
+                           local v    │    ^
+                                deferred ──┘
+
+    arrived          raw bytes from a peer, the API or the disk, which wait for a turn       arrivals.py
+    unverified       has passed the policy checks, and waits for its signature check         signature_checks.py
+    in the mempool   can be mined on the tip, after the earlier transfers of its account     pool.py
+    orphan           cannot enter the mempool yet, and may be forgotten for lack of room     orphans.py
+    deferred         cannot enter the mempool yet, and is kept because it is local           local.py
+    disconnected     was in a block that a reorganisation has undone                         disconnected.py
+    dropped          was given up for a reason in `Policy`
+
+A transfer is *local* if it was submitted to this node, which then stores it and answers for it (docs/payments.md).
+Orphans and deferred transfers together are *held* (`held.py`). A transfer is *pending* if it is in the mempool or
+deferred. A disconnected transfer that cannot return to the mempool is held or dropped, like one that leaves it.
+
+Start reading at `admission.py`.
+"""
 
 from __future__ import annotations
 

@@ -34,9 +34,9 @@ from pychain.consensus.state import Account, BulkAccountReader
 from pychain.consensus.structure import reject_if_inactive
 from pychain.ledger.events import TransferAccepted
 from pychain.ledger.mempool.arrivals import Arrivals
-from pychain.ledger.mempool.disconnected import Returning
-from pychain.ledger.mempool.held import Holding
-from pychain.ledger.mempool.orphans import Waiting
+from pychain.ledger.mempool.disconnected import DisconnectedTransfers
+from pychain.ledger.mempool.held import HeldTransfers
+from pychain.ledger.mempool.orphans import Orphan
 from pychain.ledger.mempool.pool import Mempool
 from pychain.ledger.mempool.signature_checks import BATCH, MAX_CONTENDERS, SignatureChecks
 from pychain.ledger.outbox import Outbox
@@ -97,13 +97,13 @@ class TransferIntake:
         self._arrived = Arrivals()
         self._submitted: deque[Submission] = deque()
         self._checks = SignatureChecks(outbox)
-        self._holding = Holding(mempool, accounts, outbox, outcomes)
-        self.own = self._holding.own
-        self.pending = self._holding.pending
+        self._held = HeldTransfers(mempool, accounts, outbox, outcomes)
+        self.local = self._held.local
+        self.pending = self._held.pending
         self.adopted: Container[bytes] = ()
-        """Txids that become own transfers when they are loaded from disk.
+        """Txids that become local transfers when they are loaded from disk.
 
-        Version 0.3 stored only the txids of own transfers.
+        Version 0.3 stored only the txids of local transfers.
         """
         self._to_offer_again: dict[bytes, None] = {}
         """Accounts whose held transfers the mempool may accept now, the next one last."""
@@ -111,7 +111,7 @@ class TransferIntake:
         """Txids rejected since the last tip change. None if there are none, which is the usual case."""
         self._unblocked: deque[tuple[bytes, int]] = deque()
         """The senders and sequences of the orphans to retry, because their predecessor or a new tip has arrived."""
-        self._returning = Returning()
+        self._disconnected = DisconnectedTransfers()
         self._is_catching_up = False
         """Whether the mempool did not match the tip after the last turn."""
         self._is_busy = False
@@ -123,17 +123,17 @@ class TransferIntake:
 
     def select_unknown_txids(self, txids: Iterable[bytes]) -> list[bytes]:
         """Returns the txids worth requesting: those that are not pending, held, being verified or recently rejected."""
-        pending, checking, waiting = self._pending, self._checks.by_txid, self._holding.waiting.by_txid
-        unknown = [txid for txid in txids if txid not in pending and txid not in checking and txid not in waiting]
-        # The sender of a dropped own transfer may have paid in another way, so a peer must not bring it back.
-        if self.own.unmined or self.own.dropped:
-            unknown = [txid for txid in unknown if txid not in self.own.unmined and txid not in self.own.dropped]
+        pending, checking, orphans = self._pending, self._checks.by_txid, self._held.orphans.by_txid
+        unknown = [txid for txid in txids if txid not in pending and txid not in checking and txid not in orphans]
+        # The sender of a dropped local transfer may have paid in another way, so a peer must not bring it back.
+        if self.local.unmined or self.local.dropped:
+            unknown = [txid for txid in unknown if txid not in self.local.unmined and txid not in self.local.dropped]
         rejected = self._rejected
         return unknown if rejected is None else [txid for txid in unknown if txid not in rejected]
 
     def has_gap(self, peer: int) -> bool:
         """Whether a transfer from this peer waits for an earlier transfer of its account."""
-        return self._holding.waiting.has_gap(peer)
+        return self._held.orphans.has_gap(peer)
 
     def forget_rejections(self) -> None:
         """Clear the recently rejected txids, so that they are requested again if peers announce them."""
@@ -155,8 +155,8 @@ class TransferIntake:
 
     def offer_held(self) -> None:
         """Offer all held transfers to the mempool again, in the next turns."""
-        if self._holding:
-            senders = [*self.own.deferred, *self._holding.waiting.senders()]
+        if self._held:
+            senders = [*self.local.deferred, *self._held.orphans.senders()]
             self._to_offer_again.update(dict.fromkeys(reversed(senders)))
             self._is_busy = self._is_catching_up = True
             self._wake(self._next_expiry_ns)
@@ -171,8 +171,8 @@ class TransferIntake:
         They were loaded from disk, come from disconnected blocks, wait to return, or are being verified.
         """
         transfers = [candidate.transfer for candidate in self._checks.candidates()]
-        transfers += [waiting.transfer for waiting in self._holding.waiting.by_txid.values() if waiting.peer is None]
-        return [*self._arrived.without_peer(), *self._returning.raws(), *(transfer.raw for transfer in transfers)]
+        transfers += [orphan.transfer for orphan in self._held.orphans.by_txid.values() if orphan.peer is None]
+        return [*self._arrived.without_peer(), *self._disconnected.raws(), *(transfer.raw for transfer in transfers)]
 
     def requests(self) -> list[int]:
         """Returns the ids of the API requests with undecided transfers. An id appears once for each of them."""
@@ -232,7 +232,7 @@ class TransferIntake:
         ((_, transfer),) = self._read((raw,))
         if isinstance(transfer, RuleError):
             raise self._parse_error(transfer)
-        if self.own.is_deferred(transfer):
+        if self.local.is_deferred(transfer):
             raise PolicyError(Policy.KNOWN, "this node keeps it until the mempool can accept it")
         self._check(Candidate(transfer, None, is_own=True), None)
         return transfer
@@ -244,7 +244,7 @@ class TransferIntake:
 
     def _start_admission(self, candidates: Sequence[Candidate], now: Now) -> None:
         """Run the policy checks on transfers in order, and refuse each, admit it, or queue it for verification."""
-        accounts, orphans = self._read_senders(candidates), self._holding.waiting.by_txid
+        accounts, orphans = self._read_senders(candidates), self._held.orphans.by_txid
         for candidate in candidates:
             transfer = candidate.transfer
             try:
@@ -273,7 +273,7 @@ class TransferIntake:
             raise PolicyError(Policy.KNOWN, "its signature is being checked")
         candidate.queue_index = self.mempool.check(transfer, self._checks.by_sender.get(transfer.sender), account)
         if candidate.is_own:
-            self._holding.check_submission(transfer)
+            self._held.check_submission(transfer)
 
     def _check_submission(self, submission: Submission, transfer: Transfer, *, is_final: bool) -> None:
         """Raise PolicyError if a condition that the submitter has set is not met.
@@ -300,7 +300,7 @@ class TransferIntake:
 
     def _unblock_successor(self, transfer: Transfer) -> None:
         """Schedule the orphans that waited for this transfer, if there are any."""
-        if self._holding.waiting.has(transfer.sender, transfer.sequence + 1):
+        if self._held.orphans.has(transfer.sender, transfer.sequence + 1):
             self._unblocked.append((transfer.sender, transfer.sequence + 1))
             self._is_busy = True
 
@@ -309,36 +309,36 @@ class TransferIntake:
         for _ in range(ARRIVED_A_TURN):
             if not self._unblocked:
                 return
-            held = self._holding.waiting.pop(*self._unblocked.popleft())
-            # A dropped own transfer must not return, because its sender may have paid in another way since.
-            held = [each for each in held if each.transfer.txid not in self.own.dropped]
-            self._start_admission([Candidate(each.transfer, each.peer, waiting_since=each.since) for each in held], now)
+            held = self._held.orphans.pop(*self._unblocked.popleft())
+            # A dropped local transfer must not return, because its sender may have paid in another way since.
+            held = [each for each in held if each.transfer.txid not in self.local.dropped]
+            self._start_admission([Candidate(each.transfer, each.peer, orphan_since=each.since) for each in held], now)
 
     def _refuse(self, candidate: Candidate, error: PolicyError, now: Now) -> None:
         """Handle a transfer that failed a policy check: hold it if it may become valid, and report the refusal.
 
-        An own transfer that is already pending is reported as accepted instead.
+        A local transfer that is already pending is reported as accepted instead.
         """
         transfer, policy = candidate.transfer, error.policy
         if policy is Policy.SEQUENCE_PENDING:  # the transfer itself may be fine, so nothing is remembered about it
             self._report_refusal(Refusal(transfer.txid, error, None, candidate.submission))
             return
-        is_deferred = transfer.txid in self.own.unmined and policy is not Policy.SEQUENCE_USED
+        is_deferred = transfer.txid in self.local.unmined and policy is not Policy.SEQUENCE_USED
         if candidate.is_own and (transfer.txid in self._pending or is_deferred):
-            # A pending transfer was submitted again. It is an own transfer from now on, and is announced again.
-            self.own.track(transfer, now.wall_s)
+            # A pending transfer was submitted again. It is a local transfer from now on, and is announced again.
+            self.local.track(transfer, now.wall_s)
             self._report_acceptance(candidate)
             return
         # A held transfer has lost its sequence, perhaps to another one, so its recipient may never get the coins.
-        if policy is Policy.SEQUENCE_USED and candidate.peer is None and candidate.waiting_since is not None:
-            self._holding.schedule_funding_check(transfer.recipient)
+        if policy is Policy.SEQUENCE_USED and candidate.peer is None and candidate.orphan_since is not None:
+            self._held.schedule_funding_check(transfer.recipient)
         # A submitted transfer never waits: its sender gets the reason, and must be able to rely on the refusal.
         waits = policy.is_temporary and candidate.submission is None
         if waits:
-            since = now.wall_s if candidate.waiting_since is None else candidate.waiting_since
-            self._holding.add_orphan(Waiting(transfer, candidate.peer, policy, since))
+            since = now.wall_s if candidate.orphan_since is None else candidate.orphan_since
+            self._held.add_orphan(Orphan(transfer, candidate.peer, policy, since))
             self._wake(self._next_expiry_ns)
-        elif policy is Policy.SEQUENCE_GAP and (deferred := self.own.deferred.get(transfer.sender)):
+        elif policy is Policy.SEQUENCE_GAP and (deferred := self.local.deferred.get(transfer.sender)):
             kept = f"this node keeps sequence {deferred[0].sequence} until the mempool can accept it"
             error = PolicyError(policy, f"{error.detail}; {kept}. Send this transfer after that one")
         elif not policy.is_temporary and policy is not Policy.KNOWN and transfer.sender not in self._checks.by_sender:
@@ -389,7 +389,7 @@ class TransferIntake:
             if not self.mempool.is_check_current(transfer, candidate.queue_index, candidate.losses):
                 self.mempool.check(transfer, None, account)
             if candidate.is_own:
-                self._holding.check_submission(transfer)
+                self._held.check_submission(transfer)
         except PolicyError as error:
             self._refuse(candidate, error, now)
         else:
@@ -399,7 +399,7 @@ class TransferIntake:
         """Add a fully checked transfer to the mempool, and track it if it was submitted to this node."""
         self.mempool.add(candidate.transfer, now.wall_s)
         if candidate.is_own:
-            self.own.track(candidate.transfer, now.wall_s)
+            self.local.track(candidate.transfer, now.wall_s)
         self._on_entered(candidate, now)
 
     def _on_entered(self, candidate: Candidate, now: Now) -> None:
@@ -408,13 +408,13 @@ class TransferIntake:
         self._outcomes.mempool_changed = True
         self._outbox.publish(TransferAccepted(transfer))
         self._report_acceptance(candidate)
-        if transfer.sender in self.own.deferred:
-            self._holding.on_entered(transfer, now.wall_s)
+        if transfer.sender in self.local.deferred:
+            self._held.on_entered(transfer, now.wall_s)
             # A transfer from elsewhere may have closed a gap before the deferred ones.
-            if not candidate.is_own and transfer.sender in self.own.deferred:
+            if not candidate.is_own and transfer.sender in self.local.deferred:
                 self._to_offer_again[transfer.sender] = None
                 self._is_catching_up = True
-        if self._holding.waiting.by_txid:
+        if self._held.orphans.by_txid:
             self._unblock_successor(transfer)
 
     def _handle_changes(self, now: Now) -> None:
@@ -427,7 +427,7 @@ class TransferIntake:
                     self._on_entered(Candidate(transfer, None), now)
                 elif transfer.txid not in self._pending:  # else it has entered again since
                     self._outcomes.removed.append(transfer.txid)
-                    self._holding.on_removed(transfer, why, now.wall_s)
+                    self._held.on_removed(transfer, why, now.wall_s)
 
     # --- the chain moves
 
@@ -435,9 +435,9 @@ class TransferIntake:
         """Apply one tip change: mark the affected queues as stale, and queue the disconnected and held transfers."""
         if change.disconnected:
             self.mempool.recheck_shared()
-        self._returning.on_tip_change(change.disconnected, change.connected)
+        self._disconnected.on_tip_change(change.disconnected, change.connected)
         self.mempool.rebase(change.touched, (), self._mined_txids_if_needed(change.connected), now.wall_s)
-        self.own.on_tip_change(change, now.wall_s)
+        self.local.on_tip_change(change, now.wall_s)
         # A rejection depends on the state at the old tip, so the transfer may be acceptable now.
         self.forget_rejections()
         self.offer_held()
@@ -448,7 +448,7 @@ class TransferIntake:
         while self._to_offer_again and budget > 0:
             sender, _ = self._to_offer_again.popitem()
             tried = self._offer_deferred(sender, now)
-            sequences = self._holding.waiting.sequences_up_to(sender, self.mempool.next_sequence(sender))
+            sequences = self._held.orphans.sequences_up_to(sender, self.mempool.next_sequence(sender))
             self._unblocked += [(sender, sequence) for sequence in sequences]
             budget -= 1 + tried + len(sequences)
             if tried == ARRIVED_A_TURN:  # the account may have more of them
@@ -459,16 +459,16 @@ class TransferIntake:
 
         Returns how many were moved or resolved, at most `ARRIVED_A_TURN`.
         """
-        deferred = self.own.deferred.get(sender, [])[:ARRIVED_A_TURN]
+        deferred = self.local.deferred.get(sender, [])[:ARRIVED_A_TURN]
         for tried, transfer in enumerate(deferred):
-            if not self.own.is_deferred(transfer):
+            if not self.local.is_deferred(transfer):
                 continue
             try:
                 self.mempool.check(transfer)
             except PolicyError as error:
                 if error.policy.is_temporary or error.policy is Policy.FULL:
                     # The later transfers of the account need this one, so they stay deferred too.
-                    self.own.obstacles[sender] = error.policy
+                    self.local.obstacles[sender] = error.policy
                     return tried
                 self._resolve_deferred(transfer, error.policy, now)
             else:  # its signature was checked when it was submitted
@@ -482,17 +482,17 @@ class TransferIntake:
         recorded as mined. Otherwise it is dropped.
         """
         if refusal is Policy.KNOWN:
-            self.own.undefer(transfer)
+            self.local.undefer(transfer)
         elif refusal is Policy.REPLACEMENT_FEE:
-            self._holding.drop(transfer, Policy.REPLACED, now.wall_s)
+            self._held.drop(transfer, Policy.REPLACED, now.wall_s)
         elif refusal is not Policy.SEQUENCE_USED:
-            self._holding.drop(transfer, refusal, now.wall_s)
+            self._held.drop(transfer, refusal, now.wall_s)
         elif (location := self._store.transaction(transfer.txid)) is None:
-            self._holding.drop(transfer, Policy.CONFLICT, now.wall_s)
-        else:  # the log of own transfers does not say which were mined, so this is usual after a crash
+            self._held.drop(transfer, Policy.CONFLICT, now.wall_s)
+        else:  # the log of local transfers does not say which were mined, so this is usual after a crash
             entry = self._tree.get(location.block_hash)
             assert entry is not None
-            self.own.mark_mined({transfer.txid: location.position}, entry.hash, entry.height)
+            self.local.mark_mined({transfer.txid: location.position}, entry.hash, entry.height)
 
     def _mined_txids_if_needed(self, connected: Sequence[Block]) -> list[bytes]:
         """Returns the txids of the connected blocks, or an empty list if the mempool has nothing to match them with."""
@@ -519,7 +519,7 @@ class TransferIntake:
         if self.mempool.is_up_to_date:
             self._admit(now)
         if self.matches_tip:
-            self._holding.drop_unfundable(now.wall_s)
+            self._held.drop_unfundable(now.wall_s)
         self._checks.start_jobs()
         if self._outcomes.mempool_changed:
             self._wake(self._next_expiry_ns)
@@ -542,12 +542,12 @@ class TransferIntake:
         for change in self._outcomes.tips:
             self._apply_tip_change(change, now)
         is_at_rest = self._is_at_best and self._is_durable
-        if is_at_rest and self._returning and self.mempool.is_up_to_date:
+        if is_at_rest and self._disconnected and self.mempool.is_up_to_date:
             self._return_disconnected(now)
         self.mempool.rebuild_stale(REBUILT_WITH_TIP if self._is_at_best and self._outcomes.tips else REBUILT_A_TURN)
         self._handle_changes(now)
         # The store must show the working tip, because it decides whether a deferred transfer was mined.
-        if is_at_rest and self.mempool.is_up_to_date and not self._returning:
+        if is_at_rest and self.mempool.is_up_to_date and not self._disconnected:
             self._offer_again(now)
         self._is_catching_up = not self.matches_tip
 
@@ -559,13 +559,13 @@ class TransferIntake:
         if self._submitted or not self.mempool.is_up_to_date:
             return True
         may_process = (self._unblocked or (self._arrived and self._is_at_best)) and self._checks.has_room
-        may_return = (self._returning or self._to_offer_again) and self._is_at_best and self._is_durable
+        may_return = (self._disconnected or self._to_offer_again) and self._is_at_best and self._is_durable
         return bool(may_process or may_return)
 
     @property
     def matches_tip(self) -> bool:
         """Whether the mempool matches the tip, and no transfer waits to return to it or to be offered again."""
-        return self.mempool.is_up_to_date and not (self._returning or self._to_offer_again)
+        return self.mempool.is_up_to_date and not (self._disconnected or self._to_offer_again)
 
     def poll(self, now: Now) -> None:
         """Drop expired transfers."""
@@ -573,33 +573,33 @@ class TransferIntake:
             is_done = self.mempool.expire(now.wall_s, EXPIRY_A_TURN)
             self._handle_changes(now)
             # If expired transfers remain, the deadline stays in the past, so the next turn continues at once.
-            if is_done and self._holding.expire(now.wall_s):
+            if is_done and self._held.expire(now.wall_s):
                 self._next_expiry_ns = now.mono_ns + EXPIRY_INTERVAL_NS
         self._handle_changes(now)
 
     def deadline(self) -> int | None:
-        return self._next_expiry_ns if self._pending or self._holding else None
+        return self._next_expiry_ns if self._pending or self._held else None
 
     def drop(self, accounts: int) -> None:
         """Forget the transfers outside the mempool, and drop the transfers of up to `accounts` accounts in it."""
         self._is_busy = True
-        self._returning = Returning()
+        self._disconnected = DisconnectedTransfers()
         self._arrived = Arrivals()
-        self._holding.forget()
+        self._held.forget()
         self.mempool.drop(accounts)
 
     def withdraw(self, txid: bytes, why: Policy, now: Now) -> bool:
         """Drop a pending transfer and the later ones of its account. Returns False if it is not pending."""
         self._is_busy = True
         self._remember_rejection(txid)
-        was_pending = self._holding.withdraw(txid, why, now.wall_s)
+        was_pending = self._held.withdraw(txid, why, now.wall_s)
         self._handle_changes(now)
         return was_pending
 
     def _return_disconnected(self, now: Now) -> None:
         """Return some transfers of disconnected blocks to the mempool, and drop those whose sequence is now used."""
-        returned, lost = self._returning.pop_transfers(REBUILT_A_TURN, self._accounts)
-        # A dropped own transfer must not return, because its sender may have paid in another way since.
-        self.mempool.rebase((), [each for each in returned if each.txid not in self.own.dropped], (), now.wall_s)
+        returned, lost = self._disconnected.pop_transfers(REBUILT_A_TURN, self._accounts)
+        # A dropped local transfer must not return, because its sender may have paid in another way since.
+        self.mempool.rebase((), [each for each in returned if each.txid not in self.local.dropped], (), now.wall_s)
         for transfer in lost:
-            self._holding.drop(transfer, Policy.CONFLICT, now.wall_s)
+            self._held.drop(transfer, Policy.CONFLICT, now.wall_s)

@@ -15,7 +15,7 @@ from pychain.chain.transaction import Transfer
 from pychain.consensus.state import BulkAccountReader
 
 
-class Returning:
+class DisconnectedTransfers:
     """Tracks disconnected and connected blocks in order, to find the transfers that are no longer in the chain."""
 
     def __init__(self) -> None:

@@ -1,6 +1,6 @@
-"""Holding: what happens to transfers that leave the mempool, or cannot enter it yet.
+"""Held transfers: those that have left the mempool or cannot enter it yet, and that later blocks can make valid.
 
-A transfer that later blocks can make valid is held outside the mempool. An own transfer is deferred (`own`), which
+A transfer that later blocks can make valid is held outside the mempool. A local transfer is deferred (`local`), which
 loses nothing. Any other transfer waits in a small pool (`orphans`), since the node that it was submitted to retries
 it. All other transfers are dropped and reported.
 
@@ -18,20 +18,20 @@ from typing import Final
 from pychain.chain.transaction import Transfer
 from pychain.consensus.state import AccountReader
 from pychain.ledger.events import TransferDropped
-from pychain.ledger.mempool.local import OwnTransfers, PendingReader
-from pychain.ledger.mempool.orphans import Waiting, WaitingTransfers
+from pychain.ledger.mempool.local import LocalTransfers, PendingReader
+from pychain.ledger.mempool.orphans import Orphan, OrphanPool
 from pychain.ledger.mempool.pool import Mempool
 from pychain.ledger.outbox import Outbox
 from pychain.ledger.outcomes import Outcomes
 from pychain.ledger.policy import Policy, PolicyError
 
 DROPPED_A_TURN: Final = 1_000
-"""Own transfers that expire or are dropped in one turn: a few milliseconds, including their events."""
+"""Local transfers that expire or are dropped in one turn: a few milliseconds, including their events."""
 _SEQUENCE_STAYS_TAKEN: Final = (Policy.REPLACED, Policy.CONFLICT)
 """Reasons after which the later transfers of an account can still be mined."""
 
 
-class Holding:
+class HeldTransfers:
     """Holds transfers outside the mempool, and decides when to drop them."""
 
     def __init__(self, mempool: Mempool, accounts: AccountReader, outbox: Outbox, outcomes: Outcomes) -> None:
@@ -40,18 +40,18 @@ class Holding:
         self._accounts = accounts
         self._outbox = outbox
         self._outcomes = outcomes
-        self.own = OwnTransfers()
-        self.pending = PendingReader(mempool, self.own)
-        self.waiting = WaitingTransfers(self._mempool.limits.max_pending_per_account)
+        self.local = LocalTransfers()
+        self.pending = PendingReader(mempool, self.local)
+        self.orphans = OrphanPool(self._mempool.limits.max_pending_per_account)
         self._funding_to_check: dict[bytes, None] = {}
         """Accounts whose funding `drop_unfundable` has yet to check."""
 
     def __bool__(self) -> bool:
-        return bool(self.own.unmined or self.waiting.by_txid)
+        return bool(self.local.unmined or self.orphans.by_txid)
 
-    def add_orphan(self, waiting: Waiting) -> None:
+    def add_orphan(self, orphan: Orphan) -> None:
         """Add a transfer to the orphan pool. If a peer's transfer is evicted for lack of room, record that peer."""
-        evicted = self.waiting.add(waiting)
+        evicted = self.orphans.add(orphan)
         if evicted is not None and evicted.peer is not None:
             self._outcomes.missed.append(evicted.peer)
 
@@ -60,22 +60,22 @@ class Holding:
 
         Raises PolicyError if they leave no room for it, or if it pays too little to replace the one with its sequence.
         """
-        if not self.own.deferred or transfer.txid in self.own.unmined:
+        if not self.local.deferred or transfer.txid in self.local.unmined:
             return
-        if deferred := self.own.deferred_at(transfer.sender, transfer.sequence):
+        if deferred := self.local.deferred_at(transfer.sender, transfer.sequence):
             self._mempool.check_replacement(deferred[0], transfer)
             return
-        # Without deferred transfers the mempool itself keeps the own ones within this limit.
+        # Without deferred transfers the mempool itself keeps the local ones within this limit.
         limit = self._mempool.limits.max_bytes
         is_replacement = transfer.sequence < self._mempool.next_sequence(transfer.sender)
-        if not is_replacement and self.own.unmined_bytes + len(transfer.raw) > limit:
+        if not is_replacement and self.local.unmined_bytes + len(transfer.raw) > limit:
             text = f"unmined transfers that were submitted to this node fill its limit of {limit} bytes"
             raise PolicyError(Policy.FULL, f"{text}. Wait for a block, or raise max_mempool_bytes")
 
     def on_entered(self, transfer: Transfer, wall_s: int) -> None:
         """Record that a transfer has entered the mempool, and drop any other deferred transfer with its sequence."""
-        self.own.undefer(transfer)
-        for replaced in self.own.deferred_at(transfer.sender, transfer.sequence):
+        self.local.undefer(transfer)
+        for replaced in self.local.deferred_at(transfer.sender, transfer.sequence):
             self.drop(replaced, Policy.REPLACED, wall_s)
 
     def on_removed(self, transfer: Transfer, why: Policy, wall_s: int) -> None:
@@ -86,12 +86,12 @@ class Holding:
         """
         if not why.is_temporary:
             self.drop(transfer, why, wall_s)
-        elif transfer.txid in self.own.unmined:
-            self.own.defer(transfer)
-            self.own.obstacles.setdefault(transfer.sender, why)
+        elif transfer.txid in self.local.unmined:
+            self.local.defer(transfer)
+            self.local.obstacles.setdefault(transfer.sender, why)
         else:
             self._outbox.publish(TransferDropped(transfer, why.value))
-            self.add_orphan(Waiting(transfer, None, why, wall_s))
+            self.add_orphan(Orphan(transfer, None, why, wall_s))
 
     def drop(self, transfer: Transfer, why: Policy, wall_s: int) -> None:
         """Permanently drop a transfer that is not in the mempool, and the deferred transfers that depend on it."""
@@ -100,11 +100,11 @@ class Holding:
         # they are still funded. After any other reason they would be stuck behind a gap.
         if why in _SEQUENCE_STAYS_TAKEN:
             self.schedule_funding_check(transfer.sender)
-        elif transfer.sender in self.own.deferred:
-            dropped += self.own.deferred_after(transfer.sender, transfer.sequence)
+        elif transfer.sender in self.local.deferred:
+            dropped += self.local.deferred_after(transfer.sender, transfer.sequence)
         for each in dropped:
-            if each.txid in self.own.unmined:
-                self.own.drop(each, why.value, wall_s)
+            if each.txid in self.local.unmined:
+                self.local.drop(each, why.value, wall_s)
             # The recipient's own held transfers may have counted on these coins.
             if why in _SEQUENCE_STAYS_TAKEN or why is Policy.UNFUNDED:
                 self.schedule_funding_check(each.recipient)
@@ -114,7 +114,7 @@ class Holding:
         """Drop a pending transfer and the later ones of its account. Returns False if it is not pending."""
         if self._mempool.withdraw(txid, why):
             return True
-        pending = self.own.unmined.get(txid)
+        pending = self.local.unmined.get(txid)
         if pending is not None:
             self.drop(pending.transfer, why, wall_s)
         return pending is not None
@@ -122,9 +122,9 @@ class Holding:
     def expire(self, wall_s: int) -> bool:
         """Drop a bounded number of expired transfers. Returns True if no expired transfers remain."""
         before_s = wall_s - self._mempool.limits.expiry_s
-        self.waiting.expire(before_s)
+        self.orphans.expire(before_s)
         # The mempool's own expiry is not enough, because it starts again when a transfer returns or the node restarts.
-        expired = takewhile(lambda pending: pending.since < before_s, self.own.unmined.values())
+        expired = takewhile(lambda pending: pending.since < before_s, self.local.unmined.values())
         oldest = [pending.transfer for pending, _ in zip(expired, range(DROPPED_A_TURN), strict=False)]
         # Withdrawing a transfer also drops the later ones of its account, so each account's lowest one is enough.
         lowest = {each.sender: each for each in sorted(oldest, key=lambda each: each.sequence, reverse=True)}
@@ -138,12 +138,12 @@ class Holding:
         return len(oldest) < DROPPED_A_TURN
 
     def forget(self) -> None:
-        """Drop all held transfers, and forget which transfers were own ones."""
-        for deferred in self.own.deferred.values():
+        """Drop all held transfers, and forget which transfers were local ones."""
+        for deferred in self.local.deferred.values():
             for transfer in deferred:
                 self._outbox.publish(TransferDropped(transfer, Policy.DROPPED.value))
-        self.own.forget_unmined()
-        self.waiting = WaitingTransfers(self._mempool.limits.max_pending_per_account)
+        self.local.forget_unmined()
+        self.orphans = OrphanPool(self._mempool.limits.max_pending_per_account)
 
     # --- funding
 
@@ -176,10 +176,10 @@ class Holding:
 
     def _drop_unfunded(self, transfer: Transfer, wall_s: int) -> None:
         """Drop a held transfer that can no longer be funded, and schedule a check of its recipient."""
-        if transfer.txid in self.own.unmined:
+        if transfer.txid in self.local.unmined:
             self.drop(transfer, Policy.UNFUNDED, wall_s)
-        if (waiting := self.waiting.by_txid.get(transfer.txid)) is not None:
-            self.waiting.remove(waiting)  # it was reported when it left the mempool
+        if (orphan := self.orphans.by_txid.get(transfer.txid)) is not None:
+            self.orphans.remove(orphan)  # it was reported when it left the mempool
             self.schedule_funding_check(transfer.recipient)
 
     def _held_of(self, sender: bytes) -> list[Transfer]:
@@ -188,15 +188,15 @@ class Holding:
         A deferred transfer wins over an orphan with the same sequence.
         """
         # Orphans from peers are left out. Their signatures are unchecked, so they may be forged.
-        held = [waiting.transfer for waiting in self.waiting.of_sender(sender) if waiting.peer is None]
-        by_sequence = {transfer.sequence: transfer for transfer in held + self.own.deferred.get(sender, [])}
+        held = [orphan.transfer for orphan in self.orphans.of_sender(sender) if orphan.peer is None]
+        by_sequence = {transfer.sequence: transfer for transfer in held + self.local.deferred.get(sender, [])}
         return [by_sequence[sequence] for sequence in sorted(by_sequence)]
 
     def _held_by_recipient(self) -> dict[bytes, dict[bytes, int]]:
         """Returns the amounts of all held transfers, except payments to oneself, by recipient and txid."""
-        held = [transfer for deferred in self.own.deferred.values() for transfer in deferred]
+        held = [transfer for deferred in self.local.deferred.values() for transfer in deferred]
         amounts: dict[bytes, dict[bytes, int]] = defaultdict(dict)
-        for transfer in held + [waiting.transfer for waiting in self.waiting.by_txid.values()]:
+        for transfer in held + [orphan.transfer for orphan in self.orphans.by_txid.values()]:
             if transfer.recipient != transfer.sender:
                 amounts[transfer.recipient][transfer.txid] = transfer.amount
         return amounts

@@ -1,15 +1,10 @@
-"""Own transfers: transfers that were submitted to this node, which tracks them until they are deep in the chain.
-
-    submitted ──> in the mempool <──> deferred ──> dropped, with a reason
-                        │                ^
-                        └──> mined ──────┘ (its block is disconnected)
-                               └──> forgotten, `KEPT_BLOCKS` deep
+"""Local transfers: transfers that were submitted to this node, which tracks them until they are deep in the chain.
 
 A deferred transfer is one that the mempool cannot hold at the moment, for example because a reorganisation took its
-funding away. It still counts as pending, and `transfers.TransferIntake` offers it to the mempool again at each new tip.
+funding away. It still counts as pending, and is offered to the mempool again at each new tip.
 A dropped transfer is never offered again, because its sender may have paid in another way since.
 
-This module only tracks the states. `node.own_table` stores them.
+This module only tracks the states. `node.local_table` stores them.
 """
 
 from __future__ import annotations
@@ -44,7 +39,7 @@ class DroppedTransfer(Struct, frozen=True, gc=False):
 
 
 class MinedIn(Struct, frozen=True):
-    """The own transfers in one block. Positions are enough, because a reorganisation reads the block anyway."""
+    """The local transfers in one block. Positions are enough, because a reorganisation reads the block anyway."""
 
     height: int
     positions: array[int]
@@ -54,8 +49,8 @@ def _sequence_of(transfer: Transfer) -> int:
     return transfer.sequence
 
 
-class OwnTransfers:
-    """The states of all own transfers. Others read the tables, and change them only through the methods."""
+class LocalTransfers:
+    """The states of all local transfers. Others read the tables, and change them only through the methods."""
 
     def __init__(self) -> None:
         self.unmined: dict[bytes, Pending] = {}
@@ -73,7 +68,7 @@ class OwnTransfers:
         """Changes that are not on the disk yet: a transfer was kept, it was dropped, or (None) all were forgotten."""
 
     def track(self, transfer: Transfer, wall_s: int) -> None:
-        """Start tracking a transfer as an own transfer. The caller must defer it unless it is in the mempool."""
+        """Start tracking a transfer as a local transfer. The caller must defer it unless it is in the mempool."""
         if transfer.txid not in self.unmined:
             self.dropped.pop(transfer.txid, None)
             pending = self.unmined[transfer.txid] = Pending(transfer, wall_s)
@@ -141,7 +136,7 @@ class OwnTransfers:
     # --- following the chain
 
     def on_tip_change(self, change: TipChange, wall_s: int) -> None:
-        """Defer the own transfers of disconnected blocks, and record those of connected blocks as mined.
+        """Defer the local transfers of disconnected blocks, and record those of connected blocks as mined.
 
         Transfers that are `KEPT_BLOCKS` deep in the chain are no longer tracked.
         """
@@ -154,8 +149,8 @@ class OwnTransfers:
             if block.count > 1 and (self.unmined or self.dropped):
                 txids = block.txid_list()
                 # Peers may mine a transfer that this node has dropped.
-                own = {txid: at for at, txid in enumerate(txids) if txid in self.unmined or txid in self.dropped}
-                self.mark_mined(own, block.hash, height)
+                local = {txid: at for at, txid in enumerate(txids) if txid in self.unmined or txid in self.dropped}
+                self.mark_mined(local, block.hash, height)
         for block_hash in [key for key, mined in self.mined.items() if height - mined.height >= KEPT_BLOCKS]:
             del self.mined[block_hash]
 
@@ -167,7 +162,7 @@ class OwnTransfers:
             self.mined.setdefault(block_hash, MinedIn(height, array("I"))).positions.extend(positions.values())
 
     def defer_disconnected(self, block: Block, wall_s: int) -> None:
-        """Defer the own transfers of a block that has left the active chain."""
+        """Defer the local transfers of a block that has left the active chain."""
         mined = self.mined.pop(block.hash, None)
         for position in () if mined is None else mined.positions:
             transfer = block.transaction(position)
@@ -177,45 +172,45 @@ class OwnTransfers:
 
 
 class PendingReader:
-    """The transfers that count as pending: those in the mempool, and deferred own transfers."""
+    """The transfers that count as pending: those in the mempool, and deferred local transfers."""
 
-    def __init__(self, mempool: Mempool, own: OwnTransfers) -> None:
+    def __init__(self, mempool: Mempool, local: LocalTransfers) -> None:
         self._mempool = mempool
-        self._own = own
+        self._local = local
 
     def __contains__(self, txid: bytes) -> bool:
         return self.get(txid) is not None
 
     def get(self, txid: bytes) -> Pending | None:
-        return self._mempool.get(txid) or self._own.unmined.get(txid)
+        return self._mempool.get(txid) or self._local.unmined.get(txid)
 
     def obstacle(self, txid: bytes) -> str | None:
         """Returns the policy code that keeps a deferred transfer, or an earlier one of its account, out of the mempool.
 
         Returns None if the transfer is not deferred.
         """
-        pending = None if txid in self._mempool else self._own.unmined.get(txid)
-        obstacle = None if pending is None else self._own.obstacles.get(pending.transfer.sender)
+        pending = None if txid in self._mempool else self._local.unmined.get(txid)
+        obstacle = None if pending is None else self._local.obstacles.get(pending.transfer.sender)
         return None if obstacle is None else obstacle.value
 
     def queue(self, sender: bytes) -> Queue:
         """An account's pending transfers, in the order of their sequences."""
         queue = self._mempool.queue(sender)
-        deferred = self._own.deferred.get(sender)
+        deferred = self._local.deferred.get(sender)
         if deferred is None:
             return queue
-        outside = [self._own.unmined[each.txid] for each in deferred if each.txid not in self._mempool]
+        outside = [self._local.unmined[each.txid] for each in deferred if each.txid not in self._mempool]
         return tuple(sorted([*outside, *queue], key=lambda pending: pending.transfer.sequence))
 
     def at(self, sender: bytes, sequence: int) -> Transfer | None:
         """Returns an account's pending transfer with this sequence, or None."""
         pending = self._mempool.at(sender, sequence)
-        return next(iter(self._own.deferred_at(sender, sequence)), None) if pending is None else pending.transfer
+        return next(iter(self._local.deferred_at(sender, sequence)), None) if pending is None else pending.transfer
 
     def totals(self, sender: bytes) -> tuple[int, int]:
         """Returns the number of an account's pending transfers, and the sum of their amounts and fees."""
         count, cost = self._mempool.totals(sender)
-        outside = [each for each in self._own.deferred.get(sender, ()) if each.txid not in self._mempool]
+        outside = [each for each in self._local.deferred.get(sender, ()) if each.txid not in self._mempool]
         return count + len(outside), cost + sum([each.amount + each.fee for each in outside])
 
     def last_from(self, transfer: Transfer, limit: int) -> list[Transfer]:
@@ -229,5 +224,5 @@ class PendingReader:
 
     def next_sequence(self, sender: bytes) -> int:
         """Returns the sequence that follows all pending transfers of an account, deferred ones included."""
-        deferred = self._own.deferred.get(sender)
+        deferred = self._local.deferred.get(sender)
         return max(self._mempool.next_sequence(sender), deferred[-1].sequence + 1 if deferred else 0)

@@ -1,4 +1,4 @@
-"""The log of own transfers as files."""
+"""The log of local transfers as files."""
 
 from __future__ import annotations
 
@@ -39,5 +39,5 @@ def test_appends_are_synced_later_and_on_another_thread(tmp_path, monkeypatch):
 
 
 def test_a_failure_is_one_line_with_the_directory(tmp_path):
-    with pytest.raises(StoreError, match=r"cannot write the log of own transfers in .*gone"):
+    with pytest.raises(StoreError, match=r"cannot write the log of local transfers in .*gone"):
         FileLog(tmp_path / "gone").append(0, b"a")

@@ -53,7 +53,7 @@ class Queues:
 
 @settings(max_examples=examples(40))
 @given(st.integers(0, 2**32), st.integers(1, 12))
-def test_the_cheapest_are_found_at_any_time(seed: int, accounts: int) -> None:
+def test_queue_ends_find_the_cheapest_transfers_after_any_change(seed: int, accounts: int) -> None:
     queues = Queues(seed, accounts)
     for _ in range(400):
         queues.change()
@@ -63,7 +63,7 @@ def test_the_cheapest_are_found_at_any_time(seed: int, accounts: int) -> None:
             assert queues.ends.cheapest(excess, exempt) == queues.cheapest(excess, exempt)
 
 
-def test_the_heap_stays_in_proportion() -> None:
+def test_heap_size_stays_proportional_to_the_accounts() -> None:
     """However often queues change and are read, there are few entries per account."""
     queues = Queues(1, 200)
     most = 0

@@ -9,7 +9,7 @@ from tests.ledger.mempool.pool_model import key, transfer
 PAYEES = [key(number) for number in range(2 * LISTS)]
 
 
-def test_what_left_is_forgotten() -> None:
+def test_recipient_index_forgets_removed_transfers() -> None:
     pool: dict[bytes, Pending] = {}
     index = Recipients(pool)
     entries = [Pending(transfer(key(1), number, 0, to=payee), 0) for number, payee in enumerate(PAYEES)]
@@ -27,14 +27,14 @@ def test_what_left_is_forgotten() -> None:
     assert [index.paying(payee, 5) for payee in PAYEES[-11:]] == [[], *([pending] for pending in entries[-10:])]
 
 
-def test_a_few_that_left_are_not_worth_a_sweep() -> None:
+def test_recipient_index_does_not_sweep_for_a_few_removals() -> None:
     index = Recipients({})
     index.add(Pending(transfer(key(1), 0, 0, to=key(2)), 0))
     index.sweep()
     assert (len(index), index.paying(key(2), 1)) == (1, [])
 
 
-def test_one_that_comes_back_is_listed_once_and_as_the_last() -> None:
+def test_recipient_index_lists_a_returned_transfer_once_as_the_newest() -> None:
     pool: dict[bytes, Pending] = {}
     index = Recipients(pool)
     one, other = (Pending(transfer(key(1), number, 0, to=key(2)), 0) for number in range(2))

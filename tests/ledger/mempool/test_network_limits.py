@@ -25,7 +25,7 @@ from tests.ledger.mempool.pool_steps import refusal, take
         ("dev", (64, False), {"runs_apps": True}, (64, False, 0)),
     ],
 )
-def test_the_limits_of_a_network(
+def test_network_limits_follow_the_chain_spec(
     network: str, in_spec: tuple[int | None, bool | None], node: dict[str, bool], expected: tuple[int, bool, int]
 ) -> None:
     spec = replace(packaged_spec(network), max_pending_per_account=in_spec[0], free_transfers=in_spec[1])
@@ -33,7 +33,7 @@ def test_the_limits_of_a_network(
     assert (limits.max_pending_per_account, limits.free_transfers, limits.relay_fee) == expected
 
 
-def test_an_account_without_coins_sends_only_what_costs_nothing() -> None:
+def test_empty_account_can_send_only_free_transfers() -> None:
     free = transfer(key(1), 0, 0, amount=0)
     assert refusal(Mempool(MempoolLimits(relay_fee=0), Chain({})), free) is Policy.UNFUNDED
     pool = Mempool(MempoolLimits(relay_fee=0, max_pending_per_account=2, free_transfers=True), Chain({}))

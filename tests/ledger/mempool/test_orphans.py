@@ -1,4 +1,4 @@
-"""Orphan transfers and early blocks: what is kept, in what order it is evicted, and that the pools stay small."""
+"""The orphan pool: what it keeps, in what order it evicts, and that it stays small."""
 
 from __future__ import annotations
 
@@ -7,33 +7,27 @@ from random import Random
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pychain.chain.header import Header, new_header
 from pychain.chain.transaction import Transfer
 from pychain.ledger.mempool import Policy
-from pychain.ledger.mempool.orphans import EarlyBlock, EarlyBlocks, Waiting, WaitingTransfers
+from pychain.ledger.mempool.orphans import Orphan, OrphanPool
 from tests.ledger.mempool.pool_model import key, transfer
 
 MAX_PER_PEER = 256
 MAX_PER_SEQUENCE = 4
 MAX_TRANSFERS = 2_000
-MAX_BLOCKS = 64
-FUTURE_S = 100
 NOW = 1_700_000_000
 
 
-# --- transfers
+def add(room: OrphanPool, each: Transfer, peer: int | None, since: int = NOW) -> Orphan | None:
+    return room.add(Orphan(each, peer, Policy.SEQUENCE_GAP, since))
 
 
-def add(room: WaitingTransfers, each: Transfer, peer: int | None, since: int = NOW) -> Waiting | None:
-    return room.add(Waiting(each, peer, Policy.SEQUENCE_GAP, since))
+def taken(room: OrphanPool, sender: bytes, sequence: int) -> list[tuple[Transfer, int | None]]:
+    return [(orphan.transfer, orphan.peer) for orphan in room.pop(sender, sequence)]
 
 
-def taken(room: WaitingTransfers, sender: bytes, sequence: int) -> list[tuple[Transfer, int | None]]:
-    return [(waiting.transfer, waiting.peer) for waiting in room.pop(sender, sequence)]
-
-
-def test_a_transfer_waits_for_its_turn() -> None:
-    room = WaitingTransfers()
+def test_orphan_is_returned_for_its_sequence() -> None:
+    room = OrphanPool()
     early = transfer(key(1), 3, 10)
     add(room, early, 7)
     assert early.txid in room.by_txid
@@ -46,9 +40,9 @@ def test_a_transfer_waits_for_its_turn() -> None:
     assert (len(room), room.senders()) == (0, [])
 
 
-def test_a_peer_has_one_place_for_a_sequence() -> None:
+def test_peer_has_one_orphan_for_each_sequence() -> None:
     """And there are few places per sequence, however many peers send forged ones; a second one of a peer is ignored."""
-    room = WaitingTransfers()
+    room = OrphanPool()
     competing = [transfer(key(1), 3, fee) for fee in range(MAX_PER_SEQUENCE + 2)]
     add(room, competing[0], 1)
     add(room, competing[1], 1)
@@ -60,16 +54,16 @@ def test_a_peer_has_one_place_for_a_sequence() -> None:
     assert taken(room, key(1), 3) == expected
 
 
-def test_our_own_are_bounded_by_the_pool_alone() -> None:
-    room = WaitingTransfers()
+def test_orphans_without_a_peer_have_only_the_overall_limit() -> None:
+    room = OrphanPool()
     for number in range(MAX_TRANSFERS + 1):
         add(room, transfer(key(number), 1, 1), None)
     assert len(room) == MAX_TRANSFERS
     assert room.senders()[0] == key(1)
 
 
-def test_a_peer_evicts_its_own_oldest() -> None:
-    room = WaitingTransfers()
+def test_peer_over_its_limit_loses_its_oldest_orphan() -> None:
+    room = OrphanPool()
     others = transfer(key(1), 5, 1)
     add(room, others, 2)
     flood = [transfer(key(number + 10), 1, 1) for number in range(MAX_PER_PEER + 3)]
@@ -80,8 +74,8 @@ def test_a_peer_evicts_its_own_oldest() -> None:
     assert [each.txid in room.by_txid for each in flood[:4]] == [False, False, False, True]
 
 
-def test_the_peer_with_the_most_makes_room_and_is_named() -> None:
-    room = WaitingTransfers()
+def test_full_pool_evicts_from_the_peer_with_the_most_orphans() -> None:
+    room = OrphanPool()
     honest = [transfer(key(1), sequence, 1) for sequence in (5, 6)]
     for each in honest:
         add(room, each, 1)
@@ -91,8 +85,8 @@ def test_the_peer_with_the_most_makes_room_and_is_named() -> None:
     assert {each.peer for each in evicted if each is not None} == set(range(2, 22))
 
 
-def test_transfers_expire() -> None:
-    room = WaitingTransfers()
+def test_orphans_expire() -> None:
+    room = OrphanPool()
     for number in range(3):
         add(room, transfer(key(number), 1, 1), 1, NOW + number)
     room.expire(NOW + 1)
@@ -102,10 +96,10 @@ def test_transfers_expire() -> None:
 
 
 @given(st.integers(0, 2**32))
-def test_waiting_agrees_with_a_list(seed: int) -> None:
+def test_orphan_pool_agrees_with_a_list(seed: int) -> None:
     """Below the bounds of a peer and of the pool, which have their own tests."""
     random = Random(seed)
-    room = WaitingTransfers()
+    room = OrphanPool()
     kept: list[tuple[Transfer, int]] = []
     for mark in range(300):
         sender, sequence, peer = key(random.randrange(1, 4)), random.randrange(6), random.randrange(6)
@@ -129,48 +123,3 @@ def test_waiting_agrees_with_a_list(seed: int) -> None:
         assert len(room) == len(kept)
         assert all(other.txid in room.by_txid for other, _ in kept)
         assert set(room.senders()) == {other.sender for other, _ in kept}
-
-
-# --- blocks
-
-
-def header(time: int, nonce: int = 0) -> Header:
-    return new_header(1, bytes(32), bytes(32), time, 0x207FFFFF, nonce)
-
-
-def early(time: int, nonce: int = 0, raw: bytes | None = None) -> EarlyBlock:
-    return EarlyBlock(header(time, nonce), 1, raw)
-
-
-def test_an_early_block_comes_up_when_its_time_has_come() -> None:
-    room = EarlyBlocks(FUTURE_S)
-    later, sooner = early(NOW + 150), early(NOW + 120)
-    assert room.next_wall_s() is None
-    assert room.set_aside(later, NOW)
-    assert room.set_aside(sooner, NOW)
-    assert room.next_wall_s() == NOW + 20
-    assert room.due(NOW + 19) == []
-    assert room.due(NOW + 20) == [sooner]
-    assert room.next_wall_s() == NOW + 50
-    assert room.set_aside(sooner, NOW)
-    assert room.due(NOW + 500) == [sooner, later]
-    assert len(room) == 0
-
-
-def test_too_far_ahead_is_not_kept() -> None:
-    room = EarlyBlocks(FUTURE_S)
-    assert room.set_aside(early(NOW + 2 * FUTURE_S), NOW)
-    assert not room.set_aside(early(NOW + 2 * FUTURE_S + 1), NOW)
-    assert len(room) == 1
-
-
-def test_a_full_pool_keeps_no_more_but_completes_what_it_has() -> None:
-    room = EarlyBlocks(FUTURE_S)
-    for nonce in range(MAX_BLOCKS):
-        assert room.set_aside(early(NOW + 150, nonce), NOW)
-    assert not room.set_aside(early(NOW + 150, MAX_BLOCKS), NOW)
-    assert room.set_aside(early(NOW + 150, 5, b"body"), NOW)
-    assert room.set_aside(early(NOW + 150, 5), NOW)
-    assert len(room) == MAX_BLOCKS
-    (body,) = [each.raw for each in room.due(NOW + 50) if each.raw is not None]
-    assert body == b"body"

@@ -1,5 +1,5 @@
 """The mempool: each policy at its boundary, and what an attacker would try. Random histories are in
-test_mempool_model.py, what it costs in test_mempool_cost.py.
+test_pool_model.py, and its cost is in test_pool_cost.py.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ def dropped(pool: Mempool) -> list[tuple[Transfer, Policy | None]]:
 # --- admission
 
 
-def test_a_transfer_is_taken_and_found() -> None:
+def test_added_transfer_is_found() -> None:
     pool, _ = make_pool()
     new = transfer(A, 0, 10)
     take(pool, new, wall_s=7)
@@ -56,7 +56,7 @@ def test_a_transfer_is_taken_and_found() -> None:
 
 
 @pytest.mark.parametrize(("fee", "memo"), [(155, 0), (667, MEMO), (156, 1)])
-def test_the_relay_fee_is_rounded_up(fee: int, memo: int) -> None:
+def test_relay_fee_is_rounded_up(fee: int, memo: int) -> None:
     """1,000 units per 1,000 bytes; at 999 units the last one counts whole."""
     for relay_fee in (1_000, 999):
         pool, _ = make_pool(relay_fee=relay_fee)
@@ -64,7 +64,7 @@ def test_the_relay_fee_is_rounded_up(fee: int, memo: int) -> None:
         pool.check(transfer(A, 0, fee, memo=memo))
 
 
-def test_a_pool_that_fills_during_a_signature_check_judges_again() -> None:
+def test_check_is_repeated_if_the_mempool_fills_during_verification() -> None:
     """Or a cheap transfer would evict a better one."""
     pool, _ = make_pool(max_bytes=2 * SIZE)
     cheap = transfer(A, 0, 1)
@@ -75,7 +75,7 @@ def test_a_pool_that_fills_during_a_signature_check_judges_again() -> None:
     assert not pool.is_check_current(*checked)
 
 
-def test_the_window_of_sequences() -> None:
+def test_sequence_must_be_unused_without_a_gap_and_within_the_limit() -> None:
     pool, chain = make_pool()
     chain.state[A] = Account(RICH, 5)
     assert refusal(pool, transfer(A, 4, 1)) is Policy.SEQUENCE_USED
@@ -85,7 +85,7 @@ def test_the_window_of_sequences() -> None:
     assert refusal(pool, transfer(B, MAX_PENDING, 1)) is Policy.TOO_MANY_PENDING
 
 
-def test_all_that_is_pending_must_be_covered() -> None:
+def test_balance_must_cover_all_pending_transfers() -> None:
     pool, _ = make_pool(a=100)
     take(pool, transfer(A, 0, 10, amount=50))
     assert refusal(pool, transfer(A, 1, 10, amount=31)) is Policy.UNFUNDED
@@ -94,7 +94,7 @@ def test_all_that_is_pending_must_be_covered() -> None:
     take(pool, transfer(A, 2, 0, amount=0))
 
 
-def test_an_unfunded_key_is_refused_whatever_it_offers() -> None:
+def test_unfunded_account_is_refused_whatever_its_fee() -> None:
     """Its signature is never checked: callers do that only after `check` has passed."""
     pool, _ = make_pool()
     for sequence in range(3):
@@ -102,14 +102,14 @@ def test_an_unfunded_key_is_refused_whatever_it_offers() -> None:
         assert refusal(pool, transfer(POOR, sequence, 0, amount=2**64 - 1)) is not Policy.SIGNATURE
 
 
-def test_an_unfunded_key_sends_nothing_even_for_nothing() -> None:
+def test_unfunded_account_cannot_send_a_transfer_that_costs_nothing() -> None:
     """Consensus allows it, but in the mempool anyone could do it for free, without limit."""
     pool, _ = make_pool(relay_fee=0)
     assert refusal(pool, transfer(POOR, 0, 0, amount=0)) is Policy.UNFUNDED
     take(pool, transfer(A, 0, 0, amount=0))
 
 
-def test_transfers_whose_signatures_are_being_checked_count_as_pending() -> None:
+def test_unverified_transfers_count_as_pending() -> None:
     pool, chain = make_pool(a=100)
     chain.state[A] = Account(100, 3)
     take(pool, transfer(A, 3, 10, amount=0))
@@ -121,7 +121,7 @@ def test_transfers_whose_signatures_are_being_checked_count_as_pending() -> None
     pool.check(transfer(A, 4, 0, amount=90), unverified(transfer(A, 2, 0, amount=90)))  # mined meanwhile
 
 
-def test_costs_are_amounts_and_fees() -> None:
+def test_cost_is_amount_plus_fee() -> None:
     pool, _ = make_pool()
     new = transfer(A, 0, 7, amount=35)
     take(pool, new)
@@ -132,7 +132,7 @@ def test_costs_are_amounts_and_fees() -> None:
 
 
 @pytest.mark.parametrize(("relay_fee", "memo", "least"), [(1_000, 0, 500 + 155), (1_000, MEMO, 500 + 667), (0, 0, 501)])
-def test_a_replacement_pays_for_itself(relay_fee: int, memo: int, least: int) -> None:
+def test_replacement_must_pay_for_its_own_relay(relay_fee: int, memo: int, least: int) -> None:
     """The old fee and the relay fee of its own size; if relaying is free, more than the old fee."""
     pool, _ = make_pool(relay_fee=relay_fee)
     old = transfer(A, 0, 500)
@@ -146,7 +146,7 @@ def test_a_replacement_pays_for_itself(relay_fee: int, memo: int, least: int) ->
     assert dropped(pool) == [(old, Policy.REPLACED)]
 
 
-def test_a_replacement_may_not_uncover_what_follows_it() -> None:
+def test_replacement_must_leave_later_transfers_funded() -> None:
     pool, _ = make_pool(a=100)
     take(pool, transfer(A, 0, 1, amount=9), transfer(A, 1, 1, amount=89))
     assert refusal(pool, transfer(A, 0, 2, amount=9)) is Policy.UNFUNDED
@@ -157,7 +157,7 @@ def test_a_replacement_may_not_uncover_what_follows_it() -> None:
 # --- room
 
 
-def test_a_full_pool_takes_what_pays_more_than_the_cheapest_end() -> None:
+def test_full_mempool_accepts_a_rate_above_the_cheapest_queue_end() -> None:
     pool, _ = make_pool(max_bytes=3 * SIZE)
     head, end, other = transfer(A, 0, 150), transfer(A, 1, 300), transfer(B, 0, 200)
     take(pool, head, end, other)
@@ -168,7 +168,7 @@ def test_a_full_pool_takes_what_pays_more_than_the_cheapest_end() -> None:
     assert pool.bytes == pool.limits.max_bytes
 
 
-def test_a_well_paying_end_does_not_protect_a_cheap_queue() -> None:
+def test_high_fee_at_the_end_does_not_protect_a_cheap_queue() -> None:
     pool, _ = make_pool(max_bytes=11 * SIZE)
     end = transfer(A, 9, 1_000)
     take(pool, *[transfer(A, place, 100) for place in range(9)], end, transfer(B, 0, 200))
@@ -179,7 +179,7 @@ def test_a_well_paying_end_does_not_protect_a_cheap_queue() -> None:
 
 @pytest.mark.parametrize("memo", [0, MEMO])
 @pytest.mark.parametrize("sender", [A, B, C])
-def test_the_sufficient_rate_is_enough_for_any_size_and_account(sender: bytes, memo: int) -> None:
+def test_sufficient_rate_is_enough_for_any_size_and_account(sender: bytes, memo: int) -> None:
     pool, _ = make_pool(max_bytes=80 * SIZE)
     take(pool, *[transfer(A, place, 200) for place in range(40)], *[transfer(B, place, 900) for place in range(39)])
     take(pool, transfer(B, 39, 160))
@@ -187,7 +187,7 @@ def test_the_sufficient_rate_is_enough_for_any_size_and_account(sender: bytes, m
     take(pool, transfer(sender, pool.next_sequence(sender), fee, memo=memo))
 
 
-def test_an_end_that_leaves_uncovers_the_one_before_it() -> None:
+def test_eviction_continues_with_the_previous_transfer_of_a_queue() -> None:
     pool, _ = make_pool(max_bytes=5 * SIZE)
     a = [transfer(A, 0, 10), transfer(A, 1, 20), transfer(A, 2, 30)]
     take(pool, *a, transfer(B, 0, 40), transfer(B, 1, 15))
@@ -196,7 +196,7 @@ def test_an_end_that_leaves_uncovers_the_one_before_it() -> None:
     assert pool.bytes == 2 * SIZE + 3 * SIZE
 
 
-def test_a_large_cheap_transfer_does_not_push_out_small_dear_ones() -> None:
+def test_large_cheap_transfer_does_not_evict_small_ones_with_higher_rates() -> None:
     """All transfers that would be evicted pay less than the new one, not only the first."""
     pool, _ = make_pool(max_bytes=5 * SIZE)
     take(pool, transfer(A, 0, 100), *[transfer(B, place, 10_000) for place in range(4)])
@@ -206,7 +206,7 @@ def test_a_large_cheap_transfer_does_not_push_out_small_dear_ones() -> None:
     take(pool, transfer(C, 0, 101))
 
 
-def test_a_replacement_that_grows_needs_room_like_a_newcomer() -> None:
+def test_larger_replacement_needs_room_like_a_new_transfer() -> None:
     pool, _ = make_pool(max_bytes=4 * SIZE)
     take(pool, transfer(A, 0, 100), *[transfer(B, place, 10_000) for place in range(3)])
     assert refusal(pool, transfer(A, 0, 900, memo=100)) is Policy.FULL
@@ -215,7 +215,7 @@ def test_a_replacement_that_grows_needs_room_like_a_newcomer() -> None:
     assert dropped(pool)[1:] == [(transfer(A, 0, 900), Policy.REPLACED), (transfer(B, 2, 10_000), Policy.FULL)]
 
 
-def test_a_sender_does_not_evict_its_own() -> None:
+def test_transfer_does_not_evict_from_its_own_account() -> None:
     """The new transfer comes after them: without them it could not be mined."""
     pool, _ = make_pool(max_bytes=2 * SIZE)
     take(pool, transfer(A, 0, 1), transfer(A, 1, 2))
@@ -225,7 +225,7 @@ def test_a_sender_does_not_evict_its_own() -> None:
     take(pool, transfer(A, 0, 1_000))
 
 
-def test_a_dear_replacement_leaves_its_own_cheap_end_alone() -> None:
+def test_replacement_does_not_evict_the_end_of_its_own_queue() -> None:
     pool, _ = make_pool(max_bytes=3 * SIZE)
     take(pool, transfer(A, 0, 1), transfer(A, 1, 2), transfer(B, 0, 500))
     take(pool, transfer(A, 0, 1_000, memo=1))
@@ -236,7 +236,7 @@ def test_a_dear_replacement_leaves_its_own_cheap_end_alone() -> None:
 # --- time
 
 
-def test_ends_expire_and_uncover_what_is_before_them() -> None:
+def test_expiry_removes_transfers_from_the_end_of_a_queue() -> None:
     pool, _ = make_pool(expiry_s=100)
     take(pool, transfer(A, 0, 1), wall_s=0)
     take(pool, transfer(A, 1, 1), wall_s=50)
@@ -250,7 +250,7 @@ def test_ends_expire_and_uncover_what_is_before_them() -> None:
     assert (len(pool), pool.bytes) == (0, 0)
 
 
-def test_expiry_goes_round_the_accounts() -> None:
+def test_expiry_continues_with_the_next_account() -> None:
     pool, chain = make_pool(expiry_s=100)
     keys = [key(number) for number in range(10, 20)]
     chain.state |= {each: Account(RICH, 0) for each in keys}
@@ -281,7 +281,7 @@ def test_mined_transfers_leave_without_a_report() -> None:
     assert pool.pop_changes() == []
 
 
-def test_reasons_for_which_transfers_leave_when_a_block_comes() -> None:
+def test_new_block_reports_why_each_transfer_leaves() -> None:
     """A transfer that conflicts with the first was mined and spent so much that only the second is still covered."""
     pool, chain = make_pool(a=100)
     a = [transfer(A, 0, 10), transfer(A, 1, 10), transfer(A, 2, 10), transfer(A, 3, 10)]
@@ -307,7 +307,7 @@ def test_transfers_return_from_a_disconnected_block() -> None:
     assert [each.since for each in pool.queue(A)] == [9, 9, 0]
 
 
-def test_more_than_may_be_pending_come_back() -> None:
+def test_disconnected_transfers_beyond_the_account_limit_are_reported() -> None:
     pool, chain = make_pool()
     a = [transfer(A, place, 1) for place in range(MAX_PENDING + 3)]
     connect(pool, chain, *a[:5])
@@ -319,7 +319,7 @@ def test_more_than_may_be_pending_come_back() -> None:
     assert left == [Change(each, Policy.TOO_MANY_PENDING) for each in a[MAX_PENDING:]]
 
 
-def test_what_came_back_competes_for_room() -> None:
+def test_disconnected_transfers_compete_for_room() -> None:
     pool, chain = make_pool(max_bytes=2 * SIZE)
     connect(pool, chain, transfer(A, 0, 5), transfer(B, 0, 300))
     take(pool, transfer(C, 0, 100), transfer(B, 1, 200))
@@ -329,7 +329,7 @@ def test_what_came_back_competes_for_room() -> None:
     assert pending(pool, B) == [transfer(B, 0, 300), transfer(B, 1, 200)]
 
 
-def test_an_account_that_is_settled_alone_makes_room_at_once() -> None:
+def test_rebuilding_one_queue_evicts_at_once() -> None:
     """Returned transfers are not kept above the limit until all others are settled too."""
     back = transfer(A, 0, 300)
     pool, chain = make_pool(max_bytes=2 * SIZE)
@@ -341,7 +341,7 @@ def test_an_account_that_is_settled_alone_makes_room_at_once() -> None:
     assert dropped(pool) == [(back, None), (transfer(C, 0, 100), Policy.FULL)]
 
 
-def test_a_read_of_the_next_sequence_changes_nothing() -> None:
+def test_next_sequence_does_not_change_the_mempool() -> None:
     """It returns the sequence after settling, and leaves settling and eviction for later."""
     back = transfer(A, 0, 300)
     pool, chain = make_pool(max_bytes=2 * SIZE)
@@ -356,7 +356,7 @@ def test_a_read_of_the_next_sequence_changes_nothing() -> None:
     assert pool.next_sequence(A) == 1
 
 
-def test_an_account_is_settled_before_its_transfer_is_judged() -> None:
+def test_check_first_rebuilds_a_stale_queue() -> None:
     pool, chain = make_pool()
     a = [transfer(A, place, 1) for place in range(3)]
     take(pool, a[0])
@@ -369,7 +369,7 @@ def test_an_account_is_settled_before_its_transfer_is_judged() -> None:
     assert pending(pool, A) == a
 
 
-def test_what_lost_its_place_is_not_known_any_more() -> None:
+def test_conflicting_transfer_is_no_longer_known() -> None:
     """It is checked as a replacement of the conflicting transfer, which returned first."""
     pool, chain = make_pool()
     lost, competing = transfer(A, 0, 5), transfer(A, 0, 5, mark=1)
@@ -380,7 +380,7 @@ def test_what_lost_its_place_is_not_known_any_more() -> None:
     assert dropped(pool) == [(lost, Policy.CONFLICT), (competing, None)]
 
 
-def test_mined_and_undone_before_anybody_looked() -> None:
+def test_transfer_mined_and_disconnected_before_a_rebuild_stays() -> None:
     """The transfer is still pending; the conflicting one, which was mined for a moment, takes precedence."""
     pool, chain = make_pool()
     a, b, competing = transfer(A, 0, 1), transfer(B, 0, 1), transfer(B, 0, 0, mark=1)
@@ -393,7 +393,7 @@ def test_mined_and_undone_before_anybody_looked() -> None:
     assert changes(pool) == {b.txid: Policy.CONFLICT, competing.txid: None}
 
 
-def test_a_snapshot_of_the_queues_never_changes() -> None:
+def test_queue_snapshot_never_changes() -> None:
     pool, chain = make_pool()
     a = [transfer(A, place, 1) for place in range(3)]
     take(pool, *a)
@@ -408,7 +408,7 @@ def test_a_snapshot_of_the_queues_never_changes() -> None:
 # --- what others see of it
 
 
-def test_the_rate_that_gets_in_is_the_relay_fee_until_the_pool_is_full() -> None:
+def test_entry_rate_is_the_relay_fee_until_the_mempool_is_full() -> None:
     pool, _ = make_pool(max_bytes=3 * SIZE, relay_fee=100)
     assert pool.entry_rate() == 100
     for sender, fee in ((A, 500), (B, 300)):
@@ -422,7 +422,7 @@ def test_the_rate_that_gets_in_is_the_relay_fee_until_the_pool_is_full() -> None
     take(pool, transfer(A, 1, fee))
 
 
-def test_fees_are_those_of_what_waits() -> None:
+def test_fees_are_the_sum_over_pending_transfers() -> None:
     pool, _ = make_pool(max_bytes=3 * SIZE)
     for sender, fee in ((A, 500), (B, 300), (C, 400)):
         take(pool, transfer(sender, 0, fee))
@@ -435,7 +435,7 @@ def test_fees_are_those_of_what_waits() -> None:
     assert (pool.fees, pool.bytes, len(pool)) == (0, 0, 0)
 
 
-def test_all_transfers_of_some_accounts_are_dropped() -> None:
+def test_drop_removes_all_transfers_of_some_accounts() -> None:
     pool, _ = make_pool()
     for sender in (A, B, C):
         for sequence in range(3):
@@ -449,7 +449,7 @@ def test_all_transfers_of_some_accounts_are_dropped() -> None:
 
 
 @pytest.mark.parametrize("count", [UNINDEXED - 1, UNINDEXED, UNINDEXED + 1, UNINDEXED + 2])
-def test_a_pool_finds_payees_and_cheap_ends_whenever_it_began_to_index_them(count: int) -> None:
+def test_indexes_are_complete_whenever_they_were_built(count: int) -> None:
     senders = [key(100 + number) for number in range(count)]
     pool = Mempool(MempoolLimits(count * SIZE, 0), Chain(dict.fromkeys([A, *senders], RICH)))
     transfers = [transfer(sender, 0, 10_000 - number, to=B) for number, sender in enumerate(senders)]

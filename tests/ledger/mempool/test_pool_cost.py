@@ -48,7 +48,7 @@ def test_refusals_in_a_full_pool_leave_no_trace() -> None:
     assert costs[-1] <= costs[0]
 
 
-def test_settling_looks_at_what_was_touched_alone() -> None:
+def test_rebuild_reads_only_touched_accounts() -> None:
     pool, chain, keys = crowd(500, 3)
     chain.connect([transfer(sender, 0, 100 + number) for number, sender in enumerate(keys[:7])])
     for touched, looked_at in (([*keys[:7], A, POOR], 7), ([A, POOR], 0), (keys, 500)):
@@ -58,7 +58,7 @@ def test_settling_looks_at_what_was_touched_alone() -> None:
         assert chain.reads == looked_at
 
 
-def test_settling_keeps_to_its_budget() -> None:
+def test_rebuild_keeps_to_its_budget() -> None:
     pool, chain, keys = crowd(300, 4)
     connect(pool, chain, *[transfer(sender, 0, 100 + number) for number, sender in enumerate(keys)])
     slices = []
@@ -71,7 +71,7 @@ def test_settling_keeps_to_its_budget() -> None:
     assert pool.pop_changes() == []
 
 
-def test_memory_of_a_pending_transfer() -> None:
+def test_pending_transfer_uses_little_memory() -> None:
     """At most 1,000 bytes including its own, with one transfer per account, which is the most expensive case."""
     keys = [key(number) for number in range(10_000, 12_000)]
     chain = Chain(dict.fromkeys(keys, RICH))
@@ -111,7 +111,7 @@ def long_queue(length: int, max_bytes: int = 10**9) -> tuple[Mempool, Chain]:
     return pool, chain
 
 
-def test_no_step_costs_more_in_a_long_queue() -> None:
+def test_steps_cost_no_more_in_a_long_queue() -> None:
     """Lines are counted, because a loop over the queue need not make any calls."""
 
     def costs(length: int) -> list[int]:
@@ -130,7 +130,7 @@ def test_no_step_costs_more_in_a_long_queue() -> None:
     assert costs(2_000) == costs(100)
 
 
-def test_a_well_paying_end_does_not_protect_a_long_cheap_queue() -> None:
+def test_high_fee_at_the_end_does_not_protect_a_long_cheap_queue() -> None:
     pool, _ = long_queue(900, 1_000 * TRANSFER_BYTES)
     take(pool, *[transfer(A, sequence, 1_000) for sequence in range(900, 1_000)])
     assert refusal(pool, transfer(B, 0, 190)) is Policy.FULL

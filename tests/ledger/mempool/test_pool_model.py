@@ -289,5 +289,5 @@ class HurriedMachine(MempoolMachine):
 
 
 @in_both_forms
-def test_hurried_mempool_stays_sound(histories: int) -> None:
+def test_mempool_with_stale_queues_keeps_its_invariants(histories: int) -> None:
     run(HurriedMachine, histories)

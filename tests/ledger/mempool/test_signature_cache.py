@@ -9,7 +9,7 @@ from pychain.ledger.mempool.signature_cache import SignatureCache
 
 
 @given(st.lists(st.lists(st.binary(min_size=1, max_size=1), max_size=9)), st.integers(1, 20))
-def test_the_newest_stay(batches: list[list[bytes]], capacity: int) -> None:
+def test_cache_keeps_the_newest_txids(batches: list[list[bytes]], capacity: int) -> None:
     known = SignatureCache(capacity)
     added: list[bytes] = []
     for txids in batches:

@@ -7,7 +7,7 @@ import pytest
 from pychain.base.errors import DecodeError
 from pychain.ledger.mempool import MempoolLimits
 from pychain.ledger.store import Batch, StoreError
-from pychain.node import own_table
+from pychain.node import local_table
 from pychain.node.config import NodeConfig
 from pychain.node.effects import Commit, VerifyTransfers
 from pychain.node.events import Notice, TransferDropped
@@ -97,7 +97,7 @@ restarts = pytest.mark.parametrize("restart", [None, "crash", "stop"])
 
 
 @restarts
-def test_an_unfunded_transfer_stays_pending_and_returns_with_its_funding(restart):
+def test_unfunded_transfer_stays_pending_and_returns_with_its_funding(restart):
     chain = Chain()
     chain.defer_spending()
     assert chain.reported() == []
@@ -115,7 +115,7 @@ def test_an_unfunded_transfer_stays_pending_and_returns_with_its_funding(restart
 
 
 @restarts
-def test_more_than_a_queue_returns_block_by_block(restart):
+def test_transfers_beyond_the_account_limit_return_block_by_block(restart):
     chain, raws = Chain(), [pay(COLD, sequence) for sequence in range(150)]
     for start in range(0, 150, 50):
         chain.submit(*raws[start : start + 50])
@@ -132,7 +132,7 @@ def test_more_than_a_queue_returns_block_by_block(restart):
 
 
 @pytest.mark.parametrize(("depth", "is_kept"), [(100, True), (101, False)])
-def test_a_mined_transfer_is_kept_for_100_blocks(depth, is_kept):
+def test_mined_transfer_is_kept_for_100_blocks(depth, is_kept):
     chain = Chain()
     chain.mine(FUNDING)
     chain.submit(SPENDING)
@@ -145,7 +145,7 @@ def test_a_mined_transfer_is_kept_for_100_blocks(depth, is_kept):
 
 
 @pytest.mark.parametrize("when", ["in the reorganisation", "in a later block", "in the mempool"])
-def test_a_conflict_of_its_funding_drops_a_transfer_and_those_that_it_funds(when):
+def test_conflict_of_its_funding_drops_a_transfer_and_those_that_it_funds(when):
     chain, onward, second = Chain(), pay(SHOP, 0, OTHER, 50_000), pay(HOT, 1, OTHER)
     for raws in ([FUNDING], [SPENDING], [onward, second]):
         chain.submit(*raws)
@@ -166,7 +166,7 @@ def test_a_conflict_of_its_funding_drops_a_transfer_and_those_that_it_funds(when
     assert (chain.pending(HOT), chain.queries.pending.next_sequence(HOT.key)) == ([], 0)
 
 
-def test_a_higher_fee_for_its_funding_drops_nothing_else():
+def test_higher_fee_for_its_funding_drops_nothing_else():
     chain, bumped = Chain(), pay(COLD, 0, HOT, 500_000, fee=5000)
     chain.defer_spending()
     chain.submit(bumped)
@@ -174,7 +174,7 @@ def test_a_higher_fee_for_its_funding_drops_nothing_else():
     assert (chain.pool(), chain.reported()) == ([SPENDING], [(FUNDING, "replaced")])
 
 
-def test_a_deferred_transfer_is_replaced_only_by_a_higher_fee():
+def test_deferred_transfer_is_replaced_only_by_a_higher_fee():
     chain = Chain()
     chain.defer_spending()
     chain.mine(pay(OTHER, 0, HOT, 10_000))
@@ -186,7 +186,7 @@ def test_a_deferred_transfer_is_replaced_only_by_a_higher_fee():
     assert (chain.pending(HOT), chain.reason(SPENDING)) == ([pay(HOT, 0, fee=2000)], "replaced")
 
 
-def test_transfers_that_peers_mined_and_a_reorganisation_undid_return_too():
+def test_disconnected_transfer_of_a_peer_returns_with_its_funding():
     chain = Chain()
     chain.mine(FUNDING)
     chain.mine(SPENDING)
@@ -201,7 +201,7 @@ def test_transfers_that_peers_mined_and_a_reorganisation_undid_return_too():
 
 
 @restarts
-def test_a_deferred_transfer_expires_after_72_hours(restart):
+def test_deferred_transfer_expires_after_72_hours(restart):
     chain = Chain()
     chain.defer_spending()
     chain.stage.move_clock(chain.stage.wall_s + 71 * HOURS)
@@ -213,7 +213,7 @@ def test_a_deferred_transfer_expires_after_72_hours(restart):
     assert chain.pending(HOT) == chain.pool() == []
 
 
-def test_a_dropped_transfer_comes_back_only_by_a_new_submission():
+def test_dropped_transfer_comes_back_only_by_a_new_submission():
     chain, raws = Chain(), [pay(COLD, sequence) for sequence in range(3)]
     chain.submit(*raws)
     chain.stage.wait(61)  # the table of the mempool has them now
@@ -230,7 +230,7 @@ def test_a_dropped_transfer_comes_back_only_by_a_new_submission():
 
 
 @pytest.mark.parametrize("crashes", [False, True])
-def test_a_replaced_transfer_that_was_mined_after_all_is_kept(crashes):
+def test_replaced_transfer_that_was_mined_after_all_is_kept(crashes):
     chain, first, second = Chain(), pay(COLD, 0), pay(COLD, 1)
     chain.submit(first, second, pay(COLD, 0, fee=5000))
     chain.mine(first)
@@ -242,7 +242,7 @@ def test_a_replaced_transfer_that_was_mined_after_all_is_kept(crashes):
     assert chain.pending(COLD) == [first, second]
 
 
-def test_the_operator_drops_a_deferred_transfer():
+def test_operator_drops_a_deferred_transfer():
     chain = Chain()
     chain.defer_spending()
     assert chain.stage.ask(DropTransfer(txid(SPENDING))) is None
@@ -250,7 +250,7 @@ def test_the_operator_drops_a_deferred_transfer():
     assert (chain.pool(), chain.reported()) == ([], [(SPENDING, "dropped")])
 
 
-def test_a_revert_forgets_them_also_after_a_crash():
+def test_revert_forgets_local_transfers_also_after_a_crash():
     chain = Chain()
     chain.defer_spending()
     chain.stage.ask(DropTransfers(10))
@@ -260,7 +260,7 @@ def test_a_revert_forgets_them_also_after_a_crash():
     assert chain.pool() == [FUNDING]
 
 
-def test_an_evicted_transfer_has_its_reason_and_does_not_return():
+def test_evicted_transfer_has_its_reason_and_does_not_return():
     chain, cheap = Chain(max_bytes=155), pay(COLD, 0)
     chain.submit(cheap, pay(OTHER, 0, fee=2000))
     chain.mine(*chain.pool())
@@ -280,7 +280,7 @@ def test_deferred_transfers_count_against_the_limit():
 # --- crashes
 
 
-def test_a_transfer_whose_block_was_lost_in_a_crash_is_pending():
+def test_transfer_whose_block_was_lost_in_a_crash_is_pending():
     chain = Chain()
     chain.submit(FUNDING)
     chain.stage.held_back = (Commit,)
@@ -291,7 +291,7 @@ def test_a_transfer_whose_block_was_lost_in_a_crash_is_pending():
     assert (chain.queries.tip.height, chain.pool()) == (0, [FUNDING])
 
 
-def test_a_transfer_from_a_peer_becomes_an_own_one_when_it_is_submitted():
+def test_relayed_transfer_becomes_local_when_it_is_submitted():
     chain = Chain()
     chain.stage.puppet().say("txs", [FUNDING, pay(OTHER, 0)])
     chain.submit(FUNDING)
@@ -299,7 +299,7 @@ def test_a_transfer_from_a_peer_becomes_an_own_one_when_it_is_submitted():
     assert chain.pool() == [FUNDING]
 
 
-def test_a_turn_is_one_write(monkeypatch):
+def test_log_gets_one_write_for_each_turn(monkeypatch):
     chain, writes = Chain(), []
     monkeypatch.setattr(chain.stage.store.transfer_log, "append", lambda segment, data: writes.append(data))
     chain.stage.held_back = (VerifyTransfers,)
@@ -310,7 +310,7 @@ def test_a_turn_is_one_write(monkeypatch):
     assert len(writes) == 2, "the first signature is checked at once, and the others together"
 
 
-def test_a_transfer_that_cannot_be_written_is_refused_and_not_announced(monkeypatch):
+def test_transfer_that_cannot_be_written_is_refused_and_not_announced(monkeypatch):
     def fail(segment, data):
         raise StoreError("the disk is full")
 
@@ -322,7 +322,7 @@ def test_a_transfer_that_cannot_be_written_is_refused_and_not_announced(monkeypa
 
 
 @pytest.mark.parametrize("cut", [1, 100, 185])
-def test_a_log_that_a_crash_has_cut_off_keeps_what_was_answered(cut):
+def test_log_that_a_crash_has_cut_off_keeps_what_was_answered(cut):
     chain, raws = Chain(), [pay(COLD, sequence) for sequence in range(3)]
     chain.submit(*raws[:2])
     log = chain.stage.store.transfer_log
@@ -337,17 +337,17 @@ def test_a_log_that_a_crash_has_cut_off_keeps_what_was_answered(cut):
     assert chain.pool() == raws
 
 
-def test_a_damaged_log_is_reported():
+def test_damaged_log_is_reported():
     chain = Chain()
     chain.submit(FUNDING)
     chain.stage.store.transfer_log.append(0, (5).to_bytes(4, "big") + b"noise")
     chain.restart()
     assert chain.pool() == [FUNDING]
-    assert any(isinstance(each, Notice) and "log of own transfers" in each.text for each in chain.stage.events)
+    assert any(isinstance(each, Notice) and "log of local transfers" in each.text for each in chain.stage.events)
 
 
 def test_checkpoints_keep_the_log_short_and_a_stop_empties_it(monkeypatch):
-    monkeypatch.setattr(own_table, "MIN_LOG_BYTES", 2000)
+    monkeypatch.setattr(local_table, "MIN_LOG_BYTES", 2000)
     chain, raws = Chain(), [pay(COLD, sequence) for sequence in range(60)]
     for raw in raws:
         chain.submit(raw)
@@ -355,12 +355,12 @@ def test_checkpoints_keep_the_log_short_and_a_stop_empties_it(monkeypatch):
         assert sum(map(len, chain.stage.store.transfer_log.segments().values())) < 2500
     chain.restart()
     chain.reorganise(60)
-    assert len(chain.stage.node._parts.ledger.transfers.own.unmined) == 60
+    assert len(chain.stage.node._parts.ledger.transfers.local.unmined) == 60
     chain.stage.feed(Stop())
     assert chain.stage.store.transfer_log.segments() == {}
 
 
-def test_the_log_stays_until_its_checkpoint_is_durable():
+def test_log_stays_until_its_checkpoint_is_durable():
     chain = Chain()
     chain.stage.held_back = (Commit,)
     chain.stage.ask_later(SubmitBlock(grow(NETWORK, ROOT, 1)[0].raw))
@@ -371,7 +371,7 @@ def test_the_log_stays_until_its_checkpoint_is_durable():
     assert chain.pool() == [FUNDING]
 
 
-def test_a_reorganisation_that_the_log_has_lost_is_noticed_at_the_start():
+def test_reorganisation_that_the_log_has_lost_is_noticed_at_the_start():
     chain = Chain()
     chain.mine(FUNDING)
     chain.submit(SPENDING)
@@ -384,7 +384,7 @@ def test_a_reorganisation_that_the_log_has_lost_is_noticed_at_the_start():
     assert chain.pending(HOT) == [SPENDING]
 
 
-def test_the_table_of_version_1_names_the_own_transfers_of_the_mempool():
+def test_table_of_version_1_names_the_local_transfers_of_the_mempool():
     chain = Chain()
     tables = {
         "own": saved.dump(b"pychain own transfers 1\n", [txid(FUNDING)]),
@@ -393,11 +393,11 @@ def test_the_table_of_version_1_names_the_own_transfers_of_the_mempool():
     chain.stage.store.commit(Batch(tables=tables))
     chain.restart()
     assert chain.pool() == [FUNDING, pay(OTHER, 0)]
-    assert list(chain.stage.node._parts.ledger.transfers.own.unmined) == [txid(FUNDING)]
+    assert list(chain.stage.node._parts.ledger.transfers.local.unmined) == [txid(FUNDING)]
 
 
 @pytest.mark.parametrize("content", [[b"short"], 7, [0, [[b"no transfer", 0]], []], [0, [], [[b"hash", 1, []]]]])
 @pytest.mark.parametrize("version", [1, 2])
-def test_a_forged_table_raises_decode_error(version, content):
+def test_forged_table_raises_decode_error(version, content):
     with pytest.raises(DecodeError):
-        Chain().stage.node._parts.tables.own.load(saved.dump(b"pychain own transfers %d\n" % version, content))
+        Chain().stage.node._parts.tables.local.load(saved.dump(b"pychain own transfers %d\n" % version, content))

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from pychain.chain.block import Block, decode_block
 from pychain.chain.transaction import Transfer
 from pychain.consensus.state import ABSENT, Account
-from pychain.ledger.mempool.disconnected import Returning
+from pychain.ledger.mempool.disconnected import DisconnectedTransfers
 from pychain.testing.chainspec.forge import forge, genesis
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
@@ -50,10 +50,10 @@ def pays_of(block: Block) -> list[Transfer]:
 
 
 @given(changes, st.integers(0, 4), st.integers(1, 9))
-def test_it_gives_back_what_was_not_mined_again(
+def test_disconnected_transfers_return_unless_they_were_mined_again(
     moves: list[tuple[list[Block], list[Block]]], sequence: int, pace: int
 ) -> None:
-    returning = Returning()
+    returning = DisconnectedTransfers()
     mined: dict[bytes, None] = {}
     undone: dict[bytes, Block] = {}
     for left, joined in moves:

@@ -1,4 +1,4 @@
-"""Own transfers on disk: a checkpoint among the node's tables, and a write-ahead log of the changes since.
+"""Local transfers on disk: a checkpoint among the node's tables, and a write-ahead log of the changes since.
 
 A submitted transfer is appended to the log before its request is answered, in one write for the whole turn. A
 checkpoint goes into an ordinary commit, so it matches the stored chain. Each checkpoint begins a new segment of the log
@@ -51,10 +51,10 @@ class _Change(Struct, array_like=True, frozen=True, gc=False):
 
 
 class _Checkpoint(Struct, array_like=True, frozen=True):
-    """A snapshot of the own transfers.
+    """A snapshot of the local transfers.
 
     segment: the first log segment that the snapshot does not include.
-    mined: the block hash, height and positions of the mined own transfers.
+    mined: the block hash, height and positions of the mined local transfers.
     """
 
     segment: U64
@@ -65,15 +65,15 @@ class _Checkpoint(Struct, array_like=True, frozen=True):
 _CHECKPOINT: Final = msgpack.Decoder(_Checkpoint)
 _TXIDS: Final = msgpack.Decoder(Annotated[list[Hash], Meta(max_length=10_000)])
 _ENTRY: Final = msgpack.Decoder(list[_Change | None])
-"""None stands for `OwnTransfers.forget_unmined`."""
+"""None stands for `LocalTransfers.forget_unmined`."""
 
 
-class OwnTable:
-    """Stores and loads the ledger's own transfers."""
+class LocalTable:
+    """Stores and loads the ledger's local transfers."""
 
     def __init__(self, ledger: Ledger) -> None:
         self._ledger = ledger
-        self._own = ledger.transfers.own
+        self._local = ledger.transfers.local
         self._log = ledger.store.transfer_log
         self._segment = 0
         """The segment that is being appended to."""
@@ -85,10 +85,10 @@ class OwnTable:
     # --- the checkpoint (`tables.Table`)
 
     def dump(self) -> bytes:
-        """Serialise all own transfers as a checkpoint."""
-        own = self._own
-        changes = [*map(_encode_change, own.dropped.values()), *map(_encode_change, own.unmined.values())]
-        mined = [(block_hash, each.height, each.positions.tolist()) for block_hash, each in own.mined.items()]
+        """Serialise all local transfers as a checkpoint."""
+        local = self._local
+        changes = [*map(_encode_change, local.dropped.values()), *map(_encode_change, local.unmined.values())]
+        mined = [(block_hash, each.height, each.positions.tolist()) for block_hash, each in local.mined.items()]
         return saved.dump(_MAGIC, _Checkpoint(self._segment, changes, mined))
 
     def load(self, data: bytes) -> None:
@@ -100,13 +100,13 @@ class OwnTable:
         for transfer, change in [(decode_transfer(change.raw), change) for change in checkpoint.changes]:
             self._apply(transfer, change)
         for block_hash, height, positions in checkpoint.mined:
-            self._own.mined[block_hash] = MinedIn(height, array("I", positions))
+            self._local.mined[block_hash] = MinedIn(height, array("I", positions))
         self._segment = max(self._segment, checkpoint.segment)
 
     @property
     def needs_checkpoint(self) -> bool:
         """Whether the log has grown long enough to be replaced by a checkpoint."""
-        return self._log_bytes > max(MIN_LOG_BYTES, 2 * self._own.unmined_bytes)
+        return self._log_bytes > max(MIN_LOG_BYTES, 2 * self._local.unmined_bytes)
 
     def begin_checkpoint(self) -> None:
         """Start a new segment. The caller puts `dump` into the next commit."""
@@ -127,8 +127,8 @@ class OwnTable:
 
     def write_log(self) -> None:
         """Append the changes since the last call. Raises StoreError if the disk fails."""
-        if self._own.unlogged:
-            changes, self._own.unlogged = self._own.unlogged, []
+        if self._local.unlogged:
+            changes, self._local.unlogged = self._local.unlogged, []
             entry = saved.dump(_LOG_MAGIC, [None if change is None else _encode_change(change) for change in changes])
             self._log.append(self._segment, len(entry).to_bytes(_LENGTH_BYTES, "big") + entry)
             self._log_bytes += _LENGTH_BYTES + len(entry)
@@ -143,7 +143,7 @@ class OwnTable:
                 self._segment = number + 1  # never append behind an entry that may be cut off
                 warnings += self._replay(segment)
         # Loading recorded these changes as new, but they are on disk already.
-        self._own.unlogged.clear()
+        self._local.unlogged.clear()
         self._find_mined_among_dropped()
         self._read_back_disconnected(now)
         self._ledger.transfers.offer_held()
@@ -155,23 +155,23 @@ class OwnTable:
         Peers may mine a transfer that this node has dropped, and the log does not record that. The transfer must be
         tracked like any mined one, because later transfers of its account depend on it after a reorganisation.
         """
-        for txid in list(self._own.dropped):
+        for txid in list(self._local.dropped):
             location = self._ledger.store.transaction(txid)
             entry = None if location is None else self._ledger.tree.get(location.block_hash)
             if location is not None and entry is not None:
-                self._own.mark_mined({txid: location.position}, entry.hash, entry.height)
+                self._local.mark_mined({txid: location.position}, entry.hash, entry.height)
 
     def _read_back_disconnected(self, now: Now) -> None:
-        """Defer the own transfers that the checkpoint lists as mined in blocks that are no longer on the active chain.
+        """Defer the local transfers that the checkpoint lists as mined in blocks that have left the active chain.
 
         This happens if the chain moved without this table, after a power cut or a run of an older version.
         """
-        for block_hash in list(self._own.mined):
+        for block_hash in list(self._local.mined):
             entry = self._ledger.tree.get(block_hash)
             if entry is not None and not self._ledger.tip.descends_from(entry):
                 with suppress(DamagedBlockError):
                     if raw := self._ledger.store.body(block_hash):
-                        self._own.defer_disconnected(decode_block(raw), now.wall_s)
+                        self._local.defer_disconnected(decode_block(raw), now.wall_s)
 
     def _replay(self, segment: bytes) -> Iterator[str]:
         """Apply the entries of a log segment. At the first damaged entry, yields a warning and stops."""
@@ -179,24 +179,24 @@ class OwnTable:
             try:
                 for change in saved.load(_LOG_MAGIC, entry, _ENTRY):
                     if change is None:
-                        self._own.forget_unmined()
+                        self._local.forget_unmined()
                     else:
                         self._apply(decode_transfer(change.raw), change)
             except DecodeError as error:
-                yield f"the log of own transfers is damaged, so the last ones before the crash may be lost: {error}"
+                yield f"the log of local transfers is damaged, so the last ones before the crash may be lost: {error}"
                 return
 
     def _apply(self, transfer: Transfer, change: _Change) -> None:
-        """Apply a stored change: record the transfer as dropped, or as a deferred own transfer."""
+        """Apply a stored change: record the transfer as dropped, or as a deferred local transfer."""
         if change.reason:
-            self._own.drop(transfer, change.reason, change.time)
+            self._local.drop(transfer, change.reason, change.time)
         else:
-            self._own.track(transfer, change.time)
-            self._own.defer(transfer)
+            self._local.track(transfer, change.time)
+            self._local.defer(transfer)
 
 
 def _encode_change(change: Pending | DroppedTransfer) -> _Change:
-    """Convert a pending or dropped own transfer to its stored form."""
+    """Convert a pending or dropped local transfer to its stored form."""
     if isinstance(change, Pending):
         return _Change(change.transfer.raw, change.since)
     return _Change(change.transfer.raw, change.time, change.reason)
