@@ -1,4 +1,4 @@
-"""The memos of an application's calls, which any sender chooses.
+"""The memos of an application's calls, which any sender chooses, and the spreadsheets that calls are read from.
 
 A harness takes any input and returns. Whatever it raises is a bug.
 """
@@ -6,13 +6,16 @@ A harness takes any input and returns. Whatever it raises is a bug.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import cache
 from random import Random
 
 from pychain.apps.calls import decode_call, encode_call
 from pychain.apps.errors import BadCallError
-from pychain.apps.values import Fields
+from pychain.apps.values import Fields, IntType, StrType
+from pychain.base.errors import DecodeError
 from pychain.chain.transaction import MAX_MEMO_BYTES
+from pychain.cli.app.sheets import Row, read_sheet, write_sheet
 from tests.apps.chain import HRP, Chain
 from tests.apps.depot_twin import ACTIONS, draw_memo
 from tests.apps.reference import parse_call
@@ -21,8 +24,8 @@ _PREFIX = b"app:depot."
 
 
 @cache
-def _parameters() -> dict[str, Fields]:
-    return {name: method.parameters for name, method in Chain("depot").executor.definition.actions.items()}
+def _parameters(app: str = "depot") -> dict[str, Fields]:
+    return {name: method.parameters for name, method in Chain(app).executor.definition.actions.items()}
 
 
 def calls(data: bytes) -> None:
@@ -41,3 +44,23 @@ def calls(data: bytes) -> None:
 def call_examples() -> Iterator[bytes]:
     random = Random(1)
     return (draw_memo(random).removeprefix(_PREFIX) for _ in range(200))
+
+
+def sheets(data: bytes) -> None:
+    """Each row of a file is a mistake or a call that a node accepts, and any text survives an export and an import."""
+    actions = _parameters("land")
+    with suppress(DecodeError):
+        for row in read_sheet(data, "land", "register", actions["register"]):
+            if isinstance(row, Row):
+                decode_call(row.memo.removeprefix(b"app:land."), actions)
+    text, table = data[:64].decode("utf-8", "replace").replace("\0", ""), Fields({"key": IntType(), "value": StrType()})
+    memo = encode_call("a", "b", {"key": 1, "value": text})
+    assert list(read_sheet(write_sheet(table, [(1, text)]), "a", "b", table)) == [Row(2, memo)]
+
+
+def sheet_examples() -> Iterator[bytes]:
+    header = "district,number,parcel.name,parcel.area,parcel.owner,parcel.corners,replaces"
+    text = f'{header}\r\n\'=a,-1,"b ""c""\nd",2,,[3],TRUE\r\n,,\r\né,1,,0,,[],\r\n'
+    yield from (
+        each.encode("utf-8-sig") for each in (text, "sep=;\n" + text.replace(",", ";"), text.replace(",", "\t"))
+    )

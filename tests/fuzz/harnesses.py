@@ -46,6 +46,7 @@ HARNESSES = {
     "http": Harness(service_decoders.http, service_decoders.http_examples),
     "chain_file": Harness(service_decoders.chain_file, service_decoders.chain_file_examples),
     "app_calls": Harness(app_decoders.calls, app_decoders.call_examples, longest=512),
+    "app_sheets": Harness(app_decoders.sheets, app_decoders.sheet_examples, longest=512),
     "invitations": Harness(membership_decoders.invitations, membership_decoders.invitation_examples, longest=512),
     "manifests": Harness(membership_decoders.manifests, membership_decoders.manifest_examples, longest=512),
     "tables": Harness(service_decoders.tables, service_decoders.table_examples),

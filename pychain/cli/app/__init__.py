@@ -8,6 +8,8 @@ from pychain.cli.app.call import call
 from pychain.cli.app.check import check
 from pychain.cli.app.new import new
 from pychain.cli.app.reading import list_apps, table, view
+from pychain.cli.app.receipts import receipts
+from pychain.cli.app.show import show
 from pychain.cli.context import common_options
 
 
@@ -24,5 +26,5 @@ def command() -> None:
     """
 
 
-for _command in (new, check, list_apps, call, view, table):
+for _command in (new, check, list_apps, show, call, view, table, receipts):
     command.add_command(_command)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from pathlib import Path
 from typing import Any, Literal, TypeVar
 
 import click
@@ -10,11 +11,13 @@ import msgspec
 
 from pychain.base.errors import ConfigError
 from pychain.base.text import did_you_mean
+from pychain.cli.arguments import FilePath, check_directory
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.failures import MAX_QUOTED
-from pychain.cli.output import print_json, print_table, warn
+from pychain.cli.output import print_json, print_table, report_file, warn
 from pychain.client import Client
 from pychain.client.errors import INVALID_PARAMETER, NOT_FOUND, RefusedError
+from pychain.system.files import write_whole
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 
@@ -55,12 +58,17 @@ def list_apps(context: Context) -> None:
     columns = ("name", "state", "height", "digest")
     print_table(columns, ([app[name] for name in columns] for app in apps), right=["height"], ids=["digest"])
     for app in apps:
-        if app["error"]:
-            warn(f"{app['name']}: {app['error']}")
-        if app["history_changed"]:
-            warn(f"{app['name']}: the changed file gives other results for old blocks than the previous file did")
-        if app["peers_differing"]:
-            warn(f"{app['name']}: peers with other tables at the same block: {app['peers_differing']}")
+        warn_about(app)
+
+
+def warn_about(app: dict[str, Any]) -> None:
+    """Print a warning for each problem in an application's state."""
+    if app["error"]:
+        warn(f"{app['name']}: {app['error']}")
+    if app["history_changed"]:
+        warn(f"{app['name']}: the changed file gives other results for old blocks than the previous file did")
+    if app["peers_differing"]:
+        warn(f"{app['name']}: peers with other tables at the same block: {app['peers_differing']}")
 
 
 @click.command("view")
@@ -94,21 +102,40 @@ def view(context: Context, app: str, name: str, pairs: list[tuple[str, str]]) ->
 @click.command("table")
 @click.argument("app", metavar="NAME")
 @click.argument("name", metavar="TABLE")
+@click.option(
+    "--csv",
+    "file",
+    type=FilePath(dir_okay=False, readable=False, allow_dash=True, path_type=Path),
+    metavar="FILE",
+    help="Write the table to a file that a spreadsheet opens, instead of showing it.",
+)
 @common_options
 @pass_context
-def table(context: Context, app: str, name: str) -> None:
+def table(context: Context, app: str, name: str, file: Path | None) -> None:
     """Show all rows of a table of an application, in key order.
 
     \b
         pychain app table ballot counts
+        pychain app table ballot counts --csv counts.csv
     """
+    if file is not None:
+        check_directory("--csv", file)
 
-    async def ask(node: Client) -> list[tuple[Any, Any]]:
-        await _fetch_schema(node, app, "table", name)
-        return await node.app(app).rows(name)
+    async def ask(node: Client) -> tuple[Any, Sequence[tuple[Any, Any]]]:
+        before = await fetch_schema(node, app, "table", name)
+        rows = await node.app(app).rows(name)
+        # A new version that has begun meanwhile may have other columns.
+        return (before, rows) if await fetch_schema(node, app, "table", name) == before else await ask(node)
 
-    rows = context.query_node(ask)
-    if context.json:
+    schema, rows = context.query_node(ask)
+    if file is not None:
+        from pychain.apps.schemas import read_fields
+        from pychain.cli.app.sheets import write_sheet
+
+        write_whole(file, write_sheet(read_fields(schema), rows), private=False)
+        line = f"Wrote {len(rows):,} {'row' if len(rows) == 1 else 'rows'} to {file}."
+        report_file(file, {"rows": len(rows)}, line, json=context.json)
+    elif context.json:
         print_json([{"key": key, "value": value} for key, value in rows])
     elif rows:
         print_table(("key", "value"), ([_cell(key), _cell(value)] for key, value in rows), notes=["value"])
@@ -122,17 +149,27 @@ async def parse_for(
     """Convert `ARG=VALUE` pairs to the arguments of an action or a view. Raises ConfigError if a name is wrong."""
     from pychain.apps.calls import parse_arguments
 
-    return parse_arguments(await _fetch_schema(node, app, kind, name), pairs)
+    return parse_arguments(await fetch_schema(node, app, kind, name), pairs)
 
 
-async def _fetch_schema(node: Client, app: str, kind: Literal["action", "view", "table"], name: str) -> Any:
-    """Returns the JSON Schema of an action, a view or a table. Raises ConfigError if the node does not know it."""
+async def fetch_details(node: Client, app: str) -> Any:
+    """Returns the result of `getapp`. Raises ConfigError if the node does not run the application."""
     try:
-        schemas = (await node.call("getapp", app))[f"{kind}s"]
+        return await node.call("getapp", app)
     except RefusedError as error:
         if error.code not in (NOT_FOUND, INVALID_PARAMETER):
             raise
         raise ConfigError(error.message) from None
+
+
+async def fetch_schema(node: Client, app: str, kind: Literal["action", "view", "table"], name: str) -> Any:
+    """Returns the JSON Schema of an action, a view or a table. Raises ConfigError if the node does not know it."""
+    details = await fetch_details(node, app)
+    if details["state"] != "ready" and len(details.get("versions", ())) > 1:
+        # During a rebuild, the schemas are those of an old version. A read waits for the tip, or says why it cannot.
+        await node.call("listappreceipts", app, None, 1)
+        details = await fetch_details(node, app)
+    schemas = details[f"{kind}s"]
     if name not in schemas:
         known = f"its {kind}s are {', '.join(schemas)}" if schemas else f"it has no {kind}s"
         raise ConfigError(f"'{app}' has no {kind} '{name[:MAX_QUOTED]}'; {known}{did_you_mean(name, schemas)}")

@@ -1,0 +1,113 @@
+"""`pychain app receipts`, and the printing of a receipt."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Mapping
+from typing import Any
+
+import click
+import msgspec
+
+from pychain.cli.app.reading import fetch_details
+from pychain.cli.arguments import to_hash
+from pychain.cli.context import Context, common_options, pass_context
+from pychain.cli.output import print_facts, print_json
+from pychain.cli.unused import refuse_unused
+from pychain.client import Client
+from pychain.client.errors import NOT_FOUND, RefusedError
+
+PAGE_RECEIPTS = 1_000
+"""The most receipts that a node returns in one call."""
+
+
+@click.command("receipts")
+@click.argument("app", metavar="NAME")
+@click.argument("txid", required=False, callback=to_hash)
+@click.option(
+    "--status",
+    type=click.Choice(["done", "refused", "failed", "pending"]),
+    help="Show only receipts with this status. Default: those of all mined calls and payments.",
+)
+@click.option(
+    "--limit", type=click.IntRange(1), default=20, show_default=True, metavar="N", help="Show at most N receipts."
+)
+@common_options
+@pass_context
+def receipts(context: Context, app: str, txid: str | None, status: str | None, limit: int) -> None:
+    """Show the newest receipts of an application, or the receipt of TXID.
+
+    \b
+        pychain app receipts ballot
+        pychain app receipts ballot --status failed --limit 1
+    """
+    if txid is not None:
+        refuse_unused("with a TXID", "status", "limit")
+
+    async def ask(node: Client) -> list[dict[str, Any]]:
+        await fetch_details(node, app)
+        if txid is not None:
+            return [await node.call("getappreceipt", app, txid)]
+        if status == "pending":
+            return await _fetch_pending(node, app, limit)
+        found = []
+        async for page in read_receipt_pages(node, app, PAGE_RECEIPTS if status else min(limit, PAGE_RECEIPTS)):
+            found += [receipt for receipt in page if status in (None, receipt["status"])]
+            if len(found) >= limit:
+                break
+        return found[:limit]
+
+    found = context.query_node(ask)
+    if context.json:
+        print_json(found)
+        return
+    if not found:
+        click.echo(f"{app} has no receipts{f' with the status {status}' if status else ''}.")
+    for number, receipt in enumerate(found):
+        if number:
+            click.echo()
+        call = receipt["action"] and f"{receipt['action']} {_to_json(receipt['arguments'])}"
+        print_receipt(receipt, call=call, sender=receipt["sender"])
+
+
+async def read_receipt_pages(node: Client, app: str, size: int = PAGE_RECEIPTS) -> AsyncIterator[list[dict[str, Any]]]:
+    """Yields the receipts of all mined calls and payments in pages, newest first."""
+    page = await node.call("listappreceipts", app, None, size)
+    yield page["receipts"]
+    while page["next"] is not None:
+        page = await node.call("listappreceipts", app, page["next"], size)
+        yield page["receipts"]
+
+
+async def _fetch_pending(node: Client, app: str, limit: int) -> list[dict[str, Any]]:
+    """Returns the receipts of the newest calls in the mempool."""
+    found = []
+    for txid in reversed(await node.call("getrawmempool")):
+        try:
+            receipt = await node.call("getappreceipt", app, txid)
+        except RefusedError as error:
+            if error.code != NOT_FOUND:
+                raise
+            continue
+        found += [receipt] if receipt["status"] == "pending" else []
+        if len(found) == limit:
+            break
+    return found
+
+
+def print_receipt(receipt: Mapping[str, Any], **more: object) -> None:
+    """Print the fields of a receipt that have a value, with `more` facts after its txid."""
+    facts = {
+        "txid": receipt["txid"] or "none, because the call was not sent",
+        **more,
+        "status": receipt["status"],
+        "reason": receipt["reason"],
+        "result": None if receipt["result"] is None else _to_json(receipt["result"]),
+        "height": receipt["height"],
+    }
+    # A node of release 0.4 sends no traceback.
+    frames = [("" if depth else "traceback", frame) for depth, frame in enumerate(receipt.get("traceback") or ())]
+    print_facts([(name, value) for name, value in facts.items() if value is not None] + frames)
+
+
+def _to_json(value: object) -> str:
+    return msgspec.json.encode(value).decode()

@@ -1,0 +1,235 @@
+"""The CSV files of spreadsheets: writes a table's rows, and reads the arguments of calls.
+
+What is read stays on the chain, so nothing is guessed. A cell that could mean two things is a mistake.
+"""
+
+from __future__ import annotations
+
+import csv
+import io
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, NamedTuple
+
+import msgspec
+
+from pychain.apps.calls import encode_call
+from pychain.apps.errors import BadCallError
+from pychain.apps.values import (
+    AddressType,
+    BoolType,
+    Fields,
+    IntType,
+    MismatchError,
+    OptionalType,
+    RecordType,
+    StrType,
+    TupleType,
+    ValueType,
+    canonical_json,
+    describe_unknown,
+    quote,
+)
+from pychain.base.errors import DecodeError
+from pychain.base.input import decode_utf8, normalise_name
+
+MAX_SHEET_BYTES = 64_000_000
+"""All calls are kept in memory until the last row is checked. This is enough for a spreadsheet's million rows."""
+
+_ESCAPED = ("=", "+", "-", "@", "'", "\t", "\r")
+"""A spreadsheet may run a text that begins with one of these as a formula, or drop the apostrophe."""
+_SEPARATORS = ",;\t"
+_NO_SEPARATOR = "\x1f"
+"""A file with one column does not show its separator, so each of its lines is one cell."""
+_SEPARATOR_LINE = re.compile(r'"?sep=([^"\r\n])"?[,;\t]*(?=[\r\n]|\Z)', re.IGNORECASE)
+_INTEGER = re.compile(r"(-?)0*([0-9]{1,40})")
+
+
+# --- writing
+
+
+def write_sheet(table: Fields, rows: Iterable[tuple[Any, Any]]) -> bytes:
+    """Returns the file for a table's rows. `table` has the types of `key` and `value`."""
+    key_type, record = table.types["key"], _fields_of(table.types["value"])
+    parts = len(key_type.parts) if isinstance(key_type, TupleType) else 0
+    key_columns = [f"key.{number}" for number in range(1, parts + 1)] or ["key"]
+    text = io.StringIO()
+    writer = csv.writer(text)
+    writer.writerow(key_columns + ([f"value.{field}" for field in record] or ["value"]))
+    for key, value in rows:
+        values = [value and value[field] for field in record] or [value]
+        writer.writerow(map(_write_cell, [*(key if parts else [key]), *values]))
+    # Without a byte order mark, Excel reads the file in the machine's legacy encoding.
+    return text.getvalue().encode("utf-8-sig")
+
+
+def _write_cell(value: object) -> str:
+    if isinstance(value, str):
+        return f"'{value}" if value.startswith(_ESCAPED) else value
+    return "" if value is None else canonical_json(value).decode()
+
+
+def _fields_of(declared: ValueType) -> dict[str, ValueType]:
+    """Returns the fields of a record, optional or not, which each have a column. Other types have none."""
+    inner = declared.inner if isinstance(declared, OptionalType) else declared
+    return inner.fields.types if isinstance(inner, RecordType) else {}
+
+
+# --- reading
+
+
+class Row(NamedTuple):
+    """A correct row: the line in which it begins, and the memo of its call."""
+
+    line: int
+    memo: bytes
+
+
+class Mistake(NamedTuple):
+    """Something that is wrong in the row that begins in a line."""
+
+    line: int
+    message: str
+
+
+class _RowError(Exception):
+    """A row is wrong."""
+
+
+def read_sheet(content: bytes, app: str, action: str, parameters: Fields) -> Iterator[Row | Mistake]:
+    """Yields the call of each row of a file, or the row's first mistake. It ends early if the header is wrong.
+
+    Raises DecodeError if the file is not UTF-8.
+    """
+    try:
+        text = decode_utf8(content)
+    except DecodeError as error:
+        raise DecodeError(f'{error}; in a spreadsheet, save it as "CSV UTF-8"') from None
+    header: _Header | None = None
+    for row in _split_rows(text):
+        if isinstance(row, Mistake):
+            yield row
+            return
+        line, cells = row
+        if header is None:
+            header = _Header(cells, parameters)
+            if header.mistakes:
+                yield from (Mistake(line, message) for message in header.mistakes)
+                return
+            continue
+        try:
+            yield Row(line, encode_call(app, action, header.read_arguments(cells)))
+        except (_RowError, BadCallError) as error:
+            yield Mistake(line, error.args[0])
+    if header is None:
+        yield Mistake(1, f"the file is empty; its first line must name the parameters of {action}")
+
+
+def _split_rows(text: str) -> Iterator[tuple[int, list[str]] | Mistake]:
+    """Yields the first line and the cells of each row with content, up to the first that is not CSV."""
+    if declared := _SEPARATOR_LINE.match(text):
+        separator, text = declared[1], text[declared.end() :]
+    else:
+        # Names contain no separators, so the header shows the right one whatever the other rows contain.
+        header = next((line for line in io.StringIO(text, newline="") if re.search(r'[^\s,;"]', line)), "")
+        separator = max(_NO_SEPARATOR + _SEPARATORS, key=header.count)
+    reader, line = csv.reader(io.StringIO(text, newline=""), delimiter=separator, strict=True), 1
+    try:
+        for cells in reader:
+            if any(map(str.strip, cells)):
+                yield line, cells
+            line = reader.line_num + 1
+    except csv.Error as error:
+        rule = 'a cell that begins with " must end with it, and write "" for each quote inside'
+        yield Mistake(line, f"this row is not valid CSV ({error}); {rule}")
+
+
+class _Header:
+    """Matches the cells of a header with an action's parameters. `mistakes` describes what does not match."""
+
+    def __init__(self, cells: Sequence[str], parameters: Fields) -> None:
+        self._parameters = parameters
+        self._columns = {
+            name: [f"{name}.{field}" for field in _fields_of(declared)] or [name]
+            for name, declared in parameters.types.items()
+        }
+        self._positions: dict[str, int] = {}
+        self.mistakes: list[str] = []
+        known = [column for columns in self._columns.values() for column in columns]
+        for position, cell in enumerate(cells):
+            self._add_column(cell.strip(), position, known)
+        for name, columns in self._columns.items():
+            missing = [column for column in columns if column not in self._positions]
+            if missing != columns or name not in parameters.defaults:
+                self.mistakes += [f"the column {column} is missing" for column in missing]
+        self._named = set(self._positions.values())
+        self._width = max(self._named, default=-1) + 1
+
+    def _add_column(self, title: str, position: int, known: list[str]) -> None:
+        if not title:  # spreadsheets save empty columns that were once formatted
+            return
+        # Two parameters may differ only in case, and then only the exact name is clear.
+        matches = (
+            [title] if title in known else [each for each in known if normalise_name(each) == normalise_name(title)]
+        )
+        if len(matches) != 1:
+            self.mistakes.append(f"the column {quote(title)} {describe_unknown(title, known)}")
+        elif self._positions.setdefault(matches[0], position) != position:
+            self.mistakes.append(f"the column {matches[0]} is repeated")
+
+    def read_arguments(self, cells: Sequence[str]) -> dict[str, Any]:
+        """Returns the checked arguments in a row. Raises _RowError."""
+        if len(cells) < self._width:
+            raise _RowError(f"the row has {len(cells)} of the header's {self._width} cells; add the missing separators")
+        for position, cell in enumerate(cells):
+            if position not in self._named and cell.strip():
+                remedy = "name the column, or put a text with a separator in double quotes"
+                raise _RowError(f"cell {position + 1} has {quote(cell)}, but no name in the header; {remedy}")
+        arguments: dict[str, Any] = {}
+        for name, declared in self._parameters.types.items():
+            texts = [cells[self._positions[column]] for column in self._columns[name] if column in self._positions]
+            if not any(texts) and name in self._parameters.defaults:
+                continue
+            fields = _fields_of(declared)
+            if fields and (any(texts) or not isinstance(declared, OptionalType)):
+                arguments[name] = {
+                    field: _read_cell(text, each, f"{name}.{field}")
+                    for (field, each), text in zip(fields.items(), texts, strict=True)
+                }
+            else:
+                arguments[name] = _read_cell(texts[0], declared, name)
+        return arguments
+
+
+def _read_cell(text: str, declared: ValueType, column: str) -> Any:
+    """Returns a cell as checked data. Raises _RowError."""
+    if isinstance(declared, OptionalType):
+        return _read_cell(text, declared.inner, column) if text else None
+    if not text and not isinstance(declared, StrType):
+        raise _RowError(f"{column} is empty, but must be {declared.name}")
+    try:
+        data = _parse_cell(text, declared)
+        declared.check(data)
+    except MismatchError as error:
+        raise _RowError(error.explain(column)) from None
+    return data
+
+
+def _parse_cell(text: str, declared: ValueType) -> Any:
+    match declared:
+        case StrType() | AddressType():
+            return text[1:] if text.startswith("'") and text.startswith(_ESCAPED, 1) else text
+        case IntType():
+            if number := _INTEGER.fullmatch(text):
+                return int(number[1] + number[2])
+            wanted = "an int of 64 bits, written as digits without blanks, separators, decimals or an exponent"
+        case BoolType():
+            if text.lower() in ("true", "false"):
+                return text.lower() == "true"
+            wanted = "true or false"
+        case _:
+            try:
+                return msgspec.json.decode(text)
+            except (msgspec.DecodeError, RecursionError):
+                wanted = f"JSON for {declared.name}"
+    raise MismatchError(f"must be {wanted}, not {quote(text)}")

@@ -1,0 +1,150 @@
+"""The CSV files of `pychain app table --csv` and `pychain app import`, without a node."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from pychain.apps.schemas import read_fields
+from pychain.base.errors import DecodeError
+from pychain.cli.app.sheets import Row, read_sheet, write_sheet
+from tests.apps.chain import ALICE, Chain, address, sample
+
+PAIR = "class Pair(Record):\n    a: str\n    b: int | None = 7"
+PLAIN = 'name,area\nZoë,12\n"Smith, J; ""Jo""",-3\n'
+
+
+def read(parameters: str, content: str | bytes) -> list[Any]:
+    """Returns the arguments of each correct row, and `LINE: MESSAGE` for each mistake."""
+    definition = Chain(sample(f"@action\ndef act(self, tx, {parameters}): pass", PAIR)).executor.definition
+    fields = read_fields(definition.actions["act"].schema())
+    rows = read_sheet(content if isinstance(content, bytes) else content.encode(), "sample", "act", fields)
+    return [
+        json.loads(row.memo.removeprefix(b"app:sample.act ")) if isinstance(row, Row) else f"{row.line}: {row.message}"
+        for row in rows
+    ]
+
+
+def write(types: str, rows: list[tuple[Any, Any]]) -> bytes:
+    definition = Chain(sample(f"rows: Table[{types}]", PAIR)).executor.definition
+    return write_sheet(read_fields(definition.tables["rows"].schema()), rows)
+
+
+@pytest.mark.parametrize("name", ["ballot", "depot", "land"])
+def test_types_are_read_back_from_their_schemas(name: str) -> None:
+    for schemas in Chain(name).executor.definition.schemas().values():
+        for schema in schemas.values():
+            schema.pop("description", None)
+            assert read_fields(schema).schema() == schema
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        PLAIN,
+        PLAIN.removesuffix("\n"),
+        "\ufeff" + PLAIN.replace("\n", "\r\n"),
+        PLAIN.replace("\n", "\r"),
+        PLAIN.replace("\n", ",,\n,,,\n\n"),
+        'name;area\nZoë;12\n"Smith, J; ""Jo""";-3\n',
+        '\ufeffsep=;\r\n;\r\nname;area\nZoë;12\n"Smith, J; ""Jo""";-3\n',
+        '\n AREA \t"Name"\n012\tZoë\n-3\tSmith, J; "Jo"\n',
+    ],
+)
+def test_file_saved_another_way_gives_the_same_calls(content: str) -> None:
+    assert read("name: str, area: int", content) == [
+        {"name": "Zoë", "area": 12},
+        {"name": 'Smith, J; "Jo"', "area": -3},
+    ]
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-32", "cp1252"])
+def test_file_in_another_encoding_is_refused(encoding: str) -> None:
+    with pytest.raises(DecodeError, match="CSV UTF-8"):
+        read("name: str, area: int", PLAIN.encode(encoding))
+
+
+@pytest.mark.parametrize(
+    ("declared", "cell", "arguments"),
+    [
+        ("str", " 007 ", {"x": " 007 "}),
+        ("str", "", {"x": ""}),
+        ("str", "'=1", {"x": "=1"}),
+        ("str", "'tis", {"x": "'tis"}),
+        ("str | None", "null", {"x": "null"}),
+        ("str | None", "", {"x": None}),
+        ("str | None = 'a'", "", {}),
+        ("Address | None", address(ALICE), {"x": address(ALICE)}),
+        ("int", "-9223372036854775808", {"x": -(2**63)}),
+        ("int = 5", "", {}),
+        ("bool", "TRUE", {"x": True}),
+        ("bool | None", "False", {"x": False}),
+        ("tuple[Pair, ...]", '[{"a": "", "b": 1}]', {"x": [{"a": "", "b": 1}]}),
+    ],
+)
+def test_cell_becomes_an_argument(declared: str, cell: str, arguments: dict[str, Any]) -> None:
+    assert read(f"n: int, x: {declared}", f"n;x\n1;{cell}") == [{"n": 1} | arguments]
+
+
+@pytest.mark.parametrize(
+    ("declared", "cell"),
+    [
+        *[("int", cell) for cell in ("", "1.250", "1,250", "1E+18", "+1", "1_0", "1 0", "٣", str(2**63), "9" * 5000)],
+        ("bool", "1"),
+        ("str", "a\0"),
+        ("Address", address(ALICE).upper()),
+        ("tuple[int, ...]", "1,2"),
+        ("tuple[int, ...]", "[1.0]"),
+        ("tuple[int, ...]", "[" * 5000),
+    ],
+    ids=lambda value: value[:20],
+)
+def test_cell_of_another_type_is_a_mistake(declared: str, cell: str) -> None:
+    (mistake,) = read(f"n: int, x: {declared}", f"n;x\n1;{cell}")
+    assert mistake.startswith("2: x")
+
+
+def test_record_has_a_column_for_each_field() -> None:
+    content = "n,p.A,p.b\n1,x,2\n2,,\n"
+    assert [row["p"] for row in read("n: int, p: Pair", content)] == [{"a": "x", "b": 2}, {"a": "", "b": None}]
+    assert read("n: int, p: Pair | None", content)[1] == {"n": 2, "p": None}
+    assert read("n: int, p: Pair = Pair('d')", content)[1] == read("n: int, p: Pair = Pair('d')", "n\n2")[0] == {"n": 2}
+    assert read("n: int, p: Pair = Pair('d')", "n,p.a\n1,x") == ["1: the column p.b is missing"]
+
+
+def test_file_with_one_column_has_no_separator() -> None:
+    assert read("name: str", 'name\nSmith, J\na;b\n"c,d"\n') == [{"name": name} for name in ("Smith, J", "a;b", "c,d")]
+
+
+@pytest.mark.parametrize(
+    ("content", "mistake"),
+    [
+        ("\n", "1: the file is empty"),
+        ("name\na", "1: the column area is missing"),
+        ("sep=,\nname,area,NAME\n", "2: the column name is repeated"),
+        ("name,area,zone\n", "1: the column 'zone' is unknown"),
+        ('name,area\n"two\nlines",1\n\nb', "5: the row has 1 of the header's 2 cells"),
+        ("name,area,\na,1,250", "2: cell 3 has '250'"),
+        ('name,area\n"open,1\nb,2\n', "2: this row is not valid CSV"),
+        (f"name,area\n{'é' * 250},1", "2: the call has 535 bytes"),
+    ],
+    ids=lambda value: value[:20],
+)
+def test_mistake_names_the_line_in_which_its_row_begins(content: str, mistake: str) -> None:
+    assert read("name: str, area: int", content)[-1].startswith(mistake)
+
+
+def test_export_has_the_columns_of_keys_and_records() -> None:
+    rows = [(["-a", -1], {"a": "é,", "b": None}), (["", 2], None)]
+    expected = '\ufeffkey.1,key.2,value.a,value.b\r\n\'-a,-1,"é,",\r\n,2,,\r\n'
+    assert write("tuple[str, int], Pair | None", rows) == expected.encode()
+    assert write("int, tuple[str, bool]", [(1, ["é", True])]).endswith('key,value\r\n1,"[""é"",true]"\r\n'.encode())
+
+
+def test_text_survives_an_export_and_an_import() -> None:
+    texts = ["=1+1", "'x", "''", "'=", "+", "-1", "@a", "\tb", "\rc", "\nd", " e ", 'f"\r\n;,', "sep=;", "\u2028", ""]
+    content = write("int, str", list(enumerate(texts)))
+    assert b",'=1+1\r\n" in content
+    assert [row["value"] for row in read("key: int, value: str", content)] == texts
