@@ -11,12 +11,13 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
-from itertools import islice
 from pathlib import Path
 from typing import BinaryIO
 
+from pychain import native
 from pychain.api.meters import Meters
 from pychain.base.errors import PychainError
+from pychain.chain.header import HEADER_BYTES, PREV_HASH
 from pychain.daemon.chain_file import RECORD_BYTES, ChainFileError, read_chain
 from pychain.daemon.datadir import DataDirectory
 from pychain.daemon.engine import Engine, disk_limits
@@ -146,7 +147,10 @@ async def _load(settings: Settings, source: BinaryIO, file_bytes: int, report: C
         waiting: deque[asyncio.Task[None]] = deque()
         chunks = _Chunks(read_chain(source, settings.spec.genesis_hash, settings.spec.largest_block_bytes))
         try:
-            for chunk in chunks:
+            for chunk, is_continuation in chunks:
+                # Another branch waits for the verdict on the blocks before it, so that the import ends at a fault.
+                while waiting and not is_continuation:
+                    await waiting.popleft()
                 waiting.append(asyncio.create_task(loader.submit_blocks(chunk)))
                 # Yield to the event loop, so that the chunk is submitted before the next blocking read.
                 await asyncio.sleep(0)
@@ -173,6 +177,8 @@ async def _load(settings: Settings, source: BinaryIO, file_bytes: int, report: C
 class _Chunks:
     """Groups raw blocks into chunks of up to `CHUNK_BLOCKS` blocks or about `CHUNK_BYTES`.
 
+    Each chunk is one chain. A file may have several, for example if two exports were joined.
+
     A damaged record ends the iteration and is stored in `fault`, so that the blocks before it are still imported.
     """
 
@@ -181,19 +187,25 @@ class _Chunks:
         self.read_bytes = 0
         self._blocks = blocks
 
-    def __iter__(self) -> Iterator[tuple[bytes, ...]]:
-        while chunk := tuple(self._next_chunk()):
-            yield chunk
+    def __iter__(self) -> Iterator[tuple[tuple[bytes, ...], bool]]:
+        """Yield each chunk, with True if its first block is a child of the block before it in the file."""
+        chunk: list[bytes] = []
+        size, last_hash, is_continuation = 0, b"", False
+        for raw in self._read():
+            is_child = raw[PREV_HASH] == last_hash
+            if chunk and (not is_child or len(chunk) >= CHUNK_BLOCKS or size >= CHUNK_BYTES):
+                yield tuple(chunk), is_continuation
+                chunk, size, is_continuation = [], 0, is_child
+            chunk.append(raw)
+            size += len(raw)
+            self.read_bytes += RECORD_BYTES + len(raw)
+            last_hash = native.sha256d(raw[:HEADER_BYTES])
+        if chunk:
+            yield tuple(chunk), is_continuation
 
-    def _next_chunk(self) -> Iterator[bytes]:
-        """Yield the blocks of the next chunk. A ChainFileError ends the chunk and is stored in `fault`."""
-        room = CHUNK_BYTES
+    def _read(self) -> Iterator[bytes]:
+        """Yield the file's blocks. A ChainFileError ends them and is stored in `fault`."""
         try:
-            for raw in islice(self._blocks, CHUNK_BLOCKS):
-                self.read_bytes += RECORD_BYTES + len(raw)
-                yield raw
-                room -= len(raw)
-                if room <= 0:
-                    return
+            yield from self._blocks
         except ChainFileError as error:
             self.fault = error

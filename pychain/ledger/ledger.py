@@ -169,9 +169,11 @@ class Ledger:
         """Returns (entry, raw block, sending peer) for each valid header that arrived together with its body."""
         found: list[tuple[Entry, bytes, int | None]] = []
         for headers in checked:
-            if headers.raws and headers.last is not None:
-                entries = self.tree.entries_of(headers.last, headers.headers[: headers.checked])
-                found += [(entry, raw, headers.peer) for entry, raw in zip(entries, headers.raws, strict=False)]
+            # Each header is looked up, because a list need not be one chain, and a presync stores other headers than
+            # those that it has just checked.
+            for header, raw in zip(headers.headers, headers.raws[: headers.checked], strict=False):
+                if (entry := self.tree.entry_of(header)) is not None:
+                    found.append((entry, raw, headers.peer))
         return found
 
     def work(self, now: Now, *, moving: bool) -> None:

@@ -513,14 +513,10 @@ class BlockTree:
         """Returns the blocks after `fork` up to and including its descendant `last`, lowest first."""
         return [self.entry(row) for row in self.headers.path(fork.row, last.row)]
 
-    def entries_of(self, last: Entry, headers: Sequence[Header]) -> list[Entry]:
-        """Returns the entries for a chain of headers that are in the tree. `last` is the entry of the last header."""
-        rows, row = [], last.row
-        for _ in headers:
-            rows.append(row)
-            row = self.headers.parent(row)
-        rows.reverse()
-        return [self.entry(*each) for each in zip(rows, headers, strict=True)]
+    def entry_of(self, header: Header) -> Entry | None:
+        """Returns the entry of a header, or None if it is not in the tree. Unlike `get`, this decodes no header."""
+        row = self.headers.find(header.hash)
+        return None if row is None else self.entry(row, header)
 
     def at(self, height: int) -> list[Entry]:
         """Returns the blocks of all branches at a height."""

@@ -96,6 +96,12 @@ def test_the_good_blocks_of_a_damaged_file_are_imported(
     shell.ok("chain", "import", str(exported), "--datadir", str(copy))
 
 
+def test_import_accepts_a_file_that_has_the_chain_twice(shell: Shell, exported: Path, tmp_path: Path) -> None:
+    twice, copy = tmp_path / "twice.dat", str(tmp_path / "copy")
+    twice.write_bytes(2 * exported.read_bytes())
+    assert shell.ok("chain", "import", str(twice), "--datadir", copy, "--json").json == {"height": 30, "best": True}
+
+
 def test_a_chain_goes_through_pipes(node: Daemon, tmp_path: Path) -> None:
     """Nothing but the chain is on standard output, and none of the two knows how long it is."""
     pychain = [sys.executable, "-m", "pychain", "--network", "dev", "--datadir"]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from pychain.ledger.headers import HELD_BACK
 from pychain.node.events import BlockRefused
 from pychain.node.requests import InvalidateBlock
 from pychain.testing.chainspec.forge import Forged, forge, genesis
@@ -326,6 +327,29 @@ def test_a_long_chain_that_is_not_shown_twice_is_not_stored() -> None:
     assert known_headers(stage) == 0
     honest = stage.chain_puppet(grow(NETWORK, ROOT, 2_600, "honest"))
     assert tip(stage) == honest.chain[-1].hash
+
+
+def test_body_that_continues_a_presync_is_not_taken_for_an_earlier_block() -> None:
+    """In its second pass, a presync stores older headers than the one that arrives with the body."""
+
+    class Interrupter(ChainPuppet):
+        """Sends a block in place of the last headers of the second pass, and delivers no other block."""
+
+        def on_message(self, said: Said) -> None:
+            if said.name == "get_headers" and len(self.all("get_headers")) == 12:
+                self.say("block", chain[10_000].raw)
+            elif said.name != "want":
+                super().on_message(said)
+
+    chain = grow(NETWORK, ROOT, 10_002)
+    stage = Stage(NETWORK)
+    peer = stage.connect(Interrupter, ready=False)
+    peer.follow(chain)
+    peer.greet()
+    last_stored = stage.node.queries.entry(chain[10_000 - HELD_BACK].hash)
+    assert last_stored is not None
+    assert not last_stored.has_body
+    assert not last_stored.invalid
 
 
 def test_strangers_that_begin_long_chains_and_fall_silent_do_not_keep_others_out() -> None:
