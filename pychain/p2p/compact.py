@@ -11,7 +11,8 @@ Invariants:
 
 - The mempool is searched only for a block whose header is valid, so an attacker needs proof of work to cause a search.
 - A rebuilt block is used only if its body matches its header. A mismatch is not penalised, because short ids can
-  collide.
+  collide. It only lowers the sender's rank, and further compact forms of that block from that peer are ignored.
+- Each peer's compact block is rebuilt by itself. One that fails does not affect those of other peers.
 - A block is pushed after its header and body commitment are checked, but before its signatures are. So a peer is not
   penalised for pushing a block that later proves invalid.
 - At most one block is pushed for each height. Other blocks are announced by their headers.
@@ -218,7 +219,8 @@ class CompactBlocks(Manager):
         self._announcer = announcer
         self._entropy = entropy
         self._push_allowance = TokenBucket(limits.new_blocks_pace(is_dev=ledger.tree.rulebook.spec.dev), 0)
-        self._request_allowance = TokenBucket(limits.GET_BLOCK_TXS_PACE, 0)
+        self._request_allowances: dict[int, TokenBucket] = {}
+        """The pace of our `get_block_txs`, for each peer that has been sent one."""
         self._subscribe_allowance = TokenBucket(limits.PUSH_BLOCKS_PACE, 0)
         self._incomplete: dict[bytes, dict[int, PartialBlock]] = {}
         """The blocks whose missing transactions are requested, by block hash and then by the peer that was asked."""
@@ -240,13 +242,12 @@ class CompactBlocks(Manager):
         }
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
-        """Forget a peer. A block whose transactions were requested only from that peer is downloaded in full."""
+        """Forget a peer. A block whose transactions were requested only from that peer is left to `sync`."""
         self._pushing.pop(peer.peer_id, None)
         self._subscribers.pop(peer.peer_id, None)
-        for block_hash in [block_hash for block_hash, sources in self._incomplete.items() if peer.peer_id in sources]:
-            del self._incomplete[block_hash][peer.peer_id]
-            if not self._incomplete[block_hash]:
-                self._fall_back_to_full(block_hash)
+        self._request_allowances.pop(peer.peer_id, None)
+        for block_hash in list(self._incomplete):
+            self._drop_partial(block_hash, peer.peer_id)
 
     # --- from peers
 
@@ -262,8 +263,11 @@ class CompactBlocks(Manager):
         entry = self._tree.get(header.hash)
         if entry is None:
             self._ledger.headers.submit(HeaderList(peer.peer_id, (header,), attachment=partial))
-        else:
-            self._start_rebuild(entry, peer, partial, now)
+            return
+        self._start_rebuild(entry, peer, partial, now)
+        # A peer that has pushed a block does not announce it as well, and it may be our only honest source.
+        if self._lacks_body(entry):
+            self._sync.on_block_offered(entry.hash, peer.peer_id)
 
     def on_headers_checked(self, checked: Iterable[HeaderList], now: Now) -> None:
         """Start to rebuild the compact blocks that were waiting for their headers, if those headers were accepted."""
@@ -273,57 +277,72 @@ class CompactBlocks(Manager):
                 if peer is not None and entry is not None:
                     self._start_rebuild(entry, peer, headers.attachment, now)
 
-    def on_gossiped_block(self, entry: Entry, peer: Peer, partial: PartialBlock, now: Now) -> None:
-        """Start to rebuild a compact block that arrived over gossipsub. Its header must be valid.
+    def on_gossiped_block(self, entry: Entry, peer: Peer, partial: PartialBlock, now: Now) -> bool:
+        """Rebuild a compact block that arrived over gossipsub from the mempool alone. Its header must be valid.
 
-        peer: the peer to ask for missing transactions. It must support the peer protocol.
+        The peer is neither asked for missing transactions nor blamed, because it may have forwarded the message without
+        checking the body. Returns False if the body was found not to match the header.
         """
-        self._start_rebuild(entry, peer, partial, now)
+        if not (self._lacks_body(entry) and self._could_be_tip(entry)):
+            return True
+        if not partial.fill(self._mempool.packed_txids, self._mempool_bytes) or partial.missing:
+            return True
+        block = partial.block()
+        if block is not None:
+            self._accept_rebuilt(entry, block, peer, now)
+        return block is not None
+
+    def _lacks_body(self, entry: Entry) -> bool:
+        return not (self._ledger.bodies.is_stored_or_verifying(entry) or entry.invalid)
+
+    def _could_be_tip(self, entry: Entry) -> bool:
+        """Whether a block has more work than the tip, and the bodies of all its ancestors are there."""
+        return self._tree.outweighs_tip(entry) and (parent := entry.parent) is not None and parent.linked
 
     def _start_rebuild(self, entry: Entry, peer: Peer, partial: PartialBlock, now: Now) -> None:
         """Rebuild a compact block from the mempool, and request its missing transactions from `peer`.
 
-        Falls back to downloading the full block. Does nothing if the block is not needed.
+        Falls back to the full block. Does nothing if the block is not needed, or if the peer has sent it before.
         """
-        if self._ledger.bodies.is_stored_or_verifying(entry) or entry.invalid:
+        block_hash, peer_id = entry.hash, peer.peer_id
+        if not self._lacks_body(entry):
             return
-        # Searching the mempool is expensive. An unrequested block is worth it only if it could become our tip right
-        # away, which needs more work than the tip and the bodies of all its ancestors.
-        could_be_tip = self._tree.outweighs_tip(entry) and (parent := entry.parent) is not None and parent.linked
-        if not (could_be_tip or self._sync.was_asked(entry.hash, peer.peer_id)):
+        # Searching the mempool is expensive. A peer gets one search for a block, and for an unrequested block only if
+        # it could become our tip right away.
+        if peer_id in self._incomplete.get(block_hash, ()) or not self._sync.may_rebuild(block_hash, peer_id):
             return
-        missing = partial.missing if partial.fill(self._mempool.packed_txids, self._mempool_bytes) else None
-        if missing is None or len(missing) > limits.MAX_BLOCK_TXS:
-            self._sync.fetch_full_block(entry.hash)
-        elif not missing:
+        if not (self._could_be_tip(entry) or self._sync.was_asked(block_hash, peer_id)):
+            return
+        if not partial.fill(self._mempool.packed_txids, self._mempool_bytes):
+            self._sync.on_wrong_rebuild(block_hash, peer_id)
+        elif not (missing := partial.missing):
             self._finish_rebuild(entry, peer, partial, now)
-        elif not self._has_request_slot(entry.hash, peer):
-            return
-        elif not self._request_allowance.take(1, now.mono_ns):
-            # Another `get_block_txs` could exceed the peer's rate limit. Download the full block instead, unless some
-            # peer has been asked already.
-            if entry.hash not in self._incomplete:
-                self._sync.fetch_full_block(entry.hash)
+        elif len(missing) > limits.MAX_BLOCK_TXS or not self._take_request_slot(block_hash, peer, now):
+            self._sync.ask_in_full(block_hash, peer_id)
         else:
-            self._incomplete.setdefault(entry.hash, {})[peer.peer_id] = partial
+            self._incomplete.setdefault(block_hash, {})[peer_id] = partial
             # Keep sync from requesting the full block in the meantime.
-            self._ledger.bodies.expect(entry.hash)
+            if self._sync.may_wait_for(block_hash, peer_id):
+                self._ledger.bodies.expect(block_hash)
             # The timeout runs from the first request, so further peers cannot extend it.
-            if entry.hash not in self._timers:
-                self._timers.set(entry.hash, now.mono_ns + limits.COMPACT_TIMEOUT_NS)
+            if block_hash not in self._timers:
+                self._timers.set(block_hash, now.mono_ns + limits.COMPACT_TIMEOUT_NS)
                 self.wake(now.mono_ns + limits.COMPACT_TIMEOUT_NS)
-            self._peers.send(peer.peer_id, GetBlockTxs(entry.hash, tuple(missing)))
+            self._peers.send(peer_id, GetBlockTxs(block_hash, tuple(missing)))
 
     def _mempool_bytes(self, txid: bytes) -> bytes | None:
         """Returns the bytes of a mempool transaction, or None if it is not in the mempool."""
         pending = self._mempool.get(txid)
         return None if pending is None else pending.transfer.raw
 
-    def _has_request_slot(self, block_hash: bytes, peer: Peer) -> bool:
-        """Whether `peer` may be asked for the missing transactions of a block.
+    def _take_request_slot(self, block_hash: bytes, peer: Peer, now: Now) -> bool:
+        """Returns True if a `get_block_txs` may be sent to `peer` now, and counts it against the peer's rate limit."""
+        if peer.peer_id not in self._request_allowances:
+            self._request_allowances[peer.peer_id] = TokenBucket(limits.GET_BLOCK_TXS_PACE, now.mono_ns)
+        return self._has_free_slot(block_hash, peer) and self._request_allowances[peer.peer_id].take(1, now.mono_ns)
 
-        Up to `COMPACT_SOURCES` peers are asked for each block, each of them once.
-        """
+    def _has_free_slot(self, block_hash: bytes, peer: Peer) -> bool:
+        """Whether `peer` can be one of the `COMPACT_SOURCES` peers that are asked for a block's transactions."""
         sources = self._incomplete.get(block_hash)
         if sources is None:
             return len(self._incomplete) < MAX_INCOMPLETE
@@ -331,7 +350,7 @@ class CompactBlocks(Manager):
         # One slot is reserved for an outbound peer, so that an attacker's inbound connections cannot take all slots and
         # stall the block.
         has_outbound = not peer.inbound or any(not other.inbound for other in others)
-        return peer.peer_id not in sources and len(sources) < limits.COMPACT_SOURCES - (not has_outbound)
+        return len(sources) < limits.COMPACT_SOURCES - (not has_outbound)
 
     def _on_block_txs(self, peer: Peer, message: BlockTxs, now: Now) -> None:
         """Complete a compact block with the transactions that we requested from this peer."""
@@ -345,13 +364,18 @@ class CompactBlocks(Manager):
         self._finish_rebuild(entry, peer, partial, now)
 
     def _finish_rebuild(self, entry: Entry, peer: Peer, partial: PartialBlock, now: Now) -> None:
-        """Assemble a block that has all its transactions, push it to peers, and queue it for verification."""
+        """Assemble a block that has all its transactions, and accept it if it matches its header."""
         block = partial.block()
-        self._stop_waiting(entry.hash)
         if block is None:
             # This may be a short id collision, so the peer is not penalised.
-            self._sync.fetch_full_block(entry.hash)
-            return
+            self._drop_partial(entry.hash, peer.peer_id)
+            self._sync.on_wrong_rebuild(entry.hash, peer.peer_id)
+        else:
+            self._accept_rebuilt(entry, block, peer, now)
+
+    def _accept_rebuilt(self, entry: Entry, block: Block, peer: Peer, now: Now) -> None:
+        """Push a rebuilt block to peers, and queue it for verification."""
+        self._stop_waiting(entry.hash)
         # Push before verifying, so that signature checks do not add a delay at every hop.
         self._push(entry, block, now)
         # `asked` exempts the peer from a penalty if the block is invalid, because it may have pushed the block
@@ -365,16 +389,18 @@ class CompactBlocks(Manager):
         self._timers.cancel(block_hash)
         self._ledger.bodies.no_longer_expect(block_hash)
 
-    def _fall_back_to_full(self, block_hash: bytes) -> None:
-        """Stop rebuilding a block and download it in full. The peers that did not respond count as stalled."""
-        stalled = list(self._incomplete.get(block_hash, ()))
-        self._stop_waiting(block_hash)
-        self._sync.fetch_full_block(block_hash, stalled)
+    def _drop_partial(self, block_hash: bytes, peer_id: int) -> None:
+        """Stop waiting for a block's transactions from one peer. Other peers that were asked may still send them."""
+        sources = self._incomplete.get(block_hash)
+        if sources is not None and sources.pop(peer_id, None) is not None and not sources:
+            self._stop_waiting(block_hash)
 
     def poll(self, now: Now) -> None:
         """Download in full the blocks whose missing transactions have not arrived in time."""
         for block_hash in self._timers.due(now.mono_ns):
-            self._fall_back_to_full(block_hash)
+            stalled = list(self._incomplete[block_hash])
+            self._stop_waiting(block_hash)
+            self._sync.on_rebuild_timeout(block_hash, stalled)
 
     def deadline(self) -> int | None:
         return self._timers.deadline()
@@ -387,16 +413,16 @@ class CompactBlocks(Manager):
         else:
             self._subscribers.pop(peer.peer_id, None)
 
-    def on_full_block(self, entry: Entry, raw: bytes, now: Now) -> None:
-        """Handle a full block with a valid header, received or mined here.
-
-        Stops rebuilding its compact form. Pushes the block if it could become our tip and its body matches its header.
-        """
+    def on_full_block(self, entry: Entry, block: Block, now: Now) -> None:
+        """Stop rebuilding a block whose matching body has arrived, and push it if it could become our tip."""
         self._stop_waiting(entry.hash)
-        if self._may_push(entry) and entry.parent is not None and entry.parent.linked:
-            block = matching_block(raw, entry.header)
-            if block is not None:
-                self._push(entry, block, now)
+        if self._could_be_tip(entry):
+            self._push(entry, block, now)
+
+    def on_local_block(self, entry: Entry, raw: bytes, now: Now) -> None:
+        """Push a block that was mined or submitted here, if it could become our tip and matches its header."""
+        if self._may_push(entry) and (block := matching_block(raw, entry.header)) is not None:
+            self.on_full_block(entry, block, now)
 
     def _may_push(self, entry: Entry) -> bool:
         """Whether a block is worth pushing: it outweighs the tip, is higher than the last pushed block, and we are
@@ -408,8 +434,10 @@ class CompactBlocks(Manager):
 
     def _push(self, entry: Entry, block: Block, now: Now) -> None:
         """Send a block in compact form to the peers that asked for pushes, unless they have it or lack its parent."""
+        if not self._may_push(entry):
+            return
         rules = rules_at(self._tree.rulebook.spec, entry.height)
-        if not self._may_push(entry) or len(block.raw) > rules.max_block_bytes:
+        if len(block.raw) > rules.max_block_bytes:
             return
         if find_unknown_rule(rules, block) is not None:
             return  # peers of our version could not use the block, and older ones would penalise us

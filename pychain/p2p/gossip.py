@@ -2,13 +2,15 @@
 
 Validation is asynchronous, so this module has two halves. The message handlers do the cheap checks and queue the data
 in the ledger. After the ledger has worked, `on_outcomes` continues the sync, announces the new tip and penalises
-senders. `transfer_gossip` does the same for transfers.
+senders. `transfers.gossip` does the same for transfers.
 
 Invariants:
 
 - A body is verified only after its header is accepted.
 - An unrequested body is verified only if it has more work than our tip, so an attacker cannot fill the disk with cheap
   forks.
+- A body that other peers may deliver too is compared with its header as soon as it arrives. So a wrong body never
+  cancels their requests, and never takes the place of their copies while it is verified.
 - Every response that `SyncManager.on_headers_response` accepts is followed by one `on_headers_checked`. Otherwise
   header sync with that peer would never continue.
 - A peer is penalised for an invalid block only if it sent the full block unrequested. A body that does not match its
@@ -27,6 +29,8 @@ from pychain.chain.block import Block
 from pychain.chain.hashes import hash_hex
 from pychain.chain.header import HEADER_BYTES, decode_header, decode_headers
 from pychain.consensus.rules import Blame, Rule, RuleError
+from pychain.consensus.semantic import check_body
+from pychain.consensus.structure import parse_block
 from pychain.ledger.ledger import Ledger
 from pychain.ledger.outcomes import BodyVerified, HeaderList, InvalidBlock, Outcomes
 from pychain.ledger.tree import Entry
@@ -123,18 +127,16 @@ class Gossip(Manager):
     def _on_block(self, peer: Peer, block: BlockMessage, now: Now) -> None:
         """Handle a full block: queue its header if that is unknown, and otherwise its body if the block is wanted."""
         header = decode_header(block.raw[:HEADER_BYTES])
-        # Read this first, because `on_block_received` below clears the request.
         asked = self._sync.was_asked(header.hash, peer.peer_id)
         if not asked and self._misbehaviour.charge_unrequested(peer, "blocks that were not asked for", now):
             return
         self._relay.mark_known(peer.peer_id, (header.hash,))
-        self._sync.on_block_received(header.hash, len(block.raw), peer.peer_id)
         entry = self._tree.get(header.hash)
         if entry is None:
             # The body waits with the header, and `verify_attached_bodies` picks it up if the header is valid.
             self._ledger.headers.submit(HeaderList(peer.peer_id, (header,), raws=(block.raw,)))
         elif asked or self._tree.outweighs_tip(entry):
-            self._submit_body(entry, block.raw, peer.peer_id, asked, now)
+            self._on_body(entry, block.raw, peer.peer_id, asked, now)
         # A block that we already have is not an offence, because peers race to deliver a new block.
         elif not self._ledger.bodies.is_stored_or_verifying(entry):
             self._misbehaviour.penalise(peer, Offence.UNASKED, f"block {hash_hex(header.hash)}", now)
@@ -173,20 +175,32 @@ class Gossip(Manager):
         if answered:
             self._sync.on_headers_checked(peer.peer_id, HeaderCheck(answered=True, ended=True), now)
 
-    def _submit_body(self, entry: Entry, raw: bytes, peer: int | None, asked: bool, now: Now) -> None:
-        """Queue a block's body for verification, and offer the block for compact relay.
+    def _on_body(self, entry: Entry, raw: bytes, peer: int, asked: bool, now: Now) -> None:
+        """Queue a peer's body for verification, and offer the block for compact relay.
 
-        The body of an invalid block is dropped. An unrequested body is dropped unless it has more work than the tip and
-        the ledger is not congested.
+        An unrequested body is dropped unless it has more work than the tip and the ledger is not congested.
 
-        entry: the block's record in the block index.
-        peer: the number of the sender, or None for a block that was submitted locally.
-        asked: whether we requested the block.
+        asked: whether we requested the block from this peer.
         """
-        if entry.invalid or not (asked or (self._tree.outweighs_tip(entry) and not self._ledger.is_congested())):
+        if not (asked or (self._tree.outweighs_tip(entry) and not self._ledger.is_congested())):
             return
-        self._compact.on_full_block(entry, raw, now)
-        self._ledger.bodies.verify(entry, raw, peer, asked)
+        if not (entry.invalid or self._ledger.bodies.is_stored_or_verifying(entry)):
+            # In a sync, most blocks are asked of one peer only, and the comparison is left to the worker thread.
+            if not asked or self._sync.is_contested(entry.hash):
+                try:
+                    block = parse_block(self._tree.rulebook.spec, raw, entry.height)
+                    check_body(block)
+                except RuleError as error:
+                    self._on_wrong_body(entry, peer, error, now)
+                    return
+                self._compact.on_full_block(entry, block, now)
+            self._ledger.bodies.verify(entry, raw, peer, asked)
+        self._sync.on_block_received(entry.hash, len(raw), peer)
+
+    def _on_wrong_body(self, entry: Entry, peer: int, error: RuleError, now: Now) -> None:
+        """Penalise the sender of a body that does not match its header, and ask other peers."""
+        self._penalise(peer, Offence.WRONG_BODY, str(error), now)
+        self._sync.on_wrong_body(entry.hash, peer)
 
     # --- outcomes
 
@@ -194,8 +208,11 @@ class Gossip(Manager):
         """Process the full and compact blocks that were waiting for the headers in `checked` to be validated."""
         self._compact.on_headers_checked(checked, now)
         for entry, raw, peer in self._ledger.attached_bodies(checked):
-            # A block without a peer was submitted locally, and counts as requested.
-            self._submit_body(entry, raw, peer, asked=peer is None, now=now)
+            if peer is not None:
+                self._on_body(entry, raw, peer, asked=False, now=now)
+            elif not entry.invalid:
+                self._compact.on_local_block(entry, raw, now)
+                self._ledger.bodies.verify(entry, raw, peer=None, asked=True)
 
     def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
         """Act on the outcomes of a turn that concern peers."""
@@ -296,6 +313,7 @@ class Gossip(Manager):
             self._unasked[entry.hash] = peer
             drop_oldest(self._unasked, keep=MAX_UNASKED)
         if isinstance(result, Block):
+            self._sync.on_block_verified(peer)
             sender = self._peers.get(peer)
             if sender is not None:
                 # Recent delivery of a block protects an inbound peer from eviction.
@@ -303,8 +321,7 @@ class Gossip(Manager):
                 if not self._ledger.is_behind():
                     self._compact.on_first_delivery(sender, now)
         elif result.rule.blame is Blame.BODY:
-            self._penalise(peer, Offence.WRONG_BODY, str(result), now)
-            self._sync.on_blocks_missing(peer, (entry.hash,))
+            self._on_wrong_body(entry, peer, result, now)
 
     def _on_invalid_block(self, invalid: InvalidBlock, now: Now) -> None:
         """Replan the sync around an invalid block, and penalise the peer that sent it unrequested."""

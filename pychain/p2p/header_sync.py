@@ -13,8 +13,9 @@ Invariants:
 - At most one `get_headers` is pending for each peer. The table in `header_states` enforces this.
 - A peer that times out or runs out of headers has its claim lowered to the weight that it has proved, so a false claim
   is not followed twice.
-- Responses extend a round only up to `PRESYNC_PATIENCE_NS`, so an endless stream of low-work headers cannot keep us
-  from asking other peers.
+- Only a full response that raises our weight starts a new round. Short responses, announcements and peers that leave do
+  not, so a peer cannot keep us from asking others by answering in drops or by reconnecting.
+- A presync extends a round only up to `PRESYNC_PATIENCE_NS`, so an endless stream of low-work headers cannot either.
 """
 
 from __future__ import annotations
@@ -158,12 +159,10 @@ class HeaderSync:
         ask_again = source.headers is HeaderState.CHECKING_ASK_AGAIN
         if result.answered:
             source.headers = next_state(source.headers, HeaderEvent.CHECKED)
-            # The peer is responding, so extend the round before other peers are asked.
-            if self._fanout_ns is not None:
-                self._extend_round(now)
+            self._credit_progress(result, now)
         self.reconsider()
         if result.last is not None:
-            self._record_tip(source, result.last)
+            self.record_tip(source, result.last)
         if result.resume is not None:
             fork_point, last_received = result.resume
             self.ask(source, now, after=fork_point, beyond=(last_received,))
@@ -177,7 +176,17 @@ class HeaderSync:
         if ask_again and source.headers is HeaderState.IDLE:
             self.ask(source, now)
 
-    def _record_tip(self, source: Source, last: bytes) -> None:
+    def _credit_progress(self, result: HeaderCheck, now: Now) -> None:
+        """Wait longer before more peers are asked, if a response shows that a long chain is arriving."""
+        if self._fanout_ns is None:
+            return
+        weight = 0 if result.last is None else self._view.weight(result.last)
+        if result.count == limits.MAX_HEADERS and weight > self._round_weight:
+            self._begin_round(weight, 1, now)
+        elif result.resume is not None:
+            self._extend_round(now)
+
+    def record_tip(self, source: Source, last: bytes) -> None:
         """Record that a peer's chain includes the known header `last`.
 
         The header becomes the peer's `best` if it is at least as heavy as the previous one. It also does if the peer
@@ -214,8 +223,8 @@ class HeaderSync:
     def ask_best(self, now: Now) -> None:
         """Request headers from the peer that claims the heaviest chain, if that chain is heavier than ours.
 
-        If the current round has timed out, request them from more peers as well. If no peer claims more than we have,
-        request them from the peers whose chains are still unknown.
+        If the current round has timed out, request them from more peers as well. Then, or if no peer claims more than
+        we have, also request them from the peers whose chains are still unknown.
         """
         known = self._view.best_header_weight()
         is_late = self._fanout_ns is not None and now.mono_ns >= self._fanout_ns
@@ -223,10 +232,6 @@ class HeaderSync:
         if known == self._checked_weight and not is_late:
             return
         self._checked_weight = known
-        # The chain has grown, so the peers that were asked are delivering. Start again with one extra peer.
-        if known > self._round_weight:
-            self._begin_round(known, 1, now)
-            is_late = False
         for source in self._sources.values():
             if source.claimed_weight > known or source.best is None:
                 break
@@ -235,18 +240,17 @@ class HeaderSync:
             return
         peers = [source for source in self._sources.values() if source.peer.is_open]
         pending = [source for source in peers if source.headers is not HeaderState.IDLE]
-        claimants = [
-            source for source in peers if source.headers is HeaderState.IDLE and self._usable_claim(source) > known
-        ]
+        idle = [source for source in peers if source.headers is HeaderState.IDLE]
+        claimants = [source for source in idle if self._usable_claim(source) > known]
+        unknown = [source for source in idle if source.best is None and 0 < source.claimed_weight <= known]
         # Outbound peers come first, because an attacker can open inbound connections and claim any weight.
         claimants.sort(key=lambda source: (source.peer.inbound, -source.claimed_weight))
-        if not pending:
-            self._begin_round(known, 1, now)
-            chosen = claimants[:1] or [each for each in peers if each.best is None and each.claimed_weight > 0]
-        elif is_late:
+        if is_late:
             # Doubling reaches an honest peer in a logarithmic number of rounds, however many liars rank before it.
-            chosen = claimants[: self._fanout]
+            chosen = claimants[: self._fanout] + unknown
             self._begin_round(known, 2 * self._fanout, now)
+        elif not pending:
+            chosen = claimants[:1] or unknown
         elif all(source.peer.inbound for source in pending):
             # Do not depend on inbound peers only. Ask an outbound peer too, without waiting for the round to end.
             chosen = [source for source in claimants[:1] if not source.peer.inbound]
@@ -254,10 +258,10 @@ class HeaderSync:
             chosen = []
         for source in chosen:
             self.ask(source, now)
-        if len(claimants) <= len(chosen):
+        if len(claimants) + len(unknown) == len(chosen):
             self._fanout_ns = None
-        elif self._fanout_ns is None:  # a new candidate appeared while requests are pending
-            self._begin_round(known, self._fanout, now)
+        elif self._fanout_ns is None:
+            self._begin_round(known, 1, now)
 
     def _begin_round(self, known: int, more: int, now: Now) -> None:
         """Start a round of header requests.

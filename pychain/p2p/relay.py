@@ -38,7 +38,7 @@ def _build_announcement(blocks: Sequence[NewBlock]) -> tuple[Fields, list[bytes]
 
 
 class RelayManager(Manager):
-    """Announces blocks. `transfer_announcer` announces transactions."""
+    """Announces blocks. `transfers.announcer` announces transactions."""
 
     def __init__(self, wire: Wire) -> None:
         self._wire = wire

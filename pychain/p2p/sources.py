@@ -16,6 +16,8 @@ SENDING_BYTES = 32 * 1024
 
 Checks are at least half a second apart, so a link of about 0.5 Mbit/s is enough.
 """
+MAX_FULL_ONLY = 64
+"""How many blocks are remembered as needing a full download."""
 
 
 class Source:
@@ -31,6 +33,8 @@ class Source:
         "asked_again_ns",
         "best",
         "claimed_weight",
+        "failures",
+        "full_only",
         "has_delivered",
         "headers",
         "headers_allowance",
@@ -67,6 +71,10 @@ class Source:
         """The blocks that the peer has reported as missing, or sent a wrong body for."""
         self.asked_again_ns: int | None = None
         """When `lacks` is cleared. A peer downloads damaged blocks again, so it may have them by then."""
+        self.full_only: dict[bytes, None] = {}
+        """The blocks that could not be rebuilt from this peer's compact form."""
+        self.failures = 0
+        """How often the peer has answered with a wrong body or with `missing` since its last valid block."""
         self.quota = limits.SYNC_BLOCKS_START
         self.has_delivered = False
         self.stalls = 0
@@ -96,11 +104,11 @@ class Source:
     def rank(self) -> tuple[int, bool, int, int]:
         """The sort key for choosing a peer, lowest first.
 
-        It prefers fewer stalls, then outbound peers and peers that have delivered a block, then fewer blocks in flight,
-        and then the older connection.
+        It prefers fewer stalls and failures, then outbound peers and peers that have delivered a block, then fewer
+        blocks in flight, and then the older connection.
         """
         is_unproven = self.peer.inbound and not self.has_delivered
-        return self.stalls, is_unproven, len(self.in_flight), self.peer.peer_id
+        return self.stalls + self.failures, is_unproven, len(self.in_flight), self.peer.peer_id
 
     def record_request(self, block_hash: bytes, mono_ns: int) -> None:
         """Record that a block was requested from the peer at `mono_ns`."""
@@ -127,6 +135,11 @@ class Source:
         """Record that the peer does not have a block, or sent a wrong body for it."""
         self.lacks[block_hash] = None
         drop_oldest(self.lacks, keep=limits.SYNC_BLOCKS_MAX)
+
+    def mark_full_only(self, block_hash: bytes) -> None:
+        """Record that the peer's compact form of a block was of no use, so that it is asked only for the full block."""
+        self.full_only[block_hash] = None
+        drop_oldest(self.full_only, keep=MAX_FULL_ONLY)
 
     def due_ns(self, timeout_ns: int) -> int | None:
         """Returns when the oldest block request times out, or None if no block is in flight."""

@@ -12,8 +12,9 @@ that each peer gets them in batches.
 
 Invariants:
 
-- `_asked` maps each block in flight to the peer that was asked last. Peers that were asked before it are in
-  `_earlier`. The block is in the `in_flight` of all those peers, and `_cancel_requests` removes it from all of them.
+- `_asked` lists the peers that are asked for each block. The block is in the `in_flight` of exactly those peers.
+- No peer can delay what another peer delivers. A timeout, a `missing` or a wrong body ends only the request to that
+  peer, and lowers its rank. The retry timer belongs to the block, and only the block's arrival stops it.
 - A peer is asked only for blocks on a chain whose headers it has sent.
 - `_plan` is only a cache. Each entry is checked again before it is requested, so the plan can be dropped at any time.
 """
@@ -32,19 +33,15 @@ from pychain.p2p.header_sync import HeaderCheck, HeaderSync
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import GoodbyeCode, Kind, Want
 from pychain.p2p.peer import Peer
-from pychain.p2p.sources import Ranking, Source
+from pychain.p2p.sources import MAX_FULL_ONLY, Ranking, Source
 from pychain.p2p.targets import Targets
 from pychain.p2p.timers import Timers
 from pychain.p2p.wire import Wire
 
 _WINDOW = 2 * limits.SYNC_BLOCKS_MAX
 """How many blocks are planned ahead. Some are left to request even while the maximum is in flight."""
-_MAX_FULL_ONLY = 64
-"""How many blocks are remembered as needing a full download."""
 _MAX_SKIPPED = 8
 """A round of requests ends after this many planned blocks that no available peer has."""
-
-
 _MAX_ASKED_TOO = 8
 """The most additional peers that are asked for a late block at once. Each of them may send the whole block."""
 
@@ -78,19 +75,17 @@ class SyncManager(Manager):
         self._rounds_allowed = TokenBucket(limits.WANT_MESSAGES_PACE, 0)
         self._allowed_ns: int | None = None
         """When the rate limit allows the next round of requests, or None if it allows one now."""
-        self._asked: dict[bytes, int] = {}
-        """Maps each block in flight to the peer that was asked for it last."""
+        self._asked: dict[bytes, list[Source]] = {}
+        """Maps each block in flight to the peers that are asked for it. No list is empty."""
         self._retry_timers: Timers[bytes] = Timers()
         """For each new block in flight, when to request it from another peer as well."""
-        self._earlier: dict[bytes, list[Source]] = {}
-        """For each block that was requested from several peers, the earlier peers, which may still deliver it."""
         self._plan: list[bytes] = []
         """The missing blocks that were not requested when the plan was made, highest first."""
         self._plan_is_stale = True
         self._competing: dict[bytes, None] = {}
         """Blocks of competing branches that should be downloaded, because such a branch may become the best one."""
-        self._full_only: RollingSet[bytes] = RollingSet(_MAX_FULL_ONLY)
-        """Blocks that must be requested in full, because their compact form failed or a request timed out."""
+        self._timed_out: RollingSet[bytes] = RollingSet(MAX_FULL_ONLY)
+        """Blocks for which a request has timed out. They are requested in full, which needs no second round trip."""
         self._average_size = max_block_bytes
         """A moving average of block sizes. It starts at the maximum, so that the first window cannot be too large."""
 
@@ -111,12 +106,8 @@ class SyncManager(Manager):
         self._busy.pop(peer.peer_id, None)
         self._lacking.pop(peer.peer_id, None)
         if gone is not None:
-            for block_hash in gone.in_flight:
-                # The peer was either the last one asked for the block, or one of the earlier ones.
-                if self._asked.get(block_hash) == peer.peer_id:
-                    del self._asked[block_hash]
-                elif block_hash in self._earlier:
-                    self._earlier[block_hash].remove(gone)
+            for block_hash in list(gone.in_flight):
+                self._cancel_request(block_hash, gone)
             self.replan()
 
     def schedule_requests(self) -> None:
@@ -187,8 +178,36 @@ class SyncManager(Manager):
         source = self._peers.get(peer_id)
         return source is not None and (block_hash in source.in_flight or block_hash in source.late)
 
+    def is_contested(self, block_hash: bytes) -> bool:
+        """Whether several peers may deliver a block, because it is new or more than one peer was asked for it."""
+        return not self._view.is_behind() or len(self._asked.get(block_hash, ())) != 1 or block_hash in self._timed_out
+
+    def may_rebuild(self, block_hash: bytes, peer_id: int) -> bool:
+        """Whether a peer's compact form of a block is worth rebuilding. It is not if an earlier one was of no use."""
+        source = self._peers.get(peer_id)
+        return source is not None and block_hash not in source.full_only
+
+    def may_wait_for(self, block_hash: bytes, peer_id: int) -> bool:
+        """Whether the download of a block may be put off while a peer sends the rest of its compact form.
+
+        That is allowed only before the download has begun, and only for a peer without stalls or failures.
+        """
+        source = self._peers.get(peer_id)
+        has_begun = block_hash in self._retry_timers or block_hash in self._timed_out
+        return source is not None and not (has_begun or source.stalls or source.failures)
+
+    def on_block_offered(self, block_hash: bytes, peer_id: int) -> None:
+        """Record a peer as a source of a missing block, because it has sent the block's compact form."""
+        source = self._peers.get(peer_id)
+        if source is not None and block_hash not in source.tips:
+            self._headers.record_tip(source, block_hash)
+            self.replan()
+
     def on_block_received(self, block_hash: bytes, size: int, peer_id: int) -> None:
-        """Record that a block of `size` bytes has arrived from a peer, and cancel all pending requests for it."""
+        """Record that a block of `size` bytes has arrived from a peer, and cancel all pending requests for it.
+
+        If the block `is_contested`, the caller must first check that the body matches the header.
+        """
         source = self._peers.get(peer_id)
         # Only requested blocks count, so a peer cannot raise its quota or skew the average size with unrequested ones.
         if source is not None and block_hash in source.in_flight:
@@ -197,35 +216,81 @@ class SyncManager(Manager):
             source.record_delivery()
         elif source is not None:
             source.late.pop(block_hash, None)
-        self._cancel_requests(block_hash)
+        for asked in self._asked.pop(block_hash, ()):
+            del asked.in_flight[block_hash]
+        self._retry_timers.cancel(block_hash)
         self.schedule_requests()
 
-    def fetch_full_block(self, block_hash: bytes, stalled: Iterable[int] = ()) -> None:
-        """Schedule the download of a full block, because its compact form could not be rebuilt.
+    def on_block_verified(self, peer_id: int) -> None:
+        """Forgive a peer's failures, because it has delivered a valid block."""
+        source = self._peers.get(peer_id)
+        if source is not None:
+            source.failures = 0
 
-        stalled: the peers that did not send the missing transactions. They are ranked behind other peers.
+    def on_wrong_body(self, block_hash: bytes, peer_id: int) -> None:
+        """Lower the rank of a peer whose full block does not match its header, and ask other peers for the block."""
+        source = self._peers.get(peer_id)
+        if source is not None:
+            self._mark_lacking(block_hash, source)
+            source.failures += 1
+            self._cancel_request(block_hash, source)
+        self.replan()
+
+    def on_wrong_rebuild(self, block_hash: bytes, peer_id: int) -> None:
+        """Lower the rank of a peer whose compact block gave a wrong body, and end the request to that peer.
+
+        The peer may still be asked for the full block, because the cause may be a collision of short ids.
         """
-        for peer_id in stalled:
+        source = self._peers.get(peer_id)
+        if source is not None:
+            source.mark_full_only(block_hash)
+            source.failures += 1
+            self._cancel_request(block_hash, source)
+        self.replan()
+
+    def on_rebuild_timeout(self, block_hash: bytes, peer_ids: Iterable[int]) -> None:
+        """Count a stall for the peers that did not send a block's missing transactions, and end their requests."""
+        self._timed_out.update((block_hash,))
+        for peer_id in peer_ids:
             source = self._peers.get(peer_id)
             if source is not None:
+                source.mark_full_only(block_hash)
                 source.stalls += 1
-        self._full_only.update((block_hash,))
-        self._cancel_requests(block_hash)
+                self._cancel_request(block_hash, source)
+        self.replan()
+
+    def ask_in_full(self, block_hash: bytes, peer_id: int) -> None:
+        """Turn to a peer's full block, because we lack the means to complete its compact form.
+
+        If the peer was asked for the block, the request is repeated for the full block, with its timers unchanged.
+        """
+        source = self._peers.get(peer_id)
+        if source is not None:
+            source.mark_full_only(block_hash)
+            if block_hash in source.in_flight:
+                self._wire.send(peer_id, Want(Kind.BLOCK, (block_hash,)))
         self.replan()
 
     def on_blocks_missing(self, peer_id: int, hashes: Iterable[bytes]) -> None:
-        """Request these blocks from other peers, because this peer does not have them or sent a wrong body."""
+        """Request these blocks from other peers, because this peer does not have them."""
         source = self._peers.get(peer_id)
         if source is None:
             return
+        requested = len(source.in_flight)
         for block_hash in hashes:
             # Other hashes are ignored, so that a peer cannot fill the table with invented ones.
             if block_hash in source.in_flight or self._view.is_missing(block_hash):
-                source.mark_lacking(block_hash)
-                self._lacking[peer_id] = source
-            if block_hash in source.in_flight:
-                self._cancel_requests(block_hash)
+                self._mark_lacking(block_hash, source)
+                self._cancel_request(block_hash, source)
+        # Without a lower rank, the peer could announce the block again and be asked first for ever.
+        if len(source.in_flight) < requested:
+            source.failures += 1
         self.replan()
+
+    def _mark_lacking(self, block_hash: bytes, source: Source) -> None:
+        """Stop asking a peer for a block, until it sends headers or `LACKS_NS` have passed."""
+        source.mark_lacking(block_hash)
+        self._lacking[source.peer.peer_id] = source
 
     def best_header_of(self, peer_id: int) -> bytes | None:
         """Returns the hash of the heaviest valid header that a peer has sent, or None if it has sent none."""
@@ -302,27 +367,22 @@ class SyncManager(Manager):
         attackers who announce a block first and never send it cannot delay it for long.
         """
         for block_hash in self._retry_timers.due(now.mono_ns):
-            if block_hash not in self._asked:
+            asked = self._asked.get(block_hash)
+            if asked is None:
                 continue
-            earlier = self._earlier.setdefault(block_hash, [])
-            asked = [*earlier, self._peers[self._asked[block_hash]]]
+            self._retry_timers.set(block_hash, now.mono_ns + self._retry_ns)
+            is_first_retry = len(asked) == 1
             sending = [source for source in asked if source.is_sending()]
             # Two or more peers were asked and data is arriving. The block is probably just large, and further copies
             # would compete for our bandwidth.
-            if sending and earlier:
-                self._retry_timers.set(block_hash, now.mono_ns + self._retry_ns)
+            if sending and not is_first_retry:
                 continue
             candidates = [source for source in self._peers.values() if self._can_deliver(source, block_hash)]
             candidates.sort(key=lambda source: source.rank)
             batches: dict[int, list[bytes]] = {}
-            for source in candidates[: _MAX_ASKED_TOO if earlier else 1]:
-                # `_assign` overwrites the peer that was asked last, whose request stays open.
-                earlier.append(self._peers[self._asked[block_hash]])
+            for source in candidates[: 1 if is_first_retry else _MAX_ASKED_TOO]:
                 self._assign(source, block_hash, batches, now)
             self._send_wants(batches)
-            # No other peer can deliver the block now, so try again later.
-            if not batches:
-                self._retry_timers.set(block_hash, now.mono_ns + self._retry_ns)
 
     def _expire_lacking_blocks(self, peer_id: int, source: Source, now: Now) -> None:
         """Start or check the timer after which a peer may be asked again for the blocks that it reported as missing."""
@@ -339,10 +399,9 @@ class SyncManager(Manager):
         self._headers.expire_request(source, now)
         overdue = source.expire_overdue(now.mono_ns, self._timeout_ns)
         if overdue:
-            # The retry asks for full blocks, which need no second round trip.
-            self._full_only.update(overdue)
+            self._timed_out.update(overdue)
             for block_hash in overdue:
-                self._cancel_requests(block_hash)
+                self._cancel_request(block_hash, source)
             self.replan()
             if source.stalls >= limits.SYNC_STALLS_MAX:
                 seconds = limits.SYNC_STALLS_MAX * self._timeout_ns // 10**9
@@ -387,7 +446,10 @@ class SyncManager(Manager):
         for peer_id, hashes in batches.items():
             # Only a single block that extends our tip is likely to have its transactions in our mempool.
             is_compact = (
-                len(hashes) == 1 and hashes[0] not in self._full_only and self._view.is_compact_candidate(hashes[0])
+                len(hashes) == 1
+                and self._view.is_compact_candidate(hashes[0])
+                and hashes[0] not in self._timed_out
+                and self.may_rebuild(hashes[0], peer_id)
             )
             self._wire.send(peer_id, Want(Kind.COMPACT_BLOCK if is_compact else Kind.BLOCK, tuple(hashes)))
 
@@ -477,17 +539,16 @@ class SyncManager(Manager):
         """Record a block as in flight from `source`, and add it to that peer's batch in `batches`."""
         source.record_request(block_hash, now.mono_ns)
         self._busy[source.peer.peer_id] = source
-        self._asked[block_hash] = source.peer.peer_id
+        self._asked.setdefault(block_hash, []).append(source)
         batches.setdefault(source.peer.peer_id, []).append(block_hash)
         # Duplicate requests are worth their bandwidth only near the tip, where latency matters more than throughput.
-        if not self._view.is_behind():
+        if not self._view.is_behind() and block_hash not in self._retry_timers:
             self._retry_timers.set(block_hash, now.mono_ns + self._retry_ns)
 
-    def _cancel_requests(self, block_hash: bytes) -> None:
-        """Cancel the pending requests for a block, at every peer that was asked for it."""
-        peer_id = self._asked.pop(block_hash, None)
-        if peer_id is not None:
-            self._peers[peer_id].in_flight.pop(block_hash, None)
-        for source in self._earlier.pop(block_hash, ()):
-            source.in_flight.pop(block_hash, None)
-        self._retry_timers.cancel(block_hash)
+    def _cancel_request(self, block_hash: bytes, source: Source) -> None:
+        """End the request for a block to one peer, if there is one. Requests to other peers and the timer go on."""
+        if source.in_flight.pop(block_hash, None) is not None:
+            asked = self._asked[block_hash]
+            asked.remove(source)
+            if not asked:
+                del self._asked[block_hash]

@@ -109,10 +109,9 @@ def test_after_a_wrong_body_the_block_is_fetched_elsewhere(stage: Stage, code: s
     liar.greet()
     honest = stage.chain_puppet([*TRUNK, FULL])
     assert liar.served == [FULL.hash]
-    assert not honest.served
-    stage.release()
     assert liar.closed
     assert honest.served == [FULL.hash]
+    stage.release()
     assert tip(stage) == FULL.hash
 
 

@@ -318,13 +318,49 @@ def test_answers_that_lead_nowhere_are_not_followed_for_ever() -> None:
     assert moment == 30
 
 
-def test_a_better_chain_begins_a_new_round() -> None:
+def test_full_response_with_a_heavier_chain_begins_a_new_round() -> None:
     sync = Sync(*range(100, 120))
     for second in range(4):
         sync.asks_best(second)
     sync.view.best_work = 50
-    assert sync.asks_best(4) == []
+    assert sync.headers.on_response(sync.sources[20])
+    full = HeaderCheck(answered=True, last=sync.header(1, 50), count=limits.MAX_HEADERS)
+    sync.headers.on_checked(sync.sources[20], full, at(4))
+    assert sync.asks_best(4) == [20]
     assert len(sync.asks_best(5)) == 1
+
+
+def test_headers_that_come_one_by_one_do_not_keep_other_peers_from_being_asked() -> None:
+    sync = Sync(100, 10**9)
+    assert sync.asks_best(0) == [2]
+    sync.view.best_work = 11
+    sync.headers.on_checked(sync.sources[2], HeaderCheck(answered=False, last=sync.header(1, 11), count=1), at(0.9))
+    assert sync.asks_best(0.9) == []
+    assert sync.asks_best(1) == [1]
+
+
+def test_repeated_known_headers_do_not_keep_other_peers_from_being_asked() -> None:
+    sync = Sync(100, 10**9)
+    assert sync.asks_best(0) == [2]
+    assert sync.headers.on_response(sync.sources[2])
+    known = HeaderCheck(answered=True, last=sync.header(1, 5), count=limits.MAX_HEADERS)
+    sync.headers.on_checked(sync.sources[2], known, at(0.9))
+    assert sync.asks_best(1) == [2, 1]
+
+
+def test_liars_that_replace_each_other_do_not_restart_the_round() -> None:
+    sync = Sync(100, 10**9)
+    assert sync.asks_best(0) == [2]
+    sync.join(10**9)
+    del sync.sources[2]
+    assert sync.asks_best(0.9) == [3]
+    assert sync.asks_best(1) == [1]
+
+
+def test_pending_request_does_not_keep_a_peer_with_our_chain_unknown() -> None:
+    sync = Sync(10, 10**9)
+    assert sync.asks_best(0) == [2]
+    assert sync.asks_best(1) == [1]
 
 
 def test_outbound_peers_are_asked_before_inbound_ones() -> None:

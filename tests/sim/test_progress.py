@@ -15,6 +15,7 @@ from pychain.ledger.mempool.local import OwnTransfers
 from pychain.node.own_table import OwnTable
 from pychain.p2p.buckets import Buckets
 from pychain.p2p.messages import Ping
+from pychain.p2p.sync import SyncManager
 from pychain.p2p.targets import Targets
 from pychain.p2p.transfers.announcer import TransferAnnouncer
 from pychain.p2p.transfers.inv_window import InvWindow
@@ -34,6 +35,8 @@ TWO_NODES = gene("links", lambda plan: len(plan.links) == 2 and plan.delay_ms <=
 NO_FAULTS = gene("faults", lambda plan: plan.rounds == 0 and not plan.rests)
 FLOOD = gene("payers", lambda plan: plan.payers.flood == 40 and not (plan.payers.episodes or plan.payers.pause_s))
 DAEMON = gene("settings", lambda plan: plan.is_encrypted and not plan.discovers)
+SPOILER = gene("forgeries", lambda plan: plan.has_spoiler and not plan.forged)
+LINE = gene("links", lambda plan: plan.links == [[], [0], [1], [2]] and plan.delay_ms <= 30)
 LONG_FORK = gene("upgrade", lambda plan: plan.fork and plan.fork.past and plan.fork.upgrade.max_block_bytes)
 
 
@@ -44,6 +47,11 @@ def drop_without_log(self: OwnTransfers, *arguments: Any) -> None:
 
 def drop_instead_of_deferring(self: Holding, transfer: Any, why: Policy, wall_s: int) -> None:
     self.drop(transfer, why, wall_s)
+
+
+def cancel_all_requests(self: SyncManager, block_hash: bytes, peer_id: int) -> None:
+    self.on_block_received(block_hash, 0, -1)
+    self.replan()
 
 
 def refuse_pings(self: Buckets, message: object, mono_ns: int) -> bool:
@@ -72,6 +80,13 @@ FAULTS: dict[str, tuple[type, str, Callable[..., object], str, str]] = {
         nothing,
         f"{FLOOD}/rules:{ROOMY}/{TWO_NODES}/{DAEMON}/{NO_FAULTS}",
         "honest-peer-accused",
+    ),
+    "a wrong body cancels all requests": (
+        SyncManager,
+        "on_wrong_rebuild",
+        cancel_all_requests,
+        f"{SPOILER}/{LINE}/{NO_FAULTS}",
+        "block-relay",
     ),
     "pings count as a flood": (Buckets, "allow", refuse_pings, TWO_NODES, "honest-peer-penalised"),
 }

@@ -21,7 +21,7 @@ from pychain.sim.stage import TRAVEL_S, Stage, one_tip, reward_key
 from pychain.sim.swarm.coverage import Coverage
 from pychain.sim.swarm.faults import FAULTS, Faults
 from pychain.sim.swarm.hostile import Forger
-from pychain.sim.swarm.layout import LIAR, Layout
+from pychain.sim.swarm.layout import LIAR, SPOILER, Layout
 from pychain.sim.swarm.payers import EPISODES, Payers
 from pychain.sim.swarm.plan import Plan, parse_genes, plan_of
 
@@ -85,8 +85,9 @@ def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
     faults.end()
     world.run_for(1)
     faults.end()  # some nodes were about to stop
-    if LIAR in world.hosts:
-        world.hosts[LIAR].stop()
+    for name in (LIAR, SPOILER):
+        if name in world.hosts:
+            world.hosts[name].stop()
     world.run_for(plan.interval_s)
     miners = [host for host in layout.hosts if host.hash_rate]
     for host in miners:

@@ -1,4 +1,4 @@
-"""The hosts of a swarm: the nodes of its plan, the liar, and the nodes on the other side of a hard fork."""
+"""The hosts of a swarm: the nodes of its plan, the hostile peers, and the nodes on the other side of a hard fork."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from pychain.p2p.secure_channel import channels
 from pychain.sim.entropy import SeededEntropy
 from pychain.sim.host import Host
 from pychain.sim.stage import GENESIS_WORK, TRAVEL_S, Stage, reward_key
-from pychain.sim.swarm.hostile import Liar
+from pychain.sim.swarm.hostile import Liar, Spoiler
 from pychain.sim.swarm.past import store_with_past
 from pychain.sim.swarm.payers import ALLOCATION, rich_keys
 from pychain.sim.swarm.plan import Plan
 
-LIAR = "liar"
+LIAR, SPOILER = "liar", "spoiler"
 OLD_SHARE = 0.6
 """The share of the hash rate that stays with the old rules in a hard fork."""
 SMALL_MEMPOOL = MempoolLimits(max_bytes=1_000_000)
@@ -48,8 +48,12 @@ class Layout:
 
         hash_rate = GENESIS_WORK / plan.interval_s
         share = hash_rate * (1 if fork is None else 1 - OLD_SHARE) / sum(plan.mined)
+        # Every node dials the spoiler first, which makes it the peer that is asked first.
+        first = [SPOILER] if plan.has_spoiler else []
+        if plan.has_spoiler:
+            world.add(SPOILER, participant=Spoiler())
         self.hosts = [
-            self._add(f"n{index}", [f"n{other}" for other in dialled], world.rulebook, share * mined)
+            self._add(f"n{index}", [*first, *[f"n{other}" for other in dialled]], world.rulebook, share * mined)
             for index, (dialled, mined) in enumerate(zip(plan.links, plan.mined, strict=True))
         ]
         """The nodes that have the current rules from the start."""
@@ -68,7 +72,7 @@ class Layout:
         if plan.has_liar:
             victims = self.hosts[:2]
             world.add(LIAR, [host.name for host in victims], participant=Liar(stage.inspector, victims))
-            stage.chronicle.unheard = {LIAR}
+            stage.chronicle.unheard = {LIAR, SPOILER}
         if past is None:
             return
         for host in world.hosts.values():

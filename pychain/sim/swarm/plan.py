@@ -66,7 +66,8 @@ class Plan(Struct, frozen=True):
     rounds: the number of faults to inject.
     faults: the weight of each fault in `faults.FAULTS`.
     forged: the number of rounds with forged blocks.
-    has_liar: whether there is a hostile peer.
+    has_liar: whether there is a peer that sends invalid headers.
+    has_spoiler: whether there is also a peer that repeats wrong bodies.
     rests: whether the run ends with an idle period.
     fork: the hard fork, or None if the rules never change.
     is_encrypted, discovers: whether nodes encrypt their connections and discover peers, as daemons do.
@@ -83,6 +84,7 @@ class Plan(Struct, frozen=True):
     faults: list[int]
     forged: int
     has_liar: bool
+    has_spoiler: bool
     rests: bool
     payers: Payments
     fork: HardFork | None
@@ -125,6 +127,7 @@ def plan_of(seed: int, genes: dict[str, int], faults: int) -> Plan:
         spec = replace(spec, dev=False, upgrades=packaged if settings.below(2) else NO_UPGRADES)
     discovers = is_daemon and settings.below(3) == 0
     fork = _fork(stream("upgrade"), spec)
+    forged, has_liar = forgeries.below(10), forgeries.below(3) == 0
     return Plan(
         spec=spec,
         interval_s=interval_s,
@@ -135,8 +138,10 @@ def plan_of(seed: int, genes: dict[str, int], faults: int) -> Plan:
         payments_s=(0, interval_s / 2, interval_s / 4, interval_s)[stream("traffic").below(4)],
         rounds=trouble.below(9) if nodes > 1 else 2,
         faults=[trouble.below(4) for _ in range(faults)],
-        forged=forgeries.below(10),
-        has_liar=forgeries.below(3) == 0,
+        forged=forged,
+        has_liar=has_liar,
+        # Nodes dial the spoiler, and a participant cannot answer an encrypted dial.
+        has_spoiler=has_liar and forgeries.below(3) > 0 and not is_daemon,
         rests=trouble.below(4) == 0 and not discovers,  # a node that looks for peers is never idle
         payers=_payments(stream("payers"), spec),
         fork=fork,

@@ -1,0 +1,143 @@
+"""No peer can delay a block that another peer delivers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from pychain.base.time import NS
+from pychain.node.effects import VerifyBlocks
+from pychain.p2p import limits
+from tests.node.test_compact_blocks import FULL, NETWORK, TRANSFERS, give_txs, push, tip
+from tests.support.puppet import BLOCK, COMPACT_BLOCK, Puppet, Stage
+
+RETRY_S = limits.tip_patience_ns(NETWORK.spacing_s) / NS
+TIMEOUT_S = limits.block_timeout_ns(NETWORK.spacing_s) / NS
+
+
+@pytest.fixture
+def stage() -> Stage:
+    return Stage(NETWORK)
+
+
+def send_wrong_compact_block(liar: Puppet) -> None:
+    liar.say("compact_block", FULL.header, 1, b"", [[0, b"wrong"]])
+
+
+def send_equal_short_ids(liar: Puppet) -> None:
+    liar.say("compact_block", FULL.header, 1, bytes(12), [[0, b"wrong"]])
+
+
+def send_too_many_short_ids(liar: Puppet) -> None:
+    short_ids = b"".join([number.to_bytes(6, "big") for number in range(limits.MAX_BLOCK_TXS + 1)])
+    liar.say("compact_block", FULL.header, 1, short_ids, [[0, b"wrong"]])
+
+
+def send_wrong_block_txs(liar: Puppet) -> None:
+    liar.say("compact_block", FULL.header, 1, bytes(6), [[0, b"wrong"]])
+    liar.say("block_txs", FULL.hash, [b"wrong"])
+
+
+def send_wrong_block(liar: Puppet) -> None:
+    liar.say("block", FULL.raw[:-1])
+
+
+def deny_and_announce(liar: Puppet) -> None:
+    liar.say("missing", BLOCK, [FULL.hash])
+    liar.announce(FULL)
+
+
+LIES = [
+    send_wrong_compact_block,
+    send_equal_short_ids,
+    send_too_many_short_ids,
+    send_wrong_block_txs,
+    send_wrong_block,
+    deny_and_announce,
+]
+Lie = Callable[[Puppet], None]
+
+
+def requests(peer: Puppet) -> int:
+    return len(peer.wanted(BLOCK) + peer.wanted(COMPACT_BLOCK))
+
+
+@pytest.mark.parametrize("lie", LIES)
+def test_repeated_lie_of_the_first_source_does_not_restart_the_retry_timer(stage: Stage, lie: Lie) -> None:
+    liar, honest = stage.puppet(inbound=False), stage.chain_puppet([FULL], ready=False)
+    honest.greet(work=0)
+    liar.announce(FULL)
+    honest.announce(FULL)
+    for _ in range(4):
+        stage.wait(RETRY_S / 4)
+        with stage.together():
+            lie(liar)
+    assert tip(stage) == FULL.hash
+
+
+@pytest.mark.parametrize("lie", LIES)
+def test_lie_does_not_cancel_the_request_to_another_peer(stage: Stage, lie: Lie) -> None:
+    liar, honest = stage.puppet(), stage.puppet(inbound=False)
+    liar.announce(FULL)
+    honest.announce(FULL)
+    stage.wait(RETRY_S)
+    for _ in range(3):
+        lie(liar)
+    assert requests(honest) == 1
+
+
+@pytest.mark.parametrize("lie", LIES)
+def test_lie_does_not_discard_the_compact_block_of_another_peer(stage: Stage, lie: Lie) -> None:
+    liar, honest = stage.puppet(), stage.puppet()
+    push(honest, FULL)
+    lie(liar)
+    give_txs(honest, FULL)
+    assert tip(stage) == FULL.hash
+
+
+@pytest.mark.parametrize("lie", [send_wrong_compact_block, send_wrong_block_txs, deny_and_announce])
+def test_lie_lowers_the_rank_of_its_sender(stage: Stage, lie: Lie) -> None:
+    liar, honest = stage.puppet(inbound=False), stage.puppet()
+    liar.announce(FULL)
+    honest.announce(FULL)
+    with stage.together():
+        lie(liar)
+    assert (requests(liar), requests(honest)) == (1, 1)
+
+
+def test_wrong_compact_block_does_not_make_other_peers_send_the_full_block(stage: Stage) -> None:
+    liar, honest = stage.puppet(), stage.puppet()
+    honest.say("txs", TRANSFERS)
+    liar.announce(FULL)
+    honest.announce(FULL)
+    send_wrong_compact_block(liar)
+    assert honest.wanted(COMPACT_BLOCK) == [FULL.hash]
+
+
+def test_wrong_block_does_not_hide_a_copy_that_arrives_before_its_verification(stage: Stage) -> None:
+    liar, honest = stage.puppet(), stage.puppet()
+    stage.held_back = (VerifyBlocks,)
+    liar.announce(FULL)
+    send_wrong_block(liar)
+    honest.say("block", FULL.raw)
+    stage.release()
+    assert tip(stage) == FULL.hash
+
+
+def test_timeout_of_one_peer_leaves_the_request_to_another_open(stage: Stage) -> None:
+    silent, slow = stage.puppet(), stage.puppet()
+    silent.announce(FULL)
+    slow.announce(FULL)
+    stage.wait(TIMEOUT_S + RETRY_S / 2)
+    assert requests(slow) == 1
+
+
+def test_peer_whose_push_found_no_free_slot_is_asked_for_the_block(stage: Stage) -> None:
+    honest = stage.chain_puppet([FULL], ready=False)
+    honest.greet(work=0)
+    for _ in range(limits.COMPACT_SOURCES):
+        push(stage.puppet(), FULL)
+    push(honest, FULL)
+    stage.wait(limits.COMPACT_TIMEOUT_NS / NS + 2 * RETRY_S)
+    assert tip(stage) == FULL.hash
