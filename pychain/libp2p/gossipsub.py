@@ -269,6 +269,11 @@ class Gossipsub:
             self._cache.put(identifier, message.topic, message.raw)
             self._send(identifier, message.raw, self.meshes.mesh(message.topic), senders)
 
+    def discard(self, identifier: bytes) -> None:
+        """Drop a message that an `Arrived` event reported, as if it had not come. Another copy will count as new."""
+        self.judge(identifier, Verdict.IGNORE)
+        self._seen.discard(identifier)
+
     def _send(self, identifier: bytes, raw: bytes, receivers: Iterable[PeerId], without: dict[PeerId, None]) -> int:
         """Queue a message for `receivers`, and return how many get it.
 
@@ -384,13 +389,14 @@ class Gossipsub:
         announced = [
             each for topic, ids in have if self.meshes.is_joined(topic) for each in ids[: limits.MAX_IHAVE_IDS]
         ]
-        unknown = [each for each in dict.fromkeys(announced) if each not in self._seen and each not in self._promises]
+        # Another peer's promise is no reason to wait, because that peer may never keep it.
+        unknown = [each for each in dict.fromkeys(announced) if each not in self._seen]
         wanted = self._random.shuffled(unknown)[: limits.MAX_IHAVE_IDS - peer.asked]
         if wanted:
             peer.asked += len(wanted)
             self._pending_control(sender).want += wanted
             # Only one random id of the request is tracked. That bounds memory, and the peer cannot tell which it is.
-            self._promises[wanted[0]] = (sender, now_ns + PROMISE_NS)
+            self._promises.setdefault(wanted[0], (sender, now_ns + PROMISE_NS))
 
     def _on_iwant(self, sender: PeerId, want: list[bytes]) -> None:
         """Handle IWANT by sending the cached messages, each at most `MAX_IWANT_REPEATS` times per peer."""

@@ -34,6 +34,10 @@ class SeenCache:
             self._old, self._young, self._since_ns = self._young, {}, now_ns
         self._young[identifier] = None
 
+    def discard(self, identifier: bytes) -> None:
+        self._young.pop(identifier, None)
+        self._old.pop(identifier, None)
+
 
 class CachedMessage(NamedTuple):
     """A cached message in its wire encoding."""

@@ -99,6 +99,16 @@ def test_announced_messages_are_asked_for_and_served() -> None:
     assert len(said(made).messages) == limits.MAX_IWANT_REPEATS
 
 
+def test_promise_of_one_peer_does_not_keep_another_from_being_asked() -> None:
+    made, other = router(), identity(3).peer_id
+    made.connected(other, "192.0.2.2", PROTOCOLS[0], outbound=False)
+    announcement = Rpc(have=[(TOPIC, [b"one"])])
+    made.receive(other, announcement.encode(), NOW)
+    said(made)
+    heard(made, announcement)
+    assert said(made).want == [b"one"]
+
+
 def test_what_one_rpc_announces_of_many_topics_is_one_announcement() -> None:
     made = router()
     topics = [f"topic {number}" for number in range(limits.MAX_IHAVE_MESSAGES + 2)]

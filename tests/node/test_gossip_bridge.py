@@ -15,9 +15,11 @@ from pychain.libp2p.identify import About
 from pychain.node.config import Libp2pConfig, NodeConfig
 from pychain.node.inputs import BlockMined
 from pychain.node.libp2p.gossip_bridge import block_message, message_id, topics
+from pychain.p2p.buckets import Buckets
 from pychain.p2p.libp2p_channel import PROTOCOL
 from pychain.p2p.libp2p_peers import MAX_CONNECTIONS_PER_GUEST, MAX_GUESTS
 from pychain.p2p.limits import CHANNEL_TIMEOUT_NS
+from pychain.p2p.messages import STANDARD, CompactBlock, Prefilled
 from pychain.p2p.secure_channel import channels, libp2p_channels
 from pychain.testing.chainspec.forge import Forged, genesis
 from tests.libp2p.pair import identity
@@ -141,6 +143,30 @@ def test_what_is_invalid_goes_nowhere_and_costs_score(spoil: str) -> None:
     bridge = stage.node._parts.bridge
     assert bridge is not None
     assert bridge._router.scores.score(identity(3).peer_id) < 0
+
+
+@pytest.mark.parametrize("lie", ["wrong body", "no body"])
+def test_block_with_a_wrong_body_or_none_does_not_hide_the_right_one(lie: str) -> None:
+    stage = a_stage()
+    liar, honest = Guest(stage, 3), Guest(stage, 4)
+    (block,) = grow(NETWORK, genesis(NETWORK), 1)
+    wrong = STANDARD.encode(CompactBlock(block.header, 0, b"", (Prefilled(0, b"wrong"),)))
+    liar.publish(BLOCKS, block.header + (wrong if lie == "wrong body" else b""))
+    honest.publish(BLOCKS, published(block))
+    assert stage.node.queries.tip.hash == block.hash
+    assert block.header + wrong not in [each.data for each in honest.heard]
+
+
+def test_message_of_a_guest_over_its_rate_limit_is_still_accepted_from_another(monkeypatch: pytest.MonkeyPatch) -> None:
+    stage = a_stage()
+    flooder, honest = Guest(stage, 3), Guest(stage, 4)
+    (block,) = grow(NETWORK, genesis(NETWORK), 1)
+    with monkeypatch.context() as patch:
+        patch.setattr(Buckets, "allow", lambda *_: False)
+        flooder.publish(BLOCKS, published(block))
+    assert stage.node.queries.tip.height == 0
+    honest.publish(BLOCKS, published(block))
+    assert stage.node.queries.tip.hash == block.hash
 
 
 def test_a_program_that_comes_again_and_again_takes_no_places_from_others() -> None:

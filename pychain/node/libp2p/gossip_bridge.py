@@ -57,6 +57,8 @@ MAX_WAITING: Final = 10_000
 """The most messages that wait to be published. Further ones are not published."""
 MAX_FORWARD_DEPTH: Final = 6
 """A block is forwarded only if it is less than this many blocks below the tip."""
+MAX_REBUILDS_REMEMBERED: Final = 1_024
+"""The most pairs of a block and a peer that are remembered as rebuilt: several blocks from every peer."""
 
 
 def message_id(message: Message) -> bytes:
@@ -104,6 +106,8 @@ class GossipBridge(Manager):
         self._waiting: dict[bytes, tuple[str, bytes]] = {}
         """Messages to publish: topic and data, by message id."""
         self._timers: Timers[bytes] = Timers()
+        self._rebuilt: dict[tuple[bytes, int], None] = {}
+        """The block hashes and peers whose compact blocks were tried. Each try may search the whole mempool."""
 
     # --- connections
 
@@ -148,10 +152,14 @@ class GossipBridge(Manager):
     def _validate_message(self, peer: Peer, arrived: Arrived, now: Now) -> None:
         """Validate a gossiped message, and give the router the verdict unless the mempool must decide first.
 
-        Messages are ignored while the node is syncing, or if the peer is over its rate limit.
+        Messages are ignored while the node is syncing. One from a peer that is over its rate limit is discarded, so
+        that the same message from another peer still counts as new.
         """
+        if not peer.buckets.allow(None, now.mono_ns):
+            self._router.discard(arrived.identifier)
+            return
         verdict: Verdict | None = Verdict.IGNORE
-        if peer.buckets.allow(None, now.mono_ns) and not self._ledger.is_behind():
+        if not self._ledger.is_behind():
             try:
                 is_block = arrived.topic == self._blocks
                 verdict = self._validate_block(peer, arrived, now) if is_block else self._submit_transaction(arrived)
@@ -163,7 +171,8 @@ class GossipBridge(Manager):
     def _validate_block(self, peer: Peer, arrived: Arrived, now: Now) -> Verdict:
         """Validate and process a block message: a header, optionally followed by the compact block.
 
-        Returns the verdict. A recent block is accepted for forwarding as soon as its header is valid.
+        Returns the verdict. A recent block is accepted for forwarding if its header is valid, unless its body is
+        found to be wrong.
         """
         if len(arrived.data) > MAX_BLOCK_MESSAGE:
             return Verdict.REJECT
@@ -184,9 +193,13 @@ class GossipBridge(Manager):
                 return Verdict.REJECT if error.rule.blame is Blame.HEADER else Verdict.IGNORE
             entry = self._tree.get(header.hash)
             assert entry is not None
-            if isinstance(message, CompactBlock):
-                self._compact.on_gossiped_block(entry, peer, PartialBlock(message), now)
             self._sync.replan()
+        # A known header does not end this, because another peer may have sent it with a wrong body or with none.
+        if isinstance(message, CompactBlock) and (entry.hash, peer.peer_id) not in self._rebuilt:
+            self._rebuilt[entry.hash, peer.peer_id] = None
+            drop_oldest(self._rebuilt, keep=MAX_REBUILDS_REMEMBERED)
+            if not self._compact.on_gossiped_block(entry, peer, PartialBlock(message), now):
+                return Verdict.IGNORE
         is_news = not entry.invalid and entry.height + MAX_FORWARD_DEPTH > self._tree.tip.height
         return Verdict.ACCEPT if is_news else Verdict.IGNORE
 
