@@ -12,7 +12,7 @@ from pychain.ledger.mempool import Policy
 from pychain.ledger.mempool.admission import TransferIntake
 from pychain.ledger.mempool.held import Holding
 from pychain.ledger.mempool.local import OwnTransfers
-from pychain.node.own_table import OwnTable
+from pychain.node.local_table import OwnTable
 from pychain.p2p.buckets import Buckets
 from pychain.p2p.messages import Ping
 from pychain.p2p.sync import SyncManager
