@@ -86,6 +86,14 @@ def format_hash_rate(hashes_per_s: float) -> str:
     return f"{hashes_per_s:.0f} H/s"
 
 
+def format_offset(seconds: int) -> str:
+    """Format by how much one time is later than another, as words before a noun: '3 h ahead of', '12 min behind'."""
+    size = abs(seconds)
+    # An hour that was measured a second too short must not be cut down to 59 minutes.
+    rounded = size if size < 120 else (size + 30) // 60 * 60
+    return f"{format_span(rounded)} {'ahead of' if seconds > 0 else 'behind'}"
+
+
 def format_span(seconds: int) -> str:
     """A duration in its largest unit: '90 s', '5 min', '3 h'."""
     if seconds < 120:

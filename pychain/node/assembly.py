@@ -33,6 +33,7 @@ from pychain.node.tables import Table, Tables
 from pychain.p2p import limits
 from pychain.p2p.addresses import AddressManager
 from pychain.p2p.advertised_addresses import AdvertisedAddresses
+from pychain.p2p.clocks import PeerClocks
 from pychain.p2p.compact import CompactBlocks
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.external import ExternalAddress
@@ -63,7 +64,9 @@ from pychain.p2p.transfers.requests import RequestTracker
 from pychain.p2p.upgrade_signalling import UpgradeSignalling, encode_upgrades
 
 if TYPE_CHECKING:
+    from pychain.ledger.tree import Entry
     from pychain.p2p.app_digests import AppDigestManager
+    from pychain.p2p.membership.attendance import Attendance
     from pychain.p2p.membership.dialler import MemberDialler
     from pychain.p2p.membership.roster import Roster
 
@@ -83,6 +86,7 @@ class Parts:
         self._make_dialler()
         self._make_transfer_relay()
         self._make_relay()
+        self._make_warnings()
         self._make_protocol()
         self._make_others()
 
@@ -129,16 +133,8 @@ class Parts:
             feelers=config.defences.feelers,
         )
         self.adoption = UpgradeSignalling(self.ledger, peers)
-        self.network_warnings = NetworkWarnings(
-            self.ledger,
-            peers,
-            self.slots,
-            self.addresses,
-            self.adoption,
-            self._is_mining_wanted,
-            has_seeds=bool(config.seeds),
-        )
         self.ping = PingManager(peers, self._entropy, random, seconds(config.ping_interval_s))
+        self.clocks = PeerClocks(peers, spec.max_future_s, self.ping.ping_all)
         self.fees = FeeFilterManager(peers)
 
     def _make_handshake(self, ours: LocalHello) -> Handshake:
@@ -207,6 +203,27 @@ class Parts:
             ledger, peers, self.misbehaviour, self.relay, self.sync, tips, self.compact, self.transfer_gossip
         )
 
+    def _make_warnings(self) -> None:
+        """Create the part that warns when this node is cut off from the others."""
+        self.network_warnings = NetworkWarnings(
+            self.ledger,
+            self.peers,
+            self.adoption,
+            self.clocks,
+            ask_headers=self.sync.ask_headers,
+            mines=self._is_mining_wanted,
+            has_addresses=self._has_addresses_to_dial,
+        )
+
+    def _has_addresses_to_dial(self) -> bool:
+        config = self._config
+        if not self.slots.is_active:
+            return False
+        if self.slots.manual or (self.relays is not None and self.relays.wanted):
+            return True
+        knows_members = self.dialler is not None and self.dialler.has_addresses
+        return not config.connect_only and bool(config.seeds or len(self.addresses) or knows_members)
+
     def _make_dht(self, config: Libp2pConfig) -> list[Manager]:
         """Create the libp2p managers for address advertising, the DHT, relays and AutoNAT, and return them."""
         genesis_hash = self._config.rulebook.spec.genesis_hash
@@ -259,6 +276,15 @@ class Parts:
         self.handshake.ours.named |= manager.hello_value
         return manager
 
+    def _make_attendance(self, roster: Roster) -> Attendance:
+        """Create the exchange of reports on a closed network's members."""
+        from pychain.p2p.membership.attendance import Attendance  # imported late, as open networks do not need it
+
+        def best_header_of(peer_id: int) -> Entry | None:
+            return self.queries.best_header_of(peer_id)
+
+        return Attendance(roster, self.peers, self.handshake.ours, self.clocks, best_header_of, self.app_digests)
+
     def _make_protocol(self) -> None:
         """Register the managers of all sub-protocols, and create the peer protocol that dispatches messages to them."""
         config, peers = self._config, self.peers
@@ -283,6 +309,7 @@ class Parts:
             self.tips,
             self.gossip,
             self.transfer_gossip,
+            self.clocks,
             self.network_warnings,
             self.adoption,
             *others,
@@ -297,6 +324,9 @@ class Parts:
         if config.runs_apps:
             self.app_digests = self._make_app_digests()
             managers.append(self.app_digests)
+        self.attendance = None if self.roster is None else self._make_attendance(self.roster)
+        if self.attendance is not None:
+            managers.append(self.attendance)
         self.bridge: GossipBridge | None = None
         if config.libp2p is not None:
             self.bridge = self._make_bridge(config.libp2p)
@@ -326,6 +356,8 @@ class Parts:
         tables: dict[str, Table] = {"bans": self.misbehaviour, "anchors": self.slots.anchors}
         if self.dialler is not None:
             tables["members"] = self.dialler
+        if self.attendance is not None:
+            tables["member reports"] = self.attendance
         self.tables = Tables(ledger, tables, {"addresses": self.addresses})
         # The seeds are not used where the operator has configured peers to connect to.
         names = () if config.connect or config.connect_only else config.seeds
@@ -359,4 +391,6 @@ class Parts:
             self.app_digests,
             self.refusals,
             self.roster,
+            self.clocks,
+            self.attendance,
         )

@@ -124,6 +124,7 @@ class Node:
                 # Many messages, such as a ping, do not affect the ledger, and need no turn.
                 needs_turn = self._protocol.on_bytes(incoming.peer, incoming.data, now)
             elif type(incoming) is Tick:
+                self._parts.network_warnings.on_tick(now)
                 # A tick that is only for a timer that sends messages needs no turn. A tick with no timer due may mean
                 # that the wall clock was changed (setmocktime), so it gets a turn to retry early blocks.
                 needs_turn = self._turn_ns is not None or self._message_deadlines.next > mono_ns
@@ -191,6 +192,8 @@ class Node:
             # The ledger comes after the other readers, because it clears the outcomes.
             ledger.on_outcomes(outcomes, now)
         if not self._stopping:
+            if parts.attendance is not None:
+                parts.attendance.check_own_state(now)
             self._deadlines.poll(now)
             self._message_deadlines.poll(now)
         # The tables and the block requests are called in every turn, because timers and finished commits affect them
@@ -272,6 +275,7 @@ class Node:
             return
         if self._parts.network_warnings.pop_goodbye_dial(address):
             return
+        self._parts.network_warnings.on_dial_failed(address, failed.reason)
         (guests if guests.is_dialling(address) else self._parts.slots).dial_failed(address, now)
 
     def _on_asked(self, asked: Asked, now: Now) -> None:

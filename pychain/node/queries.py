@@ -27,12 +27,13 @@ from pychain.libp2p.multiaddr import Multiaddr
 from pychain.node.libp2p.relays import Relays
 from pychain.p2p.address_table import AddressInfo
 from pychain.p2p.addresses import AddressManager
+from pychain.p2p.clocks import PeerClocks
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint
 from pychain.p2p.external import ExternalAddress
-from pychain.p2p.messages import AppDigest
+from pychain.p2p.messages import AppDigest, MemberReport
 from pychain.p2p.misbehaviour import Ban, Misbehaviour, Offence
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.network_warnings import NetworkWarnings
+from pychain.p2p.network_warnings import NetworkWarnings, SyncProblem
 from pychain.p2p.peer import Peer, Traffic
 from pychain.p2p.peers import Peers
 from pychain.p2p.refusals import RefusalWarnings
@@ -41,6 +42,7 @@ from pychain.p2p.sync import SyncManager
 
 if TYPE_CHECKING:
     from pychain.p2p.app_digests import AppDigestManager
+    from pychain.p2p.membership.attendance import Attendance, Sighting
     from pychain.p2p.membership.roster import Roster
 
 BranchStatus = Literal["active", "valid-fork", "valid-headers", "headers-only", "invalid"]
@@ -91,6 +93,8 @@ class Queries:
         app_digests: AppDigestManager | None,
         refusals: RefusalWarnings,
         roster: Roster | None,
+        clocks: PeerClocks,
+        attendance: Attendance | None,
     ) -> None:
         self._ledger = ledger
         self._tree = ledger.tree
@@ -106,6 +110,8 @@ class Queries:
         self._app_digests = app_digests
         self._refusals = refusals
         self._roster = roster
+        self._clocks = clocks
+        self._attendance = attendance
         self.mempool: MempoolReader = ledger.mempool
         self.pending = ledger.transfers.pending
         """The mempool, together with the transfers that were submitted here and cannot be in the mempool at the moment.
@@ -219,6 +225,10 @@ class Queries:
         )
         return [line for part in parts if part is not None for line in part.warnings()]
 
+    def sync_problem(self) -> SyncProblem | None:
+        """Returns why this node may lack the network's chain although it is not syncing. A warning has the details."""
+        return self._network_warnings.sync_problem()
+
     def status(self, entry: Entry) -> BranchStatus:
         """Returns the status of a block, with the values of getchaintips."""
         return "active" if self.is_active(entry) else _status(entry)
@@ -290,6 +300,18 @@ class Queries:
     def member_of(self, peer_id: int) -> str | None:
         """A peer's member name. Returns None on an open network, or if the peer has not been accepted."""
         return None if self._roster is None else self._roster.members.get(peer_id)
+
+    def own_report(self) -> MemberReport | None:
+        """Returns what this node reports about itself to other members, or None on an open network."""
+        return None if self._attendance is None else self._attendance.own_report()
+
+    def sightings(self, now: Now) -> dict[str, Sighting]:
+        """Returns the newest report on each other member that this node knows of, by name."""
+        return {} if self._attendance is None else self._attendance.sightings(now)
+
+    def clock_offset_s(self, peer_id: int, now: Now) -> int | None:
+        """Returns the seconds by which a peer's clock is ahead of ours, or None if either clock is frozen."""
+        return self._clocks.offset_s(peer_id, now)
 
     def received(self) -> Traffic:
         """Traffic from all peers since the start."""

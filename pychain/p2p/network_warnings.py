@@ -1,5 +1,8 @@
 """Warnings that this node is cut off from others: the best chain needs a newer pychain version, peers run an older
-version, or the node mines without peers.
+version, or the node has no peer. It also collects the warnings about clocks, blocks from the future and deep
+reorganisations.
+
+The API may show warnings to strangers, so those of a closed network name no member and no address. The log does.
 
 Versions before 0.2 have no secure channel. Whichever side dialled, they get a goodbye in plaintext, so that their
 operators see the reason too.
@@ -8,7 +11,7 @@ operators see the reason too.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
+from typing import Final, Literal
 
 from msgspec import Struct
 
@@ -18,13 +21,14 @@ from pychain.ledger.events import Notice
 from pychain.ledger.ledger import Ledger
 from pychain.ledger.outcomes import Outcomes
 from pychain.ledger.tree import Entry
-from pychain.p2p.addresses import AddressManager
+from pychain.p2p.clocks import PeerClocks
+from pychain.p2p.deep_reorganisations import DeepReorganisations
+from pychain.p2p.future_blocks import FutureBlocks
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import GoodbyeCode, Hello, printable
 from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.peer import Peer
 from pychain.p2p.peers import Peers
-from pychain.p2p.slots import SlotManager
 from pychain.p2p.states import Role
 from pychain.p2p.timers import Timers
 from pychain.p2p.upgrade_signalling import UpgradeSignalling
@@ -38,7 +42,14 @@ OLDER_NS: Final = seconds(3600)
 ALONE_NS: Final = seconds(60)
 """How long a node is without peers before it warns. After a start, the first peers take seconds to connect."""
 
+SyncProblem = Literal["clock", "blocks-too-new", "no-peers", "reorganisation"]
+"""Why a node that has nothing left to download may still not have the chain that its user expects."""
 
+NO_PEER: Final = (
+    "this node has had no peer for over a minute, so it receives no blocks and its transfers reach nobody. If the "
+    "other nodes are running, check the network, or give a current address with `pychain peers add HOST:PORT` or "
+    "--connect"
+)
 MINES_ALONE: Final = (
     "this node mines without peers, though it has known some: when they are back, its blocks may be lost. See "
     "`pychain peers`, and add one with `pychain peers add HOST:PORT`"
@@ -67,23 +78,33 @@ class NetworkWarnings(Manager):
         self,
         ledger: Ledger,
         peers: Peers,
-        slots: SlotManager,
-        addresses: AddressManager,
         adoption: UpgradeSignalling,
-        mines: Callable[[Now], bool],
+        clocks: PeerClocks,
         *,
-        has_seeds: bool,
+        ask_headers: Callable[[int, Now], None],
+        mines: Callable[[Now], bool],
+        has_addresses: Callable[[], bool],
     ) -> None:
-        """Create the manager. `mines` returns whether this node or an external miner is mining on this node's chain."""
+        """Create the manager.
+
+        ask_headers: requests the headers of a peer again.
+        mines: returns whether this node or an external miner is mining on this node's chain.
+        has_addresses: returns whether this node has any address to dial.
+        """
         self._tree = ledger.tree
         self._outbox = ledger.outbox
         self._peers = peers
-        self._slots = slots
-        self._addresses = addresses
+        self._clocks = clocks
+        self._future_blocks = FutureBlocks(ledger.tree.rulebook.spec, peers, clocks, ask_headers)
+        self._reorganisations = DeepReorganisations(ledger)
+        self._now = Now(0, 0)
+        """The time of the latest tick or block, because queries do not pass a time."""
+        self._has_addresses = has_addresses
         self._upgrade_signalling = adoption
         self._mines = mines
-        self._knows_other_nodes = has_seeds
-        """Whether this node has seeds or has had a peer, which shows that other nodes exist."""
+        self._has_had_peer = False
+        self._failed_dial = ""
+        """The latest dial that failed since this node had a peer, as text for the log."""
         self._warned_block: Entry | None = None
         """The first block that needs a newer pychain version, as of the last such warning."""
         self._older: dict[str, _OldPeer] = {}
@@ -92,8 +113,8 @@ class NetworkWarnings(Manager):
         self._goodbye_dials: dict[NetAddress, None] = {}
         """The addresses that are being dialled only to deliver a goodbye."""
         self._alone_ns: int | None = None
-        """When to check whether this node mines without peers, or None while it has peers."""
-        self._is_alone = False
+        """When to check whether this node is alone, or None while it has peers."""
+        self._alone_warning: str | None = None
 
     def warnings(self) -> list[str]:
         """Returns one line for each current warning, including those about upgrades."""
@@ -103,17 +124,34 @@ class NetworkWarnings(Manager):
         if self._older:
             lines.append(self._old_peers_warning())
         lines += self._upgrade_signalling.warnings()
-        return [*lines, MINES_ALONE] if self._is_alone else lines
+        lines += self._clocks.warnings()
+        lines += self._future_blocks.warnings(self._now)
+        lines += self._reorganisations.warnings(self._now)
+        return lines if self._alone_warning is None else [*lines, self._alone_warning]
+
+    def sync_problem(self) -> SyncProblem | None:
+        """Returns the most fundamental reason to doubt this node's chain, or None."""
+        if self._clocks.warnings():
+            return "clock"
+        if self._future_blocks.is_stuck(self._now):
+            return "blocks-too-new"
+        if self._alone_warning is not None:
+            return "no-peers"
+        return "reorganisation" if self._reorganisations.warnings(self._now) else None
+
+    def on_tick(self, now: Now) -> None:
+        self._now = now
+        self._clocks.check_own_clock(now)
 
     # --- the chain
 
     def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
-        """Log a warning if the chain with the most work now needs a newer pychain version.
-
-        Each such block is reported once.
-        """
+        """Log refused blocks, deep reorganisations, and a best chain that needs a newer pychain version."""
         if not (outcomes.headers or outcomes.invalid or outcomes.tips):
             return
+        self._now = now
+        self._future_blocks.on_outcomes(outcomes, now)
+        self._reorganisations.on_outcomes(outcomes, now)
         beyond = self._tree.first_needing_newer
         if beyond is not None and beyond is not self._warned_block:
             self._warned_block = beyond
@@ -152,19 +190,27 @@ class NetworkWarnings(Manager):
     # --- peers
 
     def start(self, now: Now) -> None:
-        """Schedule the first check for mining without peers."""
+        """Schedule the first check for being alone."""
+        self._clocks.start(now)
         self._schedule_check(now)
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
         self._forget(peer.address.host)  # the host has upgraded
-        self._knows_other_nodes = True
-        self._alone_ns, self._is_alone = None, False
+        assert peer.hello is not None
+        # `pychain network join` has no chain yet, and leaves at once.
+        if peer.member is None or any(peer.hello.tip_work):
+            self._has_had_peer = True
+            self._alone_ns, self._alone_warning, self._failed_dial = None, None, ""
+
+    def on_dial_failed(self, address: NetAddress, reason: str) -> None:
+        self._failed_dial = f" (the last dial, to {address.host_port}, failed: {reason})"
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
         """Redial an outbound peer with an old version to deliver a goodbye.
 
-        If no peer is left, start the timer for the warning about mining without peers.
+        If no peer is left, start the timer for the warning about being alone.
         """
+        self._future_blocks.forget_peer(peer.peer_id)
         if peer.is_outdated and _is_older(peer) and not peer.inbound and peer.role is not Role.GUEST:
             # It could not read our encrypted handshake, so connect once more in plaintext.
             self._goodbye_dials[peer.address] = None
@@ -177,16 +223,21 @@ class NetworkWarnings(Manager):
         self.wake(self._alone_ns)
 
     def poll(self, now: Now) -> None:
-        """Forget old-version peers that have not returned, and warn if this node is mining without peers."""
+        """Forget old-version peers that have not returned, and warn if this node is alone."""
         for host in self._expiry.due(now.mono_ns):
             del self._older[host]
         if self._alone_ns is not None and now.mono_ns >= self._alone_ns:
             self._schedule_check(now)
-            # A node that knows of no other node may be the whole network, so mining without peers is expected.
-            has_known = self._knows_other_nodes or len(self._addresses) > 0 or bool(self._slots.manual)
-            was_alone, self._is_alone = self._is_alone, has_known and self._mines(now)
-            if self._is_alone and not was_alone:
-                self._outbox.publish(Notice("warning", MINES_ALONE))
+            before, self._alone_warning = self._alone_warning, self._choose_alone_warning(now)
+            if self._alone_warning not in (None, before):
+                self._outbox.publish(Notice("warning", f"{self._alone_warning}{self._failed_dial}"))
+
+    def _choose_alone_warning(self, now: Now) -> str | None:
+        """Returns the warning for a node without peers, or None if it may be the whole network."""
+        has_addresses = self._has_addresses()
+        if self._mines(now) and (has_addresses or self._has_had_peer):
+            return MINES_ALONE
+        return NO_PEER if has_addresses else None
 
     def deadline(self) -> int | None:
         return earliest(self._expiry.deadline(), self._alone_ns)

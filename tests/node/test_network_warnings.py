@@ -14,7 +14,7 @@ from pychain.node.inputs import DialFailed
 from pychain.node.requests import AddPeer, Ban, GetTemplate
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.network_warnings import MAX_OLDER, MINES_ALONE
+from pychain.p2p.network_warnings import MAX_OLDER, MINES_ALONE, NO_PEER
 from pychain.p2p.secure_channel import channels
 from pychain.testing.chainspec.forge import MINER
 from pychain.testing.chainspec.network import Network
@@ -203,14 +203,31 @@ def test_a_node_that_mines_without_the_peers_that_it_knew_warns() -> None:
 
 
 @pytest.mark.parametrize("mines", [True, False])
-def test_a_node_that_knows_peers_and_reaches_none_warns_if_it_mines(mines: bool) -> None:
+def test_node_that_reaches_none_of_its_peers_warns(mines: bool) -> None:
     stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, connect=(THERE,)))
     if mines:  # by a program outside
         stage.ask(GetTemplate())
     stage.wait(70)
-    assert warnings(stage) == [MINES_ALONE] * mines
+    assert warnings(stage) == [MINES_ALONE if mines else NO_PEER]
     stage.wait(700)
-    assert warnings(stage) == [], "the miner has gone"
+    assert warnings(stage) == [NO_PEER], "the miner has gone"
+    assert stage.node.queries.sync_problem() == "no-peers"
+    stage.puppet()
+    assert (warnings(stage), stage.node.queries.sync_problem()) == ([], None)
+
+
+def test_node_without_an_address_to_dial_does_not_warn() -> None:
+    stage = Stage(NETWORK)
+    stage.wait(200)
+    assert warnings(stage) == []
+
+
+def test_failed_dial_is_logged_with_the_warning_but_not_shown() -> None:
+    stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, connect=(THERE,)))
+    stage.deliver(DialFailed(THERE, "connection refused"))
+    stage.wait(70)
+    assert warnings(stage) == [NO_PEER]
+    assert notices(stage) == [f"{NO_PEER} (the last dial, to 203.0.113.7:30700, failed: connection refused)"]
 
 
 def test_a_node_that_never_knew_others_may_mine_alone() -> None:

@@ -10,6 +10,7 @@ from pychain.chain.spec import parse_spec
 from pychain.consensus.rulebook import Rulebook
 from pychain.daemon.new_network import new_network
 from pychain.node.config import NodeConfig
+from pychain.p2p.network_warnings import NO_PEER
 from pychain.sim.host import Host
 from pychain.sim.world import World
 from pychain.wallet.keys import dev_key
@@ -53,7 +54,7 @@ def test_a_member_mines_only_while_it_has_a_peer() -> None:
     world.run_for(1)
     assert not laptop.node.queries.is_mining
     assert blocks_in(world, laptop, 3600) == 0
-    assert laptop.node.queries.warnings() == []
+    assert laptop.node.queries.warnings() == [NO_PEER]
     admin.start()
     world.run_until(lambda: laptop.node.queries.is_mining, 3600)
 

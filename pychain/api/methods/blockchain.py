@@ -28,6 +28,7 @@ from pychain.api.types import (
     Work,
 )
 from pychain.api.views.blocks import BlockView, HeaderView, block_view, header_view
+from pychain.api.views.peers import SyncProblemCode
 from pychain.api.views.targets import bits_hex, difficulty, target_hex, work_hex
 from pychain.chain.block import decode_block
 from pychain.chain.hashes import hash_hex
@@ -65,6 +66,7 @@ class ChainInfo(Struct, kw_only=True):
         int | None,
         Meta(description="the height below which blocks have been pruned, or null if the node keeps all blocks"),
     ]
+    sync_problem: SyncProblemCode
     warnings: Warnings
 
 
@@ -177,6 +179,7 @@ def getblockchaininfo(context: Context) -> ChainInfo:
         chainwork=work_hex(tip.work),
         pruned=prune_height is not None,
         pruneheight=prune_height,
+        sync_problem=queries.sync_problem(),
         warnings="; ".join(context.warnings()),
     )
 

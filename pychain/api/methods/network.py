@@ -143,7 +143,8 @@ def getnetworkinfo(context: Context) -> NetworkInfo:
     ready = [peer for peer in queries.peers() if peer.hello is not None]
     inbound = sum(peer.inbound for peer in ready)
     addresses = dict.fromkeys([*process.addresses, *queries.external_addresses()])
-    offsets = sorted([offset for peer in ready if (offset := time_offset(peer)) is not None]) or [0]
+    now = context.clock.now()
+    offsets = sorted([offset for peer in ready if (offset := time_offset(peer, queries, now)) is not None]) or [0]
     return NetworkInfo(
         version=version_number(__version__),
         subversion=process.agent,

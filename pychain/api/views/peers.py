@@ -11,12 +11,17 @@ from pychain.base.time import NS, Now
 from pychain.node.queries import Queries
 from pychain.p2p.messages import printable, type_name
 from pychain.p2p.netaddress import NetAddress
+from pychain.p2p.network_warnings import SyncProblem
 from pychain.p2p.peer import Peer, Traffic
 from pychain.p2p.states import PeerState
 
 PeerId = Annotated[int, Meta(ge=0, description="the connection's number, never reused")]
 AddressNetwork = Literal["ipv4", "ipv6", "onion", "dns"]
 LastTime = Annotated[int, Meta(ge=0, description="Unix time in seconds, 0 for never")]
+SyncProblemCode = Annotated[
+    SyncProblem | None,
+    Meta(description="why the node may lack the network's chain although it is not syncing. `warnings` explains it"),
+]
 
 
 class PeerView(Struct, kw_only=True):
@@ -61,12 +66,15 @@ def network_of(address: NetAddress) -> AddressNetwork:
     return "ipv4" if address.ip.version == 4 else "ipv6"
 
 
-def time_offset(peer: Peer) -> int | None:
+def time_offset(peer: Peer, queries: Queries, now: Now) -> int | None:
     """Returns the seconds by which the peer's clock is ahead of ours, or None before its `hello`.
 
-    The time in the peer's `hello` is compared with our clock at the moment when the connection was opened.
+    If either clock is frozen, this is the difference at the moment when the connection was opened.
     """
-    return None if peer.hello is None else peer.hello.time - peer.opened_at.wall_s
+    if peer.hello is None:
+        return None
+    offset_s = queries.clock_offset_s(peer.peer_id, now)
+    return peer.hello.time - peer.opened_at.wall_s if offset_s is None else offset_s
 
 
 def peer_view(peer: Peer, queries: Queries, now: Now) -> PeerView:
@@ -109,7 +117,7 @@ def peer_view(peer: Peer, queries: Queries, now: Now) -> PeerView:
         view.subver = printable(peer.hello.agent)
         view.services = f"{peer.hello.services:016x}"
         view.startingheight = peer.hello.tip_height
-        view.timeoffset = time_offset(peer) or 0
+        view.timeoffset = time_offset(peer, queries, now) or 0
     if peer.listen_address is not None:
         view.listens_on = peer.listen_address.host_port
     return view

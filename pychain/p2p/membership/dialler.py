@@ -55,6 +55,11 @@ class MemberDialler(Manager):
             drop_oldest(self._names, keep=MAX_MEMBER_ADDRESSES)
             self._start(now.mono_ns + STEP_NS)
 
+    @property
+    def has_addresses(self) -> bool:
+        """Whether the address of any member that is not revoked is known."""
+        return any(name not in self._roster.manifest.revoked for name in self._names.values())
+
     def _start(self, at_ns: int) -> None:
         if self._step_ns is None:
             self._step_ns = at_ns

@@ -1,0 +1,269 @@
+"""Tracks which members are online, how far they have come, and when the others were last seen.
+
+Each node reports on itself to its peers, and relays the newest report on every other member. A peer of version 0.4
+sends no reports, so its report is made from its hello. Reports are not signed, so they are only displayed.
+
+Invariants:
+
+- What others report about a connected member is ignored.
+- A report gains a second of age with each hop, and replaces only an older report. So reports cannot circle and keep a
+  member that has left online.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from hashlib import sha256
+from typing import TYPE_CHECKING, Annotated, Final
+
+from msgspec import Meta, Raw, Struct, msgpack
+from msgspec.structs import replace
+
+from pychain.base.time import MAX_WALL_S, NS, Now, earliest, seconds
+from pychain.p2p import app_digests, saved, upgrade_signalling
+from pychain.p2p.clocks import PeerClocks
+from pychain.p2p.handshake import LocalHello
+from pychain.p2p.limits import MAX_CLOCK_OFFSET_S, MAX_MEMBER_REPORTS
+from pychain.p2p.manager import Handler, Manager
+from pychain.p2p.membership.certificates import MemberName
+from pychain.p2p.membership.roster import Roster
+from pychain.p2p.messages import AppDigest, Fields, MemberReport, MemberReports
+from pychain.p2p.peer import Peer
+from pychain.p2p.peers import Peers
+
+if TYPE_CHECKING:
+    from pychain.ledger.tree import Entry
+
+HELLO_NAME: Final = "member_reports"
+MAX_MEMBERS: Final = 512
+"""The most members that are remembered. Beyond that, the member that was seen least recently is dropped."""
+RELAY_NS: Final = seconds(15)
+PAUSE_NS: Final = seconds(1)
+"""The least time between two rounds of reports, because a sync changes the height with every block."""
+ONLINE_S: Final = 90
+"""How long a report from others keeps a member online. This allows five hops of `RELAY_NS`."""
+
+_MAGIC: Final = b"pychain member reports 1\n"
+
+
+class Sighting(Struct, array_like=True, frozen=True):
+    """The newest report on a member. Its clock offset is relative to our clock, and `seen_s` replaces its age.
+
+    seen_s: when the member was last seen, in Unix seconds of our clock.
+    via: the peer that relayed the report, or None if this node saw the member itself.
+    """
+
+    report: MemberReport
+    seen_s: Annotated[int, Meta(ge=0, le=MAX_WALL_S)]
+    via: MemberName | None = None
+
+
+_DECODER: Final = msgpack.Decoder(Annotated[list[Sighting], Meta(max_length=MAX_MEMBERS)])
+
+
+class Attendance(Manager):
+    """Exchanges `member_reports`, and keeps the newest sighting of each member."""
+
+    def __init__(
+        self,
+        roster: Roster,
+        peers: Peers,
+        ours: LocalHello,
+        clocks: PeerClocks,
+        best_header_of: Callable[[int], Entry | None],
+        apps: app_digests.AppDigestManager | None,
+    ) -> None:
+        """Announce the sub-protocol in `ours`. `apps` is None if this node runs no applications."""
+        self._roster = roster
+        self._peers = peers
+        self._ours = ours
+        self._clocks = clocks
+        self._best_header_of = best_header_of
+        self._apps = apps
+        ours.named |= {HELLO_NAME: Raw(msgpack.encode(True))}
+        self._connected: dict[int, MemberReport | None] = {}
+        """Each peer's report on itself, or None if it has sent none."""
+        self._sightings: dict[str, Sighting] = {}
+        self._unsent: dict[str, None] = {}
+        """The members whose sightings have changed since the last round."""
+        self._sent_state: object = None
+        """What our own report was made from in the last round."""
+        self._is_urgent = False
+        """Whether a member has come or gone since the last round."""
+        self._relay_ns: int | None = None
+        self._paused_until_ns = 0
+        self._early_round_ns: int | None = None
+
+    def handlers(self) -> Mapping[type[Fields], Handler]:
+        return {MemberReports: self._on_reports}
+
+    # --- what this node knows
+
+    def own_report(self) -> MemberReport:
+        manifest, ours = self._roster.manifest, self._ours
+        return MemberReport(
+            name=self._roster.name,
+            age_s=0,
+            online=True,
+            agent=ours.agent,
+            height=ours.tip_height,
+            clock_offset_s=0,
+            manifest_serial=manifest.serial,
+            manifest_digest=sha256(manifest.message.body).digest(),
+            rules_digest=_rules_digest(ours.named),
+            apps=self._own_apps(),
+        )
+
+    def _own_apps(self) -> tuple[AppDigest, ...]:
+        return () if self._apps is None else self._apps.ours
+
+    def sightings(self, now: Now) -> dict[str, Sighting]:
+        """Returns the current sighting of each other member that this node knows of, by name."""
+        remembered = {name: _as_of(sighting, now) for name, sighting in self._sightings.items()}
+        return remembered | self._observe_peers(now)
+
+    def _observe_peers(self, now: Now) -> dict[str, Sighting]:
+        sightings = [self._observe(self._peers.by_id[peer_id], now) for peer_id in self._connected]
+        return {sighting.report.name: sighting for sighting in sightings}
+
+    def _observe(self, peer: Peer, now: Now) -> Sighting:
+        """Returns the sighting of a connected member."""
+        report = self._connected[peer.peer_id] or self._report_from_hello(peer)
+        silent_s = (now.mono_ns - (peer.last_received_ns or now.mono_ns)) // NS
+        offset_s = self._clocks.offset_s(peer.peer_id, now)
+        return Sighting(replace(report, online=True, clock_offset_s=_bounded(offset_s)), max(0, now.wall_s - silent_s))
+
+    def _report_from_hello(self, peer: Peer) -> MemberReport:
+        """Make the report of a peer that has sent none. Its manifest is unknown, as it may have a newer one now."""
+        assert peer.hello is not None
+        assert peer.member is not None
+        hello, best = peer.hello, self._best_header_of(peer.peer_id)
+        report = MemberReport(peer.member, 0, True, hello.agent)
+        if not any(hello.tip_work):  # `pychain network join`, which has no chain yet
+            return report
+        apps: tuple[AppDigest, ...] | None = ()
+        if app_digests.HELLO_NAME in hello.named:
+            apps = None if self._apps is None else self._apps.received_from(peer.peer_id)
+        height = max(hello.tip_height, 0 if best is None else best.height)
+        return replace(report, height=height, rules_digest=_rules_digest(hello.named), apps=apps)
+
+    def _remember(self, sighting: Sighting) -> None:
+        name = sighting.report.name
+        before = self._sightings.get(name)
+        self._sightings[name], self._unsent[name] = sighting, None
+        if before is None or before.report.online != sighting.report.online:
+            self._is_urgent = True
+        if len(self._sightings) > MAX_MEMBERS:
+            oldest = min(self._sightings, key=lambda each: self._sightings[each].seen_s)
+            del self._sightings[oldest]
+            self._unsent.pop(oldest, None)
+
+    # --- peers
+
+    def peer_ready(self, peer: Peer, now: Now) -> None:
+        # Another machine with our name, such as the one that `restore` runs on, must not replace our own row.
+        if peer.member != self._roster.name:
+            self._connected[peer.peer_id] = None
+            self._remember(self._observe(peer, now))
+        self._send([peer], self.sightings(now).values(), now)
+        if self._relay_ns is None:
+            self._relay_ns = now.mono_ns + RELAY_NS
+            self.wake(self._relay_ns)
+
+    def peer_closed(self, peer: Peer, now: Now) -> None:
+        if peer.peer_id in self._connected:
+            sighting = self._observe(peer, now)
+            del self._connected[peer.peer_id]
+            self._remember(replace(sighting, report=replace(sighting.report, online=False)))
+
+    def _on_reports(self, peer: Peer, message: MemberReports, now: Now) -> None:
+        if peer.peer_id not in self._connected:
+            return
+        observed = {self._peers.by_id[peer_id].member: None for peer_id in self._connected}
+        sender_offset_s = self._clocks.offset_s(peer.peer_id, now)
+        for report in message.reports:
+            if report.name == peer.member:
+                self._is_urgent |= self._connected[peer.peer_id] is None
+                self._connected[peer.peer_id] = report
+            elif report.name not in observed and report.name != self._roster.name:
+                offset_s = None
+                if sender_offset_s is not None and report.clock_offset_s is not None:
+                    offset_s = _bounded(sender_offset_s + report.clock_offset_s)
+                seen_s = max(0, now.wall_s - report.age_s - 1)
+                self._merge(Sighting(replace(report, age_s=0, clock_offset_s=offset_s), seen_s, peer.member), now)
+
+    def _merge(self, relayed: Sighting, now: Now) -> None:
+        """Keep a relayed sighting if it is newer than ours."""
+        known = self._sightings.get(relayed.report.name)
+        # A sighting from the future was recorded before our clock was set back.
+        if known is None or known.seen_s < relayed.seen_s or known.seen_s > now.wall_s:
+            self._remember(relayed)
+        # A peer may correct its own report, for example because the member has left without another word.
+        elif known.via == relayed.via and known.report != relayed.report:
+            self._remember(replace(relayed, seen_s=known.seen_s))
+
+    # --- rounds of reports
+
+    def check_own_state(self, now: Now) -> None:
+        """Schedule an early round if there is news. The node calls this in every turn."""
+        can_schedule = self._relay_ns is not None and self._early_round_ns is None
+        if can_schedule and (self._is_urgent or self._own_state() != self._sent_state):
+            self._early_round_ns = self._paused_until_ns
+            self.wake(self._early_round_ns)
+
+    def _own_state(self) -> object:
+        return self._ours.tip_height, self._roster.manifest, self._own_apps()
+
+    def poll(self, now: Now) -> None:
+        due_ns = self.deadline()
+        if due_ns is None or now.mono_ns < due_ns:
+            return
+        is_periodic = self._relay_ns is not None and now.mono_ns >= self._relay_ns
+        others: list[Sighting] = []
+        if is_periodic or self._is_urgent:
+            for sighting in self._observe_peers(now).values():
+                self._remember(sighting)
+            others = [_as_of(self._sightings[name], now) for name in self._unsent]
+            self._unsent, self._is_urgent = {}, False
+            self._relay_ns = now.mono_ns + RELAY_NS if self._connected else None
+        self._send(self._peers.all(), others, now)
+        self._sent_state, self._early_round_ns, self._paused_until_ns = self._own_state(), None, now.mono_ns + PAUSE_NS
+
+    def deadline(self) -> int | None:
+        return earliest(self._relay_ns, self._early_round_ns)
+
+    def _send(self, peers: Iterable[Peer], others: Iterable[Sighting], now: Now) -> None:
+        """Send our own report and those of `others` to each of the peers that supports reports."""
+        reports = [self.own_report(), *[replace(each.report, age_s=now.wall_s - each.seen_s) for each in others]]
+        for peer in peers:
+            if peer.hello is not None and HELLO_NAME in peer.hello.named:
+                for start in range(0, len(reports), MAX_MEMBER_REPORTS):
+                    self._peers.send(peer.peer_id, MemberReports(tuple(reports[start : start + MAX_MEMBER_REPORTS])))
+
+    # --- storage
+
+    def dump(self) -> bytes:
+        """Serialise the sightings for storage. After a restart, nobody is online until there is news."""
+        offline = [replace(each, report=replace(each.report, online=False)) for each in self._sightings.values()]
+        return saved.dump(_MAGIC, offline)
+
+    def load(self, data: bytes) -> None:
+        """Add the sightings that `dump` serialised. Raises `DecodeError`, and changes nothing, if they are damaged."""
+        for sighting in saved.load(_MAGIC, data, _DECODER):
+            if sighting.report.name not in self._sightings and sighting.report.name != self._roster.name:
+                self._remember(sighting)
+
+
+def _as_of(sighting: Sighting, now: Now) -> Sighting:
+    """Returns a remembered sighting as it counts now: not from the future, and online only if it is recent."""
+    is_online = sighting.report.online and 0 <= now.wall_s - sighting.seen_s <= ONLINE_S
+    return Sighting(replace(sighting.report, online=is_online), min(sighting.seen_s, now.wall_s), sighting.via)
+
+
+def _rules_digest(named: Mapping[str, Raw]) -> bytes:
+    """Returns the digest of the upgrades in the named values of a hello."""
+    return sha256(bytes(named.get(upgrade_signalling.NAME, b""))).digest()
+
+
+def _bounded(offset_s: int | None) -> int | None:
+    return None if offset_s is None else max(-MAX_CLOCK_OFFSET_S, min(offset_s, MAX_CLOCK_OFFSET_S))
