@@ -8,8 +8,9 @@ from functools import wraps
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar, overload
 
-from pychain.client.client import CALL_TIMEOUT_S, Client, Event, LooplessClient
+from pychain.client.client import CALL_TIMEOUT_S, Client, LooplessClient
 from pychain.client.endpoint import Endpoint
+from pychain.client.events import RECONNECT_S, Event
 from pychain.client.transport import run_without_loop
 
 if TYPE_CHECKING:
@@ -87,9 +88,9 @@ class BlockingClient:
         """Yield each block that leaves or joins the active chain after `cursor`. See `Client.follow`."""
         return _iterate(self._client.follow(cursor, timeout_s=timeout_s))
 
-    def events(self, *kinds: str) -> Iterator[Event]:
+    def events(self, *kinds: str, reconnect_s: float = RECONNECT_S) -> Iterator[Event]:
         """Yield the node's future events of the given kinds, or all events. See `Client.events`."""
-        return _iterate(self._client.events(*kinds))
+        return _iterate(self._client.events(*kinds, reconnect_s=reconnect_s))
 
     def app(self, name: str, *, dry_run: bool = True) -> AppClient:
         """Returns the client of an application that the node runs. With `dry_run`, `send` tests each call first."""

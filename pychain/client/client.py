@@ -6,14 +6,18 @@ import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from http import HTTPStatus
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, NamedTuple, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
 
 import msgspec
 
 from pychain.base.errors import ConfigError
+from pychain.client.answers import Call as Call
+from pychain.client.answers import decode_answers, decode_result, encode_calls, rest_error
 from pychain.client.connection import Connection, Response
-from pychain.client.endpoint import Endpoint, endpoint_finder
-from pychain.client.errors import ClientError, NotConnectedError, RefusedError, UnauthorizedError, UnknownFormError
+from pychain.client.endpoint import RPC_PATH, Endpoint, endpoint_finder
+from pychain.client.errors import ClientError, NotConnectedError, RefusedError, UnauthorizedError
+from pychain.client.events import RECONNECT_S, SILENCE_S, Subscription, follow_events
+from pychain.client.events import Event as Event
 from pychain.client.results import (
     Account,
     ChainInfo,
@@ -47,46 +51,6 @@ T = TypeVar("T")
 
 CALL_TIMEOUT_S = 60.0
 """The default timeout of a call. For a long poll, pass a longer timeout, or None for no limit."""
-RPC_PATH = "/rpc"
-EVENTS_PATH = "/api/v1/events"
-MAX_ERROR_CHARACTERS = 300
-"""How much of a response that is not JSON-RPC is quoted in the error message."""
-
-
-class Call(NamedTuple):
-    """One call in a batch. `params` is a sequence of positional parameters or a dict of named ones."""
-
-    method: str
-    params: Sequence[Any] | dict[str, Any] = ()
-
-
-class Event(NamedTuple):
-    """An event from the node. `kind` is `tip`, `reorg`, `tx`, `peer` or `reset`. docs/http.md describes the `data`."""
-
-    kind: str
-    data: Any
-
-
-class _Request(msgspec.Struct):
-    id: int
-    method: str
-    params: Sequence[Any] | dict[str, Any]
-    jsonrpc: str = "2.0"
-
-
-class _Error(msgspec.Struct):
-    code: int
-    message: str
-
-
-class _Answer(msgspec.Struct):
-    id: int | None = None
-    result: msgspec.Raw = msgspec.Raw(b"null")
-    error: _Error | None = None
-
-
-class _RestError(msgspec.Struct):
-    error: _Error
 
 
 class Client:
@@ -119,7 +83,7 @@ class Client:
 
         network, datadir: as `--network` and `--datadir` of the commands. Either is enough. The client then finds the
             node again after a restart, which changes the cookie and may change the port.
-        url: `http://HOST:PORT`, in place of `network` and `datadir`.
+        url: `http://HOST:PORT`, in place of `network` and `datadir`. Behind a proxy, it may have a path.
         login: `user:password`. By default it comes from the cookie file or from `url`.
 
         Raises UnreachableError if no node runs in the data directory, and ConfigError if the arguments are wrong.
@@ -165,29 +129,23 @@ class Client:
         response does not have the expected format.
         """
         [answer] = await self._exchange([Call(method, params)], timeout_s)
-        return _decode_result(answer, result)
+        return decode_result(answer, result)
 
     async def call_named(self, method: str, params: dict[str, Any], *, timeout_s: float | None = CALL_TIMEOUT_S) -> Any:
         """Call a JSON-RPC method with named parameters, and return its result as plain JSON values."""
         [answer] = await self._exchange([Call(method, params)], timeout_s)
-        return _decode_result(answer, Any)
+        return decode_result(answer, Any)
 
     async def batch(
         self, calls: Sequence[Call], *, timeout_s: float | None = CALL_TIMEOUT_S
     ) -> list[Any | RefusedError]:
         """Send several calls in one request and return their results in the same order.
 
-        If the node returns an error for a call, its RefusedError is put in the list instead of being raised.
+        If the node returns an error for a call, its RefusedError is put in the list instead of being raised. It is
+        raised if the node refuses the batch as a whole, as it does with more than 4,000 calls.
         """
-        results: list[Any | RefusedError] = []
-        if not calls:
-            return results
-        for answer in await self._exchange(calls, timeout_s):
-            try:
-                results.append(_decode_result(answer, Any))
-            except RefusedError as error:
-                results.append(error)
-        return results
+        answers = await self._exchange(calls, timeout_s) if calls else []
+        return [each if isinstance(each, RefusedError) else decode_result(each, Any) for each in answers]
 
     # --- typed wrappers for common methods
 
@@ -243,14 +201,10 @@ class Client:
         `offset` is at most 10,000, and `limit` at most 500. Raises RefusedError for other values.
         """
         path = f"/api/v1/mempool?offset={offset}&limit={limit}"
-        status, text = await self._request(lambda connection: connection.get(path), CALL_TIMEOUT_S)
-        if status != HTTPStatus.OK:
-            try:
-                error = msgspec.json.decode(text, type=_RestError).error
-            except (msgspec.MsgspecError, UnicodeDecodeError):
-                raise ClientError(f"the node refuses {path} with the status {status}: {_quote(text)}") from None
-            raise RefusedError(error.code, error.message)
-        page: MempoolPage = _decode_result(_Answer(result=msgspec.Raw(text)), MempoolPage)
+        response = await self._request(lambda connection: connection.get(path), CALL_TIMEOUT_S)
+        if response.status != HTTPStatus.OK:
+            raise rest_error(path, response)
+        page: MempoolPage = decode_result(response.body, MempoolPage)
         return page
 
     async def account(self, address: str) -> Account:
@@ -381,42 +335,41 @@ class Client:
 
     # --- events
 
-    async def events(self, *kinds: str) -> AsyncIterator[Event]:
+    def events(self, *kinds: str, reconnect_s: float = RECONNECT_S) -> AsyncIterator[Event]:
         """Yield the node's future events of the given kinds, or all events if no kind is given.
 
-        Raises UnreachableError when the connection ends, and ClientError if the node rejects the request, for example
-        because a kind is unknown.
+        If the connection ends, the events continue on a new one. If some were missed, as after a restart of the node,
+        an event of the kind `reset` comes first, whatever kinds were asked for.
+
+        reconnect_s: how long to try to reconnect. With 0, the events end with their connection.
+
+        Raises UnreachableError if the node stays away, or sends nothing for 35 s, not even its heartbeat. Raises
+        ClientError if the node rejects the request, for example because a kind is unknown.
         """
-        connection = await self._open_connection()
-        try:
-            kind = ""
-            async for line in connection.lines(EVENTS_PATH + (f"?types={','.join(kinds)}" if kinds else "")):
-                name, _, value = line.partition(b": ")
-                if name == b"event":
-                    kind = value.decode()
-                elif name == b"data":
-                    yield Event(kind, msgspec.json.decode(value))
-        finally:
-            await connection.close()
+        deadline = Deadline(self, self._scheduler, reconnect_s)
+        return follow_events(lambda last_id: self._subscribe(kinds, last_id), deadline)
+
+    async def _subscribe(self, kinds: Sequence[str], last_id: str | None) -> Subscription:
+        """Subscribe to events on a new connection. After a failed login, the cookie is read again."""
+        while True:
+            connection = await self._open_connection()
+            endpoint, subscription = self.endpoint, Subscription(connection, self._connector, last_id, SILENCE_S)
+            try:
+                await subscription.start(kinds)
+            except BaseException as error:
+                await subscription.close()
+                if not isinstance(error, UnauthorizedError) or not await self._has_moved_from(endpoint):
+                    raise
+            else:
+                return subscription
 
     # --- transport
 
-    async def _exchange(self, calls: Sequence[Call], timeout_s: float | None) -> list[_Answer]:
-        """Send calls in one HTTP request and return their answers in call order.
-
-        Raises ClientError for bad JSON-RPC.
-        """
-        requests = [_Request(number, call.method, call.params) for number, call in enumerate(calls)]
-        body = msgspec.json.encode(requests[0] if len(requests) == 1 else requests)
-        _, text = await self._request(lambda connection: connection.post(RPC_PATH, body), timeout_s)
-        try:
-            if len(requests) == 1:
-                return [msgspec.json.decode(text, type=_Answer)]
-            # JSON-RPC lets a server answer a batch in any order, so the answers are matched by id.
-            answers = {answer.id: answer for answer in msgspec.json.decode(text, type=list[_Answer])}
-            return [answers[number] for number in range(len(requests))]
-        except (msgspec.MsgspecError, UnicodeDecodeError, KeyError):
-            raise ClientError(f"the answer is not JSON-RPC: {_quote(text)}") from None
+    async def _exchange(self, calls: Sequence[Call], timeout_s: float | None) -> list[msgspec.Raw | RefusedError]:
+        """Send calls in one HTTP request, and return their encoded results or their refusals in call order."""
+        body = encode_calls(calls)
+        response = await self._request(lambda connection: connection.post(RPC_PATH, body), timeout_s)
+        return decode_answers(response, len(calls))
 
     async def _request(self, ask: Callable[[Connection], Awaitable[Response]], timeout_s: float | None) -> Response:
         """Run one HTTP request and return its response. Raises ClientError if it times out.
@@ -499,21 +452,3 @@ class LooplessClient(Client):
         super().__init__(endpoint)
         self._connector = BlockingConnector()
         self._scheduler = BlockingScheduler()
-
-
-def _quote(text: bytes) -> str:
-    """Returns the beginning of a response body, for an error message."""
-    return text[:MAX_ERROR_CHARACTERS].decode("utf-8", "replace").strip()
-
-
-def _decode_result(answer: _Answer, result: Any) -> Any:
-    """Decode an answer's result as the type `result`.
-
-    Raises RefusedError if the node returned an error, and UnknownFormError if the result does not have that type.
-    """
-    if answer.error is not None:
-        raise RefusedError(answer.error.code, answer.error.message)
-    try:
-        return msgspec.json.decode(answer.result, type=result)
-    except msgspec.ValidationError as error:
-        raise UnknownFormError(f"the node's answer has the wrong form: {error}") from None

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections import deque
+from collections.abc import Iterator
+from contextlib import contextmanager
 from http import HTTPStatus
 from typing import NamedTuple
 
@@ -16,6 +18,8 @@ from pychain.client.transport import Connector, Transport
 CONNECT_TIMEOUT_S = 10.0
 MAX_ANSWER_BYTES = 1 << 30
 """Stops an endless response from filling memory. It is ten times a verbose mempool of 400,000 transfers."""
+MAX_LINE_BYTES = 1 << 24
+"""Stops an endless line of an event stream from filling memory. An event has under a kilobyte."""
 
 
 class Response(NamedTuple):
@@ -32,6 +36,9 @@ class Connection:
         self._endpoint = endpoint
         self._transport = transport
         self._http = h11.Connection(h11.CLIENT)
+        self._lines: deque[bytes] = deque()
+        """The whole lines of an endless response that were received and not read yet."""
+        self._partial_line = b""
 
     @classmethod
     async def open(cls, endpoint: Endpoint, connector: Connector) -> Connection:
@@ -58,77 +65,80 @@ class Connection:
 
     async def post(self, path: str, body: bytes) -> Response:
         """POST a JSON body and return the response. Raises UnreachableError if the connection breaks."""
-        headers = [*self._headers, ("Content-Type", "application/json"), ("Content-Length", str(len(body)))]
-        return await self._send_request(h11.Request(method="POST", target=path, headers=headers), body)
+        headers = [("Content-Type", "application/json"), ("Content-Length", str(len(body)))]
+        with self._reporting_breaks():
+            return await self._read_body(await self._send_request("POST", path, headers, body))
 
     async def get(self, path: str) -> Response:
         """GET a resource and return the response. Raises UnreachableError if the connection breaks."""
-        return await self._send_request(h11.Request(method="GET", target=path, headers=self._headers))
+        with self._reporting_breaks():
+            return await self._read_body(await self._send_request("GET", path, []))
 
-    async def _send_request(self, request: h11.Request, body: bytes = b"") -> Response:
-        """Send a request, read the whole response, and prepare the connection for reuse if possible."""
+    async def open_stream(self, path: str) -> Response:
+        """GET an endless response. If its status is 200, the result has no body, and `read_line` reads the lines."""
+        with self._reporting_breaks():
+            status = await self._send_request("GET", path, [])
+            return Response(status, b"") if status == HTTPStatus.OK else await self._read_body(status)
+
+    async def read_line(self) -> bytes:
+        """Returns the next line of an endless response. Raises UnreachableError when the connection ends."""
+        with self._reporting_breaks():
+            while not self._lines:
+                event = await self._next_event()
+                if not isinstance(event, h11.Data):
+                    raise ConnectionResetError("the answer ended")
+                *whole, self._partial_line = (self._partial_line + event.data).split(b"\n")
+                if len(self._partial_line) > MAX_LINE_BYTES:
+                    raise ClientError(f"a line of the answer has more than {MAX_LINE_BYTES} bytes")
+                self._lines += whole
+        return self._lines.popleft().removesuffix(b"\r")
+
+    @contextmanager
+    def _reporting_breaks(self) -> Iterator[None]:
+        """Turn the errors of the socket and of HTTP into UnreachableError."""
         try:
-            parts = (request, h11.Data(data=body), h11.EndOfMessage())
-            await self._transport.write(b"".join(self._http.send(part) or b"" for part in parts))
-            response = await self._read_response()
+            yield
         except (OSError, h11.RemoteProtocolError) as error:
             if isinstance(error, TimeoutError) and error.errno is None:  # The caller's timeout, not ETIMEDOUT.
                 raise
             raise UnreachableError(f"the node at {self._endpoint.host_port} closed the connection: {error}") from None
+
+    async def _send_request(self, method: str, path: str, headers: list[tuple[str, str]], body: bytes = b"") -> int:
+        """Send a request for a path below the endpoint's own, and return the status of the response."""
+        request = h11.Request(method=method, target=self._endpoint.path + path, headers=self._headers + headers)
+        parts = (request, h11.Data(data=body), h11.EndOfMessage())
+        await self._transport.write(b"".join(self._http.send(part) or b"" for part in parts))
+        while not isinstance(event := await self._next_event(), h11.Response):
+            pass  # an interim response, such as 100 Continue
+        return event.status_code
+
+    async def _read_body(self, status: int) -> Response:
+        """Read the rest of a response, and prepare the connection for reuse if possible.
+
+        Raises ClientError if it exceeds `MAX_ANSWER_BYTES`.
+        """
+        body = bytearray()
+        while isinstance(event := await self._next_event(), h11.Data):
+            body += event.data
+            if len(body) > MAX_ANSWER_BYTES:
+                raise ClientError(f"the answer has more than {MAX_ANSWER_BYTES} bytes")
         if self._http.our_state is h11.DONE and self._http.their_state is h11.DONE:
             self._http.start_next_cycle()
-        self._check_login(response.status)
-        return response
+        self._check_login(status)
+        return Response(status, bytes(body))
+
+    async def _next_event(self) -> object:
+        """Returns the next part of the response. Raises ConnectionResetError if the connection has ended."""
+        while (event := self._http.next_event()) is h11.NEED_DATA:
+            self._http.receive_data(await self._transport.read())
+        if isinstance(event, h11.ConnectionClosed):
+            raise ConnectionResetError("the answer ended early")
+        return event
 
     def _check_login(self, status: int) -> None:
         """Raise UnauthorizedError for status 401. Other errors are left to the caller, who can read their bodies."""
         if status == HTTPStatus.UNAUTHORIZED:
             raise UnauthorizedError(f"the node at {self._endpoint.host_port} refuses this user and password")
-
-    async def lines(self, path: str) -> AsyncIterator[bytes]:
-        """GET an endless response and yield its lines.
-
-        Raises ClientError if the status is not 200, and UnreachableError when the connection ends.
-        """
-        request = h11.Request(method="GET", target=path, headers=self._headers)
-        partial_line = b""
-        try:
-            await self._transport.write(
-                (self._http.send(request) or b"") + (self._http.send(h11.EndOfMessage()) or b"")
-            )
-            while True:
-                event = self._http.next_event()
-                if event is h11.NEED_DATA:
-                    self._http.receive_data(await self._transport.read())
-                elif isinstance(event, h11.Response) and event.status_code != HTTPStatus.OK:
-                    raise ClientError(f"the node refuses {path}: {event.status_code}")
-                elif isinstance(event, h11.Data):
-                    *whole, partial_line = (partial_line + event.data).split(b"\n")
-                    for line in whole:
-                        yield line
-                elif isinstance(event, (h11.EndOfMessage, h11.ConnectionClosed)):
-                    raise ConnectionResetError("the answer ended")
-        except (OSError, h11.RemoteProtocolError) as error:
-            raise UnreachableError(f"the node at {self._endpoint.host_port} closed the connection: {error}") from None
-
-    async def _read_response(self) -> Response:
-        """Read one complete response. Raises ClientError if it exceeds `MAX_ANSWER_BYTES`."""
-        status = 0
-        body = bytearray()
-        while True:
-            event = self._http.next_event()
-            if event is h11.NEED_DATA:
-                self._http.receive_data(await self._transport.read())
-            elif isinstance(event, h11.Response):
-                status = event.status_code
-            elif isinstance(event, h11.Data):
-                body += event.data
-                if len(body) > MAX_ANSWER_BYTES:
-                    raise ClientError(f"the answer has more than {MAX_ANSWER_BYTES} bytes")
-            elif isinstance(event, h11.EndOfMessage):
-                return Response(status, bytes(body))
-            elif isinstance(event, h11.ConnectionClosed):
-                raise ConnectionResetError("the answer ended early")
 
     async def close(self) -> None:
         """Close the connection."""

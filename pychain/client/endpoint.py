@@ -7,7 +7,7 @@ import os
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
-from urllib.parse import unquote, urlsplit
+from urllib.parse import quote, unquote, urlsplit
 
 import msgspec
 
@@ -19,6 +19,9 @@ READY_FILE = "ready.json"
 COOKIE_FILE = ".cookie"
 MAX_FILE_BYTES = 64 * 1024
 """Both files are well under a kilobyte."""
+RPC_PATH = "/rpc"
+_PATH_CHARACTERS = "/%:@!$&'()*+,;="
+"""What a path may contain besides letters, digits and `_.-~` (RFC 3986)."""
 _DEFAULT_PORTS = {"http": 80, "https": 443}
 _NO_URL = "the node's URL is invalid: expected http://HOST:PORT"
 """The message does not quote the URL, because the URL may contain a password."""
@@ -31,6 +34,7 @@ class Endpoint:
     password: left out of `repr`, so that it does not end up in logs.
     tls: True to connect with HTTPS.
     operator: True to exempt the calls from faults injected with `dev_misbehave`, as a test driver needs.
+    path: the path below which a proxy serves the node, such as `/chain`. It is empty for the node itself.
     """
 
     host: str
@@ -39,16 +43,20 @@ class Endpoint:
     password: str = field(default="", repr=False)
     tls: bool = False
     operator: bool = False
+    path: str = ""
 
     @classmethod
     def parse(cls, url: str, login: str | None = None) -> Endpoint:
-        """Parse `http[s]://[user:password@]host[:port]`. Raises DecodeError if the URL is invalid.
+        """Parse `http[s]://[user:password@]host[:port][/path]`. Raises DecodeError if the URL is invalid.
+
+        The URL may be that of the node, or that of its JSON-RPC route, which ends in `/rpc`.
 
         login: `user:password`, as in the cookie file. It overrides the credentials in the URL.
         """
         try:
             parts = urlsplit(url)
             host, port = parts.hostname, parts.port
+            path = quote(parts.path, safe=_PATH_CHARACTERS).rstrip("/").removesuffix(RPC_PATH)
         except ValueError:
             raise DecodeError(_NO_URL) from None
         if parts.scheme not in _DEFAULT_PORTS or not host:
@@ -56,7 +64,7 @@ class Endpoint:
         user, password = unquote(parts.username or ""), unquote(parts.password or "")
         if login is not None:
             user, _, password = login.partition(":")
-        return cls(host, port or _DEFAULT_PORTS[parts.scheme], user, password, parts.scheme == "https")
+        return cls(host, port or _DEFAULT_PORTS[parts.scheme], user, password, parts.scheme == "https", path=path)
 
     @property
     def host_port(self) -> str:
@@ -66,7 +74,7 @@ class Endpoint:
     @property
     def url(self) -> str:
         """The node's base URL without credentials, at which it serves its explorer."""
-        return f"{'https' if self.tls else 'http'}://{self.host_port}/"
+        return f"{'https' if self.tls else 'http'}://{self.host_port}{self.path}/"
 
     @property
     def authorization(self) -> str:

@@ -60,11 +60,21 @@ class _StreamTransport:
     """A `Transport` on asyncio streams."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        import asyncio
+
         self._reader, self._writer = reader, writer
+        self._loop = asyncio.get_running_loop()
+
+    @property
+    def _is_on_own_loop(self) -> bool:
+        """False if the program has moved on to another event loop, on which the streams cannot be used."""
+        import asyncio
+
+        return self._loop is asyncio.get_running_loop()
 
     @property
     def is_open(self) -> bool:
-        if self._reader.at_eof() or self._writer.is_closing():
+        if not self._is_on_own_loop or self._reader.at_eof() or self._writer.is_closing():
             return False
         # The event loop may not have run since the node closed the connection, so the socket is checked too.
         return not _is_readable(self._writer.get_extra_info("socket").fileno())
@@ -77,9 +87,14 @@ class _StreamTransport:
         return await self._reader.read(_READ_BYTES)
 
     async def close(self) -> None:
-        self._writer.close()
-        with suppress(OSError):  # already closed
-            await self._writer.wait_closed()
+        if self._is_on_own_loop:
+            self._writer.close()
+            with suppress(OSError):  # already closed
+                await self._writer.wait_closed()
+            return
+        # A closed loop runs no callback. The garbage collector then closes the socket.
+        with suppress(RuntimeError):
+            self._loop.call_soon_threadsafe(self._writer.close)
 
 
 class _Deadlines(threading.local):

@@ -49,8 +49,8 @@ class AsyncScheduler:
     """A `Scheduler` on the running asyncio event loop."""
 
     def __init__(self) -> None:
-        self._locks: dict[int, asyncio.Lock] = {}
-        """The lock of each key."""
+        self._locks: tuple[asyncio.AbstractEventLoop | None, dict[int, asyncio.Lock]] = None, {}
+        """The lock of each key, with the only event loop on which these locks work."""
 
     def now_s(self) -> float:
         return time.monotonic()
@@ -64,7 +64,10 @@ class AsyncScheduler:
     async def take_turn(self, key: int, timeout_s: float) -> AsyncIterator[None]:
         import asyncio
 
-        lock, has_turn = self._locks.setdefault(key, asyncio.Lock()), False
+        loop, locks = self._locks
+        if loop is not asyncio.get_running_loop():
+            loop, locks = self._locks = asyncio.get_running_loop(), {}
+        lock, has_turn = locks.setdefault(key, asyncio.Lock()), False
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 has_turn = await lock.acquire()

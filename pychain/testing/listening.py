@@ -1,19 +1,15 @@
-"""A blocking client for a node's stream of server-sent events (docs/http.md)."""
+"""The test kit's iterators over a node's events."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
-from http import HTTPStatus
-from http.client import HTTPConnection, HTTPResponse, IncompleteRead
-from urllib.parse import urlsplit
+from contextlib import AbstractContextManager, contextmanager, suppress
 
-import msgspec
-
-from pychain.client import Event
-from pychain.testing.errors import RpcError
-
-INVALID_PARAMETER = -8
+from pychain.client.connection import Connection
+from pychain.client.endpoint import Endpoint
+from pychain.client.errors import UnreachableError
+from pychain.client.events import Event, Subscription
+from pychain.client.transport import BlockingConnector, run_without_loop
 
 
 class Listener:
@@ -51,40 +47,25 @@ class Listener:
 
 
 @contextmanager
-def listen(url: str, kinds: Sequence[str], timeout_s: float) -> Iterator[Iterator[Event]]:
-    """Subscribe to the events of the node at `url`, and yield an iterator over them.
+def listen(endpoint: Endpoint, kinds: Sequence[str], timeout_s: float) -> Iterator[Iterator[Event]]:
+    """Subscribe to the events of a node, and yield an iterator over them.
 
     kinds: the event types to receive, or empty for all.
     timeout_s: the iterator ends if nothing arrives for this long.
 
     Raises RpcError if the node refuses the subscription, for example because a kind is unknown.
     """
-    parts = urlsplit(url)
-    connection = HTTPConnection(parts.hostname or "", parts.port, timeout=timeout_s)
+    connector = BlockingConnector()
+    subscription = Subscription(run_without_loop(Connection.open(endpoint, connector)), connector, None, timeout_s)
     try:
-        connection.request("GET", "/api/v1/events" + (f"?types={','.join(kinds)}" if kinds else ""))
-        response = connection.getresponse()
-        if response.status != HTTPStatus.OK:
-            from pychain.api.endpoint import extract_error_message  # imported late to speed up test start
-
-            raise RpcError(INVALID_PARAMETER, extract_error_message(response.read()))
-        yield _events(response)
+        run_without_loop(subscription.start(kinds))
+        yield _events(subscription)
     finally:
-        connection.close()
+        run_without_loop(subscription.close())
 
 
-def _events(response: HTTPResponse) -> Iterator[Event]:
-    """Parse server-sent events from `response` until the stream ends or times out."""
-    kind = ""
-    while True:
-        try:
-            line = response.readline()
-        except (TimeoutError, IncompleteRead):  # the stream is idle, or the node was killed
-            return
-        if not line:
-            return
-        name, _, value = line.rstrip(b"\n").partition(b": ")
-        if name == b"event":
-            kind = value.decode()
-        elif name == b"data":
-            yield Event(kind, msgspec.json.decode(value))
+def _events(subscription: Subscription) -> Iterator[Event]:
+    """Yield events until the stream is idle or the node has ended it."""
+    with suppress(UnreachableError):
+        while True:
+            yield run_without_loop(subscription.read())

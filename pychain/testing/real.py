@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any
 
-from pychain.client import Call, ClientError, Event, RefusedError
+from pychain.client import Call, ClientError, Endpoint, Event, RefusedError
 from pychain.devnet.links import Quality
 from pychain.devnet.pooled import PooledDevnet
 from pychain.testing.errors import UnansweredError
@@ -74,7 +74,7 @@ class RealNetwork(Runtime):
 
     def events(self, node: int, kinds: Sequence[str], timeout_s: float) -> AbstractContextManager[Iterator[Event]]:
         self.check_awake(node)
-        return listen(self.url(node), kinds, timeout_s)
+        return listen(Endpoint.parse(self.url(node), self.login(node)), kinds, timeout_s)
 
     def dial(self, node: int, hear: Hear) -> Line:
         from pychain.testing.peer_connections import SocketConnection  # imported late to speed up test start

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import json
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager
@@ -102,6 +103,23 @@ def test_a_batch_keeps_its_order_and_its_refusals(datadir: Path) -> None:
     ask(endpoint_of(datadir), question)
 
 
+def test_batch_that_is_refused_as_a_whole_raises_the_refusal(datadir: Path) -> None:
+    with pytest.raises(RefusedError, match="4001"):
+        ask(endpoint_of(datadir), lambda client: client.batch([Call("uptime")] * 4_001))
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning")
+def test_client_works_in_one_event_loop_after_another(datadir: Path) -> None:
+    client = Client(endpoint_of(datadir))
+
+    async def pay_twice() -> list[str]:
+        return await asyncio.gather(*[client.pay(dev_key(3), ADDRESS, 1) for _ in range(2)])
+
+    assert len({txid for _ in range(3) for txid in asyncio.run(pay_twice())}) == 6
+    asyncio.run(client.close())
+    gc.collect()  # the sockets of closed loops cause their warnings now, and not in another test
+
+
 def test_many_calls_at_once_share_a_few_connections(datadir: Path) -> None:
     async def question(client: Client) -> None:
         results = await asyncio.gather(*(client.call("getblockhash", 0, result=str) for _ in range(50)))
@@ -189,6 +207,9 @@ def test_damaged_files_are_one_clear_error(
         ("http://[::1]:5", Endpoint("::1", 5)),
         ("http://zoe:p%40ss@node.example", Endpoint("node.example", 80, "zoe", "p@ss")),
         ("https://node.example", Endpoint("node.example", 443, tls=True)),
+        ("http://127.0.0.1:5/rpc", Endpoint("127.0.0.1", 5)),
+        ("http://127.0.0.1:5/my chain/", Endpoint("127.0.0.1", 5, path="/my%20chain")),
+        ("http://127.0.0.1:5/grpc/rpc", Endpoint("127.0.0.1", 5, path="/grpc")),
     ],
 )
 def test_urls_of_nodes(url: str, expected: Endpoint) -> None:
@@ -263,6 +284,12 @@ def test_the_request_is_one_that_any_server_of_core_would_take() -> None:
     [
         (http(b"<html>proxy error</html>", "502 Bad Gateway"), "the answer is not JSON-RPC: <html>proxy error"),
         (http(b""), "the answer is not JSON-RPC"),
+        (http(b"{}"), "the answer is not JSON-RPC"),
+        (http(b'{"id": 0}'), "the answer is not JSON-RPC"),
+        (http(b'{"message": "Bad Gateway"}', "502 Bad Gateway"), "HTTP status 502"),
+        (http(b'{"error": {"code": 504, "message": "late"}}', "504 Gateway Timeout"), "not JSON-RPC"),
+        (http(b'{"id": 0, "error": {"code": -1, "message": "late"}}', "503 Unavailable"), "not JSON-RPC"),
+        (http(b'{"id": 0, "error": {"code": -32000, "message": "upstream timeout"}}'), "not JSON-RPC"),
         (http(b"[]"), "the answer is not JSON-RPC"),
         (http(b'{"error": 5}'), "the answer is not JSON-RPC"),
         (http(b"\xff"), "the answer is not JSON-RPC"),

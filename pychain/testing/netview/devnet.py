@@ -88,10 +88,10 @@ class DevnetRecorder:
     async def _follow(self, index: int, client: Client) -> None:
         """Record a node's current tip, and then its new tips and accepted transfers until its event stream ends."""
         await self._record_tip(index, client, (await client.chain_info()).bestblockhash, left=0)
-        async for kind, data in client.events("tip", "tx"):
+        async for kind, data in client.events("tip", "tx", reconnect_s=0):
             if kind == "tip":
                 await self._record_tip(index, client, data["hash"], data["disconnected"])
-            elif data["status"] == "accepted":
+            elif kind == "tx" and data["status"] == "accepted":
                 self._record_arrival(index, data["txid"], block=None)
 
     async def _record_tip(self, index: int, client: Client, block_hash: str, left: int) -> None:

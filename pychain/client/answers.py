@@ -1,0 +1,138 @@
+"""Encodes JSON-RPC requests, and tells the node's own answers from those of a proxy.
+
+The difference matters, because only the node's own error proves that it has not executed a call.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from http import HTTPStatus
+from typing import Any, NamedTuple
+
+import msgspec
+from msgspec import UNSET, UnsetType
+
+from pychain.client.connection import Response
+from pychain.client.errors import INTERNAL_ERROR, ClientError, RefusedError, UnknownFormError
+
+MAX_ERROR_CHARACTERS = 300
+"""How much of a response that is not JSON-RPC is quoted in the error message."""
+_REQUEST_ERRORS = {
+    (HTTPStatus.BAD_REQUEST, -32600),
+    (HTTPStatus.INTERNAL_SERVER_ERROR, -32700),
+    (HTTPStatus.INTERNAL_SERVER_ERROR, INTERNAL_ERROR),
+}
+"""The HTTP statuses and error codes with which a node refuses a whole request. Its other answers have status 200."""
+_GATEWAY_CODES = range(-32099, -31999)
+"""JSON-RPC reserves these codes for servers. Gateways use them for their own faults, and a node never does."""
+
+
+class Call(NamedTuple):
+    """One call in a batch. `params` is a sequence of positional parameters or a dict of named ones."""
+
+    method: str
+    params: Sequence[Any] | dict[str, Any] = ()
+
+
+class _Request(msgspec.Struct):
+    id: int
+    method: str
+    params: Sequence[Any] | dict[str, Any]
+    jsonrpc: str = "2.0"
+
+
+class _Error(msgspec.Struct):
+    code: int
+    message: str
+
+
+class _Answer(msgspec.Struct):
+    """A JSON-RPC response. `result` is empty if that member is missing."""
+
+    id: int | UnsetType | None = UNSET
+    result: msgspec.Raw = msgspec.Raw()
+    error: _Error | None = None
+
+
+class _RestError(msgspec.Struct):
+    error: _Error
+
+
+_ANSWERS = msgspec.json.Decoder(_Answer | list[_Answer])
+
+
+def encode_calls(calls: Sequence[Call]) -> bytes:
+    """Returns the body of a request. A call's id is its position, and a single call is not sent as a batch."""
+    requests = [_Request(number, call.method, call.params) for number, call in enumerate(calls)]
+    return msgspec.json.encode(requests[0] if len(requests) == 1 else requests)
+
+
+def decode_answers(response: Response, count: int) -> list[msgspec.Raw | RefusedError]:
+    """Returns the encoded result or the refusal of each of `count` calls, in call order.
+
+    Raises RefusedError if the node has refused a batch as a whole, and ClientError if the response is not the node's.
+    """
+    try:
+        decoded = _ANSWERS.decode(response.body)
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        raise _foreign_answer(response) from None
+    if isinstance(decoded, list):
+        # JSON-RPC lets a server answer a batch in any order, so the answers are matched by id.
+        by_id = {answer.id: answer for answer in decoded}
+        answers = [by_id.get(number, _Answer()) for number in range(count)]
+    elif decoded.id is None and decoded.error is not None and (response.status, decoded.error.code) in _REQUEST_ERRORS:
+        refusal = RefusedError(decoded.error.code, decoded.error.message)
+        if count > 1:
+            raise refusal
+        return [refusal]
+    else:
+        answers = [decoded]
+    if response.status != HTTPStatus.OK or len(answers) != count or not all(map(_is_from_node, answers)):
+        raise _foreign_answer(response)
+    return [
+        each.result if each.error is None else RefusedError(each.error.code, each.error.message) for each in answers
+    ]
+
+
+def decode_result(answer: msgspec.Raw | bytes | RefusedError, result: Any) -> Any:
+    """Decode a result as the type `result`.
+
+    Raises the answer if it is a refusal, and UnknownFormError if the result does not have that type.
+    """
+    if isinstance(answer, RefusedError):
+        raise answer
+    try:
+        return msgspec.json.decode(answer, type=result)
+    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+        raise UnknownFormError(f"the node's answer has the wrong form: {error}") from None
+
+
+def rest_error(path: str, response: Response) -> ClientError:
+    """Returns the error for a failed GET request, which is a RefusedError if the node has explained it."""
+    try:
+        error = msgspec.json.decode(response.body, type=_RestError).error
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        error = None
+    if error is not None and _is_node_code(error.code):
+        return RefusedError(error.code, error.message)
+    return ClientError(f"the node refuses {path} with the status {response.status}: {_quote(response.body)}")
+
+
+def _is_from_node(answer: _Answer) -> bool:
+    if not isinstance(answer.id, int):
+        return False
+    return bool(answer.result) if answer.error is None else _is_node_code(answer.error.code)
+
+
+def _is_node_code(code: int) -> bool:
+    """Returns True if a node may use this error code. Proxies often use an HTTP status as their code."""
+    return code < 0 and code not in _GATEWAY_CODES
+
+
+def _foreign_answer(response: Response) -> ClientError:
+    return ClientError(f"the answer is not JSON-RPC: {_quote(response.body)} (HTTP status {response.status})")
+
+
+def _quote(text: bytes) -> str:
+    """Returns the beginning of a response body, for an error message."""
+    return text[:MAX_ERROR_CHARACTERS].decode("utf-8", "replace").strip()

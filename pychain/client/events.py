@@ -1,0 +1,128 @@
+"""Reads a node's stream of server-sent events, which docs/http.md describes."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from http import HTTPStatus
+from typing import Any, NamedTuple
+from urllib.parse import quote
+
+from pychain.client.answers import decode_result, rest_error
+from pychain.client.connection import Connection
+from pychain.client.errors import ClientError, UnreachableError, is_transient
+from pychain.client.transport import Connector
+from pychain.client.waiting import Deadline
+
+EVENTS_PATH = "/api/v1/events"
+SILENCE_S = 35.0
+"""A node sends a heartbeat every 15 s, so a connection on which two of them are missing counts as broken."""
+RECONNECT_S = 15.0
+"""How long `events` tries to reconnect by default, which is enough for a node to restart."""
+_WORKING_S = 1.0
+"""A connection without events has worked if it lasted this long."""
+
+
+class Event(NamedTuple):
+    """An event from the node. `kind` is `tip`, `reorg`, `tx`, `peer` or `reset`. docs/http.md describes the `data`."""
+
+    kind: str
+    data: Any
+
+
+class SilenceError(UnreachableError):
+    """Nothing has arrived on an event stream for too long, not even a heartbeat."""
+
+
+class Subscription:
+    """The events on one connection."""
+
+    def __init__(self, connection: Connection, connector: Connector, last_id: str | None, silence_s: float) -> None:
+        """Take over a connection, which `close` closes.
+
+        last_id: the id after which the stream continues, or None to start with the next event.
+        silence_s: how long the connection may stay without any data.
+        """
+        self._connection, self._connector, self._silence_s = connection, connector, silence_s
+        self.last_id = last_id
+        """The position from which another subscription can continue. None until the node has sent it."""
+
+    async def start(self, kinds: Sequence[str]) -> None:
+        """Subscribe to these kinds of event, or to all. Raises ClientError if the node refuses."""
+        query = {"types": ",".join(kinds), "last_event_id": self.last_id}
+        pairs = [f"{name}={quote(value, safe=',')}" for name, value in query.items() if value]
+        path = f"{EVENTS_PATH}?{'&'.join(pairs)}" if pairs else EVENTS_PATH
+        try:
+            async with self._connector.timeout(SILENCE_S):
+                response = await self._connection.open_stream(path)
+        except TimeoutError:
+            raise UnreachableError(f"the node did not answer a subscription within {SILENCE_S:g} s") from None
+        if response.status != HTTPStatus.OK:
+            raise rest_error(EVENTS_PATH, response)
+
+    async def read(self) -> Event:
+        """Wait for the next event. Raises UnreachableError if the connection ends or falls silent."""
+        fields: dict[bytes, bytes] = {}
+        while True:
+            if line := await self._read_line():
+                name, _, value = line.partition(b": ")
+                fields[name] = value
+                continue
+            # An empty line ends a record. Its id counts only now, so that a truncated event is requested again.
+            if b"id" in fields:
+                self.last_id = fields[b"id"].decode(errors="replace")
+            if b"data" in fields:
+                return Event(fields.get(b"event", b"").decode(errors="replace"), decode_result(fields[b"data"], Any))
+            fields.clear()
+
+    async def close(self) -> None:
+        await self._connection.close()
+
+    async def _read_line(self) -> bytes:
+        try:
+            async with self._connector.timeout(self._silence_s):
+                return await self._connection.read_line()
+        except TimeoutError:
+            text = f"the node has sent nothing for {self._silence_s:g} s, so the connection is broken"
+            raise SilenceError(text) from None
+
+
+async def follow_events(
+    subscribe: Callable[[str | None], Awaitable[Subscription]], deadline: Deadline
+) -> AsyncIterator[Event]:
+    """Yield events, and subscribe again whenever the connection ends. See `Client.events`.
+
+    subscribe: starts a subscription that continues after an event id.
+    deadline: limits the time until a new connection works.
+    """
+    subscription = await subscribe(None)
+    try:
+        while True:
+            resumed_at, opened_s = subscription.last_id, time.monotonic()
+            try:
+                while True:
+                    yield await subscription.read()
+            except UnreachableError as error:
+                # Without an id, the node could not tell the program that it has missed events.
+                if isinstance(error, SilenceError) or subscription.last_id is None:
+                    raise
+                await subscription.close()
+                # A server that ends every stream at once must not keep the program waiting for ever.
+                if subscription.last_id != resumed_at or time.monotonic() - opened_s > _WORKING_S:
+                    deadline.restart()
+                subscription = await _resubscribe(subscribe, subscription.last_id, deadline, error)
+    finally:
+        await subscription.close()
+
+
+async def _resubscribe(
+    subscribe: Callable[[str | None], Awaitable[Subscription]], last_id: str, deadline: Deadline, ended: ClientError
+) -> Subscription:
+    """Subscribe until it works. Raises `ended`, the error of the last connection, when the time is over."""
+    while await deadline.pause() and deadline.left_s:
+        try:
+            return await subscribe(last_id)
+        except ClientError as error:
+            if not is_transient(error):
+                raise
+    raise ended
