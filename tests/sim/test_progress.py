@@ -11,8 +11,8 @@ from pychain.base.rate import Rate
 from pychain.ledger.mempool import Policy
 from pychain.ledger.mempool.admission import TransferIntake
 from pychain.ledger.mempool.held import Holding
-from pychain.ledger.mempool.local import OwnTransfers
-from pychain.node.local_table import OwnTable
+from pychain.ledger.mempool.local import LocalTransfers
+from pychain.node.local_table import LocalTable
 from pychain.p2p.buckets import Buckets
 from pychain.p2p.messages import Ping
 from pychain.p2p.sync import SyncManager
@@ -27,7 +27,7 @@ from tests.sim.planted import nothing
 MAX_RUNS = 20
 """Each fault shows in one of the first few."""
 
-DROP = OwnTransfers.drop
+DROP = LocalTransfers.drop
 
 CRASH = episodes("crash after answer")
 UNDO = episodes("undo funding")
@@ -40,7 +40,7 @@ LINE = gene("links", lambda plan: plan.links == [[], [0], [1], [2]] and plan.del
 LONG_FORK = gene("upgrade", lambda plan: plan.fork and plan.fork.past and plan.fork.upgrade.max_block_bytes)
 
 
-def drop_without_log(self: OwnTransfers, *arguments: Any) -> None:
+def drop_without_log(self: LocalTransfers, *arguments: Any) -> None:
     DROP(self, *arguments)
     self.unlogged.pop()
 
@@ -59,14 +59,14 @@ def refuse_pings(self: Buckets, message: object, mono_ns: int) -> bool:
 
 
 FAULTS: dict[str, tuple[type, str, Callable[..., object], str, str]] = {
-    "own transfers are not written": (OwnTable, "write_log", nothing, CRASH, "payment-lost"),
-    "own transfers are not read back": (OwnTransfers, "defer_disconnected", nothing, UNDO, "payment-lost"),
+    "own transfers are not written": (LocalTable, "write_log", nothing, CRASH, "payment-lost"),
+    "own transfers are not read back": (LocalTransfers, "defer_disconnected", nothing, UNDO, "payment-lost"),
     "the mempool is not announced again": (TransferAnnouncer, "replay", nothing, CRASH, "payment-not-mined"),
     "deferred transfers are not offered": (TransferIntake, "offer_held", nothing, UNDO, "payment-not-mined"),
     "a conflict of the funding is ignored": (Holding, "drop_unfundable", nothing, UNDO, "payment-not-mined"),
     "a reorganisation drops": (Holding, "on_removed", drop_instead_of_deferring, UNDO, "false-drop-reason"),
     "a conflict is ignored": (Holding, "drop", nothing, episodes("replace", "undo funding"), "payment-not-dropped"),
-    "drops are not written": (OwnTransfers, "drop", drop_without_log, episodes("cancel"), "dropped-payment-offered"),
+    "drops are not written": (LocalTransfers, "drop", drop_without_log, episodes("cancel"), "dropped-payment-offered"),
     "only the best header is followed": (
         Targets,
         "_heavier_than_tip",
