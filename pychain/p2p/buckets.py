@@ -45,6 +45,7 @@ MESSAGE_RATES: Final[dict[int, Rate]] = {
     MessageType.INV_ACK: limits.INV_ACK_RATE,
     MessageType.CLOCK: limits.CLOCK_RATE,
     MessageType.MEMBER_REPORTS: limits.MEMBER_REPORTS_RATE,
+    MessageType.FAST_LINK: limits.FAST_LINK_RATE,
 }
 """The rate limit of each message type.
 

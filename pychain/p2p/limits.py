@@ -534,6 +534,9 @@ MEMBER_REPORTS_RATE: Final = Rate(tokens=40, period_ns=seconds(1), burst=2000)
 OBSERVED_RATE: Final = Rate(tokens=1, period_ns=seconds(60), burst=3)
 """An honest peer sends one on each connection."""
 
+FAST_LINK_RATE: Final = Rate(tokens=1, period_ns=seconds(60), burst=3)
+"""An honest peer sends at most one on each connection."""
+
 FEE_FILTER_RATE: Final = Rate(tokens=1, period_ns=seconds(1), burst=30)
 """An honest peer sends one in 10 s."""
 
@@ -560,7 +563,7 @@ WANT_MESSAGES_PACE: Final = Rate(tokens=200, period_ns=seconds(1), burst=400)
 all blocks, so that each message has up to `SYNC_BLOCKS_A_PEER` hashes."""
 
 GET_BLOCK_TXS_PACE: Final = Rate(tokens=25, period_ns=seconds(1), burst=100)
-"""Our `get_block_txs` messages. Beyond this rate, the full block is requested instead."""
+"""Our `get_block_txs` messages to one peer. Beyond this rate, the full block is requested instead."""
 
 PUSH_BLOCKS_PACE: Final = Rate(tokens=2, period_ns=seconds(1), burst=30)
 """Changes of the peers that push blocks to us."""

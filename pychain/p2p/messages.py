@@ -78,6 +78,7 @@ class MessageType(IntEnum):
     INV_ACK = 23
     CLOCK = 24
     MEMBER_REPORTS = 25
+    FAST_LINK = 26
 
 
 class Kind(IntEnum):
@@ -325,6 +326,10 @@ class MemberReports(Fields, frozen=True):
     reports: Annotated[tuple[MemberReport, ...], Meta(max_length=limits.MAX_MEMBER_REPORTS)]
 
 
+class FastLink(Fields, frozen=True):
+    """Makes this connection a fast link, on which both sides relay transactions without the long delay."""
+
+
 class Goodbye(Fields, frozen=True):
     """The last message on a connection, with the reason for closing it."""
 
@@ -359,6 +364,7 @@ Message: TypeAlias = (
     | InvAck
     | Clock
     | MemberReports
+    | FastLink
 )
 
 _CLASSES: Final[dict[int, type[Fields]]] = {
@@ -387,6 +393,7 @@ _CLASSES: Final[dict[int, type[Fields]]] = {
     MessageType.INV_ACK: InvAck,
     MessageType.CLOCK: Clock,
     MessageType.MEMBER_REPORTS: MemberReports,
+    MessageType.FAST_LINK: FastLink,
 }
 _RELAYED: Final = (Inv, Want, Txs, Headers)
 """The message types that a shared codec caches. Many nodes send identical ones, and none is as large as a block."""

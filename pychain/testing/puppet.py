@@ -48,6 +48,7 @@ TYPES = {
     "inv_ack": 23,
     "clock": 24,
     "member_reports": 25,
+    "fast_link": 26,
 }
 NAMES = {number: name for name, number in TYPES.items()}
 TRANSACTION, BLOCK, COMPACT_BLOCK = 1, 2, 3

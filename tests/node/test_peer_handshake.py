@@ -268,5 +268,6 @@ WELL_FORMED: dict[str, bytes] = {
     "inv_ack": puppet.message("inv_ack", 1),
     "clock": puppet.message("clock", 1_800_000_000, False),
     "member_reports": puppet.message("member_reports", []),
+    "fast_link": puppet.message("fast_link"),
     "observed": puppet.message("observed", "/ip4/192.0.2.1/tcp/1"),
 }

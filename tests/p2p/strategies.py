@@ -75,6 +75,7 @@ every_message: st.SearchStrategy[Message] = st.one_of(
         apps=st.lists(st.builds(messages.AppDigest, st.text(max_size=32), hash32, hash32), max_size=3).map(tuple),
     ),
     st.builds(messages.InvAck, count=st.integers(0, 2**64 - 1)),
+    st.builds(messages.FastLink),
     st.builds(messages.Clock, time=u64, is_mocked=st.booleans()),
     st.builds(messages.MemberReports, reports=st.lists(member_reports, max_size=3).map(tuple)),
     st.builds(messages.Observed, address=st.text(max_size=128)),

@@ -56,4 +56,5 @@ EXAMPLES: Final[dict[str, Message]] = {
     "member_reports": messages.MemberReports(
         (messages.MemberReport("anna", 3, True, "/pychain:0.5.0/", 300, -2, 1_800_000_000, OBJECT, OBJECT, ()),)
     ),
+    "fast_link": messages.FastLink(),
 }
