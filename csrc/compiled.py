@@ -16,8 +16,8 @@ MODULES = MappingProxyType(
         "base": "deadlines entropy rate rolling",
         "consensus": "contextual",
         "ledger": "activation bodies commits headers ledger mining outbox outcomes overlay packed policy template tree",
-        "ledger/mempool": "account_queue admission arrivals disconnected eviction held indexes local orphans pool "
-        "signature_checks",
+        "ledger/mempool": "account_queue admission arrivals changes disconnected eviction expiry held indexes local "
+        "orphans pool signature_checks tip_follower",
         "node": "assembly block_requests node request_handlers tables",
         "p2p": "address_table addresses buckets compact framing gossip header_sync network_warnings peer peers ping "
         "protocol relay serving slots sources sync timers",

@@ -294,7 +294,7 @@ def test_forged_transfers_that_wait_do_not_take_the_places_of_true_ones(stage: S
         honest.say("txs", [raw])
     assert pool(stage) == raws
     assert forger.closed
-    assert len(stage.node._parts.ledger.transfers._held.orphans) <= 256
+    assert len(stage.node._parts.ledger.transfers._held._orphans) <= 256
     assert honest.closed is None
 
 

@@ -11,7 +11,7 @@ sender and its recipient may be short of coins permanently, so their held transf
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import defaultdict, deque
 from itertools import takewhile
 from typing import Final
 
@@ -22,7 +22,7 @@ from pychain.ledger.mempool.local import LocalTransfers, PendingReader
 from pychain.ledger.mempool.orphans import Orphan, OrphanPool
 from pychain.ledger.mempool.pool import Mempool
 from pychain.ledger.outbox import Outbox
-from pychain.ledger.outcomes import Outcomes
+from pychain.ledger.outcomes import Candidate, Outcomes, TipChange
 from pychain.ledger.policy import Policy, PolicyError
 
 DROPPED_A_TURN: Final = 1_000
@@ -42,16 +42,111 @@ class HeldTransfers:
         self._outcomes = outcomes
         self.local = LocalTransfers()
         self.pending = PendingReader(mempool, self.local)
-        self.orphans = OrphanPool(self._mempool.limits.max_pending_per_account)
+        self._orphans = OrphanPool(self._mempool.limits.max_pending_per_account)
+        self._offers: dict[bytes, None] = {}
+        """Accounts whose held transfers the mempool may accept now, the next one last."""
+        self._unblocked: deque[tuple[bytes, int]] = deque()
+        """The senders and sequences of the orphans to retry, because their predecessor or a new tip has arrived."""
         self._funding_to_check: dict[bytes, None] = {}
         """Accounts whose funding `drop_unfundable` has yet to check."""
 
     def __bool__(self) -> bool:
-        return bool(self.local.unmined or self.orphans.by_txid)
+        return bool(self.local.unmined or self._orphans.by_txid)
+
+    # --- what is held
+
+    def select_unheld(self, txids: list[bytes]) -> list[bytes]:
+        """Returns the txids that belong neither to an orphan nor to a local transfer that is unmined or dropped."""
+        orphans, unmined, dropped = self._orphans.by_txid, self.local.unmined, self.local.dropped
+        if not (orphans or unmined or dropped):
+            return txids
+        return [txid for txid in txids if txid not in orphans and txid not in unmined and txid not in dropped]
+
+    def is_deferred(self, transfer: Transfer) -> bool:
+        return self.local.is_deferred(transfer)
+
+    def is_unmined_local(self, txid: bytes) -> bool:
+        return txid in self.local.unmined
+
+    def is_dropped(self, txid: bytes) -> bool:
+        """Whether this node remembers that it has dropped a local transfer."""
+        return txid in self.local.dropped
+
+    def first_deferred(self, sender: bytes, limit: int) -> list[Transfer]:
+        """Returns up to `limit` deferred transfers of an account, the lowest sequence first."""
+        return self.local.deferred.get(sender, [])[:limit]
+
+    def has_gap(self, peer: int) -> bool:
+        """Whether an orphan from this peer waits for an earlier transfer of its account."""
+        return self._orphans.has_gap(peer)
+
+    def orphans_without_peer(self) -> list[Transfer]:
+        """Returns the orphans that came from our disk, our mempool or a disconnected block."""
+        return [orphan.transfer for orphan in self._orphans.by_txid.values() if orphan.peer is None]
+
+    # --- the way back into the mempool
+
+    def on_tip_change(self, change: TipChange, wall_s: int) -> None:
+        """Record which local transfers the tip has mined or undone, and schedule all held transfers for an offer."""
+        self.local.on_tip_change(change, wall_s)
+        self.schedule_all_offers()
+
+    def schedule_all_offers(self) -> None:
+        """Have all held transfers offered to the mempool again."""
+        self._offers.update(dict.fromkeys(reversed([*self.local.deferred, *self._orphans.senders()])))
+
+    def schedule_offer(self, sender: bytes) -> None:
+        """Have the held transfers of one account offered to the mempool again."""
+        self._offers[sender] = None
+
+    @property
+    def has_offers(self) -> bool:
+        """Whether the held transfers of some account have yet to be offered to the mempool."""
+        return bool(self._offers)
+
+    def pop_offer(self) -> bytes:
+        """Remove and return the next account whose held transfers are to be offered."""
+        return self._offers.popitem()[0]
+
+    def on_offer_refused(self, transfer: Transfer, why: Policy, wall_s: int) -> bool:
+        """Handle a deferred transfer that the mempool has refused. Returns True if the transfer stays deferred."""
+        if why.is_temporary or why is Policy.FULL:
+            self.local.obstacles[transfer.sender] = why
+            return True
+        if why is Policy.KNOWN:
+            self.local.undefer(transfer)
+        else:
+            self.drop(transfer, Policy.REPLACED if why is Policy.REPLACEMENT_FEE else why, wall_s)
+        return False
+
+    def unblock_orphans(self, sender: bytes) -> int:
+        """Schedule a retry of an account's orphans that no gap separates from its queue. Returns their number."""
+        sequences = self._orphans.sequences_up_to(sender, self._mempool.next_sequence(sender))
+        self._unblocked += [(sender, sequence) for sequence in sequences]
+        return len(sequences)
+
+    def unblock_successor(self, transfer: Transfer) -> None:
+        """Schedule a retry of the orphans that waited for this transfer, if there are any."""
+        if self._orphans.by_txid and self._orphans.has(transfer.sender, transfer.sequence + 1):
+            self._unblocked.append((transfer.sender, transfer.sequence + 1))
+
+    @property
+    def has_unblocked(self) -> bool:
+        """Whether orphans are scheduled for a retry."""
+        return bool(self._unblocked)
+
+    def pop_unblocked(self) -> list[Candidate]:
+        """Remove the orphans of the next unblocked sequence from the pool, and return them for a new admission."""
+        orphans = self._orphans.pop(*self._unblocked.popleft())
+        # A dropped local transfer must not return, because its sender may have paid in another way since.
+        orphans = [each for each in orphans if not self.is_dropped(each.transfer.txid)]
+        return [Candidate(each.transfer, each.peer, orphan_since=each.since) for each in orphans]
+
+    # --- entering and leaving the mempool
 
     def add_orphan(self, orphan: Orphan) -> None:
         """Add a transfer to the orphan pool. If a peer's transfer is evicted for lack of room, record that peer."""
-        evicted = self.orphans.add(orphan)
+        evicted = self._orphans.add(orphan)
         if evicted is not None and evicted.peer is not None:
             self._outcomes.missed.append(evicted.peer)
 
@@ -72,11 +167,20 @@ class HeldTransfers:
             text = f"unmined transfers that were submitted to this node fill its limit of {limit} bytes"
             raise PolicyError(Policy.FULL, f"{text}. Wait for a block, or raise max_mempool_bytes")
 
-    def on_entered(self, transfer: Transfer, wall_s: int) -> None:
-        """Record that a transfer has entered the mempool, and drop any other deferred transfer with its sequence."""
-        self.local.undefer(transfer)
-        for replaced in self.local.deferred_at(transfer.sender, transfer.sequence):
-            self.drop(replaced, Policy.REPLACED, wall_s)
+    def on_entered(self, candidate: Candidate, wall_s: int) -> None:
+        """Handle a transfer that has entered the mempool.
+
+        Any other deferred transfer with its sequence is dropped, and the held transfers after it are scheduled.
+        """
+        transfer = candidate.transfer
+        if transfer.sender in self.local.deferred:
+            self.local.undefer(transfer)
+            for replaced in self.local.deferred_at(transfer.sender, transfer.sequence):
+                self.drop(replaced, Policy.REPLACED, wall_s)
+            # A transfer from elsewhere may have closed a gap before the deferred ones.
+            if not candidate.is_own and transfer.sender in self.local.deferred:
+                self.schedule_offer(transfer.sender)
+        self.unblock_successor(transfer)
 
     def on_removed(self, transfer: Transfer, why: Policy, wall_s: int) -> None:
         """Handle a transfer that has left the mempool unmined, or could not return to it after a reorganisation.
@@ -92,6 +196,8 @@ class HeldTransfers:
         else:
             self._outbox.publish(TransferDropped(transfer, why.value))
             self.add_orphan(Orphan(transfer, None, why, wall_s))
+
+    # --- giving up
 
     def drop(self, transfer: Transfer, why: Policy, wall_s: int) -> None:
         """Permanently drop a transfer that is not in the mempool, and the deferred transfers that depend on it."""
@@ -122,7 +228,7 @@ class HeldTransfers:
     def expire(self, wall_s: int) -> bool:
         """Drop a bounded number of expired transfers. Returns True if no expired transfers remain."""
         before_s = wall_s - self._mempool.limits.expiry_s
-        self.orphans.expire(before_s)
+        self._orphans.expire(before_s)
         # The mempool's own expiry is not enough, because it starts again when a transfer returns or the node restarts.
         expired = takewhile(lambda pending: pending.since < before_s, self.local.unmined.values())
         oldest = [pending.transfer for pending, _ in zip(expired, range(DROPPED_A_TURN), strict=False)]
@@ -143,7 +249,7 @@ class HeldTransfers:
             for transfer in deferred:
                 self._outbox.publish(TransferDropped(transfer, Policy.DROPPED.value))
         self.local.forget_unmined()
-        self.orphans = OrphanPool(self._mempool.limits.max_pending_per_account)
+        self._orphans = OrphanPool(self._mempool.limits.max_pending_per_account)
 
     # --- funding
 
@@ -178,8 +284,8 @@ class HeldTransfers:
         """Drop a held transfer that can no longer be funded, and schedule a check of its recipient."""
         if transfer.txid in self.local.unmined:
             self.drop(transfer, Policy.UNFUNDED, wall_s)
-        if (orphan := self.orphans.by_txid.get(transfer.txid)) is not None:
-            self.orphans.remove(orphan)  # it was reported when it left the mempool
+        if (orphan := self._orphans.by_txid.get(transfer.txid)) is not None:
+            self._orphans.remove(orphan)  # it was reported when it left the mempool
             self.schedule_funding_check(transfer.recipient)
 
     def _held_of(self, sender: bytes) -> list[Transfer]:
@@ -188,7 +294,7 @@ class HeldTransfers:
         A deferred transfer wins over an orphan with the same sequence.
         """
         # Orphans from peers are left out. Their signatures are unchecked, so they may be forged.
-        held = [orphan.transfer for orphan in self.orphans.of_sender(sender) if orphan.peer is None]
+        held = [orphan.transfer for orphan in self._orphans.of_sender(sender) if orphan.peer is None]
         by_sequence = {transfer.sequence: transfer for transfer in held + self.local.deferred.get(sender, [])}
         return [by_sequence[sequence] for sequence in sorted(by_sequence)]
 
@@ -196,7 +302,7 @@ class HeldTransfers:
         """Returns the amounts of all held transfers, except payments to oneself, by recipient and txid."""
         held = [transfer for deferred in self.local.deferred.values() for transfer in deferred]
         amounts: dict[bytes, dict[bytes, int]] = defaultdict(dict)
-        for transfer in held + [orphan.transfer for orphan in self.orphans.by_txid.values()]:
+        for transfer in held + [orphan.transfer for orphan in self._orphans.by_txid.values()]:
             if transfer.recipient != transfer.sender:
                 amounts[transfer.recipient][transfer.txid] = transfer.amount
         return amounts
