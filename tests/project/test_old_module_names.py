@@ -38,7 +38,6 @@ def test_every_row_leads_to_a_module():
 def test_an_old_name_gives_the_same_objects():
     from pychain.daemon.keystore.files import Keystore
     from pychain.keystore import Keystore as FromPackage
-
     from pychain.sim import memory_store
 
     assert Keystore is FromPackage is import_module("pychain.wallet.keystore").Keystore
