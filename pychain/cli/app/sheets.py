@@ -222,14 +222,14 @@ def _parse_cell(text: str, declared: ValueType) -> Any:
         case IntType():
             if number := _INTEGER.fullmatch(text):
                 return int(number[1] + number[2])
-            wanted = "an int of 64 bits, written as digits without blanks, separators, decimals or an exponent"
+            remedy = "write only its digits, without blanks, separators, decimals or an exponent"
         case BoolType():
             if text.lower() in ("true", "false"):
                 return text.lower() == "true"
-            wanted = "true or false"
+            remedy = "write true or false"
         case _:
             try:
                 return msgspec.json.decode(text)
             except (msgspec.DecodeError, RecursionError):
-                wanted = f"JSON for {declared.name}"
-    raise MismatchError(f"must be {wanted}, not {quote(text)}")
+                remedy = 'write it as JSON, as in [1, 2] or ["a", "b"]'
+    raise MismatchError(f"must be {declared.name}, not {quote(text)}; {remedy}")
