@@ -197,6 +197,7 @@ class Parts:
         self.relay = RelayManager(peers)
         self.tips = tips = TipAnnouncer(ledger, peers, self.relay)
         self.sync = SyncManager(peers, ledger, spec.spacing_s, spec.largest_block_bytes, tips.poll)
+        self.sync.outage.expects_peers = self._has_addresses_to_dial
         self.compact = CompactBlocks(ledger, peers, self.misbehaviour, self.relay, self.sync, tips, self._entropy)
         self.serving = Serving(ledger, peers, self.compact.compact, self.compact.pushed_block, self.transfer_announcer)
         self.gossip = Gossip(

@@ -32,6 +32,7 @@ from pychain.p2p.header_states import HeaderState
 from pychain.p2p.header_sync import HeaderCheck, HeaderSync
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import GoodbyeCode, Kind, Want
+from pychain.p2p.outage import PeerOutage
 from pychain.p2p.peer import Peer
 from pychain.p2p.sources import MAX_FULL_ONLY, Ranking, Source
 from pychain.p2p.targets import Targets
@@ -71,6 +72,7 @@ class SyncManager(Manager):
         """The peers that have reported a block as missing, or sent a wrong body for it."""
         self._headers = HeaderSync(wire, view, self._peers, self._busy)
         self._targets = Targets(view, self._peers, self._timeout_ns)
+        self.outage = PeerOutage(view, self._peers.values())
         self._hashes_allowed = TokenBucket(limits.WANT_BLOCKS_PACE, 0)
         self._rounds_allowed = TokenBucket(limits.WANT_MESSAGES_PACE, 0)
         self._allowed_ns: int | None = None
@@ -330,6 +332,7 @@ class SyncManager(Manager):
         self._headers.ask_best(now)
         self._update_target(now)
         self._request_blocks(now)
+        self.outage.update(now)
 
     def _update_target(self, now: Now) -> None:
         """Choose the branch to download, drop the plan if the branch changed, and call `on_synced` if the sync has

@@ -208,9 +208,40 @@ def test_deferred_transfer_expires_after_72_hours(restart):
     if restart:
         chain.restart(restart)
     assert chain.pending(HOT) == [SPENDING]
+    chain.stage.chain_puppet(chain.blocks[1:])
     chain.stage.move_clock(chain.stage.wall_s + 2 * HOURS)
     assert [chain.reason(raw) for raw in (FUNDING, SPENDING)] == ["expired"] * 2
     assert chain.pending(HOT) == chain.pool() == []
+
+
+def restarted_after_four_days(*raws):
+    chain = Chain()
+    chain.submit(*raws)
+    chain.stage.wall_s += 96 * HOURS
+    chain.restart()
+    return chain
+
+
+def test_expiry_after_a_start_waits_ten_minutes_for_a_peer():
+    chain = restarted_after_four_days(FUNDING)
+    chain.stage.wait(599)
+    assert chain.pool() == [FUNDING]
+    chain.stage.wait(2)
+    assert chain.reason(FUNDING) == "expired"
+
+
+@pytest.mark.parametrize("seconds_per_block", [0, 50])
+def test_expiry_after_a_start_waits_for_the_end_of_the_sync(seconds_per_block):
+    overlooked = pay(OTHER, 0)
+    chain, blocks = restarted_after_four_days(FUNDING, overlooked), grow(NETWORK, ROOT, 15)
+    peer = chain.stage.chain_puppet([*blocks, forge(NETWORK, "last", blocks[-1], [FUNDING])], ready=False)
+    peer.silent = {"want"}
+    peer.greet()
+    for block in peer.chain[1:]:
+        chain.stage.wait(seconds_per_block)
+        peer.serve(block.hash)
+    chain.stage.wait(1)
+    assert chain.reported() == [(overlooked, "expired")]
 
 
 def test_dropped_transfer_comes_back_only_by_a_new_submission():

@@ -88,7 +88,7 @@ class TransferIntake:
         self._held = HeldTransfers(mempool, accounts, outbox, outcomes)
         self._changes = MempoolChanges(mempool, self._held, outbox, outcomes)
         self._follower = TipFollower(tree, store, accounts, mempool, self._held, self._changes)
-        self.expiry = Expiry(mempool, self._held, self._changes, deadlines)
+        self.expiry = Expiry(tree, mempool, self._held, self._changes, deadlines)
         self.local = self._held.local
         self.pending = self._held.pending
         self.adopted: Container[bytes] = ()
@@ -133,11 +133,11 @@ class TransferIntake:
             self._outcomes.missed.append(peer)
 
     def offer_held(self) -> None:
-        """Offer all held transfers to the mempool again, in the next turns."""
+        """Offer the local transfers that were loaded at the start to the mempool, in the next turns."""
         if self._held:
             self._held.schedule_all_offers()
             self._is_busy = True
-            self.expiry.schedule()
+            self.expiry.suspend()
 
     def forget_peer(self, peer: int) -> None:
         """Drop the queued transfers of a disconnected peer. They can be requested from other peers."""

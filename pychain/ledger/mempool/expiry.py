@@ -1,4 +1,8 @@
-"""Expiry: drops the transfers that were not mined in time."""
+"""Expiry: drops the transfers that were not mined in time.
+
+A transfer that was loaded from the disk may have been mined while the node was down. To report it as expired would
+invite a second payment, so after such a start nothing expires until the node knows the network's chain.
+"""
 
 from __future__ import annotations
 
@@ -7,8 +11,11 @@ from pychain.base.time import NS, Now
 from pychain.ledger.mempool.changes import MempoolChanges
 from pychain.ledger.mempool.held import HeldTransfers
 from pychain.ledger.mempool.pool import Mempool
+from pychain.ledger.tree import BlockTree
 
 INTERVAL_NS = 60 * NS
+GRACE_NS = 600 * NS
+"""A node that finds no peer for this long after its start trusts its own chain."""
 EXPIRED_PER_TURN = 1_000
 """The number of accounts that are checked for expired transfers, or transfers that expire, in one turn."""
 
@@ -16,20 +23,52 @@ EXPIRED_PER_TURN = 1_000
 class Expiry:
     """Checks the mempool and the held transfers once a minute, while there are any."""
 
-    def __init__(self, mempool: Mempool, held: HeldTransfers, changes: MempoolChanges, deadlines: Deadlines) -> None:
+    def __init__(
+        self, tree: BlockTree, mempool: Mempool, held: HeldTransfers, changes: MempoolChanges, deadlines: Deadlines
+    ) -> None:
+        self._tree = tree
         self._mempool = mempool
         self._held = held
         self._changes = changes
         self._wake = deadlines.add(self)
         self._next_ns = 0
         """When the next check is due."""
+        self._is_suspended = False
+        self._has_caught_up = False
+        self._grace_end_ns: int | None = None
+        """When a suspension ends without a peer. It is set at the first poll, in the turn of the start."""
 
     def schedule(self) -> None:
         """Start the timer, because there may be transfers now."""
         self._wake(self._next_ns)
 
+    def suspend(self) -> None:
+        """Let nothing expire until the node has caught up, because it has loaded transfers at its start."""
+        self._is_suspended = True
+        self.schedule()
+
+    def on_caught_up(self) -> None:
+        """Record that the node has caught up with its peers, which ends a suspension."""
+        self._has_caught_up = True
+        if self._is_suspended:
+            self._next_ns = 0
+            self.schedule()
+
+    def _may_resume(self, now: Now) -> bool:
+        """Whether the node knows by now which of the loaded transfers are mined, as far as it can."""
+        if self._grace_end_ns is None:
+            self._grace_end_ns = now.mono_ns + GRACE_NS
+        # A sync can take longer than the grace period, and its blocks may have the transfers.
+        is_alone = now.mono_ns >= self._grace_end_ns and not self._tree.outweighs_tip(self._tree.best_header)
+        # A loaded transfer is looked up in the chain only when it is offered to the mempool.
+        return (self._has_caught_up or is_alone) and not self._held.has_offers
+
     def poll(self, now: Now) -> None:
         """Drop a bounded number of expired transfers."""
+        if self._is_suspended and now.mono_ns >= self._next_ns:
+            self._is_suspended = not self._may_resume(now)
+            if self._is_suspended:
+                self._next_ns = now.mono_ns + INTERVAL_NS
         if now.mono_ns >= self._next_ns:
             is_done = self._mempool.expire(now.wall_s, EXPIRED_PER_TURN)
             self._changes.report(now.wall_s)
