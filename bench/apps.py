@@ -28,13 +28,13 @@ from processes import exact_cpu_seconds
 
 from pychain.api.apps.jobs import Connect, Found, RunView
 from pychain.apps.calls import encode_call
-from pychain.apps.loader import read_application
 from pychain.base.codec import compact_size
 from pychain.chain.address import encode_address
 from pychain.chain.block import decode_block
 from pychain.chain.spec import packaged_spec
 from pychain.chain.transaction import SIGNATURE_BYTES, Transfer, new_coinbase, new_transfer, transfer_body
 from pychain.daemon.apps.host import ChildHost
+from pychain.daemon.apps.lists import read_versions
 from pychain.devnet.keys import node_address
 from pychain.devnet.network import Devnet, Plan
 
@@ -73,7 +73,7 @@ def cpu_with_child() -> float:
 
 async def replay(directory: Path, admissions: list[bytes], votes: list[bytes]) -> tuple[float, dict[str, int]]:
     """Returns the CPU seconds of executing the blocks of votes, and the poll's result."""
-    host = ChildHost(read_application(BALLOT), DEV, directory)
+    host = ChildHost(read_versions(BALLOT), DEV.hrp, DEV.genesis_hash, directory)
     with closing(host):
         await host.load()
         await host.open(lambda: None)

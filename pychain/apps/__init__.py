@@ -9,6 +9,7 @@ An application follows the chain and never validates it. Its file imports the na
 - `faults`: notices errors that depend on the machine, even if the application catches them
 - `rows`, `storage`: the changes of the current block, and where finished blocks are kept
 - `executor`: executes blocks, views and dry runs
+- `versions`, `upgrades`: choose the file for each height, and decide which changes of a table its old rows can follow
 - `loader`: loads a file. This is the only module with I/O.
 """
 

@@ -101,18 +101,18 @@ class TypeReader:
                 raise DeclarationError(used_at, f"{cls.__name__} contains itself; store the key of another row instead")
             return known
         self._records[cls] = None
-        types = {}
+        types, defaults, places = {}, {}, {}
         for field in dataclasses.fields(cls):
             owner = next(each for each in cls.__mro__ if field.name in inspect.get_annotations(each))
-            place = (owner.__name__, field.name)
+            place = places[field.name] = (owner.__name__, field.name)
             if not field.init:
                 raise DeclarationError(place, f"the field {field.name} cannot have init=False; use a property")
             types[field.name] = self.read(self.resolve(field.type, place), place)
             if field.default is not dataclasses.MISSING:
-                self.dump_default(types[field.name], field.default, place)
+                defaults[field.name] = self.dump_default(types[field.name], field.default, place)
             elif field.default_factory is not dataclasses.MISSING:
-                self.dump_default(types[field.name], field.default_factory(), place)
-        record = self._records[cls] = RecordType(cls, Fields(types))
+                defaults[field.name] = self.dump_default(types[field.name], field.default_factory(), place)
+        record = self._records[cls] = RecordType(cls, Fields(types), defaults, places)
         return record
 
 

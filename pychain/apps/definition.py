@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import inspect
+from collections.abc import Callable
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from inspect import Parameter
 from typing import Any, ClassVar, Final, NamedTuple, get_args, get_origin
@@ -21,10 +23,11 @@ _NAMED = (Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY)
 
 
 class TableDefinition(NamedTuple):
-    """The declared types of a table."""
+    """The declared types of a table, and the place of its declaration."""
 
     keys: KeyFormat
     value: ValueType
+    place: Place
 
     def schema(self) -> Schema:
         """Returns the JSON Schema of a row, which is an object with `key` and `value`."""
@@ -50,12 +53,25 @@ class LoadedFile(NamedTuple):
     path: the file name in its code objects and in load errors.
     namespace: its global names.
     faults: where its code records the errors that it must not swallow.
+    lines: the line of each declaration.
+    settings: returns the context in which its code runs, with a fixed time zone and locale among other things.
     """
 
     path: str
-    sha256: str
     namespace: dict[str, Any]
     faults: Faults
+    lines: dict[Place, int]
+    settings: Callable[[], AbstractContextManager[None]]
+
+    @property
+    def name(self) -> str:
+        """The file's name without its directory."""
+        return self.path.rpartition("/")[2]
+
+    def explain(self, error: DeclarationError) -> str:
+        """Returns the message of a mistake in this file, with `FILE:LINE: ` in front."""
+        line = next((self.lines[error.place[:size]] for size in (3, 2, 1) if error.place[:size] in self.lines), 1)
+        return f"{self.path}:{line}: {error}"
 
 
 @dataclass(frozen=True)
@@ -71,14 +87,9 @@ class Definition:
     views: dict[str, Method]
     hook: Method | None
 
-    @property
-    def file_sha256(self) -> str:
-        """The SHA-256 of the file, in hex."""
-        return self.file.sha256
-
     def locate(self, line: int) -> str:
         """Returns `FILE:LINE: `. The directory is left out, because receipts should be the same on all nodes."""
-        return f"{self.file.path.rpartition('/')[2]}:{line}: "
+        return f"{self.file.name}:{line}: "
 
     def schemas(self) -> dict[str, dict[str, Schema]]:
         """Returns the JSON Schemas of the `tables`, the `actions` and the `views`, each by their names."""
@@ -160,7 +171,7 @@ def _read_table(arguments: tuple[Any, ...], reader: TypeReader, place: Place) ->
         raise DeclarationError(place, f"{name} needs the types of its keys and values, as in Table[str, int]")
     key, value = (reader.read(argument, place) for argument in arguments)
     try:
-        return TableDefinition(KeyFormat(name, key), value)
+        return TableDefinition(KeyFormat(name, key), value, place)
     except MismatchError as error:
         raise DeclarationError(place, error.explain(f"the key of {name}")) from None
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext
 from functools import lru_cache, partial
 from hashlib import sha256
 from typing import Any, NoReturn, TypeVar
@@ -46,8 +47,13 @@ _pack_length = struct.Struct("<I").pack
 T = TypeVar("T")
 
 
+def first_head(name: str, genesis_hash: bytes) -> Head:
+    """Returns the head of an application before block 1."""
+    return Head(0, genesis_hash, sha256(_DIGEST_DOMAIN + genesis_hash + name.encode()).digest())
+
+
 class Executor:
-    """Executes one application on one storage. It has no time limits; a runtime adds them.
+    """Executes one file of an application on one storage. It has no time limits; a runtime adds them.
 
     on_start: is called with the txid before each call or payment hook.
     """
@@ -62,7 +68,7 @@ class Executor:
         self.definition = definition
         self.storage = storage
         self._on_start = on_start
-        self._genesis = Head(0, genesis_hash, sha256(_DIGEST_DOMAIN + genesis_hash + definition.name.encode()).digest())
+        self._genesis = first_head(definition.name, genesis_hash)
         self._prefix = call_prefix(definition.name)
         parameters = {name: method.parameters for name, method in definition.actions.items()}
         # Many senders make the same call, as in a vote. Actions get copies of mutable data, so it can be shared.
@@ -92,7 +98,8 @@ class Executor:
         assert block.header.prev_hash == head.blockhash
         is_relevant = self.definition.hook is not None or self._prefix in block.raw
         transfers = [each for each in block.transactions if isinstance(each, Transfer)] if is_relevant else []
-        digest, receipts = self._execute(transfers, head, block.header.time)
+        with self.definition.file.settings() if transfers else nullcontext():
+            digest, receipts = self._execute(transfers, head, block.header.time)
         changes = BlockChanges(Head(head.height + 1, block.hash, digest), *self._rows.changes(), receipts)
         self._rows.reset()
         self.storage.append(changes)
@@ -113,7 +120,8 @@ class Executor:
         except MismatchError as error:
             raise ArgumentError(f"the argument {error.explain()}") from None
         self._rows.reset()
-        status, reason, result, frames = self._runner.run(method, None, data)
+        with self.definition.file.settings():
+            status, reason, result, frames = self._runner.run(method, None, data)
         if status == "refused":
             raise ViewRefusedError(reason)
         if frames is not None:
@@ -158,7 +166,9 @@ class Executor:
             receipt = self._unexecuted_receipt(call, "skipped")
         else:
             # The call has no txid yet, so `tx.txid` is one that no row can contain already.
-            receipt = self._execute([*pending, msgspec.structs.replace(call, txid=ZERO_HASH)], self.head, time)[1][-1]
+            transfers = [*pending, msgspec.structs.replace(call, txid=ZERO_HASH)]
+            with self.definition.file.settings():
+                receipt = self._execute(transfers, self.head, time)[1][-1]
         return msgspec.structs.replace(receipt, txid=b"", height=0, position=0)
 
     def pending_receipt(self, transfer: Transfer) -> Receipt | None:

@@ -23,6 +23,7 @@ from pychain.apps.faults import Faults, watch_faults
 from pychain.base.errors import ConfigError
 from pychain.system.plugins.files import MAX_SOURCE_BYTES, execute_module, parse_source, to_config_error
 from pychain.system.plugins.purity import Guards, builtins_of_plugins
+from pychain.system.plugins.settings import FileSettings
 from pychain.system.reading import read_bytes
 
 _GUARDS = Guards(
@@ -61,18 +62,20 @@ def load_application(file: AppFile, hrp: str, *, log: Callable[[str], None] | No
     # Windows PowerShell writes UTF-16 by default, and Python's own message for it only mentions null bytes.
     if file.content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         raise ConfigError(f"{file.path}:1: the file is encoded as UTF-16; save it as UTF-8")
-    tree = parse_source(file.path, file.content)
-    lines = dict(_declaration_lines(tree))
-    faults: Faults = {}
-    names = builtins_of_plugins(_GUARDS) | watch_faults(tree, faults) | ({"print": _print_to(log)} if log else {})
-    module = _execute_copy(file, tree, names)
-    try:
-        return define_application(LoadedFile(file.path, file.sha256, vars(module), faults), hrp)
-    except DeclarationError as error:
-        line = next((lines[error.place[:size]] for size in (3, 2, 1) if error.place[:size] in lines), 1)
-        raise ConfigError(f"{file.path}:{line}: {error}") from None
-    except Exception as error:  # inspecting the file's objects can run its code
-        raise to_config_error(module, file.path, error, otherwise=1) from None
+    settings = FileSettings()
+    with settings.applied(keeps_changes=True):
+        tree = parse_source(file.path, file.content)
+        lines = dict(_declaration_lines(tree))
+        faults: Faults = {}
+        names = builtins_of_plugins(_GUARDS) | watch_faults(tree, faults) | ({"print": _print_to(log)} if log else {})
+        module = _execute_copy(file, tree, names)
+        loaded = LoadedFile(file.path, vars(module), faults, lines, settings.applied)
+        try:
+            return define_application(loaded, hrp)
+        except DeclarationError as error:
+            raise ConfigError(loaded.explain(error)) from None
+        except Exception as error:  # inspecting the file's objects can run its code
+            raise to_config_error(module, file.path, error, otherwise=1) from None
 
 
 def _execute_copy(file: AppFile, tree: ast.Module, names: dict[str, Any]) -> ModuleType:

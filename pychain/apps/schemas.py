@@ -41,5 +41,5 @@ def _read_type(schema: Schema) -> ValueType:
         case {"items": part}:
             return TupleType((_read_type(part),), is_variable=True)
         case {"title": name}:
-            return RecordType(type(name, (Record,), {}), read_fields(schema))
+            return RecordType(type(name, (Record,), {}), read_fields(schema), {}, {})
     return _SCALARS[schema["type"]]

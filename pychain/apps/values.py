@@ -290,13 +290,21 @@ def describe_unknown(name: str, known: Iterable[str]) -> str:
 
 
 class RecordType(ValueType):
-    """A subclass of `Record`. Its data has all fields, even those with a default."""
+    """A subclass of `Record`. A call and a written row have all its fields, even those with a default.
+
+    defaults: the data with which a row from an earlier version is read if it lacks a field.
+    places: for each field, the names of the class that declares it and of the field.
+    """
 
     is_plain = False
 
-    def __init__(self, cls: type[Record], fields: Fields) -> None:
+    def __init__(
+        self, cls: type[Record], fields: Fields, defaults: dict[str, Any], places: dict[str, tuple[str, str]]
+    ) -> None:
         self._class = cls
         self.fields = fields
+        self.defaults = defaults
+        self.places = places
         self.name = cls.__name__
 
     def dump(self, value: Any) -> dict[str, Any]:

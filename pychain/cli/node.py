@@ -48,7 +48,9 @@ class _SectionedCommand(click.Command):
     flag_value=_OWN_WALLET,
     help="Mine to ADDRESS (default: the wallet 'default', on dev networks the first funded key).",
 )
-@click.option("--app", "apps", multiple=True, metavar="FILE", help="Run this application; may be repeated.")
+@click.option(
+    "--app", "apps", multiple=True, metavar="FILE", help="Run this file or version directory; may be repeated."
+)
 @click.option("--threads", type=int, metavar="N", help="Mining threads (default: 1); 0 only serves work to miners.")
 @click.option(
     "--mine-load",

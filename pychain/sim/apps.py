@@ -3,21 +3,30 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
 from pychain.api.apps.application import Applications
-from pychain.api.apps.jobs import Connect, Failure, Found, Moved, Read, Rewind
+from pychain.api.apps.history import last_heads
+from pychain.api.apps.jobs import Connect, Discarded, Failure, Found, Moved, Read, Rewind
 from pychain.api.apps.worker import Worker, describe
 from pychain.api.backend import Backend
-from pychain.apps.definition import Definition
-from pychain.apps.executor import Executor
-from pychain.apps.storage import Head, MemoryStorage
+from pychain.apps.storage import MemoryStorage
+from pychain.apps.versions import LoadedList, Version, VersionedExecutor
 from pychain.node.events import Notice
 
 JOB_S = 0.001
 """The virtual time that a job takes."""
 
-LoadApps = Callable[[Callable[[str], None]], Sequence[Definition]]
+LoadApps = Callable[[Callable[[str], None]], Sequence[LoadedList]]
 """Loads a new copy of each application of a node. Its argument receives the lines that their code prints."""
+
+
+class _Tables(NamedTuple):
+    """The tables that a list of versions has computed, and those that they replace."""
+
+    versions: tuple[Version, ...]
+    storage: MemoryStorage
+    discarded: Discarded | None
 
 
 class HostApps:
@@ -25,39 +34,44 @@ class HostApps:
 
     def __init__(self, load: LoadApps) -> None:
         self._load = load
-        self._stored: dict[str, tuple[str, MemoryStorage]] = {}
-        """For each application's name, the hash of its file and the tables that this file has computed."""
+        self._stored: dict[str, _Tables] = {}
 
     def start(self, backend: Backend, notify: Callable[[Notice], None]) -> Applications:
         """Load the applications, and run them behind a node that has just started. `notify` writes to its log."""
-        definitions = self._load(lambda line: notify(Notice("info", line)))
-        hosts = [_DirectHost(backend, each, *self._storage_for(each)) for each in definitions]
+        lists = self._load(lambda line: notify(Notice("info", line)))
+        hosts = [_DirectHost(backend, each, self._tables_for(each)) for each in lists]
         return Applications(backend, hosts, notify)
 
-    def _storage_for(self, definition: Definition) -> tuple[MemoryStorage, Head | None]:
-        """Returns an application's storage, and the head of the tables that were discarded if its file has changed."""
-        file_sha256, storage = self._stored.get(definition.name, ("", MemoryStorage()))
-        if file_sha256 == definition.file_sha256:
-            return storage, None
-        empty = MemoryStorage()
-        self._stored[definition.name] = definition.file_sha256, empty
-        return empty, storage.head()
+    def _tables_for(self, loaded: LoadedList) -> _Tables:
+        """Returns an application's tables, which are new if its list has changed."""
+        versions, storage, discarded = self._stored.get(loaded.name, ((), MemoryStorage(), None))
+        if discarded is not None and storage.head_at(discarded.heads[0].height) is not None:
+            discarded = None  # the rebuild has been compared with them
+        if versions != loaded.versions:
+            if discarded is None and (heads := last_heads(storage)):
+                discarded = Discarded(heads, has_new_files=True)
+            storage = MemoryStorage()
+        tables = self._stored[loaded.name] = _Tables(loaded.versions, storage, discarded)
+        return tables
 
 
 class _DirectHost:
     """A `WorkerHost` that calls its worker directly."""
 
-    def __init__(self, backend: Backend, definition: Definition, storage: MemoryStorage, replaced: Head | None) -> None:
+    is_published = False
+    previous = None
+
+    def __init__(self, backend: Backend, loaded: LoadedList, tables: _Tables) -> None:
         genesis_hash = backend.queries.spec.genesis_hash
-        self.description = describe(definition, genesis_hash)
+        self.description = describe(loaded, genesis_hash)
         self.is_open = False
         self._clock = backend.clock
-        self._worker = Worker(Executor(definition, genesis_hash, storage))
-        self._replaced = replaced
+        self._worker = Worker(VersionedExecutor(loaded, genesis_hash, tables.storage))
+        self._discarded = tables.discarded
 
     async def open(self, on_end: Callable[[], None]) -> Moved:
         self.is_open = True
-        return self._worker.opened(self._replaced)
+        return self._worker.opened(self._discarded)
 
     async def move(self, job: Connect | Rewind) -> Moved:
         # The job runs before the wait, so a crash during the wait leaves blocks stored but not reported.

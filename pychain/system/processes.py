@@ -8,6 +8,7 @@ helpers would otherwise live as long as that child.
 from __future__ import annotations
 
 import os
+import resource
 import signal
 import site
 import sys
@@ -39,6 +40,16 @@ def bare_environment() -> dict[str, str]:
     libraries = f"{sys.base_prefix}/lib"
     found = libraries in os.environ.get("LD_LIBRARY_PATH", "").split(":")
     return {"LD_LIBRARY_PATH": libraries} if found else {}
+
+
+def limit_memory(more_bytes: int) -> None:
+    """Limit this process's address space to its present size plus `more_bytes`. This has an effect only on Linux.
+
+    The present size counts, because free-threaded Python reserves more than a gigabyte when it starts.
+    """
+    with suppress(ValueError, OSError):  # the inherited limit is lower, or the system has no /proc
+        limit = int(Path("/proc/self/statm").read_bytes().split()[0]) * resource.getpagesize() + more_bytes
+        resource.setrlimit(resource.RLIMIT_AS, (limit, limit))
 
 
 @contextmanager

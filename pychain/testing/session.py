@@ -15,6 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from pychain.base.errors import ConfigError
 from pychain.chain.spec import PACKAGED_NETWORKS, ChainSpec, packaged_text
 from pychain.daemon.settings import load_spec
 from pychain.devnet.network import Plan
@@ -42,7 +43,7 @@ MEMORY = Path("/dev/shm")
 """A file system in memory, used if it exists. The data of test nodes need not be durable."""
 _PREFIX = "pychain-testing-"
 
-_AppFiles = tuple[tuple[str, bytes], ...]
+_AppFiles = tuple[tuple[str, object], ...]
 """The absolute path and the contents of each application's file."""
 _PoolKey = tuple[str, _AppFiles]
 """Tests share a devnet if they have the same chain spec and the same applications."""
@@ -138,7 +139,7 @@ class Session:
         The devnet is stopped instead if it has no pool, or if the test has changed the file of an application.
         """
         assert self._loop is not None
-        if free is None or not all(os.path.isfile(path) and Path(path).read_bytes() == old for path, old in files):
+        if free is None or not all(_read_app_versions(path) == old for path, old in files):
             self._stop(devnet)
         else:
             self._loop.run(devnet.clean(range(count)))
@@ -209,7 +210,17 @@ def _check_apps(apps: Sequence[str | os.PathLike[str]], spec: ChainSpec) -> _App
 
     paths = [os.path.abspath(each) for each in apps]
     load_files(paths, spec.hrp)
-    return tuple([(path, Path(path).read_bytes()) for path in paths])
+    return tuple([(path, _read_app_versions(path)) for path in paths])
+
+
+def _read_app_versions(path: str) -> object:
+    """Returns a value that changes with an application's file or version directory, and None if that is unreadable."""
+    from pychain.daemon.apps.lists import read_versions
+
+    try:
+        return read_versions(path).versions
+    except ConfigError:
+        return None
 
 
 def _new_directory() -> Path:

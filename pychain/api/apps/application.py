@@ -8,19 +8,33 @@ from typing import Any
 
 import msgspec
 
-from pychain.api.apps.follower import HISTORY_CHANGED, Follower, Log
+from pychain.api.apps.follower import Follower, Log
 from pychain.api.apps.jobs import DryRun, Failure, GetReceipt, GetRows, ListReceipts, Read, RunView, WorkerHost
 from pychain.api.backend import Backend, NodeEndedError
-from pychain.api.errors import Code, RpcError, out_of_range
-from pychain.api.views.applications import AppDetails, AppReceipt, AppReceipts, AppRows, AppSummary, AppViewResult
+from pychain.api.errors import Code, RpcError, not_found, out_of_range
+from pychain.api.views.applications import (
+    AppDetails,
+    AppReceipt,
+    AppReceipts,
+    AppRows,
+    AppSummary,
+    AppVersion,
+    AppViewResult,
+    explain_differing,
+    explain_previous,
+)
 from pychain.apps.calls import encode_call, parse_arguments
 from pychain.apps.errors import ArgumentError, BadCallError
 from pychain.apps.executor import MAX_DRY_RUN_PENDING
+from pychain.apps.versions import index_at
 from pychain.chain.hashes import hash_hex
 from pychain.node.events import Event, NewTip, Notice
 from pychain.node.requests import AnnounceApps
 from pychain.p2p.messages import AppDigest
 
+LOAD_WAIT_S, _LOAD_POLL_S = 5.0, 0.02
+"""How long a request for schemas waits while a published application is loading, and how often it checks."""
+_NO_SCHEMAS: Mapping[str, dict[str, Any]] = {"tables": {}, "actions": {}, "views": {}}
 _CODES = {
     "unknown": Code.INVALID_ADDRESS_OR_KEY,
     "invalid": Code.INVALID_PARAMETER,
@@ -37,7 +51,6 @@ class RunningApp:
     ) -> None:
         self._backend = backend
         self._queries = backend.queries
-        self._description = host.description
         self.log: Log = lambda level, text: notify(Notice(level, f"application {self.name}: {text}"))
         self.follower = Follower(backend, self.log, on_move)
         self.load_error: str | None = None
@@ -46,46 +59,75 @@ class RunningApp:
 
     @property
     def name(self) -> str:
-        return self._description.name
+        return self.follower.host.description.name
 
-    def replace_file(self, host: WorkerHost) -> None:
-        """Run another file in place of the current one."""
-        self._description, self.load_error = host.description, None
+    def replace_list(self, host: WorkerHost) -> None:
+        """Run another list of versions in place of the current one."""
+        self.load_error = None
         self.follower.follow(host)
 
     # --- state
 
     def summary(self) -> AppSummary:
-        follower = self.follower
+        follower, description = self.follower, self.follower.host.description
+        versions = description.versions
         return AppSummary(
             name=self.name,
-            file_sha256=self._description.file_sha256,
+            file_sha256=versions[index_at(versions, follower.head.height + 1)].file_sha256,
             state=follower.state,
             height=follower.head.height,
             blockhash=hash_hex(follower.head.blockhash),
             digest=follower.head.digest.hex(),
-            error="; ".join(filter(None, (follower.error, self.load_error))) or None,
-            history_changed=follower.history_changed,
+            error="; ".join(filter(None, (self._explain_stall() or description.error, self.load_error))) or None,
+            history_changed=follower.history.change is not None,
             peers_differing=self._count_differing_peers(),
+            published=follower.host.is_published,
+            versions=[AppVersion(height=each.height, file_sha256=each.file_sha256) for each in versions],
+            previous=self._previous_path(),
         )
 
-    def details(self) -> AppDetails:
-        fields: dict[str, Any] = msgspec.structs.asdict(self.summary()) | self._description.schemas
+    async def details(self) -> AppDetails:
+        schemas = await self._schemas()
+        fields: dict[str, Any] = {**msgspec.structs.asdict(self.summary()), **schemas}
         return AppDetails(**fields)
 
     def warnings(self) -> list[str]:
         """Returns the problems that need the operator's attention, one line each."""
-        follower, lines = self.follower, []
-        if follower.error is not None:
-            lines.append(f"stalled at block {follower.head.height:,}: {follower.error}")
+        follower, description, lines = self.follower, self.follower.host.description, []
+        if (stall := self._explain_stall()) is not None:
+            lines.append(f"stalled at block {follower.head.height:,}: {stall}")
+        elif description.error is not None:
+            lines.append(f"it will stall at block {description.last_height:,}: {description.error}")
         if self.load_error is not None:
             lines.append(f"its changed file does not load: {self.load_error}")
-        if follower.history_changed:
-            lines.append(HISTORY_CHANGED)
+        if follower.history.change is not None:
+            lines.append(follower.history.change)
+        if (previous := self._previous_path()) is not None:
+            lines.append(explain_previous(previous))
         if count := self._count_differing_peers():
-            peers = "1 peer has" if count == 1 else f"{count} peers have"
-            lines.append(f"{peers} a different digest at the same block; compare `file_sha256` on these nodes")
+            lines.append(explain_differing(count))
         return [f"application {self.name}: {line}" for line in lines]
+
+    async def _schemas(self) -> Mapping[str, dict[str, Any]]:
+        """Returns the schemas of the next block's version. They are empty if that version has not loaded."""
+        for _ in range(round(LOAD_WAIT_S / _LOAD_POLL_S)):
+            if not self.follower.host.description.is_loading:
+                break
+            await self._backend.clock.sleep(_LOAD_POLL_S)
+        description = self.follower.host.description
+        index = index_at(description.versions, self.follower.head.height + 1)
+        return description.schemas[index] if index < len(description.schemas) else _NO_SCHEMAS
+
+    def _explain_stall(self) -> str | None:
+        """Returns why the application is stalled, with the remedy for a published one. Returns None if it is not."""
+        follower = self.follower
+        if follower.code_error is None or not follower.host.is_published:
+            return follower.error
+        options = f"--height {follower.head.height + 1} --rewrite"
+        return f"{follower.code_error}; the administrator can repair it with `pychain app publish FILE {options}`"
+
+    def _previous_path(self) -> str | None:
+        return self.follower.history.previous_path(is_stalled=self.follower.code_error is not None)
 
     def _count_differing_peers(self) -> int:
         """Counts the peers whose latest digest differs from ours. Blocks that we have not executed do not count."""
@@ -137,9 +179,9 @@ class RunningApp:
 
     # --- arguments
 
-    def parse_view_arguments(self, view: str, texts: Mapping[str, str]) -> dict[str, Any]:
+    async def parse_view_arguments(self, view: str, texts: Mapping[str, str]) -> dict[str, Any]:
         """Converts the fields of a URL's query to the arguments of a view. An unknown view is left to `view`."""
-        schema = self._description.schemas["views"].get(view)
+        schema = (await self._schemas())["views"].get(view)
         try:
             return {} if schema is None else parse_arguments(schema, texts.items())
         except ArgumentError as error:
@@ -156,21 +198,37 @@ class RunningApp:
 class Applications:
     """Runs the applications of one node, and gives the node their digests for its peers.
 
-    hosts: one host for each loaded file.
+    hosts: one host for each application that runs from the start.
     notify: writes to the node's log.
     """
 
     def __init__(self, backend: Backend, hosts: Iterable[WorkerHost], notify: Callable[[Notice], None]) -> None:
         self._backend = backend
         self._moved = backend.signal()
-        self.running = [RunningApp(backend, host, notify, self._moved.set) for host in hosts]
+        self._notify = notify
+        self.running: list[RunningApp] = []
+        """This list is changed in place, because the API refers to it."""
+        for host in hosts:
+            self.add(host)
         self._announcer = backend.spawn(self._announce())
         backend.listen(self._on_event)
+
+    def add(self, host: WorkerHost) -> RunningApp:
+        """Start another application."""
+        app = RunningApp(self._backend, host, self._notify, self._moved.set)
+        self.running.append(app)
+        return app
+
+    def remove(self, app: RunningApp) -> None:
+        """Stop an application. Its tables stay stored."""
+        self.running.remove(app)
+        app.follower.close(not_found(f"the application {app.name} was unpublished"))
+        self._moved.set()
 
     def close(self) -> None:
         self._announcer.cancel()
         for app in self.running:
-            app.follower.close()
+            app.follower.close(RpcError(Code.MISC_ERROR, "the node is stopping"))
 
     def _on_event(self, event: Event) -> None:
         if isinstance(event, NewTip):

@@ -3,7 +3,7 @@
 One task gives the worker one job at a time, and always chooses the first of these that applies:
 
 1. Start the worker, if it is not running.
-2. Undo blocks that have left the active chain.
+2. Undo blocks that have left the active chain, or whose version no longer loads.
 3. Execute the next blocks, unless the application is stalled.
 4. Serve the oldest waiting reads.
 
@@ -19,13 +19,13 @@ from collections.abc import Callable
 from functools import partial
 from typing import Literal, NamedTuple
 
+from pychain.api.apps.history import History
 from pychain.api.apps.jobs import Connect, Failure, Found, Moved, Read, Rewind, WorkerEndedError, WorkerHost
 from pychain.api.backend import Backend
 from pychain.api.consistency import must_wait_for_commit, wait_until_consistent
 from pychain.api.errors import Code, RpcError
 from pychain.api.runtime import Signal, Task
 from pychain.api.views.applications import AppState
-from pychain.apps.storage import Head
 from pychain.chain.hashes import HASH_BYTES
 
 READ_WAIT_S = 10.0
@@ -40,7 +40,6 @@ RETRY_S = 1.0
 """The pause before the next try, if a block cannot be read or the worker does not start."""
 BATCH_BLOCKS, BATCH_BYTES = 500, 2_000_000
 """A job ends with the block that reaches one of these limits. The worker stores a job's blocks in one transaction."""
-HISTORY_CHANGED = "its changed file gives other results for old blocks; make new rules depend on `tx.height`"
 
 Log = Callable[[Literal["info", "warning", "error"], str], None]
 
@@ -89,15 +88,13 @@ class Follower:
         self._task: Task | None = None
 
     def follow(self, host: WorkerHost) -> None:
-        """Start following the chain with a loaded file, in place of the previous file if there is one."""
+        """Start following the chain with a list of versions, in place of the previous list if there is one."""
         self._stop()
         self.host = host
         self.head = host.description.genesis
-        self.history_changed = False
-        """Whether this file gave another digest than the previous file, at the block which that file had reached."""
+        self.history = History(self.digest_at, partial(self._log, "warning"))
         self._digests = bytearray(self.head.digest)
         """The digest at each height up to the head, for comparisons that cannot wait for the worker."""
-        self._replaced: Head | None = None
         self._stall: _Stall | None = None
         self._obstacle: str | None = None
         """Why the worker does not start or the next block cannot be read. Unlike a stall, this is tried again."""
@@ -105,10 +102,10 @@ class Follower:
         """The blocks in which the worker has ended since its last success. None stands for no block."""
         self._task = self._backend.spawn(self._run())
 
-    def close(self) -> None:
-        """End the worker, and fail the waiting reads."""
+    def close(self, error: RpcError) -> None:
+        """End the worker, and fail the waiting reads with this error."""
         self._stop()
-        self._fail_reads(RpcError(Code.MISC_ERROR, "the node is stopping"))
+        self._fail_reads(error)
 
     def _stop(self) -> None:
         """End the task and the worker. Reads that are being served return to the queue."""
@@ -123,10 +120,17 @@ class Follower:
     @property
     def error(self) -> str | None:
         """Why the application is stalled, or None if it is not."""
+        return self.code_error or self._obstacle
+
+    @property
+    def code_error(self) -> str | None:
+        """Why the application's code cannot execute the next block, or None if nothing is known against it."""
+        if self.head.height >= self.host.description.last_height:
+            return self.host.description.error
         blocked = None if self._stall is None else self._queries.entry(self._stall.blockhash)
         if self._stall and blocked and blocked.height == self.head.height + 1 and self._queries.is_active(blocked):
             return self._stall.error
-        return self._obstacle
+        return None
 
     @property
     def state(self) -> AppState:
@@ -225,9 +229,14 @@ class Follower:
         queries = self._queries
         if self._stall is not None and not self._is_active(self._stall.blockhash):
             self._stall = None
-        if not self.host.is_open:
-            self._on_moved(await self.host.open(self.wake))
-        elif self._is_at_tip:
+        last_height = self.host.description.last_height
+        if last_height == 0:
+            await self._wait_while_stalled()
+        elif not self.host.is_open:
+            await self._open()
+        elif self.head.height > last_height:
+            self._on_moved(await self.host.move(Rewind(last_height)))
+        elif self._is_at_tip and self.head.height < last_height:
             self._reset_failures()
             await (self._serve_reads() if self._reads else self._wakeup.wait())
         elif not self._is_active(self.head.blockhash):
@@ -239,9 +248,23 @@ class Follower:
         elif hashes := self._next_hashes():
             await self._connect(hashes)
         else:
-            self._reset_failures()
-            self._fail_reads(self._not_ready(f"is stalled at block {self.head.height:,}: {self.error}"))
-            await self._wakeup.wait()
+            await self._wait_while_stalled()
+
+    async def _open(self) -> None:
+        """Start the worker, which loads the files of a published application."""
+        moved = await self.host.open(self.wake)
+        if (error := self.host.description.error) is not None:
+            self._log("error", f"it cannot pass block {self.host.description.last_height:,}: {error}")
+        if moved.discarded is not None:
+            cause = "its file has" if moved.discarded.has_new_files else "the version of Python or pychain has"
+            self._log("info", f"{cause} changed, so its tables are rebuilt from block 1")
+        self.history.on_opened(moved.discarded, self.host.previous)
+        self._on_moved(moved)
+
+    async def _wait_while_stalled(self) -> None:
+        self._reset_failures()
+        self._fail_reads(self._not_ready(f"is stalled at block {self.head.height:,}: {self.error}"))
+        await self._wakeup.wait()
 
     def _is_active(self, blockhash: bytes) -> bool:
         entry = self._queries.entry(blockhash)
@@ -250,7 +273,8 @@ class Follower:
     def _next_hashes(self) -> list[bytes]:
         """Returns the hashes of the active blocks after the head, up to a batch and not including a stalled block."""
         tip, hashes = self._queries.tip, []
-        for height in range(self.head.height + 1, min(self.head.height + BATCH_BLOCKS, tip.height) + 1):
+        last = min(self.head.height + BATCH_BLOCKS, tip.height, self.host.description.last_height)
+        for height in range(self.head.height + 1, last + 1):
             blockhash = tip.ancestor(height).hash
             if self._stall is not None and blockhash == self._stall.blockhash:
                 break
@@ -278,14 +302,7 @@ class Follower:
         self._digests[(moved.head.height + 1) * HASH_BYTES - len(moved.digests) :] = moved.digests
         for line in moved.warnings:
             self._log("warning", line)
-        if moved.replaced is not None:
-            self._log("info", "its file has changed, so its tables are rebuilt from block 1")
-            self._replaced = moved.replaced
-        if self._replaced is not None and (digest := self.digest_at(self._replaced.blockhash)) is not None:
-            self.history_changed = digest != self._replaced.digest
-            self._replaced = None
-            if self.history_changed:
-                self._log("warning", HISTORY_CHANGED)
+        self.history.on_moved(moved.head.height)
         self._on_move()
 
     def _reset_failures(self) -> None:

@@ -5,12 +5,14 @@ A daemon sends these objects to a child process, so they are all MessagePack str
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import sys
+from collections.abc import Callable, Sequence
 from typing import Any, Literal, Protocol
 
 from msgspec import Struct
 
 from pychain.apps.storage import Head
+from pychain.apps.versions import Version
 from pychain.base.errors import PychainError
 
 
@@ -79,16 +81,39 @@ Read = RunView | DryRun | GetRows | GetReceipt | ListReceipts
 
 
 class Description(Message, frozen=True):
-    """An application whose file has been loaded.
+    """An application, and what is known of its versions.
 
-    schemas: has the keys `tables`, `actions` and `views`.
     genesis: the head before block 1.
+    schemas: for each of the first versions that have loaded, its `tables`, `actions` and `views`.
+    error: why the version after these does not load, or None.
     """
 
     name: str
-    file_sha256: str
-    schemas: dict[str, dict[str, Any]]
+    versions: tuple[Version, ...]
     genesis: Head
+    schemas: tuple[dict[str, dict[str, Any]], ...] = ()
+    error: str | None = None
+
+    @property
+    def is_loading(self) -> bool:
+        """True until the files of a published application have been loaded, or have failed to load."""
+        return not self.schemas and self.error is None
+
+    @property
+    def last_height(self) -> int:
+        """The last block that the loaded versions may execute."""
+        return sys.maxsize if self.error is None else self.versions[len(self.schemas)].height - 1
+
+
+class Discarded(Struct, frozen=True):
+    """Tables that were discarded, and whose results have not been compared with those of the rebuild yet.
+
+    heads: the last blocks that they had executed, newest first.
+    has_new_files: True if the list has changed, and False if only Python or pychain has.
+    """
+
+    heads: list[Head]
+    has_new_files: bool
 
 
 class Moved(Message, frozen=True):
@@ -97,14 +122,14 @@ class Moved(Message, frozen=True):
     digests: the concatenated digests of the last blocks up to the head, as far as the follower does not have them.
     warnings: lines for the node's log.
     error: why the block after the head cannot be executed on this machine, or None.
-    replaced: the head that another file had reached, if its tables were discarded when the storage was opened.
+    discarded: the tables that the opened storage replaces, until the rebuild has reached their height.
     """
 
     head: Head
     digests: bytes = b""
     warnings: tuple[str, ...] = ()
     error: str | None = None
-    replaced: Head | None = None
+    discarded: Discarded | None = None
 
 
 class Found(Message, frozen=True):
@@ -133,11 +158,43 @@ class WorkerEndedError(PychainError):
         self.is_timeout = is_timeout
 
 
+class PreviousList(Protocol):
+    """The list that a node ran before its files changed. The node keeps it until its results are back."""
+
+    @property
+    def heads(self) -> Sequence[Head]:
+        """The last blocks that it had executed, newest first."""
+        ...
+
+    @property
+    def has_other_results(self) -> bool:
+        """True if the last rebuild that passed those blocks gave another digest."""
+        ...
+
+    def locate(self) -> str | None:
+        """Returns the absolute path of its directory. Returns None if that is deleted, or the node runs from it."""
+        ...
+
+    def settle(self, *, is_back: bool) -> None:
+        """Records whether a rebuild has given its results, and deletes it if so."""
+        ...
+
+
 class WorkerHost(Protocol):
-    """The place where the worker of one loaded file runs. Await each call before the next."""
+    """The place where the worker of one list of versions runs. Await each call before the next."""
 
     @property
     def description(self) -> Description: ...
+
+    @property
+    def is_published(self) -> bool:
+        """True if the list comes from the network's manifest."""
+        ...
+
+    @property
+    def previous(self) -> PreviousList | None:
+        """The list that is kept for this application, as of the last `open`."""
+        ...
 
     @property
     def is_open(self) -> bool:

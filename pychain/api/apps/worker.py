@@ -12,6 +12,7 @@ from msgspec import Raw
 from pychain.api.apps.jobs import (
     Connect,
     Description,
+    Discarded,
     DryRun,
     Failure,
     Found,
@@ -24,11 +25,11 @@ from pychain.api.apps.jobs import (
     RunView,
 )
 from pychain.api.views.applications import AppReceipt, AppReceipts, AppRow, AppRows, AppViewResult
-from pychain.apps.definition import Definition
 from pychain.apps.errors import ArgumentError, MachineError, UnknownNameError, ViewFailedError, ViewRefusedError
-from pychain.apps.executor import Executor
+from pychain.apps.executor import first_head
 from pychain.apps.keys import table_of
-from pychain.apps.storage import Head, MemoryStorage, Receipt
+from pychain.apps.storage import Head, Receipt
+from pychain.apps.versions import LoadedList, VersionedExecutor
 from pychain.chain.block import decode_block
 from pychain.chain.hashes import hash_hex
 from pychain.chain.transaction import decode_transfer
@@ -39,27 +40,27 @@ _RECEIPT_CURSOR = re.compile(r"([0-9]{1,10})-([0-9]{1,9})")
 """The height and the position of the last receipt of a page."""
 
 
-def describe(definition: Definition, genesis_hash: bytes) -> Description:
+def describe(loaded: LoadedList, genesis_hash: bytes) -> Description:
     """Returns what the API shows of a loaded application."""
-    genesis = Executor(definition, genesis_hash, MemoryStorage()).head
-    return Description(definition.name, definition.file_sha256, definition.schemas(), genesis)
+    schemas = tuple([each.schemas() for each in loaded.definitions])
+    return Description(loaded.name, loaded.versions, first_head(loaded.name, genesis_hash), schemas, loaded.error)
 
 
 class Worker:
     """Executes jobs with one executor. `on_block` is called with the hash of each block before it is executed."""
 
-    def __init__(self, executor: Executor, on_block: Callable[[bytes], None] = lambda blockhash: None) -> None:
+    def __init__(self, executor: VersionedExecutor, on_block: Callable[[bytes], None] = lambda blockhash: None) -> None:
         self._executor = executor
         self._storage = executor.storage
         self._on_block = on_block
         self._revisions: dict[str, str] = {}
         """For each table that has not changed since it was read, the digest at that read."""
 
-    def opened(self, replaced: Head | None) -> Moved:
+    def opened(self, discarded: Discarded | None) -> Moved:
         """Returns the stored head with the digests of all its blocks."""
         head = self._executor.head
         digests = b"".join([self._head_at(height).digest for height in range(1, head.height + 1)])
-        return Moved(head, digests, replaced=replaced)
+        return Moved(head, digests, discarded=discarded)
 
     def move(self, job: Connect | Rewind) -> Moved:
         """Connects or undoes blocks. Exceptions of the storage are not caught."""
@@ -67,7 +68,7 @@ class Worker:
             return self._connect(job.blocks)
         self._revisions.clear()
         while self._executor.head.height > job.height:
-            self._executor.disconnect()
+            self._storage.pop()
         return Moved(self._executor.head)
 
     def read(self, job: Read) -> Found | Failure:
@@ -89,13 +90,13 @@ class Worker:
         for block in map(decode_block, blocks):
             self._on_block(block.hash)
             try:
-                changes = self._executor.connect(block)
+                changes = self._executor.current.connect(block)
             except MachineError as error:
                 stall = str(error)
                 break
             digests.append(changes.head.digest)
             if self._revisions:
-                for table in {table_of(key) for key in changes.rows}:
+                for table in dict.fromkeys(map(table_of, changes.rows)):
                     self._revisions.pop(table, None)
             failed_hooks += [each for each in changes.receipts if each.action is None and each.status == "failed"]
         warnings = [f"the hook failed for payment {hash_hex(each.txid)}: {each.reason}" for each in failed_hooks]
@@ -112,15 +113,17 @@ class Worker:
         }
         match job:
             case RunView(view, arguments):
-                return AppViewResult(result=Raw(executor.view(view, msgspec.json.decode(arguments))), **at_head)
+                return AppViewResult(result=Raw(executor.current.view(view, msgspec.json.decode(arguments))), **at_head)
             case GetRows(table, after, limit):
                 rows, cursor = executor.rows(table, after, limit)
                 page = [AppRow(key=Raw(key), value=Raw(value)) for key, value in rows]
-                revision = self._revisions.setdefault(table, head.digest.hex())
+                # A new version can add a field to all rows without changing the digest.
+                revision = f"{self._revisions.setdefault(table, head.digest.hex())}-{executor.index}"
                 return AppRows(rows=page, next=cursor, revision=revision, **at_head)
             case DryRun(sender, action, arguments, pending, time):
                 transfers = [decode_transfer(raw) for raw in pending]
-                return self._show(executor.dry_run(sender, action, msgspec.json.decode(arguments), transfers, time))
+                data = msgspec.json.decode(arguments)
+                return self._show(executor.current.dry_run(sender, action, data, transfers, time))
             case GetReceipt():
                 return self._show(self._find_receipt(job))
             case ListReceipts(before, limit):
@@ -130,9 +133,9 @@ class Worker:
         """Returns the receipt of a mined or a pending transfer. Raises UnknownNameError if it has none."""
         receipt = None if job.place is None else self._storage.receipt(*job.place)
         if receipt is None and job.pending is not None:
-            receipt = self._executor.pending_receipt(decode_transfer(job.pending))
+            receipt = self._executor.current.pending_receipt(decode_transfer(job.pending))
         if receipt is None:
-            raise UnknownNameError(f"{self._executor.definition.name} has no receipt for {hash_hex(job.txid)}")
+            raise UnknownNameError(f"{self._executor.name} has no receipt for {hash_hex(job.txid)}")
         return receipt
 
     def _list_receipts(self, before: str | None, limit: int) -> AppReceipts:

@@ -39,7 +39,7 @@ def require_app(context: Context, name: str) -> RunningApp:
         if app.name == name:
             return app
     names = ", ".join(app.name for app in context.apps)
-    advice = f"It runs {names}" if names else "Start it with --app FILE"
+    advice = f"It runs {names}" if names else "Start it with --app FILE, or with --published-apps"
     raise not_found(f"this node runs no application {name[:MAX_NAME]!r}. {advice}")
 
 
@@ -50,9 +50,12 @@ def listapps(context: Context) -> list[AppSummary]:
 
 
 @group.method(errors=UNKNOWN_APP, example=("ballot",))
-def getapp(context: Context, name: AppName) -> AppDetails:
-    """Returns the state of an application, and the JSON Schemas of its tables, actions and views."""
-    return require_app(context, name).details()
+async def getapp(context: Context, name: AppName) -> AppDetails:
+    """Returns the state of an application, and the JSON Schemas of its tables, actions and views.
+
+    The schemas are those of the version that executes the next block. They are empty if that version does not load.
+    """
+    return await require_app(context, name).details()
 
 
 @group.method(

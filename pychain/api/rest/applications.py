@@ -28,9 +28,9 @@ def apps(context: Context) -> list[AppSummary]:
 
 
 @applications.get("/apps/{name}")
-def app(context: Context, name: AppName) -> AppDetails:
+async def app(context: Context, name: AppName) -> AppDetails:
     """Returns the state of an application, and the JSON Schemas of its tables, actions and views."""
-    return methods.getapp(context, name)
+    return await methods.getapp(context, name)
 
 
 @applications.get("/apps/{name}/views/{view}", whole_query="arguments")
@@ -46,7 +46,7 @@ async def app_view(
     if the application is stalled or has not reached the tip in 10 seconds.
     """
     running = require_app(context, name)
-    return await running.view(view, running.parse_view_arguments(view, arguments))
+    return await running.view(view, await running.parse_view_arguments(view, arguments))
 
 
 @applications.get("/apps/{name}/tables/{table}")

@@ -7,6 +7,7 @@ from typing import Annotated, Any, Literal
 from msgspec import Meta, Struct
 
 from pychain.api.types import Address, Count, HashHex, Height
+from pychain.base.text import shell_path
 
 AppState = Literal["ready", "syncing", "stalled"]
 Digest = Annotated[str, Meta(description="a hash of all changes to the application's tables, 64 hex digits")]
@@ -14,22 +15,52 @@ Next = Annotated[str | None, Meta(description="an opaque cursor for the next pag
 Schemas = Annotated[dict[str, Any], Meta(description="a JSON Schema for each name")]
 
 
+class AppVersion(Struct, kw_only=True):
+    """A file of an application, and the first block that it executes."""
+
+    height: Height
+    file_sha256: str
+
+
 class AppSummary(Struct, kw_only=True):
     """An application of this node, and the last block that it has executed."""
 
     name: str
-    file_sha256: Annotated[str, Meta(description="the SHA-256 of the running file")]
+    file_sha256: Annotated[str, Meta(description="the SHA-256 of the file that executes the next block")]
     state: Annotated[AppState, Meta(description="`ready` means that it is at the node's tip")]
     height: Height
     blockhash: HashHex
     digest: Digest
-    error: Annotated[str | None, Meta(description="why it is stalled, or why its changed file does not load")]
+    error: Annotated[str | None, Meta(description="why it is stalled, or why one of its files does not load")]
     history_changed: Annotated[bool, Meta(description="whether a changed file gave other results for old blocks")]
     peers_differing: Annotated[Count, Meta(description="connected peers that have another digest at the same block")]
+    published: Annotated[bool, Meta(description="whether its versions come from the network's administrator")]
+    versions: list[AppVersion]
+    previous: Annotated[
+        str | None, Meta(description="the directory in which the node keeps the old files, if their results are gone")
+    ]
+
+
+def explain_differing(peers: int) -> str:
+    """Returns the warning for an application whose `peers_differing` is this number."""
+    return (
+        f"{'1 peer has' if peers == 1 else f'{peers} peers have'} a different digest at the same block. Compare "
+        "`file_sha256`, `versions` and the versions of Python and pychain on these nodes; pychain 0.4 used the local "
+        "time zone. If all are equal, `pychain app check` may find a data file or an environment variable in the code"
+    )
+
+
+def explain_previous(path: str) -> str:
+    """Returns the warning for an application whose `previous` is this path."""
+    word = shell_path(path)
+    return (
+        f"the results of its previous files are gone. `pychain app diff {word}` shows what is gone, `--app {word}` "
+        "brings it back, and deleting that directory accepts the change"
+    )
 
 
 class AppDetails(AppSummary, kw_only=True):
-    """An application of this node, with the types of its tables, actions and views."""
+    """An application of this node, with the types of the tables, actions and views that the next block has."""
 
     tables: Schemas
     actions: Schemas

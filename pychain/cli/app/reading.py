@@ -58,17 +58,26 @@ def list_apps(context: Context) -> None:
     columns = ("name", "state", "height", "digest")
     print_table(columns, ([app[name] for name in columns] for app in apps), right=["height"], ids=["digest"])
     for app in apps:
+        for version in app.get("versions", ()):
+            if version["height"] > app["height"] + 1:
+                click.echo(
+                    f"{app['name']}: version {version['file_sha256'][:8]} applies from block {version['height']}."
+                )
         warn_about(app)
 
 
 def warn_about(app: dict[str, Any]) -> None:
     """Print a warning for each problem in an application's state."""
+    from pychain.api.views.applications import explain_differing, explain_previous
+
     if app["error"]:
         warn(f"{app['name']}: {app['error']}")
     if app["history_changed"]:
-        warn(f"{app['name']}: the changed file gives other results for old blocks than the previous file did")
+        warn(f"{app['name']}: old blocks have other results than before its file, Python or pychain changed")
+    if app.get("previous"):
+        warn(f"{app['name']}: {explain_previous(app['previous'])}")
     if app["peers_differing"]:
-        warn(f"{app['name']}: peers with other tables at the same block: {app['peers_differing']}")
+        warn(f"{app['name']}: {explain_differing(app['peers_differing'])}")
 
 
 @click.command("view")

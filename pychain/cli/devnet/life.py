@@ -81,7 +81,11 @@ def _check_topology(_context: click.Context, _parameter: click.Parameter, topolo
     help="On dev networks: mean seconds between blocks across all nodes (default: 1).",
 )
 @click.option(
-    "--app", "apps", multiple=True, metavar="FILE", help="Run this application on all nodes; may be repeated."
+    "--app",
+    "apps",
+    multiple=True,
+    metavar="FILE",
+    help="Run this file or version directory on all nodes; may be repeated.",
 )
 @click.option("--for", "seconds", type=click.FloatRange(0), metavar="SECONDS", help="Stop after this time.")
 @click.option("--detach", is_flag=True, help="Run the nodes in the background; `down` stops them.")

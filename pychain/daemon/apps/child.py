@@ -23,12 +23,14 @@ from typing import NoReturn
 
 from msgspec import msgpack
 
-from pychain.api.apps.jobs import Connect, DryRun, Failure, Message, Read, Rewind, RunView
+from pychain.api.apps.jobs import Connect, Discarded, DryRun, Failure, Message, Read, Rewind, RunView
 from pychain.api.apps.worker import Worker, describe
 from pychain.apps.definition import Definition
-from pychain.apps.executor import Executor
 from pychain.apps.loader import AppFile, load_application
+from pychain.apps.versions import LoadedList, VersionedExecutor
 from pychain.base.errors import ConfigError
+from pychain.daemon.apps.copies import DIRECTORY, keep_previous, store_running
+from pychain.daemon.apps.files import load_versions
 from pychain.daemon.apps.link import (
     CALL_CPU_S,
     CPU_KILL,
@@ -45,9 +47,10 @@ from pychain.daemon.apps.link import (
     frame,
 )
 from pychain.daemon.apps.storage import SqliteStorage, open_storage
+from pychain.system.processes import limit_memory
 
 MEMORY_BYTES = 2**30
-"""The limit of the child's address space. The tables are on disk, so an application needs far less."""
+"""The address space that the child may add to that of the interpreter. The tables are on disk, so this is ample."""
 KILL_AFTER_S = 0.5
 """The CPU time after a limit at which the child is killed, because its code ignores the interruption or is in C."""
 RENEW_AFTER_S = 0.01
@@ -58,7 +61,11 @@ _PR_SET_PDEATHSIG = 1
 
 
 class _Timer:
-    """Limits the CPU time of the application's code. It first calls `interrupt`, and then has the child killed."""
+    """Limits the time of the application's code.
+
+    At the limit of CPU time it first calls `interrupt`, and then has the child killed. At the limit of real time, the
+    child is killed at once.
+    """
 
     def __init__(self) -> None:
         self.interrupt: Callable[[str], NoReturn] = _raise_timeout
@@ -68,13 +75,13 @@ class _Timer:
         for number in (CPU_KILL, WAIT_KILL):
             signal.signal(number, signal.SIG_DFL)  # the node may have been started with them ignored
 
-    def start(self, cpu_s: float, wait_s: float = 0) -> None:
-        """Allow `cpu_s` of CPU time from now on, and `wait_s` of real time unless it is 0."""
+    def start(self, cpu_s: float) -> None:
+        """Allow `cpu_s` of CPU time from now on, and `WAIT_S` of real time."""
         self._cpu_s = cpu_s
-        self._set(cpu_s + RENEW_AFTER_S, cpu_s + KILL_AFTER_S, wait_s)
+        self._set(cpu_s + RENEW_AFTER_S, cpu_s + KILL_AFTER_S, WAIT_S)
 
     def start_call(self) -> None:
-        """Allow the CPU time of one call from now on."""
+        """Allow the time of one call from now on."""
         if (now := time.monotonic()) >= self._renew_at:
             self._renew_at = now + RENEW_AFTER_S
             self.start(CALL_CPU_S)
@@ -100,8 +107,8 @@ class _Child:
         self._note = note
         self._timer = _Timer()
         self._is_connecting = False
-        self._definition: Definition
-        self._genesis_hash: bytes
+        self._request: Load
+        self._loaded: LoadedList
         self._storage: SqliteStorage
         self._worker: Worker
 
@@ -109,29 +116,40 @@ class _Child:
         if isinstance(message, Load):
             return self._load(message)
         if isinstance(message, Open):
-            return self._open(Path(os.fsdecode(message.directory)))
+            return self._open(message)
         return self._read(message.jobs) if isinstance(message, Reads) else self._move(message)
 
-    def _load(self, load: Load) -> Message:
-        self._genesis_hash = load.genesis_hash
-        self._timer.start(CALL_CPU_S, WAIT_S)
+    def _load(self, request: Load) -> Message:
+        self._request = request
         try:
-            self._definition = load_application(AppFile(load.path, load.content), load.hrp)
+            self._loaded = load_versions(request.source, self._load_file)
         except ConfigError as error:
             return Failure("failed", str(error))
+        return describe(self._loaded, request.genesis_hash)
+
+    def _load_file(self, file: AppFile) -> Definition:
+        self._timer.start(CALL_CPU_S)
+        try:
+            return load_application(file, self._request.hrp)
         finally:
             self._timer.stop()
-        return describe(self._definition, load.genesis_hash)
 
-    def _open(self, directory: Path) -> Message:
-        definition = self._definition
-        path = directory / f"{definition.name}.sqlite"
-        self._storage, replaced = open_storage(path, self._genesis_hash, definition.file_sha256)
-        executor = Executor(definition, self._genesis_hash, self._storage, self._on_call)
+    def _open(self, request: Open) -> Message:
+        loaded, source, genesis_hash = self._loaded, self._request.source, self._request.genesis_hash
+        datadir = Path(os.fsdecode(request.datadir))
+
+        def before_discard(discarded: Discarded) -> None:
+            if request.keeps_previous:
+                keep_previous(datadir, loaded.name, source, discarded)
+
+        path = datadir / DIRECTORY / f"{loaded.name}.sqlite"
+        self._storage = open_storage(path, genesis_hash, loaded.versions, before_discard)
+        store_running(datadir, loaded.name, source)
+        executor = VersionedExecutor(loaded, genesis_hash, self._storage, self._on_call)
         self._timer.interrupt = executor.interrupt
         self._worker = Worker(executor, self._on_block)
         gc.freeze()  # the modules live as long as the child, so collections need not scan them
-        return self._worker.opened(replaced)
+        return self._worker.opened(self._storage.discarded)
 
     def _move(self, job: Connect | Rewind) -> Message:
         """Connect or undo blocks in one transaction."""
@@ -148,7 +166,7 @@ class _Child:
         results, until = [], time.monotonic() + QUICK_S
         for job in jobs:
             if isinstance(job, (RunView, DryRun)):
-                self._timer.start(READ_CPU_S, WAIT_S)
+                self._timer.start(READ_CPU_S)
             results.append(self._worker.read(job))
             self._timer.stop()
             if time.monotonic() > until:
@@ -178,8 +196,7 @@ def _serve(connection: socket.socket, child: _Child) -> None:
 def _limit_process(parent: int) -> None:
     """Limit the memory of this process, and tie it to the node."""
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    with suppress(ValueError, OSError):  # the inherited limit is lower, or the system has no such limit
-        resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES, MEMORY_BYTES))
+    limit_memory(MEMORY_BYTES)
     # A thread that waits for the node's end would never run while the application is in a long C function. On other
     # systems the child ends when it next uses the socket, or at its time limit.
     if sys.platform == "linux":

@@ -1,12 +1,17 @@
-"""Checks that the application files of a node fit together, and loads them in this process where that is wanted."""
+"""Loads the versions of applications in this process, and checks that they fit together."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 
+from pychain.apps.declared import DeclarationError
 from pychain.apps.definition import Definition
-from pychain.apps.loader import load_application, read_application
+from pychain.apps.loader import AppFile, load_application
+from pychain.apps.upgrades import check_tables
+from pychain.apps.versions import LoadedList
 from pychain.base.errors import ConfigError
+from pychain.daemon.apps.lists import VersionList, read_versions
 
 
 def check_distinct(named: Iterable[tuple[str, str]]) -> None:
@@ -20,11 +25,41 @@ def check_distinct(named: Iterable[tuple[str, str]]) -> None:
         paths[name] = path
 
 
-def load_files(paths: Sequence[str], hrp: str, log: Callable[[str], None] = lambda line: None) -> list[Definition]:
+def load_files(paths: Sequence[str], hrp: str, log: Callable[[str], None] = lambda line: None) -> list[LoadedList]:
     """Load a node's applications in this process, for a simulated node or to check them before nodes are started.
 
-    Raises ConfigError if a file does not load. `log` receives the lines that the code prints.
+    Each path is a file or a version directory. Raises ConfigError if a file does not load.
+    `log` receives the lines that the code prints.
     """
-    definitions = [load_application(read_application(path), hrp, log=log) for path in paths]
-    check_distinct(zip([each.name for each in definitions], paths, strict=True))
-    return definitions
+    lists = [load_versions(read_versions(path), partial(load_application, hrp=hrp, log=log)) for path in paths]
+    check_distinct(zip([each.name for each in lists], paths, strict=True))
+    return lists
+
+
+def load_versions(source: VersionList, load: Callable[[AppFile], Definition]) -> LoadedList:
+    """Load each version with `load`, and compare its name and tables with those of the earlier versions.
+
+    Raises ConfigError for the first mistake. A published list is loaded up to that mistake instead, because a member
+    cannot correct it, and the earlier versions are still right for their blocks.
+    """
+    definitions: list[Definition] = []
+    for file in source.files.values():
+        try:
+            definitions.append(_check_version(load(file), definitions, source.name))
+        except ConfigError as error:
+            if source.name is None or not source.is_published:
+                raise
+            return LoadedList(source.name, source.versions, definitions, str(error))
+    return LoadedList(definitions[0].name, source.versions, definitions)
+
+
+def _check_version(new: Definition, earlier: Sequence[Definition], name: str | None) -> Definition:
+    """Returns `new` if it can follow the earlier versions in the list with this name. Raises ConfigError otherwise."""
+    try:
+        if name not in (None, new.name):
+            message = f"the file defines the application '{new.name}', but is a version of '{name}'; use one name"
+            raise DeclarationError((new.cls.__name__, "name"), message)
+        check_tables(earlier, new)
+    except DeclarationError as error:
+        raise ConfigError(new.file.explain(error)) from None
+    return new

@@ -17,14 +17,17 @@ from pathlib import Path
 from typing import Any
 
 from msgspec import DecodeError, msgpack
+from msgspec.structs import replace
 
+from pychain.api.apps.follower import MAX_DEATHS
 from pychain.api.apps.jobs import Connect, Description, Failure, Found, Message, Moved, Read, Rewind, WorkerEndedError
-from pychain.apps.loader import AppFile
+from pychain.apps.executor import first_head
 from pychain.base.errors import ConfigError, format_os_error
 from pychain.base.rate import Rate, TokenBucket
+from pychain.base.text import escape_controls
 from pychain.base.time import NS
 from pychain.chain.hashes import hash_hex
-from pychain.chain.spec import ChainSpec
+from pychain.daemon.apps.copies import PreviousDirectory, find_previous
 from pychain.daemon.apps.link import (
     CALL_CPU_S,
     CPU_KILL,
@@ -41,7 +44,9 @@ from pychain.daemon.apps.link import (
     Results,
     frame,
 )
+from pychain.daemon.apps.lists import VersionList
 from pychain.p2p.messages import printable
+from pychain.system.plugins.settings import FIXED_VARIABLES
 
 _log = logging.getLogger(__name__)
 
@@ -54,34 +59,57 @@ _decode_result = msgpack.Decoder(Description | Failure | Moved | Results).decode
 
 
 class ChildHost:
-    """A `WorkerHost` that runs one version of an application's file in a child process. Call `load` first.
+    """A `WorkerHost` that runs one list of versions in a child process.
 
-    directory: holds the tables of all applications.
+    Call `load` first, unless the list is published. `open` loads a published list, so that the node need not wait.
+
+    hrp, genesis_hash: those of the network.
+    keeps_previous: whether the node keeps the old list when this one replaces it.
     """
 
-    def __init__(self, file: AppFile, spec: ChainSpec, directory: Path) -> None:
-        self.file = file
-        self.description: Description
+    def __init__(
+        self, source: VersionList, hrp: str, genesis_hash: bytes, datadir: Path, *, keeps_previous: bool = False
+    ) -> None:
+        self.source = source
+        self.is_published = source.is_published
         self.is_open = False
-        self._load = Load(printable(file.path, len(file.path)), file.content, spec.hrp, spec.genesis_hash)
-        self._directory = directory
-        self._output = _Output(Path(file.path).name)
+        self.previous: PreviousDirectory | None = None
+        self.description: Description
+        if source.name is not None:
+            self.description = Description(source.name, source.versions, first_head(source.name, genesis_hash))
+        # A message can hold only valid Unicode.
+        files = {height: file._replace(path=escape_controls(file.path)) for height, file in source.files.items()}
+        self._load = Load(replace(source, path="", files=files), hrp, genesis_hash)
+        self._datadir = datadir
+        self._keeps_previous = keeps_previous
+        self._output = _Output(Path(source.path).name)
         self._child: _Child | None = None
+        self._failed_starts = 0
         self._on_end: Callable[[], None] = lambda: None
 
     async def load(self) -> None:
-        """Start the child, load the file there and set `description`. Raises ConfigError if the file does not load."""
+        """Start the child, load the files there and set `description`. Raises ConfigError if one does not load."""
         try:
-            self.description = await self._start()
+            await self._start()
         except WorkerEndedError as error:
             raise ConfigError(str(error)) from None
+        except BaseException:
+            self.close()
+            raise
 
     async def open(self, on_end: Callable[[], None]) -> Moved:
         self._on_end = on_end
         if self._child is None:
-            await self._start()
-        moved: Moved = await self._ask(Open(os.fsencode(self._directory)))
+            try:
+                await self._start()
+            except WorkerEndedError as error:
+                self._on_failed_start(error)
+                raise
+        self._failed_starts = 0
+        moved: Moved = await self._ask(Open(os.fsencode(self._datadir), self._keeps_previous))
         self.is_open = self._child is not None
+        if self._keeps_previous:
+            self.previous = find_previous(self._datadir, self.description.name, self.source)
         return moved
 
     async def move(self, job: Connect | Rewind) -> Moved:
@@ -97,22 +125,40 @@ class ChildHost:
         if child is not None:
             child.kill()
 
-    async def _start(self) -> Description:
-        """Start a child and load the file. Raises WorkerEndedError if that fails."""
+    async def _start(self) -> None:
+        """Start a child, load the files and set `description`. Raises WorkerEndedError if that fails."""
         try:
             self._child = _Child(self._output, self._on_child_end)
             await self._child.connect()
         except OSError as error:
             self.close()
-            raise WorkerEndedError(f"{self.file.path}: cannot start a process: {format_os_error(error)}") from None
+            raise WorkerEndedError(f"{self.source.path}: cannot start a process: {format_os_error(error)}") from None
         try:
             result: Description | Failure = await self._ask(self._load)
         except WorkerEndedError as error:
-            raise WorkerEndedError(f"{self.file.path}:1: the file does not load: {error}") from None
+            raise WorkerEndedError(self._explain_failed_load(error), is_timeout=error.is_timeout) from None
         if isinstance(result, Failure):
             self.close()
             raise WorkerEndedError(result.text)
-        return result
+        self.description = result
+
+    def _explain_failed_load(self, error: WorkerEndedError) -> str:
+        # The child reports a failed import of the application's code itself, so this one is an import of its own.
+        if "No module named" in self._output.last_line:
+            return (
+                f"the process of an application cannot import pychain ({self._output.last_line}). It ignores "
+                f"PYTHONPATH and the working directory, so install pychain for {sys.executable}"
+            )
+        if len(self.source.files) > 1:
+            return f"{self.source.path}: one of the versions does not load: {error}"
+        return f"{self.source.last.path}:1: the file does not load: {error}"
+
+    def _on_failed_start(self, error: WorkerEndedError) -> None:
+        """Give up a published list whose loading keeps ending the child, because only a new list can correct it."""
+        self._failed_starts += 1
+        is_hopeless = error.is_timeout or self._failed_starts >= MAX_DEATHS
+        if self.is_published and self.description.is_loading and is_hopeless:
+            self.description = replace(self.description, error=str(error))
 
     async def _ask(self, message: Message) -> Any:
         if self._child is None:
@@ -226,6 +272,7 @@ def _spawn(connection: int, note: int) -> subprocess.Popen[bytes]:
     """Start a child with these two descriptors. Its standard output and error go to one pipe."""
     # Isolated mode would ignore the hash seed, so Python's other variables are removed instead.
     environment = {name: value for name, value in os.environ.items() if not name.startswith(("PYTHON", "PYCHAIN_"))}
+    environment |= FIXED_VARIABLES | {"PYTHONHASHSEED": "0", "PYTHONUTF8": "1"}
     arguments = map(str, (connection, note, os.getpid()))
     return subprocess.Popen(
         [sys.executable, "-P", "-u", "-m", "pychain.daemon.apps.child", *arguments],
@@ -234,7 +281,7 @@ def _spawn(connection: int, note: int) -> subprocess.Popen[bytes]:
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         pass_fds=(connection, note),
-        env=environment | {"PYTHONHASHSEED": "0", "PYTHONIOENCODING": "utf-8:backslashreplace"},
+        env=environment | {"PYTHONIOENCODING": "utf-8:backslashreplace"},
         process_group=0,  # Ctrl-C is for the node, which then ends the child
     )
 
@@ -244,6 +291,7 @@ class _Output:
 
     def __init__(self, label: str) -> None:
         self.label = label
+        self.last_line = ""
         self._unfinished = b""
         self._lines = TokenBucket(OUTPUT_RATE, time.monotonic_ns())
         self._suppressed = 0
@@ -261,4 +309,5 @@ class _Output:
             if self._suppressed:
                 _log.warning("%s: %d printed lines were suppressed by the rate limit", self.label, self._suppressed)
                 self._suppressed = 0
-            _log.info("%s: %s", self.label, printable(line.decode("utf-8", "replace"), MAX_LINE_BYTES))
+            self.last_line = printable(line.decode("utf-8", "replace"), MAX_LINE_BYTES)
+            _log.info("%s: %s", self.label, self.last_line)

@@ -14,13 +14,14 @@ from msgspec import msgpack
 
 from pychain.api.apps.jobs import Failure, Found, Message, Read
 from pychain.chain.hashes import HASH_BYTES
+from pychain.daemon.apps.lists import VersionList
 
 CALL_CPU_S = 10.0
-"""The CPU time of one call or payment hook, and of loading the file."""
+"""The CPU time of one call or payment hook, and of loading one version."""
 READ_CPU_S = 2.0
 """The CPU time of one view or dry run."""
 WAIT_S = 30.0
-"""The real time of a view, of a dry run and of loading the file. It ends code that waits without using the CPU."""
+"""The real time of each of these. It ends code that waits without using the CPU."""
 CPU_KILL, WAIT_KILL = signal.SIGVTALRM, signal.SIGALRM
 """The signals with which the system ends a child that is over its CPU time or its real time."""
 
@@ -31,18 +32,21 @@ NOTED_BLOCK, NOTED_TXID = slice(0, HASH_BYTES), slice(HASH_BYTES, NOTE_BYTES)
 
 
 class Load(Message, frozen=True):
-    """Execute the contents of an application's file. Result: `Description`, or `Failure` if it does not load."""
+    """Execute the files of an application's versions. Result: `Description`, or `Failure` if one does not load."""
 
-    path: str
-    content: bytes
+    source: VersionList
     hrp: str
     genesis_hash: bytes
 
 
 class Open(Message, frozen=True):
-    """Open the loaded application's tables in a directory. Result: `Moved`."""
+    """Open the loaded application's tables in a data directory. Result: `Moved`.
 
-    directory: bytes
+    keeps_previous: whether a changed list moves the copy of the old one to `previous-apps`.
+    """
+
+    datadir: bytes
+    keeps_previous: bool
 
 
 class Reads(Message, frozen=True):

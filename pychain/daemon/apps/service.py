@@ -1,4 +1,4 @@
-"""Starts a daemon's applications, and on a development network replaces each one whose file changes."""
+"""Starts a daemon's applications, and on a development network replaces each one whose files change."""
 
 from __future__ import annotations
 
@@ -11,14 +11,12 @@ from pathlib import Path
 from pychain.api.apps.application import Applications, RunningApp
 from pychain.api.backend import Backend
 from pychain.api.runtime import Task
-from pychain.apps.loader import AppFile, read_application
 from pychain.base.errors import ConfigError
 from pychain.daemon.apps.files import check_distinct
 from pychain.daemon.apps.host import ChildHost
+from pychain.daemon.apps.lists import VersionList, read_versions
 from pychain.daemon.log import log_event
 
-DIRECTORY = "apps"
-"""The directory of the applications' tables, in the data directory."""
 WATCH_INTERVAL_S = 0.5
 
 
@@ -34,16 +32,16 @@ class AppService:
         self._running: list[RunningApp] = []
 
     async def load(self, paths: Sequence[str]) -> None:
-        """Load each file in its child. Raises ConfigError if one does not load, or if the node has pruned blocks."""
+        """Load each list in its child. Raises ConfigError if one does not load, or if the node has pruned blocks."""
         if self._backend.process.prune_height():
             raise ConfigError(
                 f"{self._datadir} has pruned blocks, but an application needs all blocks; use a new data directory"
             )
         for path in paths:
-            host = await self._load(read_application(path))
+            host = await self._load(read_versions(path))
             self._stack.callback(host.close)
             self._hosts.append(host)
-        check_distinct((host.description.name, host.file.path) for host in self._hosts)
+        check_distinct((host.description.name, host.source.path) for host in self._hosts)
 
     def start(self) -> list[RunningApp]:
         """Start following the chain, and return the running applications."""
@@ -52,66 +50,66 @@ class AppService:
         self._running = applications.running
         if self._spec.dev:
             for app, host in zip(self._running, self._hosts, strict=True):
-                self._stack.callback(self._backend.spawn(self._watch(app, host.file)).cancel)
+                self._stack.callback(self._backend.spawn(self._watch(app, host.source)).cancel)
         return self._running
 
-    async def _load(self, file: AppFile) -> ChildHost:
-        host = ChildHost(file, self._spec, self._datadir / DIRECTORY)
-        try:
-            await host.load()
-        except BaseException:
-            host.close()
-            raise
+    def _new_host(self, source: VersionList) -> ChildHost:
+        spec = self._spec
+        return ChildHost(source, spec.hrp, spec.genesis_hash, self._datadir, keeps_previous=not spec.dev)
+
+    async def _load(self, source: VersionList) -> ChildHost:
+        host = self._new_host(source)
+        await host.load()
         return host
 
-    async def _watch(self, app: RunningApp, first: AppFile) -> None:
-        """Poll an application's file, and try to run each new version."""
-        seen: AppFile | None = first
+    async def _watch(self, app: RunningApp, first: VersionList) -> None:
+        """Poll an application's file or directory, and try to run it after each change."""
+        seen: VersionList | None = first
         loading: Task | None = None
         try:
             while True:
                 await asyncio.sleep(WATCH_INTERVAL_S)
                 # The contents are compared, because a quick edit may change neither the size nor the time of a file.
-                file = await self._read(app, first.path)
-                if file == seen:
+                source = await self._read(app, first.path)
+                if source == seen:
                     continue
-                # A version with an endless loop at its top level must not delay the version that repairs it.
+                # A file with an endless loop at its top level must not delay the file that repairs it.
                 if loading is not None:
                     loading.cancel()
-                seen = file
-                if file is not None:
-                    loading = self._backend.spawn(self._replace(app, file))
+                seen = source
+                if source is not None:
+                    loading = self._backend.spawn(self._replace(app, source))
         finally:
             if loading is not None:
                 loading.cancel()
 
-    async def _read(self, app: RunningApp, path: str) -> AppFile | None:
-        """Read an application's file. Returns None if that fails, and reports why."""
+    async def _read(self, app: RunningApp, path: str) -> VersionList | None:
+        """Read an application's files. Returns None if that fails, and reports why."""
         try:
-            return await self._backend.run_in_thread(partial(read_application, path))
+            return await self._backend.run_in_thread(partial(read_versions, path))
         except ConfigError as error:
             _report_load_error(app, error)
             return None
 
-    async def _replace(self, app: RunningApp, file: AppFile) -> None:
-        """Run a changed file, unless it does not load or has the name of another application."""
-        if file.sha256 == app.summary().file_sha256:
+    async def _replace(self, app: RunningApp, source: VersionList) -> None:
+        """Run a changed list, unless it does not load or has the name of another application."""
+        if source.versions == app.follower.host.description.versions:
             app.load_error = None
             return
         try:
-            host = await self._load(file)
+            host = await self._load(source)
         except ConfigError as error:
             _report_load_error(app, error)
             return
-        paths = [each.file.path for each in self._hosts]
+        paths = [each.source.path for each in self._hosts]
         others = [(other.name, path) for other, path in zip(self._running, paths, strict=True) if other is not app]
         try:
-            check_distinct([*others, (host.description.name, file.path)])
+            check_distinct([*others, (host.description.name, source.path)])
         except ConfigError as error:
             host.close()
             _report_load_error(app, error)
         else:
-            app.replace_file(host)
+            app.replace_list(host)
 
 
 def _report_load_error(app: RunningApp, error: ConfigError) -> None:

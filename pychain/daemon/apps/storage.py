@@ -1,8 +1,11 @@
 """The tables, receipts and undo records of one application, in one SQLite file.
 
-The file is a cache. It is deleted and rebuilt if it has another format, belongs to another file or network, or is
-damaged. SQLite does not notice a changed byte inside a value, so the file also holds the sum of the CRC-32 of all its
-records. The sum is updated in each transaction and checked when the file is opened.
+The file is a cache. It is rebuilt if it has another format or origin, or is damaged. SQLite does not notice a changed
+byte inside a value, so the file also holds the sum of the CRC-32 of all its records. The sum is updated in each
+transaction and checked when the file is opened.
+
+The *origin* is all that the tables depend on besides the blocks: the network, the list of versions, the rules by which
+pychain executes them, and Python's minor version, whose Unicode tables decide what `lower` or `isalpha` return.
 """
 
 from __future__ import annotations
@@ -11,7 +14,7 @@ import shutil
 import sqlite3
 import sys
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from functools import lru_cache
 from itertools import starmap
@@ -20,17 +23,26 @@ from pathlib import Path
 from typing import Final
 from zlib import crc32
 
-from msgspec import Raw, msgpack
+from msgspec import DecodeError, Raw, msgpack
 
+from pychain.api.apps.history import last_heads
+from pychain.api.apps.jobs import Discarded
 from pychain.apps.storage import BlockChanges, Head, Receipt
+from pychain.apps.versions import Version
 from pychain.chain.hashes import HASH_BYTES
+from pychain.system.files import sync_directory
 
 FORMAT_VERSION: Final = 1
-"""Stored as SQLite's `user_version`. Raise it when the schema or the execution of applications changes."""
+"""Stored as SQLite's `user_version`. Raise it when the schema changes so that older tables cannot be read."""
+RULES_VERSION: Final = 2
+"""Raise it when the same files and blocks can give other rows or receipts than before."""
+MAX_LOG_BYTES: Final = 8_000_000
+"""A larger write-ahead log is cut back, because it would otherwise keep the size of the largest transaction."""
 CACHE_KB: Final = 32_000
 CACHED_BLOCKS: Final = 4
 """Clients ask for the receipts of a block one after the other, so the last blocks that were read stay in memory."""
 
+# `file_sha256` holds the whole origin. Release 0.4 stored only its file's hash there, and had no table `discarded`.
 # A block's receipts are one record, because a record for each receipt would double the time of a replay.
 _SCHEMA: Final = f"""
 BEGIN;
@@ -38,6 +50,7 @@ CREATE TABLE origin (genesis_hash BLOB, file_sha256 TEXT, checksum INTEGER);
 CREATE TABLE rows (key BLOB PRIMARY KEY, value BLOB) WITHOUT ROWID;
 CREATE TABLE heads (height INTEGER PRIMARY KEY, hash_and_digest BLOB);
 CREATE TABLE changes (height INTEGER PRIMARY KEY, undo BLOB, receipts BLOB);
+CREATE TABLE discarded (tables BLOB);
 PRAGMA user_version = {FORMAT_VERSION};
 COMMIT;
 """
@@ -57,6 +70,8 @@ class SqliteStorage:
         self._checksum: int = self._execute("SELECT checksum FROM origin").fetchone()[0]
         self._head = self.head_at(self._execute("SELECT max(height) FROM heads").fetchone()[0] or 0)
         self._is_writing = False
+        self.discarded = _read_discarded(database)
+        """The tables that these replace. They are stored until the rebuild reaches their height, even over restarts."""
         self._encoded_receipts = lru_cache(CACHED_BLOCKS)(self._read_receipts)
 
     def close(self) -> None:
@@ -126,6 +141,10 @@ class SqliteStorage:
         record = head.height, head.blockhash + head.digest
         self._execute("INSERT INTO heads VALUES (?, ?)", record)
         self._checksum += _block_checksum(*record)
+        if self.discarded is not None and head.height >= self.discarded.heads[0].height:
+            self._checksum -= _discarded_checksum(self.discarded)
+            self._execute("DELETE FROM discarded")
+            self.discarded = None
         # Rows change only with a receipt, so most blocks of most chains end here.
         if changes.receipts:
             block = head.height, msgpack.encode(changes.undo), msgpack.encode(changes.receipts)
@@ -170,29 +189,68 @@ def _rows_checksum(rows: Iterable[tuple[bytes, bytes]]) -> int:
     return sum(map(crc32, starmap(add, rows)))
 
 
-def open_storage(path: Path, genesis_hash: bytes, file_sha256: str) -> tuple[SqliteStorage, Head | None]:
-    """Open the tables that one application file has computed on one network, or create empty ones.
+def _discarded_checksum(discarded: Discarded | None) -> int:
+    return 0 if discarded is None else crc32(msgpack.encode(discarded))
 
-    Returns the storage, and the head of the tables that were discarded because another file had computed them.
+
+def _read_discarded(database: sqlite3.Connection) -> Discarded | None:
+    has_table = database.execute("SELECT 1 FROM sqlite_master WHERE name = 'discarded'").fetchone()
+    found = has_table and database.execute("SELECT tables FROM discarded").fetchone()
+    return msgpack.decode(found[0], type=Discarded) if found else None
+
+
+def open_storage(
+    path: Path,
+    genesis_hash: bytes,
+    versions: Sequence[Version],
+    before_discard: Callable[[Discarded], None] = lambda discarded: None,
+) -> SqliteStorage:
+    """Open the tables that a list of versions has computed on one network, or create empty ones.
+
+    before_discard: is called before tables of the same network with another origin are discarded.
+
     Raises OSError or sqlite3.Error if the disk fails.
     """
     _prepare_directory(path)
-    replaced = None
-    if path.exists():
-        origin = _read_origin(path)
-        if origin == (genesis_hash, file_sha256):
-            return SqliteStorage(_connect(path)), None
-        if origin is None:
-            print(f"{path} is damaged or has another format, so it is rebuilt", file=sys.stderr)
-        elif origin[0] == genesis_hash:
-            with closing(SqliteStorage(_connect(path))) as other:
-                replaced = other.head()
-    for file in _database_files(path):
+    files = "/".join(f"{each.height} {each.file_sha256} {each.file_name}" for each in versions)
+    origin = f"rules {RULES_VERSION}, Python {sys.version_info.major}.{sys.version_info.minor}/{files}"
+    stored, discarded = _read_origin(path), None
+    if stored == (genesis_hash, origin):
+        return SqliteStorage(_connect(path))
+    if stored is None and path.exists():
+        print(f"{path} is damaged or has another format, so it is rebuilt", file=sys.stderr)
+    elif stored is not None and stored[0] == genesis_hash:
+        has_new_files = stored[1].partition("/")[2] != files and [stored[1]] != [each.file_sha256 for each in versions]
+        discarded = _describe_discarded(path, has_new_files=has_new_files)
+    if discarded is not None:
+        before_discard(discarded)
+    _create(path, genesis_hash, origin, discarded)
+    return SqliteStorage(_connect(path))
+
+
+def _describe_discarded(path: Path, *, has_new_files: bool) -> Discarded | None:
+    """Returns what a rebuild must be compared with, or None if the stored tables have executed no block."""
+    with closing(SqliteStorage(_connect(path))) as old:
+        if old.discarded is not None:  # these tables are an unfinished rebuild themselves
+            return Discarded(old.discarded.heads, has_new_files or old.discarded.has_new_files)
+        heads = last_heads(old)
+    return Discarded(heads, has_new_files) if heads else None
+
+
+def _create(path: Path, genesis_hash: bytes, origin: str, discarded: Discarded | None) -> None:
+    """Replace a database by an empty one in one step, so that a crash cannot lose `discarded`."""
+    new = path.with_name(f"{path.name}.new")
+    for file in _database_files(new):
         file.unlink(missing_ok=True)
-    database = _connect(path)
-    database.executescript(_SCHEMA)
-    database.execute("INSERT INTO origin VALUES (?, ?, 0)", (genesis_hash, file_sha256))
-    return SqliteStorage(database), replaced
+    with closing(_connect(new)) as database:
+        database.executescript(_SCHEMA)
+        database.execute("INSERT INTO origin VALUES (?, ?, ?)", (genesis_hash, origin, _discarded_checksum(discarded)))
+        if discarded is not None:
+            database.execute("INSERT INTO discarded VALUES (?)", (msgpack.encode(discarded),))
+    for file in _database_files(path)[:-1]:
+        file.unlink(missing_ok=True)
+    new.replace(path)
+    sync_directory(path.parent)
 
 
 def _connect(path: Path) -> sqlite3.Connection:
@@ -203,6 +261,7 @@ def _connect(path: Path) -> sqlite3.Connection:
         for pragma in ("locking_mode = EXCLUSIVE", "journal_mode = WAL", "synchronous = NORMAL"):
             database.execute(f"PRAGMA {pragma}")
         database.execute(f"PRAGMA cache_size = -{CACHE_KB}")
+        database.execute(f"PRAGMA journal_size_limit = {MAX_LOG_BYTES}")
     except BaseException:
         database.close()
         raise
@@ -210,7 +269,7 @@ def _connect(path: Path) -> sqlite3.Connection:
 
 
 def _read_origin(path: Path) -> tuple[bytes, str] | None:
-    """Check a database. Returns its genesis hash and file hash, or None if it is damaged or has another format."""
+    """Check a database. Returns its genesis hash and its origin, or None if it is damaged or has another format."""
     if not path.is_file():
         return None
     try:
@@ -220,18 +279,19 @@ def _read_origin(path: Path) -> tuple[bytes, str] | None:
                 return None
             if execute("PRAGMA integrity_check(1)").fetchone() != ("ok",):
                 return None
-            genesis_hash, file_sha256, checksum = execute("SELECT * FROM origin").fetchone()
+            genesis_hash, origin, checksum = execute("SELECT * FROM origin").fetchone()
+            checksum -= _discarded_checksum(_read_discarded(database))
             checksum -= _rows_checksum(execute("SELECT key, value FROM rows"))
             checksum -= sum(starmap(_block_checksum, execute("SELECT height, hash_and_digest FROM heads")))
             checksum -= sum(starmap(_block_checksum, execute("SELECT height, undo, receipts FROM changes")))
-    except (TypeError, ValueError):  # damage has changed the type of a value, or the number of values
+    except (TypeError, ValueError, DecodeError):  # damage has changed the type of a value, or the number of values
         return None
     except sqlite3.DatabaseError as error:
         # The low byte is the primary code. An error without a code comes from Python, for text that is not UTF-8.
         if getattr(error, "sqlite_errorcode", sqlite3.SQLITE_CORRUPT) & 0xFF in _DAMAGE:
             return None
         raise
-    return None if checksum else (genesis_hash, file_sha256)
+    return None if checksum or not isinstance(origin, str) else (genesis_hash, origin)
 
 
 def _prepare_directory(path: Path) -> None:

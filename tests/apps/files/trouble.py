@@ -1,6 +1,7 @@
 """An application that keeps notes, and makes every mistake on request."""
 
 import os
+import queue
 
 from pychain.apps import Application, Table, Transaction, action, on_payment, require, view
 
@@ -14,6 +15,8 @@ def misbehave(how: str) -> None:
         print(2**10 ** len("0123456789") > 0)
     elif how == "native":
         print(sum(range(10**15)))
+    elif how == "block":
+        queue.SimpleQueue().get()
     elif how == "exit":
         os._exit(7)
     elif how == "memory":

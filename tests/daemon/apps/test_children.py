@@ -62,7 +62,8 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
     [
         ("exit", "exit code 7"),
         pytest.param("memory", "MemoryError", marks=pytest.mark.linux("a limit of the address space")),
-        pytest.param("loop", "10 seconds of CPU time", marks=pytest.mark.wide),
+        pytest.param("loop", "10 seconds of CPU time|30 seconds", marks=pytest.mark.wide),
+        pytest.param("block", "within 30 seconds", marks=pytest.mark.long),
         pytest.param("power", "10 seconds of CPU time|MemoryError", marks=pytest.mark.long),
         pytest.param("native", "10 seconds of CPU time", marks=pytest.mark.long),
     ],
@@ -194,7 +195,7 @@ def test_a_changed_file_rebuilds_the_tables(tmp_path: Path) -> None:
         changed = change(node, source.replace("] = text", "] = text.upper()"))
         assert (changed["history_changed"], changed["error"]) == (True, None)
         assert "CPU time" not in node.log, "the version with the loop was given up"
-        assert "tx.height" in node.rpc("getblockchaininfo")["warnings"]
+        assert "other results" in node.rpc("getblockchaininfo")["warnings"]
         assert node.rpc("viewapp", "trouble", "join", {"name": "", "view": [1]})["result"] == "A"
         assert change(node, file.read_text() + "# a comment\n")["history_changed"] is False
 

@@ -10,10 +10,14 @@ from random import Random
 import pytest
 from msgspec import msgpack
 
+from pychain.api.apps.history import last_heads
+from pychain.api.apps.jobs import Discarded
 from pychain.apps.storage import BlockChanges, Head, MemoryStorage, Receipt, Storage
-from pychain.daemon.apps.storage import open_storage
+from pychain.apps.versions import Version
+from pychain.daemon.apps.storage import MAX_LOG_BYTES, open_storage
 
 GENESIS = bytes(32)
+FIRST, SECOND = ([Version(1, "app.py", digit * 64)] for digit in "12")
 
 
 def draw_block(random: Random, storage: Storage) -> BlockChanges:
@@ -46,7 +50,7 @@ def contents(storage: Storage) -> list[object]:
 def fill(path: Path) -> MemoryStorage:
     """Append and remove random blocks, and return a storage in memory that has had the same."""
     random, model = Random(1), MemoryStorage()
-    with closing(open_storage(path, GENESIS, "first")[0]) as storage:
+    with closing(open_storage(path, GENESIS, FIRST)) as storage:
         for _ in range(60):
             with storage.transaction():
                 if model.head() is not None and random.random() < 0.3:
@@ -67,21 +71,60 @@ def test_receipt_of_release_0_4_has_no_traceback() -> None:
 
 def test_it_keeps_whole_transactions_only(tmp_path: Path) -> None:
     model = fill(tmp_path / "app")
-    storage, _ = open_storage(tmp_path / "app", GENESIS, "first")
+    storage = open_storage(tmp_path / "app", GENESIS, FIRST)
     with closing(storage), suppress(KeyError), storage.transaction():
         storage.pop()
         raise KeyError
-    storage, replaced = open_storage(tmp_path / "app", GENESIS, "first")
+    storage = open_storage(tmp_path / "app", GENESIS, FIRST)
     with closing(storage):
-        assert (contents(storage), replaced) == (contents(model), None)
+        assert (contents(storage), storage.discarded) == (contents(model), None)
 
 
 @pytest.mark.parametrize(("genesis", "is_comparable"), [(GENESIS, True), (b"\x01" * 32, False)])
 def test_tables_of_another_file_or_network_are_discarded(tmp_path: Path, genesis: bytes, is_comparable: bool) -> None:
     model = fill(tmp_path / "app")
-    storage, replaced = open_storage(tmp_path / "app", genesis, "second")
+    storage = open_storage(tmp_path / "app", genesis, SECOND)
     with closing(storage):
-        assert (storage.head(), replaced) == (None, model.head() if is_comparable else None)
+        assert storage.head() is None
+        assert storage.discarded == (Discarded(last_heads(model), has_new_files=True) if is_comparable else None)
+
+
+def test_discarded_heads_are_stored_until_the_rebuild_reaches_them(tmp_path: Path) -> None:
+    heads, random = last_heads(fill(tmp_path / "app")), Random(3)
+    renamed = [Version(1, "other.py", SECOND[0].file_sha256)]
+    for versions, blocks in [(SECOND, 2), (SECOND, 2), (renamed, heads[0].height - 1), (renamed, 1)]:
+        with closing(open_storage(tmp_path / "app", GENESIS, versions)) as storage, storage.transaction():
+            assert storage.discarded == Discarded(heads, has_new_files=True)
+            for _ in range(blocks):
+                storage.append(draw_block(random, storage))
+    with closing(open_storage(tmp_path / "app", GENESIS, renamed)) as storage:
+        assert (last_heads(storage)[0].height, storage.discarded) == (heads[0].height, None)
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "UPDATE origin SET file_sha256 = replace(file_sha256, 'Python 3.', 'Python 3.0')",
+        f"UPDATE origin SET file_sha256 = '{FIRST[0].file_sha256}'; DROP TABLE discarded",
+    ],
+    ids=["another Python", "release 0.4"],
+)
+def test_tables_of_another_runtime_are_rebuilt_and_compared(tmp_path: Path, script: str) -> None:
+    heads = last_heads(fill(tmp_path / "app"))
+    with closing(sqlite3.connect(tmp_path / "app", isolation_level=None)) as database:
+        database.executescript(script)
+    with closing(open_storage(tmp_path / "app", GENESIS, FIRST)) as storage:
+        assert (storage.head(), storage.discarded) == (None, Discarded(heads, has_new_files=False))
+
+
+def test_log_shrinks_after_a_large_block(tmp_path: Path) -> None:
+    receipts = [Receipt(bytes(32), "done", None, b"null", "note", b"{}", "sender", 1, 1)]
+    large = BlockChanges(Head(1, GENESIS, GENESIS), {b"key": bytes(2 * MAX_LOG_BYTES)}, {b"key": b""}, receipts)
+    with closing(open_storage(tmp_path / "app", GENESIS, FIRST)) as storage:
+        for block in (large, BlockChanges(Head(2, GENESIS, GENESIS), {}, {}, [])):
+            with storage.transaction():
+                storage.append(block)
+        assert (tmp_path / "app-wal").stat().st_size <= MAX_LOG_BYTES
 
 
 @pytest.mark.parametrize(
@@ -100,7 +143,7 @@ def test_a_changed_record_discards_the_tables(tmp_path: Path, statement: str) ->
     fill(tmp_path / "app")
     with closing(sqlite3.connect(tmp_path / "app", isolation_level=None)) as database:
         database.execute(statement)
-    with closing(open_storage(tmp_path / "app", GENESIS, "first")[0]) as storage:
+    with closing(open_storage(tmp_path / "app", GENESIS, FIRST)) as storage:
         assert storage.head() is None
 
 
@@ -112,7 +155,7 @@ def test_damaged_bytes_never_change_what_is_read(tmp_path: Path) -> None:
     flipped = [whole[:at] + bytes([whole[at] ^ 4]) + whole[at + 1 :] for at in random.sample(used, 40)]
     for damaged in [b"", b"garbage" * 999, whole[: len(whole) // 2], *flipped]:
         path.write_bytes(damaged)
-        with closing(open_storage(path, GENESIS, "first")[0]) as storage:
+        with closing(open_storage(path, GENESIS, FIRST)) as storage:
             assert contents(storage) in allowed
 
 
@@ -121,5 +164,5 @@ def test_a_file_and_a_directory_in_each_others_place_are_replaced(tmp_path: Path
     (tmp_path / obstacle).parent.mkdir(parents=True, exist_ok=True)
     (tmp_path / obstacle).write_text("damage")
     model = fill(tmp_path / "apps" / "app")
-    with closing(open_storage(tmp_path / "apps" / "app", GENESIS, "first")[0]) as storage:
+    with closing(open_storage(tmp_path / "apps" / "app", GENESIS, FIRST)) as storage:
         assert contents(storage) == contents(model)

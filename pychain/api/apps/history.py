@@ -1,0 +1,81 @@
+"""Compares the results of a rebuild with those of the tables that it replaces.
+
+Two digests are compared at the newest block that the old tables had executed and that is still in the active chain. A
+digest covers all earlier blocks, so one comparison is enough.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from pychain.api.apps.jobs import Discarded, PreviousList
+from pychain.api.views.applications import explain_previous
+from pychain.apps.storage import Head, Storage
+
+COMPARED_BLOCKS = 100
+"""How many digests of discarded tables are kept, because a reorganisation may remove their last blocks meanwhile."""
+_OTHER_FILES = (
+    "its changed file gives other results for old blocks; to keep them, keep the old file and add the new one as a "
+    "version from a later height"
+)
+_OTHER_RUNTIME = (
+    "old blocks have other results since Python or pychain was upgraded; compare the digest with those of other nodes"
+)
+
+
+def last_heads(storage: Storage) -> list[Head]:
+    """Returns the last blocks of tables that are about to be discarded, newest first."""
+    head = storage.head()
+    heights = range(0 if head is None else head.height, 0, -1)[:COMPARED_BLOCKS]
+    return [each for each in map(storage.head_at, heights) if each is not None]
+
+
+class History:
+    """What is known of an application's earlier results.
+
+    digest_at: returns the present digest after a block, or None if the application has not executed that block.
+    warn: writes a warning to the node's log.
+    """
+
+    def __init__(self, digest_at: Callable[[bytes], bytes | None], warn: Callable[[str], None]) -> None:
+        self._digest_at = digest_at
+        self._warn = warn
+        self._discarded: Discarded | None = None
+        self._previous: PreviousList | None = None
+        self._is_previous_settled = False
+        self.change: str | None = None
+        """The warning if the rebuild has given another digest than the discarded tables had, and otherwise None."""
+
+    def on_opened(self, discarded: Discarded | None, previous: PreviousList | None) -> None:
+        """Record what the storage replaces. If the worker was restarted, the storage may have forgotten it already."""
+        self._discarded = discarded or self._discarded
+        self._previous = previous
+
+    def on_moved(self, height: int) -> None:
+        """Make the comparisons that are possible now that the application has reached a height."""
+        discarded, previous = self._discarded, self._previous
+        if discarded is not None and (is_equal := self._compare(discarded.heads, height)) is not None:
+            self._discarded = None
+            if not is_equal:
+                self.change = _OTHER_FILES if discarded.has_new_files else _OTHER_RUNTIME
+                self._warn(self.change)
+        if previous is not None and not self._is_previous_settled and height >= previous.heads[0].height:
+            self._is_previous_settled = True
+            previous.settle(is_back=bool(self._compare(previous.heads, height)))
+            if (path := self.previous_path(is_stalled=False)) is not None:
+                self._warn(explain_previous(path))
+
+    def previous_path(self, *, is_stalled: bool) -> str | None:
+        """Returns the directory of the previous list if its results are gone, or a stall keeps them from returning."""
+        previous = self._previous
+        if previous is None or not (previous.has_other_results or (is_stalled and not self._is_previous_settled)):
+            return None
+        return previous.locate()
+
+    def _compare(self, heads: Sequence[Head], height: int) -> bool | None:
+        """Returns whether the digests are equal, or None if the application has not executed any of these blocks."""
+        if height >= heads[0].height:
+            for head in heads:
+                if (digest := self._digest_at(head.blockhash)) is not None:
+                    return digest == head.digest
+        return None

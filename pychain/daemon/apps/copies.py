@@ -1,0 +1,168 @@
+"""The copies of applications' lists in a data directory. Both kinds are version directories.
+
+    apps/NAME            the list that the node runs, for `pychain app diff`
+    previous-apps/NAME   the list before a change, until a rebuild gives its results again or the operator deletes it
+
+A hidden file in each directory holds what the names of the versions cannot. A directory appears, moves and disappears
+by renaming, so a crash never leaves a part of a list.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import shutil
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from pychain.api.apps.jobs import Discarded
+from pychain.apps.storage import Head
+from pychain.base.errors import ConfigError, DecodeError, format_os_error
+from pychain.base.formats import decode_document, encode_document
+from pychain.daemon.apps.lists import VersionList, read_versions, write_versions
+from pychain.system.files import atomic_replace, make_directory, sync_directory
+from pychain.system.reading import expand_home, read_bytes
+
+_log = logging.getLogger(__name__)
+
+DIRECTORY: Final = "apps"
+"""The directory of the applications' tables and of the running lists, in the data directory."""
+PREVIOUS_DIRECTORY: Final = "previous-apps"
+_ABOUT_FILE, _FORMAT = ".copy.json", "pychain-app-copy"
+_MAX_ABOUT_BYTES = 1_000_000
+
+
+class _About(msgspec.Struct, frozen=True, kw_only=True):
+    """The hidden file of a copy.
+
+    paths: the absolute path that each version had, because its code may read a data file beside it.
+    heads, has_other_results: see `PreviousList`. The running list has neither.
+    """
+
+    format: str = _FORMAT
+    version: int = 1
+    is_published: bool
+    paths: dict[int, str]
+    heads: list[Head] = []
+    has_other_results: bool = False
+
+
+def store_running(datadir: Path, name: str, source: VersionList) -> None:
+    """Make `apps/NAME` a copy of the list that the node runs. Raises OSError if the disk fails."""
+    paths = {
+        height: file.path if source.is_published else os.path.abspath(expand_home(Path(file.path)))
+        for height, file in source.files.items()
+    }
+    # JSON cannot hold the name of a directory that is not UTF-8.
+    paths = {height: path.encode(errors="replace").decode() for height, path in paths.items()}
+    directory, about = datadir / DIRECTORY / name, _About(is_published=source.is_published, paths=paths)
+    if _read_about(directory) == about and _read_contents(directory) == source.contents:
+        return
+    new = directory.with_name(f".{name}.new")
+    _remove(new)
+    make_directory(new)
+    write_versions(new, name, source.contents)
+    _write_about(new, about)
+    _remove(directory)
+    new.rename(directory)
+
+
+def read_running(datadir: Path, name: str) -> VersionList | None:
+    """Returns the copy of the list that a node runs, with the paths that its files had. Returns None if it has none."""
+    directory = datadir / DIRECTORY / name
+    about = _read_about(directory)
+    if about is None:
+        return None
+    files = read_versions(directory).files
+    files = {height: file._replace(path=about.paths.get(height, file.path)) for height, file in files.items()}
+    return VersionList(str(directory), files, name, about.is_published)
+
+
+def keep_previous(datadir: Path, name: str, new: VersionList, discarded: Discarded) -> None:
+    """Move the copy of the old list to `previous-apps/NAME`, unless that holds another list. Raises OSError."""
+    running, previous = datadir / DIRECTORY / name, datadir / PREVIOUS_DIRECTORY / name
+    about, contents = _read_about(running), _read_contents(running)
+    # The administrator answers for a change of a published list, and a member has nothing to decide about it.
+    if about is None or contents in (None, new.contents) or (about.is_published and new.is_published):
+        return
+    about = msgspec.structs.replace(about, heads=discarded.heads)
+    kept = _read_contents(previous)
+    if kept == contents:  # the node has run from this directory, so its results now reach further
+        _write_about(previous, about)
+    elif kept is None and not any(previous.glob("*.py")):
+        _write_about(running, about)
+        _remove(previous)
+        make_directory(previous.parent)
+        running.rename(previous)
+        sync_directory(previous.parent)
+
+
+class PreviousDirectory:
+    """A `PreviousList` in `previous-apps`. `is_running` says that the node's `--app` is in this directory."""
+
+    def __init__(self, directory: Path, about: _About, *, is_running: bool) -> None:
+        self._directory = directory
+        self._about = about
+        self._is_running = is_running
+        self.heads = about.heads
+        self.has_other_results = about.has_other_results
+
+    def locate(self) -> str | None:
+        if self._is_running or not os.path.isdir(self._directory):
+            return None
+        return os.path.abspath(self._directory).encode(errors="backslashreplace").decode()
+
+    def settle(self, *, is_back: bool) -> None:
+        self.has_other_results = not is_back
+        try:
+            if is_back and not self._is_running:
+                _remove(self._directory)
+                with suppress(OSError):  # it holds the list of another application
+                    self._directory.parent.rmdir()
+            elif self._directory.is_dir():
+                _write_about(self._directory, msgspec.structs.replace(self._about, has_other_results=not is_back))
+        except OSError as error:
+            _log.warning("cannot update %s: %s", self._directory, format_os_error(error))
+
+
+def find_previous(datadir: Path, name: str, running: VersionList) -> PreviousDirectory | None:
+    """Returns the previous list of an application, or None if the node keeps none."""
+    directory = datadir / PREVIOUS_DIRECTORY / name
+    about = _read_about(directory)
+    if about is None or not about.heads:
+        return None
+    paths = [] if running.is_published else [expand_home(Path(file.path)) for file in running.files.values()]
+    is_running = any(path.resolve().is_relative_to(directory.resolve()) for path in paths)
+    return PreviousDirectory(directory, about, is_running=is_running)
+
+
+def _read_contents(directory: Path) -> dict[int, bytes] | None:
+    try:
+        return read_versions(directory).contents
+    except ConfigError:
+        return None
+
+
+def _read_about(directory: Path) -> _About | None:
+    try:
+        return decode_document(read_bytes(directory / _ABOUT_FILE, _MAX_ABOUT_BYTES), _FORMAT, "a copy's file", _About)
+    except (ConfigError, DecodeError):
+        return None
+
+
+def _write_about(directory: Path, about: _About) -> None:
+    with atomic_replace(directory / _ABOUT_FILE) as file:
+        file.write(encode_document(about))
+
+
+def _remove(path: Path) -> None:
+    """Remove a directory in one step, or whatever is in its place."""
+    if path.is_symlink() or not path.is_dir():
+        path.unlink(missing_ok=True)
+        return
+    gone = path.with_name(f".{path.name}.gone")
+    shutil.rmtree(gone, ignore_errors=True)
+    shutil.rmtree(path.rename(gone))
