@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import json
 import subprocess
 import sys
@@ -13,6 +14,7 @@ import pytest
 
 from pychain.apps.loader import load_application, read_application
 from pychain.chain.address import encode_address
+from pychain.cli.app.checking.machine import find_machine_uses
 from tests.apps.chain import FILES, HRP, marked_line, sample
 from tests.cli.run import Shell
 
@@ -239,3 +241,30 @@ def close(found: Poll | None) -> Poll:
     done = subprocess.run(command, cwd=FILES.parents[2], capture_output=True, text=True, check=False)
     errors = [line for line in done.stdout.splitlines() if ": error: " in line]
     assert len(errors) == sum("wrong.py" in line for line in errors) == len(wrong), done.stdout
+
+
+def test_uses_of_the_machine_are_found_under_any_name() -> None:
+    source = """import os.path, sys as system, msgspec, urllib.request, urllib.parse, json
+from os import environ as variables
+from zoneinfo import ZoneInfo
+from pychain.apps import Table
+os.path.join("a", "b"), urllib.parse.quote("a"), json.name, name
+variables.get("A"), system.platform
+ZoneInfo("Asia/Tokyo"), urllib.request.urlopen, os.environ
+"""
+    expected = {"msgspec": 1, "os.environ": 6, "sys.platform": 6, "zoneinfo": 7, "urllib.request": 7}
+    assert find_machine_uses(ast.parse(source)) == expected
+
+
+@pytest.mark.wide
+def test_check_of_a_directory_compares_tables_and_calls_the_last_version(offline: Shell) -> None:
+    Path("sample").mkdir()
+    action = "@action\ndef {}(self, tx):\n    return os.getenv('NOT_SET')\n"
+    Path("sample/sample@1.py").write_bytes(sample("rows: Table[str, int]\n" + action.format("old")).content)
+    Path("sample/sample@5.py").write_bytes(sample(action.format("new")).content)
+    report = json.loads(offline("app", "check", "sample", "--json").out)
+    assert (report["ok"], list(report["actions"])) == (True, ["new"])
+    assert any("os.getenv" in warning for warning in report["warnings"])
+    Path("sample/sample@9.py").write_bytes(sample("rows: Table[str, str]").content)
+    result = offline("app", "check", "sample")
+    assert (result.code, "sample/sample@9.py:6: " in result.err) == (2, True)

@@ -24,16 +24,24 @@ def check(context: Context, file: str, seed: int) -> None:
     node. Exceptions are listed too, but do not fail the check, because they are the same on all nodes. Warnings name
     the code that the check has not reached, and the data files that the code reads.
 
+    FILE may be a version directory. All its versions are then loaded and their tables compared, and calls are generated
+    for the last one.
+
     \b
         pychain app check registry/registry.py
         pychain app check registry/registry.py --seed 7 --json
     """
-    from pychain.apps.loader import read_application
     from pychain.cli.app.checking.search import Search
+    from pychain.daemon.apps.lists import read_versions
 
-    search = Search(read_application(file), seed)
+    source = read_versions(file)
+    search = Search(source.last, seed)
+    if source.name is not None:
+        from pychain.cli.app.loading import load_in_child
+
+        load_in_child(source, search.hrp)
     search.run()
-    is_ok = all(problem.kind == "exception" for problem in search.problems)
+    is_ok = search.is_ok
     if context.json:
         problems = [problem._asdict() for problem in search.problems]
         counts = {"actions": search.actions, "hook": search.hook}

@@ -7,6 +7,7 @@ One of these also reloads the file now and then, as a restarted node does, which
 - `steps`: draws the calls, payments and views
 - `trial`: executes and compares them
 - `reach`: finds the lines that were not executed, and the data files that were read
+- `machine`: finds the code that asks about its machine
 - `worker`: the process that runs a trial under time limits
 - `search`: starts these processes, and collects the problems
 """

@@ -16,6 +16,7 @@ from random import Random
 from pychain.apps.loader import AppFile
 from pychain.base.errors import ConfigError
 from pychain.cli.app.checking import worker
+from pychain.cli.app.checking.machine import find_machine_uses
 from pychain.cli.app.checking.reach import DataFile, Reached, find_unreached
 from pychain.cli.app.checking.steps import Step, find_constants
 from pychain.cli.app.checking.trial import Executed, Problem
@@ -48,6 +49,16 @@ class Search:
         """The same for the payment hook, if there is one. A payment is `done` only if it has changed a row."""
 
     @property
+    def hrp(self) -> str:
+        """The address prefix with which the file is loaded. It is that of the addresses in the file, if it has any."""
+        return self._job.constants.hrp
+
+    @property
+    def is_ok(self) -> bool:
+        """False if nodes that run the file may disagree or stall. Exceptions are the same on all nodes."""
+        return all(problem.kind == "exception" for problem in self.problems)
+
+    @property
     def problems(self) -> list[Problem]:
         """The first example of each problem."""
         return list(self._problems.values())
@@ -67,6 +78,10 @@ class Search:
             f"{name}:{line} reads {path}. Nodes with another copy compute other tables, so put the data into "
             "the application's file, or send it in calls."
             for path, line in self._data_files
+        ]
+        lines += [
+            f"{name}:{line} uses {used}, which may differ between machines. If the rules depend on it, nodes disagree."
+            for used, line in find_machine_uses(self._tree).items()
         ]
         return lines
 

@@ -9,10 +9,8 @@ from __future__ import annotations
 import faulthandler
 import os
 import pickle
-import resource
 import signal
 import sys
-from contextlib import suppress
 from typing import BinaryIO, NamedTuple
 
 from pychain.apps.definition import Definition
@@ -21,6 +19,7 @@ from pychain.base.errors import ConfigError
 from pychain.cli.app.checking.reach import DataFile, Observer, Reached
 from pychain.cli.app.checking.steps import Constants, Step
 from pychain.cli.app.checking.trial import Executed, Problem, Trial
+from pychain.system.processes import limit_memory
 
 CPU_SECONDS = 2
 """The CPU time that a step may use, and loading the file too."""
@@ -86,8 +85,7 @@ def main() -> None:
 
 def _prepare_process() -> BinaryIO:
     """Sets the limits, and discards what the application prints. Returns the original standard output."""
-    with suppress(ValueError, OSError):  # the limit is lower already, or the system does not support it
-        resource.setrlimit(resource.RLIMIT_AS, (_MAX_MEMORY_BYTES, _MAX_MEMORY_BYTES))
+    limit_memory(_MAX_MEMORY_BYTES)
     output, tracebacks, nowhere = os.dup(1), os.dup(2), os.open(os.devnull, os.O_WRONLY)
     os.dup2(nowhere, 1)
     os.dup2(nowhere, 2)

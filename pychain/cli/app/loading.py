@@ -1,0 +1,23 @@
+"""Loads an application's versions for a command. A child process does that, under the limits that a node would set."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import closing
+from pathlib import Path
+
+from pychain.api.apps.jobs import Description
+from pychain.chain.hashes import ZERO_HASH
+from pychain.daemon.apps.host import ChildHost
+from pychain.daemon.apps.lists import VersionList
+
+
+def load_in_child(source: VersionList, hrp: str) -> Description:
+    """Loads all versions and compares their tables. Raises ConfigError for the first mistake."""
+
+    async def load() -> Description:
+        with closing(ChildHost(source, hrp, ZERO_HASH, Path())) as host:
+            await host.load()
+            return host.description
+
+    return asyncio.run(load())
