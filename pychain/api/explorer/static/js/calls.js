@@ -20,16 +20,16 @@ let statuses = new Map();
 let queue = Promise.resolve();
 let runningApps = null;
 
-/** Returns the names of the applications that the node runs. They change only when it restarts. */
-export function appNames() {
+/** Returns the names of the applications that the node runs. With `reread`, it asks the node again. */
+export function appNames({ reread = false } = {}) {
+  if (reread) runningApps = null;
   runningApps ??= get("apps").then((apps) => apps.map((app) => app.name), () => ((runningApps = null), []));
   return runningApps;
 }
 
-/** Forgets the cached statuses. With `restarted`, it also forgets which applications the node runs. */
-export function forgetCalls({ restarted = false } = {}) {
+/** Forgets the cached statuses. */
+export function forgetCalls() {
   statuses = new Map();
-  if (restarted) runningApps = null;
 }
 
 /**

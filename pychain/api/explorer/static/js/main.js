@@ -11,7 +11,7 @@ import { theme } from "./theming.js";
 import { account } from "./views/account.js";
 import { accounts } from "./views/accounts.js";
 import { app } from "./views/app.js";
-import { apps } from "./views/apps.js";
+import { apps, POLL_S } from "./views/apps.js";
 import { block } from "./views/block.js";
 import { blocks } from "./views/blocks.js";
 import { charts } from "./views/charts.js";
@@ -85,7 +85,7 @@ function key(event) {
 }
 
 async function showNode() {
-  forgetCalls({ restarted: true });
+  forgetCalls();
   try {
     const status = await get("status");
     const { name } = status.development ?? {};
@@ -95,10 +95,16 @@ async function showNode() {
     chip.hidden = false;
     document.getElementById("version").textContent = `pychain ${status.version} · node ${status.node_id.slice(0, 12)}`;
     showTip(status);
-    document.body.toggleAttribute("data-apps", (await appNames()).length > 0);
+    await showAppsTab();
   } catch {
     // The stream shows whether the node is up; this is read again at the next resync.
   }
+}
+
+/** Applications are published and unpublished while the node runs, and no event reports that. */
+async function showAppsTab() {
+  const names = await appNames({ reread: true });
+  if (live.state === "live") document.body.toggleAttribute("data-apps", names.length > 0);
 }
 
 function showTip({ height }) {
@@ -144,5 +150,6 @@ document.getElementById("skip").addEventListener("click", (event) => {
 theme(document.getElementById("theme"), document.getElementById("theme-icon"));
 listenForClicks();
 setInterval(tick, 1_000);
+setInterval(() => document.hidden || live.state !== "live" || showAppsTab(), POLL_S * 1_000);
 route();
 live.open();

@@ -62,11 +62,12 @@ function summary({ height, blockhash }) {
   return h("p", { class: "sub" }, h("span", null, "Application, at block ", heightLink(height, blockhash)));
 }
 
-function warnings({ error, history_changed: hasChanged, peers_differing: differing }) {
+function warnings({ error, history_changed: hasChanged, previous, peers_differing: differing }) {
   const lines = [
     error && visible(error),
-    hasChanged && "The changed file gives other results for old blocks than the previous file did.",
-    differing > 0 && `The digest differs from that of ${count(differing, "peer")}. They may run another file, or the code may not be deterministic.`,
+    hasChanged && "Old blocks have other results than before the file, Python or pychain changed.",
+    previous && `The results of the previous files are gone. The node keeps those files in ${visible(previous)}.`,
+    differing > 0 && `The digest differs from that of ${count(differing, "peer")}. They may run other files or another version of Python, or the code may not be deterministic.`,
   ];
   return lines.filter(Boolean).map((line) => h("p", { class: "card warning", "data-key": line }, line));
 }
@@ -77,7 +78,13 @@ function unreadable(details, status) {
 }
 
 function state(details) {
-  const rows = [["Digest", long(details.digest, { copy: true })], ["SHA-256 of the file", long(details.file_sha256, { copy: true })]];
+  const version = ({ height, file_sha256: hash }) => [`Version from block ${number(height)}${height > details.height + 1 ? " (not active yet)" : ""}`, long(hash, { copy: true })];
+  const rows = [
+    ["Digest", long(details.digest, { copy: true })],
+    ["SHA-256 of the file", long(details.file_sha256, { copy: true })],
+    ["Source", details.published ? "published by the network's administrator" : "this node's own files"],
+    ...details.versions.map(version),
+  ];
   return keyed("state", card("State", h("a", { href: `api/v1/apps/${details.name}` }, "JSON"), facts(rows)));
 }
 
