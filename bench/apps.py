@@ -1,11 +1,14 @@
-"""Applications: the CPU time of a replay against a plain script, and the rate of a view against `getblockcount`.
+"""Applications: the CPU time of a replay against a plain script, the rate of a view, and the cost of a receipt.
 
-    python bench/apps.py [--votes N] [--rounds N] [--seconds S] [--only replay|view]
+    python bench/apps.py [--votes N] [--rounds N] [--seconds S] [--only replay|view|receipt] [--against PYCHAIN]
 
 The replay executes blocks of votes in an application's child process, as a node does. Its time is that of the child and
 of the process that feeds it. The script decodes the same memos, and writes the same two rows for each vote to SQLite,
 with the same settings and one transaction for each block. The view reads one row of a real node. It and `getblockcount`
 are called in turns by `wrk` (Debian's package) over 16 connections.
+
+Receipts are read one by one from a block of 10,000 calls. Their time is that of the node and its child. `--against`
+names the command of another installation, whose node has the same block and is measured in turns.
 """
 
 from __future__ import annotations
@@ -37,11 +40,15 @@ from pychain.daemon.apps.host import ChildHost
 from pychain.daemon.apps.lists import read_versions
 from pychain.devnet.keys import node_address
 from pychain.devnet.network import Devnet, Plan
+from pychain.devnet.programs import detect_features
+from pychain.wallet import dev_key
 
 BALLOT = Path(__file__).parents[1] / "tests" / "apps" / "files" / "ballot.py"
 DEV = packaged_spec("dev")
 OPTIONS = ("soup", "rice", "salad")
 CALLS_IN_A_BLOCK = 2_000
+CALLS_IN_A_LARGE_BLOCK = 10_000
+RECEIPTS_IN_A_ROUND = 500
 OPEN = {"poll": "lunch", "options": OPTIONS}
 
 
@@ -66,9 +73,9 @@ def raw_blocks(contents: list[list[Transfer]]) -> Iterator[bytes]:
         yield raw
 
 
-def cpu_with_child() -> float:
-    children = Path(f"/proc/self/task/{os.getpid()}/children").read_text().split()
-    return time.process_time() + sum(exact_cpu_seconds(int(pid)) for pid in children)
+def cpu_with_children(pid: int) -> float:
+    children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+    return sum(exact_cpu_seconds(each) for each in (pid, *map(int, children)))
 
 
 async def replay(directory: Path, admissions: list[bytes], votes: list[bytes]) -> tuple[float, dict[str, int]]:
@@ -78,10 +85,10 @@ async def replay(directory: Path, admissions: list[bytes], votes: list[bytes]) -
         await host.load()
         await host.open(lambda: None)
         await host.move(Connect(admissions))
-        began_s = cpu_with_child()
+        began_s = cpu_with_children(os.getpid())
         for block in votes:
             await host.move(Connect([block]))
-        used_s = cpu_with_child() - began_s
+        used_s = cpu_with_children(os.getpid()) - began_s
         (found,) = await host.read([RunView("result", b'{"poll":"lunch"}')])
     assert isinstance(found, Found)
     return used_s, json.loads(found.json)["result"]
@@ -164,18 +171,53 @@ async def measure_view(rounds: int, seconds: float) -> None:
     print(f"  ratio          {spread([views / counts for views, counts in measured], '.3f')}, the goal is at least 0.1")
 
 
+async def measure_receipt(rounds: int, against: str | None) -> None:
+    with tempfile.TemporaryDirectory() as name:
+        programs = {} if against is None else {1: detect_features(against, "dev")}
+        devnet = Devnet(
+            Plan(Path(name), "dev", DEV, 1 + len(programs), options=("--app", str(BALLOT)), programs=programs)
+        )
+        await devnet.start()
+        try:
+            client = devnet.nodes[0].client
+            calls = [("open", {"poll": str(number), "options": OPTIONS}) for number in range(CALLS_IN_A_LARGE_BLOCK)]
+            txids = await client.app("ballot").send_many(dev_key(0), calls)
+            await client.call("generatetoaddress", 1, node_address(DEV, 0), result=list[str])
+            for node in devnet.nodes:
+                assert (await node.client.app("ballot").wait(txids[-1])).height == 1
+            times: list[list[float]] = [[] for _ in devnet.nodes]
+            for _ in range(rounds):
+                for node, measured in zip(devnet.nodes, times, strict=True):
+                    began_s = cpu_with_children(node.process.identity.pid)
+                    for txid in txids[:: len(txids) // RECEIPTS_IN_A_ROUND]:
+                        await node.client.call("getappreceipt", "ballot", txid, result=object)
+                    measured.append(
+                        (cpu_with_children(node.process.identity.pid) - began_s) / RECEIPTS_IN_A_ROUND * 1e6
+                    )
+        finally:
+            await devnet.stop()
+    print(f"CPU microseconds for a receipt in a block of {len(txids):,} calls, median and range of {rounds} rounds:")
+    print(f"  this   {spread(times[0], ',.0f')}")
+    if against is not None:
+        print(f"  other  {spread(times[1], ',.0f')}")
+        print(f"  ratio  {spread([ours / theirs for ours, theirs in zip(*times, strict=True)], '.2f')}")
+
+
 def main() -> None:
-    parser = argparse.ArgumentParser(description="The cost of replaying an application, and the rate of its views.")
+    parser = argparse.ArgumentParser(description="The cost of an application's replay, views and receipts.")
     parser.add_argument("--votes", type=int, default=50_000)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=int, default=2)
-    parser.add_argument("--only", choices=["replay", "view"])
+    parser.add_argument("--only", choices=["replay", "view", "receipt"])
+    parser.add_argument("--against", metavar="PYCHAIN", help="the command of another installation, for receipts")
     arguments = parser.parse_args()
     print(f"load found {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores")
-    if arguments.only != "view":
+    if arguments.only in (None, "replay"):
         uvloop.run(measure_replay(arguments.votes, arguments.rounds))
-    if arguments.only != "replay":
+    if arguments.only in (None, "view"):
         uvloop.run(measure_view(arguments.rounds, arguments.seconds))
+    if arguments.only in (None, "receipt"):
+        uvloop.run(measure_receipt(arguments.rounds, arguments.against))
 
 
 if __name__ == "__main__":
