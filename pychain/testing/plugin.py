@@ -20,7 +20,7 @@ import pytest
 if TYPE_CHECKING:
     from pychain.testing.networks import Network
     from pychain.testing.node import Node
-    from pychain.testing.session import Session
+    from pychain.testing.session import AppSource, Session
 
 RUNTIMES = ("real", "virtual")
 MARKER_ARGUMENTS = ("world", "seed")
@@ -114,7 +114,7 @@ def pychain_network(
         spec: str | os.PathLike[str] = "dev",
         seed: int | None = None,
         *,
-        apps: Sequence[str | os.PathLike[str]] = (),
+        apps: Sequence[AppSource] = (),
         closed: bool = False,
     ) -> Network:
         chosen = pychain_seed if seed is None else seed
@@ -148,7 +148,7 @@ def pychain_shared_network(
         spec: str | os.PathLike[str] = "dev",
         seed: int | None = None,
         *,
-        apps: Sequence[str | os.PathLike[str]] = (),
+        apps: Sequence[AppSource] = (),
         closed: bool = False,
     ) -> Network:
         chosen = request.config.getoption("--pychain-seed") or 0 if seed is None else seed

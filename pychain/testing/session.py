@@ -43,6 +43,8 @@ MEMORY = Path("/dev/shm")
 """A file system in memory, used if it exists. The data of test nodes need not be durable."""
 _PREFIX = "pychain-testing-"
 
+AppSource = str | os.PathLike[str] | tuple[str | os.PathLike[str], Mapping[str, object]]
+"""An application's file or version directory, alone or with other values for some of its constants."""
 _AppFiles = tuple[tuple[str, object], ...]
 """The absolute path and the contents of each application's file."""
 _PoolKey = tuple[str, _AppFiles]
@@ -74,7 +76,7 @@ class Session:
         seed: int = 0,
         participants: Mapping[int, Participant] | None = None,
         programs: Mapping[int, str] | None = None,
-        apps: Sequence[str | os.PathLike[str]] = (),
+        apps: Sequence[AppSource] = (),
         closed: bool = False,
     ) -> Network:
         """Return a network of `count` connected nodes whose chain has only the genesis block.
@@ -82,7 +84,7 @@ class Session:
         spec: the name of a network, or the path of a chain spec. Without `dev = true`, a development copy is run.
         participants: the strategies of simulated nodes, by node index.
         programs: the `pychain` executables of other installations that real nodes run, by node index.
-        apps: the files of the applications that every node runs.
+        apps: the applications that every node runs. See `network`.
         closed: make the nodes members of a closed network.
 
         Raises ValueError if the world or topology is invalid.
@@ -91,7 +93,7 @@ class Session:
         spec, rules = self._dev_spec(os.fspath(spec))
         links = links_of(topology, count, seed)
         admin = _new_administrator(spec, rules, seed, links) if closed else None
-        files = _check_apps(apps, rules)
+        files = _check_apps(self._copy_apps(apps, rules.hrp), rules)
         if world == "virtual":
             from pychain.testing.virtual import VirtualNetwork  # real networks do not need the simulator
 
@@ -126,6 +128,23 @@ class Session:
                 runnable, rules = str(copy), load_spec(str(copy))
             self._dev_specs[spec] = runnable, rules
         return self._dev_specs[spec]
+
+    def _copy_apps(self, apps: Sequence[AppSource], hrp: str) -> list[str]:
+        """Return the absolute path of each application. For a pair, that is a copy with the given constants."""
+        if isinstance(apps, (str, os.PathLike)):
+            raise ValueError(f"apps must be a list of files: apps=[{os.fspath(apps)!r}]")
+        paths = []
+        for app in apps:
+            match app:
+                case str() | os.PathLike():
+                    paths.append(os.path.abspath(app))
+                case (path, Mapping() as constants):
+                    from pychain.testing.constants import copy_with_constants
+
+                    paths.append(copy_with_constants(os.fspath(path), constants, hrp, self._own_directory() / "apps"))
+                case _:
+                    raise ValueError('apps must be a list of files and pairs: apps=[("land.py", {"OWNER": key})]')
+        return paths
 
     def _own_directory(self) -> Path:
         """Return the session's temporary directory, which is created on first use."""
@@ -200,15 +219,12 @@ def _new_administrator(spec: str, rules: ChainSpec, seed: int, links: Links) -> 
     return Administrator(rules, text, seed, links)
 
 
-def _check_apps(apps: Sequence[str | os.PathLike[str]], spec: ChainSpec) -> _AppFiles:
+def _check_apps(paths: Sequence[str], spec: ChainSpec) -> _AppFiles:
     """Load the applications once, so that a mistake in a file raises the same ConfigError in both worlds."""
-    if isinstance(apps, (str, os.PathLike)):
-        raise ValueError(f"apps must be a list of files: apps=[{os.fspath(apps)!r}]")
-    if not apps:
+    if not paths:
         return ()
     from pychain.daemon.apps.files import load_files
 
-    paths = [os.path.abspath(each) for each in apps]
     load_files(paths, spec.hrp)
     return tuple([(path, _read_app_versions(path)) for path in paths])
 
@@ -305,7 +321,7 @@ def network(
     spec: str | os.PathLike[str] = "dev",
     seed: int = 0,
     closed: bool = False,
-    apps: Sequence[str | os.PathLike[str]] = (),
+    apps: Sequence[AppSource] = (),
 ) -> NetworkContext:
     """Start a network of `count` connected nodes for the duration of a `with` or `async with` block.
 
@@ -319,7 +335,8 @@ def network(
         pairs of node indexes.
     spec: the name of a network, or the path of a chain spec. Without `dev = true`, a development copy is run.
     seed: seeds a random topology, `Node.misbehave`, and all randomness of a virtual network.
-    apps: the files of the applications that every node runs. `Node.app` returns their clients.
+    apps: the files or version directories of the applications that every node runs. `Node.app` returns their clients.
+        A pair such as `("land.py", {"REGISTRAR": dev_key(3)})` runs a copy in which these constants have other values.
     closed: accept only members. Node 0 is the member `admin`, and node `i` is `node{i}`. See `Network.revoke`.
     """
     chosen = resolve_world(world)
