@@ -86,6 +86,18 @@ def test_an_edited_export_is_not_taken_silently(user: Member) -> None:
     assert "not the JSON that" in user.refused("restore", "other", *RESTORE, "file")
 
 
+def test_export_has_a_version_and_a_later_one_asks_for_a_newer_pychain(user: Member) -> None:
+    Path("passphrase").write_text("Zurich")
+    address = user.json("restore", *RESTORE, "words", "--passphrase-file", "passphrase")["address"]
+    user.json("export", "--output", "saved")
+    saved = json.loads(Path("saved").read_text())
+    assert (saved.pop("format"), saved.pop("version")) == ("pychain-export", "1")
+    Path("of-0.4").write_text(json.dumps(saved))
+    assert user.json("restore", "old", *RESTORE, "of-0.4")["address"] == address
+    Path("later").write_text(json.dumps({"format": "pychain-export", "version": 2, "phrases": [WORDS]}))
+    assert "newer pychain" in user.refused("restore", "new", *RESTORE, "later")
+
+
 def test_export_names_the_accounts_that_the_words_do_not_cover(user: Member) -> None:
     user.json("restore", *RESTORE, "words")
     user.json("import", "old", "--dev-key", 3)

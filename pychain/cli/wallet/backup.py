@@ -16,6 +16,7 @@ from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import format_local_time, print_facts, print_json, warn
 from pychain.cli.secret import decrypt_wallet, get_new_password, new_password_option, password_option
 from pychain.cli.wallet.common import address_of, complete_wallets, wallet_option
+from pychain.cli.wallet.keys import EXPORT_FORMAT, EXPORT_VERSION
 from pychain.system.files import is_standard_output, write_whole
 from pychain.wallet.errors import WalletError
 from pychain.wallet.keystore import COSTS, DEFAULT_WALLET, Keystore, KeystoreError, SealedWallet
@@ -116,7 +117,9 @@ def _encode_export(context: Context, wallet: SealedWallet, facts: Mapping[str, s
     if "passphrase" not in facts:
         return f"{secret}\n".encode()
     first = next(account for account in wallet.accounts if account.path is not None)
-    return msgspec.json.format(msgspec.json.encode({**facts, "address": address_of(context, first)})) + b"\n"
+    # The version is a text, because pychain 0.4 restores only from a file in which every value is one.
+    document = {"format": EXPORT_FORMAT, "version": str(EXPORT_VERSION), **facts, "address": address_of(context, first)}
+    return msgspec.json.format(msgspec.json.encode(document)) + b"\n"
 
 
 def _warn_of_other_accounts(context: Context, name: str, wallet: SealedWallet) -> None:

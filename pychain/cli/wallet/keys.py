@@ -21,7 +21,7 @@ import click
 import msgspec
 
 from pychain.base.errors import DecodeError
-from pychain.base.formats import refuse_repeated_keys
+from pychain.base.formats import NewerFormatError, refuse_repeated_keys
 from pychain.base.input import clean_pasted, strip_invisible
 from pychain.chain.address import decode_address
 from pychain.cli.output import warn
@@ -49,7 +49,9 @@ _FACT = re.compile(
     r"(wallet|account|address|kind|path|mnemonic|passphrase|private[_ ]key)(?:  +| *[:=] *)(\S.*)", re.IGNORECASE
 )
 """Matches a line of the output of `wallet export` or `wallet create`."""
-_JSON_SECRET = re.compile(r'"(?:mnemonic|private_key)"\s*:')
+EXPORT_FORMAT = "pychain-export"
+EXPORT_VERSION = 1
+_JSON_SECRET = re.compile(rf'"(?:mnemonic|private_key)"\s*:|"{EXPORT_FORMAT}"')
 _BETWEEN_DIGITS = re.compile(r"[\s\"'`,.:;_-]|\b0x")
 
 
@@ -179,10 +181,20 @@ def _parse_export(text: str) -> dict[str, str]:
     return facts
 
 
+class _ExportHeader(msgspec.Struct):
+    """The exports of pychain 0.4 and earlier have no version."""
+
+    version: int = 1
+
+
 def _parse_json_export(text: str) -> dict[str, str]:
     """Parse a JSON export, retrying without invisible characters. Raises WalletError if it is invalid."""
     for data in (text.encode(), strip_invisible(text).encode()):
         try:
+            # The version is read first, because a later one may have values of other types.
+            version = msgspec.json.decode(data, type=_ExportHeader, strict=False).version
+            if version > EXPORT_VERSION:
+                raise WalletError(str(NewerFormatError("this export was", version)))
             facts = msgspec.json.decode(data, type=dict[str, str])
         except msgspec.MsgspecError:
             continue
