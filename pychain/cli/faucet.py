@@ -60,7 +60,11 @@ def command(context: Context, recipient: str, amount: int) -> None:
 async def _pay(node: Client, spec: ChainSpec, key: PrivateKey, address: str, amount: int) -> str:
     """Pay from the faucet's key, and return the txid. Several commands may do this at the same time."""
     await require_same_chain(node, spec)
-    available = (await node.account(encode_address(spec.hrp, key.public_key))).available
+    faucet = encode_address(spec.hrp, key.public_key)
+    available = (await node.account(faucet)).available
     if amount > available:
-        raise WalletError(f"the faucet cannot pay {coins(amount)} coins, because it has only {coins(available)} left")
+        raise WalletError(
+            f"the faucet cannot pay {coins(amount)} coins, because it has only {coins(available)} left. Anyone who has "
+            f"coins, such as mining rewards, can refill it with `pychain wallet send {faucet} COINS`"
+        )
     return await node.pay(key, address, amount)

@@ -68,7 +68,10 @@ def test_the_faucet_pays_a_class_without_waiting_for_a_block(shell: Shell, offic
     paid = [shell.ok("faucet", each, "2.5", "--network", "office", "--json").json for each in pupils * 3]
     assert {(each["amount"], each["mined"]) for each in paid} == {(250_000_000, False)}
     assert sorted(office.rpc("getrawmempool")) == sorted(each["txid"] for each in paid)
-    assert "999924" in shell.fails(1, "faucet", pupils[0], "1000000", "--network", "office")
+    refusal = shell.fails(1, "faucet", pupils[0], "1000000", "--network", "office")
+    assert "999924" in refusal
+    faucet = refusal.partition("pychain wallet send ")[2].split()[0]
+    assert faucet in (office.datadir / "spec.toml").read_text()
 
     (office.datadir / "faucet.key").unlink()
     assert "wallet send" in shell.fails(2, "faucet", pupils[0], "--network", "office")
