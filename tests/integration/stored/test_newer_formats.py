@@ -65,7 +65,7 @@ def test_a_file_of_a_newer_version_is_refused_and_kept(
 
 
 def test_the_document_names_the_versions_of_store_and_tables() -> None:
-    known = {"store": SCHEMA, "members": 1, "application tables": 1, **TABLES}
+    known = {"store": SCHEMA, "members": 1, "member reports": 1, "invitation": 1, "application tables": 1, **TABLES}
     assert {name: version for name, version in FORMATS.items() if not name.startswith("pychain-")} == known
 
 
