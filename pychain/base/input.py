@@ -45,6 +45,25 @@ def decode_utf8(data: bytes) -> str:
         raise DecodeError(f"line {line} is not UTF-8 text, but probably Latin-1: save it as UTF-8") from None
 
 
+def decode_any_text(data: bytes) -> str:
+    """Decode a file in UTF-8, UTF-16 or a legacy encoding. Raises DecodeError if it is not text.
+
+    Only its ASCII characters are certain to be right, so this is for files in which no others carry meaning.
+    """
+    if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)):
+        text = data.decode("utf-16", "replace")
+    elif data[:4].count(0) == 2:
+        text = data.decode("utf-16-le" if data[0] else "utf-16-be", "replace")
+    else:
+        try:
+            text = data.decode("utf-8-sig")
+        except UnicodeDecodeError:
+            text = data.removeprefix(BOM_UTF8).decode("cp1252", "replace")
+    if any(each < "\t" for each in text[:_SNIFF_BYTES].rstrip("\0")):
+        raise DecodeError("this is not text, but binary data or a compressed file")
+    return text
+
+
 def parse_toml(text: str) -> dict[str, Any]:
     """Parse TOML text. Raises DecodeError with the line number and advice if it is invalid."""
     import tomllib  # imported late, because a command on a packaged network may read no TOML

@@ -2,6 +2,8 @@
 
     pychain:NAME@HOST:PORT/CODE
 
+This is version 1. A later version begins with `pychain:v2:`, `pychain:v3:` and so on.
+
 An invitation is a secret, so no error of this module quotes any part of it.
 """
 
@@ -10,20 +12,31 @@ from __future__ import annotations
 import re
 import struct
 from base64 import b32decode, b32encode
+from bisect import bisect_left
+from collections.abc import Iterator
 from hashlib import sha256
+from itertools import accumulate, islice
 from typing import Final, NamedTuple
 
 from pychain.base.errors import DecodeError
-from pychain.base.input import clean_pasted
+from pychain.base.input import clean_pasted, strip_invisible
 from pychain.p2p.membership.certificates import Credentials, NetworkId, is_member_name
 from pychain.p2p.netaddress import AddressError, NetAddress
 
 MAX_INVITATION_CHARACTERS: Final = 4096
 """Longer text is refused before it is parsed. An invitation has at most 541 characters, but may be full of blanks."""
+MAX_MAIL_CHARACTERS: Final = 1_000_000
+"""The longest text that is searched for an invitation."""
+MAX_CANDIDATES: Final = 100
+"""The most parts of one text that are tried as an invitation, because each may cost a signature check."""
 CODE_CHARACTERS: Final = 240
 _SCHEME: Final = "pychain:"
 _PARTS: Final = re.compile(rf"{_SCHEME}([^@]*)@([^/]*)/(.*)")
 _MAIL_QUOTE: Final = re.compile(r"^[ \t>]+", re.MULTILINE)
+_MAIL_MARKUP: Final = re.compile(r"=\n|=20|<mailto:[^<>]{0,1000}>")
+"""The soft line breaks and spaces of a raw mail, and the link that mail programs add to what looks like an address."""
+_BEGINNING: Final = re.compile(rf"(?=({_SCHEME}[^@:]{{0,64}}@[^/]{{0,300}}/))")
+_LATER_VERSION: Final = re.compile(r"pychain:?v?([2-9]|[1-9][0-9]{1,2}):")
 _BASE32: Final = re.compile("[a-z2-7]*")
 _PAYLOAD: Final = struct.Struct("32s32s16s64s")
 """The genesis hash, the public network key, the secret and the certificate."""
@@ -37,6 +50,13 @@ class InvitationError(DecodeError):
         super().__init__(
             f"the invitation is invalid: {reason}. Copy it again, or ask the administrator to print it again"
         )
+
+
+class NewerInvitationError(DecodeError):
+    """An invitation has a later version than this program reads."""
+
+    def __init__(self, version: int) -> None:
+        super().__init__(f"the invitation has version {version}, so it needs a newer pychain. Update, and join again")
 
 
 class Invitation(NamedTuple):
@@ -68,14 +88,60 @@ def decode_invitation(text: str) -> Invitation:
     if _SCHEME in code:
         raise InvitationError("the text has several invitations, and only one can be used")
     if len(code) != CODE_CHARACTERS:
-        raise InvitationError(f"its code has {len(code)} characters instead of {CODE_CHARACTERS}")
+        cause = ", so it may need a newer pychain" if len(code) > CODE_CHARACTERS else ""
+        raise InvitationError(f"its code has {len(code)} characters instead of {CODE_CHARACTERS}{cause}")
     return Invitation(_decode_credentials(name, code), _parse_address(where))
 
 
+def find_invitation(text: str) -> Invitation:
+    """Returns the invitation in a mail or a chat message, which may repeat it.
+
+    Raises NewerInvitationError if it has a later version, and InvitationError unless there is exactly one valid one.
+    """
+    if len(text) > MAX_MAIL_CHARACTERS:
+        raise InvitationError(f"its text has more than {MAX_MAIL_CHARACTERS:,} characters")
+    words = _split_words(text)
+    found: dict[Credentials, Invitation] = {}
+    error = InvitationError(f"it does not have the form {_SCHEME}NAME@HOST:PORT/CODE")
+    for candidate in islice(_candidates(words), MAX_CANDIDATES):
+        try:
+            invitation = decode_invitation(candidate)
+            found.setdefault(invitation.credentials, invitation)
+        except InvitationError as refusal:
+            error = refusal
+    if len(found) > 1:
+        raise InvitationError("the text has several invitations, and only one can be used")
+    if found:
+        return next(iter(found.values()))
+    later = _LATER_VERSION.search("".join(words))
+    raise error if later is None else NewerInvitationError(int(later[1]))
+
+
 def is_incomplete(text: str) -> bool:
-    """Returns True if `text` begins like an invitation, but ends before the end of its code."""
-    compact = _compact(text)
-    return compact.startswith(_SCHEME) and len(compact.partition("/")[2]) < CODE_CHARACTERS
+    """Returns True if `text` ends before an invitation in it has ended, or has begun."""
+    words = _split_words(text)
+    codes = [candidate.partition("/")[2] for candidate in islice(_candidates(words), MAX_CANDIDATES)]
+    return all(len(code) < CODE_CHARACTERS for code in codes) and _LATER_VERSION.search("".join(words)) is None
+
+
+def _split_words(text: str) -> list[str]:
+    """Returns the words of a mail in lower case, without its quoting and markup."""
+    lines = "\n".join(strip_invisible(text).lower().splitlines())
+    return _MAIL_MARKUP.sub("", _MAIL_QUOTE.sub("", lines)).split()
+
+
+def _candidates(words: list[str]) -> Iterator[str]:
+    """Yields each part of the text that begins like an invitation.
+
+    A code may be wrapped anywhere, so it ends with the word that has its last character, or at punctuation.
+    """
+    text, word_ends = "".join(words), list(accumulate(map(len, words)))
+    for beginning in _BEGINNING.finditer(text):
+        code_end = min(beginning.end(1) + CODE_CHARACTERS, len(text))
+        word_end = min(word_ends[bisect_left(word_ends, code_end)], code_end + MAX_INVITATION_CHARACTERS)
+        surplus = _BASE32.match(text, code_end, word_end)
+        assert surplus is not None, "the pattern matches the empty text"
+        yield text[beginning.start() : surplus.end()]
 
 
 def _compact(text: str) -> str:
