@@ -9,7 +9,7 @@ import click
 
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_result
-from pychain.client.endpoint import remote_url_of
+from pychain.client.endpoint import remote_url_of, tls_of
 from pychain.system.streams import is_terminal
 
 
@@ -22,14 +22,24 @@ from pychain.system.streams import is_terminal
 def command(context: Context, wanted: bool | None) -> None:
     """Print the URL of the node's block explorer, and open it in your browser.
 
+    If the node serves HTTPS, also prints those URLs, and the fingerprint to compare with the one that a browser shows.
+
     \b
         pychain explorer
         pychain explorer --no-open --network dev
     """
     url = context.endpoint().url
     remote = remote_url_of(context.datadir)
-    text = url if remote is None else f"{url}\nfrom other machines: {remote}"
-    print_result(context, {"explorer": url, "remote": remote}, text)
+    tls_url, tls_remote, fingerprint, _ = tls_of(context.datadir) or (None, None, None, None)
+    others = {
+        "from other machines": remote,
+        "by HTTPS": tls_url,
+        "by HTTPS from other machines": tls_remote,
+        "SHA-256 fingerprint of the certificate": fingerprint,
+    }
+    text = "\n".join([url, *[f"{label}: {value}" for label, value in others.items() if value is not None]])
+    secure = {"tls": tls_url, "tls_remote": tls_remote, "tls_fingerprint": fingerprint}
+    print_result(context, {"explorer": url, "remote": remote} | (secure if tls_url else {}), text)
     if (is_desktop() and is_terminal(sys.stdout)) if wanted is None else wanted:
         import webbrowser
 

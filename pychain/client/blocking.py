@@ -51,12 +51,13 @@ class BlockingClient:
         datadir: str | os.PathLike[str] | None = None,
         url: str | None = None,
         login: str | None = None,
+        certificate: str | os.PathLike[str] | None = None,
     ) -> Self:
         """Returns a client for the node of a network or a data directory, or for the node at `url`.
 
         `Client.connect` describes the arguments.
         """
-        client = LooplessClient.connect(network, datadir=datadir, url=url, login=login)
+        client = LooplessClient.connect(network, datadir=datadir, url=url, login=login, certificate=certificate)
         made = cls(client.endpoint)
         made._client = client
         return made

@@ -78,6 +78,7 @@ class Client:
         datadir: str | os.PathLike[str] | None = None,
         url: str | None = None,
         login: str | None = None,
+        certificate: str | os.PathLike[str] | None = None,
     ) -> Self:
         """Returns a client for the node of a network or a data directory, or for the node at `url`.
 
@@ -85,14 +86,17 @@ class Client:
             node again after a restart, which changes the cookie and may change the port.
         url: `http://HOST:PORT`, in place of `network` and `datadir`. Behind a proxy, it may have a path.
         login: `user:password`. By default it comes from the cookie file or from `url`.
+        certificate: a PEM file, such as a copy of the node's `api.crt`. The client then uses HTTPS, and trusts only
+            this certificate, under any host name.
 
         Raises UnreachableError if no node runs in the data directory, and ConfigError if the arguments are wrong.
         """
         if url is not None:
             if network is not None or datadir is not None:
                 raise ConfigError("`url` selects the node by itself, so leave out `network` and `datadir`")
-            return cls(Endpoint.parse(url, login))
-        find_endpoint = endpoint_finder(network, datadir, login)
+            endpoint = Endpoint.parse(url, login)
+            return cls(endpoint if certificate is None else endpoint.trusting(certificate))
+        find_endpoint = endpoint_finder(network, datadir, login, certificate)
         client = cls(find_endpoint())
         client._find_endpoint = find_endpoint
         return client

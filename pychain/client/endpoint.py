@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import base64
 import os
+import re
+import socket
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from ipaddress import ip_address
 from pathlib import Path
+from typing import NamedTuple
 from urllib.parse import quote, unquote, urlsplit
 
 import msgspec
@@ -35,6 +39,7 @@ class Endpoint:
     tls: True to connect with HTTPS.
     operator: True to exempt the calls from faults injected with `dev_misbehave`, as a test driver needs.
     path: the path below which a proxy serves the node, such as `/chain`. It is empty for the node itself.
+    certificate: the only certificate to trust with `tls`, in DER. With None, the system's authorities are trusted.
     """
 
     host: str
@@ -44,6 +49,7 @@ class Endpoint:
     tls: bool = False
     operator: bool = False
     path: str = ""
+    certificate: bytes | None = field(default=None, repr=False)
 
     @classmethod
     def parse(cls, url: str, login: str | None = None) -> Endpoint:
@@ -65,6 +71,25 @@ class Endpoint:
         if login is not None:
             user, _, password = login.partition(":")
         return cls(host, port or _DEFAULT_PORTS[parts.scheme], user, password, parts.scheme == "https", path=path)
+
+    def trusting(self, certificate_file: str | os.PathLike[str]) -> Endpoint:
+        """Returns this endpoint, trusting only the first certificate in a PEM file, under any host name.
+
+        Raises ConfigError if the endpoint has no TLS, or the file has no certificate.
+        """
+        from pychain.system.reading import read_text
+
+        if not self.tls:
+            raise ConfigError(f"`certificate` needs an https URL, and {self.url} is not one")
+        text = read_text(Path(certificate_file), MAX_FILE_BYTES)
+        found = re.search(r"-----BEGIN CERTIFICATE-----([A-Za-z0-9+/=\s]+)-----END CERTIFICATE-----", text)
+        try:
+            certificate = base64.b64decode(found[1]) if found else b""
+        except ValueError:
+            certificate = b""
+        if not certificate:
+            raise ConfigError(f"{certificate_file} has no certificate in the PEM format")
+        return replace(self, certificate=certificate)
 
     @property
     def host_port(self) -> str:
@@ -91,6 +116,26 @@ class _Ready(msgspec.Struct):
     p2p: str = ""
     stratum: str | None = None
     api_remote: str | None = None
+    api_tls: str | None = None
+    api_tls_remote: str | None = None
+    api_tls_fingerprint: str | None = None
+    api_tls_self_signed: bool = False
+    web: bool = False
+
+
+class TlsAddresses(NamedTuple):
+    """Where a node serves HTTPS, and with which certificate.
+
+    url: the URL on the node's machine.
+    remote_url: the URL for other machines, or None if they cannot reach it.
+    fingerprint: the certificate's SHA-256 in lowercase hex.
+    is_self_signed: True if the node has made the certificate.
+    """
+
+    url: str
+    remote_url: str | None
+    fingerprint: str
+    is_self_signed: bool
 
 
 def endpoint_of(datadir: Path) -> Endpoint:
@@ -98,19 +143,50 @@ def endpoint_of(datadir: Path) -> Endpoint:
 
     Raises UnreachableError if no node runs there, and ClientError if its files are unreadable or invalid.
     """
-    ready = _read_ready_file(datadir)
+    return _local_endpoint(datadir, _read_ready_file(datadir).api, None)
+
+
+def _local_endpoint(datadir: Path, url: str, login: str | None) -> Endpoint:
+    """Returns the endpoint at a URL from `ready.json`, with `login` or else the cookie.
+
+    Raises NotConnectedError if the URL is not on this machine, because another machine would get the password.
+    """
     try:
-        return Endpoint.parse(ready.api, _read(datadir, COOKIE_FILE).decode("utf-8").strip())
+        endpoint = Endpoint.parse(url, _read(datadir, COOKIE_FILE).decode("utf-8").strip() if login is None else login)
     except (UnicodeDecodeError, DecodeError) as error:
         raise ClientError(f"{datadir / READY_FILE} is not what a node writes: {error}") from None
+    # Only a node before version 0.5 names another address than loopback.
+    if not _is_own_address(endpoint.host):
+        raise NotConnectedError(
+            f"the node in {datadir} listens on {endpoint.host}, which is not an address of this machine now, so its "
+            "password is not sent there. Stop the node with Ctrl-C or `kill`, and start it again"
+        )
+    return endpoint
+
+
+def _is_own_address(host: str) -> bool:
+    """Returns True if `host` is an IP address of this machine, or `localhost`."""
+    try:
+        address = ip_address(host)
+        if not address.is_loopback:
+            family, kind, _, _, where = socket.getaddrinfo(host, 0, type=socket.SOCK_DGRAM)[0]
+            with socket.socket(family, kind) as probe:
+                probe.bind(where)
+    except (OSError, ValueError):
+        return host == "localhost"
+    return True
 
 
 def endpoint_finder(
-    network: str | os.PathLike[str] | None, datadir: str | os.PathLike[str] | None, login: str | None
+    network: str | os.PathLike[str] | None,
+    datadir: str | os.PathLike[str] | None,
+    login: str | None,
+    certificate: str | os.PathLike[str] | None = None,
 ) -> Callable[[], Endpoint]:
     """Find a data directory as the commands do, and return a function that reads the current endpoint of its node.
 
     login: `user:password` to use in place of the cookie.
+    certificate: a PEM file. The endpoint is then the node's HTTPS port, and trusts only this certificate.
 
     Raises ConfigError if the network is unknown. The function raises it if the node is on another network.
     """
@@ -123,7 +199,11 @@ def endpoint_finder(
         ready = _read_ready_file(directory)
         if network is not None and ready.network != location.name:
             raise ConfigError(f"the node in {directory} is on '{ready.network}', not on '{location.name}'")
-        return endpoint_of(directory) if login is None else Endpoint.parse(ready.api, login)
+        if certificate is None:
+            return _local_endpoint(directory, ready.api, login)
+        if ready.api_tls is None:
+            raise ConfigError(f"`certificate` needs TLS, so start the node in {directory} with --api-tls-port")
+        return _local_endpoint(directory, ready.api_tls, login).trusting(certificate)
 
     return read_endpoint
 
@@ -145,6 +225,22 @@ def remote_url_of(datadir: Path) -> str | None:
     Raises UnreachableError if no node runs there.
     """
     return _read_ready_file(datadir).api_remote
+
+
+def tls_of(datadir: Path) -> TlsAddresses | None:
+    """Returns where the node that runs in `datadir` serves HTTPS, or None if its TLS is off.
+
+    Raises UnreachableError if no node runs there.
+    """
+    ready = _read_ready_file(datadir)
+    if ready.api_tls is None or ready.api_tls_fingerprint is None:
+        return None
+    return TlsAddresses(f"{ready.api_tls}/", ready.api_tls_remote, ready.api_tls_fingerprint, ready.api_tls_self_signed)
+
+
+def serves_web(datadir: Path) -> bool:
+    """Returns True if the node that runs in `datadir` lets browsers send. Raises UnreachableError if none runs."""
+    return _read_ready_file(datadir).web
 
 
 def network_of(datadir: Path) -> str | None:

@@ -18,6 +18,7 @@ from pychain.client.endpoint import Endpoint
 
 if TYPE_CHECKING:
     import asyncio
+    import ssl
 
 T = TypeVar("T")
 _READ_BYTES = 64 * 1024
@@ -53,7 +54,9 @@ class Connector:
         """Open a TCP connection to the endpoint, with TLS if it requires it."""
         import asyncio
 
-        return _StreamTransport(*await asyncio.open_connection(endpoint.host, endpoint.port, ssl=endpoint.tls or None))
+        context = _tls_context(endpoint) if endpoint.tls else None
+        reader, writer = await asyncio.open_connection(endpoint.host, endpoint.port, ssl=context)
+        return await _check_certificate(_StreamTransport(reader, writer), writer.get_extra_info("ssl_object"), endpoint)
 
 
 class _StreamTransport:
@@ -132,11 +135,10 @@ class BlockingConnector(Connector):
     async def open(self, endpoint: Endpoint) -> Transport:
         """Open a blocking TCP connection to the endpoint, with TLS if it requires it."""
         connected = socket.create_connection((endpoint.host, endpoint.port), self.left_s())
-        if endpoint.tls:
-            import ssl
-
-            connected = ssl.create_default_context().wrap_socket(connected, server_hostname=endpoint.host)
-        return _SocketTransport(connected, self)
+        if not endpoint.tls:
+            return _SocketTransport(connected, self)
+        secured = _tls_context(endpoint).wrap_socket(connected, server_hostname=endpoint.host)
+        return await _check_certificate(_SocketTransport(secured, self), secured, endpoint)
 
 
 class _SocketTransport:
@@ -165,6 +167,31 @@ class _SocketTransport:
 
     async def close(self) -> None:
         self._socket.close()
+
+
+def _tls_context(endpoint: Endpoint) -> ssl.SSLContext:
+    """Returns a context that trusts the system's authorities, unless `_check_certificate` decides instead."""
+    import ssl
+
+    if endpoint.certificate is None:
+        return ssl.create_default_context()
+    # As a trust anchor, the certificate would also vouch for everything that its key has signed.
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context
+
+
+async def _check_certificate(transport: Transport, tls: ssl.SSLSocket | None, endpoint: Endpoint) -> Transport:
+    """Returns a new transport. Closes it and raises OSError if the endpoint trusts another certificate than its own."""
+    if (
+        tls is not None
+        and endpoint.certificate is not None
+        and tls.getpeercert(binary_form=True) != endpoint.certificate
+    ):
+        await transport.close()
+        raise OSError("it has another certificate than the one in `certificate`")
+    return transport
 
 
 def _is_readable(descriptor: int) -> bool:
