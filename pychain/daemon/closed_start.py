@@ -11,7 +11,7 @@ from pychain.base.networks import MAX_SPEC_BYTES
 from pychain.daemon.closed.files import Member, read_membership
 from pychain.daemon.settings import Settings, refuse_libp2p_options
 from pychain.p2p.endpoint import Endpoint
-from pychain.p2p.membership.manifest import VerifiedManifest
+from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.membership.roster import Membership
 from pychain.p2p.netaddress import AddressError, NetAddress
 from pychain.system.networks import SPEC_FILE
@@ -20,7 +20,7 @@ from pychain.system.reading import read_text
 _log = logging.getLogger(__name__)
 
 
-def check_start(settings: Settings) -> tuple[Member, VerifiedManifest]:
+def check_start(settings: Settings) -> tuple[Member, ManifestSet]:
     """Check that a closed network's node may start with these settings, and return its member and manifest.
 
     Raises DamagedFileError if one of its files is damaged, and ConfigError if a setting would open the node.
@@ -46,7 +46,7 @@ def load_membership(settings: Settings, identity_key: bytes) -> Membership:
     if manifest.spec_text != settings.spec_text:
         _log.warning("the published chain spec cannot be read, so the previous one stays in use: update pychain")
     joined_at = None if member.joined_at is None else Endpoint(member.joined_at)
-    return Membership(member.credentials, identity_key, manifest.message, joined_at)
+    return Membership(member.credentials, identity_key, manifest, joined_at)
 
 
 def start_warnings(settings: Settings) -> list[str]:

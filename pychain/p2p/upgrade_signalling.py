@@ -10,6 +10,7 @@ peer returns with our rules, or a day after the peer was last seen.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Annotated, Final
 
 import msgspec
@@ -106,7 +107,9 @@ class _DivergentPeer(msgspec.Struct, frozen=True):
 class UpgradeSignalling(Manager):
     """Compares each peer's upgrades with ours, warns about differences, and disconnects peers at a hard fork."""
 
-    def __init__(self, ledger: Ledger, peers: Peers) -> None:
+    def __init__(self, ledger: Ledger, peers: Peers, hang_up: Callable[[int, GoodbyeCode, str], None]) -> None:
+        """`hang_up` disconnects a peer. On a closed network it first lets the two nodes exchange their manifests."""
+        self._hang_up = hang_up
         self._tree = ledger.tree
         self._rules = ledger.stored_rules
         self._outbox = ledger.outbox
@@ -204,14 +207,14 @@ class UpgradeSignalling(Manager):
                 continue
             if height <= next_height:
                 text = f"the rules of this network changed at block {height}: get its new chain spec, and update"
-                self._peers.hang_up(peer_id, GoodbyeCode.OTHER_RULES, text)
+                self._hang_up(peer_id, GoodbyeCode.OTHER_RULES, text)
             elif (
                 height <= next_height + FAREWELL_BLOCKS
                 and other.difference.is_silent
                 and self._claim_goodbye(other.host, now)
             ):
                 when = f"the rules of this network change at block {height}, in {height - next_height + 1} blocks"
-                self._peers.hang_up(peer_id, GoodbyeCode.OTHER_RULES, f"{when}: get its new chain spec, and update")
+                self._hang_up(peer_id, GoodbyeCode.OTHER_RULES, f"{when}: get its new chain spec, and update")
         self._publish()
 
     def _claim_goodbye(self, host: str, now: Now) -> bool:

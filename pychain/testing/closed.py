@@ -18,7 +18,9 @@ from pychain.libp2p.noise import KEY_BYTES
 from pychain.node.config import NodeConfig
 from pychain.p2p.membership.certificates import ADMIN, NetworkKey
 from pychain.p2p.membership.manifest import sign_manifest
+from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.membership.roster import Membership
+from pychain.p2p.membership.signing import Change, sign_change
 from pychain.p2p.secure_channel import channels
 from pychain.sim.entropy import SeededEntropy
 from pychain.system.files import make_directory
@@ -41,7 +43,7 @@ class Administrator:
         self._seed = seed
         self._links = links
         self.key = NetworkKey.generate(SeededEntropy(seed, "network key"))
-        self.manifest = sign_manifest(self.key, spec.genesis_hash, spec.genesis_time, spec_text)
+        self.manifest = ManifestSet((sign_manifest(self.key, spec.genesis_hash, spec.genesis_time, spec_text),))
         """The newest manifest."""
 
     def is_revoked(self, index: int) -> bool:
@@ -54,7 +56,7 @@ class Administrator:
         entropy = SeededEntropy(self._seed, f"identity {index}")
         identity = Identity(SigningKey(entropy.bytes(ED25519_BYTES)), entropy.bytes(KEY_BYTES))
         credentials = self.key.certify(self._spec.genesis_hash, member_name(index))
-        membership = Membership(credentials, identity.public_key.data, self.manifest.message)
+        membership = Membership(credentials, identity.public_key.data, self.manifest)
         return replace(config, channel=channels(identity), membership=membership, mine_alone=index == 0)
 
     def write_directory(self, datadir: Path, index: int) -> None:
@@ -68,11 +70,9 @@ class Administrator:
 
     def revoke(self, admin: Node, index: int) -> None:
         """Submit a manifest that also revokes the node `index` to the administrator's node."""
-        old, spec = self.manifest, self._spec
-        revoked = old.revoked | {member_name(index)}
-        new = sign_manifest(self.key, spec.genesis_hash, spec.genesis_time, old.spec_text, revoked, old)
+        new = sign_change(self.key, self.manifest, self._spec.genesis_time, Change(revoked=[member_name(index)]))
         admin.call("submitmanifest", new.message.body.hex(), new.message.signature.hex())
-        self.manifest = new
+        self.manifest = self.manifest.with_manifest(new)
 
     def is_enforced(self, nodes: Sequence[Node], index: int) -> bool:
         """Return True if the nodes that node 0 can reach have the newest manifest, and no connection to node `index`.

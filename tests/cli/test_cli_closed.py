@@ -90,6 +90,8 @@ def test_create_and_show(shell: Shell, home: Path) -> None:
         "serial": int(made["serial"]),
         "revoked": [],
         "invited": [],
+        "accounts": [],
+        "apps": [],
         "address": None,
     }
     assert made["address"] is None or made["address"].endswith(":23456")
@@ -220,6 +222,8 @@ def test_a_damaged_file_gets_one_line_and_a_new_key_repairs_it(shell: Shell, nam
     value = document[field]
     if damage == "missing":
         path.unlink()
+        if name == "member.key":  # the network key would derive it again
+            Path("a", "network.key").unlink()
     elif damage == "foreign":
         shutil.copy(Path("other", name), path)
     else:
@@ -292,7 +296,9 @@ def test_join_and_revoke(shell: Shell, admin: Daemon, home: Path) -> None:
         assert "a node runs" in shell.fails(1, "network", "join", text)
         assert "a node runs" in shell.fails(1, "network", "close", "--new-key", "--network", "office")
         shell.ok("network", "join", invite(shell, admin.datadir, "ben"), "--host", anna.p2p, "--datadir", "ben")
-        assert "anna" in shell.ok("network", "revoke", "anna", *here, "--json").json["revoked"]
+        revoked = shell("network", "revoke", "anna", *here, "--json")
+        assert ("anna" in revoked.json["revoked"], revoked.json["reached"]) == (True, 0)
+        assert "0 members" in revoked.err
         anna.until(lambda: "revoked" in anna.rpc("getnetworkinfo")["warnings"])
 
         # Anna's node has not seen the newest manifest, and must not replace it.
@@ -362,7 +368,7 @@ def test_a_published_spec_is_used_from_the_next_start(shell: Shell, tmp_path: Pa
         shell.fails(1, *publish(packaged_text("test").replace('name = "test"', 'name = "office"')))
         shell.fails(1, *publish(TEXT + UPGRADE.format(3)))
         shell.fails(2, *publish(TEXT + '\n[upgrades]\nretarget = { height = 9, rule = "unknown" }\n'))
-        shell.ok(*publish(TEXT + UPGRADE.format(4)))
+        assert shell(*publish(TEXT + UPGRADE.format(4))).code == 0
         assert "restart" in node.rpc("getblockchaininfo")["warnings"]
         assert Path("a/spec.toml").read_text() == TEXT
         shell.ok("network", "join", invite(shell, "a", "anna"), "--datadir", "b")

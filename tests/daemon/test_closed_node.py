@@ -132,8 +132,7 @@ def test_old_foreign_and_forged_manifests_have_no_effect(node: Daemon) -> None:
     number = serial(node)
     body, signature = signed(number + 1, ("anna",))
     ignored = [
-        signed(number - 1, ("anna",)),
-        signed(number, ("anna",)),
+        signed(number - 1),
         signed(number + 1, ("anna",), TEXT.replace('"office"', '"other"')),
         signed(number + 1, ("anna",), packaged_text("test").replace('name = "test"', 'name = "office"')),
     ]
@@ -154,13 +153,14 @@ def test_old_foreign_and_forged_manifests_have_no_effect(node: Daemon) -> None:
 
 def test_the_largest_manifest_passes_and_its_spec_awaits_a_restart(node: Daemon) -> None:
     number = serial(node) + 1
-    padding = 256 * 1024 - len(signed(number, (), TEXT + "#" * 70_000)[0]) + 70_000
+    revoked = read_manifest(node.datadir).all[0].revocation_list
+    padding = 256 * 1024 - len(signed(number, revoked, TEXT + "#" * 70_000)[0]) + 70_000
     with connect(node, "anna") as anna:
-        body, signature = signed(number, (), TEXT + "#" * padding)
+        body, signature = signed(number, revoked, TEXT + "#" * padding)
         assert node.rpc("submitmanifest", body.hex(), signature.hex()) is None
         assert anna.until("manifest").fields[0] == body
         assert "restart" in node.rpc("getblockchaininfo")["warnings"]
-        anna.say("manifest", *signed(number + 1))
+        anna.say("manifest", *signed(number + 1, revoked))
         node.until(lambda: serial(node) == number + 1)
         assert "restart" not in node.rpc("getblockchaininfo")["warnings"]
 

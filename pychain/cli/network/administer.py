@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Iterable
 from pathlib import Path
 
 import click
@@ -14,9 +12,11 @@ from pychain.chain.spec import ChainSpec, parse_spec
 from pychain.chain.upgrades import first_differing_height
 from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.network.administration import Administration, administer, members_argument
+from pychain.cli.network.administration import administer, members_argument
 from pychain.cli.network.show import report
-from pychain.p2p.membership.manifest import sign_manifest
+from pychain.cli.output import warn
+from pychain.daemon.closed.files import has_original_key
+from pychain.p2p.membership.signing import Change
 from pychain.system.networks import SPEC_FILE
 from pychain.system.reading import prefix_errors, read_text
 
@@ -28,16 +28,23 @@ from pychain.system.reading import prefix_errors, read_text
 def revoke(context: Context, members: tuple[str, ...]) -> None:
     """Remove each MEMBER from the network permanently. The node must run, because it passes the change on.
 
+    A named account of that name is removed too.
+
     \b
         pychain network revoke anna --network office
     """
-    with administer(context) as admin:
-        for name in members:
-            if name not in admin.invited:
-                raise PychainError(f"'{name}' was never invited; `pychain network show` lists the members")
-        _submit(context, admin, admin.manifest.spec_text, admin.manifest.revoked.union(members))
-    text = f"Revoked {', '.join(members)}. A node that is off now applies this when it meets another member."
-    report(context, context.datadir, context.spec, text)
+    with administer(context, during_conflict=True) as admin:
+        unknown = [name for name in members if name not in admin.invited and name not in admin.manifest.accounts]
+        if unknown and has_original_key(context.datadir):
+            raise PychainError(f"'{unknown[0]}' was never invited; `pychain network show` lists the members")
+        reach = admin.submit(Change(revoked=members))
+    for name in unknown:
+        warn(
+            f"this directory has no record of inviting '{name}', as happens after a restore. The name is revoked all "
+            "the same, so check its spelling"
+        )
+    text = f"Revoked {', '.join(members)}. {reach.sentence}"
+    report(context, context.datadir, context.spec, text, reach.members)
 
 
 @click.command()
@@ -63,8 +70,9 @@ def publish(context: Context, file: Path) -> None:
         with prefix_errors(file):
             context.settings.check_spec(spec)
         _refuse_changed_upgrades(context, file, spec)
-        _submit(context, admin, text, admin.manifest.revoked)
-    report(context, context.datadir, spec, f"Published {file}. Each node uses it from its next start, this one too.")
+        reach = admin.submit(Change(spec_text=text))
+    line = f"Published {file}. Each node uses it from its next start, this one too."
+    report(context, context.datadir, spec, f"{line}\n{reach.sentence}", reach.members)
 
 
 def _refuse_changed_upgrades(context: Context, file: Path, spec: ChainSpec) -> None:
@@ -79,10 +87,3 @@ def _refuse_changed_upgrades(context: Context, file: Path, spec: ChainSpec) -> N
             f"{file} changes the upgrades at height {height}, and the chain is at height {tip}. Keep the active "
             "upgrades as they are, and give a new one a height that leaves all members time to restart"
         )
-
-
-def _submit(context: Context, admin: Administration, spec_text: str, revoked: Iterable[str]) -> None:
-    """Sign the next manifest and submit it to the running node, which stores it before it answers."""
-    previous = admin.manifest
-    signed = sign_manifest(admin.key, previous.network.genesis, int(time.time()), spec_text, revoked, previous).message
-    context.query_node(lambda node: node.call("submitmanifest", signed.body.hex(), signed.signature.hex()))

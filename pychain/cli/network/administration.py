@@ -3,28 +3,92 @@
 from __future__ import annotations
 
 import fcntl
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
 from typing import NamedTuple
 
 import click
+from msgspec import Struct
 
-from pychain.base.errors import PychainError
+from pychain.base.errors import DecodeError, PychainError
 from pychain.cli.context import Context
+from pychain.cli.output import warn
 from pychain.daemon.closed import NETWORK_KEY_FILE, holds_network_key, is_closed
 from pychain.daemon.closed.files import read_invited, read_membership, read_own_network_key
 from pychain.p2p.membership.certificates import ADMIN, NetworkKey, is_member_name
 from pychain.p2p.membership.manifest import VerifiedManifest
+from pychain.p2p.membership.manifest_set import ManifestSet
+from pychain.p2p.membership.signing import Change, sign_change
 
+CONFIRMATION_TIMEOUT_S = 3.0
+"""How long a command waits for the connected members to confirm a manifest."""
+_POLL_S = 0.05
 MAX_QUOTED = 40
 
 
-class Administration(NamedTuple):
+class ConnectedMember(Struct):
+    """An entry of `getpeerinfo`. `manifests` is None if the node has version 0.4, whose peers confirm nothing."""
+
+    member: str | None = None
+    manifests: list[str] | None = None
+    startingheight: int = 0
+
+
+class Reach(NamedTuple):
+    """How many members have confirmed a manifest."""
+
+    members: int
+
+    @property
+    def sentence(self) -> str:
+        reached = f"{self.members} member{'' if self.members == 1 else 's'}"
+        return f"The change has reached {reached}. Any other node gets it when it meets a member that has it."
+
+
+@dataclass(frozen=True)
+class Administration:
     """The contents of the administrator's directory. `invited` includes the revoked names."""
 
+    context: Context
     key: NetworkKey
-    manifest: VerifiedManifest
+    manifest: ManifestSet
     invited: frozenset[str]
+
+    def submit(self, change: Change) -> Reach:
+        """Sign a change and submit it to the running node. Raises PychainError if it exceeds a limit."""
+        return self.send(self.sign(change))
+
+    def sign(self, change: Change) -> VerifiedManifest:
+        """Sign the next manifest. Raises PychainError if it exceeds a limit."""
+        try:
+            return sign_change(self.key, self.manifest, int(time.time()), change)
+        except DecodeError as error:
+            raise PychainError(str(error)) from None
+
+    def send(self, signed: VerifiedManifest) -> Reach:
+        """Submit a manifest to the running node, which stores it before it answers. Warns if it reaches no member."""
+        body, signature = signed.message.body.hex(), signed.message.signature.hex()
+        self.context.query_node(lambda node: node.call("submitmanifest", body, signature))
+        deadline = time.monotonic() + CONFIRMATION_TIMEOUT_S
+        while True:
+            peers = self.connected_members()
+            reached = {peer.member for peer in peers if peer.manifests is None or signed.id.hex() in peer.manifests}
+            if len(reached) == len({peer.member for peer in peers}) or time.monotonic() > deadline:
+                break
+            time.sleep(_POLL_S)
+        if not reached:
+            text = (
+                "the change has reached 0 members, so it applies only to this node for now. Leave the node running, or "
+                "connect it to a member with `pychain peers add HOST`, and then check `pychain status`"
+            )
+            warn(self.context.add_options_to_hints(text))
+        return Reach(len(reached))
+
+    def connected_members(self) -> list[ConnectedMember]:
+        peers = self.context.query_node(lambda node: node.call("getpeerinfo", result=list[ConnectedMember]))
+        return [peer for peer in peers if peer.member is not None]
 
 
 def _to_members(ctx: click.Context, parameter: click.Parameter, names: tuple[str, ...]) -> tuple[str, ...]:
@@ -42,10 +106,13 @@ members_argument = click.argument("members", nargs=-1, required=True, metavar="M
 
 
 @contextmanager
-def administer(context: Context) -> Iterator[Administration]:
+def administer(context: Context, *, during_conflict: bool = False) -> Iterator[Administration]:
     """Read the administrator's directory, and keep other commands from using its key until the block ends.
 
-    Without the lock, two commands could build on the same manifest, and the second would undo the first.
+    Without the lock, two commands could build on the same manifest, and the second would conflict with the first.
+
+    during_conflict: whether the command may run while the node holds conflicting manifests. One that replaces a value
+        may not, because the administrator has prepared it without knowing the other manifests.
     """
     datadir, name = context.datadir, context.spec.name
     if not is_closed(datadir):
@@ -58,4 +125,9 @@ def administer(context: Context) -> Iterator[Administration]:
         fcntl.flock(lock, fcntl.LOCK_EX)
         member, manifest = read_membership(datadir)
         key = read_own_network_key(datadir, member)
-        yield Administration(key, manifest, manifest.revoked.union(read_invited(datadir)))
+        if manifest.has_conflict and not during_conflict:
+            raise PychainError(
+                "this node holds conflicting manifests, because an outdated copy of the administrator's directory has "
+                "signed one. Run `pychain network resolve` first"
+            )
+        yield Administration(context, key, manifest, manifest.revoked.union(read_invited(datadir)))

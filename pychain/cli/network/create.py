@@ -14,11 +14,20 @@ from pychain.base.networks import PACKAGED_NETWORKS
 from pychain.chain.spec import ChainSpec, parse_spec
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.network.directory import changing, has_chain, new_datadir, require_same_chain
-from pychain.cli.network.show import report
+from pychain.cli.network.show import describe_lists, report
 from pychain.daemon.closed import NETWORK_KEY_FILE, is_closed
-from pychain.daemon.closed.files import DamagedFileError, administrator_files, read_manifest, write_files
+from pychain.daemon.closed.files import (
+    DamagedFileError,
+    administrator_files,
+    invited_file,
+    mark_original_key,
+    read_manifest,
+    write_files,
+)
 from pychain.p2p.membership.certificates import NetworkKey
 from pychain.p2p.membership.manifest import sign_manifest
+from pychain.p2p.membership.manifest_set import ManifestSet
+from pychain.p2p.membership.signing import sign_with_new_key
 from pychain.system.entropy import SystemEntropy
 from pychain.system.networks import SPEC_FILE
 
@@ -56,6 +65,8 @@ def create(context: Context, name: str, block_time: int, port: int | None, is_op
     files = {SPEC_FILE: new.spec_text.encode()} if is_open else _closed_files(datadir, spec, new.spec_text)
     with changing(datadir, check):
         write_files(datadir, {FAUCET_FILE: new.faucet_file, **files})
+        if not is_open:
+            mark_original_key(datadir)
         lines = [
             f"Created the {'open' if is_open else 'closed'} network '{name}' in {datadir}. Next:",
             f"  `pychain wallet create --network {name}`",
@@ -91,8 +102,15 @@ def close(context: Context, new_key: bool) -> None:
     files = _closed_files(datadir, spec, text)
     with changing(datadir, check):
         write_files(datadir, files)
-        line = f"Closed the network '{spec.name}' in {datadir}. Every other node needs a new invitation:"
-        report(context, datadir, spec, f"{line}\n{_invitation_advice(datadir, spec.name)}")
+        mark_original_key(datadir)
+        lines = [
+            f"Closed the network '{spec.name}' in {datadir}. Every other node needs a new invitation:",
+            _invitation_advice(datadir, spec.name),
+        ]
+        if kept := describe_lists(read_manifest(datadir), spec):
+            lines.append("These are kept. Check them, because a thief of the old key may have added some:")
+            lines += [f"  {label}  {text}" for label, text in kept]
+        report(context, datadir, spec, "\n".join(lines))
 
 
 def _closed_files(datadir: Path, spec: ChainSpec, spec_text: str) -> dict[str, bytes]:
@@ -100,8 +118,11 @@ def _closed_files(datadir: Path, spec: ChainSpec, spec_text: str) -> dict[str, b
     key, previous = NetworkKey.generate(SystemEntropy()), None
     with suppress(DamagedFileError):
         previous = read_manifest(datadir)
-    manifest = sign_manifest(key, spec.genesis_hash, int(time.time()), spec_text, previous=previous)
-    return administrator_files(key, manifest)
+    if previous is None:
+        manifest = sign_manifest(key, spec.genesis_hash, int(time.time()), spec_text)
+    else:
+        manifest = sign_with_new_key(key, previous, int(time.time()), spec_text)
+    return {**invited_file(()), **administrator_files(key, ManifestSet((manifest,)))}
 
 
 def _invitation_advice(datadir: Path, name: str) -> str:

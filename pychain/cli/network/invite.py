@@ -32,7 +32,8 @@ def invite(context: Context, members: tuple[str, ...], host: str | None) -> None
         pychain network invite anna ben --network office
     """
     given = None if host is None else parse_host(host)
-    with administer(context) as (key, manifest, invited):
+    with administer(context, during_conflict=True) as admin:
+        key, manifest, invited = admin.key, admin.manifest, admin.invited
         for name in members:
             if name in manifest.revoked:
                 raise PychainError(f"'{name}' was revoked, and stays revoked; choose another name")

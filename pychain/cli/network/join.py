@@ -6,6 +6,7 @@ import os
 import re
 import sys
 from contextlib import suppress
+from functools import reduce
 from pathlib import Path
 
 import click
@@ -30,7 +31,7 @@ from pychain.daemon.closed.files import (
 )
 from pychain.p2p.membership.certificates import NetworkId
 from pychain.p2p.membership.invitation import MAX_INVITATION_CHARACTERS, Invitation, decode_invitation, is_incomplete
-from pychain.p2p.membership.manifest import VerifiedManifest
+from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.netaddress import NetAddress
 from pychain.system.reading import expand_home
 
@@ -120,7 +121,7 @@ def _read_input(file: str | None) -> bytes:
     return pasted
 
 
-def _checked_spec(manifest: VerifiedManifest) -> ChainSpec:
+def _checked_spec(manifest: ManifestSet) -> ChainSpec:
     """Parse a manifest's spec. Raises PychainError if it has a packaged name or another genesis hash."""
     try:
         spec = parse_spec(manifest.spec_text)
@@ -158,12 +159,12 @@ def _check_directory(datadir: Path, network: NetworkId, replace: bool) -> None:
         )
 
 
-def _newest(datadir: Path, fetched: VerifiedManifest) -> VerifiedManifest:
-    """Returns the stored manifest if it is a newer one of the same network key, and otherwise `fetched`."""
+def _newest(datadir: Path, fetched: ManifestSet) -> ManifestSet:
+    """Returns the fetched manifests, added to the stored ones if those have the same network key."""
     with suppress(DamagedFileError):
         stored = read_manifest(datadir)
-        if stored.network == fetched.network and stored.serial >= fetched.serial:
-            return stored
+        if stored.network == fetched.network:
+            return reduce(ManifestSet.with_manifest, fetched.all, stored)
     return fetched
 
 

@@ -2,30 +2,50 @@
 
 from __future__ import annotations
 
+from hashlib import sha256
 from pathlib import Path
 
 import click
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType, structs
 
+from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import ChainSpec
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.output import print_facts, print_json
+from pychain.cli.output import print_facts, print_json, warn
 from pychain.client.endpoint import p2p_port_of
 from pychain.daemon.closed import holds_network_key, is_closed
-from pychain.daemon.closed.files import read_invited, read_membership
+from pychain.daemon.closed.files import read_invited, read_manifest, read_membership
 from pychain.daemon.datadir import is_in_use
 from pychain.daemon.listeners import reachable_host
+from pychain.p2p.membership.manifest_set import CONFLICT, ManifestSet
 from pychain.p2p.netaddress import NetAddress
 from pychain.system.networks import SPEC_FILE
 
 
+class NamedAccount(Struct):
+    name: str
+    address: str
+
+
+class PublishedVersion(Struct):
+    height: int
+    file_sha256: str
+
+
+class PublishedApp(Struct):
+    name: str
+    versions: list[PublishedVersion]
+
+
 class Description(Struct, kw_only=True):
-    """The JSON output of every `pychain network` command except `invite`.
+    """The JSON output of `pychain network show`, and of most commands that change what it shows.
 
     spec: the path of the directory's `spec.toml`, or None if it has none.
     invited: includes the revoked names. It is empty except in the administrator's directory.
+    apps: the published applications, without those that were unpublished.
     address: the `HOST:PORT` that `invite` would use, or None if this machine has no network address.
+    reached: how many members have confirmed the change of `revoke`, `publish` or `resolve`.
     """
 
     network: str
@@ -38,19 +58,25 @@ class Description(Struct, kw_only=True):
     serial: int | None = None
     revoked: list[str] = []
     invited: list[str] = []
+    accounts: list[NamedAccount] = []
+    apps: list[PublishedApp] = []
     address: str | None
+    reached: int | UnsetType = UNSET
 
 
 @click.command()
 @common_options
 @pass_context
 def show(context: Context) -> None:
-    """Describe a network and its members. No node needs to run.
+    """Describe a network: its members, named accounts and published applications. No node needs to run.
 
     \b
         pychain network show --network office
     """
     found = describe(context.datadir, context.spec)
+    manifest = read_manifest(context.datadir) if found.closed else None
+    if manifest is not None and manifest.has_conflict:
+        warn(context.add_options_to_hints(CONFLICT))
     if context.json:
         print_json(found)
         return
@@ -66,13 +92,36 @@ def show(context: Context) -> None:
         "revoked": ", ".join(found.revoked),
         "address": found.address,
     }
-    print_facts([(name, value) for name, value in facts.items() if value])
+    lists = [] if manifest is None else describe_lists(manifest, context.spec)
+    print_facts([*[(name, value) for name, value in facts.items() if value], *lists])
 
 
-def report(context: Context, datadir: Path, spec: ChainSpec, text: str) -> None:
+def describe_lists(manifest: ManifestSet, spec: ChainSpec) -> list[tuple[str, str]]:
+    """Returns a label and a text for each named account, and for each version of a published application."""
+    accounts = [("account", f"{each.name} {each.address}") for each in _accounts(manifest, spec)]
+    return accounts + [
+        ("application", f"{app.name} from block {version.height}, SHA-256 {version.file_sha256}")
+        for app in _apps(manifest)
+        for version in app.versions
+    ]
+
+
+def _accounts(manifest: ManifestSet, spec: ChainSpec) -> list[NamedAccount]:
+    return [NamedAccount(name, encode_address(spec.hrp, key)) for name, key in manifest.accounts.items()]
+
+
+def _apps(manifest: ManifestSet) -> list[PublishedApp]:
+    return [
+        PublishedApp(name, [PublishedVersion(height, sha256(file).hexdigest()) for height, file in versions])
+        for name, versions in manifest.apps.items()
+        if versions
+    ]
+
+
+def report(context: Context, datadir: Path, spec: ChainSpec, text: str, reached: int | UnsetType = UNSET) -> None:
     """Print the result of a command: the network's description with --json, and otherwise `text`."""
     if context.json:
-        print_json(describe(datadir, spec))
+        print_json(structs.replace(describe(datadir, spec), reached=reached))
     else:
         click.echo(context.add_options_to_hints(text))
 
@@ -95,6 +144,8 @@ def describe(datadir: Path, spec: ChainSpec) -> Description:
         found.serial = manifest.serial
         found.revoked = sorted(manifest.revoked)
         found.invited = sorted(manifest.revoked.union(read_invited(datadir))) if holds_network_key(datadir) else []
+        found.accounts = _accounts(manifest, spec)
+        found.apps = _apps(manifest)
     return found
 
 

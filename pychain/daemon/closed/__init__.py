@@ -3,8 +3,8 @@
 | file | content | present |
 |---|---|---|
 | `member.key` | the member's name, secret and certificate, and the address at which it joined; mode 0600 | always |
-| `manifest.json` | the newest signed manifest that this node has seen | always |
-| `network.key` | the secret network key; mode 0600 | only for the administrator |
+| `manifest.json` | the current signed manifest, or several during a conflict | always |
+| `network.key` | the secret network key and the genesis hash; mode 0600 | only for the administrator |
 | `invited.json` | the names that were invited | only for the administrator |
 
 Every command imports this module, so it only checks which files exist. `files` reads and writes them, `spec`
@@ -21,8 +21,8 @@ MANIFEST_FILE = "manifest.json"
 NETWORK_KEY_FILE = "network.key"
 INVITED_FILE = "invited.json"
 REPAIR_ADVICE = (
-    "Use your invitation again with `pychain network join`. The administrator restores a backup, or runs "
-    "`pychain network close --new-key` and invites everybody again"
+    "Use your invitation again with `pychain network join`. The administrator runs `pychain network restore` with the "
+    "network key. If that key is lost, run `pychain network close --new-key` and invite everybody again"
 )
 
 

@@ -6,11 +6,12 @@ The files are JSON documents with a format name and a version. Some hold secrets
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
+from os.path import lexists
 from pathlib import Path
 from typing import Annotated, Final, NamedTuple, TypeVar
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, structs
 
 from pychain.base.errors import ConfigError, DecodeError, PychainError
 from pychain.base.formats import NewerFormatError, decode_document, encode_document
@@ -25,7 +26,8 @@ from pychain.p2p.membership.certificates import (
     NetworkId,
     NetworkKey,
 )
-from pychain.p2p.membership.manifest import ManifestError, VerifiedManifest, verify_manifest
+from pychain.p2p.membership.manifest import ManifestError, verify_manifest
+from pychain.p2p.membership.manifest_set import MAX_MANIFESTS, ManifestSet
 from pychain.p2p.messages import Hash, Manifest, Signature
 from pychain.p2p.netaddress import AddressError, NetAddress
 from pychain.system.files import atomic_replace
@@ -33,7 +35,7 @@ from pychain.system.networks import SPEC_FILE
 from pychain.system.reading import NoFileError, read_bytes
 
 MAX_FILE_BYTES: Final = 4_000_000
-"""A larger file counts as damaged. A manifest needs a tenth of this, and the rest is room for invited names."""
+"""A larger file counts as damaged. The most manifests that a node holds need three quarters of this."""
 _FORMATS: Final = {
     MEMBER_FILE: "pychain-member",
     MANIFEST_FILE: "pychain-manifest",
@@ -44,54 +46,76 @@ _ADVICE: Final = {
     MEMBER_FILE: REPAIR_ADVICE,
     MANIFEST_FILE: REPAIR_ADVICE,
     NETWORK_KEY_FILE: "Restore it from a backup, or start again with `pychain network close --new-key`",
-    INVITED_FILE: "Delete it, and invite a name again before you revoke it",
+    INVITED_FILE: "Delete it, because it only lists the invited names",
 }
 
 
 class DamagedFileError(PychainError):
     """A file of a closed network is missing, malformed, or does not belong to the other files."""
 
-    def __init__(self, path: Path, problem: str = "is damaged") -> None:
-        super().__init__(f"{path} {problem}. {_ADVICE[path.name]}")
+    def __init__(self, path: Path, problem: str = "is damaged", name: str | None = None) -> None:
+        """`name` is the file's name in a data directory, if `path` may be a copy under another name."""
+        self.problem = problem
+        super().__init__(f"{path} {problem}. {_ADVICE[name or path.name]}")
 
 
-class _Document(Struct):
+class _Document(Struct, omit_defaults=True):
     format: str
     version: int
 
 
 class _MemberFile(_Document):
+    """`key_changed_ns` is the ctime that `network.key` had when it was made here. A copy of that file has another."""
+
     genesis: Hash
     network_key: KeyBytes
     name: MemberName
     secret: Annotated[bytes, Meta(min_length=SECRET_BYTES, max_length=SECRET_BYTES)]
     certificate: Signature
     joined_at: str | None
+    key_changed_ns: int | None = None
 
 
 class _ManifestFile(_Document):
-    """The file names its network, so that it can be verified even if the member's file is lost."""
+    """The file names its network, so that it can be verified even if the member's file is lost.
+
+    `body` and `signature` are the first manifest, which is all that version 0.4 reads. The fields after them are those
+    of a `ManifestSet`, and `choices` has positions in the list of all manifests.
+    """
 
     genesis: Hash
     network_key: KeyBytes
     body: bytes
     signature: Signature
+    others: Annotated[tuple[Manifest, ...], Meta(max_length=MAX_MANIFESTS - 1)] = ()
+    choices: dict[str, Annotated[int, Meta(ge=0)]] = {}
+    republished: int = 0
+    overflow_revoked: tuple[str, ...] = ()
 
 
 class _NetworkKeyFile(_Document):
+    """Version 0.4 wrote no `genesis`."""
+
     seed: KeyBytes
     invitation_key: KeyBytes
+    genesis: Hash | None = None
 
 
 class _InvitedFile(_Document):
     names: list[MemberName]
 
 
+_FILE_NAMES: Final[dict[type[_Document], str]] = {
+    _MemberFile: MEMBER_FILE,
+    _ManifestFile: MANIFEST_FILE,
+    _NetworkKeyFile: NETWORK_KEY_FILE,
+    _InvitedFile: INVITED_FILE,
+}
 D = TypeVar("D", bound=_Document)
 
 
 class Member(NamedTuple):
-    """The member that a data directory belongs to. `joined_at` is None for the administrator."""
+    """The member that a data directory belongs to. `joined_at` is None for the administrator who made the network."""
 
     credentials: Credentials
     joined_at: NetAddress | None = None
@@ -100,11 +124,26 @@ class Member(NamedTuple):
 # --- reading
 
 
-def read_membership(datadir: Path) -> tuple[Member, VerifiedManifest]:
-    """Read and verify what a closed node needs to run. Raises DamagedFileError."""
+def read_membership(datadir: Path) -> tuple[Member, ManifestSet]:
+    """Read and verify what a closed node needs to run. Raises DamagedFileError.
+
+    In the administrator's directory, a missing `member.key` is derived from the network key and written again.
+    """
+    if not lexists(datadir / MEMBER_FILE) and lexists(datadir / NETWORK_KEY_FILE):
+        return _derive_membership(datadir)
     member, manifest = read_member(datadir), read_manifest(datadir)
     if manifest.network != member.credentials.network:
         raise DamagedFileError(datadir / MANIFEST_FILE, f"belongs to another network than {MEMBER_FILE}")
+    return member, manifest
+
+
+def _derive_membership(datadir: Path) -> tuple[Member, ManifestSet]:
+    key, manifest = read_network_key(datadir), read_manifest(datadir)
+    if key.public != manifest.network.key:
+        raise DamagedFileError(datadir / NETWORK_KEY_FILE, f"is damaged, or is not the key of {MANIFEST_FILE}")
+    member = Member(key.certify(manifest.network.genesis, ADMIN))
+    with suppress(OSError):  # the directory may be read-only, and the next reader derives the file again
+        write_files(datadir, _member_file(member))
     return member, manifest
 
 
@@ -121,20 +160,32 @@ def read_member(datadir: Path) -> Member:
         raise DamagedFileError(path) from None
 
 
-def read_manifest(datadir: Path) -> VerifiedManifest:
-    """Read the stored manifest and verify its signature. Raises DamagedFileError."""
-    path = datadir / MANIFEST_FILE
+def read_manifest(datadir: Path) -> ManifestSet:
+    """Read the stored manifests and verify their signatures. Raises DamagedFileError."""
+    return read_manifest_file(datadir / MANIFEST_FILE)
+
+
+def read_manifest_file(path: Path) -> ManifestSet:
+    """Like `read_manifest`, for a copy of the file under any name."""
     file = _read(path, _ManifestFile)
+    network, messages = NetworkId(file.genesis, file.network_key), (Manifest(file.body, file.signature), *file.others)
     try:
-        return verify_manifest(NetworkId(file.genesis, file.network_key), Manifest(file.body, file.signature))
-    except ManifestError:
-        raise DamagedFileError(path) from None
+        manifests = tuple(verify_manifest(network, message) for message in messages)
+        choices = {part: manifests[position].id for part, position in file.choices.items()}
+    except (ManifestError, IndexError):
+        raise DamagedFileError(path, name=MANIFEST_FILE) from None
+    return ManifestSet(manifests, choices, file.republished, file.overflow_revoked)
 
 
 def read_network_key(datadir: Path) -> NetworkKey:
     """Read the secret network key, without comparing it with the other files. Raises DamagedFileError."""
-    file = _read(datadir / NETWORK_KEY_FILE, _NetworkKeyFile)
-    return NetworkKey(file.seed, file.invitation_key)
+    return read_key_file(datadir / NETWORK_KEY_FILE)[0]
+
+
+def read_key_file(path: Path) -> tuple[NetworkKey, bytes | None]:
+    """Returns the key in a copy of `network.key`, and its genesis hash if the file has one. Raises DamagedFileError."""
+    file = _read(path, _NetworkKeyFile)
+    return NetworkKey(file.seed, file.invitation_key), file.genesis
 
 
 def read_own_network_key(datadir: Path, member: Member) -> NetworkKey:
@@ -152,25 +203,38 @@ def read_invited(datadir: Path) -> list[str]:
     return _read(path, _InvitedFile).names if path.exists() else []
 
 
+def has_original_key(datadir: Path) -> bool:
+    """Returns True if the network key was made in this directory, and so `invited.json` lacks no name.
+
+    It is False for a restored directory, and also if that cannot be ruled out. Raises DamagedFileError.
+    """
+    return _read(datadir / MEMBER_FILE, _MemberFile).key_changed_ns == (datadir / NETWORK_KEY_FILE).stat().st_ctime_ns
+
+
 def _read(path: Path, kind: type[D]) -> D:
     """Read one of the documents. Raises NewerFormatError if it is too new, and DamagedFileError otherwise."""
+    name = _FILE_NAMES[kind]
     try:
-        return decode_document(read_bytes(path, MAX_FILE_BYTES), _FORMATS[path.name], f"{path} was", kind)
+        return decode_document(read_bytes(path, MAX_FILE_BYTES), _FORMATS[name], f"{path} was", kind)
     except NewerFormatError:
         raise
     except NoFileError:
-        raise DamagedFileError(path, "is missing") from None
+        raise DamagedFileError(path, "is missing", name) from None
     except ConfigError as error:
-        raise DamagedFileError(path, f"cannot be used ({error})") from None
+        raise DamagedFileError(path, f"cannot be used ({error})", name) from None
     except DecodeError:  # its message may quote the file
-        raise DamagedFileError(path) from None
+        raise DamagedFileError(path, name=name) from None
 
 
-# --- writing: each of these functions returns files for `write_files`
+# --- writing: most of these functions return files for `write_files`
 
 
-def member_files(member: Member, manifest: VerifiedManifest) -> dict[str, bytes]:
+def member_files(member: Member, manifest: ManifestSet) -> dict[str, bytes]:
     """Returns the files of a member's directory, including `spec.toml`."""
+    return {**_member_file(member), **manifest_file(manifest.network, manifest), SPEC_FILE: manifest.spec_text.encode()}
+
+
+def _member_file(member: Member) -> dict[str, bytes]:
     credentials = member.credentials
     document = _MemberFile(
         _FORMATS[MEMBER_FILE],
@@ -182,23 +246,40 @@ def member_files(member: Member, manifest: VerifiedManifest) -> dict[str, bytes]
         certificate=credentials.certificate,
         joined_at=None if member.joined_at is None else str(member.joined_at),
     )
-    return {
-        MEMBER_FILE: encode_document(document),
-        **manifest_file(manifest.network, manifest.message),
-        SPEC_FILE: manifest.spec_text.encode(),
-    }
+    return {MEMBER_FILE: encode_document(document)}
 
 
-def administrator_files(key: NetworkKey, manifest: VerifiedManifest) -> dict[str, bytes]:
-    """Returns the files of the administrator's directory, with nobody invited yet."""
-    document = _NetworkKeyFile(_FORMATS[NETWORK_KEY_FILE], 1, key.seed, key.invitation_key)
-    admin = Member(key.certify(manifest.network.genesis, ADMIN))
-    return {NETWORK_KEY_FILE: encode_document(document), **invited_file(()), **member_files(admin, manifest)}
+def administrator_files(
+    key: NetworkKey, manifest: ManifestSet, joined_at: NetAddress | None = None
+) -> dict[str, bytes]:
+    """Returns the files of the administrator's directory, except for the list of invited names."""
+    genesis = manifest.network.genesis
+    document = _NetworkKeyFile(_FORMATS[NETWORK_KEY_FILE], 1, key.seed, key.invitation_key, genesis)
+    admin = Member(key.certify(genesis, ADMIN), joined_at)
+    return {NETWORK_KEY_FILE: encode_document(document), **member_files(admin, manifest)}
 
 
-def manifest_file(network: NetworkId, manifest: Manifest) -> dict[str, bytes]:
-    """Returns the file of a manifest."""
-    document = _ManifestFile(_FORMATS[MANIFEST_FILE], 1, *network, manifest.body, manifest.signature)
+def mark_original_key(datadir: Path) -> None:
+    """Record that the network key was just made in this directory, for `has_original_key`."""
+    changed_ns = (datadir / NETWORK_KEY_FILE).stat().st_ctime_ns
+    document = structs.replace(_read(datadir / MEMBER_FILE, _MemberFile), key_changed_ns=changed_ns)
+    write_files(datadir, {MEMBER_FILE: encode_document(document)})
+
+
+def manifest_file(network: NetworkId, manifest: ManifestSet) -> dict[str, bytes]:
+    """Returns the file of a node's manifests."""
+    document = _ManifestFile(
+        _FORMATS[MANIFEST_FILE],
+        version=1,
+        genesis=network.genesis,
+        network_key=network.key,
+        body=manifest.message.body,
+        signature=manifest.message.signature,
+        others=tuple(each.message for each in manifest.all[1:]),
+        choices={part: [*manifest.by_id].index(chosen) for part, chosen in manifest.choices.items()},
+        republished=manifest.republished,
+        overflow_revoked=manifest.overflow_revoked,
+    )
     return {MANIFEST_FILE: encode_document(document)}
 
 

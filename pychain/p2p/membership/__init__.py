@@ -7,11 +7,15 @@ revocation list. A node needs no list of members, because it can verify any cert
 |---|---|
 | `certificates` | keys, certificates, and the proof of membership in `hello` |
 | `invitation` | the text that carries a certificate to a new member |
-| `manifest` | signing and verifying manifests |
+| `manifest` | the signed bytes of one manifest |
+| `parts`, `published` | the spec, accounts and applications in a manifest, and the history of each |
+| `manifest_set` | the manifests that a node holds, and which of their values it uses |
+| `signing` | the administrator's next manifest |
+| `exchange` | which manifests a peer gets |
 | `handshake` | the exchange of `hello` between members |
-| `roster` | the current manifest, the names of connected members, and the relay of new manifests |
+| `roster` | the current manifests, the names of connected members, and the relay of new manifests |
 | `dialler` | finding the other members again after a long time apart |
-| `joining` | the connection on which a new member fetches the manifest |
+| `joining` | the connections on which a new member or a restored administrator fetches the manifests |
 
 docs/wire.md specifies the bytes. A node of an open network does not import this package.
 """

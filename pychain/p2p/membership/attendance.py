@@ -109,7 +109,7 @@ class Attendance(Manager):
             height=ours.tip_height,
             clock_offset_s=0,
             manifest_serial=manifest.serial,
-            manifest_digest=sha256(manifest.message.body).digest(),
+            manifest_digest=manifest.digest,
             rules_digest=_rules_digest(ours.named),
             apps=self._own_apps(),
         )

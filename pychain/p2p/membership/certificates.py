@@ -1,8 +1,8 @@
 """Keys, membership certificates, and the proof of membership that a node sends in `hello`.
 
 The network key certifies a member key, and the member key signs the identity of the node that uses it. Noise has
-authenticated that identity, so a proof is useless on any other connection. Each signature has its own prefix and covers
-the genesis hash, so it cannot be reused for another purpose or chain.
+authenticated that identity, so a proof is useless on any other connection. Each signature has its own prefix, so it
+cannot be reused for another purpose. All but the proof of the network key also cover the genesis hash.
 """
 
 from __future__ import annotations
@@ -28,6 +28,9 @@ SECRET_BYTES: Final = 16
 _MEMBER_KEY_PREFIX: Final = b"pychain/member-key/v1"
 _CERTIFICATE_PREFIX: Final = b"pychain/certificate/v1"
 _PROOF_PREFIX: Final = b"pychain/membership/v1"
+_KEY_PROOF_PREFIX: Final = b"pychain/network-key/v1"
+KEY_VALUE: Final = "network_key"
+"""The named value of hello that proves the possession of the network key."""
 
 MemberName = Annotated[str, Meta(pattern=NETWORK_NAME)]
 """Members and networks have the same rule for names."""
@@ -56,7 +59,7 @@ class NetworkId(NamedTuple):
 
 
 class MemberProof(Fields, frozen=True):
-    """The value `member` of `hello`. `serial` is that of the sender's manifest."""
+    """The value `member` of `hello`. Version 0.4 sends its manifest to a peer whose `serial` is lower than its own."""
 
     name: MemberName
     member_key: KeyBytes
@@ -66,6 +69,7 @@ class MemberProof(Fields, frozen=True):
 
 
 _PROOF_DECODER: Final = msgpack.Decoder(MemberProof)
+_SIGNATURE_DECODER: Final = msgpack.Decoder(Signature)
 
 
 @dataclass(frozen=True)
@@ -113,6 +117,10 @@ class NetworkKey:
     def sign(self, message: bytes) -> bytes:
         return SigningKey(self.seed).sign(message).signature
 
+    def hello_value(self, identity_key: bytes) -> dict[str, Raw]:
+        """Returns the named value `network_key` for the hello of an administrator who lacks the genesis hash."""
+        return {KEY_VALUE: Raw(msgpack.encode(self.sign(_KEY_PROOF_PREFIX + identity_key)))}
+
     def certify(self, genesis: bytes, name: str) -> Credentials:
         """Returns the credentials of the member `name`. The same name always gets the same credentials."""
         secret = hmac.digest(self.invitation_key, name.encode(), "sha256")[:SECRET_BYTES]
@@ -125,19 +133,38 @@ def verify_member(network: NetworkId, hello: Hello, identity: PeerId | None) -> 
 
     identity: the peer id that the channel has authenticated, or None if it has authenticated none.
     """
-    if identity is None or MEMBER_VALUE not in hello.named:
+    identity_key = _identity_key(identity)
+    if identity_key is None or MEMBER_VALUE not in hello.named:
         return None
     try:
         member = _PROOF_DECODER.decode(hello.named[MEMBER_VALUE])
-        identity_key = author_key(peer_id_bytes(identity), b"")
-    except (MsgspecError, UnicodeError, RecursionError, DecodeError):
+    except (MsgspecError, UnicodeError, RecursionError):
         return None
-    is_proved = (
-        identity_key.kind is KeyType.ED25519
-        and network.has_certified(member.name, member.member_key, member.certificate)
-        and is_signed(member.member_key, _PROOF_PREFIX + network.genesis + identity_key.data, member.proof)
+    is_proved = network.has_certified(member.name, member.member_key, member.certificate) and is_signed(
+        member.member_key, _PROOF_PREFIX + network.genesis + identity_key, member.proof
     )
     return member if is_proved else None
+
+
+def proves_network_key(network: NetworkId, hello: Hello, identity: PeerId | None) -> bool:
+    """Returns True if a hello proves that its sender holds the secret network key."""
+    identity_key = _identity_key(identity)
+    if identity_key is None or KEY_VALUE not in hello.named:
+        return False
+    try:
+        signature = _SIGNATURE_DECODER.decode(hello.named[KEY_VALUE])
+    except (MsgspecError, RecursionError):
+        return False
+    return is_signed(network.key, _KEY_PROOF_PREFIX + identity_key, signature)
+
+
+def _identity_key(identity: PeerId | None) -> bytes | None:
+    """Returns the public Ed25519 key in a peer id, or None if it contains none."""
+    try:
+        key = None if identity is None else author_key(peer_id_bytes(identity), b"")
+    except DecodeError:
+        return None
+    return key.data if key is not None and key.kind is KeyType.ED25519 else None
 
 
 def _member_key(secret: bytes) -> SigningKey:

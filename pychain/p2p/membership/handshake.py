@@ -11,9 +11,9 @@ from __future__ import annotations
 from pychain.base.entropy import Entropy
 from pychain.base.time import Now
 from pychain.p2p.handshake import Handshake, LocalHello
-from pychain.p2p.membership.certificates import verify_member
-from pychain.p2p.membership.roster import NOT_MEMBER, REVOKED, Roster
-from pychain.p2p.messages import Hello
+from pychain.p2p.membership.certificates import KEY_VALUE, proves_network_key, verify_member
+from pychain.p2p.membership.roster import NOT_MEMBER, OTHER_KEY, REVOKED, Roster
+from pychain.p2p.messages import GoodbyeCode, Hello
 from pychain.p2p.peer import Peer
 from pychain.p2p.wire import Wire
 
@@ -36,6 +36,9 @@ class ClosedHandshake(Handshake):
         manifest = self._roster.manifest
         member = verify_member(manifest.network, hello, peer.identity)
         peer.member = None if member is None else member.name
+        if member is None and peer.inbound and KEY_VALUE in hello.named:
+            self._answer_key_holder(peer, hello, now)
+            return False
         if member is None or member.name in manifest.revoked:
             self._wire.hang_up(peer.peer_id, *(NOT_MEMBER if member is None else REVOKED))
             return False
@@ -44,5 +47,13 @@ class ClosedHandshake(Handshake):
         # This precedes the search for a slot, so a member gets the newest manifest even from a node that is full.
         if peer.inbound:
             self.send_hello(peer, now)
-        self._roster.add_member(peer, member)
+        self._roster.add_member(peer, member, now)
         return True
+
+    def _answer_key_holder(self, peer: Peer, hello: Hello, now: Now) -> None:
+        """Send our hello, which has the genesis hash, to an administrator who has nothing left but the network key."""
+        if proves_network_key(self._roster.manifest.network, hello, peer.identity):
+            self.send_hello(peer, now)
+            self._wire.hang_up(peer.peer_id, GoodbyeCode.REQUESTED, "connect again as a member of this chain")
+        else:
+            self._wire.hang_up(peer.peer_id, *OTHER_KEY)

@@ -1,11 +1,13 @@
-"""The signed network manifest: a closed network's chain spec and revocation list, with a serial number.
+"""One signed manifest of a closed network: its chain spec, revocation list and extras, with a serial number.
 
 A node stores and forwards the signed bytes unchanged, so the body may have further elements that it does not know.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from functools import cached_property
+from hashlib import sha256
 from typing import Final
 
 from msgspec import MsgspecError, Raw, Struct, msgpack
@@ -13,9 +15,12 @@ from msgspec import MsgspecError, Raw, Struct, msgpack
 from pychain.base.errors import DecodeError
 from pychain.p2p.limits import MAX_MANIFEST_BODY
 from pychain.p2p.membership.certificates import NetworkId, NetworkKey, is_signed
+from pychain.p2p.membership.parts import Parts, decode_parts
 from pychain.p2p.messages import U64, Fields, Manifest
 
+ID_BYTES: Final = 16
 _MANIFEST_PREFIX: Final = b"pychain/manifest/v1"
+_EXTRAS_INDEX: Final = 3
 
 
 class ManifestError(DecodeError):
@@ -32,14 +37,28 @@ _BODY_DECODER: Final = msgpack.Decoder(_Body)
 _ELEMENTS_DECODER: Final = msgpack.Decoder(list[Raw])
 
 
-class VerifiedManifest(Struct, frozen=True):
+class VerifiedManifest(Struct, frozen=True, dict=True):
     """A manifest whose signature is valid. `message` holds the signed bytes, and the other fields their contents."""
 
     network: NetworkId
     serial: int
     spec_text: str
-    revoked: frozenset[str]
+    revocation_list: tuple[str, ...]
     message: Manifest
+
+    @cached_property
+    def id(self) -> bytes:
+        """Identifies the manifest. The serial does not, because two copies of the key can sign the same serial."""
+        return sha256(self.message.body).digest()[:ID_BYTES]
+
+    @cached_property
+    def revoked(self) -> frozenset[str]:
+        return frozenset(self.revocation_list)
+
+    @cached_property
+    def parts(self) -> Parts:
+        """The spec and the contents of the extras, each with its history."""
+        return decode_parts(self.serial, self.spec_text, next(iter(_further_elements(self)), None))
 
 
 def verify_manifest(network: NetworkId, message: Manifest) -> VerifiedManifest:
@@ -53,7 +72,12 @@ def verify_manifest(network: NetworkId, message: Manifest) -> VerifiedManifest:
         body = _BODY_DECODER.decode(message.body)
     except (MsgspecError, UnicodeError, RecursionError):
         raise ManifestError("the manifest's body is not [serial, spec, revoked names]") from None
-    return VerifiedManifest(network, body.serial, body.spec_text, frozenset(body.revoked), message)
+    return VerifiedManifest(network, body.serial, body.spec_text, body.revoked, message)
+
+
+def next_serial(wall_s: int, previous: VerifiedManifest | None) -> int:
+    """Returns the serial of the manifest that follows `previous`. It rises even if the clock `wall_s` is wrong."""
+    return max(wall_s, 1 if previous is None else previous.serial + 1)
 
 
 def sign_manifest(
@@ -63,15 +87,22 @@ def sign_manifest(
     spec_text: str,
     revoked: Iterable[str] = (),
     previous: VerifiedManifest | None = None,
+    extras: Mapping[str, object] | None = None,
 ) -> VerifiedManifest:
-    """Sign a new manifest. Raises ManifestError if it would be too large.
+    """Sign a body. Raises ManifestError if it would be too large. Commands change a manifest through `signing`.
 
-    wall_s: the Unix time. It is the serial, so that a manifest is usually newer even if `previous` is out of date.
+    wall_s: the Unix time.
     previous: the manifest to replace. Its further elements are kept.
+    extras: replaces the extras of `previous`. With None they stay as they are, which is how version 0.4 signs.
     """
-    serial = max(wall_s, 1 if previous is None else previous.serial + 1)
-    known = (serial, spec_text, sorted(revoked))
-    further = [] if previous is None else _ELEMENTS_DECODER.decode(previous.message.body)[len(known) :]
-    body = msgpack.encode([*known, *further])
+    further: list[object] = [] if previous is None else [*_further_elements(previous)]
+    if extras is not None:
+        further[:1] = [extras] if extras or further[1:] else []
+    body = msgpack.encode([next_serial(wall_s, previous), spec_text, sorted(revoked), *further])
     signature = key.sign(_MANIFEST_PREFIX + genesis + body)
     return verify_manifest(NetworkId(genesis, key.public), Manifest(body, signature))
+
+
+def _further_elements(manifest: VerifiedManifest) -> list[Raw]:
+    """Returns the extras and the elements of the body after them."""
+    return _ELEMENTS_DECODER.decode(manifest.message.body)[_EXTRAS_INDEX:]

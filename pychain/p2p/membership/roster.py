@@ -1,10 +1,10 @@
-"""The roster of a closed network's node: its current manifest, and the members that are connected.
+"""The roster of a closed network's node: its current manifests, and the members that are connected.
 
 Invariants:
 
-- The serial of the current manifest only grows.
-- No accepted peer is on the current revocation list.
+- No accepted peer is revoked.
 - A new manifest is saved before it is forwarded, and before its submitter gets an answer.
+- A member is disconnected for other consensus rules only after the two nodes have exchanged their manifests.
 """
 
 from __future__ import annotations
@@ -16,79 +16,137 @@ from typing import Final
 from msgspec import Struct
 
 from pychain.base.errors import ConfigError
-from pychain.base.time import Now
+from pychain.base.time import Now, seconds
 from pychain.chain.spec import ChainSpec, parse_spec
 from pychain.ledger.events import Notice
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.handshake import LocalHello
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.membership.certificates import Credentials, MemberProof
+from pychain.p2p.membership.exchange import Exchange, SerialExchange, decode_ids, encode_ids
 from pychain.p2p.membership.manifest import ManifestError, VerifiedManifest, verify_manifest
+from pychain.p2p.membership.manifest_set import CONFLICT, ManifestSet
 from pychain.p2p.messages import Fields, GoodbyeCode, Manifest
 from pychain.p2p.peer import Peer
-from pychain.p2p.peers import Peers
+from pychain.p2p.peers import MAX_UNSENT_FOR_GOODBYE, Peers
 from pychain.p2p.streams import SaveManifest
+from pychain.p2p.timers import Timers
 
 NOT_MEMBER: Final = (GoodbyeCode.NOT_MEMBER, "this network is closed, and accepts only its members")
 REVOKED: Final = (GoodbyeCode.REVOKED, "this membership was revoked")
-"""The two refusals. Strangers receive them, so they say nothing about the chain."""
+OTHER_KEY: Final = (GoodbyeCode.NOT_MEMBER, "this network has another network key")
+"""The refusals. Strangers receive them, so they say nothing about the chain."""
 SPEC_AWAITS_RESTART: Final = "the administrator has published a new chain spec: restart this node to use it"
+EXCHANGE_TIMEOUT_NS: Final = seconds(5)
+"""How long a new connection may take to exchange manifests. A member sends its manifests directly after `hello`."""
+_MAX_LOGGED_NAMES: Final = 20
 
 
 class Membership(Struct, frozen=True):
     """The settings of a node on a closed network.
 
     identity_key: the public key with which the node's channels authenticate.
-    manifest: the stored manifest, whose spec the node runs.
+    manifest: the stored manifests, whose spec the node runs.
     joined_at: the node from which this member fetched its first manifest, or None.
     """
 
     credentials: Credentials
     identity_key: bytes
-    manifest: Manifest
+    manifest: ManifestSet
     joined_at: Endpoint | None = None
 
 
 class Roster(Manager):
-    """Tracks the connected members, and stores and relays newer manifests."""
+    """Tracks the connected members, and stores and relays new manifests."""
 
     def __init__(self, membership: Membership, spec: ChainSpec, peers: Peers, ours: LocalHello) -> None:
-        """Add the proof of membership to `ours`. Raises ManifestError if the stored manifest is invalid."""
-        self._membership = membership
+        """Add the proof of membership and the list of manifests to `ours`."""
         self._spec = spec
         self._peers = peers
         self._ours = ours
         self.name = membership.credentials.name
         """This node's member name."""
-        self.manifest = verify_manifest(membership.credentials.network, membership.manifest)
-        """The newest manifest."""
+        self.manifest = membership.manifest
+        """The current manifests. A change replaces the object."""
         self._running_spec_text = self.manifest.spec_text
         self.members: dict[int, str] = {}
         """The member names of the accepted peers, by the number of their connection."""
-        self._update_hello()
+        self._exchanges: dict[int, Exchange | SerialExchange] = {}
+        self._timeouts: Timers[int] = Timers()
+        self._goodbyes: dict[int, tuple[GoodbyeCode, str]] = {}
+        """The goodbyes that wait for the end of an exchange."""
+        # With the serial 0, a peer of version 0.4 sends its manifest even if ours has a higher serial.
+        ours.named |= membership.credentials.hello_value(membership.identity_key, serial=0)
+        ours.named |= encode_ids(self.manifest.by_id)
 
     def handlers(self) -> Mapping[type[Fields], Handler]:
         return {Manifest: self._on_manifest}
 
     def warnings(self) -> list[str]:
         """Returns the current warnings for the operator."""
-        return [] if self.manifest.spec_text == self._running_spec_text else [SPEC_AWAITS_RESTART]
+        lines = [] if self.manifest.spec_text == self._running_spec_text else [SPEC_AWAITS_RESTART]
+        if self.manifest.has_conflict:
+            lines.append(CONFLICT)
+        problems = {problem: None for each in self.manifest.all for problem in each.parts.problems}
+        return lines + [
+            f"in the manifest, {problem} and counts as empty: update pychain, or ask the administrator to sign it again"
+            for problem in problems
+        ]
 
     # --- peers
 
-    def add_member(self, peer: Peer, member: MemberProof) -> None:
-        """Record a peer whose hello was accepted, and send it our manifest if its own is older."""
+    def add_member(self, peer: Peer, member: MemberProof, now: Now) -> None:
+        """Record a peer whose hello was accepted, and send it the manifests that it lacks."""
+        assert peer.hello is not None
+        ids = decode_ids(peer.hello)
+        exchange = SerialExchange(member.serial, self.manifest) if ids is None else Exchange(ids, self.manifest)
         self.members[peer.peer_id] = member.name
-        if member.serial < self.manifest.serial:
-            self._peers.send(peer.peer_id, self.manifest.message)
+        self._exchanges[peer.peer_id] = exchange
+        self._timeouts.set(peer.peer_id, now.mono_ns + EXCHANGE_TIMEOUT_NS)
+        self.wake(now.mono_ns + EXCHANGE_TIMEOUT_NS)
+        self._continue_exchange(peer.peer_id)
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
-        self.members.pop(peer.peer_id, None)
+        self._remove_member(peer.peer_id)
+
+    def _remove_member(self, peer_id: int) -> None:
+        for table in (self.members, self._exchanges, self._goodbyes):
+            table.pop(peer_id, None)
+        self._timeouts.cancel(peer_id)
+
+    def manifests_of(self, peer_id: int) -> list[bytes]:
+        """Returns the ids of those of our manifests that a peer has too, in the order in which it got them."""
+        return self._exchanges[peer_id].held(self.manifest) if peer_id in self._exchanges else []
+
+    def hang_up_after_exchange(self, peer_id: int, code: GoodbyeCode, text: str) -> None:
+        """Disconnect a member as soon as both sides have the other's manifests."""
+        if peer_id in self._exchanges:
+            self._goodbyes[peer_id] = (code, text)
+            self._continue_exchange(peer_id)
+
+    def _continue_exchange(self, peer_id: int) -> None:
+        """Send a peer the manifests that are due, and then its goodbye if one is waiting."""
+        exchange, peer = self._exchanges[peer_id], self._peers.by_id[peer_id]
+        for manifest in exchange.pop_due(self.manifest):
+            self._peers.send(peer_id, manifest.message)
+        # A goodbye discards a long send queue, which may hold a manifest.
+        is_busy = exchange.is_waiting or peer.unsent() > MAX_UNSENT_FOR_GOODBYE
+        if peer_id in self._goodbyes and not (is_busy and peer_id in self._timeouts):
+            self._peers.hang_up(peer_id, *self._goodbyes.pop(peer_id))
+
+    def poll(self, now: Now) -> None:
+        """Stop waiting for the manifests that peers have not sent in time."""
+        for peer_id in self._timeouts.due(now.mono_ns):
+            self._exchanges[peer_id].stop_waiting()
+            self._continue_exchange(peer_id)
+
+    def deadline(self) -> int | None:
+        return self._timeouts.deadline()
 
     # --- manifests
 
     def submit(self, message: Manifest) -> None:
-        """Adopt a manifest from the API. Raises ManifestError if it is invalid or not newer than ours."""
+        """Add a manifest from the API. Raises ManifestError if it is invalid or not newer than ours."""
         manifest = verify_manifest(self.manifest.network, message)
         if manifest.serial <= self.manifest.serial:
             raise ManifestError(f"the manifest's serial {manifest.serial} is not above {self.manifest.serial}")
@@ -97,19 +155,22 @@ class Roster(Manager):
                 raise ManifestError("the manifest's chain spec has another name or genesis hash")
         except ConfigError as error:
             raise ManifestError(f"the manifest's spec cannot be used: {error}") from None
-        self._adopt(manifest, source=None)
+        self._adopt(self.manifest.with_manifest(manifest))
 
     def _on_manifest(self, peer: Peer, message: Manifest, now: Now) -> None:
-        """Adopt a peer's manifest if it is newer. An invalid one raises ManifestError, which is a protocol error."""
+        """Add a peer's manifest to ours. An invalid one raises ManifestError, which is a protocol error."""
         manifest = verify_manifest(self.manifest.network, message)
-        if manifest.serial <= self.manifest.serial:
-            return
         # A spec that we cannot parse may be meant for a newer pychain version. Its revocations must apply here all the
         # same.
+        is_foreign = False
         with suppress(ConfigError):
-            if self._has_foreign_spec(manifest):
-                return
-        self._adopt(manifest, source=peer.peer_id)
+            is_foreign = self._has_foreign_spec(manifest)
+        after = self.manifest if is_foreign else self.manifest.with_manifest(manifest)
+        self._exchanges[peer.peer_id].on_manifest(manifest, after)
+        if after is self.manifest:
+            self._continue_exchange(peer.peer_id)
+        else:
+            self._adopt(after)
 
     def _has_foreign_spec(self, manifest: VerifiedManifest) -> bool:
         """Returns True if the manifest's spec has another name or genesis hash. Raises ConfigError if it is invalid."""
@@ -118,21 +179,27 @@ class Roster(Manager):
         spec = parse_spec(manifest.spec_text)
         return (spec.name, spec.genesis_hash) != (self._spec.name, self._spec.genesis_hash)
 
-    def _adopt(self, manifest: VerifiedManifest, source: int | None) -> None:
-        """Save a newer manifest, disconnect revoked members, and forward it to all other peers except `source`."""
-        outbox, previous, self.manifest = self._peers.outbox, self.manifest, manifest
-        outbox.emit(SaveManifest(manifest.message))
-        self._update_hello()
-        outbox.publish(Notice("info", f"new manifest {manifest.serial}; revoked members: {len(manifest.revoked)}"))
-        if manifest.spec_text not in (previous.spec_text, self._running_spec_text):
-            outbox.publish(Notice("warning", SPEC_AWAITS_RESTART))
+    def _adopt(self, manifest: ManifestSet) -> None:
+        """Save the changed manifests, disconnect revoked members, and send the others what they lack."""
+        outbox, previous, warned = self._peers.outbox, self.manifest, self.warnings()
+        self.manifest = manifest
+        outbox.emit(SaveManifest(manifest))
+        self._ours.named |= encode_ids(manifest.by_id)
+        outbox.publish(Notice("info", _describe_change(previous, manifest)))
+        for line in self.warnings():
+            if line not in warned:
+                outbox.publish(Notice("warning", line))
         for peer_id, name in list(self.members.items()):
             if name in manifest.revoked:
-                del self.members[peer_id]
+                self._remove_member(peer_id)
                 self._peers.hang_up(peer_id, *REVOKED)
-            elif peer_id != source:
-                self._peers.send(peer_id, manifest.message)
+            else:
+                self._continue_exchange(peer_id)
 
-    def _update_hello(self) -> None:
-        membership = self._membership
-        self._ours.named |= membership.credentials.hello_value(membership.identity_key, self.manifest.serial)
+
+def _describe_change(before: ManifestSet, after: ManifestSet) -> str:
+    """Returns the log line for a new manifest."""
+    serial = next((each.serial for each in after.all if each.id not in before.by_id), after.serial)
+    names = sorted(after.revoked - before.revoked)
+    more = f" and {len(names) - _MAX_LOGGED_NAMES} more" if len(names) > _MAX_LOGGED_NAMES else ""
+    return f"new manifest {serial}" + (f", which revokes {', '.join(names[:_MAX_LOGGED_NAMES])}{more}" if names else "")

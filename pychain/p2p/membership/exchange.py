@@ -1,0 +1,102 @@
+"""Which manifests a node sends to one peer.
+
+Both sides list the ids of their manifests in `hello`, and then send those that the other side lacks. A node also
+returns a new manifest to its sender, which is how the administrator learns whom a change has reached.
+
+A peer of version 0.4 lists no ids, and keeps only the manifest with the highest serial. So it is asked for its manifest
+first, by the serial 0 in our `hello`, and then gets only manifests that replace that one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Annotated, Final
+
+from msgspec import Meta, MsgspecError, Raw, msgpack
+
+from pychain.p2p.membership.manifest import ID_BYTES, VerifiedManifest
+from pychain.p2p.membership.manifest_set import MAX_MANIFESTS, ManifestSet
+from pychain.p2p.messages import Hello
+
+_IDS_VALUE: Final = "manifests"
+_Id = Annotated[bytes, Meta(min_length=ID_BYTES, max_length=ID_BYTES)]
+_IDS_DECODER: Final = msgpack.Decoder(Annotated[list[_Id], Meta(max_length=MAX_MANIFESTS)])
+
+
+def encode_ids(ids: Iterable[bytes]) -> dict[str, Raw]:
+    """Returns the named value of hello that lists a node's manifests."""
+    return {_IDS_VALUE: Raw(msgpack.encode(list(ids)))}
+
+
+def decode_ids(hello: Hello) -> list[bytes] | None:
+    """Returns the ids of a peer's manifests, or None if its hello has no valid list, as in version 0.4."""
+    try:
+        return _IDS_DECODER.decode(hello.named[_IDS_VALUE]) if _IDS_VALUE in hello.named else None
+    except (MsgspecError, RecursionError):
+        return None
+
+
+class Exchange:
+    """The exchange with a peer that lists its manifests."""
+
+    def __init__(self, ids: list[bytes], ours: ManifestSet) -> None:
+        self._held = ids
+        """The manifests that the peer has listed or sent, in that order."""
+        self._offered = dict.fromkeys(ids)
+        """The manifests that the peer has listed, or that we have sent."""
+        self._awaited = [each for each in ids if each not in ours.by_id]
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the peer has yet to send a manifest that it had when it connected."""
+        return bool(self._awaited)
+
+    def stop_waiting(self) -> None:
+        self._awaited = []
+
+    def held(self, ours: ManifestSet) -> list[bytes]:
+        """Returns the ids of those of our manifests that the peer has too, in the order in which it got them."""
+        return [each for each in self._held if each in ours.by_id]
+
+    def on_manifest(self, manifest: VerifiedManifest, ours: ManifestSet) -> None:
+        """Record that the peer has sent a manifest. `ours` includes its effect."""
+        self._awaited = [each for each in self._awaited if each != manifest.id]
+        self._held = [each for each in dict.fromkeys([*self._held, manifest.id]) if each in ours.by_id]
+
+    def pop_due(self, ours: ManifestSet) -> list[VerifiedManifest]:
+        """Returns the manifests to send now."""
+        due = [manifest for manifest in ours.all if manifest.id not in self._offered]
+        self._offered = dict.fromkeys(ours.by_id)
+        return due
+
+
+class SerialExchange:
+    """The exchange with a peer of version 0.4. It has the same methods as `Exchange`."""
+
+    def __init__(self, serial: int, ours: ManifestSet) -> None:
+        self._serial = serial
+        self._theirs = next((each for each in ours.all if each.serial == serial), None)
+        """The peer's manifest, or None while it is unknown."""
+        self.is_waiting = serial != 0 and self._theirs is None
+        self._offered = dict.fromkeys([each.id for each in ours.all if each.serial <= serial])
+
+    def stop_waiting(self) -> None:
+        self.is_waiting = False
+
+    def held(self, ours: ManifestSet) -> list[bytes]:
+        """Version 0.4 does not confirm a manifest, so one that was sent counts as held."""
+        return [each.id for each in ours.all if each == self._theirs]
+
+    def on_manifest(self, manifest: VerifiedManifest, ours: ManifestSet) -> None:
+        self.is_waiting = False
+        if self._theirs is None or manifest.serial >= self._theirs.serial:
+            self._theirs = ours.by_id.get(manifest.id, manifest)
+
+    def pop_due(self, ours: ManifestSet) -> list[VerifiedManifest]:
+        if self.is_waiting and self._serial < ours.serial:
+            return []
+        for manifest in ours.all:
+            if manifest.id not in self._offered and (self._theirs is None or ours.replaces(manifest, self._theirs)):
+                self._theirs = manifest
+                return [manifest]
+        return []
