@@ -75,8 +75,8 @@ if TYPE_CHECKING:
     from pychain.daemon.apps.service import AppService
     from pychain.daemon.live import LiveView
     from pychain.daemon.stratum.server import StratumServer
+    from pychain.p2p.membership.manifest_set import ManifestSet
     from pychain.p2p.membership.roster import Membership
-    from pychain.p2p.messages import Manifest
 
 _log = logging.getLogger(__name__)
 
@@ -447,14 +447,12 @@ class Daemon:
             case _:
                 raise AssertionError("the driver and the engine handle the others")
 
-    def _save_manifest(self, manifest: Manifest) -> None:
+    def _save_manifest(self, manifest: ManifestSet) -> None:
         """Store a closed network's new manifest. If that fails the node stops, or a restart would undo a revocation."""
         from pychain.daemon.closed.files import manifest_file, write_files
 
-        membership = self._engine.node.config.membership
-        assert membership is not None
         try:
-            write_files(self._directory.path, manifest_file(membership.credentials.network, manifest))
+            write_files(self._directory.path, manifest_file(manifest))
         except OSError as error:
             self._driver.abort(format_os_error(error))
 

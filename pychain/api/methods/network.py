@@ -188,7 +188,8 @@ async def setnetworkactive(context: Context, state: bool) -> bool:
 async def submitmanifest(context: Context, body: Hex, signature: Hex) -> None:
     """Submits a closed network's new manifest. The node stores it, disconnects revoked members and forwards it.
 
-    `pychain network revoke` and `pychain network publish` sign a manifest and call this method.
+    `pychain network revoke` and the administrator's other commands sign a manifest and call this method. If its signer
+    did not know all that the node's manifest holds, the node keeps both and warns of the conflict.
     """
     try:
         manifest = Manifest(unhexlify(body), unhexlify(signature))

@@ -5,14 +5,19 @@ from __future__ import annotations
 import click
 
 from pychain.cli.context import common_options
+from pychain.cli.network.accounts import link, name_account
 from pychain.cli.network.administer import publish, revoke
 from pychain.cli.network.create import close, create
 from pychain.cli.network.invite import invite
 from pychain.cli.network.join import join
+from pychain.cli.network.resolve import resolve
+from pychain.cli.network.restore import restore
 from pychain.cli.network.show import show
 
 
-@click.group("network", commands=[create, invite, join, revoke, publish, close, show])
+@click.group(
+    "network", commands=[create, invite, join, link, name_account, revoke, publish, restore, resolve, close, show]
+)
 @common_options
 def command() -> None:
     """Create a private network, and invite or remove its members.

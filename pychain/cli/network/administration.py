@@ -67,8 +67,11 @@ class Administration:
         except DecodeError as error:
             raise PychainError(str(error)) from None
 
-    def send(self, signed: VerifiedManifest) -> Reach:
-        """Submit a manifest to the running node, which stores it before it answers. Warns if it reaches no member."""
+    def send(self, signed: VerifiedManifest, *, warns: bool = True) -> Reach:
+        """Submit a manifest to the running node, which stores it before it answers.
+
+        warns: whether to warn if it reaches no member. A network whose people use browsers may have none.
+        """
         body, signature = signed.message.body.hex(), signed.message.signature.hex()
         self.context.query_node(lambda node: node.call("submitmanifest", body, signature))
         deadline = time.monotonic() + CONFIRMATION_TIMEOUT_S
@@ -78,7 +81,7 @@ class Administration:
             if len(reached) == len({peer.member for peer in peers}) or time.monotonic() > deadline:
                 break
             time.sleep(_POLL_S)
-        if not reached:
+        if warns and not reached:
             text = (
                 "the change has reached 0 members, so it applies only to this node for now. Leave the node running, or "
                 "connect it to a member with `pychain peers add HOST`, and then check `pychain status`"
@@ -91,7 +94,7 @@ class Administration:
         return [peer for peer in peers if peer.member is not None]
 
 
-def _to_members(ctx: click.Context, parameter: click.Parameter, names: tuple[str, ...]) -> tuple[str, ...]:
+def check_names(ctx: click.Context, parameter: click.Parameter, names: tuple[str, ...]) -> tuple[str, ...]:
     """Click callback that validates the names of members other than the administrator."""
     for name in names:
         if name == ADMIN:
@@ -102,7 +105,7 @@ def _to_members(ctx: click.Context, parameter: click.Parameter, names: tuple[str
     return names
 
 
-members_argument = click.argument("members", nargs=-1, required=True, metavar="MEMBER...", callback=_to_members)
+members_argument = click.argument("members", nargs=-1, required=True, metavar="MEMBER...", callback=check_names)
 
 
 @contextmanager

@@ -30,6 +30,7 @@ from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.membership.signing import sign_with_new_key
 from pychain.system.entropy import SystemEntropy
 from pychain.system.networks import SPEC_FILE
+from pychain.wallet.keystore.faucet import FAUCET_FILE
 
 
 @click.command()
@@ -47,7 +48,6 @@ def create(context: Context, name: str, block_time: int, port: int | None, is_op
         pychain network create lab --block-time 30 --open
     """
     from pychain.daemon.new_network import new_network
-    from pychain.wallet.keystore.faucet import FAUCET_FILE
 
     if context.options.get("network", name) != name:
         raise ConfigError(f"--network names another network than '{name}'; leave it out")
@@ -129,4 +129,5 @@ def _invitation_advice(datadir: Path, name: str) -> str:
     return (
         f"  `pychain network invite MEMBER --network {name}`\n"
         f"Back up {datadir / NETWORK_KEY_FILE}, because nobody can be invited or revoked without it."
+        + (f"\nBack up {FAUCET_FILE} too, which holds the faucet's coins." if lexists(datadir / FAUCET_FILE) else "")
     )

@@ -10,7 +10,7 @@ from pychain.base.errors import ConfigError, PychainError
 from pychain.base.networks import MAX_SPEC_BYTES
 from pychain.chain.spec import parse_spec
 from pychain.cli.context import Context
-from pychain.daemon.closed.files import DamagedFileError, read_manifest, read_member
+from pychain.daemon.closed.files import DamagedFileError, read_manifest, read_member, read_network_key
 from pychain.daemon.datadir import DataDirectory, is_in_use
 from pychain.p2p.membership.certificates import NetworkId
 from pychain.p2p.netaddress import NetAddress
@@ -62,6 +62,14 @@ def stored_networks(datadir: Path) -> set[NetworkId]:
     with suppress(DamagedFileError):
         found.add(read_manifest(datadir).network)
     return found
+
+
+def stored_keys(datadir: Path) -> set[bytes]:
+    """Returns the public network keys that the directory's readable files belong to."""
+    keys = {each.key for each in stored_networks(datadir)}
+    with suppress(DamagedFileError):
+        keys.add(read_network_key(datadir).public)
+    return keys
 
 
 def _genesis_of_spec(datadir: Path) -> set[bytes]:

@@ -3,21 +3,18 @@
 from __future__ import annotations
 
 import os
-import re
 import sys
 from contextlib import suppress
-from functools import reduce
 from pathlib import Path
 
 import click
 
 from pychain.base.errors import ConfigError, DecodeError, PychainError
 from pychain.base.input import decode_utf8
-from pychain.base.networks import NETWORK_NAME, PACKAGED_NETWORKS
-from pychain.chain.spec import ChainSpec, parse_spec
 from pychain.cli.arguments import to_host
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.network.directory import changing, new_datadir, parse_host, require_same_chain, stored_networks
+from pychain.cli.network.admission import checked_spec, restore_administrator, with_stored
+from pychain.cli.network.directory import changing, new_datadir, parse_host, require_same_chain, stored_keys
 from pychain.cli.network.show import report
 from pychain.cli.secret import is_terminal, secret_input
 from pychain.daemon.closed import INVITED_FILE, NETWORK_KEY_FILE, holds_network_key
@@ -26,12 +23,12 @@ from pychain.daemon.closed.files import (
     Member,
     member_files,
     read_manifest,
+    read_member,
     read_network_key,
     write_files,
 )
-from pychain.p2p.membership.certificates import NetworkId
+from pychain.p2p.membership.certificates import NetworkId, NetworkKey
 from pychain.p2p.membership.invitation import MAX_INVITATION_CHARACTERS, Invitation, decode_invitation, is_incomplete
-from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.netaddress import NetAddress
 from pychain.system.reading import expand_home
 
@@ -55,6 +52,7 @@ def join(
     """Join a closed network with an invitation. A chain and wallets of the same network stay.
 
     Without INVITATION, it asks for one. Prefer that or --invitation-file, because other users can see arguments.
+    In a directory that holds only this network's network.key, it restores the administrator.
 
     \b
         pychain network join
@@ -68,17 +66,19 @@ def join(
     if given is not None:
         invitation = invitation._replace(address=NetAddress(given.host, given.port or invitation.address.port))
     manifest = fetch_manifest(invitation, load_proxy(context.options.get("datadir"), context.options.get("config")))
-    spec = _checked_spec(manifest)
-    _refuse_other_name(context, spec)
+    spec = checked_spec(context, manifest, "invitation")
     datadir, name = new_datadir(context, spec.name), invitation.credentials.name
 
     def check() -> None:
         _check_directory(datadir, manifest.network, replace)
-        if name in _newest(datadir, manifest).revoked:
+        if name in with_stored(datadir, manifest).revoked:
             raise PychainError(f"the member '{name}' was revoked; ask for an invitation with another name")
 
     with changing(datadir, check):
-        write_files(datadir, member_files(Member(*invitation), _newest(datadir, manifest)))
+        if (key := _own_key(datadir, manifest.network)) is not None:
+            report(context, datadir, spec, restore_administrator(datadir, spec, key, manifest, invitation.address))
+            return
+        write_files(datadir, member_files(Member(*invitation), with_stored(datadir, manifest)))
         lines = [
             *_retire_network_key(datadir),
             f"Joined the network '{spec.name}' as '{name}', in {datadir}. Next:",
@@ -121,51 +121,34 @@ def _read_input(file: str | None) -> bytes:
     return pasted
 
 
-def _checked_spec(manifest: ManifestSet) -> ChainSpec:
-    """Parse a manifest's spec. Raises PychainError if it has a packaged name or another genesis hash."""
-    try:
-        spec = parse_spec(manifest.spec_text)
-    except ConfigError as error:
-        raise PychainError(f"the network's spec cannot be used, and may need a newer pychain: {error}") from None
-    if spec.genesis_hash != manifest.network.genesis:
-        raise PychainError("the network's spec has another genesis hash than the invitation")
-    # The name selects the data directory, so it must not be one that the user has for a public network.
-    if spec.name in PACKAGED_NETWORKS:
-        raise PychainError(f"the network calls itself '{spec.name}', which is the name of a packaged network")
-    return spec
-
-
-def _refuse_other_name(context: Context, spec: ChainSpec) -> None:
-    """Raise PychainError if --network has a name that is not the invitation's network."""
-    named = context.options.get("network", spec.name)
-    if named != spec.name and re.match(NETWORK_NAME, named):
-        raise PychainError(f"the invitation is for the network '{spec.name}', not for '{named}'")
-
-
 def _check_directory(datadir: Path, network: NetworkId, replace: bool) -> None:
-    """Raise PychainError if the directory has another chain, this network's secret key, or another network key."""
+    """Raise PychainError if the directory has another chain or network key, or is the administrator's already."""
     require_same_chain(datadir, network.genesis)
-    keys = {each.key for each in stored_networks(datadir)}
-    if holds_network_key(datadir):
-        with suppress(DamagedFileError):
-            keys.add(own := read_network_key(datadir).public)
-            if own == network.key:
-                raise PychainError(f"{datadir} holds this network's secret key, so its node is a member already")
+    if _own_key(datadir, network) is not None and _is_complete(datadir):
+        raise PychainError(f"{datadir} holds this network's secret key, so its node is a member already")
     # Otherwise a former member could take over a node by sending its owner an invitation.
-    if keys - {network.key} and not replace:
+    if stored_keys(datadir) - {network.key} and not replace:
         raise PychainError(
             f"{datadir} is closed under another network key. Add --replace only if you know that the network has a "
             "new key, and that this invitation is from its administrator"
         )
 
 
-def _newest(datadir: Path, fetched: ManifestSet) -> ManifestSet:
-    """Returns the fetched manifests, added to the stored ones if those have the same network key."""
+def _own_key(datadir: Path, network: NetworkId) -> NetworkKey | None:
+    """Returns this network's secret key if the directory holds it."""
     with suppress(DamagedFileError):
-        stored = read_manifest(datadir)
-        if stored.network == fetched.network:
-            return reduce(ManifestSet.with_manifest, fetched.all, stored)
-    return fetched
+        key = read_network_key(datadir)
+        if key.public == network.key:
+            return key
+    return None
+
+
+def _is_complete(datadir: Path) -> bool:
+    """Returns True if the directory has all that a member's node needs to start."""
+    try:
+        return read_member(datadir).credentials.network == read_manifest(datadir).network
+    except DamagedFileError:
+        return False
 
 
 def _retire_network_key(datadir: Path) -> list[str]:

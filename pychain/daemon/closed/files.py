@@ -15,6 +15,7 @@ from msgspec import Meta, Struct, structs
 
 from pychain.base.errors import ConfigError, DecodeError, PychainError
 from pychain.base.formats import NewerFormatError, decode_document, encode_document
+from pychain.chain.spec import parse_spec
 from pychain.daemon.closed import INVITED_FILE, MANIFEST_FILE, MEMBER_FILE, NETWORK_KEY_FILE, REPAIR_ADVICE
 from pychain.daemon.datadir import back_up_spec
 from pychain.p2p.membership.certificates import (
@@ -28,7 +29,7 @@ from pychain.p2p.membership.certificates import (
 )
 from pychain.p2p.membership.manifest import ManifestError, verify_manifest
 from pychain.p2p.membership.manifest_set import MAX_MANIFESTS, ManifestSet
-from pychain.p2p.messages import Hash, Manifest, Signature
+from pychain.p2p.messages import U16, Hash, Manifest, Signature
 from pychain.p2p.netaddress import AddressError, NetAddress
 from pychain.system.files import atomic_replace
 from pychain.system.networks import SPEC_FILE
@@ -94,11 +95,12 @@ class _ManifestFile(_Document):
 
 
 class _NetworkKeyFile(_Document):
-    """Version 0.4 wrote no `genesis`."""
+    """Version 0.4 wrote neither `genesis` nor `p2p_port`."""
 
     seed: KeyBytes
     invitation_key: KeyBytes
     genesis: Hash | None = None
+    p2p_port: U16 = 0
 
 
 class _InvitedFile(_Document):
@@ -119,6 +121,14 @@ class Member(NamedTuple):
 
     credentials: Credentials
     joined_at: NetAddress | None = None
+
+
+class KeyFile(NamedTuple):
+    """The contents of `network.key`. Version 0.4 stored only the key, so the other fields are then None and 0."""
+
+    key: NetworkKey
+    genesis: bytes | None
+    p2p_port: int
 
 
 # --- reading
@@ -179,13 +189,13 @@ def read_manifest_file(path: Path) -> ManifestSet:
 
 def read_network_key(datadir: Path) -> NetworkKey:
     """Read the secret network key, without comparing it with the other files. Raises DamagedFileError."""
-    return read_key_file(datadir / NETWORK_KEY_FILE)[0]
+    return read_key_file(datadir / NETWORK_KEY_FILE).key
 
 
-def read_key_file(path: Path) -> tuple[NetworkKey, bytes | None]:
-    """Returns the key in a copy of `network.key`, and its genesis hash if the file has one. Raises DamagedFileError."""
+def read_key_file(path: Path) -> KeyFile:
+    """Read a copy of `network.key` under any name. Raises DamagedFileError."""
     file = _read(path, _NetworkKeyFile)
-    return NetworkKey(file.seed, file.invitation_key), file.genesis
+    return KeyFile(NetworkKey(file.seed, file.invitation_key), file.genesis, file.p2p_port)
 
 
 def read_own_network_key(datadir: Path, member: Member) -> NetworkKey:
@@ -231,7 +241,7 @@ def _read(path: Path, kind: type[D]) -> D:
 
 def member_files(member: Member, manifest: ManifestSet) -> dict[str, bytes]:
     """Returns the files of a member's directory, including `spec.toml`."""
-    return {**_member_file(member), **manifest_file(manifest.network, manifest), SPEC_FILE: manifest.spec_text.encode()}
+    return {**_member_file(member), **manifest_file(manifest), SPEC_FILE: manifest.spec_text.encode()}
 
 
 def _member_file(member: Member) -> dict[str, bytes]:
@@ -253,8 +263,8 @@ def administrator_files(
     key: NetworkKey, manifest: ManifestSet, joined_at: NetAddress | None = None
 ) -> dict[str, bytes]:
     """Returns the files of the administrator's directory, except for the list of invited names."""
-    genesis = manifest.network.genesis
-    document = _NetworkKeyFile(_FORMATS[NETWORK_KEY_FILE], 1, key.seed, key.invitation_key, genesis)
+    genesis, port = manifest.network.genesis, parse_spec(manifest.spec_text).p2p_port
+    document = _NetworkKeyFile(_FORMATS[NETWORK_KEY_FILE], 1, key.seed, key.invitation_key, genesis, port)
     admin = Member(key.certify(genesis, ADMIN), joined_at)
     return {NETWORK_KEY_FILE: encode_document(document), **member_files(admin, manifest)}
 
@@ -266,13 +276,13 @@ def mark_original_key(datadir: Path) -> None:
     write_files(datadir, {MEMBER_FILE: encode_document(document)})
 
 
-def manifest_file(network: NetworkId, manifest: ManifestSet) -> dict[str, bytes]:
+def manifest_file(manifest: ManifestSet) -> dict[str, bytes]:
     """Returns the file of a node's manifests."""
     document = _ManifestFile(
         _FORMATS[MANIFEST_FILE],
         version=1,
-        genesis=network.genesis,
-        network_key=network.key,
+        genesis=manifest.network.genesis,
+        network_key=manifest.network.key,
         body=manifest.message.body,
         signature=manifest.message.signature,
         others=tuple(each.message for each in manifest.all[1:]),

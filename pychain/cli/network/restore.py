@@ -1,0 +1,147 @@
+"""`pychain network restore`: make a machine the administrator again, from a backup of the network key."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import reduce
+from os.path import lexists
+from pathlib import Path
+
+import click
+
+from pychain.base.errors import ConfigError, PychainError
+from pychain.chain.spec import ChainSpec
+from pychain.cli.arguments import FilePath, to_host
+from pychain.cli.context import Context, common_options, pass_context
+from pychain.cli.network.admission import checked_spec, restore_administrator
+from pychain.cli.network.directory import changing, new_datadir, parse_host, require_same_chain, stored_keys
+from pychain.cli.network.show import report
+from pychain.cli.output import warn
+from pychain.daemon.closed import MANIFEST_FILE, NETWORK_KEY_FILE
+from pychain.daemon.closed.files import DamagedFileError, KeyFile, read_key_file, read_manifest_file, write_files
+from pychain.p2p.membership.certificates import ADMIN
+from pychain.p2p.membership.invitation import Invitation
+from pychain.p2p.membership.joining import OldMemberError
+from pychain.p2p.membership.manifest_set import ManifestSet
+from pychain.p2p.netaddress import NetAddress
+from pychain.system.networks import chosen_datadir
+from pychain.wallet.keystore.faucet import FAUCET_FILE, encode_faucet_key, read_faucet_key
+
+
+@click.command()
+@common_options
+@click.argument("key_file", type=FilePath(path_type=Path))
+@click.option("--host", metavar="HOST[:PORT]", callback=to_host, help="A member's node, which has the manifest.")
+@click.option(
+    "--manifest",
+    "manifest_file",
+    type=FilePath(path_type=Path),
+    metavar="FILE",
+    help="A copy of a member's manifest.json (default: the one beside KEY_FILE, if any).",
+)
+@pass_context
+def restore(context: Context, key_file: Path, host: str | None, manifest_file: Path | None) -> None:
+    """Make this machine the administrator again. KEY_FILE is a backup of network.key.
+
+    The current manifest comes from a member's running node. A faucet.key beside KEY_FILE is restored too.
+
+    \b
+        pychain network restore /media/backup/network.key --host 192.0.2.7
+    """
+    given = None if host is None else parse_host(host)
+    backup = _read_backup(key_file)
+    copy = _find_copy(context, backup, key_file) if manifest_file is None else _read_copy(backup, manifest_file)
+    if given is not None:
+        address = _complete_address(context, given, backup, copy)
+        manifest = _fetch(context, backup, address, copy)
+    elif copy is not None:
+        address, manifest = None, copy
+    else:
+        raise ConfigError("give --host with the address of a member's running node, which has the current manifest")
+    spec = checked_spec(context, manifest, "key")
+    datadir = new_datadir(context, spec.name)
+
+    def check() -> None:
+        require_same_chain(datadir, manifest.network.genesis)
+        if stored_keys(datadir) - {manifest.network.key}:
+            raise PychainError(f"{datadir} is closed under another network key; choose another --datadir")
+
+    with changing(datadir, check):
+        _restore_faucet(datadir, spec, key_file.with_name(FAUCET_FILE))
+        text = restore_administrator(datadir, spec, backup.key, manifest, address)
+        if address is None:
+            warn("without --host the manifest may be outdated, so let the node meet a member before you change it")
+        report(context, datadir, spec, text)
+
+
+def _read_backup(path: Path) -> KeyFile:
+    try:
+        return read_key_file(path)
+    except DamagedFileError as error:
+        raise ConfigError(f"{path} {error.problem}. KEY_FILE must be an unchanged copy of {NETWORK_KEY_FILE}") from None
+
+
+def _read_copy(backup: KeyFile, path: Path) -> ManifestSet:
+    """Read a copy of `manifest.json`. Raises ConfigError if it is damaged or belongs to another key."""
+    try:
+        copy = read_manifest_file(path)
+    except DamagedFileError as error:
+        raise ConfigError(f"{path} {error.problem}. --manifest needs an unchanged copy of {MANIFEST_FILE}") from None
+    if copy.network.key != backup.key.public:
+        raise ConfigError(f"{path} was signed by another network key")
+    return copy
+
+
+def _find_copy(context: Context, backup: KeyFile, key_file: Path) -> ManifestSet | None:
+    """Returns a manifest of this key from beside the key's file or from the data directory, if there is one."""
+    directories = [key_file.parent]
+    if "network" in context.options or chosen_datadir(context.options.get("datadir"), context.options.get("config")):
+        directories.append(new_datadir(context, context.options.get("network", "")))
+    for directory in directories:
+        with suppress(ConfigError):
+            return _read_copy(backup, directory / MANIFEST_FILE)
+    return None
+
+
+def _complete_address(context: Context, given: NetAddress, backup: KeyFile, copy: ManifestSet | None) -> NetAddress:
+    """Complete the value of --host with the network's peer port."""
+    port = given.port or (backup.p2p_port if copy is None else checked_spec(context, copy, "key").p2p_port)
+    if not port:
+        raise ConfigError(
+            "--host needs a port, because this key's file has none. `pychain network show` on a member's machine "
+            "prints its address as HOST:PORT"
+        )
+    return NetAddress(given.host, port)
+
+
+def _fetch(context: Context, backup: KeyFile, address: NetAddress, copy: ManifestSet | None) -> ManifestSet:
+    """Fetch the manifests of a member's node, and add those of `copy`."""
+    from pychain.daemon.closed.fetch import fetch_genesis, fetch_manifest
+    from pychain.daemon.settings import load_proxy
+
+    proxy = load_proxy(context.options.get("datadir"), context.options.get("config"))
+    known = backup.genesis if copy is None else copy.network.genesis
+    try:
+        genesis = known or fetch_genesis(backup.key, address, proxy)
+    except OldMemberError:
+        raise PychainError(
+            f"the node at {address.host_port} runs pychain 0.4, which does not answer a key of that version. Copy "
+            f"{MANIFEST_FILE} from any member's data directory and add --manifest FILE, or update that member"
+        ) from None
+    fetched = fetch_manifest(Invitation(backup.key.certify(genesis, ADMIN), address), proxy)
+    return reduce(ManifestSet.with_manifest, () if copy is None else copy.all, fetched)
+
+
+def _restore_faucet(datadir: Path, spec: ChainSpec, source: Path) -> None:
+    """Copy the faucet's key from the backup, unless the directory has one. Warns if it is not this network's."""
+    if lexists(datadir / FAUCET_FILE) or not lexists(source):
+        return
+    try:
+        key = read_faucet_key(source)
+    except PychainError as error:
+        warn(f"the faucet is not restored: {error}")
+        return
+    if key.public_key in dict(spec.allocations):
+        write_files(datadir, {FAUCET_FILE: encode_faucet_key(key)})
+    else:
+        warn(f"the faucet is not restored, because {source} belongs to another network")
