@@ -17,6 +17,7 @@ from pychain.api.services.block_summaries import BlockSummaryCache
 from pychain.api.services.fees import FeeEstimator
 from pychain.api.services.forecast import SyncForecast
 from pychain.api.services.instamine import instamine_warnings
+from pychain.api.services.keyed_calls import KeyedCalls
 from pychain.api.services.projection import Projection
 from pychain.api.services.records import Records
 from pychain.api.services.richest import RichestAccounts
@@ -45,6 +46,7 @@ class Context:
         self.events = EventMeter()
         self.forecast = SyncForecast(backend.queries.sync, backend.clock.mono_ns)
         self.fees = FeeEstimator(backend)
+        self.keyed_calls = KeyedCalls(backend)
         self.projection = Projection(backend)
         self.records = Records(backend)
         self.snapshots = Snapshots(backend, self.records)

@@ -13,10 +13,11 @@ _NAMES = """
 decoderawtransaction estimatesmartfee getaccount getaccounthistory getaccountpending getaddednodeinfo getapp
 getappreceipt getapprows getbestblockhash getblock getblockchaininfo getblockcount getblockhash getblockheader
 getblockheaders getblockstats getchainspec getchaintips getchaintxstats getconnectioncount getdifficulty getindexinfo
-getmempoolancestors getmempooldescendants getmempoolentry getmempoolinfo getmininginfo getnettotals getnetworkhashps
-getnetworkinfo getnodeaddresses getpeerinfo getrawmempool getrawtransaction getrpcinfo getstatehash getstratuminfo
-gettransferstatus help listappreceipts listapps listbanned listnames rpc.discover syncwithvalidationinterfacequeue
-testappcall testmempoolaccept uptime validateaddress viewapp waitforblock waitforblockheight waitfornewblock
+getkeyedtransfer getmempoolancestors getmempooldescendants getmempoolentry getmempoolinfo getmininginfo getnettotals
+getnetworkhashps getnetworkinfo getnodeaddresses getpeerinfo getrawmempool getrawtransaction getrpcinfo getstatehash
+getstratuminfo gettransferstatus help listappreceipts listapps listbanned listnames rpc.discover
+syncwithvalidationinterfacequeue testappcall testmempoolaccept uptime validateaddress viewapp waitforblock
+waitforblockheight waitfornewblock
 """
 READING_METHODS: Final = frozenset(_NAMES.split())
 

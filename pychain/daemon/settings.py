@@ -25,6 +25,7 @@ from pychain.consensus.retarget import RETARGET_RULES
 from pychain.consensus.rulebook import Rulebook
 from pychain.daemon.closed import holds_network_key, is_closed
 from pychain.ledger.mempool import DEFAULT_MAX_BYTES, MempoolLimits, network_limits
+from pychain.ledger.mempool.pool import DEFAULT_MAX_IDEMPOTENCY_KEYS
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint, is_relayed
 from pychain.p2p.limits import MAX_APPS, PING_INTERVAL_NS
 from pychain.p2p.netaddress import NO_PROXY, AddressError, NetAddress
@@ -222,6 +223,11 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     """The size limit of the mempool in bytes.
 
     When it is full, the transfers with the lowest fee rate are evicted first.
+    """
+    max_idempotency_keys: Annotated[int, msgspec.Meta(ge=1, le=10**7)] = DEFAULT_MAX_IDEMPOTENCY_KEYS
+    """How many idempotency keys of its callers the node keeps, each for 72 hours.
+
+    Beyond that, it refuses payments with a new key. A key needs about 350 bytes of memory.
     """
     min_relay_fee: Annotated[int, msgspec.Meta(ge=0, le=10**12)] | None = None
     """The lowest fee rate that the mempool accepts, in base units per 1,000 bytes.
@@ -484,7 +490,12 @@ def _mempool_limits(options: Options, spec: ChainSpec, datadir: Path) -> Mempool
     """Return the mempool's limits: the network's defaults, with the operator's size limit and minimum fee rate."""
     limits = network_limits(spec, is_closed=is_closed(datadir), runs_apps=bool(options.apps))
     relay_fee = limits.relay_fee if options.min_relay_fee is None else options.min_relay_fee
-    return msgspec.structs.replace(limits, max_bytes=options.max_mempool_bytes, relay_fee=relay_fee)
+    return msgspec.structs.replace(
+        limits,
+        max_bytes=options.max_mempool_bytes,
+        relay_fee=relay_fee,
+        max_idempotency_keys=options.max_idempotency_keys,
+    )
 
 
 def _check_faults(faults: str, spec: ChainSpec) -> None:

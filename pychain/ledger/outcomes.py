@@ -15,6 +15,7 @@ from pychain.chain.block import Block
 from pychain.chain.header import Header
 from pychain.chain.transaction import Transfer
 from pychain.consensus.rules import Blame, RuleError
+from pychain.ledger.idempotency_key import IdempotencyKey
 from pychain.ledger.policy import Policy, PolicyError
 from pychain.ledger.tree import Entry
 
@@ -105,6 +106,7 @@ class Submission(Struct, gc=False):
     is_new: whether it must be refused if a transfer with its sender and sequence is pending.
     previous: a submission without whose acceptance this one must be refused, or None.
     is_accepted: the result, or None while it is undecided.
+    key: the idempotency key to record if the transfer is accepted.
     """
 
     raw: bytes
@@ -113,6 +115,7 @@ class Submission(Struct, gc=False):
     is_new: bool
     previous: Submission | None = None
     is_accepted: bool | None = None
+    key: IdempotencyKey | None = None
 
 
 class Candidate(Struct, gc=False):

@@ -377,6 +377,7 @@ class Parts:
             self.relays,
             self.app_digests,
             self.roster,
+            keys=self.tables.keys,
             proxied=config.proxied,
         )
         self.queries = Queries(
@@ -395,4 +396,5 @@ class Parts:
             self.roster,
             self.clocks,
             self.attendance,
+            self.tables.keys,
         )

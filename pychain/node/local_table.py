@@ -7,13 +7,14 @@ and names it. The earlier segments are removed once that commit is durable.
 The log does not record that a transfer was mined, because the block's commit may be lost in a crash. After a start all
 unmined transfers are deferred, and the intake finds out from the chain what became of each.
 
-An entry of the log is its length (4 bytes, big-endian) and a table (`p2p.saved`) with a list of changes.
+An entry of the log is its length (4 bytes, big-endian) and a table (`p2p.saved`) with a list of changes. An
+idempotency key is part of its transfer's change, so a crash keeps both or neither.
 """
 
 from __future__ import annotations
 
 from array import array
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import Annotated, Final
 
@@ -26,7 +27,9 @@ from pychain.chain.transaction import Transfer, decode_transfer
 from pychain.ledger.ledger import Ledger
 from pychain.ledger.mempool.local import DroppedTransfer, MinedIn
 from pychain.ledger.mempool.pending import Pending
+from pychain.ledger.outcomes import Candidate
 from pychain.ledger.store import DamagedBlockError
+from pychain.node.idempotency import IdempotencyKeys, is_record, new_record
 from pychain.p2p import saved
 from pychain.p2p.messages import U32, U64, Hash
 
@@ -40,14 +43,17 @@ _LOG_MAGIC: Final = b"pychain own log 1\n"
 _LENGTH_BYTES: Final = 4
 
 
-class _Change(Struct, array_like=True, frozen=True, gc=False):
+class _Change(Struct, array_like=True, omit_defaults=True, gc=False):
     """A stored change: the transfer `raw` was submitted at the wall second `time`, or dropped then if there is a
     reason.
+
+    keys: in the log, the records of the idempotency keys under which it was accepted. Version 0.4 ignores them.
     """
 
     raw: bytes
     time: int
     reason: str = ""
+    keys: tuple[bytes, ...] = ()
 
 
 class _Checkpoint(Struct, array_like=True, frozen=True):
@@ -71,8 +77,9 @@ _ENTRY: Final = msgpack.Decoder(list[_Change | None])
 class LocalTable:
     """Stores and loads the ledger's local transfers."""
 
-    def __init__(self, ledger: Ledger) -> None:
+    def __init__(self, ledger: Ledger, keys: IdempotencyKeys) -> None:
         self._ledger = ledger
+        self._keys = keys
         self._local = ledger.transfers.local
         self._log = ledger.store.transfer_log
         self._segment = 0
@@ -128,10 +135,37 @@ class LocalTable:
     def write_log(self) -> None:
         """Append the changes since the last call. Raises StoreError if the disk fails."""
         if self._local.unlogged:
-            changes, self._local.unlogged = self._local.unlogged, []
-            entry = saved.dump(_LOG_MAGIC, [None if change is None else _encode_change(change) for change in changes])
-            self._log.append(self._segment, len(entry).to_bytes(_LENGTH_BYTES, "big") + entry)
-            self._log_bytes += _LENGTH_BYTES + len(entry)
+            self._append(self._pop_changes())
+
+    def write_log_with_keys(self, accepted: Iterable[Candidate], now: Now) -> None:
+        """Append the changes since the last call, together with the idempotency keys of the accepted transfers."""
+        records: dict[bytes, tuple[bytes, ...]] = {}
+        for candidate in accepted:
+            if candidate.submission is not None and (key := candidate.submission.key) is not None:
+                raw = candidate.transfer.raw
+                records[raw] = (*records.get(raw, ()), new_record(key, candidate.transfer, now.wall_s))
+        if not records:
+            self.write_log()
+            return
+        changes = self._pop_changes()
+        for change in filter(None, changes):
+            change.keys = records.pop(change.raw, ())
+        # A pending transfer that was submitted again has not changed, but its key needs a change to be part of.
+        changes += [_Change(raw, now.wall_s, keys=keys) for raw, keys in records.items()]
+        self._append(changes)
+        # The keys answer calls only now, so that a failed write cannot have confirmed a payment.
+        for change in filter(None, changes):
+            for record in change.keys:
+                self._keys.add(record)
+
+    def _pop_changes(self) -> list[_Change | None]:
+        changes, self._local.unlogged = self._local.unlogged, []
+        return [None if change is None else _encode_change(change) for change in changes]
+
+    def _append(self, changes: list[_Change | None]) -> None:
+        entry = saved.dump(_LOG_MAGIC, changes)
+        self._log.append(self._segment, len(entry).to_bytes(_LENGTH_BYTES, "big") + entry)
+        self._log_bytes += _LENGTH_BYTES + len(entry)
 
     def recover(self, now: Now) -> list[str]:
         """Replay the log on the loaded checkpoint, and offer the transfers to the mempool. Returns warnings."""
@@ -188,6 +222,10 @@ class LocalTable:
 
     def _apply(self, transfer: Transfer, change: _Change) -> None:
         """Apply a stored change: record the transfer as dropped, or as a deferred local transfer."""
+        for record in change.keys:
+            if not is_record(record):
+                raise DecodeError("an idempotency key is malformed")
+            self._keys.add(record)
         if change.reason:
             self._local.drop(transfer, change.reason, change.time)
         else:

@@ -177,7 +177,10 @@ class Node:
                 parts.gossip.verify_attached_bodies(checked, now)
             ledger.work(now, moving=moving)
         # Submitted transfers are on the disk before their requests are answered and before they are announced.
-        parts.tables.local.write_log()
+        if outcomes.accepted:
+            parts.tables.local.write_log_with_keys(outcomes.accepted, now)
+        else:
+            parts.tables.local.write_log()
         if outcomes:
             if outcomes.tips:
                 self._update_hello()

@@ -24,6 +24,7 @@ from pychain.ledger.mining import Mining
 from pychain.ledger.store import Status, TransactionPlace
 from pychain.ledger.tree import Entry
 from pychain.libp2p.multiaddr import Multiaddr
+from pychain.node.idempotency import IdempotencyKeys
 from pychain.node.libp2p.relays import Relays
 from pychain.p2p.address_table import AddressInfo
 from pychain.p2p.addresses import AddressManager
@@ -95,7 +96,9 @@ class Queries:
         roster: Roster | None,
         clocks: PeerClocks,
         attendance: Attendance | None,
+        idempotency_keys: IdempotencyKeys,
     ) -> None:
+        self.idempotency_keys = idempotency_keys
         self._ledger = ledger
         self._tree = ledger.tree
         self._network_warnings = network_warnings
@@ -273,6 +276,14 @@ class Queries:
     def transaction(self, txid: bytes) -> TransactionPlace | None:
         """Returns the block and position of a transaction in the active chain, or None if it is not there."""
         return self._ledger.store.transaction(txid)
+
+    def is_local(self, txid: bytes) -> bool:
+        """Whether a pending or recently mined transfer was submitted to this node."""
+        local, location = self._ledger.transfers.local, self.transaction(txid)
+        if location is None or txid in local.unmined:
+            return txid in local.unmined
+        mined = local.mined.get(location.block_hash)
+        return mined is not None and location.position in mined.positions
 
     def dropped(self, txid: bytes) -> DroppedTransfer | None:
         """Returns when and why this node dropped a transfer that was submitted to it, or None if there is no record."""

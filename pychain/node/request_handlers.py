@@ -14,6 +14,7 @@ from pychain.ledger.mining import Mining
 from pychain.ledger.outcomes import Outcomes, Submission
 from pychain.node.block_requests import BlockRequests
 from pychain.node.effects import Reply
+from pychain.node.idempotency import IdempotencyKeys
 from pychain.node.libp2p.relays import Relays
 from pychain.node.requests import (
     AddPeer,
@@ -26,6 +27,7 @@ from pychain.node.requests import (
     DropTransfer,
     DropTransfers,
     ForgetBlocks,
+    ForgetUnusedKeys,
     GetTemplate,
     InvalidateBlock,
     LoadBlocks,
@@ -75,6 +77,7 @@ class RequestHandlers:
         app_digests: AppDigestManager | None,
         roster: Roster | None,
         *,
+        keys: IdempotencyKeys,
         proxied: bool,
     ) -> None:
         """`proxied`: peers are dialled through a proxy."""
@@ -84,6 +87,8 @@ class RequestHandlers:
         self._roster = roster
         self._blocks = blocks
         self._transfers = ledger.transfers
+        self._store = ledger.store
+        self._keys = keys
         self._outbox = ledger.outbox
         self._mining = mining
         self._slots = slots
@@ -105,6 +110,7 @@ class RequestHandlers:
             SubmitTransfers: self._submit_transfers,
             TestTransfer: self._test_transfer,
             DropTransfers: self._drop_transfers,
+            ForgetUnusedKeys: self._forget_unused_keys,
             DropTransfer: self._drop_transfer,
             GetTemplate: self._get_template,
             SetMining: self._set_mining,
@@ -171,13 +177,13 @@ class RequestHandlers:
     # --- transfers
 
     def _submit_transfer(self, request_id: int, request: SubmitTransfer, now: Now) -> None:
-        self._transfers.offer([Submission(request.raw, request_id, 0, request.is_new)])
+        self._transfers.offer([Submission(request.raw, request_id, 0, request.is_new, key=request.key)])
 
     def _submit_transfers(self, request_id: int, request: SubmitTransfers, now: Now) -> None:
         submissions: list[Submission] = []
         for position, each in enumerate(request.transfers):
             previous = submissions[-1] if submissions and request.stops_at_refusal else None
-            submissions.append(Submission(each.raw, request_id, position, each.is_new, previous))
+            submissions.append(Submission(each.raw, request_id, position, each.is_new, previous, key=each.key))
         self._lists[request_id] = len(submissions), {}
         self._transfers.offer(submissions)
 
@@ -201,6 +207,10 @@ class RequestHandlers:
 
     def _drop_transfers(self, request_id: int, request: DropTransfers, now: Now) -> None:
         self._transfers.drop(request.accounts)
+        self._reply(request_id, None)
+
+    def _forget_unused_keys(self, request_id: int, request: ForgetUnusedKeys, now: Now) -> None:
+        self._keys.retain(lambda txid: txid in self._transfers.pending or self._store.transaction(txid) is not None)
         self._reply(request_id, None)
 
     def _drop_transfer(self, request_id: int, request: DropTransfer, now: Now) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from pychain.chain.header import Header
+from pychain.ledger.idempotency_key import IdempotencyKey
 from pychain.ledger.jobs import Answer as Answer
 from pychain.ledger.jobs import Refused as Refused
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint
@@ -49,10 +50,12 @@ class SubmitTransfer(Struct, frozen=True):
     is deep in the chain or dropped. Answer: its txid, or `Refused`.
 
     is_new: refuse the transfer ("sequence-pending") if any transfer with its sender and sequence is pending.
+    key: an idempotency key to store with the transfer if it is accepted. The caller must have checked that it is new.
     """
 
     raw: bytes
     is_new: bool = False
+    key: IdempotencyKey | None = None
 
 
 class SubmitTransfers(Struct, frozen=True):
@@ -186,6 +189,10 @@ class SubmitManifest(Struct, frozen=True):
     manifest: Manifest
 
 
+class ForgetUnusedKeys(Struct, frozen=True):
+    """Forget the idempotency keys of all transfers that are neither pending nor mined. Answer: None."""
+
+
 class DropTransfers(Struct, frozen=True):
     """Drop the pending transfers of up to `accounts` accounts, and all transfers on their way into the mempool.
 
@@ -233,6 +240,7 @@ Request = (
     | SetNetworking
     | SubmitManifest
     | DropTransfers
+    | ForgetUnusedKeys
     | DropTransfer
     | AnnounceApps
 )

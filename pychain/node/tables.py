@@ -14,6 +14,8 @@ from pychain.base.time import NS, Now
 from pychain.ledger.ledger import Ledger
 from pychain.ledger.mempool.admission import TransferIntake
 from pychain.ledger.outcomes import Outcomes
+from pychain.node.idempotency import IdempotencyKeys
+from pychain.node.key_table import KeyTable
 from pychain.node.local_table import LocalTable
 from pychain.p2p import saved
 
@@ -82,7 +84,9 @@ class Tables:
         """
         self._ledger = ledger
         self._pool = {_MEMPOOL: PendingTable(ledger.transfers)}
-        self.local = LocalTable(ledger)
+        self.keys = IdempotencyKeys()
+        self._key_table = KeyTable(ledger, self.keys)
+        self.local = LocalTable(ledger, self.keys)
         self._frequently_saved = tables
         self._tables = {**addresses, **tables}
         self._last: dict[str, bytes] = {}
@@ -104,7 +108,7 @@ class Tables:
         self._wake(self._next_save_ns)
         tables: dict[str, Table] = {**self._tables, _LOCAL: self.local, **self._pool}
         notices = [notice for name, table in tables.items() for notice in self._load(name, table)]
-        return notices + self.local.recover(now)
+        return notices + self._key_table.load() + self.local.recover(now)
 
     def _load(self, name: str, table: Table) -> Iterator[str]:
         """Load a table and the backups of it that an older version made.
@@ -147,7 +151,7 @@ class Tables:
     def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
         """Write the log of local transfers, and schedule a save. The node calls this before each turn's commit."""
         self.local.write_log()
-        if self.local.needs_checkpoint:
+        if self.local.needs_checkpoint or self.keys.is_renumbered:
             self._save_local()
         # The turn of a save does not schedule another save, so that an idle node stays idle.
         if self._next_save_ns is None and not self._saved_this_turn:
@@ -170,8 +174,9 @@ class Tables:
             self.local.on_checkpoint_durable()
 
     def _save_local(self) -> None:
-        """Put a checkpoint of the local transfers into the next commit."""
+        """Put a checkpoint of the local transfers into the next commit, with the idempotency keys from their log."""
         self.local.begin_checkpoint()
+        self._key_table.save()
         self._save({_LOCAL: self.local})
 
     def _save(self, tables: Mapping[str, Table]) -> None:

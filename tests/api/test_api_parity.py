@@ -236,6 +236,7 @@ def calls(story: Story) -> dict[str, list[Any]]:
         "getmempoolinfo": [[]],
         "getmempoolentry": [[story.pending], [unknown]],
         "gettransferstatus": [[story.pending], [unknown]],
+        "getkeyedtransfer": [["order-17", payer, miner, 5], ["", payer, miner]],
         "getrawmempool": [[], [True], [False, True]],
         "getmempoolancestors": [[story.pending], [story.pending, True], [unknown]],
         "getmempooldescendants": [[story.pending], [unknown]],

@@ -17,6 +17,7 @@ from pychain.ledger.tree import Entry
 from pychain.node.requests import (
     DropTransfers,
     ForgetBlocks,
+    ForgetUnusedKeys,
     InvalidateBlock,
     ReconsiderBlock,
     Refused,
@@ -133,6 +134,7 @@ class Snapshots:
         self._backend.shift_time(snapshot.offset_s)
         for raw in snapshot.pending:
             await self._ask(SubmitTransfer(raw))
+        await self._ask(ForgetUnusedKeys())
         self._records.restore(snapshot.reorganisations, snapshot.dropped)
         self._snapshots = {each: kept for each, kept in self._snapshots.items() if each < number}
         return True

@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Annotated, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType, field
 
 from pychain.api.context import Context
-from pychain.api.errors import Code, RpcError, not_found
+from pychain.api.errors import Code, RpcError, not_found, out_of_range
 from pychain.api.method import Batching, Group
-from pychain.api.methods.lookups import from_hex, load_block, require_block
-from pychain.api.methods.submissions import Prepared, prepare, recipient_refusal, submit, submit_one
+from pychain.api.methods.lookups import from_hex, key_of, load_block, require_block
+from pychain.api.methods.submissions import KeyText, Prepared, prepare, recipient_refusal, submit, submit_one
 from pychain.api.render import encode_items_in_thread
 from pychain.api.services.feelimit import DEFAULT_MAX_FEE_RATE, EXCEEDED, MaxFeeRate, check_fee_rate
-from pychain.api.types import Amount, Bytes, FeeRate, HashHex, Hex, Ignored
+from pychain.api.types import Address, Amount, Bytes, Count, FeeRate, HashHex, Hex, Ignored, UnixTime
 from pychain.api.views.transactions import (
     CoinbaseView,
     PendingView,
@@ -30,6 +30,7 @@ from pychain.chain.transaction import Transfer, decode_transaction
 from pychain.consensus.rules import Rule, RuleError
 from pychain.consensus.semantic import check_strict_signatures
 from pychain.consensus.structure import parse_transfer
+from pychain.ledger.idempotency_key import IdempotencyKey, KeyPool
 from pychain.ledger.mempool import Policy
 from pychain.ledger.mempool.held import DROPPED_A_TURN
 from pychain.ledger.mempool.pending import Pending
@@ -45,7 +46,7 @@ NOT_PENDING = {Code.INVALID_ADDRESS_OR_KEY: "the transaction is not in the mempo
 NOT_DECODED = {Code.DESERIALIZATION_ERROR: "the hex is not a transaction"}
 NOT_SUBMITTED = NOT_DECODED | {
     Code.VERIFY_ERROR: "earlier transfers of the sender are missing, or the fee rate exceeds `maxfeerate`",
-    Code.VERIFY_REJECTED: "the transfer breaks a consensus or mempool rule",
+    Code.VERIFY_REJECTED: "the transfer breaks a consensus or mempool rule, or its idempotency key is refused",
     Code.VERIFY_ALREADY_IN_CHAIN: "the transfer is already in the active chain",
 }
 MAX_SUBMITTED = 1_000
@@ -104,6 +105,16 @@ class Submitted(Struct, kw_only=True):
     error: SubmitError | None = None
 
 
+class KeyedTransferView(Struct, kw_only=True):
+    """The transfer that the node accepted under an idempotency key, at `time`."""
+
+    txid: HashHex
+    amount: Amount
+    fee: Amount
+    sequence: Count
+    time: UnixTime
+
+
 class TransferStatus(Struct, kw_only=True):
     """The state of a transfer on this node."""
 
@@ -145,17 +156,31 @@ async def getrawtransaction(
     return with_chain_position(transaction_view(queries.spec.hrp, decode_transaction(raw)), queries, location)
 
 
-def _prepare_raw(hexstring: Hex, maxfeerate: MaxFeeRate, maxburnamount: Ignored = None) -> Prepared:
-    return prepare(from_hex(hexstring, "TX"), maxfeerate, is_new=False)
+def _pool_of(automatic_key: bool) -> KeyPool:
+    return KeyPool.AUTOMATIC if automatic_key else KeyPool.CALLER
 
 
-def _prepare_new(hexstring: Hex, maxfeerate: MaxFeeRate) -> Prepared:
-    return prepare(from_hex(hexstring, "TX"), maxfeerate, is_new=True)
+def _prepare_raw(
+    hexstring: Hex, maxfeerate: MaxFeeRate, maxburnamount: Ignored, key: str | None, automatic_key: bool
+) -> Prepared:
+    return prepare(from_hex(hexstring, "TX"), maxfeerate, is_new=False, key=key, pool=_pool_of(automatic_key))
+
+
+def _prepare_new(
+    hexstring: Hex, maxfeerate: MaxFeeRate, key: str | None, automatic_key: bool, refuse_dropped: bool
+) -> Prepared:
+    raw, pool = from_hex(hexstring, "TX"), _pool_of(automatic_key)
+    return prepare(raw, maxfeerate, is_new=True, key=key, pool=pool, refuses_dropped=refuse_dropped)
 
 
 @group.method(errors=NOT_SUBMITTED, example=("00",), batching=Batching(_prepare_raw, submit))
 async def sendrawtransaction(
-    context: Context, hexstring: Hex, maxfeerate: MaxFeeRate = DEFAULT_MAX_FEE_RATE, maxburnamount: Ignored = None
+    context: Context,
+    hexstring: Hex,
+    maxfeerate: MaxFeeRate = DEFAULT_MAX_FEE_RATE,
+    maxburnamount: Ignored = None,
+    idempotency_key: KeyText | None = None,
+    automatic_key: bool = False,
 ) -> HashHex:
     """Adds a signed transfer to the mempool and relays it to peers. Returns its txid.
 
@@ -163,44 +188,101 @@ async def sendrawtransaction(
     `gettransferstatus`). Submitting a pending transfer again announces it again.
 
     A transfer is rejected if the recipient's key is not a canonical curve point of large order, because anybody could
-    spend its coins.
+    spend its coins. The idempotency key works as in `sendnewtransaction`.
     """
-    return await submit_one(context, _prepare_raw(hexstring, maxfeerate))
+    return await submit_one(context, _prepare_raw(hexstring, maxfeerate, None, idempotency_key, automatic_key))
 
 
 @group.method(errors=NOT_SUBMITTED, example=("00",), batching=Batching(_prepare_new, submit))
-async def sendnewtransaction(context: Context, hex: Hex, maxfeerate: MaxFeeRate = DEFAULT_MAX_FEE_RATE) -> HashHex:
+async def sendnewtransaction(
+    context: Context,
+    hex: Hex,
+    maxfeerate: MaxFeeRate = DEFAULT_MAX_FEE_RATE,
+    idempotency_key: KeyText | None = None,
+    automatic_key: bool = False,
+    refuse_dropped: bool = False,
+) -> HashHex:
     """Works like `sendrawtransaction`, but never replaces or repeats a pending transfer. Returns the txid.
 
     If any transfer with this sender and sequence is pending, even the same one, the error is -26 and its message begins
     with `sequence-pending`. Of several programs that pay from one account at the same time, exactly one therefore gets
     each sequence, and the others can safely sign again with the next one.
+
+    If the node has accepted a transfer under `idempotency_key` in the last 72 hours, the call returns that txid and
+    sends nothing. The sender, recipient, amount and memo must be the same, or the error is `idempotency-key-mismatch`.
+    Set `automatic_key` for a random key that only protects the retries of one call. It is kept for an hour if there is
+    room, and is never refused as `too-many-idempotency-keys`.
+
+    With `refuse_dropped`, a transfer that this node has dropped is refused as `txn-dropped`, so that a new payment
+    never gets the txid of an earlier one.
     """
-    return await submit_one(context, _prepare_new(hex, maxfeerate))
+    return await submit_one(context, _prepare_new(hex, maxfeerate, idempotency_key, automatic_key, refuse_dropped))
 
 
 @group.method(
-    errors={Code.INVALID_PARAMETER: f"`rawtxs` is empty or has more than {MAX_SUBMITTED:,} items"}, example=(["00"],)
+    errors={
+        Code.INVALID_PARAMETER: f"`rawtxs` is empty or has over {MAX_SUBMITTED:,} items, or not as many as the keys"
+    },
+    example=(["00"],),
 )
 async def sendnewtransactions(
-    context: Context, rawtxs: SubmittedTransfers, maxfeerate: MaxFeeRate = DEFAULT_MAX_FEE_RATE
+    context: Context,
+    rawtxs: SubmittedTransfers,
+    maxfeerate: MaxFeeRate = DEFAULT_MAX_FEE_RATE,
+    idempotency_keys: list[KeyText] | None = None,
+    automatic_key: bool = False,
+    refuse_dropped: bool = False,
 ) -> Submitted:
     """Submits transfers in order as `sendnewtransaction` does, and stops at the first one that is refused.
 
     A JSON-RPC batch would go on after a refusal. If another program had taken that sequence, the later transfers would
-    then be accepted, and be mined before the refused one could be sent again.
+    then be accepted, and be mined before the refused one could be sent again. `idempotency_keys` has one key for each
+    transfer.
     """
+    keys: Sequence[str | None] = [None] * len(rawtxs) if idempotency_keys is None else idempotency_keys
+    if len(keys) != len(rawtxs):
+        raise out_of_range(f"there are {len(rawtxs)} transfers, but {len(keys)} idempotency keys")
     transfers: list[Prepared] = []
     unprepared: list[RpcError] = []
-    for hexstring in rawtxs:
+    for hexstring, key in zip(rawtxs, keys, strict=True):
         try:
-            transfers.append(_prepare_new(hexstring, maxfeerate))
+            transfers.append(_prepare_new(hexstring, maxfeerate, key, automatic_key, refuse_dropped))
         except RpcError as refusal:
             unprepared.append(refusal)
             break
     results = await submit(context, transfers, stops_at_refusal=True) + unprepared
     errors = [SubmitError(code=int(each.code), message=each.message) for each in results if isinstance(each, RpcError)]
     return Submitted(txids=[each for each in results if isinstance(each, str)], error=next(iter(errors), None))
+
+
+@group.method(
+    errors={
+        Code.INVALID_ADDRESS_OR_KEY: "an address is invalid",
+        Code.VERIFY_REJECTED: "the key belongs to another payment",
+    },
+    example=("order-17", "dpyc1...", "dpyc1...", 500),
+)
+async def getkeyedtransfer(
+    context: Context,
+    idempotency_key: KeyText,
+    sender: Address,
+    recipient: Address,
+    amount: Amount | None = None,
+    memo: Hex = "",
+) -> KeyedTransferView | None:
+    """Returns the transfer that the node accepted under an idempotency key, or null if it knows no such key.
+
+    The other parameters describe the payment. If it is not the key's, the error is that of `sendnewtransaction`.
+    Without `amount`, any amount matches. Call this before you check the balance, which the first payment has lowered.
+    """
+    parties = key_of(context, sender), key_of(context, recipient)
+    key = IdempotencyKey.of(idempotency_key, KeyPool.CALLER, parties[0])
+    await context.keyed_calls.wait_for([key])
+    found = context.keyed_calls.find(key, *parties, amount, from_hex(memo, "memo"))
+    if found is None:
+        return None
+    txid = hash_hex(found.txid)
+    return KeyedTransferView(txid=txid, amount=found.amount, fee=found.fee, sequence=found.sequence, time=found.time)
 
 
 @group.method(consistent=True, example=("00" * 32,))

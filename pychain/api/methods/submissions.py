@@ -4,52 +4,73 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
+from typing import Annotated
 
-from msgspec import Struct
+from msgspec import Meta, Struct
 
 from pychain import native
 from pychain.api.context import Context
 from pychain.api.errors import Code, RpcError
 from pychain.api.services.feelimit import MaxFeeRate, check_fee_rate
 from pychain.chain.hashes import hash_hex
-from pychain.chain.transaction import recipient_of
+from pychain.chain.transaction import Transfer, recipient_of
 from pychain.consensus.rules import Rule, RuleError
 from pychain.consensus.structure import parse_transfer
+from pychain.ledger.idempotency_key import IdempotencyKey, KeyPool
 from pychain.ledger.mempool import Policy
 from pychain.node.requests import Refused, SubmitTransfer, SubmitTransfers
 from pychain.wallet.errors import WalletError
 from pychain.wallet.payment import check_recipient
 
 UNSAFE_RECIPIENT = "unsafe-recipient"
+ALREADY_KNOWN = "txn-already-known"
+WAS_DROPPED = "txn-dropped"
 CACHED_RECIPIENTS = 16_384
 """How many recipients' checks are remembered, about 3 MB. A check decompresses a curve point, and recipients repeat."""
 _NO_TXID = b""
 """A placeholder txid for parsing a transfer only to read its fields. Hashing would double the cost."""
+_SEQUENCE_TAKEN = (Policy.SEQUENCE_PENDING.value, Policy.SEQUENCE_USED.value)
+
+KeyText = Annotated[str, Meta(min_length=1, max_length=255, description="a name for one payment, such as an order id")]
 
 
 class Prepared(Struct, frozen=True, gc=False):
-    """A transfer that has passed the API's own checks. `slot` is its sender and sequence, unless it is malformed."""
+    """A transfer that has passed the API's own checks.
+
+    transfer: its fields, without a txid. It is None if the transfer is malformed.
+    refuses_dropped: whether it is refused if this node has dropped the same transfer.
+    """
 
     request: SubmitTransfer
-    slot: tuple[bytes, int] | None
+    transfer: Transfer | None
+    refuses_dropped: bool
 
 
-def prepare(raw: bytes, maxfeerate: MaxFeeRate, *, is_new: bool) -> Prepared:
+def prepare(
+    raw: bytes,
+    maxfeerate: MaxFeeRate,
+    *,
+    is_new: bool,
+    key: str | None = None,
+    pool: KeyPool = KeyPool.CALLER,
+    refuses_dropped: bool = False,
+) -> Prepared:
     """Check the fee rate and the recipient of a transfer. Raises RpcError if one of them is refused.
 
     is_new: the node must refuse the transfer if its sequence is pending.
+    key, pool: the idempotency key, and who has chosen it.
     """
     try:
         transfer = parse_transfer(raw, _NO_TXID)
     except RuleError:  # the node reports a malformed transfer
-        slot = None
-    else:
+        transfer = None
+    if transfer is not None:
         check_fee_rate(transfer, maxfeerate)
-        slot = transfer.sender, transfer.sequence
     refused = recipient_refusal(raw)
     if refused is not None:
         raise RpcError(Code.VERIFY_REJECTED, f"{refused.code}: {refused.text}")
-    return Prepared(SubmitTransfer(raw, is_new), slot)
+    known_as = None if key is None or transfer is None else IdempotencyKey.of(key, pool, transfer.sender)
+    return Prepared(SubmitTransfer(raw, is_new, known_as), transfer, refuses_dropped)
 
 
 def recipient_refusal(raw: bytes) -> Refused | None:
@@ -69,11 +90,13 @@ def _key_refusal(recipient: bytes) -> Refused | None:
 
 async def submit_one(context: Context, transfer: Prepared) -> str:
     """Submit one transfer and return its txid. Raises RpcError if it is refused."""
-    answer = await context.ask(transfer.request)
-    if isinstance(answer, bytes):
-        return hash_hex(answer)
-    assert isinstance(answer, Refused)
-    raise _rejection_error(context, transfer.request.raw, answer)
+    if transfer.request.key is None and not transfer.refuses_dropped:
+        result = _result_of(context, transfer, await context.ask(transfer.request))
+    else:
+        [result] = await _submit_run(context, [transfer], stops_at_refusal=False)
+    if isinstance(result, RpcError):
+        raise result
+    return result
 
 
 async def submit(
@@ -85,33 +108,103 @@ async def submit(
     """
     results: list[str | RpcError] = []
     for run in _split_at_repeats(transfers):
-        answers = await context.ask(SubmitTransfers(run, stops_at_refusal))
-        if isinstance(answers, Refused):
-            answers = [answers] * len(run)
-        assert isinstance(answers, list)
-        for request, answer in zip(run, answers, strict=True):
-            if isinstance(answer, bytes):
-                results.append(hash_hex(answer))
-                continue
-            results.append(_rejection_error(context, request.raw, answer))
-            if stops_at_refusal:
+        for result in await _submit_run(context, run, stops_at_refusal=stops_at_refusal):
+            results.append(result)
+            if stops_at_refusal and isinstance(result, RpcError):
                 return results
     return results
 
 
-def _split_at_repeats(transfers: Sequence[Prepared]) -> Iterator[tuple[SubmitTransfer, ...]]:
-    """Split transfers into runs in which no sender and sequence occurs twice.
+async def _submit_run(context: Context, run: Sequence[Prepared], *, stops_at_refusal: bool) -> list[str | RpcError]:
+    """Submit transfers in one request, except those whose result is known without it. See `submit`."""
+    await context.keyed_calls.wait_for([each.request.key for each in run if each.request.key is not None])
+    known: list[str | RpcError | None] = []
+    new: list[SubmitTransfer] = []
+    try:
+        for each in run:
+            try:
+                known.append(_find_or_reserve(context, each))
+            except RpcError as error:
+                known.append(error)
+                if stops_at_refusal:
+                    break
+            if known[-1] is None:
+                new.append(each.request)
+        answers = await context.ask(SubmitTransfers(tuple(new), stops_at_refusal)) if new else []
+    finally:
+        for request in new:
+            if request.key is not None:
+                context.keyed_calls.release(request.key)
+    each_answer = iter(answers if isinstance(answers, list) else [answers] * len(new))
+    return [result or _result_of(context, each, next(each_answer)) for each, result in zip(run, known, strict=False)]
+
+
+def _find_or_reserve(context: Context, prepared: Prepared) -> str | None:
+    """Returns the txid that was accepted under a transfer's key. Otherwise reserves the key, and returns None.
+
+    Raises RpcError if the transfer must not be submitted.
+    """
+    transfer, key = prepared.transfer, prepared.request.key
+    if transfer is None:
+        return None
+    if key is not None:
+        found = context.keyed_calls.find(key, transfer.sender, transfer.recipient, transfer.amount, transfer.memo)
+        if found is not None:
+            return hash_hex(found.txid)
+    if prepared.refuses_dropped and context.queries.dropped(txid := native.sha256d(transfer.raw)):
+        advice = "Use another fee for a new payment, or give the sequence to send that one again"
+        text = f"this node has dropped the identical transfer {hash_hex(txid)}. {advice}"
+        raise RpcError(Code.VERIFY_REJECTED, f"{WAS_DROPPED}: {text}")
+    if key is not None:
+        context.keyed_calls.reserve(key)
+    return None
+
+
+def _split_at_repeats(transfers: Sequence[Prepared]) -> Iterator[list[Prepared]]:
+    """Split transfers into runs in which no key, and no sender and sequence, occurs twice.
 
     A repeated or replacing transfer must get the answer that it would get after the first one has been answered.
     """
-    run: dict[tuple[bytes, int] | None, SubmitTransfer] = {}
+    run: list[Prepared] = []
+    seen: set[object] = set()
     for each in transfers:
-        if each.slot in run:
-            yield tuple(run.values())
-            run = {}
-        run[each.slot] = each.request
+        slot = None if each.transfer is None else (each.transfer.sender, each.transfer.sequence)
+        key = each.request.key
+        if slot in seen or (key is not None and key.digest in seen):
+            yield run
+            run, seen = [], set()
+        run.append(each)
+        seen.add(slot)
+        if key is not None:
+            seen.add(key.digest)
     if run:
-        yield tuple(run.values())
+        yield run
+
+
+def _result_of(context: Context, prepared: Prepared, answer: object) -> str | RpcError:
+    """Convert the node's answer to one transfer into the API's result or error."""
+    if isinstance(answer, bytes):
+        return hash_hex(answer)
+    assert isinstance(answer, Refused)
+    if answer.code in _SEQUENCE_TAKEN and _may_be_from_same_call(context, prepared):
+        text = "this node has the same transfer, but not under this key. It is yours if you have sent it before"
+        return RpcError(Code.VERIFY_REJECTED, f"{ALREADY_KNOWN}: {text}")
+    return _rejection_error(context, prepared.request.raw, answer)
+
+
+def _may_be_from_same_call(context: Context, prepared: Prepared) -> bool:
+    """Returns True if the node has a transfer that an earlier attempt may have sent, although its key is unknown.
+
+    That attempt may have gone to another node, or its key may have found no room. The caller would pay twice if it took
+    the transfer for another caller's.
+    """
+    queries, transfer, key = context.queries, prepared.transfer, prepared.request.key
+    if transfer is None or key is None:
+        return False
+    txid = native.sha256d(transfer.raw)
+    if queries.idempotency_keys.has_txid(txid) or not (txid in queries.pending or queries.transaction(txid)):
+        return False
+    return not queries.is_local(txid) or queries.idempotency_keys.is_short_of_room(key.pool, transfer.sender)
 
 
 def _rejection_error(context: Context, raw: bytes, refused: Refused) -> RpcError:

@@ -1,0 +1,65 @@
+"""Answers calls whose idempotency key the node knows, and lets only one call at a time use a key.
+
+A key is recorded when its transfer is accepted, which takes a signature check. A second call that arrives meanwhile
+must wait for that result. So if a call with a key is refused, no earlier call with this key has been accepted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pychain.api.backend import Backend
+from pychain.api.errors import Code, RpcError
+from pychain.api.runtime import Signal
+from pychain.chain.hashes import hash_hex
+from pychain.ledger.idempotency_key import IdempotencyKey, KeyPool
+from pychain.node.idempotency import KeyedTransfer, parties_digest
+
+MISMATCH = "idempotency-key-mismatch"
+TOO_MANY = "too-many-idempotency-keys"
+
+
+class KeyedCalls:
+    """The keys of the calls that are running."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._keys = backend.queries.idempotency_keys
+        self._running: dict[bytes, Signal] = {}
+        """For each key's digest, the signal that its call sets when it ends."""
+        self._reserved = 0
+        """How many new keys of callers the running calls may add."""
+
+    async def wait_for(self, keys: Sequence[IdempotencyKey]) -> None:
+        """Wait until no running call has one of these keys."""
+        while running := [self._running[key.digest] for key in keys if key.digest in self._running]:
+            await running[0].wait()
+
+    def find(
+        self, key: IdempotencyKey, sender: bytes, recipient: bytes, amount: int | None, memo: bytes
+    ) -> KeyedTransfer | None:
+        """Returns the transfer that was accepted under a key, or None. An `amount` of None matches any amount.
+
+        Raises RpcError if that transfer is another payment.
+        """
+        found = self._keys.find(key)
+        if found and (found.parties != parties_digest(sender, recipient, memo) or amount not in (None, found.amount)):
+            other = f"the transfer {hash_hex(found.txid)}, which has another sender, recipient, amount or memo"
+            raise RpcError(Code.VERIFY_REJECTED, f"{MISMATCH}: this key belongs to {other}. Use a new key")
+        return found
+
+    def reserve(self, key: IdempotencyKey) -> None:
+        """Mark a new key as in use until `release`. Raises RpcError if the node has no room for it."""
+        if key.pool is KeyPool.CALLER:
+            limit = self._backend.queries.mempool.limits.max_idempotency_keys
+            if not self._keys.has_room(self._reserved + 1, limit, self._backend.clock.now().wall_s):
+                text = f"the node keeps {limit:,} keys of the last 72 hours. Wait, or raise max_idempotency_keys"
+                raise RpcError(Code.VERIFY_REJECTED, f"{TOO_MANY}: {text}")
+            self._reserved += 1
+        self._running[key.digest] = self._backend.signal()
+
+    def release(self, key: IdempotencyKey) -> None:
+        """Let the calls go on that wait for a key."""
+        if key.pool is KeyPool.CALLER:
+            self._reserved -= 1
+        self._running.pop(key.digest).set()

@@ -1,0 +1,174 @@
+"""Idempotency keys: the transfer that the node accepted under each key, so that a repeated call sends nothing.
+
+Keys are counted in three pools, so that one kind of caller cannot use up the room of another. Each pool is a queue,
+which grows at one end and is forgotten from the other. So its stored form is never rewritten (see `key_table`).
+
+Keys expire only when another key of their pool is added, at the time of that key. No timer is needed, and replaying a
+log forgets the same keys as the run that wrote it.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections import Counter, deque
+from collections.abc import Callable
+from hashlib import blake2b
+from typing import Final, NamedTuple
+
+from pychain.chain.transaction import Transfer
+from pychain.ledger.idempotency_key import IdempotencyKey, KeyPool
+
+CALLER_KEY_S: Final = 72 * 3600
+AUTOMATIC_KEY_S: Final = 3600
+MAX_AUTOMATIC_KEYS: Final = 100_000
+"""The size of each pool of automatic keys, about 35 MB. In a full pool, a new key displaces the oldest."""
+MAX_WEB_KEYS_PER_SENDER: Final = 1_000
+"""A sender's further keys are not kept, so that one browser cannot displace the keys of all others."""
+_EXPIRED_PER_KEY: Final = 100
+"""How many expired keys each new key removes at most, which bounds the work of a turn."""
+
+_DIGEST_BYTES: Final = 16
+_RECORD: Final = struct.Struct(">B16s8s16s32sQQQq")
+"""The fields of `KeyedTransfer`. Packed records need a third of the memory of objects."""
+RECORD_BYTES: Final = _RECORD.size
+
+
+class KeyedTransfer(NamedTuple):
+    """The transfer that was accepted under a key, at the wall second `time`.
+
+    owner: the first bytes of the sender, by which web keys are counted.
+    parties: the `parties_digest` of the transfer.
+    """
+
+    pool: int
+    key: bytes
+    owner: bytes
+    parties: bytes
+    txid: bytes
+    amount: int
+    fee: int
+    sequence: int
+    time: int
+
+
+def parties_digest(sender: bytes, recipient: bytes, memo: bytes) -> bytes:
+    """Returns the digest that a repeated call must have, besides the same amount."""
+    return blake2b(sender + recipient + memo, digest_size=_DIGEST_BYTES).digest()
+
+
+def new_record(key: IdempotencyKey, transfer: Transfer, wall_s: int) -> bytes:
+    """Returns the record of a key under which a transfer has been accepted."""
+    parties = parties_digest(transfer.sender, transfer.recipient, transfer.memo)
+    numbers = transfer.amount, transfer.fee, transfer.sequence, wall_s
+    return _RECORD.pack(key.pool, key.digest, _owner_of(transfer.sender), parties, transfer.txid, *numbers)
+
+
+def is_record(data: bytes) -> bool:
+    """Returns True if stored bytes have the form of a record."""
+    return len(data) == RECORD_BYTES and data[0] < len(KeyPool)
+
+
+def _unpack(record: bytes) -> KeyedTransfer:
+    return KeyedTransfer._make(_RECORD.unpack(record))
+
+
+def _owner_of(sender: bytes) -> bytes:
+    return sender[:8]
+
+
+class KeyQueue:
+    """The records of one pool, oldest first. They are numbered from the first that the pool ever had."""
+
+    def __init__(self, lifetime_s: int) -> None:
+        self.lifetime_s = lifetime_s
+        self.records: deque[bytes] = deque()
+        self.first = 0
+        """The number of the oldest record."""
+
+    @property
+    def end(self) -> int:
+        """The number that the next record gets."""
+        return self.first + len(self.records)
+
+    def is_expired(self, index: int, wall_s: int) -> bool:
+        return wall_s - _unpack(self.records[index]).time > self.lifetime_s
+
+
+class IdempotencyKeys:
+    """All keys of a node."""
+
+    def __init__(self) -> None:
+        self.queues = [KeyQueue(CALLER_KEY_S if pool is KeyPool.CALLER else AUTOMATIC_KEY_S) for pool in KeyPool]
+        self._by_key: dict[bytes, bytes] = {}
+        self._txids: dict[bytes, None] = {}
+        self._web_counts: Counter[bytes] = Counter()
+        self.is_renumbered = False
+        """Whether `retain` has removed keys that are still on the disk."""
+
+    def find(self, key: IdempotencyKey) -> KeyedTransfer | None:
+        record = self._by_key.get(key.digest)
+        return None if record is None else _unpack(record)
+
+    def has_txid(self, txid: bytes) -> bool:
+        """Returns True if a transfer was accepted under a key that is still kept."""
+        return txid in self._txids
+
+    def has_room(self, count: int, limit: int, wall_s: int) -> bool:
+        """Returns True if `count` more keys of callers stay within `limit`, once the expired ones are removed."""
+        queue = self.queues[KeyPool.CALLER]
+        excess = len(queue.records) + count - limit
+        return excess <= 0 or (excess <= len(queue.records) and queue.is_expired(excess - 1, wall_s))
+
+    def is_short_of_room(self, pool: KeyPool, sender: bytes) -> bool:
+        """Returns True if a recent key of this pool and sender may have been forgotten for lack of room."""
+        if pool is KeyPool.WEB and self._web_counts[_owner_of(sender)] >= MAX_WEB_KEYS_PER_SENDER:
+            return True
+        return pool is not KeyPool.CALLER and len(self.queues[pool].records) >= MAX_AUTOMATIC_KEYS
+
+    def add(self, record: bytes) -> None:
+        """Keep a new key if its pool has room for it, and forget the keys that have expired by its time."""
+        new = _unpack(record)
+        queue = self.queues[new.pool]
+        for _ in range(min(_EXPIRED_PER_KEY, len(queue.records))):
+            if not queue.is_expired(0, new.time):
+                break
+            self._forget_oldest(queue)
+        if new.pool == KeyPool.WEB and self._web_counts[new.owner] >= MAX_WEB_KEYS_PER_SENDER:
+            return
+        if new.pool != KeyPool.CALLER and len(queue.records) >= MAX_AUTOMATIC_KEYS:
+            self._forget_oldest(queue)
+        self._append(record, new)
+
+    def restore(self, record: bytes) -> None:
+        """Keep a key that was kept before, without applying the limits again."""
+        self._append(record, _unpack(record))
+
+    def retain(self, is_wanted: Callable[[bytes], bool]) -> None:
+        """Forget each key for whose txid `is_wanted` returns False. The others get new numbers."""
+        for queue in self.queues:
+            wanted = [record for record in queue.records if is_wanted(_unpack(record).txid)]
+            if len(wanted) < len(queue.records):
+                self.is_renumbered = True
+                while queue.records:
+                    self._forget_oldest(queue)
+                for record in wanted:
+                    self.restore(record)
+
+    def _append(self, record: bytes, fields: KeyedTransfer) -> None:
+        self.queues[fields.pool].records.append(record)
+        self._by_key[fields.key] = record
+        self._txids[fields.txid] = None
+        if fields.pool == KeyPool.WEB:
+            self._web_counts[fields.owner] += 1
+
+    def _forget_oldest(self, queue: KeyQueue) -> None:
+        record = queue.records.popleft()
+        queue.first += 1
+        old = _unpack(record)
+        if self._by_key.get(old.key) is record:
+            del self._by_key[old.key]
+        self._txids.pop(old.txid, None)
+        if old.pool == KeyPool.WEB:
+            self._web_counts[old.owner] -= 1
+            if not self._web_counts[old.owner]:
+                del self._web_counts[old.owner]
