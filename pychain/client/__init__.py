@@ -20,6 +20,7 @@ if TYPE_CHECKING:
         CallError,
         ClientError,
         CursorError,
+        DroppedError,
         InvalidPaymentError,
         RefusedError,
         UnauthorizedError,
@@ -50,8 +51,8 @@ else:
             "pychain.client.blocks": "BlockEvent BlockInfo TransferInfo",
             "pychain.client.client": "Call Client Event",
             "pychain.client.endpoint": "Endpoint endpoint_of stratum_of",
-            "pychain.client.errors": "CallError ClientError CursorError InvalidPaymentError RefusedError "
-            "UnauthorizedError UnreachableError",
+            "pychain.client.errors": "CallError ClientError CursorError DroppedError InvalidPaymentError "
+            "RefusedError UnauthorizedError UnreachableError",
             "pychain.client.results": "Account ChainInfo ChainSpec ChainTip FeeEstimate Header HistoryEntry Located "
             "MempoolEntry MempoolInfo MiningInfo NetworkInfo Peer PendingPayment",
         },
@@ -72,6 +73,7 @@ __all__ = [
     "Client",
     "ClientError",
     "CursorError",
+    "DroppedError",
     "Endpoint",
     "Event",
     "FeeEstimate",

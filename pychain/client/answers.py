@@ -34,6 +34,26 @@ class Call(NamedTuple):
     params: Sequence[Any] | dict[str, Any] = ()
 
 
+class Answers:
+    """The answers to a batch of calls with different methods. A refusal is raised only if its answer is needed."""
+
+    def __init__(self, calls: Sequence[Call], results: Sequence[Any | RefusedError]) -> None:
+        self._results = {call.method: result for call, result in zip(calls, results, strict=True)}
+
+    def __contains__(self, method: str) -> bool:
+        return method in self._results
+
+    def get(self, method: str, kind: Any = Any) -> Any:
+        """Returns the result of a call as the type `kind`, or raises its refusal."""
+        result = self._results[method]
+        if isinstance(result, RefusedError):
+            raise result
+        try:
+            return msgspec.convert(result, kind)
+        except msgspec.ValidationError as error:
+            raise UnknownFormError(f"the node's answer has the wrong form: {error}") from None
+
+
 class _Request(msgspec.Struct):
     id: int
     method: str

@@ -7,23 +7,26 @@ the nodes of the test kit.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import msgspec
 
 from pychain.apps.calls import encode_call
 from pychain.apps.errors import BadCallError
 from pychain.apps.values import MismatchError, dump_untyped
+from pychain.chain.address import encode_address
 from pychain.chain.signing import Signer
+from pychain.client.answers import Call
+from pychain.client.confirmations import wait_for_confirmations
 from pychain.client.errors import INVALID_PARAMETER, NOT_FOUND, NOT_READY, CallError, ClientError, RefusedError
-from pychain.client.payments import Order, Payer, too_late
+from pychain.client.orders import Order, Sender, check_key
+from pychain.client.payments import DryRun, Habits, Payer
 from pychain.client.transport import run_without_loop
-from pychain.client.waiting import WAIT_S, BlockingScheduler, Caller, Deadline, Scheduler
-
-T = TypeVar("T")
+from pychain.client.waiting import WAIT_S, Batcher, BlockingScheduler, Caller, Deadline, PlainCaller, Scheduler
 
 PAGE_ROWS = 1_000
 """The most rows that a node returns in one call."""
+_KEY_ARGUMENT = "idempotency_key"
 
 
 class Receipt(msgspec.Struct, frozen=True, kw_only=True):
@@ -48,6 +51,14 @@ class Receipt(msgspec.Struct, frozen=True, kw_only=True):
     confirmations: int = 0
 
 
+class _Schema(msgspec.Struct):
+    properties: dict[str, Any] = {}
+
+
+class _Details(msgspec.Struct):
+    actions: dict[str, _Schema]
+
+
 class _Viewed(msgspec.Struct):
     result: Any
 
@@ -69,21 +80,38 @@ class AsyncAppClient:
     Its coroutines have the arguments, results and errors that `AppClient` describes.
     """
 
-    def __init__(self, node: Caller, scheduler: Scheduler, payer: Payer, name: str, dry_run: bool) -> None:
+    def __init__(self, node: Batcher, scheduler: Scheduler, payer: Payer, name: str, dry_run: bool) -> None:
         self._node, self._scheduler, self._payer, self._dry_run = node, scheduler, payer, dry_run
         self.name = name
         self._is_known = False
         """Whether the node has confirmed that it runs the application."""
+        self._actions: dict[str, _Schema] = {}
+        """The parameters of each action. They are fetched when a call has an idempotency key."""
 
     async def send(self, signer: Signer, action: str, /, **arguments: object) -> str:
         """Send a call after a dry run, and return its txid."""
-        memo = self._encode(action, arguments)
-        sender = await self._payer.address(signer)
-        if self._dry_run:
-            params = self.name, sender, action, dump_untyped(arguments)
-            raise_if_unsuccessful(await self._node.call("testappcall", *params, result=Receipt))
-        [txid] = await self._payer.pay(signer, [Order(sender, 0, memo)], WAIT_S)
+        deadline, key = self._payer.start(WAIT_S), None
+        if _KEY_ARGUMENT in arguments and not await self._has_key_parameter(deadline, action):
+            given = arguments.pop(_KEY_ARGUMENT)
+            key = None if given is None else check_key(given)
+        try:
+            memo = self._encode(action, arguments)
+            address = encode_address((await self._payer.identity(deadline)).hrp, signer.public_key)
+            test = Call("testappcall", [self.name, address, action, dump_untyped(arguments)])
+            dry_run = DryRun(test, _check_dry_run) if self._dry_run else None
+            [txid] = await self._payer.send(Sender.of(signer), [Order(address, 0, memo, key=key)], deadline, dry_run)
+        except ClientError as error:
+            error.idempotency_key = error.idempotency_key or key
+            self._actions = {}  # a new version of the application may have other parameters
+            raise
         return txid
+
+    async def _has_key_parameter(self, node: Caller, action: str) -> bool:
+        """Returns True if an action has its own parameter `idempotency_key`, which then belongs to the action."""
+        actions = self._actions
+        if action not in actions:
+            actions = self._actions = (await node.call("getapp", self.name, result=_Details)).actions
+        return action in actions and _KEY_ARGUMENT in actions[action].properties
 
     async def send_many(
         self, signer: Signer, calls: Sequence[tuple[str, Mapping[str, object]]], *, timeout_s: float = WAIT_S
@@ -96,18 +124,17 @@ class AsyncAppClient:
     async def wait(self, txid: str, *, confirmations: int = 1, timeout_s: float = WAIT_S) -> Receipt:
         """Wait until a call has this many confirmations, and return its receipt."""
         deadline = Deadline(self._node, self._scheduler, timeout_s)
-        while True:
-            try:
-                receipt = await self._find_receipt(deadline, txid)
-            except RefusedError as error:
-                # The application may be rebuilding its tables, for example after a restart.
-                if error.code == NOT_READY and await deadline.pause():
-                    continue
-                raise
-            if receipt is not None and receipt.confirmations >= confirmations:
-                return raise_if_unsuccessful(receipt)
-            if not await deadline.pause():
-                raise too_late(txid, None if receipt is None else receipt.confirmations, confirmations, deadline)
+
+        async def find() -> Receipt | None:
+            while True:
+                try:
+                    return await self._find_receipt(deadline, txid)
+                except RefusedError as error:
+                    # The application may be rebuilding its tables, for example after a restart.
+                    if error.code != NOT_READY or not await deadline.pause():
+                        raise
+
+        return raise_if_unsuccessful(await wait_for_confirmations(deadline, txid, confirmations, find))
 
     async def receipt(self, txid: str) -> Receipt | None:
         """Returns the receipt of a call, or None if the node knows no such call."""
@@ -178,6 +205,9 @@ class AppClient:
         The node first executes the call in a dry run, unless this client was made with `dry_run=False`. Raises
         CallError if the call is refused or fails there, or if it has more than 512 bytes. Nothing is sent then. The
         other errors are those of `Client.pay`.
+
+        The argument `idempotency_key` works as in `Client.pay`, unless the action has a parameter of that name. The
+        action gets it in that case.
         """
         return run_without_loop(self._app.send(signer, action, **arguments))
 
@@ -190,14 +220,15 @@ class AppClient:
         timeout_s: how long to wait for room in the mempool, or for the node, without any progress.
 
         Raises CallError before anything is sent if a call has more than 512 bytes. Any other ClientError has the
-        attribute `txids`, with the calls that were sent before it.
+        attribute `txids`, with the calls that were sent before it, and `uncertain_txids`, with the calls after those
+        that the node may have.
         """
         return run_without_loop(self._app.send_many(signer, calls, timeout_s=timeout_s))
 
     def wait(self, txid: str, *, confirmations: int = 1, timeout_s: float = WAIT_S) -> Receipt:
         """Wait until a call has this many confirmations, and return its receipt.
 
-        Raises CallError if the call was refused or has failed, and ClientError when the time is over.
+        Raises CallError if the call was refused or has failed. The other errors are those of `Client.wait`.
         """
         return run_without_loop(self._app.wait(txid, confirmations=confirmations, timeout_s=timeout_s))
 
@@ -231,18 +262,13 @@ def app_over(
     call: takes a method, its parameters and `timeout_s`. It returns decoded JSON, or raises RefusedError.
     now_s, sleep: the clock of the node's world, and a function that lets that world run for some seconds.
     """
-    node, scheduler = _PlainCaller(call), BlockingScheduler(now_s, sleep)
-    return AppClient(AsyncAppClient(node, scheduler, Payer(node, scheduler), name, dry_run))
+    node, scheduler = PlainCaller(call), BlockingScheduler(now_s, sleep)
+    payer = Payer(node, scheduler, Habits(trusts_node=True, keeps_fee=True))
+    return AppClient(AsyncAppClient(node, scheduler, payer, name, dry_run))
 
 
-class _PlainCaller:
-    """A `Caller` on top of a blocking function that returns decoded JSON."""
-
-    def __init__(self, call: Callable[..., Any]) -> None:
-        self._call = call
-
-    async def call(self, method: str, *params: Any, result: type[T], timeout_s: float | None = WAIT_S) -> T:
-        return msgspec.convert(self._call(method, *params, timeout_s=timeout_s), result)
+def _check_dry_run(result: Any) -> None:
+    raise_if_unsuccessful(msgspec.convert(result, Receipt))
 
 
 def raise_if_unsuccessful(receipt: Receipt) -> Receipt:

@@ -14,8 +14,9 @@ from pychain.chain.block import decode_block
 from pychain.chain.hashes import hash_hex, parse_hash_hex
 from pychain.chain.transaction import Transfer
 from pychain.client.errors import NOT_FOUND, ClientError, CursorError, RefusedError, UnreachableError, is_transient
+from pychain.client.outages import ChainState, OutageWait
 from pychain.client.payments import Payer
-from pychain.client.results import ChainInfo, Header
+from pychain.client.results import Header
 from pychain.client.waiting import Caller, Deadline
 
 BLOCK_TIMEOUT_S = 60.0
@@ -105,28 +106,31 @@ async def follow_chain(deadline: Deadline, payer: Payer, cursor: str | None) -> 
         chain = await payer.identity(deadline)
         cursor = cursor or hash_hex(chain.genesis_hash)
         while True:
-            event = await _next_event(deadline, chain.hrp, cursor)
+            is_last_attempt = not deadline.left_s
+            event = await _next_event(deadline, payer.outages, chain.hrp, cursor)
             if event is not None:
                 yield event
                 cursor = event.cursor
                 deadline.restart()
             # This polls, because a long poll would end in virtual time on a simulated node.
-            elif not await deadline.pause():
+            elif is_last_attempt:
                 return
+            else:
+                await deadline.pause()
     except ClientError as error:
         if is_transient(error) and not isinstance(error, UnreachableError):
             raise UnreachableError(str(error)) from None
         raise
 
 
-async def _next_event(node: Caller, hrp: str, cursor: str) -> BlockEvent | None:
+async def _next_event(node: Deadline, outages: OutageWait, hrp: str, cursor: str) -> BlockEvent | None:
     """Returns the event that follows `cursor`, or None if there is none yet."""
     header = await _find_header(node, cursor)
     if header is None or header.confirmations < 0:
         # A node that is behind the cursor lacks its block too, and must not make the program undo anything. The header
         # is read again after the node's state, because the node may have caught up in between.
-        info = await node.call("getblockchaininfo", result=ChainInfo)
-        if info.initialblockdownload:
+        info = await node.call("getblockchaininfo", result=ChainState)
+        if info.initialblockdownload or (outages.should_wait(info) and node.left_s):
             return None
         header = await _find_header(node, cursor)
         if header is None:

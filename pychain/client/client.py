@@ -69,6 +69,8 @@ class Client:
         self._find_endpoint: Callable[[], Endpoint] | None = None
         """Reads the endpoint from the node's data directory, if the client knows that."""
         self._shared_payer: Payer | None = None
+        self._apps: dict[tuple[str, bool], AsyncAppClient] = {}
+        """The clients that `app` has returned. They are reused, because they remember what they have asked the node."""
 
     @classmethod
     def connect(
@@ -277,32 +279,40 @@ class Client:
         memo: str | bytes = b"",
         fee: int | None = None,
         timeout_s: float = WAIT_S,
+        idempotency_key: str | None = None,
+        sequence: int | None = None,
     ) -> str:
         """Sign a payment with the account's next sequence, send it, and return its txid without waiting for a block.
 
-        Concurrent calls each produce their own transfer. If the node's answer is lost, the same bytes are sent again.
+        Each call makes one payment of its own, also if calls are concurrent and identical, or if answers are lost.
 
         amount, fee: in base units. The default fee is the node's estimate, or 0 on a network with free transfers.
         memo: up to 512 bytes, which are public. Text is encoded as UTF-8.
         timeout_s: how long to wait for room in the mempool, or for a node that has gone away or is still syncing.
+        idempotency_key: a name for this payment. For 72 hours, a repeated call to the same node returns the first txid
+            and sends nothing.
+        sequence: use this sequence, to pay again in place of a dropped transfer, or to replace a pending one.
 
-        Raises RefusedError if the node refuses the transfer, and InvalidPaymentError if an argument is invalid. Raises
-        UnreachableError if the node stays away. If its `txid` is not None, the node may have that transfer.
+        Raises RefusedError if the node refuses the transfer or the key, and InvalidPaymentError if an argument is
+        invalid. Raises UnreachableError if the node stays away. After any error, it is safe to repeat the call with the
+        error's `idempotency_key`. Its `uncertain_txids` are the transfers that the node may have.
         """
-        from pychain.client.payments import Order
+        from pychain.client.orders import Order
 
-        order = Order(to, amount, memo.encode() if isinstance(memo, str) else memo, fee)
+        order = Order(to, amount, memo.encode() if isinstance(memo, str) else memo, fee, sequence, idempotency_key)
         [txid] = await self._payer.pay(signer, [order], timeout_s)
         return txid
 
     async def wait(self, txid: str, *, confirmations: int = 1, timeout_s: float = WAIT_S) -> Located:
         """Wait until a transaction has this many confirmations, also across restarts of the node, and return it.
 
-        Raises ClientError when the time is over.
+        Raises DroppedError as soon as another transfer with its sequence has these confirmations, or if the node has
+        dropped it when the time is over. Raises ClientError if the time is over otherwise.
         """
-        from pychain.client.payments import wait_until_mined
+        from pychain.client.confirmations import locate, wait_for_confirmations
 
-        return await wait_until_mined(Deadline(self, self._scheduler, timeout_s), txid, confirmations)
+        deadline = Deadline(self, self._scheduler, timeout_s)
+        return await wait_for_confirmations(deadline, txid, confirmations, lambda: locate(deadline, txid))
 
     async def block(self, height_or_hash: int | str) -> BlockInfo:
         """Returns a block of the active chain by its height, or a block of any branch by its hash.
@@ -335,7 +345,9 @@ class Client:
         """Returns the client of an application that the node runs. With `dry_run`, `send` tests each call first."""
         from pychain.client.apps import AsyncAppClient
 
-        return AsyncAppClient(self, self._scheduler, self._payer, name, dry_run)
+        if (name, dry_run) not in self._apps:
+            self._apps[name, dry_run] = AsyncAppClient(self, self._scheduler, self._payer, name, dry_run)
+        return self._apps[name, dry_run]
 
     # --- events
 

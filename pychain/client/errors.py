@@ -27,12 +27,18 @@ class ClientError(PychainError):
 
     txids: Sequence[str] = ()
     """If this error has ended `send_many`: the calls that the node had accepted until then."""
+    uncertain_txids: Sequence[str] = ()
+    """If this error has ended a payment: the further transfers that the node may have, because an answer was lost."""
+    uncertain_transfers: Sequence[bytes] = ()
+    """The signed bytes of `uncertain_txids`. It is always safe to submit them again."""
+    idempotency_key: str | None = None
+    """If this error has ended `pay` or `send`: the call's key. Repeating the call with it never pays twice."""
 
 
 class UnreachableError(ClientError):
     """The node cannot be reached, because it is not running, refused the connection or closed it.
 
-    txid: the transfer that `pay` has sent without getting an answer, so the node may have it. None if there is none.
+    txid: the first of `uncertain_txids`, or None if there is none.
     """
 
     def __init__(self, message: str = "", txid: str | None = None) -> None:
@@ -75,7 +81,23 @@ class RefusedError(ClientError):
 
 
 class InvalidPaymentError(ClientError, ValueError):
-    """A payment's recipient, amount, fee or memo is invalid. Nothing was sent."""
+    """A payment's recipient, amount, fee, memo, sequence or idempotency key is invalid. Nothing was sent."""
+
+
+class DroppedError(ClientError):
+    """The node has dropped the transfer that `wait` was waiting for.
+
+    reason: why, such as `replaced`, `conflict` or `expired`. docs/payments.md explains them.
+    conflict_txid: the transfer that has its sequence now, or None.
+    """
+
+    status = "dropped"
+
+    def __init__(self, message: str, txid: str = "", reason: str = "", conflict_txid: str | None = None) -> None:
+        super().__init__(message)
+        self.txid = txid
+        self.reason = reason
+        self.conflict_txid = conflict_txid
 
 
 class CursorError(ClientError):

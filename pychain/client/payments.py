@@ -1,91 +1,94 @@
-"""Sending payments: choosing the sequence and the fee, signing, and making sure that the node has the transfer.
+"""The one payer: it chooses the sequence and the fee, signs, and makes sure that the node has the transfer.
 
-Two rules keep a payment from being lost or made twice:
+    read the node's state ──> sign ──> deliver ──> txid
+             ^                            │
+             └── another payer was faster, or the mempool has no room
 
-- A payment is signed again, with another sequence, only after the node has clearly refused its transfer. The node
-  refuses a sequence that is pending (`sendnewtransaction`), so concurrent payers never replace each other's transfers.
-- After an answer was lost, the node may have the transfer. From then on only the same bytes are sent.
+Reading is one request, and delivering is another. The node refuses a sequence that is pending, so concurrent payers
+never replace each other's transfers. `delivery` explains why a lost answer cannot lead to a second payment.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import NamedTuple
+from collections.abc import Callable, Sequence
+from typing import Any, NamedTuple
 
 import msgspec
 
-from pychain.base.codec import U64_MAX
-from pychain.base.errors import DecodeError
-from pychain.chain.address import decode_address, encode_address
-from pychain.chain.hashes import hash_hex, parse_hash_hex
-from pychain.chain.signing import Signer, fee_for, sign_body
-from pychain.chain.transaction import MAX_MEMO_BYTES, TRANSFER_BYTES, Transfer, transfer_body
-from pychain.client.errors import (
-    ALREADY_MINED,
-    METHOD_NOT_FOUND,
-    NOT_FOUND,
-    ClientError,
-    InvalidPaymentError,
-    NotConnectedError,
-    RefusedError,
-    UnreachableError,
-    is_transient,
-)
-from pychain.client.results import Account, ChainInfo, ChainSpec, FeeEstimate, Located, MempoolInfo
-from pychain.client.waiting import Caller, Deadline, Scheduler
+from pychain.chain.address import encode_address
+from pychain.chain.hashes import parse_hash_hex
+from pychain.chain.signing import Signer, fee_for
+from pychain.chain.transaction import TRANSFER_BYTES, Transfer
+from pychain.client.answers import Answers, Call
+from pychain.client.delivery import NO_ROOM, WAS_DROPPED, Delivery, Submission, is_sequence_taken
+from pychain.client.errors import METHOD_NOT_FOUND, ClientError, InvalidPaymentError, RefusedError
+from pychain.client.orders import ChainIdentity, Sender, Terms, check_order, is_outdated_key, new_automatic_key
+from pychain.client.orders import Order as Order
+from pychain.client.outages import ChainState, OutageWait
+from pychain.client.results import Account, ChainSpec, FeeEstimate, MempoolInfo
+from pychain.client.waiting import Batcher, Caller, Deadline, Scheduler
 
 FEE_TARGET = 3
-"""The fee is estimated for a confirmation within this many blocks, as in the wallet commands."""
+"""By default, the fee is estimated for a confirmation within this many blocks."""
 BATCH = 200
 """The number of transfers that are signed and sent together."""
 
-_NO_ROOM = ("too-many-pending", "mempool-full")
-_SEQUENCE_TAKEN = ("sequence-pending", "bad-tx-sequence-used", "txn-already-in-mempool", "insufficient-fee", "conflict")
-"""The refusals which mean that another payer was faster. The last three come from nodes older than 0.4."""
 _SEQUENCE_GAP = "bad-tx-sequence-gap"
 
 
-class Order(NamedTuple):
-    """A payment before it has a sequence. If `fee` is None, the node's estimate is used."""
+class Habits(NamedTuple):
+    """How a payer behaves. The defaults are those of `Client.pay`.
 
-    to: str
+    any_fee: allow fee rates that the node would refuse as a likely mistake.
+    is_patient: wait for room in the mempool and for the end of a sync. Otherwise either is an error at once.
+    trusts_node: neither check the node's chain, nor choose idempotency keys. This is for the test kit, which loses no
+        answers, pays on nodes that it has cut off on purpose, and must not bring randomness into a simulation.
+    keeps_fee: never raise a fee. A payment that equals a dropped transfer then sends that transfer again.
+    """
+
+    any_fee: bool = False
+    is_patient: bool = True
+    trusts_node: bool = False
+    keeps_fee: bool = False
+
+
+class DryRun(NamedTuple):
+    """A call that tests a payment before it is signed. `check` gets its result, and raises to prevent the payment."""
+
+    call: Call
+    check: Callable[[Any], object]
+
+
+class KeyedTransfer(msgspec.Struct, frozen=True):
+    """The transfer that a node has accepted under an idempotency key (`getkeyedtransfer`)."""
+
+    txid: str
     amount: int
-    memo: bytes
-    fee: int | None = None
-
-
-class ChainIdentity(NamedTuple):
-    """What addresses and signatures depend on: the address prefix and the genesis hash."""
-
-    hrp: str
-    genesis_hash: bytes
-
-
-class _Refusal(msgspec.Struct):
-    code: int
-    message: str
-
-
-class _Submitted(msgspec.Struct):
-    """The result of `sendnewtransactions`."""
-
-    txids: list[str]
-    error: _Refusal | None
+    fee: int
+    sequence: int
 
 
 class Payer:
     """Sends payments through one node. Several tasks or threads may use it at the same time."""
 
-    def __init__(self, node: Caller, scheduler: Scheduler, *, any_fee: bool = False) -> None:
-        """`any_fee` allows fee rates that the node would refuse as a likely mistake."""
-        self._node, self._scheduler = node, scheduler
-        self._max_fee_rate = [0] if any_fee else []
-        self._identity: ChainIdentity | None = None
+    def __init__(
+        self,
+        node: Batcher,
+        scheduler: Scheduler,
+        habits: Habits | None = None,
+        *,
+        identity: ChainIdentity | None = None,
+        outages: OutageWait | None = None,
+    ) -> None:
+        """Create a payer. Without `identity` it asks the node, and without `outages` it waits once for each outage."""
+        self.node, self.scheduler, self.habits = node, scheduler, habits or Habits()
+        self.outages = outages or OutageWait(scheduler.now_s)
+        self._identity = identity
 
     async def identity(self, node: Caller | None = None) -> ChainIdentity:
         """Returns the identity of the node's chain, which is fetched once, through `node` if that is given."""
         if self._identity is None:
-            spec = await (node or self._node).call("getchainspec", result=ChainSpec)
+            spec = await (node or self.node).call("getchainspec", result=ChainSpec)
             self._identity = ChainIdentity(msgspec.json.decode(spec.canonical)["hrp"], parse_hash_hex(spec.genesis))
         return self._identity
 
@@ -94,217 +97,196 @@ class Payer:
         return encode_address((await self.identity()).hrp, signer.public_key)
 
     async def pay(self, signer: Signer, orders: Sequence[Order], timeout_s: float) -> list[str]:
-        """Send payments in order, and return their txids. `timeout_s` limits the time without progress.
+        """Send payments from an account that has one key. See `send`."""
+        return await self.send(Sender.of(signer), orders, self.start(timeout_s))
 
-        A ClientError that ends this has the attribute `txids`, with the payments that the node has accepted.
+    def start(self, timeout_s: float) -> Deadline:
+        """Returns the deadline of a call that pays. It fails at once if no node runs, instead of waiting a minute."""
+        return Deadline(self.node, self.scheduler, timeout_s, needs_running_node=True)
+
+    async def send(
+        self, sender: Sender, orders: Sequence[Order], deadline: Deadline, dry_run: DryRun | None = None
+    ) -> list[str]:
+        """Send payments in order, and return their txids. The deadline limits the time without progress.
+
+        Only a single order may have a key, a sequence or a dry run. A ClientError that ends this says in its attributes
+        what was sent and what may have been sent.
         """
-        deadline = Deadline(self._node, self._scheduler, timeout_s)
-        txids: list[str] = []
+        delivery = Delivery(self.node, deadline)
+        is_automatic = not self.habits.trusts_node
+        keys = [order.key or (new_automatic_key() if is_automatic else "") for order in orders]
         try:
-            await self._wait_for_sync(deadline)
             chain = await self.identity(deadline)
-            recipients = [_check_order(chain.hrp, order) for order in orders]
-            gap_at = None
-            while (done := len(txids)) < len(orders):
-                # The node decides between concurrent payers. Taking turns only spares those that share this object
-                # from signing the same sequences. The key's first byte keeps the number of locks small.
-                async with self._scheduler.take_turn(signer.public_key[0], deadline.left_s):
-                    batch = list(zip(orders[done : done + BATCH], recipients[done : done + BATCH], strict=True))
-                    transfers = await self._sign(signer, batch, deadline)
-                    refusal = await self._deliver(transfers, txids, deadline)
-                if len(txids) > done:
-                    deadline.restart()
-                if refusal is None:
-                    continue
-                sequence = transfers[len(txids) - done].sequence
-                # A gap is worth one more attempt, because a reorganisation may have lowered the sequence just now.
-                if refusal.reason == _SEQUENCE_GAP and gap_at != sequence:
-                    gap_at = sequence
-                elif not _is_worth_waiting(refusal) or not await deadline.pause():
-                    raise refusal
+            await _Sending(self, chain, sender, orders, keys, deadline, delivery).run(dry_run)
         except ClientError as error:
-            error.txids = txids
-            raise
-        return txids
+            explained = delivery.explain(error)
+            if len(keys) == 1:
+                explained.idempotency_key = keys[0] or None
+            raise explained from None
+        return delivery.txids
 
-    async def _wait_for_sync(self, deadline: Deadline) -> None:
-        """Wait until the node has the whole chain, because it would report an outdated sequence before that.
 
-        Raises UnreachableError at once if no node runs, since the caller should not wait a minute to learn that.
+class _Sending:
+    """One call of `Payer.send`."""
+
+    def __init__(
+        self,
+        payer: Payer,
+        chain: ChainIdentity,
+        sender: Sender,
+        orders: Sequence[Order],
+        keys: Sequence[str],
+        deadline: Deadline,
+        delivery: Delivery,
+    ) -> None:
+        self._payer, self._habits, self._chain, self._sender = payer, payer.habits, chain, sender
+        self._orders, self._keys, self._deadline, self._delivery = orders, keys, deadline, delivery
+        self._recipients = [check_order(chain.hrp, order) for order in orders]
+        self._address = encode_address(chain.hrp, sender.public_key)
+        self._is_checked = False
+        """Whether the key was looked up and the dry run has passed. Neither is repeated once a transfer is signed."""
+        self._gap_at: int | None = None
+        self._surcharge = 0
+        """What is added to each fee, so that the transfers differ from dropped ones."""
+        self._refuses_dropped = not self._habits.keeps_fee
+
+    async def run(self, dry_run: DryRun | None) -> None:
+        while len(self._delivery.txids) < len(self._orders):
+            # The node decides between concurrent payers. Taking turns only spares those that share a payer from
+            # signing the same sequences. The key's first byte keeps the number of locks small.
+            async with self._payer.scheduler.take_turn(self._sender.public_key[0], self._deadline.left_s):
+                must_pause = await self._try_batch(dry_run)
+            if must_pause:
+                await self._deadline.pause()
+
+    async def _try_batch(self, dry_run: DryRun | None) -> bool:
+        """Read the node's state, and send the next orders. Returns True if the next attempt must wait a moment."""
+        done = len(self._delivery.txids)
+        orders = self._orders[done : done + BATCH]
+        calls = self._reads(orders, dry_run)
+        answers = await self._deadline.call_all(calls)
+        if "getkeyedtransfer" in answers and (earlier := earlier_transfer(self._keys[0], answers)) is not None:
+            self._delivery.accept(earlier.txid)
+            return False
+        state: ChainState | None = None if self._habits.trusts_node else answers.get("getblockchaininfo", ChainState)
+        if state is not None and not self._is_ready(state):
+            return True
+        if dry_run is not None and not self._is_checked:
+            dry_run.check(answers.get(dry_run.call.method))
+        self._is_checked = True
+        account: Account = answers.get("getaccount", Account)
+        transfers = self._sign(orders, self._recipients[done : done + BATCH], account, answers)
+        first = orders[0]
+        has_keys = first.key is not None or (state is not None and state.has_keys)
+        submission = Submission(
+            transfers,
+            self._keys[done : done + len(transfers)] if has_keys else (),
+            is_automatic=first.key is None,
+            may_replace=first.sequence is not None,
+            refuses_dropped=self._refuses_dropped,
+            any_fee=self._habits.any_fee,
+        )
+        refusal = await self._delivery.deliver(submission, self._chain.hrp)
+        if refusal is None:
+            return False
+        accepted = len(self._delivery.txids) - done
+        if refusal.reason == WAS_DROPPED:
+            self._avoid_dropped(refusal, transfers, account)
+            return False
+        return self._prepare_retry(refusal, transfers[accepted], may_replace=submission.may_replace)
+
+    def _reads(self, orders: Sequence[Order], dry_run: DryRun | None) -> list[Call]:
+        """Returns the calls that read what is needed to sign these orders."""
+        calls = [] if self._habits.trusts_node else [Call("getblockchaininfo")]
+        needs_fee = any(order.fee is None for order in orders)
+        if needs_fee or len(orders) > 1:
+            calls.append(Call("getmempoolinfo"))
+        if needs_fee:
+            calls.append(Call("estimatesmartfee", [FEE_TARGET]))
+        if dry_run is not None and not self._is_checked:
+            calls.append(dry_run.call)
+        # The sequence is read late, so that another payer has little time to take it.
+        calls.append(Call("getaccount", [self._address]))
+        # The key decides before the other answers. It is read last, so that it covers a concurrent call with the same
+        # key, whose payment may have made the dry run fail.
+        if (order := orders[0]).key is not None and not self._is_checked:
+            calls.append(lookup_call(order.key, self._address, order.to, order.amount, order.memo))
+        return calls
+
+    def _is_ready(self, state: ChainState) -> bool:
+        """Returns False if it is worth waiting, because the node may report an outdated sequence.
+
+        Raises ClientError if the node knows that it is behind, and there is no time to wait.
         """
-        try:
-            info = await self._node.call("getblockchaininfo", result=ChainInfo, timeout_s=deadline.attempt_s)
-        except ClientError as error:
-            if isinstance(error, NotConnectedError) or not is_transient(error):
-                raise
-            info = await deadline.call("getblockchaininfo", result=ChainInfo)
-        while info.initialblockdownload:
-            if not await deadline.pause():
-                raise ClientError(
-                    f"the node is still syncing, at block {info.blocks} of {info.headers}; try again later"
-                )
-            info = await deadline.call("getblockchaininfo", result=ChainInfo)
+        has_time = bool(self._deadline.left_s)
+        if state.initialblockdownload and not (has_time and self._habits.is_patient):
+            raise ClientError(f"the node is still syncing, at block {state.blocks} of {state.headers}; try again later")
+        return not (state.initialblockdownload or (self._payer.outages.should_wait(state) and has_time))
 
-    async def _sign(self, signer: Signer, batch: list[tuple[Order, bytes]], deadline: Deadline) -> list[Transfer]:
-        """Sign orders, each given with its recipient's key, with the account's next sequences.
-
-        Returns only as many transfers as the account has room for in the mempool, but at least one.
-        """
-        chain, sender = await self.identity(), signer.public_key
-        rate = 0
-        mempool = await deadline.call("getmempoolinfo", result=MempoolInfo)
-        if not is_free(mempool) and any(order.fee is None for order, _ in batch):
-            rate = (await deadline.call("estimatesmartfee", FEE_TARGET, result=FeeEstimate)).feerate
-        # The sequence is read last, so that another payer has little time to take it.
-        account = await deadline.call("getaccount", encode_address(chain.hrp, sender), result=Account)
-        room = max(1, mempool.max_pending_per_account - account.pending)
+    def _sign(
+        self, orders: Sequence[Order], recipients: Sequence[bytes], account: Account, answers: Answers
+    ) -> list[Transfer]:
+        """Sign as many orders as the account has room for in the mempool, but at least one."""
+        rate, room = 0, 1
+        if "getmempoolinfo" in answers:
+            mempool: MempoolInfo = answers.get("getmempoolinfo", MempoolInfo)
+            room = max(1, mempool.max_pending_per_account - account.pending)
+            if "estimatesmartfee" in answers and not is_free(mempool):
+                rate = answers.get("estimatesmartfee", FeeEstimate).feerate
+        first = account.pending_sequence if orders[0].sequence is None else orders[0].sequence
         transfers = []
-        for sequence, (order, recipient) in enumerate(batch[:room], account.pending_sequence):
+        for sequence, (order, recipient) in enumerate(zip(orders[:room], recipients, strict=False), first):
             fee = fee_for(TRANSFER_BYTES + len(order.memo), rate) if order.fee is None else order.fee
-            body = transfer_body(sender, sequence, recipient, order.amount, fee, order.memo)
-            transfers.append(sign_body(signer, chain.genesis_hash, body))
+            terms = Terms(
+                self._chain.genesis_hash, sequence, recipient, order.amount, fee + self._surcharge, order.memo
+            )
+            transfers.append(self._sender.sign(terms))
         return transfers
 
-    async def _deliver(self, transfers: list[Transfer], txids: list[str], deadline: Deadline) -> RefusedError | None:
-        """Send transfers in order, and append the txids of the accepted ones to `txids`.
+    def _avoid_dropped(self, refusal: RefusedError, transfers: Sequence[Transfer], account: Account) -> None:
+        """Make the next transfers differ from a dropped one, whose txid an earlier call has returned.
 
-        Returns the refusal of the first transfer that was not accepted, whose payment may be signed again, or None.
+        Raises the refusal if the account cannot pay one base unit more. A transfer without an amount is sent as it is
+        in that case, because an account without coins must be able to repeat a dropped call of an application.
         """
-        before = len(txids)
-        while True:
-            try:
-                await self._submit_all(transfers, txids, deadline)
-                return None
-            except NotConnectedError as error:  # nothing was sent, so nothing is in doubt yet
-                if not await deadline.pause():
-                    raise UnreachableError(str(error), hash_hex(transfers[0].txid)) from None
-            except ClientError as error:
-                if is_transient(error):
-                    break
-                if isinstance(error, RefusedError):
-                    return error
-                raise
-        for transfer in transfers[len(txids) - before :]:
-            txids.append(await self._resend(transfer, deadline))
-            if len(transfers) > 1:
-                deadline.restart()
-        return None
+        if sum(each.amount + each.fee + 1 for each in transfers) <= account.available:
+            self._surcharge += 1
+        elif any(each.amount for each in transfers):
+            raise refusal
+        else:
+            self._refuses_dropped = False
 
-    async def _submit_all(self, transfers: list[Transfer], txids: list[str], deadline: Deadline) -> None:
-        """Make one attempt to submit transfers, and append the accepted ones to `txids`. Raises the first refusal."""
-        if len(transfers) == 1:
-            txids.append(await self._submit(transfers[0], deadline))
-            return
-        params = [[transfer.raw.hex() for transfer in transfers], *self._max_fee_rate]
-        sent = await self._node.call("sendnewtransactions", *params, result=_Submitted, timeout_s=deadline.attempt_s)
-        txids += sent.txids
-        if sent.error is not None:
-            raise RefusedError(sent.error.code, sent.error.message)
-
-    async def _submit(self, transfer: Transfer, deadline: Deadline) -> str:
-        """Make one attempt to submit a transfer, and return its txid."""
-        params = [transfer.raw.hex(), *self._max_fee_rate]
-        try:
-            return await self._node.call("sendnewtransaction", *params, result=str, timeout_s=deadline.attempt_s)
-        except RefusedError as error:
-            if error.code != METHOD_NOT_FOUND:
-                raise
-        return await self._node.call("sendrawtransaction", *params, result=str, timeout_s=deadline.attempt_s)
-
-    async def _resend(self, transfer: Transfer, deadline: Deadline) -> str:
-        """Send a transfer that the node may already have, until it certainly has it. Returns the txid.
-
-        Raises RefusedError if the node neither has nor accepts the transfer, and UnreachableError if it does not say.
-        """
-        txid = hash_hex(transfer.txid)
-        while True:
-            try:
-                refusal = await self._try_again(transfer, deadline)
-            except ClientError as error:
-                if is_transient(error) and await deadline.pause():
-                    continue
-                advice = f"the node may have the transfer {txid}, so look it up before you pay again"
-                raise UnreachableError(f"{error}; {advice}", txid) from None
-            if refusal is None:
-                return txid
-            if not _is_worth_waiting(refusal) or not await deadline.pause():
-                raise refusal
-            if refusal.reason not in _NO_ROOM and await self._has_lost_sequence(transfer, deadline):
-                raise refusal
-
-    async def _try_again(self, transfer: Transfer, deadline: Deadline) -> RefusedError | None:
-        """Submit a transfer again. Returns None if the node has it now, or else the node's refusal."""
-        try:
-            await self._submit(transfer, deadline)
-        except RefusedError as error:
-            if is_transient(error):
-                raise
-            if error.code != ALREADY_MINED and await locate(deadline, hash_hex(transfer.txid)) is None:
-                return error
-        return None
-
-    async def _has_lost_sequence(self, transfer: Transfer, deadline: Deadline) -> bool:
-        """Returns True if another transfer is known to have the sequence of this one.
-
-        A refusal does not prove that, because the node may still be checking the signature of the first attempt.
-        """
-        address = encode_address((await self.identity()).hrp, transfer.sender)
-        try:
-            account = await deadline.call("getaccount", address, result=Account)
-            is_taken = account.pending_sequence > transfer.sequence
-            return is_taken and await locate(deadline, hash_hex(transfer.txid)) is None
-        except ClientError:  # the next attempt reports it
+    def _prepare_retry(self, refusal: RefusedError, refused: Transfer, *, may_replace: bool) -> bool:
+        """Returns whether to pause before a refused payment is signed again. Raises the refusal if it is final."""
+        # A gap is worth one more attempt, because a reorganisation may have lowered the sequence just now.
+        if refusal.reason == _SEQUENCE_GAP and self._gap_at != refused.sequence and not may_replace:
+            self._gap_at = refused.sequence
             return False
+        waits_for_room = refusal.reason in NO_ROOM and self._habits.is_patient
+        if self._deadline.left_s and (waits_for_room or (is_sequence_taken(refusal) and not may_replace)):
+            return True
+        raise refusal
+
+
+def lookup_call(key: str, sender: str, recipient: str, amount: int | None, memo: bytes) -> Call:
+    """Returns the call that finds the transfer of an idempotency key. An `amount` of None matches any amount."""
+    return Call("getkeyedtransfer", [key, sender, recipient, amount, memo.hex()])
+
+
+def earlier_transfer(key: str, answers: Answers) -> KeyedTransfer | None:
+    """Returns the result of `lookup_call`. Raises ClientError if the node cannot know whether the key was used."""
+    try:
+        earlier: KeyedTransfer | None = answers.get("getkeyedtransfer", KeyedTransfer | None)
+    except RefusedError as error:
+        if error.code != METHOD_NOT_FOUND:
+            raise
+        raise RefusedError(error.code, "idempotency keys need a node of version 0.5, so nothing was sent") from None
+    if earlier is None and is_outdated_key(key):
+        advice = "look up the txids of the first call's error, and pay with a new key if the node does not have them"
+        raise InvalidPaymentError(f"the automatic key {key} is over an hour old and may be forgotten; {advice}")
+    return earlier
 
 
 def is_free(mempool: MempoolInfo) -> bool:
     """Returns True if transfers need no fee. An operator may have set a relay fee in spite of `free_transfers`."""
     return mempool.free_transfers and not mempool.minrelaytxfee
-
-
-async def locate(node: Caller, txid: str) -> Located | None:
-    """Returns a transaction from the mempool or the active chain, or None if it is in neither."""
-    verbose = True
-    try:
-        return await node.call("getrawtransaction", txid, verbose, result=Located)
-    except RefusedError as error:
-        if error.code != NOT_FOUND:
-            raise
-        return None
-
-
-async def wait_until_mined(deadline: Deadline, txid: str, confirmations: int) -> Located:
-    """Wait until a transaction has this many confirmations. Raises ClientError when the time is over."""
-    while (found := await locate(deadline, txid)) is None or found.confirmations < confirmations:
-        if not await deadline.pause():
-            raise too_late(txid, None if found is None else found.confirmations, confirmations, deadline)
-    return found
-
-
-def too_late(txid: str, confirmations: int | None, wanted: int, deadline: Deadline) -> ClientError:
-    """Returns the error for a wait that has timed out. `confirmations` is None if the node does not know the txid."""
-    if confirmations is None:
-        state = "is unknown to the node; `gettransferstatus` shows whether it was dropped"
-    else:
-        state = f"has {confirmations} of {wanted} confirmations" if confirmations else "is still not mined"
-    return ClientError(f"after {deadline.timeout_s:g} s, the transfer {txid} {state}")
-
-
-def _is_worth_waiting(refusal: RefusedError) -> bool:
-    """Returns True if the mempool has no room at the moment, or if another transfer has the sequence."""
-    return refusal.code == ALREADY_MINED or refusal.reason in _NO_ROOM + _SEQUENCE_TAKEN
-
-
-def _check_order(hrp: str, order: Order) -> bytes:
-    """Returns the key of an order's recipient. Raises InvalidPaymentError if no transfer can hold the order."""
-    for name, value in (("amount", order.amount), ("fee", 0 if order.fee is None else order.fee)):
-        if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value <= U64_MAX:
-            raise InvalidPaymentError(f"the {name} must be a whole number of base units, 0 to 2^64 - 1, not {value!r}")
-    if len(order.memo) > MAX_MEMO_BYTES:
-        raise InvalidPaymentError(f"the memo has {len(order.memo)} bytes, but at most {MAX_MEMO_BYTES} are allowed")
-    if not isinstance(order.to, str):
-        raise InvalidPaymentError(f"the recipient must be an address, not {order.to!r}")
-    try:
-        return decode_address(hrp, order.to)
-    except DecodeError as error:
-        raise InvalidPaymentError(f"the recipient is invalid: {error}") from None

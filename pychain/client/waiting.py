@@ -5,11 +5,14 @@ from __future__ import annotations
 import math
 import threading
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
-from pychain.client.errors import ClientError, is_transient
+import msgspec
+
+from pychain.client.answers import Answers, Call
+from pychain.client.errors import ClientError, NotConnectedError, RefusedError, is_transient
 
 if TYPE_CHECKING:
     import asyncio
@@ -29,6 +32,36 @@ class Caller(Protocol):
     """Sends JSON-RPC calls to one node, as `Client.call` does."""
 
     async def call(self, method: str, *params: Any, result: type[T], timeout_s: float | None = ...) -> T: ...
+
+
+class Batcher(Caller, Protocol):
+    """A `Caller` that can also send several calls in one request, as `Client.batch` does."""
+
+    async def batch(self, calls: Sequence[Call], *, timeout_s: float | None = ...) -> list[Any | RefusedError]: ...
+
+
+class PlainCaller:
+    """A `Batcher` on top of a blocking function, such as `call` of a node of the test kit."""
+
+    def __init__(self, call: Callable[..., Any]) -> None:
+        """`call` takes a method, its parameters and `timeout_s`. It returns decoded JSON, or raises RefusedError."""
+        self._call = call
+
+    async def call(self, method: str, *params: Any, result: type[T], timeout_s: float | None = WAIT_S) -> T:
+        return msgspec.convert(self._call(method, *params, timeout_s=timeout_s), result)
+
+    async def batch(self, calls: Sequence[Call], *, timeout_s: float | None = WAIT_S) -> list[Any | RefusedError]:
+        return [await _result_or_refusal(self, call, timeout_s) for call in calls]
+
+
+async def _result_or_refusal(node: Caller, call: Call, timeout_s: float | None) -> Any | RefusedError:
+    """Make one call of a batch by itself. Raises any error other than the node's decision."""
+    try:
+        return await node.call(call.method, *call.params, result=object, timeout_s=timeout_s)
+    except RefusedError as error:
+        if is_transient(error):
+            raise
+        return error
 
 
 class Scheduler(Protocol):
@@ -106,9 +139,15 @@ class BlockingScheduler:
 class Deadline:
     """The time limit of one operation, which pauses and repeats calls until the time is over."""
 
-    def __init__(self, node: Caller, scheduler: Scheduler, timeout_s: float | None) -> None:
-        """Start the time limit. If `timeout_s` is None, the time is never over."""
+    def __init__(
+        self, node: Batcher, scheduler: Scheduler, timeout_s: float | None, *, needs_running_node: bool = False
+    ) -> None:
+        """Start the time limit. If `timeout_s` is None, the time is never over.
+
+        needs_running_node: do not repeat the first call if it cannot even connect.
+        """
         self._node, self._scheduler = node, scheduler
+        self._waits_for_node = not needs_running_node
         self.timeout_s = math.inf if timeout_s is None else timeout_s
         self.restart()
 
@@ -142,8 +181,26 @@ class Deadline:
         Raises the last error when the time is over, and any other refusal at once.
         """
         while True:
+            may_wait, self._waits_for_node = self._waits_for_node, True
             try:
                 return await self._node.call(method, *params, result=result, timeout_s=timeout_s or self.attempt_s)
             except ClientError as error:
-                if not is_transient(error) or not await self.pause():
+                if not _is_worth_repeating(error, may_wait) or not await self.pause():
                     raise
+
+    async def call_all(self, calls: Sequence[Call]) -> Answers:
+        """Make calls that may safely be repeated, in one request if possible, until the node has answered each."""
+        may_wait, self._waits_for_node = self._waits_for_node, True
+        try:
+            results = await self._node.batch(calls, timeout_s=self.attempt_s)
+            if not any(isinstance(each, RefusedError) and is_transient(each) for each in results):
+                return Answers(calls, results)
+        except ClientError as error:
+            if not _is_worth_repeating(error, may_wait):
+                raise
+        # Single calls also get through a proxy that cannot handle a batch, and one failure does not void the others.
+        return Answers(calls, [await _result_or_refusal(self, call, None) for call in calls])
+
+
+def _is_worth_repeating(error: ClientError, waits_for_node: bool) -> bool:
+    return is_transient(error) and (waits_for_node or not isinstance(error, NotConnectedError))

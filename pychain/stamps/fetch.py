@@ -11,7 +11,9 @@ from pychain.chain.hashes import hash_hex, parse_hash_hex
 from pychain.chain.header import HEADER_BYTES, decode_header
 from pychain.chain.spec import ChainSpec
 from pychain.client import Client, RefusedError
+from pychain.client.confirmations import fetch_status, locate, wait_for_confirmations
 from pychain.client.results import Located
+from pychain.client.waiting import BlockingScheduler, Deadline
 from pychain.stamps.branch import branch_of
 from pychain.stamps.errors import StampError
 from pychain.stamps.headers import MAX_HEADERS
@@ -24,8 +26,6 @@ MAX_REPEATED_BYTES = 10**9
 """If the proofs of one run would be larger together, they share one file of headers by default."""
 _PROOF_BYTES = 2_000
 """The size of a proof without its headers, roughly."""
-_WAIT_MS = 10_000
-"""The timeout of one `waitfornewblock` call."""
 _TRIES = 5
 """How often to try downloading the headers. Each reorganisation restarts the download."""
 
@@ -98,18 +98,17 @@ def hash_files(files: Sequence[Path]) -> tuple[Stamp, list[Subject]]:
 async def wait_until_mined(node: Client, txid: str, confirmations: int) -> Located:
     """Wait until a transaction has enough confirmations, and return it.
 
-    Raises StampError if the node does not know it.
+    It blocks the thread between its polls. Raises StampError if the node does not have the transaction.
     """
-    while True:
-        # The tip is read first, so that a block arriving during the lookup ends the wait below at once.
-        tip: str = await node.call("getbestblockhash", result=str)
-        try:
-            found = await node.transaction(txid)
-        except RefusedError as error:
-            raise StampError(f"transfer {txid} is neither in the mempool nor in the chain: {error}") from None
-        if found.confirmations >= confirmations:
-            return found
-        await node.call("waitfornewblock", _WAIT_MS, tip, timeout_s=None)
+
+    async def find() -> Located:
+        found = await locate(node, txid)
+        if found is None:
+            state = (await fetch_status(node, txid)).describe()
+            raise StampError(f"transfer {txid} is neither in the mempool nor in the chain: it {state}")
+        return found
+
+    return await wait_for_confirmations(Deadline(node, BlockingScheduler(), None), txid, confirmations, find)
 
 
 async def fetch_anchor(node: Client, found: Located, *, headers: bool) -> Anchor:

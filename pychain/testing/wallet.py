@@ -17,6 +17,8 @@ from pychain.wallet.payment import Payment, sign_transfer
 
 FEE = 1_000
 """The default fee in base units, which is above the minimum of any development network."""
+_CONTENTION_S = 5.0
+"""How long `send` tries again if other payers keep taking the account's next sequence."""
 
 
 class Caller(Protocol):
@@ -70,9 +72,26 @@ class Wallet:
 
         Raises RpcError if the node rejects the transfer.
         """
-        signed = self.sign(to, amount, fee=fee, memo=memo)
-        # The second parameter is the highest fee rate that the node accepts, and 0 turns that check off.
-        return str(self._node.call("sendrawtransaction", signed, *([0] if any_fee else [])))
+        # These are imported late, because many tests never pay.
+        from pychain.client.orders import ChainIdentity, Order, Sender
+        from pychain.client.payments import Habits, Payer
+        from pychain.client.transport import run_without_loop
+        from pychain.client.waiting import BlockingScheduler, PlainCaller
+
+        spec, payment = self._node.spec, self._payment(to, amount, fee, memo)
+        payer = Payer(
+            PlainCaller(self._call),
+            BlockingScheduler(),
+            Habits(any_fee=any_fee, is_patient=False, trusts_node=True),
+            identity=ChainIdentity(spec.hrp, spec.genesis_hash),
+        )
+        sender = Sender(self.public_key, lambda terms: self.transfer(to, amount, terms.sequence, fee=fee, memo=memo))
+        order = Order(encode_address(spec.hrp, payment.recipient), amount, payment.memo, fee)
+        return run_without_loop(payer.send(sender, [order], payer.start(_CONTENTION_S)))[0]
+
+    def _call(self, method: str, *params: Any, timeout_s: float | None) -> Any:
+        """Make a call for the payer. It is never repeated, so it gets the node's usual time limit."""
+        return self._node.call(method, *params)
 
     @overload
     def sign(self, message: bytes, /) -> bytes: ...
@@ -116,13 +135,13 @@ class Wallet:
 
         Returns the `Transfer`, which has `raw` and `txid`. Raises TypeError if `amount` is not an integer.
         """
+        return sign_transfer(self._key, self._node.spec.genesis_hash, sequence, self._payment(to, amount, fee, memo))
+
+    def _payment(self, to: Wallet | str, amount: int, fee: int, memo: str | bytes) -> Payment:
         if not isinstance(amount, int):
             raise TypeError(f"amount {amount!r} must be an integer in base units ({COIN:,} per coin)")
-        address = to if isinstance(to, str) else to.address
-        recipient = decode_address(self._node.spec.hrp, address)
-        return sign_transfer(
-            self._key, self._node.spec.genesis_hash, sequence, Payment(recipient, amount, fee, _to_bytes(memo))
-        )
+        recipient = decode_address(self._node.spec.hrp, to if isinstance(to, str) else to.address)
+        return Payment(recipient, amount, fee, memo.encode() if isinstance(memo, str) else memo)
 
     def __repr__(self) -> str:
         return f"<Wallet {self.index} {self.address}>"
@@ -167,17 +186,12 @@ class SharedWallet(Wallet):
         """Build a transfer on the chosen spending path and sign it with the chosen members, without calling the
         node.
         """
-        recipient = decode_address(self._node.spec.hrp, to if isinstance(to, str) else to.address)
-        draft = Draft(self.public_key, sequence, Payment(recipient, amount, fee, _to_bytes(memo)), None, self._spend)
+        draft = Draft(self.public_key, sequence, self._payment(to, amount, fee, memo), None, self._spend)
         way = self._spend.way
         able = [self._members[key] for key in way.keys if key in self._members]
         for signer in self._signers or able[: way.needed]:
             draft = signer.signed(draft)
         return draft.transfer(self._node.spec.genesis_hash)
-
-
-def _to_bytes(memo: str | bytes) -> bytes:
-    return memo.encode() if isinstance(memo, str) else memo
 
 
 def _key_of(name: int | str) -> PrivateKey:

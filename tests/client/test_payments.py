@@ -13,7 +13,6 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-import msgspec
 import pytest
 
 from pychain.base.errors import ConfigError
@@ -31,7 +30,7 @@ from pychain.client import (
 )
 from pychain.client.payments import Order, Payer
 from pychain.client.transport import run_without_loop
-from pychain.client.waiting import BlockingScheduler
+from pychain.client.waiting import BlockingScheduler, PlainCaller
 from pychain.testing import Node
 from pychain.wallet import dev_key
 from tests.daemon.process import TIMEOUT_S, Daemon
@@ -214,14 +213,12 @@ def test_a_lost_answer_never_leads_to_a_second_transfer(node: Node, client: Bloc
     assert signer.count == 1
 
 
-def test_a_transfer_in_doubt_is_not_signed_again_if_another_takes_its_sequence(
-    node: Node, client: BlockingClient
-) -> None:
+def test_transfer_in_doubt_is_signed_again_if_another_takes_its_sequence(node: Node, client: BlockingClient) -> None:
     node.misbehave(next=["error"], method="sendnewtransaction")
-    signer = CountingSigner(lambda: node.wallet(0).send(node.wallet(1), 5))
-    with pytest.raises(RefusedError, match="sequence-pending"):
-        client.pay(signer, client.address(KEY), 1, fee=50_000)
-    assert (signer.count, len(node.call("getrawmempool"))) == (1, 1)
+    rivals: list[str] = []
+    signer = CountingSigner(lambda: rivals or rivals.append(node.wallet(0).send(node.wallet(1), 5)))
+    txid = client.pay(signer, client.address(KEY), 1, fee=50_000)
+    assert (signer.count, node.call("getrawmempool")) == (2, [*rivals, txid])
 
 
 def test_the_error_names_the_transfer_if_the_node_stays_away(node: Node, client: BlockingClient) -> None:
@@ -325,23 +322,16 @@ def test_a_payment_that_never_reached_a_stopped_node_may_be_signed_again(tmp_pat
 
 
 def test_a_node_that_is_shutting_down_has_not_refused_anything(node: Node) -> None:
-    class Stopping:
+    errors = [RefusedError(-1, "the node has stopped"), RefusedError(-26, "stopping: the node is stopping")]
+
+    def call(method: str, *params: Any, timeout_s: float | None) -> Any:
         """Fails the first two submissions, although they reach the node."""
+        try:
+            return node.call(method, *params)
+        finally:
+            if method == "sendnewtransaction" and errors:
+                raise errors.pop()
 
-        def __init__(self) -> None:
-            self.errors = [
-                RefusedError(-1, "the node has stopped"),
-                RefusedError(-26, "stopping: the node is stopping"),
-            ]
-
-        async def call(self, method: str, *params: Any, result: Any, timeout_s: float | None = None) -> Any:
-            try:
-                return msgspec.convert(node.call(method, *params), result)
-            finally:
-                if method == "sendnewtransaction" and self.errors:
-                    raise self.errors.pop()
-
-    payer = Payer(Stopping(), BlockingScheduler())
-    assert run_without_loop(payer.pay(KEY, [Order(node.wallet(1).address, 1, b"")], TIMEOUT_S)) == node.call(
-        "getrawmempool"
-    )
+    payer = Payer(PlainCaller(call), BlockingScheduler())
+    txids = run_without_loop(payer.pay(KEY, [Order(node.wallet(1).address, 1, b"")], TIMEOUT_S))
+    assert txids == node.call("getrawmempool")

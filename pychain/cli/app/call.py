@@ -149,10 +149,10 @@ async def _send(
 ) -> Receipt:
     """Send a call whose fee has been checked, and return its pending receipt."""
     from pychain.client.apps import Receipt
-    from pychain.client.payments import Order, Payer
+    from pychain.client.payments import Habits, Order, Payer
     from pychain.client.waiting import BlockingScheduler
 
-    payer = Payer(node, BlockingScheduler(), any_fee=True)
+    payer = Payer(node, BlockingScheduler(), Habits(any_fee=True))
     sender = await payer.address(signer)
     [txid] = await payer.pay(signer, [Order(sender, 0, payment.memo, payment.fee)], timeout_s)
     return Receipt(txid=txid, status="pending", action=action, arguments=arguments, sender=sender)

@@ -1,0 +1,92 @@
+"""Waiting until a transfer has enough confirmations, and explaining why it has not."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Protocol, TypeVar
+
+import msgspec
+
+from pychain.client.errors import METHOD_NOT_FOUND, NOT_FOUND, ClientError, DroppedError, RefusedError
+from pychain.client.results import Located
+from pychain.client.waiting import Caller, Deadline
+
+
+class _Confirmed(Protocol):
+    @property
+    def confirmations(self) -> int: ...
+
+
+Found = TypeVar("Found", bound=_Confirmed)
+
+
+class TransferStatus(msgspec.Struct, frozen=True):
+    """The result of `gettransferstatus`."""
+
+    status: str
+    reason: str | None = None
+    conflict_txid: str | None = None
+    conflict_confirmations: int = 0
+
+    def describe(self) -> str:
+        """Returns the end of a sentence about a transfer that the node does not list."""
+        if self.status != "dropped":
+            return "is unknown to the node" if self.status == "unknown" else f"is {self.status}"
+        if self.conflict_confirmations:
+            other = f"{self.conflict_txid} has its sequence, with {self.conflict_confirmations} confirmations"
+        elif self.conflict_txid is not None:
+            other = f"{self.conflict_txid} has its sequence, and is not mined yet"
+        else:
+            other = "other nodes may still mine it, so pay again only with the same sequence"
+        return f"was dropped ({self.reason}); {other}"
+
+
+async def locate(node: Caller, txid: str) -> Located | None:
+    """Returns a transaction from the mempool or the active chain, or None if it is in neither."""
+    verbose = True
+    try:
+        return await node.call("getrawtransaction", txid, verbose, result=Located)
+    except RefusedError as error:
+        if error.code != NOT_FOUND:
+            raise
+        return None
+
+
+async def fetch_status(node: Caller, txid: str) -> TransferStatus:
+    """Returns the status of a transfer. Nodes before 0.4 keep none, so it is `unknown` there."""
+    try:
+        return await node.call("gettransferstatus", txid, result=TransferStatus)
+    except RefusedError as error:
+        if error.code != METHOD_NOT_FOUND:
+            raise
+        return TransferStatus("unknown")
+
+
+async def wait_for_confirmations(
+    deadline: Deadline, txid: str, confirmations: int, find: Callable[[], Awaitable[Found | None]]
+) -> Found:
+    """Wait until a transfer has this many confirmations, and return what `find` has returned for it.
+
+    find: returns the transfer or its receipt, or None if the node has none.
+
+    A dropped transfer may still be mined by other nodes. So it ends the wait early only if another transfer with its
+    sequence has the confirmations. Raises DroppedError then, or if the transfer is dropped when the time is over.
+    Raises ClientError if the time is over otherwise.
+    """
+    while (found := await find()) is None or found.confirmations < confirmations:
+        if found is not None:
+            state = f"has {found.confirmations} of {confirmations} confirmations"
+            if not await deadline.pause():
+                raise _too_late(deadline, txid, state if found.confirmations else "is still not mined")
+            continue
+        status = await fetch_status(deadline, txid)
+        if status.conflict_confirmations >= max(1, confirmations) or not await deadline.pause():
+            if status.status == "dropped":
+                text = f"the transfer {txid} {status.describe()}"
+                raise DroppedError(text, txid, status.reason or "", status.conflict_txid)
+            raise _too_late(deadline, txid, status.describe())
+    return found
+
+
+def _too_late(deadline: Deadline, txid: str, state: str) -> ClientError:
+    return ClientError(f"after {deadline.timeout_s:g} s, the transfer {txid} {state}")

@@ -1,0 +1,202 @@
+"""Delivers signed transfers to a node, and keeps track of those that it may have.
+
+After an answer was lost, the same bytes are sent again under the same idempotency key, until the node has decided. It
+answers a known key with the first txid. So its refusal proves that no earlier attempt was accepted, and the payment may
+be signed again. A request that arrives late does no harm either, because it has the same key.
+
+Without keys, as on nodes before 0.5, a refusal proves nothing. A transfer in doubt then counts as delivered if the node
+has its txid, and is never signed again.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import msgspec
+
+from pychain.chain.address import encode_address
+from pychain.chain.hashes import hash_hex
+from pychain.chain.transaction import Transfer
+from pychain.client.confirmations import locate
+from pychain.client.errors import (
+    ALREADY_MINED,
+    METHOD_NOT_FOUND,
+    ClientError,
+    NotConnectedError,
+    RefusedError,
+    UnknownFormError,
+    UnreachableError,
+    is_transient,
+)
+from pychain.client.results import Account
+from pychain.client.waiting import Caller, Deadline
+
+NO_ROOM = ("too-many-pending", "mempool-full")
+WAS_DROPPED = "txn-dropped"
+_ALREADY_KNOWN = "txn-already-known"
+_SEQUENCE_TAKEN = ("sequence-pending", "bad-tx-sequence-used", _ALREADY_KNOWN)
+_SEQUENCE_TAKEN_BEFORE_0_4 = ("txn-already-in-mempool", "insufficient-fee", "conflict")
+
+_TXID = "[0-9a-f]{64}"
+
+
+class Submission(NamedTuple):
+    """Transfers that are submitted together, and how the node is to treat them.
+
+    keys: the idempotency key of each transfer, or empty for none.
+    is_automatic: whether the client has chosen the keys.
+    may_replace: whether the one transfer may replace a pending transfer.
+    refuses_dropped: whether the node must refuse a transfer that it has dropped before. This needs keys.
+    any_fee: whether to allow fee rates that the node would refuse as a likely mistake.
+    """
+
+    transfers: Sequence[Transfer]
+    keys: Sequence[str]
+    is_automatic: bool
+    may_replace: bool
+    refuses_dropped: bool
+    any_fee: bool
+
+    def after(self, count: int) -> Submission:
+        """Returns the submission without its first transfers."""
+        return self._replace(transfers=self.transfers[count:], keys=self.keys[count:])
+
+
+class _Refusal(msgspec.Struct):
+    code: int
+    message: str
+
+
+class _Submitted(msgspec.Struct):
+    """The result of `sendnewtransactions`."""
+
+    txids: list[str]
+    error: _Refusal | None
+
+
+class Delivery:
+    """The transfers of one call: those that the node has accepted, and those that it may have."""
+
+    def __init__(self, node: Caller, deadline: Deadline) -> None:
+        self._node, self._deadline = node, deadline
+        self.txids: list[str] = []
+        """The txid of each payment that the node has accepted, in order."""
+        self._in_doubt: dict[int, dict[str, Transfer]] = {}
+        """For each later payment, by its position, the transfers that were sent without an answer, by txid."""
+
+    async def deliver(self, submission: Submission, hrp: str) -> RefusedError | None:
+        """Send transfers in order, until the node has accepted all of them or refused one.
+
+        Returns that refusal if the refused payment and those after it may be signed again. Otherwise it is raised.
+        """
+        first = len(self.txids)
+        while (rest := submission.after(len(self.txids) - first)).transfers:
+            try:
+                await (self._submit_one if len(rest.transfers) == 1 else self._submit_many)(rest)
+            except ClientError as error:
+                if is_transient(error) or isinstance(error, UnknownFormError):
+                    if not isinstance(error, NotConnectedError):
+                        self._doubt(submission.after(len(self.txids) - first))
+                    if not await self._deadline.pause():
+                        raise
+                    continue
+                if not isinstance(error, RefusedError):
+                    raise
+                refused = submission.transfers[len(self.txids) - first]
+                if not await self._recover(refused, error, hrp, has_key=bool(submission.keys)):
+                    return error
+        return None
+
+    def explain(self, error: ClientError) -> ClientError:
+        """Returns the error for the caller, which says what was sent and what may have been sent."""
+        uncertain = {txid: each for _, signed in sorted(self._in_doubt.items()) for txid, each in signed.items()}
+        is_decided = isinstance(error, RefusedError) and not is_transient(error)
+        if uncertain and not is_decided:
+            txid = next(iter(uncertain))
+            more = f" and {len(uncertain) - 1} more" if len(uncertain) > 1 else ""
+            advice = f"the node may have the transfer {txid}{more}, so do not send a new payment in its place"
+            error = UnreachableError(f"{error}; {advice}", txid)
+        error.txids = self.txids
+        error.uncertain_txids = list(uncertain)
+        error.uncertain_transfers = [each.raw for each in uncertain.values()]
+        return error
+
+    def accept(self, txid: str) -> None:
+        """Record the txid of the next payment."""
+        self._in_doubt.pop(len(self.txids), None)
+        self.txids.append(txid)
+        self._deadline.restart()
+
+    def _doubt(self, submission: Submission) -> None:
+        """Record that the node may have the transfers of a submission."""
+        for position, transfer in enumerate(submission.transfers, len(self.txids)):
+            self._in_doubt.setdefault(position, {})[hash_hex(transfer.txid)] = transfer
+
+    async def _submit_one(self, submission: Submission) -> None:
+        params = [submission.transfers[0].raw.hex(), *_fee_limit(submission)]
+        if not submission.may_replace:
+            keyed = [*submission.keys, submission.is_automatic, submission.refuses_dropped] if submission.keys else []
+            try:
+                self.accept(await self._call_for_txid("sendnewtransaction", *params, *keyed))
+                return
+            except RefusedError as error:
+                if error.code != METHOD_NOT_FOUND:  # which nodes before 0.4 answer
+                    raise
+        keyed = [None, *submission.keys, submission.is_automatic] if submission.keys else []
+        self.accept(await self._call_for_txid("sendrawtransaction", *params, *keyed))
+
+    async def _call_for_txid(self, method: str, *params: object) -> str:
+        answer = await self._node.call(method, *params, result=str, timeout_s=self._deadline.attempt_s)
+        if not re.fullmatch(_TXID, answer):
+            raise UnknownFormError(f"the answer to {method} is not a txid")
+        return answer
+
+    async def _submit_many(self, submission: Submission) -> None:
+        params = [[transfer.raw.hex() for transfer in submission.transfers], *_fee_limit(submission)]
+        if submission.keys:
+            params += [submission.keys, submission.is_automatic, submission.refuses_dropped]
+        timeout_s = self._deadline.attempt_s
+        sent = await self._node.call("sendnewtransactions", *params, result=_Submitted, timeout_s=timeout_s)
+        for txid in sent.txids:
+            self.accept(txid)
+        if sent.error is not None:
+            raise RefusedError(sent.error.code, sent.error.message)
+
+    async def _recover(self, transfer: Transfer, refusal: RefusedError, hrp: str, *, has_key: bool) -> bool:
+        """Handle the refusal of the next transfer. Returns False if the payment may be signed again.
+
+        Returns True if the transfer has arrived earlier, or is worth another attempt. Raises the refusal otherwise.
+        """
+        txid, in_doubt = hash_hex(transfer.txid), self._in_doubt.get(len(self.txids), {})
+        if txid not in in_doubt:
+            return False
+        if has_key:
+            if refusal.reason == _ALREADY_KNOWN:
+                self.accept(txid)
+                return True
+            if is_sequence_taken(refusal) or refusal.reason == WAS_DROPPED:
+                del in_doubt[txid]  # if the node has this txid, it is another call's
+            return False
+        # The account is read first, because the node may still be checking the signature of the earlier attempt.
+        account = await self._deadline.call("getaccount", encode_address(hrp, transfer.sender), result=Account)
+        if refusal.code == ALREADY_MINED or await locate(self._deadline, txid) is not None:
+            self.accept(txid)
+            return True
+        is_undecided = is_sequence_taken(refusal) and account.pending_sequence <= transfer.sequence
+        if (is_undecided or refusal.reason in NO_ROOM) and await self._deadline.pause():
+            return True
+        raise refusal
+
+
+def is_sequence_taken(refusal: RefusedError) -> bool:
+    """Returns True if a transfer was refused because another transfer has its sequence."""
+    return refusal.code == ALREADY_MINED or refusal.reason in _SEQUENCE_TAKEN + _SEQUENCE_TAKEN_BEFORE_0_4
+
+
+def _fee_limit(submission: Submission) -> list[object]:
+    """Returns the parameter `maxfeerate` if it is needed. 0 means no limit, and False the node's default."""
+    if submission.any_fee:
+        return [0]
+    return [False] if submission.keys else []

@@ -1,0 +1,124 @@
+"""What a caller wants to pay, and from which account."""
+
+from __future__ import annotations
+
+import os
+import re
+import time
+from collections.abc import Callable
+from typing import NamedTuple
+
+from pychain.base.codec import U64_MAX
+from pychain.base.errors import DecodeError
+from pychain.chain.address import decode_address
+from pychain.chain.signing import Signer, sign_body
+from pychain.chain.transaction import MAX_MEMO_BYTES, Transfer, transfer_body
+from pychain.client.errors import InvalidPaymentError
+
+MAX_KEY_CHARACTERS = 255
+AUTOMATIC_KEY_S = 3_600
+"""How long a node keeps a key that the client has chosen."""
+_AUTOMATIC_KEY = re.compile(r"pychain-([0-9]{1,12})-[0-9a-f]{32}")
+
+
+class Order(NamedTuple):
+    """A payment before it is signed.
+
+    fee: None for the node's estimate.
+    sequence: None for the account's next sequence. With a chosen one, the payment may replace a pending transfer.
+    key: the caller's idempotency key, if there is one.
+    """
+
+    to: str
+    amount: int
+    memo: bytes
+    fee: int | None = None
+    sequence: int | None = None
+    key: str | None = None
+
+
+class ChainIdentity(NamedTuple):
+    """What addresses and signatures depend on: the address prefix and the genesis hash."""
+
+    hrp: str
+    genesis_hash: bytes
+
+
+class Terms(NamedTuple):
+    """Everything that a sender signs."""
+
+    genesis_hash: bytes
+    sequence: int
+    recipient: bytes
+    amount: int
+    fee: int
+    memo: bytes
+
+
+class Sender(NamedTuple):
+    """An account of any kind, with the function that signs its transfers.
+
+    The estimated fee is that of a plain transfer, so orders of a multisig account must have their own fee.
+    """
+
+    public_key: bytes
+    sign: Callable[[Terms], Transfer]
+
+    @classmethod
+    def of(cls, signer: Signer) -> Sender:
+        """Returns the sender of an account that has one key."""
+
+        def sign(terms: Terms) -> Transfer:
+            body = transfer_body(
+                signer.public_key, terms.sequence, terms.recipient, terms.amount, terms.fee, terms.memo
+            )
+            return sign_body(signer, terms.genesis_hash, body)
+
+        return cls(signer.public_key, sign)
+
+
+def new_automatic_key() -> str:
+    """Returns a random idempotency key. It contains its time, because a node forgets it after an hour."""
+    return f"pychain-{int(time.time())}-{os.urandom(16).hex()}"
+
+
+def is_outdated_key(key: str) -> bool:
+    """Returns True for an automatic key that is so old that a node need not have it any more."""
+    automatic = _AUTOMATIC_KEY.fullmatch(key)
+    return automatic is not None and time.time() - int(automatic[1]) > AUTOMATIC_KEY_S
+
+
+def check_key(key: object) -> str:
+    """Returns a caller's idempotency key. Raises InvalidPaymentError if a node would not accept it."""
+    if not isinstance(key, str):
+        raise InvalidPaymentError(f"the idempotency key must be text, not {type(key).__name__}")
+    if not 0 < len(key) <= MAX_KEY_CHARACTERS:
+        raise InvalidPaymentError(f"an idempotency key has 1 to {MAX_KEY_CHARACTERS} characters, not {len(key)}")
+    try:
+        key.encode()
+    except UnicodeEncodeError:
+        raise InvalidPaymentError("the idempotency key is not valid Unicode") from None
+    return key
+
+
+def check_order(hrp: str, order: Order) -> bytes:
+    """Returns the key of an order's recipient. Raises InvalidPaymentError if no transfer can hold the order."""
+    for name, value in (("amount", order.amount), ("fee", 0 if order.fee is None else order.fee)):
+        if not _is_u64(value):
+            raise InvalidPaymentError(f"the {name} must be a whole number of base units, 0 to 2^64 - 1, not {value!r}")
+    if order.sequence is not None and not _is_u64(order.sequence):
+        raise InvalidPaymentError(f"the sequence must be a whole number, 0 to 2^64 - 1, not {order.sequence!r}")
+    if len(order.memo) > MAX_MEMO_BYTES:
+        raise InvalidPaymentError(f"the memo has {len(order.memo)} bytes, but at most {MAX_MEMO_BYTES} are allowed")
+    if order.key is not None:
+        check_key(order.key)
+    if not isinstance(order.to, str):
+        raise InvalidPaymentError(f"the recipient must be an address, not {order.to!r}")
+    try:
+        return decode_address(hrp, order.to)
+    except DecodeError as error:
+        raise InvalidPaymentError(f"the recipient is invalid: {error}") from None
+
+
+def _is_u64(value: object) -> bool:
+    return isinstance(value, int) and not isinstance(value, bool) and 0 <= value <= U64_MAX
