@@ -1,0 +1,148 @@
+"""The disk space and the writes of the store, for a large import and for an idle network.
+
+    python bench/store.py [--against PYTHON] [--only import idle] [--rounds N] [--transfers N] [--blocks N] [--keep DIR]
+
+`import` loads a million transfers, each to a new account, in four runs of `pychain chain import`. `idle` adds an empty
+block every 10 s to a chain of 20,000 blocks. Both count the bytes that a process passes to system calls, and the bytes
+that the kernel accounts to it. The second number includes writes through a mapped file, and counts whole pages of the
+page cache.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+
+import chains
+from core import Pychain, running
+from daemons import cache_bytecode
+from rounds import Results, compare
+
+from pychain.chain.address import encode_address
+from pychain.chain.spec import parse_spec
+from pychain.daemon.chain_file import write_chain
+
+RUNS = 4
+PAYERS = 10_000
+BLOCK_TRANSFERS = 2_000
+IDLE_HEIGHT = 20_000
+IDLE_SPACING_S = 10
+
+
+def written_bytes(pid: int) -> tuple[int, int]:
+    """Returns the bytes that a process has passed to system calls, and those that the kernel has accounted to it."""
+    counters = dict(line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())
+    return int(counters["wchar"]), int(counters["write_bytes"])
+
+
+def directory_bytes(directory: Path) -> int:
+    return sum(path.stat().st_size for path in directory.rglob("*") if path.is_file())
+
+
+def write_import_files(directory: Path, transfers: int) -> None:
+    """Write a chain spec, and the `RUNS` consecutive parts of a chain in which every transfer pays a new account."""
+    payers = chains.accounts(PAYERS)
+    spec_text = chains.network([(payer.key, chains.BALANCE) for payer in payers])
+    chain = chains.Chain(parse_spec(spec_text))
+    genesis_hash = chain.spec.genesis_hash
+
+    def block(first: int) -> bytes:
+        numbers = range(first, first + BLOCK_TRANSFERS)
+        recipients = [chains.Account(1 + PAYERS + number).key for number in numbers]
+        senders = [payers[number % PAYERS] for number in numbers]
+        return chain.extend([sender.pay(genesis_hash, key) for sender, key in zip(senders, recipients, strict=True)])
+
+    directory.mkdir(parents=True, exist_ok=True)
+    for run in range(RUNS):
+        firsts = range(run * transfers // RUNS, (run + 1) * transfers // RUNS, BLOCK_TRANSFERS)
+        with (directory / f"part{run}.dat").open("wb") as out:
+            write_chain(out, genesis_hash, map(block, firsts))
+    (directory / "network.toml").write_text(spec_text, encoding="utf-8")
+
+
+def measure_import(files: Path, side: Pychain, fresh: Path) -> Results:
+    passed = accounted = cpu_s = peak_kib = 0.0
+    for run in range(RUNS):
+        command = [*side.command(fresh), "chain", "import", str(files / f"part{run}.dat")]
+        process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
+        # The counters of a process can be read after its end, until it is reaped.
+        os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOWAIT)
+        run_passed, run_accounted = written_bytes(process.pid)
+        _, status, usage = os.wait4(process.pid, 0)
+        process.returncode = os.waitstatus_to_exitcode(status)
+        assert process.returncode == 0, f"{command} failed"
+        passed, accounted = passed + run_passed, accounted + run_accounted
+        cpu_s, peak_kib = cpu_s + usage.ru_utime + usage.ru_stime, max(peak_kib, usage.ru_maxrss)
+    return {
+        "data directory without the blocks, MB": (directory_bytes(fresh) - directory_bytes(fresh / "blocks")) / 1e6,
+        "passed to system calls, MB": passed / 1e6,
+        "accounted by the kernel, MB": accounted / 1e6,
+        "CPU s": cpu_s,
+        "peak memory with the mapped file, MiB": peak_kib / 1024,
+    }
+
+
+def compare_idle_nodes(programs: dict[str, str], place: Path, blocks: int) -> None:
+    """Run one node of each program at the same time, because this measurement needs wall time and hardly any CPU."""
+    spec = chains.write(place, chains.Shape(0, 0, empty=IDLE_HEIGHT))
+    miner = encode_address(spec.hrp, chains.Account(1).key)
+    sides = [Pychain(name, program, place, str(place / "network.toml")) for name, program in programs.items()]
+    with ExitStack() as stack:
+        nodes = []
+        for side in sides:
+            side.made.mkdir()
+            command = [*side.command(side.made), "chain", "import", str(place / "chain.dat")]
+            subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+            nodes.append(stack.enter_context(running(side, side.made)))
+
+        def counters() -> list[tuple[int, ...]]:
+            return [(*written_bytes(node.process.pid), directory_bytes(node.datadir)) for node in nodes]
+
+        before = counters()
+        for _ in range(blocks):
+            for node in nodes:
+                node.call("generatetoaddress", 1, miner)
+            time.sleep(IDLE_SPACING_S)
+        after = counters()
+    names = ("passed to system calls, kB a block", "accounted by the kernel, kB a block", "disk growth, kB a block")
+    results = {
+        side.name: {name: (end - start) / blocks / 1e3 for name, start, end in zip(names, first, last, strict=True)}
+        for side, first, last in zip(sides, before, after, strict=True)
+    }
+    compare(sides, lambda side, _: results[side.name], rounds=1)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--against", metavar="PYTHON", help="the interpreter of another installation")
+    parser.add_argument("--only", nargs="+", choices=["import", "idle"], default=["import", "idle"])
+    parser.add_argument("--rounds", type=int, default=3, help="the rounds of the import")
+    parser.add_argument("--transfers", type=int, default=1_000_000)
+    parser.add_argument("--blocks", type=int, default=240, help="the empty blocks, of which each takes 10 s")
+    parser.add_argument("--keep", type=Path, metavar="DIR", help="keep the files for the import here, and reuse them")
+    arguments = parser.parse_args()
+    programs = ({"earlier": arguments.against} if arguments.against else {}) | {"pychain": sys.executable}
+    with tempfile.TemporaryDirectory() as temporary:
+        place = Path(temporary)
+        cache_bytecode(place / "bytecode")
+        if "import" in arguments.only:
+            print(f"# {arguments.transfers:,} transfers to new accounts, in {RUNS} runs", flush=True)
+            files = arguments.keep or place / "import"
+            if not (files / "network.toml").exists():
+                write_import_files(files, arguments.transfers)
+            sides = [Pychain(name, program, place, str(files / "network.toml")) for name, program in programs.items()]
+            compare(sides, partial(measure_import, files), arguments.rounds)
+        if "idle" in arguments.only:
+            print(f"# {arguments.blocks:,} empty blocks from height {IDLE_HEIGHT:,} on", flush=True)
+            compare_idle_nodes(programs, place / "idle", arguments.blocks)
+
+
+if __name__ == "__main__":
+    main()
