@@ -72,6 +72,7 @@ MOVED = MappingProxyType(
         "daemon.metrics.sources": "api.metrics.families",
         "daemon.search": "api.services.generate",
         "daemon.services": "daemon.backend",
+        "daemon.store.history": "daemon.store.runs",
         "daemon.store.places": "daemon.store.memtable",
         "daemon.stratum": "mining.stratum.server",
         "daemon.stratum.views": "api.views.stratum",

@@ -7,8 +7,8 @@ at the back of the queue, so a commit waits for one step at most.
 Durability never depends on maintenance. A commit is durable when it returns, and maintenance only moves data from the
 journal to the tables (see `store.sweep`). It can be interrupted at any point by a shutdown or a crash.
 
-A busy node lets the journal grow, because large sweeps are cheaper. After `QUIET_S` without a commit the whole journal
-is swept, so that an idle node uses little memory and restarts quickly.
+A busy node lets the journal grow, because large sweeps are cheaper. After `QUIET_S` without a commit the journal is
+swept unless it is small, so that an idle node uses little memory and restarts quickly.
 """
 
 from __future__ import annotations

@@ -120,7 +120,7 @@ class LmdbKind:
     def crash_in_commit(self, batch: Batch, *, bodies_written: bool) -> None:
         with pytest.MonkeyPatch.context() as patch:
             if bodies_written:
-                patch.setattr(Environment, "write", _die)
+                patch.setattr(Environment, "_transact", _die)
             else:
                 patch.setattr(block_files, "sync_file", _die)
             with pytest.raises(DeathError):

@@ -31,7 +31,8 @@ U64_MAX = 2**64 - 1
 
 
 @pytest.fixture(params=sorted(KINDS))
-def kind(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Kind]:
+def kind(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Kind]:
+    monkeypatch.setattr("pychain.daemon.store.lmdb_store.QUIET_SWEEP_BYTES", 1)  # so that `tend` moves a few rows too
     kind = KINDS[request.param](tmp_path / "node")
     yield kind
     kind.end()

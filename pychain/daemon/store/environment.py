@@ -7,6 +7,8 @@ so the writer first locks out all readers, ends both `Snapshot`s, and restarts t
 A restarted snapshot shows the newest commit, which may be ahead of the last `advance`. This is harmless, because the
 node has at most one commit in progress and reads through an overlay that holds the same changes.
 
+Small commits are deferred (see `deferred`). The snapshots show such rows as if they were in their tables.
+
 py-lmdb opens with MDB_NOTLS, so any thread that holds a snapshot's lock may use its transaction. A write transaction
 must stay on one thread, so it never outlives a call of `write`. LMDB's errors are converted to StoreError.
 """
@@ -18,14 +20,16 @@ import mmap
 import os
 import resource
 import threading
-from collections.abc import Callable, Sequence
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import TypeVar
 
 import lmdb
 
+from pychain.daemon.store.deferred import DeferredRows, TableRows
 from pychain.daemon.store.errors import NO_ROOM
 from pychain.ledger.store import DamagedStoreError, StoreError, StoreFullError
 
@@ -69,17 +73,20 @@ class Snapshot:
         self._environment = environment
         self._directory = directory
         self._transaction = environment.begin()
+        self.deferred: DeferredRows | None = None
+        """The deferred rows that the transaction sees. None unless the store's tables are open."""
 
     def get(self, database: lmdb._Database, key: bytes) -> bytes | None:
         """Return the value of `key`, or None if it is missing."""
         try:
             with self.lock:
-                return self._transaction.get(key, db=database)
+                value = self._deferred_rows(database).get(key)
+                return self._transaction.get(key, db=database) if value is None else value
         except lmdb.Error as error:
             raise to_store_error(error, self._directory) from error
 
     def get_many(self, database: lmdb._Database, keys: Sequence[bytes]) -> list[bytes | None]:
-        """Return the value of each key, with None for a missing one. Sorted keys are faster."""
+        """Return the value of each key, with None for a missing one, from a table whose rows are never deferred."""
         try:
             with self.lock:
                 return [self._transaction.get(key, db=database) for key in keys]
@@ -88,21 +95,26 @@ class Snapshot:
 
     def rows(self, database: lmdb._Database, start: bytes, limit: int) -> list[tuple[bytes, bytes]]:
         """Return up to `limit` rows (key, value) in ascending order, starting at the key `start`."""
+        with self.cursor(database) as cursor:
+            rows = list(islice(cursor, limit)) if cursor.set_range(start) else []
+            deferred = {key: value for key, value in self._deferred_rows(database).items() if key >= start}
+        if not deferred or (len(rows) == limit and min(deferred) > rows[-1][0]):
+            return rows
+        return sorted((dict(rows) | deferred).items())[:limit]
+
+    @contextmanager
+    def cursor(self, database: lmdb._Database) -> Iterator[lmdb.Cursor[bytes]]:
+        """Provide a cursor, which does not see deferred rows. The snapshot does not move while it is in use."""
         try:
             with self.lock, self._transaction.cursor(database) as cursor:
-                return list(islice(cursor, limit)) if cursor.set_range(start) else []
+                yield cursor
         except lmdb.Error as error:
             raise to_store_error(error, self._directory) from error
 
-    def rows_before(self, database: lmdb._Database, key: bytes, limit: int) -> list[tuple[bytes, bytes]]:
-        """Return up to `limit` rows (key, value) with keys below `key`, in descending order."""
-        try:
-            with self.lock, self._transaction.cursor(database) as cursor:
-                # `set_range` finds the first row at or above `key`. If there is none, every row is below `key`.
-                found = cursor.prev() if cursor.set_range(key) else cursor.last()
-                return list(islice(cursor.iterprev(), limit)) if found else []
-        except lmdb.Error as error:
-            raise to_store_error(error, self._directory) from error
+    def count(self, database: lmdb._Database) -> int:
+        """Return the number of rows in a table whose rows are never deferred."""
+        with self.cursor(database):
+            return self._transaction.stat(database)["entries"]
 
     def renew(self) -> None:
         """Move the snapshot to the newest commit."""
@@ -117,6 +129,11 @@ class Snapshot:
     def begin(self) -> None:
         """Start a new transaction at the newest commit, after `end`. The caller holds the lock."""
         self._transaction = self._environment.begin()
+        if self.deferred is not None:
+            self.deferred.read(self._transaction)
+
+    def _deferred_rows(self, database: lmdb._Database) -> Mapping[bytes, bytes]:
+        return {} if self.deferred is None else self.deferred.tables.get(database, {})
 
 
 class Environment:
@@ -129,6 +146,7 @@ class Environment:
     def __init__(self, directory: Path, *, read_only: bool, map_bytes: int, locks: bool = True) -> None:
         """Open the directory. Without `locks`, LMDB's lock file stays untouched, so no process may write meanwhile."""
         self._locks = locks
+        self._databases: dict[str, lmdb._Database] = {}
         self._directory = directory
         self._read_only = read_only
         try:
@@ -185,9 +203,39 @@ class Environment:
     def open_database(self, name: str, transaction: lmdb.Transaction[bytes] | None = None) -> lmdb._Database:
         """Open a named database. A missing one is created in `transaction`, or else lmdb.NotFoundError is raised."""
         try:
-            return self._lmdb.open_db(name.encode(), txn=transaction, create=transaction is not None)
+            database = self._lmdb.open_db(name.encode(), txn=transaction, create=transaction is not None)
         except _DAMAGE as error:
             raise to_store_error(error, self._directory) from error
+        self._databases[name] = database
+        return database
+
+    def use_deferred_rows(self, database: lmdb._Database) -> None:
+        """Keep the rows of small commits in `database`, once all tables are open. Both snapshots move."""
+        try:
+            for snapshot in (self.pinned, self.newest):
+                snapshot.deferred = DeferredRows(database, self._databases)
+                snapshot.renew()
+        except lmdb.Error as error:
+            raise to_store_error(error, self._directory) from error
+
+    def put(self, rows: TableRows, delete: Callable[[lmdb.Transaction[bytes]], None] | None = None) -> None:
+        """Store rows in one durable transaction, like `write`. Each table's rows should be sorted by key.
+
+        delete: called first in the same transaction. Without it, a few rows are deferred, which writes fewer pages.
+        """
+        deferred = self.newest.deferred
+        if delete is None and deferred is not None and deferred.has_room_for(rows):
+            self._transact(partial(deferred.append, rows))
+            return
+
+        def put_all(transaction: lmdb.Transaction[bytes]) -> None:
+            if delete is not None:
+                delete(transaction)
+            for name, table_rows in rows.items():
+                with transaction.cursor(self._databases[name]) as cursor:
+                    cursor.putmulti(table_rows)
+
+        self.write(put_all)
 
     def write(self, apply: Callable[[lmdb.Transaction[bytes]], T]) -> T:
         """Call `apply` in one durable write transaction, and return its result.
@@ -195,6 +243,16 @@ class Environment:
         `apply` is called again if the map has to grow. If it raises, nothing is written. Raises StoreFullError if there
         is no space, and StoreError if LMDB fails for another reason.
         """
+
+        def apply_to_complete_tables(transaction: lmdb.Transaction[bytes]) -> T:
+            if self.newest.deferred is not None:
+                self.newest.deferred.move_to_tables(transaction)
+            return apply(transaction)
+
+        return self._transact(apply_to_complete_tables)
+
+    def _transact(self, apply: Callable[[lmdb.Transaction[bytes]], T]) -> T:
+        """Call `apply` in a write transaction, grow the map if necessary, and move `newest` to the result."""
         while True:
             try:
                 # Clear the snapshots of killed processes. They prevent page reuse, so the file would grow.
@@ -250,6 +308,7 @@ class Environment:
         with self.pinned.lock, self.newest.lock, self._concurrent_read_lock:
             self.pinned.end()
             self.newest.end()
+            self.pinned.deferred = self.newest.deferred = None
             self._lmdb.close()
 
     def _grow(self) -> None:

@@ -1,8 +1,8 @@
 """The journal: a log of committed changes that have not reached the large tables yet.
 
-The tables `accounts`, `transactions` and `history` have random keys. Each changed row lands in a different page, and
-LMDB copies and writes every such page. So a commit appends a few long rows to the journal instead, at a cost
-proportional to the data. Later the changes of many commits are written to the tables together (see `sweep`).
+Accounts, transaction locations and histories have random keys. Each changed account lands in a different page, and LMDB
+copies and writes every such page. So a commit appends a few long rows to the journal instead, at a cost proportional to
+the data. Later the changes of many commits are written to the tables together (see `sweep`).
 
 Invariants:
 

@@ -5,7 +5,8 @@
 1. The new bodies are appended to the block files, and the files are synced.
 2. If a block file was created, its directory is synced.
 3. One LMDB transaction writes everything else: the tip, headers, undo records, the journal rows, the locations of the
-   bodies, and the new end of the block files. This is the commit point.
+   bodies, and the new end of the block files. This is the commit point. A small commit writes all of that as one row
+   (see `deferred`).
 
 A crash before the commit point leaves bytes after the recorded end of the block files. Nothing refers to them, and the
 next open truncates them. A crash after it loses nothing. So the store always holds the state after a whole commit: the
@@ -14,7 +15,8 @@ last one that returned, or the one that was in progress. The index never points 
 **The journal.** Accounts, transaction locations and account histories have random keys, so writing them to their tables
 is slow. A commit only appends them to the `journal`, and keeps a copy in the `memtable`. Between commits, `tend` moves
 them to their tables (see `sweep`). The state is always the tables with the journal applied on top. Opening the store
-replays the journal into the memtable, so a crash during a sweep loses nothing.
+replays the journal into the memtable, so a crash during a sweep loses nothing. When there is nothing to sweep, `tend`
+merges the sorted runs of the indexes (see `runs`).
 
 **Visibility.** The node's reads see a commit only after `advance`, so that the state does not change in the middle of a
 turn. Bodies are visible as soon as they are committed. `environment` describes one harmless exception.
@@ -42,6 +44,7 @@ from pychain.daemon.store.cache import CACHED_BYTES
 from pychain.daemon.store.environment import MAP_BYTES, Environment
 from pychain.daemon.store.errors import StoreRefusedError
 from pychain.daemon.store.journal import replay
+from pychain.daemon.store.migration import migrate
 from pychain.daemon.store.pruning import prune, pruned_below
 from pychain.daemon.store.records import (
     decode_body_location,
@@ -51,7 +54,7 @@ from pychain.daemon.store.records import (
     decode_reward,
     strip_checksum,
 )
-from pychain.daemon.store.schema import END, NEXT, TIP, find_databases, open_databases
+from pychain.daemon.store.schema import END, NEXT, TIP, find_databases, has_old_format, open_databases
 from pychain.daemon.store.state import State
 from pychain.daemon.store.sweep import Pace, sweep
 from pychain.daemon.store.transfer_log import FileLog
@@ -65,13 +68,19 @@ CACHE_BYTES = 256 << 20
 CLOSE_S = 15.0
 """Seconds that `close` may spend sweeping. What is left stays in the journal, and the next start replays it."""
 
+QUIET_SWEEP_BYTES = 256 << 10
+"""The size of the memtable at which an idle node sweeps it, which is after about 800 empty blocks.
+
+A sweep takes four transactions, so one after every block would write more than the commits do.
+"""
+
 _INDEX_SLICE = 512
 """Headers that are read and hashed at a time. Larger slices leave megabytes of memory resident."""
 
 _JOURNAL_SLICE = 32
 """Journal rows that are read at a time, which is a few megabytes."""
 
-_SWEEP_DONE = object()
+_DONE = object()
 
 
 class LmdbStore:
@@ -104,6 +113,8 @@ class LmdbStore:
         self._memtable_limit = cache_bytes // 2
         self._pace = Pace()
         self._sweep: Iterator[None] | None = None
+        # The sweep of an earlier `close` may have filled a level.
+        self._merge = None if read_only else self._state.indexes.merge_full_levels()
         self._write_lock = threading.Lock()
         self._failure = StoreError("the store is open for reading only") if read_only else None
 
@@ -129,14 +140,14 @@ class LmdbStore:
         self._environment = Environment(state, read_only=read_only, map_bytes=map_bytes)
         try:
             if read_only:
-                self._databases = find_databases(self._environment, directory, genesis_hash)
+                self._databases, indexes = find_databases(self._environment, directory, genesis_hash)
             else:
                 orphans = self._files.exist()
-                self._databases = open_databases(
+                self._databases, indexes = open_databases(
                     self._environment, directory, genesis_hash, orphans=orphans, closed=closed
                 )
-                # The snapshot was taken before the transaction that opened, and perhaps created, the databases.
-                self._environment.advance()
+                if has_old_format(self._environment, self._databases):
+                    migrate(self._environment, self._databases, indexes)
             self._end, newest = self._stored_end()
             if not read_only:
                 # LMDB syncs the contents of its file, but not the directory entry of a new file.
@@ -144,7 +155,9 @@ class LmdbStore:
                 # Anything after the committed end was appended by a commit that never reached its commit point.
                 self._files.truncate(self._end)
             recovered = replay(self._journal_rows())
-            self._state = State(self._environment, self._databases, recovered, cache_bytes // 2 // CACHED_BYTES)
+            self._state = State(
+                self._environment, self._databases, indexes, recovered, cache_bytes // 2 // CACHED_BYTES
+            )
             next_number = self._environment.pinned.get(self._databases.meta, NEXT)
             self._counters = Counters(0 if next_number is None else decode_number_key(next_number), recovered.end)
             self.damaged = tuple(self._find_damaged(newest))
@@ -249,9 +262,9 @@ class LmdbStore:
                 raise
 
     def tend(self, quiet: bool) -> bool:
-        """Run one step of sweeping the journal into the tables. Returns True if there is more to do.
+        """Run one step of sweeping the journal, or else of merging runs. Returns True if there is more to do.
 
-        quiet: the node is idle, so sweep even a small journal.
+        quiet: the node is idle, so sweep a journal of moderate size too.
 
         A StoreError is not raised here. The next commit raises it.
         """
@@ -259,8 +272,10 @@ class LmdbStore:
             if self._failure is not None:
                 return False
             try:
-                # Starting at half the limit leaves the other half for the commits that arrive during the sweep.
-                return self._sweep_step(1 if quiet else self._memtable_limit // 2)
+                # Starting at two thirds of the limit leaves a third for the commits that arrive during the sweep.
+                busy_bytes = self._memtable_limit * 2 // 3
+                min_bytes = min(QUIET_SWEEP_BYTES, busy_bytes) if quiet else busy_bytes
+                return self._sweep_step(min_bytes) or self._merge_step()
             except StoreError as error:
                 self._failure = error
                 return False
@@ -300,9 +315,8 @@ class LmdbStore:
         changes = prepare_changes(batch, self._counters)
         # The bodies are synced first, so that no crash can leave an index entry without its body.
         appended = self._files.append(self._end, batch.bodies)
-        databases = self._databases
-        # The commit point. The callback runs again if the map has to grow, so it changes nothing outside LMDB.
-        self._environment.write(lambda transaction: write_batch(transaction, databases, batch, appended, changes))
+        # The commit point.
+        write_batch(self._environment, self._databases, batch, appended, changes)
         # Memory is updated only after the transaction, so that it never holds anything that the disk does not.
         self._end, self._counters = appended.end, changes.next
         if changes.rows:
@@ -318,13 +332,21 @@ class LmdbStore:
         if self._sweep is None:
             if memtable.active_size < min_bytes:
                 return False
-            self._sweep = sweep(self._environment, self._databases, memtable.freeze(), self._pace)
-        if next(self._sweep, _SWEEP_DONE) is not _SWEEP_DONE:
+            self._sweep = sweep(self._environment, self._databases, self._state.indexes, memtable.freeze(), self._pace)
+        if next(self._sweep, _DONE) is not _DONE:
             return True
         self._sweep = None
         # The tables now hold the whole frozen layer, so reads no longer need it.
         self._state.finish_sweep()
+        if self._merge is None:
+            self._merge = self._state.indexes.merge_full_levels()
         return memtable.active_size >= min_bytes
+
+    def _merge_step(self) -> bool:
+        """Run one step of merging the indexes' runs, between sweeps. Returns True if there is more to do."""
+        if self._merge is not None and next(self._merge, _DONE) is _DONE:
+            self._merge = None
+        return self._merge is not None
 
     def _sweep_all(self, within_s: float = inf) -> None:
         """Sweep all visible changes with the largest steps, stopping early after `within_s` seconds."""

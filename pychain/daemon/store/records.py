@@ -7,14 +7,15 @@
 | undo | 32 block hash | checksummed undo record |
 | rewards | 32 block hash | 32 recipient, u64 amount |
 | connections | u32 number, big-endian | 32 block hash: the active chain, by connection number (see `writing`) |
-| transactions | 32 txid | u64 transaction number, big-endian (see `pack_tx_number`) |
-| history | 32 public key; u64 transaction number, big-endian | the following transaction numbers (see `history`) |
+| transaction_runs | see `runs` | records: 32 txid, u64 transaction number, big-endian |
+| history_runs | see `runs` | records: 32 public key of a sender or recipient, u64 transaction number, big-endian |
+| deferred | u64 number, big-endian | checksummed rows of the last small commits, for other tables (see `deferred`) |
 | journal | u64 number, big-endian | checksummed changes of the last commits (see `journal`) |
 | bodies | 32 block hash | u32 file, u64 offset, u32 length, u32 crc32 |
 | tables | name, UTF-8 | checksummed bytes |
 
-A transaction's row names its block by a 4-byte connection number and not by its hash, because these rows are the most
-numerous. Numbers are never reused, so rows of `transactions` and `history` can stay when their block is disconnected.
+A record names its block by a 4-byte connection number and not by its hash, because records are numerous. Numbers are
+never reused, so records can stay when their block is disconnected.
 A checksummed row starts with a CRC-32, because LMDB's pages have no checksum. `sequence` is the account's nonce.
 Decoders raise only DamagedStoreError.
 """
@@ -41,14 +42,16 @@ _ACCOUNT = struct.Struct("<QQ")
 _REWARD = struct.Struct("<32sQ")
 _NUMBER = struct.Struct(">I")
 _TX_NUMBER = struct.Struct(">Q")
-_HISTORY_KEY = struct.Struct(">32sQ")
+_INDEX_RECORD = struct.Struct(">32sQ")
 _BODY_LOCATION = struct.Struct("<IQII")
 _END = struct.Struct("<IQ")
 _CRC = struct.Struct("<I")
 
 DELETED_ACCOUNT = _ACCOUNT.pack(0, 0)
 """The row that marks a deleted account. It is unambiguous, because empty accounts are never stored."""
-LOCATION_RECORD_BYTES = HASH_BYTES + _TX_NUMBER.size
+LOCATION_RECORD_BYTES = _INDEX_RECORD.size
+"""The size of a record of either index: a txid or a public key, and a transaction number."""
+MAX_TX_NUMBER = 2**64 - 1
 
 _HEIGHT_BYTES = 4
 _INDEX_ROW_BYTES = _INDEX_KEY.size + HEADER_BYTES + 1
@@ -135,17 +138,9 @@ def decode_tx_number(row: bytes) -> int:
     return tx_number
 
 
-def history_key(key: bytes, tx_number: int) -> bytes:
-    """Encode an account's public key and a transaction number as a key of the `history` table."""
-    return _HISTORY_KEY.pack(key, tx_number)
-
-
-def decode_history(key: bytes, row: bytes) -> list[int]:
-    """Decode a history row into its transaction numbers, starting with the one in its key."""
-    _, first = _unpack(_HISTORY_KEY, key, "an account's history")
-    if len(row) % _TX_NUMBER.size:
-        raise DamagedStoreError(f"an account's history is damaged: its row has {len(row)} bytes")
-    return [first, *(tx_number for (tx_number,) in _TX_NUMBER.iter_unpack(row))]
+def index_record(key: bytes, tx_number: int) -> bytes:
+    """Encode a txid or a public key, and a transaction number, as a record of an index."""
+    return _INDEX_RECORD.pack(key, tx_number)
 
 
 def encode_body_location(location: BodyLocation) -> bytes:

@@ -14,19 +14,13 @@ from pychain.chain.hashes import hash_hex
 from pychain.daemon.closed import REPAIR_ADVICE
 from pychain.daemon.store.environment import SMALL_MAP_BYTES, Environment
 from pychain.daemon.store.errors import StoreRefusedError
+from pychain.daemon.store.runs import Indexes, RunIndex
 
-SCHEMA = 4
-"""The format version of a new store. Every change to a row or file format needs a new version."""
-UPGRADED_SCHEMA = 5
-"""The same format, once the chain has a block under upgraded rules.
-
-The higher number keeps out versions that know no upgrades, which would treat such blocks as corruption.
-"""
-CLOSED_SCHEMA = 6
-"""The same format, once a node of a closed network has used the store.
-
-The higher number keeps out versions that know no membership, which would serve the chain to anyone.
-"""
+SCHEMA = 7
+"""The format version of a store. Every change to a row or file format needs a new version."""
+OLD_SCHEMAS = (4, 5, 6)
+"""The versions that `migration` converts. Version 6 also means that the store belongs to a closed network."""
+_OLD_CLOSED_SCHEMA = 6
 
 TIP = b"tip"
 END = b"end"
@@ -34,17 +28,19 @@ NEXT = b"next"
 PRUNED = b"pruned"
 _SCHEMA = b"schema"
 _GENESIS = b"genesis"
+_CLOSED = b"closed"
 
 _VERSION = struct.Struct("<I")
 
 
 class Databases(Struct, frozen=True):
-    """The handles of the LMDB databases. `records` describes their rows.
+    """The handles of the LMDB databases that every format has. `records` describes their rows.
 
     `meta` has these keys, of which only the first two always exist:
 
     schema: the format version (u32).
     genesis: the genesis hash.
+    closed: present once a node of a closed network has used the store, which no other node may then serve.
     tip: the hash of the tip.
     end: the end of the block files (see `encode_end`).
     next: the next connection number.
@@ -57,20 +53,19 @@ class Databases(Struct, frozen=True):
     undo: lmdb._Database
     rewards: lmdb._Database
     connections: lmdb._Database
-    transactions: lmdb._Database
-    history: lmdb._Database
     journal: lmdb._Database
     bodies: lmdb._Database
     tables: lmdb._Database
 
 
-_NAMES = Databases.__struct_fields__
+_INDEX_NAMES = ("transaction_runs", "history_runs")
+_DEFERRED = "deferred"
 
 
 def open_databases(
     environment: Environment, directory: Path, genesis_hash: bytes, *, orphans: bool, closed: bool
-) -> Databases:
-    """Open the databases for writing, and create them in a new store.
+) -> tuple[Databases, Indexes]:
+    """Open the databases for writing, and create those that are missing. The caller must migrate an old format.
 
     directory: used in error messages.
     orphans: True if block files exist. If the store then has no format version, it has lost its index.
@@ -80,8 +75,8 @@ def open_databases(
     those files.
     """
 
-    def open_all(transaction: lmdb.Transaction[bytes]) -> Databases:
-        databases = Databases(**{name: environment.open_database(name, transaction) for name in _NAMES})
+    def open_all(transaction: lmdb.Transaction[bytes]) -> tuple[Databases, list[lmdb._Database], lmdb._Database]:
+        databases = Databases(*[environment.open_database(name, transaction) for name in Databases.__struct_fields__])
         version = transaction.get(_SCHEMA, db=databases.meta)
         if version is not None:
             _check_compatible(directory, version, transaction.get(_GENESIS, db=databases.meta), genesis_hash)
@@ -89,28 +84,38 @@ def open_databases(
             # Starting with an empty index would truncate the block files to nothing.
             raise StoreRefusedError(f"{directory} has block files without their index; move them away to start again")
         else:
-            transaction.put(_SCHEMA, _VERSION.pack(SCHEMA), db=databases.meta)
+            mark_current_format(transaction, databases)
             transaction.put(_GENESIS, genesis_hash, db=databases.meta)
         if closed:
-            transaction.put(_SCHEMA, _VERSION.pack(CLOSED_SCHEMA), db=databases.meta)
-        elif version == _VERSION.pack(CLOSED_SCHEMA):
+            transaction.put(_CLOSED, b"\1", db=databases.meta)
+        elif version == _VERSION.pack(_OLD_CLOSED_SCHEMA) or transaction.get(_CLOSED, db=databases.meta):
             lost = "belongs to a closed network, but its certificate and manifest are missing"
             raise StoreRefusedError(f"{directory} {lost}. {REPAIR_ADVICE}")
-        return databases
+        indexes = [environment.open_database(name, transaction) for name in _INDEX_NAMES]
+        return databases, indexes, environment.open_database(_DEFERRED, transaction)
 
-    return environment.write(open_all)
+    databases, indexes, deferred = environment.write(open_all)
+    environment.use_deferred_rows(deferred)
+    return databases, Indexes(*[RunIndex(environment, database) for database in indexes])
 
 
-def find_databases(environment: Environment, directory: Path, genesis_hash: bytes) -> Databases:
-    """Open the databases read-only. Raises StoreRefusedError if they are missing, or have another chain or format."""
+def find_databases(environment: Environment, directory: Path, genesis_hash: bytes) -> tuple[Databases, Indexes | None]:
+    """Open the databases read-only. A store of an old format has no indexes that this version can read.
+
+    Raises StoreRefusedError if the databases are missing, or have another chain or format.
+    """
     try:
-        databases = Databases(**{name: environment.open_database(name) for name in _NAMES})
+        databases = Databases(*map(environment.open_database, Databases.__struct_fields__))
+        environment.advance()
+        version, stored_genesis = (environment.pinned.get(databases.meta, key) for key in (_SCHEMA, _GENESIS))
+        _check_compatible(directory, version, stored_genesis, genesis_hash)
+        if has_old_format(environment, databases):
+            return databases, None
+        indexes = [environment.open_database(name) for name in _INDEX_NAMES]
+        environment.use_deferred_rows(environment.open_database(_DEFERRED))
     except lmdb.NotFoundError:
         raise StoreRefusedError(f"{directory} holds no store: no node has used it as its data directory") from None
-    environment.advance()
-    version, stored_genesis = (environment.pinned.get(databases.meta, key) for key in (_SCHEMA, _GENESIS))
-    _check_compatible(directory, version, stored_genesis, genesis_hash)
-    return databases
+    return databases, Indexes(*[RunIndex(environment, database) for database in indexes])
 
 
 def check_genesis(directory: Path, genesis_hash: bytes) -> None:
@@ -119,10 +124,12 @@ def check_genesis(directory: Path, genesis_hash: bytes) -> None:
         find_databases(opened, directory, genesis_hash)
 
 
-def mark_upgraded(transaction: lmdb.Transaction[bytes], databases: Databases) -> None:
-    """Raise the store's format version to `UPGRADED_SCHEMA`, because it now has a block under upgraded rules."""
-    if transaction.get(_SCHEMA, db=databases.meta) == _VERSION.pack(SCHEMA):
-        transaction.put(_SCHEMA, _VERSION.pack(UPGRADED_SCHEMA), db=databases.meta)
+def has_old_format(environment: Environment, databases: Databases) -> bool:
+    return environment.pinned.get(databases.meta, _SCHEMA) != _VERSION.pack(SCHEMA)
+
+
+def mark_current_format(transaction: lmdb.Transaction[bytes], databases: Databases) -> None:
+    transaction.put(_SCHEMA, _VERSION.pack(SCHEMA), db=databases.meta)
 
 
 def _check_compatible(
@@ -130,11 +137,12 @@ def _check_compatible(
 ) -> None:
     """Raise StoreRefusedError unless the stored format version is supported and the genesis hash is ours."""
     number = _VERSION.unpack(version)[0] if version and len(version) == _VERSION.size else None
-    if number not in (SCHEMA, UPGRADED_SCHEMA, CLOSED_SCHEMA):
-        if number is not None and number > CLOSED_SCHEMA:
+    if number not in (*OLD_SCHEMAS, SCHEMA):
+        if number is not None and number > SCHEMA:
             raise StoreRefusedError(f"{directory}: {NewerFormatError('a store', number)}")
         found = "unknown" if number is None else number
-        raise StoreRefusedError(f"{directory} is in store format {found}; this version reads only format {SCHEMA}")
+        supported = f"formats {OLD_SCHEMAS[0]} to {SCHEMA}"
+        raise StoreRefusedError(f"{directory} is in store format {found}; this version reads only {supported}")
     if stored_genesis != genesis_hash:
         theirs = hash_hex(stored_genesis or b"")
         raise StoreRefusedError(f"{directory} holds the chain of genesis {theirs}, not of {hash_hex(genesis_hash)}")

@@ -7,8 +7,8 @@ need no lock.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import partial
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import islice
 
 import lmdb
 
@@ -18,11 +18,18 @@ from pychain.consensus.accounts import ROW, decode_rows
 from pychain.consensus.state import ABSENT, Account
 from pychain.daemon.store.cache import AccountCache
 from pychain.daemon.store.environment import Environment
-from pychain.daemon.store.history import MAX_TX_NUMBER, connected_locations, stored_tx_numbers
 from pychain.daemon.store.memtable import Layer, Memtable
-from pychain.daemon.store.records import decode_account, decode_tx_number, keyed_accounts, number_key, pack_tx_number
+from pychain.daemon.store.records import (
+    MAX_TX_NUMBER,
+    decode_account,
+    decode_tx_number,
+    keyed_accounts,
+    number_key,
+    pack_tx_number,
+)
+from pychain.daemon.store.runs import Indexes
 from pychain.daemon.store.schema import Databases
-from pychain.ledger.store import TransactionPlace
+from pychain.ledger.store import StoreError, TransactionPlace
 from pychain.native import look_up
 
 _PREFETCHED = 4_096 * KEY_BYTES
@@ -31,20 +38,39 @@ _PREFETCHED = 4_096 * KEY_BYTES
 _SCANNED = 2_048
 """Accounts in one batch of a scan, which takes about a millisecond."""
 
+_HISTORY_PAGE = 128
+"""Transaction numbers of one account that are read from the index at a time."""
+
 
 class State:
     """The read side of the large tables, including the changes that have not been swept into them."""
 
-    def __init__(self, environment: Environment, databases: Databases, recovered: Layer, cached_accounts: int) -> None:
+    def __init__(
+        self,
+        environment: Environment,
+        databases: Databases,
+        indexes: Indexes | None,
+        recovered: Layer,
+        cached_accounts: int,
+    ) -> None:
         """Create the reader.
 
+        indexes: None for a store of an old format that is open for reading only.
         recovered: the layer that was replayed from the journal.
         cached_accounts: the capacity of the account cache.
         """
         self._environment = environment
         self._databases = databases
+        self._indexes = indexes
         self.memtable = Memtable(recovered)
         self.cache = AccountCache(cached_accounts)
+
+    @property
+    def indexes(self) -> Indexes:
+        """The indexes. Raises StoreError if the store has not been migrated."""
+        if self._indexes is None:
+            raise StoreError("the transaction index has an old format; start a node once to convert it")
+        return self._indexes
 
     def account(self, key: bytes) -> Account:
         """Return the account with this public key, or `ABSENT` if there is none."""
@@ -89,7 +115,7 @@ class State:
     def transaction(self, txid: bytes) -> TransactionPlace | None:
         """Return the block and position of a transaction, or None if it is not in the active chain."""
         tx_number = self._find_tx_number(txid)
-        return None if tx_number is None else next(connected_locations((tx_number,), 1, self._block_of), None)
+        return None if tx_number is None else next(self._connected_locations((tx_number,)), None)
 
     def history(self, key: bytes, limit: int, before: bytes | None) -> list[TransactionPlace]:
         """Return the locations of up to `limit` transactions of an account, newest first.
@@ -103,7 +129,7 @@ class State:
             if tx_number is None or self._block_of(tx_number >> 32) is None:
                 return []
             end = tx_number
-        return list(connected_locations(self._history_tx_numbers(key, end), limit, self._block_of))
+        return list(islice(self._connected_locations(self._history_tx_numbers(key, end)), limit))
 
     def finish_sweep(self) -> None:
         """Update the cache and retire the frozen layer, after its sweep has finished."""
@@ -146,8 +172,7 @@ class State:
             if record is not None:
                 # The record is the txid followed by the transaction number.
                 return decode_tx_number(record[len(txid) :])
-        row = self._environment.newest.get(self._databases.transactions, txid)
-        return None if row is None else decode_tx_number(row)
+        return next(iter(self.indexes.transactions.newest(txid, MAX_TX_NUMBER, limit=1)), None)
 
     def _history_tx_numbers(self, key: bytes, before: int) -> Iterator[int]:
         """Yield an account's transaction numbers below `before`, newest first: from the memtable, and then from the
@@ -160,8 +185,21 @@ class State:
                 yield from (tx_number for tx_number in tx_numbers if tx_number < before)
             # A sweep may already have written this block to the table. Lowering the bound avoids duplicates.
             before = min(before, pack_tx_number(members.number, 0))
-        rows_before = partial(self._environment.newest.rows_before, self._databases.history)
-        yield from stored_tx_numbers(rows_before, key, before)
+        while page := self.indexes.history.newest(key, before, _HISTORY_PAGE):
+            yield from page
+            if len(page) < _HISTORY_PAGE:
+                return
+            before = page[-1]
+
+    def _connected_locations(self, tx_numbers: Iterable[int]) -> Iterator[TransactionPlace]:
+        """Convert transaction numbers to locations (block hash, position), and skip those of disconnected blocks."""
+        blocks: dict[int, bytes | None] = {}
+        for tx_number in tx_numbers:
+            number, position = tx_number >> 32, tx_number & 0xFFFFFFFF
+            if number not in blocks:
+                blocks[number] = self._block_of(number)
+            if (block_hash := blocks[number]) is not None:
+                yield TransactionPlace(block_hash, position)
 
     def _block_of(self, number: int) -> bytes | None:
         """Return the hash of the block with this connection number, or None if the block was disconnected."""

@@ -1,36 +1,35 @@
 """The sweep: flushes one frozen memtable layer to the large tables, and then removes it from the journal.
 
-Rows are written in key order. Rows in the same page share the cost of writing that page, so the more commits a layer
-holds, the cheaper each one gets. The work is split into steps of a few milliseconds, so that commits can run in
-between. The steps write accounts, then transaction locations, then histories, and finally delete the journal rows.
+Accounts are written in key order. Accounts in the same page share the cost of writing that page, so the more commits a
+layer holds, the cheaper each one gets. Transaction locations and histories each become one sorted run (see `runs`). The
+work is split into steps of a few milliseconds, so that commits can run in between.
 
 Each step that writes is a durable transaction of its own, so the tables alone can be inconsistent. That is safe:
 
 - While the sweep runs, reads find the frozen layer before the tables, so they never see a partial result.
 - The journal rows are deleted only in the last step. After a crash before it, the next open replays them all, and the
-  next sweep writes them again. Accounts and locations are overwritten with the same or newer values, and history rows
-  get the same keys again (see `history_rows`).
+  next sweep writes them again. Accounts are overwritten with the same or newer values, and an index may have a record
+  twice.
 - After a crash that follows the last step, the tables are complete and the rows are gone.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator, Sequence
-from itertools import islice
+from collections.abc import Iterable, Iterator
+from functools import partial
 from struct import Struct
 
 import lmdb
 
 from pychain.chain.transaction import KEY_BYTES
+from pychain.daemon.store.deferred import Rows
 from pychain.daemon.store.environment import Environment
-from pychain.daemon.store.history import HISTORY_RECORD_BYTES, history_rows
 from pychain.daemon.store.journal import row_key
 from pychain.daemon.store.members import BlockAccounts
 from pychain.daemon.store.memtable import Layer
-from pychain.daemon.store.records import (
-    DELETED_ACCOUNT,
-)
+from pychain.daemon.store.records import DELETED_ACCOUNT, LOCATION_RECORD_BYTES
+from pychain.daemon.store.runs import Indexes
 from pychain.daemon.store.schema import Databases
 from pychain.native import Table, sort_records
 
@@ -39,15 +38,13 @@ STEP_NS = 8_000_000
 SYNC_SHARE = 2
 """On a slow disk a step may write for this many times the sync time, so that syncing does not dominate."""
 MIN_ROWS, MAX_ROWS = 256, 32_768
-"""The bounds on the rows of one step. Larger steps would keep too many dirty pages in memory."""
+"""The bounds on the accounts of one step. Larger steps would keep too many dirty pages in memory."""
 
 _START_ROWS = 1_024
 _HISTORY_BYTES_PER_STEP = 1 << 18
 """Bytes of history records collected in one step, which takes a millisecond or two."""
 _SYNC_ESTIMATE_GROWTH = 1.02
 """The factor by which the estimated sync time grows with each step, so that one unusually fast step is forgotten."""
-
-Rows = Sequence[tuple[bytes, bytes]]
 
 
 class Pace:
@@ -76,29 +73,19 @@ class Pace:
             self._rows = max(MIN_ROWS, self._rows // 2, min(fitting, self._rows * 2, MAX_ROWS))
 
 
-def sweep(environment: Environment, databases: Databases, layer: Layer, pace: Pace) -> Iterator[None]:
+def sweep(environment: Environment, databases: Databases, indexes: Indexes, layer: Layer, pace: Pace) -> Iterator[None]:
     """Write a frozen layer to the tables, yielding after each step. Raises StoreError if a write fails."""
-
-    def write(database: lmdb._Database, rows: Rows, gone: Sequence[bytes] = ()) -> None:
-        start_ns = time.monotonic_ns()
-        environment.write(lambda transaction: _write_rows(transaction, database, rows, gone))
-        pace.record_step(len(rows) + len(gone), time.monotonic_ns() - start_ns)
-
     for rows in _sorted_chunks(layer.accounts.table, pace):
-        gone = [key for key, row in rows if row == DELETED_ACCOUNT]
-        write(databases.accounts, [row for row in rows if row[1] != DELETED_ACCOUNT] if gone else rows, gone)
+        start_ns = time.monotonic_ns()
+        environment.write(partial(_write_accounts, databases.accounts, rows))
+        pace.record_step(len(rows), time.monotonic_ns() - start_ns)
         yield
-    for rows in _sorted_chunks(layer.locations, pace):
-        write(databases.transactions, rows)
-        yield
-    # A history row groups one account's transactions across blocks, so all records are collected and sorted first.
+    yield from indexes.transactions.add_run(sort_records([layer.locations.rows()], LOCATION_RECORD_BYTES))
     records: list[bytes] = []
     for part in _collect_history_records(layer.blocks):
         records.append(part)
         yield
-    for rows in _chunks(history_rows(sort_records(records, HISTORY_RECORD_BYTES)), pace):
-        write(databases.history, rows)
-        yield
+    yield from indexes.history.add_run(sort_records(records, LOCATION_RECORD_BYTES))
     # This must come last. Until now the journal is the only complete durable copy of the layer.
     environment.write(lambda transaction: _delete_journal_rows(transaction, databases.journal, layer.end))
 
@@ -128,20 +115,13 @@ def _sorted_chunks(table: Table, pace: Pace) -> Iterator[Rows]:
         at = end
 
 
-def _chunks(rows: Iterator[tuple[bytes, bytes]], pace: Pace) -> Iterator[Rows]:
-    """Yield lists of `pace.rows` rows. The size may change from one list to the next."""
-    while chunk := list(islice(rows, pace.rows)):
-        yield chunk
-
-
-def _write_rows(
-    transaction: lmdb.Transaction[bytes], database: lmdb._Database, rows: Rows, gone: Sequence[bytes]
-) -> None:
-    """Write `rows` to a table, and delete the keys in `gone`."""
-    with transaction.cursor(database) as cursor:
-        cursor.putmulti(rows)
-    for key in gone:
-        transaction.delete(key, db=database)
+def _write_accounts(accounts: lmdb._Database, rows: Rows, transaction: lmdb.Transaction[bytes]) -> None:
+    """Write rows to the table of accounts, and delete the accounts whose row is `DELETED_ACCOUNT`."""
+    deleted = [key for key, row in rows if row == DELETED_ACCOUNT]
+    with transaction.cursor(accounts) as cursor:
+        cursor.putmulti([row for row in rows if row[1] != DELETED_ACCOUNT] if deleted else rows)
+    for key in deleted:
+        transaction.delete(key, db=accounts)
 
 
 def _delete_journal_rows(transaction: lmdb.Transaction[bytes], journal: lmdb._Database, end: int) -> None:

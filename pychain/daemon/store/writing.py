@@ -2,10 +2,10 @@
 
 All of it is written in one transaction, so a crash leaves either all of a batch or none of it. The transaction may run
 twice if LMDB's map has to grow. So `prepare_changes` computes the journal rows and the memtable layer beforehand, and
-`write_batch` changes nothing but the transaction.
+the transaction changes nothing outside LMDB.
 
-Headers, connections, undo records, rewards, body locations and named tables are written directly, because their rows
-are few or adjacent. Changes to the three large tables go to the journal instead.
+Headers, connections, undo records, rewards, body locations and named tables go to their tables, because their rows are
+few or adjacent. Changes to the three large tables go to the journal instead.
 
 Every block that joins the active chain gets the next *connection number*. Numbers are never reused, not even if the
 same block is connected again. Transaction locations and histories name blocks by this number, so a reorganisation
@@ -14,12 +14,15 @@ invalidates them all by deleting one row of `connections` per block.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 from typing import NamedTuple, TypeVar
 
 import lmdb
 
 from pychain.daemon.store.block_files import AppendResult
+from pychain.daemon.store.deferred import Rows
+from pychain.daemon.store.environment import Environment
 from pychain.daemon.store.journal import account_rows, block_rows, row_key
 from pychain.daemon.store.members import collect_block_accounts
 from pychain.daemon.store.memtable import Layer
@@ -31,7 +34,7 @@ from pychain.daemon.store.records import (
     index_rows,
     number_key,
 )
-from pychain.daemon.store.schema import END, NEXT, TIP, Databases, mark_upgraded
+from pychain.daemon.store.schema import END, NEXT, TIP, Databases
 from pychain.ledger.store import Batch
 
 NEWEST_BODIES = 8
@@ -77,77 +80,54 @@ def prepare_changes(batch: Batch, counters: Counters) -> JournalChanges:
 
 
 def write_batch(
-    transaction: lmdb.Transaction[bytes],
-    databases: Databases,
-    batch: Batch,
-    appended: AppendResult,
-    changes: JournalChanges,
+    environment: Environment, databases: Databases, batch: Batch, appended: AppendResult, changes: JournalChanges
 ) -> None:
-    """Write a batch into an open LMDB transaction.
+    """Write a batch in one durable LMDB transaction. Raises StoreError if that fails.
 
     appended: where the batch's bodies are in the block files. They must already be synced.
     changes: the result of `prepare_changes` for this batch.
     """
+    next_number = changes.next.connection
+    meta = {}
+    # The end of the block files is stored in the same transaction as the body locations, so truncating to it after a
+    # crash cannot remove an indexed body.
+    if appended.locations:
+        meta[END] = encode_end(appended.end, list(appended.locations)[-NEWEST_BODIES:])
+    # The counter is stored by itself, because the last row of `connections` no longer shows it after a disconnect.
+    if batch.connected:
+        meta[NEXT] = number_key(next_number)
+    if batch.tip is not None:
+        meta[TIP] = batch.tip
+    connections = enumerate(batch.connected, next_number - len(batch.connected))
+    rows: dict[str, Rows] = {
+        "connections": [(number_key(number), block_hash) for number, block_hash in connections],
+        "journal": changes.rows,
+        "headers": index_rows(batch.index),
+        "undo": _sorted_rows(batch.undo, add_checksum),
+        "rewards": _sorted_rows(batch.rewards, encode_reward),
+        "bodies": _sorted_rows(appended.locations, encode_body_location),
+        "tables": _sorted_rows({name.encode(): table for name, table in batch.tables.items()}, add_checksum),
+        "meta": list(meta.items()),
+    }
     # Deletions come first, so that anything the same batch stores again is kept.
+    delete = partial(_delete_rows, databases, batch) if batch.forgotten or batch.disconnected else None
+    environment.put({name: table_rows for name, table_rows in rows.items() if table_rows}, delete)
+
+
+def _delete_rows(databases: Databases, batch: Batch, transaction: lmdb.Transaction[bytes]) -> None:
+    """Delete the rows of the batch's forgotten blocks, and the connections of its disconnected blocks."""
     for key, _ in index_rows(batch.forgotten):
         transaction.delete(key, db=databases.headers)
     for record in batch.forgotten:
         for database in (databases.undo, databases.rewards, databases.bodies):
             transaction.delete(record.hash, db=database)
-    _update_connections(transaction, databases, batch.disconnected, batch.connected, changes.next.connection)
-    with transaction.cursor(databases.journal) as cursor:
-        # Row numbers only grow, so LMDB can append without searching.
-        cursor.putmulti(changes.rows, append=True)
-    with transaction.cursor(databases.headers) as cursor:
-        cursor.putmulti(index_rows(batch.index))
-    _put_sorted(transaction, databases.undo, batch.undo, add_checksum)
-    _put_sorted(transaction, databases.rewards, batch.rewards, encode_reward)
-    _put_sorted(transaction, databases.bodies, appended.locations, encode_body_location)
-    _put_sorted(
-        transaction, databases.tables, {name.encode(): table for name, table in batch.tables.items()}, add_checksum
-    )
-    # The end of the block files is stored in the same transaction as the body locations, so truncating to it after a
-    # crash cannot remove an indexed body.
-    if appended.locations:
-        newest = list(appended.locations)[-NEWEST_BODIES:]
-        transaction.put(END, encode_end(appended.end, newest), db=databases.meta)
-    # Versions that know no upgrades must refuse this store, because they would treat such a block as corruption.
-    if any(block.has_new_rules for block in batch.connected.values()):
-        mark_upgraded(transaction, databases)
-    if batch.tip is not None:
-        transaction.put(TIP, batch.tip, db=databases.meta)
-
-
-def _update_connections(
-    transaction: lmdb.Transaction[bytes],
-    databases: Databases,
-    leaving: Collection[bytes],
-    joining: Collection[bytes],
-    next_number: int,
-) -> None:
-    """Update the `connections` table: remove the `leaving` blocks from the end, and append the `joining` blocks.
-
-    next_number: the next unused connection number after this batch. The joining blocks get the numbers just below it.
-    """
+    disconnected = set(batch.disconnected)
     with transaction.cursor(databases.connections) as cursor:
-        gone = set(leaving)
         # Blocks leave the chain only at its tip, so their rows are the last ones in the table.
-        while gone and cursor.last() and cursor.value() in gone:
+        while cursor.last() and cursor.value() in disconnected:
             cursor.delete()
-        if joining:
-            rows = enumerate(joining, next_number - len(joining))
-            cursor.putmulti([(number_key(number), block_hash) for number, block_hash in rows], append=True)
-            # The counter is stored by itself, because the last row of the table no longer shows it after a disconnect.
-            transaction.put(NEXT, number_key(next_number), db=databases.meta)
 
 
-def _put_sorted(
-    transaction: lmdb.Transaction[bytes],
-    database: lmdb._Database,
-    rows: Mapping[bytes, T],
-    encode: Callable[[T], bytes],
-) -> None:
-    """Encode and write rows in key order, which is faster because adjacent keys share pages."""
-    if rows:
-        with transaction.cursor(database) as cursor:
-            cursor.putmulti([(key, encode(rows[key])) for key in sorted(rows)])
+def _sorted_rows(rows: Mapping[bytes, T], encode: Callable[[T], bytes]) -> Rows:
+    """Encode rows in key order, in which they are written faster because adjacent keys share pages."""
+    return [(key, encode(rows[key])) for key in sorted(rows)]

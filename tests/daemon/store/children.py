@@ -17,9 +17,11 @@ from pathlib import Path
 from typing import Any
 
 import lmdb
+from msgspec.structs import replace
 
-from pychain.daemon.store import LmdbStore, block_files
+from pychain.daemon.store import LmdbStore, block_files, lmdb_store, runs
 from pychain.daemon.store.environment import MAP_BYTES, Environment
+from pychain.daemon.store.records import LOCATION_RECORD_BYTES
 from pychain.daemon.store.sweep import Pace
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.store import Batch, StoreError, StoreFullError
@@ -55,9 +57,16 @@ def findings(name: str, *arguments: object, before: Sequence[str] = ()) -> dict[
     return result
 
 
+def use_tiny_steps() -> None:
+    """Let a few small batches cause sweeps and merges, and give those many steps."""
+    Pace.rows = ROWS_PER_STEP
+    lmdb_store.QUIET_SWEEP_BYTES = 1
+    runs.CHUNK_BYTES, runs.STEP_CHUNKS, runs.MERGED_RUNS = 20 * LOCATION_RECORD_BYTES, 10, 2
+
+
 def keep_committing(directory: str) -> None:
     """Commit batch after batch, and print each number once its commit has returned. Steps of sweeps come in between."""
-    Pace.rows = ROWS_PER_STEP  # type: ignore[method-assign, assignment]
+    use_tiny_steps()
     store, series = LmdbStore(Path(directory), GENESIS), Series()
     number = counter(store)
     while True:
@@ -92,7 +101,7 @@ def crash(directory: str, gap: str) -> None:
         os.ftruncate(descriptor, os.fstat(descriptor).st_size - length // 2)
         die()
 
-    write = Environment.write
+    write = Environment._transact
 
     def write_and_die(environment: Environment, apply: Callable[[lmdb.Transaction[bytes]], Any]) -> None:
         write(environment, lambda transaction: die(apply(transaction)))
@@ -104,16 +113,16 @@ def crash(directory: str, gap: str) -> None:
     elif gap == "before the directory":
         block_files.sync_directory = die
     elif gap == "before the index":
-        Environment.write = die
+        Environment._transact = die
     elif gap == "before the commit":
-        Environment.write = write_and_die
+        Environment._transact = write_and_die
     store.commit(batch)
     die()
 
 
 def die_in_sweeps(directory: str) -> None:
-    """Die before and after each write of a sweep, each time on a copy of the store, and check what is left."""
-    Pace.rows = ROWS_PER_STEP  # type: ignore[method-assign, assignment]
+    """Die before and after each write of a sweep and its merges, each time on a copy, and check what is left."""
+    use_tiny_steps()
     series, last, whole = Series(), 17, Path(directory) / "whole"
     model, model_after = MemoryStore(), MemoryStore()
     if os.fork() == 0:
@@ -121,6 +130,9 @@ def die_in_sweeps(directory: str) -> None:
         for number in range(last + 1):
             store.commit(series.batch(number))
             store.advance()
+            # The runs of this sweep are as large as those of the next, so they will be merged.
+            while number == last // 2 and store.tend(quiet=True):
+                pass
         os._exit(0)
     os.wait()
     for number in range(last + 2):
@@ -149,7 +161,7 @@ def die_in_sweeps(directory: str) -> None:
 def _sweep_and_die(directory: Path, writes: int) -> None:
     """Sweep all that waits; die at a write, for even numbers before it is committed, for odd ones after."""
     store = LmdbStore(directory, GENESIS)
-    write, count = Environment.write, itertools.count()
+    write, count = Environment._transact, itertools.count()
 
     def write_and_die(environment: Environment, apply: Callable[[lmdb.Transaction[bytes]], Any]) -> None:
         this = 2 * next(count)
@@ -157,7 +169,7 @@ def _sweep_and_die(directory: Path, writes: int) -> None:
         if this + 1 == writes:
             os._exit(CRASHED)
 
-    Environment.write = write_and_die  # type: ignore[method-assign, assignment]
+    Environment._transact = write_and_die  # type: ignore[method-assign, assignment]
     while store.tend(quiet=True):
         pass
     os._exit(0)
@@ -208,6 +220,8 @@ def _commit_until_full(store: LmdbStore, series: Series, what: str) -> dict[str,
         if what == "accounts":
             undo = {block_hash: bytes(100_000) for block_hash in batch.undo}
             batch = Batch(accounts=batch.accounts, undo=undo, tables=batch.tables)
+        elif what == "bodies":  # a large stale block, so that the block file reaches the limit before the index does
+            batch = replace(batch, bodies={**batch.bodies, b"%32d" % number: bytes(100_000)})
         try:
             store.commit(batch)
         except StoreFullError as error:

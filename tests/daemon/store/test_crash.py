@@ -112,9 +112,9 @@ def test_bodies_are_durable_before_what_names_them(tmp_path: Path, monkeypatch: 
 
     record(block_files, "sync_file")
     record(block_files, "sync_directory")
-    record(Environment, "write")
+    record(Environment, "_transact")
     store.commit(series.batch(0))
-    assert calls == ["sync_file", "sync_directory", "write"]
+    assert calls == ["sync_file", "sync_directory", "_transact"]
     store.close()
 
 

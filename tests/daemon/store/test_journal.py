@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from pychain.consensus.state import Account
 from pychain.daemon.store.journal import ROW_BYTES, account_rows, block_rows, replay, row_key
 from pychain.daemon.store.members import BlockAccounts, collect_block_accounts
-from pychain.daemon.store.records import add_checksum, history_key, pack_tx_number
+from pychain.daemon.store.records import add_checksum, index_record, pack_tx_number
 from pychain.ledger.store import DamagedStoreError
 from tests.support.blocks import plain_block, unsigned
 
@@ -68,7 +68,7 @@ def test_touches_are_what_members_name() -> None:
     touches = {joined[at : at + 40] for at in range(0, len(joined), 40)}
     assert len(joined) == 40 * len(touches)
     named = {(key, position) for key in KEYS for position in members.positions(key)}
-    assert touches == {history_key(key, pack_tx_number(3, position)) for key, position in named}
+    assert touches == {index_record(key, pack_tx_number(3, position)) for key, position in named}
 
 
 def test_an_account_is_not_found_across_two_others() -> None:

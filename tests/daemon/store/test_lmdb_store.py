@@ -21,12 +21,12 @@ from pychain.chain.block import Block
 from pychain.chain.hashes import hash_hex
 from pychain.consensus.state import ABSENT, Account
 from pychain.daemon.store import LmdbStore, StoreRefusedError
-from pychain.daemon.store.schema import CLOSED_SCHEMA, SCHEMA
+from pychain.daemon.store.schema import SCHEMA
 from pychain.daemon.store.sweep import Pace
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.store import Batch, DamagedStoreError, StoreError
 from tests.daemon.store.batches import ACCOUNTS, GENESIS, Series, assert_same, counter
-from tests.daemon.store.children import CRASHED, ROOT, command, run
+from tests.daemon.store.children import ROOT, command
 from tests.support.blocks import plain_block, unsigned
 from tests.support.examples import examples
 
@@ -76,14 +76,14 @@ def test_another_chain_is_refused_with_both_names(written: Path) -> None:
 def test_another_format_is_refused(written: Path, row: bytes, name: str) -> None:
     edit(written, "meta", lambda key, _: row, prefix=b"schema")
     for _ in range(2):  # refusing must not change it either
-        with pytest.raises(StoreRefusedError, match=f"store format {name}; this version reads only format {SCHEMA}"):
+        with pytest.raises(StoreRefusedError, match=f"store format {name}; .* formats 4 to {SCHEMA}"):
             LmdbStore(written, GENESIS)
 
 
 def test_the_store_of_a_newer_version_is_refused_by_name(written: Path) -> None:
-    edit(written, "meta", lambda key, _: struct.pack("<I", CLOSED_SCHEMA + 1), prefix=b"schema")
+    edit(written, "meta", lambda key, _: struct.pack("<I", SCHEMA + 1), prefix=b"schema")
     for _ in range(2):
-        with pytest.raises(StoreRefusedError, match=rf"written by a newer pychain \(format {CLOSED_SCHEMA + 1}\)"):
+        with pytest.raises(StoreRefusedError, match=rf"written by a newer pychain \(format {SCHEMA + 1}\)"):
             LmdbStore(written, GENESIS)
 
 
@@ -132,7 +132,7 @@ def test_a_flipped_bit_in_a_checked_row_is_damage(written: Path, database: str) 
     store.close()
 
 
-@pytest.mark.parametrize("database", ["accounts", "rewards", "transactions", "bodies"])
+@pytest.mark.parametrize("database", ["accounts", "rewards", "bodies"])
 def test_a_row_of_another_size_is_damage(written: Path, database: str) -> None:
     key = b""
 
@@ -143,39 +143,41 @@ def test_a_row_of_another_size_is_damage(written: Path, database: str) -> None:
 
     edit(written, database, cut)
     store = LmdbStore(written, GENESIS)
-    read = {"accounts": store.account, "rewards": store.reward, "transactions": store.transaction, "bodies": store.body}
+    read = {"accounts": store.account, "rewards": store.reward, "bodies": store.body}
     with pytest.raises(DamagedStoreError, match="is damaged: its row has"):
         read[database](key)
     store.close()
 
 
 def test_a_flipped_bit_in_the_journal_is_damage(tmp_path: Path) -> None:
-    assert run("crash", tmp_path, "done").returncode == CRASHED  # so the journal has not been swept
+    store = LmdbStore(tmp_path / "running", GENESIS)
+    # This batch is too large to be deferred, so it goes to the journal's own table.
+    store.commit(Batch(accounts={sha256(b"%d" % n).digest(): Account(1, 1) for n in range(1_000)}))
+    shutil.copytree(tmp_path / "running", tmp_path, dirs_exist_ok=True)  # a copy whose journal has not been swept
+    store.close()
     edit(tmp_path, "journal", flip)
     with pytest.raises(DamagedStoreError, match=r"^row 0 of the journal is damaged: its checksum"):
         LmdbStore(tmp_path, GENESIS)
 
 
-def test_a_history_row_of_another_size_is_damage(written: Path) -> None:
-    key = b""
-
-    def cut(row_key: bytes, row: bytes) -> bytes:
-        nonlocal key
-        key = row_key
-        return row + b"?"
-
-    edit(written, "history", cut)
+@pytest.mark.parametrize("database", ["transaction_runs", "history_runs"])
+def test_index_row_of_another_size_is_reported_as_damage(written: Path, database: str) -> None:
+    edit(written, database, lambda key, row: row + b"?")
     store = LmdbStore(written, GENESIS)
-    with pytest.raises(DamagedStoreError, match="an account's history is damaged: its row has"):
-        store.history(key[:32], 1_000)
+    reads = {"transaction_runs": store.transaction, "history_runs": lambda key: store.history(key, 1)}
+    with pytest.raises(DamagedStoreError, match="the transaction index is damaged"):
+        reads[database](bytes(32))
     store.close()
 
 
 # --- threads and processes
 
 
-def test_commits_in_a_thread_and_reads_in_others_while_the_map_grows(tmp_path: Path) -> None:
+def test_commits_in_a_thread_and_reads_in_others_while_the_map_grows(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The daemon's use: commits on a worker, reads and `advance` on the loop, bodies anywhere."""
+    monkeypatch.setattr("pychain.daemon.store.lmdb_store.QUIET_SWEEP_BYTES", 1)
     store, series, model, last = LmdbStore(tmp_path, GENESIS, map_bytes=MIB), Series(), MemoryStore(), 20
     batches = [series.batch(number) for number in range(last + 1)]
     committed, stop = [-1], threading.Event()
@@ -300,6 +302,8 @@ def test_any_steps_read_as_in_memory(
 ) -> None:
     shutil.rmtree(tmp_path)
     monkeypatch.setattr(Pace, "rows", 1)
+    monkeypatch.setattr("pychain.daemon.store.lmdb_store.QUIET_SWEEP_BYTES", 1)
+    monkeypatch.setattr("pychain.daemon.store.runs.MERGED_RUNS", 2)
     chain = Chain()
     store, model = LmdbStore(tmp_path, GENESIS, roll_bytes=100), MemoryStore()
     for step in steps:

@@ -34,7 +34,7 @@ def test_rows_have_the_documented_bytes() -> None:
     assert records.encode_reward(Reward(KEY, 3)) == KEY + struct.pack("<Q", 3)
     assert records.number_key(258) == b"\0\0\1\2"
     assert native.numbered(KEY, records.pack_tx_number(7, 5)) == KEY + struct.pack(">II", 7, 5)
-    assert records.history_key(KEY, 7 << 32 | 5) == KEY + bytes((0, 0, 0, 7, 0, 0, 0, 5))
+    assert records.index_record(KEY, 7 << 32 | 5) == KEY + bytes((0, 0, 0, 7, 0, 0, 0, 5))
     assert records.encode_body_location(BodyLocation(1, 2, 3, 4)) == struct.pack("<IQII", 1, 2, 3, 4)
     assert records.encode_end(Position(1, 2), [KEY]) == struct.pack("<IQ", 1, 2) + KEY
     assert records.add_checksum(b"data") == struct.pack("<I", zlib.crc32(b"data")) + b"data"
@@ -51,9 +51,6 @@ def test_rows_are_read_back(balance: int, sequence: int, height: int, status: in
     assert records.decode_number_key(records.number_key(number)) == number
     entry = records.pack_tx_number(number, position)
     assert records.decode_tx_number(struct.pack(">II", number, position)) == entry
-    entries = [number, balance, sequence]
-    others = struct.pack(">QQ", *entries[1:])
-    assert records.decode_history(records.history_key(KEY, number), others) == entries
     place, end = BodyLocation(number, balance, position, height), Position(number, balance)
     assert records.decode_body_location(records.encode_body_location(place)) == place
     assert records.decode_end(records.encode_end(end, [KEY, KEY[::-1]])) == (end, [KEY, KEY[::-1]])
@@ -92,7 +89,6 @@ DECODERS: list[Callable[[bytes], object]] = [
     records.decode_reward,
     records.decode_number_key,
     records.decode_tx_number,
-    lambda row: records.decode_history(row[:40], row[40:]),
     records.decode_body_location,
     records.decode_end,
     lambda row: records.strip_checksum(row, "it"),

@@ -1,0 +1,196 @@
+"""An index from 32-byte keys to transaction numbers, stored as sorted runs, as in a log-structured merge tree.
+
+The store has two such indexes: one by txid, and one by account. Their keys are random, so adding them to one B-tree
+would rewrite nearly all of its pages in every sweep, and the bytes written would grow with the square of the chain.
+Here a sweep only adds a new run, and a record is written again only when its run is merged into a larger one.
+
+- A *record* is a key followed by a transaction number (see `pack_tx_number`). It is never changed or removed.
+- A *run* is a sorted sequence of records. It is stored in *chunks* of one page, each an LMDB row whose key is the run's
+  id followed by the chunk's last record.
+- A run's *id* is its level (u8) and a number (u32, big-endian). The level is the logarithm of the run's size. When a
+  level has `MERGED_RUNS` runs, they are merged into one run of the next level.
+
+The index is the union of its runs. So the runs have no order, a record may be in several of them, and an unfinished run
+is as valid as a finished one. Each step of a merge moves records in one transaction. Therefore no crash needs recovery.
+"""
+
+from __future__ import annotations
+
+import struct
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator, Sequence
+from functools import partial
+from itertools import count, groupby, islice
+from typing import NamedTuple
+
+import lmdb
+
+from pychain.chain.hashes import HASH_BYTES
+from pychain.daemon.store.environment import Environment
+from pychain.daemon.store.records import LOCATION_RECORD_BYTES, decode_tx_number, index_record
+from pychain.ledger.store import DamagedStoreError
+from pychain.native import sort_records
+
+CHUNK_BYTES = 102 * LOCATION_RECORD_BYTES
+"""The size of a full chunk, which fills a page of 4 KiB with its header."""
+STEP_CHUNKS = 256
+"""The most chunks that one step writes. That is a megabyte, and takes a few milliseconds."""
+MERGED_RUNS = 6
+"""The number of runs that are merged into one. With more, records are rewritten less often, but reads are slower."""
+
+_RUN_ID = struct.Struct(">BI")
+_AFTER_ALL_RECORDS = b"\xff" * (LOCATION_RECORD_BYTES + 1)
+
+
+class RunIndex:
+    """One index. Any thread may read, and the commit thread writes."""
+
+    def __init__(self, environment: Environment, database: lmdb._Database) -> None:
+        self._environment = environment
+        self._database = database
+        # Numbers are not reused while the store is open, because a merge in progress knows its runs by their ids.
+        self._run_numbers = count(1 + max((_RUN_ID.unpack(run)[1] for run in self._runs()), default=0))
+
+    def newest(self, key: bytes, before: int, limit: int) -> list[int]:
+        """Return the highest `limit` transaction numbers of `key` that are below `before`, in descending order."""
+        found: set[int] = set()
+        # All runs are read in one snapshot, because a merge moves records between them.
+        with self._environment.newest.cursor(self._database) as cursor:
+            for run in _run_ids(cursor):
+                found.update(_newest_in_run(cursor, run, key, before, limit))
+        return sorted(found, reverse=True)[:limit]
+
+    def clear(self, transaction: lmdb.Transaction[bytes]) -> None:
+        transaction.drop(self._database, delete=False)
+
+    def new_run(self, records: int) -> bytes:
+        """Return the id for a new run of about this many records."""
+        level, capacity = 0, MERGED_RUNS * CHUNK_BYTES
+        while records * LOCATION_RECORD_BYTES >= capacity:
+            level, capacity = level + 1, capacity * MERGED_RUNS
+        return _RUN_ID.pack(level, next(self._run_numbers))
+
+    def extend_run(self, run: bytes, records: bytes | memoryview) -> None:
+        """Write sorted records in one transaction. They must sort after the records that the run has."""
+        self._environment.write(partial(self._put_chunks, run, records))
+
+    def add_run(self, records: memoryview) -> Iterator[None]:
+        """Write sorted records as a new run, yielding after each step."""
+        run, step = self.new_run(len(records) // LOCATION_RECORD_BYTES), STEP_CHUNKS * CHUNK_BYTES
+        for start in range(0, len(records), step):
+            self.extend_run(run, records[start : start + step])
+            yield
+
+    def merge_full_levels(self) -> Iterator[None]:
+        """Merge runs until no level is full, yielding after each step. A step must not interrupt an `add_run`."""
+        while sources := self._lowest_full_level():
+            level, _ = _RUN_ID.unpack(sources[0])
+            target = _RUN_ID.pack(level + 1, next(self._run_numbers))
+            while self._environment.write(partial(self._move_lowest_records, sources, target)):
+                yield
+
+    def _runs(self) -> list[bytes]:
+        with self._environment.newest.cursor(self._database) as cursor:
+            return list(_run_ids(cursor))
+
+    def _lowest_full_level(self) -> list[bytes]:
+        """Return the ids of the runs of the lowest level that has at least `MERGED_RUNS`, or an empty list."""
+        levels = (list(runs) for _, runs in groupby(self._runs(), key=lambda run: run[0]))
+        return next((runs for runs in levels if len(runs) >= MERGED_RUNS), [])
+
+    def _move_lowest_records(self, sources: list[bytes], target: bytes, transaction: lmdb.Transaction[bytes]) -> bool:
+        """Move the lowest records of the runs `sources` to the end of `target`. Returns False if none were left."""
+        with transaction.cursor(self._database) as cursor:
+            heads = [_first_chunks(cursor, run, 1 + STEP_CHUNKS // len(sources)) for run in sources]
+        last_records = [chunks[-1][1][-LOCATION_RECORD_BYTES:] for chunks in heads if chunks]
+        if not last_records:
+            return False
+        # A record above this bound must wait, because a chunk that was not read may have a lower one.
+        bound = min(last_records)
+        moved = []
+        for key, chunk in (row for chunks in heads for row in chunks):
+            split = _offset_after(chunk, bound)
+            moved.append(chunk[:split])
+            if split == len(chunk):
+                transaction.delete(key, db=self._database)
+            elif split:
+                transaction.put(key, chunk[split:], db=self._database)
+        self._put_chunks(target, sort_records(moved, LOCATION_RECORD_BYTES), transaction)
+        return True
+
+    def _put_chunks(self, run: bytes, records: bytes | memoryview, transaction: lmdb.Transaction[bytes]) -> None:
+        chunks = [bytes(records[start : start + CHUNK_BYTES]) for start in range(0, len(records), CHUNK_BYTES)]
+        with transaction.cursor(self._database) as cursor:
+            # Two chunks have the same key if the second holds only duplicates of the first one's last record.
+            cursor.putmulti([(run + chunk[-LOCATION_RECORD_BYTES:], chunk) for chunk in chunks], overwrite=False)
+
+
+class Indexes(NamedTuple):
+    """The store's indexes. `transactions` has a record for each txid, and `history` for each sender and recipient."""
+
+    transactions: RunIndex
+    history: RunIndex
+
+    def merge_full_levels(self) -> Iterator[None]:
+        """Merge the runs of both indexes, yielding after each step."""
+        for index in self:
+            yield from index.merge_full_levels()
+
+
+def _run_ids(cursor: lmdb.Cursor[bytes]) -> Iterator[bytes]:
+    """Yield the id of each run in ascending order. The caller may move the cursor in between."""
+    is_found = cursor.first()
+    while is_found:
+        key = cursor.key()
+        if len(key) != _RUN_ID.size + LOCATION_RECORD_BYTES:
+            raise DamagedStoreError(f"the transaction index is damaged: a key has {len(key)} bytes")
+        run = key[: _RUN_ID.size]
+        yield run
+        is_found = cursor.set_range(run + _AFTER_ALL_RECORDS)
+
+
+def _newest_in_run(cursor: lmdb.Cursor[bytes], run: bytes, key: bytes, before: int, limit: int) -> set[int]:
+    """Return the highest `limit` transaction numbers of `key` below `before` in one run."""
+    found: set[int] = set()
+    end = index_record(key, before)
+    # Begin with the first chunk that reaches `end`. If the run has none, begin with the run's last chunk.
+    if not cursor.set_range(run + end):
+        cursor.last()
+    elif not cursor.key().startswith(run):
+        cursor.prev()
+    while cursor.key().startswith(run):
+        chunk = _checked(cursor.value())
+        below_end = bisect_left(_offsets(chunk), end, key=partial(_record_at, chunk))
+        for offset in reversed(_offsets(chunk)[:below_end]):
+            if len(found) == limit or not chunk.startswith(key, offset):
+                return found
+            found.add(decode_tx_number(chunk[offset + HASH_BYTES : offset + LOCATION_RECORD_BYTES]))
+        if not cursor.prev():
+            break
+    return found
+
+
+def _first_chunks(cursor: lmdb.Cursor[bytes], run: bytes, limit: int) -> list[tuple[bytes, bytes]]:
+    """Return the first `limit` rows (key, chunk) of a run."""
+    rows = islice(cursor, limit) if cursor.set_range(run) else ()
+    return [(key, _checked(chunk)) for key, chunk in rows if key.startswith(run)]
+
+
+def _offset_after(chunk: bytes, record: bytes) -> int:
+    """Return the offset in a chunk of the first record that is above `record`."""
+    return LOCATION_RECORD_BYTES * bisect_right(_offsets(chunk), record, key=partial(_record_at, chunk))
+
+
+def _offsets(chunk: bytes) -> Sequence[int]:
+    return range(0, len(chunk), LOCATION_RECORD_BYTES)
+
+
+def _record_at(chunk: bytes, offset: int) -> bytes:
+    return chunk[offset : offset + LOCATION_RECORD_BYTES]
+
+
+def _checked(chunk: bytes) -> bytes:
+    """Return a chunk. Raises DamagedStoreError unless it consists of whole records."""
+    if not chunk or len(chunk) % LOCATION_RECORD_BYTES:
+        raise DamagedStoreError(f"the transaction index is damaged: a row has {len(chunk)} bytes")
+    return chunk

@@ -1,0 +1,94 @@
+"""The migration of the stores that releases wrote, also when it is interrupted at any of its writes."""
+
+import itertools
+import shutil
+
+import lmdb
+import pytest
+
+from pychain.chain.spec import parse_spec
+from pychain.daemon.store import LmdbStore, StoreRefusedError, migration
+from pychain.daemon.store.environment import Environment
+from pychain.ledger.store import StoreError, TransactionPlace
+from tests.integration.stored.test_stored_data import RELEASES, Stored
+
+
+class KilledError(Exception):
+    pass
+
+
+def read_old_tables(directory):
+    """Returns the rows of every table of an old format, read without pychain."""
+    names = "meta headers accounts undo rewards connections transactions history journal bodies tables"
+    with lmdb.open(str(directory / "state"), max_dbs=16) as raw:
+        databases = {name: raw.open_db(name.encode(), create=False) for name in names.split()}
+        with raw.begin() as transaction:
+            return {name: dict(transaction.cursor(database)) for name, database in databases.items()}
+
+
+def assert_indexes_equal(store, tables):
+    def place(tx_number):
+        block_hash = tables["connections"].get(tx_number[:4])
+        return block_hash and TransactionPlace(block_hash, int.from_bytes(tx_number[4:], "big"))
+
+    assert len(tables["transactions"]) > 50
+    for txid, tx_number in tables["transactions"].items():
+        assert store.transaction(txid) == place(tx_number)
+    for account, rows in itertools.groupby(tables["history"].items(), key=lambda row: row[0][:32]):
+        numbers = b"".join(key[32:] + row for key, row in rows)
+        places = [place(numbers[at : at + 8]) for at in range(0, len(numbers), 8)]
+        assert store.history(account, 1_000) == [each for each in reversed(places) if each]
+
+
+@pytest.mark.parametrize("release", RELEASES, ids=lambda release: release.name)
+def test_interrupted_migration_leaves_the_old_store_and_is_repeated(release, tmp_path, monkeypatch):
+    Stored(release, tmp_path)
+    genesis = parse_spec((tmp_path / "office.toml").read_text()).genesis_hash
+    tables = read_old_tables(tmp_path / "node")
+    monkeypatch.setattr(migration, "STEP_ROWS", 25)
+    transact = Environment._transact
+    for allowed_writes in itertools.count():
+        directory = shutil.copytree(tmp_path / "node", tmp_path / f"attempt{allowed_writes}")
+        writes = itertools.count()
+
+        def transact_or_die(environment, apply, writes=writes, allowed_writes=allowed_writes):
+            if next(writes) == allowed_writes:
+                raise KilledError
+            return transact(environment, apply)
+
+        try:
+            with monkeypatch.context() as patch:
+                patch.setattr(Environment, "_transact", transact_or_die)
+                store = LmdbStore(directory, genesis)
+        except KilledError:
+            assert read_old_tables(directory) == tables
+            store = LmdbStore(directory, genesis)
+            assert_indexes_equal(store, tables)
+            store.close()
+        else:
+            assert_indexes_equal(store, tables)
+            store.close()
+            break
+    assert allowed_writes >= 7
+
+
+def test_store_of_a_closed_network_stays_closed(tmp_path):
+    Stored(RELEASES[0].with_name("0.4"), tmp_path)
+    genesis = parse_spec((tmp_path / "closed" / "office.toml").read_text()).genesis_hash
+    for _ in ("old format", "migrated"):
+        with pytest.raises(StoreRefusedError, match="belongs to a closed network"):
+            LmdbStore(tmp_path / "closed" / "anna", genesis)
+        LmdbStore(tmp_path / "closed" / "anna", genesis, closed=True).close()
+
+
+def test_reading_an_old_store_does_not_migrate_it(tmp_path):
+    Stored(RELEASES[0], tmp_path)
+    tables = read_old_tables(tmp_path / "node")
+    store = LmdbStore(
+        tmp_path / "node", parse_spec((tmp_path / "office.toml").read_text()).genesis_hash, read_only=True
+    )
+    assert store.has_body(store.tip())
+    with pytest.raises(StoreError, match="start a node once"):
+        store.transaction(bytes(32))
+    store.close()
+    assert read_old_tables(tmp_path / "node") == tables
