@@ -44,6 +44,7 @@ from pychain.p2p.sync import SyncManager
 if TYPE_CHECKING:
     from pychain.p2p.app_digests import AppDigestManager
     from pychain.p2p.membership.attendance import Attendance, Sighting
+    from pychain.p2p.membership.manifest_set import ManifestSet
     from pychain.p2p.membership.roster import Roster
 
 BranchStatus = Literal["active", "valid-fork", "valid-headers", "headers-only", "invalid"]
@@ -307,6 +308,19 @@ class Queries:
     def manifest_serial(self) -> int | None:
         """The serial number of the newest manifest, or None on an open network."""
         return None if self._roster is None else self._roster.manifest.serial
+
+    @property
+    def manifest(self) -> ManifestSet | None:
+        """The contents of a closed network's manifests, or None on an open network."""
+        return None if self._roster is None else self._roster.manifest
+
+    def name_of(self, public_key: bytes) -> str | None:
+        """Returns the name of a closed network's named account, or None if this key has none."""
+        return None if self._roster is None else self._roster.manifest.name_of(public_key)
+
+    def manifests_of(self, peer_id: int) -> list[bytes]:
+        """Returns the ids of this node's manifests that a member has too, in the order in which it got them."""
+        return [] if self._roster is None else self._roster.manifests_of(peer_id)
 
     def member_of(self, peer_id: int) -> str | None:
         """A peer's member name. Returns None on an open network, or if the peer has not been accepted."""

@@ -250,6 +250,7 @@ def calls(story: Story) -> dict[str, list[Any]]:
         "getnettotals": [[]],
         "getpeerinfo": [[]],
         "listbanned": [[]],
+        "listnames": [[]],
         "getaddednodeinfo": [[], ["192.0.2.1"]],
         "getnodeaddresses": [[], [0, "ipv6"]],
         "getaccount": [[payer], [miner], ["dpyc1nothing"]],

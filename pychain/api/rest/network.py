@@ -14,7 +14,7 @@ from pychain.api.methods import dev, mempool, mining, network
 from pychain.api.methods.dev import AutomineView
 from pychain.api.methods.mempool import MempoolInfo
 from pychain.api.methods.mining import MiningInfo
-from pychain.api.methods.network import NetworkInfo
+from pychain.api.methods.network import NamedAccount, NetworkInfo
 from pychain.api.privacy import without_peers
 from pychain.api.types import Address, Count, Difficulty, HashHex, Height, Share, UnixTime, Work
 from pychain.api.views.peers import PeerView
@@ -145,6 +145,12 @@ def peers(context: Context) -> list[PeerView]:
 def network_view(context: Context) -> NetworkInfo:
     """Returns the node's version, addresses and connection counts."""
     return network.getnetworkinfo(context)
+
+
+@node_resources.get("/names")
+def names(context: Context) -> list[NamedAccount]:
+    """Returns the named accounts of a closed network, sorted by name. The list is empty on other networks."""
+    return network.listnames(context)
 
 
 @node_resources.get("/mining/stratum", audience=Audience.PEERS)

@@ -55,6 +55,7 @@ class PeerView(Struct, kw_only=True):
     multiaddr: str
     peerid: Annotated[str, Meta(description="the peer's authenticated libp2p id")] | UnsetType = UNSET
     member: Annotated[str, Meta(description="the peer's member name, on a closed network")] | UnsetType = UNSET
+    manifests: Annotated[list[str], Meta(description="the ids of our manifests that a member has")] | UnsetType = UNSET
     transport: Annotated[str, Meta(description="the encryption: noise, libp2p, or plain if there is none")]
     protocols: Annotated[list[str], Meta(description="the protocols that a libp2p peer advertises")] | UnsetType = UNSET
 
@@ -96,6 +97,7 @@ def peer_view(peer: Peer, queries: Queries, now: Now) -> PeerView:
         multiaddr=str(peer.multiaddr),
         peerid=peer.identity or UNSET,
         member=queries.member_of(peer.peer_id) or UNSET,
+        manifests=UNSET if queries.member is None else [each.hex() for each in queries.manifests_of(peer.peer_id)],
         transport=peer.channel.transport,
         protocols=[printable(name) for name in peer.channel.protocols] or UNSET,
         inbound=peer.inbound,
