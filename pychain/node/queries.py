@@ -229,6 +229,10 @@ class Queries:
         )
         return [line for part in parts if part is not None for line in part.warnings()]
 
+    def peer_outage(self) -> str | None:
+        """Returns the name of the current outage (see `pychain.p2p.outage`), or None if there is none."""
+        return self._sync.outage.name
+
     def sync_problem(self) -> SyncProblem | None:
         """Returns why this node may lack the network's chain although it is not syncing. A warning has the details."""
         return self._network_warnings.sync_problem()

@@ -15,7 +15,7 @@ BLOCKS = grow(NETWORK, genesis(NETWORK), 3)
 
 
 def outage(stage):
-    return stage.node._parts.sync.outage.name
+    return stage.node.queries.peer_outage()
 
 
 def node_with_a_manual_peer():

@@ -66,6 +66,13 @@ class ChainInfo(Struct, kw_only=True):
         int | None,
         Meta(description="the height below which blocks have been pruned, or null if the node keeps all blocks"),
     ]
+    peer_outage: Annotated[
+        str | None,
+        Meta(
+            description="a text that names the outage, while the node has lost its peers or has not caught up with "
+            "them since its start; otherwise null, also on a node that runs alone"
+        ),
+    ]
     sync_problem: SyncProblemCode
     warnings: Warnings
 
@@ -179,6 +186,7 @@ def getblockchaininfo(context: Context) -> ChainInfo:
         chainwork=work_hex(tip.work),
         pruned=prune_height is not None,
         pruneheight=prune_height,
+        peer_outage=queries.peer_outage(),
         sync_problem=queries.sync_problem(),
         warnings="; ".join(context.warnings()),
     )
