@@ -169,6 +169,8 @@ class LocalTable:
 
     def recover(self, now: Now) -> list[str]:
         """Replay the log on the loaded checkpoint, and offer the transfers to the mempool. Returns warnings."""
+        # The log comes last, because it is newer than the checkpoint and may have dropped these transfers.
+        self._read_back_disconnected(now)
         warnings: list[str] = []
         for number, segment in self._log.segments().items():
             self._log_bytes += len(segment) or 1  # so that the next checkpoint removes even an empty one
@@ -179,7 +181,6 @@ class LocalTable:
         # Loading recorded these changes as new, but they are on disk already.
         self._local.unlogged.clear()
         self._find_mined_among_dropped()
-        self._read_back_disconnected(now)
         self._ledger.transfers.offer_held()
         return warnings
 
@@ -198,7 +199,7 @@ class LocalTable:
     def _read_back_disconnected(self, now: Now) -> None:
         """Defer the local transfers that the checkpoint lists as mined in blocks that have left the active chain.
 
-        This happens if the chain moved without this table, after a power cut or a run of an older version.
+        This happens if the chain moved after the checkpoint: before a crash, or in a run of an older version.
         """
         for block_hash in list(self._local.mined):
             entry = self._ledger.tree.get(block_hash)
@@ -229,6 +230,7 @@ class LocalTable:
         if change.reason:
             self._local.drop(transfer, change.reason, change.time)
         else:
+            self._local.untrack(transfer.txid)  # the logged time is the newer one
             self._local.track(transfer, change.time)
             self._local.defer(transfer)
 

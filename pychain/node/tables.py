@@ -61,7 +61,7 @@ class PendingTable:
         return saved.dump(_MEMPOOL_MAGIC, [*pending, *self._transfers.raws_in_transit()])
 
     def load(self, data: bytes) -> None:
-        self._transfers.submit(saved.load(_MEMPOOL_MAGIC, data, _TRANSFERS), peer=None)
+        self._transfers.load(saved.load(_MEMPOOL_MAGIC, data, _TRANSFERS))
 
 
 class Tables:

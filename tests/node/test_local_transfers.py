@@ -52,7 +52,7 @@ class Chain:
     def mine(self, *raws):
         self.made += 1
         self.blocks.append(forge(NETWORK, f"block {self.made}", self.blocks[-1], list(raws)))
-        self.stage.ask(SubmitBlock(self.blocks[-1].raw))
+        self.stage.ask_later(SubmitBlock(self.blocks[-1].raw))
 
     def reorganise(self, depth, *raws):
         """Replace the last blocks by a longer branch, whose first block has `raws`."""
@@ -174,6 +174,71 @@ def test_higher_fee_for_its_funding_drops_nothing_else():
     assert (chain.pool(), chain.reported()) == ([SPENDING], [(FUNDING, "replaced")])
 
 
+@restarts
+@pytest.mark.parametrize(("amount", "recipient"), [(1, HOT), (1, SHOP), (900_000, SHOP)])
+def test_stranger_cannot_have_a_transfer_dropped_whose_funding_is_missing(restart, amount, recipient):
+    chain = Chain()
+    chain.defer_spending()
+    chain.stage.ask(DropTransfer(txid(FUNDING)))
+    if restart:
+        chain.restart(restart)
+    chain.submit(pay(OTHER, 0, HOT, amount), pay(OTHER, 0, recipient, amount, fee=5000))
+    chain.mine(FUNDING)
+    assert SPENDING in chain.pool()
+
+
+def test_earlier_payment_of_a_stranger_does_not_hide_that_funding_is_missing():
+    chain = Chain()
+    chain.defer_spending()
+    chain.submit(pay(OTHER, 0, HOT, 900_000))
+    chain.stage.ask(DropTransfer(txid(FUNDING)))
+    chain.submit(pay(OTHER, 0, SHOP, fee=5000))
+    assert chain.pending(HOT) == [SPENDING]
+
+
+@pytest.mark.parametrize("source", ["a peer", "the saved mempool"])
+def test_conflict_of_funding_that_came_back_drops_a_transfer(source):
+    chain = Chain()
+    chain.mine(FUNDING)
+    chain.submit(SPENDING)
+    chain.reorganise(1)
+    if source == "a peer":
+        chain.stage.ask(DropTransfer(txid(FUNDING)))
+        chain.stage.puppet().say("txs", [FUNDING])
+    else:
+        chain.restart("stop")
+    chain.mine(pay(COLD, 0, OTHER))
+    assert chain.reason(SPENDING) == "bad-tx-balance"
+
+
+@pytest.mark.parametrize("count", [3, 150])
+def test_obstacle_is_that_of_the_first_deferred_transfer(count):
+    chain, raws = Chain(max_pending_per_account=200), [pay(HOT, sequence) for sequence in range(count)]
+    chain.mine(FUNDING)
+    chain.submit(*raws)
+    chain.reorganise(1)
+    assert {chain.queries.pending.obstacle(txid(raw)) for raw in raws} == {"bad-tx-balance"}
+
+
+def test_replacement_of_a_deferred_transfer_releases_the_later_ones():
+    chain, cheaper = Chain(), pay(HOT, 0, fee=2000)
+    chain.mine(FUNDING)
+    chain.submit(SPENDING, pay(HOT, 1))
+    chain.reorganise(1, pay(OTHER, 0, HOT, 10_000))
+    chain.submit(cheaper)
+    assert chain.pool() == [FUNDING, cheaper, pay(HOT, 1)]
+
+
+def test_deferred_transfer_is_not_offered_before_the_tip_is_durable():
+    chain = Chain()
+    chain.defer_spending()
+    chain.stage.held_back = (Commit,)
+    chain.mine(FUNDING)
+    assert chain.pool() == []
+    chain.stage.release()
+    assert chain.pool() == [SPENDING]
+
+
 def test_deferred_transfer_is_replaced_only_by_a_higher_fee():
     chain = Chain()
     chain.defer_spending()
@@ -244,20 +309,85 @@ def test_expiry_after_a_start_waits_for_the_end_of_the_sync(seconds_per_block):
     assert chain.reported() == [(overlooked, "expired")]
 
 
-def test_dropped_transfer_comes_back_only_by_a_new_submission():
+@pytest.mark.parametrize("origin", ["the API", "a peer"])
+def test_dropped_transfer_does_not_return_from_the_saved_mempool(origin):
     chain, raws = Chain(), [pay(COLD, sequence) for sequence in range(3)]
-    chain.submit(*raws)
+    chain.submit(*raws) if origin == "the API" else chain.stage.puppet().say("txs", raws)
     chain.stage.wait(61)  # the table of the mempool has them now
     assert chain.stage.ask(DropTransfer(txid(raws[1]))) is None
     chain.restart()
     chain.mine()
-    peer = chain.stage.puppet()
-    peer.say("inv", TRANSACTION, [txid(raws[1])])
-    peer.say("txs", raws)
-    assert (chain.pool(), peer.wanted(TRANSACTION)) == (raws[:1], [])
+    assert chain.pool() == raws[:1]
     assert [chain.reason(raw) for raw in raws] == [None, "dropped", "dropped"]
     chain.submit(raws[1])
     assert (chain.pool(), chain.reason(raws[1])) == (raws[:2], None)
+
+
+def test_saved_mempool_does_not_replace_a_newer_local_transfer():
+    chain, evicted, local = Chain(max_bytes=155), pay(COLD, 0, fee=2000), pay(COLD, 0)
+    chain.stage.puppet().say("txs", [evicted])
+    chain.stage.wait(61)
+    chain.submit(pay(OTHER, 0, fee=3000))
+    chain.mine(*chain.pool())
+    chain.submit(local)
+    chain.restart()
+    assert chain.pool() == [local]
+
+
+@restarts
+def test_dropped_transfer_is_relayed_for_a_peer_and_then_stays_pending(restart):
+    chain = Chain()
+    chain.submit(FUNDING)
+    chain.stage.ask(DropTransfer(txid(FUNDING)))
+    if restart:
+        chain.restart(restart)
+    source, listener = chain.stage.puppet(), chain.stage.puppet()
+    source.say("inv", TRANSACTION, [txid(FUNDING)])
+    chain.stage.wait(5)
+    assert source.wanted(TRANSACTION) == [txid(FUNDING)]
+    source.say("txs", [FUNDING])
+    chain.stage.wait(30)
+    assert listener.all("inv") == [[TRANSACTION, [txid(FUNDING)]]]
+    chain.restart()
+    assert (chain.pool(), chain.reason(FUNDING)) == ([FUNDING], None)
+
+
+def test_dropped_transfer_does_not_return_as_an_orphan():
+    chain = Chain()
+    chain.mine(FUNDING)
+    chain.mine(SPENDING)
+    chain.reorganise(2)
+    chain.stage.held_back = (Commit,)  # so that the orphan is not retried before it is submitted
+    chain.mine(FUNDING)
+    chain.submit(SPENDING)
+    chain.stage.ask(DropTransfer(txid(SPENDING)))
+    chain.stage.release()
+    assert (chain.pool(), chain.reason(SPENDING)) == ([], "dropped")
+
+
+@pytest.mark.parametrize("request_", [DropTransfer(txid(FUNDING)), DropTransfers(10)], ids=["drop", "revert"])
+def test_disconnected_transfer_stays_discarded_although_the_checkpoint_has_it_as_mined(request_):
+    chain = Chain()
+    chain.submit(FUNDING)
+    chain.mine(FUNDING)
+    chain.restart("stop")
+    chain.reorganise(1)
+    chain.stage.ask(request_)
+    reason = chain.reason(FUNDING)
+    for _ in range(2):
+        chain.restart()
+        assert (chain.pending(COLD), chain.reason(FUNDING)) == ([], reason)
+
+
+def test_drop_takes_the_later_deferred_transfers_along():
+    chain, later = Chain(), [pay(HOT, sequence) for sequence in (1, 2)]
+    chain.mine(FUNDING)
+    chain.submit(SPENDING, *later)
+    chain.reorganise(1)
+    assert chain.queries.pending.totals(HOT.key) == (3, 103_002)
+    chain.stage.ask(DropTransfer(txid(later[0])))
+    assert [chain.reason(raw) for raw in (SPENDING, *later)] == [None, "dropped", "dropped"]
+    assert chain.queries.pending.totals(HOT.key) == (1, 101_000)
 
 
 @pytest.mark.parametrize("crashes", [False, True])
@@ -306,6 +436,38 @@ def test_deferred_transfers_count_against_the_limit():
     assert refused.code == "mempool-full"
     assert "max_mempool_bytes" in refused.text
     chain.submit(pay(COLD, 1, fee=2000))
+
+
+# --- repeated submissions
+
+
+@pytest.mark.parametrize("first", ["the API", "a peer", "a peer, behind a forgery"])
+def test_submission_during_the_signature_check_waits_for_it(first):
+    chain = Chain()
+    chain.stage.held_back = (VerifyTransfers,)
+    if "forgery" in first:
+        chain.stage.puppet().say("txs", [with_bad_signature(pay(COLD, 0, fee=200))])
+    if first != "the API":
+        chain.stage.puppet().say("txs", [FUNDING])
+    requests = [chain.stage.ask_later(SubmitTransfer(FUNDING)) for _ in range(20)]
+    assert not chain.stage.answers
+    chain.stage.release()
+    assert {chain.stage.answers[request] for request in requests} == {txid(FUNDING)}
+    chain.restart()
+    assert chain.pool() == [FUNDING]
+
+
+def with_bad_signature(raw):
+    return raw[:-40] + bytes([raw[-40] ^ 1]) + raw[-39:]
+
+
+@pytest.mark.parametrize("code", ["bad-tx-signature", "stopping"])
+def test_repeated_submissions_get_the_same_refusal(code):
+    chain = Chain()
+    chain.stage.held_back = (VerifyTransfers,)
+    requests = [chain.stage.ask_later(SubmitTransfer(with_bad_signature(FUNDING))) for _ in range(3)]
+    chain.stage.feed(Stop()) if code == "stopping" else chain.stage.release()
+    assert [chain.stage.answers[request].code for request in requests] == [code] * 3
 
 
 # --- crashes

@@ -31,7 +31,7 @@ from pychain.consensus.rules import RuleError
 from pychain.consensus.semantic import ReadTransfer
 from pychain.consensus.state import Account, BulkAccountReader
 from pychain.consensus.structure import reject_if_inactive
-from pychain.ledger.mempool.arrivals import Arrivals
+from pychain.ledger.mempool.arrivals import SAVED, Arrivals
 from pychain.ledger.mempool.changes import MempoolChanges
 from pychain.ledger.mempool.expiry import Expiry
 from pychain.ledger.mempool.held import HeldTransfers
@@ -127,21 +127,29 @@ class TransferIntake:
     # --- offering
 
     def submit(self, raws: Sequence[bytes], peer: int | None) -> None:
-        """Queue raw transfers for the next turns. `peer` is None if they are from our disk or from gossipsub."""
+        """Queue raw transfers for the next turns. `peer` is None if they are from gossipsub."""
         self._is_busy = True
         if not self._arrived.put(raws, peer) and peer is not None:
             self._outcomes.missed.append(peer)
 
+    def load(self, raws: Sequence[bytes]) -> None:
+        """Queue the raw transfers of the saved mempool for the next turns."""
+        if raws:
+            self._arrived.put(raws, SAVED)
+            self._is_busy = True
+            self.expiry.suspend()
+
     def offer_held(self) -> None:
         """Offer the local transfers that were loaded at the start to the mempool, in the next turns."""
         if self._held:
-            self._held.schedule_all_offers()
+            self._held.on_loaded()
             self._is_busy = True
             self.expiry.suspend()
 
     def forget_peer(self, peer: int) -> None:
         """Drop the queued transfers of a disconnected peer. They can be requested from other peers."""
         self._arrived.forget(peer)
+        self._held.forget_peer(peer)
 
     def raws_in_transit(self) -> list[bytes]:
         """Returns the raw transfers that are on their way into the mempool, so that they can be saved with it.
@@ -178,8 +186,9 @@ class TransferIntake:
 
     def _process_arrivals(self, now: Now) -> None:
         """Parse and check a bounded number of transfers from peers and from our disk."""
-        for peer, raws in self._arrived.pop_batches(ARRIVED_PER_TURN):
-            transfers = dict(self._read(raws))
+        for source, raws in self._arrived.pop_batches(ARRIVED_PER_TURN):
+            transfers, is_saved = dict(self._read(raws)), source == SAVED
+            peer = None if is_saved else source
             if peer is not None:
                 self._outcomes.arrivals.append(Arrival(peer, transfers))
             candidates = []
@@ -187,8 +196,8 @@ class TransferIntake:
                 transfer = transfers[txid]
                 if isinstance(transfer, RuleError):
                     self._refuse_malformed(txid, transfer, peer, None)
-                else:
-                    candidates.append(Candidate(transfer, peer, is_own=peer is None and txid in self.adopted))
+                elif not (is_saved and self._held.is_outdated(transfer)):
+                    candidates.append(Candidate(transfer, peer, is_own=is_saved and txid in self.adopted))
             self._start_admission(candidates, now)
 
     def _refuse_malformed(self, txid: bytes, error: RuleError, peer: int | None, submission: Submission | None) -> None:
@@ -228,7 +237,10 @@ class TransferIntake:
             try:
                 self._check(candidate, accounts[transfer.sender])
             except PolicyError as error:
-                self._refuse(candidate, error, now)
+                if error.policy is Policy.KNOWN and candidate.submission and transfer.txid in self._checks.by_txid:
+                    self._checks.add_repetition(candidate)
+                else:
+                    self._refuse(candidate, error, now)
                 continue
             if transfer.sender not in self._checks.by_sender:
                 # Only a check that did not count on unverified transfers may be reused by `_admit_verified`.
@@ -300,7 +312,7 @@ class TransferIntake:
             return
         # A held transfer has lost its sequence, perhaps to another one, so its recipient may never get the coins.
         if policy is Policy.SEQUENCE_USED and candidate.peer is None and candidate.orphan_since is not None:
-            self._held.schedule_funding_check(transfer.recipient)
+            self._held.on_orphan_outdated(transfer)
         # A submitted transfer never waits: its sender gets the reason, and must be able to rely on the refusal.
         waits = policy.is_temporary and candidate.submission is None
         if waits:
@@ -334,13 +346,16 @@ class TransferIntake:
             return
         accounts = self._read_senders([each for each, _ in results if each.losses != self.mempool.losses])
         for candidate, is_valid in results:
-            contenders = self._checks.finish(candidate.transfer)
+            waiting = self._checks.finish(candidate.transfer)
             if is_valid:
                 self._admit_verified(candidate, accounts.get(candidate.transfer.sender), now)
             else:
-                self._refuse(candidate, PolicyError(Policy.SIGNATURE, "the signature is invalid"), now)
-            if contenders:
-                self._start_admission(contenders, now)
+                txid = candidate.transfer.txid
+                for forged in [candidate, *[each for each in waiting if each.transfer.txid == txid]]:
+                    self._refuse(forged, PolicyError(Policy.SIGNATURE, "the signature is invalid"), now)
+                waiting = [each for each in waiting if each.transfer.txid != txid]
+            if waiting:
+                self._start_admission(waiting, now)
         self._changes.report(now.wall_s)
 
     def _admit_verified(self, candidate: Candidate, account: Account | None, now: Now) -> None:
@@ -383,12 +398,17 @@ class TransferIntake:
         if self.mempool.is_up_to_date:
             self._admit(now)
         matches_tip = self._follower.matches_tip
-        if matches_tip:
+        if matches_tip and self._held.has_funding_checks and not self._has_returning_transfers():
             self._held.drop_unfundable(now.wall_s)
         self._checks.start_jobs()
         if self._outcomes.mempool_changed or (tips and self._held):
             self.expiry.schedule()
         self._is_busy = bool(not matches_tip or self._submitted or self._arrived or self._held.has_unblocked)
+
+    def _has_returning_transfers(self) -> bool:
+        """Whether saved transfers or retried orphans, which may fund held transfers, are still being admitted."""
+        unverified = (each.peer is None and each.submission is None for each in self._checks.candidates())
+        return self._arrived.count(SAVED) > 0 or any(unverified)
 
     def _admit(self, now: Now) -> None:
         """Apply the results of signature jobs, and start the admission of a bounded number of further transfers."""
@@ -429,7 +449,9 @@ class TransferIntake:
     def withdraw(self, txid: bytes, why: Policy, now: Now) -> bool:
         """Drop a pending transfer and the later ones of its account. Returns False if it is not pending."""
         self._is_busy = True
-        self._remember_rejection(txid)
+        # A transfer that the operator drops may be valid, so it is still relayed if a peer announces it.
+        if why is not Policy.DROPPED:
+            self._remember_rejection(txid)
         was_pending = self._held.withdraw(txid, why, now.wall_s)
         self._changes.report(now.wall_s)
         return was_pending

@@ -10,10 +10,12 @@ AT_A_TIME = 50
 MAX_ARRIVED = 1_000
 """Transfers queued per peer; the excess is dropped, and the peer is asked to announce it again. An honest peer sends
 only what it was asked for, which is less."""
+SAVED = -1
+"""The key of the transfers of the mempool that was saved on the disk."""
 
 
 class Arrivals:
-    """One queue of raw transfers for each peer. The key None is for transfers without a peer, such as stored ones."""
+    """One queue of raw transfers for each peer. The key `SAVED` is for the disk, and None for gossipsub."""
 
     def __init__(self) -> None:
         self._queues: dict[int | None, deque[bytes]] = {}
@@ -23,9 +25,9 @@ class Arrivals:
         return bool(self._queues)
 
     def put(self, raws: Sequence[bytes], peer: int | None) -> bool:
-        """Queue transfers up to the peer's limit. There is no limit for None. Returns True if all were queued."""
+        """Queue transfers up to the peer's limit. Only peers have a limit. Returns True if all were queued."""
         queue = self._queues.get(peer) or deque()
-        room = len(raws) if peer is None else MAX_ARRIVED - len(queue)
+        room = len(raws) if peer in (None, SAVED) else MAX_ARRIVED - len(queue)
         queue += raws[:room]
         if queue:
             self._queues[peer] = queue
@@ -41,7 +43,7 @@ class Arrivals:
 
     def without_peer(self) -> Iterable[bytes]:
         """Returns the queued transfers that did not come from a peer."""
-        return self._queues.get(None, ())
+        return [*self._queues.get(SAVED, ()), *self._queues.get(None, ())]
 
     def pop_batches(self, budget: int) -> list[tuple[int | None, list[bytes]]]:
         """Remove and return up to `budget` transfers as (peer, transfers) batches, serving the peers round-robin."""

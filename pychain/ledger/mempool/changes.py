@@ -46,4 +46,4 @@ class MempoolChanges:
         self._outcomes.mempool_changed = True
         self._outbox.publish(TransferAccepted(candidate.transfer))
         self.report_acceptance(candidate)
-        self._held.on_entered(candidate, wall_s)
+        self._held.on_entered(candidate.transfer, wall_s)

@@ -1,23 +1,26 @@
 """Held transfers: those that have left the mempool or cannot enter it yet, and that later blocks can make valid.
 
-A transfer that later blocks can make valid is held outside the mempool. A local transfer is deferred (`local`), which
-loses nothing. Any other transfer waits in a small pool (`orphans`), since the node that it was submitted to retries
-it. All other transfers are dropped and reported.
+A local transfer is deferred (`local`), which loses nothing. Any other transfer becomes an orphan in a small pool
+(`orphans`), since the node that it was submitted to retries it. A transfer that cannot become valid again is dropped
+and reported, also if it has lost its funding for good (`funding`).
 
-A held transfer is given up at once if it can no longer be funded. A reorganisation alone does not show that, because
-the funding transfer usually returns to the mempool. But when a transfer is replaced or conflicts with the chain, its
-sender and its recipient may be short of coins permanently, so their held transfers are checked.
+Invariants:
+
+- Only this class changes which transfers are held. Admission and the tip follower ask it what to retry.
+- A dropped local transfer never returns from this node's own data, because its sender may have paid in another way
+  since. A peer can bring it back: the peer can have it mined anyway, and may depend on this node to relay it.
 """
 
 from __future__ import annotations
 
-from collections import defaultdict, deque
+from collections import deque
 from itertools import takewhile
 from typing import Final
 
 from pychain.chain.transaction import Transfer
 from pychain.consensus.state import AccountReader
 from pychain.ledger.events import TransferDropped
+from pychain.ledger.mempool.funding import ANY_AMOUNT, FundingChecks
 from pychain.ledger.mempool.local import LocalTransfers, PendingReader
 from pychain.ledger.mempool.orphans import Orphan, OrphanPool
 from pychain.ledger.mempool.pool import Mempool
@@ -37,7 +40,6 @@ class HeldTransfers:
     def __init__(self, mempool: Mempool, accounts: AccountReader, outbox: Outbox, outcomes: Outcomes) -> None:
         """`accounts` is the state after the working tip."""
         self._mempool = mempool
-        self._accounts = accounts
         self._outbox = outbox
         self._outcomes = outcomes
         self.local = LocalTransfers()
@@ -47,8 +49,7 @@ class HeldTransfers:
         """Accounts whose held transfers the mempool may accept now, the next one last."""
         self._unblocked: deque[tuple[bytes, int]] = deque()
         """The senders and sequences of the orphans to retry, because their predecessor or a new tip has arrived."""
-        self._funding_to_check: dict[bytes, None] = {}
-        """Accounts whose funding `drop_unfundable` has yet to check."""
+        self._funding = FundingChecks(mempool, accounts, self.local, self._orphans)
 
     def __bool__(self) -> bool:
         return bool(self.local.unmined or self._orphans.by_txid)
@@ -56,11 +57,17 @@ class HeldTransfers:
     # --- what is held
 
     def select_unheld(self, txids: list[bytes]) -> list[bytes]:
-        """Returns the txids that belong neither to an orphan nor to a local transfer that is unmined or dropped."""
-        orphans, unmined, dropped = self._orphans.by_txid, self.local.unmined, self.local.dropped
-        if not (orphans or unmined or dropped):
-            return txids
-        return [txid for txid in txids if txid not in orphans and txid not in unmined and txid not in dropped]
+        """Returns the txids that belong neither to an orphan nor to an unmined local transfer."""
+        orphans, unmined = self._orphans.by_txid, self.local.unmined
+        return [txid for txid in txids if txid not in orphans and txid not in unmined] if orphans or unmined else txids
+
+    def is_outdated(self, transfer: Transfer) -> bool:
+        """Whether a transfer of the saved mempool was dropped later, or a local transfer has its sequence now.
+
+        The log of local transfers is written in every turn, so after a crash it is newer than the saved mempool.
+        """
+        pending = self.pending.at(transfer.sender, transfer.sequence)
+        return self.is_dropped(transfer.txid) or (pending is not None and pending.txid in self.local.unmined)
 
     def is_deferred(self, transfer: Transfer) -> bool:
         return self.local.is_deferred(transfer)
@@ -89,10 +96,15 @@ class HeldTransfers:
     def on_tip_change(self, change: TipChange, wall_s: int) -> None:
         """Record which local transfers the tip has mined or undone, and schedule all held transfers for an offer."""
         self.local.on_tip_change(change, wall_s)
-        self.schedule_all_offers()
+        self._schedule_all_offers()
 
-    def schedule_all_offers(self) -> None:
-        """Have all held transfers offered to the mempool again."""
+    def on_loaded(self) -> None:
+        """Schedule the local transfers that were loaded at the start for an offer, and for a check of their funding."""
+        self._schedule_all_offers()
+        for sender in self.local.deferred:
+            self._funding.schedule(sender)
+
+    def _schedule_all_offers(self) -> None:
         self._offers.update(dict.fromkeys(reversed([*self.local.deferred, *self._orphans.senders()])))
 
     def schedule_offer(self, sender: bytes) -> None:
@@ -138,8 +150,6 @@ class HeldTransfers:
     def pop_unblocked(self) -> list[Candidate]:
         """Remove the orphans of the next unblocked sequence from the pool, and return them for a new admission."""
         orphans = self._orphans.pop(*self._unblocked.popleft())
-        # A dropped local transfer must not return, because its sender may have paid in another way since.
-        orphans = [each for each in orphans if not self.is_dropped(each.transfer.txid)]
         return [Candidate(each.transfer, each.peer, orphan_since=each.since) for each in orphans]
 
     # --- entering and leaving the mempool
@@ -147,8 +157,20 @@ class HeldTransfers:
     def add_orphan(self, orphan: Orphan) -> None:
         """Add a transfer to the orphan pool. If a peer's transfer is evicted for lack of room, record that peer."""
         evicted = self._orphans.add(orphan)
-        if evicted is not None and evicted.peer is not None:
+        if evicted is None:
+            return
+        if evicted.peer is None:
+            self._funding.on_missing(evicted.transfer)
+        else:
             self._outcomes.missed.append(evicted.peer)
+
+    def on_orphan_outdated(self, transfer: Transfer) -> None:
+        """Handle an orphan whose sequence the chain has used. Unless it was mined itself, its coins are lost."""
+        self._funding.on_lost(transfer)
+
+    def forget_peer(self, peer: int) -> None:
+        """Record that a peer has disconnected. Its orphans stay, because other peers do not announce them twice."""
+        self._orphans.forget_peer(peer)
 
     def check_submission(self, transfer: Transfer) -> None:
         """Check a submitted transfer against the deferred ones.
@@ -167,18 +189,21 @@ class HeldTransfers:
             text = f"unmined transfers that were submitted to this node fill its limit of {limit} bytes"
             raise PolicyError(Policy.FULL, f"{text}. Wait for a block, or raise max_mempool_bytes")
 
-    def on_entered(self, candidate: Candidate, wall_s: int) -> None:
+    def on_entered(self, transfer: Transfer, wall_s: int) -> None:
         """Handle a transfer that has entered the mempool.
 
         Any other deferred transfer with its sequence is dropped, and the held transfers after it are scheduled.
         """
-        transfer = candidate.transfer
+        # A peer has brought back a dropped transfer. It is logged again, so that it is still pending after a crash.
+        if transfer.txid in self.local.dropped and transfer.txid in self._mempool:
+            self.local.track(transfer, wall_s)
         if transfer.sender in self.local.deferred:
+            was_deferred = self.local.is_deferred(transfer)
             self.local.undefer(transfer)
             for replaced in self.local.deferred_at(transfer.sender, transfer.sequence):
                 self.drop(replaced, Policy.REPLACED, wall_s)
-            # A transfer from elsewhere may have closed a gap before the deferred ones.
-            if not candidate.is_own and transfer.sender in self.local.deferred:
+            # A new transfer may have closed a gap before the deferred ones, or replaced the one that was in their way.
+            if not was_deferred and transfer.sender in self.local.deferred:
                 self.schedule_offer(transfer.sender)
         self.unblock_successor(transfer)
 
@@ -190,10 +215,13 @@ class HeldTransfers:
         """
         if not why.is_temporary:
             self.drop(transfer, why, wall_s)
-        elif transfer.txid in self.local.unmined:
+            return
+        self._funding.schedule(transfer.sender)
+        if transfer.txid in self.local.unmined:
             self.local.defer(transfer)
-            self.local.obstacles.setdefault(transfer.sender, why)
-        else:
+            # `why` may only be that an earlier transfer has left too. The offer finds the obstacle of the first one.
+            self.schedule_offer(transfer.sender)
+        elif not self.is_dropped(transfer.txid):
             self._outbox.publish(TransferDropped(transfer, why.value))
             self.add_orphan(Orphan(transfer, None, why, wall_s))
 
@@ -205,30 +233,52 @@ class HeldTransfers:
         # After a replacement or conflict another transfer has this sequence, so the later transfers remain valid if
         # they are still funded. After any other reason they would be stuck behind a gap.
         if why in _SEQUENCE_STAYS_TAKEN:
-            self.schedule_funding_check(transfer.sender)
+            self._funding.schedule(transfer.sender, lost=ANY_AMOUNT)
         elif transfer.sender in self.local.deferred:
             dropped += self.local.deferred_after(transfer.sender, transfer.sequence)
         for each in dropped:
             if each.txid in self.local.unmined:
                 self.local.drop(each, why.value, wall_s)
+            self._orphans.discard(each.txid)
             # The recipient's own held transfers may have counted on these coins.
             if why in _SEQUENCE_STAYS_TAKEN or why is Policy.UNFUNDED:
-                self.schedule_funding_check(each.recipient)
+                self._funding.on_lost(each)
+            else:
+                self._funding.on_missing(each)
             self._outbox.publish(TransferDropped(each, why.value))
 
     def withdraw(self, txid: bytes, why: Policy, wall_s: int) -> bool:
         """Drop a pending transfer and the later ones of its account. Returns False if it is not pending."""
+        pending = self.pending.get(txid)
+        if pending is None:
+            return False
+        # After a reorganisation the transfer may be about to return to its queue, or it may have been mined.
+        self._mempool.rebuild_if_stale(pending.transfer.sender)
+        relayed = self._relayed_from(pending.transfer)
         if self._mempool.withdraw(txid, why):
+            # Without a record, these would return from the saved mempool after a crash.
+            for each in relayed if why is Policy.DROPPED else ():
+                self.local.drop(each, why.value, wall_s)
             return True
-        pending = self.local.unmined.get(txid)
-        if pending is not None:
+        is_deferred = txid in self.local.unmined
+        if is_deferred:
             self.drop(pending.transfer, why, wall_s)
-        return pending is not None
+        return is_deferred
+
+    def _relayed_from(self, first: Transfer) -> list[Transfer]:
+        """Returns the transfers in an account's queue from the sequence of `first` on, without the local ones."""
+        found, sequence = [], first.sequence
+        while (pending := self._mempool.at(first.sender, sequence)) is not None:
+            if pending.transfer.txid not in self.local.unmined:
+                found.append(pending.transfer)
+            sequence += 1
+        return found
 
     def expire(self, wall_s: int) -> bool:
         """Drop a bounded number of expired transfers. Returns True if no expired transfers remain."""
         before_s = wall_s - self._mempool.limits.expiry_s
         self._orphans.expire(before_s)
+        self._funding.forget_released()
         # The mempool's own expiry is not enough, because it starts again when a transfer returns or the node restarts.
         expired = takewhile(lambda pending: pending.since < before_s, self.local.unmined.values())
         oldest = [pending.transfer for pending, _ in zip(expired, range(DROPPED_A_TURN), strict=False)]
@@ -249,66 +299,20 @@ class HeldTransfers:
             for transfer in deferred:
                 self._outbox.publish(TransferDropped(transfer, Policy.DROPPED.value))
         self.local.forget_unmined()
-        self._orphans = OrphanPool(self._mempool.limits.max_pending_per_account)
+        self._orphans.clear()
 
-    # --- funding
-
-    def schedule_funding_check(self, account: bytes) -> None:
-        """Schedule an account for `drop_unfundable`, because it may have lost coins that its held transfers need."""
-        self._funding_to_check[account] = None
+    @property
+    def has_funding_checks(self) -> bool:
+        """Whether `drop_unfundable` has anything to check."""
+        return bool(self._funding)
 
     def drop_unfundable(self, wall_s: int) -> None:
         """Drop the held transfers that a replacement or a conflict has left without funding.
 
-        Call this only when the mempool matches the tip. Before that, funding may be on its way back from a disconnected
-        block, where it cannot be seen.
+        Call this only when the mempool matches the tip, and no transfer is on its way back into it.
         """
-        incoming: dict[bytes, dict[bytes, int]] | None = None
-        while self._funding_to_check:
-            account, _ = self._funding_to_check.popitem()
-            held = self._held_of(account)
-            if not held:
-                continue
-            if incoming is None:
-                incoming = self._held_by_recipient()
-            # This is an upper bound, which assumes that every pending and held payment to the account is mined.
-            left = self._possible_balance(account) + sum(incoming[account].values())
-            for transfer in held:
-                left -= transfer.amount + transfer.fee
-                if left < 0:
-                    # The recipient can no longer count on this payment when its own funding is checked.
-                    incoming[transfer.recipient].pop(transfer.txid, None)
-                    self._drop_unfunded(transfer, wall_s)
-
-    def _drop_unfunded(self, transfer: Transfer, wall_s: int) -> None:
-        """Drop a held transfer that can no longer be funded, and schedule a check of its recipient."""
-        if transfer.txid in self.local.unmined:
-            self.drop(transfer, Policy.UNFUNDED, wall_s)
-        if (orphan := self._orphans.by_txid.get(transfer.txid)) is not None:
-            self._orphans.remove(orphan)  # it was reported when it left the mempool
-            self.schedule_funding_check(transfer.recipient)
-
-    def _held_of(self, sender: bytes) -> list[Transfer]:
-        """Returns an account's deferred transfers, and its orphans that no peer sent, ordered by sequence.
-
-        A deferred transfer wins over an orphan with the same sequence.
-        """
-        # Orphans from peers are left out. Their signatures are unchecked, so they may be forged.
-        held = [orphan.transfer for orphan in self._orphans.of_sender(sender) if orphan.peer is None]
-        by_sequence = {transfer.sequence: transfer for transfer in held + self.local.deferred.get(sender, [])}
-        return [by_sequence[sequence] for sequence in sorted(by_sequence)]
-
-    def _held_by_recipient(self) -> dict[bytes, dict[bytes, int]]:
-        """Returns the amounts of all held transfers, except payments to oneself, by recipient and txid."""
-        held = [transfer for deferred in self.local.deferred.values() for transfer in deferred]
-        amounts: dict[bytes, dict[bytes, int]] = defaultdict(dict)
-        for transfer in held + [orphan.transfer for orphan in self._orphans.by_txid.values()]:
-            if transfer.recipient != transfer.sender:
-                amounts[transfer.recipient][transfer.txid] = transfer.amount
-        return amounts
-
-    def _possible_balance(self, account: bytes) -> int:
-        """Returns the balance that an account would have if the whole mempool were mined."""
-        incoming = [pending.transfer.amount for pending in self._mempool.paying(account, len(self._mempool))]
-        _, outgoing = self._mempool.totals(account)
-        return self._accounts.account(account).balance + sum(incoming) - outgoing
+        for transfer in self._funding.pop_unfundable():
+            if transfer.txid in self.local.unmined:
+                self.drop(transfer, Policy.UNFUNDED, wall_s)
+            elif self._orphans.discard(transfer.txid):  # it was reported when it left the mempool
+                self._funding.on_lost(transfer)

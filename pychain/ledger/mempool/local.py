@@ -2,7 +2,8 @@
 
 A deferred transfer is one that the mempool cannot hold at the moment, for example because a reorganisation took its
 funding away. It still counts as pending, and is offered to the mempool again at each new tip.
-A dropped transfer is never offered again, because its sender may have paid in another way since.
+A dropped transfer is never offered again, because its sender may have paid in another way since. It becomes pending
+again only if it is submitted again, or if a peer or a block brings it back.
 
 This module only tracks the states. `node.local_table` stores them.
 """
@@ -58,6 +59,8 @@ class LocalTransfers:
         self.unmined_bytes = 0
         self.deferred: dict[bytes, list[Transfer]] = {}
         """The unmined transfers that are not in the mempool, by sender, in the order of their sequences."""
+        self.deferred_cost: dict[bytes, int] = {}
+        """The sum of the amounts and fees of each account's deferred transfers."""
         self.obstacles: dict[bytes, Policy] = {}
         """For accounts with deferred transfers, why the mempool last refused the first of them."""
         self.mined: dict[bytes, MinedIn] = {}
@@ -80,16 +83,21 @@ class LocalTransfers:
         deferred = self.deferred.setdefault(transfer.sender, [])
         if not deferred or deferred[-1].sequence < transfer.sequence:  # as for nearly all of a disconnected block
             deferred.append(transfer)
-        elif not self.is_deferred(transfer):
+        elif self.is_deferred(transfer):
+            return
+        else:
             insort(deferred, transfer, key=_sequence_of)
+        cost = transfer.amount + transfer.fee
+        self.deferred_cost[transfer.sender] = self.deferred_cost.get(transfer.sender, 0) + cost
 
     def undefer(self, transfer: Transfer) -> None:
         """Remove a transfer from the deferred ones, if it is among them. It is still tracked as unmined."""
         if self.is_deferred(transfer):
             deferred = self.deferred[transfer.sender]
             del deferred[deferred.index(transfer, bisect_left(deferred, transfer.sequence, key=_sequence_of))]
+            self.deferred_cost[transfer.sender] -= transfer.amount + transfer.fee
             if not deferred:
-                del self.deferred[transfer.sender]
+                del self.deferred[transfer.sender], self.deferred_cost[transfer.sender]
                 self.obstacles.pop(transfer.sender, None)
 
     def is_deferred(self, transfer: Transfer) -> bool:
@@ -110,7 +118,7 @@ class LocalTransfers:
 
     def drop(self, transfer: Transfer, reason: str, wall_s: int) -> None:
         """Record a transfer as dropped, with the reason."""
-        self._remove(transfer.txid)
+        self.untrack(transfer.txid)
         dropped = self.dropped[transfer.txid] = DroppedTransfer(transfer, reason, wall_s)
         self.unlogged.append(dropped)
         drop_oldest(self.dropped, keep=MAX_DROPPED)
@@ -119,12 +127,13 @@ class LocalTransfers:
         """Forget all transfers that are not in the chain, dropped ones too, as if they had never been submitted."""
         self.unmined.clear()
         self.deferred.clear()
+        self.deferred_cost.clear()
         self.obstacles.clear()
         self.dropped.clear()
         self.unmined_bytes = 0
         self.unlogged.append(None)
 
-    def _remove(self, txid: bytes) -> None:
+    def untrack(self, txid: bytes) -> None:
         """Remove a transfer from the unmined, deferred and dropped transfers."""
         self.dropped.pop(txid, None)
         pending = self.unmined.pop(txid, None)
@@ -157,7 +166,7 @@ class LocalTransfers:
     def mark_mined(self, positions: Mapping[bytes, int], block_hash: bytes, height: int) -> None:
         """Record that transfers are in a block of the active chain. `positions` has their positions by txid."""
         for txid in positions:
-            self._remove(txid)
+            self.untrack(txid)
         if positions:
             self.mined.setdefault(block_hash, MinedIn(height, array("I"))).positions.extend(positions.values())
 
@@ -208,10 +217,12 @@ class PendingReader:
         return next(iter(self._local.deferred_at(sender, sequence)), None) if pending is None else pending.transfer
 
     def totals(self, sender: bytes) -> tuple[int, int]:
-        """Returns the number of an account's pending transfers, and the sum of their amounts and fees."""
+        """Returns the number of an account's pending transfers, and the sum of their amounts and fees.
+
+        While the mempool does not match the tip, a transfer of a disconnected block may count twice.
+        """
         count, cost = self._mempool.totals(sender)
-        outside = [each for each in self._local.deferred.get(sender, ()) if each.txid not in self._mempool]
-        return count + len(outside), cost + sum([each.amount + each.fee for each in outside])
+        return count + len(self._local.deferred.get(sender, ())), cost + self._local.deferred_cost.get(sender, 0)
 
     def last_from(self, transfer: Transfer, limit: int) -> list[Transfer]:
         """Returns the last `limit` of the pending transfers that are dropped with this one, which counts among them.

@@ -17,6 +17,8 @@ MAX_ORPHANS_PER_PEER = 256
 """The limit for one peer, which equals the number of transfers that can be requested from it at once."""
 MAX_ORPHANS_PER_SEQUENCE = 4
 """The limit for one account and sequence. Each of these transfers must come from a different peer."""
+DEPARTED = -1
+"""The peer id that stands for all peers that have disconnected."""
 
 
 class Orphan(NamedTuple):
@@ -82,8 +84,8 @@ class OrphanPool:
         self._by_sender.setdefault(transfer.sender, {}).setdefault(transfer.sequence, []).append(orphan)
         crowded = self._by_peer.setdefault(peer, {})
         crowded[transfer.txid] = self.by_txid[transfer.txid] = orphan
-        # A peer over its own limit loses its oldest transfer. Transfers without a peer have only the overall limit.
-        if peer is None or len(crowded) <= self._max_per_peer:
+        # A connected peer over its own limit loses its oldest transfer. The others have only the overall limit.
+        if peer in (None, DEPARTED) or len(crowded) <= self._max_per_peer:
             if len(self.by_txid) <= self._max_orphans:
                 return None
             # The source with the most transfers makes room, so a crowd of forgers cannot evict an honest peer's few.
@@ -91,6 +93,15 @@ class OrphanPool:
         oldest = next(iter(crowded.values()))
         self.remove(oldest)
         return oldest
+
+    def forget_peer(self, peer: int) -> None:
+        """Count the orphans of a disconnected peer as those of `DEPARTED`.
+
+        Otherwise many short connections would each be a small source, and an honest peer would be the largest.
+        """
+        for orphan in list(self._by_peer.get(peer, {}).values()):
+            self.remove(orphan)
+            self.add(Orphan(orphan.transfer, DEPARTED, orphan.reason, orphan.since))
 
     def pop(self, sender: bytes, sequence: int) -> list[Orphan]:
         """Remove and return the sender's transfers with this sequence, in the order in which they came."""
@@ -107,6 +118,18 @@ class OrphanPool:
         """Forget the transfers that began to wait before this wall second."""
         for orphan in [each for each in self.by_txid.values() if each.since < before_s]:
             self.remove(orphan)
+
+    def clear(self) -> None:
+        self._by_sender.clear()
+        self._by_peer.clear()
+        self.by_txid.clear()
+
+    def discard(self, txid: bytes) -> bool:
+        """Remove the orphan with this txid. Returns False if there is none."""
+        orphan = self.by_txid.get(txid)
+        if orphan is not None:
+            self.remove(orphan)
+        return orphan is not None
 
     def remove(self, orphan: Orphan) -> None:
         """Remove an orphan from all indexes. Raises KeyError if it is not in the pool."""

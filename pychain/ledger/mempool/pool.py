@@ -302,7 +302,7 @@ class Mempool:
         Returns the index that the transfer would have in its account's queue.
         """
         if self._stale:
-            self._rebuild_if_stale(transfer.sender)
+            self.rebuild_if_stale(transfer.sender)
         if transfer.txid in self._by_txid:
             raise PolicyError(Policy.KNOWN, "it is in the mempool")
         if isinstance(transfer, SharedTransfer) and (refusal := self._next_block_refusal(transfer)):
@@ -438,7 +438,7 @@ class Mempool:
     def withdraw(self, txid: bytes, why: Policy = Policy.DROPPED) -> bool:
         """Drop a pending transfer and the later ones of its account. Returns False if it is not pending."""
         if (pending := self._by_txid.get(txid)) is not None:
-            self._rebuild_if_stale(pending.transfer.sender)
+            self.rebuild_if_stale(pending.transfer.sender)
         # Rebuilding the queue may have removed the transfer, for example because it was mined.
         if pending is None or txid not in self._by_txid:
             return False
@@ -498,7 +498,7 @@ class Mempool:
             self._mined.clear()
             self._maybe_locked.clear()
 
-    def _rebuild_if_stale(self, sender: bytes) -> None:
+    def rebuild_if_stale(self, sender: bytes) -> None:
         """Rebuild one account's queue now, if it is stale."""
         returning = self._stale.pop(sender, None)
         if returning is not None:

@@ -6,6 +6,7 @@ Invariants:
 
 - At most one transfer per account and sequence is being verified. The others wait as contenders, because the first one
   may be a forgery.
+- A transfer is verified once. If it is submitted again meanwhile, the repetition waits for that result.
 - Results are returned in the order of the jobs, so an account's transfers stay in order.
 """
 
@@ -50,6 +51,8 @@ class SignatureChecks:
         """The sum of the values of `by_txid`."""
         self._contenders: dict[tuple[bytes, int], list[Candidate]] = {}
         """The candidates that compete for the same (sender key, sequence)."""
+        self._repetitions: dict[bytes, list[Candidate]] = {}
+        """The further submissions of transfers that wait here, by txid. The API bounds its open requests."""
         self._batch: deque[Candidate] = deque()
         """Transfers for the next jobs."""
         self._jobs: dict[int, list[Candidate]] = {}
@@ -63,8 +66,8 @@ class SignatureChecks:
         return self._signatures < MAX_UNCHECKED
 
     def candidates(self) -> Iterator[Candidate]:
-        """Returns the candidates that are being verified, are queued for that, or wait as contenders."""
-        return chain(*self._jobs.values(), self._batch, *self._contenders.values())
+        """Returns the candidates that are being verified, are queued for that, or wait for another's result."""
+        return chain(*self._jobs.values(), self._batch, *self._contenders.values(), *self._repetitions.values())
 
     def add(self, candidate: Candidate) -> bool:
         """Queue a transfer for verification, or as a contender. Returns False if there are too many contenders."""
@@ -84,6 +87,10 @@ class SignatureChecks:
         self.by_txid[transfer.txid] = count
         self._signatures += count
         return True
+
+    def add_repetition(self, candidate: Candidate) -> None:
+        """Keep a further submission of a transfer that waits here, until that transfer is finished."""
+        self._repetitions.setdefault(candidate.transfer.txid, []).append(candidate)
 
     def start_jobs(self) -> None:
         """Emit verification jobs for the queued transfers, keeping at most `MAX_JOBS` in progress."""
@@ -110,16 +117,18 @@ class SignatureChecks:
         return results
 
     def finish(self, transfer: Transfer) -> Sequence[Candidate]:
-        """Forget a transfer whose result is known, and its contenders. Returns the contenders."""
+        """Forget a transfer whose result is known, and the candidates that waited for it. Returns these."""
         self._signatures -= self.by_txid.pop(transfer.txid)
         unverified = self.by_sender[transfer.sender]
         if len(unverified.by_sequence) == 1:
             del self.by_sender[transfer.sender]
         else:
             unverified.remove(transfer)
-        if not self._contenders:
+        if not (self._contenders or self._repetitions):
             return ()
         contenders = self._contenders.pop((transfer.sender, transfer.sequence), [])
+        waiting = self._repetitions.pop(transfer.txid, [])
         for contender in contenders:
             self._signatures -= self.by_txid.pop(contender.transfer.txid)
-        return contenders
+            waiting += [contender, *self._repetitions.pop(contender.transfer.txid, [])]
+        return waiting

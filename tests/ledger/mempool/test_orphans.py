@@ -85,6 +85,17 @@ def test_full_pool_evicts_from_the_peer_with_the_most_orphans() -> None:
     assert {each.peer for each in evicted if each is not None} == set(range(2, 22))
 
 
+def test_disconnected_peers_count_as_one_source() -> None:
+    room, honest = OrphanPool(), [transfer(key(0), sequence, 1) for sequence in (1, 2)]
+    for peer in range(1, MAX_TRANSFERS + 1):
+        add(room, transfer(key(peer), 1, 1), peer)
+        room.forget_peer(peer)
+    assert len(room) == MAX_TRANSFERS
+    for each in honest:
+        add(room, each, 0)
+    assert [orphan.transfer for orphan in room.of_sender(key(0))] == honest
+
+
 def test_orphans_expire() -> None:
     room = OrphanPool()
     for number in range(3):
