@@ -7,6 +7,7 @@ from typing import Annotated, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType, field
 
+from pychain.api.consistency import wait_until_consistent
 from pychain.api.context import Context
 from pychain.api.errors import Code, RpcError, not_found, out_of_range
 from pychain.api.method import Batching, Group
@@ -14,6 +15,7 @@ from pychain.api.methods.lookups import from_hex, key_of, load_block, require_bl
 from pychain.api.methods.submissions import KeyText, Prepared, prepare, recipient_refusal, submit, submit_one
 from pychain.api.render import encode_items_in_thread
 from pychain.api.services.feelimit import DEFAULT_MAX_FEE_RATE, EXCEEDED, MaxFeeRate, check_fee_rate
+from pychain.api.services.records import Dropped
 from pychain.api.types import Address, Amount, Bytes, Count, FeeRate, HashHex, Hex, Ignored, UnixTime
 from pychain.api.views.transactions import (
     CoinbaseView,
@@ -125,6 +127,12 @@ class TransferStatus(Struct, kw_only=True):
     blockhash: HashHex | None = None
     reason: Annotated[str | None, Meta(description="why it was dropped: replaced, conflict, expired, ...")] = None
     time: Annotated[int | None, Meta(description="when it was dropped, in Unix seconds")] = None
+    conflict_txid: Annotated[
+        HashHex | None, Meta(description="the mined or pending transfer that has the sequence of a dropped one")
+    ] = None
+    conflict_confirmations: Annotated[
+        int, Meta(ge=0, description="the confirmations of that transfer, 0 unless it is mined")
+    ] = 0
 
 
 @group.method(
@@ -286,25 +294,57 @@ async def getkeyedtransfer(
 
 
 @group.method(consistent=True, example=("00" * 32,))
-def gettransferstatus(context: Context, txid: HashHex) -> TransferStatus:
+async def gettransferstatus(context: Context, txid: HashHex) -> TransferStatus:
     """Returns whether a transfer is pending, mined, dropped or unknown, and the reason if it was dropped.
 
-    The node never resends a dropped transfer, and its sequence can be used again. Other nodes may still have the
-    transfer and mine it, until another transfer with that sequence is mined.
+    The node does not resend a dropped transfer by itself, but other nodes may still have it and mine it. If another
+    transfer has its sequence, `conflict_txid` names it. Wait for `conflict_confirmations` before you pay again with a
+    new sequence. If that transfer's block is pruned, `conflict_txid` is null and the confirmations are a lower bound.
     """
-    queries, wanted = context.queries, parse_hash_hex(txid)
-    txid = hash_hex(wanted)
-    location = queries.transaction(wanted)
-    entry = None if location is None else queries.entry(location.block_hash)
+    wanted = parse_hash_hex(txid)
+    while True:
+        tip, dropped = context.queries.tip, context.records.find_given_up(wanted)
+        status = _mined_or_pending_status(context, wanted)
+        if status is not None or dropped is None:
+            return status or TransferStatus(txid=hash_hex(wanted), status="unknown")
+        status = await _dropped_status(context, dropped)
+        # The search for the conflict reads blocks, and the chain may move meanwhile.
+        if context.queries.is_active(tip) and status.conflict_txid != status.txid:
+            return status
+        await wait_until_consistent(context)
+
+
+def _mined_or_pending_status(context: Context, txid: bytes) -> TransferStatus | None:
+    """Returns the status of a transfer that is mined or pending, and None for any other."""
+    queries = context.queries
+    entry = _block_with(context, txid)
     if entry is not None:
         depth = queries.confirmations(entry)
-        return TransferStatus(txid=txid, status="mined", confirmations=depth, blockhash=hash_hex(entry.hash))
-    if wanted in queries.pending:
-        return TransferStatus(txid=txid, status="pending", waiting_for=queries.pending.obstacle(wanted))
-    dropped = context.records.find_dropped(wanted)
-    if dropped is not None:
-        return TransferStatus(txid=txid, status="dropped", reason=dropped.reason, time=dropped.time)
-    return TransferStatus(txid=txid, status="unknown")
+        return TransferStatus(txid=hash_hex(txid), status="mined", confirmations=depth, blockhash=hash_hex(entry.hash))
+    if txid in queries.pending:
+        return TransferStatus(txid=hash_hex(txid), status="pending", waiting_for=queries.pending.obstacle(txid))
+    return None
+
+
+async def _dropped_status(context: Context, dropped: Dropped) -> TransferStatus:
+    """Returns the status of a dropped transfer, with the transfer that has its sequence now."""
+    queries, transfer = context.queries, dropped.transfer
+    status = TransferStatus(txid=hash_hex(transfer.txid), status="dropped", reason=dropped.reason, time=dropped.time)
+    is_sequence_used = transfer.sequence < queries.account(transfer.sender).sequence
+    conflict = await context.records.find_conflict(transfer)
+    if conflict is not None:
+        entry = _block_with(context, conflict)
+        status.conflict_txid = hash_hex(conflict)
+        status.conflict_confirmations = 0 if entry is None else queries.confirmations(entry)
+    elif is_sequence_used:
+        status.conflict_confirmations = 1 + queries.tip.height - (context.process.prune_height() or queries.tip.height)
+    return status
+
+
+def _block_with(context: Context, txid: bytes) -> Entry | None:
+    """Returns the block of the active chain that has this transaction, or None."""
+    location = context.queries.transaction(txid)
+    return None if location is None else context.queries.entry(location.block_hash)
 
 
 @group.method(errors={Code.INVALID_ADDRESS_OR_KEY: "the transfer is not pending on this node"}, example=("00" * 32,))

@@ -16,6 +16,7 @@ from msgspec import Struct
 
 from pychain.api.backend import Backend
 from pychain.api.events.views import fork_of
+from pychain.base.rolling import drop_oldest
 from pychain.chain.block import transactions_at
 from pychain.chain.transaction import Transaction, Transfer
 from pychain.ledger.mempool import Policy
@@ -62,6 +63,8 @@ class Records:
         """The recent reorganisations, oldest first."""
         self.dropped: OrderedDict[bytes, Dropped] = OrderedDict()
         """The recently dropped transfers by txid, oldest first."""
+        self._mined_in_slot: dict[tuple[bytes, int], bytes] = {}
+        """The results of `_search_history` by sender and sequence, because programs poll the status of a conflict."""
         backend.listen(self._on_tip, NewTip)
         backend.listen(self._on_accepted, TransferAccepted)
         backend.listen(self._on_dropped, TransferDropped)
@@ -86,8 +89,19 @@ class Records:
 
         Transfers submitted here are found even after a restart.
         """
-        own = self._backend.queries.dropped(txid)
-        return self.dropped.get(txid) or (None if own is None else Dropped(own.transfer, own.reason, own.time))
+        local = self._backend.queries.dropped(txid)
+        return self.dropped.get(txid) or (None if local is None else Dropped(local.transfer, local.reason, local.time))
+
+    def find_given_up(self, txid: bytes) -> Dropped | None:
+        """Returns the record of a transfer that this node will not offer to its mempool again, or None.
+
+        A relayed transfer that left the mempool for a temporary reason is an orphan, which may still return.
+        """
+        local = self._backend.queries.dropped(txid)
+        if local is not None:
+            return Dropped(local.transfer, local.reason, local.time)
+        dropped = self.dropped.get(txid)
+        return None if dropped is None or Policy(dropped.reason).is_temporary else dropped
 
     def _on_dropped(self, event: TransferDropped) -> None:
         """Record a dropped transfer, and evict the oldest record if there are too many."""
@@ -119,16 +133,29 @@ class Records:
                 break
             dropped = following
         if dropped.replaced_by is None:
-            dropped.replaced_by = await self._find_replacement(dropped.transfer)
+            dropped.replaced_by = await self.find_conflict(dropped.transfer)
         return dropped.replaced_by
 
-    async def _find_replacement(self, transfer: Transfer) -> bytes | None:
-        """Returns the txid of the pending or mined transfer with the same sender and sequence, or None."""
-        sender, sequence = transfer.sender, transfer.sequence
+    async def find_conflict(self, transfer: Transfer) -> bytes | None:
+        """Returns the txid of the mined, or else the pending, transfer with the same sender and sequence.
+
+        Returns None if there is none, or if its block is pruned.
+        """
+        slot, queries = (transfer.sender, transfer.sequence), self._backend.queries
+        # If the chain has not used this sequence yet, the other transfer can only be pending.
+        if transfer.sequence >= queries.account(transfer.sender).sequence:
+            return self._pending_txid(*slot)
+        txid = self._mined_in_slot.get(slot)
+        if txid is None or queries.transaction(txid) is None:  # a reorganisation may have undone it
+            txid = await self._search_history(*slot)
+            if txid is not None:
+                self._mined_in_slot[slot] = txid
+                drop_oldest(self._mined_in_slot, keep=MAX_DROPPED)
+        return txid
+
+    async def _search_history(self, sender: bytes, sequence: int) -> bytes | None:
+        """Returns the txid of the sender's mined transfer with this sequence, or None if its block is pruned."""
         queries, read = self._backend.queries, self._backend.read_body
-        # If the chain has not used this sequence yet, the replacement can only be pending.
-        if sequence >= queries.account(sender).sequence:
-            return self._pending_txid(sender, sequence)
         before: bytes | None = None
         # Anybody can lengthen an account's history by paying it, so one page is not enough.
         while locations := queries.history(sender, HISTORY_PAGE, before):

@@ -1,0 +1,86 @@
+"""`gettransferstatus` is true, names the transfer that has a dropped one's sequence, and survives a crash."""
+
+from __future__ import annotations
+
+import pytest
+
+from pychain.testing import network
+
+
+@pytest.fixture
+def net():
+    with network(2, world="virtual", seed=1) as running:
+        yield running
+
+
+def status(node, txid, *fields):
+    found = node.call("gettransferstatus", txid)
+    return tuple(found[field] for field in fields) if fields else found
+
+
+CONFLICT = ("status", "reason", "conflict_txid", "conflict_confirmations")
+
+
+def mine_rival(node, amount):
+    """Mine a transfer with the first sequence of the first account, and return its txid."""
+    [block] = node.mine(txs=[node.wallet(0).sign(node.wallet(2), amount, sequence=0)])
+    return node.call("getblock", block)["tx"][1]
+
+
+def test_conflict_names_the_other_transfer_and_its_confirmations(net):
+    node, other = net
+    net.partition([0], [1])
+    txid = node.wallet(0).send(node.wallet(1), 500)
+    assert status(node, txid, *CONFLICT) == ("pending", None, None, 0)
+    rival = mine_rival(node, 7)
+    assert status(node, txid, *CONFLICT) == ("dropped", "conflict", rival, 1)
+    node.mine(2)
+    before = status(node, txid)
+    assert before["conflict_confirmations"] == 3
+    node.kill()
+    node.restart()
+    assert status(node, txid) == before
+
+    heavier = mine_rival(other, 8)
+    other.mine(4)
+    net.heal()
+    net.wait_converged()
+    assert status(node, txid, *CONFLICT) == ("dropped", "conflict", heavier, 5)
+
+
+def test_replaced_transfer_names_its_replacement(net):
+    node, hot = net[0], net[0].wallet(0)
+    txid = hot.send(node.wallet(1), 500)
+    bumped = node.call("sendrawtransaction", hot.sign(node.wallet(1), 500, fee=50_000, sequence=0))
+    assert status(node, txid, *CONFLICT) == ("dropped", "replaced", bumped, 0)
+    node.mine()
+    assert status(node, txid, *CONFLICT) == ("dropped", "replaced", bumped, 1)
+
+
+def test_orphan_is_unknown_because_the_node_may_still_mine_it(net):
+    node, watcher = net
+    deposit = node.wallet("deposit")
+    funding = node.wallet(0).send(deposit, 10**6)
+    node.mine()
+    txid = deposit.send(node.wallet(1), 500)
+    net.wait(lambda: txid in watcher.call("getrawmempool"))
+    net.reorg(depth=1, drop=[funding])
+    net.wait_converged()
+    assert [status(each, txid, "status", "waiting_for") for each in net] == [
+        ("pending", "bad-tx-balance"),
+        ("unknown", None),
+    ]
+
+
+def test_transfer_that_every_node_has_dropped_reaches_the_miner_when_it_is_sent_again():
+    with network(3, world="virtual", topology="line", seed=1) as line:
+        first, _, miner = line
+        raw = first.wallet(0).sign(first.wallet(1), 500)
+        for node in line:
+            txid = node.call("sendrawtransaction", raw)
+        line.advance(60)
+        for node in line:
+            node.call("droptransaction", txid)
+        first.call("sendrawtransaction", raw)
+        line.advance(60)
+        assert miner.call("getrawmempool") == [txid]
