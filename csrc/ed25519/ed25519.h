@@ -16,7 +16,8 @@ enum {
     POINT_LIMBS = 5,
 };
 
-/* A point with Z = 1, ready to be added: y - x, y + x, 2 d x y in limbs of 51 bits, each below 2^52. */
+/* A point with Z = 1, ready to be added: y - x, y + x, 2 d x y in limbs of 51 bits. The portable and AVX2 kernels store
+ * limbs below 2^53.4, but the IFMA kernel needs them below 2^52. So it must never get a point that those decompressed. */
 struct ed25519_affine {
     _Alignas(64) uint64_t diff[POINT_LIMBS];
     uint64_t sum[POINT_LIMBS], t2d[POINT_LIMBS];
