@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from pychain.base.rate import Rate
+from pychain.base.time import Now
 from pychain.ledger.mempool import Policy
-from pychain.ledger.mempool.admission import TransferIntake
-from pychain.ledger.mempool.held import Holding
+from pychain.ledger.mempool.held import HeldTransfers
 from pychain.ledger.mempool.local import LocalTransfers
 from pychain.node.local_table import LocalTable
 from pychain.p2p.buckets import Buckets
@@ -28,9 +28,16 @@ MAX_RUNS = 20
 """Each fault shows in one of the first few."""
 
 DROP = LocalTransfers.drop
+SELECT_UNHELD = HeldTransfers.select_unheld
+ON_REMOVED = HeldTransfers.on_removed
+RECOVER = LocalTable.recover
 
 CRASH = episodes("crash after answer")
 UNDO = episodes("undo funding")
+LONG_QUEUE = gene(
+    "payers",
+    lambda plan: plan.payers.has_long_queues and [name for name, _ in plan.payers.episodes] == ["undo queue"],
+)
 TWO_NODES = gene("links", lambda plan: len(plan.links) == 2 and plan.delay_ms <= 30)
 NO_FAULTS = gene("faults", lambda plan: plan.rounds == 0 and not plan.rests)
 FLOOD = gene("payers", lambda plan: plan.payers.flood == 40 and not (plan.payers.episodes or plan.payers.pause_s))
@@ -45,7 +52,28 @@ def drop_without_log(self: LocalTransfers, *arguments: Any) -> None:
     self.unlogged.pop()
 
 
-def drop_instead_of_deferring(self: Holding, transfer: Any, why: Policy, wall_s: int) -> None:
+def ignore_dropped(self: HeldTransfers, txids: list[bytes]) -> list[bytes]:
+    return [txid for txid in SELECT_UNHELD(self, txids) if not self.is_dropped(txid)]
+
+
+def keep_first_obstacle(self: HeldTransfers, transfer: Any, why: Policy, wall_s: int) -> None:
+    """Take an account's obstacle from the first transfer that leaves its queue, and do not check it again."""
+    if why.is_temporary and self.is_unmined_local(transfer.txid):
+        self.local.defer(transfer)
+        self.local.obstacles.setdefault(transfer.sender, why)
+    else:
+        ON_REMOVED(self, transfer, why, wall_s)
+
+
+def read_back_after_the_log(self: LocalTable, now: Now) -> list[str]:
+    mined = dict(self._local.mined)
+    warnings = RECOVER(self, now)
+    self._local.mined |= mined
+    self._read_back_disconnected(now)
+    return warnings
+
+
+def drop_instead_of_deferring(self: HeldTransfers, transfer: Any, why: Policy, wall_s: int) -> None:
     self.drop(transfer, why, wall_s)
 
 
@@ -59,14 +87,41 @@ def refuse_pings(self: Buckets, message: object, mono_ns: int) -> bool:
 
 
 FAULTS: dict[str, tuple[type, str, Callable[..., object], str, str]] = {
-    "own transfers are not written": (LocalTable, "write_log", nothing, CRASH, "payment-lost"),
-    "own transfers are not read back": (LocalTransfers, "defer_disconnected", nothing, UNDO, "payment-lost"),
+    "local transfers are not written": (LocalTable, "write_log", nothing, CRASH, "payment-lost"),
+    "local transfers are not read back": (LocalTransfers, "defer_disconnected", nothing, UNDO, "payment-lost"),
     "the mempool is not announced again": (TransferAnnouncer, "replay", nothing, CRASH, "payment-not-mined"),
-    "deferred transfers are not offered": (TransferIntake, "offer_held", nothing, UNDO, "payment-not-mined"),
-    "a conflict of the funding is ignored": (Holding, "drop_unfundable", nothing, UNDO, "payment-not-mined"),
-    "a reorganisation drops": (Holding, "on_removed", drop_instead_of_deferring, UNDO, "false-drop-reason"),
-    "a conflict is ignored": (Holding, "drop", nothing, episodes("replace", "undo funding"), "payment-not-dropped"),
+    "deferred transfers are not offered": (HeldTransfers, "_schedule_all_offers", nothing, UNDO, "payment-not-mined"),
+    "a conflict of the funding is ignored": (HeldTransfers, "drop_unfundable", nothing, UNDO, "payment-not-mined"),
+    "a reorganisation drops": (HeldTransfers, "on_removed", drop_instead_of_deferring, UNDO, "false-drop-reason"),
+    "a conflict is ignored": (
+        HeldTransfers,
+        "drop",
+        nothing,
+        episodes("replace", "undo funding"),
+        "payment-not-dropped",
+    ),
     "drops are not written": (LocalTransfers, "drop", drop_without_log, episodes("cancel"), "dropped-payment-offered"),
+    "the checkpoint wins over the log": (
+        LocalTable,
+        "recover",
+        read_back_after_the_log,
+        f"{episodes('cancel undone')}/{TWO_NODES}/{NO_FAULTS}",
+        "status-changed",
+    ),
+    "dropped transfers are not relayed": (
+        HeldTransfers,
+        "select_unheld",
+        ignore_dropped,
+        f"{episodes('two nodes')}/{TWO_NODES}/{NO_FAULTS}",
+        "payment-not-mined",
+    ),
+    "a long queue keeps its first obstacle": (
+        HeldTransfers,
+        "on_removed",
+        keep_first_obstacle,
+        f"{LONG_QUEUE}/rules:{ROOMY}/{TWO_NODES}/{NO_FAULTS}",
+        "false-obstacle",
+    ),
     "only the best header is followed": (
         Targets,
         "_heavier_than_tip",

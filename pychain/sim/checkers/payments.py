@@ -2,13 +2,14 @@
 
 From the moment of its answer, and across crashes, the node must account for the transfer in one of three ways: it is in
 the node's chain, it is pending, or it is reported as dropped. A reason for a drop must agree with what the oracle
-knows. A dropped transfer may come back from a peer or a block, but not from the node itself. At the end of a run, when
-blocks have room, no transfer may still be pending.
+knows. A dropped transfer may come back from a peer or a block, but not from the node itself. A crash changes no status.
+At the end of a run, when blocks have room, no transfer may still be pending.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from functools import partial
 
 from msgspec import Struct
@@ -17,6 +18,7 @@ from pychain.base.time import NS
 from pychain.consensus.specification.rules import BrokenRuleError
 from pychain.consensus.specification.transactions import Payment
 from pychain.node.events import Event, NewTip, TransferAccepted, TransferDropped
+from pychain.node.queries import Queries
 from pychain.node.requests import Answer, DropTransfer, Refused, SubmitTransfer
 from pychain.sim.checkers.history import ChainView, History, Slot, slot_of
 from pychain.sim.checkers.oracle import short_hash
@@ -24,7 +26,7 @@ from pychain.sim.checkers.violation import CheckContext, is_honest
 from pychain.sim.host import Host
 
 KEPT_DEPTH = 100
-"""A node keeps its own transfers until they are this many blocks deep."""
+"""A node keeps its local transfers until they are this many blocks deep."""
 SOON_NS = NS // 10
 """A node is also checked this long after a reorganisation, when it is most likely to miss a transfer."""
 ANY_HEIGHT = 2**31
@@ -55,6 +57,7 @@ class _NodePayments(Struct, eq=False):
 
     unmined: the accepted transfers that are not in the node's chain.
     cancelled: the (sender, sequence) pairs that its operator has dropped.
+    statuses: the status of each accepted transfer just before the node went down, by txid.
     """
 
     host: Host
@@ -62,6 +65,17 @@ class _NodePayments(Struct, eq=False):
     accepted: dict[bytes, _Accepted] = {}
     unmined: dict[bytes, _Accepted] = {}
     cancelled: dict[Slot, None] = {}
+    statuses: dict[bytes, str] = {}
+
+
+def _status(queries: Queries, txid: bytes) -> str:
+    """Return a transfer's status as text, from the same sources as `gettransferstatus`."""
+    if (location := queries.transaction(txid)) is not None:
+        return f"mined in {short_hash(location.block_hash)}"
+    if txid in queries.pending:
+        return "pending"
+    dropped = queries.dropped(txid)
+    return "unknown" if dropped is None else f"dropped ({dropped.reason}) at {dropped.time}"
 
 
 class PaymentChecker:
@@ -113,6 +127,34 @@ class PaymentChecker:
         if host.name not in self._nodes:
             self._nodes[host.name] = _NodePayments(host, ChainView(self._case.oracle.genesis))
         return self._nodes[host.name]
+
+    # --- crashes
+
+    @contextmanager
+    def comparing_statuses(self) -> Iterator[None]:
+        """Wrap code that may crash or start nodes, and check that each restarted node gives the statuses that it gave.
+
+        No virtual time may pass inside, so that no peer can change a status.
+        """
+        before = {name: tracked.host.node for name, tracked in self._nodes.items() if tracked.host.is_running}
+        for name, node in before.items():
+            # While a node is settling its API gives no status, so there is nothing to compare with.
+            txids = () if node.queries.is_settling else self._nodes[name].accepted
+            self._nodes[name].statuses = {txid: _status(node.queries, txid) for txid in txids}
+        yield
+        for name, tracked in self._nodes.items():
+            if tracked.host.is_running:
+                if tracked.host.node is not before.get(name):
+                    self._compare_statuses(tracked)
+                tracked.statuses = {}
+        self.check()
+
+    def _compare_statuses(self, tracked: _NodePayments) -> None:
+        for txid, old in tracked.statuses.items():
+            new = _status(tracked.host.node.queries, txid)
+            if new != old:
+                text = f"was {old} before a crash, and is {new} after it"
+                self._report("status-changed", tracked.host, tracked.accepted[txid].transfer, text)
 
     # --- events
 
@@ -179,7 +221,7 @@ class PaymentChecker:
         for transfer, depth in tracked.chain.move_to(tip):
             if (accepted := tracked.accepted.get(transfer.txid)) is None:
                 continue
-            # A node forgets its own transfers at `KEPT_DEPTH`, so after a deeper reorganisation it owes nothing.
+            # A node forgets its local transfers at `KEPT_DEPTH`, so after a deeper reorganisation it owes nothing.
             if depth < KEPT_DEPTH:
                 tracked.unmined[transfer.txid] = accepted
             else:
@@ -190,7 +232,8 @@ class PaymentChecker:
         """Check a transfer that a node still lists as pending.
 
         It is a violation if the node has revived the transfer by itself after dropping it, if the transfer conflicts
-        with the chain, or if the node offers its sequence for the sender's next payment.
+        with the chain, if the node offers its sequence for the sender's next payment, or if it is said to wait behind a
+        gap that does not exist.
         """
         transfer, host = accepted.transfer, tracked.host
         pending = host.node.queries.pending
@@ -201,12 +244,18 @@ class PaymentChecker:
                 self._report(
                     "dropped-payment-offered", host, transfer, f"was dropped ({accepted.reason}) and is pending"
                 )
-            # It is a peer's transfer now, for which the node owes nothing.
-            del tracked.unmined[transfer.txid], tracked.accepted[transfer.txid]
+            accepted.reason = None
         elif tracked.chain.conflicts_with(transfer):
             self._report("payment-not-dropped", host, transfer, "is pending, though it conflicts with the chain")
         elif pending.next_sequence(transfer.sender) <= transfer.sequence:
             self._report("payment-lost", host, transfer, "is pending, but its sequence is offered for the next payment")
+        elif pending.obstacle(transfer.txid) == GAP and self._is_next_in_queue(tracked, transfer):
+            self._report("false-obstacle", host, transfer, "waits for an earlier transfer, though none is missing")
+
+    def _is_next_in_queue(self, tracked: _NodePayments, transfer: Payment) -> bool:
+        """Return True if a transfer has the sequence that follows its sender's transfers in the chain and mempool."""
+        mined = self._case.oracle.state(tracked.chain.tip).account(transfer.sender).sequence
+        return transfer.sequence == mined + len(tracked.host.node.queries.mempool.queue(transfer.sender))
 
     def _check_dropped(self, tracked: _NodePayments, accepted: _Accepted) -> None:
         """Report a transfer that is neither mined nor pending, unless the node gives a true reason for dropping it."""

@@ -33,6 +33,8 @@ RECOVERY_S = 60
 """Peers recover the transfers that they have missed within this time."""
 IDLE_BLOCKS = 3
 """The number of blocks after `RECOVERY_S` within which a waiting payment must be mined."""
+SCRIPT_BLOCKS = 4
+"""The block intervals for which the fault phase goes on while scripted episodes are unfinished."""
 MIN_STEP_S = 10
 """The minimum time between two of the blocks at the end of a run."""
 
@@ -82,9 +84,11 @@ def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
     run_fault_phase(stage, plan, layout.hosts, forger, payers, faults, coverage)
     # Phase 3: recovery. All faults end, and the nodes must converge and mine the accepted payments.
     payers.crashes = False
-    faults.end()
+    with payments.comparing_statuses():
+        faults.end()
     world.run_for(1)
-    faults.end()  # some nodes were about to stop
+    with payments.comparing_statuses():
+        faults.end()  # some nodes were about to stop
     for name in (LIAR, SPOILER):
         if name in world.hosts:
             world.hosts[name].stop()
@@ -169,8 +173,13 @@ def run_fault_phase(
         if number == flood_round:
             flood(stage, plan, hosts, payers)
         if number < plan.rounds:
-            coverage.record_states(hosts, faults.inject_next())
-            stage.inspector.payments.check()  # a node that has just restarted must know its payments at once
+            with stage.inspector.payments.comparing_statuses():
+                fault = faults.inject_next()
+            coverage.record_states(hosts, fault)
+    # Scripts wait for blocks, and may wait for ever for a node that is down.
+    for _ in range(SCRIPT_BLOCKS):
+        if payers.scripts:
+            stage.world.run_for(plan.interval_s)
     for code in forger.answers:
         coverage.record("answered", code)
 

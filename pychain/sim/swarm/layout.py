@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
+from msgspec import structs
 from nacl.signing import SigningKey
 
 from pychain.consensus.rulebook import Rulebook
-from pychain.ledger.mempool import MempoolLimits
+from pychain.ledger.mempool import MAX_PENDING_WITH_APPS, MempoolLimits
 from pychain.libp2p.identity import Identity
 from pychain.node.config import NodeConfig
 from pychain.node.requests import SetMining
@@ -93,8 +94,10 @@ class Layout:
             identity = Identity(SigningKey(entropy.bytes(32)), entropy.bytes(32))
             # A participant reads and writes plain frames, so the liar's victims have to accept those too.
             config = replace(config, channel=channels(identity, accepts_plain=plan.has_liar))
-        if plan.payers.overflows:
-            config = replace(config, mempool=SMALL_MEMPOOL)
+        limits = SMALL_MEMPOOL if plan.payers.overflows else config.mempool
+        if plan.payers.has_long_queues:
+            limits = structs.replace(limits, max_pending_per_account=MAX_PENDING_WITH_APPS)
+        config = replace(config, mempool=limits)
         mine_to = reward_key(len(world.hosts)) if hash_rate else None
         return world.add(name, connect, discover=plan.discovers, mine_to=mine_to, hash_rate=hash_rate, config=config)
 

@@ -1,4 +1,6 @@
-"""The users of a swarm: wallets that pay in bursts, spend coins at once, raise fees, cancel, and spend twice."""
+"""The users of a swarm: wallets that pay in bursts, spend coins at once, raise fees, cancel, spend twice,
+and use two nodes.
+"""
 
 from __future__ import annotations
 
@@ -22,12 +24,19 @@ ALLOCATION = 10**12
 FUNDING = 10**9
 """What a rich account pays to a new one."""
 MAX_PENDING_PER_ACCOUNT = 64
-"""The maximum number of pending transfers that a node accepts from one account."""
+"""The maximum number of pending transfers that a node accepts from one account, unless queues are long."""
+LONG_QUEUE = 150
+"""More transfers than a node removes from one queue in the turn of a new tip."""
 CALL_NS = 100_000
 """Time between an answer and the next call, as in a batch of JSON-RPC calls."""
 RETRY_NS = NS
+STEP_NS = NS // 20
+"""The time between two checks of the condition that a script waits for."""
 FEE_RATE = 20_000
 SHOP = dev_key(0).public_key
+
+Script = Iterator[Callable[[], object]]
+"""An episode of several steps, as a generator that yields each condition that it waits for."""
 
 
 def account_key(name: str, index: int) -> PrivateKey:
@@ -99,6 +108,8 @@ class Payers:
         """Whether a node may be crashed right after its answer."""
         self.is_over = False
         """Set this to True to stop all payments."""
+        self.scripts = 0
+        """The number of scripts that are running."""
         self._forger = forger
         self._random = random
         self._rich = list(keys)
@@ -126,9 +137,27 @@ class Payers:
     def _crash(self, host: Host) -> None:
         """If crashes are enabled, crash and restart a host, and check that it still accounts for its payments."""
         if self.crashes and host.is_running:
-            host.crash()
-            host.start()
-            self.checker.check()
+            with self.checker.comparing_statuses():
+                host.crash()
+                host.start()
+
+    def _run(self, script: Script, host: Host) -> None:
+        """Run a script. Each step waits for its condition, and for `host` to be up and to have settled."""
+
+        def poll(condition: Callable[[], object] | None) -> None:
+            if condition is None or self.is_over:
+                self.scripts -= 1
+                return
+            if host.is_running and not host.is_paused and not host.node.queries.is_settling and condition():
+                condition = next(script, None)
+            self.world.heap.after(STEP_NS, partial(poll, condition))
+
+        self.scripts += 1
+        poll(lambda: True)
+
+    def _new_key(self) -> PrivateKey:
+        self._fresh += 1
+        return account_key("fresh", self._fresh)
 
     # --- the episodes
 
@@ -152,8 +181,7 @@ class Payers:
         Returns the last one's wallet, which makes several payments.
         """
         for hop in range(hops):
-            self._fresh += 1
-            fresh = account_key("fresh", self._fresh)
+            fresh = self._new_key()
             # Each hop passes on half of what it has received, which leaves enough for the fee.
             Wallet(self, self._any_host(), iter([(source, self._payment(fresh.public_key, FUNDING >> hop))]))
             source = fresh
@@ -196,6 +224,75 @@ class Payers:
 
         self._wallet(host, self._rich.pop(), 1).then = lambda transfer: self._soon(3, partial(drop, transfer))
 
+    def cancel_undone(self, size: int) -> None:
+        """Drop a payment that a reorganisation has undone, and crash the node, whose checkpoint has it as mined."""
+        host, key, paid = self._any_host(), self._rich.pop(), list[Transfer]()
+
+        def restart() -> None:
+            if not host.is_running and self.crashes:
+                with self.checker.comparing_statuses():
+                    host.start()
+
+        def script() -> Script:
+            self._wallet(host, key, 1).then = paid.append
+            yield lambda: paid and host.node.queries.transaction(paid[0].txid)
+            if self.crashes:
+                host.stop()  # a clean stop writes a checkpoint
+                self.world.heap.after(NS // 2, restart)
+                life = host.node if host.is_running else None
+                yield lambda: host.node is not life
+            self._forger.disconnect_transfers(host, key, conflicts=False)
+            yield lambda: paid[0].txid in host.node.queries.pending or not self.crashes
+            self.checker.cancel(host, paid[0].txid, lambda: host.later(0, partial(self._crash, host)))
+
+        self._run(script(), host)
+
+    def undo_queue(self, size: int) -> None:
+        """Reorganise away the funding of a whole queue of payments, which is long if the nodes allow that."""
+        host, source, fresh, paid = self._any_host(), self._rich.pop(), self._new_key(), list[Transfer]()
+
+        def script() -> Script:
+            count = LONG_QUEUE if host.node.queries.mempool.limits.max_pending_per_account >= LONG_QUEUE else size
+            Wallet(self, self._any_host(), iter([(source, self._payment(fresh.public_key, FUNDING))]))
+            self._wallet(host, fresh, count).then = paid.append
+            yield lambda: len(paid) == count
+            self._forger.disconnect_transfers(host, source, conflicts=False)
+
+        self._run(script(), host)
+
+    def two_nodes(self, size: int) -> None:
+        """Pay through two nodes in turn. The first node drops the first payment, which then goes through the second."""
+        key, (first, second) = self._rich.pop(), self._random.shuffled(self.hosts)[:2]
+        transfers = [self.sign(key, sequence, self._payment()) for sequence in range(min(size, 6))]
+        is_dropped: list[bool] = []
+
+        def script() -> Script:
+            yield from self._deliver(first, transfers[0])
+            self.checker.cancel(first, transfers[0].txid, lambda: is_dropped.append(True))
+            life = first.node
+            yield lambda: is_dropped or first.node is not life
+            for transfer in transfers:
+                yield from self._deliver(first if transfer.sequence % 2 else second, transfer)
+
+        self._run(script(), first)
+
+    def _deliver(self, host: Host, transfer: Transfer) -> Script:
+        """Submit a signed transfer every `RETRY_NS`, until a node has accepted it or has it in its chain."""
+        answers: list[bool] = []
+        next_ns = 0
+
+        def is_delivered() -> bool:
+            nonlocal next_ns
+            if host.is_running and not host.is_paused and not any(answers):
+                if host.node.queries.transaction(transfer.txid) is not None:
+                    return True
+                if self.world.heap.now_ns >= next_ns:
+                    next_ns = self.world.heap.now_ns + RETRY_NS
+                    self.checker.submit(host, transfer.raw, answers.append)
+            return any(answers)
+
+        yield is_delivered
+
     def flood(self, accounts: int, has_memos: bool) -> Host:
         """Fill one random node with the most pending payments that `accounts` accounts may have. Returns that node.
 
@@ -215,6 +312,9 @@ EPISODES: Mapping[str, Callable[[Payers, int], None]] = MappingProxyType(
         "undo funding": Payers.undo_funding,
         "replace": Payers.replace,
         "cancel": Payers.cancel,
+        "cancel undone": Payers.cancel_undone,
+        "undo queue": Payers.undo_queue,
+        "two nodes": Payers.two_nodes,
     }
 )
 """Maps the name of each episode to its method, which is called with the most payments that it may make."""

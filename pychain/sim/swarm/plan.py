@@ -35,6 +35,7 @@ class Payments(Struct, frozen=True):
     flood: the number of accounts that fill their queues at once, or 0 for no flood.
     pause_s: how long another node is paused during the flood.
     overflows: whether the flood is larger than the mempools.
+    has_long_queues: whether the nodes accept thousands of pending transfers from one account.
     """
 
     episodes: list[tuple[str, int]]
@@ -42,6 +43,7 @@ class Payments(Struct, frozen=True):
     flood: int
     pause_s: int
     overflows: bool
+    has_long_queues: bool
 
 
 class HardFork(Struct, frozen=True):
@@ -160,7 +162,8 @@ def _payments(random: Random, spec: ChainSpec) -> Payments:
     # 40 queues are more calls than a peer accepts messages at once, and 90 more transfers than it tracks at a time.
     flood, overflows = ((40, False), (30, True), (90, False))[random.below(3)]
     floods = has_room and random.below(16) == 0
-    return Payments(episodes, reorganisations, flood * floods, (0, 3, 30)[random.below(3)], overflows and floods)
+    pause_s, has_long_queues = (0, 3, 30)[random.below(3)], has_room and random.below(3) == 0
+    return Payments(episodes, reorganisations, flood * floods, pause_s, overflows and floods, has_long_queues)
 
 
 def _fork(random: Random, spec: ChainSpec) -> HardFork | None:
