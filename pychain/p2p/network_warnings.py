@@ -41,6 +41,8 @@ OLDER_NS: Final = seconds(3600)
 """A host with an old version is forgotten after this long without contact. Such nodes redial twice a minute."""
 ALONE_NS: Final = seconds(60)
 """How long a node is without peers before it warns. After a start, the first peers take seconds to connect."""
+BRIEF_NS: Final = seconds(2)
+"""A shorter connection does not count as a peer. Otherwise a node that is turned away again and again never warns."""
 
 SyncProblem = Literal["clock", "blocks-too-new", "no-peers", "reorganisation"]
 """Why a node that has nothing left to download may still not have the chain that its user expects."""
@@ -69,6 +71,14 @@ class _OldPeer(Struct, frozen=True):
 
     where: str
     agent: str
+
+
+class _Interruption(Struct, frozen=True):
+    """The time at which a node that was alone got a peer, with its next check and its warning until then."""
+
+    at_ns: int
+    check_ns: int
+    warning: str | None
 
 
 class NetworkWarnings(Manager):
@@ -115,6 +125,7 @@ class NetworkWarnings(Manager):
         self._alone_ns: int | None = None
         """When to check whether this node is alone, or None while it has peers."""
         self._alone_warning: str | None = None
+        self._interrupted: _Interruption | None = None
 
     def warnings(self) -> list[str]:
         """Returns one line for each current warning, including those about upgrades."""
@@ -198,8 +209,9 @@ class NetworkWarnings(Manager):
         self._forget(peer.address.host)  # the host has upgraded
         assert peer.hello is not None
         # `pychain network join` has no chain yet, and leaves at once.
-        if peer.member is None or any(peer.hello.tip_work):
-            self._has_had_peer = True
+        self._has_had_peer |= peer.member is None or any(peer.hello.tip_work)
+        if self._alone_ns is not None:
+            self._interrupted = _Interruption(now.mono_ns, self._alone_ns, self._alone_warning)
             self._alone_ns, self._alone_warning, self._failed_dial = None, None, ""
 
     def on_dial_failed(self, address: NetAddress, reason: str) -> None:
@@ -215,7 +227,13 @@ class NetworkWarnings(Manager):
             # It could not read our encrypted handshake, so connect once more in plaintext.
             self._goodbye_dials[peer.address] = None
             self._peers.dial(peer.endpoint)
-        if self._alone_ns is None and not any(other.hello is not None for other in self._peers.all()):
+        if self._alone_ns is not None or any(other.hello is not None for other in self._peers.all()):
+            return
+        interrupted = self._interrupted
+        if interrupted is not None and now.mono_ns - interrupted.at_ns < BRIEF_NS:
+            self._alone_ns, self._alone_warning = interrupted.check_ns, interrupted.warning
+            self.wake(interrupted.check_ns)
+        else:
             self._schedule_check(now)
 
     def _schedule_check(self, now: Now) -> None:

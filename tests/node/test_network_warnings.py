@@ -216,6 +216,14 @@ def test_node_that_reaches_none_of_its_peers_warns(mines: bool) -> None:
     assert (warnings(stage), stage.node.queries.sync_problem()) == ([], None)
 
 
+def test_node_whose_connections_all_end_at_once_warns_once() -> None:
+    stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, connect=(THERE,)))
+    for _ in range(8):
+        stage.wait(20)
+        stage.puppet().leave()
+    assert warnings(stage) == notices(stage) == [NO_PEER]
+
+
 def test_node_without_an_address_to_dial_does_not_warn() -> None:
     stage = Stage(NETWORK)
     stage.wait(200)
