@@ -134,7 +134,7 @@ class Attendance(Manager):
         return Sighting(replace(report, online=True, clock_offset_s=_bounded(offset_s)), max(0, now.wall_s - silent_s))
 
     def _report_from_hello(self, peer: Peer) -> MemberReport:
-        """Make the report of a peer that has sent none. Its manifest is unknown, as it may have a newer one now."""
+        """Make the report of a peer that has sent none, from its hello and from what it has sent and received since."""
         assert peer.hello is not None
         assert peer.member is not None
         hello, best = peer.hello, self._best_header_of(peer.peer_id)
@@ -145,6 +145,9 @@ class Attendance(Manager):
         if app_digests.HELLO_NAME in hello.named:
             apps = None if self._apps is None else self._apps.received_from(peer.peer_id)
         height = max(hello.tip_height, 0 if best is None else best.height)
+        manifest = self._roster.manifest
+        if len(self._roster.manifests_of(peer.peer_id)) == len(manifest.by_id):
+            report = replace(report, manifest_serial=manifest.serial, manifest_digest=manifest.digest)
         return replace(report, height=height, rules_digest=_rules_digest(hello.named), apps=apps)
 
     def _remember(self, sighting: Sighting) -> None:
@@ -212,7 +215,7 @@ class Attendance(Manager):
             self.wake(self._early_round_ns)
 
     def _own_state(self) -> object:
-        return self._ours.tip_height, self._roster.manifest, self._own_apps()
+        return self._ours.tip_height, self._roster.manifest.digest, self._own_apps()
 
     def poll(self, now: Now) -> None:
         due_ns = self.deadline()
