@@ -10,9 +10,18 @@ from contextlib import suppress
 
 import msgspec
 
+from pychain.base.errors import ConfigError
+from pychain.cli.network.class_list import find_problems, read_class_list
 from pychain.libp2p.keys import peer_id
-from pychain.p2p.membership.certificates import NetworkId, verify_member
-from pychain.p2p.membership.invitation import InvitationError, decode_invitation, encode_invitation, is_incomplete
+from pychain.p2p.membership.certificates import NetworkId, is_member_name, verify_member
+from pychain.p2p.membership.invitation import (
+    InvitationError,
+    NewerInvitationError,
+    decode_invitation,
+    encode_invitation,
+    find_invitation,
+    is_incomplete,
+)
 from pychain.p2p.membership.manifest import ManifestError, verify_manifest
 from pychain.p2p.messages import Hello, Manifest
 from tests.support.membership import Card, manifest, public, sign
@@ -29,10 +38,15 @@ def invitations(data: bytes) -> None:
     text = data.decode(errors="surrogateescape")
     payload = data.ljust(144)
     with_checksum = Card("anna", payload[:32], payload[32:64], payload[64:80], payload[80:144])
-    for candidate in (text, ANNA.invitation(text), with_checksum.invitation("192.0.2.1:1")):
+    for candidate in (
+        text,
+        ANNA.invitation(text),
+        f"{text}\n{ANNA.invitation('a:1')}\n{text}",
+        with_checksum.invitation("192.0.2.1:1"),
+    ):
         is_cut_short = is_incomplete(candidate)
-        with suppress(InvitationError):
-            found = decode_invitation(candidate)
+        with suppress(InvitationError, NewerInvitationError):
+            found = find_invitation(candidate)
             assert not is_cut_short
             assert Card.read(encode_invitation(found)) == ANNA
             assert decode_invitation(encode_invitation(found)) == found
@@ -43,6 +57,24 @@ def invitation_examples() -> Iterator[bytes]:
         yield address.encode()
         yield ANNA.invitation(address).encode()
     yield b"".join(ANNA[1:])
+
+
+def class_lists(data: bytes) -> None:
+    """A list without problems has only valid names that differ, and each suggestion can be used."""
+    for column in (None, "2", "id"):
+        with suppress(ConfigError):
+            entries = read_class_list(data, column, lambda line: None)
+            names, problems = [entry.name for entry in entries], list(find_problems(entries, (), ()))
+            suggested = [each.rpartition("example '")[2][:-1] for each in problems if each.endswith("'")]
+            usable = suggested if problems else names
+            assert all(map(is_member_name, usable))
+            assert len(set(usable)) == len(usable)
+
+
+def class_list_examples() -> Iterator[bytes]:
+    yield b"anna\r\nben\r\n# left\r\nanna"
+    yield 'sep=;\nClass 7b\nid;Name;E-Mail\n1;"José Lee";j@example.org\n'.encode("utf-16")
+    yield b"1,anna,a@example.org\n2,ben,b@example.org"
 
 
 def manifests(data: bytes) -> None:

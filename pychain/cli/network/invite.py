@@ -2,50 +2,121 @@
 
 from __future__ import annotations
 
+import sys
+from collections import Counter
+from pathlib import Path
+
 import click
 
-from pychain.base.errors import PychainError
-from pychain.cli.arguments import to_host
+from pychain.base.errors import ConfigError, PychainError
+from pychain.base.text import printable
+from pychain.cli.arguments import FilePath, to_host
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.network.administration import administer, members_argument
+from pychain.cli.network.administration import Administration, administer
+from pychain.cli.network.class_list import MAX_LIST_BYTES, Entry, find_problems, read_class_list
 from pychain.cli.network.directory import parse_host
 from pychain.cli.network.show import own_address, own_port
-from pychain.cli.output import print_json
+from pychain.cli.output import print_error, print_json, warn
 from pychain.daemon.closed.files import invited_file, write_files
-from pychain.p2p.membership.invitation import Invitation, encode_invitation
+from pychain.p2p.membership.invitation import MAX_INVITATION_CHARACTERS, Invitation, encode_invitation
 from pychain.p2p.netaddress import NetAddress
+from pychain.system.files import make_directory, write_whole
+from pychain.system.reading import prefix_errors, read_bytes
 
 
 @click.command()
 @common_options
-@members_argument
+@click.argument("members", nargs=-1, metavar="[MEMBER]...")
+@click.option(
+    "--from", "source", metavar="FILE", help="Read the names from a list or a CSV file ('-': standard input)."
+)
+@click.option("--column", metavar="HEADING|NUMBER", help="The column of FILE with the names (default: 'name').")
+@click.option(
+    "--output-dir", type=FilePath(path_type=Path), metavar="DIR", help="Write DIR/MEMBER.txt for each invitation."
+)
 @click.option(
     "--host", metavar="HOST[:PORT]", callback=to_host, help="Where new members reach a node (default: this machine)."
 )
 @pass_context
-def invite(context: Context, members: tuple[str, ...], host: str | None) -> None:
+def invite(
+    context: Context,
+    members: tuple[str, ...],
+    source: str | None,
+    column: str | None,
+    output_dir: Path | None,
+    host: str | None,
+) -> None:
     """Print an invitation for each MEMBER. Send it privately, because whoever has it is that member.
 
-    Inviting a name again prints the same code. No node needs to run.
+    Inviting a name again prints the same code. No node needs to run. If any name cannot be used, nobody is invited.
 
     \b
         pychain network invite anna ben --network office
+        pychain network invite --from class.csv --output-dir invitations --network office
     """
     given = None if host is None else parse_host(host)
+    entries = _read_entries(members, source, column)
+    names = [entry.name for entry in entries]
     with administer(context, during_conflict=True) as admin:
-        key, manifest, invited = admin.key, admin.manifest, admin.invited
-        for name in members:
-            if name in manifest.revoked:
-                raise PychainError(f"'{name}' was revoked, and stays revoked; choose another name")
+        _refuse_unusable(context, entries, admin)
         address = _invitation_address(context, given)
-        if not invited.issuperset(members):
-            write_files(context.datadir, invited_file(invited.union(members)))
-    texts = [encode_invitation(Invitation(key.certify(manifest.network.genesis, name), address)) for name in members]
+        files = {} if output_dir is None else _prepare_files(output_dir, names)
+        if not admin.invited.issuperset(names):
+            write_files(context.datadir, invited_file(admin.invited.union(names)))
+    for name, count in Counter(names).items():
+        if count > 1:
+            warn(f"'{name}' is given {count} times and is only one member. Give each person a name of their own")
+    genesis = admin.manifest.network.genesis
+    texts = {name: encode_invitation(Invitation(admin.key.certify(genesis, name), address)) for name in names}
+    for name, path in files.items():
+        write_whole(path, f"{texts[name]}\n".encode())
     if context.json:
-        pairs = zip(members, texts, strict=True)
-        print_json({"invitations": [{"member": name, "invitation": text} for name, text in pairs]})
+        rows = [{"member": name, "invitation": texts[name]} for name in names]
+        print_json({"invitations": [row | {"file": str(files[row["member"]])} for row in rows] if files else rows})
     else:
-        click.echo("\n".join(texts))
+        click.echo("\n".join(printable(str(files[name])) if files else texts[name] for name in names))
+
+
+def _read_entries(members: tuple[str, ...], source: str | None, column: str | None) -> list[Entry]:
+    """Returns the names from the arguments or from the file of --from."""
+    if bool(members) == (source is not None):
+        raise click.UsageError("give either the names of members or --from FILE")
+    if source is None:
+        if column is not None:
+            raise click.UsageError("--column needs --from FILE")
+        return [Entry(name) for name in members]
+    is_piped = source == "-"
+    content = sys.stdin.buffer.read(MAX_LIST_BYTES + 1) if is_piped else read_bytes(source, MAX_LIST_BYTES)
+    with prefix_errors("standard input" if is_piped else source):
+        if len(content) > MAX_LIST_BYTES:
+            raise ConfigError(f"it is larger than {MAX_LIST_BYTES} bytes")
+        return read_class_list(content, column, warn)
+
+
+def _refuse_unusable(context: Context, entries: list[Entry], admin: Administration) -> None:
+    """Report all names that cannot be invited, and raise PychainError if there are any."""
+    problems = list(find_problems(entries, admin.manifest.revoked, admin.invited))
+    if not problems:
+        return
+    # A revoked name is a refusal, and any other problem is wrong usage.
+    error = ConfigError if any(find_problems(entries, (), ())) else PychainError
+    if len(problems) == 1 or context.json:
+        raise error(f"{'. '.join(problems)}. Nobody was invited")
+    for problem in problems:
+        print_error(problem)
+    raise error(f"{len(problems):,} names cannot be used, so nobody was invited")
+
+
+def _prepare_files(directory: Path, names: list[str]) -> dict[str, Path]:
+    """Create the directory, and return each member's file. Raises PychainError if one has other contents."""
+    files = {name: directory / f"{name}.txt" for name in names}
+    for name, path in files.items():
+        if path.exists():
+            with path.open("rb") as file:
+                if not file.read(MAX_INVITATION_CHARACTERS).startswith(f"pychain:{name}@".encode()):
+                    raise PychainError(f"{path} exists and is not an invitation; choose another --output-dir")
+    make_directory(directory)
+    return files
 
 
 def _invitation_address(context: Context, given: NetAddress | None) -> NetAddress:

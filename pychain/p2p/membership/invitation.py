@@ -88,7 +88,7 @@ def decode_invitation(text: str) -> Invitation:
     if _SCHEME in code:
         raise InvitationError("the text has several invitations, and only one can be used")
     if len(code) != CODE_CHARACTERS:
-        cause = ", so it may need a newer pychain" if len(code) > CODE_CHARACTERS else ""
+        cause = ", so it is damaged or needs a newer pychain" if len(code) > CODE_CHARACTERS else ""
         raise InvitationError(f"its code has {len(code)} characters instead of {CODE_CHARACTERS}{cause}")
     return Invitation(_decode_credentials(name, code), _parse_address(where))
 

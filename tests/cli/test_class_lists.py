@@ -1,0 +1,105 @@
+"""`pychain network invite --from` reads a list as people save it, and invites everybody or nobody."""
+
+from __future__ import annotations
+
+import stat
+from pathlib import Path
+
+import pytest
+
+from pychain.base.errors import ConfigError
+from pychain.chain.spec import packaged_text
+from pychain.cli.network.class_list import MAX_NAMES, read_class_list
+from tests.cli.run import Shell
+
+INVITE = ("network", "invite", "--host", "192.0.2.1:7")
+FILES = {
+    "list": b"anna\nben\n",
+    "notepad": b"\xef\xbb\xbfanna \r\n\r\n# absent: carl, dora\r\nben",
+    "powershell": "anna\r\nben\r\n".encode("utf-16"),
+    "old mac": b"anna\rben\r",
+    "one line": b"anna, ben\n",
+    "heading": b"Name\nanna\nben\n",
+    "csv": b'E-Mail,Name\na@example.org,"anna"\nb@example.org,ben\n,\n',
+    "german excel": "Students;;\r\nNr.;Name;Login\r\n1;Müller, Anna;anna\r\n2;Groß, Ben;ben\r\n".encode("cp1252"),
+    "declared separator": b"sep=|\nname|note\nanna|a,b\nben|c,d\n",
+    "tabs without a header": b"1\tanna\ta@example.org\n2\tben\tb@example.org\n",
+}
+
+
+@pytest.fixture
+def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Shell:
+    """The administrator's shell."""
+    monkeypatch.chdir(tmp_path)
+    Path("office.toml").write_text(packaged_text("dev").replace('name = "dev"', 'name = "office"'))
+    made = Shell(capsys, "--datadir", "admin")
+    made.ok("network", "close", "--network", "./office.toml")
+    return made
+
+
+def names_in(content: bytes, column: str | None = None) -> list[str]:
+    return [entry.name for entry in read_class_list(content, column, lambda line: None)]
+
+
+@pytest.mark.parametrize("form", FILES)
+def test_each_form_gives_the_same_names(form: str) -> None:
+    assert names_in(FILES[form]) == ["anna", "ben"]
+
+
+@pytest.mark.parametrize("content", [b"first name,last name\nanna,lee\nben,ray\n", b"anna,lee\nben,ray\n"])
+def test_ambiguous_table_needs_a_column(content: bytes) -> None:
+    with pytest.raises(ConfigError, match="--column"):
+        names_in(content)
+    assert names_in(content, "2") == ["lee", "ray"]
+
+
+def test_column_is_found_by_its_heading() -> None:
+    assert names_in(b"name,Kurzname\nAnna Lee,anna\n", "kurzname") == ["anna"]
+
+
+@pytest.mark.parametrize(
+    ("content", "words"),
+    [
+        (b"name\n", "no names"),
+        (b"PK\x03\x04\x14\x00\x06\x00", "save it as CSV"),
+        (b'{"seed": "secret"}', "JSON"),
+        (b"a\n" * (MAX_NAMES + 1), "more than"),
+    ],
+    ids=["empty", "xlsx", "key file", "too many"],
+)
+def test_other_file_is_refused_with_the_cause(content: bytes, words: str) -> None:
+    with pytest.raises(ConfigError, match=words):
+        names_in(content)
+
+
+def test_file_gives_the_same_output_as_names(shell: Shell) -> None:
+    Path("class.csv").write_bytes(FILES["csv"])
+    for more in ((), ("--json",)):
+        assert shell.ok(*INVITE, "--from", "class.csv", *more).out == shell.ok(*INVITE, "anna", "ben", *more).out
+
+
+def test_all_problems_are_reported_before_anybody_is_invited(shell: Shell) -> None:
+    Path("class.txt").write_text("max\nDora Lee\njosé\nmax\nmax2\nemil@example.org\nadmin\n", "utf-8")
+    result = shell(*INVITE, "--from", "class.txt", "--output-dir", "out")
+    assert (result.code, result.out) == (2, "")
+    found = [(line.split(":")[1], line.split("'")[-2]) for line in result.err.splitlines()[:-1]]
+    lines, suggestions = (2, 3, 4, 6, 7), ("dora-lee", "jose", "max3", "emil", "admin2")
+    assert found == [(f" line {line}", name) for line, name in zip(lines, suggestions, strict=True)]
+    assert shell.ok("network", "show", "--json").json["invited"] == []
+    assert not Path("out").exists()
+
+
+def test_repeated_argument_gets_a_warning(shell: Shell) -> None:
+    result = shell(*INVITE, "max", "lena", "max")
+    assert (result.code, len(result.out.split())) == (0, 3)
+    assert "'max' is given 2 times" in result.err
+
+
+def test_each_person_gets_a_private_file_and_no_other_file_is_replaced(shell: Shell) -> None:
+    for _ in range(2):
+        assert shell.ok(*INVITE, "anna", "ben", "--output-dir", "out").out.split() == ["out/anna.txt", "out/ben.txt"]
+    assert Path("out/ben.txt").read_text() == shell.ok(*INVITE, "ben").out
+    assert stat.S_IMODE(Path("out/ben.txt").stat().st_mode) == 0o600
+    Path("out/carl.txt").write_text("marks")
+    assert "carl.txt" in shell.fails(1, *INVITE, "carl", "--output-dir", "out")
+    assert Path("out/carl.txt").read_text() == "marks"
