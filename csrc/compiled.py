@@ -16,7 +16,7 @@ MODULES = MappingProxyType(
         "base": "deadlines entropy rate rolling",
         "consensus": "contextual",
         "ledger": "activation bodies commits headers ledger mining outbox outcomes overlay packed policy template tree",
-        "ledger/mempool": "account_queue admission arrivals changes disconnected eviction expiry held indexes local "
+        "ledger/mempool": "account_queue arrivals changes disconnected eviction expiry held indexes intake local "
         "orphans pool signature_checks tip_follower",
         "node": "assembly block_requests node request_handlers tables",
         "p2p": "address_table addresses buckets compact framing gossip header_sync network_warnings outage peer peers "

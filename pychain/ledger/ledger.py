@@ -45,7 +45,7 @@ from pychain.ledger.commits import Commits
 from pychain.ledger.events import BlockRefused, Notice
 from pychain.ledger.headers import HeaderIntake
 from pychain.ledger.jobs import BlocksRead, BlocksVerified, CommitDone, TransfersVerified
-from pychain.ledger.mempool.admission import TransferIntake
+from pychain.ledger.mempool.intake import TransferIntake
 from pychain.ledger.mempool.next_block import next_block_refusal
 from pychain.ledger.mempool.pool import Mempool, MempoolLimits
 from pychain.ledger.outbox import Outbox

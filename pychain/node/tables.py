@@ -12,7 +12,7 @@ from pychain.base.errors import DecodeError
 from pychain.base.formats import NewerFormatError
 from pychain.base.time import NS, Now
 from pychain.ledger.ledger import Ledger
-from pychain.ledger.mempool.admission import TransferIntake
+from pychain.ledger.mempool.intake import TransferIntake
 from pychain.ledger.outcomes import Outcomes
 from pychain.node.idempotency import IdempotencyKeys
 from pychain.node.key_table import KeyTable

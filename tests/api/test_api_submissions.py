@@ -83,7 +83,7 @@ def test_a_list_of_new_transfers_stops_at_the_first_refusal(refused: str) -> Non
 
 
 def test_a_long_queue_is_dropped_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(mempool, "DROPPED_A_TURN", 3)
+    monkeypatch.setattr(mempool, "DROPPED_PER_TURN", 3)
     host = simulated()
     txids = [pay(host, 0) for _ in range(10)]
     host.api.call("droptransaction", txids[2])

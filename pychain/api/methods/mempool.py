@@ -34,7 +34,7 @@ from pychain.consensus.semantic import check_strict_signatures
 from pychain.consensus.structure import parse_transfer
 from pychain.ledger.idempotency_key import IdempotencyKey, KeyPool
 from pychain.ledger.mempool import Policy
-from pychain.ledger.mempool.held import DROPPED_A_TURN
+from pychain.ledger.mempool.held import DROPPED_PER_TURN
 from pychain.ledger.mempool.pending import Pending
 from pychain.ledger.tree import Entry
 from pychain.node.requests import DropTransfer, Refused, TestTransfer
@@ -357,7 +357,7 @@ async def droptransaction(context: Context, txid: HashHex) -> None:
     wanted, reader = parse_hash_hex(txid), context.queries.pending
     # A long queue is dropped from its end in several requests, so that the node does other work in between.
     while (pending := reader.get(wanted)) is not None:
-        first = reader.last_from(pending.transfer, DROPPED_A_TURN)[0]
+        first = reader.last_from(pending.transfer, DROPPED_PER_TURN)[0]
         if first.txid == wanted or isinstance(await context.ask(DropTransfer(first.txid)), Refused):
             break
     if isinstance(await context.ask(DropTransfer(wanted)), Refused):

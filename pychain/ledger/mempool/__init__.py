@@ -21,7 +21,7 @@ A transfer is *local* if it was submitted to this node, which then stores it and
 Orphans and deferred transfers together are *held* (`held.py`). A transfer is *pending* if it is in the mempool or
 deferred. A disconnected transfer that cannot return to the mempool is held or dropped, like one that leaves it.
 
-Start reading at `admission.py`.
+Start reading at `intake.py`.
 """
 
 from __future__ import annotations

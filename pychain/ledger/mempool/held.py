@@ -6,7 +6,7 @@ and reported, also if it has lost its funding for good (`funding`).
 
 Invariants:
 
-- Only this class changes which transfers are held. Admission and the tip follower ask it what to retry.
+- Only this class changes which transfers are held. The intake and the tip follower ask it what to retry.
 - A dropped local transfer never returns from this node's own data, because its sender may have paid in another way
   since. A peer can bring it back: the peer can have it mined anyway, and may depend on this node to relay it.
 """
@@ -28,7 +28,7 @@ from pychain.ledger.outbox import Outbox
 from pychain.ledger.outcomes import Candidate, Outcomes, TipChange
 from pychain.ledger.policy import Policy, PolicyError
 
-DROPPED_A_TURN: Final = 1_000
+DROPPED_PER_TURN: Final = 1_000
 """Local transfers that expire or are dropped in one turn: a few milliseconds, including their events."""
 _SEQUENCE_STAYS_TAKEN: Final = (Policy.REPLACED, Policy.CONFLICT)
 """Reasons after which the later transfers of an account can still be mined."""
@@ -281,17 +281,17 @@ class HeldTransfers:
         self._funding.forget_released()
         # The mempool's own expiry is not enough, because it starts again when a transfer returns or the node restarts.
         expired = takewhile(lambda pending: pending.since < before_s, self.local.unmined.values())
-        oldest = [pending.transfer for pending, _ in zip(expired, range(DROPPED_A_TURN), strict=False)]
+        oldest = [pending.transfer for pending, _ in zip(expired, range(DROPPED_PER_TURN), strict=False)]
         # Withdrawing a transfer also drops the later ones of its account, so each account's lowest one is enough.
         lowest = {each.sender: each for each in sorted(oldest, key=lambda each: each.sequence, reverse=True)}
-        budget = DROPPED_A_TURN
+        budget = DROPPED_PER_TURN
         for transfer in lowest.values():
             last = self.pending.last_from(transfer, budget)
             self.withdraw(last[0].txid, Policy.EXPIRED, wall_s)
             budget -= len(last)
             if budget <= 0:
                 return False
-        return len(oldest) < DROPPED_A_TURN
+        return len(oldest) < DROPPED_PER_TURN
 
     def forget(self) -> None:
         """Drop all held transfers, and forget which transfers were local ones."""

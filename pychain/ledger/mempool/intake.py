@@ -1,4 +1,4 @@
-"""Admission: takes transfers from raw bytes into the mempool.
+"""Transfer intake: takes transfers from raw bytes into the mempool.
 
     arrivals ──> parse ──> policy checks ──> signature job ──> policy checks again ──> mempool
                                  │ ^
