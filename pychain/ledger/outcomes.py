@@ -123,6 +123,7 @@ class Candidate(Struct, gc=False):
     disconnected block.
 
     is_own: whether it was submitted to this node, now or earlier.
+    is_saved: whether it comes from the mempool that was saved on the disk.
     orphan_since: the wall second at which it began to wait outside the mempool, None if it has not.
     queue_index, losses: arguments of `Mempool.is_check_current`.
     """
@@ -131,6 +132,7 @@ class Candidate(Struct, gc=False):
     peer: int | None
     submission: Submission | None = None
     is_own: bool = False
+    is_saved: bool = False
     orphan_since: int | None = None
     queue_index: int = 0
     losses: int = -1

@@ -197,7 +197,9 @@ class TransferIntake:
                 if isinstance(transfer, RuleError):
                     self._refuse_malformed(txid, transfer, peer, None)
                 elif not (is_saved and self._held.is_outdated(transfer)):
-                    candidates.append(Candidate(transfer, peer, is_own=is_saved and txid in self.adopted))
+                    candidates.append(
+                        Candidate(transfer, peer, is_own=is_saved and txid in self.adopted, is_saved=is_saved)
+                    )
             self._start_admission(candidates, now)
 
     def _refuse_malformed(self, txid: bytes, error: RuleError, peer: int | None, submission: Submission | None) -> None:
@@ -407,8 +409,9 @@ class TransferIntake:
 
     def _has_returning_transfers(self) -> bool:
         """Whether saved transfers or retried orphans, which may fund held transfers, are still being admitted."""
-        unverified = (each.peer is None and each.submission is None for each in self._checks.candidates())
-        return self._arrived.count(SAVED) > 0 or any(unverified)
+        return self._arrived.count(SAVED) > 0 or any(
+            each.is_saved or (each.orphan_since is not None and each.peer is None) for each in self._checks.candidates()
+        )
 
     def _admit(self, now: Now) -> None:
         """Apply the results of signature jobs, and start the admission of a bounded number of further transfers."""
