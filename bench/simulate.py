@@ -1,7 +1,7 @@
 """Simulate: CPU time and memory of many nodes, with or without transfers.
 
     python bench/simulate.py [--nodes N] [--degree N] [--discover | --topology FILE] [--rate R] [--trickle F]
-                             [--seconds S] [--rounds N] [--against CHECKOUT] [--no-pings]
+                             [--seconds S] [--rounds N] [--against CHECKOUT] [--no-pings] [--spies KIND]
 
 Nodes find a block a minute and ping each other as by default, or not at all with --no-pings, as `pings=0` has it;
 --rate is the number of transfers a second. Each node dials half of --degree others: drawn at random, found by itself
@@ -10,6 +10,11 @@ With --discover, --trickle is a factor on the delays of transactions: 10 makes t
 first minute, in which they connect, does not count. Every round is a process of its own. With --against, the rounds
 alternate with those of another checkout of this repository, with its core built, and the ratio of the medians is
 printed.
+
+With transfers, it also prints their mean delay from the first node to each other. --spies adds spies, who name as a
+transfer's origin the node from which they get it first, and prints how often they are right. `listening` spies connect
+to every node twice, once with a fast link and once without, and relay nothing. `colluding` spies are a tenth of the
+ordinary nodes. The times of such a run include the spies' work.
 """
 
 from __future__ import annotations
@@ -29,6 +34,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from spies import Spies
+
+    from pychain.chain.block import Block
+    from pychain.node.events import Event
+    from pychain.sim.host import Host
     from pychain.sim.world import World
 
 SPACING_S = 60
@@ -55,7 +65,33 @@ def links(nodes: int, degree: int, file: Path | None) -> list[list[int]]:
     return dialled
 
 
-def build(arguments: argparse.Namespace) -> World:
+class Spread:
+    """Watches where each transfer begins, and how long it takes to reach the other nodes."""
+
+    def __init__(self, world: World) -> None:
+        from pychain.node.events import TransferAccepted
+
+        self._accepted = TransferAccepted
+        self._world = world
+        self._names = set(world.hosts)
+        self._began_ns: dict[bytes, int] = {}
+        self.origins: dict[bytes, str] = {}
+        self.delays_ns: list[int] = []
+        world.watchers.append(self)
+
+    def published(self, host: Host, event: Event) -> None:
+        if isinstance(event, self._accepted) and host.name in self._names:
+            txid, now_ns = event.transfer.txid, self._world.heap.now_ns
+            if txid in self.origins:
+                self.delays_ns.append(now_ns - self._began_ns[txid])
+            else:
+                self.origins[txid], self._began_ns[txid] = host.name, now_ns
+
+    def found(self, host: Host, block: Block) -> None:
+        pass
+
+
+def build(arguments: argparse.Namespace, spies: Spies) -> World:
     """The world, with its hosts."""
     from pychain.consensus.rulebook import Rulebook
     from pychain.node.config import NodeConfig
@@ -72,35 +108,43 @@ def build(arguments: argparse.Namespace) -> World:
         config = NodeConfig(rulebook, max_outbound=arguments.degree // 2, max_blocks_only=0, **delays)
         for number, known in enumerate(links(nodes, 2 * SEEDS, None)):
             seeds = [f"n{other}" for other in known]
-            key = reward_key(number)
-            world.add(f"n{number}", discover=True, seeds=seeds, mine_to=key, hash_rate=share, config=config)
+            more = {"mine_to": reward_key(number), "hash_rate": share, "participant": spies.colluder(number)}
+            world.add(f"n{number}", discover=True, seeds=seeds, config=config, **more)
     else:
         for number, row in enumerate(links(nodes, arguments.degree, arguments.topology)):
-            world.add(f"n{number}", [f"n{other}" for other in row], mine_to=reward_key(number), hash_rate=share)
+            more = {"mine_to": reward_key(number), "hash_rate": share, "participant": spies.colluder(number)}
+            world.add(f"n{number}", [f"n{other}" for other in row], **more)
     return world
 
 
 def simulate(arguments: argparse.Namespace) -> dict[str, Any]:
     """One round: CPU seconds, peak memory, blocks, events of the trace and messages sent."""
+    from spies import Spies
+
     from pychain.base.entropy import Random
     from pychain.base.time import seconds
     from pychain.sim.stage import Traffic
 
-    world = build(arguments)
+    spies = Spies(arguments.spies)
+    world = build(arguments, spies)
+    hosts, spread = list(world.hosts.values()), Spread(world)
     world.start()
     world.run_for(SETTLING_S)
+    spies.connect_listeners(world)
     if arguments.rate:
-        Traffic(world, list(world.hosts.values()), Random(1), seconds(1 / arguments.rate))
+        Traffic(world, spies.choose_payers(world, hosts), Random(1), seconds(1 / arguments.rate))
     events, before = world.trace.events, dict(_sent(world))
     began_s = time.process_time()
     world.run_for(arguments.seconds)
     took_s = time.process_time() - began_s
-    queries = [host.node.queries for host in world.hosts.values()]
+    queries = [host.node.queries for host in hosts]
     return {
         "cpu_s": took_s,
         "memory_mb": resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024,
         "height": max(each.tip.height for each in queries),
         "degree": sum(len(list(each.peers())) for each in queries) / len(queries),
+        "delay_ms": statistics.fmean(spread.delays_ns) / 1e6 if spread.delays_ns else None,
+        "guessed": spies.share_guessed(spread.origins),
         "events": world.trace.events - events,
         "messages": {kind: count - before.get(kind, 0) for kind, count in _sent(world)},
     }
@@ -135,6 +179,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--against", type=Path)
     parser.add_argument("--no-pings", dest="pings", action="store_false")
+    parser.add_argument("--spies", choices=("listening", "colluding"))
     parser.add_argument(ONE_ROUND, action="store_true", help=argparse.SUPPRESS)
     return parser.parse_args()
 
@@ -159,6 +204,10 @@ def main() -> None:
         print(f"  {last['memory_mb']:.0f} MB, height {last['height']}, {last['degree']:.1f} peers a node")
         print(f"  {last['events']:,} events, {last['events'] / medians[-1]:,.0f} for each second of CPU")
         print(f"  {sum(last['messages'].values()):,} messages, by type {last['messages']}")
+        if last["delay_ms"] is not None:
+            print(f"  a transfer arrives in {last['delay_ms']:.0f} ms")
+        if last["guessed"] is not None:
+            print(f"  the spies guess the origin of {last['guessed']:.1%} of the transfers")
     if arguments.against is not None:
         print(f"ratio: {medians[0] / medians[1]:.3f}")
 
