@@ -56,6 +56,7 @@ from pychain.p2p.slots import Seeds, SlotManager
 from pychain.p2p.sync import SyncManager
 from pychain.p2p.tip_announcer import TipAnnouncer
 from pychain.p2p.transfers.announcer import TransferAnnouncer
+from pychain.p2p.transfers.fast_links import FastLinks
 from pychain.p2p.transfers.fee_filter import FeeFilterManager
 from pychain.p2p.transfers.gossip import TransferGossip
 from pychain.p2p.transfers.local_announcer import OwnAnnouncer
@@ -184,12 +185,14 @@ class Parts:
             trickle=self._config.trickle,
         )
         self.tracker = RequestTracker(peers, self._random(), limits.TX_TIMEOUT_NS)
-        self.own_announcer = OwnAnnouncer(peers, announcer, self._random(), hides_origins=hides)
+        # Longer delays imitate Bitcoin Core, which has no fast links.
+        self.fast_links = links = FastLinks(peers, announcer, is_offered=self._config.trickle <= 1)
+        self.own_announcer = OwnAnnouncer(peers, announcer, links, self._random(), hides_origins=hides)
         self.recovery = TransferRecovery(peers, ledger, self.tracker.count_tracked)
         self.tracker.on_missed = self.recovery.on_missed
-        self.handshake.ours.named |= hello_value()
+        self.handshake.ours.named |= hello_value() | links.hello_value()
         self.transfer_gossip = TransferGossip(
-            ledger, peers, self.misbehaviour, announcer, self.own_announcer, self.tracker, self.recovery
+            ledger, peers, self.misbehaviour, announcer, links, self.own_announcer, self.tracker, self.recovery
         )
 
     def _make_relay(self) -> None:
@@ -299,6 +302,7 @@ class Parts:
             self.ping,
             self.relay,
             self.transfer_announcer,
+            self.fast_links,
             self.tracker,
             self.recovery,
             self.addresses,

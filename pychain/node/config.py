@@ -67,7 +67,8 @@ class NodeConfig:
     max_blocks_only: the number of block-relay-only connections that the node makes.
     proxied: whether all dials go through a proxy. The proxy resolves names, so seeds are dialled, not resolved.
     ping_interval_s: the mean seconds of silence before a peer is pinged.
-    trickle: a factor on the random delays that hide where a transaction came from.
+    trickle: a factor on the random delays that hide where a transaction came from. Above 1, the node offers no fast
+        links, and so announces on every link, as Bitcoin Core does.
     channel: creates the layer between a peer's byte stream and its messages, for example encryption.
     other_channel: the fallback for an address that did not understand `channel`, or None for no second try.
     libp2p: the settings for gossipsub and the DHT, or None to switch them off.

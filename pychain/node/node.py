@@ -78,6 +78,7 @@ class Node:
         self._ledger = parts.ledger
         self.queries = parts.queries
         # Every message needs these, so they are cached here to save an attribute lookup each.
+        self._transfers = parts.ledger.transfers
         self._protocol, self._peers, self._outbox = parts.protocol, parts.peers, parts.outbox
         self._deadlines, self._message_deadlines = parts.deadlines, parts.message_deadlines
         self._turn_ns: int | None = None
@@ -121,8 +122,8 @@ class Node:
         mono_ns = now.mono_ns
         try:
             if type(incoming) is BytesReceived:
-                # Many messages, such as a ping, do not affect the ledger, and need no turn.
-                needs_turn = self._protocol.on_bytes(incoming.peer, incoming.data, now)
+                # Many messages, such as a ping or a known transfer, do not affect the ledger, and need no turn.
+                needs_turn = self._protocol.on_bytes(incoming.peer, incoming.data, now) or self._transfers.has_work
             elif type(incoming) is Tick:
                 self._parts.network_warnings.on_tick(now)
                 # A tick that is only for a timer that sends messages needs no turn. A tick with no timer due may mean

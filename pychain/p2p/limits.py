@@ -302,6 +302,23 @@ TRICKLE_INBOUND_NS: Final = seconds(0.5)
 It is longer, because spies connect inbound (Core: 2 s and 5 s, at 600 s a block).
 """
 
+FAST_LINKS: Final = 2
+"""How many of its links a node makes fast by itself. Two for each node connect a random network, and one does not."""
+
+PUSH_AT_ONCE_RATE: Final = Rate(tokens=1, period_ns=TRICKLE_OUTBOUND_NS, burst=10)
+"""Batches for the outbound fast links. An occasional transaction goes out at once, and a steady stream is gathered."""
+
+SLOW_LINK_NS: Final = seconds(5)
+"""The mean period of the announcements on slow links, drawn between 0.5 and 1.5 times this.
+
+A transaction waits for one whole period and the rest of the one before, so from 2.5 to 15 s. By then the fast links
+have usually delivered it.
+"""
+
+MAX_PUSHED: Final = 8
+PUSHED_BYTES: Final = 1_400
+"""The most transactions, and their most bytes, that are pushed instead of announced. They fit into one packet."""
+
 TRICKLE_DEV_NS: Final = seconds(0.01)
 """The mean delay on development networks, where privacy does not matter and tests wait for each transaction."""
 

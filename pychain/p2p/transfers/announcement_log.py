@@ -56,6 +56,9 @@ class AnnouncementLog:
 
         Returns the pending transactions among them, and the number at which to continue.
         """
+        # When transactions arrive one by one, most reads are for the last entry alone.
+        if start + 1 == stop == self.end:
+            return [self.last] if self.last in self._pending else [], stop
         first = bisect_left(self._numbers, start)
         last = bisect_left(self._numbers, stop, first)
         if last - first > count:

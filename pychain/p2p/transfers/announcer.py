@@ -5,10 +5,20 @@ All transactions of the mempool are in one log (`announcement_log`), and a peer 
     0 ──── replayed ──── position ──── released ──── end
            old ones      sent         may be sent    wait for the random delay
 
-New transactions are released to a peer after a random delay, so that the order in which peers get one reveals little
-about where it came from. The delay is drawn for each outbound peer, and once for all inbound peers, so that a monitor
-with many connections learns no more than with one (as in Bitcoin Core). Released transactions are sent as fast as the
-peer's window allows (`inv_window`).
+New transactions are released to a peer after a delay, so that the order in which peers get one reveals little about
+where it came from. The delay depends on the kind of link (`fast_links`):
+
+    link                    delay                                   timer
+    fast, outbound          none, unless transactions come often    one for all such links
+    plain, outbound         random                                  its own
+    fast or plain, inbound  random                                  one for all such links
+    slow                    random, and always some seconds         one for all such links
+
+Inbound peers share their timer, so that a monitor with many connections learns no more than with one (as in Bitcoin
+Core), and no sooner by asking for a fast link.
+
+Released transactions are sent as fast as the peer's window allows (`inv_window`). On a fast link, a batch that fits
+into one packet is pushed whole, which saves the `want` and its answer.
 
 A replay announces the transactions before `position` again, whether or not the peer is thought to have them. It starts
 after the same random delay and never passes `position`, so it reveals no transaction earlier than normal relay.
@@ -17,17 +27,18 @@ after the same random delay and never passes `position`, so it reveals no transa
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from enum import Enum
 from itertools import islice
 from typing import Final
 
 from pychain.base.deadlines import NEVER
-from pychain.base.entropy import WAIT_BITS, Random
+from pychain.base.entropy import WAIT_BITS, Random, jitter_duration
 from pychain.base.rate import TokenBucket
 from pychain.base.time import Now
 from pychain.ledger.mempool.pending import Pending, fee_rate
 from pychain.p2p import limits
 from pychain.p2p.manager import Handler, Manager
-from pychain.p2p.messages import FeeFilter, Fields, GetMempool, Inv, InvAck, Kind
+from pychain.p2p.messages import FeeFilter, Fields, GetMempool, Inv, InvAck, Kind, Txs
 from pychain.p2p.peer import Peer
 from pychain.p2p.transfers.announcement_log import AnnouncementLog, Holders
 from pychain.p2p.transfers.inv_window import InvWindow
@@ -38,11 +49,20 @@ MAX_URGENT: Final = 10_000
 _BATCHES_PER_TURN: Final = 16
 """The most `inv` messages that one turn sends. They take a few milliseconds even at full length."""
 _INBOUND: Final = -1
-"""The key of the timer that all inbound peers share. An outbound peer's timer has the peer's number as its key."""
+_FAST_OUTBOUND: Final = -2
+_SLOW: Final = -3
+"""The keys of the shared timers. The timer of a plain outbound link has the peer's number as its key."""
 _DELAYS_PER_DRAW: Final = 64
 """How many random delays are drawn in one batch."""
 _REPLAY_TOKEN_NS: Final = limits.REPLAY_RATE.period_ns // limits.REPLAY_RATE.tokens
 _TRANSACTION: Final = Kind.TRANSACTION
+
+
+class Link(Enum):
+    """The kind of a link that both sides have agreed on. A link without such an agreement is called plain."""
+
+    FAST = "fast"
+    SLOW = "slow"
 
 
 class _Receiver:
@@ -52,8 +72,10 @@ class _Receiver:
         "bit",
         "delay_ns",
         "fee_filter",
+        "is_inbound",
         "peer_id",
         "position",
+        "pushes_from_ns",
         "released",
         "replay_end",
         "replayed",
@@ -66,6 +88,9 @@ class _Receiver:
     def __init__(self, peer: Peer, window: InvWindow, delay_ns: int, bit: int, position: int) -> None:
         self.peer_id = peer.peer_id
         self.window = window
+        self.is_inbound = peer.inbound
+        self.pushes_from_ns = NEVER
+        """The time from which small batches are pushed to this peer. It is NEVER unless the link is fast."""
         self.timer = _INBOUND if peer.inbound else peer.peer_id
         """The key of this peer's delay timer."""
         self.delay_ns = delay_ns
@@ -86,7 +111,7 @@ class _Receiver:
 
 
 class TransferAnnouncer(Manager):
-    """Announces the mempool's transactions to peers with `inv` messages."""
+    """Announces the mempool's transactions to peers with `inv` messages, or pushes them with `txs`."""
 
     talks = frozenset((FeeFilter, GetMempool, InvAck))
     polls_to_talk = True
@@ -118,8 +143,13 @@ class TransferAnnouncer(Manager):
         self._trickle = trickle
         self._receivers: dict[int, _Receiver] = {}
         """The announcement state of each peer, by peer id."""
-        self._inbound: dict[int, _Receiver] = {}
-        """The receivers that share one timer."""
+        self._prompt: dict[int, _Receiver] = {}
+        """The receivers whose links are not slow."""
+        self._groups: dict[int, dict[int, _Receiver]] = {}
+        """The receivers of each timer, by timer key. No group is empty."""
+        self._slow_end = 0
+        """The end of the log when the slow timer was started. That timer releases nothing newer."""
+        self._push_bucket = TokenBucket(limits.PUSH_AT_ONCE_RATE, 0)
         self._holders = Holders(limits.KNOWN_TXS)
         self._log = AnnouncementLog(pending)
         self._replay_bucket = TokenBucket(limits.REPLAY_RATE, 0)
@@ -141,17 +171,45 @@ class TransferAnnouncer(Manager):
             window = InvWindow(peer, self._ping, now)
             receiver = _Receiver(peer, window, delay_ns, self._holders.allocate_bit(), self._log.end)
             self._receivers[peer.peer_id] = receiver
-            if peer.inbound:
-                self._inbound[peer.peer_id] = receiver
+            self._join_group(receiver)
             self.replay(peer.peer_id, now)
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
         receiver = self._receivers.pop(peer.peer_id, None)
         if receiver is not None:
-            self._inbound.pop(peer.peer_id, None)
+            self._leave_group(receiver)
             self._holders.free_bit(receiver.bit)
-            self._release_ns.pop(peer.peer_id, None)
             self._send_ns.pop(peer.peer_id, None)
+
+    def set_link(self, peer_id: int, link: Link, now: Now) -> None:
+        """Change the kind of a peer's link. On a development network all links keep their short delay."""
+        receiver = self._receivers[peer_id]
+        if link is Link.FAST:
+            receiver.pushes_from_ns = now.mono_ns
+        if not self._hides_origins:
+            return
+        self._leave_group(receiver)
+        if link is Link.SLOW:
+            receiver.timer = _SLOW
+        else:
+            receiver.timer = _INBOUND if receiver.is_inbound else _FAST_OUTBOUND
+        self._join_group(receiver)
+        if receiver.wants_replay or receiver.released < self._log.end:
+            self._start_delay(receiver, now)
+
+    def _join_group(self, receiver: _Receiver) -> None:
+        self._groups.setdefault(receiver.timer, {})[receiver.peer_id] = receiver
+        if receiver.timer != _SLOW:
+            self._prompt[receiver.peer_id] = receiver
+
+    def _leave_group(self, receiver: _Receiver) -> None:
+        """Remove a receiver from its timer, and stop the timer if it has no other."""
+        self._prompt.pop(receiver.peer_id, None)
+        group = self._groups[receiver.timer]
+        del group[receiver.peer_id]
+        if not group:
+            del self._groups[receiver.timer]
+            self._release_ns.pop(receiver.timer, None)
 
     def on_fee_filter(self, peer: Peer, message: FeeFilter, now: Now) -> None:
         """Store the fee rate below which the peer wants no announcements."""
@@ -185,7 +243,7 @@ class TransferAnnouncer(Manager):
         # If the peer has the only transaction that was queued for it, cancel its timer to save a wake-up.
         if self._log.last in txids and receiver.position == self._log.end - 1:
             receiver.position = receiver.released = self._log.end
-            if receiver.timer != _INBOUND and not receiver.wants_replay:
+            if receiver.timer == peer_id and not receiver.wants_replay:
                 self._release_ns.pop(receiver.timer, None)
 
     def forget_holders(self, txids: Iterable[bytes]) -> None:
@@ -201,7 +259,7 @@ class TransferAnnouncer(Manager):
         before = self._log.end
         self._log.add(txids)
         end, have_all = self._log.end, self._holders.common_mask(txids)
-        for receiver in self._receivers.values():
+        for receiver in self._prompt.values():
             # The peer has all of them and nothing else is queued, so it skips them without starting a timer.
             if receiver.bit & have_all and receiver.position == before:
                 receiver.position = receiver.released = end
@@ -211,6 +269,8 @@ class TransferAnnouncer(Manager):
                 self._send_soon(receiver, now)
             elif receiver.timer not in self._release_ns:
                 self._start_delay(receiver, now)
+        if _SLOW not in self._release_ns and _SLOW in self._groups:
+            self._start_slow_delay(now)
 
     def announce_first(self, peer_id: int, txids: Sequence[bytes], now: Now) -> bool:
         """Announce transactions to one peer without a delay. Returns False if it is too far behind for that."""
@@ -226,8 +286,7 @@ class TransferAnnouncer(Manager):
         receiver = self._receivers.get(peer_id)
         if receiver is not None and self._pending:
             receiver.wants_replay = True
-            if receiver.timer not in self._release_ns:
-                self._start_delay(receiver, now)
+            self._start_delay(receiver, now)
 
     def replay_to_all(self, now: Now) -> None:
         for peer_id in self._receivers:
@@ -236,7 +295,23 @@ class TransferAnnouncer(Manager):
     # --- when
 
     def _start_delay(self, receiver: _Receiver, now: Now) -> None:
-        """Start the timer after which a peer's queued transactions are released, with an exponential random delay.
+        """Start the timer after which a peer's queued transactions are released, unless it is running."""
+        timer = receiver.timer
+        if timer in self._release_ns:
+            return
+        if timer == _SLOW:
+            self._start_slow_delay(now)
+            return
+        if timer == _FAST_OUTBOUND:
+            at_ns = self._push_bucket.next_token_ns(now.mono_ns)
+            self._push_bucket.spend(1, now.mono_ns)
+        else:
+            at_ns = now.mono_ns + self._draw_delay(receiver.delay_ns)
+        self._release_ns[timer] = at_ns
+        self.wake(at_ns)
+
+    def _draw_delay(self, mean_ns: int) -> int:
+        """Returns an exponentially distributed delay.
 
         Exponential delays are memoryless. So a timer that runs only while something is queued cannot be distinguished
         from one that always runs.
@@ -244,7 +319,12 @@ class TransferAnnouncer(Manager):
         if not self._waits:
             self._waits = self._random.waits(_DELAYS_PER_DRAW)[::-1]
         # The drawn delays are fixed-point factors on the mean, with `WAIT_BITS` fractional bits.
-        at_ns = self._release_ns[receiver.timer] = now.mono_ns + (receiver.delay_ns * self._waits.pop() >> WAIT_BITS)
+        return mean_ns * self._waits.pop() >> WAIT_BITS
+
+    def _start_slow_delay(self, now: Now) -> None:
+        """Start the timer of the slow links. Its delay has a lower and an upper bound, unlike an exponential one."""
+        self._slow_end = self._log.end
+        at_ns = self._release_ns[_SLOW] = now.mono_ns + jitter_duration(self._random, limits.SLOW_LINK_NS)
         self.wake(at_ns)
 
     def _send_soon(self, receiver: _Receiver, now: Now) -> None:
@@ -259,8 +339,11 @@ class TransferAnnouncer(Manager):
         for timer, at_ns in tuple(self._release_ns.items()):
             if at_ns <= mono_ns:
                 del self._release_ns[timer]
-                for receiver in self._inbound.values() if timer == _INBOUND else (self._receivers[timer],):
-                    self._release(receiver, mono_ns)
+                end = self._slow_end if timer == _SLOW else self._log.end
+                for receiver in self._groups[timer].values():
+                    self._release(receiver, end, mono_ns)
+                if end < self._log.end:
+                    self._start_slow_delay(now)
         budget = _BATCHES_PER_TURN
         for peer_id, at_ns in tuple(self._send_ns.items()):
             if at_ns <= mono_ns and budget:
@@ -275,9 +358,9 @@ class TransferAnnouncer(Manager):
         times = (*self._release_ns.values(), *self._send_ns.values())
         return min(times) if times else None
 
-    def _release(self, receiver: _Receiver, mono_ns: int) -> None:
-        """End a peer's random delay: allow all queued transactions to be sent, and start a replay if one is wanted."""
-        receiver.released = self._log.end
+    def _release(self, receiver: _Receiver, end: int, mono_ns: int) -> None:
+        """End a peer's delay: allow the transactions before `end` to be sent, and start a replay if one is wanted."""
+        receiver.released = max(receiver.released, end)
         # The peer wants no transactions at all, so skip its whole queue.
         if receiver.fee_filter == limits.NO_TRANSACTIONS:
             receiver.position, receiver.wants_replay = receiver.released, False
@@ -290,7 +373,7 @@ class TransferAnnouncer(Manager):
     # --- sending
 
     def _send(self, receiver: _Receiver, now: Now) -> int:
-        """Send one `inv` to a peer if its window allows it.
+        """Send one `inv` or push to a peer if its window allows it.
 
         Returns when to try again, or NEVER if there is no backlog or only a message from the peer can open the window.
         """
@@ -303,9 +386,12 @@ class TransferAnnouncer(Manager):
         if is_replaying and self._replay_bucket.take(1, now.mono_ns):
             old, receiver.replayed = self._log.read(receiver.replayed, receiver.replay_end, limits.MAX_INV - len(txids))
             txids = self._apply_fee_filter(receiver, old) + txids  # an account's earlier transfers come first
-        if txids:
+        if txids and (is_replaying or not self._push(receiver, txids, now)):
             self._wire.send(receiver.peer_id, Inv(_TRANSACTION, tuple(txids)))
             receiver.window.on_sent(len(txids), now)
+            # While the peer requests many transactions, pushed ones would overtake them and become orphans.
+            if len(txids) > limits.MAX_PUSHED:
+                receiver.pushes_from_ns = max(receiver.pushes_from_ns, now.mono_ns + limits.TX_TIMEOUT_NS)
         if receiver.position < receiver.released or receiver.urgent:
             return now.mono_ns
         if receiver.replayed < receiver.replay_end:
@@ -314,6 +400,17 @@ class TransferAnnouncer(Manager):
         if receiver.wants_replay:
             self.replay(receiver.peer_id, now)
         return NEVER
+
+    def _push(self, receiver: _Receiver, txids: list[bytes], now: Now) -> bool:
+        """Send the transactions themselves if the link is fast and they are few. Returns False if it has not."""
+        if now.mono_ns < receiver.pushes_from_ns or len(txids) > limits.MAX_PUSHED:
+            return False
+        raws = tuple([self._pending[txid].transfer.raw for txid in txids])
+        if sum(map(len, raws)) > limits.PUSHED_BYTES:
+            return False
+        self._wire.send(receiver.peer_id, Txs(raws))
+        receiver.window.on_sent(0, now)  # a push counts for the rate, but is not acknowledged
+        return True
 
     def _pop_new(self, receiver: _Receiver, count: int) -> list[bytes]:
         """Consume up to `count` released and urgent txids, and return those to announce to the peer.

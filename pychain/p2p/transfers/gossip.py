@@ -1,6 +1,7 @@
 """Transfer gossip: passes transfers from peers to the mempool, and accepted transfers on to other peers.
 
-A transfer is announced once on each connection, and three mechanisms repair what is lost on the way:
+A transfer spreads on a few fast links, and is announced later on the others (`fast_links`). It is sent once on each
+connection, and three mechanisms repair what is lost on the way:
 
 1. A new peer gets announcements of the whole mempool (`announcer`).
 2. A node that knows that it has missed something asks that peer to announce its mempool again (`recovery`).
@@ -11,12 +12,12 @@ A transfer is announced once on each connection, and three mechanisms repair wha
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 from pychain.base.time import NS, Now, seconds
 from pychain.chain.block import Block
-from pychain.chain.transaction import MAX_EXTRA_BYTES
+from pychain.chain.transaction import MAX_EXTRA_BYTES, transaction_ids
 from pychain.consensus.upgrades import rules_at
 from pychain.ledger.ledger import Ledger
 from pychain.ledger.mempool import Policy, PolicyError
@@ -29,6 +30,7 @@ from pychain.p2p.misbehaviour import Misbehaviour, Offence
 from pychain.p2p.peer import Peer
 from pychain.p2p.peers import Peers
 from pychain.p2p.transfers.announcer import TransferAnnouncer
+from pychain.p2p.transfers.fast_links import FastLinks
 from pychain.p2p.transfers.local_announcer import OwnAnnouncer
 from pychain.p2p.transfers.recovery import TransferRecovery
 from pychain.p2p.transfers.requests import RequestTracker
@@ -40,6 +42,8 @@ _MEMPOOL_UPDATE_NS: Final = seconds(1)
 class TransferGossip(Manager):
     """Connects the managers that announce and request transfers with the ledger, which validates them."""
 
+    talks = frozenset((Txs,))
+    """Pushed transfers are often known already. The node takes a turn only if the ledger has been given work."""
     polls_to_talk = True
 
     def __init__(
@@ -48,6 +52,7 @@ class TransferGossip(Manager):
         peers: Peers,
         misbehaviour: Misbehaviour,
         announcer: TransferAnnouncer,
+        links: FastLinks,
         own: OwnAnnouncer,
         requests: RequestTracker,
         recovery: TransferRecovery,
@@ -57,6 +62,7 @@ class TransferGossip(Manager):
         self._peers = peers
         self._misbehaviour = misbehaviour
         self._announcer = announcer
+        self._links = links
         self._own = own
         self._requests = requests
         self._recovery = recovery
@@ -77,9 +83,7 @@ class TransferGossip(Manager):
     def on_inv(self, peer: Peer, txids: Sequence[bytes], now: Now) -> None:
         """Request the unknown transfers that a peer has announced, and count all of them for the acknowledgement."""
         peer_id = peer.peer_id
-        self._announcer.mark_known(peer_id, txids)
-        if self._own.held:
-            self._own.on_inv(peer_id, txids, now)
+        self._on_peer_has(peer_id, txids, now)
         # When transfers arrive one by one, most announcements name a single transfer that is pending already.
         unknown = (
             () if len(txids) == 1 and txids[0] in self._pending else self._ledger.transfers.select_unknown_txids(txids)
@@ -93,6 +97,12 @@ class TransferGossip(Manager):
         # This comes last, because an announcement may be acknowledged only when it is no longer tracked as a request.
         self._recovery.on_announced(peer_id, len(txids))
 
+    def _on_peer_has(self, peer_id: int, txids: Collection[bytes], now: Now) -> None:
+        """Record that a peer has announced or sent these transfers."""
+        self._announcer.mark_known(peer_id, txids)
+        if self._own.held:
+            self._own.on_inv(peer_id, txids, now)
+
     def on_missing(self, peer: Peer, txids: Sequence[bytes], now: Now) -> None:
         """Request transfers from other peers, because this peer does not have them."""
         self._requests.on_missing(peer.peer_id, txids, now)
@@ -105,8 +115,14 @@ class TransferGossip(Manager):
         """
         if self._ledger.is_behind():
             self._recovery.on_missed(peer.peer_id, now)
-        else:
-            self._ledger.transfers.submit(txs.transactions, peer.peer_id)
+            return
+        # A push of pending transfers says no more than an `inv`. An answer to a request must reach the tracker.
+        if len(txs.transactions) <= limits.MAX_PUSHED and not self._requests.in_flight(peer.peer_id):
+            txids = transaction_ids(txs.transactions)
+            if all(map(self._pending.__contains__, txids)):
+                self._on_peer_has(peer.peer_id, txids, now)
+                return
+        self._ledger.transfers.submit(txs.transactions, peer.peer_id)
 
     # --- outcomes
 
@@ -122,8 +138,8 @@ class TransferGossip(Manager):
             if connected:
                 self._schedule_overlooked_check(connected[-1], now)
         for arrival in outcomes.arrivals:
-            self._announcer.mark_known(arrival.peer, arrival.txids)
-            self._requests.on_received(arrival.txids, now)
+            self._on_peer_has(arrival.peer, arrival.txids, now)
+            self._requests.on_received(arrival.txids, now, arrival.peer)
         if outcomes.arrivals:
             self._recovery.acknowledge()
         for peer_id in outcomes.missed:
@@ -151,6 +167,8 @@ class TransferGossip(Manager):
             sender = None if each.peer is None else self._peers.get(each.peer)
             if sender is not None:
                 sender.last_transaction_ns = now.mono_ns
+                if sender.peer_id in self._links.slow:  # the fast links have failed to bring this transfer
+                    self._links.ask(sender.peer_id, now)
             # A transfer may have been replaced or evicted later in the same turn.
             if each.transfer.txid in self._pending:
                 (own if each.is_own else relayed).append(each.transfer.txid)

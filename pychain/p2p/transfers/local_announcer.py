@@ -19,6 +19,7 @@ from pychain.p2p.manager import Manager
 from pychain.p2p.peers import Peers
 from pychain.p2p.states import Role
 from pychain.p2p.transfers.announcer import TransferAnnouncer
+from pychain.p2p.transfers.fast_links import FastLinks
 
 HEAD_START_NS: Final = 2 * NS
 """The mean time by which the first peer gets a transfer before the others."""
@@ -34,11 +35,14 @@ class OwnAnnouncer(Manager):
 
     polls_to_talk = True
 
-    def __init__(self, peers: Peers, announcer: TransferAnnouncer, random: Random, *, hides_origins: bool) -> None:
+    def __init__(
+        self, peers: Peers, announcer: TransferAnnouncer, links: FastLinks, random: Random, *, hides_origins: bool
+    ) -> None:
         """Create the announcer. If `hides_origins` is False, as on development networks, nothing is held back."""
         self._hides_origins = hides_origins
         self._peers = peers
         self._announcer = announcer
+        self._links = links
         self._random = random
         self._first: int | None = None
         """The peer that gets our transfers first."""
@@ -99,7 +103,8 @@ class OwnAnnouncer(Manager):
         """
         peer = None if self._first is None else self._peers.get(self._first)
         if peer is None or not peer.is_open or now.mono_ns >= self._first_until_ns:
-            able = [peer.peer_id for peer in self._peers.all() if peer.role is Role.OUTBOUND and peer.hello is not None]
+            outbound = [each for each in self._peers.all() if each.role is Role.OUTBOUND and each.hello is not None]
+            able = self._links.first_peer_candidates([each.peer_id for each in outbound])
             # Avoid the previous first peer, unless it is the only candidate.
             able = [peer_id for peer_id in able if peer_id != self._first] or able
             self._first = able[self._random.below(len(able))] if able else None

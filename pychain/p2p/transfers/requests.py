@@ -3,7 +3,7 @@
 This follows Bitcoin Core's `txrequest`. The best announcer of a transaction is asked first. If it times out, responds
 with `missing` or disconnects, the next one is asked. Announcers are ranked as follows:
 
-1. Peers whose last request did not time out come first.
+1. Peers whose last request did not end in a timeout or in `missing` come first.
 2. Outbound peers come before inbound peers, because an attacker can open inbound connections at will.
 3. Ties are broken in a secret order that differs for each transaction, so a peer cannot choose its position.
 
@@ -82,7 +82,7 @@ class _Announcer:
         self.salt = salt
         """64 secret random bits that break ties between announcers."""
         self.slow = False
-        """Whether the last request to this peer timed out."""
+        """Whether the last request to this peer timed out, or was answered with `missing`."""
         self.announced: dict[bytes, None] = {}
         """The txids that this peer has announced, and that are or may still be requested from it."""
         self.in_flight = 0
@@ -202,8 +202,8 @@ class RequestTracker(Manager):
         if is_full:
             self.on_missed(peer_id, now)
 
-    def on_received(self, txids: Iterable[bytes], now: Now) -> None:
-        """Stop tracking transactions that have arrived from any peer or are no longer wanted, and reuse their slots."""
+    def on_received(self, txids: Iterable[bytes], now: Now, sender: int | None = None) -> None:
+        """Stop tracking transactions that have arrived from `sender` or are no longer wanted, and reuse their slots."""
         freed: dict[int, None] = {}
         for txid in txids:
             wanted = self._wanted.pop(txid, None)
@@ -212,7 +212,9 @@ class RequestTracker(Manager):
             if wanted.request is not None:
                 wanted.request.left -= 1
                 announcer = self._announcers[wanted.request.peer]
-                announcer.slow = False
+                # A delivery by another peer must not restore the rank of the one that was asked.
+                if wanted.request.peer == sender:
+                    announcer.slow = False
                 announcer.in_flight -= 1
                 del announcer.announced[txid]
                 if announcer.idle:
@@ -234,6 +236,9 @@ class RequestTracker(Manager):
             if txid not in announcer.announced:
                 continue
             wanted = self._wanted[txid]
+            # Otherwise a peer could answer just before each timeout, and keep its rank.
+            if wanted.request is not None and wanted.request.peer == peer_id:
+                announcer.slow = True
             self._give_up(txid, wanted, peer_id)
             if wanted.request is None:
                 unasked.append(txid)

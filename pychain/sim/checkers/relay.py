@@ -21,11 +21,11 @@ BLOCK_NS = 4 * NS
 
 A block is pushed at once, and a peer that lacks part of it asks another peer after two seconds (`COMPACT_TIMEOUT_NS`).
 """
-TRANSFER_NS = 20 * NS
+TRANSFER_NS = 35 * NS
 """The time allowed for relaying a transfer.
 
-Announcements have a random delay (half a second on average to inbound peers), and a peer gets two seconds to deliver
-before the next one is asked.
+Announcements have a random delay (half a second on average to inbound peers, and up to 15 s on a slow link), and a peer
+gets two seconds to deliver before the next one is asked.
 """
 DELAYS = 20
 """The extra time allowed, in mean link delays. It covers a few round trips of up to three mean delays each."""

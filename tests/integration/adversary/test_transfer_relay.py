@@ -1,4 +1,4 @@
-"""Strangers that abuse the recovery of transfers: they ask for the mempool, acknowledge falsely, and send orphans."""
+"""Strangers that abuse the relay of transfers: they misuse recovery and fast links, and send orphans."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from tests.support.puppet import TRANSACTION, message
 
 ALICE_ADDRESS = encode_address(NETWORK.hrp, ALICE.key)
 RECOVERY = {"transfer_recovery": True}
+FAST_LINKS = {**RECOVERY, "fast_links": True}
 _UNIQUE = itertools.count()
 
 
@@ -84,3 +85,46 @@ def test_orphans_of_a_crowd_do_not_push_out_that_of_an_honest_peer(victim: Victi
         honest.say("txs", [first])
         newcomer_hears_of(victim, sha256d(second))
         victim.check()
+
+
+def test_flood_of_fast_link_costs_the_connection(victim: Victim, pending: bytes) -> None:
+    with victim.stranger(named=FAST_LINKS) as flooder:
+        flooder.send(message("fast_link") * 400)
+        assert flooder.until("goodbye").fields[0] == "misbehaviour"
+    newcomer_hears_of(victim, pending)
+
+
+def test_idle_crowd_on_fast_links_keeps_no_push_from_an_honest_peer(victim: Victim, pending: bytes) -> None:
+    with ExitStack() as stack:
+        for _ in range(40):
+            stack.enter_context(victim.stranger(named=FAST_LINKS)).say("fast_link")
+        honest = stack.enter_context(victim.stranger("127.0.0.9", named=FAST_LINKS))
+        honest.say("fast_link")
+        assert honest.until("inv").fields[1] == [pending]
+        raw = pay(victim)
+        victim.daemon.rpc("sendrawtransaction", raw.hex())
+        assert honest.until("txs").fields[0] == [raw]
+        victim.check()
+
+
+@pytest.mark.wide
+def test_flood_of_pushes_does_not_hold_up_the_push_of_an_honest_peer(victim: Victim, pending: bytes) -> None:
+    """The flooders push a known transfer, which takes the short path, and orphans, which take the long one."""
+    known = bytes.fromhex(victim.daemon.rpc("getrawtransaction", pending[::-1].hex()))
+    with ExitStack() as stack:
+        for _ in range(8):
+            flooder = stack.enter_context(victim.stranger(named=FAST_LINKS))
+            pushes = [message("txs", [known] * 8) + message("txs", [orphan()]) for _ in range(300)]
+            flooder.send(message("fast_link") + b"".join(pushes))
+        raw = pay(victim)
+        stack.enter_context(victim.stranger("127.0.0.9", named=FAST_LINKS)).say("txs", [raw])
+        newcomer_hears_of(victim, sha256d(raw))
+        victim.check()
+
+
+def test_push_with_a_forged_signature_costs_the_connection(victim: Victim, pending: bytes) -> None:
+    with victim.stranger(named=FAST_LINKS) as forger:
+        forger.say("fast_link")
+        forger.say("txs", [pay(victim)[:-64] + bytes(64)])
+        assert forger.until("goodbye").fields[0] == "misbehaviour"
+    assert victim.daemon.rpc("getrawmempool") == [pending[::-1].hex()]

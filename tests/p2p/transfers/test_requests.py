@@ -151,11 +151,28 @@ def test_a_liar_who_let_a_request_pass_is_asked_last() -> None:
     for reply_s in (7, 8):
         tracker.on_missing(asked_last(wire, 1), [digest(1)], at(reply_s))
     assert [peer_id for peer_id, _ in asked(wire)] == [1, 2, liar], "though outbound, and before peer 2"
-    tracker.on_received([digest(1)], at(9))
+    tracker.on_received([digest(1)], at(9), liar)
     for peer_id in (1, 2, liar):
         tracker.on_announced(peer_id, [digest(2)], at(10))
     tracker.on_missing(1, [digest(2)], at(10))
     assert asked_last(wire, 2) == liar, "a delivery restores its rank"
+
+
+@pytest.mark.parametrize("trick", ["missing", "another peer delivers"])
+def test_liar_cannot_keep_its_rank_without_delivering(trick: str) -> None:
+    wire, tracker = setup(outbound=1, inbound=2)
+    liar = 101
+    tracker.on_announced(liar, [digest(0)], at(0))
+    if trick == "missing":
+        tracker.on_missing(liar, [digest(0)], at(4.9))
+    else:
+        tracker.poll(at(5))
+        tracker.on_announced(liar, [digest(1)], at(5))
+        tracker.on_received([digest(1)], at(5), sender=1)
+    for peer_id in (1, liar, 2):
+        tracker.on_announced(peer_id, [digest(2)], at(6))
+    tracker.on_missing(1, [digest(2)], at(6))
+    assert asked_last(wire, 2) == 2
 
 
 def asked_last(wire: RecordingWire, number: int) -> int:

@@ -1,0 +1,100 @@
+"""Chooses the fast links: the few connections on which transfers spread.
+
+Relaying every transfer on every link costs a message for each link. So a link between two nodes that both offer
+`fast_links` begins *slow*, and only repairs losses. It becomes *fast*, in both directions, when either side asks. A
+node asks in two cases:
+
+1. For its `FAST_LINKS` oldest connections, outbound ones first, because an attacker can open inbound ones at will.
+2. For a slow link that delivers a transfer first, as in Plumtree (Leitão, Pereira and Rodrigues, 2007). A slow link
+   announces only transfers that are seconds old, so the fast links have failed: they do not connect the network, or
+   their peers keep transfers back.
+
+A fast link never becomes slow again. So a peer cannot push another one out, and at worst all links are fast.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from msgspec import Raw, msgpack
+
+from pychain.base.time import Now
+from pychain.p2p import limits
+from pychain.p2p.manager import Handler, Manager
+from pychain.p2p.messages import FastLink, Fields
+from pychain.p2p.peer import Peer
+from pychain.p2p.transfers.announcer import Link, TransferAnnouncer
+from pychain.p2p.wire import Wire
+
+HELLO_NAME: Final = "fast_links"
+
+
+class FastLinks(Manager):
+    """Agrees with peers on which links are fast, and sets each link's kind in the announcer."""
+
+    talks = frozenset((FastLink,))
+
+    def __init__(self, wire: Wire, announcer: TransferAnnouncer, *, is_offered: bool) -> None:
+        """Create the manager. Unless `is_offered` is True, all links stay plain, as with nodes before version 0.5."""
+        self._wire = wire
+        self._announcer = announcer
+        self._is_offered = is_offered
+        self._peers: dict[int, Peer] = {}
+        """The peers whose links are fast or slow, oldest first."""
+        self.slow: dict[int, None] = {}
+        """The set of the peers whose links are slow. Read-only for other classes."""
+
+    def hello_value(self) -> dict[str, Raw]:
+        """Returns the named value with which our hello offers fast links, if it does."""
+        return {HELLO_NAME: Raw(msgpack.encode(True))} if self._is_offered else {}
+
+    def handlers(self) -> Mapping[type[Fields], Handler]:
+        return {FastLink: self._on_fast_link}
+
+    def peer_ready(self, peer: Peer, now: Now) -> None:
+        if self._is_offered and peer.role.relays and peer.hello is not None and HELLO_NAME in peer.hello.named:
+            self._peers[peer.peer_id] = peer
+            self.slow[peer.peer_id] = None
+            self._ask_oldest(now)
+            if peer.peer_id in self.slow:
+                self._announcer.set_link(peer.peer_id, Link.SLOW, now)
+
+    def peer_closed(self, peer: Peer, now: Now) -> None:
+        self.slow.pop(peer.peer_id, None)
+        if self._peers.pop(peer.peer_id, None) is not None:
+            self._ask_oldest(now)
+
+    def _on_fast_link(self, peer: Peer, message: FastLink, now: Now) -> None:
+        if peer.peer_id in self.slow:
+            self._make_fast(peer.peer_id, now)
+
+    def ask(self, peer_id: int, now: Now) -> None:
+        """Make a peer's link fast if it is slow, and ask the peer to do the same."""
+        if peer_id in self.slow:
+            self._wire.send(peer_id, FastLink())
+            self._make_fast(peer_id, now)
+
+    def _make_fast(self, peer_id: int, now: Now) -> None:
+        del self.slow[peer_id]
+        self._announcer.set_link(peer_id, Link.FAST, now)
+
+    def _oldest(self) -> list[Peer]:
+        """Returns the peers whose links this node has chosen as fast."""
+        # The sort is stable, so the peers of each direction stay in the order of their age.
+        return sorted(self._peers.values(), key=lambda peer: peer.inbound)[: limits.FAST_LINKS]
+
+    def _ask_oldest(self, now: Now) -> None:
+        for peer in self._oldest():
+            self.ask(peer.peer_id, now)
+
+    def first_peer_candidates(self, outbound: list[int]) -> list[int]:
+        """Returns the outbound peers from which to draw the one that gets our own transfers first.
+
+        On a slow link, a transfer that comes at once would be recognised as ours. So the peers that we have chosen as
+        fast stand in for all that offer fast links, and appear several times. A spy cannot raise its chance by asking
+        for a fast link, or by not offering one.
+        """
+        chosen = [peer.peer_id for peer in self._oldest() if not peer.inbound]
+        plain = [peer_id for peer_id in outbound if peer_id not in self._peers]
+        return plain + [chosen[turn % len(chosen)] for turn in range(len(outbound) - len(plain))]

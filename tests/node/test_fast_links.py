@@ -1,0 +1,213 @@
+"""Fast and slow links: which are chosen, what is sent on each, and what a hostile peer can do with them."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+
+from pychain.base.time import NS
+from pychain.node.config import NodeConfig
+from pychain.node.requests import SubmitTransfer
+from pychain.p2p import limits
+from pychain.p2p.transfers.local_announcer import FIRST_PEER_NS
+from pychain.testing.chainspec.keys import signer
+from pychain.testing.chainspec.network import Network
+from pychain.testing.chainspec.wire import sha256d
+from tests.support.puppet import TRANSACTION, Puppet, Stage
+
+ALICE = signer("alice")
+NETWORK = Network(allocations=((ALICE.key, 10_000_000),))
+SHORTEST_SLOW_S = limits.SLOW_LINK_NS / NS / 2
+LONGEST_SLOW_S = 3 * limits.SLOW_LINK_NS / NS
+
+
+@pytest.fixture
+def stage() -> Stage:
+    return Stage(NETWORK)
+
+
+def connect(stage: Stage, *, inbound: bool = False) -> Puppet:
+    """Connect a peer that offers fast links."""
+    peer = stage.puppet(inbound=inbound, ready=False)
+    peer.greet(named={"fast_links": True, "transfer_recovery": True})
+    return peer
+
+
+def connect_fast_and_slow(stage: Stage) -> tuple[Puppet, Puppet]:
+    """Connect three outbound peers. Returns one whose link is fast, and the one whose link is slow."""
+    fast, _, slow = [connect(stage) for _ in range(3)]
+    return fast, slow
+
+
+def pay(sequence: int, memo: bytes = b"") -> bytes:
+    return ALICE.transfer(NETWORK.genesis_hash, sequence, ALICE.key, 1, 1000, memo)
+
+
+def pushed(peer: Puppet) -> list[bytes]:
+    return [raw for (raws,) in peer.all("txs") for raw in raws]
+
+
+def announced(peer: Puppet) -> list[bytes]:
+    return [txid for kind, txids in peer.all("inv") if kind == TRANSACTION for txid in txids]
+
+
+def asked(*peers: Puppet) -> list[int]:
+    return [len(peer.all("fast_link")) for peer in peers]
+
+
+# --- which links are fast
+
+
+def test_two_oldest_outbound_links_are_fast_and_a_lost_one_is_replaced(stage: Stage) -> None:
+    outbound = [connect(stage) for _ in range(4)]
+    inbound = connect(stage, inbound=True)
+    assert asked(*outbound, inbound) == [1, 1, 0, 0, 0]
+    outbound[0].leave()
+    assert asked(*outbound, inbound) == [1, 1, 1, 0, 0]
+
+
+def test_node_without_outbound_peers_makes_inbound_links_fast(stage: Stage) -> None:
+    assert asked(*[connect(stage, inbound=True) for _ in range(3)]) == [1, 1, 0]
+
+
+def test_peers_that_ask_for_fast_links_do_not_take_those_of_outbound_peers(stage: Stage) -> None:
+    for _ in range(5):
+        connect(stage, inbound=True).say("fast_link")
+    assert asked(connect(stage), connect(stage)) == [1, 1]
+
+
+def test_slow_link_that_delivers_a_transfer_first_becomes_fast(stage: Stage) -> None:
+    fast, slow = connect_fast_and_slow(stage)
+    fast.say("txs", [pay(0)])
+    slow.say("txs", [pay(0)])
+    assert asked(slow) == [0]
+    slow.say("txs", [pay(1)])
+    fast.say("txs", [pay(2)])
+    assert asked(slow) == [1]
+    assert pushed(slow) == [pay(2)]
+
+
+def test_peer_that_does_not_offer_fast_links_gets_announcements_with_the_short_delay(stage: Stage) -> None:
+    fast, _ = connect_fast_and_slow(stage)
+    old = stage.puppet(inbound=False)
+    old.say("fast_link")
+    fast.say("txs", [pay(0)])
+    stage.wait(0.99 * SHORTEST_SLOW_S)
+    assert (asked(old), pushed(old), announced(old)) == ([0], [], [sha256d(pay(0))])
+
+
+def test_node_with_longer_delays_offers_no_fast_links() -> None:
+    peer = connect(Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, trickle=10)))
+    assert "fast_links" not in peer.all("hello")[0][-1]
+    assert asked(peer) == [0]
+
+
+# --- what is sent
+
+
+def test_transfer_is_pushed_on_fast_links_and_announced_later_on_slow_ones(stage: Stage) -> None:
+    fast, slow = connect_fast_and_slow(stage)
+    sender = connect(stage, inbound=True)
+    sender.say("txs", [pay(0)])
+    assert pushed(fast) == [pay(0)]
+    stage.wait(LONGEST_SLOW_S)
+    assert (pushed(slow), announced(slow)) == ([], [sha256d(pay(0))])
+    assert announced(fast) == announced(sender) == pushed(sender) == []
+
+
+def test_slow_link_announces_each_transfer_of_a_stream_within_its_bounds(stage: Stage) -> None:
+    fast, slow = connect_fast_and_slow(stage)
+    txids = []
+    for sequence in range(60):
+        fast.say("txs", [pay(sequence)])
+        txids.append(sha256d(pay(sequence)))
+        stage.wait(1)
+        assert len(txids) - LONGEST_SLOW_S <= len(announced(slow)) <= max(0, len(txids) - SHORTEST_SLOW_S + 1)
+    stage.wait(LONGEST_SLOW_S)
+    assert announced(slow) == txids
+
+
+@pytest.mark.parametrize("raws", [[pay(n) for n in range(9)], [pay(n, bytes(512)) for n in range(3)]], ids=len)
+def test_batch_over_one_packet_is_announced_on_a_fast_link(stage: Stage, raws: list[bytes]) -> None:
+    fast, _ = connect_fast_and_slow(stage)
+    stage.puppet().say("txs", raws)
+    assert (pushed(fast), announced(fast)) == ([], [sha256d(raw) for raw in raws])
+
+
+def test_push_does_not_overtake_a_large_announcement(stage: Stage) -> None:
+    fast, _ = connect_fast_and_slow(stage)
+    sender = stage.puppet()
+    sender.say("txs", [pay(sequence) for sequence in range(20)])
+    sender.say("txs", [pay(20)])
+    stage.wait(limits.TX_TIMEOUT_NS / NS)
+    sender.say("txs", [pay(21)])
+    assert pushed(fast) == [pay(21)]
+
+
+def test_push_respects_the_fee_filter(stage: Stage) -> None:
+    fast, _ = connect_fast_and_slow(stage)
+    fast.say("fee_filter", 10**9)
+    stage.puppet().say("txs", [pay(0)])
+    assert pushed(fast) == []
+
+
+def test_steady_stream_is_pushed_in_batches_and_in_order(stage: Stage) -> None:
+    fast, _ = connect_fast_and_slow(stage)
+    sender, raws = stage.puppet(), [pay(sequence) for sequence in range(50)]
+    for raw in raws:
+        sender.say("txs", [raw])
+        stage.wait(0.04)
+    stage.wait(1)
+    assert pushed(fast) == raws
+    assert len(fast.all("txs")) <= limits.PUSH_AT_ONCE_RATE.burst + 2 * 5 + 1
+
+
+def test_peer_that_pushes_a_known_transfer_does_not_get_it_back(stage: Stage) -> None:
+    fast, slow = connect_fast_and_slow(stage)
+    fast.say("txs", [pay(0)])
+    slow.say("txs", [pay(0)])
+    stage.wait(LONGEST_SLOW_S)
+    assert announced(slow) == []
+
+
+# --- origins
+
+
+def test_inbound_peer_gets_a_transfer_no_sooner_on_a_fast_link(stage: Stage) -> None:
+    sender, _ = connect_fast_and_slow(stage)
+    spy, old = connect(stage, inbound=True), stage.puppet()
+    spy.say("fast_link")
+    for sequence in range(20):
+        sender.say("txs", [pay(sequence)])
+        for _ in range(20):
+            assert len(pushed(spy)) <= len(announced(old))
+            stage.wait(0.05)
+    assert pushed(spy)
+
+
+def test_first_peer_is_never_slow_and_no_peer_can_raise_its_chance(stage: Stage) -> None:
+    """The first two links are fast. A peer that asks for a fast link stays out, and an old one keeps its share."""
+    chosen, others = [connect(stage) for _ in range(2)], [connect(stage) for _ in range(5)]
+    old = stage.puppet(inbound=False)
+    others[0].say("fast_link")
+    peers, firsts = [*chosen, *others, old], Counter[Puppet]()
+    for sequence in range(60):
+        raw = pay(sequence)
+        stage.ask(SubmitTransfer(raw))
+        firsts.update([peer for peer in peers if raw in pushed(peer) or sha256d(raw) in announced(peer)])
+        stage.wait(1.5 * FIRST_PEER_NS / NS)
+    assert firsts.total() == 60
+    assert set(firsts) == {*chosen, old}
+    assert firsts[old] < 20
+
+
+def test_push_of_our_transfer_by_another_peer_ends_its_head_start(
+    stage: Stage, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pychain.p2p.transfers.local_announcer.HEAD_START_NS", 10**15)
+    outbound, echo = [connect(stage) for _ in range(2)], connect(stage, inbound=True)
+    stage.ask(SubmitTransfer(pay(0)))
+    assert sorted([len(pushed(peer)) for peer in outbound]) == [0, 1]
+    echo.say("txs", [pay(0)])
+    assert [pushed(peer) for peer in outbound] == [[pay(0)], [pay(0)]]
