@@ -22,6 +22,7 @@ if TYPE_CHECKING:
         CursorError,
         DroppedError,
         InvalidPaymentError,
+        NoReceiptError,
         RefusedError,
         UnauthorizedError,
         UnreachableError,
@@ -52,7 +53,7 @@ else:
             "pychain.client.client": "Call Client Event",
             "pychain.client.endpoint": "Endpoint endpoint_of stratum_of",
             "pychain.client.errors": "CallError ClientError CursorError DroppedError InvalidPaymentError "
-            "RefusedError UnauthorizedError UnreachableError",
+            "NoReceiptError RefusedError UnauthorizedError UnreachableError",
             "pychain.client.results": "Account ChainInfo ChainSpec ChainTip FeeEstimate Header HistoryEntry Located "
             "MempoolEntry MempoolInfo MiningInfo NetworkInfo Peer PendingPayment",
         },
@@ -85,6 +86,7 @@ __all__ = [
     "MempoolInfo",
     "MiningInfo",
     "NetworkInfo",
+    "NoReceiptError",
     "Peer",
     "PendingPayment",
     "Receipt",

@@ -6,23 +6,45 @@ the nodes of the test kit.
 
 from __future__ import annotations
 
+import dataclasses
+import operator
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Literal
+from typing import Any, Literal, SupportsIndex
 
 import msgspec
 
-from pychain.apps.calls import encode_call
+from pychain.apps.authoring import Record
+from pychain.apps.calls import call_prefix, decode_call, encode_call
 from pychain.apps.errors import BadCallError
-from pychain.apps.values import MismatchError, dump_untyped
+from pychain.apps.schemas import read_fields
+from pychain.apps.values import MAX_RESULT_DEPTH, MismatchError, Schema, dump_untyped
 from pychain.chain.address import encode_address
 from pychain.chain.signing import Signer
 from pychain.client.answers import Call
-from pychain.client.confirmations import wait_for_confirmations
-from pychain.client.errors import INVALID_PARAMETER, NOT_FOUND, NOT_READY, CallError, ClientError, RefusedError
+from pychain.client.confirmations import locate, wait_for_confirmations
+from pychain.client.errors import (
+    INVALID_PARAMETER,
+    NOT_FOUND,
+    NOT_READY,
+    CallError,
+    ClientError,
+    NoReceiptError,
+    RefusedError,
+)
 from pychain.client.orders import Order, Sender, check_key
 from pychain.client.payments import DryRun, Habits, Payer
+from pychain.client.tables import read_table
 from pychain.client.transport import run_without_loop
-from pychain.client.waiting import WAIT_S, Batcher, BlockingScheduler, Caller, Deadline, PlainCaller, Scheduler
+from pychain.client.waiting import (
+    WAIT_S,
+    Batcher,
+    BlockingScheduler,
+    Caller,
+    Deadline,
+    PlainCaller,
+    Scheduler,
+    TipWatcher,
+)
 
 PAGE_ROWS = 1_000
 """The most rows that a node returns in one call."""
@@ -37,11 +59,13 @@ class Receipt(msgspec.Struct, frozen=True, kw_only=True):
     result: the action's return value, as decoded JSON.
     action, arguments: None for a payment and for a malformed call.
     height, blockhash: None while the call is pending.
+    traceback: `FILE:LINE in FUNCTION` for each frame of a call that has failed, outermost first.
     """
 
     txid: str | None = None
     status: Literal["pending", "done", "refused", "failed", "skipped"]
     reason: str | None = None
+    traceback: list[str] | None = None
     result: Any = None
     action: str | None = None
     arguments: dict[str, Any] | None = None
@@ -51,27 +75,8 @@ class Receipt(msgspec.Struct, frozen=True, kw_only=True):
     confirmations: int = 0
 
 
-class _Schema(msgspec.Struct):
-    properties: dict[str, Any] = {}
-
-
-class _Details(msgspec.Struct):
-    actions: dict[str, _Schema]
-
-
 class _Viewed(msgspec.Struct):
     result: Any
-
-
-class _Row(msgspec.Struct):
-    key: Any
-    value: Any
-
-
-class _Page(msgspec.Struct):
-    rows: list[_Row]
-    next: str | None
-    digest: str
 
 
 class AsyncAppClient:
@@ -80,12 +85,12 @@ class AsyncAppClient:
     Its coroutines have the arguments, results and errors that `AppClient` describes.
     """
 
-    def __init__(self, node: Batcher, scheduler: Scheduler, payer: Payer, name: str, dry_run: bool) -> None:
-        self._node, self._scheduler, self._payer, self._dry_run = node, scheduler, payer, dry_run
-        self.name = name
-        self._is_known = False
-        """Whether the node has confirmed that it runs the application."""
-        self._actions: dict[str, _Schema] = {}
+    def __init__(
+        self, node: Batcher, scheduler: Scheduler, payer: Payer, tips: TipWatcher, name: str, dry_run: bool
+    ) -> None:
+        self._node, self._scheduler, self._payer, self._tips = node, scheduler, payer, tips
+        self.name, self._dry_run = name, dry_run
+        self._actions: dict[str, Schema] = {}
         """The parameters of each action. They are fetched when a call has an idempotency key."""
 
     async def send(self, signer: Signer, action: str, /, **arguments: object) -> str:
@@ -97,7 +102,7 @@ class AsyncAppClient:
         try:
             memo = self._encode(action, arguments)
             address = encode_address((await self._payer.identity(deadline)).hrp, signer.public_key)
-            test = Call("testappcall", [self.name, address, action, dump_untyped(arguments)])
+            test = Call("testappcall", [self.name, address, action, dump_untyped(_to_builtins(arguments))])
             dry_run = DryRun(test, _check_dry_run) if self._dry_run else None
             [txid] = await self._payer.send(Sender.of(signer), [Order(address, 0, memo, key=key)], deadline, dry_run)
         except ClientError as error:
@@ -110,22 +115,35 @@ class AsyncAppClient:
         """Returns True if an action has its own parameter `idempotency_key`, which then belongs to the action."""
         actions = self._actions
         if action not in actions:
-            actions = self._actions = (await node.call("getapp", self.name, result=_Details)).actions
-        return action in actions and _KEY_ARGUMENT in actions[action].properties
+            actions = self._actions = (await describe_app(node, self.name))["actions"]
+        return action in actions and _KEY_ARGUMENT in actions[action]["properties"]
 
     async def send_many(
         self, signer: Signer, calls: Sequence[tuple[str, Mapping[str, object]]], *, timeout_s: float = WAIT_S
     ) -> list[str]:
         """Send calls in order, in batches and without dry runs, and return their txids."""
-        address = await self._payer.address(signer)
-        orders = [Order(address, 0, self._encode(action, arguments)) for action, arguments in calls]
-        return await self._payer.pay(signer, orders, timeout_s)
+        deadline = self._payer.start(timeout_s)
+        memos = [self._encode(action, arguments) for action, arguments in calls]
+        if self._dry_run:
+            self._check_types(memos, (await describe_app(deadline, self.name))["actions"])
+        address = encode_address((await self._payer.identity(deadline)).hrp, signer.public_key)
+        deadline.restart()
+        return await self._payer.send(Sender.of(signer), [Order(address, 0, memo) for memo in memos], deadline)
+
+    def _check_types(self, memos: Sequence[bytes], schemas: Mapping[str, Schema]) -> None:
+        """Raises CallError for the first call that the node would refuse as malformed."""
+        actions, prefix = {action: read_fields(schema) for action, schema in schemas.items()}, call_prefix(self.name)
+        for index, memo in enumerate(memos):
+            try:
+                decode_call(memo.removeprefix(prefix), actions)
+            except BadCallError as error:
+                raise CallError("refused", f"{error}, in calls[{index}]; nothing was sent") from None
 
     async def wait(self, txid: str, *, confirmations: int = 1, timeout_s: float = WAIT_S) -> Receipt:
         """Wait until a call has this many confirmations, and return its receipt."""
         deadline = Deadline(self._node, self._scheduler, timeout_s)
 
-        async def find() -> Receipt | None:
+        async def find_receipt() -> Receipt | None:
             while True:
                 try:
                     return await self._find_receipt(deadline, txid)
@@ -134,7 +152,23 @@ class AsyncAppClient:
                     if error.code != NOT_READY or not await deadline.pause():
                         raise
 
-        return raise_if_unsuccessful(await wait_for_confirmations(deadline, txid, confirmations, find))
+        async def find() -> Receipt | None:
+            mined_in = None
+            # A block or a reorganisation may come between two calls, so the receipt must be missing between two
+            # answers that name the same block.
+            while (receipt := await find_receipt()) is None:
+                found = await locate(deadline, txid)
+                if found is None or found.confirmations < 1:
+                    break
+                if found.blockhash == mined_in:
+                    cause = "it is no call, and no payment hook has changed a row for it"
+                    raise NoReceiptError(
+                        f"{txid} was mined in block {found.blockheight}, but {self.name} has no receipt for it: {cause}"
+                    )
+                mined_in = found.blockhash
+            return receipt
+
+        return raise_if_unsuccessful(await wait_for_confirmations(deadline, self._tips, txid, confirmations, find))
 
     async def receipt(self, txid: str) -> Receipt | None:
         """Returns the receipt of a call, or None if the node knows no such call."""
@@ -143,7 +177,7 @@ class AsyncAppClient:
     async def view(self, name: str, /, **arguments: object) -> Any:
         """Returns the result of a view, as decoded JSON."""
         try:
-            data = dump_untyped(arguments)
+            data = dump_untyped(_to_builtins(arguments))
         except MismatchError as error:
             raise RefusedError(INVALID_PARAMETER, error.explain("an argument")) from None
         return (await self._node.call("viewapp", self.name, name, data, result=_Viewed)).result
@@ -151,22 +185,11 @@ class AsyncAppClient:
     async def rows(self, table: str) -> list[tuple[Any, Any]]:
         """Returns all keys and values of a table in key order, as decoded JSON."""
         deadline = Deadline(self._node, self._scheduler, WAIT_S)
-        while (rows := await self._read_table(table)) is None:
+        while (rows := await read_table(self._node, self.name, table, PAGE_ROWS)) is None:
             if not await deadline.pause():
                 advice = "read a part of it with a view, or page through it with `getapprows`"
                 raise ClientError(f"the table '{table}' kept changing while it was read; {advice}")
         return rows
-
-    async def _read_table(self, table: str) -> list[tuple[Any, Any]] | None:
-        """Read all pages of a table. Returns None if the application's state has changed between two of them."""
-        page = first = await self._node.call("getapprows", self.name, table, None, PAGE_ROWS, result=_Page)
-        rows = list(page.rows)
-        while page.next is not None:
-            page = await self._node.call("getapprows", self.name, table, page.next, PAGE_ROWS, result=_Page)
-            if page.digest != first.digest:
-                return None
-            rows += page.rows
-        return [(row.key, row.value) for row in rows]
 
     async def _find_receipt(self, node: Caller, txid: str) -> Receipt | None:
         try:
@@ -175,15 +198,13 @@ class AsyncAppClient:
             if error.code != NOT_FOUND:
                 raise
         # An unknown application has the same error code, and must not look like a call that has not arrived yet.
-        if not self._is_known:
-            await node.call("getapp", self.name, result=object)
-            self._is_known = True
+        await node.call("getapp", self.name, result=object)
         return None
 
     def _encode(self, action: str, arguments: Mapping[str, object]) -> bytes:
         """Returns the memo of a call. Raises CallError if no memo can hold the call."""
         try:
-            return encode_call(self.name, action, arguments)
+            return encode_call(self.name, action, _to_builtins(arguments))
         except BadCallError as error:
             raise CallError("refused", str(error)) from None
 
@@ -219,16 +240,18 @@ class AppClient:
         calls: the action and the arguments of each call.
         timeout_s: how long to wait for room in the mempool, or for the node, without any progress.
 
-        Raises CallError before anything is sent if a call has more than 512 bytes. Any other ClientError has the
-        attribute `txids`, with the calls that were sent before it, and `uncertain_txids`, with the calls after those
-        that the node may have.
+        Raises CallError before anything is sent if a call has more than 512 bytes, or does not match the parameters of
+        its action. A client with `dry_run=False` checks only the size, so its node need not run the application. Any
+        other ClientError has the attribute `txids`, with the calls that were sent before it, and `uncertain_txids`,
+        with the calls after those that the node may have.
         """
         return run_without_loop(self._app.send_many(signer, calls, timeout_s=timeout_s))
 
     def wait(self, txid: str, *, confirmations: int = 1, timeout_s: float = WAIT_S) -> Receipt:
         """Wait until a call has this many confirmations, and return its receipt.
 
-        Raises CallError if the call was refused or has failed. The other errors are those of `Client.wait`.
+        Raises CallError if the call was refused or has failed, and NoReceiptError as soon as the transfer is mined
+        without a receipt, as is a payment that the hook ignores. The other errors are those of `Client.wait`.
         """
         return run_without_loop(self._app.wait(txid, confirmations=confirmations, timeout_s=timeout_s))
 
@@ -245,7 +268,11 @@ class AppClient:
         return run_without_loop(self._app.view(name, **arguments))
 
     def rows(self, table: str) -> list[tuple[Any, Any]]:
-        """Returns all keys and values of a table in key order, as decoded JSON. They belong to one state."""
+        """Returns all keys and values of a table in key order, as decoded JSON. They belong to one state.
+
+        Each pair has the attributes `key` and `value`. A key with several parts is a list that also works as a tuple in
+        a dict. Raises ClientError if the table changes during each attempt to read it, for a minute.
+        """
         return run_without_loop(self._app.rows(table))
 
 
@@ -256,15 +283,42 @@ def app_over(
     name: str,
     *,
     dry_run: bool = True,
+    polls: bool = True,
 ) -> AppClient:
     """Returns the client of an application on a node that is not reached through a `Client`, such as a simulated one.
 
     call: takes a method, its parameters and `timeout_s`. It returns decoded JSON, or raises RefusedError.
     now_s, sleep: the clock of the node's world, and a function that lets that world run for some seconds.
+    polls: wait for a block by sleeping, as a simulation needs it, and not with a long poll.
     """
     node, scheduler = PlainCaller(call), BlockingScheduler(now_s, sleep)
     payer = Payer(node, scheduler, Habits(trusts_node=True, keeps_fee=True))
-    return AppClient(AsyncAppClient(node, scheduler, payer, name, dry_run))
+    return AppClient(AsyncAppClient(node, scheduler, payer, TipWatcher(node, scheduler, polls=polls), name, dry_run))
+
+
+async def describe_app(node: Caller, name: str) -> Any:
+    """Returns the result of `getapp`, with the schemas that apply to the node's next block."""
+    details: Any = await node.call("getapp", name, result=object)
+    if details["state"] != "ready" and len(details.get("versions", ())) > 1:
+        # During a rebuild, the schemas are those of an old version. A read waits for the tip, or says why it cannot.
+        await node.call("listappreceipts", name, None, 1, result=object)
+        details = await node.call("getapp", name, result=object)
+    return details
+
+
+def _to_builtins(value: Any, depth: int = 0) -> Any:
+    """Replaces the numbers and arrays of libraries such as NumPy in arguments by those of Python."""
+    if isinstance(value, (str, int)) or depth == MAX_RESULT_DEPTH:
+        return value
+    if dataclasses.is_dataclass(value) and isinstance(value, Record):
+        value = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    if isinstance(value, Mapping):
+        return {name: _to_builtins(item, depth + 1) for name, item in value.items()}
+    if isinstance(value, (list, tuple)):
+        return [_to_builtins(item, depth + 1) for item in value]
+    if hasattr(value, "tolist"):
+        return value.tolist()
+    return operator.index(value) if isinstance(value, SupportsIndex) else value
 
 
 def _check_dry_run(result: Any) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from functools import cached_property
 from http import HTTPStatus
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
@@ -38,7 +39,7 @@ from pychain.client.results import (
     RawHeaders,
 )
 from pychain.client.transport import BlockingConnector, Connector
-from pychain.client.waiting import WAIT_S, AsyncScheduler, BlockingScheduler, Deadline, Scheduler
+from pychain.client.waiting import WAIT_S, AsyncScheduler, BlockingScheduler, Deadline, Scheduler, TipWatcher
 
 # These modules need the C core or the package `apps`. They are imported on first use, to keep short commands fast.
 if TYPE_CHECKING:
@@ -266,6 +267,10 @@ class Client:
             self._shared_payer = Payer(self, self._scheduler)
         return self._shared_payer
 
+    @cached_property
+    def _tips(self) -> TipWatcher:
+        return TipWatcher(self, self._scheduler)
+
     async def address(self, signer: Signer) -> str:
         """Returns the address of a signer on the node's network."""
         return await self._payer.address(signer)
@@ -312,7 +317,7 @@ class Client:
         from pychain.client.confirmations import locate, wait_for_confirmations
 
         deadline = Deadline(self, self._scheduler, timeout_s)
-        return await wait_for_confirmations(deadline, txid, confirmations, lambda: locate(deadline, txid))
+        return await wait_for_confirmations(deadline, self._tips, txid, confirmations, lambda: locate(deadline, txid))
 
     async def block(self, height_or_hash: int | str) -> BlockInfo:
         """Returns a block of the active chain by its height, or a block of any branch by its hash.
@@ -346,7 +351,7 @@ class Client:
         from pychain.client.apps import AsyncAppClient
 
         if (name, dry_run) not in self._apps:
-            self._apps[name, dry_run] = AsyncAppClient(self, self._scheduler, self._payer, name, dry_run)
+            self._apps[name, dry_run] = AsyncAppClient(self, self._scheduler, self._payer, self._tips, name, dry_run)
         return self._apps[name, dry_run]
 
     # --- events

@@ -9,7 +9,7 @@ import msgspec
 
 from pychain.client.errors import METHOD_NOT_FOUND, NOT_FOUND, ClientError, DroppedError, RefusedError
 from pychain.client.results import Located
-from pychain.client.waiting import Caller, Deadline
+from pychain.client.waiting import Caller, Deadline, TipWatcher
 
 
 class _Confirmed(Protocol):
@@ -63,7 +63,7 @@ async def fetch_status(node: Caller, txid: str) -> TransferStatus:
 
 
 async def wait_for_confirmations(
-    deadline: Deadline, txid: str, confirmations: int, find: Callable[[], Awaitable[Found | None]]
+    deadline: Deadline, tips: TipWatcher, txid: str, confirmations: int, find: Callable[[], Awaitable[Found | None]]
 ) -> Found:
     """Wait until a transfer has this many confirmations, and return what `find` has returned for it.
 
@@ -73,19 +73,21 @@ async def wait_for_confirmations(
     sequence has the confirmations. Raises DroppedError then, or if the transfer is dropped when the time is over.
     Raises ClientError if the time is over otherwise.
     """
-    while (found := await find()) is None or found.confirmations < confirmations:
-        if found is not None:
+    while True:
+        tip = tips.tip
+        if (found := await find()) is not None:
+            if found.confirmations >= confirmations:
+                return found
             state = f"has {found.confirmations} of {confirmations} confirmations"
-            if not await deadline.pause():
+            if not await tips.wait(tip, deadline):
                 raise _too_late(deadline, txid, state if found.confirmations else "is still not mined")
             continue
         status = await fetch_status(deadline, txid)
-        if status.conflict_confirmations >= max(1, confirmations) or not await deadline.pause():
+        if status.conflict_confirmations >= max(1, confirmations) or not await tips.wait(tip, deadline):
             if status.status == "dropped":
                 text = f"the transfer {txid} {status.describe()}"
                 raise DroppedError(text, txid, status.reason or "", status.conflict_txid)
             raise _too_late(deadline, txid, status.describe())
-    return found
 
 
 def _too_late(deadline: Deadline, txid: str, state: str) -> ClientError:

@@ -100,6 +100,10 @@ class DroppedError(ClientError):
         self.conflict_txid = conflict_txid
 
 
+class NoReceiptError(ClientError):
+    """The transfer that an application's `wait` was waiting for is mined, but has no receipt. Do not pay again."""
+
+
 class CursorError(ClientError):
     """The node does not know the block of a cursor, so `follow` cannot continue from it."""
 

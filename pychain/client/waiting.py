@@ -26,6 +26,9 @@ FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.01, 0.25
 SHORTEST_ATTEMPT_S, LONGEST_ATTEMPT_S = 3.0, 15.0
 """The time limits of one call that is repeated if it fails. A node needs a moment to answer even if the caller's time
 is nearly over, and an answer that was lost without notice should not use up all of that time."""
+LONG_POLL_S = 2.0
+"""How long the node is asked to wait for a block. The client limits it too, as a simulation's time may stand still."""
+_NO_TIP = "00" * 32
 
 
 class Caller(Protocol):
@@ -200,6 +203,44 @@ class Deadline:
                 raise
         # Single calls also get through a proxy that cannot handle a batch, and one failure does not void the others.
         return Answers(calls, [await _result_or_refusal(self, call, None) for call in calls])
+
+
+class _Tip(msgspec.Struct):
+    hash: str
+
+
+class TipWatcher:
+    """Waits for a node's next block. Concurrent waiters share one long poll, so they do not hold a connection each.
+
+    tip: the hash of a recent tip. Read it before the state that a block would change, and then pass it to `wait`.
+    """
+
+    _TURN = -1
+    """Payers take the turns from 0 to 255."""
+
+    def __init__(self, node: Caller, scheduler: Scheduler, *, polls: bool = False) -> None:
+        """`polls` replaces the long poll by pauses, for a node whose time passes only while the scheduler sleeps."""
+        self._node, self._scheduler, self._polls = node, scheduler, polls
+        self.tip = _NO_TIP
+
+    async def wait(self, tip: str, deadline: Deadline) -> bool:
+        """Wait until the tip is no longer `tip`, or for a short time. Returns False at once if the time is over."""
+        wait_s = min(deadline.left_s, LONG_POLL_S)
+        if self._polls or not wait_s:
+            return await deadline.pause()
+        end_s = self._scheduler.now_s() + wait_s
+        async with self._scheduler.take_turn(self._TURN, wait_s):
+            left_s = end_s - self._scheduler.now_s()
+            if self.tip == tip and left_s > 0:
+                # Whatever is wrong with the node shows in the waiter's next call.
+                with suppress(ClientError):
+                    params = math.ceil(left_s * 1000), tip
+                    self.tip = (
+                        await self._node.call("waitfornewblock", *params, result=_Tip, timeout_s=left_s + 1)
+                    ).hash
+        if self.tip == tip and self._scheduler.now_s() < end_s:  # the long poll has failed, or has ended early
+            await deadline.pause()
+        return True
 
 
 def _is_worth_repeating(error: ClientError, waits_for_node: bool) -> bool:

@@ -13,7 +13,7 @@ from pychain.chain.spec import ChainSpec
 from pychain.client import Client, RefusedError
 from pychain.client.confirmations import fetch_status, locate, wait_for_confirmations
 from pychain.client.results import Located
-from pychain.client.waiting import BlockingScheduler, Deadline
+from pychain.client.waiting import BlockingScheduler, Deadline, TipWatcher
 from pychain.stamps.branch import branch_of
 from pychain.stamps.errors import StampError
 from pychain.stamps.headers import MAX_HEADERS
@@ -108,7 +108,9 @@ async def wait_until_mined(node: Client, txid: str, confirmations: int) -> Locat
             raise StampError(f"transfer {txid} is neither in the mempool nor in the chain: it {state}")
         return found
 
-    return await wait_for_confirmations(Deadline(node, BlockingScheduler(), None), txid, confirmations, find)
+    scheduler = BlockingScheduler()
+    deadline, tips = Deadline(node, scheduler, None), TipWatcher(node, scheduler)
+    return await wait_for_confirmations(deadline, tips, txid, confirmations, find)
 
 
 async def fetch_anchor(node: Client, found: Located, *, headers: bool) -> Anchor:

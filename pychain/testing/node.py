@@ -135,7 +135,8 @@ class Node:
         """
         from pychain.client.apps import app_over  # imported late, because most tests run no application
 
-        return app_over(self.call, self._runtime.now_s, self._runtime.sleep, name, dry_run=dry_run)
+        runtime = self._runtime
+        return app_over(self.call, runtime.now_s, runtime.sleep, name, dry_run=dry_run, polls=runtime.world != "real")
 
     def events(self, *kinds: str | Iterable[str], timeout_s: float = EVENTS_S) -> Listener:
         """Subscribe to the node's events and return an iterator over them.

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Callable, Iterator
+from array import array
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import pytest
 
 from pychain.apps import Record
 from pychain.cli.main import run as run_command
-from pychain.client import BlockingClient, CallError, Client, ClientError, RefusedError
+from pychain.client import BlockingClient, Call, CallError, Client, ClientError, Endpoint, NoReceiptError, RefusedError
 from pychain.client import apps as apps_module
 from pychain.testing import Node, network
 from pychain.wallet import dev_key
@@ -29,6 +30,11 @@ class Point(Record):
 class Log(Application):
     name = "log"
     lines: Table[int, str]
+    points: Table[tuple[int, int], bool]
+
+    @action
+    def mark(self, tx: Transaction, point: tuple[int, int]) -> None:
+        self.points[point] = True
 
     @action
     def add(self, tx: Transaction, text: str, share: int = 1) -> int:
@@ -95,6 +101,54 @@ def test_an_unsuccessful_call_raises_in_send_or_in_wait(node: Node, arguments: A
         node.app("log").wait(txid)
     assert (mined.value.status, mined.value.reason) == (tried.value.status, tried.value.reason)
     assert mined.value.status == status
+    assert mined.value.receipt is not None
+    assert mined.value.receipt.traceback == (["log.py:20 in add"] if status == "failed" else None)
+
+
+def test_wait_says_at_once_that_a_mined_payment_has_no_receipt(node: Node) -> None:
+    txid = node.wallet(0).send(node.wallet(1), 500)
+    with pytest.raises(ClientError, match="pending"):
+        node.app("log").wait(txid, timeout_s=1)
+    node.mine()
+    began_s = node.now_s
+    with pytest.raises(NoReceiptError, match="mined in block 1"):
+        node.app("log").wait(txid)
+    assert node.now_s - began_s < 1  # virtual time
+
+
+@pytest.mark.parametrize("call", [("add", {"text": "a", "share": "1"}), ("add", {}), ("ad", {"text": "a"})])
+def test_send_many_sends_nothing_if_a_call_is_malformed(node: Node, call: tuple[str, Any]) -> None:
+    with pytest.raises(CallError, match=r"bad-call: .*calls\[1\]"):
+        node.app("log").send_many(node.wallet(0), [("add", {"text": "a"}), call])
+    assert node.call("getrawmempool") == []
+    assert len(node.app("log", dry_run=False).send_many(node.wallet(0), [call])) == 1
+
+
+def test_send_many_sends_nothing_to_an_unknown_application(node: Node) -> None:
+    with pytest.raises(RefusedError) as refused:
+        node.app("logs").send_many(node.wallet(0), [("add", {"text": "a"})])
+    assert (refused.value.code, node.call("getrawmempool")) == (-5, [])
+
+
+def test_arguments_may_be_the_numbers_and_arrays_of_a_library(node: Node) -> None:
+    class Seven:
+        def __index__(self) -> int:
+            return 7
+
+    app, seven = node.app("log"), cast("int", Seven())
+    app.send(node.wallet(0), "mark", point=(seven, 1))
+    app.send_many(node.wallet(0), [("mark", {"point": array("q", [8, 2])})])
+    node.mine()
+    assert app.view("area", corner=Point(seven, 2)) == 14
+    assert app.rows("points") == [([7, 1], True), ([8, 2], True)]
+
+
+def test_rows_with_tuple_keys_make_a_dict(node: Node) -> None:
+    node.app("log").send(node.wallet(0), "mark", point=(1, 2))
+    node.mine()
+    rows: Any = node.app("log").rows("points")
+    assert dict(rows) == {(1, 2): True}
+    assert (rows[0]._fields, repr(rows), json.dumps(rows)) == (("key", "value"), "[([1, 2], True)]", "[[[1, 2], true]]")
 
 
 def test_a_call_that_is_too_long_stops_the_whole_list(node: Node) -> None:
@@ -133,6 +187,36 @@ def test_the_pages_of_a_table_belong_to_one_state(node: Node, monkeypatch: pytes
 
     assert node.app("log").rows("lines") == [(1, "a"), (2, "b"), (3, "c")]
     assert apps_module.app_over(call, lambda: node.now_s, node.network.sleep, "log").rows("lines") == []
+
+
+@pytest.mark.parametrize(("action", "arguments", "pages"), [("mark", {"point": (1, 2)}, 2), ("add", {"text": "d"}, 4)])
+def test_rows_starts_again_only_if_its_own_table_changes(
+    node: Node, monkeypatch: pytest.MonkeyPatch, action: str, arguments: Any, pages: int
+) -> None:
+    monkeypatch.setattr(apps_module, "PAGE_ROWS", 2)
+    node.app("log").send_many(node.wallet(0), [("add", {"text": text}) for text in "abc"])
+    node.mine()
+    read: list[Any] = []
+
+    def call(method: str, *params: Any, timeout_s: float) -> Any:
+        read.append(node.call(method, *params))
+        if len(read) == 1:
+            node.app("log").send(node.wallet(0), action, **arguments)
+            node.mine()
+        return read[-1]
+
+    rows = apps_module.app_over(call, lambda: node.now_s, node.network.sleep, "log").rows("lines")
+    assert (len(read), rows) == (pages, node.app("log").rows("lines"))
+
+
+def test_wait_returns_from_a_simulated_node_that_is_served_over_http(node: Node) -> None:
+    txid = node.app("log").send(node.wallet(0), "add", text="a")
+    with BlockingClient.connect(url=node.url, login=node.login) as client, ThreadPoolExecutor(1) as pool:
+        with pytest.raises(ClientError, match="still not mined"):
+            client.app("log").wait(txid, timeout_s=0.05)
+        waiting = pool.submit(client.app("log").wait, txid)
+        node.mine()
+        assert waiting.result().height == 1
 
 
 def test_send_many_waits_for_room_and_reports_what_was_sent(file: Path) -> None:
@@ -184,6 +268,50 @@ def test_the_async_client_has_the_same_methods(datadir: Path) -> None:
             mine(datadir)
             assert ((await app.wait(txid)).result, "async") in await app.rows("lines")
             assert await app.view("area", corner={"x": 2, "y": 2}) == 4
+
+    asyncio.run(run())
+
+
+class CountingClient(Client):
+    """Records the methods of each request."""
+
+    def __init__(self, endpoint: Endpoint) -> None:
+        super().__init__(endpoint)
+        self.requests: list[list[str]] = []
+
+    async def _exchange(self, calls: Sequence[Call], timeout_s: float | None) -> Any:
+        self.requests.append([call.method for call in calls])
+        return await super()._exchange(calls, timeout_s)
+
+
+def test_send_needs_two_round_trips(datadir: Path) -> None:
+    async def run() -> None:
+        client = CountingClient.connect(datadir=datadir)
+        async with client:
+            for text in "ab":
+                await client.app("log").send(dev_key(4), "add", text=text)
+        assert client.requests[0] == ["getchainspec"]  # once for each client
+        assert len(client.requests) == 1 + 2 * 2
+
+    asyncio.run(run())
+
+
+def test_waiters_share_one_long_poll_and_never_sleep(datadir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.client.waiting.LONG_POLL_S", 600)
+    monkeypatch.delattr("pychain.client.waiting.AsyncScheduler.sleep")
+
+    async def run() -> None:
+        client = CountingClient.connect(datadir=datadir)
+        async with client:
+            app = client.app("log")
+            txids = await app.send_many(dev_key(5), [("add", {"text": "a"})] * 5)
+            waiters = asyncio.gather(client.wait(txids[0]), *map(app.wait, txids))
+            # The first long poll returns the tip at once, and the second waits.
+            while client.requests.count(["waitfornewblock"]) < 2:  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+            mine(datadir)
+            assert all(each.confirmations == 1 for each in await waiters)
+        assert client.requests.count(["waitfornewblock"]) == 2
 
     asyncio.run(run())
 
