@@ -62,6 +62,9 @@ class Context:
         self.automine = Automine(backend)
         self.apps: Sequence[RunningApp] = ()
         """The node's applications. The runtime sets them before it serves the API."""
+        self.serves_web = False
+        """True if browsers may log in and send. The runtime sets it, and `serves_site` if it has a site for them."""
+        self.serves_site = False
         self.faults = ApiFaults(backend)
         self.broadcaster = Broadcaster(backend, Ring(backend.entropy.bytes(RUN_ID_BYTES).hex()))
         backend.listen(self.events.on_event)

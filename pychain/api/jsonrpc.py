@@ -129,6 +129,8 @@ class JsonRpc:
         meter: CallMeter,
         clock: Clock,
         core_help: Callable[[str], str] | None = None,
+        *,
+        accepts_batches: bool = True,
     ) -> None:
         """Create the server.
 
@@ -136,6 +138,7 @@ class JsonRpc:
             to a wrong number of parameters, and with an empty list to an empty batch.
         """
         self._core_help = core_help
+        self._accepts_batches = accepts_batches
         self._methods = methods
         self._context = context
         self._meter = meter
@@ -167,8 +170,9 @@ class JsonRpc:
             return _reject_body(Code.PARSE_ERROR, "the body is not JSON")
         if not isinstance(document, list):
             return _reject_body(Code.INVALID_REQUEST, "a request is an object, a batch is a list of them")
-        if not document and self._core_help is None:
-            return _reject_body(Code.INVALID_REQUEST, "the batch is empty")
+        if not self._accepts_batches or (not document and self._core_help is None):
+            problem = "the batch is empty" if self._accepts_batches else "this route accepts no batch"
+            return _reject_body(Code.INVALID_REQUEST, problem)
         refused: RpcError | None = None
         if len(document) > MAX_BATCH_CALLS:
             text = f"a batch has at most {MAX_BATCH_CALLS} calls: none of these {len(document)} was executed"

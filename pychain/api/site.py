@@ -34,7 +34,8 @@ MIN_BODY_BYTES = 4 * 1024 * 1024
 """Large enough for a batch of 1,000 transfers with the longest memos."""
 RESOURCES = (node_resources, chain, activity, branches, ledger, find, applications)
 """All REST resources, in the order of the documentation."""
-FILES = (Files("pychain.api.explorer", "static", "/"), Files("pychain.api", "docs", "/docs/"))
+EXPLORER = Files("pychain.api.explorer", "static", "/")
+FILES = (EXPLORER, Files("pychain.api", "docs", "/docs/"))
 """The static files of the explorer and of the API documentation."""
 
 

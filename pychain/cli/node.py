@@ -19,8 +19,9 @@ _SECTIONS = {
     "Mining": "threads mine_load mine_alone mine_interval_s stratum_port stratum_host",
     "Peers": "connect_only listen external map_port mdns proxy plain libp2p bootstrap relay relay_server",
     "Storage": "prune_mb cache_mb",
-    "Programs that work with the node": "api_host api_allowed_hosts api_open_reads api_faults "
+    "Programs that work with the node": "api_host api_allowed_hosts api_open_reads api_hide_peers api_faults "
     "blocknotify walletnotify watch json",
+    "Browsers and TLS": "web web_dir web_views api_tls_port api_tls_cert api_tls_key api_trusted_proxies",
 }
 """The options in each section of the help. All other options are listed under "The process"."""
 
@@ -116,6 +117,32 @@ class _SectionedCommand(click.Command):
     help="Serve the explorer, REST, events and metrics without a password.",
 )
 @click.option(
+    "--api-hide-peers/--no-api-hide-peers",
+    default=None,
+    help="Hide the names and addresses of peers from other machines that have no password.",
+)
+@click.option("--web/--no-web", default=None, help="Accept transfers that browsers have signed, without a password.")
+@click.option("--web-dir", metavar="DIR", help="Serve this directory to anyone at /site/; implies --web.")
+@click.option(
+    "--web-view",
+    "web_views",
+    multiple=True,
+    metavar="APP.VIEW",
+    help="Let anyone read this view; implies --web, and may be repeated.",
+)
+@click.option(
+    "--api-tls-port", type=int, metavar="PORT", help="HTTPS port (default with TLS: API port + 1); 0 picks a free port."
+)
+@click.option("--api-tls-cert", metavar="FILE", help="PEM certificate for HTTPS (default: a self-signed one).")
+@click.option("--api-tls-key", metavar="FILE", help="PEM private key of --api-tls-cert.")
+@click.option(
+    "--api-trusted-proxy",
+    "api_trusted_proxies",
+    multiple=True,
+    metavar="IP",
+    help="Address of a TLS proxy, whose requests count as secure; may be repeated.",
+)
+@click.option(
     "--api-faults",
     metavar="FAULTS",
     help="On dev networks: inject API faults, such as rpc_errors=0.1,latency_ms=50,drop_connections=0.05.",
@@ -148,10 +175,12 @@ def command(context: Context, /, stop_on_eof: bool, **flags: Any) -> None:
         pychain node --network ./mine.toml --plugin ./rule.py
     """
     from pychain.daemon.daemon import check_membership, run
+    from pychain.daemon.web import check_web_files
 
-    for name in ("apps", "connect", "bootstrap", "relay", "listen", "external", "watch", "api_allowed_hosts"):
-        # An option that was not given becomes None, so that it does not override the configuration file.
-        flags[name] = list(flags[name]) or None
+    for name, value in flags.items():
+        if isinstance(value, tuple):
+            # A repeatable option that was not given becomes None, so that it does not override the configuration file.
+            flags[name] = list(value) or None
     if flags["mine"] == _OWN_WALLET:
         flags["mine"] = default_mining_address(context)
     settings = context.load_settings(flags)
@@ -159,6 +188,7 @@ def command(context: Context, /, stop_on_eof: bool, **flags: Any) -> None:
         processes.stop_on_eof()
     settings.load_rulebook()  # fails early, so that a missing rule is reported as a configuration error
     check_membership(settings)
+    check_web_files(settings.web)
     if fault := run(settings):
         raise PychainError(fault)
 

@@ -107,7 +107,13 @@ def decode_answers(response: Response, count: int) -> list[msgspec.Raw | Refused
         return [refusal]
     else:
         answers = [decoded]
-    if response.status != HTTPStatus.OK or len(answers) != count or not all(map(_is_from_node, answers)):
+    # A node answers a call that its user may not make with status 403.
+    is_forbidden = response.status == HTTPStatus.FORBIDDEN and answers[0].error is not None
+    if (
+        not (response.status == HTTPStatus.OK or is_forbidden)
+        or len(answers) != count
+        or not all(map(_is_from_node, answers))
+    ):
         raise _foreign_answer(response)
     return [
         each.result if each.error is None else RefusedError(each.error.code, each.error.message) for each in answers

@@ -23,6 +23,7 @@ from pychain.api.meters import Meters
 from pychain.base.errors import ConfigError, PychainError, format_os_error
 from pychain.chain.block import Block
 from pychain.chain.hashes import hash_hex
+from pychain.daemon.api_ports import ApiPorts, local_host_port
 from pychain.daemon.backend import DaemonBackend, DaemonProcess, LoopSignal, prune_height_getter
 from pychain.daemon.closed import is_closed
 from pychain.daemon.datadir import DataDirectory, Ready
@@ -44,7 +45,7 @@ from pychain.daemon.store.block_files import BlockFiles
 from pychain.daemon.supervisor import Supervisor
 from pychain.daemon.transport import Transport
 from pychain.daemon.watchdog import LoopWatchdog
-from pychain.daemon.web import ApiServer, remote_url
+from pychain.daemon.web import ApiServer
 from pychain.daemon.workers import default_verifiers
 from pychain.libp2p.identity import Identity
 from pychain.libp2p.keys import PeerId
@@ -94,6 +95,8 @@ COOKIE_BYTES = 32
 """The number of random bytes in the `.cookie` password, as in Bitcoin Core."""
 RESERVED_DESCRIPTORS = 256
 """File descriptors reserved for the store, the log, the API, the event loop and outbound connections."""
+ADDRESS_CHECK_S = 2.0
+"""How often a node that serves its API on all interfaces checks whether its URL for other machines has changed."""
 _NO_THREAD = "can't start new thread"
 """The message of Python's RuntimeError when the system's thread limit is reached."""
 
@@ -228,7 +231,7 @@ class Daemon:
         self._max_api_connections = descriptors // API_SHARE
         # Ports are bound before the slow opening of the store, so that a port in use is reported at once.
         self._listeners = self._bind(settings.listen, settings.p2p_port)
-        (self._api_listener,) = self._bind((settings.options.api_host,), settings.api_port)
+        self._api_ports = ApiPorts(settings, stack)
         self._stratum_listener = self._bind_stratum(settings)
         self._bound = tuple(NetAddress.observed(*listener.getsockname()[:2]) for listener in self._listeners)
         # The descriptors that inbound peers may use. Under a very low limit they still get half.
@@ -329,8 +332,8 @@ class Daemon:
         await self._start_discovery()
         cookie = os.urandom(COOKIE_BYTES).hex()
         self._directory.write_cookie(cookie)
-        api = ApiServer(self._settings, self.context, cookie, self._max_api_connections)
-        await api.start(self._api_listener)
+        api = ApiServer(self._settings, self.context, self._api_ports, cookie, self._max_api_connections)
+        await api.start()
         self._stack.push_async_callback(api.close)
         self._stack.callback(self._events.close)
         if self._stratum is not None and self._stratum_listener is not None:
@@ -341,6 +344,17 @@ class Daemon:
         self._directory.write_ready_file(ready)
         for line in startup_lines(ready, self._directory.path):
             _log.info("%s", line)
+        if self._api_ports.has_changing_address:
+            self._stack.callback(self.context.backend.spawn(self._follow_api_address(ready)).cancel)
+
+    async def _follow_api_address(self, ready: Ready) -> None:
+        """Keep the URLs for other machines in `ready.json` up to date, because commands print them."""
+        while True:
+            await asyncio.sleep(ADDRESS_CHECK_S)
+            if (present := self._api_ports.add_to(ready)) != ready:
+                ready = present
+                _log.info("explorer from other machines: %s", ready.api_tls_remote or ready.api_remote or "no address")
+                self._directory.write_ready_file(ready)
 
     async def _load_apps(self) -> AppService | None:
         """Load the applications in their child processes. Returns None if there are none."""
@@ -472,18 +486,18 @@ class Daemon:
         machine = self.context.process
         listening = dialable_addresses(self._bound)
         external = self._engine.node.config.external
-        return Ready(
+        ready = Ready(
             pid=os.getpid(),
             version=__version__,
             network=self._settings.spec.name,
             genesis=hash_hex(self._settings.spec.genesis_hash),
             node_id=machine.node_id,
             p2p=wildcard_to_loopback(self._bound[0]).host_port if self._bound else "",
-            api=f"http://{_local_host_port(self._api_listener)}",
-            api_remote=remote_url(self._api_listener),
-            stratum=None if self._stratum_listener is None else _local_host_port(self._stratum_listener),
+            api=self._api_ports.local_url,
+            stratum=None if self._stratum_listener is None else local_host_port(self._stratum_listener),
             multiaddrs=tuple([str(Endpoint(each, PeerId(machine.node_id))) for each in (*external, *listening)]),
         )
+        return self._api_ports.add_to(ready)
 
 
 def _warnings(settings: Settings, directory: DataDirectory) -> tuple[str, ...]:
@@ -532,11 +546,6 @@ def _node_config(settings: Settings, bound: tuple[NetAddress, ...], identity: Id
         runs_apps=bool(settings.options.apps),
         membership=membership,
     )
-
-
-def _local_host_port(listener: socket.socket) -> str:
-    """Return the `host:port` at which a program on this machine reaches a listening socket."""
-    return wildcard_to_loopback(NetAddress.observed(*listener.getsockname()[:2])).host_port
 
 
 def _log_loop_exception(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:

@@ -52,8 +52,12 @@ class Ready(msgspec.Struct, frozen=True):
 
     genesis: the genesis hash in display order.
     p2p, stratum: `host:port`, as reached from this machine.
-    api: the API's URL.
+    api: the API's URL on loopback.
     api_remote: the API's URL for other machines, or None if they cannot reach it.
+    api_tls, api_tls_remote: the same two URLs for HTTPS, or None without TLS.
+    api_tls_fingerprint: the SHA-256 of the certificate in lowercase hex, or None without TLS.
+    api_tls_self_signed: True if the node has made the certificate.
+    web: True if browsers may log in and send.
     multiaddrs: the addresses at which peers can connect, each with this node's peer id.
     """
 
@@ -68,6 +72,11 @@ class Ready(msgspec.Struct, frozen=True):
     libp2p: str | None = None
     multiaddrs: tuple[str, ...] = ()
     api_remote: str | None = None
+    api_tls: str | None = None
+    api_tls_remote: str | None = None
+    api_tls_fingerprint: str | None = None
+    api_tls_self_signed: bool = False
+    web: bool = False
 
 
 class DataDirectory:

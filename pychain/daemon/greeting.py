@@ -22,6 +22,11 @@ def startup_lines(ready: Ready, datadir: Path) -> Iterator[str]:
     yield f"explorer and API: {ready.api}/"
     if ready.api_remote is not None:
         yield f"explorer from other machines: {ready.api_remote}"
+    if ready.api_tls is not None:
+        yield f"explorer and API by HTTPS: {ready.api_tls}/"
+        if ready.api_tls_remote is not None:
+            yield f"HTTPS from other machines: {ready.api_tls_remote}"
+        yield f"SHA-256 fingerprint of the certificate: {ready.api_tls_fingerprint}"
     for address in ready.multiaddrs or ("nothing: this node accepts no connections",):
         yield f"peers connect to {address}"
     if ready.stratum is not None:

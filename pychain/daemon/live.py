@@ -127,6 +127,8 @@ class LiveView:
         places: list[Fact] = [("explorer", self._ready.api)]
         if self._ready.api_remote is not None:
             places.append(("remote", self._ready.api_remote))
+        if self._ready.api_tls is not None:
+            places.append(("HTTPS", self._ready.api_tls_remote or self._ready.api_tls))
         if machine.stratum is not None:
             miners = len(machine.stratum.sessions)
             places.append(("Stratum", f"{self._ready.stratum}, {miners} connected"))

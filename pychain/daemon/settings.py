@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 from collections.abc import Container, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
@@ -24,6 +24,7 @@ from pychain.consensus.fork_choice import FORK_CHOICE_RULES
 from pychain.consensus.retarget import RETARGET_RULES
 from pychain.consensus.rulebook import Rulebook
 from pychain.daemon.closed import holds_network_key, is_closed
+from pychain.daemon.web_settings import WebSettings, parse_web_settings
 from pychain.ledger.mempool import DEFAULT_MAX_BYTES, MempoolLimits, network_limits
 from pychain.ledger.mempool.pool import DEFAULT_MAX_IDEMPOTENCY_KEYS
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint, is_relayed
@@ -103,7 +104,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     p2p_port: Port | None = None
     """The port for peer connections. 0 picks a free port. Default: the port in the chain spec."""
     api_host: Text = "127.0.0.1"
-    """The local address on which the API and the explorer listen."""
+    """The local address on which the API and the explorer listen. They always listen on loopback too."""
     api_port: Port | None = None
     """The port of the API and the explorer. 0 picks a free port. Default: the port in the chain spec."""
     api_allowed_hosts: Texts = []
@@ -116,8 +117,39 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
     Generate an entry with `pychain rpc-auth NAME`.
     """
+    api_readers: Texts = []
+    """API users that can only read, in the format of `api_users`.
+
+    Generate an entry with `pychain rpc-auth NAME --read-only`.
+    """
     api_open_reads: bool = True
     """Allow GET requests (REST, events, metrics and the explorer) without a password. RPC calls always need one."""
+    api_hide_peers: bool = False
+    """Hide the member names and addresses of peers and miners from other machines, unless they have an API password."""
+    api_tls_port: Port | None = None
+    """Also serve the API by HTTPS, on this port. 0 picks a free port.
+
+    TLS is also on with `api_tls_cert`, and with `web` if `api_host` is not loopback and no proxy is trusted. The
+    default is then `api_port` + 1, or 0 if that is 0.
+    """
+    api_tls_cert: Text | None = None
+    """A PEM file with the certificate for HTTPS, followed by its chain. It is read at the start.
+
+    Default: a self-signed certificate, which the node keeps as `api.crt` in the data directory.
+    """
+    api_tls_key: Text | None = None
+    """A PEM file with the private key of `api_tls_cert`, without a password."""
+    api_trusted_proxies: Texts = []
+    """The IP addresses of TLS proxies. Their requests count as secure, so browsers can log in through them."""
+    web: bool = False
+    """Accept transfers that browsers have signed, without the API password.
+
+    On a closed network, the sender must be a named account.
+    """
+    web_dir: Text | None = None
+    """A directory with an `index.html`, to serve to anyone at `/site/`. It implies `web`."""
+    web_views: Texts = []
+    """Views of applications that anyone may read with any arguments, each as `APP.VIEW`. It implies `web`."""
     api_rate_limit: Annotated[int, msgspec.Meta(ge=0, le=1_000_000)] = 200
     """The most API requests per second from one remote address. 0 means no limit. Loopback is never limited."""
     api_allowed_origins: Texts = []
@@ -280,6 +312,8 @@ class Settings:
     api_users: Mapping[str, Credential]
     given: frozenset[str] = frozenset()
     """The names of the options that the operator has set explicitly."""
+    api_readers: Mapping[str, Credential] = field(default_factory=dict)
+    web: WebSettings = field(default_factory=WebSettings)
 
     @property
     def uses_libp2p(self) -> bool:
@@ -303,7 +337,7 @@ class Settings:
         return Rulebook(self.spec, load_plugins(self.options.plugins, RETARGET_RULES, FORK_CHOICE_RULES))
 
 
-_TYPES: dict[str, Any] = {field.name: field.type for field in msgspec.structs.fields(Options)}
+_TYPES: dict[str, Any] = {each.name: each.type for each in msgspec.structs.fields(Options)}
 
 
 def load_settings(
@@ -372,6 +406,8 @@ def resolve(options: Options, location: Location | None = None) -> Settings:
     _check_libp2p(options, spec, has_relayed_peers=bool(relayed))
     listen = _listen_hosts(options, spec)
     _check_allowed_hosts(options.api_allowed_hosts)
+    api_port = spec.api_port if options.api_port is None else options.api_port
+    users = _parse_users("api_users", options.api_users)
     return Settings(
         options=options,
         spec=spec,
@@ -380,7 +416,7 @@ def resolve(options: Options, location: Location | None = None) -> Settings:
         datadir=location.datadir,
         listen=listen,
         p2p_port=spec.p2p_port if options.p2p_port is None else options.p2p_port,
-        api_port=spec.api_port if options.api_port is None else options.api_port,
+        api_port=api_port,
         connect=connect,
         connect_relayed=relayed,
         bootstrap=bootstrap,
@@ -393,7 +429,9 @@ def resolve(options: Options, location: Location | None = None) -> Settings:
         mine_alone=_mines_alone(options, location.datadir),
         watched=tuple(_parse_account("watch", spec, address) for address in options.watch),
         mempool=_mempool_limits(options, spec, location.datadir),
-        api_users=_parse_users(options.api_users),
+        api_users=users,
+        api_readers=_parse_users("api_readers", options.api_readers, taken=users),
+        web=parse_web_settings(options, api_port),
     )
 
 
@@ -588,8 +626,10 @@ def _from_file(path: Path, *, required: bool) -> dict[str, Any]:
     """Read and type-check the options in a TOML file. A missing file is an error only if it is `required`."""
     table = read_config(path, required=required)
     values = {name: _convert(name, value, f"{path}: {name}", strict=True) for name, value in table.items()}
-    if "network" in values:
-        values["network"] = resolve_relative_path(path, values["network"])
+    for name in values.keys() & ("network", "api_tls_cert", "api_tls_key"):
+        values[name] = resolve_relative_path(path, values[name])
+    if "web_dir" in values and not os.path.exists(values["web_dir"]) and (path.parent / values["web_dir"]).is_dir():
+        values["web_dir"] = str(path.parent / values["web_dir"])
     for name in values.keys() & ("plugins", "apps"):
         values[name] = [resolve_relative_path(path, each) for each in values[name]]
     return values
@@ -616,17 +656,22 @@ def _variable_name(name: str) -> str:
 # --- parsers of single values
 
 
-def _parse_users(lines: list[str]) -> dict[str, Credential]:
-    """Parse `api_users` entries (`name:salt$hmac`) into credentials by user name."""
+def _parse_users(label: str, lines: list[str], taken: Container[str] = ()) -> dict[str, Credential]:
+    """Parse entries of the form `name:salt$hmac` into credentials by user name. Errors begin with `label`.
+
+    taken: the names in `api_users`, which another list must not repeat.
+    """
     users = {}
     for text in lines:
         name, colon, kept = text.strip().removeprefix("rpcauth=").partition(":")  # as in bitcoin.conf
         if not colon or not name or name == COOKIE_USER:
-            raise ConfigError(f"api_users: expected name:salt$hmac, with a name other than {COOKIE_USER}")
+            raise ConfigError(f"{label}: expected name:salt$hmac, with a name other than {COOKIE_USER}")
+        if name in taken:
+            raise ConfigError(f"{label}: {name} is also in api_users; remove one of the two entries")
         try:
             users[name] = parse_credential(kept)
         except ConfigError as error:
-            raise ConfigError(f"api_users: {name}: {error}") from None
+            raise ConfigError(f"{label}: {name}: {error}") from None
     return users
 
 

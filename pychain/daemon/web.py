@@ -1,43 +1,61 @@
-"""The daemon's HTTP server: the API, its access control, and the explorer's static files."""
+"""The daemon's HTTP server: the API, its access control, the explorer's static files, and the routes for browsers."""
 
 from __future__ import annotations
 
-import socket
+import logging
+from collections.abc import Iterator
 from importlib.util import find_spec
-from ipaddress import ip_address
 from pathlib import Path
+from typing import TYPE_CHECKING
+from urllib.parse import quote
 
 from pychain.api.context import Context
 from pychain.api.dev.faults import parse_misbehaviour
-from pychain.api.http.assets import load_files
+from pychain.api.endpoint import ROOT
+from pychain.api.http.assets import INDEX, Asset, load_files
 from pychain.api.http.guard import BasicAuth, HostGuard, credential
 from pychain.api.http.limiter import RateLimiter
-from pychain.api.http.message import App
+from pychain.api.http.message import App, Audience, Files, RouteDef
 from pychain.api.http.router import Router
 from pychain.api.http.server import MAX_CONNECTIONS, HttpServer
-from pychain.api.site import FILES, routes
-from pychain.daemon.listeners import reachable_host
+from pychain.api.site import EXPLORER, FILES, routes
+from pychain.daemon.api_ports import ApiPorts
 from pychain.daemon.settings import COOKIE_USER, Settings
-from pychain.p2p.netaddress import NetAddress
+from pychain.daemon.web_settings import WebSettings
+
+if TYPE_CHECKING:
+    from pychain.api.web.login import Logins
+
+_log = logging.getLogger(__name__)
+
+CLIENT = Files(EXPLORER.package, "web", "/web/")
+"""The JavaScript client."""
 
 
 class ApiServer:
     """Serves one node's API."""
 
-    def __init__(self, settings: Settings, context: Context, cookie: str, room: int) -> None:
+    def __init__(self, settings: Settings, context: Context, ports: ApiPorts, cookie: str, room: int) -> None:
         """Set up the routes and access control.
 
         cookie: the password of the cookie user.
         room: the most connections that the file descriptor limit allows.
         """
-        options = settings.options
+        options, web = settings.options, settings.web
+        self._context = context
+        self._ports = ports
+        context.serves_web, context.serves_site = web.is_on, web.site is not None
+        logins = _create_logins(settings, context)
+        users = {COOKIE_USER: credential(cookie), **settings.api_users, **settings.api_readers}
         router = Router(
             HostGuard(options.api_allowed_hosts),
-            BasicAuth({COOKIE_USER: credential(cookie), **settings.api_users}),
+            BasicAuth(users, read_only=settings.api_readers),
             RateLimiter(options.api_rate_limit),
             open_reads=options.api_open_reads,
+            hides_peers=options.api_hide_peers,
+            trusted_proxies=web.trusted_proxies,
+            cookies=logins,
         )
-        self._context = context
         if options.api_faults:
             context.faults.configure(parse_misbehaviour(options.api_faults))
         app: App = router
@@ -46,26 +64,81 @@ class ApiServer:
 
             app = Origins(router, options.api_allowed_origins)
         self._server = HttpServer(app, min(MAX_CONNECTIONS, room))
-        router.mount(routes(context, self._server))
-        router.mount(load_files(FILES, _package_directory))
+        api = list(routes(context, self._server))
+        router.mount(api)
+        if logins is None:
+            router.mount(load_files(FILES, _package_directory))
+        else:
+            router.mount(logins.routes())
+            router.mount(_browser_routes(web, context, ports))
+            router.mount(_public_views(web, context, api))
 
-    async def start(self, listener: socket.socket) -> None:
-        """Serve on a bound socket."""
+    async def start(self) -> None:
+        """Serve on the bound sockets."""
         self._context.start()
-        await self._server.start(listener)
+        for listener in self._ports.plain:
+            await self._server.start(listener)
+        for listener in self._ports.tls:
+            assert self._ports.certificate is not None
+            self._server.start_tls(listener, self._ports.certificate.context)
 
     async def close(self) -> None:
         self._context.close()
         await self._server.close()
 
 
-def remote_url(listener: socket.socket) -> str | None:
-    """Return the API's URL for other machines, or None if it listens on loopback or this machine has no address."""
-    bound, port = listener.getsockname()[:2]
-    host = reachable_host(bound) if ip_address(bound).is_unspecified else bound
-    if host is None or ip_address(host).is_loopback:
+def check_web_files(web: WebSettings) -> None:
+    """Raise ConfigError if the operator's certificate, its key or the site's directory cannot be used."""
+    if web.tls_files is not None:
+        from pychain.daemon.tls import load_certificate  # slow to import, and few nodes have TLS
+
+        load_certificate(*web.tls_files)
+    if web.site is not None:
+        from pychain.daemon.site_files import check_site
+
+        check_site(web.site)
+
+
+def _create_logins(settings: Settings, context: Context) -> Logins | None:
+    """Returns the logins of browsers, or None if the node does not serve browsers."""
+    if not settings.web.is_on:
         return None
-    return f"http://{NetAddress.observed(host, port).host_port}/"
+    from pychain.api.web.login import Logins  # imported late, so that other nodes start faster
+
+    if not settings.options.api_open_reads and context.queries.member is None:
+        _log.warning(
+            "browsers need an API password, because reads are not open and an open network has no named accounts"
+        )
+    return Logins(context, open_reads=settings.options.api_open_reads)
+
+
+def _browser_routes(web: WebSettings, context: Context, ports: ApiPorts) -> Iterator[RouteDef]:
+    """Yield the route for calls, and all static files. The files are public, because a browser logs in from them."""
+    from pychain.api.web.calls import calls_route
+    from pychain.daemon.site_files import SiteFiles
+
+    yield calls_route(context)
+    for route in load_files((*FILES, CLIENT), _package_directory):
+        yield route._replace(audience=Audience.PUBLIC)
+    # The attribute makes the explorer load the client, and gives it the port for a link to its secure address.
+    port = ports.tls[0].getsockname()[1] if ports.tls else ""
+    page = (_package_directory(EXPLORER.package) / EXPLORER.folder / INDEX).read_bytes()
+    index = Asset(INDEX, page.replace(b'<html lang="en"', f'<html lang="en" data-web="{port}"'.encode(), 1))
+    words = Asset("words.txt", (_package_directory("mnemonic") / "wordlist" / "english.txt").read_bytes())
+    for path, asset in (("/", index), (f"/{INDEX}", index), (f"{CLIENT.at}words.txt", words)):
+        yield RouteDef("GET", path, asset.serve, audience=Audience.PUBLIC)
+    if web.site is not None:
+        yield from SiteFiles(web.site).routes()
+
+
+def _public_views(web: WebSettings, context: Context, api: list[RouteDef]) -> Iterator[RouteDef]:
+    """Yield a public route for the exact path of each view in `web_views`."""
+    (apps,) = [route for route in api if route.path == f"{ROOT}/apps/"]
+    for app, view in web.views:
+        # The node starts anyway, because a closed network can publish the application later.
+        if app not in [each.name for each in context.apps]:
+            _log.warning("web_views: this node does not run the application '%s'", app)
+        yield RouteDef("GET", f"{apps.path}{app}/views/{quote(view)}", apps.handler, audience=Audience.PUBLIC)
 
 
 def _package_directory(package: str) -> Path:

@@ -105,6 +105,11 @@ def test_ready_has_the_promised_fields_and_goes_with_the_node(tmp_path: Path) ->
     directory.write_ready_file(READY)
     assert json.loads((tmp_path / "ready.json").read_text()) == {
         "api_remote": None,
+        "api_tls": None,
+        "api_tls_remote": None,
+        "api_tls_fingerprint": None,
+        "api_tls_self_signed": False,
+        "web": False,
         "pid": 1,
         "version": "0.1.0",
         "network": "dev",

@@ -111,6 +111,11 @@ class Connection(asyncio.Protocol):
         """The client's IP address or IPv6 /64 for connection limits, or an empty string for loopback."""
         return self._remote and subscriber_network(self._remote)
 
+    @property
+    def is_made(self) -> bool:
+        """False until the transport exists, which under TLS is after the handshake."""
+        return self._transport is not None
+
     def set_source(self, address: str) -> None:
         """Record the client's IP address."""
         self._source = address

@@ -21,13 +21,11 @@ from http import HTTPStatus
 from typing import Protocol
 
 from pychain.api.errors import Code
-from pychain.api.http.guard import MAX_HOST_BYTES, BasicAuth, HostGuard, is_loopback_host
+from pychain.api.http.guard import FAILED_LOGIN_DELAY_S, MAX_HOST_BYTES, BasicAuth, HostGuard, is_loopback_host
 from pychain.api.http.limiter import RateLimiter
 from pychain.api.http.message import JSON, Audience, Request, Response, Route, problem_response, text_response
 from pychain.api.http.routes import NOT_JSON, Endpoint, Routes, has_acceptable_content_type
 
-FAILED_LOGIN_DELAY_S = 0.25
-"""The delay after a wrong password, which slows down guessing. Bitcoin Core uses the same value."""
 MAX_CACHED_ROUTES = 64
 """The size of the cache of accepted request heads. Few local programs call often."""
 
@@ -102,8 +100,10 @@ class Router(Routes):
         endpoint = self.find(request)
         if isinstance(endpoint, Response):
             return _fixed_route(endpoint)
-        if endpoint.secure and not self._is_secure(request):
-            return _fixed_route(_NEEDS_HTTPS)
+        if endpoint.secure:
+            if not self._is_secure(request):
+                return _fixed_route(_NEEDS_HTTPS)
+            request.is_plain_loopback = not (request.is_tls or request.remote) and is_loopback_host(host)
         route = self._authorise_call(request, endpoint) if endpoint.locked else self._authorise(request, endpoint)
         if not has_acceptable_content_type(request, route):
             return _fixed_route(NOT_JSON)

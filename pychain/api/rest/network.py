@@ -62,7 +62,11 @@ class Status(Struct, kw_only=True):
     version: str
     network: str
     genesis: HashHex
+    hrp: Annotated[str, Meta(description="the prefix of this network's addresses")]
     dev: bool
+    closed: Annotated[bool, Meta(description="whether only invited members can connect")]
+    web: Annotated[bool, Meta(description="whether the node accepts transfers that browsers have signed")]
+    site: Annotated[bool, Meta(description="whether the node serves its operator's pages at /site/")]
     node_id: str
     uptime: Annotated[int, Meta(ge=0, description="seconds")]
     height: Height
@@ -96,7 +100,11 @@ def status(context: Context) -> Status:
         version=__version__,
         network=spec.name,
         genesis=hash_hex(spec.genesis_hash),
+        hrp=spec.hrp,
         dev=spec.dev,
+        closed=queries.member is not None,
+        web=context.serves_web,
+        site=context.serves_site,
         node_id=context.process.node_id,
         uptime=context.uptime_ns() // NS,
         height=tip.height,

@@ -20,6 +20,7 @@ def check_ports(settings: Settings) -> Iterator[Finding]:
     wanted = [
         ("peers", settings.listen, settings.p2p_port, "--p2p-port"),
         ("API", (options.api_host,), settings.api_port, "--api-port"),
+        ("HTTPS", (options.api_host,), settings.web.tls_port, "--api-tls-port"),
         ("miners", (options.stratum_host,), options.stratum_port, "--stratum-port"),
     ]
     for purpose, hosts, port, option in wanted:

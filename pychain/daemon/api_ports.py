@@ -1,0 +1,103 @@
+"""The listening sockets of the API, and the URLs by which programs and people reach them.
+
+The API always listens on loopback too. Local programs send the cookie there, and so it never leaves the machine, even
+if another machine takes over this one's address.
+"""
+
+from __future__ import annotations
+
+import logging
+import socket
+from contextlib import AsyncExitStack
+from ipaddress import ip_address
+from typing import TYPE_CHECKING
+
+from msgspec import structs
+
+from pychain.daemon.datadir import Ready
+from pychain.daemon.libp2p import wildcard_to_loopback
+from pychain.daemon.listeners import bind_listeners, reachable_host
+from pychain.daemon.settings import LOOPBACK, Settings
+from pychain.p2p.netaddress import NetAddress
+
+if TYPE_CHECKING:
+    from pychain.daemon.tls import Certificate
+
+_log = logging.getLogger(__name__)
+
+
+class ApiPorts:
+    """The bound sockets of one node's API.
+
+    plain, tls: the socket on `api_host`, followed by one on loopback if the first cannot be reached there.
+    certificate: None if TLS is off, and `tls` is then empty.
+    """
+
+    def __init__(self, settings: Settings, stack: AsyncExitStack) -> None:
+        """Bind the ports, and register them to be closed with `stack`. Raises OSError or ConfigError on failure."""
+        host, self._web = settings.options.api_host, settings.web
+        self.plain = _bind_with_loopback(host, settings.api_port, stack)
+        self.tls: list[socket.socket] = []
+        self.certificate: Certificate | None = None
+        if self._web.tls_port is not None:
+            from pychain.daemon.tls import load_certificate, own_certificate  # slow to import, and few nodes have TLS
+
+            self.tls = _bind_with_loopback(host, self._web.tls_port, stack)
+            files, remote = self._web.tls_files, _remote_address(self.tls[0])
+            addresses = [] if remote is None else [remote.host]
+            self.certificate = load_certificate(*files) if files else own_certificate(settings.datadir, addresses)
+            for line in self.certificate.warnings():
+                _log.warning("%s", line)
+
+    @property
+    def has_changing_address(self) -> bool:
+        """True if the URLs for other machines depend on the machine's present address."""
+        return ip_address(self.plain[0].getsockname()[0]).is_unspecified
+
+    @property
+    def local_url(self) -> str:
+        """The URL of the plain port on loopback."""
+        return f"http://{local_host_port(self.plain[-1])}"
+
+    def add_to(self, ready: Ready) -> Ready:
+        """Returns `ready` with the present URL for other machines, and with the URLs and the certificate of TLS."""
+        ready = structs.replace(ready, api_remote=_remote_url("http", self.plain[0]), web=self._web.is_on)
+        if self.certificate is None:
+            return ready
+        return structs.replace(
+            ready,
+            api_tls=f"https://{local_host_port(self.tls[-1])}",
+            api_tls_remote=_remote_url("https", self.tls[0]),
+            api_tls_fingerprint=self.certificate.fingerprint,
+            api_tls_self_signed=self._web.tls_files is None,
+        )
+
+
+def local_host_port(listener: socket.socket) -> str:
+    """Returns the `host:port` at which a program on this machine reaches a listening socket."""
+    return wildcard_to_loopback(NetAddress.observed(*listener.getsockname()[:2])).host_port
+
+
+def _bind_with_loopback(host: str, port: int, stack: AsyncExitStack) -> list[socket.socket]:
+    """Bind a port on `host`, and on loopback too unless `host` includes it."""
+    first = stack.enter_context(bind_listeners([host], port)[0])
+    bound, port = first.getsockname()[:2]
+    if ip_address(bound).is_unspecified or ip_address(bound).is_loopback:
+        return [first]
+    try:
+        (second,) = bind_listeners(LOOPBACK, port)
+    except OSError:  # Another node may have this port on another address. `ready.json` names the port in use.
+        (second,) = bind_listeners(LOOPBACK, 0)
+    return [first, stack.enter_context(second)]
+
+
+def _remote_address(listener: socket.socket) -> NetAddress | None:
+    """Returns the address at which other machines reach a listening socket, or None if they cannot."""
+    bound, port = listener.getsockname()[:2]
+    host = reachable_host(bound) if ip_address(bound).is_unspecified else bound
+    return None if host is None or ip_address(host).is_loopback else NetAddress.observed(host, port)
+
+
+def _remote_url(scheme: str, listener: socket.socket) -> str | None:
+    address = _remote_address(listener)
+    return None if address is None else f"{scheme}://{address.host_port}/"

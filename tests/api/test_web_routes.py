@@ -1,0 +1,222 @@
+"""A closed network's node that serves browsers and has no open reads: logging in, reading and sending."""
+
+from __future__ import annotations
+
+import http.client
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from mnemonic import Mnemonic
+
+from pychain.api.http.guard import credential
+from pychain.api.names import METHODS
+from pychain.api.read_only import READING_METHODS
+from pychain.client import BlockingClient, RefusedError
+from pychain.wallet.keys import dev_key
+from tests.api.node import ApiNode, address
+from tests.api.visitor import BALLOT, Office, Visitor, basic, proof, refusal, transfer
+from tests.api.web import EventSource
+from tests.daemon.process import TIMEOUT_S
+
+ANNA, BEN, CARL, STRANGER = map(dev_key, range(1, 5))
+PUBLIC_VIEW = "/api/v1/apps/ballot/views/result"
+
+
+@pytest.fixture(scope="module")
+def office(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Office]:
+    root = tmp_path_factory.mktemp("web")
+    (root / "site").mkdir()
+    (root / "site" / "index.html").write_text("<h1>Lunch</h1>")
+    (root / "site" / "index.html").chmod(0o644)
+    with Office(
+        root / "node",
+        apps=[BALLOT],
+        web_dir=str(root / "site"),
+        web_views=["ballot.result", "balot.result"],
+        api_open_reads=False,
+        api_readers=[f"projector:{credential('lamp')}"],
+        api_allowed_hosts=["node.test"],
+        api_trusted_proxies=["127.0.0.7"],
+        api_tls_port=0,
+    ) as node:
+        node.name(anna=ANNA, ben=BEN, carl=CARL)
+        yield node
+
+
+def secure_base(node: ApiNode) -> str:
+    assert node.process.ready is not None
+    return str(node.process.ready["api_tls"])
+
+
+@pytest.fixture
+def anna(office: Office) -> Visitor:
+    visitor = Visitor(secure_base(office), host="node.test")
+    assert visitor.log_in(ANNA).json == {"name": "anna", "address": address(ANNA)}
+    return visitor
+
+
+# --- logging in
+
+
+def test_login_sets_a_strict_cookie_that_is_secure_except_on_plain_loopback(office: Office) -> None:
+    visitors = [Visitor(secure_base(office)), Visitor(office.base, "127.0.0.7", host="node.test"), Visitor(office.base)]
+    cookies = [visitor.log_in(ANNA).headers["set-cookie"].split("; ") for visitor in visitors]
+    plain = ["Path=/", "SameSite=Strict"]
+    assert [cookie[1:] for cookie in cookies] == [[*plain, "Secure"], [*plain, "Secure"], plain]
+    name, _, value = cookies[0][0].partition("=")
+    assert visitors[0].get("/api/v1/status").json["node_id"][-10:] in name
+    assert value.startswith(ANNA.public_key.hex())
+
+
+def test_login_fails_for_a_wrong_signature_and_for_a_key_without_a_name(office: Office) -> None:
+    visitor = Visitor(office.base)
+    assert visitor.get("/web/login").json["hrp"] == "dpyc"
+    assert refusal(visitor.request("POST", "/web/login", proof(ANNA, bytes(16)))) == (403, -26, "bad-login")
+    assert refusal(visitor.log_in(STRANGER)) == (403, -26, "unknown-sender")
+    assert "cookie" not in visitor.headers
+
+
+def test_request_in_clear_cannot_log_in_send_or_use_the_cookie(office: Office, anna: Visitor) -> None:
+    in_clear = Visitor(office.base, **anna.headers)
+    for reply in (in_clear.get("/web/login"), in_clear.request("POST", "/web/login", {}), in_clear.call("testappcall")):
+        assert refusal(reply) == (403, -26, "needs-https")
+    assert in_clear.get("/api/v1/status").headers["www-authenticate"].startswith("Basic")
+    assert in_clear.get("/api/v1/status", authorization=office.authorization).status == 200
+
+
+# --- reading
+
+
+def test_cookie_opens_the_resources_but_no_peers_metrics_or_calls(anna: Visitor) -> None:
+    status = anna.get("/api/v1/status").json
+    assert [status[name] for name in ("hrp", "closed", "web", "site")] == ["dpyc", True, True, True]
+    for target in ("/api/v1/apps/ballot", "/openrpc.json", "/openapi.json"):
+        assert anna.get(target).status == 200
+    for name in ("peers", "network", "mining/stratum", "%70eers/"):
+        assert anna.get(f"/api/v1/{name}").status == 403
+    for reply in (anna.get("/metrics"), anna.call("stop", path="/rpc"), anna.call("stop", path="/")):
+        assert (reply.status, reply.headers["www-authenticate"]) == (401, "Pychain")
+
+
+def test_stranger_reads_only_static_files_and_public_views(office: Office) -> None:
+    stranger = Visitor(secure_base(office))
+    for target in ("/", "/js/main.js", "/docs/", "/site/", "/web/pychain.js", f"{PUBLIC_VIEW}?poll=any"):
+        assert stranger.get(target).status == 200
+    for target in ("/api/v1/status", "/api/v1/apps/ballot", f"{PUBLIC_VIEW}/../../tables/polls"):
+        assert stranger.get(target).status == 401
+    assert stranger.call("testappcall", "ballot", address(ANNA), "vote").status == 401
+    assert "does not run the application 'balot'" in office.process.log
+
+
+def test_explorer_page_names_the_https_port(office: Office) -> None:
+    visitor, port = Visitor(office.base), secure_base(office).rpartition(":")[2]
+    for target in ("/", "/index.html"):
+        assert f'data-web="{port}"' in visitor.get(target).body.decode()
+    assert visitor.get("/web/words.txt").body.decode().split() == Mnemonic("english").wordlist
+
+
+@pytest.mark.wide
+def test_cookie_gets_no_peer_events(office: Office, tmp_path: Path) -> None:
+    visitor = Visitor(office.base)
+    visitor.log_in(ANNA)
+    with (
+        EventSource(office.base, **visitor.headers) as hers,
+        EventSource(office.base, authorization=office.authorization) as all_events,
+        Office(tmp_path / "member", connect=[office.process.p2p]),
+    ):
+        all_events.next("peer")
+        office.generate(1)
+        assert hers.next("peer", "tip").kind == "tip"
+
+
+def test_revoked_key_cannot_read_send_or_log_in_and_its_stream_ends(office: Office) -> None:
+    carl = Visitor(office.base)
+    carl.log_in(CARL)
+    assert "result" in carl.call("sendnewtransaction", transfer(CARL, 0)).json
+    with closing(http.client.HTTPConnection(office.base.removeprefix("http://"), timeout=TIMEOUT_S)) as connection:
+        connection.request("GET", "/api/v1/events", headers=carl.headers)
+        stream = connection.getresponse()
+        office.revoke("carl")
+        office.generate(1)
+        assert b"event: tip" not in stream.read()
+    assert carl.get("/api/v1/status").status == 401
+    assert carl.call("sendnewtransaction", transfer(CARL, 1)).status == 401
+    assert refusal(carl.log_in(CARL)) == (403, -26, "unknown-sender")
+
+
+# --- sending
+
+
+def test_only_a_named_account_may_be_the_sender(office: Office, anna: Visitor) -> None:
+    txid = anna.call("sendnewtransaction", transfer(ANNA, 0)).json["result"]
+    assert txid in office.call("getrawmempool")
+    arguments = {"poll": "lunch", "options": ["soup"]}
+    assert anna.call("testappcall", "ballot", address(ANNA), "open", arguments).json["result"]["status"] == "done"
+    for caller in (anna, Visitor(office.base, authorization=office.authorization)):
+        assert refusal(caller.call("sendnewtransaction", transfer(STRANGER, 0)))[1:] == (-26, "unknown-sender")
+        assert refusal(caller.call("testappcall", "ballot", address(STRANGER), "open"))[1:] == (-26, "unknown-sender")
+
+
+def test_web_route_has_two_methods_no_batch_and_a_small_body(anna: Visitor) -> None:
+    for method in ("stop", "getblockcount", "sendrawtransaction", "sendnewtransactions", "help"):
+        assert anna.call(method).json["error"]["code"] == -32601
+    call = {"jsonrpc": "2.0", "id": 1, "method": "sendnewtransaction", "params": [transfer(BEN, 5)]}
+    assert anna.request("POST", "/web/rpc", [call]).json["error"]["code"] == -32600
+    assert anna.call("sendnewtransaction", "01").json["error"]["code"] == -22
+    assert [anna.request("POST", "/web/rpc", b"{}".ljust(size)).status for size in (4_096, 4_097)] == [400, 413]
+    assert anna.request("POST", "/web/login", b" " * 1_025).status == 413
+
+
+@pytest.mark.parametrize("target", ["/web/rpc", "/web/login"])
+def test_page_of_another_site_cannot_post(anna: Visitor, target: str) -> None:
+    assert anna.request("POST", target, {}, origin="https://other.test", content_type="text/plain").status == 415
+    assert anna.request("POST", target, {}, host="other.test").status == 403
+
+
+@pytest.mark.wide
+def test_open_network_accepts_any_sender_but_no_login_in_place_of_a_password(tmp_path: Path) -> None:
+    with ApiNode(tmp_path / "node", web=True, api_open_reads=False) as node:
+        user = Visitor(node.base, authorization=node.authorization)
+        assert "result" in user.call("sendnewtransaction", node.transfer(STRANGER, ANNA, 1)).json
+        assert refusal(Visitor(node.base).log_in(STRANGER)) == (403, -26, "unknown-sender")
+        assert user.get("/site/").status == 404
+
+
+def test_node_without_web_has_none_of_its_routes(node: ApiNode) -> None:
+    visitor = Visitor(node.base)
+    for target in ("/web/login", "/web/pychain.js", "/web/words.txt", "/site/", "/site"):
+        assert visitor.get(target).status == 404
+    assert visitor.call("testappcall").status == 404
+    assert b"data-web" not in visitor.get("/").body
+    status = visitor.get("/api/v1/status").json
+    assert [status[name] for name in ("closed", "web", "site")] == [False, False, False]
+
+
+# --- users that can only read
+
+
+def test_read_only_user_reads_everything_and_changes_nothing(office: Office) -> None:
+    reader = Visitor(office.base, authorization=basic("projector", "lamp"))
+    for target in ("/api/v1/status", "/api/v1/peers", "/metrics"):
+        assert reader.get(target).status == 200
+    for path in ("/rpc", "/"):
+        assert "result" in reader.call("getblockcount", path=path).json
+        for method in sorted(set(METHODS) - READING_METHODS):
+            assert reader.call(method, path=path).status == 403, method
+    batch = [{"jsonrpc": "2.0", "id": 1, "method": "sendnewtransaction", "params": [transfer(BEN, 9)]}] * 2
+    assert all("can only read" in each["error"]["message"] for each in reader.request("POST", "/rpc", batch).json)
+    assert reader.call("sendnewtransaction", transfer(BEN, 9)).status == 403
+    assert reader.call("generatetoaddress", 1, address(BEN), path="/dev/rpc").status == 403
+
+
+def test_python_client_reports_the_refusal_of_a_read_only_user(office: Office) -> None:
+    with BlockingClient.connect(url=office.base, login="projector:lamp") as client:
+        assert client.call("getblockcount") >= 0
+        with pytest.raises(RefusedError, match="can only read"):
+            client.call("stop")
+
+
+def test_reading_methods_all_exist() -> None:
+    assert set(METHODS) >= READING_METHODS

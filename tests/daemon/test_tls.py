@@ -1,0 +1,273 @@
+"""The API's HTTPS port: its settings, its certificate, its limits, and the clients that trust one certificate."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import socket
+import ssl
+import time
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+from ipaddress import ip_address
+from pathlib import Path
+from typing import Any
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from pychain.api.http import server as server_module
+from pychain.api.http.message import Request, Response, RouteDef
+from pychain.base.errors import ConfigError
+from pychain.client import BlockingClient, Client, UnreachableError
+from pychain.daemon.settings import load_settings
+from pychain.daemon.tls import load_certificate, own_certificate
+from tests.api.node import ApiNode
+from tests.api.visitor import Visitor, trusting_anything
+from tests.cli.run import Shell
+from tests.daemon.process import TIMEOUT_S
+from tests.daemon.served import serving
+
+FILES = {"api_tls_cert": "a.crt", "api_tls_key": "a.key"}
+
+
+# --- settings
+
+
+@pytest.mark.parametrize(
+    ("flags", "port"),
+    [
+        ({}, None),
+        ({"api_host": "0.0.0.0"}, None),
+        ({"web": True}, None),
+        ({"web": True, "api_host": "0.0.0.0", "api_trusted_proxies": ["192.0.2.7"]}, None),
+        ({"web": True, "api_host": "0.0.0.0"}, 4001),
+        ({"web_dir": "site", "api_host": "192.0.2.1"}, 4001),
+        ({"web_views": ["ballot.result"], "api_host": "::", "api_port": 0}, 0),
+        ({"api_tls_port": 0}, 0),
+        ({"api_tls_port": 8443}, 8443),
+        (FILES, 4001),
+    ],
+)
+def test_tls_is_on_if_it_is_set_or_browsers_need_it(tmp_path: Path, flags: dict[str, Any], port: int | None) -> None:
+    assert load_settings({"datadir": str(tmp_path), "api_port": 4000, **flags}, {}).web.tls_port == port
+
+
+@pytest.mark.parametrize(
+    ("flags", "named"),
+    [
+        ({"api_tls_cert": "a.crt"}, "api_tls_key"),
+        ({"api_tls_key": "a.key"}, "api_tls_cert"),
+        ({"api_port": 4000, "api_tls_port": 4000}, "4000"),
+        ({"api_port": 65_535, **FILES}, "65535"),
+        ({"api_trusted_proxies": ["192.0.2.0/24"]}, "192.0.2.0/24"),
+        ({"web_views": ["result"]}, "APP.VIEW"),
+        ({"api_users": [f"zoe:ab${'0' * 64}"], "api_readers": [f"zoe:ab${'1' * 64}"]}, "zoe"),
+    ],
+)
+def test_invalid_setting_is_refused(tmp_path: Path, flags: dict[str, Any], named: str) -> None:
+    with pytest.raises(ConfigError, match=named):
+        load_settings({"datadir": str(tmp_path), **flags}, {})
+
+
+def test_unusable_files_end_the_start_with_exit_code_2(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    for name in "ab":
+        (tmp_path / name).mkdir()
+        own_certificate(tmp_path / name, [])
+    certificate, key = tmp_path / "a" / "api.crt", tmp_path / "a" / "api.key"
+    locked = serialization.load_pem_private_key(key.read_bytes(), None).private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.BestAvailableEncryption(b"pass")
+    )
+    (tmp_path / "locked").write_bytes(locked)
+    (tmp_path / "wide").write_text(certificate.read_text(), "utf-16")
+    shell = Shell(capsys, "--network", "dev", "--datadir", str(tmp_path / "node"))
+    for files, reason in (
+        ((tmp_path / "missing", key), "cannot read"),
+        ((key, key), "no certificate"),
+        ((certificate, certificate), "no private key"),
+        ((certificate, tmp_path / "b" / "api.key"), "mismatch"),
+        ((certificate, tmp_path / "locked"), "encrypted"),
+        ((tmp_path / "wide", key), "UTF-16"),
+    ):
+        assert reason in shell.fails(2, "node", "--api-tls-cert", str(files[0]), "--api-tls-key", str(files[1]))
+    assert "index.html" in shell.fails(2, "node", "--web-dir", str(tmp_path))
+    assert not (tmp_path / "node").exists()
+
+
+def test_operator_files_may_have_a_bom_and_crlf(tmp_path: Path) -> None:
+    made = own_certificate(tmp_path, [])
+    files = tmp_path / "api.crt", tmp_path / "api.key"
+    for file in files:
+        file.write_text(file.read_text(), "utf-8-sig", newline="\r\n")
+    assert load_certificate(*files).fingerprint == made.fingerprint
+
+
+# --- the node's own certificate
+
+
+def test_own_certificate_identifies_only_this_server(tmp_path: Path) -> None:
+    own_certificate(tmp_path, ["192.0.2.1"])
+    certificate = x509.load_pem_x509_certificate((tmp_path / "api.crt").read_bytes())
+    certificate.verify_directly_issued_by(certificate)
+    key, find = certificate.public_key(), certificate.extensions.get_extension_for_class
+    assert isinstance(key, ec.EllipticCurvePublicKey)
+    assert key.curve.name == "secp256r1"
+    assert certificate.not_valid_after_utc - certificate.not_valid_before_utc == timedelta(days=825)
+    assert not find(x509.BasicConstraints).value.ca
+    assert list(find(x509.ExtendedKeyUsage).value) == [x509.ExtendedKeyUsageOID.SERVER_AUTH]
+    names = [each.value for each in find(x509.SubjectAlternativeName).value]
+    assert names == ["localhost", *map(ip_address, ("127.0.0.1", "::1", "192.0.2.1"))]
+    assert (tmp_path / "api.key").stat().st_mode & 0o777 == 0o600
+
+
+def test_own_certificate_is_kept_until_its_last_30_days(tmp_path: Path) -> None:
+    first = own_certificate(tmp_path, ["192.0.2.1"])
+    renewal = first.expires - timedelta(days=30)
+    assert own_certificate(tmp_path, ["192.0.2.2"], renewal - timedelta(hours=1)).fingerprint == first.fingerprint
+    assert own_certificate(tmp_path, [], renewal + timedelta(hours=1)).fingerprint != first.fingerprint
+
+
+def test_own_certificate_without_its_key_is_replaced_with_a_warning(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    first = own_certificate(tmp_path, [])
+    (tmp_path / "api.key").unlink()
+    assert own_certificate(tmp_path, []).fingerprint != first.fingerprint
+    assert "api.key" in caplog.text
+
+
+def test_expired_certificate_causes_a_warning(tmp_path: Path) -> None:
+    assert own_certificate(tmp_path, [], datetime(2020, 1, 2, tzinfo=UTC)).warnings() == [
+        "the certificate in api_tls_cert expired on 2022-04-05: renew it, and restart the node"
+    ]
+    assert own_certificate(tmp_path, []).warnings() == []
+
+
+# --- the server
+
+
+async def _slow(request: Request) -> Response:
+    await asyncio.sleep(0.05)
+    return Response(200, b"tls" if request.is_tls else b"plain")
+
+
+ROUTES = [RouteDef("GET", "/", _slow)]
+
+
+def until(condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + TIMEOUT_S
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.005)
+
+
+def is_closed_by_peer(client: socket.socket) -> bool:
+    with suppress(ConnectionResetError):
+        return client.recv(1) == b""
+    return True
+
+
+def test_socket_counts_against_the_limit_before_its_handshake(tmp_path: Path) -> None:
+    with serving(ROUTES, own_certificate(tmp_path, []).context, max_connections=1) as served:
+        with socket.create_connection(served.tls, TIMEOUT_S):
+            until(lambda: served.server.connections)
+            with socket.create_connection(served.tls, TIMEOUT_S) as second:
+                assert is_closed_by_peer(second)
+        until(lambda: not served.server.connections)
+        assert Visitor("https://{}:{}".format(*served.tls)).get("/").body == b"tls"
+
+
+def test_failed_and_silent_handshakes_end_without_a_log_line(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(server_module, "HANDSHAKE_TIMEOUT_S", 0.1)
+    with serving(ROUTES, own_certificate(tmp_path, []).context) as served:
+        for data in (b"", b"GET / HTTP/1.1\r\n\r\n"):
+            with socket.create_connection(served.tls, TIMEOUT_S) as client:
+                client.sendall(data)
+                assert is_closed_by_peer(client)
+        with socket.create_connection(served.tls, TIMEOUT_S) as client, pytest.raises(OSError):  # noqa: PT011
+            ssl.create_default_context().wrap_socket(client, server_hostname="localhost")
+        until(lambda: not served.server.connections)
+    assert caplog.text == ""
+
+
+def test_half_closed_tls_connection_and_open_handshake_end_quietly(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    with socket.socket() as silent, serving(ROUTES, own_certificate(tmp_path, []).context) as served:
+        with trusting_anything().wrap_socket(socket.create_connection(served.tls, TIMEOUT_S)) as client:
+            client.sendall(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            with suppress(OSError):
+                client.unwrap()
+        until(lambda: not served.server.connections)
+        silent.connect(served.tls)
+        until(lambda: served.server.connections)
+    assert not served.server.connections
+    assert caplog.text == ""
+
+
+# --- a node
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiNode]:
+    root = tmp_path_factory.mktemp("tls")
+    own_certificate(root, [])
+    flags = {"api_tls_cert": str(root / "api.crt"), "api_tls_key": str(root / "api.key")}
+    with ApiNode(root / "node", api_host="127.0.0.2", **flags) as started:
+        yield started
+
+
+def test_node_shows_its_https_url_and_fingerprint(node: ApiNode, capsys: pytest.CaptureFixture[str]) -> None:
+    ready, datadir = node.process.ready, node.process.datadir
+    assert ready is not None
+    fingerprint = hashlib.sha256(ssl.PEM_cert_to_DER_cert((datadir.parent / "api.crt").read_text())).hexdigest()
+    assert (ready["api_tls_fingerprint"], ready["api_tls_remote"]) == (fingerprint, None)
+    assert not ready["api_tls_self_signed"]
+    assert not (datadir / "api.crt").exists()
+    node.process.until(lambda: fingerprint in node.process.log)
+    shown = Shell(capsys).ok("explorer", "--datadir", str(datadir)).out
+    assert all(text in output for text in (ready["api_tls"], fingerprint) for output in (shown, node.process.log))
+    reply = Visitor(ready["api_tls"]).get("/api/v1/status")
+    assert (reply.json["web"], "strict-transport-security" in reply.headers) == (False, False)
+
+
+def test_doctor_checks_the_https_port(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        port = taken.getsockname()[1]
+        (tmp_path / "pychain.toml").write_text(f"api_port = 0\np2p_port = 0\napi_tls_port = {port}")
+        findings = Shell(capsys)("doctor", "--network", "dev", "--datadir", str(tmp_path), "--json").json
+    assert [each["ok"] for each in findings if each["check"] == f"port {port}"] == [False]
+
+
+@pytest.mark.parametrize("is_blocking", [True, False])
+def test_client_trusts_only_the_given_certificate_under_any_name(
+    node: ApiNode, tmp_path: Path, is_blocking: bool
+) -> None:
+    async def ask(**where: Any) -> Any:
+        async with Client.connect(**where) as client:
+            return await client.call("getblockcount")
+
+    def height(**where: Any) -> Any:
+        if not is_blocking:
+            return asyncio.run(ask(**where))
+        with BlockingClient.connect(**where) as client:
+            return client.call("getblockcount")
+
+    ready, datadir = node.process.ready, node.process.datadir
+    assert ready is not None
+    login, certificate = (datadir / ".cookie").read_text(), datadir.parent / "api.crt"
+    assert height(url=ready["api_tls"], login=login, certificate=certificate) == 0
+    assert height(datadir=datadir, certificate=certificate) == 0
+    own_certificate(tmp_path, ["127.0.0.2"])
+    for other in (tmp_path / "api.crt", None):
+        with pytest.raises(UnreachableError, match="certificate"):
+            height(url=ready["api_tls"], login=login, certificate=other)
+    with pytest.raises(ConfigError, match="https"):
+        height(url=ready["api"], certificate=certificate)
+    with pytest.raises(ConfigError, match="no certificate"):
+        height(url=ready["api_tls"], certificate=tmp_path / "api.key")
