@@ -1,0 +1,103 @@
+/**
+ * Calls subscribers when the chain may have changed. All of them share one event stream.
+ *
+ * The stream is read with `fetch`, because `EventSource` cannot send the header that prevents a password dialog.
+ */
+
+const RETRY_MS = 1_000;
+/** The wait after the node has refused the stream, which only a new name or setting changes. */
+const REFUSED_RETRY_MS = 10_000;
+/** The node sends a comment every 15 s, so a longer silence means that the connection is dead. */
+const SILENCE_MS = 40_000;
+/** How long a hidden page keeps its stream: a browser has six connections per host for all of its tabs. */
+const HIDDEN_MS = 60_000;
+
+export class Changes {
+  #session;
+  #subscribers = new Set();
+  #following = null;
+
+  constructor(session) {
+    this.#session = session;
+  }
+
+  /** Calls `callback` now and after each change. Returns a function that unsubscribes. */
+  subscribe(callback) {
+    const subscriber = { callback };
+    this.#subscribers.add(subscriber);
+    if (this.#following === null) {
+      this.#following = new AbortController();
+      this.#follow(this.#following.signal);
+    }
+    notify(subscriber);
+    return () => {
+      this.#subscribers.delete(subscriber);
+      if (this.#subscribers.size > 0) return;
+      this.#following?.abort();
+      this.#following = null;
+    };
+  }
+
+  /** Keeps a stream open until `ended` is aborted. */
+  async #follow(ended) {
+    for (let isFirst = true; !ended.aborted; isFirst = false) {
+      let waitMs = RETRY_MS;
+      try {
+        if (!isFirst) await this.#session.tryLogIn();
+        await this.#listen(ended, isFirst ? await this.#readTip() : null);
+      } catch (error) {
+        if (error.status === 401 || error.status === 403) waitMs = REFUSED_RETRY_MS;
+      }
+      await new Promise((resolve) => setTimeout(resolve, waitMs));
+      if (document.hidden) await new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true }));
+    }
+  }
+
+  /** Reads one stream until it ends. `knownTip` is the tip that the subscribers have seen, or null. */
+  async #listen(ended, knownTip) {
+    if (ended.aborted) return;
+    const connection = new AbortController();
+    const abort = () => connection.abort();
+    ended.addEventListener("abort", abort, { signal: connection.signal });
+    let silence = setTimeout(abort, SILENCE_MS);
+    try {
+      const response = await this.#session.open("api/v1/events?types=tip", { signal: connection.signal });
+      // A block that came before the stream was open has no event.
+      if (knownTip === null || knownTip !== (await this.#readTip())) this.#notifyAll();
+      const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+      let unfinished = "";
+      for (let shownMs = performance.now(); performance.now() - shownMs < HIDDEN_MS; ) {
+        const { done, value } = await reader.read();
+        if (done) return;
+        clearTimeout(silence);
+        silence = setTimeout(abort, SILENCE_MS);
+        const lines = (unfinished + value).split("\n");
+        unfinished = lines.pop();
+        if (lines.some((line) => line === "event: tip" || line === "event: reset")) this.#notifyAll();
+        if (!document.hidden) shownMs = performance.now();
+      }
+    } finally {
+      clearTimeout(silence);
+      abort();
+    }
+  }
+
+  async #readTip() {
+    return (await this.#session.get("status")).tip;
+  }
+
+  #notifyAll() {
+    for (const subscriber of [...this.#subscribers]) {
+      if (this.#subscribers.has(subscriber)) notify(subscriber);
+    }
+  }
+}
+
+/** Runs a subscriber's callback. Its exception is reported like an uncaught one, and stops nothing else. */
+function notify({ callback }) {
+  try {
+    callback();
+  } catch (error) {
+    reportError(error);
+  }
+}

@@ -1,0 +1,122 @@
+/**
+ * Sending transfers, so that each payment is made exactly once.
+ *
+ * Equal payments from two tabs have the same bytes, so the bytes cannot identify a payment. A random idempotency key
+ * does, and the node accepts at most one transfer for each key. Two rules follow:
+ *
+ * - After a lost answer, only the same bytes and key are sent again.
+ * - A payment is signed again only after the node has answered that it does not have this key's transfer.
+ */
+
+import { concat, fromHex, littleEndian, randomBytes, sha256, toHex, utf8 } from "./bytes.js";
+import { ALREADY_MINED, NOT_READY, NodeError } from "./errors.js";
+import { Deadline } from "./session.js";
+
+export const MAX_MEMO_BYTES = 512;
+export const MAX_AMOUNT = 2n ** 64n - 1n;
+const TRANSFER_TYPE = 1;
+const TRANSFER_BYTES = 155;
+const SIGNING_DOMAIN = utf8("pychain/transfer/v1");
+const IDEMPOTENCY_KEY_BYTES = 16;
+/** An answer that takes longer than this counts as lost. */
+const ATTEMPT_MS = 10_000;
+const ALREADY_KNOWN = "txn-already-known";
+const SEQUENCE_TAKEN = ["sequence-pending", "bad-tx-sequence-used", ALREADY_KNOWN];
+const SEQUENCE_GAP = "bad-tx-sequence-gap";
+const DROPPED = "txn-dropped";
+const NO_ROOM = ["too-many-pending", "mempool-full"];
+
+/** Returns the fee in base units, as a BigInt, for a memo of this length at the rate in the node's status. */
+export function feeFor(memoBytes, status) {
+  return (BigInt(TRANSFER_BYTES + memoBytes) * BigInt(status.mempool.mempoolminfee) + 999n) / 1_000n;
+}
+
+export class Payer {
+  #session;
+  #queue = Promise.resolve();
+
+  constructor(session) {
+    this.#session = session;
+  }
+
+  /**
+   * Sends a payment after all earlier ones, and returns its txid.
+   *
+   * payment: `recipient` (a public key), `amount` and `memo` (bytes).
+   * check: runs before anything is signed, and may throw.
+   */
+  pay(payment, check = () => {}) {
+    const sent = this.#queue.then(() => this.#send(payment, check));
+    this.#queue = sent.catch(() => {});
+    return sent;
+  }
+
+  async #send(payment, check) {
+    // The first request is not repeated, so that a person sees at once that the node is off.
+    let status = await this.#waitForSync(await this.#session.get("status"), new Deadline());
+    await check();
+    const deadline = new Deadline();
+    const key = toHex(randomBytes(IDEMPOTENCY_KEY_BYTES));
+    for (let gaps = 0, extraFee = 0n; ; ) {
+      const account = await deadline.repeat(() => this.#session.get(`account/${this.#session.address}`));
+      const transfer = await this.#sign(payment, account.pending_sequence, feeFor(payment.memo.length, status) + extraFee, status.genesis);
+      try {
+        return await this.#deliver(transfer, key);
+      } catch (error) {
+        // An earlier, equal payment was dropped. Another fee gives this one a txid of its own.
+        if (error.reason === DROPPED) extraFee += 1n;
+        // A gap is worth one more attempt, because a reorganisation may have lowered the sequence just now.
+        const mayPass = isSequenceTaken(error) || [...NO_ROOM, DROPPED].includes(error.reason) || (error.reason === SEQUENCE_GAP && gaps++ === 0);
+        if (!mayPass || error.txid !== null || !(await deadline.pause())) throw error;
+      }
+      status = await this.#waitForSync(await deadline.repeat(() => this.#session.get("status")), deadline);
+    }
+  }
+
+  /** Returns a status in which the node is not behind. Before that, it would report an outdated sequence. */
+  async #waitForSync(status, deadline) {
+    while (status.sync.behind) {
+      if (!(await deadline.pause())) {
+        throw new NodeError(NOT_READY, `the node is still syncing, at block ${status.sync.blocks} of ${status.sync.headers}; try again later`);
+      }
+      status = await deadline.repeat(() => this.#session.get("status"));
+    }
+    return status;
+  }
+
+  async #sign({ recipient, amount, memo }, sequence, fee, genesis) {
+    const { key } = this.#session;
+    const numbers = concat(littleEndian(amount, 8), littleEndian(fee, 8), littleEndian(memo.length, 2));
+    const body = concat([TRANSFER_TYPE], key.publicKey, littleEndian(sequence, 8), recipient, numbers, memo);
+    // The API shows hashes with their bytes reversed.
+    const signature = await key.sign(concat(SIGNING_DOMAIN, fromHex(genesis).reverse(), body));
+    const raw = concat(body, new Uint8Array(signature));
+    return { hex: toHex(raw), txid: toHex((await sha256(await sha256(raw))).reverse()) };
+  }
+
+  /** Submits a transfer until the node answers. An error has the txid if the node may have the transfer. */
+  async #deliver({ hex, txid }, key) {
+    const deadline = new Deadline();
+    let isInDoubt = false;
+    for (;;) {
+      try {
+        return await this.#session.call("sendnewtransaction", { hex, idempotency_key: key, refuse_dropped: true }, ATTEMPT_MS);
+      } catch (error) {
+        // The node has these bytes but no key for them, for example because it got them back from a peer.
+        if (isInDoubt && error.reason === ALREADY_KNOWN) return txid;
+        if (isSequenceTaken(error)) throw error;
+        isInDoubt ||= error.isTransient && error.status !== 429;
+        const isWorthRepeating = error.isTransient || (isInDoubt && [...NO_ROOM, "bad-login"].includes(error.reason));
+        if (isWorthRepeating && (await deadline.pause())) continue;
+        if (!isInDoubt) throw error;
+        const advice = `the node may have the transfer ${txid}, so look it up before you pay again`;
+        throw new NodeError(error.code ?? null, `${error.message}; ${advice}`, { status: error.status, txid });
+      }
+    }
+  }
+}
+
+/** Returns true if the node has answered that another caller's transfer has the sequence. */
+function isSequenceTaken(error) {
+  return error.code === ALREADY_MINED || SEQUENCE_TAKEN.includes(error.reason);
+}

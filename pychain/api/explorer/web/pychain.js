@@ -1,0 +1,100 @@
+/**
+ * The JavaScript client of a pychain node, which serves it with `--web`.
+ *
+ *     import { connect } from "/web/pychain.js";
+ *     const node = await connect();
+ *     const txid = await node.app("ballot").send("vote", { poll: "lunch", option: "soup" });
+ *
+ * The key stays in the browser, and the node receives only signatures.
+ */
+
+import { decodeAddress } from "./address.js";
+import { App } from "./apps.js";
+import { utf8 } from "./bytes.js";
+import { Changes } from "./changes.js";
+import { toInteger, wellFormed } from "./json.js";
+import { keyFromPhrase, storedPhrase } from "./keys.js";
+import { MAX_AMOUNT, MAX_MEMO_BYTES, Payer, feeFor } from "./payments.js";
+import { Session } from "./session.js";
+
+export { CallError, NodeError } from "./errors.js";
+export { devKey, keyFromPhrase } from "./keys.js";
+
+/**
+ * Returns the node that served this module.
+ *
+ * key: the key that signs. It defaults to the stored key. With null, or without a stored key, the node can only read.
+ * usePassword: lets the browser ask for an API password, and send it, in place of a login with the key.
+ */
+export async function connect({ key, usePassword = false } = {}) {
+  const phrase = key === undefined ? storedPhrase() : null;
+  const session = new Session(phrase === null ? (key ?? null) : await keyFromPhrase(phrase), usePassword);
+  await session.tryLogIn();
+  return new Node(session);
+}
+
+class Node {
+  #session;
+  #payer;
+  #changes;
+
+  constructor(session) {
+    this.#session = session;
+    this.#payer = new Payer(session);
+    this.#changes = new Changes(session);
+  }
+
+  /** The key's address, or null without a key. */
+  get address() {
+    return this.#session.address;
+  }
+
+  /** The name of the key's account, or null if it has none. */
+  get name() {
+    return this.#session.name;
+  }
+
+  /** Returns a REST resource, such as `get("blocks", { limit: 5 })`. */
+  get(path, parameters = {}) {
+    return this.#session.get(path, parameters);
+  }
+
+  /** Pays `amount` base units to the address `to`, exactly once, and returns the txid. `memo` is a string or bytes. */
+  async pay(to, amount, { memo = "" } = {}) {
+    if (!this.#session.key) throw new TypeError("paying needs a key, and this browser has none");
+    const units = toInteger(amount, "the amount in base units");
+    if (units < 0n || units > MAX_AMOUNT) throw new TypeError(`the amount must be 0 to 2^64 - 1 base units, not ${units}`);
+    return this.#payer.pay({ recipient: decodeAddress(this.#session.hrp, to), amount: units, memo: memoBytes(memo) });
+  }
+
+  /** Returns the fee in base units, as a BigInt, that a payment with this memo would have now. */
+  async fee({ memo = "" } = {}) {
+    return feeFor(memoBytes(memo).length, await this.get("status"));
+  }
+
+  /** Calls `callback` at once, and after each new tip or reconnection. Returns a function that unsubscribes. */
+  onChange(callback) {
+    return this.#changes.subscribe(callback);
+  }
+
+  /** Returns the client of an application. */
+  app(name) {
+    return new App(this.#session, this.#payer, name);
+  }
+
+  /** Renews the login, which a page needs only before it makes requests of its own. */
+  logIn() {
+    return this.#session.tryLogIn();
+  }
+}
+
+/** Returns a copy of a memo as bytes. Throws a TypeError if it has another type, or is too long. */
+function memoBytes(memo) {
+  let bytes;
+  if (typeof memo === "string") bytes = utf8(wellFormed(memo));
+  else if (memo instanceof Uint8Array) bytes = memo.slice();
+  else if (memo instanceof ArrayBuffer) bytes = new Uint8Array(memo.slice(0));
+  else throw new TypeError("a memo must be a string, a Uint8Array or an ArrayBuffer");
+  if (bytes.length > MAX_MEMO_BYTES) throw new TypeError(`the memo has ${bytes.length} bytes, but at most ${MAX_MEMO_BYTES} are allowed`);
+  return bytes;
+}

@@ -1,0 +1,148 @@
+/** Requests to the node that served this module, and the login that they may need. */
+
+import { parseJson } from "../js/api.js";
+import { encodeAddress } from "./address.js";
+import { concat, fromHex, toHex, utf8 } from "./bytes.js";
+import { MISC_ERROR, NodeError, unreachable } from "./errors.js";
+import { canonicalJson } from "./json.js";
+
+const ROOT = new URL("../", import.meta.url);
+const LOGIN_DOMAIN = utf8("pychain/login/v1");
+/** A read of an application may wait ten seconds for its turn. */
+const TIMEOUT_MS = 30_000;
+export const WAIT_S = 60;
+const FIRST_PAUSE_MS = 50;
+const LONGEST_PAUSE_MS = 1_000;
+
+/** The time left for an operation that repeats its requests. */
+export class Deadline {
+  #endMs;
+  #pauseMs = FIRST_PAUSE_MS;
+
+  constructor(seconds = WAIT_S) {
+    this.#endMs = performance.now() + 1_000 * seconds;
+  }
+
+  /** Waits before the next attempt, and returns true. Returns false if the time is over. */
+  async pause() {
+    const leftMs = this.#endMs - performance.now();
+    if (!(leftMs > 0)) return false;
+    // The random part keeps tabs that have collided once from colliding again.
+    await new Promise((resolve) => setTimeout(resolve, Math.min(leftMs, this.#pauseMs * (0.5 + Math.random() / 2))));
+    this.#pauseMs = Math.min(LONGEST_PAUSE_MS, 1.5 * this.#pauseMs);
+    return true;
+  }
+
+  /** Returns the result of `request`, which is repeated while it fails for a transient reason and time is left. */
+  async repeat(request) {
+    for (;;) {
+      try {
+        return await request();
+      } catch (error) {
+        if (!error.isTransient || !(await this.pause())) throw error;
+      }
+    }
+  }
+}
+
+export class Session {
+  /** The network's address prefix, and the key's address and name. Each is null until a login has found it. */
+  hrp = null;
+  address = null;
+  name = null;
+  #headers;
+  #login = null;
+
+  constructor(key, usePassword) {
+    this.key = key;
+    // With this header, a 401 does not make the browser ask for a password.
+    this.#headers = usePassword ? {} : { Authorization: "Pychain" };
+  }
+
+  /** Returns a REST resource. Parameters that are null or undefined are left out. */
+  async get(path, parameters = {}) {
+    const given = Object.entries(parameters).filter(([, value]) => value !== null && value !== undefined);
+    const query = given.length ? `${path.includes("?") ? "&" : "?"}${new URLSearchParams(given)}` : "";
+    return readJson(await this.open(`api/v1/${path.replace(/^\/?(api\/v1\/)?/, "")}${query}`));
+  }
+
+  /** Calls a JSON-RPC method of /web/rpc, and returns its result. */
+  async call(method, params, timeoutMs = TIMEOUT_MS) {
+    const answer = await readJson(await this.open("web/rpc", { body: { jsonrpc: "2.0", id: 1, method, params }, timeoutMs }));
+    if (answer?.id === 1 && "result" in answer) return answer.result;
+    throw answer?.jsonrpc === "2.0" ? refusal(answer, null) : unreachable();
+  }
+
+  /** Sends a request, and returns its successful response. After a 401, it logs in and repeats the request once. */
+  async open(path, options = {}) {
+    try {
+      return await this.#fetch(path, options);
+    } catch (error) {
+      if (error.status !== 401 || !this.key) throw error;
+    }
+    await this.logIn();
+    return this.#fetch(path, options);
+  }
+
+  /** Signs the node's challenge to get a cookie. Requests that need a login at the same time share one. */
+  logIn() {
+    this.#login ??= this.#signChallenge().finally(() => (this.#login = null));
+    return this.#login;
+  }
+
+  /** Logs in if there is a key. A key without a name is no error here, because reads may be open to everyone. */
+  async tryLogIn() {
+    try {
+      if (this.key) await this.logIn();
+    } catch (error) {
+      if (error.reason !== "unknown-sender") throw error;
+      this.name = null;
+    }
+  }
+
+  async #signChallenge() {
+    const { hrp, challenge } = await readJson(await this.#fetch("web/login"));
+    this.hrp = hrp;
+    this.address = encodeAddress(hrp, this.key.publicKey);
+    const signature = new Uint8Array(await this.key.sign(concat(LOGIN_DOMAIN, fromHex(challenge))));
+    const body = { public_key: toHex(this.key.publicKey), signature: toHex(signature) };
+    this.name = (await readJson(await this.#fetch("web/login", { body }))).name;
+  }
+
+  async #fetch(path, { body = null, timeoutMs = TIMEOUT_MS, signal = AbortSignal.timeout(timeoutMs) } = {}) {
+    const post = body && { method: "POST", body: canonicalJson(body), headers: { ...this.#headers, "Content-Type": "application/json" } };
+    let response, text;
+    try {
+      response = await fetch(new URL(path, ROOT), { headers: this.#headers, signal, ...post });
+      if (response.ok) return response;
+      text = await response.text();
+    } catch {
+      throw unreachable();
+    }
+    throw errorOf(response.status, text);
+  }
+}
+
+async function readJson(response) {
+  try {
+    return parseJson(await response.text());
+  } catch {
+    throw unreachable(); // The answer was cut, or is not the node's.
+  }
+}
+
+/** Returns the NodeError for a response whose status is not a success. */
+function errorOf(status, text) {
+  try {
+    return refusal(JSON.parse(text), status);
+  } catch {
+    // The node's own refusals before a handler are plain text. A proxy's error says nothing about the node.
+    return status < 500 && status !== 408 ? new NodeError(MISC_ERROR, text.trim(), { status }) : unreachable(status);
+  }
+}
+
+function refusal(answer, status) {
+  const { code, message } = answer?.error ?? {};
+  const isFromNode = Number.isInteger(code) && code < 0 && typeof message === "string";
+  return isFromNode ? new NodeError(code, message, { status }) : unreachable(status);
+}
