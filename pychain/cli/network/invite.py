@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections import Counter
+from collections.abc import Collection
 from pathlib import Path
 
 import click
@@ -12,11 +13,12 @@ from pychain.base.errors import ConfigError, PychainError
 from pychain.base.text import printable
 from pychain.cli.arguments import FilePath, to_host
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.network.administration import Administration, administer
+from pychain.cli.network.administration import administer
 from pychain.cli.network.class_list import MAX_LIST_BYTES, Entry, find_problems, read_class_list
 from pychain.cli.network.directory import parse_host
 from pychain.cli.network.show import own_address, own_port
 from pychain.cli.output import print_error, print_json, warn
+from pychain.daemon.closed import holds_network_key
 from pychain.daemon.closed.files import invited_file, write_files
 from pychain.p2p.membership.invitation import MAX_INVITATION_CHARACTERS, Invitation, encode_invitation
 from pychain.p2p.netaddress import NetAddress
@@ -57,8 +59,10 @@ def invite(
     given = None if host is None else parse_host(host)
     entries = _read_entries(members, source, column)
     names = [entry.name for entry in entries]
+    if not holds_network_key(context.datadir):
+        _refuse_unusable(context, entries)  # wrong usage is reported before the missing key
     with administer(context, during_conflict=True) as admin:
-        _refuse_unusable(context, entries, admin)
+        _refuse_unusable(context, entries, admin.manifest.revoked, admin.invited)
         address = _invitation_address(context, given)
         files = {} if output_dir is None else _prepare_files(output_dir, names)
         if not admin.invited.issuperset(names):
@@ -93,9 +97,11 @@ def _read_entries(members: tuple[str, ...], source: str | None, column: str | No
         return read_class_list(content, column, warn)
 
 
-def _refuse_unusable(context: Context, entries: list[Entry], admin: Administration) -> None:
+def _refuse_unusable(
+    context: Context, entries: list[Entry], revoked: Collection[str] = (), invited: Collection[str] = ()
+) -> None:
     """Report all names that cannot be invited, and raise PychainError if there are any."""
-    problems = list(find_problems(entries, admin.manifest.revoked, admin.invited))
+    problems = list(find_problems(entries, revoked, invited))
     if not problems:
         return
     # A revoked name is a refusal, and any other problem is wrong usage.

@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-import os
-import sys
 from contextlib import suppress
 from pathlib import Path
 
 import click
 
-from pychain.base.errors import ConfigError, DecodeError, PychainError
-from pychain.base.input import decode_utf8
+from pychain.base.errors import PychainError
 from pychain.cli.arguments import to_host
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.network.admission import checked_spec, restore_administrator, with_stored
 from pychain.cli.network.directory import changing, new_datadir, parse_host, require_same_chain, stored_keys
+from pychain.cli.network.pasting import read_invitation
 from pychain.cli.network.show import report
-from pychain.cli.secret import is_terminal, secret_input
 from pychain.daemon.closed import INVITED_FILE, NETWORK_KEY_FILE, holds_network_key
 from pychain.daemon.closed.files import (
     DamagedFileError,
@@ -28,12 +25,8 @@ from pychain.daemon.closed.files import (
     write_files,
 )
 from pychain.p2p.membership.certificates import NetworkId, NetworkKey
-from pychain.p2p.membership.invitation import MAX_INVITATION_CHARACTERS, Invitation, decode_invitation, is_incomplete
 from pychain.p2p.netaddress import NetAddress
-from pychain.system.reading import expand_home
 
-MAX_INPUT_BYTES = 4 * MAX_INVITATION_CHARACTERS + 1
-"""Enough to detect an invitation that is too long, because a character has at most 4 bytes."""
 REPLACED_KEY_FILE = f"{NETWORK_KEY_FILE}.replaced"
 
 
@@ -51,8 +44,9 @@ def join(
 ) -> None:
     """Join a closed network with an invitation. A chain and wallets of the same network stay.
 
-    Without INVITATION, it asks for one. Prefer that or --invitation-file, because other users can see arguments.
-    In a directory that holds only this network's network.key, it restores the administrator.
+    Without INVITATION, it asks for one, and you may paste the whole mail. Prefer that or --invitation-file, because
+    other users can see arguments. In a directory that holds only this network's network.key, it restores the
+    administrator.
 
     \b
         pychain network join
@@ -62,7 +56,7 @@ def join(
     from pychain.daemon.settings import load_proxy
 
     given = None if host is None else parse_host(host)
-    invitation = _read_invitation(words, invitation_file)
+    invitation = read_invitation(words, invitation_file)
     if given is not None:
         invitation = invitation._replace(address=NetAddress(given.host, given.port or invitation.address.port))
     manifest = fetch_manifest(invitation, load_proxy(context.options.get("datadir"), context.options.get("config")))
@@ -86,39 +80,6 @@ def join(
             f"  `pychain node --network {spec.name} --mine`",
         ]
         report(context, datadir, spec, "\n".join(lines))
-
-
-def _read_invitation(words: tuple[str, ...], file: str | None) -> Invitation:
-    """Read the invitation from the arguments, a file or the terminal. Raises ConfigError if there is no valid one."""
-    if words and file is not None:
-        raise ConfigError("give either an invitation or --invitation-file, not both")
-    try:
-        # A wrapped invitation that was pasted without quotes arrives as several arguments.
-        return decode_invitation("".join(words) if words else decode_utf8(_read_input(file)))
-    except DecodeError as error:
-        raise ConfigError(str(error)) from None
-    except OSError as error:
-        raise ConfigError(error.strerror) from None
-
-
-def _read_input(file: str | None) -> bytes:
-    """Returns the contents of the invitation's file, or if that is None, what the user pastes on the terminal."""
-    if file is not None:
-        with secret_input(str(expand_home(Path(file))), "invitation") as source:
-            return source.read(MAX_INPUT_BYTES)
-    if not is_terminal():
-        raise ConfigError(
-            "an invitation is needed: run this on a terminal, or give --invitation-file FILE (`-` is standard input)"
-        )
-    click.echo("Paste your invitation: ", nl=False, err=True)
-    pasted = line = os.read(sys.stdin.fileno(), MAX_INPUT_BYTES)
-    # A wrapped invitation has several lines, and the terminal holds back the last one until the user presses Enter. A
-    # line that is left unread would reach the shell and its history.
-    while line.strip() and len(pasted) < MAX_INPUT_BYTES and is_incomplete(pasted.decode(errors="replace")):
-        click.echo("(continue, or press Enter again to stop) ", nl=False, err=True)
-        line = os.read(sys.stdin.fileno(), MAX_INPUT_BYTES)
-        pasted += line
-    return pasted
 
 
 def _check_directory(datadir: Path, network: NetworkId, replace: bool) -> None:
