@@ -5,6 +5,8 @@ The files are JSON documents with a format name and a version. Some hold secrets
 
 from __future__ import annotations
 
+import os
+import pwd
 from collections.abc import Iterable, Mapping
 from contextlib import ExitStack, suppress
 from os.path import lexists
@@ -15,6 +17,7 @@ from msgspec import Meta, Struct, structs
 
 from pychain.base.errors import ConfigError, DecodeError, PychainError
 from pychain.base.formats import NewerFormatError, decode_document, encode_document
+from pychain.base.text import shell_path
 from pychain.chain.spec import parse_spec
 from pychain.daemon.closed import INVITED_FILE, MANIFEST_FILE, MEMBER_FILE, NETWORK_KEY_FILE, REPAIR_ADVICE
 from pychain.daemon.datadir import back_up_spec
@@ -231,9 +234,28 @@ def _read(path: Path, kind: type[D]) -> D:
     except NoFileError:
         raise DamagedFileError(path, "is missing", name) from None
     except ConfigError as error:
+        # The advice for a damaged file would do harm here, because a new key invalidates every invitation.
+        if os.path.exists(path) and not os.access(path, os.R_OK):
+            raise PychainError(_describe_unreadable(path)) from None
         raise DamagedFileError(path, f"cannot be used ({error})", name) from None
     except DecodeError:  # its message may quote the file
         raise DamagedFileError(path, name=name) from None
+
+
+def _describe_unreadable(path: Path) -> str:
+    """Returns the error for a file that this user may not read, usually because `sudo` has created it."""
+    owner, user = _name_user(path.stat().st_uid), _name_user(os.getuid())
+    remedy = f"chmod u+r {shell_path(str(path))}"
+    if owner != user:
+        remedy = f"sudo chown -R {user} {shell_path(str(path.parent))}"
+    return f"{path} belongs to {owner}, and the user {user} may not read it. Correct that with `{remedy}`"
+
+
+def _name_user(uid: int) -> str:
+    try:
+        return pwd.getpwuid(uid).pw_name
+    except KeyError:  # for example in a container
+        return str(uid)
 
 
 # --- writing: most of these functions return files for `write_files`

@@ -30,7 +30,8 @@ def with_manifest_spec(location: Location) -> Location:
         selected = location.spec_file or f"'{location.name}'"
         raise ConfigError(
             f"{location.datadir} belongs to the closed network '{spec.name}', and {selected} "
-            "has another genesis hash: leave out --network, or choose another --datadir"
+            "has another genesis hash: leave out --network, PYCHAIN_NETWORK and the setting `network`, or choose "
+            "another --datadir"
         )
     return location._replace(name=spec.name, spec_text=manifest.spec_text)
 
