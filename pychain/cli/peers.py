@@ -45,6 +45,7 @@ def list_(context: Context) -> None:
             peer.connection_type,
             peer.transport,
             "" if peer.pingtime is None else f"{peer.pingtime * 1000:.1f}",
+            "" if peer.timeoffset is None else f"{peer.timeoffset:+,} s",
             f"{peer.bytesrecv:,}",
             f"{peer.bytessent:,}",
             format_table_time(peer.conntime),
@@ -52,13 +53,13 @@ def list_(context: Context) -> None:
         ]
         for peer in peers
     ]
-    numbers = ["id", "ping ms", "received", "sent"]
-    columns = ["id", "address", "kind", "transport", "ping ms", "received", "sent", "since", "agent"]
+    numbers = ["id", "ping ms", "clock", "received", "sent"]
+    columns = ["id", "address", "kind", "transport", "ping ms", "clock", "received", "sent", "since", "agent"]
     if any(peer.member for peer in peers):
         columns.insert(1, "member")
         for row, peer in zip(rows, peers, strict=True):
             row.insert(1, peer.member or "")
-    print_table(columns, rows, right=numbers, spare=["received", "sent", "since", "transport"])
+    print_table(columns, rows, right=numbers, spare=["clock", "received", "sent", "since", "transport"])
 
 
 @command.command()

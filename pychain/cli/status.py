@@ -7,12 +7,21 @@ from typing import Any
 
 import click
 
-from pychain.base.text import format_hash_rate, format_span
+from pychain.base.text import format_hash_rate, format_offset, format_span
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_facts, print_json
 from pychain.client import Client
 from pychain.client.endpoint import remote_url_of
 from pychain.client.results import ChainInfo, Connections, MempoolInfo, MiningInfo
+
+MAX_ROUNDED_S = 60
+"""A block that is dated up to this far ahead counts as just mined, because clocks always differ a little."""
+_PROBLEMS = {
+    "clock": "in doubt, because the clocks differ",
+    "blocks-too-new": "stuck, because blocks are refused as too new",
+    "no-peers": "unknown, because there is no peer",
+    "reorganisation": "on another branch after a deep reorganisation",
+}
 
 
 @click.command("status")
@@ -38,11 +47,10 @@ def command(context: Context) -> None:
             facts | {"warnings": warnings, "explorer": explorer, "remote": remote, "datadir": str(context.datadir)}
         )
     else:
-        age = max(0, int(time.time()) - chain.time)
         print_facts(
             [
                 ("network", chain.chain),
-                ("height", f"{chain.blocks:,}, last block {format_span(age)} ago"),
+                ("height", f"{chain.blocks:,}, last block {_describe_age(int(time.time()) - chain.time)}"),
                 ("sync", describe_sync(chain)),
                 ("peers", f"{network.connections_out} out, {network.connections_in} in"),
                 ("mining", _describe_mining(mining, network)),
@@ -53,10 +61,18 @@ def command(context: Context) -> None:
         )
 
 
+def _describe_age(age_s: int) -> str:
+    if age_s < -MAX_ROUNDED_S:
+        return f"dated {format_offset(-age_s)} this machine's clock"
+    return f"{format_span(max(0, age_s))} ago"
+
+
 def describe_sync(chain: ChainInfo) -> str:
-    """Returns the sync progress as text, or "done" after the initial sync."""
+    """Returns the sync progress as text. After the initial sync it is "done", unless the node has a problem."""
     if not chain.initialblockdownload:
-        return "done"
+        if chain.sync_problem is None:
+            return "done"
+        return f"{_PROBLEMS.get(chain.sync_problem, 'in doubt')}; see the warnings"
     left = "" if chain.secondsleft is None else f", {format_span(chain.secondsleft)} left"
     return f"{chain.verificationprogress:.2%}, block {chain.blocks:,} of {chain.headers:,}{left}"
 
@@ -77,7 +93,8 @@ def _status_json(chain: ChainInfo, network: Connections, mining: MiningInfo, mem
         "headers": chain.headers,
         "tip": chain.bestblockhash,
         "time": chain.time,
-        "synced": not chain.initialblockdownload,
+        "synced": not chain.initialblockdownload and chain.sync_problem in (None, "reorganisation"),
+        "sync_problem": chain.sync_problem,
         "progress": chain.verificationprogress,
         "seconds_left": chain.secondsleft,
         "peers": {"out": network.connections_out, "in": network.connections_in},

@@ -28,6 +28,7 @@ class ChainInfo(Struct, frozen=True):
     chainwork: str
     pruneheight: int | None
     warnings: str = ""
+    sync_problem: str | None = None
 
 
 class ChainTip(Struct, frozen=True):

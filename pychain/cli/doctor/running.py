@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from statistics import median
 
 from pychain.base.errors import PychainError
+from pychain.base.text import format_offset
 from pychain.cli.context import Context
 from pychain.cli.doctor.finding import Finding, failed_finding, ok_finding
 from pychain.cli.status import describe_sync
 from pychain.client import Client
 from pychain.client.results import ChainInfo, Peer
+from pychain.p2p.clocks import clock_tolerance_s
 
-MAX_OFFSET_S = 600
-"""Largest accepted clock offset from the peers. Blocks may be two hours ahead, so this warns well in time."""
+MAX_NAMED = 5
+"""The most peers with other clocks that are named."""
 
 
 def check_node(context: Context) -> Iterator[Finding]:
@@ -34,23 +35,21 @@ def check_node(context: Context) -> Iterator[Finding]:
         yield failed_finding("node", "it has warnings", chain.warnings)
     if peers:
         yield ok_finding("peers", f"{len(peers)}")
-        yield from _check_clock_offsets([peer.timeoffset for peer in peers if peer.timeoffset is not None])
+        yield from _check_clock_offsets(peers, clock_tolerance_s(context.spec.max_future_s))
     elif not context.spec.dev:
         yield failed_finding("peers", "none", "`pychain peers add HOST:PORT` connects one")
 
 
-def _check_clock_offsets(offsets: list[int]) -> Iterator[Finding]:
-    """Check the median of the peers' clock offsets.
-
-    The median keeps one peer with a wrong clock from causing a warning.
-    """
-    if not offsets:
-        return
-    offset = round(median(offsets))
-    if abs(offset) <= MAX_OFFSET_S:
-        yield ok_finding("peers' clocks", f"within {abs(offset)} s of this machine's")
-    else:
-        direction = "behind" if offset > 0 else "ahead of"
-        yield failed_finding(
-            "peers' clocks", f"this machine is {abs(offset):,} s {direction} them", "set the clock, or enable NTP"
-        )
+def _check_clock_offsets(peers: list[Peer], tolerance_s: int) -> Iterator[Finding]:
+    """Compare this machine's clock with each peer's. A minority of wrong clocks is named, but is no failure here."""
+    offsets = [(peer.member or peer.addr, peer.timeoffset) for peer in peers if peer.timeoffset is not None]
+    wrong = [(name, offset) for name, offset in offsets if abs(offset) > tolerance_s]
+    ahead = sum(offset > 0 for _, offset in wrong)
+    text = "; ".join(f"{name} is {format_offset(offset)} this machine" for name, offset in wrong[:MAX_NAMED])
+    # As in the node's own warning, this machine has a vote too.
+    if 2 * max(ahead, len(wrong) - ahead) > len(offsets):
+        yield failed_finding("peers' clocks", text, "set the clock, or enable NTP")
+    elif wrong:
+        yield ok_finding("peers' clocks", f"most agree with this machine's, but {text}")
+    elif offsets:
+        yield ok_finding("peers' clocks", f"within {max(abs(offset) for _, offset in offsets)} s of this machine's")

@@ -16,6 +16,7 @@ const PITCH_PX = [44, 30];
 const FRAME_PX = 36;
 /** Seconds between polls of values that have no events: hash rates and the sync progress. */
 const POLL_S = 3;
+const WARNINGS_POLL_S = 10;
 
 export function overview(page) {
   let status = null;
@@ -33,6 +34,11 @@ export function overview(page) {
   page.on("tip peer tx", read);
   page.onResize(read);
   page.every(POLL_S, () => (status?.mining || status?.sync.behind) && read());
+  // A node that is stuck has no events, so its warnings would never appear or disappear.
+  page.every(WARNINGS_POLL_S, async () => {
+    const latest = await page.get("status").catch(() => status);
+    if (String(latest?.warnings) !== String(status?.warnings)) read();
+  });
 }
 
 function content({ status, blocks: latest, tree, transfers }, width, changed) {
