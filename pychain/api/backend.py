@@ -128,6 +128,10 @@ class ServerProcess(Protocol):
         """The host:port of the proxy for outbound connections, or an empty string if there is no proxy."""
         ...
 
+    def invited(self) -> Collection[str]:
+        """Returns the names that were invited from this node's data directory. Raises PychainError."""
+        ...
+
     def prune_height(self) -> int | None:
         """Returns the height below which blocks have been pruned.
 

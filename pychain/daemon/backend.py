@@ -58,6 +58,7 @@ class DaemonProcess(Struct, frozen=True):
     prune_height: returns the height below which blocks may be pruned, or None if the node does not prune.
     block_file_bytes: returns the total size of the block files.
     prune: deletes the block files that hold only blocks below the given height.
+    invited: returns the names that were invited from the data directory.
     """
 
     name: str
@@ -75,6 +76,7 @@ class DaemonProcess(Struct, frozen=True):
     prune_height: Callable[[], int | None]
     block_file_bytes: Callable[[], int]
     prune: Callable[[int], Coroutine[Any, Any, None]]
+    invited: Callable[[], list[str]] = list
 
     @property
     def addresses(self) -> tuple[NetAddress, ...]:

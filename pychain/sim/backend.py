@@ -91,6 +91,10 @@ class HostMachine:
         self._host = host
         self._timers = timers
 
+    def invited(self) -> tuple[str, ...]:
+        """Return no names, because a simulated node has no data directory."""
+        return ()
+
     def prune_height(self) -> int | None:
         return self._host.store.pruned_below or None
 

@@ -249,6 +249,7 @@ def calls(story: Story) -> dict[str, list[Any]]:
         "getconnectioncount": [[]],
         "getnettotals": [[]],
         "getpeerinfo": [[]],
+        "getmembers": [[]],
         "listbanned": [[]],
         "listnames": [[]],
         "getaddednodeinfo": [[], ["192.0.2.1"]],

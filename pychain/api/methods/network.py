@@ -12,8 +12,10 @@ from pychain.api.context import Context
 from pychain.api.errors import Code, RpcError, raise_if_refused
 from pychain.api.method import Group
 from pychain.api.types import Address, Bytes, Count, FeeRate, Hex, UnixTime, Warnings
+from pychain.api.views.members import MembersView, members_view
 from pychain.api.views.peers import AddressNetwork, PeerId, PeerView, network_of, peer_view, time_offset
 from pychain.base.entropy import Random
+from pychain.base.errors import PychainError
 from pychain.chain.address import encode_address
 from pychain.node.requests import (
     AddPeer,
@@ -212,6 +214,18 @@ async def submitmanifest(context: Context, body: Hex, signature: Hex) -> None:
     except ValueError:
         raise RpcError(Code.INVALID_PARAMETER, "body and signature must be an even number of hex digits") from None
     raise_if_refused(await context.ask(SubmitManifest(manifest)), {"bad-manifest": Code.INVALID_PARAMETER})
+
+
+@group.method(errors={Code.MISC_ERROR: "the file with the invited names is damaged"})
+def getmembers(context: Context) -> MembersView:
+    """Returns each member of a closed network: when it was last seen, and whether its node agrees with this one.
+
+    Members report on themselves and on each other without signatures, so a dishonest member can falsify any row.
+    """
+    try:
+        return members_view(context)
+    except PychainError as error:
+        raise RpcError(Code.MISC_ERROR, str(error)) from None
 
 
 @group.method()

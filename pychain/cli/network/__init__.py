@@ -10,13 +10,15 @@ from pychain.cli.network.administer import publish, revoke
 from pychain.cli.network.create import close, create
 from pychain.cli.network.invite import invite
 from pychain.cli.network.join import join
+from pychain.cli.network.members import members
 from pychain.cli.network.resolve import resolve
 from pychain.cli.network.restore import restore
 from pychain.cli.network.show import show
 
 
 @click.group(
-    "network", commands=[create, invite, join, link, name_account, revoke, publish, restore, resolve, close, show]
+    "network",
+    commands=[create, invite, join, members, link, name_account, revoke, publish, restore, resolve, close, show],
 )
 @common_options
 def command() -> None:

@@ -2,12 +2,14 @@
 
 import { h } from "../dom.js";
 import { bytes, count, number, seconds } from "../format.js";
+import { membersCard } from "../members.js";
 import { badge, card, empty, facts, heading, long, since, table, tile, tiles } from "../parts.js";
 
 /** Seconds between reads of latency and traffic, which have no events. */
 const POLL_S = 5;
 const MAX_ROWS = 250;
 
+const MEMBER = { title: "Member", kind: "flag", cell: (peer) => peer.member ?? null };
 const COLUMNS = [
   { title: "Address", kind: "key", cell: (peer) => h("span", { class: "host" }, peer.addr) },
   { title: "Direction", kind: "flag", cell: (peer) => badge(peer.inbound ? "in" : "out", peer.inbound ? "" : "good") },
@@ -22,7 +24,8 @@ const COLUMNS = [
 export function peers(page) {
   const refresh = page.refresher(async () => {
     const [list, network] = await Promise.all([page.get("peers"), page.get("network")]);
-    page.show("Peers", heading("Peers"), figures(list, network), connections(list), self(network));
+    const members = network.member === undefined ? null : await membersCard(page);
+    page.show("Peers", heading("Peers"), figures(list, network), members, connections(list), self(network));
   });
   page.on("peer", refresh);
   page.every(POLL_S, refresh);
@@ -51,7 +54,7 @@ function connections(list) {
   return card(
     "Connections",
     left > 0 ? h("span", { class: "quiet" }, `and ${number(left)} more`) : null,
-    table("Connections", COLUMNS, list.slice(0, MAX_ROWS), (peer) => peer.id),
+    table("Connections", list.some((peer) => peer.member) ? [MEMBER, ...COLUMNS] : COLUMNS, list.slice(0, MAX_ROWS), (peer) => peer.id),
   );
 }
 
