@@ -21,7 +21,8 @@ MODULES = MappingProxyType(
         "node": "assembly block_requests node request_handlers tables",
         "p2p": "address_table addresses buckets compact framing gossip header_sync network_warnings outage peer peers "
         "ping protocol relay serving slots sources sync timers",
-        "p2p/transfers": "announcement_log announcer fee_filter gossip inv_window local_announcer recovery requests",
+        "p2p/transfers": "announcement_log announcer fast_links fee_filter gossip inv_window local_announcer "
+        "recovery requests",
         "sim": "access driven entropy events host network send_acks shared world",
     }
 )
