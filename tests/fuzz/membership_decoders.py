@@ -13,7 +13,8 @@ import msgspec
 from pychain.base.errors import ConfigError
 from pychain.cli.network.class_list import find_problems, read_class_list
 from pychain.libp2p.keys import peer_id
-from pychain.p2p.membership.certificates import NetworkId, is_member_name, verify_member
+from pychain.p2p.membership.certificates import NetworkId, NetworkKey, is_member_name, proves_network_key, verify_member
+from pychain.p2p.membership.exchange import decode_ids
 from pychain.p2p.membership.invitation import (
     InvitationError,
     NewerInvitationError,
@@ -22,7 +23,9 @@ from pychain.p2p.membership.invitation import (
     find_invitation,
     is_incomplete,
 )
-from pychain.p2p.membership.manifest import ManifestError, verify_manifest
+from pychain.p2p.membership.manifest import ID_BYTES, ManifestError, VerifiedManifest, sign_manifest, verify_manifest
+from pychain.p2p.membership.manifest_set import ManifestSet
+from pychain.p2p.membership.signing import Change, sign_change
 from pychain.p2p.messages import Hello, Manifest
 from tests.support.membership import Card, manifest, public, sign
 
@@ -31,6 +34,8 @@ GENESIS = bytes(range(32))
 NETWORK = NetworkId(GENESIS, public(SEED))
 ANNA = Card.issue(SEED, GENESIS, "anna")
 IDENTITY_KEY = public(b"k" * 32)
+KEY = NetworkKey(SEED, b"i" * 32)
+FIRST = sign_manifest(KEY, GENESIS, 1, "")
 
 
 def invitations(data: bytes) -> None:
@@ -87,12 +92,31 @@ def manifests(data: bytes) -> None:
         elements = msgspec.msgpack.decode(data, type=list[msgspec.Raw])
         serial, spec, revoked = map(msgspec.msgpack.decode, elements[:3])
         assert (found.serial, found.spec_text, found.revoked, found.message.body) == (serial, spec, {*revoked}, data)
+        _check_contents(found)
     hello = Hello(1, "", GENESIS, 0, 0, bytes(32), 0, 0, 0, {"member": msgspec.Raw(data)})
     member = verify_member(NETWORK, hello, peer_id(IDENTITY_KEY))
+    named = dict.fromkeys(("manifests", "network_key"), msgspec.Raw(data))
+    hello = msgspec.structs.replace(hello, named=named)
+    assert all(len(each) == ID_BYTES for each in decode_ids(hello) or ())
+    assert not proves_network_key(NETWORK, hello, peer_id(IDENTITY_KEY))
     assert member is None or [member.name, member.member_key, member.certificate] == ANNA.member(IDENTITY_KEY)[:3]
+
+
+def _check_contents(found: VerifiedManifest) -> None:
+    """Whatever the extras hold, the revocations apply, and the administrator's next manifest replaces this one."""
+    held = ManifestSet((FIRST,)).with_manifest(found)
+    assert held.revoked >= found.revoked
+    assert all(held.name_of(key) is not None for key in held.accounts.values())
+    if found.serial < 2**63:
+        alone = ManifestSet((found,))
+        following = alone.with_manifest(sign_change(KEY, alone, 0, Change(revoked=["zoe"])))
+        assert (following.has_conflict, following.apps) == (False, alone.apps)
 
 
 def manifest_examples() -> Iterator[bytes]:
     yield manifest(SEED, GENESIS, 1, "")[0]
     yield manifest(SEED, GENESIS, 1_800_000_000, 'name = "office"', ["anna", "ben"], {"later": [b"x"]})[0]
+    change = Change(accounts={"anna": IDENTITY_KEY}, apps={"land": ((1, b"a"), (9, b"b")), "old": ()})
+    yield sign_change(KEY, ManifestSet((FIRST,)), 2, change).message.body
+    yield msgspec.msgpack.encode([FIRST.id])
     yield msgspec.msgpack.encode(ANNA.member(IDENTITY_KEY, 7))

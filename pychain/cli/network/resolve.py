@@ -17,7 +17,7 @@ from pychain.cli.network.show import report
 from pychain.cli.output import warn
 from pychain.p2p.membership.manifest import VerifiedManifest
 from pychain.p2p.membership.manifest_set import ManifestSet
-from pychain.p2p.membership.merging import merge_upgrades
+from pychain.p2p.membership.merging import decide
 from pychain.p2p.membership.parts import ACCOUNT, APP, SPEC
 from pychain.p2p.membership.signing import Change
 from pychain.system.files import make_directory, write_whole
@@ -48,16 +48,8 @@ def resolve(context: Context) -> None:
         # This node's own chain may be far behind, because members disconnect it at an upgrade that it lacks.
         height = max(1, *(member["height"] or 0 for member in members))
         is_split = any(member["rules_agree"] is False and not member["online"] for member in members)
-        ranking = _rank(admin, is_split)
-        decided: dict[str, Any] = {}
-        notes = []
-        for part in manifest.choices:
-            kept, *others = [each for each in ranking if each in manifest.candidates(part)]
-            decided[part] = kept.parts.values.get(part)
-            for other in [each for each in others if each.parts.values.get(part) != decided[part]]:
-                notes.append(_set_aside(context, part, other))
-                if part == SPEC:
-                    decided[part] = merge_upgrades(decided[part], other.spec_text, height)
+        decided, overruled = decide(manifest, _rank(admin, is_split), height)
+        notes = [_set_aside(context, part, loser) for part, loser in overruled]
         reach = admin.submit(Change(decided=decided))
     for line in notes:
         warn(context.add_options_to_hints(line))

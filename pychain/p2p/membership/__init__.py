@@ -10,7 +10,7 @@ revocation list. A node needs no list of members, because it can verify any cert
 | `manifest` | the signed bytes of one manifest |
 | `parts`, `published` | the spec, accounts and applications in a manifest, and the history of each |
 | `manifest_set` | the manifests that a node holds, and which of their values it uses |
-| `signing` | the administrator's next manifest |
+| `signing`, `merging` | the administrator's next manifest, and the one that ends a conflict |
 | `exchange` | which manifests a peer gets |
 | `handshake` | the exchange of `hello` between members |
 | `roster` | the current manifests, the names of connected members, and the relay of new manifests |

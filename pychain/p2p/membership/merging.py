@@ -1,17 +1,46 @@
-"""Merges the upgrades of two chain specs that different copies of the administrator's directory have published."""
+"""Decides the contested parts of conflicting manifests, for the manifest that ends the conflict."""
 
 from __future__ import annotations
 
 import json
 import re
-from typing import Any, Final
+from collections.abc import Sequence
+from typing import Any, Final, NamedTuple
 
 from pychain.base.errors import ConfigError, DecodeError
 from pychain.base.input import parse_toml
 from pychain.chain.spec import parse_spec
+from pychain.p2p.membership.manifest import VerifiedManifest
+from pychain.p2p.membership.manifest_set import ManifestSet
+from pychain.p2p.membership.parts import SPEC
 
 _UPGRADE_TABLES: Final = re.compile(r"^[ \t]*\[\[?[ \t]*upgrades\b.*\n?(?:(?![ \t]*\[).+\n?|\n)*", re.MULTILINE)
 """Matches `[upgrades]` or one of its subtables, up to the next table."""
+
+
+class Decision(NamedTuple):
+    """The value of each contested part, and each other value as the name of its part and its manifest."""
+
+    values: dict[str, Any]
+    overruled: list[tuple[str, VerifiedManifest]]
+
+
+def decide(manifests: ManifestSet, ranking: Sequence[VerifiedManifest], chain_height: int) -> Decision:
+    """Give each contested part the value of its best candidate. The spec also gets the others' coming upgrades.
+
+    ranking: all manifests, the best first.
+    chain_height: the greatest height that any member has reached.
+    """
+    decision = Decision({}, [])
+    for part in manifests.choices:
+        kept, *others = [each for each in ranking if each in manifests.candidates(part)]
+        value = kept.parts.values.get(part)
+        for other in [each for each in others if each.parts.values.get(part) != value]:
+            decision.overruled.append((part, other))
+            if part == SPEC:
+                value = merge_upgrades(str(value), other.spec_text, chain_height)
+        decision.values[part] = value
+    return decision
 
 
 def merge_upgrades(kept_text: str, other_text: str, chain_height: int) -> str:
