@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import logging
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 from pychain.base.errors import ConfigError
 from pychain.base.networks import MAX_SPEC_BYTES
-from pychain.daemon.closed.files import Member, read_membership
+from pychain.chain.spec import parse_spec
+from pychain.daemon.closed import is_closed
+from pychain.daemon.closed.files import Member, read_manifest, read_membership
 from pychain.daemon.settings import Settings, refuse_libp2p_options
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.membership.manifest_set import ManifestSet
@@ -43,16 +46,25 @@ def check_start(settings: Settings) -> tuple[Member, ManifestSet]:
 def load_membership(settings: Settings, identity_key: bytes) -> Membership:
     """Returns the membership of the node whose public identity key is `identity_key`. Raises like `check_start`."""
     member, manifest = check_start(settings)
-    if manifest.spec_text != settings.spec_text:
-        _log.warning("the published chain spec cannot be read, so the previous one stays in use: update pychain")
     joined_at = None if member.joined_at is None else Endpoint(member.joined_at)
     return Membership(member.credentials, identity_key, manifest, joined_at)
 
 
+def with_previous_spec(settings: Settings) -> Settings | None:
+    """Returns the settings with the spec that a closed network's node has last run, or None if that is no other one."""
+    text = _read_spec(settings.datadir / SPEC_FILE)
+    if not is_closed(settings.datadir) or text is None or text == settings.spec_text:
+        return None
+    return replace(settings, spec=parse_spec(text), spec_text=text)
+
+
 def start_warnings(settings: Settings) -> list[str]:
-    """Returns warnings about a spec file that is not used, and about a Stratum server that strangers can reach."""
+    """Returns warnings about a spec that is not used, and about a Stratum server that strangers can reach."""
     options, file, lines = settings.options, settings.spec_file, []
-    if file is not None and _read_spec(file) != settings.spec_text:
+    published = read_manifest(settings.datadir).spec_text
+    if published != settings.spec_text:
+        lines.append(_explain_unused(published))
+    elif file is not None and _read_spec(file) != settings.spec_text:
         line = f"{file} differs from the chain spec in this closed network's manifest, which is used instead"
         # The directory's own copy is about to be replaced, so that warning must not outlast the start.
         if file.absolute() == settings.datadir / SPEC_FILE:
@@ -65,6 +77,19 @@ def start_warnings(settings: Settings) -> list[str]:
             "on this closed network, and sees its latest block"
         )
     return lines
+
+
+def _explain_unused(published: str) -> str:
+    """Returns the warning for a node that runs its previous spec in place of the published one."""
+    try:
+        parse_spec(published)
+    except ConfigError:
+        return "the published chain spec cannot be read, so the previous one stays in use: update pychain"
+    return (
+        "the published chain spec lacks an upgrade that this node's chain has followed, so the previous one stays in "
+        f"use. Ask the administrator to publish this node's {SPEC_FILE} again. If it was withdrawn on purpose, "
+        "run `pychain rpc invalidateblock` with the block at its height, and restart this node"
+    )
 
 
 def _read_spec(file: Path) -> str | None:

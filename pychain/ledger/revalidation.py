@@ -39,6 +39,10 @@ _VERSION = 1
 _SYNC_AGAIN: Final = "Sync it again, in an empty data directory"
 
 
+class MissingUpgradeError(ConfigError):
+    """The spec lacks an upgrade that the active chain has followed."""
+
+
 class _Record(msgspec.Struct, array_like=True):
     """The stored table. Version 0.3 wrote the first two fields, and ignores the others. Blocks are named by hash."""
 
@@ -175,11 +179,11 @@ class StoredRules:
         self._record.lines = [(height, digest) for height, digest in upgrades.validation_digests]
 
     def _require_not_passed(self, line: UpgradeDigest, before: Sequence[UpgradeDigest]) -> None:
-        """Raise ConfigError if the active chain has followed an upgrade that the spec no longer has."""
+        """Raise MissingUpgradeError if the active chain has followed an upgrade that the spec no longer has."""
         entry = self._active_at(line.height)
         # An upgrade at block 1 has no mark, so any chain that has a block 1 has followed it.
         if entry is not None and (line.height == 1 or self._has_mark(entry, before, line.digest)):
-            raise ConfigError(
+            raise MissingUpgradeError(
                 f"the chain in this data directory changed its rules at block {line.height}, and this chain spec of "
                 f"'{self._spec.name}' does not have that upgrade: it is an older file. {_how_to_go_back(entry)}"
             )
