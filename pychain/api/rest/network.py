@@ -17,7 +17,8 @@ from pychain.api.methods.mining import MiningInfo
 from pychain.api.methods.network import NamedAccount, NetworkInfo
 from pychain.api.privacy import without_peers
 from pychain.api.types import Address, Count, Difficulty, HashHex, Height, Share, UnixTime, Work
-from pychain.api.views.peers import PeerView
+from pychain.api.views.members import MembersView
+from pychain.api.views.peers import PeerView, SyncProblemCode
 from pychain.api.views.stratum import StratumInfo
 from pychain.api.views.targets import difficulty, work_hex
 from pychain.base.time import NS
@@ -38,6 +39,7 @@ class SyncView(Struct, kw_only=True):
     blocks: Height
     in_flight: Count
     verifying: Count
+    problem: SyncProblemCode
 
 
 class Connections(Struct, kw_only=True):
@@ -123,6 +125,7 @@ def status(context: Context) -> Status:
             blocks=sync.blocks,
             in_flight=sync.in_flight,
             verifying=sync.verifying,
+            problem=queries.sync_problem(),
         ),
         peers=Connections(inbound=network_info.connections_in, outbound=network_info.connections_out),
         mempool=mempool.getmempoolinfo(context),
@@ -147,6 +150,12 @@ def _development(context: Context) -> Development:
 def peers(context: Context) -> list[PeerView]:
     """Returns the state, traffic and latency of every peer connection."""
     return network.getpeerinfo(context)
+
+
+@node_resources.get("/members", audience=Audience.OPERATOR)
+def members(context: Context) -> MembersView:
+    """Returns the members of a closed network. Other machines always need a login."""
+    return network.getmembers(context)
 
 
 @node_resources.get("/network", audience=Audience.PEERS)

@@ -1,0 +1,81 @@
+"""Each node of a closed network knows the state of the other members, also of those that are not its peers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from pychain.p2p.membership import attendance
+from pychain.testing import Network, Node, network
+
+
+@pytest.fixture
+def net() -> Iterator[Network]:
+    """Four simulated members in a line, of which the first is the administrator."""
+    with network(4, closed=True, topology="line", world="virtual", seed=1) as made:
+        made[0].mine(3)
+        made.sleep(20)
+        yield made
+
+
+def row(observer: Node, member: Node | str) -> dict[str, Any]:
+    name = member if isinstance(member, str) else member.call("getnetworkinfo")["member"]
+    (found,) = [each for each in observer.call("getmembers")["members"] if each["name"] == name]
+    return dict(found)
+
+
+def test_every_member_is_listed_with_the_origin_of_its_row(net: Network) -> None:
+    rows = [row(net[0], node) for node in net]
+    assert [each["known"] for each in rows] == ["self", "direct", "indirect", "indirect"]
+    assert [each["via"] for each in rows] == [None, None, rows[1]["name"], rows[1]["name"]]
+    agreements = ("clock_agrees", "manifest_agrees", "rules_agree", "apps_agree")
+    assert all(each[field] for each in rows for field in ("online", *agreements))
+    net.sleep(60)
+    assert [row(net[0], node)["height"] for node in net] == [3] * 4
+
+
+def test_wrong_clock_and_lagging_height_are_visible_from_afar(net: Network) -> None:
+    net[3].clock(-3 * 3600)
+    net[0].mine(5)
+    net.sleep(60)
+    stuck = row(net[0], net[3])
+    assert (stuck["height"], stuck["clock_agrees"]) == (3, False)
+    assert abs(stuck["clock_offset"] + 3 * 3600) <= 3
+    assert row(net[0], net[2])["height"] == 8
+
+
+def test_member_that_leaves_stays_offline_and_is_remembered_after_a_restart(net: Network) -> None:
+    name = row(net[0], net[3])["name"]
+    net[3].kill()
+    net.sleep(120)
+    left = row(net[0], name)
+    assert not left["online"]
+    net.sleep(600)
+    assert row(net[0], name) == left
+    net[1].kill()
+    net[0].restart()
+    assert row(net[0], name) == left
+
+
+def test_reports_expire_when_their_relay_has_gone(net: Network) -> None:
+    net[1].kill()
+    net.sleep(attendance.ONLINE_S + 5)
+    assert not row(net[0], net[3])["online"]
+
+
+def test_member_without_reports_gets_a_row_from_its_hello(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(attendance.Attendance, "_send", lambda *arguments: None)
+    with network(2, closed=True, world="virtual", seed=1) as net:
+        net[1].mine(2)
+        net.sleep(20)
+        found = row(net[0], net[1])
+        assert (found["online"], found["height"], found["rules_agree"]) == (True, 2, True)
+
+
+def test_open_network_has_no_members_and_no_reports() -> None:
+    with network(2, world="virtual", seed=1) as net:
+        net.sleep(60)
+        assert net[0].call("getmembers") == {"members": []}
+        assert not {"member_reports", "clock"} & net[0].call("getpeerinfo")[0]["messagessent"].keys()
