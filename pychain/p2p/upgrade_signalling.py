@@ -73,7 +73,7 @@ class _Difference(msgspec.Struct, frozen=True):
     must_leave: whether we have an upgrade at `height`, and so disconnect the peer there.
     is_strict: whether the peer activates shared accounts at our `shared_accounts_mark`, as version 0.3 does.
     lacks_mark: whether the peer knows neither shared accounts nor their mark, as version 0.2.
-    is_silent: whether the peer lists no upgrade at all.
+    is_silent: whether the peer may be too old to read upgrades, as it lists none and is no closed network's member.
     """
 
     height: int | None
@@ -185,7 +185,7 @@ class UpgradeSignalling(Manager):
             must_leave=height in we_add,
             is_strict=is_strict,
             lacks_mark=lacks_mark,
-            is_silent=not theirs,
+            is_silent=not theirs and MEMBER_VALUE not in hello.named,
         )
 
     def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
