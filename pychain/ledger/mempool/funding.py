@@ -34,17 +34,14 @@ class FundingChecks:
         self._accounts = accounts
         self._local = local
         self._orphans = orphans
-        self._losses: dict[bytes, int] = {}
-        """The accounts to check, each with the coins that it has lost since its last check."""
+        self.losses: dict[bytes, int] = {}
+        """The accounts to check, each with the coins that it has lost since its last check. Do not modify it."""
         self._missing: dict[bytes, bytes | None] = {}
         """The accounts with missing funding, each with its txid. None stands for several or unknown transfers."""
 
-    def __bool__(self) -> bool:
-        return bool(self._losses)
-
     def schedule(self, account: bytes, lost: int = 0) -> None:
         """Schedule a check of an account, which has lost up to `lost` base units for good."""
-        self._losses[account] = self._losses.get(account, 0) + lost
+        self.losses[account] = self.losses.get(account, 0) + lost
 
     def on_lost(self, transfer: Transfer) -> None:
         """Record that a transfer's recipient will not get its coins."""
@@ -61,7 +58,7 @@ class FundingChecks:
 
     def forget_released(self) -> None:
         """Forget the missing funding of accounts that no longer have held transfers."""
-        self._missing = {key: txid for key, txid in self._missing.items() if key in self._losses or self._held_of(key)}
+        self._missing = {key: txid for key, txid in self._missing.items() if key in self.losses or self._held_of(key)}
 
     def pop_unfundable(self) -> Iterator[Transfer]:
         """Run the scheduled checks, and yield the transfers to drop. Drop each before reading the next.
@@ -70,8 +67,8 @@ class FundingChecks:
         block, where it cannot be seen.
         """
         incoming: dict[bytes, dict[bytes, int]] | None = None
-        while self._losses:
-            account, lost = self._losses.popitem()
+        while self.losses:
+            account, lost = self.losses.popitem()
             held = self._held_of(account)
             if not held:
                 self._missing.pop(account, None)

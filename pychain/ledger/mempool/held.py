@@ -93,6 +93,11 @@ class HeldTransfers:
 
     # --- the way back into the mempool
 
+    @property
+    def has_work(self) -> bool:
+        """Whether an offer, a retry of orphans or a check of funding is scheduled."""
+        return bool(self._offers or self._unblocked or self._funding.losses)
+
     def on_tip_change(self, change: TipChange, wall_s: int) -> None:
         """Record which local transfers the tip has mined or undone, and schedule all held transfers for an offer."""
         self.local.on_tip_change(change, wall_s)
@@ -205,7 +210,8 @@ class HeldTransfers:
             # A new transfer may have closed a gap before the deferred ones, or replaced the one that was in their way.
             if not was_deferred and transfer.sender in self.local.deferred:
                 self.schedule_offer(transfer.sender)
-        self.unblock_successor(transfer)
+        if self._orphans.by_txid:
+            self.unblock_successor(transfer)
 
     def on_removed(self, transfer: Transfer, why: Policy, wall_s: int) -> None:
         """Handle a transfer that has left the mempool unmined, or could not return to it after a reorganisation.
@@ -304,7 +310,7 @@ class HeldTransfers:
     @property
     def has_funding_checks(self) -> bool:
         """Whether `drop_unfundable` has anything to check."""
-        return bool(self._funding)
+        return bool(self._funding.losses)
 
     def drop_unfundable(self, wall_s: int) -> None:
         """Drop the held transfers that a replacement or a conflict has left without funding.

@@ -100,8 +100,10 @@ class TransferIntake:
         """Txids rejected since the last tip change. None if there are none, which is the usual case."""
         self._is_busy = False
         """Whether there is new work since the last turn, or work left over from it."""
-        self._is_at_best = True
-        """Whether the tip was the best block at the last turn."""
+        self._has_backlog = False
+        """Whether the mempool has yet to match the tip, or orphans have yet to be retried."""
+        self._is_at_best = self._is_durable = True
+        """The arguments of the last `work`."""
 
     def select_unknown_txids(self, txids: Iterable[bytes]) -> list[bytes]:
         """Returns the txids worth requesting: those that are not pending, held, being verified or recently rejected."""
@@ -143,7 +145,7 @@ class TransferIntake:
         """Offer the local transfers that were loaded at the start to the mempool, in the next turns."""
         if self._held:
             self._held.on_loaded()
-            self._is_busy = True
+            self._is_busy = self._has_backlog = True
             self.expiry.suspend()
 
     def forget_peer(self, peer: int) -> None:
@@ -389,23 +391,34 @@ class TransferIntake:
         is_at_best: whether the tip is the best block. Arrivals wait until it is.
         is_durable: whether everything is on disk. Transfers of disconnected blocks wait for this as well.
         """
-        self._is_at_best = is_at_best
+        self._is_at_best, self._is_durable = is_at_best, is_durable
         self._changes.report(now.wall_s)  # before a new tip: a transfer that was evicted may be in its block
         tips = self._outcomes.tips
-        self._follower.work(tips, now.wall_s, is_at_best=is_at_best, is_durable=is_durable)
-        if tips:
-            # A rejection depends on the state at the old tip, so the transfer may be acceptable now.
-            self.forget_rejections()
+        # Most turns only admit transfers, so they skip everything that concerns the tip and the held transfers.
+        is_catching_up = self._has_backlog or bool(tips)
+        if is_catching_up:
+            self._follower.work(tips, now.wall_s, is_at_best=is_at_best, is_durable=is_durable)
+            if tips:
+                # A rejection depends on the state at the old tip, so the transfer may be acceptable now.
+                self.forget_rejections()
         # A check would rebuild its stale queue at once, which takes too long for one turn if the queue is long.
-        if self.mempool.is_up_to_date:
+        if not is_catching_up or self.mempool.is_up_to_date:
             self._admit(now)
+        if is_catching_up or self._held.has_work:
+            self._finish_catching_up(now)
+        self._checks.start_jobs()
+        if self._outcomes.mempool_changed:
+            self.expiry.schedule()
+        self._is_busy = self._has_backlog or bool(self._submitted or self._arrived)
+
+    def _finish_catching_up(self, now: Now) -> None:
+        """Check the funding of held transfers if that is possible now, and record whether work is left."""
         matches_tip = self._follower.matches_tip
         if matches_tip and self._held.has_funding_checks and not self._has_returning_transfers():
             self._held.drop_unfundable(now.wall_s)
-        self._checks.start_jobs()
-        if self._outcomes.mempool_changed or (tips and self._held):
+        if self._held:
             self.expiry.schedule()
-        self._is_busy = bool(not matches_tip or self._submitted or self._arrived or self._held.has_unblocked)
+        self._has_backlog = not matches_tip or self._held.has_unblocked
 
     def _has_returning_transfers(self) -> bool:
         """Whether saved transfers or retried orphans, which may fund held transfers, are still being admitted."""
@@ -430,7 +443,7 @@ class TransferIntake:
         """Whether there is work that can be done now, without waiting for a result."""
         if not self._is_busy:
             return False
-        if self._submitted or self._follower.wants_turn:
+        if self._submitted or self._follower.can_work(is_at_rest=self._is_at_best and self._is_durable):
             return True
         return self._checks.has_room and (self._held.has_unblocked or (self._is_at_best and bool(self._arrived)))
 

@@ -56,18 +56,15 @@ class TipFollower:
         self._held = held
         self._changes = changes
         self._disconnected = DisconnectedTransfers()
-        self._is_at_rest = True
-        """Whether the tip was the best block and durable at the last step."""
 
     @property
     def matches_tip(self) -> bool:
         """Whether the mempool matches the tip, and no transfer waits to return to it or to be offered again."""
         return self._mempool.is_up_to_date and not (self._disconnected or self._held.has_offers)
 
-    @property
-    def wants_turn(self) -> bool:
+    def can_work(self, *, is_at_rest: bool) -> bool:
         """Whether a step can be done now, without waiting for the chain."""
-        return not self._mempool.is_up_to_date or (self._is_at_rest and not self.matches_tip)
+        return not self._mempool.is_up_to_date or (is_at_rest and not self.matches_tip)
 
     def work(self, tips: Sequence[TipChange], wall_s: int, *, is_at_best: bool, is_durable: bool) -> None:
         """Apply this turn's changes of the tip, and do one bounded step of the work that they and earlier ones cause.
@@ -75,16 +72,14 @@ class TipFollower:
         is_at_best: whether the tip is the best block.
         is_durable: whether everything is on the disk.
         """
-        self._is_at_rest = is_at_best and is_durable
-        if not tips and self.matches_tip:
-            return
+        is_at_rest = is_at_best and is_durable
         for change in tips:
             self._apply_tip_change(change, wall_s)
-        if self._is_at_rest and self._disconnected and self._mempool.is_up_to_date:
+        if is_at_rest and self._disconnected and self._mempool.is_up_to_date:
             self._return_disconnected(wall_s)
         self._mempool.rebuild_stale(REBUILT_WITH_TIP if is_at_best and tips else REBUILT_PER_TURN)
         self._changes.report(wall_s)
-        if self._is_at_rest and self._mempool.is_up_to_date and not self._disconnected:
+        if is_at_rest and self._mempool.is_up_to_date and not self._disconnected:
             self._offer_held(wall_s)
 
     def disconnected_raws(self) -> list[bytes]:
