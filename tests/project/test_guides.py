@@ -167,6 +167,7 @@ BY_HAND = {
             "pychain wallet balance --network office",
             "pychain wallet send ADMINS_ADDRESS 2.5 --memo coffee --network office",
             "pychain explorer --network office",
+            "pychain network members --network office",
             "pychain network revoke anna --network office",
             "pychain network show --network office",
         ],

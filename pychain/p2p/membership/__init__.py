@@ -14,6 +14,7 @@ revocation list. A node needs no list of members, because it can verify any cert
 | `exchange` | which manifests a peer gets |
 | `handshake` | the exchange of `hello` between members |
 | `roster` | the current manifests, the names of connected members, and the relay of new manifests |
+| `attendance` | the reports on which members are online, and how far they have come |
 | `dialler` | finding the other members again after a long time apart |
 | `joining` | the connections on which a new member or a restored administrator fetches the manifests |
 
