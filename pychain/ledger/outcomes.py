@@ -122,7 +122,7 @@ class Candidate(Struct, gc=False):
     """A transfer offered to the mempool: from a peer, from the API, or (both None) from our own disk or a
     disconnected block.
 
-    is_own: whether it was submitted to this node, now or earlier.
+    is_local: whether it was submitted to this node, now or earlier.
     is_saved: whether it comes from the mempool that was saved on the disk.
     orphan_since: the wall second at which it began to wait outside the mempool, None if it has not.
     queue_index, losses: arguments of `Mempool.is_check_current`.
@@ -131,7 +131,7 @@ class Candidate(Struct, gc=False):
     transfer: Transfer
     peer: int | None
     submission: Submission | None = None
-    is_own: bool = False
+    is_local: bool = False
     is_saved: bool = False
     orphan_since: int | None = None
     queue_index: int = 0

@@ -59,7 +59,7 @@ from pychain.p2p.transfers.announcer import TransferAnnouncer
 from pychain.p2p.transfers.fast_links import FastLinks
 from pychain.p2p.transfers.fee_filter import FeeFilterManager
 from pychain.p2p.transfers.gossip import TransferGossip
-from pychain.p2p.transfers.local_announcer import OwnAnnouncer
+from pychain.p2p.transfers.local_announcer import LocalAnnouncer
 from pychain.p2p.transfers.recovery import TransferRecovery, hello_value
 from pychain.p2p.transfers.requests import RequestTracker
 from pychain.p2p.upgrade_signalling import UpgradeSignalling, encode_upgrades
@@ -187,12 +187,12 @@ class Parts:
         self.tracker = RequestTracker(peers, self._random(), limits.TX_TIMEOUT_NS)
         # Longer delays imitate Bitcoin Core, which has no fast links.
         self.fast_links = links = FastLinks(peers, announcer, is_offered=self._config.trickle <= 1)
-        self.own_announcer = OwnAnnouncer(peers, announcer, links, self._random(), hides_origins=hides)
+        self.local_announcer = LocalAnnouncer(peers, announcer, links, self._random(), hides_origins=hides)
         self.recovery = TransferRecovery(peers, ledger, self.tracker.count_tracked)
         self.tracker.on_missed = self.recovery.on_missed
         self.handshake.ours.named |= hello_value() | links.hello_value()
         self.transfer_gossip = TransferGossip(
-            ledger, peers, self.misbehaviour, announcer, links, self.own_announcer, self.tracker, self.recovery
+            ledger, peers, self.misbehaviour, announcer, links, self.local_announcer, self.tracker, self.recovery
         )
 
     def _make_relay(self) -> None:
@@ -310,7 +310,7 @@ class Parts:
             self.fees,
             self.sync,
             self.compact,
-            self.own_announcer,
+            self.local_announcer,
             self.serving,
             self.tips,
             self.gossip,

@@ -21,7 +21,7 @@ class MempoolChanges:
     def add(self, candidate: Candidate, wall_s: int) -> None:
         """Add a fully checked transfer to the mempool, and track it if it is local."""
         self._mempool.add(candidate.transfer, wall_s)
-        if candidate.is_own:
+        if candidate.is_local:
             self._held.local.track(candidate.transfer, wall_s)
         self._on_entered(candidate, wall_s)
 

@@ -183,7 +183,7 @@ class TransferIntake:
             if isinstance(transfer, RuleError):
                 self._refuse_malformed(txid, transfer, None, submission)
             else:
-                candidates.append(Candidate(transfer, None, submission, is_own=True))
+                candidates.append(Candidate(transfer, None, submission, is_local=True))
         self._start_admission(candidates, now)
 
     def _process_arrivals(self, now: Now) -> None:
@@ -200,7 +200,7 @@ class TransferIntake:
                     self._refuse_malformed(txid, transfer, peer, None)
                 elif not (is_saved and self._held.is_outdated(transfer)):
                     candidates.append(
-                        Candidate(transfer, peer, is_own=is_saved and txid in self.adopted, is_saved=is_saved)
+                        Candidate(transfer, peer, is_local=is_saved and txid in self.adopted, is_saved=is_saved)
                     )
             self._start_admission(candidates, now)
 
@@ -225,7 +225,7 @@ class TransferIntake:
             raise self._parse_error(transfer)
         if self._held.is_deferred(transfer):
             raise PolicyError(Policy.KNOWN, "this node keeps it until the mempool can accept it")
-        self._check(Candidate(transfer, None, is_own=True), None)
+        self._check(Candidate(transfer, None, is_local=True), None)
         return transfer
 
     def _read_senders(self, candidates: Sequence[Candidate]) -> dict[bytes, Account]:
@@ -266,7 +266,7 @@ class TransferIntake:
         if transfer.txid in self._checks.by_txid:
             raise PolicyError(Policy.KNOWN, "its signature is being checked")
         candidate.queue_index = self.mempool.check(transfer, self._checks.by_sender.get(transfer.sender), account)
-        if candidate.is_own:
+        if candidate.is_local:
             self._held.check_submission(transfer)
 
     def _check_submission(self, submission: Submission, transfer: Transfer, *, is_final: bool) -> None:
@@ -309,7 +309,7 @@ class TransferIntake:
             self._report_refusal(Refusal(transfer.txid, error, None, candidate.submission))
             return
         is_deferred = self._held.is_unmined_local(transfer.txid) and policy is not Policy.SEQUENCE_USED
-        if candidate.is_own and (transfer.txid in self._pending or is_deferred):
+        if candidate.is_local and (transfer.txid in self._pending or is_deferred):
             # A pending transfer was submitted again. It is a local transfer from now on, and is announced again.
             self.local.track(transfer, now.wall_s)
             self._changes.report_acceptance(candidate)
@@ -371,7 +371,7 @@ class TransferIntake:
                 self._check_submission(candidate.submission, transfer, is_final=True)
             if not self.mempool.is_check_current(transfer, candidate.queue_index, candidate.losses):
                 self.mempool.check(transfer, None, account)
-            if candidate.is_own:
+            if candidate.is_local:
                 self._held.check_submission(transfer)
         except PolicyError as error:
             self._refuse(candidate, error, now)

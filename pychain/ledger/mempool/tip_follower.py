@@ -139,7 +139,7 @@ class TipFollower:
                 elif self._held.on_offer_refused(transfer, error.policy, wall_s):
                     return tried  # the later transfers of the account need this one
             else:  # its signature was checked when it was submitted
-                self._changes.add(Candidate(transfer, None, is_own=True), wall_s)
+                self._changes.add(Candidate(transfer, None, is_local=True), wall_s)
         return len(deferred)
 
     def _resolve_used_sequence(self, transfer: Transfer, wall_s: int) -> None:

@@ -49,7 +49,7 @@ only the header is published.
 BLOCK_DELAY_NS: Final = seconds(0.1)
 TRANSACTION_DELAY_NS: Final = seconds(1)
 """The mean delay before a transaction is published, during which another node may publish it first."""
-OWN_DELAY_NS: Final = seconds(10)
+LOCAL_DELAY_NS: Final = seconds(10)
 """The longer delay for transactions submitted here, so that other nodes usually appear as their publishers."""
 MAX_AWAITING_VERDICT: Final = 10_000
 """The most gossiped transactions whose verdict is awaited. Beyond that, the oldest are forgotten."""
@@ -238,7 +238,7 @@ class GossipBridge(Manager):
             if identifier is not None:
                 self._router.judge(identifier, Verdict.ACCEPT)
             else:
-                delay_ns = OWN_DELAY_NS if candidate.is_own else TRANSACTION_DELAY_NS
+                delay_ns = LOCAL_DELAY_NS if candidate.is_local else TRANSACTION_DELAY_NS
                 self._publish_later(self._txs, candidate.transfer.raw, delay_ns, now)
         if not self._ledger.is_behind():
             for change in outcomes.tips:

@@ -31,7 +31,7 @@ from pychain.p2p.peer import Peer
 from pychain.p2p.peers import Peers
 from pychain.p2p.transfers.announcer import TransferAnnouncer
 from pychain.p2p.transfers.fast_links import FastLinks
-from pychain.p2p.transfers.local_announcer import OwnAnnouncer
+from pychain.p2p.transfers.local_announcer import LocalAnnouncer
 from pychain.p2p.transfers.recovery import TransferRecovery
 from pychain.p2p.transfers.requests import RequestTracker
 
@@ -53,7 +53,7 @@ class TransferGossip(Manager):
         misbehaviour: Misbehaviour,
         announcer: TransferAnnouncer,
         links: FastLinks,
-        own: OwnAnnouncer,
+        local: LocalAnnouncer,
         requests: RequestTracker,
         recovery: TransferRecovery,
     ) -> None:
@@ -63,7 +63,7 @@ class TransferGossip(Manager):
         self._misbehaviour = misbehaviour
         self._announcer = announcer
         self._links = links
-        self._own = own
+        self._local = local
         self._requests = requests
         self._recovery = recovery
         self._last_block_space = (0, 0)
@@ -100,8 +100,8 @@ class TransferGossip(Manager):
     def _on_peer_has(self, peer_id: int, txids: Collection[bytes], now: Now) -> None:
         """Record that a peer has announced or sent these transfers."""
         self._announcer.mark_known(peer_id, txids)
-        if self._own.held:
-            self._own.on_inv(peer_id, txids, now)
+        if self._local.held:
+            self._local.on_inv(peer_id, txids, now)
 
     def on_missing(self, peer: Peer, txids: Sequence[bytes], now: Now) -> None:
         """Request transfers from other peers, because this peer does not have them."""
@@ -160,9 +160,9 @@ class TransferGossip(Manager):
             self._recovery.on_gap(peer.peer_id, now)
 
     def _announce(self, accepted: list[Candidate], now: Now) -> None:
-        """Announce newly accepted transfers, and credit the peers that delivered them. Our own go to `OwnAnnouncer`."""
+        """Announce newly accepted transfers, and credit the peers that delivered them."""
         relayed: list[bytes] = []
-        own: list[bytes] = []
+        local: list[bytes] = []
         for each in accepted:
             sender = None if each.peer is None else self._peers.get(each.peer)
             if sender is not None:
@@ -171,10 +171,10 @@ class TransferGossip(Manager):
                     self._links.ask(sender.peer_id, now)
             # A transfer may have been replaced or evicted later in the same turn.
             if each.transfer.txid in self._pending:
-                (own if each.is_own else relayed).append(each.transfer.txid)
+                (local if each.is_local else relayed).append(each.transfer.txid)
         self._announcer.announce(relayed, now)
-        if own:
-            self._own.announce(own, now)
+        if local:
+            self._local.announce(local, now)
 
     # --- transfers that miners overlook
 

@@ -30,8 +30,8 @@ FIRST_PEER_RATE: Final = Rate(tokens=1, period_ns=limits.TRICKLE_OUTBOUND_NS, bu
 ordinary relay would delay it, because a batch costs both nodes much less than single transfers."""
 
 
-class OwnAnnouncer(Manager):
-    """Announces our own transfers to one peer first, and holds them back from the others for a while."""
+class LocalAnnouncer(Manager):
+    """Announces local transfers to one peer first, and holds them back from the others for a while."""
 
     polls_to_talk = True
 
@@ -56,7 +56,7 @@ class OwnAnnouncer(Manager):
         self._gathered_until_ns: int | None = None
 
     def announce(self, txids: Sequence[bytes], now: Now) -> None:
-        """Announce our own transfers from the mempool, even to peers that were known to have them.
+        """Announce local transfers from the mempool, even to peers that were known to have them.
 
         They go to the first peer now and to the others later. Without a usable first peer, they go to all peers.
         """

@@ -73,10 +73,10 @@ def test_once_another_peer_has_heard_of_it_everybody_may(stage: Stage) -> None:
     (first,) = [peer for peer in peers if told(peer)]
     second, third = [peer for peer in peers if peer is not first]
     first.say("inv", TRANSACTION, [txid])
-    held = stage.node._parts.own_announcer.held
+    held = stage.node._parts.local_announcer.held
     assert txid in held
     second.say("inv", TRANSACTION, [txid])
-    assert txid not in stage.node._parts.own_announcer.held
+    assert txid not in stage.node._parts.local_announcer.held
     stage.wait(5)
     assert told(third) == [txid]
 
