@@ -8,19 +8,37 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from pychain.apps.executor import Executor
-from pychain.apps.loader import load_application, read_application
 from pychain.apps.storage import MemoryStorage
+from pychain.apps.versions import VersionedExecutor
 from pychain.chain.block import decode_block
 from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import packaged_spec
+from pychain.daemon.apps.files import load_files
+from pychain.daemon.apps.lists import write_versions
+from pychain.daemon.new_network import new_network
 
 FILES = Path(__file__).parents[1] / "apps" / "files"
 BALLOT, TROUBLE = str(FILES / "ballot.py"), str(FILES / "trouble.py")
+FIRST, SECOND = ((FILES / f"registry_{name}.py").read_text() for name in ("first", "second"))
+"""The text of two versions of the application `registry`."""
 DEV = packaged_spec("dev")
 
 Call = Callable[..., Any]
 """Calls a JSON-RPC method of one node."""
+
+
+def write_office_spec(directory: Path) -> Path:
+    """Write the spec of a network that is not for development, but has cheap blocks and free calls."""
+    text = new_network("office", hash_rate=1000).spec_text.replace('"lwma"\nparams = { window = 30 }', '"fixed"')
+    (directory / "office.toml").write_text(text)
+    return directory / "office.toml"
+
+
+def write_registry(directory: Path, versions: dict[int, str]) -> Path:
+    """Write versions of `registry` into a version directory, and return its path."""
+    directory.mkdir(exist_ok=True)
+    write_versions(directory, "registry", {height: text.encode() for height, text in versions.items()})
+    return directory
 
 
 def send_notes(call: Call, random: Random, count: int, key: int = 0) -> None:
@@ -32,11 +50,11 @@ def send_notes(call: Call, random: Random, count: int, key: int = 0) -> None:
 
 def assert_equals_replay(call: Call, path: str = TROUBLE) -> int:
     """Compare a node's rows, receipts and digest with a replay of its active chain. Returns the number of receipts."""
-    definition = load_application(read_application(path), DEV.hrp, log=lambda line: None)
-    replay, name = Executor(definition, DEV.genesis_hash, MemoryStorage()), definition.name
+    (loaded,) = load_files([path], DEV.hrp)
+    replay, name = VersionedExecutor(loaded, DEV.genesis_hash, MemoryStorage()), loaded.name
     for height in range(1, call("getblockcount") + 1):
-        replay.connect(decode_block(bytes.fromhex(call("getblock", call("getblockhash", height), 0))))
-    for table in definition.tables:
+        replay.current.connect(decode_block(bytes.fromhex(call("getblock", call("getblockhash", height), 0))))
+    for table in replay.current.definition.tables:
         page = call("getapprows", name, table, None, 1000)
         rows = [
             {"key": json.loads(key), "value": json.loads(value)} for key, value in replay.rows(table, None, 1000)[0]

@@ -1,0 +1,32 @@
+"""The comparison of a rebuild with the tables that it replaces."""
+
+from __future__ import annotations
+
+import pytest
+
+from pychain.api.apps.history import History
+from pychain.api.apps.jobs import Discarded
+from pychain.apps.storage import Head
+
+OLD = [Head(height, b"block %d" % height, b"digest %d" % height) for height in (3, 2, 1)]
+
+
+@pytest.mark.parametrize(
+    ("digests", "has_changed"),
+    [
+        ({b"block 3": b"digest 3"}, False),
+        ({b"block 3": b"other", b"block 2": b"digest 2"}, True),
+        ({b"block 2": b"digest 2"}, False),
+        ({b"block 2": b"other", b"block 1": b"digest 1"}, True),
+    ],
+)
+def test_digests_are_compared_at_the_newest_common_block(digests: dict[bytes, bytes], has_changed: bool) -> None:
+    warnings: list[str] = []
+    history = History(digests.get, warnings.append)
+    history.on_opened(Discarded(OLD, has_new_files=True), None)
+    history.on_moved(2)
+    assert history.change is None
+    history.on_opened(None, None)
+    for height in (3, 4):
+        history.on_moved(height)
+    assert (history.change is not None, len(warnings)) == (has_changed, has_changed)
