@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -38,15 +39,17 @@ def export_chain(settings: Settings, path: Path, report: Callable[[int, int], No
     A regular file appears only when it is complete, whereas a device or pipe receives blocks as they are read. Raises
     ExportFailedError if a block is missing, and OSError or StoreError if I/O fails.
     """
-    store = LmdbStore(settings.datadir, settings.spec.genesis_hash, read_only=True)
-    try:
-        chain = Node(NodeConfig(settings.load_rulebook()), store, SystemEntropy()).queries
-        height = chain.tip.height
-        with open_output(path) as out:
-            size = write_chain(out, settings.spec.genesis_hash, _read_blocks(store, chain, height, report))
-    finally:
-        store.close()
+    with open_chain(settings, report) as (height, blocks), open_output(path) as out:
+        size = write_chain(out, settings.spec.genesis_hash, blocks)
     return Exported(height, size)
+
+
+@contextmanager
+def open_chain(settings: Settings, report: Callable[[int, int], None]) -> Iterator[tuple[int, Iterator[bytes]]]:
+    """Provide the tip's height and the raw blocks from height 1 to it. Later reorganisations do not affect them."""
+    with closing(LmdbStore(settings.datadir, settings.spec.genesis_hash, read_only=True)) as store:
+        chain = Node(NodeConfig(settings.load_rulebook()), store, SystemEntropy()).queries
+        yield chain.tip.height, _read_blocks(store, chain, chain.tip.height, report)
 
 
 def _read_blocks(store: LmdbStore, chain: Queries, tip: int, report: Callable[[int, int], None]) -> Iterator[bytes]:

@@ -6,6 +6,7 @@ import click
 
 from pychain.cli.app.call import call
 from pychain.cli.app.check import check
+from pychain.cli.app.diff import diff
 from pychain.cli.app.new import new
 from pychain.cli.app.reading import list_apps, table, view
 from pychain.cli.app.receipts import receipts
@@ -26,5 +27,5 @@ def command() -> None:
     """
 
 
-for _command in (new, check, list_apps, show, call, view, table, receipts):
+for _command in (new, check, list_apps, show, call, view, table, receipts, diff):
     command.add_command(_command)

@@ -78,7 +78,7 @@ def read_running(datadir: Path, name: str) -> VersionList | None:
         return None
     files = read_versions(directory).files
     files = {height: file._replace(path=about.paths.get(height, file.path)) for height, file in files.items()}
-    return VersionList(str(directory), files, name, about.is_published)
+    return VersionList(str(directory), files, name)
 
 
 def keep_previous(datadir: Path, name: str, new: VersionList, discarded: Discarded) -> None:

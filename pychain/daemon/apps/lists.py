@@ -49,6 +49,11 @@ class VersionList(Struct, frozen=True):
         """The file with the highest activation height."""
         return self.files[max(self.files)]
 
+    def with_version(self, height: int, file: AppFile) -> VersionList:
+        """Returns the list in which this file replaces the versions from a height on."""
+        kept = {start: each for start, each in self.files.items() if start < height}
+        return VersionList(file.path, kept | {height: file}, self.name)
+
 
 def version_file_name(name: str, height: int) -> str:
     return f"{name}@{height}.py"

@@ -1,0 +1,146 @@
+"""`pychain app diff`, and the previous files that a node keeps after a change of `--app`."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pychain.client import BlockingClient
+from pychain.wallet import PrivateKey
+from tests.cli.run import Shell
+from tests.daemon.process import Daemon
+from tests.support.applications import FIRST, SECOND, write_office_spec
+
+SIGNER = PrivateKey(bytes(range(32)))
+EXITING = FIRST.replace(
+    "        require(item", "        if item == 'b':\n            os._exit(3)\n        require(item"
+)
+
+
+def mine_calls(node: Daemon, *calls: tuple[str, dict[str, Any]]) -> list[str]:
+    with BlockingClient.connect(datadir=node.datadir) as client:
+        txids = [client.app("registry", dry_run=False).send(SIGNER, action, **arguments) for action, arguments in calls]
+        client.call("generatetoaddress", 1, client.address(SIGNER))
+    return txids
+
+
+def state(node: Daemon) -> Any:
+    node.rpc("listappreceipts", "registry")  # waits until the application is at the tip
+    return node.rpc("getapp", "registry")
+
+
+@pytest.fixture(scope="module")
+def history(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Daemon, list[str]]]:
+    """A node with three blocks of calls to the first version, and the txids of these calls."""
+    folder = tmp_path_factory.mktemp("diff")
+    (folder / "registry.py").write_text(FIRST)
+    with Daemon(folder / "data", network="dev", apps=[str(folder / "registry.py")]).wait_ready() as node:
+        txids = [node.rpc("dev_callapp", "registry", "claim", {"item": "a"})]
+        for arguments in ({"item": "b"}, {"name": "c"}, None):
+            mine_calls(node)
+            txids += [node.rpc("dev_callapp", "registry", "claim", arguments)] if arguments else []
+        state(node)
+        yield node, txids
+
+
+@pytest.fixture
+def shell(history: tuple[Daemon, list[str]], capsys: pytest.CaptureFixture[str], offline: Shell) -> Shell:
+    return Shell(capsys, "--datadir", str(history[0].datadir))
+
+
+def diff(shell: Shell, text: str, *options: str) -> tuple[int, Any]:
+    Path("new.py").write_text(text)
+    result = shell("app", "diff", "new.py", "--json", *options)
+    return result.code, result.json
+
+
+def test_diff_reports_the_rows_and_statuses_of_the_new_list(shell: Shell, history: tuple[Daemon, list[str]]) -> None:
+    node, txids = history
+    old = node.rpc("getapprows", "registry", "items")["rows"][0]["value"]
+    new = old | {"note": "none"}
+    code, found = diff(shell, SECOND, "--height", "2")
+    assert (code, found["height"], found["first_height"], found["history_changed"]) == (1, 3, 2, True)
+    examples = [
+        {"key": key, "before": b, "after": a} for key, b, a in [("a", old, new), ("b", old, None), ("c", None, new)]
+    ]
+    assert found["tables"] == {"items": {"added": 1, "removed": 1, "changed": 1, "examples": examples}}
+    assert [(each["before"], each["after"], each["count"]) for each in found["calls"]] == [
+        ("done", "refused", 1),
+        ("refused", "done", 1),
+    ]
+    assert found["calls"][1]["examples"] == [{"txid": txids[2], "height": 3, "reason": None}]
+    assert len(node.rpc("getapp", "registry")["versions"]) == 1
+
+
+@pytest.mark.wide
+def test_diff_finds_nothing_in_a_comment_or_a_later_version(shell: Shell) -> None:
+    for code, found in (diff(shell, FIRST + "# a comment\n"), diff(shell, SECOND, "--height", "9")):
+        assert (code, found["first_height"], found["calls"], found["error"]) == (0, None, [], None)
+
+
+@pytest.mark.wide
+def test_diff_ends_before_a_stall(shell: Shell, history: tuple[Daemon, list[str]]) -> None:
+    code, found = diff(shell, "import os\n" + EXITING)
+    assert (code, found["height"], found["tables"]["items"]["removed"], found["calls"]) == (1, 1, 0, [])
+    assert history[1][1] in found["error"]
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize(
+    ("text", "options", "reason"),
+    [
+        ("1 / 0", (), "new.py:1: "),
+        (FIRST.replace('"registry"', '"other"'), (), "no application 'other'"),
+        (SECOND.replace(' = "none"', ""), ("--height", "2"), "new.py:8: Item.note has no default"),
+    ],
+    ids=["exception", "name", "table"],
+)
+def test_diff_refuses_a_file_that_cannot_run(shell: Shell, text: str, options: tuple[str, ...], reason: str) -> None:
+    Path("new.py").write_text(text)
+    assert reason in shell.fails(2, "app", "diff", "new.py", *options)
+
+
+@pytest.mark.wide
+def test_node_keeps_the_previous_files_until_their_results_are_back(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    datadir, file, gate = tmp_path / "data", tmp_path / "registry.py", tmp_path / "gate"
+    shell, previous = Shell(capsys, "--datadir", str(datadir)), datadir / "previous-apps" / "registry"
+    shell.ok("network", "close", "--network", str(write_office_spec(tmp_path)))
+
+    def start(text: str | None) -> Daemon:
+        file.write_text(text or "")
+        return Daemon(datadir, apps=[str(file if text else previous)]).wait_ready()
+
+    with start(FIRST) as node:
+        mine_calls(node, ("claim", {"item": "a"}))
+        digest = state(node)["digest"]
+    with start(FIRST + "# a comment\n") as node:
+        assert (state(node)["previous"], previous.exists()) == (None, False)
+
+    # The rebuild with this file waits in block 1 for as long as the gate exists.
+    waiting = (
+        f"        print('rebuilding')\n        while os.path.exists({str(gate)!r}):\n            pass\n        require("
+    )
+    emptying = "import os\n" + FIRST.replace("        require(", waiting + "False and ")
+    gate.touch()
+    with start(emptying) as node:
+        node.until(lambda: "rebuilding" in node.log)
+    gate.unlink()
+    with start(emptying) as node:
+        assert (state(node)["previous"], state(node)["history_changed"]) == (str(previous), True)
+    with start(SECOND) as node:
+        assert (state(node)["previous"], state(node)["history_changed"]) == (str(previous), False)
+        assert str(previous) in node.rpc("getblockchaininfo")["warnings"]
+        assert str(previous) in shell("app", "list").err
+        assert "1 call was refused and would be done" in shell("app", "diff", str(previous)).out
+    with start(None) as node:
+        assert (state(node)["digest"], state(node)["previous"], previous.exists()) == (digest, None, True)
+    with start(SECOND) as node:
+        assert state(node)["previous"] == str(previous)
+        shutil.rmtree(previous)
+        assert (state(node)["previous"], "previous" in node.rpc("getblockchaininfo")["warnings"]) == (None, False)
