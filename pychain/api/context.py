@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from pychain.api.backend import Backend
@@ -62,6 +62,8 @@ class Context:
         self.automine = Automine(backend)
         self.apps: Sequence[RunningApp] = ()
         """The node's applications. The runtime sets them before it serves the API."""
+        self.app_warnings: Callable[[], list[str]] = list
+        """Returns the warnings about published applications that the node does not run."""
         self.serves_web = False
         """True if browsers may log in and send. The runtime sets it, and `serves_site` if it has a site for them."""
         self.serves_site = False
@@ -82,6 +84,7 @@ class Context:
             *too_fast,
             *self.process.warnings,
             *[line for app in self.apps for line in app.warnings()],
+            *self.app_warnings(),
         ]
 
     def stratum_info(self) -> StratumInfo:

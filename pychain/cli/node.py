@@ -15,7 +15,7 @@ _OWN_WALLET = "\0"
 
 
 _SECTIONS = {
-    "Options": "network datadir apps mine connect p2p_port api_port",
+    "Options": "network datadir apps published_apps mine connect p2p_port api_port",
     "Mining": "threads mine_load mine_alone mine_interval_s stratum_port stratum_host",
     "Peers": "connect_only listen external map_port mdns proxy plain libp2p bootstrap relay relay_server",
     "Storage": "prune_mb cache_mb",
@@ -51,6 +51,11 @@ class _SectionedCommand(click.Command):
 )
 @click.option(
     "--app", "apps", multiple=True, metavar="FILE", help="Run this file or version directory; may be repeated."
+)
+@click.option(
+    "--published-apps/--no-published-apps",
+    default=None,
+    help="Run what a closed network's administrator publishes, with your user's rights (default: off).",
 )
 @click.option("--threads", type=int, metavar="N", help="Mining threads (default: 1); 0 only serves work to miners.")
 @click.option(

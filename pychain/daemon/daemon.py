@@ -260,6 +260,7 @@ class Daemon:
         self._driver = engine.driver
         self._miner = Miner(settings.options.threads, engine.clock, self._on_block_mined, self._on_miner_failure)
         self._watchdog = LoopWatchdog(self._loop, meters.lag.observe)
+        self._apps: AppService | None = None
         self._stratum = self._create_stratum_server(descriptors // STRATUM_SHARE)
         machine = DaemonProcess(
             name=settings.datadir.name,
@@ -304,7 +305,7 @@ class Daemon:
 
     async def start(self) -> None:
         """Start the node, its listeners and its API, and then write `ready.json`."""
-        apps = await self._load_apps()
+        self._apps = await self._load_apps()
         for name in unknown_variables():
             _log.warning("%s is set, but is not a setting of a node", name)
         # The store has accepted the spec by now, so a spec of another chain never replaces the copy.
@@ -326,8 +327,8 @@ class Daemon:
         # The store found these blocks damaged while it opened, before there was a node to report them to.
         for damage in self._engine.store.damaged:
             self._driver.feed(BodyDamaged(damage.block_hash))
-        if apps is not None:
-            self.context.apps = apps.start()
+        if self._apps is not None:
+            self.context.apps, self.context.app_warnings = self._apps.start(), self._apps.warnings
         await self._transport.serve(self._listeners)
         await self._start_discovery()
         cookie = os.urandom(COOKIE_BYTES).hex()
@@ -358,11 +359,16 @@ class Daemon:
 
     async def _load_apps(self) -> AppService | None:
         """Load the applications in their child processes. Returns None if there are none."""
-        if not self._settings.options.apps:
+        if not self._settings.options.runs_apps:
             return None
         from pychain.daemon.apps.service import AppService  # a node without applications starts faster
 
-        service = AppService(self.context.backend, self._directory.path, self._stack)
+        service = AppService(
+            self.context.backend,
+            self._directory.path,
+            self._stack,
+            runs_published=self._settings.options.published_apps,
+        )
         try:
             await service.load(self._settings.options.apps)
         except ConfigError as error:
@@ -469,6 +475,9 @@ class Daemon:
             write_files(self._directory.path, manifest_file(manifest))
         except OSError as error:
             self._driver.abort(format_os_error(error))
+            return
+        if self._apps is not None:
+            self._apps.on_manifest(manifest)
 
     def _start_lookup(self, name: str, port: int) -> None:
         """Resolve a host name in the background, and feed the result to the node."""
@@ -543,7 +552,7 @@ def _node_config(settings: Settings, bound: tuple[NetAddress, ...], identity: Id
         mine_load=settings.mine_load,
         mine_alone=settings.mine_alone,
         mempool=settings.mempool,
-        runs_apps=bool(settings.options.apps),
+        runs_apps=settings.options.runs_apps,
         membership=membership,
     )
 

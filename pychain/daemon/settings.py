@@ -86,9 +86,14 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     The node executes them, so use only files that you trust.
     """
     apps: AppFiles = []
-    """The Python files of the applications to run. Their tables are stored under `apps/` in the data directory.
+    """The applications to run, each as a Python file or a version directory. Their tables are stored under `apps/`.
 
     The node executes them without a sandbox, so use only files that you trust. It cannot prune blocks then.
+    """
+    published_apps: bool = False
+    """Run every application that this closed network's administrator publishes, without a sandbox.
+
+    Whoever has the network key can then run any code with the rights of the node's user. The node cannot prune blocks.
     """
     datadir: Text | None = None
     """The directory for the chain, the log and the node's key.
@@ -278,6 +283,11 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     live: bool = True
     """On a terminal, show a live dashboard in place of the log. The log is always written to the data directory too."""
 
+    @property
+    def runs_apps(self) -> bool:
+        """True if the node runs applications, or will as soon as one is published."""
+        return bool(self.apps) or self.published_apps
+
 
 @dataclass(frozen=True, slots=True)
 class Settings:
@@ -396,6 +406,11 @@ def resolve(options: Options, location: Location | None = None) -> Settings:
         location = with_manifest_spec(location)
     spec = _parse_spec_at(location)
     _check_features(options, spec)
+    if options.published_apps and not is_closed(location.datadir):
+        raise ConfigError(
+            f"published_apps is only for closed networks, and '{spec.name}' is not closed in {location.datadir}; "
+            "select your network with --network, or give the files with --app"
+        )
     proxy = None if options.proxy is None else _parse_proxy(options.proxy)
     connect, relayed = _parse_manual_peers(options.connect, spec)
     seeds = _parse_seeds(spec, has_proxy=proxy is not None)
@@ -444,7 +459,7 @@ def _check_features(options: Options, spec: ChainSpec) -> None:
         )
     if (options.walletnotify is not None) != bool(options.watch):
         raise ConfigError("set both walletnotify (the command) and watch (the addresses), or neither")
-    if options.apps and options.prune_mb:
+    if options.runs_apps and options.prune_mb:
         raise ConfigError("prune_mb: a node with an application cannot prune, because a rebuild needs all blocks")
     if options.plain and not spec.plain:
         raise ConfigError(f"plain: the chain spec of '{spec.name}' allows encrypted connections only")
@@ -526,7 +541,7 @@ def _check_allowed_hosts(hosts: Iterable[str]) -> None:
 
 def _mempool_limits(options: Options, spec: ChainSpec, datadir: Path) -> MempoolLimits:
     """Return the mempool's limits: the network's defaults, with the operator's size limit and minimum fee rate."""
-    limits = network_limits(spec, is_closed=is_closed(datadir), runs_apps=bool(options.apps))
+    limits = network_limits(spec, is_closed=is_closed(datadir), runs_apps=options.runs_apps)
     relay_fee = limits.relay_fee if options.min_relay_fee is None else options.min_relay_fee
     return msgspec.structs.replace(
         limits,

@@ -8,6 +8,7 @@ from pychain.cli.app.call import call
 from pychain.cli.app.check import check
 from pychain.cli.app.diff import diff
 from pychain.cli.app.new import new
+from pychain.cli.app.publish import export, publish, unpublish
 from pychain.cli.app.reading import list_apps, table, view
 from pychain.cli.app.receipts import receipts
 from pychain.cli.app.show import show
@@ -27,5 +28,5 @@ def command() -> None:
     """
 
 
-for _command in (new, check, list_apps, show, call, view, table, receipts, diff):
+for _command in (new, check, list_apps, show, call, view, table, receipts, diff, publish, unpublish, export):
     command.add_command(_command)

@@ -1,4 +1,4 @@
-"""Starts a daemon's applications, and on a development network replaces each one whose files change."""
+"""Starts a daemon's applications. It replaces them after a new manifest, or a changed file on a dev network."""
 
 from __future__ import annotations
 
@@ -15,21 +15,30 @@ from pychain.base.errors import ConfigError
 from pychain.daemon.apps.files import check_distinct
 from pychain.daemon.apps.host import ChildHost
 from pychain.daemon.apps.lists import VersionList, read_versions
+from pychain.daemon.apps.published import PublishedApps
 from pychain.daemon.log import log_event
+from pychain.p2p.membership.manifest_set import ManifestSet
 
 WATCH_INTERVAL_S = 0.5
 
 
 class AppService:
-    """The applications of one daemon. Call `load` before the node starts, and `start` after it."""
+    """The applications of one daemon. Call `load` before the node starts, and `start` after it.
 
-    def __init__(self, backend: Backend, datadir: Path, stack: AsyncExitStack) -> None:
+    runs_published: whether the node runs the applications of its network's manifest.
+    """
+
+    def __init__(self, backend: Backend, datadir: Path, stack: AsyncExitStack, *, runs_published: bool) -> None:
         self._backend = backend
         self._spec = backend.queries.spec
         self._datadir = datadir
         self._stack = stack
+        self._runs_published = runs_published
         self._hosts: list[ChildHost] = []
+        self._paths: dict[RunningApp, str] = {}
+        """The value of `--app` for each application that is not published."""
         self._running: list[RunningApp] = []
+        self._published: PublishedApps | None = None
 
     async def load(self, paths: Sequence[str]) -> None:
         """Load each list in its child. Raises ConfigError if one does not load, or if the node has pruned blocks."""
@@ -44,14 +53,32 @@ class AppService:
         check_distinct((host.description.name, host.source.path) for host in self._hosts)
 
     def start(self) -> list[RunningApp]:
-        """Start following the chain, and return the running applications."""
+        """Start following the chain. Returns the list of running applications, which later manifests change."""
         applications = Applications(self._backend, self._hosts, log_event)
         self._stack.callback(applications.close)
         self._running = applications.running
-        if self._spec.dev:
-            for app, host in zip(self._running, self._hosts, strict=True):
+        for app, host in zip(self._running, self._hosts, strict=True):
+            self._paths[app] = host.source.path
+            if self._spec.dev:
                 self._stack.callback(self._backend.spawn(self._watch(app, host.source)).cancel)
+        self._published = PublishedApps(applications, self._new_host if self._runs_published else None)
+        self._stack.callback(self._ignore_manifests)
+        if (manifest := self._backend.queries.manifest) is not None:
+            self.on_manifest(manifest)
         return self._running
+
+    def _ignore_manifests(self) -> None:
+        """A manifest may still arrive while the node stops, and must not start a child then."""
+        self._published = None
+
+    def on_manifest(self, manifest: ManifestSet) -> None:
+        """Follow the published applications of a manifest that the node has stored."""
+        if self._published is not None:
+            self._published.update(manifest.apps)
+
+    def warnings(self) -> list[str]:
+        """Returns the warnings about published applications that the node does not run."""
+        return [] if self._published is None else self._published.warnings()
 
     def _new_host(self, source: VersionList) -> ChildHost:
         spec = self._spec
@@ -101,8 +128,7 @@ class AppService:
         except ConfigError as error:
             _report_load_error(app, error)
             return
-        paths = [each.source.path for each in self._hosts]
-        others = [(other.name, path) for other, path in zip(self._running, paths, strict=True) if other is not app]
+        others = [(each.name, self._paths.get(each, "the manifest")) for each in self._running if each is not app]
         try:
             check_distinct([*others, (host.description.name, source.path)])
         except ConfigError as error:

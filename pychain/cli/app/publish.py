@@ -1,0 +1,101 @@
+"""`pychain app publish`, `unpublish` and `export`: the applications in a closed network's manifest."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from pychain.base.errors import ConfigError
+from pychain.base.text import escape_controls
+from pychain.cli.app.diff import HEIGHT
+from pychain.cli.app.published import find_published
+from pychain.cli.arguments import FilePath
+from pychain.cli.context import Context, common_options, pass_context
+from pychain.cli.output import print_json
+
+
+@click.command("publish")
+@click.argument("file", type=FilePath(dir_okay=False, readable=False))
+@click.option("--height", type=HEIGHT, metavar="H", help="The version's first block (default: the tip plus 2).")
+@click.option("--rewrite", is_flag=True, help="Allow new results for calls that are mined already.")
+@click.option("--no-check", is_flag=True, help="Do not run `pychain app check` on the file.")
+@common_options
+@pass_context
+def publish(context: Context, file: str, height: int | None, rewrite: bool, no_check: bool) -> None:
+    """Publish an application, or its next version, to the members of a closed network.
+
+    Nodes with --published-apps run it without a restart. The first version applies from block 1. A later one applies
+    from its height on, and replaces the versions from that height on. Earlier blocks keep their results. This needs the
+    network key and a running node.
+
+    \b
+        pychain app publish registry.py --network office
+        pychain app publish registry.py --height 5000 --rewrite --network office
+    """
+    from pychain.apps.loader import read_application
+    from pychain.cli.app.publishing import Publisher
+    from pychain.cli.network.administration import administer
+
+    source = read_application(file)
+    with administer(context) as admin:
+        done = Publisher(admin, source, height, may_rewrite=rewrite).publish(is_checked=not no_check)
+    if context.json:
+        print_json(done.result)
+    else:
+        click.echo(done.text)
+
+
+@click.command("unpublish")
+@click.argument("name")
+@common_options
+@pass_context
+def unpublish(context: Context, name: str) -> None:
+    """Stop a published application on all members' nodes. Its calls stay on the chain.
+
+    \b
+        pychain app unpublish registry --network office
+    """
+    from pychain.cli.network.administration import administer
+    from pychain.p2p.membership.signing import Change
+
+    with administer(context) as admin:
+        dropped = list(find_published(context, name))
+        reach = admin.submit(Change(apps={name: ()}))
+    if context.json:
+        print_json({"name": name, "dropped": dropped})
+    else:
+        click.echo(f"Unpublished {name}. Its calls stay on the chain.\n{reach.sentence}")
+
+
+@click.command("export")
+@click.argument("name")
+@click.argument("directory", metavar="DIR", type=FilePath(readable=False, path_type=Path))
+@common_options
+@pass_context
+def export(context: Context, name: str, directory: Path) -> None:
+    """Write the published versions of an application into a new directory. It needs no node, and executes nothing.
+
+    You can read the files, and then run them with `pychain node --app DIR`.
+
+    \b
+        pychain app export registry history --network office
+    """
+    import shutil
+
+    from pychain.daemon.apps.lists import write_versions
+
+    contents = find_published(context, name)
+    try:
+        directory.mkdir(parents=True)
+    except FileExistsError:
+        raise ConfigError(f"{directory} exists already; choose another directory, or remove it first") from None
+    try:
+        files = [str(path) for path in write_versions(directory, name, contents)]
+    except BaseException:
+        shutil.rmtree(directory, ignore_errors=True)  # a part of a list would load, and give wrong tables
+        raise
+    if context.json:
+        print_json({"directory": str(directory), "files": files})
+    else:
+        click.echo("\n".join(escape_controls(f"created {file}") for file in files))

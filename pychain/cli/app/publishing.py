@@ -1,0 +1,194 @@
+"""Adds a version to the published list of an application, after making sure that members can run it safely."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Iterator
+from contextlib import chdir, contextmanager
+from tempfile import TemporaryDirectory
+from typing import NamedTuple
+
+from msgspec import Struct
+
+from pychain.apps.loader import AppFile
+from pychain.apps.versions import MAX_VERSIONS
+from pychain.base.errors import ConfigError, PychainError
+from pychain.base.text import shell_path
+from pychain.cli.app.checking.search import Search
+from pychain.cli.app.loading import load_in_child
+from pychain.cli.network.administration import Administration
+from pychain.cli.output import note, warn
+from pychain.daemon.apps.lists import VersionList, published_list
+from pychain.p2p.limits import MAX_APPS
+from pychain.p2p.membership.signing import Change
+
+LEAD_BLOCKS = 2
+"""A new version starts this far above the tip, because the next block may be mined before the manifest arrives."""
+SYNC_WAIT_S, _SYNC_POLL_S = 3.0, 0.1
+"""How long the command waits for a node that is catching up with its peers, and how often it asks."""
+
+
+class Publication(Struct):
+    """The JSON output of `pychain app publish`. `dropped` has the heights of the versions that the new one replaces."""
+
+    name: str
+    height: int
+    file_sha256: str
+    changed: bool
+    dropped: list[int]
+
+
+class Report(NamedTuple):
+    result: Publication
+    text: str
+
+
+class _Tip(Struct):
+    """The fields of `getblockchaininfo` that say whether the node knows the network's height."""
+
+    blocks: int
+    headers: int
+    initialblockdownload: bool
+    peer_sync: str = "alone"
+
+
+class Publisher:
+    """One run of `pychain app publish`. `height` is the value of --height, or None."""
+
+    def __init__(self, admin: Administration, file: AppFile, height: int | None, *, may_rewrite: bool) -> None:
+        self._admin = admin
+        self._context = admin.context
+        self._hrp = admin.context.spec.hrp
+        self._path = file.path
+        # Members get nothing but the file, so it must not find other files through its own path either.
+        self._file = file._replace(path=os.path.basename(file.path))
+        self._height = height
+        self._may_rewrite = may_rewrite
+
+    def publish(self, *, is_checked: bool) -> Report:
+        """Publishes the file. Raises ConfigError for a mistake in it, and PychainError if publishing it is unsafe."""
+        self._read_tip()  # fails before the slow steps if the node is not ready
+        with self._empty_directory():
+            name = load_in_child(VersionList(self._path, {1: self._file}), self._hrp).name
+        old = published_list(name, dict(self._admin.manifest.apps.get(name, ())))
+        if old.files and self._height is None and old.last.content == self._file.content:
+            return self._report(name, old, old)
+        loaded = self._plan(name, old)
+        self._load(loaded)
+        if is_checked:
+            self._check()
+        # The tip is read last. It may have passed a version that was not active yet, and that version then stays.
+        while list((new := self._plan(name, old)).files)[:-1] != list(loaded.files)[:-1]:
+            self._load(loaded := new)
+        if new.contents != old.contents:
+            self._submit(name, new)
+        return self._report(name, old, new)
+
+    def _plan(self, name: str, old: VersionList) -> VersionList:
+        """Returns the list with the new version, as of the present tip."""
+        tip = self._read_tip()
+        if not old.files:
+            self._check_first_version(name)
+            return old.with_version(1, self._file)
+        height = self._height or tip + LEAD_BLOCKS
+        if height <= tip and not self._may_rewrite:
+            raise PychainError(
+                f"the chain has reached block {height}, so the calls from there on would get new results. "
+                f"`pychain app diff {shell_path(self._path)} --height {height}` shows them, and --rewrite accepts them"
+            )
+        new = old.with_version(height, self._file)
+        if len(new.files) > MAX_VERSIONS:
+            raise PychainError(
+                f"{name} would have more than {MAX_VERSIONS} versions. Replace the last ones with --height and "
+                "--rewrite, if `pychain app diff` shows that no result changes"
+            )
+        return new
+
+    def _check_first_version(self, name: str) -> None:
+        apps = self._admin.manifest.apps
+        if self._height not in (None, 1):
+            raise ConfigError(f"the first version of {name} applies from block 1; leave out --height")
+        if sum(map(bool, apps.values())) >= MAX_APPS:
+            raise PychainError(f"the network has {MAX_APPS} published applications, which is the limit; unpublish one")
+        if self._may_rewrite:
+            return
+        if name in apps:
+            raise PychainError(
+                f"{name} was unpublished, so this file would give its old calls new results. Publish the old file "
+                "first with --rewrite, and then this one. With this file, --rewrite accepts the new results"
+            )
+        running = self._context.query_node(lambda node: node.call("listapps"))
+        # A node of release 0.4 runs a single file, and has no `versions`.
+        hashes = [each["file_sha256"] for app in running if app["name"] == name for each in app.get("versions", [app])]
+        if hashes not in ([], [self._file.sha256]):
+            raise PychainError(
+                f"the node runs {name} from other files, so this file would give its old calls new results. Publish "
+                f"the old file first, and then this one. Or see `pychain app diff {shell_path(self._path)}`, and "
+                "accept the new results with --rewrite"
+            )
+
+    def _read_tip(self) -> int:
+        """Returns the tip's height. Raises PychainError if the node is behind its peers."""
+        deadline = time.monotonic() + SYNC_WAIT_S
+        while True:
+            tip = self._context.query_node(lambda node: node.call("getblockchaininfo", result=_Tip))
+            is_comparing = tip.peer_sync == "pending" and bool(self._admin.connected_members())
+            if not (tip.initialblockdownload or is_comparing):
+                return max(tip.blocks, tip.headers)
+            if time.monotonic() > deadline:
+                raise PychainError(
+                    f"the node is downloading the chain, and is at block {tip.blocks:,}. Wait until `pychain status` "
+                    "shows that it is synced"
+                )
+            time.sleep(_SYNC_POLL_S)
+
+    @contextmanager
+    def _empty_directory(self) -> Iterator[None]:
+        """Runs the file's code where it finds no data file, and restores its path in an error."""
+        try:
+            with TemporaryDirectory(prefix="pychain-publish-") as directory, chdir(directory):
+                yield
+        except ConfigError as error:
+            name, separator, rest = str(error).partition(":")
+            advice = "; only this file is published, so put the data into it" if "FileNotFoundError" in rest else ""
+            raise ConfigError(f"{self._path if name == self._file.path else name}{separator}{rest}{advice}") from None
+
+    def _load(self, source: VersionList) -> None:
+        if len(source.files) > 1:  # the file has been loaded by itself already
+            with self._empty_directory():
+                load_in_child(source, self._hrp)
+
+    def _check(self) -> None:
+        with self._empty_directory():
+            search = Search(self._file, seed=1)
+            search.run()
+        if not search.is_ok:
+            problem = next(each for each in search.problems if each.kind != "exception")
+            raise PychainError(
+                f"nodes that run this file may disagree or stall: {problem.message}. Correct that, and run "
+                f"`pychain app check {shell_path(self._path)}`"
+            )
+        for line in (*search.warnings, *[problem.message for problem in search.problems]):
+            warn(line)
+
+    def _submit(self, name: str, new: VersionList) -> None:
+        is_alone = not self._admin.connected_members()
+        reach = self._admin.submit(Change(apps={name: tuple(new.contents.items())}))
+        if is_alone:
+            warn(f"the node has no peer, so the other members may be past block {max(new.files)} already")
+        if reach.members:
+            note(reach.sentence)
+
+    def _report(self, name: str, old: VersionList, new: VersionList) -> Report:
+        height, is_changed = max(new.files), new.contents != old.contents
+        dropped = [each for each in old.files if each >= height and is_changed]
+        version = f"{name} ({self._file.sha256[:8]}) from block {height}"
+        if not is_changed:
+            text = f"Nothing has changed. The last published version is {version}."
+        else:
+            effect = "Earlier blocks keep their results." if height > 1 else "Nodes with --published-apps run it."
+            text = f"Published {version}. {effect}"
+        if dropped:
+            text += f"\nDropped {', '.join(old.files[each].path for each in dropped)}."
+        return Report(Publication(name, height, self._file.sha256, is_changed, dropped), text)

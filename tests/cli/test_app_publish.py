@@ -1,0 +1,272 @@
+"""Publishing applications on a closed network, with real nodes."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from contextlib import ExitStack
+from hashlib import sha256
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pytest
+
+from pychain.client import BlockingClient
+from pychain.wallet import PrivateKey
+from tests.cli.run import Result, Shell
+from tests.daemon.apps.test_children import children
+from tests.daemon.process import Daemon, RpcFailedError
+from tests.support.applications import FIRST, SECOND, write_office_spec
+
+SIGNER = PrivateKey(bytes(range(32)))
+
+
+class Office:
+    """A closed network in the working directory. Each member's data directory has that member's name."""
+
+    def __init__(self, capsys: pytest.CaptureFixture[str], stack: ExitStack) -> None:
+        self._capsys, self._stack = capsys, stack
+        self.shell().ok("network", "close", "--network", str(write_office_spec(Path.cwd())))
+        self.admin = self._stack.enter_context(Daemon(Path("admin").absolute(), published_apps=True)).wait_ready()
+
+    def shell(self, member: str = "admin") -> Shell:
+        return Shell(self._capsys, "--datadir", member)
+
+    def join(self, member: str) -> str:
+        invitation = self.shell().ok("network", "invite", member, "--host", "127.0.0.1").out.strip()
+        return self.shell(member).ok("network", "join", invitation).out
+
+    def start(self, member: str, **settings: Any) -> Daemon:
+        settings = {"published_apps": True} | settings
+        if "connect" not in settings:
+            settings["connect"] = [self.admin.p2p]
+        return self._stack.enter_context(Daemon(Path(member).absolute(), **settings)).wait_ready()
+
+    def publish(self, text: str, *options: str) -> Result:
+        Path("registry.py").write_text(text)
+        return self.shell()("app", "publish", "registry.py", "--json", "--no-check", *options)
+
+    def agree(self, *nodes: Daemon) -> Any:
+        """Waits until the nodes have the administrator's versions, block and digest. Returns that state."""
+        expected = state(self.admin)
+        for node in nodes:
+            node.until(lambda node=node: list(map(essence, node.rpc("listapps"))) == [essence(expected)])
+        return expected
+
+
+def essence(app: Any) -> list[Any]:
+    return [app[name] for name in ("versions", "state", "blockhash", "digest")]
+
+
+def state(node: Daemon) -> Any:
+    node.until(lambda: [app["state"] for app in node.rpc("listapps")] in (["ready"], ["stalled"]))
+    return node.rpc("getapp", "registry")
+
+
+def mine(node: Daemon, *calls: dict[str, Any], blocks: int = 1) -> None:
+    with BlockingClient.connect(datadir=node.datadir) as client:
+        for arguments in calls:
+            client.app("registry", dry_run=False).send(SIGNER, "claim", **arguments)
+        client.call("generatetoaddress", blocks, client.address(SIGNER))
+
+
+def keys(node: Daemon) -> list[str]:
+    return [row["key"] for row in node.rpc("getapprows", "registry", "items")["rows"]]
+
+
+@pytest.fixture
+def office(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Office]:
+    monkeypatch.chdir(tmp_path)
+    with ExitStack() as stack:
+        yield Office(capsys, stack)
+
+
+def test_published_application_runs_and_is_upgraded_without_a_restart(office: Office) -> None:
+    first = office.publish(FIRST).json
+    digest = sha256(FIRST.encode()).hexdigest()
+    assert first == {"name": "registry", "height": 1, "file_sha256": digest, "changed": True, "dropped": []}
+    assert list(office.admin.rpc("getapp", "registry")["actions"]) == ["claim"]
+    mine(office.admin, {"item": "a very long name"})
+    assert office.publish(SECOND).json["height"] == 3
+    mine(office.admin, {"item": "old"}, {"name": "early"})
+    mine(office.admin, {"item": "late"}, {"name": "new"})
+    assert keys(office.admin) == ["a very long name", "new", "old"]
+    found = state(office.admin)
+    assert (found["published"], found["history_changed"], found["previous"]) == (True, False, None)
+
+
+@pytest.mark.wide
+def test_all_members_reach_the_digest_of_the_administrator(office: Office) -> None:
+    office.join("anna")
+    anna = office.start("anna")
+    Path("registry.py").write_text(FIRST)
+    assert office.shell()("app", "publish", "registry.py").out.startswith("Published registry (")
+    assert "--published-apps" in office.join("ben")
+    ben = office.start("ben")
+    mine(office.admin, {"item": "old"})
+    office.agree(anna, ben)
+
+    # Ben is cut off, and mines a call under the old rules after the new version has begun.
+    ben.kill()
+    ben = office.start("ben", connect=[], connect_only=True, listen=[])
+    assert office.publish(SECOND).json["height"] == 3
+    assert "from block 3" in office.shell()("app", "list").out
+    mine(office.admin, blocks=2)
+    mine(ben, blocks=2)
+    mine(ben, {"item": "stale"})
+    assert keys(ben) == ["old", "stale"]
+    mine(office.admin, {"name": "new"}, blocks=3)
+    ben.rpc("addnode", office.admin.p2p, "onetry")
+    office.join("carl")
+    final = office.agree(anna, ben, office.start("carl"))
+    assert (keys(ben), final["history_changed"], state(anna)["history_changed"]) == (["new", "old"], False, False)
+
+    exported = office.shell("ben").ok("app", "export", "registry", "history", "--json").json
+    assert exported == {"directory": "history", "files": ["history/registry@1.py", "history/registry@3.py"]}
+    ben.kill()
+    ben = office.start("ben", apps=["history"])
+    office.agree(ben)
+    assert (state(ben)["published"], "differ" in ben.rpc("getblockchaininfo")["warnings"]) == (False, False)
+    ben.kill()
+    ben = office.start("ben", apps=["history/registry@1.py"], published_apps=False)
+    assert state(ben)["digest"] != final["digest"]
+    assert "differ from the published ones" in office.shell("ben")("status").out
+
+
+@pytest.mark.wide
+def test_node_without_the_setting_never_executes_a_published_file(office: Office) -> None:
+    marker = Path("marker").absolute()
+    office.publish(f"open({str(marker)!r}, 'w').close()\n{FIRST}")
+    state(office.admin)
+    marker.unlink()
+    office.join("anna")
+    anna, shell = office.start("anna", published_apps=False), office.shell("anna")
+    mine(office.admin, {"item": "a"})
+    anna.until(lambda: anna.height == 1)
+    assert shell.ok("network", "show", "--json").json["apps"][0]["name"] == "registry"
+    shell.ok("app", "export", "registry", "history")
+    assert "registry. With --published-apps" in shell.ok("app", "list").out
+    assert (anna.rpc("listapps"), marker.exists()) == ([], False)
+    assert "exists already" in shell.fails(2, "app", "export", "registry", "history")
+    assert "no published application" in shell.fails(2, "app", "export", "other", "new")
+    assert "only the administrator" in shell.fails(1, "app", "publish", "registry.py")
+
+
+@pytest.mark.wide
+@pytest.mark.linux("/proc")
+def test_publish_protects_the_history(office: Office) -> None:
+    def refused(code: int, text: str, *options: str) -> str:
+        result = office.publish(text, *options)
+        assert result.code == code, result
+        return result.err
+
+    assert "block 1" in refused(2, FIRST, "--height", "2")
+    Path("names.csv").touch()
+    assert "registry.py:1: FileNotFoundError" in refused(2, "open('names.csv')\n" + FIRST)
+    office.publish(FIRST)
+    mine(office.admin, {"item": "a"}, blocks=2)
+    assert office.publish(FIRST).json["changed"] is False
+    assert "registry.py:8: Item.note has no default" in refused(2, SECOND.replace(' = "none"', ""))
+    assert "pychain app diff" in refused(1, SECOND, "--height", "2")
+    assert "revocations" in refused(1, f"{SECOND}# {Random(1).randbytes(210_000).hex()}\n")
+    Path("registry.py").write_text(
+        "import time\n" + SECOND.replace("Item(tx.sender)", "Item(tx.sender, str(time.time()))")
+    )
+    assert "clock" in office.shell().fails(1, "app", "publish", "registry.py")
+    assert office.publish(SECOND, "--height", "50").json["dropped"] == []
+    assert office.publish(SECOND + "# corrected\n").json["dropped"] == [50]
+
+    state(office.admin)
+    assert office.shell()("app", "unpublish", "registry", "--json").json == {"name": "registry", "dropped": [1, 4]}
+    assert (office.admin.rpc("listapps"), children(office.admin)) == ([], [])
+    assert office.shell()("app", "unpublish", "registry").code == 2
+    assert "--rewrite" in refused(1, SECOND)
+    assert office.publish(SECOND, "--rewrite").json["height"] == 1
+    assert (keys(office.admin), state(office.admin)["history_changed"]) == ([], True)
+
+
+@pytest.mark.wide
+def test_first_version_must_be_the_file_that_the_node_runs(office: Office) -> None:
+    office.admin.kill()
+    Path("old.py").write_text(FIRST)
+    office.admin = office.start("admin", connect=[], apps=["old.py"])
+    refusal = office.publish(SECOND)
+    assert (refusal.code, "Publish the old file first" in refusal.err) == (1, True)
+    assert office.publish(FIRST).code == 0
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [pytest.param("import absent", marks=pytest.mark.wide), pytest.param("while True: pass", marks=pytest.mark.long)],
+)
+def test_options_in_the_error_repair_a_stall_on_all_nodes(office: Office, fault: str) -> None:
+    office.join("anna")
+    anna = office.start("anna")
+    office.publish(
+        FIRST.replace("        require(", f"        if item == 'bad':\n            {fault}\n        require(")
+    )
+    mine(office.admin, {"item": "good"})
+    mine(office.admin, {"item": "bad"}, blocks=2)
+    anna.until(lambda: [app["state"] for app in anna.rpc("listapps")] == ["stalled"])
+    assert "--height 2 --rewrite" in state(anna)["error"]
+    assert office.publish(FIRST, "--height", "2").code == 1
+    assert office.publish(FIRST, "--height", "2", "--rewrite").code == 0
+    assert (office.agree(anna)["state"], keys(anna)) == ("ready", ["bad", "good"])
+
+
+@pytest.mark.wide
+def test_version_that_does_not_load_stalls_only_that_node(office: Office, monkeypatch: pytest.MonkeyPatch) -> None:
+    def start_anna(fault: str) -> Daemon:
+        with monkeypatch.context() as patch:
+            patch.setenv("FAULT", fault)
+            return office.start("anna")
+
+    office.join("anna")
+    anna = start_anna("1 / 0")
+    office.publish(FIRST)
+    office.publish(f"import os\nexec(os.environ.get('FAULT', ''))\n{SECOND}", "--height", "3")
+    anna.until(lambda: any("registry@3.py:2: " in (app["error"] or "") for app in anna.rpc("listapps")))
+    assert state(anna)["state"] == "ready"
+    mine(office.admin, {"item": "a"}, blocks=2)
+    anna.until(lambda: state(anna)["state"] == "stalled")
+    assert (state(anna)["height"], state(anna)["actions"], state(office.admin)["state"]) == (2, {}, "ready")
+    with pytest.raises(RpcFailedError, match="stalled"):
+        keys(anna)
+
+    for fault, height in [("", 4), ("1 / 0", 2), ("os._exit(3)", 0)]:
+        anna.kill()
+        anna = start_anna(fault)
+        mine(anna, blocks=2)
+        anna.until(lambda anna=anna, height=height: state(anna)["height"] == height)
+        assert state(anna)["state"] == ("stalled" if fault else "ready")
+
+
+@pytest.mark.parametrize(("closed", "flags"), [(False, ()), (True, ("--prune-mb", "100"))])
+def test_setting_needs_a_closed_network_without_pruning(
+    capsys: pytest.CaptureFixture[str], tmp_path: Path, closed: bool, flags: tuple[str, ...]
+) -> None:
+    shell = Shell(capsys, "--datadir", str(tmp_path / "node"), "--network", str(write_office_spec(tmp_path)))
+    if closed:
+        shell.ok("network", "close")
+    assert ("prune_mb" if closed else "closed") in shell.fails(2, "node", "--published-apps", *flags)
+
+
+@pytest.mark.wide
+def test_outdated_copy_of_the_administrator_takes_no_version_back(office: Office) -> None:
+    office.join("anna")
+    office.publish(FIRST)
+    office.admin.stop()
+    shutil.copytree("admin", "backup")
+    office.admin = office.start("admin", connect=[])
+    anna = office.start("anna")
+    office.publish(SECOND, "--height", "9")
+    versions = office.agree(anna)["versions"]
+    office.admin.stop()
+
+    backup = office.start("backup", connect=[], connect_only=True, listen=[])
+    office.shell("backup").ok("network", "invite", "eve", "--host", "127.0.0.1")
+    assert office.shell("backup")("network", "revoke", "eve").code == 0
+    backup.rpc("addnode", anna.p2p, "onetry")
+    anna.until(lambda: office.shell("anna")("network", "show", "--json").json["revoked"] == ["eve"])
+    assert state(anna)["versions"] == versions
