@@ -288,7 +288,15 @@ class Parts:
         def best_header_of(peer_id: int) -> Entry | None:
             return self.queries.best_header_of(peer_id)
 
-        return Attendance(roster, self.peers, self.handshake.ours, self.clocks, best_header_of, self.app_digests)
+        return Attendance(
+            roster,
+            self.peers,
+            self.handshake.ours,
+            self.clocks,
+            self.app_digests,
+            best_header_of=best_header_of,
+            ask_headers=self.sync.ask_headers,
+        )
 
     def _make_protocol(self) -> None:
         """Register the managers of all sub-protocols, and create the peer protocol that dispatches messages to them."""

@@ -68,7 +68,7 @@ def test_reports_expire_when_their_relay_has_gone(net: Network) -> None:
 def test_member_without_reports_gets_a_row_from_its_hello(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(attendance.Attendance, "_send", lambda *arguments: None)
     with network(2, closed=True, world="virtual", seed=1) as net:
-        net[1].mine(2)
+        net[0].mine(2)
         net.sleep(20)
         found = row(net[0], net[1])
         assert (found["online"], found["height"], found["rules_agree"]) == (True, 2, True)

@@ -70,15 +70,22 @@ class Attendance(Manager):
         peers: Peers,
         ours: LocalHello,
         clocks: PeerClocks,
-        best_header_of: Callable[[int], Entry | None],
         apps: app_digests.AppDigestManager | None,
+        *,
+        best_header_of: Callable[[int], Entry | None],
+        ask_headers: Callable[[int, Now], None],
     ) -> None:
-        """Announce the sub-protocol in `ours`. `apps` is None if this node runs no applications."""
+        """Announce the sub-protocol in `ours`.
+
+        apps: None if this node runs no applications.
+        best_header_of, ask_headers: return the best header that a peer has shown, and request its headers.
+        """
         self._roster = roster
         self._peers = peers
         self._ours = ours
         self._clocks = clocks
         self._best_header_of = best_header_of
+        self._ask_headers = ask_headers
         self._apps = apps
         ours.named |= {HELLO_NAME: Raw(msgpack.encode(True))}
         self._connected: dict[int, MemberReport | None] = {}
@@ -230,7 +237,15 @@ class Attendance(Manager):
             self._unsent, self._is_urgent = {}, False
             self._relay_ns = now.mono_ns + RELAY_NS if self._connected else None
         self._send(self._peers.all(), others, now)
+        self._request_heights(now)
         self._sent_state, self._early_round_ns, self._paused_until_ns = self._own_state(), None, now.mono_ns + PAUSE_NS
+
+    def _request_heights(self, now: Now) -> None:
+        """Request headers from the peers that send no reports, because a peer does not announce our blocks to us."""
+        for peer in [self._peers.by_id[peer_id] for peer_id, report in self._connected.items() if report is None]:
+            height = self._report_from_hello(peer).height
+            if height is not None and height < self._ours.tip_height:
+                self._ask_headers(peer.peer_id, now)
 
     def deadline(self) -> int | None:
         return earliest(self._relay_ns, self._early_round_ns)
