@@ -38,8 +38,10 @@ def command(context: Context, wanted: bool | None) -> None:
         "SHA-256 fingerprint of the certificate": fingerprint,
     }
     text = "\n".join([url, *[f"{label}: {value}" for label, value in others.items() if value is not None]])
-    secure = {"tls": tls_url, "tls_remote": tls_remote, "tls_fingerprint": fingerprint}
-    print_result(context, {"explorer": url, "remote": remote} | (secure if tls_url else {}), text)
+    facts = {"explorer": url, "remote": remote}
+    if tls_url is not None:
+        facts |= {"tls": tls_url, "tls_remote": tls_remote, "tls_fingerprint": fingerprint}
+    print_result(context, facts, text)
     if (is_desktop() and is_terminal(sys.stdout)) if wanted is None else wanted:
         import webbrowser
 

@@ -39,7 +39,8 @@ _FLAGS = (
     "--disable-gpu",
     "--disable-sync",
     "--hide-scrollbars",
-    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",  # requests to other hosts are recorded, and fail
+    # A `.test` name is this machine, but not a secure origin. Requests to other hosts are recorded, and fail.
+    "--host-resolver-rules=MAP *.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost",
     "--no-first-run",
 )
 
@@ -95,6 +96,13 @@ class Browser:
         self.driver.get("about:blank")
         self.driver.get(f"{self.base}/#{route}")
         self.until(lambda: self.find("#pulse[data-state=live]") and self.find("#network:not([hidden])"))
+
+    def pass_warning(self, url: str) -> None:
+        """Load an https URL whose certificate the browser does not know yet, and go on as a person does."""
+        self.driver.get(url)
+        self.driver.find_element(By.ID, "details-button").click()
+        self.driver.find_element(By.ID, "proceed-link").click()
+        WebDriverWait(self.driver, TIMEOUT_S, 0.02).until(lambda _: self.js("return location.protocol") == "https:")
 
     def visit(self, route: str = "/") -> None:
         """Be on a page of the site, which is loaded if it is not there yet."""

@@ -1,0 +1,264 @@
+"""The JavaScript client in Chromium: its keys and memos equal Python's, and each payment is made exactly once."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pychain.apps.calls import encode_call
+from pychain.chain.signing import fee_for
+from pychain.chain.transaction import TRANSFER_BYTES
+from pychain.consensus.structure import parse_transfer
+from pychain.wallet.derivation import account_key
+from pychain.wallet.keys import PrivateKey, dev_key
+from pychain.wallet.mnemonic import mnemonic_of, seed_of
+from tests.api.node import ApiNode, address
+from tests.api.web import Reply
+from tests.daemon.process import TIMEOUT_S
+from tests.integration.explorer.browser import Browser
+from tests.integration.explorer.client_page import Fate, LossyProxy, empty_site, lossy_proxy, run, script_errors
+
+RELAY_FEE = 1_234
+GUESTBOOK = str(Path(__file__).with_name("guestbook.py"))
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiNode]:
+    root = tmp_path_factory.mktemp("client")
+    with ApiNode(
+        root / "node", web_dir=empty_site(root / "site"), apps=[GUESTBOOK], min_relay_fee=RELAY_FEE
+    ) as started:
+        yield started
+
+
+@pytest.fixture
+def page(chromium: Browser, node: ApiNode) -> Iterator[Browser]:
+    chromium.driver.get(f"{node.base}/site/")
+    yield chromium
+    assert script_errors(chromium) == []
+
+
+@pytest.fixture
+def proxy(page: Browser, node: ApiNode) -> Iterator[LossyProxy]:
+    with lossy_proxy(node.base) as started:
+        page.driver.get(f"{started.base}/site/")
+        yield started
+
+
+@pytest.fixture
+def payee(request: pytest.FixtureRequest) -> str:
+    """An address that no other test pays."""
+    return address(account_key(request.node.name.encode(), 0))
+
+
+def mined_balance(node: ApiNode, account: str) -> int:
+    node.generate(1)
+    return int(node.call("getaccount", account)["balance"])
+
+
+def sent(node: ApiNode, txid: str) -> Any:
+    return parse_transfer(bytes.fromhex(node.call("getrawtransaction", txid)))
+
+
+# --- keys and encodings
+
+
+@pytest.mark.parametrize("entropy", [bytes(16), bytes(range(20)), b"\xff" * 32])
+def test_phrase_gives_the_first_account_of_the_wallet(page: Browser, entropy: bytes) -> None:
+    phrase = mnemonic_of(entropy)
+    numbered = "\ufeff" + ",\r\n".join(f"{at}. {word[:4].upper()}" for at, word in enumerate(phrase.split(), 1))
+    script = "return Promise.all(args.map(async (text) => (await connect({ key: await keyFromPhrase(text) })).address))"
+    assert run(page, script, phrase, numbered) == [address(account_key(seed_of(phrase), 0))] * 2
+
+
+def test_wrong_phrase_is_refused_without_being_quoted(page: Browser) -> None:
+    texts = ["", "zoo " * 11, "zoo " * 12, "zoo " * 11 + "zoox", "2 zoo 1 " + "zoo " * 10 + "wrong"]
+    errors = run(page, "return Promise.all(args.map((text) => failure(keyFromPhrase(text))))", *texts)
+    assert [error.get("name") for error in errors] == ["TypeError"] * len(texts)
+    assert not any("zoo" in error["message"] for error in errors)
+
+
+def test_stored_key_is_the_default_and_another_version_is_reported(page: Browser) -> None:
+    phrase = mnemonic_of(bytes(16))
+    script = """
+        const found = [];
+        for (const version of [1, 2]) {
+          localStorage["pychain.key"] = JSON.stringify({ version, phrase: args[0] });
+          found.push(await connect().then((node) => node.address, (error) => error.message));
+        }
+        localStorage.clear();
+        const node = await connect();
+        const errors = [await failure(node.pay("x", 1)), await failure(node.app("guestbook").send("rate"))];
+        const { web } = await node.get("status");
+        return [...found, [node.address, node.name, web, ...errors.map((each) => each.name)]];
+    """
+    stored, other, without = run(page, script, phrase)
+    assert stored == address(account_key(seed_of(phrase), 0))
+    assert "version 2" in other
+    assert without == [None, None, True, "TypeError", "TypeError"]
+
+
+def test_memos_equal_those_of_python(page: Browser, node: ApiNode) -> None:
+    text = "".join(map(chr, range(1, 0x20))) + '\x7f\x80"\\/\u2028\u2029é😀\uffff'
+    script = """
+        const book = (await connect({ key: await devKey(0) })).app("guestbook");
+        const text = String.fromCodePoint(...args[0]);
+        const txids = [await book.send("sign", { title: "a", text, tags: ["b"] })];
+        txids.push(await book.send("rate", { score: 2n ** 63n - 1n, dataset: "a", negate: false }));
+        const { canonicalJson } = await import("/web/json.js");
+        return [txids, canonicalJson({ "😀": -0, "\\uffff": "\\0", 10: [], 9: {} })];
+    """
+    txids, sorted_keys = run(page, script, [ord(each) for each in text])
+    assert [sent(node, txid).memo for txid in txids] == [
+        encode_call("guestbook", "sign", {"title": "a", "text": text, "tags": ["b"]}),
+        encode_call("guestbook", "rate", {"score": 2**63 - 1, "dataset": "a", "negate": False}),
+    ]
+    assert b"app:a.b " + sorted_keys.encode() == encode_call("a", "b", {"😀": 0, "\uffff": "\0", "10": [], "9": {}})
+
+
+def test_invalid_number_address_or_memo_is_a_type_error(page: Browser, node: ApiNode, payee: str) -> None:
+    script = """
+        const node = await connect({ key: await devKey(1) }), book = node.app("guestbook"), [to] = args;
+        const mistyped = to.slice(0, -1) + (to.endsWith("q") ? "p" : "q");
+        const attempts = [
+          ...[0.5, 2 ** 53, NaN, -1, 2n ** 64n, "1", null].map((amount) => node.pay(to, amount)),
+          ...[mistyped, to.slice(0, -1), `${to}q`, `t${to.slice(1)}`, "anna", null].map((each) => node.pay(each, 1)),
+          ...[7, "x".repeat(513), "\\ud800"].map((memo) => node.pay(to, 1, { memo })),
+          ...[0.5, 2 ** 53, undefined, new Date(), [[1.5]]].map((score) => book.send("rate", { score })),
+        ];
+        return (await Promise.all(attempts.map(failure))).map((error) => error.name);
+    """
+    assert set(run(page, script, payee)) == {"TypeError"}
+    assert node.call("getaccount", address(dev_key(1)))["pending_sequence"] == 0
+
+
+# --- payments
+
+
+def test_funded_key_pays_the_exact_amount_and_the_relay_fee(page: Browser, node: ApiNode, payee: str) -> None:
+    script = """
+        const node = await connect({ key: await devKey(2) });
+        const txids = [await node.pay(args[0], 7n, { memo: "é" })];
+        txids.push(await node.pay(args[0].toUpperCase(), 5, { memo: Uint8Array.of(0, 255) }));
+        return [txids, Number(await node.fee({ memo: "é" }))];
+    """
+    txids, announced_fee = run(page, script, payee)
+    fee = fee_for(TRANSFER_BYTES + 2, RELAY_FEE)
+    transfers = [sent(node, txid) for txid in txids]
+    assert [(each.amount, each.fee, each.memo) for each in transfers] == [(7, fee, "é".encode()), (5, fee, b"\0\xff")]
+    assert (announced_fee, mined_balance(node, payee)) == (fee, 12)
+
+
+def test_unfunded_key_gets_the_reason_of_the_node(page: Browser, node: ApiNode, payee: str) -> None:
+    phrase = mnemonic_of(b"unfunded account")
+    script = "return failure((await connect({ key: await keyFromPhrase(args[0]) })).pay(args[1], 1))"
+    error = run(page, script, phrase, payee)
+    key: PrivateKey = account_key(seed_of(phrase), 0)
+    (expected,) = node.call(
+        "testmempoolaccept", [node.transfer(key, dev_key(0), 1, fee_for(TRANSFER_BYTES, RELAY_FEE))]
+    )
+    assert (error["name"], error["code"], error["txid"]) == ("NodeError", -26, None)
+    assert error["message"].startswith(expected["reject-reason"])
+
+
+def test_two_tabs_make_all_their_equal_payments(page: Browser, node: ApiNode, payee: str) -> None:
+    script = """
+        const node = await connect({ key: await devKey(3) }), channel = new BroadcastChannel("start");
+        const start = () => Promise.all(Array.from({ length: 10 }, () => node.pay(args[0], 1)));
+        if (args[1]) channel.postMessage("now");
+        window.paid = args[1] ? start() : new Promise((resolve) => (channel.onmessage = resolve)).then(start);
+    """
+    first = page.driver.current_window_handle
+    run(page, script, payee, 0)
+    page.driver.switch_to.new_window("tab")
+    try:
+        page.driver.get(f"{node.base}/site/")
+        run(page, script, payee, 1)
+        txids = run(page, "return window.paid")
+    finally:
+        page.driver.close()
+        page.driver.switch_to.window(first)
+    assert len({*txids, *run(page, "return window.paid")}) == mined_balance(node, payee) == 20
+
+
+def losing(how: str, node: ApiNode) -> Fate:
+    """Returns a fate that loses one answer in the named way."""
+
+    def fate(forward: Callable[[], Reply]) -> Reply | str:
+        if how != "never forwarded":
+            forward()
+        if how == "mined meanwhile":
+            node.generate(1)
+        pages = {"gateway error": Reply(502, {}, b"Bad Gateway"), "login page": Reply(200, {}, b"<html>")}
+        return pages.get(how, how)
+
+    return fate
+
+
+@pytest.mark.parametrize("how", ["cut", "drop", "never forwarded", "mined meanwhile", "gateway error", "login page"])
+def test_payment_whose_answer_is_lost_is_mined_once(
+    page: Browser, proxy: LossyProxy, node: ApiNode, payee: str, how: str
+) -> None:
+    proxy.fates = [losing(how, node)] * 2
+    txid = run(page, "return (await connect({ key: await devKey(4) })).pay(args[0], 1)", payee)
+    assert proxy.submissions == [proxy.submissions[0]] * 3
+    assert (sent(node, txid).raw.hex(), mined_balance(node, payee)) == (proxy.submissions[0]["hex"], 1)
+
+
+@pytest.mark.parametrize("is_mined", [False, True])
+def test_payment_is_signed_again_if_the_lost_answer_was_the_refusal_of_an_equal_one(
+    page: Browser, proxy: LossyProxy, node: ApiNode, payee: str, is_mined: bool
+) -> None:
+    both_signed, first_accepted = threading.Barrier(2, timeout=TIMEOUT_S), threading.Event()
+
+    def first(forward: Callable[[], Reply]) -> Reply:
+        both_signed.wait()
+        reply = forward()
+        if is_mined:
+            node.generate(1)
+        first_accepted.set()
+        return reply
+
+    def second(forward: Callable[[], Reply]) -> str:
+        both_signed.wait()
+        first_accepted.wait(TIMEOUT_S)
+        forward()
+        return "drop"
+
+    proxy.fates = [first, second]
+    script = "return Promise.all([0, 1].map(async () => (await connect({ key: await devKey(5) })).pay(args[0], 1)))"
+    assert len(set(run(page, script, payee))) == mined_balance(node, payee) == 2
+    assert proxy.submissions[0]["hex"] == proxy.submissions[1]["hex"]
+
+
+def test_payment_without_any_answer_ends_with_its_txid(
+    page: Browser, proxy: LossyProxy, node: ApiNode, payee: str
+) -> None:
+    proxy.fates = [losing("drop", node)] * 100
+    script = """
+        const node = await connect({ key: await devKey(6) }), now = performance.now.bind(performance);
+        performance.now = () => 100 * now();
+        return failure(node.pay(args[0], 1));
+    """
+    error = run(page, script, payee)
+    assert (error["name"], error["code"], "reload" in error["message"]) == ("NodeError", None, True)
+    assert (sent(node, error["txid"]).amount, mined_balance(node, payee)) == (1, 1)
+
+
+def test_payment_equal_to_a_dropped_one_gets_another_txid(page: Browser, node: ApiNode, payee: str) -> None:
+    script = "return (await connect({ key: await devKey(7) })).pay(args[0], 1)"
+    dropped = run(page, script, payee)
+    node.call("droptransaction", dropped)
+    assert run(page, script, payee) != dropped
+    assert mined_balance(node, payee) == 1
+
+
+def test_idempotency_keys_of_browsers_belong_to_their_sender(node: ApiNode, proxy: LossyProxy) -> None:
+    transfers = [node.transfer(dev_key(index), dev_key(0), 1, 1_000) for index in (8, 9)]
+    txids = [proxy.node.call("sendnewtransaction", hex=each, idempotency_key="1").json["result"] for each in transfers]
+    txids.append(node.call("sendnewtransaction", node.transfer(dev_key(8), dev_key(0), 2, 1_000), None, "1"))
+    assert len(set(txids)) == 3
