@@ -76,7 +76,7 @@ class DaemonProcess(Struct, frozen=True):
     prune_height: Callable[[], int | None]
     block_file_bytes: Callable[[], int]
     prune: Callable[[int], Coroutine[Any, Any, None]]
-    invited: Callable[[], list[str]] = list
+    invited: Callable[[], list[str]]
 
     @property
     def addresses(self) -> tuple[NetAddress, ...]:

@@ -14,6 +14,7 @@ import signal
 import socket
 import time
 from contextlib import AsyncExitStack, ExitStack, nullcontext
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, TextIO
 
 from pychain import __version__, native
@@ -275,6 +276,7 @@ class Daemon:
             transport=self._transport,
             stop=self._stop_wanted.set,
             warnings=warnings,
+            invited=lambda: _invited(directory.path),
             prune_height=prune_height_getter(engine),
             block_file_bytes=BlockFiles(directory.path / "blocks").total_bytes,
             prune=engine.prune,
@@ -517,6 +519,13 @@ def _warnings(settings: Settings, directory: DataDirectory) -> tuple[str, ...]:
 
         lines += start_warnings(settings)
     return tuple(lines)
+
+
+def _invited(datadir: Path) -> list[str]:
+    """Return the names that were invited from a closed network's directory. `invite` may add some at any time."""
+    from pychain.daemon.closed.files import read_invited
+
+    return read_invited(datadir)
 
 
 def _membership(settings: Settings, identity: Identity) -> Membership | None:
