@@ -6,8 +6,9 @@
 
 A condition is a list of spending paths (`Way`). `after` adds a timelock to a path, and `with` adds a hash lock.
 
-English has no operator precedence, and a wrong guess could let the wrong person spend. So if the words around an `or`
-can be grouped in two ways, the text is refused with both readings, and the user must add brackets.
+English has no operator precedence, and a wrong guess could let the wrong person spend. `and`, `after` and `with` bind
+more tightly than `or`, as in Python. If the words could also be grouped in another way, a warning shows both readings.
+An `or` at the end of a list is refused, because `2 of a, b or c` usually means one list.
 """
 
 from __future__ import annotations
@@ -49,6 +50,7 @@ class _Parser:
 
     def __init__(self, text: str, key_of: Callable[[str], bytes]) -> None:
         self._key_of = key_of
+        self.warnings: list[str] = []
         self._words: list[str] = []
         self._position = 0
         position, end = 0, len(text.rstrip())
@@ -74,7 +76,7 @@ class _Parser:
         ways = list(left.ways)
         while self._accept("or"):
             right = self._parse_alternative()
-            self._require_one_reading(left, right)
+            self._warn_of_second_reading(left, right)
             ways += right.ways
             left = right
         return ways
@@ -146,15 +148,18 @@ class _Parser:
             # For `2 of a, b or c`, suggest `2 of a, b, c` and `(2 of a, b) or c`. `1 of a` is shortened to `a`.
             one_list = ["," if word.lower() == "and" else word for word in listed]
             apart = listed if len(keys) > 1 or listed[0] != "1" else listed[2:]
-            raise _ambiguity_error([*before, *one_list, ",", *rest], [*before, "(", *apart, ")", "or", *rest])
+            joined, split = [*before, *one_list, ",", *rest], [*before, "(", *apart, ")", "or", *rest]
+            if int(listed[0]) != 1:
+                raise WalletError(f"the condition is ambiguous. Write either '{_join(joined)}' or '{_join(split)}'")
+            self._warn(split, joined)  # with one signature, the same people can spend in both readings
         return tuple(keys)
 
-    def _require_one_reading(self, left: _Alternative, right: _Alternative) -> None:
-        """Raises WalletError if an `and`, `after` or `with` on one side of an `or` might also cover the other side."""
+    def _warn_of_second_reading(self, left: _Alternative, right: _Alternative) -> None:
+        """Adds a warning if an `and`, `after` or `with` on one side of an `or` might also cover the other side."""
         # Brackets settle the grouping. So does a lock on the left side, because a lock ends its alternative.
         if left.is_bracketed or right.is_bracketed or left.locks_start < left.end:
             return
-        # Each reading is the range of words that it would put in brackets.
+        # Each reading is the range of words that it would put in brackets. The first is the parser's.
         if len(left.part_starts) > 1 and len(right.part_starts) == 1:  # a and b or c
             readings = (left.start, left.end), (left.part_starts[-1], right.end)
         elif len(left.part_starts) == 1 and len(right.part_starts) > 1:  # a or b and c
@@ -164,9 +169,10 @@ class _Parser:
         else:
             return
         words = self._words
-        raise _ambiguity_error(
-            *([*words[:start], "(", *words[start:end], ")", *words[end:]] for start, end in readings)
-        )
+        self._warn(*([*words[:start], "(", *words[start:end], ")", *words[end:]] for start, end in readings))
+
+    def _warn(self, chosen: Sequence[str], other: Sequence[str]) -> None:
+        self.warnings.append(f"the condition is read as '{_join(chosen)}'. Write '{_join(other)}' if you meant that")
 
     def _parse_timelock(self) -> Way:
         """Reads what follows `after`, and returns a path that has only this timelock."""
@@ -222,12 +228,19 @@ class _Parser:
         return WalletError(f"'{self._words[self._position]}' is not expected there. Examples of conditions: {forms}")
 
 
-def read_condition(text: str, key_of: Callable[[str], bytes]) -> Condition:
+def read_condition(
+    text: str, key_of: Callable[[str], bytes], warn: Callable[[str], object] = lambda _: None
+) -> Condition:
     """Parses a condition such as `2 of alice, bob, carol after block 5000`. `key_of` returns the key of a name.
 
-    Raises WalletError if the text is invalid or ambiguous.
+    warn: called with a message for each place at which the text has a second reading.
+
+    Raises WalletError if the text is invalid, or has an ambiguous list.
     """
-    ways = _Parser(text, key_of).read()
+    parser = _Parser(text, key_of)
+    ways = parser.read()
+    for warning in parser.warnings:
+        warn(warning)
     if len(ways) > MAX_WAYS:
         raise _too_many_paths_error()
     if sum(len(way.keys) for way in ways) > MAX_KEYS:
@@ -235,11 +248,9 @@ def read_condition(text: str, key_of: Callable[[str], bytes]) -> Condition:
     return new_condition(ways)
 
 
-def _ambiguity_error(*readings: Sequence[str]) -> WalletError:
-    """Returns the error for an ambiguous condition, which suggests both readings."""
-    # Remove the spaces that joining put after an opening bracket, and before a comma or a closing bracket.
-    first, second = (re.sub(r"(?<=\() | (?=[,)])", "", " ".join(words)) for words in readings)
-    return WalletError(f"the condition is ambiguous. Write either '{first}' or '{second}'")
+def _join(words: Sequence[str]) -> str:
+    """Joins words with spaces, except after an opening bracket, and before a comma or a closing bracket."""
+    return re.sub(r"(?<=\() | (?=[,)])", "", " ".join(words))
 
 
 def _too_many_paths_error() -> WalletError:

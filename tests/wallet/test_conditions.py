@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 
 import pytest
 from hypothesis import given
@@ -20,13 +21,13 @@ HASH = "ab" * 32
 HEIGHT = int(Lock.HEIGHT)
 
 
-def read(text: str) -> Condition:
+def read(text: str, warn: Callable[[str], object] = lambda _: None) -> Condition:
     def key_of(name: str) -> bytes:
         if name not in KEYS:
             raise WalletError(f"nobody is called {name}")
         return KEYS[name]
 
-    return read_condition(text, key_of)
+    return read_condition(text, key_of, warn)
 
 
 @pytest.mark.parametrize(
@@ -58,10 +59,6 @@ def test_a_text_has_one_meaning(text: str, ways: list[Way]) -> None:
         ("2 of a, b, or c", ["2 of a, b, c", "(2 of a, b) or c"]),
         ("2 of a, b or (c)", None),
         ("2 of a, b, c or d after block 9", ["2 of a, b, c, d after block 9", "(2 of a, b, c) or d after block 9"]),
-        ("a and b or c", ["(a and b) or c", "a and (b or c)"]),
-        ("a or b and c", ["a or (b and c)", "(a or b) and c"]),
-        ("a or b after block 9", ["a or (b after block 9)", "(a or b) after block 9"]),
-        (f"a or b with {HASH}", [f"a or (b with {HASH})", f"(a or b) with {HASH}"]),
     ],
 )
 def test_an_ambiguous_text_is_refused_with_both_readings(text: str, readings: list[str] | None) -> None:
@@ -70,6 +67,22 @@ def test_an_ambiguous_text_is_refused_with_both_readings(text: str, readings: li
     if readings is not None:
         assert re.findall("'([^']+)'", str(refused.value)) == readings
         assert read(readings[0]) != read(readings[1])
+
+
+@pytest.mark.parametrize(
+    ("text", "readings"),
+    [
+        ("a and b or c", ["(a and b) or c", "a and (b or c)"]),
+        ("a or b and c", ["a or (b and c)", "(a or b) and c"]),
+        ("a or b after block 9", ["a or (b after block 9)", "(a or b) after block 9"]),
+        (f"a or b with {HASH}", [f"a or (b with {HASH})", f"(a or b) with {HASH}"]),
+        ("1 of a, b or c", ["(1 of a, b) or c", "1 of a, b, c"]),
+    ],
+)
+def test_or_binds_weakest_and_a_warning_shows_both_readings(text: str, readings: list[str]) -> None:
+    warnings: list[str] = []
+    assert read(text, warnings.append) == read(readings[0]) != read(readings[1])
+    assert [re.findall("'([^']+)'", warning) for warning in warnings] == [readings]
 
 
 @pytest.mark.parametrize(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import csv
 import hashlib
+import logging
 import re
 import unicodedata
 from collections.abc import Iterable, Iterator, Sequence
@@ -17,6 +18,8 @@ from pychain.base.input import decode_utf8, normalise_name
 from pychain.base.registry import MAX_NAME, NAME_PATTERN, Origin, Plugin, Registry, Table, name_of
 from pychain.system.plugins.files import Source, read_source
 from pychain.system.plugins.numbers import Numbers, clean_cell
+
+_log = logging.getLogger(__name__)
 
 TABLE_ENDING = ".csv"
 MAX_TABLE_BYTES = 64_000_000
@@ -58,7 +61,8 @@ def read_table(path: str, registries: Iterable[Registry[Any]], given: Source | N
     try:
         lines = StringIO(decode_utf8(source), newline="")
         header = _find_header(lines, registries)
-        rows = _read_rows(lines, header)
+        numbers = Numbers(header.separator)
+        rows = _read_rows(lines, header, numbers)
         if not rows:
             raise ConfigError("the table has no rows below its header")
         value = header.table.build(_plugin_name(Path(path).stem), rows)
@@ -69,6 +73,8 @@ def read_table(path: str, registries: Iterable[Registry[Any]], given: Source | N
         raise ConfigError(f"{path}:{error.args[0]}: {error.args[1]}") from None
     except (ConfigError, ValueError, OverflowError) as error:
         raise ConfigError(f"{path}: {error}") from None
+    if numbers.doubt is not None:
+        _log.warning("warning: %s: %s", path, numbers.doubt)
     digest = hashlib.sha256(source).hexdigest()
     return Plugin(value, Origin(kind=header.registry.kind, name=name, file=path, attribute="", digest=digest))
 
@@ -141,12 +147,12 @@ def _column_positions(header: _Header) -> list[int]:
     return [positions[name] for name in (*table.columns, *further)]
 
 
-def _read_rows(lines: Iterable[str], header: _Header) -> list[tuple[float, ...]]:
+def _read_rows(lines: Iterable[str], header: _Header, numbers: Numbers) -> list[tuple[float, ...]]:
     """Parses the lines below the header, and returns the numbers in the needed columns of each row.
 
     Percentages are scaled to the column's unit. Raises _LineError for an invalid or ambiguous cell.
     """
-    positions, numbers = _column_positions(header), Numbers(header.separator)
+    positions = _column_positions(header)
     needed = dict.fromkeys(positions)
     rows: list[tuple[float, ...]] = []
     in_percent: dict[int, bool] = {}

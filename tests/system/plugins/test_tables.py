@@ -44,6 +44,11 @@ def test_a_trace_is_read_however_it_was_saved(text: str, tmp_path: Path) -> None
     assert read(tmp_path, text).steps == [(1200, 0.5)]
 
 
+def test_file_with_commas_has_decimal_points(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    assert read(tmp_path, "second,factor\n5,1.250\n10,2.500\n").steps == [(5, 1.25), (10, 2.5)]
+    assert [record.getMessage().count("'1.250' is read as 1.25") for record in caplog.records] == [1]
+
+
 @pytest.mark.parametrize("text", ["second,factor\n1,1.125\n", "second;factor\n1;1,125\n", "second\tfactor\n1.0\t1.125"])
 def test_three_decimals_are_read_where_the_mark_is_clear(text: str, tmp_path: Path) -> None:
     assert read(tmp_path, text).steps == [(1, 1.125)]
@@ -64,7 +69,6 @@ def test_columns_are_found_by_name(tmp_path: Path) -> None:
     ("text", "says"),
     [
         ("second;factor\n1.200;3\n", ":2: column 'second': '1.200' may mean 1200 or 1.2: write 1200 or 1.2"),
-        ("second,factor\n1.200,3\n", "'1.200' may mean"),
         ("second;factor\n1.234;3\n", "write 1234 or 1.2340"),
         ("second\tfactor\n1,000\t3\n", "'1,000' may mean 1000 or 1"),
         ("second;factor\n1;0.5\n2;0,5\n1.200;3\n", ":4: column 'second': '1.200' may mean"),
