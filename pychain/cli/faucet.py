@@ -3,28 +3,32 @@
 from __future__ import annotations
 
 import os
+from dataclasses import replace
 
 import click
 
 from pychain.chain.address import encode_address
-from pychain.chain.spec import ChainSpec
 from pychain.cli.arguments import to_base_units
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import coins, print_result
-from pychain.cli.payments import require_same_chain
+from pychain.cli.payments import FeeChoice, require_same_chain
 from pychain.cli.recipients import complete_recipients, parse_recipient
+from pychain.cli.sending import Outgoing, Sent, key_option
 from pychain.client import Client
+from pychain.client.waiting import WAIT_S
 from pychain.wallet.errors import WalletError
 from pychain.wallet.keys import PrivateKey
 from pychain.wallet.keystore.faucet import FAUCET_FILE, read_faucet_key
+from pychain.wallet.payment import Payment
 
 
 @click.command("faucet")
 @click.argument("recipient", metavar="ADDRESS|NAME", shell_complete=complete_recipients)
 @click.argument("amount", metavar="[COINS]", callback=to_base_units, default="100")
+@key_option
 @common_options
 @pass_context
-def command(context: Context, recipient: str, amount: int) -> None:
+def command(context: Context, recipient: str, amount: int, key: str | None) -> None:
     """Pay coins from the faucet of a private or a development network.
 
     Pays COINS (default: 100) to ADDRESS. The default network is dev.
@@ -45,26 +49,33 @@ def command(context: Context, recipient: str, amount: int) -> None:
             "give your `pychain wallet address` to the network's administrator, or to anyone who can pay it with "
             "`pychain wallet send`",
         )
-    address = encode_address(context.spec.hrp, parse_recipient(context, recipient))
+    to = parse_recipient(context, recipient)
     if has_key:
-        key = read_faucet_key(key_file)
-        sent = {"txid": context.query_node(lambda node: _pay(node, context.spec, key, address, amount)), "mined": False}
+        signer = read_faucet_key(key_file)
+        outgoing = Outgoing(context, signer.public_key, Payment(to, amount), key)
+        paid = outgoing.find_earlier() or context.query_node(lambda node: _pay(node, outgoing, signer))
+        sent = {"txid": paid.txid, "mined": False}
     else:
-        sent = context.query_node(lambda node: node.call("dev_fund", address, amount, timeout_s=None))
+        params = [encode_address(context.spec.hrp, to), amount, *([] if key is None else [key])]
+        sent = context.query_node(lambda node: node.call("dev_fund", *params, timeout_s=None))
     summary = f"sent {coins(amount)} coins" + ("" if sent["mined"] else ", which the next block will confirm")
     print_result(
         context, {"txid": sent["txid"], "amount": amount, "mined": sent["mined"]}, f"{summary}: {sent['txid']}"
     )
 
 
-async def _pay(node: Client, spec: ChainSpec, key: PrivateKey, address: str, amount: int) -> str:
-    """Pay from the faucet's key, and return the txid. Several commands may do this at the same time."""
+async def _pay(node: Client, outgoing: Outgoing, signer: PrivateKey) -> Sent:
+    """Pay from the faucet's key. Several commands may do this at the same time."""
+    spec, amount = outgoing.context.spec, outgoing.payment.amount
     await require_same_chain(node, spec)
-    faucet = encode_address(spec.hrp, key.public_key)
+    faucet = encode_address(spec.hrp, signer.public_key)
     available = (await node.account(faucet)).available
     if amount > available:
         raise WalletError(
             f"the faucet cannot pay {coins(amount)} coins, because it has only {coins(available)} left. Anyone who has "
             f"coins, such as mining rewards, can refill it with `pychain wallet send {faucet} COINS`"
         )
-    return await node.pay(key, address, amount)
+    fee = await FeeChoice(fee=None).unless_free(node)
+    outgoing = replace(outgoing, payment=await fee.apply(node, outgoing.payment))
+    fee.check(outgoing.payment)
+    return await outgoing.send(node, outgoing.signed_by(signer), patience_s=WAIT_S)

@@ -1,4 +1,4 @@
-"""Making a payment through a node: choosing the fee, checking the funds, signing and submitting."""
+"""Preparing a payment: choosing the fee, checking the funds and finding the signer. `sending` sends it."""
 
 from __future__ import annotations
 
@@ -13,25 +13,22 @@ from pychain.base.units import COIN, format_coins
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import ChainSpec
-from pychain.chain.transaction import Transfer
 from pychain.cli.arguments import to_base_units
 from pychain.cli.context import Context
-from pychain.cli.output import print_json
 from pychain.cli.secret import decrypt_wallet
 from pychain.cli.unused import warn_unused
-from pychain.client import Client, RefusedError, UnauthorizedError
+from pychain.client import Client
+from pychain.client.payments import FEE_TARGET, is_free
 from pychain.client.results import Account, PendingPayment
 from pychain.wallet.errors import WalletError
 from pychain.wallet.keys import Signer
 from pychain.wallet.keystore import AccountInfo, KeystoreError
 from pychain.wallet.keystore.unlocked import AgentKey, unlocked_until
-from pychain.wallet.payment import Payment, fee_for, sign_transfer
+from pychain.wallet.payment import Payment, fee_for
 
 T = TypeVar("T")
 Command = TypeVar("Command", bound=Callable[..., Any])
 
-DEFAULT_TARGET = 3
-"""Default for the number of blocks within which a payment should be mined."""
 MAX_TARGET = 1_008
 """The highest confirmation target for which the node estimates fees."""
 
@@ -45,7 +42,7 @@ fee_option: Callable[[Command], Command] = click.option(
 target_option: Callable[[Command], Command] = click.option(
     "--target",
     type=click.IntRange(1, MAX_TARGET),
-    default=DEFAULT_TARGET,
+    default=FEE_TARGET,
     show_default=True,
     metavar="BLOCKS",
     help="Estimate the fee for confirmation within BLOCKS blocks.",
@@ -68,7 +65,7 @@ class FeeChoice:
     """
 
     fee: int | None
-    target: int = DEFAULT_TARGET
+    target: int = FEE_TARGET
     most: int | None = None
 
     @classmethod
@@ -85,6 +82,10 @@ class FeeChoice:
         estimate = await node.fee_estimate(self.target)
         return replace(draft, fee=fee_for(draft.size, estimate.feerate))
 
+    async def unless_free(self, node: Client) -> FeeChoice:
+        """Returns a choice of no fee if none was given and the node takes free transfers, and otherwise this choice."""
+        return replace(self, fee=0) if self.fee is None and is_free(await node.mempool_info()) else self
+
     def check(self, payment: Payment) -> None:
         """Raise WalletError if the payment's fee is above the limit. This applies to estimated fees too."""
         most = max(DEFAULT_MAX_FEE, payment.amount // DEFAULT_MAX_SHARE) if self.most is None else self.most
@@ -93,15 +94,6 @@ class FeeChoice:
             raise WalletError(
                 f"a fee of {fee} coins is above the limit of {format_coins(most)}; --max-fee {fee} allows it"
             )
-
-
-@dataclass(frozen=True, slots=True)
-class Sent:
-    """A payment that the node accepted."""
-
-    txid: str
-    sequence: int
-    payment: Payment
 
 
 async def require_same_chain(node: Client, spec: ChainSpec) -> None:
@@ -160,12 +152,13 @@ async def require_funds(node: Client, sender: AccountInfo, account: Account, cos
         )
 
 
-def require_key(account: AccountInfo) -> None:
-    """Raise WalletError if the account is watch-only."""
+def require_key(
+    account: AccountInfo, advice: str = "write the payment with --offline, and sign it where the key is"
+) -> None:
+    """Raise WalletError unless the account has one key, which is in the wallet. `advice` ends the message."""
     if account.watched:
-        raise WalletError(
-            f"account '{account.label}' is watch-only; write the payment with --offline, and sign it where the key is"
-        )
+        kind = "a multisig account" if account.condition else "watch-only"
+        raise WalletError(f"account '{account.label}' is {kind}; {advice}")
 
 
 def signer_for(context: Context, name: str, account: AccountInfo, password_file: str | None) -> Signer:
@@ -208,67 +201,3 @@ async def quote(
     fee.check(payment)
     account = await fetch_funded_account(node, spec, sender, payment)
     return Quote(payment, account.available)
-
-
-def pay(context: Context, sender: AccountInfo, signer: Signer, payment: Payment) -> Sent:
-    """Sign a payment with the account's next sequence (nonce), and submit it to the node."""
-    genesis = context.spec.genesis_hash
-    return pay_next(context, sender, payment, lambda sequence: sign_transfer(signer, genesis, sequence, payment))
-
-
-def pay_next(context: Context, sender: AccountInfo, payment: Payment, sign: Callable[[int], Transfer]) -> Sent:
-    """Send a payment from any kind of account. `sign` returns its transfer for a sequence.
-
-    The sequence is read and used under the account's lock, so that no other process can choose it in between.
-    """
-
-    async def send(node: Client) -> Sent:
-        sequence = (await fetch_funded_account(node, context.spec, sender, payment)).pending_sequence
-        return Sent(await submit(node, sign(sequence)), sequence, payment)
-
-    return query_with_sequence_lock(context, sender, send)
-
-
-async def submit(node: Client, transfer: Transfer) -> str:
-    """Submit a signed transfer, and return its txid. The caller must have checked the fee.
-
-    If the node's response is lost, a warning names the txid, so that the user does not pay twice.
-    """
-    # The fee rate per 1,000 bytes is compared with the default limit. `any_fee` is set only above it.
-    is_high = transfer.fee * 1000 > DEFAULT_MAX_FEE * len(transfer.raw)  # older nodes do not know the argument
-    try:
-        return await node.send(transfer.raw, any_fee=is_high)
-    # These errors prove that the node did not accept the transfer, so no warning is needed.
-    except (RefusedError, UnauthorizedError):
-        raise
-    except BaseException:  # also Ctrl-C, and an answer that is late or unreadable
-        txid = hash_hex(transfer.txid)
-        click.echo(
-            f"warning: the node may have the payment {txid}; check `pychain wallet history` before you repeat it",
-            err=True,
-        )
-        raise
-
-
-def query_with_sequence_lock(context: Context, sender: AccountInfo, work: Callable[[Client], Awaitable[Sent]]) -> Sent:
-    """Run `work` with the node while holding the sender's sequence lock, which keeps other processes from paying."""
-    with context.keystore.sequence_locked(sender.public_key):
-        return context.query_node(work)
-
-
-def show_sent(context: Context, sender: bytes, sent: Sent, **more: str) -> None:
-    """Print the txid of a sent payment, or with --json all its fields and those in `more`."""
-    if not context.json:
-        click.echo(sent.txid)
-        return
-    print_json(
-        {
-            "txid": sent.txid,
-            "from": encode_address(context.spec.hrp, sender),
-            "to": encode_address(context.spec.hrp, sent.payment.recipient),
-            "amount": sent.payment.amount,
-            "fee": sent.payment.fee,
-            "sequence": sent.sequence,
-            **more,
-        }
-    )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 
 import click
 
@@ -19,7 +20,6 @@ from pychain.cli.payments import (
     FeeChoice,
     fee_option,
     max_fee_option,
-    pay,
     quote,
     require_key,
     require_same_chain,
@@ -28,6 +28,7 @@ from pychain.cli.payments import (
 )
 from pychain.cli.proof_files import earlier_proofs, replace_proof, require_own_headers, without_proofs
 from pychain.cli.secret import password_option
+from pychain.cli.sending import Outgoing, key_option
 from pychain.cli.stamp_files import collect_files
 from pychain.cli.unused import refuse_unused, warn_unused
 from pychain.cli.wallet.common import account_option, wallet_option
@@ -49,6 +50,7 @@ from pychain.stamps.memo import Stamp, decode_memo, encode_memo
 from pychain.stamps.tree import MAX_FILES
 from pychain.system.changes import uninterruptible
 from pychain.system.files import write_whole
+from pychain.wallet.keystore import AccountInfo
 from pychain.wallet.payment import Payment
 
 _MAX_NAMES_SHOWN = 20
@@ -78,6 +80,7 @@ _MAX_NAMES_SHOWN = 20
 @click.option("--shared-headers", is_flag=True, help="Write the headers once, to NETWORK.headers next to the proofs.")
 @click.option("--whole-proofs", is_flag=True, help="Put the headers into each proof, even if that takes over 1 GB.")
 @click.option("--force", is_flag=True, help="Replace existing proofs, except the valid proof of an unchanged file.")
+@key_option
 @yes_option
 @password_option
 @common_options
@@ -99,6 +102,7 @@ def command(
     shared_headers: bool,
     whole_proofs: bool,
     force: bool,
+    key: str | None,
     yes: bool,
     password_file: str | None,
 ) -> None:
@@ -127,13 +131,21 @@ def command(
         raise click.UsageError(f"a stamp has at most {MAX_FILES:,} files")
     stamp, subjects = hash_files(files)
     fee_choice = FeeChoice.from_options(fee, target, max_fee)
-    if no_wait and txid is None:
-        _print_stamp(context, _send_stamp(context, name, label, stamp, fee_choice, password_file, yes=yes), stamp)
+    send = partial(_send_stamp, context, name, label, stamp, fee_choice, password_file, key, yes=yes)
+    is_new = txid is None
+    if is_new and key is not None:
+        earlier = _outgoing(context, context.keystore.load(name).account(label), stamp, key).find_earlier()
+        txid = None if earlier is None else earlier.txid
+    if no_wait and is_new:
+        _print_stamp(context, txid or send(), stamp)
         return
-    if not force and not no_wait:
+    is_repeated = is_new and txid is not None
+    if not force and not no_wait and not is_repeated:
         _refuse_existing(subjects)
     # Unchanged files keep their earlier proofs, because those prove an earlier date.
-    kept = earlier_proofs(context, subjects) if txid is None else {}
+    kept = earlier_proofs(context, subjects) if is_new else {}
+    if not force and is_repeated:  # the first command may have written some proofs
+        _refuse_existing([each for each in subjects if each not in kept])
     if len(kept) == len(subjects):
         _show_kept(context, subjects, kept)
         return
@@ -142,7 +154,7 @@ def command(
     if shared_headers:
         require_own_headers(context.spec, subjects)
     if txid is None:
-        txid = _send_stamp(context, name, label, stamp, fee_choice, password_file, yes=yes)
+        txid = send()
         note(
             f"Sent. Waiting for the block; if this ends early: {_resume_command([*map(str, files)], txid, force=force)}"
         )
@@ -163,7 +175,7 @@ def _check_options(*, no_wait: bool, txid: str | None, layouts: int) -> None:
     if layouts > 1:
         refuse_unused("together", "no_headers", "shared_headers", "whole_proofs")
     if txid is not None:
-        sending = ("name", "label", "fee", "target", "max_fee", "password_file", "no_wait")
+        sending = ("name", "label", "fee", "target", "max_fee", "password_file", "key", "no_wait")
         warn_unused("with --txid, which sends nothing and writes the proofs", *sending)
     elif no_wait:
         writing = ("confirmations", "no_headers", "shared_headers", "whole_proofs", "force")
@@ -211,6 +223,7 @@ def _send_stamp(
     stamp: Stamp,
     fee: FeeChoice,
     password_file: str | None,
+    key: str | None,
     *,
     yes: bool,
 ) -> str:
@@ -221,16 +234,22 @@ def _send_stamp(
     yes: do not ask for confirmation.
     """
     sender = context.keystore.load(name).account(label)
-    require_key(sender)
-    draft = Payment(sender.public_key, amount=0, memo=encode_memo(stamp))
-    payment, available = context.query_node(lambda node: quote(node, context.spec, sender, draft, fee))
+    require_key(sender, "choose an account whose key is here with --account")
+    draft = _outgoing(context, sender, stamp, key)
+    payment, available = context.query_node(lambda node: quote(node, context.spec, sender, draft.payment, fee))
     facts = [
         ("digest", stamp.digest.hex()),
         ("fee", f"{coins(payment.fee)} coins, from '{sender.label}'"),
         ("remains", f"{coins(available - payment.fee)} coins"),
     ]
     confirm("Send this stamp?", facts, yes=yes)
-    return pay(context, sender, signer_for(context, name, sender, password_file), payment).txid
+    outgoing = replace(draft, payment=payment)
+    return outgoing.send_funded(sender, outgoing.signed_by(signer_for(context, name, sender, password_file))).txid
+
+
+def _outgoing(context: Context, sender: AccountInfo, stamp: Stamp, key: str | None) -> Outgoing:
+    """Returns the payment of a stamp, without its fee."""
+    return Outgoing(context, sender.public_key, Payment(sender.public_key, amount=0, memo=encode_memo(stamp)), key)
 
 
 async def _wait_for_anchor(context: Context, node: Client, txid: str, confirmations: int, *, headers: bool) -> Anchor:

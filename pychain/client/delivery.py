@@ -105,7 +105,7 @@ class Delivery:
                 if not isinstance(error, RefusedError):
                     raise
                 refused = submission.transfers[len(self.txids) - first]
-                if not await self._recover(refused, error, hrp, has_key=bool(submission.keys)):
+                if not await self._recover(refused, error, hrp, submission):
                     return error
         return None
 
@@ -164,7 +164,7 @@ class Delivery:
         if sent.error is not None:
             raise RefusedError(sent.error.code, sent.error.message)
 
-    async def _recover(self, transfer: Transfer, refusal: RefusedError, hrp: str, *, has_key: bool) -> bool:
+    async def _recover(self, transfer: Transfer, refusal: RefusedError, hrp: str, submission: Submission) -> bool:
         """Handle the refusal of the next transfer. Returns False if the payment may be signed again.
 
         Returns True if the transfer has arrived earlier, or is worth another attempt. Raises the refusal otherwise.
@@ -172,8 +172,9 @@ class Delivery:
         txid, in_doubt = hash_hex(transfer.txid), self._in_doubt.get(len(self.txids), {})
         if txid not in in_doubt:
             return False
-        if has_key:
-            if refusal.reason == _ALREADY_KNOWN:
+        if submission.keys:
+            # With a chosen sequence, a mined transfer with these bytes is this payment, whoever has sent it.
+            if refusal.reason == _ALREADY_KNOWN or (submission.may_replace and refusal.code == ALREADY_MINED):
                 self.accept(txid)
                 return True
             if is_sequence_taken(refusal) or refusal.reason == WAS_DROPPED:

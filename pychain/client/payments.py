@@ -221,7 +221,9 @@ class _Sending:
         has_time = bool(self._deadline.left_s)
         if state.initialblockdownload and not (has_time and self._habits.is_patient):
             raise ClientError(f"the node is still syncing, at block {state.blocks} of {state.headers}; try again later")
-        return not (state.initialblockdownload or (self._payer.outages.should_wait(state) and has_time))
+        if state.initialblockdownload:
+            return False
+        return not (has_time and self._orders[0].sequence is None and self._payer.outages.should_wait(state))
 
     def _sign(
         self, orders: Sequence[Order], recipients: Sequence[bytes], account: Account, answers: Answers

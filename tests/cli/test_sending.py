@@ -1,32 +1,170 @@
-"""A payment whose answer is lost may be on its way: the user is told which one."""
+"""The commands pay exactly once: beside programs, with idempotency keys, and when an answer is lost."""
 
 from __future__ import annotations
 
+import json
+import re
+from collections.abc import Callable, Iterator
+from contextlib import chdir
+from pathlib import Path
 from typing import Any
 
 import pytest
 
-from pychain.chain.hashes import hash_hex
-from pychain.cli.payments import submit
-from pychain.client import Client, ClientError, UnreachableError
-from pychain.client.transport import run_without_loop
+from pychain.cli import sending
+from pychain.client import BlockingClient, UnreachableError
+from pychain.client.client import LooplessClient
 from pychain.wallet.keys import dev_key
-from pychain.wallet.payment import Payment, sign_transfer
+from tests.cli.members import Member
+from tests.cli.payer import MINER, PASSWORD, PAYEE, fund, mine
+from tests.cli.run import Result, Shell
+from tests.daemon.process import Daemon
+
+BOARD = """
+from pychain.apps import Address, Application, Table, Transaction, action, require
+
+class Board(Application):
+    name = "board"
+    said: Table[Address, str]
+
+    @action
+    def say(self, tx: Transaction, text: str) -> None:
+        require(tx.sender not in self.said, "you have spoken")
+        self.said[tx.sender] = text
+"""
+OFFLINE = ("--offline", "--sequence", 0, "--fee", "0.0001")
+Run = Callable[..., Result]
 
 
-class _Silent(Client):
-    """A node that takes a transfer and is gone."""
-
-    def __init__(self, error: BaseException) -> None:
-        self.error = error
-
-    async def send(self, raw_transfer: bytes, **options: Any) -> str:
-        raise self.error
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
+    folder = tmp_path_factory.mktemp("sending")
+    (folder / "board.py").write_text(BOARD)
+    with Daemon(folder / "node", network="dev", apps=[str(folder / "board.py")]).wait_ready() as daemon:
+        yield daemon
 
 
-@pytest.mark.parametrize("error", [UnreachableError("closed"), ClientError("did not answer"), KeyboardInterrupt()])
-def test_a_lost_answer_names_the_payment(capsys: pytest.CaptureFixture[str], error: BaseException) -> None:
-    transfer = sign_transfer(dev_key(0), bytes(32), 0, Payment(dev_key(1).public_key, 1))
-    with pytest.raises(type(error)):
-        run_without_loop(submit(_Silent(error), transfer))
-    assert f"may have the payment {hash_hex(transfer.txid)}" in capsys.readouterr().err
+@pytest.fixture
+def alice(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, node: Daemon, tmp_path: Path) -> Member:
+    monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
+    member = Member(capsys, tmp_path / "alice", node)
+    fund(node, member.address, 10)
+    return member
+
+
+@pytest.fixture
+def run(alice: Member, capsys: pytest.CaptureFixture[str]) -> Iterator[Run]:
+    """Runs any command with Alice's data directory."""
+    with chdir(alice.folder):
+        yield lambda *words: Shell(capsys, *alice.options)(*map(str, words), "--json")
+
+
+def on_submission(monkeypatch: pytest.MonkeyPatch, before: Callable[[], object], after: Callable[[], object]) -> None:
+    """Runs two functions around each `sendnewtransaction` of a command."""
+    call = LooplessClient.call
+
+    async def wrapped(self: LooplessClient, method: str, *params: Any, **options: Any) -> Any:
+        if method != "sendnewtransaction" or not self.endpoint.operator:
+            return await call(self, method, *params, **options)
+        before()
+        try:
+            return await call(self, method, *params, **options)
+        finally:
+            after()
+
+    monkeypatch.setattr(LooplessClient, "call", wrapped)
+
+
+def test_send_never_replaces_the_payment_of_a_program(
+    alice: Member, node: Daemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    alice.json("import", "shop", "--dev-key", 4)
+    txids: list[str] = []
+    with BlockingClient.connect(datadir=node.datadir) as program:
+        on_submission(monkeypatch, lambda: txids or txids.append(program.pay(dev_key(4), PAYEE, 5)), lambda: None)
+        sent = alice.json("send", PAYEE, 1, "--account", "shop", "--fee", "0.001")
+    assert (node.rpc("getrawmempool"), sent["sequence"]) == ([*txids, sent["txid"]], 1)
+
+
+@pytest.mark.parametrize("error", [UnreachableError("closed"), KeyboardInterrupt()])
+def test_lost_answer_names_the_payment(
+    alice: Member, node: Daemon, monkeypatch: pytest.MonkeyPatch, error: BaseException
+) -> None:
+    def lose_answer() -> None:
+        raise error
+
+    with monkeypatch.context() as patch:
+        patch.setattr(sending, "RETRY_S", 0)
+        on_submission(patch, lambda: None, lose_answer)
+        lost = alice("send", PAYEE, 1)
+    [txid] = node.rpc("getrawmempool")
+    assert (lost.code != 0, f"may have the payment {txid}" in lost.err) == (True, True)
+    if isinstance(error, UnreachableError):
+        [key] = re.findall(r"--idempotency-key (\S+)", lost.err)
+        assert alice.json("send", PAYEE, 1, "--idempotency-key", key)["txid"] == txid
+
+
+def test_repeated_send_of_all_shows_the_first_payment(alice: Member, node: Daemon) -> None:
+    first = alice.json("send", PAYEE, "all", "--idempotency-key", "close")
+    mine(node)
+    assert alice.json("send", PAYEE, "all", "--idempotency-key", "close") == first
+    assert "idempotency-key-mismatch" in alice.refused("send", MINER, "all", "--idempotency-key", "close")
+    assert "cannot be used" in alice.refused("send", PAYEE, 1, *OFFLINE, "--idempotency-key", "file")
+    assert alice("send", PAYEE, 1, "--idempotency-key", "").code == 2
+
+
+@pytest.mark.parametrize(
+    "command",
+    [("faucet", PAYEE, 1), ("stamp", "a.txt", "--no-wait"), ("app", "call", "board", "say", "text=hi")],
+    ids=lambda command: command[0],
+)
+def test_repeated_command_sends_nothing(run: Run, node: Daemon, command: tuple[object, ...]) -> None:
+    Path("a.txt").write_text("a")
+    first = run(*command, "--idempotency-key", command[0])
+    mine(node)
+    height, second = node.height, run(*command, "--idempotency-key", command[0])
+    assert (first.code, second.code, second.json["txid"]) == (0, 0, first.json["txid"])
+    assert (node.rpc("getrawmempool"), node.height) == ([], height)
+
+
+def test_repeated_stamp_writes_the_proof_of_the_first_transfer(run: Run, node: Daemon) -> None:
+    Path("a.txt").write_text("a")
+    txid = run("stamp", "a.txt", "--no-wait", "--idempotency-key", "proof").json["txid"]
+    mine(node)
+    for _ in range(2):
+        assert run("stamp", "a.txt", "--idempotency-key", "proof").json["txid"] == txid
+    assert Path("a.txt.proof").exists()
+
+
+def test_multisig_account_calls_an_application(alice: Member, run: Run, node: Daemon) -> None:
+    alice.json("shared", "create", "either", "--of", 1, "main", MINER)
+    alice.json("shared", "create", "both", "main", MINER)
+    called = run("app", "call", "board", "say", "text=hi", "--account", "either")
+    assert ([called.json["txid"]], called.err) == (node.rpc("getrawmempool"), "")
+    drafted = run("app", "call", "board", "say", "text=hi", "--account", "both").json
+    assert (drafted["file"], drafted["signed"]) == ("both-0.json", False)
+    assert bytes.fromhex(drafted["memo"]).startswith(b"app:board.say")
+
+
+def test_corrected_payment_takes_the_plain_file_name(alice: Member) -> None:
+    for amount in (1, 2, 3):
+        alice.json("send", PAYEE, amount, *OFFLINE)
+    alice.json("import", "other", "--dev-key", 5)
+    alice.json("send", PAYEE, 4, *OFFLINE, "--account", "other")
+    amounts = {path.name: json.loads(path.read_text())["amount"] // 10**8 for path in alice.folder.glob("transfer*")}
+    assert amounts == {
+        "transfer-0.replaced.json": 1,
+        "transfer-0.replaced-2.json": 2,
+        "transfer-0-2.json": 2,
+        "transfer-0.json": 3,
+        "transfer-0-3.json": 3,
+        "transfer-0-4.json": 4,
+    }
+
+
+def test_commands_wait_once_for_each_outage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    file = tmp_path / sending.OUTAGE_FILE
+    monkeypatch.setattr(sending.time, "time", lambda: 1_000.0)
+    assert sending._grant_wait_s(file, "first") == 10
+    monkeypatch.setattr(sending.time, "time", lambda: 1_011.0)
+    assert (sending._grant_wait_s(file, "first") < 0, sending._grant_wait_s(file, "second")) == (True, 10)

@@ -17,10 +17,13 @@ from pychain.api.methods.applications import UNKNOWN_APP, AppName, Arguments, re
 from pychain.api.methods.lookups import from_hex, payable_key, require_transfer
 from pychain.api.methods.mempool import droptransaction
 from pychain.api.methods.mining import BAD_ADDRESS, generatetoaddress
+from pychain.api.methods.submissions import KeyText, prepare, submit_one
+from pychain.api.services.keyed_calls import MISMATCH, TOO_MANY
 from pychain.api.types import Address, Amount, ClockTime, HashHex, Hex
 from pychain.base.units import COIN, format_coins
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex, parse_hash_hex
+from pychain.ledger.idempotency_key import IdempotencyKey, KeyPool
 from pychain.ledger.mempool import Policy
 from pychain.node.requests import Refused, SubmitTransfer
 from pychain.wallet.keys import DEV_KEY_COUNT, PrivateKey, dev_key
@@ -193,31 +196,59 @@ def _parse_mode(mode: AutomineMode) -> Literal["off", "transaction"] | float:
 
 
 @group.method(
-    errors=BAD_ADDRESS | {Code.MISC_ERROR: "no development key has enough coins"},
+    errors=BAD_ADDRESS
+    | {Code.MISC_ERROR: "no development key has enough coins", Code.VERIFY_REJECTED: "the idempotency key is refused"},
     waits=True,
     example=("dpyc1...", 100 * COIN),
 )
-async def dev_fund(context: Context, address: Address, amount: Amount = 100 * COIN) -> Funding:
+async def dev_fund(
+    context: Context, address: Address, amount: Amount = 100 * COIN, idempotency_key: KeyText | None = None
+) -> Funding:
     """Pays `amount` to an address from the richest pre-funded development key.
 
-    Unless the node is already mining, the call also mines a block with the payment.
+    Unless the node is already mining, the call also mines a block with the payment. The idempotency key works as in
+    `sendnewtransaction`.
     """
     recipient, queries = payable_key(context, address), context.queries
-    answer = None
-    for key in sorted(map(dev_key, range(DEV_KEY_COUNT)), key=lambda each: -_available_balance(context, each)):
-        sequence = queries.pending.next_sequence(key.public_key)
+    while True:
+        signer = await _choose_funder(context, idempotency_key)
         # The fee depends on the transfer's size, so a draft without a fee is measured first.
         draft = Payment(recipient, amount)
         payment = Payment(recipient, amount, fee_for(draft.size, max(FUNDING_RATE, queries.mempool.sufficient_rate())))
-        answer = await context.ask(SubmitTransfer(sign_transfer(key, queries.spec.genesis_hash, sequence, payment).raw))
-        # The node answers with the txid if it accepts the transfer. After a refusal, the next richest key is tried.
-        if isinstance(answer, bytes):
-            mines = context.automine.mode != "off" or queries.mining_to is not None
-            if not mines:
-                await generatetoaddress(context, 1, encode_address(queries.spec.hrp, key.public_key))
-            return Funding(txid=hash_hex(answer), mined=not mines)
-    assert isinstance(answer, Refused)
-    raise RpcError(Code.MISC_ERROR, f"no funded key can pay {format_coins(amount)} coins: {answer.text}")
+        sequence = queries.pending.next_sequence(signer.public_key)
+        raw = sign_transfer(signer, queries.spec.genesis_hash, sequence, payment).raw
+        try:
+            txid = await submit_one(context, prepare(raw, None, is_new=True, key=idempotency_key))
+            break
+        except RpcError as error:
+            reason = error.message.partition(":")[0]
+            if reason in (MISMATCH, TOO_MANY):
+                raise
+            if reason != Policy.SEQUENCE_PENDING.value and queries.pending.next_sequence(signer.public_key) == sequence:
+                text = f"no funded key can pay {format_coins(amount)} coins: {error.message}"
+                raise RpcError(Code.MISC_ERROR, text) from None
+        # A concurrent call has taken this sequence, and its signature may still be being checked.
+        await context.clock.sleep(RESEND_S)
+    mines = context.automine.mode != "off" or queries.mining_to is not None
+    if not mines and parse_hash_hex(txid) in queries.pending:
+        await generatetoaddress(context, 1, encode_address(queries.spec.hrp, signer.public_key))
+    return Funding(txid=txid, mined=not mines)
+
+
+async def _choose_funder(context: Context, idempotency_key: str | None) -> PrivateKey:
+    """Returns the development key that has paid under an idempotency key, or else the richest that has room."""
+    keys = [] if idempotency_key is None else [IdempotencyKey.of(idempotency_key, KeyPool.CALLER, b"")]
+    await wait_until_consistent(context)
+    await context.keyed_calls.wait_for(keys)
+    queries = context.queries
+    earlier = queries.idempotency_keys.find(keys[0]) if keys else None
+
+    def rank(key: PrivateKey) -> tuple[bool, bool, int]:
+        has_paid = earlier is not None and key.public_key.startswith(earlier.owner)
+        has_room = queries.pending.totals(key.public_key)[0] < queries.mempool.limits.max_pending_per_account
+        return has_paid, has_room, _available_balance(context, key)
+
+    return max(map(dev_key, range(DEV_KEY_COUNT)), key=rank)
 
 
 @group.method(

@@ -199,7 +199,7 @@ def _may_be_from_same_call(context: Context, prepared: Prepared) -> bool:
     the transfer for another caller's.
     """
     queries, transfer, key = context.queries, prepared.transfer, prepared.request.key
-    if transfer is None or key is None:
+    if transfer is None or key is None or not prepared.request.is_new:
         return False
     txid = native.sha256d(transfer.raw)
     if queries.idempotency_keys.has_txid(txid) or not (txid in queries.pending or queries.transaction(txid)):

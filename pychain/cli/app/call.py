@@ -2,22 +2,25 @@
 
 from __future__ import annotations
 
-from contextlib import nullcontext
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import click
 
 from pychain.base.errors import ConfigError
+from pychain.chain.address import encode_address
 from pychain.chain.signing import Signer
 from pychain.cli.app.reading import arguments_argument, parse_for
-from pychain.cli.arguments import to_seconds
+from pychain.cli.arguments import FilePath, to_seconds
 from pychain.cli.confirming import confirm, yes_option
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import coins, print_facts, print_json
 from pychain.cli.payments import FeeChoice, fee_option, max_fee_option, require_key, signer_for, target_option
 from pychain.cli.secret import password_option
+from pychain.cli.sending import Outgoing, Sent, key_option, query_with_sequence_lock
 from pychain.cli.unused import refuse_unused, warn_unused
 from pychain.cli.wallet.common import account_option, wallet_option
+from pychain.cli.wallet.paying import SendRequest, read_choice, secret_option, way_option
 from pychain.client import Client
 from pychain.client.errors import CallError, ClientError
 from pychain.wallet.keys import DEV_KEY_COUNT, dev_key
@@ -53,6 +56,10 @@ if TYPE_CHECKING:
 @fee_option
 @target_option
 @max_fee_option
+@way_option
+@secret_option
+@click.option("--output", type=FilePath(), metavar="FILE", help="Shared accounts: write the call to FILE for signing.")
+@key_option
 @yes_option
 @password_option
 @common_options
@@ -71,6 +78,10 @@ def call(
     fee: int | None,
     target: int,
     max_fee: int | None,
+    way: int | None,
+    secret_file: str | None,
+    output: str | None,
+    key: str | None,
     yes: bool,
     password_file: str | None,
 ) -> None:
@@ -82,9 +93,13 @@ def call(
 
     Write text and addresses as they are, and any other value as JSON. The node first tries the call in a dry run, and
     nothing is sent if it would be refused or fail. The exit code is then 1.
+
+    If a multisig (shared) account needs signatures from other members, the call is written to a file for them, as in
+    `wallet send`.
     """
     from pychain.apps.calls import encode_call
     from pychain.apps.errors import BadCallError
+    from pychain.client.apps import Receipt
 
     if dev_number is not None:
         refuse_unused("with --dev-key", "name", "label")
@@ -99,21 +114,32 @@ def call(
     except BadCallError as error:
         raise ConfigError(str(error)) from None
     account = None if dev_number is not None else context.keystore.load(name).account(label)
-    if account is not None:
-        require_key(account)
+    if account is None or not account.condition:
+        refuse_unused("with an account that has one key", "way", "secret_file", "output")
+        if account is not None:
+            require_key(account, "choose an account whose key is here with --account")
     sender = dev_key(dev_number or 0).public_key if account is None else account.public_key
+    outgoing = Outgoing(context, sender, Payment(sender, 0, memo=memo), key)
 
-    try:
+    def send() -> Sent | None:
         if not force:
             context.query_node(lambda node: _dry_run(node, context, sender, app, action, arguments))
-        payment = context.query_node(lambda node: _add_fee(node, fee_choice, Payment(sender, 0, memo=memo)))
-        if account is not None and payment.fee:
-            facts = [("call", memo.decode()), ("fee", f"{coins(payment.fee)} coins, from '{account.label}'")]
-            confirm("Send this call?", facts, yes=yes)
-        signer = dev_key(dev_number or 0) if account is None else signer_for(context, name, account, password_file)
-        # `pychain wallet send` relies on this lock to get a sequence of its own.
-        with nullcontext() if account is None else context.keystore.sequence_locked(sender):
-            pending = context.query_node(lambda node: _send(node, signer, payment, action, arguments, timeout))
+        fees = context.query_node(fee_choice.unless_free)
+        if account is None:
+            return _send_from_dev_key(_with_fee(outgoing, fees), dev_key(dev_number or 0), timeout)
+        request = SendRequest(context, name, account, outgoing.payment, fees, False, "", password_file, yes, key)
+        if account.condition:
+            choice = read_choice(account, way, secret_file, password_file)
+            return request.pay_shared(choice, None, output, offline=False)
+        return _send_from_wallet(_with_fee(outgoing, fees), request, timeout)
+
+    try:
+        sent = outgoing.find_earlier() or send()
+        if sent is None:
+            warn_unused("until the other members have signed", "wait")
+            return
+        address = encode_address(context.spec.hrp, sender)
+        pending = Receipt(txid=sent.txid, status="pending", action=action, arguments=arguments, sender=address)
         _print_receipt(context, _fetch_receipt(context, app, pending, timeout if wait else None))
     except CallError as error:
         if error.receipt is not None:
@@ -125,7 +151,6 @@ async def _dry_run(
     node: Client, context: Context, sender: bytes, app: str, action: str, arguments: dict[str, object]
 ) -> None:
     """Raise CallError if the call would be refused or fail, and ConfigError if an argument has the wrong type."""
-    from pychain.chain.address import encode_address
     from pychain.client.apps import Receipt, raise_if_unsuccessful
 
     address = encode_address(context.spec.hrp, sender)
@@ -135,27 +160,28 @@ async def _dry_run(
     raise_if_unsuccessful(receipt)
 
 
-async def _add_fee(node: Client, choice: FeeChoice, draft: Payment) -> Payment:
+def _with_fee(draft: Outgoing, choice: FeeChoice) -> Outgoing:
     """Returns the call's payment with its fee. Raises WalletError if the fee is above the limit."""
-    from pychain.client.payments import is_free
-
-    payment = draft if choice.fee is None and is_free(await node.mempool_info()) else await choice.apply(node, draft)
+    payment = draft.context.query_node(lambda node: choice.apply(node, draft.payment))
     choice.check(payment)
-    return payment
+    return replace(draft, payment=payment)
 
 
-async def _send(
-    node: Client, signer: Signer, payment: Payment, action: str, arguments: dict[str, object], timeout_s: float
-) -> Receipt:
-    """Send a call whose fee has been checked, and return its pending receipt."""
-    from pychain.client.apps import Receipt
-    from pychain.client.payments import Habits, Order, Payer
-    from pychain.client.waiting import BlockingScheduler
+def _send_from_dev_key(outgoing: Outgoing, signer: Signer, timeout_s: float) -> Sent:
+    sign = outgoing.signed_by(signer)
+    return outgoing.context.query_node(lambda node: outgoing.send(node, sign, patience_s=timeout_s))
 
-    payer = Payer(node, BlockingScheduler(), Habits(any_fee=True))
-    sender = await payer.address(signer)
-    [txid] = await payer.pay(signer, [Order(sender, 0, payment.memo, payment.fee)], timeout_s)
-    return Receipt(txid=txid, status="pending", action=action, arguments=arguments, sender=sender)
+
+def _send_from_wallet(outgoing: Outgoing, request: SendRequest, timeout_s: float) -> Sent:
+    """Confirm a call that costs a fee, and send it from an account that has one key."""
+    context, payment, account = outgoing.context, outgoing.payment, request.sender
+    if payment.fee:
+        facts = [("call", payment.memo.decode()), ("fee", f"{coins(payment.fee)} coins, from '{account.label}'")]
+        confirm("Send this call?", facts, yes=request.yes)
+    sign = outgoing.signed_by(signer_for(context, request.name, account, request.password_file))
+    return query_with_sequence_lock(
+        context, outgoing.sender, lambda node: outgoing.send(node, sign, patience_s=timeout_s)
+    )
 
 
 def _fetch_receipt(context: Context, app: str, pending: Receipt, timeout_s: float | None) -> Receipt:

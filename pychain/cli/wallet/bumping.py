@@ -15,19 +15,16 @@ from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import coins, note
 from pychain.cli.payments import (
     FeeChoice,
-    Sent,
     fee_option,
     max_fee_option,
     pending_payment,
-    query_with_sequence_lock,
     require_funds,
     require_key,
     require_same_chain,
-    show_sent,
     signer_for,
-    submit,
 )
 from pychain.cli.secret import password_option
+from pychain.cli.sending import Outgoing, Sent, query_with_sequence_lock, show_sent
 from pychain.cli.wallet.common import wallet_option
 from pychain.cli.wallet.spending import members_to_sign, payment_digest, sign_shared_draft, signers_of, spend_facts
 from pychain.cli.wallet.transfer_files import TransferOutput
@@ -94,10 +91,11 @@ def bump(
     async def send(node: Client) -> Sent:
         # Check again under the lock, because the original may have been mined or replaced during the prompts.
         await _require_replaceable(node, context, sender, txid, old, new)
-        return Sent(await submit(node, new.transfer(context.spec.genesis_hash)), new.sequence, new.payment)
+        transfer = new.transfer(context.spec.genesis_hash)
+        return await Outgoing(context, new.sender, new.payment).send(node, lambda _: transfer, sequence=new.sequence)
 
     if new.is_signed:
-        show_sent(context, sender.public_key, query_with_sequence_lock(context, sender, send), replaces=txid)
+        show_sent(context, sender.public_key, query_with_sequence_lock(context, new.sender, send), replaces=txid)
     else:
         TransferOutput(context, wallet, file=None, name=sender.label).write_for_cosigners(new)
     if is_sweep and not context.json:

@@ -1,4 +1,4 @@
-"""Default names for the files that wallet commands write, chosen so that they never replace another file."""
+"""Default names for the files that wallet commands write, chosen so that no other file is lost."""
 
 from __future__ import annotations
 
@@ -17,19 +17,29 @@ _LOCK_WAIT_S = 10.0
 _POLL_S = 0.02
 
 
-def default_path(name: str, holds_the_same: Callable[[Path], bool], suffix: str = "") -> Path:
-    """Returns `NAME.json` in the working directory, or `NAME-2.json` and so on if that is taken.
+def plain_path(name: str, suffix: str = "") -> Path:
+    """Returns `NAME.json` in the working directory.
 
     name: untrusted text, which may come from another person's file.
-    holds_the_same: returns True if an existing file is a copy of what will be written, so that it can be updated.
     suffix: trusted text that is appended to the name, even if the name is shortened.
     """
-    stem = file_stem(name) + suffix
-    first = Path(f"{stem}.json")
-    paths = itertools.chain([first], (Path(f"{stem}-{number}.json") for number in itertools.count(2)))
-    path = next(each for each in paths if not os.path.lexists(each) or holds_the_same(each))
-    if path != first:
-        warn(f"{first} exists and holds something else, so this is written to {path}")
+    return Path(f"{file_stem(name)}{suffix}.json")
+
+
+def free_path(plain: Path, holds_the_same: Callable[[Path], bool] = lambda _: False) -> Path:
+    """Returns `plain`, or the same name with `-2` and so on if that is taken.
+
+    holds_the_same: returns True if an existing file is a copy of what will be written, so that it can be updated.
+    """
+    paths = itertools.chain([plain], (plain.with_stem(f"{plain.stem}-{number}") for number in itertools.count(2)))
+    return next(each for each in paths if not os.path.lexists(each) or holds_the_same(each))
+
+
+def default_path(plain: Path, holds_the_same: Callable[[Path], bool]) -> Path:
+    """Returns the `free_path`, with a warning if that is not the plain name."""
+    path = free_path(plain, holds_the_same)
+    if path != plain:
+        warn(f"{plain} exists and holds something else, so this is written to {path}")
     return path
 
 

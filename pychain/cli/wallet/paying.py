@@ -16,15 +16,15 @@ from pychain.cli.payments import (
     FeeChoice,
     fee_option,
     max_fee_option,
-    pay_next,
     quote,
     require_key,
-    show_sent,
     signer_for,
     target_option,
 )
 from pychain.cli.recipients import complete_recipients, parse_recipient
 from pychain.cli.secret import password_option
+from pychain.cli.sending import Outgoing, Sent, key_option, show_sent
+from pychain.cli.unused import refuse_unused
 from pychain.cli.wallet.common import account_option, wallet_option
 from pychain.cli.wallet.keys import SECRET, get_secret
 from pychain.cli.wallet.spendable import recipient_warnings, sender_warnings
@@ -49,6 +49,20 @@ from pychain.wallet.payment import Payment, sign_transfer
 
 ALL = "all"
 """The amount argument that means the whole available balance minus the fee."""
+
+
+way_option = click.option(
+    "--way",
+    type=click.IntRange(1),
+    metavar="N",
+    help="Shared accounts: the spending path to use (default: an unlocked one).",
+)
+secret_option = click.option(
+    "--secret-file",
+    type=FilePath(),
+    metavar="FILE",
+    help="Shared accounts: read the preimage of a hash lock from FILE.",
+)
 
 
 def _to_amount(ctx: click.Context, parameter: click.Parameter, value: str) -> int | None:
@@ -90,18 +104,9 @@ class _Send(click.Command):
     help="With --offline: the account's next sequence number (its nonce).",
 )
 @output_option
-@click.option(
-    "--way",
-    type=click.IntRange(1),
-    metavar="N",
-    help="Shared accounts: the spending path to use (default: an unlocked one).",
-)
-@click.option(
-    "--secret-file",
-    type=FilePath(),
-    metavar="FILE",
-    help="Shared accounts: read the preimage of a hash lock from FILE.",
-)
+@way_option
+@secret_option
+@key_option
 @yes_option
 @password_option
 @common_options
@@ -122,6 +127,7 @@ def send(
     output: str | None,
     way: int | None,
     secret_file: str | None,
+    key: str | None,
     yes: bool,
     password_file: str | None,
 ) -> None:
@@ -153,29 +159,39 @@ def send(
     sender = context.keystore.load(name).account(label)
     if not offline and (sequence is not None or (output is not None and not sender.condition)):
         raise click.UsageError("--sequence and --output are for --offline")
+    if offline or output is not None:
+        refuse_unused("for a payment that is written to a file; give it to `wallet broadcast`", "key")
+    choice = read_choice(sender, way, secret_file, password_file)
+    fee_choice = FeeChoice.from_options(fee, target, max_fee)
+    order = SendRequest(
+        context, name, sender, payment, fee_choice, amount is None, recipient.strip(), password_file, yes, key
+    )
+    if offline and not sender.condition:
+        order.write_plain(sequence, output)
+        return
+    sent = order.outgoing(payment).find_earlier()
+    if sent is None:
+        sent = order.pay_shared(choice, sequence, output, offline=offline) if sender.condition else order.send_plain()
+    if sent is not None:
+        show_sent(context, sender.public_key, sent)
+
+
+def read_choice(sender: AccountInfo, way: int | None, secret_file: str | None, password_file: str | None) -> Choice:
+    """Returns the spending path and the preimage that --way and --secret-file give."""
     if not sender.condition and (way is not None or secret_file is not None):
         raise click.UsageError("--way and --secret-file are for shared accounts")
-    fee_choice = FeeChoice.from_options(fee, target, max_fee)
-    order = _SendRequest(
-        context, name, sender, payment, fee_choice, amount is None, recipient.strip(), password_file, yes
-    )
-    if sender.condition:
-        secret = b"" if secret_file is None else get_secret(SECRET, secret_file, password_file)
-        order.pay_shared(Choice(way, secret), sequence, output, offline=offline)
-    elif offline:
-        order.write_plain(sequence, output)
-    else:
-        order.send_plain()
+    return Choice(way, b"" if secret_file is None else get_secret(SECRET, secret_file, password_file))
 
 
 @dataclass(frozen=True, slots=True)
-class _SendRequest:
+class SendRequest:
     """The arguments of `wallet send`, with one method for each way to make the payment.
 
     name: the wallet's name.
     is_all: the amount is the account's whole available balance, less the fee.
     typed: the recipient as the user typed it.
     yes: do not ask for confirmation.
+    key: the idempotency key, if there is one.
     """
 
     context: Context
@@ -187,8 +203,12 @@ class _SendRequest:
     typed: str
     password_file: str | None
     yes: bool
+    key: str | None
 
-    def send_plain(self) -> None:
+    def outgoing(self, payment: Payment) -> Outgoing:
+        return Outgoing(self.context, self.sender.public_key, payment, self.key, self.is_all)
+
+    def send_plain(self) -> Sent:
         """Pays from an account that has one key."""
         context, sender = self.context, self.sender
         require_key(sender)
@@ -204,7 +224,7 @@ class _SendRequest:
             self._record_sweep(Draft(sender.public_key, sequence, payment))
             return sign_transfer(signer, context.spec.genesis_hash, sequence, payment)
 
-        show_sent(context, sender.public_key, pay_next(context, sender, payment, sign))
+        return self.outgoing(payment).send_funded(sender, sign)
 
     def write_plain(self, sequence: int | None, output: str | None) -> None:
         """Writes the payment of an account that has one key to a file, signed if the key is here."""
@@ -222,10 +242,11 @@ class _SendRequest:
         self._record_sweep(draft)
         out.write(draft)
 
-    def pay_shared(self, choice: Choice, sequence: int | None, output: str | None, *, offline: bool) -> None:
+    def pay_shared(self, choice: Choice, sequence: int | None, output: str | None, *, offline: bool) -> Sent | None:
         """Pays from a multisig (shared) account, or writes the payment to a file for its other members.
 
         The payment is sent only if this wallet has enough keys, `offline` is not set, and no `output` file is named.
+        Returns None if it was written.
 
         choice: the spending path and the hash lock's preimage that the user gave.
         sequence: the sequence (nonce) for the file, or None to ask the node.
@@ -236,6 +257,8 @@ class _SendRequest:
         assert draft.spend is not None
         members = members_to_sign(wallet, draft.spend)
         is_sent = len(members) == draft.spend.missing_signatures and not offline and output is None
+        if not is_sent:
+            refuse_unused("while other members must sign; give it to `wallet broadcast`", "key")
         out = TransferOutput(context, wallet, output, self.sender.label)
         out.merge_existing(draft)  # a file that must not be replaced is reported before anything is signed
         doubts += fee_warnings(context, draft) if is_sent else signing_warnings(context, draft)
@@ -253,10 +276,10 @@ class _SendRequest:
             return sign_shared_draft(context, final, signers).transfer(context.spec.genesis_hash)
 
         if is_sent:
-            show_sent(context, draft.sender, pay_next(context, self.sender, draft.payment, sign))
-        else:
-            self._record_sweep(draft)
-            out.write_for_cosigners(sign_shared_draft(context, draft, signers))
+            return self.outgoing(draft.payment).send_funded(self.sender, sign)
+        self._record_sweep(draft)
+        out.write_for_cosigners(sign_shared_draft(context, draft, signers))
+        return None
 
     def _plain_draft(self, sequence: int | None) -> Draft:
         """Returns the unsigned transfer. No node is needed if the sequence, the fee and the amount were all given."""

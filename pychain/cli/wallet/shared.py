@@ -18,12 +18,13 @@ from pychain.cli.arguments import FilePath
 from pychain.cli.confirming import confirm, yes_option
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import coins, note, print_facts, print_json, warn
-from pychain.cli.payments import FeeChoice, pay, quote, require_funds, signer_for
+from pychain.cli.payments import FeeChoice, quote, require_funds, signer_for
 from pychain.cli.recipients import complete_recipients, named_accounts, parse_recipient
 from pychain.cli.secret import password_for_update, password_option
+from pychain.cli.sending import Outgoing
 from pychain.cli.unused import refuse_unused
 from pychain.cli.wallet.common import wallet_option
-from pychain.cli.wallet.outputs import default_path, directory_locked
+from pychain.cli.wallet.outputs import default_path, directory_locked, plain_path
 from pychain.cli.wallet.spendable import ChainFacts, known_shared_accounts
 from pychain.cli.wallet.spending import condition_of, key_name_lookup
 from pychain.client import Client
@@ -101,12 +102,13 @@ def create(
     """
     if (text is None) == (not members):
         raise click.UsageError("name the members, or give --if")
-    condition = _build_condition(context, members, needed, text)
+    doubts: list[str] = []
+    condition = _build_condition(context, members, needed, text, doubts)
     if output is not None and _would_replace(Path(output), condition):
         raise WalletError(f"{output} exists already: choose another --output")
     chain = ChainFacts.of(context)
     chain.require_shared_accounts()
-    doubts = chain.condition_warnings(condition)
+    doubts += chain.condition_warnings(condition)
     facts = [("condition", condition_text(condition, key_name_lookup(context)))]
     sender, payments = _prepare_publication(context, name, condition) if publish else (None, [])
     if payments:
@@ -119,11 +121,13 @@ def create(
     _print_account(context, known, account, file, is_published=publish)
 
 
-def _build_condition(context: Context, members: Sequence[str], needed: int | None, text: str | None) -> Condition:
-    """Build the spending condition from --if, or else from the members and --of."""
+def _build_condition(
+    context: Context, members: Sequence[str], needed: int | None, text: str | None, doubts: list[str]
+) -> Condition:
+    """Build the spending condition from --if, or else from the members and --of. Appends warnings to `doubts`."""
     if text is not None:
         refuse_unused("with --if; write the number into the condition, as in '2 of alice, bob, carol'", "needed")
-        return read_condition(text, lambda member: _member_key(context, member))
+        return read_condition(text, lambda member: _member_key(context, member), doubts.append)
     if len(members) > MAX_KEYS:
         raise WalletError(f"a shared account has at most {MAX_KEYS} members, not {len(members)}")
     if needed is not None and needed > len(members):
@@ -277,7 +281,8 @@ def _write_account_file(account: SharedAccount, output: str | None) -> tuple[Sha
     # Only the parent of the path is locked, so any bare name stands for the working directory.
     with directory_locked(Path(output or "file")):
         if output is None:
-            path = default_path(account.name, lambda each: _read_matching_copy(each, account.condition) is not None)
+            plain = plain_path(account.name)
+            path = default_path(plain, lambda each: _read_matching_copy(each, account.condition) is not None)
         else:
             path = Path(output)
         copy = _read_matching_copy(path, account.condition)
@@ -320,7 +325,8 @@ def _publish(
     try:
         signer = signer_for(context, name, sender, password_file)
         for payment in payments:
-            pay(context, sender, signer, payment)
+            outgoing = Outgoing(context, sender.public_key, payment)
+            outgoing.send_funded(sender, outgoing.signed_by(signer))
     except PychainError as error:
         error.args = (f"the account was created, but not published to all members ({error}). Run the command again",)
         raise

@@ -193,7 +193,11 @@ def fee_warnings(context: Context, draft: Draft) -> list[str]:
     """Returns a warning if a shared account's payment offers a low fee, because raising it needs all signers again."""
     if draft.spend is None:
         return []
-    estimate = query_if_running(context, lambda node: FeeChoice(fee=None).apply(node, draft.payment))
+
+    async def ask(node: Client) -> Payment:
+        return await (await FeeChoice(fee=None).unless_free(node)).apply(node, draft.payment)
+
+    estimate = query_if_running(context, ask)
     if estimate is None or draft.payment.fee >= estimate.fee:
         return []
     return [

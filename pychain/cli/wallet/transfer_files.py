@@ -14,9 +14,9 @@ from pychain.base.text import shell_path
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
 from pychain.cli.context import Context
-from pychain.cli.output import coins, memo_text, note, print_facts, print_json
+from pychain.cli.output import coins, memo_text, note, print_facts, print_json, warn
 from pychain.cli.payments import is_same_payment, pending_payment, query_if_running, require_same_chain
-from pychain.cli.wallet.outputs import default_path, directory_locked
+from pychain.cli.wallet.outputs import default_path, directory_locked, free_path, plain_path
 from pychain.cli.wallet.spending import own_keys, spend_facts
 from pychain.client import Client
 from pychain.system.files import is_standard_output, open_input, write_whole
@@ -75,16 +75,41 @@ class TransferOutput:
         with directory_locked(Path(self.file or "file")):
             if self.file:
                 path = Path(self.file)
+                draft = self._write_merged(path, draft)
             else:
-                path = default_path(self.name, partial(self._file_has_same_payment, draft), f"-{draft.sequence}")
-            draft = self._merged_with(path, draft)
-            write_whole(path.absolute(), encode_draft(spec, draft), update=True)
+                draft, path = self._write_by_default_name(draft)
         facts = {"file": self.file or str(path), **_describe_draft(self.context, draft)}
         if self.context.json:
             print_json(facts)
         else:
             print_facts(facts.items())
         return draft, path
+
+    def _write_merged(self, path: Path, draft: Draft) -> Draft:
+        draft = self._merged_with(path, draft)
+        write_whole(path.absolute(), encode_draft(self.context.spec, draft), update=True)
+        return draft
+
+    def _write_by_default_name(self, draft: Draft) -> tuple[Draft, Path]:
+        """Writes a draft under a name that is free. Returns the merged draft and that name.
+
+        A draft that corrects the payment in the file with the plain name also takes that name, because a script may
+        broadcast either of the two.
+        """
+        plain, is_same = plain_path(self.name, f"-{draft.sequence}"), partial(self._file_has_same_payment, draft)
+        older = self._draft_in(plain)
+        if older is None or older.is_copy_of(draft) or (older.sender, older.sequence) != (draft.sender, draft.sequence):
+            path = default_path(plain, is_same)
+            return self._write_merged(path, draft), path
+        numbered, replaced = free_path(plain, is_same), free_path(plain.with_suffix(".replaced.json"))
+        draft = self._write_merged(numbered, draft)
+        plain.rename(replaced)
+        self._write_merged(plain, draft)
+        warn(
+            f"{plain} exists and held another payment with this sequence, which is now in {replaced}. The new payment "
+            f"is in both {plain} and {numbered}"
+        )
+        return draft, numbered
 
     def write_for_cosigners(self, draft: Draft) -> None:
         """Write a shared account's payment to its file, and print how the remaining members sign it."""

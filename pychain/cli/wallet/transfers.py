@@ -15,16 +15,14 @@ from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import note, warn
 from pychain.cli.payments import (
     FeeChoice,
-    Sent,
     is_same_payment,
     max_fee_option,
     pending_payment,
     require_same_chain,
-    show_sent,
     signer_for,
-    submit,
 )
 from pychain.cli.secret import password_option
+from pychain.cli.sending import Outgoing, Sent, key_option, show_sent
 from pychain.cli.wallet.common import wallet_option
 from pychain.cli.wallet.spendable import recipient_warnings
 from pychain.cli.wallet.spending import (
@@ -127,10 +125,13 @@ def _signing_accounts(wallet: SealedWallet, name: str, draft: Draft, *, may_be_n
 @file_argument
 @copies_argument
 @max_fee_option
+@key_option
 @yes_option
 @common_options
 @pass_context
-def broadcast(context: Context, file: str, copies: tuple[str, ...], max_fee: int | None, yes: bool) -> None:
+def broadcast(
+    context: Context, file: str, copies: tuple[str, ...], max_fee: int | None, key: str | None, yes: bool
+) -> None:
     """Send a signed transfer file. No wallet is needed.
 
     \b
@@ -143,14 +144,18 @@ def broadcast(context: Context, file: str, copies: tuple[str, ...], max_fee: int
     draft = read_copies(context, file, copies)
     draft.transfer(context.spec.genesis_hash)  # a file that is not ready is reported even without a node
     FeeChoice(fee=None, most=max_fee).check(draft.payment)
+    outgoing = Outgoing(context, draft.sender, draft.payment, key)
+    if (earlier := outgoing.find_earlier()) is not None:
+        show_sent(context, draft.sender, earlier)
+        return
     pending = context.query_node(partial(_conflicting_payment, context, draft))
     doubts = [*_replacement_warnings(draft, pending), *fee_warnings(context, draft)]
     confirm_draft(context, "Send this?", draft, doubts, yes=yes)
     with ExitStack() as lock:
         with suppress(OSError):  # a user who cannot write to the data directory has no other payments there
             lock.enter_context(context.keystore.sequence_locked(draft.sender))
-        txid = context.query_node(partial(_submit, context, draft, pending))
-    show_sent(context, draft.sender, Sent(txid, draft.sequence, draft.payment))
+        sent = context.query_node(partial(_submit, outgoing, draft, pending))
+    show_sent(context, draft.sender, sent)
 
 
 async def _conflicting_payment(context: Context, draft: Draft, node: Client) -> PendingPayment | None:
@@ -166,29 +171,30 @@ def _replacement_warnings(draft: Draft, pending: PendingPayment | None) -> list[
     return [f"this replaces {pending_text(pending)}. Only one of the two can be mined"]
 
 
-async def _submit(context: Context, draft: Draft, known: PendingPayment | None, node: Client) -> str:
-    """Sends a signed draft, and returns its txid.
+async def _submit(outgoing: Outgoing, draft: Draft, known: PendingPayment | None, node: Client) -> Sent:
+    """Sends a signed draft.
 
-    If the node refuses it because the same payment is already pending with other members' signatures, returns the txid
-    of that payment instead.
+    If the node refuses it because the same payment is already pending with other members' signatures, returns that
+    payment instead.
 
     known: the pending payment with this sequence that was found before the user confirmed. If another one has appeared
         since, a warning is printed.
     """
+    context = outgoing.context
     transfer = draft.transfer(context.spec.genesis_hash)
     pending = await _conflicting_payment(context, draft, node)
     if pending is not None and (known is None or known.txid != pending.txid):
         for doubt in _replacement_warnings(draft, pending):
             warn(doubt)
     try:
-        return await submit(node, transfer)
+        return await outgoing.send(node, lambda _: transfer, sequence=draft.sequence)
     except RefusedError as error:
-        if pending is None:
+        if pending is None or "idempotency-key" in error.reason:
             raise
         if not is_same_payment(context.spec, pending, draft.payment):
             raise RefusedError(error.code, f"{error.message}. This would replace {pending_text(pending)}") from None
         note("This payment is already pending, with the signatures of other members.")
-        return pending.txid
+        return Sent(pending.txid, draft.sequence, draft.payment)
 
 
 def signing_warnings(context: Context, draft: Draft) -> list[str]:
@@ -217,5 +223,10 @@ def confirm_draft(
     facts = [("from", sender), *payment_facts(context, draft.payment, available, typed)]
     if draft.spend is not None:
         facts += spend_facts(context, draft.spend)
-    usual = [*payment_warnings(draft.payment, draft.sender), *recipient_warnings(context, draft.payment.recipient)]
+    payment = draft.payment
+    # A call of an application pays nothing to the account itself, which is no mistake.
+    is_call = (payment.recipient, payment.amount) == (draft.sender, 0) and payment.memo.startswith(b"app:")
+    usual = (
+        [] if is_call else [*payment_warnings(payment, draft.sender), *recipient_warnings(context, payment.recipient)]
+    )
     confirm(question, facts, yes=yes, doubts=[*usual, *doubts])

@@ -1,0 +1,214 @@
+"""Sends the payments of all commands through the client's payer, and reports what became of them."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import Any, TypeVar
+
+import click
+
+from pychain.base.text import shell_path
+from pychain.chain.address import encode_address
+from pychain.chain.hashes import hash_hex
+from pychain.chain.transaction import Transfer
+from pychain.cli.context import Context
+from pychain.cli.output import note, print_json, warn
+from pychain.cli.payments import DEFAULT_MAX_FEE, fetch_funded_account
+from pychain.client import Client, ClientError, InvalidPaymentError
+from pychain.client.answers import Answers
+from pychain.client.confirmations import fetch_status
+from pychain.client.orders import ChainIdentity, Order, Sender, Terms, check_key
+from pychain.client.outages import OUTAGE_WAIT_S, OutageWait
+from pychain.client.payments import Habits, Payer, earlier_transfer, lookup_call
+from pychain.client.waiting import BlockingScheduler
+from pychain.wallet.keys import Signer
+from pychain.wallet.keystore import AccountInfo
+from pychain.wallet.payment import Payment, sign_transfer
+
+Command = TypeVar("Command", bound=Callable[..., Any])
+
+RETRY_S = 15.0
+"""How long a command tries again after a lost answer, or while programs keep taking the account's next sequence."""
+OUTAGE_FILE = ".outage"
+"""In the data directory: the node's latest outage, and the Unix time until which commands wait for its end."""
+
+
+def _to_key(ctx: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
+    try:
+        return None if value is None else check_key(value)
+    except InvalidPaymentError as error:
+        raise click.BadParameter(str(error)) from None
+
+
+key_option: Callable[[Command], Command] = click.option(
+    "--idempotency-key",
+    "key",
+    callback=_to_key,
+    metavar="KEY",
+    help="A name for this payment. For 72 hours, repeating the command shows the first txid and sends nothing.",
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Sent:
+    """A payment that the node accepted."""
+
+    txid: str
+    sequence: int
+    payment: Payment
+
+
+@dataclass(frozen=True, slots=True)
+class Outgoing:
+    """A payment that a command wants to send.
+
+    sender: the key of the paying account.
+    key: the user's idempotency key, if there is one.
+    is_all: whether the amount is the account's whole balance. A repeated command cannot know the first one's amount.
+    """
+
+    context: Context
+    sender: bytes
+    payment: Payment
+    key: str | None = None
+    is_all: bool = False
+
+    def find_earlier(self) -> Sent | None:
+        """Returns the payment that an earlier command with the same key has sent, or None.
+
+        Call this before any check that the earlier payment could make fail, and before asking the user anything.
+        """
+        return None if self.key is None else self.context.query_node(self._find_earlier)
+
+    async def _find_earlier(self, node: Client) -> Sent | None:
+        if self.key is None:
+            return None
+        hrp, payment = self.context.spec.hrp, self.payment
+        parties = encode_address(hrp, self.sender), encode_address(hrp, payment.recipient)
+        calls = [lookup_call(self.key, *parties, None if self.is_all else payment.amount, payment.memo)]
+        found = earlier_transfer(self.key, Answers(calls, await node.batch(calls)))
+        if found is None:
+            return None
+        note("This payment was sent before under the same key, so nothing was sent now.")
+        status = await fetch_status(node, found.txid)
+        if status.status == "dropped":
+            warn(f"the transfer {found.txid} {status.describe()}")
+        return Sent(found.txid, found.sequence, replace(payment, amount=found.amount, fee=found.fee))
+
+    def signed_by(self, signer: Signer) -> Callable[[int], Transfer]:
+        """Returns the function that signs the payment for a sequence, with the account's only key."""
+        return lambda sequence: sign_transfer(signer, self.context.spec.genesis_hash, sequence, self.payment)
+
+    def send_funded(self, account: AccountInfo, sign: Callable[[int], Transfer]) -> Sent:
+        """Send the payment from an account of a wallet. Raises WalletError if the account cannot afford it."""
+
+        async def send(node: Client) -> Sent:
+            # Another command may have paid while this one was waiting for the user or for the lock.
+            if (earlier := await self._find_earlier(node)) is not None:
+                return earlier
+            await fetch_funded_account(node, self.context.spec, account, self.payment)
+            return await self.send(node, sign)
+
+        return query_with_sequence_lock(self.context, self.sender, send)
+
+    async def send(
+        self,
+        node: Client,
+        sign: Callable[[int], Transfer],
+        *,
+        sequence: int | None = None,
+        patience_s: float | None = None,
+    ) -> Sent:
+        """Send the payment, whose fee the caller has checked.
+
+        sign: returns the transfer for a sequence. It is called again if another payer takes that sequence first.
+        sequence: the sequence that the user has chosen. Only then can the payment replace a pending one.
+        patience_s: how long to wait for room in the mempool or for a sync. By default, either is an error at once.
+        """
+        spec, payment = self.context.spec, self.payment
+        sequences: dict[str, int] = {}
+
+        def sign_terms(terms: Terms) -> Transfer:
+            transfer = sign(terms.sequence)
+            sequences[hash_hex(transfer.txid)] = terms.sequence
+            return transfer
+
+        # `any_fee` is set only above the node's default limit, because older nodes do not know the argument.
+        is_high = payment.fee * 1000 > DEFAULT_MAX_FEE * payment.size
+        payer = Payer(
+            node,
+            BlockingScheduler(),
+            Habits(any_fee=is_high, is_patient=patience_s is not None, keeps_fee=True),
+            identity=ChainIdentity(spec.hrp, spec.genesis_hash),
+            outages=OutageWait(time.monotonic, partial(_grant_wait_s, self.context.datadir / OUTAGE_FILE)),
+        )
+        to = encode_address(spec.hrp, payment.recipient)
+        order = Order(to, payment.amount, payment.memo, payment.fee, sequence, self.key)
+        deadline = payer.start(RETRY_S if patience_s is None else patience_s)
+        try:
+            [txid] = await payer.send(Sender(self.sender, sign_terms), [order], deadline)
+        except ClientError as error:
+            _warn_of_doubt(error, has_fixed_sequence=sequence is not None)
+            raise
+        except KeyboardInterrupt:
+            for txid in list(sequences)[-1:]:
+                warn(f"the node may have the payment {txid}; check `pychain wallet history` before you repeat it")
+            raise
+        if txid not in sequences and (earlier := await self._find_earlier(node)) is not None:
+            return earlier  # a concurrent command with the same key was faster
+        return Sent(txid, sequences[txid], payment)
+
+
+def _warn_of_doubt(error: ClientError, *, has_fixed_sequence: bool) -> None:
+    """Name each transfer that the node may have in spite of an error, and say how to go on without paying twice."""
+    if has_fixed_sequence or error.idempotency_key is None:
+        advice = "check `pychain wallet history` before you repeat it"
+    else:
+        advice = f"to pay exactly once, repeat the command with --idempotency-key {shell_path(error.idempotency_key)}"
+    for txid in error.uncertain_txids:
+        warn(f"the node may have the payment {txid}; {advice}")
+
+
+def _grant_wait_s(file: Path, outage: str) -> float:
+    """Returns how long this command waits for the end of an outage. All commands together wait only once for each."""
+    wait_s = None
+    with suppress(OSError, ValueError):
+        name, _, until = file.read_text().rpartition(" ")
+        if name == outage:
+            wait_s = min(OUTAGE_WAIT_S, float(until) - time.time())
+    if wait_s is None:
+        wait_s = OUTAGE_WAIT_S
+        with suppress(OSError):  # then the next command waits too
+            file.write_text(f"{outage} {time.time() + wait_s}")
+    if wait_s > 0:
+        note(f"The node has not compared its chain with a peer's. Waiting up to {OUTAGE_WAIT_S:g} s for that.")
+    return wait_s
+
+
+def query_with_sequence_lock(context: Context, sender: bytes, work: Callable[[Client], Awaitable[Sent]]) -> Sent:
+    """Run `work` with the node while holding the sender's lock, which keeps other commands from paying."""
+    with context.keystore.sequence_locked(sender):
+        return context.query_node(work)
+
+
+def show_sent(context: Context, sender: bytes, sent: Sent, **more: str) -> None:
+    """Print the txid of a sent payment, or with --json all its fields and those in `more`."""
+    if not context.json:
+        click.echo(sent.txid)
+        return
+    print_json(
+        {
+            "txid": sent.txid,
+            "from": encode_address(context.spec.hrp, sender),
+            "to": encode_address(context.spec.hrp, sent.payment.recipient),
+            "amount": sent.payment.amount,
+            "fee": sent.payment.fee,
+            "sequence": sent.sequence,
+            **more,
+        }
+    )
