@@ -288,6 +288,7 @@ def resources(story: Story) -> dict[str, list[str]]:
     return {
         "/status": ["/status"],
         "/peers": ["/peers"],
+        "/names": ["/names"],
         "/members": ["/members"],
         "/network": ["/network"],
         "/mining/stratum": ["/mining/stratum"],
