@@ -1,0 +1,89 @@
+"""What the administrator and a member of a closed network see of each other, with real nodes."""
+
+from __future__ import annotations
+
+import os
+import select
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from pychain.base.errors import ConfigError, PychainError
+from pychain.chain.spec import packaged_text
+from pychain.cli.main import run
+from pychain.daemon.closed import files
+from tests.cli.run import Shell
+from tests.cli.terminal import PYCHAIN
+from tests.daemon.process import TIMEOUT_S, Daemon
+
+
+@pytest.fixture(scope="module")
+def admin(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
+    spec = tmp_path_factory.mktemp("office") / "office.toml"
+    spec.write_text(packaged_text("dev").replace('name = "dev"', 'name = "office"'))
+    assert run(["network", "close", "--network", str(spec), "--datadir", str(spec.parent / "admin")]) == 0
+    with Daemon(spec.parent / "admin").wait_ready() as daemon:
+        yield daemon
+
+
+@pytest.fixture
+def shell(capsys: pytest.CaptureFixture[str], admin: Daemon) -> Shell:
+    """The administrator's shell."""
+    return Shell(capsys, "--datadir", str(admin.datadir))
+
+
+def test_member_with_a_wrong_clock_is_named_and_knows_it(
+    shell: Shell, admin: Daemon, capsys: pytest.CaptureFixture[str], tmp_path: Path
+) -> None:
+    invitation = shell.ok("network", "invite", "anna", "ben", "--host", admin.p2p).out.split()[0]
+    annas = Shell(capsys, "--datadir", str(tmp_path / "anna"))
+    annas.ok("network", "join", invitation)
+    with Daemon(tmp_path / "anna").wait_ready() as anna:
+        anna.until(lambda: anna.rpc("getconnectioncount") == 1)
+        anna.rpc("dev_shiftclock", -7200)
+        admin.until(lambda: "(anna) is 2 h behind" in admin.log)
+        anna.until(lambda: anna.rpc("getblockchaininfo")["sync_problem"] == "clock")
+
+        rows = {each["name"]: each for each in shell.ok("network", "members", "--json").json["members"]}
+        assert (rows["anna"]["online"], rows["anna"]["height"], rows["anna"]["clock_agrees"]) == (True, 0, False)
+        assert (rows["ben"]["online"], rows["ben"]["height"], rows["ben"]["last_seen"]) == (False, None, None)
+        table = shell.ok("network", "members").out
+        assert "never seen" in table
+        assert "Another clock: anna." in table
+
+        assert "done" not in annas.ok("status").out
+        assert annas.ok("status", "--json").json["synced"] is False
+    admin.until(lambda: admin.rpc("getconnectioncount") == 0)
+    assert "last seen" in shell.ok("network", "members").out
+
+
+def test_pasted_mail_leaves_nothing_for_the_shell(shell: Shell, admin: Daemon, tmp_path: Path) -> None:
+    invitation = shell.ok("network", "invite", "carl", "--host", admin.p2p).out
+    keyboard, terminal = os.openpty()
+    try:
+        os.write(keyboard, f"\nHi Carl,\n\n```\n{invitation}```\n\nBest regards\nthe unfinished line".encode())
+        command = [*PYCHAIN, "network", "join", "--datadir", str(tmp_path / "carl")]
+        joined = subprocess.run(command, stdin=terminal, capture_output=True, timeout=TIMEOUT_S, check=True)
+        assert b"as 'carl'" in joined.stdout
+        os.write(keyboard, b"\n")
+        assert select.select([terminal], [], [], TIMEOUT_S)[0]
+        assert os.read(terminal, 4096) == b"\n"
+    finally:
+        os.close(keyboard)
+        os.close(terminal)
+
+
+def test_file_of_another_user_is_answered_with_chown(admin: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The other user is simulated, because only root could create the file, and root may read any."""
+
+    def refuse(path: Path, max_bytes: int) -> bytes:
+        raise ConfigError(f"cannot read {path}: Permission denied")
+
+    monkeypatch.setattr(files, "read_bytes", refuse)
+    monkeypatch.setattr(os, "access", lambda path, mode: False)
+    monkeypatch.setattr(os, "getuid", lambda: 54321)
+    with pytest.raises(PychainError, match="chown -R 54321") as refused:
+        files.read_member(admin.datadir)
+    assert "new-key" not in str(refused.value)
