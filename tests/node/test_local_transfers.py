@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from random import Random
+
 import pytest
 
 from pychain.base.errors import DecodeError
@@ -594,3 +596,67 @@ def test_table_of_version_1_names_the_local_transfers_of_the_mempool():
 def test_forged_table_raises_decode_error(version, content):
     with pytest.raises(DecodeError):
         Chain().stage.node._parts.tables.local.load(saved.dump(b"pychain own transfers %d\n" % version, content))
+
+
+# --- random histories
+
+
+class Operator:
+    """Pays, replaces, drops, mines and reorganises at random, with three accounts of which each funds the next."""
+
+    def __init__(self, seed):
+        self.random, self.chain = Random(seed), Chain(max_pending_per_account=4)
+        self.accepted = []
+
+    def statuses(self):
+        queries = self.chain.queries
+        return [queries.transaction(key) or key in queries.pending or queries.dropped(key) for key in self.accepted]
+
+    def obstacles(self):
+        return [self.chain.queries.pending.obstacle(key) for key in self.accepted]
+
+    def sign(self, *, is_mined_next=False):
+        """Returns a random transfer, and whether its sender's balance covers it."""
+        sender, recipient = self.random.choice([(COLD, HOT), (HOT, SHOP), (SHOP, OTHER)])
+        account = self.chain.queries.account(sender.key)
+        last = account.sequence if is_mined_next else self.chain.queries.pending.next_sequence(sender.key)
+        sequence = self.random.choice([last, last, self.random.randint(account.sequence, last)])
+        amount, fee = 1 + account.balance // self.random.randint(2, 20), self.random.randint(200, 5000)
+        raw = pay(sender, sequence, self.random.choice([recipient, recipient, OTHER]), amount, fee)
+        return raw, amount + fee <= account.balance
+
+    def step(self):
+        chain, action = self.chain, self.random.choice(["pay"] * 4 + ["mine", "conflict", "undo", "drop", "save"])
+        if action == "pay":
+            raw, _ = self.sign()
+            if not isinstance(chain.stage.ask(SubmitTransfer(raw)), Refused):
+                self.accepted.append(txid(raw))
+        elif action == "mine":
+            chain.mine(
+                *[each.transfer.raw for one in (COLD, HOT, SHOP) for each in chain.queries.mempool.queue(one.key)]
+            )
+        elif action == "conflict":
+            raw, is_funded = self.sign(is_mined_next=True)
+            chain.mine(*[raw] * is_funded)
+        elif action == "undo" and len(chain.blocks) > 1:
+            chain.reorganise(self.random.randint(1, min(6, len(chain.blocks) - 1)))
+        elif action == "drop" and self.accepted:
+            chain.stage.ask(DropTransfer(self.random.choice(self.accepted)))
+        elif action == "save":
+            chain.stage.wait(61)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_statuses_are_the_same_after_a_restart(seed):
+    operator = Operator(seed)
+    for _ in range(12):
+        for _ in range(6):
+            operator.step()
+        statuses, obstacles = operator.statuses(), operator.obstacles()
+        assert None not in statuses
+        how = operator.random.choice(["crash", "crash", "stop"])
+        operator.chain.restart(how)
+        operator.chain.stage.wait(1)
+        assert operator.statuses() == statuses
+        # A crash may lose a transfer that is not local, and so leave a gap.
+        assert how == "crash" or operator.obstacles() == obstacles
