@@ -48,6 +48,7 @@ from pychain.daemon.transport import Transport
 from pychain.daemon.watchdog import LoopWatchdog
 from pychain.daemon.web import ApiServer
 from pychain.daemon.workers import default_verifiers
+from pychain.ledger.revalidation import MissingUpgradeError
 from pychain.libp2p.identity import Identity
 from pychain.libp2p.keys import PeerId
 from pychain.node.config import NodeConfig
@@ -193,7 +194,7 @@ async def _serve(
     """
     async with AsyncExitStack() as stack:
         try:
-            daemon = Daemon(settings, directory, stack)
+            daemon = await _open(settings, directory, stack)
             await daemon.start()
             if console is not None and settings.options.log_format == "text" and _log.isEnabledFor(logging.INFO):
                 print(*banner(settings), sep="\n", end="", file=console)
@@ -203,6 +204,20 @@ async def _serve(
         finally:
             supervisor.report_stopping()
         return await daemon.stop()
+
+
+async def _open(settings: Settings, directory: DataDirectory, stack: AsyncExitStack) -> Daemon:
+    """Create the daemon. On a closed network it keeps its previous spec if its chain does not fit the published one."""
+    try:
+        return Daemon(settings, directory, stack)
+    except MissingUpgradeError:
+        from pychain.daemon.closed_start import with_previous_spec
+
+        previous = with_previous_spec(settings)
+        if previous is None:
+            raise
+    await stack.aclose()
+    return Daemon(previous, directory, stack)
 
 
 class Daemon:
