@@ -112,7 +112,9 @@ def block(context: Context, which: int | str, transactions: bool, raw: bool) -> 
     print_facts(found.items())
     click.echo()
     if transactions:
-        rows = [(_kind(tx), tx.get("sender", ""), tx["recipient"], coins(tx["amount"]), tx["txid"]) for tx in listed]
+        names = _names(context)
+        parties = [[names.get(each, each) for each in (tx.get("sender", ""), tx["recipient"])] for tx in listed]
+        rows = [(_kind(tx), *two, coins(tx["amount"]), tx["txid"]) for tx, two in zip(listed, parties, strict=True)]
         print_table(["", "from", "to", "coins", "txid"], rows, right=["coins"], ids=["from", "to", "txid"])
     else:
         for txid in listed:
@@ -145,7 +147,17 @@ def tx(context: Context, txid: str, raw: bool) -> None:
         if found.get("memo"):
             found["memo"] = memo_text(found["memo"])
         del found["hex"]
+        names = _names(context)
+        for party in ("sender", "recipient"):
+            if found.get(party) in names:
+                found[party] += f" ({names[found[party]]})"
         print_facts(found.items())
+
+
+def _names(context: Context) -> dict[str, str]:
+    from pychain.cli.recipients import names_on_screen  # imported late, because it loads the wallet's code
+
+    return names_on_screen(context)
 
 
 @command.command()

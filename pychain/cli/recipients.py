@@ -1,16 +1,18 @@
-"""Resolves the names of recipients: account labels in the wallets, and contacts in the address book."""
+"""Resolves the names of recipients: the wallets' accounts, contacts, and a closed network's named accounts."""
 
 from __future__ import annotations
 
+from functools import cached_property
 from typing import NamedTuple
 
 import click
 
-from pychain.base.errors import DecodeError
+from pychain.base.errors import DecodeError, PychainError
 from pychain.base.input import clean_pasted, normalise_name
 from pychain.chain.address import PACKAGED_PREFIXES, decode_address, encode_address
 from pychain.cli.context import Context
-from pychain.cli.output import print_error
+from pychain.cli.output import print_error, screen_width
+from pychain.daemon.closed import is_closed
 from pychain.wallet.keystore import KeystoreError
 from pychain.wallet.keystore.contacts import Contacts
 
@@ -48,46 +50,87 @@ def named_accounts(context: Context) -> list[Named]:
     return found
 
 
+def network_accounts(context: Context) -> dict[str, str]:
+    """Returns the address of each named account of a closed network. Raises DamagedFileError."""
+    if not is_closed(context.datadir):
+        return {}
+    from pychain.daemon.closed.files import read_manifest  # imported late, as open networks do not need it
+
+    accounts = read_manifest(context.datadir).accounts
+    return {name: encode_address(context.spec.hrp, key) for name, key in accounts.items()}
+
+
+class AddressBook:
+    """Looks up names. It reads the files once, at the first text that could be a name."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+
+    @cached_property
+    def _own(self) -> dict[str, dict[str, Named]]:
+        """The contacts and wallet accounts by name, and then by address, so that two names of one account are one."""
+        found: dict[str, dict[str, Named]] = {}
+        for each in named_accounts(self._context):
+            for name in (each.name, each.qualified_name):
+                found.setdefault(normalise_name(name), {})[each.address] = each
+        return found
+
+    @cached_property
+    def _network(self) -> dict[str, str]:
+        return network_accounts(self._context)
+
+    def find(self, text: str, parameter: str | None = None) -> str | None:
+        """Returns the address with this name, or None. The user's own names hide the network's.
+
+        Raises BadParameter if the name is ambiguous.
+        """
+        if len(text) > LONGEST_NAME:
+            return None
+        wanted = normalise_name(text)
+        named = {} if looks_like_address(self._context, text) else self._own.get(wanted, {})
+        if len(named) > 1:
+            choices = (each.qualified_name if each.wallet else each.address for each in named.values())
+            raise click.BadParameter(f"'{text}' names several accounts: {', '.join(choices)}", param_hint=parameter)
+        return next(iter(named), None) or self._network.get(wanted)
+
+
 def names_by_address(context: Context) -> dict[str, str]:
     """Returns a map from address to name for all contacts and accounts. An ambiguous label becomes WALLET/LABEL.
 
+    A named account of the network is left out if its name means another address here.
     If the address book cannot be read, it prints the error and returns an empty map.
     """
     try:
-        named = named_accounts(context)
-    except KeystoreError as error:  # the caller's output is still useful without names
+        named, network = named_accounts(context), network_accounts(context)
+    except PychainError as error:  # the caller's output is still useful without names
         print_error(str(error))
         return {}
     addresses: dict[str, set[str]] = {}
     for each in named:
         addresses.setdefault(each.name, set()).add(each.address)
     # The list is reversed so that the first name of an address wins, and contacts come first in it.
-    return {
+    own = {
         each.address: each.name if len(addresses[each.name]) == 1 else each.qualified_name for each in reversed(named)
     }
+    hidden = set(map(normalise_name, addresses))
+    return {address: name for name, address in network.items() if name not in hidden} | own
+
+
+def names_on_screen(context: Context) -> dict[str, str]:
+    """Returns `names_by_address` on a terminal, and otherwise an empty map, because scripts expect addresses."""
+    return {} if screen_width() is None else names_by_address(context)
 
 
 def parse_recipient(context: Context, text: str, parameter: str = "ADDRESS") -> bytes:
-    """Returns the public key for an address, a contact, an account label or WALLET/LABEL.
+    """Returns the public key for an address, a contact, an account label, WALLET/LABEL or a named account.
 
     Raises BadParameter if the text is invalid, unknown or ambiguous.
     """
     text = text.strip()
-    if not looks_like_address(context, text):
-        wanted = normalise_name(text)
-        # Keyed by address, so that two names of the same account are not an ambiguity.
-        named = {
-            each.address: each
-            for each in named_accounts(context)
-            if wanted in (normalise_name(each.name), normalise_name(each.qualified_name))
-        }
-        if len(named) > 1:
-            choices = (each.qualified_name if each.wallet else each.address for each in named.values())
-            raise click.BadParameter(f"'{text}' names several accounts: {', '.join(choices)}", param_hint=parameter)
-        if not named:
-            raise _invalid(context, f"this is not an address, and no contact or account is called '{text}'", parameter)
-        (text,) = named
-    return parse_address(context, text, parameter)
+    address = AddressBook(context).find(text, parameter)
+    if address is None and not looks_like_address(context, text):
+        raise _invalid(context, f"this is not an address, and no contact or account is called '{text}'", parameter)
+    return parse_address(context, address or text, parameter)
 
 
 def parse_address(context: Context, text: str, parameter: str = "ADDRESS") -> bytes:
@@ -112,7 +155,8 @@ def looks_like_address(context: Context, text: str) -> bool:
 def complete_recipients(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
     """Complete the names of contacts and accounts in the shell."""
     try:
-        names = named_accounts(ctx.find_root().ensure_object(Context))
-    except DecodeError:
+        context = ctx.find_root().ensure_object(Context)
+        names = [*(each.name for each in named_accounts(context)), *network_accounts(context)]
+    except PychainError:
         return []
-    return [name for name in dict.fromkeys(each.name for each in names) if name.startswith(incomplete)]
+    return [name for name in dict.fromkeys(names) if name.startswith(incomplete)]

@@ -105,7 +105,7 @@ def call(
         refuse_unused("with --dev-key", "name", "label")
         warn_unused("with --dev-key", "password_file")
     fee_choice = FeeChoice.from_options(fee, target, max_fee)
-    arguments = context.query_node(lambda node: parse_for(node, app, "action", action, pairs))
+    arguments = context.query_node(lambda node: parse_for(context, node, app, "action", action, pairs))
     # This follows the query, because a data directory in which no node has run does not tell its network.
     if dev_number is not None:
         context.require_dev("--dev-key is", "leave it out to sign with your wallet")

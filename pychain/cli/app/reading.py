@@ -15,6 +15,7 @@ from pychain.cli.arguments import FilePath, check_directory
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.failures import MAX_QUOTED
 from pychain.cli.output import print_json, print_table, report_file, warn
+from pychain.cli.recipients import AddressBook, names_on_screen
 from pychain.client import Client
 from pychain.client.errors import INVALID_PARAMETER, NOT_FOUND, RefusedError
 from pychain.system.files import write_whole
@@ -92,11 +93,11 @@ def view(context: Context, app: str, name: str, pairs: list[tuple[str, str]]) ->
     \b
         pychain app view ballot result poll=lunch
 
-    Write text and addresses as they are, and any other value as JSON.
+    Write text, addresses and their names as they are, and any other value as JSON.
     """
 
     async def ask(node: Client) -> Any:
-        arguments = await parse_for(node, app, "view", name, pairs)
+        arguments = await parse_for(context, node, app, "view", name, pairs)
         try:
             return await node.call("viewapp", app, name, arguments)
         except RefusedError as error:
@@ -147,18 +148,23 @@ def table(context: Context, app: str, name: str, file: Path | None) -> None:
     elif context.json:
         print_json([{"key": key, "value": value} for key, value in rows])
     elif rows:
-        print_table(("key", "value"), ([_cell(key), _cell(value)] for key, value in rows), notes=["value"])
+        names = names_on_screen(context)
+        cells = ([_cell(each) for each in row] for row in rows)
+        print_table(("key", "value"), ([names.get(cell, cell) for cell in row] for row in cells), notes=["value"])
     else:
         click.echo(f"The table {name} is empty.")
 
 
 async def parse_for(
-    node: Client, app: str, kind: Literal["action", "view"], name: str, pairs: list[tuple[str, str]]
+    context: Context, node: Client, app: str, kind: Literal["action", "view"], name: str, pairs: list[tuple[str, str]]
 ) -> dict[str, Any]:
     """Convert `ARG=VALUE` pairs to the arguments of an action or a view. Raises ConfigError if a name is wrong."""
     from pychain.apps.calls import parse_arguments
+    from pychain.apps.schemas import read_fields
+    from pychain.cli.app.names import replace_names
 
-    return parse_arguments(await fetch_schema(node, app, kind, name), pairs)
+    schema = await fetch_schema(node, app, kind, name)
+    return replace_names(parse_arguments(schema, pairs), read_fields(schema), AddressBook(context).find)
 
 
 async def fetch_details(node: Client, app: str) -> Any:

@@ -12,6 +12,7 @@ from pychain.cli.app.reading import fetch_details
 from pychain.cli.arguments import to_hash
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_facts, print_json
+from pychain.cli.recipients import names_on_screen
 from pychain.cli.unused import refuse_unused
 from pychain.client import Client
 from pychain.client.errors import NOT_FOUND, RefusedError
@@ -62,11 +63,13 @@ def receipts(context: Context, app: str, txid: str | None, status: str | None, l
         return
     if not found:
         click.echo(f"{app} has no receipts{f' with the status {status}' if status else ''}.")
+    names = names_on_screen(context)
     for number, receipt in enumerate(found):
         if number:
             click.echo()
         call = receipt["action"] and f"{receipt['action']} {_to_json(receipt['arguments'])}"
-        print_receipt(receipt, call=call, sender=receipt["sender"])
+        sender = receipt["sender"]
+        print_receipt(receipt, call=call, sender=f"{sender} ({names[sender]})" if sender in names else sender)
 
 
 async def read_receipt_pages(node: Client, app: str, size: int = PAGE_RECEIPTS) -> AsyncIterator[list[dict[str, Any]]]:

@@ -14,10 +14,9 @@ from pychain.cli.output import (
     print_error,
     print_json,
     print_table,
-    screen_width,
     warn,
 )
-from pychain.cli.recipients import names_by_address
+from pychain.cli.recipients import names_on_screen
 from pychain.cli.secret import password_for_update, password_option
 from pychain.cli.unused import warn_unused
 from pychain.cli.wallet.common import (
@@ -176,7 +175,7 @@ def history(context: Context, name: str, label: str | None, limit: int, before: 
     elif rows:
         columns = ["time", "", "coins", "fee", "with", "confirmations", "memo", "txid"]
         numbers = ["coins", "fee", "confirmations"]
-        names = {} if screen_width() is None else names_by_address(context)
+        names = names_on_screen(context)
         print_table(
             columns,
             [_history_row(row, names) for row in rows],

@@ -1,0 +1,130 @@
+"""`pychain network link` and `name`, and the commands that accept a name in place of an address."""
+
+from __future__ import annotations
+
+import re
+import stat
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from pychain.api.views.codes import qr_code
+from pychain.chain.address import encode_address
+from pychain.chain.spec import packaged_text, parse_spec
+from pychain.cli import recipients
+from pychain.cli.main import run
+from pychain.cli.network.sheet import CERTIFICATE_ADVICE
+from pychain.wallet.derivation import account_key
+from pychain.wallet.keys import dev_key
+from pychain.wallet.mnemonic import mnemonic_of, seed_of
+from tests.cli.run import Shell
+from tests.daemon.process import Daemon
+
+TEXT = packaged_text("dev").replace('name = "dev"', 'name = "office"')
+HRP = parse_spec(TEXT).hrp
+URL = ("--url", "https://node.test:8443")
+APP = """
+from pychain.apps import Address, Application, view
+
+class Echo(Application):
+    name = "echo"
+
+    @view
+    def echo(self, who: Address, others: tuple[Address, ...], text: str) -> tuple[str, ...]:
+        return (who, *others, text)
+"""
+
+
+def address(number: int) -> str:
+    return encode_address(HRP, dev_key(number).public_key)
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
+    directory = tmp_path_factory.mktemp("named")
+    (directory / "office.toml").write_text(TEXT)
+    (directory / "echo.py").write_text(APP)
+    assert (
+        run(["network", "close", "--network", str(directory / "office.toml"), "--datadir", str(directory / "a")]) == 0
+    )
+    with Daemon(directory / "a", apps=[str(directory / "echo.py")], api_tls_port=0).wait_ready() as daemon:
+        yield daemon
+
+
+@pytest.fixture
+def shell(node: Daemon, capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Shell:
+    monkeypatch.chdir(tmp_path)
+    return Shell(capsys, "--datadir", str(node.datadir))
+
+
+def names(node: Daemon) -> dict[str, str]:
+    return {each["name"]: each["address"] for each in node.rpc("listnames")}
+
+
+def test_link_holds_the_key_of_the_named_account(shell: Shell, node: Daemon) -> None:
+    result = shell("network", "link", "zoe", "ben", *URL, "--sheet", "cards.html", "--json")
+    assert "not stored" in result.err
+    sheet = Path("cards.html").read_text()
+    stored = b"".join(path.read_bytes() for path in node.datadir.iterdir() if path.is_file())
+    assert [each["name"] for each in result.json["links"]] == ["zoe", "ben"]
+    for each in result.json["links"]:
+        secret = each["link"].removeprefix("https://node.test:8443/#/key/")
+        key = account_key(seed_of(mnemonic_of(bytes.fromhex(secret))), 0)
+        assert (len(secret), secret.encode() in stored) == (32, False)
+        assert encode_address(HRP, key.public_key) == each["address"] == names(node)[each["name"]]
+        assert each["link"] in sheet
+        assert qr_code(each["link"]).decode() in sheet
+    assert not re.search(r"src=|href=|url\(|<script", sheet)
+    assert CERTIFICATE_ADVICE not in sheet
+    assert stat.S_IMODE(Path("cards.html").stat().st_mode) == 0o600
+    assert shell.ok("network", "show", "--json").json["accounts"] == node.rpc("listnames")
+    assert [*names(node)] == sorted(names(node))
+
+
+def test_card_explains_the_warning_about_the_nodes_own_certificate(shell: Shell, node: Daemon) -> None:
+    assert node.ready is not None
+    assert shell("network", "link", "tls", "--url", node.ready["api_tls"], "--sheet", "cards.html").code == 0
+    assert CERTIFICATE_ADVICE in Path("cards.html").read_text()
+
+
+def test_refused_link_or_name_changes_nothing(shell: Shell, node: Daemon) -> None:
+    shell.ok("network", "name", "taken", address(1))
+    shell.ok("network", "name", "gone", address(2))
+    assert shell("network", "revoke", "gone").code == 0
+    Path("old.html").write_text("old")
+    before, url = names(node), " ".join(URL)
+    assert "gone" not in before
+    for code, words in (
+        (2, f"link admin {url}"),
+        (2, f"link Anna {url}"),
+        (2, f"link new new {url}"),
+        (2, "link new --url http://192.0.2.1:1"),
+        (2, "link new --url node.test"),
+        (2, "link new --url https://node.test/#/apps"),
+        (2, f"name admin {address(3)}"),
+        (2, "name new nonsense"),
+        (1, "link new"),
+        (1, f"link new taken {url} --sheet new.html"),
+        (1, f"link new gone {url}"),
+        (1, f"link new {url} --sheet old.html"),
+        (1, f"link new {url} --sheet missing/new.html"),
+        (1, f"link {' '.join(f'n{number}' for number in range(1000))} {url}"),
+        (1, f"name new {address(1)}"),
+        (1, f"name taken {address(3)}"),
+    ):
+        shell.fails(code, "network", *words.split())
+    assert names(node) == before
+    assert {path.name: path.read_text() for path in Path.cwd().glob("*.html")} == {"old.html": "old"}
+
+
+def test_commands_accept_and_show_a_name(shell: Shell, node: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
+    shell.ok("network", "name", "dora", address(4))
+    shell.ok("network", "name", "eve", address(5))
+    shell.ok("wallet", "contacts", "add", "eve", address(6))
+    words = ("app", "view", "echo", "echo", "who=dora", 'others=["eve", "Dora"]', "text=dora")
+    assert shell.ok(*words).json == [address(4), address(6), address(4), "dora"]
+    txid = shell.ok("faucet", "dora", "1", "--json").json["txid"]
+    assert "dora" not in shell.ok("chain", "tx", txid).out
+    monkeypatch.setattr(recipients, "screen_width", lambda: 200)
+    assert f"{address(4)} (dora)" in shell.ok("chain", "tx", txid).out
