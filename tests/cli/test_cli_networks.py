@@ -72,6 +72,7 @@ def test_the_faucet_pays_a_class_without_waiting_for_a_block(shell: Shell, offic
     assert "999924" in refusal
     faucet = refusal.partition("pychain wallet send ")[2].split()[0]
     assert faucet in (office.datadir / "spec.toml").read_text()
+    assert faucet in shell.ok("network", "show", "--network", "office").out
 
     (office.datadir / "faucet.key").unlink()
     assert "wallet send" in shell.fails(2, "faucet", pupils[0], "--network", "office")

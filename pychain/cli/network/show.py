@@ -8,6 +8,7 @@ from pathlib import Path
 import click
 from msgspec import UNSET, Struct, UnsetType, structs
 
+from pychain.base.errors import PychainError
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import ChainSpec
@@ -21,6 +22,7 @@ from pychain.daemon.listeners import reachable_host
 from pychain.p2p.membership.manifest_set import CONFLICT, ManifestSet
 from pychain.p2p.netaddress import NetAddress
 from pychain.system.networks import SPEC_FILE
+from pychain.wallet.keystore.faucet import FAUCET_FILE, read_faucet_key
 
 
 class NamedAccount(Struct):
@@ -91,9 +93,18 @@ def show(context: Context) -> None:
         "invited": ", ".join(found.invited),
         "revoked": ", ".join(found.revoked),
         "address": found.address,
+        "faucet": _faucet_address(context),
     }
     lists = [] if manifest is None else describe_lists(manifest, context.spec)
     print_facts([*[(name, value) for name, value in facts.items() if value], *lists])
+
+
+def _faucet_address(context: Context) -> str | None:
+    """Returns the address that refills the faucet, or None if the directory has no usable key for one."""
+    try:
+        return encode_address(context.spec.hrp, read_faucet_key(context.datadir / FAUCET_FILE).public_key)
+    except PychainError:
+        return None
 
 
 def describe_lists(manifest: ManifestSet, spec: ChainSpec) -> list[tuple[str, str]]:
