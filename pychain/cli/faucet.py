@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from dataclasses import replace
+from typing import Any
 
 import click
 
@@ -13,7 +14,7 @@ from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import coins, print_result
 from pychain.cli.payments import FeeChoice, require_same_chain
 from pychain.cli.recipients import complete_recipients, parse_recipient
-from pychain.cli.sending import Outgoing, Sent, key_option
+from pychain.cli.sending import Outgoing, Sent, key_option, warn_if_not_relayed
 from pychain.client import Client
 from pychain.client.waiting import WAIT_S
 from pychain.wallet.errors import WalletError
@@ -57,11 +58,18 @@ def command(context: Context, recipient: str, amount: int, key: str | None) -> N
         sent = {"txid": paid.txid, "mined": False}
     else:
         params = [encode_address(context.spec.hrp, to), amount, *([] if key is None else [key])]
-        sent = context.query_node(lambda node: node.call("dev_fund", *params, timeout_s=None))
+        sent = context.query_node(lambda node: _fund(node, params))
     summary = f"sent {coins(amount)} coins" + ("" if sent["mined"] else ", which the next block will confirm")
     print_result(
         context, {"txid": sent["txid"], "amount": amount, "mined": sent["mined"]}, f"{summary}: {sent['txid']}"
     )
+
+
+async def _fund(node: Client, params: list[Any]) -> Any:
+    """Pay from a development network's funded key."""
+    sent = await node.call("dev_fund", *params, timeout_s=None)
+    await warn_if_not_relayed(node)
+    return sent
 
 
 async def _pay(node: Client, outgoing: Outgoing, signer: PrivateKey) -> Sent:

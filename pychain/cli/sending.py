@@ -23,7 +23,7 @@ from pychain.client import Client, ClientError, InvalidPaymentError
 from pychain.client.answers import Answers
 from pychain.client.confirmations import fetch_status
 from pychain.client.orders import ChainIdentity, Order, Sender, Terms, check_key
-from pychain.client.outages import OUTAGE_WAIT_S, OutageWait
+from pychain.client.outages import OUTAGE_WAIT_S, ChainState, OutageWait
 from pychain.client.payments import Habits, Payer, earlier_transfer, lookup_call
 from pychain.client.waiting import BlockingScheduler
 from pychain.wallet.keys import Signer
@@ -161,7 +161,20 @@ class Outgoing:
             raise
         if txid not in sequences and (earlier := await self._find_earlier(node)) is not None:
             return earlier  # a concurrent command with the same key was faster
+        await warn_if_not_relayed(node)
         return Sent(txid, sequences[txid], payment)
+
+
+async def warn_if_not_relayed(node: Client) -> None:
+    """After a transfer was accepted, warn if the node has no peer to relay it to. A node that runs alone needs none."""
+    # The transfer is sent, so a failure here must not make the command fail.
+    with suppress(ClientError):
+        state = await node.call("getblockchaininfo", result=ChainState)
+        if isinstance(state.peer_outage, str) and not await node.call("getconnectioncount", result=int):
+            warn(
+                "no peer has received the transfer, because the node has no peer. The node keeps it, and passes it on "
+                "at its next connection, so do not send it again"
+            )
 
 
 def _warn_of_doubt(error: ClientError, *, has_fixed_sequence: bool) -> None:

@@ -11,12 +11,16 @@ from pathlib import Path
 import pytest
 
 from pychain.base.errors import ConfigError, PychainError
-from pychain.chain.spec import packaged_text
+from pychain.chain.address import encode_address
+from pychain.chain.spec import packaged_spec, packaged_text
 from pychain.cli.main import run
 from pychain.daemon.closed import files
+from pychain.wallet.keys import dev_key
 from tests.cli.run import Shell
 from tests.cli.terminal import PYCHAIN
 from tests.daemon.process import TIMEOUT_S, Daemon
+
+PAYEE = encode_address(packaged_spec("dev").hrp, dev_key(5).public_key)
 
 
 @pytest.fixture(scope="module")
@@ -55,8 +59,13 @@ def test_member_with_a_wrong_clock_is_named_and_knows_it(
 
         assert "done" not in annas.ok("status").out
         assert annas.ok("status", "--json").json["synced"] is False
+        assert "WRONG  peers' clocks" in annas("doctor").out
+        assert shell.ok("faucet", PAYEE).err == ""
     admin.until(lambda: admin.rpc("getconnectioncount") == 0)
     assert "last seen" in shell.ok("network", "members").out
+    paid = shell("faucet", PAYEE)
+    assert paid.code == 0
+    assert "no peer has received the transfer" in paid.err
 
 
 def test_pasted_mail_leaves_nothing_for_the_shell(shell: Shell, admin: Daemon, tmp_path: Path) -> None:

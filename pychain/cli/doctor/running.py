@@ -35,21 +35,19 @@ def check_node(context: Context) -> Iterator[Finding]:
         yield failed_finding("node", "it has warnings", chain.warnings)
     if peers:
         yield ok_finding("peers", f"{len(peers)}")
-        yield from _check_clock_offsets(peers, clock_tolerance_s(context.spec.max_future_s))
+        yield from _check_clock_offsets(chain, peers, clock_tolerance_s(context.spec.max_future_s))
     elif not context.spec.dev:
         yield failed_finding("peers", "none", "`pychain peers add HOST:PORT` connects one")
 
 
-def _check_clock_offsets(peers: list[Peer], tolerance_s: int) -> Iterator[Finding]:
-    """Compare this machine's clock with each peer's. A minority of wrong clocks is named, but is no failure here."""
+def _check_clock_offsets(chain: ChainInfo, peers: list[Peer], tolerance_s: int) -> Iterator[Finding]:
+    """Compare this machine's clock with each peer's. The node's vote decides whether a difference is a failure."""
     offsets = [(peer.member or peer.addr, peer.timeoffset) for peer in peers if peer.timeoffset is not None]
     wrong = [(name, offset) for name, offset in offsets if abs(offset) > tolerance_s]
-    ahead = sum(offset > 0 for _, offset in wrong)
     text = "; ".join(f"{name} is {format_offset(offset)} this machine" for name, offset in wrong[:MAX_NAMED])
-    # As in the node's own warning, this machine has a vote too.
-    if 2 * max(ahead, len(wrong) - ahead) > len(offsets):
+    if chain.sync_problem == "clock":
         yield failed_finding("peers' clocks", text, "set the clock, or enable NTP")
     elif wrong:
-        yield ok_finding("peers' clocks", f"most agree with this machine's, but {text}")
+        yield ok_finding("peers' clocks", f"this machine's is not in doubt, but {text}")
     elif offsets:
         yield ok_finding("peers' clocks", f"within {max(abs(offset) for _, offset in offsets)} s of this machine's")
