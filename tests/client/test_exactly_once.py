@@ -1,0 +1,340 @@
+"""A returned txid means one payment of this call: idempotency keys, lost answers, and nodes that may be behind."""
+
+from __future__ import annotations
+
+import pickle
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pychain.chain.hashes import hash_hex
+from pychain.chain.transaction import decode_transfer
+from pychain.client import (
+    BlockingClient,
+    CallError,
+    ClientError,
+    CursorError,
+    DroppedError,
+    InvalidPaymentError,
+    RefusedError,
+    UnreachableError,
+)
+from pychain.client.blocks import follow_chain
+from pychain.client.confirmations import locate, wait_for_confirmations
+from pychain.client.orders import Order
+from pychain.client.payments import Payer
+from pychain.client.transport import run_without_loop
+from pychain.client.waiting import BlockingScheduler, Deadline, PlainCaller
+from pychain.node import idempotency
+from pychain.testing import Node, network
+from pychain.wallet import dev_key
+from tests.daemon.process import Daemon
+
+KEY = dev_key(0)
+SHOP_APP = """
+from pychain.apps import Application, Table, Transaction, action, require
+
+class Shop(Application):
+    name = "shop"
+    sold: Table[str, str]
+
+    @action
+    def buy(self, tx: Transaction, item: str) -> None:
+        require(item not in self.sold, "it is sold")
+        self.sold[item] = ""
+
+    @action
+    def book(self, tx: Transaction, item: str, idempotency_key: str) -> None:
+        self.sold[item] = idempotency_key
+"""
+
+
+class Program:
+    """Pays with a client's payer on a simulated node, in virtual time. Each of `faults` handles one submission."""
+
+    def __init__(self, node: Node, *faults: Callable[[Callable[[], Any]], Any]) -> None:
+        self.node, self.faults = node, list(faults)
+        self.payer = Payer(PlainCaller(self.call), BlockingScheduler(lambda: node.now_s, node.network.sleep))
+
+    def call(self, method: str, *params: Any, timeout_s: float | None = None) -> Any:
+        if method.startswith("send") and self.faults:
+            return self.faults.pop(0)(lambda: self.node.call(method, *params))
+        return self.node.call(method, *params)
+
+    def pay(self, amount: int = 500, *, timeout_s: float = 60, **options: Any) -> str:
+        [txid] = self.pay_all([Order(self.node.wallet("shop").address, amount, b"", **options)], timeout_s)
+        return txid
+
+    def pay_all(self, orders: list[Order], timeout_s: float) -> list[str]:
+        return run_without_loop(self.payer.pay(KEY, orders, timeout_s))
+
+
+class ProgramOnOldNode(Program):
+    """Sees its node as one of version 0.4, which has no keys."""
+
+    def call(self, method: str, *params: Any, timeout_s: float | None = None) -> Any:
+        if method == "getkeyedtransfer":
+            raise RefusedError(-32601, "unknown method")
+        assert not (method.startswith("send") and len(params) > 2)
+        result = super().call(method, *params)
+        if method == "getblockchaininfo":
+            del result["peer_outage"]
+        return result
+
+
+def lose_answer(submit: Callable[[], Any]) -> None:
+    submit()
+    raise UnreachableError("the answer was lost")
+
+
+def lose_request_while(meanwhile: Callable[[], object]) -> Callable[[Callable[[], Any]], None]:
+    return lambda _: lose_answer(meanwhile)
+
+
+@pytest.fixture
+def node() -> Iterator[Node]:
+    with network(1, world="virtual") as net:
+        yield net[0]
+
+
+def mined_total(node: Node) -> int:
+    node.mine()
+    return node.wallet("shop").balance()
+
+
+# --- lost answers
+
+
+@pytest.mark.parametrize("is_mined", [False, True])
+@pytest.mark.parametrize("rival", ["client", "without a key"])
+def test_identical_payment_of_another_caller_is_not_taken_for_ours(node: Node, rival: str, is_mined: bool) -> None:
+    def overtake() -> None:
+        if rival == "client":
+            Program(node).pay(fee=7)
+        else:
+            node.wallet(0).send(node.wallet("shop"), 500, fee=7)
+        node.mine(is_mined + 0)
+
+    Program(node, lose_request_while(overtake)).pay(fee=7)
+    assert mined_total(node) == 1_000
+
+
+def test_request_that_arrives_after_the_payment_was_signed_again_sends_nothing(node: Node) -> None:
+    late: list[Callable[[], Any]] = []
+
+    def delay(submit: Callable[[], Any]) -> None:
+        late.append(submit)
+        lose_answer(lambda: node.wallet(0).send(node.wallet(1), 1))
+
+    txid = Program(node, delay).pay()
+    assert (late[0](), mined_total(node)) == (txid, 500)
+
+
+def test_transfer_that_reached_another_node_is_not_signed_again() -> None:
+    with network(2, world="virtual") as net:
+        program = Program(net[0])
+
+        def fail_over(submit: Callable[[], Any]) -> None:
+            submit()
+            net.sleep(30)
+            program.node = net[1]
+            raise UnreachableError("a load balancer has chosen another node")
+
+        program.faults.append(fail_over)
+        assert [program.pay()] == net[1].call("getrawmempool")
+
+
+def test_transfer_whose_key_found_no_room_is_not_signed_again(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(idempotency, "MAX_AUTOMATIC_KEYS", 1)
+    Program(node, lambda submit: lose_answer(lambda: (submit(), Program(node).pay(1)))).pay()
+    assert mined_total(node) == 501
+
+
+def test_error_has_the_transfer_and_the_key_that_completes_the_call(node: Node) -> None:
+    with pytest.raises(UnreachableError) as caught:
+        Program(node, lose_answer).pay(timeout_s=0)
+    error = pickle.loads(pickle.dumps(caught.value))
+    assert [error.txid] == error.uncertain_txids == node.call("getrawmempool")
+    assert [hash_hex(decode_transfer(raw).txid) for raw in error.uncertain_transfers] == error.uncertain_txids
+    node.kill()
+    node.restart()
+    assert (Program(node).pay(key=error.idempotency_key), mined_total(node)) == (error.txid, 500)
+
+
+def test_error_of_a_list_names_every_transfer_that_the_node_may_have(node: Node) -> None:
+    orders = [Order(node.wallet(1).address, 1, b"")] * 70
+    program = Program(node, lambda submit: (submit(), node.mine())[0], lose_answer)
+    with pytest.raises(UnreachableError) as caught:
+        program.pay_all(orders, timeout_s=0)
+    assert (len(caught.value.txids), caught.value.uncertain_txids) == (64, node.call("getrawmempool"))
+    assert len(caught.value.uncertain_txids) == 6
+
+
+def test_automatic_key_that_may_be_forgotten_is_refused(node: Node) -> None:
+    with pytest.raises(InvalidPaymentError, match="over an hour old"):
+        Program(node).pay(key=f"pychain-1000-{'0' * 32}")
+
+
+def test_node_without_keys_never_gets_a_second_transfer(node: Node) -> None:
+    assert [ProgramOnOldNode(node, lose_answer).pay()] == node.call("getrawmempool")
+    with pytest.raises(RefusedError, match="sequence-pending"):
+        ProgramOnOldNode(node, lose_request_while(lambda: node.wallet(0).send(node.wallet(1), 1))).pay()
+    with pytest.raises(RefusedError, match=r"version 0\.5"):
+        ProgramOnOldNode(node).pay(key="order-17")
+    assert mined_total(node) == 500
+
+
+# --- keys, and dropped transfers
+
+
+def test_repeated_key_is_found_before_the_balance_is_checked(node: Node) -> None:
+    everything = node.wallet(0).balance() - 10
+    first = Program(node).pay(everything, fee=10, key="close")
+    node.mine()
+    assert Program(node).pay(everything, key="close") == first
+    with pytest.raises(RefusedError, match="idempotency-key-mismatch") as caught:
+        Program(node).pay(1, key="close")
+    assert (caught.value.idempotency_key, mined_total(node)) == ("close", everything)
+
+
+def test_key_is_bound_to_sender_recipient_amount_and_memo(node: Node) -> None:
+    alice, bob = node.wallet(0), node.wallet(1)
+    txid = node.call("sendnewtransaction", alice.sign(bob, 5, memo="a"), 0, "k")
+    assert node.call("sendnewtransaction", alice.sign(bob, 5, memo="a", fee=9), 0, "k") == txid
+    for other in (bob.sign(bob, 5, memo="a"), alice.sign(alice, 5, memo="a"), alice.sign(bob, 6, memo="a")):
+        with pytest.raises(RefusedError, match="idempotency-key-mismatch"):
+            node.call("sendnewtransaction", other, 0, "k")
+    with pytest.raises(RefusedError, match="idempotency-key-mismatch"):
+        node.call("sendrawtransaction", alice.sign(bob, 5), 0, None, "k")
+    assert node.call("getrawmempool") == [txid]
+
+
+def test_revert_frees_the_keys_of_reverted_payments(node: Node) -> None:
+    kept, snapshot = Program(node).pay(key="before"), node.snapshot()
+    Program(node).pay(key="after")
+    node.revert(snapshot)
+    Program(node).pay(7, key="after")
+    assert (Program(node).pay(key="before"), mined_total(node)) == (kept, 507)
+
+
+def test_new_payment_never_gets_the_txid_of_a_dropped_one(node: Node) -> None:
+    txids = []
+    for _ in range(3):
+        txids.append(Program(node).pay(fee=7))
+        node.call("droptransaction", txids[-1])
+    assert len(set(txids)) == 3
+    assert Program(node).pay(fee=7, sequence=0) == txids[0]
+
+
+def test_chosen_sequence_replaces_a_pending_payment_and_is_never_changed(node: Node) -> None:
+    Program(node).pay(fee=7)
+    with pytest.raises(RefusedError, match="insufficient-fee"):
+        Program(node).pay(1, fee=7, sequence=0)
+    assert [Program(node, lose_answer).pay(1, fee=5_000, sequence=0)] == node.call("getrawmempool")
+
+
+def test_send_uses_the_key_unless_the_action_has_such_a_parameter(tmp_path: Path) -> None:
+    (tmp_path / "shop.py").write_text(SHOP_APP)
+    with network(1, world="virtual", apps=[tmp_path / "shop.py"]) as net:
+        shop = net[0].app("shop")
+        txid = shop.send(KEY, "buy", item="hat", idempotency_key="order-17")
+        net[0].mine()
+        assert shop.send(KEY, "buy", item="hat", idempotency_key="order-17") == txid
+        with pytest.raises(CallError, match="it is sold"):
+            shop.send(KEY, "buy", item="hat", idempotency_key="order-18")
+        shop.send(KEY, "book", item="room", idempotency_key="order-17")
+        net[0].mine()
+        assert shop.rows("sold") == [("hat", ""), ("room", "order-17")]
+
+
+@pytest.mark.wide
+def test_concurrent_calls_share_a_key_and_the_limit_refuses_only_callers(tmp_path: Path) -> None:
+    def pay(key: str | None, fee: int) -> str:
+        with BlockingClient.connect(datadir=daemon.datadir) as client:
+            try:
+                return client.pay(KEY, client.address(KEY), 5, fee=fee, idempotency_key=key)
+            except RefusedError as error:
+                return error.reason
+
+    daemon = Daemon(tmp_path / "node", network="dev", max_idempotency_keys=3)
+    with daemon.wait_ready(), ThreadPoolExecutor(8) as pool:
+        results = set(pool.map(pay, [f"order-{number // 8}" for number in range(32)], range(32)))
+        assert (results, len(results)) == ({*daemon.rpc("getrawmempool"), "too-many-idempotency-keys"}, 4)
+        assert pay(None, 0) in daemon.rpc("getrawmempool")
+
+
+def test_wait_reports_a_dropped_payment_and_ends_once_its_sequence_is_lost(node: Node) -> None:
+    program = Program(node)
+    txid, replacement = program.pay(fee=7), program.pay(1, fee=5_000, sequence=0)
+
+    def waited_s() -> int:
+        deadline, began_s = program.payer.start(60), node.now_s
+        with pytest.raises(DroppedError, match=replacement) as dropped:
+            run_without_loop(wait_for_confirmations(deadline, txid, 1, lambda: locate(deadline, txid)))
+        error = pickle.loads(pickle.dumps(dropped.value))
+        assert (error.txid, error.reason, error.conflict_txid) == (txid, "replaced", replacement)
+        return round(node.now_s - began_s)
+
+    assert waited_s() == 60
+    node.mine()
+    assert waited_s() == 0
+
+
+# --- nodes that may be behind
+
+
+def set_networking(node: Node, *, is_on: bool) -> None:
+    """Connect or disconnect a node, and let that take effect. A simulated partition would be silent for a while."""
+    node.call("setnetworkactive", is_on)
+    node.network.sleep(30 if is_on else 1)
+
+
+def test_pay_waits_until_the_node_has_the_chain_of_its_peer() -> None:
+    with network(2, world="virtual") as net:
+        set_networking(net[1], is_on=False)
+        january = Program(net[0]).pay(timeout_s=0)
+        net[0].mine(3)
+        program = Program(net[1])
+        program.payer.scheduler = BlockingScheduler(
+            lambda: net[1].now_s, lambda seconds: set_networking(net[1], is_on=True)
+        )
+        assert program.pay() != january
+        assert mined_total(net[1]) == 1_000
+
+
+def test_client_waits_once_for_each_outage_and_within_its_timeout() -> None:
+    with network(2, world="virtual") as net:
+        program = Program(net[1])
+
+        def waited_s(timeout_s: float = 60) -> int:
+            began_s = net[1].now_s
+            program.pay(timeout_s=timeout_s)
+            return round(net[1].now_s - began_s)
+
+        for _ in range(2):
+            set_networking(net[1], is_on=False)
+            assert [waited_s(4), waited_s(), waited_s()] == [4, 6, 0]
+            set_networking(net[1], is_on=True)
+
+
+def test_follow_judges_a_cursor_after_the_wait_for_peers() -> None:
+    async def first_event(program: Program, cursor: str) -> object:
+        payer = program.payer
+        return await anext(follow_chain(Deadline(payer.node, payer.scheduler, 60), payer, cursor))
+
+    with network(2, world="virtual") as net:
+        set_networking(net[1], is_on=False)
+        began_s = net[1].now_s
+        with pytest.raises(CursorError):
+            run_without_loop(first_event(Program(net[1]), net[0].mine()[0]))
+        assert round(net[1].now_s - began_s) == 10
+
+
+@pytest.mark.parametrize("key", ["", "k" * 256, 17, "\ud800"])
+def test_invalid_key_is_refused_before_anything_is_sent(node: Node, key: object) -> None:
+    with pytest.raises(ClientError, match="idempotency key"):
+        Program(node).pay(key=key)
+    assert node.call("getrawmempool") == []

@@ -1,0 +1,103 @@
+"""Several processes pay equal orders from one account through a faulty proxy, while they and the node are killed.
+
+Afterwards the chain must have exactly one transfer for each order. The seed chooses the faults and the kills, but the
+operating system decides how the processes interleave.
+"""
+
+from __future__ import annotations
+
+import random
+import subprocess
+import sys
+import time
+from collections.abc import Sequence
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from pychain.chain import encode_address
+from pychain.client import BlockingClient
+from pychain.wallet import dev_key
+from tests.daemon.process import TIMEOUT_S, Daemon
+from tests.integration.orders.proxy import FaultyProxy
+
+PROGRAM = (sys.executable, str(Path(__file__).with_name("payer.py")))
+MODES = ("keys", "keys", "plain", "plain")
+SHOP, MINER = (encode_address("dpyc", dev_key(number).public_key) for number in (8, 9))
+AMOUNT = 500
+ORDERS_PER_BLOCK = 10
+
+
+class PayerProcess:
+    """One paying program, and the file in which it records a txid for each order."""
+
+    def __init__(self, program: Sequence[str], url: str, ledger: Path, count: int, mode: str) -> None:
+        self.ledger, self.mode = ledger, mode
+        self._command = [*program, url, SHOP, str(AMOUNT), str(ledger), str(count), mode]
+        ledger.touch()
+        self.process = subprocess.Popen(self._command)
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+    def restart(self) -> None:
+        self.kill()
+        self.process = subprocess.Popen(self._command)
+
+
+def pay_orders(
+    folder: Path, seed: int, orders: int, kills: int, program: Sequence[str] = PROGRAM, modes: Sequence[str] = MODES
+) -> tuple[list[str], list[str]]:
+    """Returns the txid that each order has got, and the txids of the transfers in the chain.
+
+    kills: how often the node is killed. Payers that have keys are killed twice as often.
+    """
+    chooser, datadir = random.Random(seed), folder / "node"
+    victims = ["node", "payer", "payer"] * kills
+    plan = sorted(zip(chooser.sample(range(1, orders * 3 // 4), len(victims)), victims, strict=True))
+    with ExitStack() as stack:
+        node = stack.enter_context(Daemon(datadir, network="dev")).wait_ready()
+        with FaultyProxy(datadir, seed) as proxy, ExitStack() as running:
+            count = orders // len(modes)
+            payers = []
+            for number, mode in enumerate(modes):
+                payers.append(PayerProcess(program, proxy.url, folder / f"payer{number}", count, mode))
+                running.callback(payers[-1].kill)
+            paid, mined_at, give_up = 0, 0, time.monotonic() + 10 * TIMEOUT_S
+            while any(payer.process.poll() is None for payer in payers):
+                assert time.monotonic() < give_up, f"only {paid} orders were paid"
+                paid = sum(len(payer.ledger.read_text().split()) for payer in payers)
+                if plan and paid >= plan[0][0]:
+                    killable = [payer for payer in payers if payer.mode == "keys"]
+                    if plan.pop(0)[1] == "node":
+                        node.kill()
+                        node = stack.enter_context(Daemon(datadir, network="dev")).wait_ready()
+                    elif killable:
+                        chooser.choice(killable).restart()
+                elif paid >= mined_at + ORDERS_PER_BLOCK:
+                    mined_at = paid
+                    node.rpc("generatetoaddress", 1, MINER)
+                time.sleep(0.01)
+            assert [payer.process.returncode for payer in payers] == [0] * len(payers)
+        assert proxy.faults.total() > proxy.faults["none"]
+        node.rpc("generatetoaddress", 1, MINER)
+        assert node.rpc("getrawmempool") == []
+        with BlockingClient.connect(datadir=datadir) as client:
+            transfers = [each for event in client.follow(timeout_s=0) for each in event.block.transfers]
+    assert {(each.recipient, each.amount, each.memo) for each in transfers} == {(SHOP, AMOUNT, b"")}
+    return [txid for payer in payers for txid in payer.ledger.read_text().split()], [each.txid for each in transfers]
+
+
+@pytest.mark.parametrize(
+    ("seed", "orders", "kills"),
+    [
+        pytest.param(0, 60, 1, marks=pytest.mark.wide),
+        *[pytest.param(seed, 200, 3, marks=pytest.mark.long) for seed in range(1, 21)],
+    ],
+)
+def test_each_order_is_paid_exactly_once(tmp_path: Path, seed: int, orders: int, kills: int) -> None:
+    returned, mined = pay_orders(tmp_path, seed, orders, kills)
+    assert len(set(returned)) == orders, "two orders share a txid"
+    assert sorted(mined) == sorted(returned), "an order was lost or paid twice"
