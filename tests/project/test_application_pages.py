@@ -66,11 +66,12 @@ def test_the_commands_of_an_example_work(name: str, printed: str, tmp_path: Path
 @pytest.mark.needs("ip")
 def test_three_machines_compute_the_same_table(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     text = APPLICATIONS.read_text("utf-8")
-    (tmp_path / "registry.py").write_text(dict(FILE.findall(text))["registry/registry.py"])
+    for file, code in FILE.findall(text):
+        (tmp_path / Path(file).name).write_text(code)
     monkeypatch.chdir(tmp_path)
     with internet() as lan, ExitStack() as stack:
         machines = {who: Machine(lan.public(), tmp_path / who, stack) for who in ("Administrator", "Anna", "Ben")}
-        invitations = {}
+        invitations, printed = {}, ""
 
         def count_digests() -> int:
             listed = [json.loads(each.run("pychain app list --network office --json")) for each in machines.values()]
@@ -90,6 +91,7 @@ def test_three_machines_compute_the_same_table(tmp_path: Path, monkeypatch: pyte
                         wait_until(lambda: count_digests() == 1)
                     output += machine.run(f"{line} --block-time 1" if "network create" in line else line)
             print(commands, output, sep="")
+            printed += output if who == "Ben" else ""
             difference = Shown(shown or "...", numbers_vary=True).find_difference(output)
             assert difference is None, difference
-        assert machines["Anna"].run("pychain wallet address --network office").strip() in output
+        assert machines["Anna"].run("pychain wallet address --network office").strip() in printed
