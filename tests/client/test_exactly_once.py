@@ -27,7 +27,7 @@ from pychain.client.confirmations import locate, wait_for_confirmations
 from pychain.client.orders import Order
 from pychain.client.payments import Payer
 from pychain.client.transport import run_without_loop
-from pychain.client.waiting import BlockingScheduler, Deadline, PlainCaller
+from pychain.client.waiting import BlockingScheduler, Deadline, PlainCaller, TipWatcher
 from pychain.node import idempotency
 from pychain.testing import Node, network
 from pychain.wallet import dev_key
@@ -269,11 +269,12 @@ def test_concurrent_calls_share_a_key_and_the_limit_refuses_only_callers(tmp_pat
 def test_wait_reports_a_dropped_payment_and_ends_once_its_sequence_is_lost(node: Node) -> None:
     program = Program(node)
     txid, replacement = program.pay(fee=7), program.pay(1, fee=5_000, sequence=0)
+    tips = TipWatcher(program.payer.node, program.payer.scheduler, polls=True)
 
     def waited_s() -> int:
         deadline, began_s = program.payer.start(60), node.now_s
         with pytest.raises(DroppedError, match=replacement) as dropped:
-            run_without_loop(wait_for_confirmations(deadline, txid, 1, lambda: locate(deadline, txid)))
+            run_without_loop(wait_for_confirmations(deadline, tips, txid, 1, lambda: locate(deadline, txid)))
         error = pickle.loads(pickle.dumps(dropped.value))
         assert (error.txid, error.reason, error.conflict_txid) == (txid, "replaced", replacement)
         return round(node.now_s - began_s)
