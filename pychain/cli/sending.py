@@ -140,13 +140,7 @@ class Outgoing:
 
         # `any_fee` is set only above the node's default limit, because older nodes do not know the argument.
         is_high = payment.fee * 1000 > DEFAULT_MAX_FEE * payment.size
-        payer = Payer(
-            node,
-            BlockingScheduler(),
-            Habits(any_fee=is_high, is_patient=patience_s is not None, keeps_fee=True),
-            identity=ChainIdentity(spec.hrp, spec.genesis_hash),
-            outages=OutageWait(time.monotonic, partial(_grant_wait_s, self.context.datadir / OUTAGE_FILE)),
-        )
+        payer = new_payer(self.context, node, any_fee=is_high, is_patient=patience_s is not None)
         to = encode_address(spec.hrp, payment.recipient)
         order = Order(to, payment.amount, payment.memo, payment.fee, sequence, self.key)
         deadline = payer.start(RETRY_S if patience_s is None else patience_s)
@@ -175,6 +169,17 @@ async def warn_if_not_relayed(node: Client) -> None:
                 "no peer has received the transfer, because the node has no peer. The node keeps it, and passes it on "
                 "at its next connection, so do not send it again"
             )
+
+
+def new_payer(context: Context, node: Client, *, any_fee: bool, is_patient: bool) -> Payer:
+    """Returns the payer of a command. It never raises a fee, because the user has confirmed it. See `Habits`."""
+    return Payer(
+        node,
+        BlockingScheduler(),
+        Habits(any_fee=any_fee, is_patient=is_patient, keeps_fee=True),
+        identity=ChainIdentity(context.spec.hrp, context.spec.genesis_hash),
+        outages=OutageWait(time.monotonic, partial(_grant_wait_s, context.datadir / OUTAGE_FILE)),
+    )
 
 
 def _warn_of_doubt(error: ClientError, *, has_fixed_sequence: bool) -> None:

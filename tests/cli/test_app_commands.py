@@ -2,16 +2,27 @@
 
 from __future__ import annotations
 
+import json
+import subprocess
+import sys
+import threading
+from collections import Counter
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 import pytest
 
+from pychain.chain.spec import packaged_spec
 from pychain.client import BlockingClient
+from pychain.testing.dev_copy import dev_copy_text
 from pychain.wallet import dev_key
 from tests.apps.chain import FILES
+from tests.cli.payer import PASSWORD
 from tests.cli.run import Shell
 from tests.daemon.process import Daemon
+from tests.support.machines import wait_until
 
 
 @pytest.fixture(scope="module")
@@ -38,6 +49,31 @@ def shell(datadir: Path, capsys: pytest.CaptureFixture[str], tmp_path: Path, mon
 
 def mine(client: BlockingClient) -> None:
     client.call("generatetoaddress", 1, client.address(dev_key(9)))
+
+
+@contextmanager
+def mining(client: BlockingClient) -> Iterator[None]:
+    """Mines the pending transfers while the block runs."""
+    stop = threading.Event()
+
+    def run() -> None:
+        while not stop.wait(0.02):
+            if client.call("getmempoolinfo")["size"]:
+                mine(client)
+
+    miner = threading.Thread(target=run)
+    miner.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        miner.join()
+
+
+def import_visits(shell: Shell, text: str, *options: str) -> tuple[int, Any]:
+    Path("visits.csv").write_text(text)
+    result = shell("app", "import", "land", "visit", "visits.csv", "--json", *options)
+    return result.code, json.loads(result.out or result.err)
 
 
 def test_show_lists_the_declarations(shell: Shell, client: BlockingClient) -> None:
@@ -75,3 +111,102 @@ def test_table_is_written_as_csv(shell: Shell, client: BlockingClient) -> None:
     assert shell.ok("app", "table", "land", "notes", "--csv", "a.csv", "--json").json == {"file": "a.csv", "rows": 1}
     assert Path("a.csv").read_bytes() == "\ufeffkey,value\r\né,'=1+1\r\n".encode()
     assert "nowhere" in shell.fails(2, "app", "table", "land", "notes", "--csv", "nowhere/a.csv")
+
+
+def test_call_prints_the_traceback(shell: Shell) -> None:
+    assert "land.py:14 in share" in shell("app", "call", "land", "visit", "name=a", "parts=0", "--dev-key=0").out
+
+
+def test_text_survives_an_export_and_an_import(shell: Shell, client: BlockingClient) -> None:
+    land, notes = client.app("land"), {"=1+1": "'x", "'x": "=1+1", "-": 'a\r\n"b";'}
+    land.send_many(dev_key(0), [("note", {"key": key, "value": value}) for key, value in notes.items()])
+    mine(client)
+    shell.ok("app", "table", "land", "notes", "--csv", "notes.csv")
+    land.send_many(dev_key(0), [("note", {"key": key, "value": ""}) for key in notes])
+    mine(client)
+    assert "Sent: 3." in shell.ok("app", "import", "land", "note", "notes.csv", "--dev-key=1").out
+    mine(client)
+    assert dict(land.rows("notes")) == notes
+
+
+def test_import_sends_nothing_if_a_row_has_a_mistake(shell: Shell, client: BlockingClient) -> None:
+    code, result = import_visits(shell, "name,parts\n" + "a,1\n" * 999 + "b,1.5", "--dev-key=0")
+    assert (code, result["error"]["message"].partition(" ")[0]) == (2, "visits.csv:1001:")
+    Path("visits.csv").write_text("name,parts\n" + "b,x\n" * 30)
+    code, _, error = shell("app", "import", "land", "visit", "visits.csv", "--dev-key=0")
+    *lines, summary = error.splitlines()
+    assert [line.partition(" ")[0] for line in lines] == [f"visits.csv:{number}:" for number in range(2, 22)]
+    assert (code, "30 mistakes" in summary, client.call("getrawmempool")) == (2, True, [])
+
+
+def test_import_skips_one_row_for_each_done_or_pending_call(shell: Shell, client: BlockingClient) -> None:
+    client.app("land").send(dev_key(1), "visit", name="c")
+    import_visits(shell, "name,parts\na,\n,1\nb,0", "--dev-key=0")
+    mine(client)
+    import_visits(shell, "name,parts\nb,\n,2", "--dev-key=0")
+    text = "name,parts\n,2\na,\na,\n,1\nb,0\nb,\nc,"
+    assert import_visits(shell, text, "--dev-key=0") == (0, {"rows": 7, "skipped": 3, "sent": 4, "unsuccessful": []})
+    code, result = import_visits(shell, text, "--dev-key=0", "--wait", "--timeout=0.05")
+    assert (code, result["sent"], {row["status"] for row in result["unsuccessful"]}) == (1, 0, {"pending"})
+    with mining(client):
+        code, result = import_visits(shell, text, "--dev-key=0", "--wait")
+    unsuccessful = [(row["line"], row["status"]) for row in result["unsuccessful"]]
+    assert (code, unsuccessful) == (1, [(2, "refused"), (5, "refused"), (6, "failed")])
+    assert client.app("land").rows("visits") == [("a", 2), ("b", 1), ("c", 2)]
+    assert import_visits(shell, text, "--dev-key=0", "--again")[1]["sent"] == 7
+
+
+def test_import_asks_once_with_the_total_fee(
+    shell: Shell, client: BlockingClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    questions: list[str] = []
+    monkeypatch.setattr("pychain.cli.confirming.is_interactive", lambda: True)
+    monkeypatch.setattr("click.confirm", lambda question, **_: questions.append(question))
+    Path("visits.csv").write_text("name\na\nb\nc")
+    code, _, error = shell("app", "import", "land", "visit", "visits.csv", "--dev-key=0", "--fee=0.01")
+    assert (code, len(questions), "0.03" in error, client.call("getrawmempool")) == (1, 1, True, [])
+    assert "--max-fee" in shell.fails(1, "app", "import", "land", "visit", "visits.csv", "--dev-key=0", "--fee=1")
+
+
+@pytest.mark.wide
+def test_import_signs_with_a_wallet_and_with_a_multisig_account(
+    shell: Shell, client: BlockingClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
+    shell("wallet", "create", "--kdf", "interactive")
+    own, other = shell.ok("wallet", "address").out.strip(), client.address(dev_key(5))
+    for label, needed in (("either", "1"), ("both", "2")):
+        assert shell("wallet", "shared", "create", label, "--of", needed, own, other).code == 0
+    assert import_visits(shell, "name\na\nb", "--fee=0.01")[0] == 1
+    assert "other members" in import_visits(shell, "name\na\nb", "--account=both")[1]["error"]["message"]
+    with mining(client):
+        for options in ([], ["--account=either"], ["--account=either"]):
+            assert import_visits(shell, "name\na\nb", "--wait", *options)[0] == 0
+    assert client.app("land").rows("visits") == [("a", 2), ("b", 2)]
+
+
+@pytest.mark.wide
+def test_import_that_is_killed_and_run_again_sends_each_row_once(
+    capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    names = [f"name {number % 900}" for number in range(1000)]
+    monkeypatch.chdir(tmp_path)
+    Path("visits.csv").write_text("\n".join(["name", *names]))
+    words = ["app", "import", "land", "visit", "visits.csv", "--dev-key=0", "--datadir=data"]
+    # On this network an account may have only 64 pending transfers, so the import must wait for blocks.
+    Path("spec.toml").write_text(dev_copy_text(packaged_spec("test")))
+    daemon = Daemon(tmp_path / "data", network=str(tmp_path / "spec.toml"), apps=[str(FILES / "land.py")])
+    with daemon.wait_ready(), BlockingClient.connect(datadir="data") as client:
+        with subprocess.Popen([sys.executable, "-m", "pychain", *words]) as first:
+            try:
+                wait_until(lambda: client.call("getmempoolinfo")["size"] == 64)
+                mine(client)
+                wait_until(lambda: client.call("getmempoolinfo")["size"] == 64)
+            finally:
+                first.kill()
+        with mining(client):
+            result = Shell(capsys).ok(*words, "--wait", "--json").json
+        assert result == {"rows": 1000, "skipped": 128, "sent": 872, "unsuccessful": []}
+        receipts = client.call("listappreceipts", "land", None, 1000)
+        assert ([each["arguments"]["name"] for each in receipts["receipts"]], receipts["next"]) == (names[::-1], None)
+        assert dict(client.app("land").rows("visits")) == Counter(names)

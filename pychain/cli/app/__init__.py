@@ -7,6 +7,7 @@ import click
 from pychain.cli.app.call import call
 from pychain.cli.app.check import check
 from pychain.cli.app.diff import diff
+from pychain.cli.app.importing import import_rows
 from pychain.cli.app.new import new
 from pychain.cli.app.publish import export, publish, unpublish
 from pychain.cli.app.reading import list_apps, table, view
@@ -28,5 +29,19 @@ def command() -> None:
     """
 
 
-for _command in (new, check, list_apps, show, call, view, table, receipts, diff, publish, unpublish, export):
+for _command in (
+    new,
+    check,
+    list_apps,
+    show,
+    call,
+    import_rows,
+    view,
+    table,
+    receipts,
+    diff,
+    publish,
+    unpublish,
+    export,
+):
     command.add_command(_command)

@@ -11,10 +11,11 @@ from pychain.base.errors import ConfigError
 from pychain.chain.address import encode_address
 from pychain.chain.signing import Signer
 from pychain.cli.app.reading import arguments_argument, parse_for
+from pychain.cli.app.receipts import print_receipt
 from pychain.cli.arguments import FilePath, to_seconds
 from pychain.cli.confirming import confirm, yes_option
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.output import coins, print_facts, print_json
+from pychain.cli.output import coins, print_json
 from pychain.cli.payments import FeeChoice, fee_option, max_fee_option, require_key, signer_for, target_option
 from pychain.cli.secret import password_option
 from pychain.cli.sending import Outgoing, Sent, key_option, query_with_sequence_lock
@@ -24,18 +25,13 @@ from pychain.cli.wallet.paying import SendRequest, read_choice, secret_option, w
 from pychain.client import Client
 from pychain.client.errors import CallError, ClientError
 from pychain.wallet.keys import DEV_KEY_COUNT, dev_key
+from pychain.wallet.keystore import AccountInfo
 from pychain.wallet.payment import Payment
 
 if TYPE_CHECKING:
     from pychain.client.apps import Receipt
 
-
-@click.command("call")
-@click.argument("app", metavar="NAME")
-@click.argument("action")
-@arguments_argument
-@click.option("--wait", is_flag=True, help="Wait until the call is mined, and show its final receipt.")
-@click.option(
+timeout_option = click.option(
     "--timeout",
     default="60",
     callback=to_seconds,
@@ -43,14 +39,23 @@ if TYPE_CHECKING:
     metavar="S",
     help="Give up waiting after S seconds.",
 )
-@click.option("--force", is_flag=True, help="Send the call without a dry run, even if it would be refused.")
-@click.option(
+dev_key_option = click.option(
     "--dev-key",
     "dev_number",
     type=click.IntRange(0, DEV_KEY_COUNT - 1),
     metavar="N",
     help="Sign with development key N (0 to 9) instead of a wallet.",
 )
+
+
+@click.command("call")
+@click.argument("app", metavar="NAME")
+@click.argument("action")
+@arguments_argument
+@click.option("--wait", is_flag=True, help="Wait until the call is mined, and show its final receipt.")
+@timeout_option
+@click.option("--force", is_flag=True, help="Send the call without a dry run, even if it would be refused.")
+@dev_key_option
 @wallet_option
 @account_option
 @fee_option
@@ -101,24 +106,16 @@ def call(
     from pychain.apps.errors import BadCallError
     from pychain.client.apps import Receipt
 
-    if dev_number is not None:
-        refuse_unused("with --dev-key", "name", "label")
-        warn_unused("with --dev-key", "password_file")
+    refuse_wallet_options(dev_number)
     fee_choice = FeeChoice.from_options(fee, target, max_fee)
     arguments = context.query_node(lambda node: parse_for(context, node, app, "action", action, pairs))
-    # This follows the query, because a data directory in which no node has run does not tell its network.
-    if dev_number is not None:
-        context.require_dev("--dev-key is", "leave it out to sign with your wallet")
     try:
         memo = encode_call(app, action, arguments)
     except BadCallError as error:
         raise ConfigError(str(error)) from None
-    account = None if dev_number is not None else context.keystore.load(name).account(label)
+    account, sender = choose_account(context, dev_number, name, label)
     if account is None or not account.condition:
-        refuse_unused("with an account that has one key", "way", "secret_file", "output")
-        if account is not None:
-            require_key(account, "choose an account whose key is here with --account")
-    sender = dev_key(dev_number or 0).public_key if account is None else account.public_key
+        refuse_unused("with an account that has one key", "output")
     outgoing = Outgoing(context, sender, Payment(sender, 0, memo=memo), key)
 
     def send() -> Sent | None:
@@ -145,6 +142,31 @@ def call(
         if error.receipt is not None:
             _print_receipt(context, error.receipt)
         raise
+
+
+def refuse_wallet_options(dev_number: int | None) -> None:
+    """Raise UsageError if both --dev-key and a wallet's account were given."""
+    if dev_number is not None:
+        refuse_unused("with --dev-key", "name", "label")
+        warn_unused("with --dev-key", "password_file")
+
+
+def choose_account(
+    context: Context, dev_number: int | None, name: str, label: str | None
+) -> tuple[AccountInfo | None, bytes]:
+    """Returns the wallet's account that sends calls, which is None with --dev-key, and the sender's public key.
+
+    Query the node first, because a data directory in which no node has run does not tell its network.
+    """
+    account = context.keystore.load(name).account(label) if dev_number is None else None
+    if account is None or not account.condition:
+        refuse_unused("with an account that has one key", "way", "secret_file")
+    if account is None:
+        context.require_dev("--dev-key is", "leave it out to sign with your wallet")
+        return None, dev_key(dev_number or 0).public_key
+    if not account.condition:
+        require_key(account, "choose an account whose key is here with --account")
+    return account, account.public_key
 
 
 async def _dry_run(
@@ -215,13 +237,5 @@ def _print_receipt(context: Context, receipt: Receipt) -> None:
 
     if context.json:
         print_json(receipt)
-        return
-    result = None if receipt.result is None else msgspec.json.encode(receipt.result).decode()
-    facts = {
-        "txid": receipt.txid or "none, because the call was not sent",
-        "status": receipt.status,
-        "reason": receipt.reason,
-        "result": result,
-        "height": receipt.height,
-    }
-    print_facts((name, value) for name, value in facts.items() if value is not None)
+    else:
+        print_receipt(msgspec.structs.asdict(receipt))

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Literal, TypeVar
 
@@ -169,8 +170,14 @@ async def parse_for(
 
 async def fetch_details(node: Client, app: str) -> Any:
     """Returns the result of `getapp`. Raises ConfigError if the node does not run the application."""
-    try:
+    with _unknown_app_as_usage_error():
         return await node.call("getapp", app)
+
+
+@contextmanager
+def _unknown_app_as_usage_error() -> Iterator[None]:
+    try:
+        yield
     except RefusedError as error:
         if error.code not in (NOT_FOUND, INVALID_PARAMETER):
             raise
@@ -179,12 +186,10 @@ async def fetch_details(node: Client, app: str) -> Any:
 
 async def fetch_schema(node: Client, app: str, kind: Literal["action", "view", "table"], name: str) -> Any:
     """Returns the JSON Schema of an action, a view or a table. Raises ConfigError if the node does not know it."""
-    details = await fetch_details(node, app)
-    if details["state"] != "ready" and len(details.get("versions", ())) > 1:
-        # During a rebuild, the schemas are those of an old version. A read waits for the tip, or says why it cannot.
-        await node.call("listappreceipts", app, None, 1)
-        details = await fetch_details(node, app)
-    schemas = details[f"{kind}s"]
+    from pychain.client.apps import describe_app
+
+    with _unknown_app_as_usage_error():
+        schemas = (await describe_app(node, app))[f"{kind}s"]
     if name not in schemas:
         known = f"its {kind}s are {', '.join(schemas)}" if schemas else f"it has no {kind}s"
         raise ConfigError(f"'{app}' has no {kind} '{name[:MAX_QUOTED]}'; {known}{did_you_mean(name, schemas)}")

@@ -1,0 +1,233 @@
+"""`pychain app import`: sends a call for each row of a spreadsheet.
+
+The command keeps no file of its own. The chain and the mempool show which rows an earlier run has sent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+import click
+
+from pychain.base.errors import ConfigError, DecodeError
+from pychain.base.text import escape_controls
+from pychain.chain.address import encode_address
+from pychain.chain.transaction import Transfer
+from pychain.cli.app.call import choose_account, dev_key_option, refuse_wallet_options, timeout_option
+from pychain.cli.app.reading import fetch_schema
+from pychain.cli.arguments import FilePath
+from pychain.cli.confirming import confirm, yes_option
+from pychain.cli.context import Context, common_options, pass_context
+from pychain.cli.failures import FAILED
+from pychain.cli.output import coins, note, print_json, progress
+from pychain.cli.payments import (
+    FeeChoice,
+    fee_option,
+    fetch_funded_account,
+    max_fee_option,
+    require_same_chain,
+    signer_for,
+    target_option,
+)
+from pychain.cli.secret import password_option
+from pychain.cli.sending import new_payer, warn_if_not_relayed
+from pychain.cli.wallet.common import account_option, wallet_option
+from pychain.cli.wallet.paying import read_choice, secret_option, way_option
+from pychain.cli.wallet.spending import Choice, members_to_sign, shared_draft, sign_shared_draft, signers_of
+from pychain.client import Client, ClientError
+from pychain.client.orders import Order, Sender, Terms
+from pychain.system.reading import read_bytes
+from pychain.wallet.document import Draft, Spend
+from pychain.wallet.errors import WalletError
+from pychain.wallet.keys import dev_key
+from pychain.wallet.keystore import AccountInfo
+from pychain.wallet.keystore.locks import exclusive_lock
+from pychain.wallet.payment import Payment, fee_for
+
+if TYPE_CHECKING:
+    from pychain.cli.app.imported import Unsuccessful
+    from pychain.cli.app.sheets import Row
+
+MAX_SHOWN = 20
+"""The most mistakes, and the most unsuccessful rows, that are printed as text."""
+_PROGRESS_ROWS = 1_000
+
+
+@click.command("import")
+@click.argument("app", metavar="NAME")
+@click.argument("action")
+@click.argument("file", type=FilePath(readable=False))
+@click.option("--again", is_flag=True, help="Also send the rows for which this account has a pending or done call.")
+@click.option("--wait", is_flag=True, help="Wait until all calls are mined, and list those that did not succeed.")
+@timeout_option
+@dev_key_option
+@wallet_option
+@account_option
+@fee_option
+@target_option
+@max_fee_option
+@way_option
+@secret_option
+@yes_option
+@password_option
+@common_options
+@pass_context
+def import_rows(
+    context: Context,
+    app: str,
+    action: str,
+    file: str,
+    again: bool,
+    wait: bool,
+    timeout: float,
+    dev_number: int | None,
+    name: str,
+    label: str | None,
+    fee: int | None,
+    target: int,
+    max_fee: int | None,
+    way: int | None,
+    secret_file: str | None,
+    yes: bool,
+    password_file: str | None,
+) -> None:
+    """Send a call of an action for each row of a CSV file.
+
+    \b
+        pychain app import land register parcels.csv --wait
+
+    The header names the action's parameters, with a column PARAMETER.FIELD for each field of a record. Nothing is sent
+    unless all rows have the right types. If the import is interrupted, run it again, because it skips the rows that
+    this account has sent already. The fees are those of each call, and --timeout limits the time without progress.
+    """
+    from pychain.cli.app.imported import find_earlier_calls, wait_for_rows
+
+    refuse_wallet_options(dev_number)
+    fees = FeeChoice.from_options(fee, target, max_fee)
+    rows = _read_rows(context, app, action, file)
+    account, key = choose_account(context, dev_number, name, label)
+    choice = Choice() if account is None else read_choice(account, way, secret_file, password_file)
+    importer = _Importer(context, name, account, key)
+    # Two imports at once would each miss the other's calls.
+    with exclusive_lock(context.keystore.directory / f"import-{key.hex()}.lock", "the import of this account"):
+        context.query_node(lambda node: require_same_chain(node, context.spec))
+        new, pending = rows, dict[str, int]()
+        if not again:
+            new, pending = context.query_node(lambda node: find_earlier_calls(node, app, importer.address, rows))
+        if new:
+            orders = context.query_node(lambda node: importer.add_fees(node, new, fees, choice))
+            if total := sum(order.fee or 0 for order in orders):
+                facts = [("calls", f"{len(new):,} of {app}.{action}"), ("fees", f"{coins(total)} coins in all")]
+                confirm("Send these calls?", facts, yes=yes)
+            sender = importer.unlock(password_file) if dev_number is None else Sender.of(dev_key(dev_number))
+            txids = context.query_node(lambda node: importer.send(node, sender, orders, timeout))
+            pending |= {txid: row.line for txid, row in zip(txids, new, strict=True)}
+    if not context.json:
+        click.echo(f"Rows: {len(rows):,}. Sent: {len(new):,}. Skipped, because sent before: {len(rows) - len(new):,}.")
+    unsuccessful = context.query_node(lambda node: wait_for_rows(node, app, pending, timeout)) if wait else []
+    if context.json:
+        print_json({"rows": len(rows), "skipped": len(rows) - len(new), "sent": len(new), "unsuccessful": unsuccessful})
+    elif wait:
+        _print_outcome(file, unsuccessful)
+    if unsuccessful:
+        raise click.exceptions.Exit(FAILED)
+
+
+def _read_rows(context: Context, app: str, action: str, file: str) -> list[Row]:
+    """Returns the calls in a file. Prints the first mistakes and raises ConfigError if it has any."""
+    from pychain.apps.schemas import read_fields
+    from pychain.cli.app.sheets import MAX_SHEET_BYTES, Row, read_sheet
+
+    content = read_bytes(file, MAX_SHEET_BYTES)
+    parameters = read_fields(context.query_node(lambda node: fetch_schema(node, app, "action", action)))
+    rows, shown, count = [], [], 0
+    try:
+        for row in read_sheet(content, app, action, parameters):
+            if isinstance(row, Row):
+                rows.append(row)
+            elif (count := count + 1) <= MAX_SHOWN:
+                shown.append(f"{file}:{row.line}: {row.message}")
+    except DecodeError as error:
+        raise ConfigError(f"{file}: {error}") from None
+    if not count:
+        return rows
+    summary = f"nothing was sent, because {file} has {'a mistake' if count == 1 else f'{count:,} mistakes'}"
+    if context.json:
+        raise ConfigError("\n".join([*shown, summary]))
+    for line in shown:
+        note(line)
+    raise ConfigError(summary)
+
+
+class _Importer:
+    """Pays for, signs and sends the calls of one account. `account` is None for a development key."""
+
+    def __init__(self, context: Context, wallet_name: str, account: AccountInfo | None, key: bytes) -> None:
+        self._context, self._wallet_name, self._account = context, wallet_name, account
+        self.address = encode_address(context.spec.hrp, key)
+        self._key = key
+        self._empty_call = Payment(key, 0)
+        self._spend: Spend | None = None
+        """The spending path of a multisig account."""
+
+    async def add_fees(self, node: Client, rows: Sequence[Row], fees: FeeChoice, choice: Choice) -> list[Order]:
+        """Returns the order of each row. Raises WalletError if a fee is too high, or if the account cannot pay all."""
+        context, account, fees = self._context, self._account, await fees.unless_free(node)
+        if account is not None and account.condition:
+            wallet = context.keystore.load(self._wallet_name)
+            draft, _ = await shared_draft(
+                node, context, wallet, account, self._empty_call, fees, choice, everything=False
+            )
+            self._empty_call, self._spend = draft.payment, draft.spend
+            assert draft.spend is not None
+            if len(members_to_sign(wallet, draft.spend)) < draft.spend.missing_signatures:
+                advice = "import from a wallet that has enough keys, or send single calls with `pychain app call`"
+                raise WalletError(f"other members of '{account.label}' would have to sign each row; {advice}")
+        rate = (await node.fee_estimate(fees.target)).feerate if fees.fee is None else 0
+        amounts = [fees.fee or fee_for(self._empty_call.size + len(row.memo), rate) for row in rows]
+        fees.check(replace(self._empty_call, fee=max(amounts)))
+        if account is not None:
+            await fetch_funded_account(node, context.spec, account, replace(self._empty_call, fee=sum(amounts)))
+        return [Order(self.address, 0, row.memo, fee) for row, fee in zip(rows, amounts, strict=True)]
+
+    def unlock(self, password_file: str | None) -> Sender:
+        """Returns the sender for a wallet's account. It asks for the password unless the wallet is unlocked."""
+        context, name, spend = self._context, self._wallet_name, self._spend
+        assert self._account is not None
+        if spend is None:
+            return Sender.of(signer_for(context, name, self._account, password_file))
+        signers = signers_of(context, name, members_to_sign(context.keystore.load(name), spend), password_file)
+
+        def sign(terms: Terms) -> Transfer:
+            payment = replace(self._empty_call, fee=terms.fee, memo=terms.memo)
+            draft = Draft(self._key, terms.sequence, payment, spend=spend)
+            return sign_shared_draft(context, draft, signers).transfer(terms.genesis_hash)
+
+        return Sender(self._key, sign)
+
+    async def send(self, node: Client, sender: Sender, orders: Sequence[Order], timeout_s: float) -> list[str]:
+        """Send the calls in order, waiting for room in the mempool, and return their txids."""
+        # The fees were checked against --max-fee, so the node's own limit need not apply.
+        payer, txids = new_payer(self._context, node, any_fee=True, is_patient=True), list[str]()
+        try:
+            with progress("Sending", "calls") as show:
+                for start in range(0, len(orders), _PROGRESS_ROWS):
+                    show(start, len(orders))
+                    txids += await payer.send(sender, orders[start : start + _PROGRESS_ROWS], payer.start(timeout_s))
+        except (ClientError, KeyboardInterrupt) as error:
+            count = len(txids) + len(getattr(error, "txids", ()))
+            note(f"At least {count:,} of {len(orders):,} calls were sent. To send the rest, import without --again.")
+            raise
+        await warn_if_not_relayed(node)
+        return txids
+
+
+def _print_outcome(file: str, unsuccessful: Sequence[Unsuccessful]) -> None:
+    for row in unsuccessful[:MAX_SHOWN]:
+        click.echo(escape_controls(f"{file}:{row.line}: {row.status}: {row.reason}"))
+    if not unsuccessful:
+        click.echo("All calls are done.")
+    else:
+        click.echo(f"Not done: {len(unsuccessful):,}. --json lists all of them, and another import sends them again.")
