@@ -1,161 +1,203 @@
-"""A backup restores the same wallet, and `restore` searches everything or says what it could not search."""
+"""Restoring the administrator of a closed network, and the conflicts that an old backup causes."""
 
 from __future__ import annotations
 
 import json
+import re
+import shutil
+from collections.abc import Iterator
 from pathlib import Path
 
-import msgspec
 import pytest
 
 from pychain.chain.address import encode_address
-from pychain.client import ChainInfo, Client
-from pychain.wallet.derivation import account_key
-from pychain.wallet.mnemonic import seed_of
-from tests.cli.members import Member
-from tests.cli.payer import MINER, PASSWORD, SPEC, fund, mine
+from pychain.chain.spec import packaged_text, parse_spec
+from pychain.cli.main import run
+from pychain.daemon.closed import fetch
+from pychain.daemon.closed.files import manifest_file, read_manifest, read_network_key, write_files
+from pychain.p2p.membership.joining import OldMemberError
+from pychain.p2p.membership.manifest import sign_manifest
+from pychain.p2p.membership.manifest_set import ManifestSet
+from pychain.wallet.keys import dev_key
+from tests.cli.run import Shell
 from tests.daemon.process import Daemon
 
-WORDS = "abandon amount liar amount expire adjust cage candy arch gather drum buyer"
-RESTORE = ("--kdf", "interactive", "--mnemonic-file")
-
-
-def address_at(index: int, words: str = WORDS, passphrase: str = "") -> str:
-    return encode_address(SPEC.hrp, account_key(seed_of(words, passphrase), index).public_key)
+DOCS = Path(__file__).parents[2] / "docs"
+TEXT = packaged_text("dev").replace('name = "dev"', 'name = "office"')
+SPEC = parse_spec(TEXT)
+ADDRESS = encode_address(SPEC.hrp, dev_key(0).public_key)
+UPGRADED = TEXT + "\n[upgrades]\nmax_block_bytes = {{ height = {}, value = {} }}\n"
+BACKUP = ["faucet.key", "network.key"]
 
 
 @pytest.fixture
-def user(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Member:
-    """Somebody without a wallet and without a node, who works in `tmp_path`."""
-    monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
+def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Shell:
     monkeypatch.chdir(tmp_path)
-    Path("words").write_text(WORDS)
-    return Member(capsys, tmp_path, None, has_keys=False)
+    Path("office.toml").write_text(TEXT)
+    return Shell(capsys)
 
 
-@pytest.mark.parametrize("passphrase", ["Zurich", ' two  "blanks" ', "Z\u00fc\u200drich\t\ufb01"])
-def test_an_exported_file_restores_the_same_wallet(user: Member, passphrase: str) -> None:
-    Path("passphrase").write_text(passphrase)
-    right = user.json("restore", *RESTORE, "words", "--passphrase-file", "passphrase")["address"]
-    assert right == address_at(0, passphrase=passphrase)
-    user.json("export", "--output", "saved")
-    for number, more in enumerate(([], ["--passphrase-file", "saved"], ["--passphrase-file", "passphrase"])):
-        assert user.json("restore", f"w{number}", *RESTORE, "saved", *more)["address"] == right
-    Path("printed").write_text(user("export").out)
-    assert user.json("restore", "printed", *RESTORE, "printed", "--passphrase-file", "passphrase")["address"] == right
+@pytest.fixture(scope="module")
+def lost(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
+    """The node of a network from `create`. It stands for any member, and its directory for the one that was lost."""
+    datadir = tmp_path_factory.mktemp("lost") / "office"
+    assert run(["network", "create", "office", "--datadir", str(datadir)]) == 0
+    with Daemon(datadir).wait_ready() as daemon:
+        yield daemon
 
 
-@pytest.mark.parametrize(
-    ("lines", "passphrase", "why"),
-    [
-        (f"address  {address_at(0, passphrase='Zurich')}", None, "the wallet has a passphrase"),
-        (f"address  {address_at(0, passphrase='Zurich')}", "zurich", "the passphrase is wrong"),
-        (f"address  {address_at(0)}", "Zurich", "the passphrase is wrong"),
-        (f"address  {address_at(0)[:-1]}", None, "address in the file is invalid"),
-        ("passphrase  Zurich", None, "has a passphrase"),
-        ("passphrase  Zurich", "zurich", "another passphrase"),
-        ("passphrase  Zurich", "Zurich ", "another passphrase"),
-        ("passphrase  Zurich", "passphrase  Zurich", "another passphrase"),
-        ("passphrase  Zurich\npassphrase  Bern", "Bern", "'passphrase' twice"),
-        ("wallet  a", f"wallet  a\nmnemonic  {WORDS}", "and no passphrase"),
-    ],
-    ids=range(10),
-)
-def test_a_file_that_contradicts_the_result_is_refused(
-    user: Member, lines: str, passphrase: str | None, why: str
+def copy(source: Path, target: str, *names: str) -> None:
+    Path(target).mkdir()
+    for name in names:
+        shutil.copy(source / name, target)
+
+
+def invite(shell: Shell, datadir: Path | str, host: str) -> str:
+    return shell.ok("network", "invite", "anna", "--datadir", str(datadir), "--host", host).out.strip()
+
+
+def write_key_of_0_4(source: Path, target: str) -> None:
+    document = json.loads((source / "network.key").read_text())
+    fields = ("format", "version", "seed", "invitation_key")
+    Path(target).write_text(json.dumps({name: document[name] for name in fields}))
+
+
+def test_both_guides_name_the_files_of_the_backup() -> None:
+    section = (DOCS / "private-network.md").read_text().partition("## Keys and backups")[2].partition("\n#")[0]
+    assert sorted(re.findall(r"^\| `(.+?)`", section, re.MULTILINE)) == BACKUP
+    rows = re.findall(r"^\| (.+?) \|.*private network.*back it up", (DOCS / "operations/README.md").read_text(), re.M)
+    assert sorted(row.strip("`") for row in rows) == BACKUP
+
+
+def test_restore_needs_only_the_backup_and_a_member(shell: Shell, lost: Daemon) -> None:
+    copy(lost.datadir, "backup", *BACKUP)
+    restored = shell.ok("network", "restore", "backup/network.key", "--host", lost.p2p, "--json").json
+    assert restored == shell.ok("network", "show", "--network", "office", "--json").json
+    assert (restored["member"], restored["serial"]) == ("admin", read_manifest(lost.datadir).serial)
+    datadir = Path(restored["datadir"])
+    assert all((datadir / name).read_bytes() == (lost.datadir / name).read_bytes() for name in BACKUP)
+    assert invite(shell, datadir, lost.p2p) == invite(shell, lost.datadir, lost.p2p)
+    with Daemon(datadir).wait_ready() as node:
+        node.until(lambda: [peer.get("member") for peer in node.rpc("getpeerinfo")] == ["admin"])
+        assert "never invited" in shell.fails(1, "network", "revoke", "zoe", "--datadir", str(lost.datadir))
+        revoked = shell("network", "revoke", "zoe", "--network", "office", "--json")
+    assert (revoked.code, revoked.json["reached"], "'zoe'" in revoked.err) == (0, 1, True)
+    assert "zoe" in read_manifest(lost.datadir).revoked
+
+
+def test_key_of_0_4_gets_the_genesis_hash_from_a_member(shell: Shell, lost: Daemon) -> None:
+    write_key_of_0_4(lost.datadir, "old.key")
+    assert "port" in shell.fails(2, "network", "restore", "old.key", "--host", "127.0.0.1")
+    shell.ok("network", "restore", "old.key", "--host", lost.p2p, "--datadir", "new")
+    assert Path("new/network.key").read_bytes() == (lost.datadir / "network.key").read_bytes()
+
+    shell.ok("network", "close", "--network", "./office.toml", "--datadir", "other")
+    write_key_of_0_4(Path("other"), "other.key")
+    line = shell.fails(1, "network", "restore", "other.key", "--host", lost.p2p, "--datadir", "no")
+    assert "another network key" in line
+    assert not Path("no").exists()
+
+
+def test_member_of_0_4_needs_a_copy_of_the_manifest(
+    shell: Shell, lost: Daemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    Path("file").write_text(f"mnemonic  {WORDS}\n{lines}\n")
-    Path("passphrase").write_text(passphrase or "")
-    assert why in user.refused(
-        "restore", *RESTORE, "file", *(["--passphrase-file", "passphrase"] if passphrase else [])
-    )
-    assert user.json("list") == []
+    def refuse(*arguments: object) -> bytes:
+        raise OldMemberError
+
+    monkeypatch.setattr(fetch, "fetch_genesis", refuse)
+    write_key_of_0_4(lost.datadir, "old.key")
+    words = ("network", "restore", "old.key", "--host", lost.p2p, "--datadir", "new")
+    assert "0.4" in shell.fails(1, *words)
+    shell.ok(*words, "--manifest", str(lost.datadir / "manifest.json"))
+    shutil.copy(lost.datadir / "manifest.json", ".")
+    shell.ok(*words)
 
 
-def test_a_key_file_that_contradicts_itself_is_refused(user: Member) -> None:
-    Path("key").write_text(json.dumps({"address": MINER, "private_key": "ab" * 32}))
-    assert "does not belong to the address" in user.refused("import", "old", "--key-file", "key")
-    Path("key").write_text(f'{{"private_key": "{"ab" * 32}", "private_key": "{"cd" * 32}"}}')
-    assert "'private_key' appears twice" in user.refused("import", "old", "--key-file", "key")
+def test_restore_refuses_other_files_and_directories(shell: Shell, lost: Daemon) -> None:
+    shell.ok("network", "close", "--network", "./office.toml", "--datadir", "other")
+    copy(lost.datadir, "backup", *BACKUP)
+    for words in (
+        "backup/network.key",
+        f"missing.key --host {lost.p2p}",
+        f"backup/faucet.key --host {lost.p2p}",
+        "backup/network.key --manifest other/manifest.json",
+        "backup/network.key --manifest office.toml",
+    ):
+        shell.fails(2, "network", "restore", *words.split(), "--datadir", "new")
+    shell.fails(1, "network", "restore", "backup/network.key", "--host", lost.p2p, "--datadir", "other")
+    assert not Path("new").exists()
 
 
-def test_an_edited_export_is_not_taken_silently(user: Member) -> None:
-    Path("file").write_text(f"mnemonic  {WORDS}\npassphrase  Zurich \n")
-    assert "has a blank" in user("restore", *RESTORE, "file", "--passphrase-file", "file").err
-    Path("file").write_text(f'{{"mnemonic": "{WORDS}",}}')
-    assert "not the JSON that" in user.refused("restore", "other", *RESTORE, "file")
+def test_member_key_is_derived_from_the_network_key(shell: Shell, lost: Daemon) -> None:
+    copy(lost.datadir, "new", "network.key", "spec.toml", "manifest.json")
+    assert invite(shell, "new", lost.p2p) == invite(shell, lost.datadir, lost.p2p)
+    assert Path("new/member.key").exists()
 
 
-def test_export_has_a_version_and_a_later_one_asks_for_a_newer_pychain(user: Member) -> None:
-    Path("passphrase").write_text("Zurich")
-    address = user.json("restore", *RESTORE, "words", "--passphrase-file", "passphrase")["address"]
-    user.json("export", "--output", "saved")
-    saved = json.loads(Path("saved").read_text())
-    assert (saved.pop("format"), saved.pop("version")) == ("pychain-export", "1")
-    Path("of-0.4").write_text(json.dumps(saved))
-    assert user.json("restore", "old", *RESTORE, "of-0.4")["address"] == address
-    Path("later").write_text(json.dumps({"format": "pychain-export", "version": 2, "phrases": [WORDS]}))
-    assert "newer pychain" in user.refused("restore", "new", *RESTORE, "later")
+def test_join_restores_a_directory_with_only_the_keys(shell: Shell, lost: Daemon) -> None:
+    copy(lost.datadir, "new", *BACKUP)
+    words = ("network", "join", invite(shell, lost.datadir, lost.p2p), "--datadir", "new")
+    assert shell.ok(*words, "--json").json["member"] == "admin"
+    assert "secret key" in shell.fails(1, *words)
 
 
-def test_export_names_the_accounts_that_the_words_do_not_cover(user: Member) -> None:
-    user.json("restore", *RESTORE, "words")
-    user.json("import", "old", "--dev-key", 3)
-    assert "'old' (imported)" in user("export", "--output", "saved").err
-    assert Path("saved").read_text() == f"{WORDS}\n"
+@pytest.mark.wide
+def test_resolve_merges_what_an_old_backup_has_published(shell: Shell, tmp_path: Path) -> None:
+    def publish(datadir: str, height: int) -> int:
+        Path("new.toml").write_text(UPGRADED.format(height, 2_000_000 + height))
+        return shell("network", "publish", "new.toml", "--datadir", datadir).code
+
+    shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
+    shutil.copytree("a", "backup")
+    with Daemon(tmp_path / "a").wait_ready() as admin:
+        shell.ok("network", "join", invite(shell, "a", admin.p2p), "--datadir", "anna")
+        assert publish("a", 100) == 0
+        shell.ok("network", "name", "carl", ADDRESS, "--datadir", "a")
+        shell.ok("network", "join", invite(shell, "a", admin.p2p), "--datadir", "anna")
+    with Daemon(tmp_path / "backup").wait_ready() as admin, Daemon(tmp_path / "anna").wait_ready() as anna:
+        assert publish("backup", 200) == shell("network", "revoke", "dora", "--datadir", "backup").code == 0
+        admin.rpc("addnode", anna.p2p, "add")
+        for node in (admin, anna):
+            node.until(lambda node=node: "network resolve" in node.rpc("getnetworkinfo")["warnings"])  # type: ignore[misc]
+        kept = read_manifest(anna.datadir)
+        assert (kept.revoked, kept.spec_text) == ({"dora"}, UPGRADED.format(100, 2_000_100))
+        assert publish("backup", 300) == 1
+        joined = shell("network", "join", invite(shell, "backup", anna.p2p), "--datadir", "late", "--json").json
+        assert (joined["revoked"], len(joined["accounts"])) == (["dora"], 1)
+
+        assert shell("network", "resolve", "--datadir", "backup", "--json").json["reached"] == 1
+        merged = read_manifest(anna.datadir)
+        assert (merged, merged.has_conflict, [*merged.accounts]) == (read_manifest(admin.datadir), False, ["carl"])
+        assert [each.height for each in parse_spec(merged.spec_text).upgrades.adopted] == [100, 200]
+        assert [path.read_text() for path in Path("backup").glob("set-aside/*/*")] == [UPGRADED.format(200, 2_000_200)]
 
 
-def test_a_wallet_can_be_restored_with_all_its_accounts(user: Member) -> None:
-    rows = user.json("restore", *RESTORE, "words", "--accounts", 1000)
-    assert (len(rows), rows[-1]["account"], rows[-1]["address"]) == (1000, "account-1000", address_at(999))
+@pytest.mark.wide
+def test_revocation_crosses_a_hard_fork(shell: Shell, tmp_path: Path) -> None:
+    shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
+    Path("new.toml").write_text(UPGRADED.format(3, 2_000_000))
+    with Daemon(tmp_path / "a").wait_ready() as admin:
+        assert shell("network", "publish", "new.toml", "--datadir", "a").code == 0
+        shell.ok("network", "join", invite(shell, "a", admin.p2p), "--datadir", "anna")
+        shell.ok("network", "name", "carl", ADDRESS, "--datadir", "a")
+        with Daemon(tmp_path / "anna", connect_only=True).wait_ready() as anna:
+            anna.rpc("generatetoaddress", 4, ADDRESS)
+            assert "0 members" in shell("network", "revoke", "carl", "--datadir", "a").err
+            admin.rpc("addnode", anna.p2p, "onetry")
+            admin.until(lambda: "other_rules" in admin.log)
+            assert read_manifest(anna.datadir).revoked == {"carl"}
 
 
-def test_a_later_run_adds_what_is_behind_a_long_history(
-    user: Member, node: Daemon, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
-    monkeypatch.setattr("pychain.cli.wallet.account_discovery.PAGE", 4)
-    other = Member(capsys, tmp_path / "other", node)
-    fund(node, other.address, 1)
-    vault = other.json("shared", "create", "vault", "--of", 1, "main", address_at(40), "--publish")["address"]
-    fund(node, address_at(29), 7)
-    node.rpc("generatetoaddress", 9, address_at(40))
-    assert user.json("restore", *RESTORE, "words")["search_complete"] is False
-    assert "No node runs" in user("restore", *RESTORE, "words").out
-    user.json("import", "account-7", "--dev-key", 3)
-    user.connect(node)
-    rows = user.json("restore", *RESTORE, "words")
-    assert {row["address"] for row in rows} >= {vault, *map(address_at, range(41))}
-    assert (len(rows), rows[0]["search_complete"]) == (43, True)
-    assert "--accounts 41" in user("restore", "few", *RESTORE, "words", "--accounts", 2).err
-
-
-def test_published_conditions_of_strangers_crowd_out_no_account_with_coins(
-    user: Member, node: Daemon, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
-    monkeypatch.setattr("pychain.cli.wallet.restoring.MAX_SHARED_ADDED", 1)
-    other = Member(capsys, tmp_path / "other", node)
-    fund(node, other.address, 1)
-    made = [other.json("shared", "create", f"s{n}", "--of", n, "main", MINER, "--publish")["address"] for n in (1, 2)]
-    fund(node, made[1], 5)
-    mine(node)
-    Path("words").write_text(other.mnemonic)
-    user.connect(node)
-    first = user("restore", *RESTORE, "words", "--json")
-    assert ([row["address"] for row in first.json], "1 more shared" in first.err) == ([other.address, made[1]], True)
-    assert user.json("restore", *RESTORE, "words")[-1]["address"] == made[0]
-
-
-@pytest.mark.parametrize(("state", "why"), [({"pruneheight": 40}, "pruned"), ({"headers": 10**6}, "still syncing")])
-def test_an_incomplete_search_says_so(
-    user: Member, node: Daemon, monkeypatch: pytest.MonkeyPatch, state: dict[str, int], why: str
-) -> None:
-    info = msgspec.convert(node.rpc("getblockchaininfo") | state, ChainInfo)
-
-    async def chain_info(self: Client) -> ChainInfo:
-        return info
-
-    monkeypatch.setattr(Client, "chain_info", chain_info)
-    Path("words").write_text(" ".join(["abandon"] * 11 + ["about"]))
-    user.connect(node)
-    done = user("restore", *RESTORE, "words", "--json")
-    assert (done.code, why in done.err, done.json["search_complete"]) == (0, True, False)
+@pytest.mark.wide
+def test_node_keeps_its_spec_if_the_published_one_lacks_an_active_upgrade(shell: Shell, tmp_path: Path) -> None:
+    Path("office.toml").write_text(upgraded := UPGRADED.format(3, 2_000_000))
+    shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
+    datadir = tmp_path / "a"
+    with Daemon(datadir).wait_ready() as node:
+        node.rpc("generatetoaddress", 4, ADDRESS)
+    late = sign_manifest(read_network_key(datadir), SPEC.genesis_hash, 0, TEXT, ["carl"], read_manifest(datadir).newest)
+    write_files(datadir, manifest_file(ManifestSet((late,))))
+    with Daemon(datadir).wait_ready() as node:
+        assert "lacks an upgrade" in node.rpc("getnetworkinfo")["warnings"]
+        assert (node.rpc("getblockcount"), node.rpc("getnetworkinfo")["manifest_serial"]) == (4, late.serial)
+    assert (datadir / "spec.toml").read_text() == upgraded
