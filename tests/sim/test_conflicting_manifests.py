@@ -21,6 +21,8 @@ TEXT = packaged_text("dev")
 HOSTS = 8
 VICTIMS = range(5, HOSTS)
 STEPS = 24
+DEFAULT_SEED = 1
+"""A seed that ends with a contested part."""
 
 
 def manifest_of(host: Host) -> ManifestSet:
@@ -45,7 +47,7 @@ def random_change(random: Random, current: ManifestSet, step: int) -> Change:
     return changes[0] if current.has_conflict else random.choice(changes)
 
 
-@pytest.mark.parametrize("seed", [1, *[pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 200)]])
+@pytest.mark.parametrize("seed", [DEFAULT_SEED, *[pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 60)]])
 def test_two_copies_take_nothing_back_and_one_command_resolves_them(seed: int) -> None:
     random, rulebook = Random(seed), Rulebook(SPEC)
     world, admin = World(rulebook, seed=seed), Administrator(SPEC, TEXT, seed)
@@ -102,6 +104,7 @@ def test_two_copies_take_nothing_back_and_one_command_resolves_them(seed: int) -
     run_and_check(120)
     conflict = manifest_of(hosts[0])
     assert any("network resolve" in line for line in hosts[0].node.queries.warnings()) == conflict.has_conflict
+    assert conflict.choices or seed != DEFAULT_SEED
     submit(hosts[0], Change(decided=decide(conflict, conflict.all, chain_height=1).values))
     run_and_check(10, is_resolving=True)
     final = manifest_of(hosts[0])

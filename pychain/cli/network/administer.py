@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from pathlib import Path
 
 import click
@@ -16,7 +17,7 @@ from pychain.cli.network.administration import administer, members_argument
 from pychain.cli.network.show import report
 from pychain.cli.output import warn
 from pychain.daemon.closed.files import has_original_key
-from pychain.p2p.membership.signing import Change
+from pychain.p2p.membership.signing import Change, sign_revocation
 from pychain.system.networks import SPEC_FILE
 from pychain.system.reading import prefix_errors, read_text
 
@@ -37,7 +38,7 @@ def revoke(context: Context, members: tuple[str, ...]) -> None:
         unknown = [name for name in members if name not in admin.invited and name not in admin.manifest.accounts]
         if unknown and has_original_key(context.datadir):
             raise PychainError(f"'{unknown[0]}' was never invited; `pychain network show` lists the members")
-        reach = admin.submit(Change(revoked=members))
+        reach = admin.send(sign_revocation(admin.key, admin.manifest, int(time.time()), members))
     for name in unknown:
         warn(
             f"this directory has no record of inviting '{name}', as happens after a restore. The name is revoked all "
@@ -71,8 +72,12 @@ def publish(context: Context, file: Path) -> None:
             context.settings.check_spec(spec)
         _refuse_changed_upgrades(context, file, spec)
         reach = admin.submit(Change(spec_text=text))
-    line = f"Published {file}. Each node uses it from its next start, this one too."
-    report(context, context.datadir, spec, f"{line}\n{reach.sentence}", reach.members)
+    lines = [f"Published {file}. Each node uses it from its next start, this one too.", reach.sentence]
+    # The file may be an edit of an old copy, so the administrator must see what it removes.
+    kept = spec.upgrades.described()
+    removed = [each["height"] for each in context.spec.upgrades.described() if each not in kept]
+    lines += [f"It withdraws or changes the upgrade at height {height}." for height in dict.fromkeys(removed)]
+    report(context, context.datadir, spec, "\n".join(lines), reach.members)
 
 
 def _refuse_changed_upgrades(context: Context, file: Path, spec: ChainSpec) -> None:

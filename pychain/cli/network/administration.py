@@ -33,7 +33,6 @@ class ConnectedMember(Struct):
 
     member: str | None = None
     manifests: list[str] | None = None
-    startingheight: int = 0
 
 
 class Reach(NamedTuple):

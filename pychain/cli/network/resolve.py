@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from pychain.base.errors import ConfigError
+from pychain.base.errors import ConfigError, PychainError
 from pychain.chain.address import encode_address
 from pychain.chain.spec import parse_spec
 from pychain.cli.context import Context, common_options, pass_context
@@ -29,8 +29,9 @@ SET_ASIDE_DIRECTORY = "set-aside"
 
 @click.command()
 @common_options
+@click.option("--unpublish", multiple=True, metavar="APP", help="Leave out an application, if all do not fit together.")
 @pass_context
-def resolve(context: Context) -> None:
+def resolve(context: Context, unpublish: tuple[str, ...]) -> None:
     """Merge conflicting manifests, after an outdated copy of the administrator's directory has signed one.
 
     All revocations, accounts, applications and upgrades stay. Where two copies have changed the same thing, the value
@@ -44,13 +45,20 @@ def resolve(context: Context) -> None:
         if not manifest.has_conflict:
             report(context, context.datadir, context.spec, "This node knows no conflict, so nothing was signed.")
             return
+        if unknown := [name for name in unpublish if name not in manifest.apps]:
+            raise ConfigError(f"--unpublish: no application '{unknown[0]}' is published")
         members = context.query_node(lambda node: node.call("getmembers"))["members"]
         # This node's own chain may be far behind, because members disconnect it at an upgrade that it lacks.
         height = max(1, *(member["height"] or 0 for member in members))
         is_split = any(member["rules_agree"] is False and not member["online"] for member in members)
         decided, overruled = decide(manifest, _rank(admin, is_split), height)
         notes = [_set_aside(context, part, loser) for part, loser in overruled]
-        reach = admin.submit(Change(decided=decided))
+        try:
+            signed = admin.sign(Change(decided=decided, apps=dict.fromkeys(unpublish, ())))
+        except PychainError as error:
+            advice = "Save an application with `pychain app export`, and leave it out with --unpublish APP"
+            raise PychainError(f"the manifests do not fit into one: {error}. {advice}") from None
+        reach = admin.send(signed)
     for line in notes:
         warn(context.add_options_to_hints(line))
     lines = [f"Merged {len(manifest.all)} manifests. {reach.sentence}", *_describe_result(manifest, decided)]

@@ -24,7 +24,7 @@ from pychain.p2p.membership.invitation import Invitation
 from pychain.p2p.membership.joining import OldMemberError
 from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.netaddress import NetAddress
-from pychain.system.networks import chosen_datadir
+from pychain.system.networks import chosen_datadir, data_directory
 from pychain.wallet.keystore.faucet import FAUCET_FILE, encode_faucet_key, read_faucet_key
 
 
@@ -93,11 +93,11 @@ def _read_copy(backup: KeyFile, path: Path) -> ManifestSet:
 
 
 def _find_copy(context: Context, backup: KeyFile, key_file: Path) -> ManifestSet | None:
-    """Returns a manifest of this key from beside the key's file or from the data directory, if there is one."""
-    directories = [key_file.parent]
-    if "network" in context.options or chosen_datadir(context.options.get("datadir"), context.options.get("config")):
-        directories.append(new_datadir(context, context.options.get("network", "")))
-    for directory in directories:
+    """Returns a manifest of this key from beside the key's file or from a data directory, if there is one."""
+    chosen = chosen_datadir(context.options.get("datadir"), context.options.get("config"))
+    # The network's name is unknown so far, so any of the default directories may be its own.
+    datadirs = [data_directory(chosen, "")] if chosen else sorted(data_directory(None, "").glob("*"))
+    for directory in (key_file.parent, *datadirs):
         with suppress(ConfigError):
             return _read_copy(backup, directory / MANIFEST_FILE)
     return None
@@ -126,7 +126,7 @@ def _fetch(context: Context, backup: KeyFile, address: NetAddress, copy: Manifes
     except OldMemberError:
         raise PychainError(
             f"the node at {address.host_port} runs pychain 0.4, which does not answer a key of that version. Copy "
-            f"{MANIFEST_FILE} from any member's data directory and add --manifest FILE, or update that member"
+            f"{MANIFEST_FILE} from any member's data directory, and put it beside the key or add --manifest FILE"
         ) from None
     fetched = fetch_manifest(Invitation(backup.key.certify(genesis, ADMIN), address), proxy)
     return reduce(ManifestSet.with_manifest, () if copy is None else copy.all, fetched)

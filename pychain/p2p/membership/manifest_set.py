@@ -216,7 +216,10 @@ class ManifestSet(Struct, frozen=True, dict=True):
         If it has revoked a name as well, it may be an outdated copy that has signed its old spec again. That looks the
         same as a withdrawal and a revocation which this node has both missed, and the safer guess keeps the upgrade.
         """
-        return one.revoked >= other.revoked and (
+        # If `other` was signed last, from a base that is older than `one`, then it is the outdated one.
+        if not one.revoked >= other.revoked:
+            return one.serial < other.serial and _keeps_upgrades(one.spec_text, other.spec_text)
+        return (
             one.revoked == other.revoked
             or other.serial < self.republished <= one.serial
             or _keeps_upgrades(one.spec_text, other.spec_text)

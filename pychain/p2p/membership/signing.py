@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from pychain.base.errors import DecodeError
 from pychain.p2p.limits import MAX_MANIFEST_BODY
 from pychain.p2p.membership.certificates import NetworkKey
 from pychain.p2p.membership.manifest import ManifestError, VerifiedManifest, next_serial, sign_manifest
@@ -83,6 +84,14 @@ def sign_change(key: NetworkKey, current: ManifestSet, wall_s: int, change: Chan
             "because revocations need the rest"
         )
     return signed
+
+
+def sign_revocation(key: NetworkKey, current: ManifestSet, wall_s: int, names: Collection[str]) -> VerifiedManifest:
+    """Like `sign_change`, but it also succeeds if conflicting manifests are too large to be merged."""
+    try:
+        return sign_change(key, current, wall_s, Change(revoked=names))
+    except DecodeError:
+        return sign_change(key, ManifestSet((current.newest,)), wall_s, Change(revoked=current.revoked.union(names)))
 
 
 def sign_with_new_key(key: NetworkKey, current: ManifestSet, wall_s: int, spec_text: str) -> VerifiedManifest:

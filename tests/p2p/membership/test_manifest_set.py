@@ -5,6 +5,7 @@ from __future__ import annotations
 import zlib
 from functools import reduce
 from pathlib import Path
+from random import Random
 
 import msgspec
 import pytest
@@ -17,7 +18,7 @@ from pychain.p2p.membership.manifest import ManifestError, VerifiedManifest, sig
 from pychain.p2p.membership.manifest_set import MAX_MANIFESTS, ManifestSet
 from pychain.p2p.membership.merging import decide, merge_upgrades
 from pychain.p2p.membership.parts import MAX_ACCOUNTS, MAX_EDITS
-from pychain.p2p.membership.signing import MAX_BODY_WITH_LISTS, Change, sign_change, sign_with_new_key
+from pychain.p2p.membership.signing import MAX_BODY_WITH_LISTS, Change, sign_change, sign_revocation, sign_with_new_key
 
 KEY = NetworkKey(b"n" * 32, b"i" * 32)
 PLAIN = packaged_text("dev")
@@ -134,6 +135,19 @@ def test_revocation_by_0_4_keeps_an_upgrade_until_the_spec_is_published_again() 
     assert node.with_manifest(revoke_as_0_4(outdated, 3001, "eve")).spec_text == upgraded(100)
     again = publish_as_0_4(outdated, 3001, PLAIN)
     assert node.with_manifest(again).with_manifest(published).all == (again,)
+
+
+def test_backup_of_0_4_gets_the_upgrade_that_it_has_missed() -> None:
+    current = revoke_as_0_4(publish_as_0_4(FIRST, 2000, upgraded(100)), 2001, "carl")
+    both = held(sign(FIRST, 3000, Change(revoked=["dora"])), current)
+    assert (both.spec_text, both.choices) == (upgraded(100), {})
+
+
+def test_revocation_succeeds_if_the_conflicting_manifests_are_too_large_to_merge() -> None:
+    both = held(*[sign(FIRST, 2000, Change(apps={name: ((1, Random(name).randbytes(150_000)),)})) for name in "ab"])
+    after = both.with_manifest(sign_revocation(KEY, both, 0, ["dora"]))
+    assert (after.revoked, after.apps) == ({"dora"}, both.apps)
+    assert not after.with_manifest(sign(after, 0, Change(apps={"a": ()}))).has_conflict
 
 
 def test_history_is_bounded_and_a_long_absence_is_no_conflict() -> None:
