@@ -13,10 +13,10 @@ from pychain.chain.spec import parse_spec
 from pychain.daemon.closed import is_closed
 from pychain.daemon.closed.files import Member, read_manifest, read_membership
 from pychain.daemon.settings import Settings, refuse_libp2p_options
+from pychain.daemon.web_settings import is_loopback
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.membership.roster import Membership
-from pychain.p2p.netaddress import AddressError, NetAddress
 from pychain.system.networks import SPEC_FILE
 from pychain.system.reading import read_text
 
@@ -35,7 +35,7 @@ def check_start(settings: Settings) -> tuple[Member, ManifestSet]:
     if options.plain:
         raise ConfigError("plain: a closed network allows encrypted connections only; remove this setting")
     refuse_libp2p_options(options, bool(settings.connect_relayed), "this needs libp2p, which closed networks never use")
-    if not _is_loopback(options.api_host) and "api_open_reads" not in settings.given:
+    if not is_loopback(options.api_host) and "api_open_reads" not in settings.given:
         raise ConfigError(
             f"api_host: anyone who reaches {options.api_host} could read this closed network's chain. Add "
             "--api-open-reads (the setting api_open_reads) to allow that, or --no-api-open-reads to require a password"
@@ -71,7 +71,7 @@ def start_warnings(settings: Settings) -> list[str]:
             _log.warning("%s and replaces it", line)
         else:
             lines.append(f"{line}. The administrator changes it with `pychain network publish`")
-    if options.stratum_port is not None and not _is_loopback(options.stratum_host):
+    if options.stratum_port is not None and not is_loopback(options.stratum_host):
         lines.append(
             f"Stratum listens on {options.stratum_host} and does not check membership: anyone who reaches it can mine "
             "on this closed network, and sees its latest block"
@@ -97,11 +97,3 @@ def _read_spec(file: Path) -> str | None:
     with suppress(ConfigError):
         return read_text(file, MAX_SPEC_BYTES)
     return None
-
-
-def _is_loopback(host: str) -> bool:
-    """Returns True if only this machine can reach a socket that listens on `host`."""
-    try:
-        return host == "localhost" or NetAddress(host, 0).is_loopback
-    except AddressError:
-        return False

@@ -46,12 +46,16 @@ class LoginDesk:
 
     def log_in(self, challenge: bytes) -> bytes | None:
         """Returns the cookie that `ANNA` gets for signing a challenge, or None if she is refused."""
-        signature = ANNA.sign(b"pychain/login/v1" + challenge)
-        answer = self.post(json.dumps({"public_key": ANNA.public_key.hex(), "signature": signature.hex()}).encode())
+        answer = self.post(login_body(challenge))
         return dict(answer.headers).get(b"set-cookie", b"").partition(b";")[0] or None
 
     def accepts(self, cookie: bytes | None) -> bool:
         return self.logins.verify(request(cookie or b"")) is not None
+
+
+def login_body(challenge: bytes) -> bytes:
+    signature = ANNA.sign(b"pychain/login/v1" + challenge)
+    return json.dumps({"public_key": ANNA.public_key.hex(), "signature": signature.hex()}).encode()
 
 
 def request(cookie: bytes = b"", body: bytes = b"") -> Request:

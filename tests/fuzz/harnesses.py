@@ -44,6 +44,7 @@ HARNESSES = {
     "stratum_server": Harness(service_decoders.stratum_server, service_decoders.stratum_server_examples),
     "stratum_miner": Harness(service_decoders.stratum_miner, service_decoders.stratum_miner_examples),
     "http": Harness(service_decoders.http, service_decoders.http_examples),
+    "logins": Harness(service_decoders.logins, service_decoders.login_examples, longest=512),
     "chain_file": Harness(service_decoders.chain_file, service_decoders.chain_file_examples),
     "app_calls": Harness(app_decoders.calls, app_decoders.call_examples, longest=512),
     "app_sheets": Harness(app_decoders.sheets, app_decoders.sheet_examples, longest=512),

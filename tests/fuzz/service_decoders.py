@@ -1,4 +1,4 @@
-"""Bytes from miners, browsers and disks: Stratum lines, HTTP heads, chain files, saved tables.
+"""Bytes from miners, browsers and disks: Stratum lines, HTTP heads, logins, chain files, saved tables.
 
 A harness takes any input and returns; whatever it raises is a bug. Errors that a decoder promises are caught here.
 """
@@ -34,6 +34,7 @@ from pychain.p2p.misbehaviour import Misbehaviour, parse_network
 from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.slots import Anchors
 from pychain.sim.entropy import SeededEntropy
+from tests.api.logins import LoginDesk, login_body
 from tests.fuzz.peer_decoders import pieces
 from tests.mining.stratum.test_stratum_session import MINER, NOW, SPEC, template
 from tests.p2p.recording import START_S, RecordingWire, at
@@ -188,6 +189,23 @@ def http(data: bytes) -> None:
     assert all(answer.startswith(b"HTTP/1.1 ") for answer in transport.sent)
     assert 500 not in owner.responses
     assert not owner.connections
+
+
+def logins(data: bytes) -> None:
+    """No body logs in without the account's signature, and no Cookie header is valid without the issued cookie."""
+    desk = LoginDesk()
+    cookie = desk.log_in(desk.challenge())
+    assert cookie is not None
+    assert not desk.accepts(data) or cookie in data
+    answer = desk.post(data)
+    assert answer.status == 403 or dict(answer.headers)[b"set-cookie"].startswith(cookie)
+
+
+def login_examples() -> Iterator[bytes]:
+    desk = LoginDesk()
+    challenge = desk.challenge()
+    yield login_body(challenge)
+    yield b"a=b; %b; c" % (desk.log_in(challenge) or b"")
 
 
 def http_examples() -> Iterator[bytes]:

@@ -155,7 +155,7 @@ BY_HAND = {
         "three machines: test_private_network_page.py has them": [
             "pychain network create office",
             "pychain wallet create --network office",
-            "pychain node --network office --mine --api-host 0.0.0.0 --api-open-reads",
+            "pychain node --network office --mine --api-host 0.0.0.0 --api-open-reads --api-hide-peers",
             "pychain network invite anna --network office",
             "pychain network join",
             "pychain wallet create --network office",
@@ -167,6 +167,7 @@ BY_HAND = {
             "pychain wallet balance --network office",
             "pychain wallet send ADMINS_ADDRESS 2.5 --memo coffee --network office",
             "pychain explorer --network office",
+            "pychain rpc-auth projector --read-only",
             "pychain network members --network office",
             "pychain network revoke anna --network office",
             "pychain network show --network office",
