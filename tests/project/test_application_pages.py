@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import runpy
 import shutil
 import sys
 from contextlib import ExitStack
@@ -12,6 +13,9 @@ from pathlib import Path
 import pytest
 
 from pychain.apps.loader import load_application, read_application
+from pychain.client import BlockingClient
+from pychain.testing import network
+from pychain.wallet import dev_key
 from tests.support.guide import Guide
 from tests.support.machines import STEP, Machine, wait_until
 from tests.support.nat import internet
@@ -61,6 +65,24 @@ def test_the_commands_of_an_example_work(name: str, printed: str, tmp_path: Path
     start = ". .venv/bin/activate\nexport PYCHAIN_PASSWORD='correct horse battery staple'\n"
     (tmp_path / "page.md").write_text(f"```sh background\n{start}{node}```\n\n```sh\n{start}{calls}```\n")
     assert printed in type_page(tmp_path / "page.md", here)
+
+
+def test_custodian_refunds_a_mistyped_pledge_once(tmp_path: Path) -> None:
+    files = dict(FILE.findall(APPLICATIONS.read_text("utf-8")))
+    for name in ("fund.py", "refunds.py"):
+        (tmp_path / name).write_text(files[name])
+    pay_debts = runpy.run_path(str(tmp_path / "refunds.py"))["pay_debts"]
+    with network(1, world="virtual", apps=[tmp_path / "fund.py"]) as net:
+        node, backer = net[0], net[0].wallet(1)
+        with BlockingClient.connect(url=node.url, login=node.login) as client:
+            for memo in ("pledge", "Pledge"):
+                client.pay(backer, node.wallet(0).address, 500, memo=memo)
+            for blocks, refunds in ((5, 0), (1, 1), (1, 0)):
+                node.mine(blocks)
+                pay_debts(client, dev_key(0))
+                pay_debts(client, dev_key(0))
+                assert len(node.call("getrawmempool")) == refunds
+        assert (node.app("fund").rows("pledged"), node.app("fund").rows("owed")) == ([(backer.address, 500)], [])
 
 
 @pytest.mark.needs("ip")
