@@ -223,9 +223,11 @@ def getmembers(context: Context) -> MembersView:
     Members report on themselves and on each other without signatures, so a dishonest member can falsify any row.
     """
     try:
-        return members_view(context)
+        invited = () if context.queries.member is None else context.process.invited()
     except PychainError as error:
         raise RpcError(Code.MISC_ERROR, str(error)) from None
+    apps = {app.name: app.follower.digest_at for app in context.apps}
+    return members_view(context.queries, invited, apps, context.clock.now())
 
 
 @group.method()

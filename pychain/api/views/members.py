@@ -3,20 +3,22 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Annotated, Literal
+from collections.abc import Callable, Iterable, Mapping
+from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
 
-from pychain.api.context import Context
+from pychain.base.time import Now
+from pychain.node.queries import Queries
 from pychain.p2p.clocks import clock_tolerance_s
 from pychain.p2p.messages import AppDigest, MemberReport, printable
-
-if TYPE_CHECKING:
-    from pychain.p2p.membership.attendance import Sighting
 
 _PYCHAIN_AGENT = re.compile(r"/pychain:([^/]+)/")
 SHOWN_VERSION = 40
 """The most characters of a member's version or user agent."""
+
+AppHistories = Mapping[str, Callable[[bytes], bytes | None]]
+"""For each of our applications, a function that returns its digest after a block, or None if it has not executed it."""
 
 
 class MemberView(Struct, kw_only=True):
@@ -47,30 +49,25 @@ class MembersView(Struct, kw_only=True):
     members: list[MemberView]
 
 
-def members_view(context: Context) -> MembersView:
-    """Returns all members in the order of their names. Raises PychainError if the invited names cannot be read."""
-    queries, now = context.queries, context.clock.now()
+def members_view(queries: Queries, invited: Iterable[str], apps: AppHistories, now: Now) -> MembersView:
+    """Returns all members in the order of their names."""
     ours, manifest = queries.own_report(), queries.manifest
     if ours is None or manifest is None:
         return MembersView(members=[])
-    revoked = sorted(manifest.revoked)
-    views = {name: MemberView(name=name) for name in (*context.process.invited(), *revoked)}
-    views |= {name: _sighting_view(context, each, ours) for name, each in queries.sightings(now).items()}
+    revoked, tolerance_s = sorted(manifest.revoked), clock_tolerance_s(queries.spec.max_future_s)
+    views = {name: MemberView(name=name) for name in (*invited, *revoked)}
+    for name, sighting in queries.sightings(now).items():
+        view = views[name] = _compare(sighting.report, ours, apps, tolerance_s)
+        view.known = "direct" if sighting.via is None else "indirect"
+        view.via, view.last_seen = sighting.via, sighting.seen_s
     for name in revoked:
         views[name].revoked, views[name].online = True, False
-    own = views[ours.name] = _compare(context, ours, ours)
+    own = views[ours.name] = _compare(ours, ours, apps, tolerance_s)
     own.known, own.last_seen, own.apps_agree = "self", now.wall_s, True
     return MembersView(members=[views[name] for name in sorted(views)])
 
 
-def _sighting_view(context: Context, sighting: Sighting, ours: MemberReport) -> MemberView:
-    view = _compare(context, sighting.report, ours)
-    view.known = "direct" if sighting.via is None else "indirect"
-    view.via, view.last_seen = sighting.via, sighting.seen_s
-    return view
-
-
-def _compare(context: Context, report: MemberReport, ours: MemberReport) -> MemberView:
+def _compare(report: MemberReport, ours: MemberReport, apps: AppHistories, tolerance_s: int) -> MemberView:
     """Returns the view of a report, without its origin."""
     offset_s, pychain = report.clock_offset_s, _PYCHAIN_AGENT.match(report.agent)
     return MemberView(
@@ -80,19 +77,19 @@ def _compare(context: Context, report: MemberReport, ours: MemberReport) -> Memb
         clock_offset=offset_s,
         version=printable(report.agent if pychain is None else pychain[1], SHOWN_VERSION),
         manifest_serial=report.manifest_serial,
-        clock_agrees=None if offset_s is None else abs(offset_s) <= clock_tolerance_s(context.spec.max_future_s),
+        clock_agrees=None if offset_s is None else abs(offset_s) <= tolerance_s,
         manifest_agrees=None if report.manifest_digest is None else report.manifest_digest == ours.manifest_digest,
         rules_agree=None if report.rules_digest is None else report.rules_digest == ours.rules_digest,
-        apps_agree=None if report.apps is None else _do_apps_agree(context, report.apps),
+        apps_agree=None if report.apps is None else _do_apps_agree(apps, report.apps),
     )
 
 
-def _do_apps_agree(context: Context, digests: tuple[AppDigest, ...]) -> bool | None:
+def _do_apps_agree(apps: AppHistories, digests: tuple[AppDigest, ...]) -> bool | None:
     """Compare a member's applications with ours. Returns None if that needs a block that we have not executed."""
     theirs = {each.name: each for each in digests}
-    if sorted(theirs) != sorted(app.name for app in context.apps):
+    if sorted(theirs) != sorted(apps):
         return False
-    pairs = [(app.follower.digest_at(theirs[app.name].block), theirs[app.name].digest) for app in context.apps]
+    pairs = [(apps[name](each.block), each.digest) for name, each in theirs.items()]
     if any(ours not in (None, other) for ours, other in pairs):
         return False
     return None if any(ours is None for ours, _ in pairs) else True
