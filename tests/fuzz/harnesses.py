@@ -50,6 +50,7 @@ HARNESSES = {
     "app_sheets": Harness(app_decoders.sheets, app_decoders.sheet_examples, longest=512),
     "invitations": Harness(membership_decoders.invitations, membership_decoders.invitation_examples, longest=512),
     "class_lists": Harness(membership_decoders.class_lists, membership_decoders.class_list_examples, longest=512),
+    "member_reports": Harness(membership_decoders.member_reports, membership_decoders.member_report_examples),
     "manifests": Harness(membership_decoders.manifests, membership_decoders.manifest_examples, longest=512),
     "tables": Harness(service_decoders.tables, service_decoders.table_examples),
 }

@@ -7,12 +7,20 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
+from types import SimpleNamespace
+from typing import Any
+from zlib import crc32
 
 import msgspec
+from msgspec.structs import replace
 
-from pychain.base.errors import ConfigError
+from pychain.base.errors import ConfigError, DecodeError
+from pychain.base.time import Now
 from pychain.cli.network.class_list import find_problems, read_class_list
 from pychain.libp2p.keys import peer_id
+from pychain.p2p.endpoint import Endpoint
+from pychain.p2p.handshake import LocalHello
+from pychain.p2p.membership.attendance import Attendance, Sighting
 from pychain.p2p.membership.certificates import NetworkId, NetworkKey, is_member_name, proves_network_key, verify_member
 from pychain.p2p.membership.exchange import decode_ids
 from pychain.p2p.membership.invitation import (
@@ -26,7 +34,9 @@ from pychain.p2p.membership.invitation import (
 from pychain.p2p.membership.manifest import ID_BYTES, ManifestError, VerifiedManifest, sign_manifest, verify_manifest
 from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.membership.signing import Change, sign_change
-from pychain.p2p.messages import Hello, Manifest
+from pychain.p2p.messages import AppDigest, Hello, Manifest, MemberReport, MemberReports, MessageType, decode, encode
+from pychain.p2p.netaddress import NetAddress
+from pychain.p2p.peer import Peer
 from tests.support.membership import Card, manifest, public, sign
 
 SEED = b"n" * 32
@@ -34,6 +44,8 @@ GENESIS = bytes(range(32))
 NETWORK = NetworkId(GENESIS, public(SEED))
 ANNA = Card.issue(SEED, GENESIS, "anna")
 IDENTITY_KEY = public(b"k" * 32)
+_NOW = Now(0, 1_800_000_000)
+_REPORTS_MAGIC = b"pychain member reports 1\n"
 KEY = NetworkKey(SEED, b"i" * 32)
 FIRST = sign_manifest(KEY, GENESIS, 1, "")
 
@@ -80,6 +92,44 @@ def class_list_examples() -> Iterator[bytes]:
     yield b"anna\r\nben\r\n# left\r\nanna"
     yield 'sep=;\nClass 7b\nid;Name;E-Mail\n1;"José Lee";j@example.org\n'.encode("utf-16")
     yield b"1,anna,a@example.org\n2,ben,b@example.org"
+
+
+def member_reports(data: bytes) -> None:
+    """Whatever a peer reports or the disk holds, what the node keeps can be relayed and stored again."""
+    table = _attendance()
+    with suppress(DecodeError):
+        table.load(_REPORTS_MAGIC + crc32(data).to_bytes(4, "big") + data)
+    with suppress(DecodeError):
+        message = decode(bytes((MessageType.MEMBER_REPORTS,)) + data)
+        peer = Peer(1, Endpoint(NetAddress("192.0.2.1", 1)), _NOW, inbound=True, frame_limit=1)
+        peer.member, peer.hello = "anna", Hello(1, "", GENESIS, 0, 0, bytes(32), 0, 0, 0)
+        table = _attendance(peer)
+        table.handlers()[MemberReports](peer, message, _NOW)
+    for sighting in table.sightings(_NOW).values():
+        relayed = MemberReports((replace(sighting.report, age_s=_NOW.wall_s - sighting.seen_s),))
+        assert decode(encode(relayed)) == relayed
+    twin = _attendance()
+    twin.load(table.dump())
+    assert twin.dump() == table.dump()
+
+
+def _attendance(peer: Peer | None = None) -> Attendance:
+    """Returns the administrator's table. All clocks of peers are a day ahead."""
+    roster: Any = SimpleNamespace(name="admin", manifest=SimpleNamespace(serial=1, digest=bytes(32)))
+    peers: Any = SimpleNamespace(by_id={1: peer})
+    clocks: Any = SimpleNamespace(offset_s=lambda peer_id, now: 86_400)
+    ours = LocalHello(GENESIS, "")
+    table = Attendance(roster, peers, ours, clocks, None, best_header_of=lambda _: None, ask_headers=lambda *_: None)
+    if peer is not None:
+        table.peer_ready(peer, _NOW)
+    return table
+
+
+def member_report_examples() -> Iterator[bytes]:
+    app = AppDigest("ballot", GENESIS, GENESIS)
+    ben = MemberReport("ben", 2**32 - 1, True, "/pychain:0.5.0/", 7, 2**32, 1, GENESIS, GENESIS, (app,))
+    yield encode(MemberReports((ben, MemberReport("anna", 0, True, ""))))[1:]
+    yield msgspec.msgpack.encode([Sighting(ben, 2**32 - 1, "anna")])
 
 
 def manifests(data: bytes) -> None:
