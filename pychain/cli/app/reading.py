@@ -12,6 +12,7 @@ import msgspec
 
 from pychain.base.errors import ConfigError
 from pychain.base.text import did_you_mean
+from pychain.cli.app.published import read_published
 from pychain.cli.arguments import FilePath, check_directory
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.failures import MAX_QUOTED
@@ -56,9 +57,15 @@ def list_apps(context: Context) -> None:
         return
     if not apps:
         click.echo("The node runs no application. Start it with --app FILE.")
-        return
-    columns = ("name", "state", "height", "digest")
-    print_table(columns, ([app[name] for name in columns] for app in apps), right=["height"], ids=["digest"])
+    else:
+        columns = ("name", "state", "height", "digest")
+        print_table(columns, ([app[name] for name in columns] for app in apps), right=["height"], ids=["digest"])
+    running = [app["name"] for app in apps]
+    if idle := [name for name in read_published(context) if name not in running]:
+        click.echo(
+            f"Published, but not running here: {', '.join(idle)}. With --published-apps, the node runs all published "
+            "applications with your user's rights."
+        )
     for app in apps:
         for version in app.get("versions", ()):
             if version["height"] > app["height"] + 1:
