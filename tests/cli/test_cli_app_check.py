@@ -250,9 +250,9 @@ from zoneinfo import ZoneInfo
 from pychain.apps import Table
 os.path.join("a", "b"), urllib.parse.quote("a"), json.name, name
 variables.get("A"), system.platform
-ZoneInfo("Asia/Tokyo"), urllib.request.urlopen, os.environ
+ZoneInfo("Asia/Tokyo"), urllib.request.urlopen, os.environ, __file__
 """
-    expected = {"msgspec": 1, "os.environ": 6, "sys.platform": 6, "zoneinfo": 7, "urllib.request": 7}
+    expected = {"msgspec": 1, "os.environ": 6, "sys.platform": 6, "zoneinfo": 7, "urllib.request": 7, "__file__": 7}
     assert find_machine_uses(ast.parse(source)) == expected
 
 

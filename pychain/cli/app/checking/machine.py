@@ -25,13 +25,14 @@ _MACHINE_MODULES = "getpass glob mimetypes platform pwd socket subprocess syscon
 _DEPENDENT = (
     *[f"{module}.{name}" for module, names in _MACHINE_NAMES.items() for name in names.split()],
     *_MACHINE_MODULES.split(),
+    "__file__",
 )
 
 
 def find_machine_uses(tree: ast.Module) -> dict[str, int]:
     """Returns the first line of each name that depends on the machine, and of each import of an installed package."""
     imports = list(_imports(tree))
-    full_names = {local: full for local, full, _ in imports}
+    full_names = {"__file__": "__file__"} | {local: full for local, full, _ in imports}
     uses = [(line, package) for _, full, line in imports if not _is_everywhere(package := full.partition(".")[0])]
     for node in ast.walk(tree):
         if isinstance(node, (ast.Name, ast.Attribute)) and (full := _full_name(node, full_names)) in _DEPENDENT:
