@@ -93,6 +93,7 @@ class Follower:
         self.host = host
         self.head = host.description.genesis
         self.history = History(self.digest_at, partial(self._log, "warning"))
+        self.history.on_opened(None, host.previous)
         self._digests = bytearray(self.head.digest)
         """The digest at each height up to the head, for comparisons that cannot wait for the worker."""
         self._stall: _Stall | None = None

@@ -96,6 +96,7 @@ class ChildHost:
         except BaseException:
             self.close()
             raise
+        self._find_previous()
 
     async def open(self, on_end: Callable[[], None]) -> Moved:
         self._on_end = on_end
@@ -108,8 +109,7 @@ class ChildHost:
         self._failed_starts = 0
         moved: Moved = await self._ask(Open(os.fsencode(self._datadir), self._keeps_previous))
         self.is_open = self._child is not None
-        if self._keeps_previous:
-            self.previous = find_previous(self._datadir, self.description.name, self.source)
+        self._find_previous()  # the child may have moved a list there
         return moved
 
     async def move(self, job: Connect | Rewind) -> Moved:
@@ -141,6 +141,10 @@ class ChildHost:
             self.close()
             raise WorkerEndedError(result.text)
         self.description = result
+
+    def _find_previous(self) -> None:
+        if self._keeps_previous:
+            self.previous = find_previous(self._datadir, self.description.name, self.source)
 
     def _explain_failed_load(self, error: WorkerEndedError) -> str:
         # The child reports a failed import of the application's code itself, so this one is an import of its own.
