@@ -14,7 +14,7 @@ from pychain.apps.versions import LoadedList
 from pychain.base.errors import ConfigError
 from pychain.daemon.apps.files import load_files, load_versions
 from pychain.daemon.apps.lists import VersionList, published_list, read_versions
-from tests.apps.chain import HRP, marked_line, sample
+from tests.apps.chain import HRP, Chain, marked_line, sample
 
 load = partial(load_application, hrp=HRP)
 
@@ -90,6 +90,22 @@ def test_old_data_gains_defaults_at_any_depth() -> None:
     declared = load(item("a: tuple[Inner | None, ...]", "b: tuple[str, ...] = ()", inner=WIDER)).tables["rows"].value
     stored = {"a": [{"x": 1}, None, {"x": 2, "y": 3}]}
     assert add_defaults(declared, stored) == {"a": [{"x": 1, "y": 0}, None, {"x": 2, "y": 3}], "b": []}
+
+
+def test_record_in_a_call_needs_a_field_that_has_a_default() -> None:
+    chain = Chain(sample("@action\ndef put(self, tx, item: Item): pass", record("Item", "a: int", "b: int = 0")))
+    assert [chain.run("put", item=each).status for each in ({"a": 1}, {"a": 1, "b": 0})] == ["refused", "done"]
+
+
+def test_file_may_read_a_data_file(tmp_path: Path) -> None:
+    (tmp_path / "names").write_bytes("Müller".encode())
+    chain = Chain(
+        sample(
+            f"@view\ndef show(self):\n    return pathlib.Path({str(tmp_path / 'names')!r}).read_text()",
+            "import pathlib",
+        )
+    )
+    assert chain.view("show") == "Müller"
 
 
 def test_published_list_loads_up_to_its_first_mistake() -> None:

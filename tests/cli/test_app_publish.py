@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import shutil
+import time
+import zlib
 from collections.abc import Iterator
 from contextlib import ExitStack
 from hashlib import sha256
@@ -12,7 +14,12 @@ from typing import Any
 
 import pytest
 
+from pychain.cli.context import Context
+from pychain.cli.network.administration import administer
 from pychain.client import BlockingClient
+from pychain.daemon.closed.files import read_manifest, read_membership, read_own_network_key
+from pychain.p2p.membership.manifest import sign_manifest
+from pychain.p2p.membership.signing import Change
 from pychain.wallet import PrivateKey
 from tests.cli.run import Result, Shell
 from tests.daemon.apps.test_children import children
@@ -252,7 +259,7 @@ def test_setting_needs_a_closed_network_without_pruning(
     assert ("prune_mb" if closed else "closed") in shell.fails(2, "node", "--published-apps", *flags)
 
 
-@pytest.mark.wide
+@pytest.mark.long
 def test_outdated_copy_of_the_administrator_takes_no_version_back(office: Office) -> None:
     office.join("anna")
     office.publish(FIRST)
@@ -270,3 +277,41 @@ def test_outdated_copy_of_the_administrator_takes_no_version_back(office: Office
     backup.rpc("addnode", anna.p2p, "onetry")
     anna.until(lambda: office.shell("anna")("network", "show", "--json").json["revoked"] == ["eve"])
     assert state(anna)["versions"] == versions
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("size", [0, 100_000_000])
+def test_malformed_applications_cause_a_warning_and_leave_revocations_valid(office: Office, size: int) -> None:
+    apps = zlib.compress(bytes(size)) if size else b"garbage"
+    member, held = read_membership(Path("admin"))
+    key = read_own_network_key(Path("admin"), member)
+    signed = sign_manifest(
+        key, held.network.genesis, int(time.time()), held.spec_text, ["eve"], held.newest, {"apps": apps}
+    )
+    office.admin.rpc("submitmanifest", signed.message.body.hex(), signed.message.signature.hex())
+    assert "`apps` is malformed" in office.admin.rpc("getblockchaininfo")["warnings"]
+    assert (office.shell()("network", "show", "--json").json["revoked"], office.admin.rpc("listapps")) == (["eve"], [])
+
+
+@pytest.mark.wide
+def test_full_manifest_has_room_for_revocations(office: Office) -> None:
+    assert office.publish(f"{FIRST}# {Random(1).randbytes(197_000).hex()}\n").code == 0
+    assert len(read_manifest(Path("admin")).message.body) > 220 * 1024
+    names = [f"{number:032}" for number in range(500)]
+    office.shell().ok("network", "invite", *names, "--host", "127.0.0.1")
+    assert office.shell()("network", "revoke", *names, "--json").json["revoked"] == names
+
+
+@pytest.mark.long
+def test_node_warns_about_applications_beyond_its_limit(office: Office) -> None:
+    Path("own.py").write_text(FIRST)
+    office.admin.kill()
+    office.admin = office.start("admin", connect=[], apps=["own.py"])
+    apps = {
+        f"app{number:02}": ((1, FIRST.replace('"registry"', f'"app{number:02}"').encode()),) for number in range(32)
+    }
+    with administer(Context({"datadir": "admin"})) as admin:
+        admin.submit(Change(apps=apps))
+    assert len(office.admin.rpc("listapps")) == 32
+    assert "do not run: app31" in office.admin.rpc("getblockchaininfo")["warnings"]
+    assert "32 published" in office.publish(FIRST).err

@@ -18,10 +18,24 @@ from typing import Any
 
 import pytest
 
+from pychain.base.errors import ConfigError
+from pychain.cli.app.loading import load_in_child
+from pychain.daemon.apps.lists import read_versions
 from pychain.devnet.keys import node_address
+from tests.apps.chain import sample
+from tests.apps.test_app_settings import BODY, EXPECTED, TOP
 from tests.daemon.process import TIMEOUT_S, Daemon, RpcFailedError
 from tests.daemon.test_pruning import SMALL
-from tests.support.applications import BALLOT, DEV, TROUBLE, assert_equals_replay, send_notes
+from tests.support.applications import (
+    BALLOT,
+    DEV,
+    FIRST,
+    SECOND,
+    TROUBLE,
+    assert_equals_replay,
+    send_notes,
+    write_registry,
+)
 
 MINER = node_address(DEV, 20)
 with_proc = pytest.mark.linux("/proc")
@@ -113,6 +127,44 @@ def test_the_child_has_a_fixed_hash_seed_and_prints_to_the_log(node: Daemon) -> 
     expected = int(subprocess.check_output(command, env={**os.environ, "PYTHONHASHSEED": "0"}))
     assert node.rpc("viewapp", "trouble", "show", {"how": "announced"})["result"] == expected
     node.until(lambda: "trouble.py: behaved as announced" in node.log)
+
+
+@pytest.mark.wide
+def test_child_ignores_the_zone_and_the_locale_of_the_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "sample.py").write_bytes(sample(BODY, TOP).content)
+    for name, value in {"TZ": "AAA-13", "LC_ALL": "POSIX", "PYTHONINTMAXSTRDIGITS": "640"}.items():
+        monkeypatch.setenv(name, value)
+    with start(tmp_path / "node", tmp_path / "sample.py") as node:
+        assert node.rpc("viewapp", "sample", "show")["result"] == [EXPECTED, EXPECTED]
+
+
+def test_child_that_cannot_import_pychain_is_not_blamed_on_the_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    python = tmp_path / "python"
+    python.write_text(f'#!/bin/sh\nexec "{sys.executable}" -S "$@"\n')  # -S hides the installed packages
+    python.chmod(0o755)
+    monkeypatch.setattr(sys, "executable", str(python))
+    with pytest.raises(ConfigError, match=r"^the process of an application cannot import pychain .*PYTHONPATH"):
+        load_in_child(read_versions(BALLOT), DEV.hrp)
+
+
+@with_proc
+def test_memory_limit_counts_from_the_size_of_the_interpreter() -> None:
+    code = "import mmap, pychain.system.processes as p; m = mmap.mmap(-1, 2**30); p.limit_memory(2**28); bytearray({})"
+    runs = [subprocess.run([sys.executable, "-c", code.format(size)], check=False) for size in (2**24, 2**29)]
+    assert [each.returncode for each in runs] == [0, 1]
+
+
+@pytest.mark.wide
+def test_development_node_watches_a_whole_version_directory(tmp_path: Path) -> None:
+    directory = write_registry(tmp_path / "registry", {1: FIRST})
+    with start(tmp_path / "node", directory) as node:
+        (directory / "registry@09.py").write_text(SECOND)
+        node.until(lambda: "registry@09.py" in (status(node)["error"] or ""))
+        (directory / "registry@09.py").rename(directory / "registry@9.py")
+        node.until(lambda: [each["height"] for each in status(node)["versions"]] == [1, 9])
+        assert status(node)["error"] is None
 
 
 def test_concurrent_calls_of_one_key_are_all_sent(node: Daemon) -> None:
