@@ -161,7 +161,9 @@ def test_the_node_warns_until_the_blocks_come(stage: Stage) -> None:
     assert not stage.node.queries.sync().behind
     assert [BLOCK, [LIGHT[-1].hash]] in listener.all("inv"), "the tip is announced when the sync ends"
     stage.chain_puppet(HEAVY)
-    assert (tip(stage), warnings(stage)) == (HEAVY[-1].hash, [])
+    assert tip(stage) == HEAVY[-1].hash
+    [remaining] = warnings(stage)
+    assert "deep reorganisation" in remaining
 
 
 def test_a_restarted_node_without_peers_stops_waiting_too(stage: Stage) -> None:
