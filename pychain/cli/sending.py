@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 
 import click
 
+from pychain.base.errors import PychainError
 from pychain.base.text import shell_path
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
@@ -26,6 +27,7 @@ from pychain.client.orders import ChainIdentity, Order, Sender, Terms, check_key
 from pychain.client.outages import OUTAGE_WAIT_S, ChainState, OutageWait
 from pychain.client.payments import Habits, Payer, earlier_transfer, lookup_call
 from pychain.client.waiting import BlockingScheduler
+from pychain.system.files import write_whole
 from pychain.wallet.keys import Signer
 from pychain.wallet.keystore import AccountInfo
 from pychain.wallet.payment import Payment, sign_transfer
@@ -201,8 +203,8 @@ def _grant_wait_s(file: Path, outage: str) -> float:
             wait_s = min(OUTAGE_WAIT_S, float(until) - time.time())
     if wait_s is None:
         wait_s = OUTAGE_WAIT_S
-        with suppress(OSError):  # then the next command waits too
-            file.write_text(f"{outage} {time.time() + wait_s}")
+        with suppress(OSError, PychainError):  # then the next command waits too
+            write_whole(file, f"{outage} {time.time() + wait_s}".encode())
     if wait_s > 0:
         note(f"The node has not compared its chain with a peer's. Waiting up to {OUTAGE_WAIT_S:g} s for that.")
     return wait_s

@@ -28,10 +28,11 @@ from pychain.client.errors import (
     NOT_READY,
     CallError,
     ClientError,
+    InvalidPaymentError,
     NoReceiptError,
     RefusedError,
 )
-from pychain.client.orders import Order, Sender, check_key
+from pychain.client.orders import Order, Sender, check_key, is_automatic_key, new_automatic_key
 from pychain.client.payments import DryRun, Habits, Payer
 from pychain.client.tables import read_table
 from pychain.client.transport import run_without_loop
@@ -95,10 +96,9 @@ class AsyncAppClient:
 
     async def send(self, signer: Signer, action: str, /, **arguments: object) -> str:
         """Send a call after a dry run, and return its txid."""
-        deadline, key = self._payer.start(WAIT_S), None
-        if _KEY_ARGUMENT in arguments and not await self._has_key_parameter(deadline, action):
-            given = arguments.pop(_KEY_ARGUMENT)
-            key = None if given is None else check_key(given)
+        deadline = self._payer.start(WAIT_S)
+        key = await self._pop_key(deadline, action, arguments)
+        memo = b""
         try:
             memo = self._encode(action, arguments)
             address = encode_address((await self._payer.identity(deadline)).hrp, signer.public_key)
@@ -106,10 +106,34 @@ class AsyncAppClient:
             dry_run = DryRun(test, _check_dry_run) if self._dry_run else None
             [txid] = await self._payer.send(Sender.of(signer), [Order(address, 0, memo, key=key)], deadline, dry_run)
         except ClientError as error:
-            error.idempotency_key = error.idempotency_key or key
+            error.idempotency_key = error.idempotency_key or key or new_automatic_key()
+            # A repeated call has room for one argument of this name, so the error's key includes the action's value.
+            if memo and _KEY_ARGUMENT in arguments:
+                value = dump_untyped(_to_builtins(arguments[_KEY_ARGUMENT]))
+                error.idempotency_key += f":{msgspec.json.encode(value).decode()}"
             self._actions = {}  # a new version of the application may have other parameters
             raise
         return txid
+
+    async def _pop_key(self, node: Caller, action: str, arguments: dict[str, object]) -> str | None:
+        """Returns the idempotency key for the node, and leaves in `arguments` only what is meant for the action."""
+        if _KEY_ARGUMENT not in arguments:
+            return None
+        given = arguments[_KEY_ARGUMENT]
+        key, _, value = given.partition(":") if isinstance(given, str) else ("", "", "")
+        if is_automatic_key(key):  # it comes from the error of an earlier call
+            del arguments[_KEY_ARGUMENT]
+            if value:
+                arguments[_KEY_ARGUMENT] = _decode_action_key(value)
+            return key
+        try:
+            if await self._has_key_parameter(node, action):
+                return None
+        except ClientError as error:
+            error.idempotency_key = given if isinstance(given, str) else None
+            raise
+        del arguments[_KEY_ARGUMENT]
+        return None if given is None else check_key(given)
 
     async def _has_key_parameter(self, node: Caller, action: str) -> bool:
         """Returns True if an action has its own parameter `idempotency_key`, which then belongs to the action."""
@@ -228,7 +252,7 @@ class AppClient:
         other errors are those of `Client.pay`.
 
         The argument `idempotency_key` works as in `Client.pay`, unless the action has a parameter of that name. The
-        action gets it in that case.
+        action gets it in that case. An error's `idempotency_key` repeats the call in both cases.
         """
         return run_without_loop(self._app.send(signer, action, **arguments))
 
@@ -319,6 +343,14 @@ def _to_builtins(value: Any, depth: int = 0) -> Any:
     if hasattr(value, "tolist"):
         return value.tolist()
     return operator.index(value) if isinstance(value, SupportsIndex) else value
+
+
+def _decode_action_key(value: str) -> object:
+    """Returns an action's own `idempotency_key` from the end of an error's key."""
+    try:
+        return msgspec.json.decode(value)
+    except msgspec.DecodeError:
+        raise InvalidPaymentError("the idempotency key is damaged; pass the error's key unchanged") from None
 
 
 def _check_dry_run(result: Any) -> None:

@@ -82,6 +82,10 @@ def new_automatic_key() -> str:
     return f"pychain-{int(time.time())}-{os.urandom(16).hex()}"
 
 
+def is_automatic_key(key: str) -> bool:
+    return _AUTOMATIC_KEY.fullmatch(key) is not None
+
+
 def is_outdated_key(key: str) -> bool:
     """Returns True for an automatic key that is so old that a node need not have it any more."""
     automatic = _AUTOMATIC_KEY.fullmatch(key)

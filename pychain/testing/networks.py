@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, overload
 from pychain.chain.hashes import HASH_BYTES
 from pychain.chain.header import HEADER_BYTES, decode_header
 from pychain.chain.spec import ChainSpec
+from pychain.client.errors import METHOD_NOT_FOUND
 from pychain.daemon.chain_file import read_chain, write_chain
 from pychain.devnet.links import Quality, check_index, complete_groups
 from pychain.system.files import open_input, open_output
@@ -26,7 +27,6 @@ if TYPE_CHECKING:
 
 LOAD_AMOUNT = 1_000
 OTHER_IMAGE_SUFFIXES = {".png", ".jpg", ".jpeg", ".gif", ".pdf", ".webp"}
-METHOD_NOT_FOUND = -32601
 
 
 class Snapshot(NamedTuple):

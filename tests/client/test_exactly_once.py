@@ -13,6 +13,8 @@ import pytest
 from pychain.chain.hashes import hash_hex
 from pychain.chain.transaction import decode_transfer
 from pychain.client import (
+    AppClient,
+    AsyncAppClient,
     BlockingClient,
     CallError,
     ClientError,
@@ -248,6 +250,22 @@ def test_send_uses_the_key_unless_the_action_has_such_a_parameter(tmp_path: Path
         shop.send(KEY, "book", item="room", idempotency_key="order-17")
         net[0].mine()
         assert shop.rows("sold") == [("hat", ""), ("room", "order-17")]
+
+
+@pytest.mark.parametrize("arguments", [{"item": "hat"}, {"item": "room", "idempotency_key": "a:b"}])
+def test_error_of_send_has_a_key_that_repeats_the_call(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, arguments: dict[str, str]
+) -> None:
+    monkeypatch.setattr("pychain.client.apps.WAIT_S", 0)
+    (tmp_path / "shop.py").write_text(SHOP_APP)
+    with network(1, world="virtual", apps=[tmp_path / "shop.py"]) as net:
+        payer, action = Program(net[0], lose_answer).payer, "book" if "idempotency_key" in arguments else "buy"
+        tips = TipWatcher(payer.node, payer.scheduler, polls=True)
+        shop = AppClient(AsyncAppClient(payer.node, payer.scheduler, payer, tips, "shop", dry_run=True))
+        with pytest.raises(UnreachableError) as lost:
+            shop.send(KEY, action, **arguments)
+        txid = shop.send(KEY, action, **arguments | {"idempotency_key": lost.value.idempotency_key})
+        assert [txid] == lost.value.uncertain_txids == net[0].call("getrawmempool")
 
 
 @pytest.mark.wide

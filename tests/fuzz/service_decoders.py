@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import cache
 from io import BytesIO
+from types import SimpleNamespace
 from typing import Any, Protocol, cast
 from zlib import crc32
 
@@ -28,7 +29,10 @@ from pychain.mining.stratum.lines import LineFramer
 from pychain.mining.stratum.server.jobs import JobCache
 from pychain.mining.stratum.server.registry import Registry
 from pychain.mining.stratum.server.session import SendLine, Session
+from pychain.node.idempotency import RECORD_BYTES, IdempotencyKeys
+from pychain.node.key_table import KeyTable
 from pychain.node.tables import PendingTable
+from pychain.p2p import saved
 from pychain.p2p.addresses import AddressManager
 from pychain.p2p.misbehaviour import Misbehaviour, parse_network
 from pychain.p2p.netaddress import NetAddress
@@ -251,6 +255,8 @@ def chain_file_examples() -> Iterator[bytes]:
 
 
 _MEMPOOL_MAGIC = b"pychain mempool 1\n"
+_KEY_PAGE_MAGIC = b"pychain key page 1\n"
+_KEY_INDEX = saved.dump(b"pychain key index 1\n", [(0, 2), (0, 0), (0, 0)])
 
 
 class _Table(Protocol):
@@ -274,7 +280,7 @@ def _magic(content: bytes) -> bytes:
 class _Intake:
     """Takes what was in the mempool."""
 
-    def submit(self, raws: Iterable[bytes], peer: int | None) -> None:
+    def load(self, raws: Iterable[bytes]) -> None:
         for raw in raws:
             with suppress(DecodeError):
                 decode_transaction(raw)
@@ -284,7 +290,7 @@ def tables(data: bytes) -> None:
     """The first byte names a table, whose checksum is put right: a damaged disk is found by that, a forged one here."""
     if not data:
         return
-    magics = [*(_magic(table.dump()) for table in _small_tables()), _MEMPOOL_MAGIC]
+    magics = [*(_magic(table.dump()) for table in _small_tables()), _MEMPOOL_MAGIC, _KEY_PAGE_MAGIC]
     magic, body = magics[data[0] % len(magics)], data[1:]
     content = magic + crc32(body).to_bytes(4, "big") + body
     for table, twin in zip(_small_tables(), _small_tables(), strict=True):
@@ -296,6 +302,9 @@ def tables(data: bytes) -> None:
         assert twin.dump() == table.dump()
     with suppress(DecodeError):
         PendingTable(cast(Any, _Intake())).load(content)
+    keys, rows = IdempotencyKeys(), {"keys v1": _KEY_INDEX, "keys v1 caller 0": content}
+    KeyTable(cast(Any, SimpleNamespace(store=SimpleNamespace(table=rows.get))), keys).load()
+    assert len(keys.queues[0].records) <= 2
 
 
 def table_examples() -> Iterator[bytes]:
@@ -306,4 +315,5 @@ def table_examples() -> Iterator[bytes]:
         bans.ban(parse_network(f"198.51.100.{number}"), START_S + 3600, at(0))
     for number, content in enumerate((addresses.dump(), bans.dump(), anchors.dump())):
         yield bytes((number,)) + content[len(_magic(content)) + 4 :]
+    yield b"\x04\x92\x00\x91\xc4" + bytes((RECORD_BYTES,)) + bytes(RECORD_BYTES)
     yield b"\x03\x91\xc4\x9b" + unsigned(b"a" * 32, b"b" * 32, 0).raw
