@@ -1,0 +1,35 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ci-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  test:
+    name: Python ${{ matrix.python }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 50
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - python: "3.11"
+            stages: "" # all of them
+          - python: "3.15"
+            stages: packages default compiled wide # the lowest dependencies have no wheels for a new Python
+    container:
+      # .ci/packages names Debian's packages, and some tests create network namespaces.
+      image: python:${{ matrix.python }}-bookworm
+      options: --init --privileged
+    steps:
+      - uses: actions/checkout@v4
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/run ${{ matrix.stages }}
