@@ -42,8 +42,8 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version: ${{ matrix.python }}
-      - run: .ci/compiled dist
+      - run: .ci/compiled
       - uses: actions/upload-artifact@v4
         with:
           name: compiled-${{ matrix.python }}
-          path: dist/*.whl
+          path: dist/*-cp3*-cp3*.whl
