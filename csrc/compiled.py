@@ -15,7 +15,7 @@ MODULES = MappingProxyType(
     {
         "base": "deadlines entropy rate rolling",
         "consensus": "contextual",
-        "ledger": "activation bodies commits headers ledger mining outbox outcomes overlay packed policy template tree",
+        "ledger": "activation bodies commits headers ledger mining outbox outcomes overlay packed template tree",
         "ledger/mempool": "account_queue arrivals changes disconnected eviction expiry held indexes intake local "
         "orphans pool signature_checks tip_follower",
         "node": "assembly block_requests node request_handlers tables",
@@ -26,7 +26,11 @@ MODULES = MappingProxyType(
         "sim": "access driven entropy events host network send_acks shared world",
     }
 )
-"""The modules to compile, by package. No uncompiled class may derive from theirs, and msgspec may decode none."""
+"""The modules to compile, by package.
+
+No uncompiled class may derive from their classes, and msgspec may decode none of them. They must not define a subclass
+of our exceptions, because mypyc gives its `__dict__` and its weak references the same memory, which causes crashes.
+"""
 
 
 def are_wanted() -> bool:

@@ -4,12 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pychain.base.errors import DecodeError
 from pychain.p2p.limits import LENGTH_BYTES
-
-
-class FrameError(DecodeError):
-    """A frame has an invalid length. Nothing more can be read from the stream."""
+from pychain.p2p.messages import FrameError
 
 
 def frame(payload: bytes) -> bytes:

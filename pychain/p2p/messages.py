@@ -46,6 +46,10 @@ MOCK_TIME_VALUE: Final = "mock_time"
 """The named value of hello that marks its time as set by `setmocktime`."""
 
 
+class FrameError(DecodeError):
+    """A frame has an invalid length. Nothing more can be read from the stream."""
+
+
 class MessageError(DecodeError):
     """A peer's message is malformed, or not allowed in the connection's state."""
 

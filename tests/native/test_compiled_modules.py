@@ -1,43 +1,19 @@
-"""The modules that mypyc compiles on request: a simulation with them has the digest of one without."""
+"""The modules that mypyc compiles on request. `.ci/compiled` builds them and tests the result."""
 
-from __future__ import annotations
-
-import json
-import os
-import subprocess
-import sys
+import runpy
+from importlib import import_module
 from pathlib import Path
 
-import pytest
-
-ROOT = Path(__file__).resolve().parents[2]
-BUILD_S = 1800
-"""mypyc takes two minutes of an idle core."""
-RUN = """
-import sys
-from pychain.cli.main import main
-from pychain.node import node
-
-print(node.__file__, file=sys.stderr)
-sys.argv = ["pychain", "sim", "run", "race", "--seed", "7", "--json"]
-main()
-"""
+MODULES = runpy.run_path(str(Path(__file__).parents[2] / "csrc" / "compiled.py"))["MODULES"]
 
 
-def play(package: Path) -> tuple[str, bool]:
-    """The digest of a run with the package in this folder, and whether it is compiled."""
-    environment = {**os.environ, "PYTHONPATH": str(package)}
-    command = [sys.executable, "-c", RUN]
-    done = subprocess.run(command, env=environment, cwd=package, capture_output=True, text=True, check=True)
-    return str(json.loads(done.stdout)["digest"]), ".so" in done.stderr.splitlines()[0]
-
-
-@pytest.mark.long
-@pytest.mark.timeout(BUILD_S)
-def test_a_compiled_simulation_has_the_same_digest(tmp_path: Path) -> None:
-    command = [sys.executable, "setup.py", "-q", "build", "--build-base", str(tmp_path / "temp")]
-    environment = {**os.environ, "PYCHAIN_COMPILED": "1"}
-    subprocess.run([*command, "--build-lib", str(tmp_path / "fast")], cwd=ROOT, env=environment, check=True)
-    (digest, is_compiled), (expected, is_not) = play(tmp_path / "fast"), play(ROOT)
-    assert (is_compiled, is_not) == (True, False)
-    assert digest == expected
+def test_compiled_modules_derive_exceptions_only_from_builtin_ones():
+    """The garbage collector crashes on an instance of any other exception class that mypyc has compiled."""
+    names = [f"pychain.{package.replace('/', '.')}.{name}" for package in MODULES for name in MODULES[package].split()]
+    exceptions = [
+        value
+        for name in names
+        for value in vars(import_module(name)).values()
+        if isinstance(value, type) and issubclass(value, BaseException) and value.__module__ == name
+    ]
+    assert [each for each in exceptions if each.__base__.__module__ != "builtins"] == []
