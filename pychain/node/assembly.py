@@ -117,8 +117,7 @@ class Parts:
         self.external = ExternalAddress(peers, ours, config.external, learns=not config.proxied)
         self.external.on_change = self._on_external_address
         self.announcer: Announcer | None = None
-        self.roster: Roster | None = None
-        self.handshake = self._make_handshake(ours)
+        self.handshake, self.roster = self._make_handshake(ours)
         self.refusals = RefusalWarnings(self.outbox)
         joined_at = None if config.membership is None or config.connect_only else config.membership.joined_at
         self.slots = SlotManager(
@@ -139,17 +138,17 @@ class Parts:
         self.clocks = PeerClocks(peers, spec.max_future_s, self.ping.ping_all)
         self.fees = FeeFilterManager(peers)
 
-    def _make_handshake(self, ours: LocalHello) -> Handshake:
+    def _make_handshake(self, ours: LocalHello) -> tuple[Handshake, Roster | None]:
         """Create the handshake. On a closed network, also create the roster against which it checks peers."""
         config = self._config
         if config.membership is None:
-            return Handshake(self.peers, self._entropy, ours)
+            return Handshake(self.peers, self._entropy, ours), None
         from pychain.p2p.membership.handshake import ClosedHandshake  # imported late, as open networks do not need it
         from pychain.p2p.membership.roster import Roster
 
         assert config.libp2p is None, "gossipsub would accept blocks from peers that have sent no hello"
-        self.roster = Roster(config.membership, config.rulebook.spec, self.peers, ours)
-        return ClosedHandshake(self.peers, self._entropy, ours, self.roster)
+        roster = Roster(config.membership, config.rulebook.spec, self.peers, ours)
+        return ClosedHandshake(self.peers, self._entropy, ours, roster), roster
 
     def _make_dialler(self) -> None:
         """Create the part that finds a closed network's members again, unless only manual peers may be dialled."""

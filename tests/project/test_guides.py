@@ -111,7 +111,7 @@ BY_HAND = {
         ],
     },
     "docs/extending.md": {
-        "a build of minutes: test_compiled_modules.py has it": [
+        "a build of minutes: .ci/compiled has it": [
             "PYCHAIN_COMPILED=1 pip install --force-reinstall .",
         ],
     },
