@@ -25,7 +25,7 @@ TEXT = packaged_text("dev").replace('name = "dev"', 'name = "office"')
 HRP = parse_spec(TEXT).hrp
 URL = ("--url", "https://node.test:8443")
 APP = """
-from pychain.apps import Address, Application, view
+from pychain.apps import Address, Application, Transaction, action, view
 
 class Echo(Application):
     name = "echo"
@@ -33,6 +33,10 @@ class Echo(Application):
     @view
     def echo(self, who: Address, others: tuple[Address, ...], text: str) -> tuple[str, ...]:
         return (who, *others, text)
+
+    @action
+    def admit(self, tx: Transaction, voter: Address) -> None:
+        pass
 """
 
 
@@ -124,6 +128,10 @@ def test_commands_accept_and_show_a_name(shell: Shell, node: Daemon, monkeypatch
     shell.ok("wallet", "contacts", "add", "eve", address(6))
     words = ("app", "view", "echo", "echo", "who=dora", 'others=["eve", "Dora"]', "text=dora")
     assert shell.ok(*words).json == [address(4), address(6), address(4), "dora"]
+    Path("voters.csv").write_text("voter\ndora\n")
+    assert shell("app", "import", "echo", "admit", "voters.csv", "--dev-key", "0", "--json").json["sent"] == 1
+    (receipt,) = shell.ok("app", "receipts", "echo", "--status", "pending", "--json").json
+    assert receipt["arguments"] == {"voter": address(4)}
     txid = shell.ok("faucet", "dora", "1", "--json").json["txid"]
     assert "dora" not in shell.ok("chain", "tx", txid).out
     monkeypatch.setattr(recipients, "screen_width", lambda: 200)

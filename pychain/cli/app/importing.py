@@ -31,6 +31,7 @@ from pychain.cli.payments import (
     signer_for,
     target_option,
 )
+from pychain.cli.recipients import AddressBook
 from pychain.cli.secret import password_option
 from pychain.cli.sending import new_payer, warn_if_not_relayed
 from pychain.cli.wallet.common import account_option, wallet_option
@@ -144,7 +145,7 @@ def _read_rows(context: Context, app: str, action: str, file: str) -> list[Row]:
     parameters = read_fields(context.query_node(lambda node: fetch_schema(node, app, "action", action)))
     rows, shown, count = [], [], 0
     try:
-        for row in read_sheet(content, app, action, parameters):
+        for row in read_sheet(content, app, action, parameters, AddressBook(context).find):
             if isinstance(row, Row):
                 rows.append(row)
             elif (count := count + 1) <= MAX_SHOWN:

@@ -32,6 +32,7 @@ from pychain.apps.values import (
 )
 from pychain.base.errors import DecodeError
 from pychain.base.input import decode_utf8, normalise_name
+from pychain.cli.app.names import FindAddress, replace_names_in
 
 MAX_SHEET_BYTES = 64_000_000
 """All calls are kept in memory until the last row is checked. This is enough for a spreadsheet's million rows."""
@@ -96,8 +97,12 @@ class _RowError(Exception):
     """A row is wrong."""
 
 
-def read_sheet(content: bytes, app: str, action: str, parameters: Fields) -> Iterator[Row | Mistake]:
+def read_sheet(
+    content: bytes, app: str, action: str, parameters: Fields, find_address: FindAddress = lambda name: None
+) -> Iterator[Row | Mistake]:
     """Yields the call of each row of a file, or the row's first mistake. It ends early if the header is wrong.
+
+    find_address: looks up a name in the cell of an `Address`.
 
     Raises DecodeError if the file is not UTF-8.
     """
@@ -112,7 +117,7 @@ def read_sheet(content: bytes, app: str, action: str, parameters: Fields) -> Ite
             return
         line, cells = row
         if header is None:
-            header = _Header(cells, parameters)
+            header = _Header(cells, parameters, find_address)
             if header.mistakes:
                 yield from (Mistake(line, message) for message in header.mistakes)
                 return
@@ -147,8 +152,9 @@ def _split_rows(text: str) -> Iterator[tuple[int, list[str]] | Mistake]:
 class _Header:
     """Matches the cells of a header with an action's parameters. `mistakes` describes what does not match."""
 
-    def __init__(self, cells: Sequence[str], parameters: Fields) -> None:
+    def __init__(self, cells: Sequence[str], parameters: Fields, find_address: FindAddress) -> None:
         self._parameters = parameters
+        self._find_address = find_address
         self._columns = {
             name: [f"{name}.{field}" for field in _fields_of(declared)] or [name]
             for name, declared in parameters.types.items()
@@ -193,22 +199,22 @@ class _Header:
             fields = _fields_of(declared)
             if fields and (any(texts) or not isinstance(declared, OptionalType)):
                 arguments[name] = {
-                    field: _read_cell(text, each, f"{name}.{field}")
+                    field: _read_cell(text, each, f"{name}.{field}", self._find_address)
                     for (field, each), text in zip(fields.items(), texts, strict=True)
                 }
             else:
-                arguments[name] = _read_cell(texts[0], declared, name)
+                arguments[name] = _read_cell(texts[0], declared, name, self._find_address)
         return arguments
 
 
-def _read_cell(text: str, declared: ValueType, column: str) -> Any:
+def _read_cell(text: str, declared: ValueType, column: str, find_address: FindAddress) -> Any:
     """Returns a cell as checked data. Raises _RowError."""
     if isinstance(declared, OptionalType):
-        return _read_cell(text, declared.inner, column) if text else None
+        return _read_cell(text, declared.inner, column, find_address) if text else None
     if not text and not isinstance(declared, StrType):
         raise _RowError(f"{column} is empty, but must be {declared.name}")
     try:
-        data = _parse_cell(text, declared)
+        data = replace_names_in(_parse_cell(text, declared), declared, find_address)
         declared.check(data)
     except MismatchError as error:
         raise _RowError(error.explain(column)) from None
