@@ -27,10 +27,21 @@ export { devKey, keyFromPhrase } from "./keys.js";
  * usePassword: lets the browser ask for an API password, and send it, in place of a login with the key.
  */
 export async function connect({ key, usePassword = false } = {}) {
-  const phrase = key === undefined ? storedPhrase() : null;
-  const session = new Session(phrase === null ? (key ?? null) : await keyFromPhrase(phrase), usePassword);
+  const session = new Session(key === undefined ? await storedKey() : key, usePassword);
   await session.tryLogIn();
   return new Node(session);
+}
+
+/** Returns the stored key, or null. The key stops signing, and so logging in, when another tab forgets or replaces it. */
+async function storedKey() {
+  const phrase = storedPhrase();
+  if (phrase === null) return null;
+  const { publicKey, sign } = await keyFromPhrase(phrase);
+  const signIfStored = async (bytes) => {
+    if (storedPhrase() !== phrase) throw new TypeError("this browser no longer stores the page's key; reload the page");
+    return sign(bytes);
+  };
+  return { publicKey, sign: signIfStored };
 }
 
 class Node {

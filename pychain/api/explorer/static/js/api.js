@@ -8,11 +8,17 @@ export class ApiError extends Error {
   }
 }
 
+/** How requests log in: their `headers`, and `logIn`, which is null or runs after a 401, before one more attempt. */
+export const access = { headers: {}, logIn: null };
+
 /** GET /api/v1/`path`; null parameters are skipped. Throws ApiError, or TypeError if the node is unreachable. */
 export async function get(path, parameters = {}, signal = undefined) {
   const given = Object.entries(parameters).filter(([, value]) => value !== null && value !== undefined);
   const query = given.length ? `?${new URLSearchParams(given)}` : "";
-  const response = await fetch(`api/v1/${path}${query}`, { signal });
+  const request = () => fetch(`api/v1/${path}${query}`, { signal, headers: access.headers });
+  const { logIn } = access;
+  let response = await request();
+  if (response.status === 401 && logIn) response = await logIn().then(request);
   const text = await response.text();
   if (response.ok) return parseJson(text);
   throw new ApiError(response.status, messageOf(text));

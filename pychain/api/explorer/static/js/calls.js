@@ -6,7 +6,7 @@
 import { get, parseJson } from "./api.js";
 import { h } from "./dom.js";
 import { jsonText, utf8Text, visible } from "./format.js";
-import { badge } from "./parts.js";
+import { badge, jsonWithNames } from "./parts.js";
 
 const NAME = "[a-z][a-z0-9_]{0,31}";
 const CALL_PREFIX = new RegExp(`^app:(${NAME})\\.`);
@@ -54,8 +54,8 @@ export const statusBadge = (status) => badge(status, STATUS_KINDS[status] ?? "")
 
 /** Returns a call's name and arguments on one line, such as `ballot.vote option="soup" poll="lunch"`. */
 export function callText(name, values) {
-  const pairs = Object.entries(values ?? {}).map(([key, value]) => ` ${visible(key)}=${jsonText(value)}`).join("");
-  return h("span", { class: "clipped", title: name + pairs }, h("strong", null, name), pairs);
+  const pairs = (show) => Object.entries(values ?? {}).flatMap(([key, value]) => [` ${visible(key)}=`, show(value)]);
+  return h("span", { class: "clipped", title: name + pairs(jsonText).join("") }, h("strong", null, name), pairs(jsonWithNames));
 }
 
 /** Returns a call for a list, with its status. The status of a mined call is filled in when its receipt arrives. */
@@ -86,5 +86,5 @@ function loadStatus(app, txid) {
 /** Returns a receipt's reason, or else the action's return value. Returns null if it has neither. */
 export function receiptOutcome({ reason, result }) {
   if (reason === null && result === null) return null;
-  return h("span", { class: "memo" }, reason === null ? jsonText(result) : visible(reason));
+  return h("span", { class: "memo" }, reason === null ? jsonWithNames(result) : visible(reason));
 }

@@ -2,7 +2,8 @@
 
 import { h } from "./dom.js";
 import { coins, count, duration, units } from "./format.js";
-import { tile } from "./parts.js";
+import { addressOf } from "./names.js";
+import { button, tile } from "./parts.js";
 
 const MODES = { off: "off", transaction: "for each transfer", 1: "every second", 10: "every 10 s" };
 /** Seconds by which the clock can be moved at once. */
@@ -16,7 +17,7 @@ let key = null;
 export async function call(method, ...params) {
   const isFresh = key === null;
   key ??= await fetchKey();
-  const body = JSON.stringify({ jsonrpc: "2.0", id: 1, method, params });
+  const body = JSON.stringify({ jsonrpc: "2.0", id: 1, method, params }, keepDigits);
   const response = await fetch("dev/rpc", { method: "POST", headers: { "content-type": "application/json", "x-pychain-page": key }, body });
   if (response.status === FORBIDDEN) {
     key = null;
@@ -28,6 +29,13 @@ export async function call(method, ...params) {
   return result;
 }
 
+/** Writes a BigInt with all its digits. Throws for a number that JavaScript may have rounded. */
+function keepDigits(name, value) {
+  if (typeof value === "bigint") return JSON.rawJSON ? JSON.rawJSON(String(value)) : keepDigits(name, Number(value));
+  if (Number.isInteger(value) && !Number.isSafeInteger(value)) throw new Error(`this browser cannot send the number ${value} exactly`);
+  return value;
+}
+
 async function fetchKey() {
   const response = await fetch("dev/key");
   if (!response.ok) throw new Error((await response.text()).trim());
@@ -35,11 +43,7 @@ async function fetchKey() {
 }
 
 /** A button that calls the node; the result is written into `outcome`. */
-export function button(text, outcome, act) {
-  const made = h("button", { type: "button", class: "button" }, text);
-  made.addEventListener("click", () => perform(outcome, act));
-  return made;
-}
+const control = (text, outcome, act) => button(text, () => perform(outcome, act));
 
 async function perform(outcome, act) {
   try {
@@ -86,22 +90,22 @@ export function controls({ payee }, changed) {
   return h(
     "section",
     { class: "card controls", "data-live": "controls", "aria-label": "Development" },
-    h("div", null, button("Mine a block", outcome, mine(1)), button("Mine 10", outcome, mine(10)), modes),
+    h("div", null, control("Mine a block", outcome, mine(1)), control("Mine 10", outcome, mine(10)), modes),
     funding(outcome),
-    h("div", null, STEPS.map((step) => button(`+${duration(step)}`, outcome, shift(step))), button("Reset clock", outcome, shift(null))),
+    h("div", null, STEPS.map((step) => control(`+${duration(step)}`, outcome, shift(step))), control("Reset clock", outcome, shift(null))),
     outcome,
   );
 }
 
 function funding(outcome) {
-  const to = h("input", { name: "address", required: true, placeholder: "Address", "aria-label": "Address to fund", autocomplete: "off", spellcheck: "false" });
+  const to = h("input", { name: "address", required: true, list: "names", placeholder: "Address", "aria-label": "Address to fund", autocomplete: "off", spellcheck: "false" });
   const amount = h("input", { name: "coins", required: true, inputmode: "decimal", value: "100", "aria-label": "Coins" });
   const form = h("form", null, to, amount, h("button", { class: "button" }, "Fund"));
   form.addEventListener("submit", (event) => {
     event.preventDefault();
     perform(outcome, async () => {
       const sum = units(amount.value);
-      const { mined } = await call("dev_fund", to.value.trim(), sum);
+      const { mined } = await call("dev_fund", addressOf(to.value), sum);
       return `Sent ${coins(sum)} coins${mined ? "" : "; the next block confirms them"}.`;
     });
   });
@@ -112,5 +116,5 @@ function funding(outcome) {
 export function dropping(txid) {
   const outcome = h("p", { class: "quiet outcome", role: "status" }, "Only this node drops it, so its peers may still mine it.");
   const drop = async () => (await call("dev_droptransaction", txid), "It has left the mempool.");
-  return h("section", { class: "card controls", "data-live": `drop-${txid}`, "aria-label": "Development" }, h("div", null, button("Drop it", outcome, drop)), outcome);
+  return h("section", { class: "card controls", "data-live": `drop-${txid}`, "aria-label": "Development" }, h("div", null, control("Drop it", outcome, drop)), outcome);
 }

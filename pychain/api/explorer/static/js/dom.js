@@ -4,7 +4,7 @@
  */
 
 const SVG = "http://www.w3.org/2000/svg";
-const OTHER_PAGES = new Set(["docs", "openapi.json"]);
+const OTHER_PAGES = new Set(["docs", "openapi.json", "site/"]);
 /** The explorer's own pages, and the node's resources. */
 const OWN = /^(#\/|api\/v1\/[\w/]+$)/;
 /** Attributes that the user's clicks set. An update keeps them. */
@@ -29,10 +29,16 @@ export function icon(name) {
   return s("svg", { class: "glyph", "aria-hidden": "true" }, use);
 }
 
+/** Returns true for a link within the node. A URL object may lead to another port of this host, by HTTPS. */
+function isOwn(link) {
+  if (link instanceof URL) return link.hostname === location.hostname && link.protocol.startsWith("https");
+  return OWN.test(link) || OTHER_PAGES.has(link);
+}
+
 function fill(element, attributes, children) {
   for (const [name, value] of Object.entries(attributes ?? {})) {
     if (value === null || value === undefined || value === false) continue;
-    if ((name === "href" || name === "src") && !(OWN.test(value) || OTHER_PAGES.has(value))) {
+    if ((name === "href" || name === "src") && !isOwn(value)) {
       throw new Error(`a link may lead only to the explorer's own pages, not to ${value}`);
     }
     element.setAttribute(name, value === true ? "" : String(value));

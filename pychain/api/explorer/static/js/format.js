@@ -19,11 +19,11 @@ export function coins(units) {
   return grouped.format(whole) + decimals;
 }
 
-/** Coins as base units: "1.5" -> 150000000. Throws an Error if the text is not an amount. */
+/** Coins as base units: "1.5" -> 150000000n. Throws an Error if the text is not an amount. */
 export function units(text) {
   const [, whole, decimals = ""] = /^(\d+)(?:\.(\d{0,8}))?$/.exec(text.trim()) ?? [];
   if (whole === undefined) throw new Error(`"${text}" is not an amount of coins`);
-  return Number(BigInt(whole) * COIN + BigInt(decimals.padEnd(8, "0")));
+  return BigInt(whole) * COIN + BigInt(decimals.padEnd(8, "0"));
 }
 
 /** Three digits and a power: 83123456 -> "83.1 M", 4.66e-10 -> "4.66 × 10⁻¹⁰". */

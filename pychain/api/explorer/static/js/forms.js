@@ -1,9 +1,9 @@
 /** Forms for the actions and views of an application, built from their JSON Schemas. */
 
+import { parseJson } from "./api.js";
 import { h } from "./dom.js";
 import { jsonText } from "./format.js";
-
-const DEVELOPMENT_KEYS = 10;
+import { addressOf } from "./names.js";
 
 /** Returns a type as an application's file writes it, such as `tuple[str, ...]`. */
 export function typeName(schema) {
@@ -26,27 +26,44 @@ function sampleOf(schema) {
  * Returns a form with a field for each parameter in `schema`.
  *
  * `id` identifies the form. An update of the page keeps a form with the same id, together with what was typed.
- * `withSender` adds a choice of the development key that signs.
- * `submit` gets the texts by parameter name, and the number of that key. An empty field with a default is left out.
+ * `senders` are the keys that can sign, each as [value, label]. With more than one, the form has a choice.
+ * `submit` gets the texts by parameter name, and the sender's value. An empty field with a default is left out. The
+ * button is disabled until `submit` has finished.
  */
-export function parameterForm({ id, schema, button, withSender }, submit) {
+export function parameterForm({ id, schema, button, senders = [] }, submit) {
   const fields = Object.entries(schema.properties).map(([name, type]) => [name, type, field(name, type)]);
-  const keys = Array.from({ length: DEVELOPMENT_KEYS }, (_, key) => h("option", { value: key }, `key ${key}`));
-  const sender = h("select", { "data-sender": true }, keys);
+  const sender = h("select", { "data-sender": true }, senders.map(([value, label]) => h("option", { value }, label)));
+  const send = h("button", { class: "button" }, button);
   const form = h(
     "form",
     { "data-live": id },
     fields.map(([name, type, input]) => h("label", null, h("span", null, name, h("span", { class: "quiet" }, `: ${typeName(type)}`)), input)),
-    withSender && h("label", { class: "sender" }, h("span", { class: "quiet" }, "sender"), sender),
-    h("button", { class: "button" }, button),
+    senders.length > 1 && h("label", { class: "sender" }, h("span", { class: "quiet" }, "sender"), sender),
+    send,
   );
   form.addEventListener("submit", (event) => {
     event.preventDefault();
     const given = fields.filter(([, type, input]) => input.value !== "" || !("default" in type));
-    submit(Object.fromEntries(given.map(([name, type, input]) => [name, type.format === "address" ? input.value.trim() : input.value])), Number(sender.value));
+    whileBusy(send, () => submit(Object.fromEntries(given.map(([name, , input]) => [name, input.value])), sender.value));
   });
   return form;
 }
+
+/** Disables a button while `work` runs. A disabled button loses the focus, so it gets the focus back. */
+export async function whileBusy(button, work) {
+  button.disabled = true;
+  try {
+    await work();
+  } finally {
+    button.disabled = false;
+    if (document.activeElement === document.body) button.focus({ preventScroll: true });
+  }
+}
+
+/** Returns a field whose text the browser neither corrects, remembers nor sends to a spell checker. */
+export const textField = (attributes) => h("input", { autocomplete: "off", autocapitalize: "off", autocorrect: "off", spellcheck: "false", ...attributes });
+
+const isAddress = (schema) => (schema.anyOf?.[0] ?? schema).format === "address";
 
 /** The fields have no `name`, because a parameter called `dataset` or `remove` would hide that property of the form. */
 function field(name, type) {
@@ -55,25 +72,36 @@ function field(name, type) {
   }
   const isText = type.type === "string";
   const placeholder = "default" in type ? `default: ${jsonText(type.default)}` : isText || type.type === "integer" ? null : `for example ${jsonText(sampleOf(type))}`;
-  return h("input", { "data-parameter": name, placeholder, autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
+  return textField({ "data-parameter": name, placeholder, list: isAddress(type) && "names" });
 }
 
 /** Converts the texts of a form into arguments. Text parameters stay as they are, and all others are parsed as JSON. */
 export function parseArguments(schema, texts) {
-  const parse = (name, text) => {
+  const parse = (name, type, text) => {
+    // An address that may be None needs no quotes either.
+    if (type.type === "string" || (isAddress(type) && !/^\s*("|null\s*$)/.test(text))) return text;
     try {
-      return JSON.parse(text, keepDigits);
-    } catch (error) {
-      throw error instanceof SyntaxError ? new Error(`${name} must be JSON, for example ${jsonText(sampleOf(schema.properties[name]))}`) : error;
+      return parseJson(text);
+    } catch {
+      throw new Error(`${name} must be JSON, for example ${jsonText(sampleOf(type))}`);
     }
   };
-  return Object.fromEntries(Object.entries(texts).map(([name, text]) => [name, schema.properties[name].type === "string" ? text : parse(name, text)]));
+  const types = schema.properties;
+  return Object.fromEntries(Object.entries(texts).map(([name, text]) => [name, withAddresses(types[name], parse(name, types[name], text))]));
 }
 
-/** Keeps a number as it was typed, because JavaScript would round an integer above 2^53. */
-function keepDigits(key, value, context) {
-  if (typeof value !== "number") return value;
-  if (JSON.rawJSON) return JSON.rawJSON(context.source);
-  if (!Number.isSafeInteger(value)) throw new Error(`this browser cannot send the number ${value} exactly`);
-  return value;
+/** Returns a value with the address in place of each name that stands where its type has an `Address`. */
+function withAddresses(schema, value) {
+  const type = schema?.anyOf?.[0] ?? schema;
+  if (!type || value === null) return value;
+  if (typeof value === "string") return isAddress(type) ? addressOf(value) : value;
+  if (Array.isArray(value)) return value.map((item, index) => withAddresses(type.prefixItems?.[index] ?? type.items, item));
+  if (typeof value !== "object") return value;
+  return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, withAddresses(type.properties?.[name], item)]));
+}
+
+/** Returns arguments as the fields of a view's query, in which only a text parameter is not JSON. */
+export function toQuery(schema, values) {
+  const text = (name, value) => (schema.properties[name].type === "string" ? value : JSON.stringify(value, (_, each) => (typeof each === "bigint" ? JSON.rawJSON(String(each)) : each)));
+  return new URLSearchParams(Object.entries(values).map(([name, value]) => [name, text(name, value)]));
 }

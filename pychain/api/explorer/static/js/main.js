@@ -4,7 +4,9 @@ import { get } from "./api.js";
 import { appNames, forgetCalls } from "./calls.js";
 import { h } from "./dom.js";
 import { number } from "./format.js";
+import { identity } from "./identity.js";
 import { Live } from "./live.js";
+import { loadNames, nameEvents, nameOf, setNames } from "./names.js";
 import { Page } from "./page.js";
 import { empty, listenForClicks, tick } from "./parts.js";
 import { theme } from "./theming.js";
@@ -16,35 +18,41 @@ import { block } from "./views/block.js";
 import { blocks } from "./views/blocks.js";
 import { charts } from "./views/charts.js";
 import { forks } from "./views/forks.js";
+import { key } from "./views/key.js";
 import { mempool } from "./views/mempool.js";
 import { mining } from "./views/mining.js";
 import { overview } from "./views/overview.js";
 import { peers } from "./views/peers.js";
+import { result } from "./views/result.js";
 import { search as searching } from "./views/search.js";
 import { transaction } from "./views/transaction.js";
+import { wallet } from "./views/wallet.js";
 
-const VIEWS = { account, accounts, app, apps, block, blocks, charts, forks, mempool, mining, overview, peers, search: searching, tx: transaction };
+const VIEWS = { account, accounts, app, apps, block, blocks, charts, forks, key, mempool, mining, overview, peers, search: searching, tx: transaction, wallet };
 /** The tab to highlight for pages that have no tab of their own. */
 const HOME = { account: "accounts", app: "apps", block: "blocks", tx: "blocks" };
 /** A shorter interruption, such as a restart, does not show the banner. */
 const AWAY_MS = 1_500;
+/** Seconds between reads of the named accounts, which have no event. */
+const NAMES_POLL_S = 10;
 
 const live = new Live();
 const main = document.getElementById("main");
 let page = null;
 /** Whether the page reports its own height. The header then shows that height, so that the two agree. */
 let hasHeight = false;
+let isClosed = false;
 
 function route() {
-  const [path, query = ""] = location.hash.replace(/^#\/?/, "").split("?");
-  const [view = "", name = ""] = path.split("/").map(decoded);
-  const open = Object.hasOwn(VIEWS, view || "overview") && VIEWS[view || "overview"];
+  const [path, ...query] = location.hash.replace(/^#\/?/, "").split("?");
+  const [view = "", ...segments] = path.split("/").map(decoded);
+  const open = view === "app" && segments[1] ? result : Object.hasOwn(VIEWS, view || "overview") && VIEWS[view || "overview"];
   page?.end();
   forgetCalls();
   hasHeight = false;
   main.replaceChildren();
   scrollTo(0, 0);
-  page = new Page(main, live, name, new URLSearchParams(query));
+  page = new Page(main, live, segments, new URLSearchParams(query.join("?")));
   const tab = HOME[view] ?? (view || "overview");
   for (const link of document.querySelectorAll("#tabs a")) {
     if (link.dataset.view === tab) link.setAttribute("aria-current", "page");
@@ -74,7 +82,7 @@ function search(event) {
 }
 
 /** "/" begins a search, the arrows go to the page before and after. */
-function key(event) {
+function onKey(event) {
   if (event.defaultPrevented || event.ctrlKey || event.metaKey || event.altKey || event.target.closest("input")) return;
   if (event.key === "/") {
     event.preventDefault();
@@ -95,7 +103,8 @@ async function showNode() {
     chip.hidden = false;
     document.getElementById("version").textContent = `pychain ${status.version} · node ${status.node_id.slice(0, 12)}`;
     showTip(status);
-    await showAppsTab();
+    isClosed = status.closed;
+    await Promise.all([showAppsTab(), showNames()]);
   } catch {
     // The stream shows whether the node is up; this is read again at the next resync.
   }
@@ -105,6 +114,17 @@ async function showNode() {
 async function showAppsTab() {
   const names = await appNames({ reread: true });
   if (live.state === "live") document.body.toggleAttribute("data-apps", names.length > 0);
+}
+
+async function showNames() {
+  if (isClosed) await loadNames().catch(() => {}); // The next poll tries again.
+}
+
+/** Shows the key's name or shortened address in the header, and makes the page read its data again. */
+function reload() {
+  const { address, name } = identity.node ?? {};
+  document.getElementById("wallet-name").textContent = address ? (nameOf(address) ?? name ?? `${address.slice(0, 8)}…${address.slice(-4)}`) : "Wallet";
+  live.dispatchEvent(new CustomEvent("reload"));
 }
 
 function showTip({ height }) {
@@ -119,11 +139,18 @@ function showState() {
   document.getElementById("pulse-text").textContent = state;
   const banner = document.getElementById("away");
   clearTimeout(awayTimer);
-  if (state === "live") {
+  if (state === "locked") {
+    setNames([]);
+    reload();
+  }
+  if (state === "live" || state === "locked") {
     banner.hidden = true;
+    identity.retry();
   } else {
     awayTimer = setTimeout(() => {
-      banner.textContent = "The node is not reachable. This page shows its last state, and updates when it is back.";
+      // A page cannot see that the browser's exception for a certificate has ended.
+      const advice = location.protocol.startsWith("https") ? " If it does not, reload it." : "";
+      banner.textContent = `The node is not reachable. This page shows its last state, and updates when it is back.${advice}`;
       banner.hidden = false;
     }, AWAY_MS);
   }
@@ -131,6 +158,7 @@ function showState() {
 
 live.addEventListener("state", showState);
 live.addEventListener("resync", showNode);
+nameEvents.addEventListener("change", reload);
 live.addEventListener("reorg", () => forgetCalls());
 live.addEventListener("tip", (event) => hasHeight || showTip(event.detail));
 live.addEventListener("shown", (event) => {
@@ -138,11 +166,12 @@ live.addEventListener("shown", (event) => {
   showTip(event.detail);
 });
 addEventListener("hashchange", () => {
+  if (page === null) return; // The first page is drawn when the key is loaded.
   route();
   main.focus({ preventScroll: true });
 });
 document.getElementById("search").addEventListener("submit", search);
-document.addEventListener("keydown", key);
+document.addEventListener("keydown", onKey);
 document.getElementById("skip").addEventListener("click", (event) => {
   event.preventDefault();
   main.focus();
@@ -151,5 +180,11 @@ theme(document.getElementById("theme"), document.getElementById("theme-icon"));
 listenForClicks();
 setInterval(tick, 1_000);
 setInterval(() => document.hidden || live.state !== "live" || showAppsTab(), POLL_S * 1_000);
+setInterval(() => document.hidden || live.state !== "live" || showNames(), NAMES_POLL_S * 1_000);
+if (identity.isOn) {
+  identity.addEventListener("change", reload);
+  await identity.load();
+  document.getElementById("wallet").hidden = false;
+}
 route();
 live.open();

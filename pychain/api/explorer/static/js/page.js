@@ -2,6 +2,7 @@
 
 import { get } from "./api.js";
 import { patch } from "./dom.js";
+import { identity } from "./identity.js";
 import { failure } from "./parts.js";
 
 /** The width that is assumed while the page has none, as in a tab that was never shown. */
@@ -22,11 +23,12 @@ export class Page {
   #live;
   #root;
 
-  /** `parameters` is the query of its address, `name` the part after the view's name. */
-  constructor(root, live, name, parameters) {
+  /** `parameters` is the query of its address, and `name` and `part` are the segments after the view's name. */
+  constructor(root, live, [name = "", part = ""], parameters) {
     this.#root = root;
     this.#live = live;
     this.name = name;
+    this.part = part;
     this.parameters = parameters;
   }
 
@@ -51,6 +53,11 @@ export class Page {
   /** Reads a REST resource. The request is cancelled when the page ends. */
   get(path, parameters) {
     return get(path, parameters, this.#ended.signal);
+  }
+
+  /** Like `get`, but returns null if the node hides the resource from this reader. */
+  getUnlessHidden(path) {
+    return this.get(path).catch((error) => (error.status === 403 ? null : Promise.reject(error)));
   }
 
   /** Call with the data of each event of these kinds. */
@@ -103,7 +110,7 @@ export class Page {
         if (asked && !this.#ended.signal.aborted) run();
       }, gapMs);
     };
-    this.on("resync", run);
+    this.on("resync reload", run);
     run();
     return run;
   }
@@ -113,6 +120,8 @@ export class Page {
   }
 
   #fail(error) {
-    if (error.status === 404 || !this.#root.hasChildNodes()) this.show("Not shown", failure(error));
+    if (error.status === 401 && identity.isOn) {
+      location.replace(`#/wallet?${new URLSearchParams({ next: location.hash.replace(/^#\/?/, "") })}`);
+    } else if (error.status === 404 || !this.#root.hasChildNodes()) this.show("Not shown", failure(error));
   }
 }

@@ -1,7 +1,8 @@
 /** The components of pages. */
 
 import { h, icon, s } from "./dom.js";
-import { ago, bytes, coins, date, number, percent } from "./format.js";
+import { ago, bytes, coins, date, jsonText, number, percent } from "./format.js";
+import { nameOf } from "./names.js";
 
 /** The number of colours that style.css has for addresses. */
 const HUES = 8;
@@ -41,9 +42,18 @@ export function long(text, { href = null, copy = false, hue = null } = {}) {
 
 export const blockLink = (hash) => long(hash, { href: `#/block/${hash}` });
 export const transactionLink = (txid) => long(txid, { href: `#/tx/${txid}` });
-/** Each address has a coloured dot, so that the reader can recognise it in a list. */
-export const accountLink = (address) => long(address, { href: `#/account/${address}`, hue: hueOf(address) });
 export const heightLink = (height, hash) => h("a", { class: "height", href: `#/block/${hash ?? height}` }, number(height));
+
+/** Returns a link with an account's name, or else its address. A coloured dot helps the reader to recognise it in a list. */
+export function accountLink(address) {
+  const [href, hue, name] = [`#/account/${address}`, hueOf(address), nameOf(address)];
+  return name ? h("a", { class: "long named", href, title: address, "data-hue": hue }, h("span", { class: "head" }, name)) : long(address, { href, hue });
+}
+
+/** Returns the parts of `jsonText(value)`, with a link in place of each string that is a named account's address. */
+export function jsonWithNames(value) {
+  return jsonText(value).split(/("(?:[^"\\]|\\.)*")/).map((part) => (part[0] === '"' && nameOf(part.slice(1, -1)) ? accountLink(part.slice(1, -1)) : part));
+}
 
 function hueOf(address) {
   return [...address].reduce((sum, character) => sum + character.charCodeAt(0), 0) % HUES;
@@ -73,6 +83,19 @@ export function sources(path, file) {
 /** A button that copies a text to the clipboard, through `listenForClicks`. */
 export function copyButton(text, label = null) {
   return h("button", { type: "button", class: label ? "copy button" : "copy", "data-copy": text, title: "Copy", "aria-label": label ?? "Copy" }, icon("copy"), label);
+}
+
+export function button(text, act, kind = "") {
+  const made = h("button", { type: "button", class: `button ${kind}` }, text);
+  made.addEventListener("click", act);
+  return made;
+}
+
+/** Returns a question with two buttons, and calls `answer` with true or false. The harmless button gets the focus. */
+export function question(text, yes, no, answer) {
+  const cancel = button(no, () => answer(false));
+  requestAnimationFrame(() => cancel.focus());
+  return h("div", { class: "question" }, h("p", null, text), h("div", null, button(yes, () => answer(true), "primary"), cancel));
 }
 
 /** Handle clicks on all copy buttons and shortened texts of the document. */

@@ -5,6 +5,7 @@ import { h } from "../dom.js";
 import { coins, count, number } from "../format.js";
 import { MEMO_COLUMN } from "../memos.js";
 import { findSentTransfer, multisigBadge, policyCard } from "../multisig.js";
+import { addressOf, nameOf } from "../names.js";
 import { accountLink, badge, card, copyButton, empty, failure, heading, heightLink, pager, since, sum, table, tile, tiles, transactionLink } from "../parts.js";
 
 const LIMIT = 25;
@@ -25,14 +26,14 @@ export function account(page) {
   /** A transfer that the account has sent. It is undefined until the search, and null if the search has failed. */
   let sent;
   const refresh = page.refresher(async () => {
-    const state = await page.get(`account/${page.name}`);
+    const state = await page.get(`account/${addressOf(page.name)}`);
     let history;
     try {
-      history = await page.get(`account/${page.name}/history`, { before, limit: LIMIT, include_pending: true, include_allocation: true });
+      history = await page.get(`account/${state.address}/history`, { before, limit: LIMIT, include_pending: true, include_allocation: true });
     } catch (error) {
       history = { error };
     }
-    const show = () => page.show(`Account ${state.address.slice(0, 12)}…`, ...content(state, history, sent, before));
+    const show = () => page.show(`Account ${nameOf(state.address) ?? `${state.address.slice(0, 12)}…`}`, ...content(state, history, sent, before));
     show();
     if (!sent && state.pending_sequence > 0 && history.transactions) {
       sent = await findSentTransfer(page, state.address, history.transactions, sent === undefined);
@@ -40,16 +41,15 @@ export function account(page) {
     }
   }, 1_000);
   page.on("tip reorg", refresh);
-  const own = page.name.toLowerCase();
-  page.on("tx", ({ sender, recipient }) => (sender === own || recipient === own) && refresh());
+  page.on("tx", ({ sender, recipient }) => [sender, recipient].includes(addressOf(page.name).toLowerCase()) && refresh());
 }
 
 function content(state, history, sent, before) {
   const route = `#/account/${state.address}`;
   return [
-    heading("Account", sent?.shared && multisigBadge(sent.shared)),
-    address(state.address),
-    figures(state),
+    heading(nameOf(state.address) ?? "Account", sent?.shared && multisigBadge(sent.shared)),
+    addressCard(state.address),
+    balanceTiles(state),
     sent?.shared && policyCard({ ways: sent.shared.ways }),
     sent === null && h("p", { class: "quiet" }, "This may be a multisig account: the transfers that it has sent are pruned or too far back in its history to check."),
     card("History", h("span", { class: "quiet" }, before ? "older transactions" : "newest first"), list(history)),
@@ -57,7 +57,7 @@ function content(state, history, sent, before) {
   ];
 }
 
-function address(text) {
+export function addressCard(text) {
   return h(
     "section",
     { class: "card address", "aria-label": "Address" },
@@ -66,14 +66,15 @@ function address(text) {
   );
 }
 
-function figures(state) {
+/** Returns an account's amounts. `isBrief` leaves out those that only miners and programmers need. */
+export function balanceTiles(state, { isBrief = false } = {}) {
   const held = BigInt(state.balance) - BigInt(state.available);
   return tiles(
     tile("Balance", sum(state.balance), "coins"),
     tile("Available", sum(state.available), held ? `${coins(held)} in waiting transfers` : "all of it"),
     tile("Incoming", sum(state.incoming), state.incoming_is_partial ? "at least; too many transfers to add up" : state.incoming ? "waiting to be mined" : "nothing waits"),
-    tile("Immature", sum(state.immature), "rewards that are not credited yet"),
-    tile("Next sequence (nonce)", number(state.pending_sequence), state.pending ? `${count(state.pending, "transfer")} waiting` : "none waiting"),
+    !isBrief && tile("Immature", sum(state.immature), "rewards that are not credited yet"),
+    !isBrief && tile("Next sequence (nonce)", number(state.pending_sequence), state.pending ? `${count(state.pending, "transfer")} waiting` : "none waiting"),
   );
 }
 

@@ -1,21 +1,25 @@
 /**
- * One application: its state, tables, receipts and views, and on development networks a form for each action.
+ * One application: its state, tables, receipts and views, and a form for each action if the browser can sign.
  *
  * With `?table=NAME` the page shows only that table, and with `?receipts` only the receipts, in larger pages.
  */
 
 import { callText, receiptOutcome, statusBadge } from "../calls.js";
 import { call } from "../development.js";
-import { h } from "../dom.js";
+import { h, patch } from "../dom.js";
 import { count, jsonText, number, visible } from "../format.js";
-import { parameterForm, parseArguments, typeName } from "../forms.js";
-import { accountLink, card, empty, facts, heading, heightLink, long, pager, table, transactionLink } from "../parts.js";
+import { parameterForm, parseArguments, toQuery, typeName } from "../forms.js";
+import { identity } from "../identity.js";
+import { loadNames } from "../names.js";
+import { accountLink, button, card, empty, facts, heading, heightLink, jsonWithNames, long, pager, table, transactionLink } from "../parts.js";
 import { POLL_S, stateBadge } from "./apps.js";
 
 const PREVIEW = 10;
 const LIMIT = 100;
 /** An application that is further behind the tip is being rebuilt, and a read would only wait for its timeout. */
 const MAX_LAG = 10;
+const DEVELOPMENT_KEYS = 10;
+const OWN_KEY = "own";
 
 const RECEIPT_COLUMNS = [
   { title: "Transaction", kind: "short key", cell: (receipt) => transactionLink(receipt.txid) },
@@ -45,13 +49,13 @@ export function app(page) {
 
 /** Returns a promise for each card between the heading and the state. */
 function sections(context) {
-  const { details, status, parameters } = context;
+  const { details, parameters } = context;
   const back = h("a", { href: `#/app/${details.name}` }, `← All of ${details.name}`);
   const only = parameters.get("table");
   if (only !== null) return [back, Object.hasOwn(details.tables, only) ? tableCard(context, only, LIMIT) : empty("This application has no such table.")];
   if (parameters.has("receipts")) return [back, receiptsCard(context, LIMIT)];
   return [
-    status.development && formsCard(context, "Actions", "sent without a dry run, and signed by a development key", details.actions, actionForm),
+    actionsCard(context),
     ...Object.keys(details.tables).map((name) => tableCard(context, name, PREVIEW)),
     formsCard(context, "Views", "results follow the tip", details.views, viewForm),
     receiptsCard(context, PREVIEW),
@@ -120,7 +124,7 @@ function columnsOf(side, schema) {
 
 function valueCell(value, schema) {
   if (typeof value === "string" && (schema.anyOf?.[0] ?? schema).format === "address") return accountLink(value);
-  return h("span", { class: "memo" }, schema.type === "string" && value ? visible(value) : jsonText(value));
+  return h("span", { class: "memo" }, schema.type === "string" && value ? visible(value) : jsonWithNames(value));
 }
 
 async function receiptsCard({ details, read, parameters }, limit) {
@@ -134,41 +138,73 @@ async function receiptsCard({ details, read, parameters }, limit) {
 
 // --- actions and views
 
-/** Returns a card with a form for each of `schemas`, or null if there are none. `build` returns a form and its outcome. */
+/** Returns a card with a form for each of `schemas`, or null if there are none. `build` returns a form, its outcome and a link. */
 async function formsCard(context, title, note, schemas, build) {
   const items = Object.entries(schemas).map(async ([name, schema]) => {
-    const [form, outcome] = await build(context, name, schema, `${name}-${context.details.file_sha256}`);
+    const [form, outcome, link] = await build(context, name, schema, `${name}-${context.details.file_sha256}`);
     const about = h("h3", null, name, schema.description && h("span", { class: "quiet" }, schema.description));
-    return h("li", { "data-key": name }, about, form, h("div", { class: "outcome", role: "status" }, outcome));
+    return h("li", { "data-key": name }, about, form, h("div", { class: "outcome", role: "status" }, outcome), link);
   });
   return items.length ? keyed(title, card(title, h("span", { class: "quiet" }, note), h("ol", { class: "forms" }, await Promise.all(items)))) : null;
 }
 
+function actionsCard(context) {
+  const { details, status } = context;
+  if (identity.node) return formsCard(context, "Actions", status.development ? "only your key's calls get a dry run" : "signed with your key", details.actions, actionForm);
+  if (status.development) return formsCard(context, "Actions", "sent without a dry run, and signed by a development key", details.actions, actionForm);
+  return identity.isOn && keyed("no-key", card("Actions", null, empty("Calling an action needs a key.", h("a", { href: "#/wallet" }, "Use your link, or create a key"))));
+}
+
 async function actionForm({ details, status, read, submitted, refresh }, name, schema, id) {
-  const attempt = async (send) => {
-    await send().catch((error) => submitted.set(name, { error }));
+  const { node } = identity;
+  const developmentKeys = Array.from({ length: status.development ? DEVELOPMENT_KEYS : 0 }, (_, key) => [key, `key ${key}`]);
+  const senders = [...(node ? [[OWN_KEY, "your key"]] : []), ...developmentKeys];
+  const form = parameterForm({ id: `${id}-${node?.address}`, schema, button: "Send", senders }, async (texts, sender) => {
+    // The outcome is also drawn here, because a page is not updated while the node is unreachable.
+    const report = (last, ...outcome) => (submitted.set(name, last), patch(form.nextSibling, outcome));
+    report(null, "Sending …");
+    try {
+      if (status.closed) await loadNames().catch(() => {}); // A name may be newer than the page.
+      const values = parseArguments(schema, texts);
+      const txid = await (sender === OWN_KEY ? node.app(details.name).send(name, values) : call("dev_callapp", details.name, name, values, Number(sender)));
+      report({ txid }, statusBadge("pending"));
+    } catch (error) {
+      report(error.txid ? { txid: error.txid } : { error }, sendingProblem(error));
+    }
     refresh();
-  };
-  const form = parameterForm({ id, schema, button: "Send", withSender: true }, (texts, key) =>
-    attempt(async () => submitted.set(name, { txid: await call("dev_callapp", details.name, name, parseArguments(schema, texts), key) })),
-  );
+  });
   const last = submitted.get(name);
+  const receipt = last?.txid && (await read(`receipts/${last.txid}`));
+  // The form may have been sent again while its last receipt was read.
+  if (submitted.get(name) === null) return [form, "Sending …"];
   if (!last) return [form, null];
-  const receipt = last.error ? last : await read(`receipts/${last.txid}`);
-  if (receipt.error) return [form, h("span", { class: "problem" }, `${last.error ? "Not sent" : "No receipt"}: ${errorText(receipt.error)}`)];
-  const mine = h("button", { type: "button", class: "button", "data-key": "mine" }, "Mine a block");
-  mine.addEventListener("click", () => attempt(() => call("generatetoaddress", 1, status.development.payee)));
+  if (last.error) return [form, sendingProblem(last.error)];
+  if (receipt.error) return [form, problem(`No receipt: ${errorText(receipt.error)}`)];
+  const mineOne = () => call("generatetoaddress", 1, status.development.payee).catch((error) => submitted.set(name, { error })).then(refresh);
+  const mine = status.development && keyed("mine", button("Mine a block", mineOne));
   const block = receipt.height === null ? mine : h("span", null, "in block ", heightLink(receipt.height, receipt.blockhash));
   return [form, [statusBadge(receipt.status), receiptOutcome(receipt), transactionLink(receipt.txid), block]];
 }
 
-async function viewForm({ read, submitted, refresh }, name, schema, id) {
+const problem = (text) => h("span", { class: "problem" }, text);
+
+function sendingProblem(error) {
+  return problem(`${error.txid ? "Possibly sent" : "Not sent"}: ${visible(error.name === "CallError" ? error.reason : error.message)}`);
+}
+
+async function viewForm({ details, read, submitted, refresh }, name, schema, id) {
   const form = parameterForm({ id, schema, button: "Run" }, (texts) => {
     submitted.set(name, texts);
     refresh();
   });
-  if (!submitted.has(name)) return [form, null];
-  const { result, error } = await read(`views/${name}`, submitted.get(name));
-  if (!error) return [form, h("span", { class: "memo hex" }, jsonText(result))];
-  return [form, h("span", { class: "problem" }, errorText(error))];
+  const link = (query) => h("a", { class: "share", href: `#/app/${details.name}/${name}${query ? `?${query}` : ""}` }, "Link to this view");
+  if (!submitted.has(name)) return [form, null, schema.required.length === 0 && link("")];
+  let query;
+  try {
+    query = String(toQuery(schema, parseArguments(schema, submitted.get(name))));
+  } catch (error) {
+    return [form, problem(errorText(error))];
+  }
+  const { result, error } = await read(`views/${name}?${query}`);
+  return [form, error ? problem(errorText(error)) : h("span", { class: "memo hex" }, jsonWithNames(result)), link(query)];
 }

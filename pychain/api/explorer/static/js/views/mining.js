@@ -35,8 +35,8 @@ const CONNECTIONS = [
 
 export function mining(page) {
   const refresh = page.refresher(async () => {
-    const [own, stratum] = await Promise.all([page.get("mining"), page.get("mining/stratum")]);
-    page.show("Mining", heading("Mining"), figures(own), node(own), server(stratum));
+    const [own, stratum] = await Promise.all([page.get("mining"), page.getUnlessHidden("mining/stratum")]);
+    page.show("Mining", heading("Mining"), figures(own), node(own), stratum && server(stratum));
   });
   page.on("tip", refresh);
   page.every(POLL_S, refresh);

@@ -23,7 +23,8 @@ const COLUMNS = [
 
 export function peers(page) {
   const refresh = page.refresher(async () => {
-    const [list, network] = await Promise.all([page.get("peers"), page.get("network")]);
+    const [list, network] = await Promise.all([page.getUnlessHidden("peers"), page.getUnlessHidden("network")]);
+    if (list === null || network === null) return page.show("Peers", heading("Peers"), card("Connections", null, empty("This node shows its peers only on its own machine, and to API users.")));
     const members = network.member === undefined ? null : await membersCard(page);
     page.show("Peers", heading("Peers"), figures(list, network), members, connections(list), self(network));
   });

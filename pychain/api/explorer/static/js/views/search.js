@@ -1,6 +1,7 @@
 /** A search: go to the result, choose among several, or explain what can be found. */
 
 import { h } from "../dom.js";
+import { addressOf } from "../names.js";
 import { accountLink, blockLink, card, heading, heightLink, transactionLink } from "../parts.js";
 
 const ROUTES = {
@@ -13,7 +14,7 @@ const MAX_CHARACTERS = 256;
 export function search(page) {
   const text = (page.parameters.get("q") ?? "").slice(0, MAX_CHARACTERS);
   const refresh = page.refresher(async () => {
-    const found = await page.get("search", { q: text });
+    const found = await page.get("search", { q: /^\d+$/.test(text) ? text : addressOf(text) });
     const route = ROUTES[found.kind];
     if (route) location.replace(route(found));
     else if (found.kind === "several") page.show("Several found", heading("Several found", h("p", { class: "sub" }, "Type a few more characters to narrow the search")), several(found.matches));

@@ -3,10 +3,10 @@
 import { appNames, decodeCall, receiptOutcome, statusBadge } from "../calls.js";
 import { dropping } from "../development.js";
 import { h } from "../dom.js";
-import { bytes, coins, count, date, duration, jsonText, number, quantity, visible } from "../format.js";
+import { bytes, coins, count, date, duration, number, quantity, visible } from "../format.js";
 import { wholeMemo } from "../memos.js";
 import { multisigBadge, policyCard } from "../multisig.js";
-import { accountLink, badge, card, copyButton, facts, heading, heightLink, long, since, sources, sum, transactionLink } from "../parts.js";
+import { accountLink, badge, card, copyButton, facts, heading, heightLink, jsonWithNames, long, since, sources, sum, transactionLink } from "../parts.js";
 
 const REASONS = {
   replaced: "Its sender replaced it",
@@ -84,7 +84,7 @@ function payment(tx) {
 /** Returns the card of a call. `receipt` is null if the node has none, and {error} if it could not be read. */
 function callCard(tx, call, isRunHere, receipt) {
   const quiet = (text) => h("span", { class: "quiet" }, text);
-  const values = Object.entries(call.arguments ?? {}).map(([name, value]) => h("span", { class: "memo" }, quiet(`${visible(name)} = `), jsonText(value)));
+  const values = Object.entries(call.arguments ?? {}).map(([name, value]) => h("span", { class: "memo" }, quiet(`${visible(name)} = `), jsonWithNames(value)));
   const outcome = receipt && !receipt.error && receiptOutcome(receipt);
   return card(
     call.action === null ? `Malformed call to ${call.app}` : `${call.app}.${call.action}`,

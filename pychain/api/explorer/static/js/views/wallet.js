@@ -1,0 +1,174 @@
+/** `#/wallet`: the key of this browser, with its balance and a payment form, or the ways to get a key. */
+
+import { h, patch } from "../dom.js";
+import { coins, units, visible } from "../format.js";
+import { textField, whileBusy } from "../forms.js";
+import { identity } from "../identity.js";
+import { addressOf, loadNames, nameOf } from "../names.js";
+import { accountLink, button, card, copyButton, facts, heading, question, transactionLink } from "../parts.js";
+import { addressCard, balanceTiles } from "./account.js";
+import { findObstacle, sentence } from "./key.js";
+
+/** Seconds between reads, because a new name has no event. */
+const POLL_S = 5;
+const LOCKED = "This node shows its chain only to named accounts and to API users.";
+
+export function wallet(page) {
+  /** The page that needed a login, if one has led here. */
+  const wanted = page.parameters.get("next") ?? "";
+  const refresh = page.refresher(async () => {
+    const { node } = identity;
+    const [obstacle, status] = await Promise.all([findObstacle(), page.get("status").catch(nullIfLocked)]);
+    const parts = obstacle ?? (node ? await withKey(page, node, status) : withoutKey());
+    page.show("Wallet", heading("Wallet", node && h("p", { class: "sub" }, nameOf(node.address) ?? node.name)), parts, status === null && passwordCard(wanted));
+  });
+  page.on("tip reorg", refresh);
+  page.on("tx", ({ sender, recipient }) => [sender, recipient].includes(identity.node?.address) && refresh());
+  page.every(POLL_S, refresh);
+}
+
+function nullIfLocked(error) {
+  if (error.status !== 401) throw error;
+  return null;
+}
+
+/** Returns a card that is drawn once for each `id`, so that typed text and open questions stay. */
+function stableCard(id, title, ...children) {
+  const made = card(title, null, h("div", { class: "panel" }, children));
+  Object.assign(made.dataset, { key: id, live: id });
+  return made;
+}
+
+const notice = (key, ...text) => h("p", { class: "card warning", "data-key": key }, text);
+const problem = (text) => h("span", { class: "problem" }, visible(text));
+
+function passwordCard(wanted) {
+  const use = async () => {
+    await identity.usePassword(true);
+    location.replace(`#/${wanted}`);
+  };
+  return stableCard("password", "API password", h("p", { class: "quiet" }, LOCKED), h("div", null, button("Use an API password", use)));
+}
+
+// --- without a key
+
+function withoutKey() {
+  // A stored key that cannot be read may be valid for another version, so only its owner's choice deletes it.
+  if (identity.problem) return [notice("problem", "The stored key cannot be used. ", sentence(identity.problem)), keyCard("unusable")];
+  const outcome = h("p", { class: "outcome", role: "status" });
+  const adopt = async (findPhrase) => {
+    try {
+      await identity.adopt(await findPhrase());
+    } catch (error) {
+      patch(outcome, problem(sentence(error)));
+    }
+  };
+  const field = textField({ name: "secret", required: true });
+  const form = h("form", null, h("label", null, "Link or recovery phrase", field), h("button", { class: "button" }, "Use this key"));
+  form.addEventListener("submit", (event) => {
+    event.preventDefault();
+    adopt(() => identity.client.phraseFromText(field.value));
+  });
+  return stableCard(
+    "new",
+    "This browser has no key",
+    form,
+    h("p", { class: "quiet" }, "Never enter the phrase of a wallet that holds value. The key is stored unencrypted, and whoever serves this page can read it."),
+    h("div", null, button("Create a key", () => adopt(identity.client.newPhrase))),
+    outcome,
+  );
+}
+
+// --- with a key
+
+async function withKey(page, node, status) {
+  const { address } = node;
+  const temporary = identity.isTemporary && notice("temporary", "This browser refuses to store the key, so the key lasts only until you close or reload this page. Keep your link or recovery phrase.");
+  if (status === null) return [temporary, unnamedCard(address), keyCard(address)];
+  const [account] = await Promise.all([page.get(`account/${address}`), status.closed && loadNames()]);
+  const mayPay = !status.closed || nameOf(address) !== null;
+  // The site is another page, which a key that is not stored does not reach.
+  const site = status.site && !identity.isTemporary && h("a", { href: "site/" }, "Open the site");
+  return [
+    temporary,
+    !mayPay && unnamedCard(address),
+    addressCard(address),
+    balanceTiles(account, { isBrief: true }),
+    h("p", { class: "sources" }, h("a", { href: `#/account/${address}` }, "History"), site),
+    mayPay && paymentCard(node),
+    keyCard(address),
+  ];
+}
+
+function unnamedCard(address) {
+  const command = `pychain network name NAME ${address}`;
+  const text = "On a closed network, only named accounts can take part. Pass this command on to the administrator:";
+  return stableCard(`unnamed-${address}`, "This key has no name", h("p", null, text), h("p", { class: "hex" }, command), h("div", null, copyButton(command, "Copy the command")));
+}
+
+function paymentCard(node) {
+  const to = textField({ name: "to", required: true, list: "names" });
+  const amount = textField({ name: "amount", required: true, inputmode: "decimal" });
+  const memo = h("input", { name: "memo", autocomplete: "off" });
+  const labels = [["To (a name or an address)", to], ["Amount in coins", amount], ["Memo (public)", memo]];
+  const form = h("form", null, labels.map((parts) => h("label", null, parts)), h("button", { class: "button primary" }, "Pay"));
+  const outcome = h("div", { class: "outcome", role: "status" });
+  // The question shows the values that were read, so it must not outlast a change of the fields.
+  form.addEventListener("input", () => outcome.querySelector(".question") && outcome.replaceChildren());
+  form.addEventListener("submit", (event) => {
+    event.preventDefault();
+    preparePayment(node, to.value, amount.value, memo.value).then(
+      (payment) => confirmPayment(node, payment, form, outcome),
+      (error) => outcome.replaceChildren(problem(`Not sent: ${error.message}`)),
+    );
+  });
+  return stableCard(`pay-${node.address}`, "Payment", form, outcome);
+}
+
+/** Checks the texts of the form, and returns the payment with its fee. */
+async function preparePayment(node, recipient, amountText, memo) {
+  const to = addressOf(recipient).toLowerCase();
+  const hrp = node.address.slice(0, node.address.lastIndexOf("1"));
+  if (!to.startsWith(`${hrp}1`)) throw new Error(`"${recipient}" is neither a name nor an address of this network`);
+  identity.client.decodeAddress(hrp, to);
+  // Many phones offer only a comma. Before three digits, it could also group thousands.
+  const amount = units(amountText.trim().replace(/^(\d+),(?!\d{3}$)/, "$1."));
+  return { to, amount, memo, fee: await node.fee({ memo }) };
+}
+
+function confirmPayment(node, { to, amount, memo, fee }, form, outcome) {
+  const send = async () => {
+    outcome.replaceChildren("Sending …");
+    try {
+      const txid = await node.pay(to, amount, { memo });
+      form.reset();
+      outcome.replaceChildren(`Sent ${coins(amount)} coins to `, accountLink(to), " in ", transactionLink(txid));
+    } catch (error) {
+      if (error.txid) outcome.replaceChildren(problem("The node has not answered, so this payment may have been sent. Reload the page, and look it up before you pay again: "), transactionLink(error.txid));
+      else outcome.replaceChildren(problem(`Not sent: ${error.message}`));
+    }
+  };
+  const recipient = [nameOf(to) && h("strong", null, `${nameOf(to)} `), h("span", { class: "hex" }, to)];
+  outcome.replaceChildren(
+    facts([["Recipient", recipient], ["Amount", `${coins(amount)} coins`], ["Fee", `${coins(fee)} coins`], memo && ["Memo", visible(memo)]]),
+    question("A payment cannot be taken back.", "Confirm and send", "Cancel", (isWanted) => {
+      if (isWanted) whileBusy(form.querySelector("button"), send);
+      else (outcome.replaceChildren(), form.elements.to.focus());
+    }),
+  );
+}
+
+function keyCard(id) {
+  const shown = h("div", { role: "status" });
+  const showPhrase = () => {
+    const words = h("p", { class: "hex phrase" }, identity.phrase);
+    if (shown.querySelector(".phrase")) shown.replaceChildren();
+    else shown.replaceChildren(words, h("p", { class: "quiet" }, "Whoever has these words owns the account."));
+  };
+  const forget = button("Forget this key", () => {
+    const text = "Without its link or recovery phrase, the key and its coins are then lost.";
+    shown.replaceChildren(question(text, "Yes, forget it", "Cancel", (isWanted) => (isWanted ? identity.forget() : (shown.replaceChildren(), forget.focus()))));
+  });
+  const about = "Browsers erase their storage. Keep your link or the recovery phrase, because nothing else brings the key back.";
+  return stableCard(`key-${id}`, "Your key", h("p", { class: "quiet" }, about), h("div", null, identity.phrase && button("Show recovery phrase", showPhrase), forget), shown);
+}

@@ -1,0 +1,289 @@
+"""The explorer on a phone, with a key: links, the wallet's page, forms for actions, names, and the link to a view.
+
+Each test has a host name of its own, so it starts with empty storage and meets the browser's warning.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from itertools import count
+from pathlib import Path
+
+import pytest
+
+from pychain.api.http.guard import credential
+from tests.api.visitor import BALLOT, Office
+from tests.cli.run import Shell
+from tests.integration.explorer.browser import DESKTOP, SMALL_PHONE, Browser
+from tests.integration.explorer.client_page import empty_site, run, script_errors
+from tests.integration.explorer.phone import (
+    STORY_PHONE,
+    make_links,
+    secure_base,
+    send_form,
+    stored_key,
+    tap,
+    type_into,
+    wait_for_route,
+)
+
+FLAGS = {
+    "apps": [BALLOT],
+    "web_views": ["ballot.result"],
+    "api_open_reads": False,
+    "api_allowed_hosts": ["*.test"],
+    "api_readers": [f"projector:{credential('lamp')}"],
+    "api_tls_port": 0,
+}
+HOSTILE = "<img src=x onerror=window.harmed=1>"
+HOSTS = (f"phone{number}.test" for number in count())
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Office]:
+    with Office(tmp_path_factory.mktemp("wallet") / "node", **FLAGS) as started:
+        yield started
+
+
+@pytest.fixture
+def shell(node: Office, capsys: pytest.CaptureFixture[str]) -> Shell:
+    return Shell(capsys, "--datadir", str(node.process.datadir))
+
+
+@pytest.fixture
+def phone(chromium: Browser, node: Office) -> Iterator[Browser]:
+    """Fails if a page has asked another host, or has had an uncaught error."""
+    chromium.base = secure_base(node, next(HOSTS))
+    chromium.view(STORY_PHONE)
+    chromium.forget()
+    yield chromium
+    chromium.driver.get("about:blank")
+    own = (".test:", "://127.0.0.1:", "data:", "about:")
+    assert [url for url in chromium.requests() if not any(part in url for part in own)] == []
+    assert script_errors(chromium) == []
+
+
+def open_link(phone: Browser, shell: Shell, name: str) -> dict[str, str]:
+    (link,) = make_links(shell, phone.base, name)
+    phone.pass_warning(link["link"])
+    wait_for_route(phone, "/apps")
+    return link
+
+
+def call(node: Office, action: str, **arguments: object) -> None:
+    node.call("dev_callapp", "ballot", action, arguments)
+
+
+def test_voter_opens_a_link_and_votes_once(phone: Browser, node: Office, shell: Shell) -> None:
+    link = open_link(phone, shell, "voter1")
+    assert link["link"][-32:] not in phone.driver.current_url
+    assert phone.texts("#wallet") == ["voter1"]
+    tap(phone, "ballot")
+    send_form(phone, "open", poll="lunch", options=json.dumps(["soup", HOSTILE]))
+    phone.says("pending")
+    admitted = send_form(phone, "admit", poll="lunch", voter="voter1")
+    phone.until(lambda: phone.texts(f"{admitted} .badge") == ["pending"])
+    outcome = send_form(phone, "vote", poll="lunch", option=HOSTILE)
+    phone.until(lambda: phone.texts(f"{outcome} .badge") == ["pending"])
+    node.generate(1)
+    phone.until(lambda: phone.texts(f"{outcome} .badge") == ["done"])
+    phone.until(lambda: phone.texts("table[aria-label=counts] td") == ["lunch", HOSTILE, "1"])
+    assert phone.texts(f"table[aria-label=may_vote] a[href='#/account/{link['address']}']") == ["voter1"]
+    assert 'admit poll="lunch" voter=voter1' in phone.texts("table[aria-label=Receipts] .clipped")
+    assert "voter1" in phone.js(
+        "return [...document.querySelector('[data-parameter=voter]').list.options].map(o => o.value)"
+    )
+    send_form(phone, "vote", option="soup")
+    phone.says("Not sent: you have no vote in this poll")
+    assert (phone.js("return window.harmed"), phone.overflow) == (None, 0)
+    send_form(phone, "result", poll="lunch")
+    tap(phone, "Link to this view")
+    wait_for_route(phone, "/app/ballot/result")
+    assert phone.texts("main dt, main dd") == [HOSTILE, "1", "poll", "lunch"]
+
+
+def test_thirty_keys_vote_at_once(phone: Browser, node: Office, shell: Shell) -> None:
+    links = make_links(shell, phone.base, *[f"pupil{number}" for number in range(30)])
+    call(node, "open", poll="trip", options=["zoo"])
+    for link in links:
+        call(node, "admit", poll="trip", voter=link["address"])
+    node.generate(1)
+    phone.pass_warning(f"{phone.base}/#/app/ballot/result?poll=trip")
+    script = """
+        const { phraseFromText } = await import("/web/keys.js");
+        await Promise.all(args.map(async (link) => {
+          const node = await connect({ key: await keyFromPhrase(await phraseFromText(link)) });
+          await node.app("ballot").send("vote", { poll: "trip", option: "zoo" });
+        }));
+    """
+    run(phone, script, *[link["link"] for link in links])
+    node.generate(1)
+    phone.until(lambda: phone.texts("main dt, main dd")[:2] == ["zoo", "30"])
+
+
+def test_payment_needs_a_confirmation_with_recipient_amount_and_fee(phone: Browser, node: Office, shell: Shell) -> None:
+    (payee,) = make_links(shell, phone.base, "payee")
+    payer = open_link(phone, shell, "payer")
+    node.call("dev_fund", payer["address"], 5 * 10**8)
+    node.generate(1)
+    phone.one("#wallet").click()
+    phone.until(lambda: phone.texts(".tile .value")[:1] == ["5"] and phone.js("return document.images[0].naturalWidth"))
+    type_into(phone, "[name=amount]", "1,5")
+    type_into(phone, "[name=to]", "nobody\n")
+    phone.says('Not sent: "nobody" is neither a name nor an address')
+    type_into(phone, "[name=to]", "Payee\n")
+    tap(phone, "Cancel")
+    tap(phone, "Pay")
+    phone.until(lambda: phone.texts(".outcome dd") == [f"payee {payee['address']}", "1.5 coins", "0 coins"])
+    for screen in (SMALL_PHONE, DESKTOP, STORY_PHONE):
+        phone.view(screen)
+        phone.until(lambda: phone.overflow <= 0)
+    assert node.call("getrawmempool") == []
+    tap(phone, "Confirm and send")
+    phone.says("Sent 1.5 coins to")
+    node.generate(1)
+    assert node.call("getaccount", payee["address"])["balance"] == 150_000_000
+    phone.until(lambda: phone.texts(".tile .value")[:1] == ["3.5"])
+
+
+def test_second_link_replaces_the_key_only_when_asked_to(phone: Browser, shell: Shell) -> None:
+    first = open_link(phone, shell, "first")
+    (second,) = make_links(shell, phone.base, "second")
+    before = stored_key(phone)
+    phone.driver.get(second["link"])
+    phone.until(lambda: phone.texts("main dd") == [first["address"], second["address"]])
+    tap(phone, "Keep the stored key")
+    phone.says("Show recovery phrase")
+    assert (stored_key(phone), phone.texts("#wallet")) == (before, ["first"])
+    phone.js("""localStorage["pychain.key"] = '{"version": 2}'""")
+    phone.driver.refresh()
+    phone.says("version 2")
+    phone.driver.get(second["link"])
+    tap(phone, "Replace it")
+    wait_for_route(phone, "/apps")
+    assert phone.texts("#wallet") == ["second"]
+
+
+def test_forgotten_key_cannot_read_and_its_link_restores_it_at_another_address(
+    phone: Browser, node: Office, shell: Shell
+) -> None:
+    link = open_link(phone, shell, "forgetful")
+    phone.go("/wallet")
+    tap(phone, "Show recovery phrase")
+    assert phone.texts(".phrase") == [json.loads(stored_key(phone) or "")["phrase"]]
+    tap(phone, "Forget this key")
+    assert stored_key(phone) is not None
+    tap(phone, "Yes, forget it")
+    phone.says("This browser has no key")
+    phone.one("#pulse[data-state=locked]")
+    assert (stored_key(phone), phone.js("return document.cookie")) == (None, "")
+    phone.go("/blocks")
+    wait_for_route(phone, "/wallet")
+    phone.pass_warning(secure_base(node, next(HOSTS)) + "/")
+    type_into(phone, "[name=secret]", "abandon abandon\n")
+    phone.says("not 2")
+    type_into(phone, "[name=secret]", link["link"] + "\n")
+    phone.says(link["address"])
+    phone.one("#pulse[data-state=live]")
+
+
+def test_created_key_shows_the_command_and_works_once_it_has_a_name(phone: Browser, shell: Shell) -> None:
+    phone.pass_warning(f"{phone.base}/")
+    tap(phone, "Create a key")
+    phone.says("pychain network name NAME ")
+    created = phone.texts(".panel .hex")[0].split()[-1]
+    assert shell("network", "name", "newcomer", created).code == 0
+    phone.until(lambda: phone.find("[name=to]") and phone.texts("#wallet") == ["newcomer"])
+    for route, shown in (
+        ("/peers", "only on its own machine"),
+        ("/mining", "own miner"),
+        ("/search?q=newcomer", created),
+    ):
+        phone.go(route)
+        phone.says(shown)
+        assert "Stratum" not in phone.text
+    assert shell("network", "revoke", "newcomer").code == 0
+    wait_for_route(phone, "/wallet")
+    phone.says("This key has no name")
+
+
+def test_api_user_can_open_the_explorer(phone: Browser, node: Office) -> None:
+    # A URL with the password puts it into the browser's cache, as the dialog does.
+    phone.pass_warning(phone.base.replace("://", "://projector:lamp@") + "/api/v1/status")
+    phone.driver.get(f"{phone.base}/#/peers")
+    wait_for_route(phone, "/wallet")
+    tap(phone, "Use an API password")
+    phone.says("Known addresses")
+    phone.driver.refresh()
+    phone.says("Known addresses")
+    phone.one("#pulse[data-state=live]")
+
+
+def test_outsider_opens_a_public_view_and_nothing_else(phone: Browser, node: Office) -> None:
+    phone.driver.get(node.base.replace("127.0.0.1", "outside.test") + "/#/app/ballot/result?poll=a?b%26c")
+    phone.one("#pulse[data-state=locked]")
+    phone.until(lambda: phone.texts("main dd") == ["a?b&c"])
+    phone.go("/app/ballot/other")
+    wait_for_route(phone, "/wallet")
+
+
+def test_link_in_clear_stores_nothing_and_leads_to_https(phone: Browser, node: Office, shell: Shell) -> None:
+    (link,) = make_links(shell, phone.base, "careless")
+    port = node.base.rpartition(":")[2]
+    phone.driver.get(link["link"].replace("https", "http").replace(phone.base.rpartition(":")[2], port, 1))
+    phone.says("This page needs a secure connection")
+    assert (phone.one("main a").get_attribute("href"), stored_key(phone)) == (link["link"], None)
+
+
+@pytest.mark.parametrize(
+    ("defect", "message"),
+    [
+        (
+            "SubtleCrypto.prototype.importKey = async () => { throw new DOMException('', 'NotSupportedError') }",
+            "cannot sign",
+        ),
+        ("Storage.prototype.setItem = () => { throw new DOMException('', 'QuotaExceededError') }", "refuses to store"),
+    ],
+    ids=["no Ed25519", "no storage"],
+)
+def test_browser_with_a_defect_gets_its_message(phone: Browser, shell: Shell, defect: str, message: str) -> None:
+    (link,) = make_links(shell, phone.base, message.replace(" ", "-"))
+    phone.pass_warning(f"{phone.base}/#/wallet")
+    phone.says("This browser has no key")
+    phone.js(defect)
+    phone.driver.get(link["link"])
+    phone.says(message)
+    assert stored_key(phone) is None
+    assert (link["address"] in phone.text) == (message == "refuses to store")
+
+
+def test_page_updates_after_a_restart_and_reloads_without_a_warning(
+    phone: Browser, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with Office(tmp_path / "node", **FLAGS) as first:
+        phone.base = secure_base(first, next(HOSTS))
+        open_link(phone, Shell(capsys, "--datadir", str(tmp_path / "node")), "patient")
+    phone.one("#pulse[data-state=away]")
+    with Office(tmp_path / "node", **FLAGS | {"api_tls_port": int(phone.base.rpartition(":")[2])}) as second:
+        second.generate(7)
+        phone.until(lambda: phone.texts("#pulse-text") == ["7"])
+        phone.driver.refresh()
+        phone.until(lambda: phone.texts("#pulse-text") == ["7"])
+
+
+def test_link_continues_to_the_site_in_which_injected_markup_runs_no_script(
+    phone: Browser, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with Office(tmp_path / "node", web_dir=empty_site(tmp_path / "site"), **FLAGS) as node:
+        base = secure_base(node, next(HOSTS))
+        (link,) = make_links(Shell(capsys, "--datadir", str(tmp_path / "node")), base, "visitor")
+        phone.pass_warning(link["link"])
+        phone.until(lambda: phone.driver.current_url == f"{base}/site/")
+        script = """
+            document.body.insertAdjacentHTML("beforeend", args[0]);
+            await new Promise((resolve) => document.images[0].addEventListener("error", resolve));
+            return [(await connect()).name, window.harmed ?? null];
+        """
+        assert run(phone, script, HOSTILE) == ["visitor", None]
+        assert any("Content Security Policy" in message for message in phone.complaints())
