@@ -103,7 +103,7 @@ class Router(Routes):
         if endpoint.secure:
             if not self._is_secure(request):
                 return _fixed_route(_NEEDS_HTTPS)
-            request.is_plain_loopback = not (request.is_tls or request.remote) and is_loopback_host(host)
+            request.is_plain_loopback = not request.is_tls and self._is_local(request)
         route = self._authorise_call(request, endpoint) if endpoint.locked else self._authorise(request, endpoint)
         if not has_acceptable_content_type(request, route):
             return _fixed_route(NOT_JSON)

@@ -39,8 +39,6 @@ _FLAGS = (
     "--disable-gpu",
     "--disable-sync",
     "--hide-scrollbars",
-    # A `.test` name is this machine, but not a secure origin. Requests to other hosts are recorded, and fail.
-    "--host-resolver-rules=MAP *.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost",
     "--no-first-run",
 )
 
@@ -65,14 +63,17 @@ SMALL_PHONE = Screen(320, 640, mobile=True)
 class Browser:
     """One browser, shown one site. As a context manager it is ended at the end."""
 
-    def __init__(self, base: str = "") -> None:
-        """`base`: the site's URL without a path; it may be set later."""
+    def __init__(self, base: str = "", host: str = "127.0.0.1") -> None:
+        """`base`: the site's URL without a path; it may be set later. `host`: the IP address of the site."""
         assert CHROMIUM is not None
         assert DRIVER is not None
         options = ChromeOptions()
         options.binary_location = CHROMIUM
         for flag in _FLAGS:
             options.add_argument(flag)
+        # A `.test` name leads to the site, but is not a secure origin. Requests to other hosts are recorded, and fail.
+        rules = f"MAP *.test {host}, MAP * ~NOTFOUND, EXCLUDE {host}, EXCLUDE localhost"
+        options.add_argument(f"--host-resolver-rules={rules}")
         if os.geteuid() == 0:
             options.add_argument("--no-sandbox")  # Chromium's own sandbox needs a user who is not root
         options.set_capability("goog:loggingPrefs", {"browser": "ALL", "performance": "ALL"})
@@ -147,7 +148,7 @@ class Browser:
     @property
     def text(self) -> str:
         """The text of the page's main part."""
-        text: str = self.js("return document.getElementById('main').innerText")
+        text: str = self.js("return document.getElementById('main')?.innerText ?? ''")
         return text
 
     def until(self, condition: Callable[[], Result]) -> Result:

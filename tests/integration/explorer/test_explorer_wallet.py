@@ -208,12 +208,18 @@ def test_created_key_shows_the_command_and_works_once_it_has_a_name(phone: Brows
     phone.says("This key has no name")
 
 
-def test_api_user_can_open_the_explorer(phone: Browser, node: Office) -> None:
-    # A URL with the password puts it into the browser's cache, as the dialog does.
-    phone.pass_warning(phone.base.replace("://", "://projector:lamp@") + "/api/v1/status")
-    phone.driver.get(f"{phone.base}/#/peers")
-    wait_for_route(phone, "/wallet")
-    tap(phone, "Use an API password")
+def test_api_user_can_open_the_explorer(phone: Browser) -> None:
+    phone.pass_warning(f"{phone.base}/#/peers")
+    button = phone.one("[data-key=password] button")
+    assert button.text == "Use an API password"
+    # A headless browser has no dialog. This request puts the password into its cache, as the dialog does.
+    script = """
+        const request = new XMLHttpRequest();
+        request.open("GET", "api/v1/status", false, "projector", "lamp");
+        request.send();
+        arguments[0].click();
+    """
+    phone.js(script, button)
     phone.says("Known addresses")
     phone.driver.refresh()
     phone.says("Known addresses")
