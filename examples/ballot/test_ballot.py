@@ -1,17 +1,12 @@
-"""The ballot and its front end. `pytest` uses a real node, and `pytest --pychain-world=virtual` a simulated one."""
+"""The ballot. `pytest` uses a real node, and `pytest --pychain-world=virtual` a simulated one."""
 
-import json
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
-from web import create_app
 
 from pychain.client import CallError
 
 FILE = Path(__file__).with_name("ballot.py")
-PASSWORD = "correct horse battery staple"
 
 
 @pytest.fixture
@@ -53,24 +48,3 @@ def test_a_reorganisation_gives_the_vote_back(node, ballot):
     node.mine()
     node.reorg(1, drop=[txid])
     assert ballot.view("result", poll="lunch") == {}
-
-
-def test_a_voter_votes_in_the_browser(node, ballot, tmp_path, monkeypatch):
-    monkeypatch.setenv("PYCHAIN_DATADIR", str(tmp_path))
-    monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
-    command = "pychain wallet create anna --kdf interactive --network dev --json"
-    anna = json.loads(subprocess.check_output([sys.executable, "-m", *command.split()]))
-    ballot.send(node.wallet("owner"), "admit", poll="lunch", voter=anna["address"])
-    node.mine()
-    browser = create_app(ballot).test_client()
-    form = {"wallet": "anna", "password": PASSWORD, "poll": "lunch", "option": "soup"}
-
-    assert browser.post("/vote", data=form | {"password": ""}).status_code == 403
-    receipt = browser.post("/vote", data=form).location
-    assert "waiting for the next block" in browser.get(receipt).text
-    assert "you have no vote" in browser.post("/vote", data=form).text
-    node.mine()
-    assert "counted in block 3" in browser.get(receipt).text
-    page = browser.get("/").text
-    assert "soup: 1" in page
-    assert "<b>" not in page, "anyone can open a poll, so its texts must be escaped"

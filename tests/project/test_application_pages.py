@@ -58,10 +58,8 @@ def test_the_page_prints_what_it_shows(name: str, tmp_path: Path) -> None:
     ("name", "printed"), [("ballot", "status  done"), ("certificates", "plagiarism"), ("custody", "seal intact")]
 )
 def test_the_commands_of_an_example_work(name: str, printed: str, tmp_path: Path) -> None:
-    """The installation and the web server are left out. The example's own tests cover its front end."""
     here = shutil.copytree(ROOT / "examples" / name, tmp_path / name)
     node, calls = re.findall(r"```sh by-hand\n(.*?)```", (here / "README.md").read_text("utf-8"), re.DOTALL)
-    node, calls = (re.sub(r"(?m)^(pip|flask) .*\n", "", block) for block in (node, calls))
     start = ". .venv/bin/activate\nexport PYCHAIN_PASSWORD='correct horse battery staple'\n"
     (tmp_path / "page.md").write_text(f"```sh background\n{start}{node}```\n\n```sh\n{start}{calls}```\n")
     assert printed in type_page(tmp_path / "page.md", here)

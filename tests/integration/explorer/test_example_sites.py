@@ -1,0 +1,103 @@
+"""The pages that the examples and docs/browser.md show: the ballot's site, and the link that verifies a certificate."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from selenium.webdriver.support.expected_conditions import alert_is_present
+from selenium.webdriver.support.ui import WebDriverWait
+
+from pychain.wallet.derivation import account_key
+from pychain.wallet.keys import dev_key
+from pychain.wallet.mnemonic import mnemonic_of, seed_of
+from tests.api.node import address
+from tests.api.visitor import Office
+from tests.daemon.process import TIMEOUT_S
+from tests.integration.explorer.browser import Browser
+from tests.integration.explorer.client_page import script_errors
+from tests.integration.explorer.phone import STORY_PHONE
+
+ROOT = Path(__file__).parents[3]
+BALLOT, CERTIFICATES = ROOT / "examples" / "ballot", ROOT / "examples" / "certificates"
+SECRET = bytes(range(16))
+VOTER = account_key(seed_of(mnemonic_of(SECRET)), 0)
+HOSTILE = "<b>rice</b>"
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Office]:
+    root = tmp_path_factory.mktemp("examples")
+    site = shutil.copytree(BALLOT / "site", root / "site")
+    manual = (ROOT / "docs" / "browser.md").read_text("utf-8")
+    for name, language in (("manual.html", "html"), ("vote.js", "js")):
+        (site / name).write_text(re.findall(rf"```{language}\n(.*?)```", manual, re.DOTALL)[0])
+    for file in site.iterdir():
+        file.chmod(0o644)
+    apps = [str(BALLOT / "ballot.py"), str(CERTIFICATES / "certificates.py")]
+    flags = {"web_dir": str(site), "web_views": ["certificates.verify"], "api_open_reads": False}
+    with Office(root / "node", apps=apps, **flags) as started:
+        started.name(voter=VOTER)
+        for poll in ("dinner", "lunch"):
+            started.call("dev_callapp", "ballot", "open", {"poll": poll, "options": [HOSTILE, "soup"]})
+            started.call("dev_callapp", "ballot", "admit", {"poll": poll, "voter": address(VOTER)})
+        started.generate(1)
+        yield started
+
+
+@pytest.fixture
+def phone(chromium: Browser, node: Office) -> Iterator[Browser]:
+    chromium.base = node.base
+    chromium.view(STORY_PHONE)
+    chromium.forget()
+    chromium.driver.execute_cdp_cmd("Network.clearBrowserCookies", {})
+    yield chromium
+    chromium.driver.get("about:blank")
+    assert script_errors(chromium) == []
+
+
+def vote_for_first_option(phone: Browser) -> None:
+    phone.find("section button")[0].click()
+    WebDriverWait(phone.driver, TIMEOUT_S).until(alert_is_present()).accept()
+
+
+def test_ballot_site_counts_one_vote_and_shows_options_as_text(phone: Browser, node: Office) -> None:
+    phone.driver.get(f"{node.base}/site/")
+    phone.until(lambda: phone.texts("#message") == ["Open the link on your card to see the polls."])
+    phone.driver.get(f"{node.base}/#/key/{SECRET.hex()}")
+    phone.until(lambda: phone.texts("#voter") == ["voter"] and phone.find("section"))
+    vote_for_first_option(phone)
+    phone.until(lambda: "waiting" in phone.texts("#message")[0])
+    node.generate(1)
+    phone.until(lambda: "counted" in phone.texts("#message")[0] and phone.texts("button")[0] == f"{HOSTILE}1")
+    vote_for_first_option(phone)
+    phone.until(lambda: phone.texts("#message") == ["Not sent: you have no vote in this poll"])
+
+
+def test_page_of_the_manual_votes(phone: Browser, node: Office) -> None:
+    phone.driver.get(f"{node.base}/#/key/{SECRET.hex()}")
+    phone.until(lambda: phone.texts("#voter") == ["voter"])
+    phone.driver.get(f"{node.base}/site/manual.html")
+    wait = WebDriverWait(phone.driver, TIMEOUT_S, 0.02)
+    wait.until(lambda _: phone.texts("output") == ["{}"])
+    phone.find("button")[0].click()
+    node.process.until(lambda: bool(node.call("getrawmempool")))
+    node.generate(1)
+    wait.until(lambda _: phone.texts("output") == ['{"soup":1}'])
+
+
+def test_outsider_verifies_a_certificate_by_the_link_of_the_readme(phone: Browser, node: Office) -> None:
+    digest = "ab" * 32
+    node.call("dev_callapp", "certificates", "issue", {"digest": digest, "title": "Diploma"})
+    node.generate(1)
+    (route,) = re.findall(r"/(#/app/\S+)", (CERTIFICATES / "README.md").read_text("utf-8"))
+    phone.driver.get(f"{node.base}/{route}".replace("ADDRESS", address(dev_key(0))).replace("DIGEST", digest))
+    phone.until(lambda: phone.texts("main dd")[:1] == ["valid"])
+    assert "Diploma" in phone.text
+    assert phone.overflow == 0
+    node.call("dev_callapp", "certificates", "revoke", {"digest": digest, "reason": "plagiarism"})
+    node.generate(1)
+    phone.until(lambda: phone.texts("main dd")[:1] == ["revoked"])
