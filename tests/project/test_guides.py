@@ -42,6 +42,7 @@ RUN_HERE = {
     "docs/extending.md",
     "docs/faults.md",
     "docs/http.md",
+    "docs/browser.md",
     "docs/libp2p.md",
     "docs/mining.md",
     "docs/operations/README.md",
@@ -202,11 +203,12 @@ BY_HAND = {
 """Page -> why no test runs them -> the commands, all of them."""
 TYPED_ELSEWHERE = {
     "docs/applications.md",
+    "docs/browser.md",
     "examples/ballot/README.md",
     "examples/certificates/README.md",
     "examples/custody/README.md",
 }
-"""The pages whose `by-hand` blocks test_application_pages.py types."""
+"""The pages whose `by-hand` blocks test_application_pages.py or test_browser_page.py types."""
 
 
 PYTHON = {
