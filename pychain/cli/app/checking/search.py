@@ -67,10 +67,9 @@ class Search:
     def warnings(self) -> list[str]:
         """Describes the code and the data that the check says nothing about."""
         name, lines = os.path.basename(self._job.file.path), []
-        if never := [method for method, counts in (self.actions | self.hook).items() if not counts["done"]]:
-            lines.append(
-                f"No generated call of {', '.join(never)} succeeded, so the check did not reach all of the code."
-            )
+        for methods in (self.actions, self.hook):
+            if never := ", ".join(method for method, counts in methods.items() if not counts["done"]):
+                lines.append(f"No generated call of {never} succeeded, so the check did not reach all of the code.")
         if unreached := find_unreached(self._tree, self._reached):
             spans = ", ".join(f"{each[0]}-{each[-1]}" if len(each) > 1 else str(each[0]) for each in unreached)
             lines.append(f"The check did not execute these lines of {name}: {spans}. Read them, or try another --seed.")
