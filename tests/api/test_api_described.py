@@ -59,6 +59,7 @@ def calls(node: ApiNode) -> dict[str, list[Any]]:
         "getrawmempool": [True],
         "getaccount": [address(dev_key(0))],
         "getblockheaders": [0],
+        "getkeyedtransfer": ["order-17", address(dev_key(0)), address(dev_key(1)), 5],
         "getaccountpending": [address(dev_key(0))],
         "getaccounthistory": [address(dev_key(9))],
         "validateaddress": ["nobody"],
