@@ -319,7 +319,8 @@ def test_join_refuses_a_directory_that_does_not_fit(shell: Shell, admin: Daemon)
     assert "genesis" in refused(shell, 1, "join", text, "--datadir", "lab", "--replace")
     assert "lab" in refused(shell, 1, "join", text, "--network", "lab")
     Path("copy").mkdir()
-    shutil.copy(admin.datadir / "network.key", "copy")
+    for name in ("network.key", "member.key", "manifest.json"):
+        shutil.copy(admin.datadir / name, "copy")
     assert "secret key" in refused(shell, 1, "join", text, "--datadir", "copy", "--replace")
 
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "old")
