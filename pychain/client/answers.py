@@ -145,9 +145,10 @@ def rest_error(path: str, response: Response) -> ClientError:
 
 
 def _is_from_node(answer: _Answer) -> bool:
-    if not isinstance(answer.id, int):
-        return False
-    return bool(answer.result) if answer.error is None else _is_node_code(answer.error.code)
+    """Returns True if an answer has a result, or an error that a node could have given to a call."""
+    if answer.error is None:
+        return bool(answer.result)
+    return isinstance(answer.id, int) and _is_node_code(answer.error.code)
 
 
 def _is_node_code(code: int) -> bool:
