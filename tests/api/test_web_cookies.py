@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pychain.api.http.guard import FAILED_LOGIN_DELAY_S
+from pychain.api.http.message import FAILED_LOGIN_DELAY_S
 from tests.api.logins import LoginDesk, request
 
 HOUR_S = 3_600

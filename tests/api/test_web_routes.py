@@ -94,7 +94,7 @@ def test_cookie_opens_the_resources_but_no_peers_metrics_or_calls(anna: Visitor)
     assert [status[name] for name in ("hrp", "closed", "web", "site")] == ["dpyc", True, True, True]
     for target in ("/api/v1/apps/ballot", "/openrpc.json", "/openapi.json"):
         assert anna.get(target).status == 200
-    for name in ("peers", "network", "mining/stratum", "%70eers/"):
+    for name in ("peers", "network", "mining/stratum", "members", "%70eers/"):
         assert anna.get(f"/api/v1/{name}").status == 403
     for reply in (anna.get("/metrics"), anna.call("stop", path="/rpc"), anna.call("stop", path="/")):
         assert (reply.status, reply.headers["www-authenticate"]) == (401, "Pychain")

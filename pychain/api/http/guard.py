@@ -23,8 +23,6 @@ from pychain.base.errors import ConfigError
 _LOOPBACK_NAMES = ("localhost", "localhost.localdomain", "ip6-localhost")
 MAX_HOST_BYTES = 300
 """A DNS name has at most 255 characters; a port follows."""
-FAILED_LOGIN_DELAY_S = 0.25
-"""The delay after a wrong password, which slows down guessing. Bitcoin Core uses the same value."""
 MAX_ACCEPTED = 64
 """The size of the cache of valid Authorization headers. One user's header can be spelled in several ways."""
 _CREDENTIAL = re.compile(r"[0-9A-Fa-f]{2,128}\$[0-9A-Fa-f]{64}")

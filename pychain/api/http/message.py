@@ -15,6 +15,8 @@ JSON: Header = (b"content-type", b"application/json")
 TEXT: Header = (b"content-type", b"text/plain; charset=utf-8")
 NO_SNIFF: Header = (b"x-content-type-options", b"nosniff")
 """Stops browsers from guessing a content type other than the declared one."""
+FAILED_LOGIN_DELAY_S = 0.25
+"""The delay after a wrong password or a failed login, which slows down guessing. Bitcoin Core uses the same value."""
 
 
 class Caller(Protocol):

@@ -21,9 +21,18 @@ from http import HTTPStatus
 from typing import Protocol
 
 from pychain.api.errors import Code
-from pychain.api.http.guard import FAILED_LOGIN_DELAY_S, MAX_HOST_BYTES, BasicAuth, HostGuard, is_loopback_host
+from pychain.api.http.guard import MAX_HOST_BYTES, BasicAuth, HostGuard, is_loopback_host
 from pychain.api.http.limiter import RateLimiter
-from pychain.api.http.message import JSON, Audience, Request, Response, Route, problem_response, text_response
+from pychain.api.http.message import (
+    FAILED_LOGIN_DELAY_S,
+    JSON,
+    Audience,
+    Request,
+    Response,
+    Route,
+    problem_response,
+    text_response,
+)
 from pychain.api.http.routes import NOT_JSON, Endpoint, Routes, has_acceptable_content_type
 
 MAX_CACHED_ROUTES = 64

@@ -17,8 +17,17 @@ import msgspec
 from pychain import native
 from pychain.api.context import Context
 from pychain.api.errors import Code
-from pychain.api.http.guard import FAILED_LOGIN_DELAY_S
-from pychain.api.http.message import JSON, NO_SNIFF, Audience, Header, Request, Response, RouteDef, problem_response
+from pychain.api.http.message import (
+    FAILED_LOGIN_DELAY_S,
+    JSON,
+    NO_SNIFF,
+    Audience,
+    Header,
+    Request,
+    Response,
+    RouteDef,
+    problem_response,
+)
 from pychain.api.web.calls import unknown_sender
 from pychain.base.time import NS, Now
 from pychain.chain.address import encode_address
