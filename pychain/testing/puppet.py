@@ -109,11 +109,15 @@ def _hash(block: Raw) -> bytes:
     return sha256(sha256(block.raw[:HEADER_BYTES]).digest()).digest()
 
 
-class Said(NamedTuple):
+class ReceivedMessage(NamedTuple):
     """A message received from the node: its type's name and its decoded fields."""
 
     name: str
     fields: list[Any]
+
+
+Said = ReceivedMessage
+"""The name under which `ReceivedMessage` was first released."""
 
 
 class Puppet:
@@ -133,7 +137,7 @@ class Puppet:
         nonce: the nonce for `hello`. It must differ from that of the node's other peers.
         """
         self.genesis = genesis
-        self.said: list[Said] = []
+        self.said: list[ReceivedMessage] = []
         self.farewell: tuple[str, str] | None = None
         """The (code, text) of the node's goodbye, or None if it has sent none."""
         self.closed: str | None = None
@@ -177,11 +181,11 @@ class Puppet:
             if len(self._stream) < end:
                 return
             payload, self._stream = self._stream[FRAME_HEAD_BYTES:end], self._stream[end:]
-            said = Said(NAMES[payload[0]], msgspec.msgpack.decode(payload[1:]))
+            said = ReceivedMessage(NAMES[payload[0]], msgspec.msgpack.decode(payload[1:]))
             self.said.append(said)
             self._handle_message(said)
 
-    def _handle_message(self, said: Said) -> None:
+    def _handle_message(self, said: ReceivedMessage) -> None:
         """Record a `goodbye`, answer a `ping` if `polite` is set, and pass any other message to `on_message`."""
         if said.name == "goodbye":
             code, text = said.fields[0], said.fields[1]
@@ -191,7 +195,7 @@ class Puppet:
         else:
             self.on_message(said)
 
-    def on_message(self, said: Said) -> None:
+    def on_message(self, said: ReceivedMessage) -> None:
         """Handle a message from the node. It does nothing here, and subclasses override it to respond."""
 
     def take(self, name: str) -> list[list[Any]]:
@@ -254,7 +258,7 @@ class ChainPuppet(Puppet):
         """Send `hello` with the work and height of this peer's chain, unless `fields` overrides them."""
         super().greet(**{"work": self.work, "height": len(self.chain) - 1, **fields})
 
-    def on_message(self, said: Said) -> None:
+    def on_message(self, said: ReceivedMessage) -> None:
         """Answer the node's requests for headers and blocks, unless the message type is in `silent`."""
         if said.name in self.silent:
             return

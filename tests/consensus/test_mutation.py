@@ -15,7 +15,7 @@ from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
 from tests.support.builder import spec_of
 from tests.support.memory import peak_of
-from tests.support.refusals import broken_rule
+from tests.support.rule_errors import broken_rule
 from tests.support.strategies import HeaderFields, headers, mutants
 from tests.support.transfers import check_transfer
 

@@ -18,7 +18,7 @@ from pychain.testing.closed import Administrator
 from tests.daemon.process import TIMEOUT_S, Daemon, RpcFailedError
 from tests.support import membership, puppet
 from tests.support.membership import Card, flip
-from tests.support.stranger import Stranger
+from tests.support.wire_client import WireClient
 
 TEXT = packaged_text("dev").replace('name = "dev"', 'name = "office"').replace("[node]", "[node]\nplain = true")
 SPEC = parse_spec(TEXT)
@@ -44,13 +44,13 @@ def serial(node: Daemon) -> int:
     return number
 
 
-def connect(node: Daemon, name: str, its_serial: int = NEWEST) -> Stranger:
+def connect(node: Daemon, name: str, its_serial: int = NEWEST) -> WireClient:
     """Connect as a member with a new identity, and read the node's hello."""
     key = SigningKey.generate()
     member = Card.issue(SEED, GENESIS, name).member(key.verify_key.encode(), its_serial)
-    peer = Stranger(node.p2p, key)
+    peer = WireClient(node.p2p, key)
     peer.send(puppet.hello(GENESIS, named={"member": member}))
-    assert peer.hear().name == "hello"
+    assert peer.receive().name == "hello"
     return peer
 
 
@@ -75,22 +75,22 @@ NOT_MEMBERS: dict[str, Any] = {
 @pytest.mark.parametrize("genesis", [GENESIS, bytes(32)], ids=["same genesis", "other genesis"])
 def test_a_stranger_receives_only_not_member(node: Daemon, case: str, genesis: bytes) -> None:
     named = {} if NOT_MEMBERS[case] is None else {"member": NOT_MEMBERS[case]}
-    with Stranger(node.p2p, IDENTITY) as stranger:
+    with WireClient(node.p2p, IDENTITY) as stranger:
         stranger.send(puppet.hello(genesis, work=puppet.MOST_WORK, named=named))
-        (said,) = stranger.everything()
+        (said,) = stranger.messages()
     assert (said.name, said.fields[0]) == ("goodbye", "not_member")
     assert not any(secret in said.fields[1] for secret in ("office", GENESIS[::-1].hex()[:8], "admin"))
     assert node.rpc("listbanned") == []
 
 
 def test_a_reflected_proof_is_refused(node: Daemon) -> None:
-    with Stranger(node.p2p, IDENTITY) as member:
+    with WireClient(node.p2p, IDENTITY) as member:
         member.send(puppet.hello(GENESIS, named={"member": ANNA.member(PUBLIC)}))
-        proof = member.hear().fields[9]["member"]
+        proof = member.receive().fields[9]["member"]
     assert proof[0] == "admin"
-    with Stranger(node.p2p) as stranger:
+    with WireClient(node.p2p) as stranger:
         stranger.send(puppet.hello(GENESIS, named={"member": proof}))
-        assert [said.fields[0] for said in stranger.everything()] == ["not_member"]
+        assert [said.fields[0] for said in stranger.messages()] == ["not_member"]
 
 
 def test_plain_frames_and_libp2p_are_refused_although_the_spec_allows_them(node: Daemon) -> None:
@@ -109,8 +109,8 @@ def test_plain_frames_and_libp2p_are_refused_although_the_spec_allows_them(node:
 def test_a_member_with_a_lower_serial_gets_the_manifest_directly_after_hello(node: Daemon) -> None:
     with connect(node, "anna", 0) as behind, connect(node, "ben", serial(node)) as current:
         message = read_manifest(node.datadir).message
-        assert behind.hear() == ("manifest", [message.body, message.signature])
-        assert current.hear().name != "manifest"
+        assert behind.receive() == ("manifest", [message.body, message.signature])
+        assert current.receive().name != "manifest"
         assert {"anna", "ben"} <= {peer.get("member") for peer in node.rpc("getpeerinfo")}
 
 
@@ -120,12 +120,12 @@ def test_a_newer_manifest_is_stored_enforced_and_forwarded_unchanged(node: Daemo
     with connect(node, "anna") as anna, connect(node, "ben") as ben, connect(node, "carl") as carl:
         anna.say("manifest", *new)
         assert ben.until("manifest").fields == [*new]
-        last = [said for said in carl.everything() if said.name in ("manifest", "goodbye")]
+        last = [said for said in carl.messages() if said.name in ("manifest", "goodbye")]
         assert [said.fields[0] for said in last] == ["revoked"]
     assert read_manifest(node.datadir).serial == serial(node) == number
-    with Stranger(node.p2p, IDENTITY) as again:
+    with WireClient(node.p2p, IDENTITY) as again:
         again.send(puppet.hello(GENESIS, named={"member": Card.issue(SEED, GENESIS, "carl").member(PUBLIC)}))
-        assert [said.fields[0] for said in again.everything()] == ["revoked"]
+        assert [said.fields[0] for said in again.messages()] == ["revoked"]
 
 
 def test_old_foreign_and_forged_manifests_have_no_effect(node: Daemon) -> None:

@@ -28,7 +28,7 @@ from pychain.p2p.limits import FRAME_LIMIT_BEFORE_HELLO
 from pychain.p2p.messages import Hello, decode
 from tests.daemon.process import PROGRAM, QUICK, TIMEOUT_S, Daemon
 from tests.support.puppet import hello
-from tests.support.stranger import Stranger
+from tests.support.wire_client import WireClient
 
 RACE_MINER = encode_address("rpyc", bytes(range(32)))
 DEV_MINER = encode_address("dpyc", bytes(range(32)))
@@ -288,9 +288,9 @@ Mining.on_outcomes = broken
 
 def test_an_oversize_frame_is_answered_with_a_goodbye_and_the_end(tmp_path: Path) -> None:
     with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
-        with Stranger(node.p2p) as stranger:
+        with WireClient(node.p2p) as stranger:
             stranger.send((2**32 - 1).to_bytes(4, "big") + random.Random(1).randbytes(10_000))
-            *_, last = stranger.everything()
+            *_, last = stranger.messages()
         assert last.name == "goodbye"
         assert str(FRAME_LIMIT_BEFORE_HELLO) in last.fields[1]
         assert node.height == 0
@@ -354,7 +354,7 @@ def test_garbage_from_strangers_harms_nothing(tmp_path: Path) -> None:
         garbage = random.Random(2)
         for number in range(50):
             try:
-                with Stranger(node.p2p) as stranger:
+                with WireClient(node.p2p) as stranger:
                     for _ in range(3):
                         data = garbage.randbytes(garbage.randint(1, 4096))
                         stranger.send(frame(data)) if number % 2 else stranger.socket.sendall(data)

@@ -24,7 +24,7 @@ THROUGH = r"through a relay: (\S+)"
 
 pytestmark = [pytest.mark.timeout(INSTALL_TIMEOUT_S), pytest.mark.needs("ip", "nft")]
 
-Places = tuple[nat.Place, nat.Place, nat.Place]
+Places = tuple[nat.NatHost, nat.NatHost, nat.NatHost]
 
 
 @pytest.fixture(scope="module")
@@ -33,7 +33,7 @@ def places() -> Iterator[Places]:
         yield made.public(), made.behind(), made.behind()
 
 
-def node(place: nat.Place, directory: Path, **flags: object) -> Daemon:
+def node(place: nat.NatHost, directory: Path, **flags: object) -> Daemon:
     listen = [place.address]
     return Daemon(directory / place.name, inside=place.inside, network="dev", listen=listen, p2p_port=PORT, **flags)
 
@@ -46,7 +46,7 @@ def told(daemon: Daemon, pattern: str) -> str:
     return found[1]
 
 
-def connects(source: nat.Place, host: str) -> bool:
+def connects(source: nat.NatHost, host: str) -> bool:
     """Whether a plain connection succeeds."""
     attempt = f"import socket; socket.create_connection(({host!r}, {PORT}), 1)"
     return (

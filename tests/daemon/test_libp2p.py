@@ -13,7 +13,7 @@ from pychain.daemon.settings import load_settings
 from pychain.libp2p.multistream import HEADER, encode_line
 from pychain.libp2p.upgrade import NOISE
 from tests.daemon.process import QUICK, TIMEOUT_S, Daemon
-from tests.support.stranger import Stranger
+from tests.support.wire_client import WireClient
 
 BOOTSTRAP = ["/ip4/192.0.2.7/tcp/4001"]
 
@@ -38,7 +38,7 @@ def test_a_node_answers_libp2p_unless_it_is_off(off: str | None, tmp_path: Path)
     flags: dict[str, Any] = {"network": network(tmp_path) if off == "network" else "dev", "libp2p": off != "option"}
     with Daemon(tmp_path / "node", **flags).wait_ready() as node:
         assert greeted(node) == (encode_line(HEADER) + encode_line(NOISE) if off is None else b"")
-        with Stranger(node.p2p) as peer:  # its own protocol is spoken in any case
+        with WireClient(node.p2p) as peer:  # its own protocol is spoken in any case
             assert peer.until("hello").fields[7] == (off is None), "the service bit of libp2p"
 
 

@@ -21,7 +21,7 @@ from pychain.ledger.overlay import AccountLayer, Overlay
 from pychain.ledger.store import Batch, IndexRecord, Status, TransactionPlace
 from tests.support.blocks import plain_block, unsigned
 from tests.support.examples import examples
-from tests.support.index import known
+from tests.support.header_index import known
 
 
 def hash_of(block: Block) -> bytes:

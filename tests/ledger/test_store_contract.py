@@ -25,7 +25,7 @@ from pychain.ledger.store import (
 from tests.daemon.store.batches import Series, assert_same, assert_same_after
 from tests.ledger.store_kinds import KINDS, Kind
 from tests.support.blocks import plain_block, unsigned
-from tests.support.index import known, packed, unpacked
+from tests.support.header_index import known, packed, unpacked
 
 U64_MAX = 2**64 - 1
 

@@ -11,7 +11,7 @@ from pychain.chain.header import HEADER_BYTES
 from pychain.ledger.store import IndexRecord, IndexSlice, Status
 from pychain.ledger.tree import BlockTree, Entry
 from tests.ledger.tree_model import BITS, grow, rulebook
-from tests.support.index import packed
+from tests.support.header_index import packed
 from tests.support.trees import entries, is_active
 
 KNOWN = Status.BODY | Status.VERIFIED

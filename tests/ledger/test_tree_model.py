@@ -18,7 +18,7 @@ from pychain.ledger.store import IndexRecord, Status
 from pychain.ledger.tree import BlockTree, Entry
 from tests.ledger.tree_model import BITS, ModelBlock, TreeModel, child_header, rulebook
 from tests.support.examples import examples
-from tests.support.index import packed
+from tests.support.header_index import packed
 from tests.support.trees import add, is_active
 
 FORK_CHOICES = ("most-work", "longest", "toy")

@@ -6,9 +6,9 @@ import pytest
 
 from pychain.testing.chainspec.cases import CASES
 from pychain.testing.chainspec.story import Case, play
-from tests.support.twin import Twin
+from tests.support.differential import DifferentialDriver
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.name)
 def test_case(case: Case) -> None:
-    play(case.make(), Twin)
+    play(case.make(), DifferentialDriver)

@@ -7,9 +7,9 @@ from hypothesis import strategies as st
 
 from pychain.consensus.specification.chain import OPERATOR
 from pychain.testing.chainspec.network import GENESIS_TIME, Network
+from tests.support.differential import DifferentialDriver
 from tests.support.examples import examples
-from tests.support.faults import FUNDS, PEOPLE, Grown, World, grown, root
-from tests.support.twin import Twin
+from tests.support.faulty_blocks import FUNDS, PEOPLE, Grown, World, grown, root
 
 CLOCK = GENESIS_TIME + 1000
 PLACES = [0] * 9 + [1, 2]
@@ -47,7 +47,7 @@ def networks(draw: st.DrawFn) -> Network:
 @given(networks(), st.data())
 def test_any_story(network: Network, data: st.DataObject) -> None:
     """Blocks come in nearly the order in which they were made, some of them again and again."""
-    twin = Twin(network.toml(), CLOCK)
+    driver = DifferentialDriver(network.toml(), CLOCK)
     world, made = World(network, CLOCK), [root(network)]
     for number in range(data.draw(st.integers(1, 14))):
         made.append(data.draw(grown(world, made, number)))
@@ -58,21 +58,21 @@ def test_any_story(network: Network, data: st.DataObject) -> None:
         act = data.draw(st.sampled_from(["submit"] * 9 + ["again", "invalidate", "reconsider", "wait"]))
         if act == "wait":
             clock += data.draw(st.integers(1, 90))
-            twin.set_clock(clock)
+            driver.set_clock(clock)
         elif act in ("invalidate", "reconsider"):
-            _operate(twin, act, data.draw(st.sampled_from(made[1:])))
-        _submit(twin, block, block.raw)
+            _operate(driver, act, data.draw(st.sampled_from(made[1:])))
+        _submit(driver, block, block.raw)
         if act == "again" or block.raw != block.block.raw:
-            _submit(twin, block, block.block.raw)
+            _submit(driver, block, block.block.raw)
 
 
-def _submit(twin: Twin, block: Grown, raw: bytes) -> None:
+def _submit(driver: DifferentialDriver, block: Grown, raw: bytes) -> None:
     """Unless the operator has invalidated it: no rule has a code for that."""
-    known = twin.reference.specification.nodes.get(block.block.hash)
+    known = driver.reference.specification.nodes.get(block.block.hash)
     if known is None or known.failure != OPERATOR:
-        twin.submit(raw)
+        driver.submit(raw)
 
 
-def _operate(twin: Twin, act: str, block: Grown) -> None:
-    if block.block.hash in twin.reference.specification.nodes:
-        twin.invalidate(block.block.hash) if act == "invalidate" else twin.reconsider(block.block.hash)
+def _operate(driver: DifferentialDriver, act: str, block: Grown) -> None:
+    if block.block.hash in driver.reference.specification.nodes:
+        driver.invalidate(block.block.hash) if act == "invalidate" else driver.reconsider(block.block.hash)

@@ -11,7 +11,7 @@ from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.forge import MINER, Forged, forge, genesis
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
-from pychain.testing.puppet import Said
+from pychain.testing.puppet import ReceivedMessage
 from tests.support.puppet import BLOCK, TRANSACTION, ChainPuppet, Puppet, Stage, grow
 
 ALICE, BOB = signer("alice"), signer("bob")
@@ -145,7 +145,7 @@ def test_what_is_submitted_here_is_answered(stage: Stage) -> None:
 class Relayer(ChainPuppet):
     """A peer that announces a transaction and serves it."""
 
-    def on_message(self, said: Said) -> None:
+    def on_message(self, said: ReceivedMessage) -> None:
         if said.name == "want" and said.fields[0] == TRANSACTION:
             self.say("txs", [TYPE_9])
         else:

@@ -11,7 +11,7 @@ from pychain.testing.chainspec.forge import Forged, forge, genesis
 from pychain.testing.chainspec.network import Network
 from tests.support import puppet
 from tests.support.memory import peak_of
-from tests.support.puppet import BLOCK, ChainPuppet, Puppet, Said, Stage, grow
+from tests.support.puppet import BLOCK, ChainPuppet, Puppet, ReceivedMessage, Stage, grow
 
 NETWORK = Network()
 ROOT = genesis(NETWORK)
@@ -314,7 +314,7 @@ def test_a_long_chain_that_is_not_shown_twice_is_not_stored() -> None:
     class TwoFaced(ChainPuppet):
         """Shows a chain in the first pass, and one with less work in the second."""
 
-        def on_message(self, said: Said) -> None:
+        def on_message(self, said: ReceivedMessage) -> None:
             super().on_message(said)
             if said.name == "get_headers" and len(self.all("get_headers")) == 2:
                 self.follow(other)
@@ -335,7 +335,7 @@ def test_body_that_continues_a_presync_is_not_taken_for_an_earlier_block() -> No
     class Interrupter(ChainPuppet):
         """Sends a block in place of the last headers of the second pass, and delivers no other block."""
 
-        def on_message(self, said: Said) -> None:
+        def on_message(self, said: ReceivedMessage) -> None:
             if said.name == "get_headers" and len(self.all("get_headers")) == 12:
                 self.say("block", chain[10_000].raw)
             elif said.name != "want":

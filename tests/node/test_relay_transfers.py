@@ -17,7 +17,7 @@ from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.forge import forge, genesis
 from pychain.testing.chainspec.keys import Signer, signer
 from pychain.testing.chainspec.network import Network
-from tests.support.puppet import TRANSACTION, Puppet, Said, Stage, grow, message
+from tests.support.puppet import TRANSACTION, Puppet, ReceivedMessage, Stage, grow, message
 
 ALICE, BOB, CAROL = signer("alice"), signer("bob"), signer("carol")
 POOR = signer("poor")
@@ -64,7 +64,7 @@ class Holder(Puppet):
 
     raws: dict[bytes, bytes]
 
-    def on_message(self, said: Said) -> None:
+    def on_message(self, said: ReceivedMessage) -> None:
         if said.name == "want" and said.fields[0] == TRANSACTION:
             self.say("txs", [self.raws[wanted] for wanted in said.fields[1] if wanted in self.raws])
 

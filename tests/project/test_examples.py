@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.side_by_side import asked, side_by_side
+from tests.support.concurrency import run_concurrently, selected_values
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 PROGRAMS = sorted(EXAMPLES.glob("*.py"))
@@ -35,7 +35,7 @@ Ran = tuple[subprocess.CompletedProcess[str], Path]
 def ran(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[Path], Ran]]:
     """A program's end, and the directory that it ran in."""
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYCHAIN_")}
-    folders = {program: tmp_path_factory.mktemp("example") for program in asked(request, "program")}
+    folders = {program: tmp_path_factory.mktemp("example") for program in selected_values(request, "program")}
 
     def run(program: Path) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
@@ -49,7 +49,7 @@ def ran(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
             timeout=PATIENCE_S,
         )
 
-    with side_by_side(folders, run) as ended:
+    with run_concurrently(folders, run) as ended:
         yield lambda program: (ended(program), folders[program])
 
 

@@ -24,8 +24,8 @@ from pychain.daemon.settings import load_settings
 from pychain.ledger.mempool import MAX_PENDING_PER_ACCOUNT, MempoolLimits, Policy
 from pychain.mining.stratum.server import limits
 from pychain.p2p.limits import MAX_BLOCKS_ONLY, MAX_INBOUND, MAX_MANUAL, MAX_OUTBOUND
+from tests.support.concurrency import run_concurrently, selected_values
 from tests.support.guide import Guide, blocks_by_hand, commands_by_hand, shell_blocks
-from tests.support.side_by_side import asked, side_by_side
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -294,10 +294,10 @@ SIMULATED = ("docs/extending.md", "docs/simulation.md")
 @pytest.fixture(scope="module")
 def typed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str], Typed]]:
     """A page and what was shown when it was typed."""
-    guides = {name: Guide(ROOT / name, tmp_path_factory.mktemp("clone")) for name in asked(request, "page")}
+    guides = {name: Guide(ROOT / name, tmp_path_factory.mktemp("clone")) for name in selected_values(request, "page")}
     for guide in guides.values():
         guide.install()
-    with side_by_side(guides, lambda name: guides[name].type()) as shown:
+    with run_concurrently(guides, lambda name: guides[name].type()) as shown:
         yield lambda name: (guides[name], shown(name))
 
 

@@ -9,7 +9,7 @@ from pychain.node.requests import SetMining
 from pychain.p2p.limits import MAX_HEADERS
 from pychain.sim.world import World
 from pychain.testing.chainspec.keys import dev_signer
-from tests.support.index import known
+from tests.support.header_index import known
 from tests.support.networks import quick_spec
 
 

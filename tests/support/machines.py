@@ -13,7 +13,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.support.nat import Place
+from tests.support.nat import NatHost
 
 STEP = re.compile(r"```sh by-hand\n# (\w+)\n(.*?)```\n(?:\n```text\n(.*?)```)?", re.DOTALL)
 """Matches whose machine a block is for, its commands, and the output that the page shows."""
@@ -23,7 +23,7 @@ PATIENCE_S = 120
 class Machine:
     """A user's machine. Its nodes run until `stack` closes."""
 
-    def __init__(self, place: Place, home: Path, stack: ExitStack) -> None:
+    def __init__(self, place: NatHost, home: Path, stack: ExitStack) -> None:
         self._inside, self._home, self._stack = place.inside, home, stack
         inherited = {name: value for name, value in os.environ.items() if not name.startswith(("PYCHAIN_", "XDG_"))}
         self._environment = inherited | {"HOME": str(home), "PYCHAIN_PASSWORD": "correct horse battery staple"}

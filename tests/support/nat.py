@@ -51,7 +51,7 @@ class Router(Enum):
     """1:1: what comes to the outer address goes to the host, which does not know that address."""
 
 
-class Place:
+class NatHost:
     """A host in a namespace of its own. `address`: its own; `outer`: the one that others see."""
 
     def __init__(self, name: str, address: str, outer: str, link: tuple[str, str], router: str = "") -> None:
@@ -111,7 +111,7 @@ class Internet:
         _run("ip", "-n", self._hub, "link", "add", "bridge", "type", "bridge")
         _run("ip", "-n", self._hub, "link", "set", "bridge", "up")
 
-    def public(self, *, ipv4: bool = True) -> Place:
+    def public(self, *, ipv4: bool = True) -> NatHost:
         """A host without a router, with an IPv6 address too, or with that alone."""
         number = next(self._hosts)
         name = self._add(f"public{number}")
@@ -127,7 +127,7 @@ class Internet:
         place.ipv6 = ipv6
         return place
 
-    def behind(self, kind: Router = Router.HOME) -> Place:
+    def behind(self, kind: Router = Router.HOME) -> NatHost:
         """A host behind a router."""
         number = next(self._hosts)
         router, name = self._add(f"router{number}"), self._add(f"home{number}")
@@ -143,8 +143,8 @@ class Internet:
         _run("ip", "netns", "exec", router, "nft", "-f", "-", text=rules)
         return self._place(name, inner, outer, (self._hub, device), router)
 
-    def _place(self, name: str, address: str, outer: str, link: tuple[str, str], router: str = "") -> Place:
-        place = Place(name, address, outer, link, router)
+    def _place(self, name: str, address: str, outer: str, link: tuple[str, str], router: str = "") -> NatHost:
+        place = NatHost(name, address, outer, link, router)
         self._stack.callback(place.close)
         return place
 

@@ -28,7 +28,7 @@ from pychain.testing.puppet import COMPACT_BLOCK as COMPACT_BLOCK
 from pychain.testing.puppet import NAMES as NAMES
 from pychain.testing.puppet import TRANSACTION as TRANSACTION
 from pychain.testing.puppet import TYPES as TYPES
-from pychain.testing.puppet import Said as Said
+from pychain.testing.puppet import ReceivedMessage as ReceivedMessage
 from pychain.testing.puppet import chain_work as chain_work
 from pychain.testing.puppet import frame as frame
 from pychain.testing.puppet import hello as hello

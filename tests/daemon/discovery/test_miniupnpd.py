@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.debian import NEEDS, command, unpack
-from tests.support.inhabitants import Inhabitant
-from tests.support.nat import Place, internet
+from tests.support.nat import NatHost, internet
+from tests.support.nat_nodes import NatNode
 from tests.support.programs import INSTALL_TIMEOUT_S, installed
 
 CHAINS = """
@@ -47,7 +47,7 @@ def install(place: Path) -> None:
 
 
 @contextmanager
-def mapping(place: Place, directory: Path, pcp: str) -> Iterator[None]:
+def mapping(place: NatHost, directory: Path, pcp: str) -> Iterator[None]:
     """The router of a place maps ports meanwhile. `pcp`: `no` for one that knows only UPnP."""
     program = command(installed("debian-miniupnpd", [Path(__file__)], install), "usr/sbin/miniupnpd")
     settings = directory / "miniupnpd.conf"
@@ -71,11 +71,11 @@ def mapping(place: Place, directory: Path, pcp: str) -> Iterator[None]:
 def test_a_node_behind_a_router_is_reached_also_after_a_restart(tmp_path: Path, pcp: str) -> None:
     with internet() as net:
         home, caller = net.behind(), net.public()
-        with Inhabitant(home, tmp_path, OFTEN, map_port=True) as node:
+        with NatNode(home, tmp_path, OFTEN, map_port=True) as node:
             with mapping(home, tmp_path, pcp):
-                node.until("it knows its address", lambda: home.outer in node.told)
-                with Inhabitant(caller, tmp_path, connect=[node.multiaddr]) as other:
+                node.until("it knows its address", lambda: home.outer in node.advertised)
+                with NatNode(caller, tmp_path, connect=[node.multiaddr]) as other:
                     other.until("it is reached", lambda: home.outer in other.peers)
             home.move("5.200.0.1")
             with mapping(home, tmp_path, pcp):
-                node.until("it knows its new address", lambda: home.outer in node.told)
+                node.until("it knows its new address", lambda: home.outer in node.advertised)

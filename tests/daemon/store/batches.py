@@ -19,7 +19,7 @@ from pychain.chain.transaction import Transfer
 from pychain.consensus.state import ABSENT, Account, Reward
 from pychain.ledger.store import Batch, IndexRecord, Status, Store, WritableStore
 from tests.support.blocks import block_under, unsigned
-from tests.support.index import known
+from tests.support.header_index import known
 
 GENESIS = sha256(b"the genesis of the store's tests").digest()
 ACCOUNTS = tuple(sha256(b"account %d" % number).digest() for number in range(300))

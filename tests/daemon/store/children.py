@@ -26,7 +26,7 @@ from pychain.daemon.store.sweep import Pace
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.store import Batch, StoreError, StoreFullError
 from tests.daemon.store.batches import GENESIS, Series, assert_same, counter
-from tests.support.index import known
+from tests.support.header_index import known
 
 ROOT = Path(__file__).parents[3]
 CRASHED = 86

@@ -18,7 +18,7 @@ from pychain.consensus.state import ABSENT, Account, Reward
 from pychain.daemon.store import records
 from pychain.daemon.store.block_files import BodyLocation, Position
 from pychain.ledger.store import DamagedStoreError, IndexRecord, Status
-from tests.support.index import unpacked
+from tests.support.header_index import unpacked
 
 KEY = bytes(range(32))
 HEADER = new_header(1, KEY, KEY[::-1], 5, 0x207FFFFF, 6)

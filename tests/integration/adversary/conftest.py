@@ -7,14 +7,14 @@ from collections.abc import Iterator
 import pytest
 
 from tests.integration.adversary.victim import Victim
-from tests.support.libp2p_stranger import Libp2pStranger
+from tests.support.libp2p_wire_client import Libp2pWireClient
 from tests.support.programs import need_linux
-from tests.support.stranger import Stranger
+from tests.support.wire_client import WireClient
 
 
 @pytest.fixture(
     scope="session",
-    params=[Stranger, pytest.param(Libp2pStranger, marks=pytest.mark.long)],
+    params=[WireClient, pytest.param(Libp2pWireClient, marks=pytest.mark.long)],
     ids=["noise", "libp2p"],
 )
 def victim(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Victim]:

@@ -128,6 +128,6 @@ def test_ciphertext_that_is_repeated_reordered_or_changed(victim: Victim) -> Non
                     stranger.socket.sendall(second + first)
                 case _:
                     stranger.socket.sendall(first[:-1] + bytes([first[-1] ^ 1]))
-            assert [said.fields for said in stranger.everything() if said.name == "pong"] in ([], [[0]])
+            assert [said.fields for said in stranger.messages() if said.name == "pong"] in ([], [[0]])
     assert victim.daemon.rpc("listbanned") == []
     victim.check()

@@ -10,7 +10,7 @@ import pytest
 from pychain.testing.chainspec.forge import forge, genesis
 from tests.integration.adversary.victim import NETWORK, Victim
 from tests.support.puppet import BLOCK, grow, hello
-from tests.support.stranger import Stranger
+from tests.support.wire_client import WireClient
 
 SOURCES = tuple(f"127.0.{group}.1" for group in range(8))
 
@@ -32,7 +32,7 @@ def test_who_says_that_it_is_another_time(victim: Victim, time: int) -> None:
     """The node's own clock alone counts: a block of the present stays valid."""
     with ExitStack() as stack:
         for source in SOURCES:
-            liar = stack.enter_context(Stranger(victim.daemon.p2p, source=source))
+            liar = stack.enter_context(WireClient(victim.daemon.p2p, source=source))
             liar.send(hello(NETWORK.genesis_hash, nonce=next(_NONCES), time=time))
             liar.until("hello")
         victim.check()

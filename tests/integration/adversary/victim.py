@@ -11,7 +11,7 @@ from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
 from tests.daemon.process import Daemon
 from tests.support.puppet import BLOCK, hello
-from tests.support.stranger import Stranger
+from tests.support.wire_client import WireClient
 
 ALICE = signer("alice")
 NETWORK = Network(name="besieged", spacing_s=1, max_block_bytes=4_000_000, allocations=((ALICE.key, 10**12),))
@@ -38,7 +38,7 @@ def large_blocks() -> list[Forged]:
 class Victim:
     """A daemon with a few large blocks, and what it uses at rest."""
 
-    def __init__(self, directory: Path, kind: type[Stranger] = Stranger) -> None:
+    def __init__(self, directory: Path, kind: type[WireClient] = WireClient) -> None:
         """`kind`: of the strangers."""
         self._kind = kind
         spec = directory / "besieged.toml"
@@ -64,7 +64,7 @@ class Victim:
         """The most memory that it has used, over what it used at rest."""
         return self._resident() - self._rest
 
-    def stranger(self, source: str | None = None, **fields: Any) -> Stranger:
+    def stranger(self, source: str | None = None, **fields: Any) -> WireClient:
         """A peer that has said hello, with these fields."""
         stranger = self._kind(self.daemon.p2p, source=source)
         stranger.send(hello(NETWORK.genesis_hash, nonce=next(_NONCES), **fields))

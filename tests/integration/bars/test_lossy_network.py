@@ -16,8 +16,8 @@ import pytest
 from pychain.chain.address import encode_address
 from pychain.chain.spec import packaged_spec
 from pychain.wallet.keys import dev_key
-from tests.support.inhabitants import Inhabitant, started
-from tests.support.nat import Place, internet
+from tests.support.nat import NatHost, internet
+from tests.support.nat_nodes import NatNode, start_nodes
 
 NODES = 20
 SPACING_S, LENGTH_S = 5, 300
@@ -29,7 +29,7 @@ LOSS = """table inet loss { chain in {
 DELAY = ("tc", "qdisc", "add", "dev", "eth0", "root", "netem", "delay", "100ms")
 
 
-def shape(place: Place) -> None:
+def shape(place: NatHost) -> None:
     """Make a link lossy, and slow if that is possible."""
     subprocess.run([*place.inside, "nft", LOSS], check=True)
     subprocess.run([*place.inside, *DELAY], capture_output=True, check=False)
@@ -45,9 +45,9 @@ def test_twenty_nodes_over_lossy_links_agree(tmp_path: Path) -> None:
         places = [net.public() for _ in range(NODES)]
         for place in places:
             shape(place)
-        (first,) = started(stack, Inhabitant(places[0], tmp_path, **mining))
+        (first,) = start_nodes(stack, NatNode(places[0], tmp_path, **mining))
         known = [first.multiaddr]
-        nodes = [first, *started(stack, *[Inhabitant(each, tmp_path, connect=known, **mining) for each in places[1:]])]
+        nodes = [first, *start_nodes(stack, *[NatNode(each, tmp_path, connect=known, **mining) for each in places[1:]])]
         time.sleep(LENGTH_S)
         for node in nodes:
             node.rpc("setmining", None)

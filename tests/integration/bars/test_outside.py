@@ -18,8 +18,8 @@ from pychain.chain.address import encode_address
 from pychain.chain.spec import packaged_spec
 from pychain.wallet.keys import dev_key
 from tests.libp2p.foreign import GO
-from tests.support.inhabitants import Inhabitant, started
 from tests.support.nat import PORT, Internet, Router, internet
+from tests.support.nat_nodes import NatNode, start_nodes
 from tests.support.programs import INSTALL_TIMEOUT_S
 
 AWAY_S = 150
@@ -55,11 +55,11 @@ def test_nodes_in_a_cloud_find_each_other_by_one_server(
         options = "public", f"listen=/ip4/{public.address}/tcp/4001"
         server = stack.enter_context(GO.start(*options, inside=public.inside)).address
     else:
-        server = started(stack, Inhabitant(public, tmp_path))[0].multiaddr
-    clouds = [Inhabitant(net.behind(Router.CLOUD), tmp_path, bootstrap=[server]) for _ in range(2)]
-    one, other = started(stack, *clouds)
+        server = start_nodes(stack, NatNode(public, tmp_path))[0].multiaddr
+    clouds = [NatNode(net.behind(Router.CLOUD), tmp_path, bootstrap=[server]) for _ in range(2)]
+    one, other = start_nodes(stack, *clouds)
     one.until("found", lambda: one.place.outer in other.peers or other.place.outer in one.peers)
-    (third,) = started(stack, Inhabitant(net.behind(), tmp_path, connect=[one.multiaddr]))
+    (third,) = start_nodes(stack, NatNode(net.behind(), tmp_path, connect=[one.multiaddr]))
     third.until("reached both", lambda: third.peers >= {one.place.outer, other.place.outer})
 
 
@@ -67,8 +67,8 @@ def test_nodes_in_a_cloud_find_each_other_by_one_server(
 def test_behind_a_proxy_nobody_is_asked_for_a_port_or_neighbours(
     net: Internet, stack: ExitStack, tmp_path: Path
 ) -> None:
-    hidden = Inhabitant(net.behind(), tmp_path, proxy="socks5://127.0.0.1:9", map_port=True, mdns=True)
-    started(stack, hidden)
+    hidden = NatNode(net.behind(), tmp_path, proxy="socks5://127.0.0.1:9", map_port=True, mdns=True)
+    start_nodes(stack, hidden)
     for name in ("map_port", "mdns"):
         assert f"{name} is ignored" in hidden.daemon.log
 
@@ -78,13 +78,13 @@ def test_nodes_live_through_what_happens_to_lines(net: Internet, stack: ExitStac
     """One loses its line without a word, one sleeps, one gets another address, and one has IPv6 alone."""
     first, *others = [net.public() for _ in range(3)]
     mine_to = encode_address(packaged_spec("dev").hrp, dev_key(0).public_key)
-    (miner,) = started(stack, Inhabitant(first, tmp_path, mine=mine_to, mine_interval_s=3))
+    (miner,) = start_nodes(stack, NatNode(first, tmp_path, mine=mine_to, mine_interval_s=3))
     known = {"connect": [miner.multiaddr]}
-    started(stack, *[Inhabitant(place, tmp_path, **known) for place in others])
+    start_nodes(stack, *[NatNode(place, tmp_path, **known) for place in others])
     places = [net.behind(kind) for kind in (Router.HOME, Router.SYMMETRIC, Router.CLOUD)]
-    home, sleeper, cloud = started(stack, *[Inhabitant(place, tmp_path, **known) for place in places])
+    home, sleeper, cloud = start_nodes(stack, *[NatNode(place, tmp_path, **known) for place in places])
     modern = net.public(ipv4=False)
-    (six,) = started(stack, Inhabitant(modern, tmp_path, connect=[f"[{first.ipv6}]:{PORT}"]))
+    (six,) = start_nodes(stack, NatNode(modern, tmp_path, connect=[f"[{first.ipv6}]:{PORT}"]))
     nodes = {"at home": home, "behind a symmetric router": sleeper, "in a cloud": cloud, "with IPv6 alone": six}
 
     def all_follow() -> None:
@@ -93,7 +93,7 @@ def test_nodes_live_through_what_happens_to_lines(net: Internet, stack: ExitStac
 
     all_follow()
     for node in (home, cloud):
-        node.until("it knows its address", lambda node=node: node.place.outer in node.told)  # type: ignore[misc]
+        node.until("it knows its address", lambda node=node: node.place.outer in node.advertised)  # type: ignore[misc]
 
     before = cloud.place.outer
     home.place.cut()
@@ -101,7 +101,9 @@ def test_nodes_live_through_what_happens_to_lines(net: Internet, stack: ExitStac
     cloud.place.move("5.200.0.1")
     cloud.until("the cloud's node follows", lambda: miner.height <= cloud.height + 1)
     cloud.until(
-        "it knows its new address", lambda: cloud.place.outer in cloud.told and before not in cloud.told, AWAY_S
+        "it knows its new address",
+        lambda: cloud.place.outer in cloud.advertised and before not in cloud.advertised,
+        AWAY_S,
     )
     time.sleep(AWAY_S)
     assert home.height < miner.height - 10

@@ -17,8 +17,8 @@ from pychain.wallet.payment import Payment, sign_transfer
 from tests.daemon.process import Daemon
 from tests.integration.explorer import multisig
 from tests.support.puppet import hello
-from tests.support.stranger import Stranger
 from tests.support.stratum import Miner
+from tests.support.wire_client import WireClient
 
 COIN = 100_000_000
 SPACING_S = 10
@@ -116,7 +116,7 @@ def hand_over(hashes: list[str], node: Daemon, other: Daemon) -> None:
 
 def _announce(network: Network, p2p: str, header: str) -> None:
     """Be a peer that tells of a block and leaves."""
-    with Stranger(p2p) as peer:
+    with WireClient(p2p) as peer:
         peer.send(hello(network.genesis_hash, time=int(time.time())))
         peer.say("headers", [bytes.fromhex(header)])
         peer.say("ping", 1)

@@ -7,7 +7,7 @@ from pychain.testing.chainspec.reference import ReferenceChain
 from tests.support.node_driver import NodeDriver
 
 
-class Twin:
+class DifferentialDriver:
     """A `ChainDriver` that answers as the specification does. AssertionError where the node answers otherwise, or where
     its tip or any account is another.
     """

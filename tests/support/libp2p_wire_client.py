@@ -13,10 +13,10 @@ from pychain.libp2p.identity import Identity
 from pychain.libp2p.yamux import Received
 from pychain.p2p.libp2p_channel import PROTOCOL
 from pychain.system.entropy import SystemEntropy
-from tests.support.stranger import TIMEOUT_S, Stranger
+from tests.support.wire_client import TIMEOUT_S, WireClient
 
 
-class Libp2pStranger(Stranger):
+class Libp2pWireClient(WireClient):
     """Frames go on a stream of `/pychain/1.0.0`. What it does not hear stays unread there, and holds the node back."""
 
     def __init__(self, address: str, key: SigningKey | None = None, source: str | None = None) -> None:

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from nacl.signing import SigningKey
 from noise.connection import Keypair, NoiseConnection
 
-from tests.support.puppet import NAMES, Said, message
+from tests.support.puppet import NAMES, ReceivedMessage, message
 
 TIMEOUT_S = 60.0
 """More than a busy machine needs for one answer."""
@@ -21,7 +21,7 @@ _MOST = 65_535 - 16
 """Plaintext in one Noise message."""
 
 
-class Stranger:
+class WireClient:
     """A connection to a node at `host:port`, with its secure channel. As a context manager it is closed at the end."""
 
     def __init__(self, address: str, key: SigningKey | None = None, source: str | None = None) -> None:
@@ -43,7 +43,7 @@ class Stranger:
         """The payload with which the node proved its identity."""
         self._write(self._noise.write_message(proof(key or SigningKey.generate(), static)))
 
-    def __enter__(self) -> Stranger:
+    def __enter__(self) -> WireClient:
         return self
 
     def __exit__(
@@ -81,28 +81,28 @@ class Stranger:
     def say(self, name: str, *fields: object) -> None:
         self.send(message(name, *fields))
 
-    def hear(self) -> Said:
+    def receive(self) -> ReceivedMessage:
         """The next message of the node. Raises `ConnectionError` at the end of the stream, `TimeoutError` where none
         comes."""
         while True:
             end = 4 + int.from_bytes(self._stream[:4], "big")
             if 4 < end <= len(self._stream):
                 payload, self._stream = self._stream[4:end], self._stream[end:]
-                return Said(NAMES.get(payload[0], str(payload[0])), msgspec.msgpack.decode(payload[1:]))
+                return ReceivedMessage(NAMES.get(payload[0], str(payload[0])), msgspec.msgpack.decode(payload[1:]))
             self._stream += self._plaintext()
 
     def _plaintext(self) -> bytes:
         return bytes(self._noise.decrypt(self._read()))
 
-    def until(self, name: str) -> Said:
+    def until(self, name: str) -> ReceivedMessage:
         """The next message of this kind; pings on the way there are answered."""
-        return next(said for said in self.everything() if said.name == name)
+        return next(said for said in self.messages() if said.name == name)
 
-    def everything(self) -> Iterator[Said]:
+    def messages(self) -> Iterator[ReceivedMessage]:
         """All messages until the node closes the connection; pings are answered."""
         while True:
             try:
-                said = self.hear()
+                said = self.receive()
             except ConnectionError:
                 return
             if said.name == "ping":

@@ -14,14 +14,14 @@ T = TypeVar("T")
 AT_ONCE = 4
 
 
-def asked(request: pytest.FixtureRequest, parameter: str) -> list[Any]:
+def selected_values(request: pytest.FixtureRequest, parameter: str) -> list[Any]:
     """The values of a parameter in the selected tests of the module that makes the request."""
     ours = [item for item in request.session.items if item.path == request.path and hasattr(item, "callspec")]
     return list(dict.fromkeys(item.callspec.params[parameter] for item in ours if parameter in item.callspec.params))
 
 
 @contextmanager
-def side_by_side(keys: Iterable[K], work: Callable[[K], T]) -> Iterator[Callable[[K], T]]:
+def run_concurrently(keys: Iterable[K], work: Callable[[K], T]) -> Iterator[Callable[[K], T]]:
     """Do the work for all keys; gives a function that waits for the result of one."""
     with ThreadPoolExecutor(AT_ONCE) as threads:
         results = {key: threads.submit(work, key) for key in keys}

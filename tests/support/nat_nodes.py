@@ -9,22 +9,22 @@ from pathlib import Path
 from typing import Any
 
 from tests.daemon.process import Daemon
-from tests.support.nat import PORT, Place
+from tests.support.nat import PORT, NatHost
 
 SOON_S = 60
 """How long nodes may take to find each other, and to come back with their line."""
 
 
-class Inhabitant:
+class NatNode:
     """A node at a place."""
 
-    def __init__(self, place: Place, directory: Path, prelude: str = "", **flags: Any) -> None:
+    def __init__(self, place: NatHost, directory: Path, prelude: str = "", **flags: Any) -> None:
         """`prelude`, `flags`: as those of `Daemon`."""
         self.place = place
         flags = {"network": "dev", "listen": ["0.0.0.0", "::"], "p2p_port": PORT} | flags
         self.daemon = Daemon(directory / place.name, prelude, place.inside, **flags)
 
-    def __enter__(self) -> Inhabitant:
+    def __enter__(self) -> NatNode:
         with ExitStack() as stack:
             stack.enter_context(self.daemon)
             self.daemon.wait_ready()
@@ -48,7 +48,7 @@ class Inhabitant:
         return {each["addr"].rpartition(":")[0] for each in self.rpc("getpeerinfo") if each.get("version")}
 
     @property
-    def told(self) -> set[str]:
+    def advertised(self) -> set[str]:
         """Where it says that it is reached."""
         return {each["address"] for each in self.rpc("getnetworkinfo")["localaddresses"]}
 
@@ -66,7 +66,7 @@ class Inhabitant:
         print(f"{what}: {time.monotonic() - began:.1f} s")
 
 
-def started(stack: ExitStack, *nodes: Inhabitant) -> tuple[Inhabitant, ...]:
+def start_nodes(stack: ExitStack, *nodes: NatNode) -> tuple[NatNode, ...]:
     """The nodes, once they are ready; they end with the stack."""
     for node in nodes:
         stack.enter_context(node.daemon)
