@@ -18,7 +18,7 @@ from pychain.devnet.record import Record, write_record
 SPEC = packaged_spec("dev")
 
 
-def test_a_network_goes_on_elsewhere(tmp_path: Path) -> None:
+def test_imported_devnet_keeps_its_chain_and_gets_new_identities(tmp_path: Path) -> None:
     here, there, file = tmp_path / "here", tmp_path / "there", tmp_path / "devnet.tar.gz"
 
     async def states(directory: Path, mined: int) -> list[tuple[str, str]]:
@@ -49,7 +49,7 @@ def test_a_network_goes_on_elsewhere(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["../evil", "/evil", "node0/.cookie", "node0/state/../../evil"])
-def test_an_archive_with_other_files(name: str, tmp_path: Path) -> None:
+def test_archive_with_foreign_paths_is_refused(name: str, tmp_path: Path) -> None:
     write_record(tmp_path, Record("dev", "full", []))
     with tarfile.open(tmp_path / "bad.tar.gz", "w:gz") as archive:
         archive.add(tmp_path / "devnet.json", "devnet.json")
@@ -60,7 +60,7 @@ def test_an_archive_with_other_files(name: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("last", ["evil", "node1/state/mine"])
-def test_a_failed_import_removes_only_what_it_unpacked(last: str, tmp_path: Path) -> None:
+def test_failed_import_removes_only_what_it_unpacked(last: str, tmp_path: Path) -> None:
     there = tmp_path / "there"
     for name in ("node_modules/mine", "node1/state/mine", "nodes.txt"):
         (there / name).parent.mkdir(parents=True, exist_ok=True)
@@ -76,7 +76,7 @@ def test_a_failed_import_removes_only_what_it_unpacked(last: str, tmp_path: Path
     assert (there / "node1/state/mine").read_text() == "mine"
 
 
-def test_a_file_that_is_no_archive(tmp_path: Path) -> None:
+def test_file_that_is_not_an_archive_is_refused(tmp_path: Path) -> None:
     (tmp_path / "bad").write_bytes(b"bad")
     with pytest.raises(DevnetError, match="cannot be imported"):
         import_devnet(tmp_path / "bad", tmp_path / "there")

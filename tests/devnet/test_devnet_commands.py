@@ -46,7 +46,7 @@ class Shell:
         return json.loads(self.run(*words, "--json"))
 
 
-def test_every_node_has_the_user_s_rule(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_plugin_rule_reaches_every_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """This works with relative paths, and also when a command that is not given the file restarts a node."""
     network, rules = write_network(tmp_path), write_rules(tmp_path)
     monkeypatch.chdir(tmp_path)
@@ -60,7 +60,7 @@ def test_every_node_has_the_user_s_rule(tmp_path: Path, monkeypatch: pytest.Monk
 
 
 def is_free(address: str) -> bool:
-    """Whether any program could be given this port."""
+    """Returns True if another program could bind this port."""
     with socket.socket() as other:
         try:
             other.bind(("127.0.0.1", int(address.rpartition(":")[2])))
@@ -69,7 +69,7 @@ def is_free(address: str) -> bool:
     return True
 
 
-def test_a_detached_devnet_is_broken_and_healed(tmp_path: Path) -> None:
+def test_fault_commands_work_on_a_detached_devnet(tmp_path: Path) -> None:
     shell = Shell(tmp_path / "devnet")
     up = shell.json("up", "-n", "3", "--network", "dev", "--no-mine", "--detach")
     try:
@@ -112,8 +112,8 @@ def test_a_detached_devnet_is_broken_and_healed(tmp_path: Path) -> None:
         report = shell.json("load", "--rate", "30", "--seconds", "1", "--wait", "1")
         assert (report["submitted"], report["accepted"], report["confirmed"]) == (30, 30, 0)
         assert report["accepted_in_ms"]["max"] >= report["accepted_in_ms"]["p50"] > 0
-        told = shell.run("load", "--rate", "2", "--seconds", "1", "--wait", "0")
-        assert told.startswith("submitted  2 in 1.0 s")
+        output = shell.run("load", "--rate", "2", "--seconds", "1", "--wait", "0")
+        assert output.startswith("submitted  2 in 1.0 s")
         assert shell.run("lag", "0") == "no link has lag\n"
     finally:
         assert shell.run("down") == "3 nodes stopped\n"
@@ -121,7 +121,7 @@ def test_a_detached_devnet_is_broken_and_healed(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("words", "says"),
+    ("words", "message"),
     [
         (("partition", "0,1", "1"), "node1 is in two groups"),
         (("partition", "0-2"), "there is no node2: there are node0 to node1"),
@@ -141,8 +141,8 @@ def test_a_detached_devnet_is_broken_and_healed(tmp_path: Path) -> None:
     ],
     ids=lambda value: " ".join(value) if isinstance(value, tuple) else "",
 )
-def test_what_cannot_be_is_a_wrong_usage(words: tuple[str, ...], says: str, two: Shell) -> None:
-    assert says in two.run(*words, code=2)
+def test_invalid_fault_arguments_are_usage_errors(words: tuple[str, ...], message: str, two: Shell) -> None:
+    assert message in two.run(*words, code=2)
 
 
 @pytest.fixture(scope="module")
@@ -154,14 +154,14 @@ def two(tmp_path_factory: pytest.TempPathFactory) -> Any:
 
 
 @pytest.mark.parametrize("words", [("heal",), ("kill", "0"), ("lag", "5"), ("load",), ("partition", "0"), ("status",)])
-def test_without_a_devnet_one_line_says_so(words: tuple[str, ...], tmp_path: Path) -> None:
-    said = Shell(tmp_path).run(*words, code=1)
-    assert said == f"pychain: no devnet runs in {tmp_path}; `pychain devnet up --detach` starts one\n"
+def test_commands_without_a_devnet_fail_with_one_line(words: tuple[str, ...], tmp_path: Path) -> None:
+    error_text = Shell(tmp_path).run(*words, code=1)
+    assert error_text == f"pychain: no devnet runs in {tmp_path}; `pychain devnet up --detach` starts one\n"
 
 
 @pytest.mark.wide
-def test_a_devnet_in_the_foreground_is_broken_from_another_shell(tmp_path: Path) -> None:
-    """It continues with the restarted node, and repairs the rest before the nodes must agree."""
+def test_foreground_devnet_repairs_faults_injected_from_another_shell(tmp_path: Path) -> None:
+    """The devnet follows the restarted node, and repairs the other faults before the nodes must agree."""
     shell = Shell(tmp_path / "devnet")
     words = ["devnet", "up", "-n", "4", "--dir", str(shell.directory)]
     with subprocess.Popen([sys.executable, "-m", "pychain", *words], stdout=subprocess.PIPE, text=True) as up:
@@ -185,8 +185,8 @@ def test_a_devnet_in_the_foreground_is_broken_from_another_shell(tmp_path: Path)
     assert not is_up(shell.directory)
 
 
-def test_all_processes_of_a_devnet_end_when_it_is_killed(tmp_path: Path) -> None:
-    """Also a node that another shell has restarted."""
+def test_killing_a_devnet_ends_all_its_processes(tmp_path: Path) -> None:
+    """This includes a node that another shell has restarted."""
     shell = Shell(tmp_path / "devnet")
     words = ["devnet", "up", "-n", "2", "--no-mine", "--dir", str(shell.directory)]
     with subprocess.Popen([sys.executable, "-m", "pychain", *words], stdout=subprocess.PIPE, text=True) as up:
@@ -201,7 +201,7 @@ def test_all_processes_of_a_devnet_end_when_it_is_killed(tmp_path: Path) -> None
         time.sleep(0.05)
 
 
-def test_a_devnet_in_the_foreground_is_stopped_from_another_shell(tmp_path: Path) -> None:
+def test_foreground_devnet_can_be_stopped_from_another_shell(tmp_path: Path) -> None:
     shell = Shell(tmp_path / "devnet")
     words = ["devnet", "up", "-n", "2", "--json", "--dir", str(shell.directory)]
     with subprocess.Popen(
@@ -220,7 +220,7 @@ def test_a_devnet_in_the_foreground_is_stopped_from_another_shell(tmp_path: Path
     assert not is_up(shell.directory)
 
 
-def test_a_node_is_restarted_from_another_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_restart_works_from_another_working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The network's file was named by a path relative to where `up` was called."""
     spec = Path(__file__).parent.parent.parent / "pychain/chain/networks/dev.toml"
     (tmp_path / "own.toml").write_text(spec.read_text("utf-8").replace('name = "dev"', 'name = "own"'))
@@ -236,7 +236,7 @@ def test_a_node_is_restarted_from_another_directory(tmp_path: Path, monkeypatch:
     assert absolute_network("race") == "race"
 
 
-def test_a_devnet_needs_nobody_to_read_what_it_prints(tmp_path: Path) -> None:
+def test_devnet_runs_with_a_closed_output_pipe(tmp_path: Path) -> None:
     """The output's reader exits early, as with `| head -n 1`."""
     read, write = os.pipe()
     os.close(read)

@@ -40,7 +40,7 @@ class Stage:
         return asyncio.run(self._demo.advance(snapshot, elapsed_s))
 
 
-def test_the_node_stays_cut_off_until_both_sides_have_a_branch() -> None:
+def test_demo_keeps_the_partition_until_both_sides_have_a_branch() -> None:
     stage = Stage()
     assert "8% of a core" in stage.poll(0, (0, 0, 0), "agree")
     assert stage.cut == []
@@ -52,7 +52,7 @@ def test_the_node_stays_cut_off_until_both_sides_have_a_branch() -> None:
     assert "reorganised" in stage.poll(20, (16, 16, 16), "agree")
 
 
-def test_no_reorganisation_is_claimed_if_there_was_no_fork() -> None:
+def test_demo_claims_no_reorganisation_without_a_fork() -> None:
     stage = Stage()
     stage.poll(CUT_AT_S, (0, 0, 0), "agree")
     stage.poll(CUT_AT_S + MAX_CUT_S, (1, 1, 0), "behind")
@@ -61,7 +61,7 @@ def test_no_reorganisation_is_claimed_if_there_was_no_fork() -> None:
 
 
 @pytest.mark.parametrize("when_s", [0, CUT_AT_S])
-def test_a_partition_of_the_user_is_never_undone(when_s: float) -> None:
+def test_demo_never_heals_a_partition_made_by_the_user(when_s: float) -> None:
     stage = Stage()
     stage.poll(when_s, (8, 8, 8), "agree")
     asyncio.run(stage.partition([[0]]))
@@ -70,13 +70,13 @@ def test_a_partition_of_the_user_is_never_undone(when_s: float) -> None:
     assert stage.cut == [(0, 1), (0, 2)]
 
 
-def test_the_load_gives_the_target_block_time_within_its_limits() -> None:
+def test_mining_load_meets_the_target_block_time_within_limits() -> None:
     race = packaged_spec("race")  # A block takes 2^23 hashes at first.
     assert [mining_load(race, 4, rate) for rate in (2**25, 1e5, 1e12)] == [pytest.approx(1 / 16, abs=1e-3), 1, 0.01]
 
 
 @pytest.mark.wide
-def test_the_first_command_shows_a_fork_and_its_resolution(tmp_path: Path) -> None:
+def test_first_up_shows_a_fork_and_its_resolution(tmp_path: Path) -> None:
     with Terminal("devnet", "up", "-n", "3", "--dir", str(tmp_path / "devnet")) as terminal:
         for text in ("cut off on purpose", "2 branches", "Demo over"):
             terminal.wait_for(text)
@@ -86,7 +86,7 @@ def test_the_first_command_shows_a_fork_and_its_resolution(tmp_path: Path) -> No
 
 
 @pytest.mark.wide
-def test_up_uses_the_network_of_the_environment_and_warns_about_transfers_that_it_will_not_send(
+def test_detached_up_reads_the_network_variable_and_warns_about_transfers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PYCHAIN_NETWORK", "dev")

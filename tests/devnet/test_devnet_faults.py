@@ -59,8 +59,8 @@ async def generate(devnet: Devnet, index: int, blocks: int) -> str:
     return await node.call("getbestblockhash", result=str)
 
 
-async def have(devnet: Devnet, indexes: tuple[int, ...], tip: str) -> None:
-    """Wait until nodes have a tip."""
+async def wait_for_tip(devnet: Devnet, indexes: tuple[int, ...], tip: str) -> None:
+    """Wait until the nodes have the given tip."""
 
     async def all_have() -> bool:
         return {await devnet.nodes[index].client.call("getbestblockhash") for index in indexes} == {tip}
@@ -72,7 +72,7 @@ async def peers(devnet: Devnet, index: int) -> int:
     return len([peer for peer in await devnet.nodes[index].client.peers() if peer.pingtime is not None])
 
 
-async def have_peers(devnet: Devnet, *counts: int) -> None:
+async def wait_for_peers(devnet: Devnet, *counts: int) -> None:
     """Wait until each node has that many peers that answered a ping."""
 
     async def all_have() -> bool:
@@ -81,32 +81,32 @@ async def have_peers(devnet: Devnet, *counts: int) -> None:
     await until(all_have)
 
 
-def test_halves_grow_apart_and_agree_once_healed(tmp_path: Path) -> None:
+def test_partitioned_halves_fork_and_converge_after_healing(tmp_path: Path) -> None:
     async def test(devnet: Devnet) -> None:
-        await have_peers(devnet, 3, 3, 3, 3)
+        await wait_for_peers(devnet, 3, 3, 3, 3)
         assert await devnet.partition([[0, 1], [3, 2]]) == ((0, 1), (3, 2))
-        await have_peers(devnet, 1, 1, 1, 1)
+        await wait_for_peers(devnet, 1, 1, 1, 1)
         shorter, longer = await generate(devnet, 0, 2), await generate(devnet, 2, 3)
-        await have(devnet, (0, 1), shorter)
-        await have(devnet, (2, 3), longer)
+        await wait_for_tip(devnet, (0, 1), shorter)
+        await wait_for_tip(devnet, (2, 3), longer)
         assert [await peers(devnet, index) for index in range(4)] == [1, 1, 1, 1], "nobody went round it"
         assert await devnet.heal()
-        await have(devnet, (0, 1, 2, 3), longer)
+        await wait_for_tip(devnet, (0, 1, 2, 3), longer)
         for loser in (0, 1):
             tips = await devnet.nodes[loser].client.chain_tips()
             assert [(tip.hash, tip.branchlen) for tip in tips if tip.status == "valid-fork"] == [(shorter, 2)]
-        await have_peers(devnet, 3, 3, 3, 3)
+        await wait_for_peers(devnet, 3, 3, 3, 3)
         assert not await devnet.heal(), "there was nothing to heal"
 
     on_devnet(tmp_path, 4, test)
 
 
-def test_a_lag_shows_in_the_pings(tmp_path: Path) -> None:
+def test_link_lag_shows_in_ping_times(tmp_path: Path) -> None:
     async def test(devnet: Devnet) -> None:
         await devnet.cut(0, 1)
         await devnet.shape(Quality(100, 10))
         await devnet.link(1, 0)
-        await have_peers(devnet, 1, 1)
+        await wait_for_peers(devnet, 1, 1)
         for node in devnet.nodes:
             (peer,) = await node.client.peers()
             assert peer.pingtime is not None
@@ -121,17 +121,17 @@ def test_a_lag_shows_in_the_pings(tmp_path: Path) -> None:
     on_devnet(tmp_path, 2, test)
 
 
-def test_a_node_is_killed_and_another_shell_restarts_it(tmp_path: Path) -> None:
+def test_killed_node_can_be_restarted_from_another_shell(tmp_path: Path) -> None:
     shells: list[Devnet] = []
 
     async def test(devnet: Devnet) -> None:
-        await have_peers(devnet, 1, 1)
+        await wait_for_peers(devnet, 1, 1)
         await devnet.mine([1])
         await devnet.nodes[0].client.call("waitforblockheight", 2)
         await devnet.kill(1)
         with pytest.raises(DevnetError, match="node1 does not run; `restart` starts it"):
             await devnet.kill(1)
-        await have_peers(devnet, 0)
+        await wait_for_peers(devnet, 0)
         assert [row.state for row in await collect_status(devnet, [])] == ["running", "killed"]
         ports = devnet.nodes[1].p2p, devnet.nodes[1].api
 
@@ -144,31 +144,32 @@ def test_a_node_is_killed_and_another_shell_restarts_it(tmp_path: Path) -> None:
         assert (again.p2p, again.api) == ports
         assert not again.record.killed
         height = await again.client.call("getblockcount", result=int)
-        await devnet.nodes[0].client.call("waitforblockheight", height + 1)  # it mines again, and is heard
-        await have_peers(devnet, 1, 1)
+        # node1 mines again, and its blocks reach node0
+        await devnet.nodes[0].client.call("waitforblockheight", height + 1)
+        await wait_for_peers(devnet, 1, 1)
 
     on_devnet(tmp_path, 2, test, "--mine-interval", "0.2")
     assert not shells[0].nodes[1].process.is_running, "who started it can collect it"
 
 
-def test_a_node_that_was_paused_catches_up(tmp_path: Path) -> None:
+def test_paused_node_catches_up_after_resuming(tmp_path: Path) -> None:
     async def test(devnet: Devnet) -> None:
-        await have_peers(devnet, 1, 1)
+        await wait_for_peers(devnet, 1, 1)
         await devnet.pause(1)
         await devnet.pause(1)
         tip = await generate(devnet, 0, 3)
         assert [row.state for row in await collect_status(devnet, [])] == ["running", "paused"]
         await devnet.resume(1)
-        await have(devnet, (0, 1), tip)
+        await wait_for_tip(devnet, (0, 1), tip)
         await devnet.pause(1)
         await devnet.restart(1)
-        await have(devnet, (0, 1), tip)
-        await devnet.pause(0)  # and is stopped in order at the end
+        await wait_for_tip(devnet, (0, 1), tip)
+        await devnet.pause(0)  # a paused node must also stop cleanly at the end
 
     on_devnet(tmp_path, 2, test)
 
 
-def test_the_relay_itself_may_be_killed(tmp_path: Path) -> None:
+def test_killed_relay_is_replaced_with_the_same_links(tmp_path: Path) -> None:
     relays: list[RelayProcess] = []
 
     async def test(devnet: Devnet) -> None:
@@ -188,7 +189,7 @@ def test_the_relay_itself_may_be_killed(tmp_path: Path) -> None:
         after = {link.nodes: (link.port, link.cut) for link in await devnet.links()}
         assert after == {link.nodes: (link.port, link.cut) for link in before}, "another one took its place"
         await devnet.heal()
-        await have(devnet, (0, 1, 2), await generate(devnet, 1, 2))
+        await wait_for_tip(devnet, (0, 1, 2), await generate(devnet, 1, 2))
 
     on_devnet(tmp_path, 3, test)
     assert not relays[0].is_running, "though another shell had started it"
@@ -213,18 +214,18 @@ def test_background_traffic_skips_a_killed_node_until_it_is_restarted(tmp_path: 
     on_devnet(tmp_path, 2, test)
 
 
-def test_a_load_is_followed_into_blocks(tmp_path: Path) -> None:
+def test_load_tracks_its_transfers_until_they_are_confirmed(tmp_path: Path) -> None:
     async def test(devnet: Devnet) -> None:
-        await have_peers(devnet, 1, 1)
-        heard: list[tuple[float, float]] = []
+        await wait_for_peers(devnet, 1, 1)
+        reports: list[tuple[float, float]] = []
         await devnet.mine([0])
-        report = await Load(devnet).run(40, 1, TIMEOUT_S, lambda *progress: heard.append(progress))
+        report = await Load(devnet).run(40, 1, TIMEOUT_S, lambda *progress: reports.append(progress))
         assert (report.submitted, report.accepted, report.confirmed) == (40, 40, 40)
         assert (report.refused, report.unanswered, report.refusals) == (0, 0, {})
         assert report.accepted_in_ms is not None
         assert report.confirmed_in_ms is not None
         assert report.confirmed_in_ms.max >= report.confirmed_in_ms.p50 > 0
-        assert heard[0] == (0, 40)
+        assert reports[0] == (0, 40)
         await devnet.kill(1)
         await devnet.pause(0)
         with pytest.raises(DevnetError, match="no node is running"):
@@ -233,13 +234,13 @@ def test_a_load_is_followed_into_blocks(tmp_path: Path) -> None:
     on_devnet(tmp_path, 2, test, "--mine-interval", "0.3")
 
 
-def test_percentiles_are_times_that_were_measured() -> None:
+def test_latency_percentiles_are_measured_samples() -> None:
     assert Latency.of([]) is None
     assert Latency.of([0.001]) == Latency(1, 1, 1, 1)
     assert Latency.of([each / 1000 for each in range(100, 0, -1)]) == Latency(51, 91, 100, 100)
 
 
-def test_a_devnet_that_was_stopped_cannot_be_attached_to(tmp_path: Path) -> None:
+def test_attaching_to_a_stopped_devnet_fails(tmp_path: Path) -> None:
     async def test(devnet: Devnet) -> None:
         await devnet.kill(0)
         other = Devnet.attach(devnet.plan.directory, DEV)

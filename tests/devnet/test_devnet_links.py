@@ -1,4 +1,4 @@
-"""Links as data: the effect of a partition, a lag and healing; and the relay on real sockets."""
+"""The effect of partitions, lag and healing on the list of links, and the relay on real sockets."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def full(count: int) -> list[Link]:
 
 
 @given(drawn=partitions)
-def test_a_partition_cuts_what_lies_between_groups_and_nothing_else(drawn: tuple[int, list[int]]) -> None:
+def test_partition_cuts_exactly_the_links_between_groups(drawn: tuple[int, list[int]]) -> None:
     count, sides = drawn
     named = [[index for index in range(count) if sides[index] == side] for side in range(3)]
     groups = wiring.complete_groups(named, count)
@@ -48,25 +48,25 @@ def test_a_partition_cuts_what_lies_between_groups_and_nothing_else(drawn: tuple
     assert not any(link.cut or link.lag_ms for link in wiring.heal(after))
 
 
-def test_nodes_that_no_group_names_are_one_group() -> None:
+def test_unlisted_nodes_form_one_group() -> None:
     assert wiring.complete_groups([[2]], 4) == ((2,), (0, 1, 3))
     assert wiring.complete_groups([[0, 0, 1], []], 2) == ((0, 1),)
 
 
 @pytest.mark.parametrize(
-    ("groups", "says"),
+    ("groups", "message"),
     [
         ([[0, 1], [1, 2]], "node1 is in two groups"),
         ([[0, 3]], "there is no node3: there are node0 to node2"),
         ([[-1]], "there is no node-1"),
     ],
 )
-def test_groups_that_cannot_be_are_refused(groups: list[list[int]], says: str) -> None:
-    with pytest.raises(WrongNodesError, match=says):
+def test_invalid_groups_are_refused(groups: list[list[int]], message: str) -> None:
+    with pytest.raises(WrongNodesError, match=message):
         wiring.complete_groups(groups, 3)
 
 
-def test_a_lag_is_of_all_links_or_of_one() -> None:
+def test_lag_applies_to_all_links_or_to_selected_ones() -> None:
     links = [Link(0, 1, "x"), Link(0, 2, "x")]
     assert [link.lag_ms for link in wiring.shape(links, Quality(50, 5))] == [50, 50]
     kept, slowed = wiring.shape(links, Quality(50, 5), [(2, 0), (0, 2)])
@@ -80,7 +80,7 @@ def test_a_lag_is_of_all_links_or_of_one() -> None:
             wiring.shape(links, Quality(wrong))
 
 
-def test_faults_in_words() -> None:
+def test_link_faults_are_described_in_words() -> None:
     assert wiring.describe(full(3)[:0], 3) == []
     links = wiring.heal(full(4))
     assert wiring.describe(links, 4) == []
@@ -96,16 +96,16 @@ def test_faults_in_words() -> None:
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
-class Far:
+class Listener:
     """The listening end of a link, which keeps the connections that it accepts."""
 
     def __init__(self) -> None:
-        self.came: asyncio.Queue[Streams] = asyncio.Queue()
+        self.accepted: asyncio.Queue[Streams] = asyncio.Queue()
         self._writers: list[asyncio.StreamWriter] = []
 
     async def accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._writers.append(writer)
-        await self.came.put((reader, writer))
+        await self.accepted.put((reader, writer))
 
     async def hang_up(self) -> None:
         for writer in self._writers:
@@ -113,31 +113,31 @@ class Far:
 
 
 async def drop(writer: asyncio.StreamWriter) -> None:
-    """End a connection at once, and wait until it has."""
+    """Abort a connection and wait until it is closed."""
     writer.transport.abort()
     with suppress(ConnectionError):
         await writer.wait_closed()
 
 
 @asynccontextmanager
-async def linked(**faults: float | bool) -> AsyncIterator[tuple[Relay, Link, Far]]:
-    far = Far()
-    async with await asyncio.start_server(far.accept, "127.0.0.1", 0) as server:
+async def linked(**faults: float | bool) -> AsyncIterator[tuple[Relay, Link, Listener]]:
+    listener = Listener()
+    async with await asyncio.start_server(listener.accept, "127.0.0.1", 0) as server:
         target = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
         relay = Relay()
         await relay.set(Link(0, 1, target, **faults))  # type: ignore[arg-type]
         try:
-            yield relay, relay.links[0], far
+            yield relay, relay.links[0], listener
         finally:
             relay.close()
-            await far.hang_up()
+            await listener.hang_up()
 
 
 async def dial(link: Link) -> Streams:
     return await asyncio.open_connection("127.0.0.1", link.port)
 
 
-async def is_hung_up_on(streams: Streams) -> bool:
+async def is_closed(streams: Streams) -> bool:
     """Return True if the connection has ended, either by a reset or by the end of the stream."""
     try:
         return await streams[0].read() == b""
@@ -156,22 +156,22 @@ def run(test: Callable[[], Awaitable[None]]) -> None:
 
 
 @pytest.mark.parametrize("faults", [{}, {"lag_ms": 30.0}, {"lag_ms": 10.0, "jitter_ms": 30.0}])
-def test_all_bytes_arrive_in_their_order_and_so_does_their_end(
+def test_relay_forwards_bytes_and_end_of_stream_in_order(
     faults: dict[str, float], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(relay_module, "MAX_HELD_BYTES", 10_000)  # a sender is held up and goes on, many times
-    words = bytes(range(256)) * 2000
+    monkeypatch.setattr(relay_module, "MAX_HELD_BYTES", 10_000)  # the sender is paused and resumed many times
+    data = bytes(range(256)) * 2000
 
     async def test() -> None:
-        async with linked(**faults) as (_, link, far):
+        async with linked(**faults) as (_, link, listener):
             reader, writer = await dial(link)
-            writer.write(words)
+            writer.write(data)
             writer.write_eof()
-            far_reader, far_writer = await far.came.get()
-            assert await far_reader.read() == words
-            far_writer.write(words[::-1])
+            far_reader, far_writer = await listener.accepted.get()
+            assert await far_reader.read() == data
+            far_writer.write(data[::-1])
             far_writer.close()
-            assert await reader.read() == words[::-1], "the one direction ended, the other one did not"
+            assert await reader.read() == data[::-1], "the one direction ended, the other one did not"
             writer.close()
             await writer.wait_closed()
             await far_writer.wait_closed()
@@ -179,14 +179,14 @@ def test_all_bytes_arrive_in_their_order_and_so_does_their_end(
     run(test)
 
 
-def test_bytes_are_on_the_way_for_no_less_than_the_lag() -> None:
+def test_relay_delays_bytes_by_at_least_the_lag() -> None:
     async def test() -> None:
-        async with linked(lag_ms=80) as (_, link, far):
+        async with linked(lag_ms=80) as (_, link, listener):
             loop = asyncio.get_running_loop()
             reader, writer = await dial(link)
             begin = loop.time()
             writer.write(b"ping")
-            far_reader, far_writer = await far.came.get()
+            far_reader, far_writer = await listener.accepted.get()
             assert await far_reader.readexactly(4) == b"ping"
             assert loop.time() - begin >= 0.08
             far_writer.write(b"pong")
@@ -198,57 +198,55 @@ def test_bytes_are_on_the_way_for_no_less_than_the_lag() -> None:
     run(test)
 
 
-def test_a_cut_resets_who_stands_on_the_link_and_who_comes_until_it_is_whole() -> None:
+def test_cut_link_resets_open_and_new_connections_until_restored() -> None:
     async def test() -> None:
-        async with linked() as (relay, link, far):
+        async with linked() as (relay, link, listener):
             first = await dial(link)
             first[1].write(b"x")
-            standing = await far.came.get()
+            standing = await listener.accepted.get()
             assert await standing[0].readexactly(1) == b"x"
             await relay.set(Link(0, 1, link.target, cut=True))
-            assert await is_hung_up_on(first)
-            assert await is_hung_up_on(standing)
-            assert await is_hung_up_on(await dial(link))
-            assert far.came.empty()
+            assert await is_closed(first)
+            assert await is_closed(standing)
+            assert await is_closed(await dial(link))
+            assert listener.accepted.empty()
             await relay.set(Link(0, 1, link.target))
             assert relay.links == [link], "it kept its port"
             again = await dial(link)
             again[1].write(b"y")
-            beyond = await far.came.get()
+            beyond = await listener.accepted.get()
             assert await beyond[0].readexactly(1) == b"y"
             await drop(again[1])
-            assert await is_hung_up_on(beyond), "who is gone at the one end is gone at the other"
+            assert await is_closed(beyond), "who is gone at the one end is gone at the other"
 
     run(test)
 
 
-def test_last_words_arrive_though_their_sender_is_gone() -> None:
+def test_delayed_bytes_arrive_after_the_sender_closes() -> None:
     async def test() -> None:
-        async with linked(lag_ms=50) as (_, link, far):
+        async with linked(lag_ms=50) as (_, link, listener):
             _, writer = await dial(link)
             writer.write(b"goodbye")
             writer.close()
             await writer.wait_closed()
-            assert await (await far.came.get())[0].read() == b"goodbye"
+            assert await (await listener.accepted.get())[0].read() == b"goodbye"
 
     run(test)
 
 
-def test_where_nobody_listens_the_dialler_is_hung_up_on() -> None:
+def test_relay_closes_the_connection_when_the_target_is_down() -> None:
     async def test() -> None:
         with socket.create_server(("127.0.0.1", 0)) as gone:
             port = gone.getsockname()[1]
         relay = Relay()
         await relay.set(Link(0, 1, f"127.0.0.1:{port}"))
-        assert await is_hung_up_on(await dial(relay.links[0]))
+        assert await is_closed(await dial(relay.links[0]))
         relay.close()
 
     run(test)
 
 
-def test_the_relay_is_told_over_its_socket_however_long_its_path(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_relay_control_socket_works_with_a_long_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     directory = tmp_path / ("long" * 30)
     directory.mkdir()
     monkeypatch.setattr(tempfile, "tempdir", str(directory))

@@ -37,7 +37,7 @@ from pychain.devnet.processes import NodeProcess
 from pychain.devnet.record import NodeRecord, Record, change_record, read_record, write_record
 from pychain.devnet.topology import Links, named_links
 from pychain.wallet.keys import dev_key
-from tests.devnet.pictures import state
+from tests.devnet.node_states import state
 
 SPEC = packaged_spec("race")
 
@@ -56,14 +56,14 @@ def reachable(links: Links) -> set[int]:
 
 @pytest.mark.parametrize("name", ["line", "ring", "star", "mesh", "random:3"])
 @given(count=st.integers(1, 20))
-def test_every_topology_connects_all_nodes_once(name: str, count: int) -> None:
+def test_topologies_are_connected_and_have_no_duplicate_links(name: str, count: int) -> None:
     links = named_links(name, count)
     assert reachable(links) == set(range(count))
     assert all(0 <= one < other < count for one, other in links)
     assert len(set(links)) == len(links)
 
 
-def test_topologies_have_their_shapes() -> None:
+def test_named_topologies_have_the_expected_links() -> None:
     assert named_links("line", 4) == ((0, 1), (1, 2), (2, 3))
     assert named_links("ring", 4) == ((0, 1), (0, 3), (1, 2), (2, 3))
     assert named_links("ring", 2) == ((0, 1),)
@@ -77,29 +77,30 @@ def test_topologies_have_their_shapes() -> None:
 
 
 @pytest.mark.linux("holding a port for another process")
-def test_a_port_is_held_for_whoever_knows_it() -> None:
+def test_reserved_port_can_be_bound_again_after_a_restart() -> None:
     ports = Ports()
     first, *others = ports.of(0)
     assert len({first, *others, *ports.of(1)}) == 6
     for _ in range(2):
-        with socket.create_server(("127.0.0.1", int(first))):  # a node, and the same restarted
+        # a node binds the port, and binds it again after a restart
+        with socket.create_server(("127.0.0.1", int(first))):
             assert ports.of(0) == [first, *others]
     ports.close()
     assert ports.descriptors == []
 
 
-# --- whose process it is
+# --- process identity
 
 
-def test_a_process_is_known_again_and_no_other_is_taken_for_it() -> None:
+def test_process_identity_is_not_confused_by_a_reused_pid() -> None:
     with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as child:
         identity = identify(child.pid)
         assert identity is not None
         assert identity.is_running
         assert identity == identify(child.pid) != identify(os.getpid())
-        stranger = Identity(child.pid, "at another time")
-        assert not stranger.is_running
-        assert not stranger.send(signal.SIGKILL)
+        reused = Identity(child.pid, "at another time")
+        assert not reused.is_running
+        assert not reused.send(signal.SIGKILL)
         assert child.poll() is None, "the process that has the number now was left alone"
         assert identity.send(signal.SIGKILL)
         give_up = time.monotonic() + 60
@@ -134,10 +135,10 @@ def test_stores_are_opened_once_before_they_are_removed(tmp_path: Path, monkeypa
     assert not devnet.exists()
 
 
-# --- the record
+# --- the record file
 
 
-def test_a_record_is_read_as_it_was_written(tmp_path: Path) -> None:
+def test_record_survives_writing_and_reading(tmp_path: Path) -> None:
     record = Record("race", "line", [NodeRecord("node0", Identity(7, "then")), NodeRecord("node1")])
     write_record(tmp_path / "devnet", record)
     assert read_record(tmp_path / "devnet") == record
@@ -146,14 +147,14 @@ def test_a_record_is_read_as_it_was_written(tmp_path: Path) -> None:
 
 
 @given(data=st.binary(max_size=200))
-def test_a_file_that_is_no_record_is_one_clear_error(tmp_path_factory: pytest.TempPathFactory, data: bytes) -> None:
+def test_malformed_record_gives_a_clear_error(tmp_path_factory: pytest.TempPathFactory, data: bytes) -> None:
     directory = tmp_path_factory.mktemp("record")
     (directory / "devnet.json").write_bytes(data)
     with pytest.raises(DevnetError, match="not the record of a devnet"):
         read_record(directory)
 
 
-def test_several_shells_may_change_a_record_at_once(tmp_path: Path) -> None:
+def test_concurrent_record_changes_are_all_kept(tmp_path: Path) -> None:
     write_record(tmp_path, Record("race", "line", [NodeRecord(f"node{index}") for index in range(4)]))
 
     def restart_often(index: int) -> None:
@@ -167,14 +168,14 @@ def test_several_shells_may_change_a_record_at_once(tmp_path: Path) -> None:
     assert [node.process for node in record.nodes] == [Identity(19, "now")] * 4
 
 
-def test_processes_of_a_record_that_are_not_ours_any_more_are_left_alone(tmp_path: Path) -> None:
-    """The process id of an ended node was given to this test itself."""
+def test_recorded_pid_reused_by_another_process_is_left_alone(tmp_path: Path) -> None:
+    """The record gives this test's own process id to a node that has ended."""
     write_record(tmp_path, Record("race", "line", [NodeRecord("node0", Identity(os.getpid(), "at another time"))]))
     assert running_nodes(tmp_path) == []
     assert asyncio.run(stop_devnet(tmp_path)) == 0
 
 
-def test_clearing_removes_what_a_devnet_left_and_nothing_else(tmp_path: Path) -> None:
+def test_clear_removes_only_the_files_of_the_devnet(tmp_path: Path) -> None:
     (tmp_path / "node0").mkdir()
     (tmp_path / "photos").mkdir()
     outside = tmp_path.parent / f"{tmp_path.name}-outside"
@@ -189,7 +190,7 @@ def test_clearing_removes_what_a_devnet_left_and_nothing_else(tmp_path: Path) ->
     assert outside.exists()
 
 
-def test_without_a_devnet_there_is_nothing_to_take_down(tmp_path: Path) -> None:
+def test_stopping_without_a_devnet_is_an_error(tmp_path: Path) -> None:
     with pytest.raises(DevnetError, match="there is no devnet in"):
         asyncio.run(stop_devnet(tmp_path))
 
@@ -198,18 +199,18 @@ def test_without_a_devnet_there_is_nothing_to_take_down(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("count", [0, -1, MAX_NODES + 1])
-def test_a_devnet_has_a_bounded_number_of_nodes(tmp_path: Path, count: int) -> None:
+def test_node_count_outside_its_range_is_refused(tmp_path: Path, count: int) -> None:
     with pytest.raises(DevnetError, match=f"1 to {MAX_NODES} nodes, not {count}"):
         Plan(tmp_path, "race", SPEC, count)
 
 
-def test_a_devnet_stays_where_it_was_planned(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its processes have other working directories."""
+def test_plan_makes_its_directory_absolute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The devnet's processes have other working directories."""
     monkeypatch.chdir(tmp_path)
     assert Plan(Path("net"), "race", SPEC, 1).directory == tmp_path / "net"
 
 
-def test_a_node_that_does_not_start_says_why(tmp_path: Path) -> None:
+def test_failed_node_start_reports_the_reason(tmp_path: Path) -> None:
     async def run() -> None:
         process = NodeProcess.start(tmp_path / "node", "nowhere", [])
         with pytest.raises(DevnetError, match="network 'nowhere' is unknown"):
@@ -218,21 +219,21 @@ def test_a_node_that_does_not_start_says_why(tmp_path: Path) -> None:
     asyncio.run(run())
 
 
-def test_every_node_has_a_key_of_its_own() -> None:
+def test_node_keys_are_distinct() -> None:
     keys = [node_key(index).public_key for index in range(MAX_NODES)]
     assert len(set(keys)) == MAX_NODES
     assert keys[:10] == [dev_key(index).public_key for index in range(10)]
     assert node_address(SPEC, 0).startswith("rpyc1")
 
 
-# --- the end of a race
+# --- the final agreement and audit
 
 
 class Script:
     """A devnet of one node, with an observer that sees the next of these tips at each poll."""
 
     def __init__(self, *tips: str) -> None:
-        self.looks = iter(tips)
+        self.tips = iter(tips)
         self.calls: list[str] = []
         self.plan = Plan(Path(), "race", SPEC, 1)
         self.nodes = [SimpleNamespace(index=0, is_awake=True, absence=lambda: None)]
@@ -244,16 +245,16 @@ class Script:
         self.calls.append("mine")
 
     async def poll(self) -> NetworkSnapshot:
-        tip = next(self.looks)
+        tip = next(self.tips)
         return NetworkSnapshot((state(0, 1, tip),), "agree", ((tip, (0,)),), (), {})
 
 
-def test_an_agreement_has_to_last(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_agreement_must_hold_for_consecutive_polls(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pychain.devnet.audit.POLL_S", 0)
     script = Script("a", "b", "b")
-    picture = asyncio.run(wait_for_agreement(script, script, 60))  # type: ignore[arg-type]  # as much of both as is needed
-    assert picture.tips == (("b", (0,)),)
-    assert list(script.looks) == []
+    snapshot = asyncio.run(wait_for_agreement(script, script, 60))  # type: ignore[arg-type]  # as much of both as is needed
+    assert snapshot.tips == (("b", (0,)),)
+    assert list(script.tips) == []
     assert script.calls == ["rest"]
 
 
@@ -290,11 +291,11 @@ def audited(ledger: Ledger) -> int:
     return asyncio.run(audit(net))  # type: ignore[arg-type]
 
 
-def test_accounts_are_read_under_one_tip() -> None:
-    """A block comes between the height and the balances, then one between the balances and the end."""
+def test_audit_reads_all_accounts_at_one_tip() -> None:
+    """One block arrives between reading the height and the balances, and another after reading the balances."""
     assert audited(Ledger(growing={2, 6})) == supply_at(SPEC, 52)
 
 
-def test_accounts_that_never_stand_still_are_an_error() -> None:
+def test_audit_fails_if_the_chain_keeps_growing() -> None:
     with pytest.raises(DevnetError, match="still connects blocks"):
         audited(Ledger())

@@ -1,4 +1,4 @@
-"""Watching a devnet: its branches, its miners, and how they are shown."""
+"""The observer of a devnet tracks branches and miners, and the view shows them."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from pychain.devnet.branches import Branch, MinedBlock
 from pychain.devnet.observer import NetworkSnapshot, Observer
 from pychain.devnet.view import DevnetView, Moment, describe_agreement
 from pychain.system.terminal.layout import fit_sections
-from tests.devnet.pictures import state
+from tests.devnet.node_states import state
 
 
 class FakeNode:
@@ -116,91 +116,91 @@ class FakeNode:
         }
 
 
-def watching(nodes: Sequence[FakeNode | None]) -> Observer:
+def observer_of(nodes: Sequence[FakeNode | None]) -> Observer:
     return Observer(len(nodes), lambda index: nodes[index])  # type: ignore[arg-type,return-value]  # all that is needed
 
 
-def look(observer: Observer) -> NetworkSnapshot:
+def poll(observer: Observer) -> NetworkSnapshot:
     return asyncio.run(observer.poll())
 
 
-def test_a_race_is_followed_through_a_fork() -> None:
+def test_observer_tracks_a_fork_and_its_resolution() -> None:
     nodes = [FakeNode("G") for _ in range(3)]
-    observer = watching(nodes)
-    picture = look(observer)
-    assert (picture.standing, picture.recent, picture.news) == ("agree", (), ())
-    assert describe_agreement(picture) == "all agree at height 0"
+    observer = observer_of(nodes)
+    snapshot = poll(observer)
+    assert (snapshot.standing, snapshot.recent, snapshot.news) == ("agree", (), ())
+    assert describe_agreement(snapshot) == "all agree at height 0"
 
     nodes[0].become("GA")
-    picture = look(observer)
-    assert (picture.standing, picture.tips) == ("behind", (("A", (0,)), ("G", (1, 2))))
-    assert describe_agreement(picture) == "one chain at height 1, 2 catching up"
+    snapshot = poll(observer)
+    assert (snapshot.standing, snapshot.tips) == ("behind", (("A", (0,)), ("G", (1, 2))))
+    assert describe_agreement(snapshot) == "one chain at height 1, 2 catching up"
 
     nodes[1].become("GAB")
     nodes[2].become("Gab")
-    picture = look(observer)
-    assert picture.standing == "fork"
-    assert picture.news == ("fork: the nodes are on different branches at height 2",)
-    assert describe_agreement(picture) == "3 branches: node1 against node2 against node0"
+    snapshot = poll(observer)
+    assert snapshot.standing == "fork"
+    assert snapshot.news == ("fork: the nodes are on different branches at height 2",)
+    assert describe_agreement(snapshot) == "3 branches: node1 against node2 against node0"
 
     for node in nodes:
         node.become("Gabc")
-    picture = look(observer)
-    assert picture.standing == "agree"
-    assert [state.reorganisations for state in picture.alive] == [1, 1, 0]
-    assert [state.deepest for state in picture.alive] == [1, 2, 0]
-    assert picture.news == (
+    snapshot = poll(observer)
+    assert snapshot.standing == "agree"
+    assert [state.reorganisations for state in snapshot.alive] == [1, 1, 0]
+    assert [state.deepest for state in snapshot.alive] == [1, 2, 0]
+    assert snapshot.news == (
         "node0 left 1 block of its own branch at height 1",
         "node1 left 2 blocks of its own branch at height 2",
         "healed: all on one branch again at height 3",
     )
-    assert [block.hash for block in picture.recent] == ["a", "b", "c"]
-    assert picture.mined == {"miner of a": 1, "miner of b": 1, "miner of c": 1}
-    assert look(observer).news == ()
+    assert [block.hash for block in snapshot.recent] == ["a", "b", "c"]
+    assert snapshot.mined == {"miner of a": 1, "miner of b": 1, "miner of c": 1}
+    assert poll(observer).news == ()
 
 
-def test_a_silent_node_does_not_hide_the_others() -> None:
+def test_silent_node_does_not_hide_the_others() -> None:
     nodes = [FakeNode("GAB"), FakeNode("GAB")]
-    observer = watching(nodes)
+    observer = observer_of(nodes)
     nodes[0].silent = True
-    picture = look(observer)
-    assert picture.nodes[0] is None
-    assert (picture.standing, describe_agreement(picture)) == ("agree", "all agree at height 2, 1 silent")
+    snapshot = poll(observer)
+    assert snapshot.nodes[0] is None
+    assert (snapshot.standing, describe_agreement(snapshot)) == ("agree", "all agree at height 2, 1 silent")
     nodes[1].silent = True
-    assert describe_agreement(look(observer)) == "no node answers"
+    assert describe_agreement(poll(observer)) == "no node answers"
 
 
-def test_a_node_that_cannot_answer_is_not_asked() -> None:
+def test_observer_skips_a_node_without_a_client() -> None:
     nodes = [FakeNode("G"), FakeNode("G")]
-    picture = look(watching([None, nodes[1]]))
-    assert [node is None for node in picture.nodes] == [True, False]
+    snapshot = poll(observer_of([None, nodes[1]]))
+    assert [node is None for node in snapshot.nodes] == [True, False]
 
 
 @given(steps=st.lists(st.tuples(st.integers(0, 2), st.integers(0, 6), st.text("ABCDEF", max_size=4)), max_size=8))
-def test_whatever_the_nodes_do_the_miners_are_those_of_the_heaviest_branch(steps: list[tuple[int, int, str]]) -> None:
+def test_observer_reports_the_blocks_of_the_heaviest_branch(steps: list[tuple[int, int, str]]) -> None:
     """Block names carry their whole branch, so that equal names mean equal histories."""
     branches = [["G"] for _ in range(3)]
     nodes = [FakeNode("G") for _ in range(3)]
-    observer = watching(nodes)
+    observer = observer_of(nodes)
     for node, keep, growth in steps:
         chain = branches[node][: keep + 1]
         for letter in growth:
             chain = [*chain, chain[-1] + letter]
         branches[node] = chain
         nodes[node].chain = chain  # type: ignore[assignment]  # a list of names serves as well as a text
-        picture = look(observer)
-        leader = picture.leader
+        snapshot = poll(observer)
+        leader = snapshot.leader
         assert leader is not None
-        assert [block.hash for block in picture.recent] == branches[leader.index][1:]
-        assert all(child.height == parent.height + 1 for parent, child in pairwise(picture.recent))
+        assert [block.hash for block in snapshot.recent] == branches[leader.index][1:]
+        assert all(child.height == parent.height + 1 for parent, child in pairwise(snapshot.recent))
         tips = {branch[-1] for branch in branches}
-        assert (picture.standing == "agree") == (len(tips) == 1)
+        assert (snapshot.standing == "agree") == (len(tips) == 1)
 
 
-# --- how it looks
+# --- the view
 
 
-PICTURE = NetworkSnapshot(
+SNAPSHOT = NetworkSnapshot(
     nodes=(state(0, 12, "a", reorganisations=2, deepest=3), state(1, 11, "b", mining=False), None),
     standing="fork",
     tips=(("a" * 12, (0,)), ("b" * 12, (1,))),
@@ -209,7 +209,7 @@ PICTURE = NetworkSnapshot(
     competing=(Branch((MinedBlock(11, "v", "second"),), (1,)),),
     news=("fork: the nodes are on different branches at height 12",),
 )
-MOMENT = Moment(PICTURE, 75, None, 9, ["apart: node0 | node1 node2"])
+MOMENT = Moment(SNAPSHOT, 75, None, 9, ["apart: node0 | node1 node2"])
 VIEW = DevnetView(
     "pychain devnet",
     {"first": 0, "second": 1},
@@ -218,16 +218,16 @@ VIEW = DevnetView(
 )
 
 
-def seen(columns: int, rows: int) -> str:
+def render(columns: int, rows: int) -> str:
     lines = fit_sections(Console(width=columns), VIEW.sections(MOMENT, columns, rows), rows)
     assert len(lines) <= rows
     assert all(len(line) <= columns for line in lines)
     return "\n".join(lines)
 
 
-def test_the_view_shows_everything_at_a_glance() -> None:
+def test_view_shows_nodes_branches_faults_and_hints() -> None:
     VIEW.remember_news(MOMENT)
-    shown = seen(100, 30)
+    shown = render(100, 30)
     for text in ("1:15", "node0", "node2  silent", "aaaaaaaaaaaa", "bbbbbbbbbbbb", "6.50 MH/s", "idle"):
         assert text in shown
     for text in ("2 branches: node0 against node1, 1 silent", "2, deepest 3", "0 node0: 7", "1 node1: 0", "Ctrl-C"):
@@ -241,16 +241,16 @@ def test_the_view_shows_everything_at_a_glance() -> None:
 
 
 def test_small_terminals_show_what_matters_most() -> None:
-    assert "http://127.0.0.1:102" in seen(80, 24)
-    small = seen(40, 10)
+    assert "http://127.0.0.1:102" in render(80, 24)
+    small = render(40, 10)
     for text in ("2 branches: node0 against node1", "! apart", "└─1"):
         assert text in small
     assert "reconnect" not in small
     for columns, rows in [(1, 1), (8, 3), (20, 5)]:
-        seen(columns, rows)
+        render(columns, rows)
 
 
-def test_in_a_pipe_each_picture_is_a_line_and_news_have_their_own() -> None:
+def test_piped_view_prints_one_line_per_snapshot_and_event() -> None:
     lines = VIEW.line(MOMENT).split("\n")
     assert lines[0] == "1:15 | fork: the nodes are on different branches at height 12"
     assert lines[1].startswith(

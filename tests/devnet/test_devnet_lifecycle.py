@@ -31,8 +31,8 @@ EXIT_CALL = {"x86_64": 60, "aarch64": 93}
 """The number of the system call that ends one thread."""
 
 
-async def meanwhile(devnet: Devnet, act: Callable[[], Coroutine[Any, Any, object]]) -> None:
-    """Do something just when another shell restarts node0 and has started its new process."""
+async def during_restart(devnet: Devnet, act: Callable[[], Coroutine[Any, Any, object]]) -> None:
+    """Run `act` while another shell restarts node0, just after the new process has started."""
     before = devnet.nodes[0].process.identity
     elsewhere = Devnet.attach(devnet.plan.directory, SPEC)
     restarting = asyncio.create_task(elsewhere.restart(0))
@@ -45,7 +45,7 @@ async def meanwhile(devnet: Devnet, act: Callable[[], Coroutine[Any, Any, object
     await elsewhere.leave()
 
 
-def test_commands_that_come_during_a_restart_wait_for_it(tmp_path: Path) -> None:
+def test_commands_wait_for_a_restart_in_progress(tmp_path: Path) -> None:
     """Otherwise two processes would use one directory, or the new process would be stopped before it has printed
     anything.
     """
@@ -54,10 +54,10 @@ def test_commands_that_come_during_a_restart_wait_for_it(tmp_path: Path) -> None
         devnet = Devnet(Plan(tmp_path, "dev", SPEC, 1))
         await devnet.start()
         try:
-            await meanwhile(devnet, lambda: devnet.restart(0))
+            await during_restart(devnet, lambda: devnet.restart(0))
             assert len(running_nodes(tmp_path)) == 1
             assert await devnet.nodes[0].client.call("getblockcount") == 0
-            await meanwhile(devnet, lambda: stop_devnet(tmp_path))
+            await during_restart(devnet, lambda: stop_devnet(tmp_path))
             assert not is_up(tmp_path)
         finally:
             await devnet.stop()
@@ -65,8 +65,8 @@ def test_commands_that_come_during_a_restart_wait_for_it(tmp_path: Path) -> None
     asyncio.run(run())
 
 
-def test_a_directory_has_one_devnet_and_its_owner_may_have_been_killed(tmp_path: Path) -> None:
-    """Two shells start one at the same moment; the next comes after the process that started it was killed."""
+def test_directory_runs_one_devnet_and_recovers_from_a_killed_owner(tmp_path: Path) -> None:
+    """Two shells start a devnet at the same time. A third start follows after the owning process was killed."""
 
     async def run() -> None:
         nets = [Devnet(Plan(tmp_path, "dev", SPEC, 1)) for _ in range(2)]
@@ -94,7 +94,7 @@ def test_a_directory_has_one_devnet_and_its_owner_may_have_been_killed(tmp_path:
     asyncio.run(run())
 
 
-def test_a_process_is_told_from_earlier_ones_in_its_directory(tmp_path: Path) -> None:
+def test_process_ignores_the_files_of_earlier_processes(tmp_path: Path) -> None:
     (tmp_path / LOG_FILE).write_text("stopping\n")
     process = NodeProcess.start(tmp_path, "dev", [])
     (tmp_path / READY_FILE).write_bytes(msgspec.json.encode(Ready(pid=1, network="dev", p2p="", api="")))
@@ -106,7 +106,7 @@ def test_a_process_is_told_from_earlier_ones_in_its_directory(tmp_path: Path) ->
 
 
 @pytest.mark.linux("the states of threads in /proc")
-def test_a_process_runs_until_its_last_thread_has_ended() -> None:
+def test_process_counts_as_running_until_its_last_thread_exits() -> None:
     """A process keeps its ports and its lock until its last thread exits, even if its main thread is a zombie."""
     program = f"""
 import ctypes, sys, threading
@@ -120,7 +120,7 @@ ctypes.CDLL(None).syscall({EXIT_CALL[platform.machine()]}, 0)
         child.kill()
 
 
-def test_a_node_that_is_restarted_elsewhere_is_followed(tmp_path: Path) -> None:
+def test_refresh_follows_a_node_restarted_by_another_shell(tmp_path: Path) -> None:
     """A node is queried only after it is ready, because it has no address before that."""
 
     async def run() -> None:
@@ -144,7 +144,7 @@ def test_a_node_that_is_restarted_elsewhere_is_followed(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP, signal.SIGINT])
-def test_a_devnet_that_is_interrupted_while_it_starts_leaves_nothing(tmp_path: Path, number: signal.Signals) -> None:
+def test_interrupted_start_leaves_no_process_running(tmp_path: Path, number: signal.Signals) -> None:
     words = ["devnet", "up", "-n", "2", "--network", "dev", "--dir", str(tmp_path)]
     with subprocess.Popen(
         [sys.executable, "-m", "pychain", *words], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True

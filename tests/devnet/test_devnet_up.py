@@ -1,4 +1,4 @@
-"""Real networks of real processes: the commands, a crash, and that nothing is left running."""
+"""Devnets of real processes: the commands `up` and `down`, a crash, and stopping every process."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ RACE = packaged_spec("race")
 TIMEOUT_S = 120.0
 
 
-def test_a_node_that_was_killed_comes_back_into_step(tmp_path: Path) -> None:
+def test_killed_node_keeps_its_chain_and_catches_up(tmp_path: Path) -> None:
     async def run() -> None:
         devnet = Devnet(Plan(tmp_path / "devnet", "race", RACE, 2))
         await devnet.start()
@@ -60,7 +60,7 @@ def devnet(*words: str, **options: Any) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.wide
-def test_up_runs_for_its_time_and_ends_with_everybody_agreeing(tmp_path: Path) -> None:
+def test_up_runs_for_its_duration_and_ends_in_agreement(tmp_path: Path) -> None:
     directory = tmp_path / "devnet"
     result = devnet("up", "-n", "3", "--for", "4", "--dir", str(directory))
     assert (result.returncode, result.stderr) == (0, "")
@@ -78,7 +78,7 @@ def test_up_runs_for_its_time_and_ends_with_everybody_agreeing(tmp_path: Path) -
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_a_signal_ends_up_and_all_its_nodes(tmp_path: Path, number: signal.Signals) -> None:
+def test_signal_stops_up_and_all_its_nodes(tmp_path: Path, number: signal.Signals) -> None:
     directory = tmp_path / "devnet"
     words = ["devnet", "up", "-n", "2", "--dir", str(directory), "--transfers", "0"]
     with subprocess.Popen([sys.executable, "-m", "pychain", *words], stdout=subprocess.PIPE, text=True) as up:
@@ -94,7 +94,7 @@ def test_a_signal_ends_up_and_all_its_nodes(tmp_path: Path, number: signal.Signa
     assert not any(process.identity.is_running for process in running)
 
 
-def test_detached_nodes_run_on_until_down(tmp_path: Path) -> None:
+def test_detached_nodes_run_until_down(tmp_path: Path) -> None:
     directory = str(tmp_path / "devnet")
     up = devnet("up", "-n", "2", "--network", "dev", "--no-mine", "--detach", "--json", "--dir", directory)
     try:
@@ -120,7 +120,7 @@ def test_detached_nodes_run_on_until_down(tmp_path: Path) -> None:
     assert (gone.returncode, "no devnet runs in" in gone.stderr) == (1, True)
 
 
-def test_without_a_directory_each_devnet_is_a_new_one(tmp_path: Path) -> None:
+def test_default_directory_is_cleared_for_each_new_devnet(tmp_path: Path) -> None:
     environment = {**os.environ, "HOME": str(tmp_path), "XDG_DATA_HOME": str(tmp_path)}
     words = ("up", "-n", "1", "--network", "dev", "--no-mine", "--transfers", "0")
     first = devnet(*words, "--detach", "--json", env=environment)
@@ -139,14 +139,14 @@ def test_without_a_directory_each_devnet_is_a_new_one(tmp_path: Path) -> None:
     assert not marker.exists()
 
 
-def test_a_devnet_of_a_network_that_is_not_there_starts_nothing(tmp_path: Path) -> None:
+def test_unknown_network_starts_nothing(tmp_path: Path) -> None:
     result = devnet("up", "--network", "nowhere", "--dir", str(tmp_path / "devnet"))
     assert (result.returncode, result.stderr.count("\n")) == (2, 1)
     assert "network 'nowhere' is unknown" in result.stderr
     assert not (tmp_path / "devnet").exists()
 
 
-def test_nodes_are_not_told_the_settings_of_whoever_starts_them(tmp_path: Path) -> None:
+def test_nodes_do_not_inherit_settings_from_the_environment(tmp_path: Path) -> None:
     environment = {**os.environ, "PYCHAIN_MINE": "nonsense", "PYCHAIN_API_PORT": "1"}
     up = devnet("up", "-n", "1", "--for", "0", "--no-mine", "--dir", str(tmp_path / "d"), env={**environment})
     assert up.returncode == 2, "whoever starts them is told, though"
