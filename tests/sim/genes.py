@@ -1,4 +1,4 @@
-"""Choosing parts of a swarm's configuration by what they contain."""
+"""Helpers that select parts of a swarm configuration by their content."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from pychain.sim.swarm.plan import Plan, plan_of
 
 
 def gene(name: str, is_wanted: Callable[[Plan], object]) -> str:
-    """The first variant of a gene whose plan is as wanted, in the form `NAME:SEED`."""
+    """Returns the first variant of a gene whose plan satisfies `is_wanted`, in the form `NAME:SEED`."""
     return next(
         f"{name}:{seed}" for seed in count() if is_wanted(plan_of(0, {"rules": ROOMY, name: seed}, len(FAULTS)))
     )
 
 
 def episodes(*names: str) -> str:
-    """Payers that do only these things, each of them, without a flood or a further reorganisation."""
+    """Returns a `payers` gene with exactly these episodes, and without a flood or a further reorganisation."""
 
     def is_wanted(plan: Plan) -> bool:
         payers = plan.payers

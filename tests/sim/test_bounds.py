@@ -15,7 +15,7 @@ from pychain.sim.world import World
 from tests.support.networks import line_world
 
 
-def test_events_and_answers_do_not_pile_up() -> None:
+def test_event_and_answer_histories_are_bounded() -> None:
     world, (host, _) = line_world(1, 2)
     world.start()
     for number in range(5 * MAX_EVENTS):
@@ -28,7 +28,7 @@ def test_events_and_answers_do_not_pile_up() -> None:
     assert len(kept) == MAX_EVENTS
 
 
-def test_events_of_a_life_are_those_since_the_start() -> None:
+def test_events_of_life_holds_only_events_since_the_last_start() -> None:
     world, (host, _) = line_world(1, 2)
     world.start()
     for _ in range(2 * MAX_EVENTS - 1):
@@ -42,8 +42,8 @@ def test_events_of_a_life_are_those_since_the_start() -> None:
     assert Notice("info", "earlier") not in host.events_of_life
 
 
-def test_new_templates_do_not_make_a_miner_slower_or_faster() -> None:
-    """A template every ten seconds, each of which replaces the one before, and a block a minute on average."""
+def test_template_changes_do_not_affect_the_mining_rate() -> None:
+    """The template is replaced every ten seconds, and a block is found once a minute on average."""
     world = World(Rulebook(spec_of(60)), seed=3)
     host = world.add("miner", mine_to=reward_key(0), hash_rate=GENESIS_WORK / 60)
     world.start()
@@ -54,7 +54,7 @@ def test_new_templates_do_not_make_a_miner_slower_or_faster() -> None:
     assert abs(host.mined - 400) < 5 * 20  # five standard deviations of a Poisson number
 
 
-def test_a_clock_that_is_set_shows_it_to_the_very_next_input(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_clock_change_applies_to_the_next_input(monkeypatch: pytest.MonkeyPatch) -> None:
     world, (host, _) = line_world(1, 2)
     world.start()
     world.run_for(1.5)

@@ -1,6 +1,6 @@
-"""The checkers find violations: wrong balances, nodes that differ or have stopped, and faults planted into nodes.
+"""The checkers detect wrong balances, diverged or stopped nodes, and bugs that were planted into nodes.
 
-`planted` has the faults. Each is looked for by the swarm, from its first seed on, and must show as what it is.
+The bugs are in `planted`. For each bug, the swarm runs from seed 0 until it fails, and must name the expected rule.
 """
 
 from __future__ import annotations
@@ -31,12 +31,12 @@ def at_rest() -> tuple[World, list[Host]]:
     return world, hosts
 
 
-def test_nothing_is_wrong_with_a_network_at_rest() -> None:
+def test_settled_network_has_no_violations() -> None:
     _, hosts = at_rest()
     assert check(hosts) == []
 
 
-def test_a_changed_balance_is_found() -> None:
+def test_changed_balance_is_detected() -> None:
     _, (host, _) = at_rest()
     key = dev_signer(3).key
     account = host.store.account(key)
@@ -45,7 +45,7 @@ def test_a_changed_balance_is_found() -> None:
     assert line.startswith(f"n0: account {key.hex()} is ")
 
 
-def test_a_missing_block_is_found() -> None:
+def test_missing_block_is_detected() -> None:
     _, (host, _) = at_rest()
     entry = host.node.queries.at(2)
     assert entry is not None
@@ -53,7 +53,7 @@ def test_a_missing_block_is_found() -> None:
     assert list(audit_accounts(host.node.queries, host.store)) == ["block 2 of the chain is missing"]
 
 
-def test_nodes_that_differ_are_told_apart() -> None:
+def test_diverged_nodes_are_detected() -> None:
     world, hosts = line_world(1, 3)
     world.start()
     world.cut(hosts[:1], hosts[1:])
@@ -62,7 +62,7 @@ def test_nodes_that_differ_are_told_apart() -> None:
     assert "on n0" in line
 
 
-def test_a_node_that_is_gone_is_missed() -> None:
+def test_crashed_node_is_detected() -> None:
     _, hosts = at_rest()
     hosts[1].crash()
     assert check_running(hosts) == ["n1 does not run: stopped"]
@@ -70,11 +70,11 @@ def test_a_node_that_is_gone_is_missed() -> None:
 
 
 MAX_RUNS = 100
-"""Each takes about a third of a second of CPU time; most faults show in one of the first three."""
+"""A run takes about a third of a second of CPU time. Most faults show in one of the first three runs."""
 
 
 @pytest.mark.parametrize("name", FAULTS)
-def test_a_planted_fault_is_found(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_planted_bug_is_detected_by_the_expected_rule(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     plant, rules = FAULTS[name]
     plant(monkeypatch)
     failures = next(filter(None, (swarm(seed) for seed in range(MAX_RUNS))))
@@ -85,14 +85,14 @@ def swarm(seed: int) -> list[str]:
     return play(SCENARIOS.named("swarm"), seed, {"genes": PLAIN}).report.failures
 
 
-def test_a_look_after_every_event_finds_nothing_more_and_changes_nothing() -> None:
+def test_checking_after_every_event_does_not_change_the_run() -> None:
     seldom = play(SCENARIOS.named("race"), 1, {"nodes": 3, "blocks": 8}).report
     always = play(SCENARIOS.named("race"), 1, {"nodes": 3, "blocks": 8}, distance_s=0).report
     assert always.failures == []
     assert always.digest == seldom.digest
 
 
-def test_a_run_that_gets_stuck_names_the_culprit(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stuck_run_names_the_disconnected_node(monkeypatch: pytest.MonkeyPatch) -> None:
     """Disconnected peers are not dialled again, so the network stays split."""
     monkeypatch.setattr(limits, "REDIAL_BASE_NS", 10**6 * NS)
     monkeypatch.setattr(limits, "REDIAL_MAX_NS", 10**6 * NS)
@@ -100,7 +100,7 @@ def test_a_run_that_gets_stuck_names_the_culprit(monkeypatch: pytest.MonkeyPatch
     assert "not-connected: it has no connection to n" in failures[0]
 
 
-def test_an_exception_in_a_node_names_its_host(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_exception_in_a_node_names_its_host(monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(*_: object) -> None:
         raise AssertionError("a bug")
 

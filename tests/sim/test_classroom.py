@@ -1,4 +1,4 @@
-"""A network of `pychain network create` in virtual time: laptops that come, go and are switched off at night."""
+"""A network from `pychain network create`, simulated as a classroom of laptops that are switched off at night."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ HASH_RATE = 200.0
 """The hashes per second of one core. It is low, because simulated blocks have a real proof of work."""
 LESSON_S = 600
 DUE = 60
-"""The blocks that are due in a lesson."""
+"""The expected number of blocks in a lesson."""
 
 
 def classroom(laptops: int, seed: int = 1) -> tuple[World, list[Host]]:
@@ -41,12 +41,12 @@ def blocks_in(world: World, host: Host, duration_s: float) -> int:
     return host.node.queries.tip.height - before
 
 
-def test_one_miner_finds_the_due_blocks() -> None:
+def test_single_miner_meets_the_target_block_rate() -> None:
     world, (admin,) = classroom(1)
     assert DUE / 2 <= blocks_in(world, admin, LESSON_S) <= DUE * 2
 
 
-def test_a_member_mines_only_while_it_has_a_peer() -> None:
+def test_member_mines_only_while_it_has_a_peer() -> None:
     world, (admin, laptop) = classroom(2)
     world.run_for(5)
     assert laptop.node.queries.is_mining
@@ -60,7 +60,7 @@ def test_a_member_mines_only_while_it_has_a_peer() -> None:
 
 
 @pytest.mark.parametrize("laptops", [pytest.param(30, marks=pytest.mark.wide), 8])
-def test_the_chain_keeps_its_pace_when_a_class_comes_and_goes(laptops: int) -> None:
+def test_block_rate_stays_near_target_as_miners_join_and_leave(laptops: int) -> None:
     world, hosts = classroom(laptops)
     admin = hosts[0]
     assert blocks_in(world, admin, LESSON_S) <= 2.5 * DUE

@@ -1,4 +1,4 @@
-"""Clocks that are wrong: decades ahead, before 1970, jumping, at the last second that a header can hold."""
+"""Nodes with wrong clocks: decades ahead, before 1970, jumping, or at the last second that a header can hold."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def height(host: Host) -> int:
 
 
 @pytest.mark.parametrize("time", [-1, MAX_WALL_S + 1, MAX_WALL_S + 6, 2**63 - 1, 2**64, 10**30])
-def test_a_time_that_no_header_can_hold_is_refused(time: int) -> None:
+def test_mock_time_outside_the_header_range_is_refused(time: int) -> None:
     world, host = lone()
     world.start()
     with pytest.raises(RpcError) as refused:
@@ -44,7 +44,7 @@ def test_a_time_that_no_header_can_hold_is_refused(time: int) -> None:
 
 
 @pytest.mark.parametrize("time", [LAST_TIME - 1, LAST_TIME, LAST_TIME + 1, MAX_WALL_S - 1, MAX_WALL_S])
-def test_a_chain_goes_on_in_the_last_seconds(time: int) -> None:
+def test_chain_grows_at_the_maximum_header_time(time: int) -> None:
     """As in Bitcoin, each block's time is above the median of the eleven before."""
     world, host = lone()
     world.start()
@@ -59,7 +59,7 @@ def test_a_chain_goes_on_in_the_last_seconds(time: int) -> None:
 
 
 @pytest.mark.parametrize("offset_s", [FAR_AHEAD, FAR_BEHIND])
-def test_a_wrong_clock_ends_no_node(offset_s: int) -> None:
+def test_wrong_clock_does_not_crash_a_node(offset_s: int) -> None:
     world, host = lone(hash_rate=25)
     peer = world.add("peer", ["lone"])
     host.clock_offset_s = offset_s
@@ -75,7 +75,7 @@ def test_a_wrong_clock_ends_no_node(offset_s: int) -> None:
     world.run_until(lambda: height(host) > before, 100)
 
 
-def test_mining_goes_on_after_a_clock_was_set_right() -> None:
+def test_mining_resumes_after_the_clock_is_corrected() -> None:
     """The block that was being mined has a time in the far future. It is refused, and another one is mined."""
     world, host = lone(hash_rate=1)
     host.clock_offset_s = 10 * YEAR_S
@@ -88,7 +88,7 @@ def test_mining_goes_on_after_a_clock_was_set_right() -> None:
     assert host.node.queries.tip.header.time <= host.now.wall_s + 1
 
 
-def test_automatic_mining_goes_on_once_the_clock_is_right() -> None:
+def test_automining_resumes_after_the_clock_is_corrected() -> None:
     world, host = lone()
     world.start()
     host.api.call("generatetoaddress", 1, ADDRESS)

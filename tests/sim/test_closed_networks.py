@@ -1,4 +1,4 @@
-"""Closed networks in simulations: revocations under faults, and members that meet again after a night apart."""
+"""Simulated closed networks: revocations under faults, and members that reconnect after a long partition."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def reached_from(start: str, links: dict[str, set[str]]) -> set[str]:
 
 
 @pytest.mark.parametrize("seed", [0, *[pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 100)]])
-def test_a_revocation_reaches_every_connected_member_under_crashes_and_partitions(seed: int) -> None:
+def test_revocation_reaches_connected_members_despite_crashes_and_partitions(seed: int) -> None:
     random = Random(seed)
     with network(20, world="virtual", topology="random:6", seed=seed, closed=True) as net:
         world = net.simulation
@@ -82,7 +82,7 @@ def test_a_revocation_reaches_every_connected_member_under_crashes_and_partition
 
 
 def office(count: int) -> tuple[World, list[Host]]:
-    """Members that have all joined at the administrator's node, and worked for ten minutes until that was stopped."""
+    """Returns a network whose members joined through the administrator's node, which crashed ten minutes later."""
     rulebook = Rulebook(SPEC)
     world, admin = World(rulebook, seed=1), Administrator(SPEC, packaged_text("dev"), seed=1)
     for index in range(count + 1):
@@ -103,8 +103,8 @@ def is_one_network(members: list[Host]) -> bool:
     ("count", "hours", "household"),
     [(4, 5, 1), pytest.param(30, 16, 1, marks=pytest.mark.long), pytest.param(30, 5, 2, marks=pytest.mark.long)],
 )
-def test_members_find_each_other_after_a_night_apart(count: int, hours: int, household: int) -> None:
-    """`household`: how many members spend the night together, and so never lack a peer."""
+def test_members_reconnect_after_an_overnight_partition(count: int, hours: int, household: int) -> None:
+    """`household` is the number of members that stay connected to each other during the partition."""
     world, members = office(count)
     world.network.partition([[host.name for host in members[at : at + household]] for at in range(0, count, household)])
     world.run_for(hours * HOUR_S)
@@ -118,7 +118,7 @@ def test_members_find_each_other_after_a_night_apart(count: int, hours: int, hou
     assert is_one_network(members)
 
 
-def test_one_new_address_is_enough_when_all_have_changed() -> None:
+def test_one_known_address_reconnects_members_after_all_have_moved() -> None:
     world, members = office(4)
     for host in members:
         world.move(host)
@@ -132,14 +132,14 @@ def test_one_new_address_is_enough_when_all_have_changed() -> None:
     assert is_one_network(members[1:])
 
 
-def test_a_dialled_stranger_receives_one_hello_and_nothing_else() -> None:
+def test_dialled_non_member_receives_only_hello_and_goodbye() -> None:
     rulebook = Rulebook(SPEC)
     world, admin = World(rulebook, seed=1), Administrator(SPEC, packaged_text("dev"), seed=1)
     open_node = replace(admin.configure(NodeConfig(rulebook), 1), membership=None)
-    stranger = world.add("stranger", config=open_node)
+    non_member = world.add("stranger", config=open_node)
     member = world.add("admin", ["stranger"], config=admin.configure(NodeConfig(rulebook), 0))
     world.start()
-    stranger.api.call("generatetoaddress", 5, node_address(SPEC, 0))
+    non_member.api.call("generatetoaddress", 5, node_address(SPEC, 0))
     world.run_for(60)
     refusals = [event for event in member.events if isinstance(event, PeerDown) and "not_member" in event.reason]
     assert member.node.queries.sent().messages == {MessageType.HELLO: len(refusals), MessageType.GOODBYE: len(refusals)}

@@ -1,6 +1,6 @@
 """The conditions of a run: latencies, bandwidth, loss, clocks, processors, NATs, topologies and hash rates.
 
-Defaults leave all of them out, and a run is then what it was without.
+The defaults disable all conditions, so they do not change a run.
 """
 
 from __future__ import annotations
@@ -48,14 +48,14 @@ def stage_of(conditions: Conditions, *plugins: Plugin) -> Stage:
 # --- regions
 
 
-def test_hosts_are_spread_over_the_regions_as_measured() -> None:
+def test_hosts_are_distributed_over_regions_by_the_measured_shares() -> None:
     geography = Geography(INTERNET_2019, seed=1)
     found = Counter(geography.region(f"n{number}") for number in range(20_000))
     for name, share in zip(INTERNET_2019.names, INTERNET_2019.share, strict=True):
         assert found[name] / 20_000 == pytest.approx(share / 10_000, abs=0.011), "three standard deviations"
 
 
-def test_links_have_half_the_measured_round_trip_in_the_mean() -> None:
+def test_mean_link_latency_is_half_the_measured_round_trip() -> None:
     geography = Geography(INTERNET_2019, seed=1)
     by_region: dict[str, list[str]] = {}
     for number in range(3000):
@@ -75,7 +75,7 @@ REGIONS_OF_A_FILE = """share,up_mbit,down_mbit,ms_to_0,ms_to_1
 """
 
 
-def test_regions_and_pools_come_from_files(tmp_path: Path) -> None:
+def test_regions_and_pools_are_loaded_from_csv_files(tmp_path: Path) -> None:
     (tmp_path / "land.csv").write_text(REGIONS_OF_A_FILE)
     (tmp_path / "pools.csv").write_text("hash_share\n30\n20\n10\n")
     plugins = load_plugins([str(tmp_path / name) for name in ("land.csv", "pools.csv")], *REGISTRIES)
@@ -108,14 +108,14 @@ def test_regions_and_pools_come_from_files(tmp_path: Path) -> None:
         ("hash_share\n0\n", "share of more than 0"),
     ],
 )
-def test_a_wrong_table_is_told(tmp_path: Path, table: str, complaint: str) -> None:
+def test_invalid_csv_table_is_refused_with_its_reason(tmp_path: Path, table: str, complaint: str) -> None:
     (tmp_path / "table.csv").write_text(table)
     with pytest.raises(ConfigError, match=re.escape(complaint)):
         load_plugins([str(tmp_path / "table.csv")], *REGISTRIES)
 
 
 @pytest.mark.wide
-def test_blocks_spread_as_fast_as_in_bitcoin() -> None:
+def test_block_propagation_time_matches_bitcoin_measurements() -> None:
     """Half of the nodes had a block after 454 ms, as Fechner et al. measured in 2021."""
     given: dict[str, Value] = {"regions": "bitcoin-2021", "nodes": 100, "miners": 100, "minutes": 6, "interval": 30}
     simulations: list[World] = []
@@ -123,12 +123,12 @@ def test_blocks_spread_as_fast_as_in_bitcoin() -> None:
     assert report.failures == []
     assert report.figures is not None
     assert report.figures.spread_ms_median == pytest.approx(454, rel=0.25)
-    # By Decker and Wattenhofer stale blocks are in proportion to the mean spread; of 2021 only the median is known.
+    # By Decker and Wattenhofer, the stale rate is proportional to the mean delay. For 2021, only the median is known.
     (chronicle,) = [watcher for watcher in simulations[0].watchers if isinstance(watcher, Chronicle)]
     assert 454 / 1.5 < fmean(chronicle.delays_ns) / MS < 454 * 1.5
 
 
-def test_without_pings_less_happens_and_blocks_spread_the_same() -> None:
+def test_disabling_pings_saves_events_and_keeps_propagation_time() -> None:
     reports = [
         play(SCENARIOS.named("latency"), 1, {"blocks": 10, "interval": 300, "pings": pings}).report for pings in (1, 0)
     ]
@@ -138,8 +138,8 @@ def test_without_pings_less_happens_and_blocks_spread_the_same() -> None:
     assert spreads[1] == pytest.approx(spreads[0], rel=0.2)
 
 
-def test_a_network_at_rest_does_nothing() -> None:
-    """Without pings nothing wakes a node each minute or so: blocks every ten minutes then cost what they cost."""
+def test_idle_network_without_pings_has_almost_no_events() -> None:
+    """Without pings no timer wakes a node every minute, so long block intervals are cheap to simulate."""
     stage = stage_of(Conditions(pings=0))
     stage.miners([[], [0], [0, 1]], 0)
     stage.world.start()
@@ -149,11 +149,11 @@ def test_a_network_at_rest_does_nothing() -> None:
     assert stage.world.trace.events - before < 20
 
 
-# --- the weight of blocks
+# --- block size
 
 
 def between_two(**given: Value) -> InternetFigures:
-    """One miner and one other node, without jitter worth naming."""
+    """Returns the results of a run with one miner and one other node, with almost no jitter."""
     steady: dict[str, Value] = {"nodes": 2, "miners": 1, "minutes": 10, "delay": 1, "regions": "none", "pings": 0}
     report = play(SCENARIOS.named("internet"), 1, {**steady, **given}).report
     assert report.failures == []
@@ -165,9 +165,10 @@ def spread_ms(**given: Value) -> float:
     return between_two(**given).spread_ms_median
 
 
-def test_blocks_keep_links_and_processors_busy_for_as_long_as_real_ones() -> None:
-    """A million bytes are 6,451 known transfers, of 12 microseconds each, and 6 bytes each in the compact form. A miner
-    announces a block after it has verified it, too; the compact form is pushed before."""
+def test_block_size_costs_realistic_transfer_and_verification_time() -> None:
+    """A million bytes are 6,451 known transfers. Each takes 12 microseconds to verify and 6 bytes in a compact block. A
+    miner announces a full block after it has verified the block, but pushes a compact block before that.
+    """
     verified_ms = 6451 * 0.012
     whole, compact = [
         spread_ms(block_bytes=1_000_000, upload=8, compact=form) - spread_ms(upload=8, compact=form) for form in (0, 1)
@@ -176,13 +177,15 @@ def test_blocks_keep_links_and_processors_busy_for_as_long_as_real_ones() -> Non
     assert compact == pytest.approx(6451 * 6 / 1000 + verified_ms, rel=0.01)
 
 
-def test_a_node_counts_what_comes_of_a_block() -> None:
-    """So it sees that a peer is sending, and asks nobody else. The mean is over both nodes; one finds all blocks."""
+def test_simulated_block_bytes_count_as_received_traffic() -> None:
+    """The node can then see that a peer is sending, and asks no other peer. The mean is over both nodes, and one of
+    them finds all blocks.
+    """
     figures = between_two(block_bytes=1_000_000, compact=0)
     assert figures.traffic_kb == pytest.approx(500 * figures.found, rel=0.2)
 
 
-def test_a_node_that_lacks_transactions_waits_a_round_trip() -> None:
+def test_missing_transactions_cost_a_round_trip() -> None:
     rare, all_ms = spread_ms(delay=100), spread_ms(delay=100, missing=1)
     assert all_ms - rare == pytest.approx(200, abs=50)
     assert rare < spread_ms(delay=100, missing=0.5, minutes=40) < all_ms
@@ -199,7 +202,7 @@ class Wire:
         self.network = Network(self.heap, Random(1), LinkModel(latency_ns=2 * MS, bytes_per_s=10**9))
         AccessLinks(self.network, lambda host: (bandwidth, bandwidth), loss).install()
         self.arrived: dict[str, int] = {}
-        """When the last byte of a stream came."""
+        """The time at which the last byte of each stream arrived."""
         self.received: dict[str, bytes] = {}
         self._streams: dict[str, Stream] = {}
 
@@ -220,8 +223,8 @@ class Wire:
             self.heap.step(2**62)
 
 
-def test_connections_share_what_a_host_can_send_and_receive() -> None:
-    """A megabyte to each of two peers takes as long as two megabytes; one peer that hears from two is as slow."""
+def test_connections_share_the_bandwidth_of_their_host() -> None:
+    """Sending a megabyte to each of two peers takes as long as sending two megabytes. The same holds for receiving."""
     for ends in (("ab", "ac"), ("ac", "bc")):
         wire = Wire(1_000_000)
         for each in ends:
@@ -232,7 +235,7 @@ def test_connections_share_what_a_host_can_send_and_receive() -> None:
         assert first / NS == pytest.approx(2, rel=0.05), "they take turns"
 
 
-def test_a_small_message_does_not_wait_for_a_large_one_to_another_peer() -> None:
+def test_small_message_is_not_blocked_by_another_connection() -> None:
     wire = Wire(1_000_000)
     wire.send("ab", bytes(1_000_000))
     wire.send("ac", b"tip")
@@ -257,8 +260,10 @@ def test_bytes_keep_their_order_across_loss_and_a_partition(loss: float) -> None
     assert closed == [len(sent)]
 
 
-def test_loss_stalls_and_slows_as_tcp_does() -> None:
-    """Few stalls for one packet, each a time-out at least; a round trip where packets follow; and Mathis' bound."""
+def test_packet_loss_stalls_and_slows_a_stream_like_tcp() -> None:
+    """A single packet rarely stalls, and then for at least a timeout. With more packets behind it, a stall takes a
+    round trip. Throughput follows the Mathis formula.
+    """
     random = Random(1)
     single = [stall_ns(random, 0.02, 100, 50 * MS) for _ in range(20_000)]
     assert sum(map(bool, single)) / len(single) == pytest.approx(0.02, abs=0.003)
@@ -270,14 +275,14 @@ def test_loss_stalls_and_slows_as_tcp_does() -> None:
 # --- machines
 
 
-def test_verification_queues_for_the_cores() -> None:
+def test_verification_jobs_queue_for_the_cores() -> None:
     two = Processor(2, slowdown=3)
     assert [two.queue_job(0, 10) for _ in range(5)] == [30, 30, 60, 60, 90]
     assert two.queue_job(1000, 10) == 30
     assert [Processor(0, 2).queue_job(0, 10) for _ in range(2)] == [20, 20]
 
 
-def test_clocks_are_wrong_and_drift() -> None:
+def test_clock_skew_and_drift_stay_within_their_limits() -> None:
     stage = stage_of(Conditions(skew=5, drift=10_000))
     hosts = stage.miners(mesh(30), 0)
     before = [host.clock_offset_s for host in hosts]
@@ -289,7 +294,7 @@ def test_clocks_are_wrong_and_drift() -> None:
     assert max(map(abs, gained)) <= 100
 
 
-def test_nobody_dials_a_host_behind_a_nat() -> None:
+def test_host_behind_a_nat_cannot_be_dialled() -> None:
     stage = stage_of(Conditions(nat=0.6))
     rows = links(stage, "full", 12)
     hidden = [f"n{number}" in stage.world.network.hidden for number in range(12)]
@@ -307,7 +312,7 @@ def test_nobody_dials_a_host_behind_a_nat() -> None:
         links(stage_of(Conditions(nat=1)), "ring", 3)
 
 
-def test_connections_are_reset_and_made_again() -> None:
+def test_reset_connections_are_reestablished() -> None:
     stage = stage_of(Conditions(resets=60))
     closed = []
     stage.miners(mesh(4), 0)
@@ -326,12 +331,12 @@ def test_connections_are_reset_and_made_again() -> None:
     assert len(stage.world.connected()) == 12
 
 
-# --- who dials whom, and who mines
+# --- topologies and hash rates
 
 
 @pytest.mark.parametrize("name", TOPOLOGIES.names())
 @pytest.mark.parametrize("count", [1, 2, 3, 60])
-def test_topologies_connect_all_nodes_once(name: str, count: int) -> None:
+def test_topologies_are_connected_and_have_no_duplicate_links(name: str, count: int) -> None:
     rows = TOPOLOGIES.named(name).links(count, Random(5))
     pairs = [frozenset((node, other)) for node, row in enumerate(rows) for other in row]
     assert all(len(pair) == 2 for pair in pairs)
@@ -343,12 +348,12 @@ def test_topologies_connect_all_nodes_once(name: str, count: int) -> None:
     assert reached == set(range(count))
 
 
-def test_bitcoin_nodes_dial_as_many_as_measured() -> None:
+def test_bitcoin_topology_has_the_measured_outbound_degree() -> None:
     rows = TOPOLOGIES.named("bitcoin").links(3000, Random(5))
     assert sum(map(len, rows)) / 3000 == pytest.approx(8.6, abs=0.25)
 
 
-def test_a_listed_topology_fits_its_number_of_nodes() -> None:
+def test_table_topology_must_match_the_node_count() -> None:
     plugin = Plugin(TableTopology("net", [(1, 0), (2, 0), (2, 2), (2, 1)]))
     assert links(stage_of(Conditions(), plugin), "net", 3) == [[], [0], [0, 1]]
     with pytest.raises(ConfigError, match="has 3 nodes, not 4"):
@@ -357,7 +362,7 @@ def test_a_listed_topology_fits_its_number_of_nodes() -> None:
         TableTopology("net", [(0.5, 1)])
 
 
-def test_a_node_that_would_dial_too_many_is_named() -> None:
+def test_topology_with_too_many_dials_names_the_node() -> None:
     star = Plugin(TableTopology("star-out", [(7, other) for other in range(70) if other != 7]))
     with pytest.raises(ConfigError, match=r"^topology 'star-out' with 70 nodes: n7 dials 69 others.* 64$"):
         links(stage_of(Conditions(), star), "star-out", 70)
@@ -382,8 +387,8 @@ def test_hash_power_is_shared_unequally_and_follows_a_trace() -> None:
         HashTrace("wrong", [(2, 1), (1, 1)])
 
 
-def test_scenarios_mean_the_same_by_a_condition() -> None:
-    """They may have another default, but no parameter of their own under its name."""
+def test_scenarios_keep_the_types_of_the_shared_conditions() -> None:
+    """A scenario may change a condition's default, but must not reuse its name for another parameter."""
     shared = {field.name: field.type for field in fields(Conditions)}
     for scenario in SCENARIOS.built_in.values():
         if issubclass(scenario.parameters, Conditions):
@@ -398,7 +403,7 @@ def digest(**given: Value) -> str:
 
 
 def test_conditions_change_a_run_and_defaults_do_not() -> None:
-    """Each run is also the same when it is repeated."""
+    """A repeated run also has the same digest."""
     given: list[dict[str, Value]] = [
         {"regions": "internet-2019"},
         {"upload": 1.0},

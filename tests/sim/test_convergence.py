@@ -38,9 +38,10 @@ def is_higher(node: Node, height: int) -> bool:
 
 
 @pytest.mark.parametrize("seed", seeds(3))
-def test_five_in_a_line_agree_after_a_cut(seed: int) -> None:
-    """Five nodes in a line mine and pay for two minutes, one link is cut for half a minute on the way: by
-    then both sides have found blocks, whatever the seed."""
+def test_line_of_five_nodes_converges_after_a_partition(seed: int) -> None:
+    """Five nodes in a line mine and pay for two minutes, and one link is cut for half a minute. That is long enough for
+    both sides to find blocks with any seed.
+    """
     world, hosts = line_world(seed, 5)
     payers = [Payer(world, host, index) for index, host in enumerate(hosts)]
     for payer in payers:
@@ -58,9 +59,10 @@ def test_five_in_a_line_agree_after_a_cut(seed: int) -> None:
         audit(host)
 
 
-def test_two_halves_of_six_agree_on_more_work() -> None:
-    """Sixty blocks on one side, sixty-one on the other: the heavier branch wins, and transfers that only the loser had
-    mined are pending again."""
+def test_partitioned_halves_converge_on_the_branch_with_more_work() -> None:
+    """One side mines 60 blocks and the other 61. The heavier branch wins, and transfers that were mined only in the
+    losing branch are pending again.
+    """
     world, hosts = line_world(11, 6, quick_spec(retarget="fixed"))
     for host in hosts:
         host.hash_rate = 0

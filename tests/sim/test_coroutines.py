@@ -1,4 +1,4 @@
-"""Coroutines in virtual time: their order, their waits, and their ends."""
+"""Coroutines in virtual time: ordering, waiting, failure and cancellation."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from pychain.sim.events import EventHeap
 
 
 class Stage:
-    """A heap, and what happened on it."""
+    """An event heap with timers, and a log of what ran."""
 
     def __init__(self) -> None:
         self.heap = EventHeap()
         self.timers = Timers(self.heap)
-        self.heard: list[object] = []
+        self.log: list[object] = []
 
     def run(self) -> None:
         while not self.heap.is_empty:
@@ -27,20 +27,20 @@ class Stage:
     async def sleeper(self, name: str, *spans: float) -> str:
         for span in spans:
             await self.timers.sleep(span)
-            self.heard.append((name, self.heap.now_ns / NS))
+            self.log.append((name, self.heap.now_ns / NS))
         return name
 
 
-def test_steps_run_in_the_order_of_their_times_and_then_of_their_planning() -> None:
+def test_steps_run_by_time_and_then_by_scheduling_order() -> None:
     stage = Stage()
     tasks = [Task(stage.timers, stage.sleeper(name, *spans)) for name, spans in (("a", (2, 1)), ("b", (1, 1)))]
-    assert stage.heard == []
+    assert stage.log == []
     stage.run()
-    assert stage.heard == [("b", 1), ("a", 2), ("b", 2), ("a", 3)]
+    assert stage.log == [("b", 1), ("a", 2), ("b", 2), ("a", 3)]
     assert [task.ended.result() for task in tasks] == ["a", "b"]
 
 
-def test_what_a_coroutine_raises_is_its_result() -> None:
+def test_coroutine_exception_is_raised_by_its_result() -> None:
     async def fail(stage: Stage) -> None:
         await stage.timers.sleep(1)
         raise ZeroDivisionError
@@ -52,7 +52,7 @@ def test_what_a_coroutine_raises_is_its_result() -> None:
         task.ended.result()
 
 
-def test_a_signal_wakes_all_who_wait_even_if_it_is_cleared_at_once() -> None:
+def test_signal_wakes_all_waiters_even_if_cleared_at_once() -> None:
     async def wait(timeout_s: float | None) -> tuple[bool, int]:
         return await signal.wait(timeout_s), stage.heap.now_ns // NS
 
@@ -69,24 +69,24 @@ def test_a_signal_wakes_all_who_wait_even_if_it_is_cleared_at_once() -> None:
     assert Task(stage.timers, wait(None)).ended.result() == (True, 6), "it need not wait at all"
 
 
-def test_a_task_that_is_cancelled_cleans_up_and_goes_no_further() -> None:
+def test_cancelled_task_cleans_up_and_stops() -> None:
     async def work() -> None:
         try:
             await stage.sleeper("work", 1, 1, 1)
         finally:
-            stage.heard.append("cleaned up")
+            stage.log.append("cleaned up")
 
     stage = Stage()
     task = Task(stage.timers, work())
     stage.heap.at(1_500_000_000, task.cancel)
     stage.run()
-    assert stage.heard == [("work", 1), "cleaned up"]
+    assert stage.log == [("work", 1), "cleaned up"]
     with pytest.raises(CancelledError):
         task.ended.result()
-    task.cancel()  # again is nothing
+    task.cancel()  # a second cancel has no effect
 
 
-def test_what_is_not_of_the_simulation_cannot_be_awaited() -> None:
+def test_awaiting_a_foreign_future_raises_type_error() -> None:
     class Other:
         def __await__(self) -> Generator[str, None, None]:
             yield "a future of something else"
@@ -98,22 +98,22 @@ def test_what_is_not_of_the_simulation_cannot_be_awaited() -> None:
         Task(Stage().timers, work())
 
 
-def test_the_first_result_counts() -> None:
+def test_future_keeps_its_first_result() -> None:
     future: Future[int] = Future()
-    heard: list[int] = []
-    future.then(lambda: heard.append(future.result()))
+    log: list[int] = []
+    future.then(lambda: log.append(future.result()))
     future.resolve(1)
     future.resolve(2)
     future.fail(ZeroDivisionError())
-    future.then(lambda: heard.append(future.result()))
-    assert heard == [1, 1]
+    future.then(lambda: log.append(future.result()))
+    assert log == [1, 1]
 
 
-def test_no_event_loop_is_needed_and_one_that_runs_does_no_harm() -> None:
+def test_simulation_runs_inside_a_running_asyncio_loop() -> None:
     async def inside() -> list[object]:
         stage = Stage()
         Task(stage.timers, stage.sleeper("a", 1, 1))
         stage.run()
-        return stage.heard
+        return stage.log
 
     assert asyncio.run(inside()) == [("a", 1), ("a", 2)]

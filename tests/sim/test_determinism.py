@@ -45,13 +45,13 @@ def run(seed: int, hash_seed: str) -> str:
     return result.stdout
 
 
-def test_same_seed_same_trace_under_two_hash_seeds() -> None:
+def test_trace_does_not_depend_on_the_python_hash_seed() -> None:
     first = run(3, "1")
     assert int(first.split()[1]) > 1000
     assert run(3, "2") == first
 
 
-def test_the_version_is_no_part_of_a_run() -> None:
+def test_simulated_agent_does_not_contain_the_version() -> None:
     world = World(Rulebook(packaged_spec("dev")), 1)
     own = NodeConfig(world.rulebook, agent="mine")
     hosts = [world.add("one"), world.add("other", config=own)]
@@ -61,5 +61,5 @@ def test_the_version_is_no_part_of_a_run() -> None:
 
 
 @pytest.mark.wide
-def test_another_seed_is_another_run() -> None:
+def test_different_seeds_give_different_traces() -> None:
     assert run(3, "1") != run(4, "1")

@@ -1,4 +1,4 @@
-"""Addresses and names of a world."""
+"""The addresses and DNS names of simulated hosts."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.support.networks import quick_spec
 HOSTS = 10_000
 
 
-def test_ten_thousand_hosts_have_ten_thousand_public_addresses() -> None:
+def test_ten_thousand_hosts_get_distinct_public_addresses() -> None:
     directory = Directory(PORT)
     addresses = [directory.address_of(f"n{i}") for i in range(HOSTS)]
     assert len({address.host for address in addresses}) == HOSTS
@@ -31,14 +31,14 @@ def test_hosts_are_spread_over_network_groups() -> None:
     assert max(groups.values()) < 10
 
 
-def test_an_address_follows_from_the_name() -> None:
+def test_address_depends_only_on_the_host_name() -> None:
     one, other = Directory(PORT), Directory(PORT)
     names = [f"n{i}" for i in range(100)]
     assert [one.address_of(name) for name in names] == [other.address_of(name) for name in reversed(names)][::-1]
     assert one.address_of("n7") == one.address_of("n7") != one.address_of("n8")
 
 
-def test_of_two_hosts_that_draw_one_address_the_later_one_draws_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_address_collision_makes_the_later_host_draw_again(monkeypatch: pytest.MonkeyPatch) -> None:
     draws = {
         b"a/0": b"\x01\x02\x03\x04",
         b"b/0": b"\x01\x02\x03\x04",
@@ -51,7 +51,7 @@ def test_of_two_hosts_that_draw_one_address_the_later_one_draws_again(monkeypatc
     assert directory.address_of("b") == NetAddress("5.6.7.8", PORT), "10.0.0.1 is private"
 
 
-def test_a_name_leads_to_hosts_at_the_port_that_was_asked_for() -> None:
+def test_name_resolves_to_its_hosts_with_the_requested_port() -> None:
     directory = Directory(PORT)
     directory.name("seed.test", ["a", "b"])
     expected = tuple(NetAddress(directory.address_of(host).host, 1234) for host in ("a", "b"))
@@ -61,26 +61,26 @@ def test_a_name_leads_to_hosts_at_the_port_that_was_asked_for() -> None:
     assert directory.resolve("seed.test", 1234) == expected[1:]
 
 
-def test_an_unknown_name_leads_nowhere_and_an_address_to_itself() -> None:
+def test_resolver_returns_nothing_for_unknown_names_and_keeps_ip_literals() -> None:
     directory = Directory(PORT)
     assert directory.resolve("nowhere.test", PORT) == ()
     assert directory.resolve("2001:db8::1", 1234) == (NetAddress("2001:db8::1", 1234),)
 
 
-def test_a_name_can_be_without_an_answer() -> None:
+def test_name_lookup_can_be_made_to_fail() -> None:
     directory = Directory(PORT)
     directory.name("seed.test", None)
     assert directory.resolve("seed.test", PORT) is None
 
 
-def test_no_two_hosts_have_one_name() -> None:
+def test_duplicate_host_name_is_refused() -> None:
     world = World(Rulebook(quick_spec()), seed=1)
     world.add("a")
     with pytest.raises(ValueError, match="'a'"):
         world.add("a")
 
 
-def test_the_dialled_see_the_diallers_host_and_an_ephemeral_port() -> None:
+def test_inbound_peer_has_the_diallers_ip_and_an_ephemeral_port() -> None:
     world = World(Rulebook(quick_spec()), seed=1)
     b, a = world.add("b"), world.add("a", ["b"])
     world.start()
@@ -90,7 +90,7 @@ def test_the_dialled_see_the_diallers_host_and_an_ephemeral_port() -> None:
     assert peer.address.port >= FIRST_EPHEMERAL_PORT > PORT
 
 
-def test_a_link_may_be_laid_before_its_hosts_are_added() -> None:
+def test_link_can_be_configured_before_its_hosts_are_added() -> None:
     world = World(Rulebook(quick_spec()), seed=1)
     world.network.set_link("a", "c", LinkModel(latency_ns=1_000_000_000))
     a, near, far = world.add("a", ["b", "c"]), world.add("b"), world.add("c")
@@ -101,7 +101,7 @@ def test_a_link_may_be_laid_before_its_hosts_are_added() -> None:
     assert [len(list(host.node.queries.peers())) for host in (a, near, far)] == [2, 1, 1]
 
 
-def test_a_dial_of_an_earlier_life_ends_with_it() -> None:
+def test_restart_cancels_a_pending_dial() -> None:
     """Otherwise the node would get two connections for one dial."""
     world = World(Rulebook(quick_spec()), seed=1)
     b, a = world.add("b"), world.add("a", ["b"])

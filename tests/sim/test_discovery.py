@@ -69,7 +69,7 @@ def crowd(seed: int) -> tuple[World, Host, list[Host]]:
 
 
 @pytest.mark.parametrize("seed", seeds(3))
-def test_all_find_eight_peers_and_keep_them_without_the_seed(seed: int) -> None:
+def test_nodes_fill_outbound_slots_and_stay_connected_without_the_seed(seed: int) -> None:
     world, first, others = crowd(seed)
     world.start()
     world.run_until(lambda: all(is_settled(host, [first, *others]) for host in others), 60)
@@ -84,7 +84,7 @@ def test_all_find_eight_peers_and_keep_them_without_the_seed(seed: int) -> None:
 
 
 @pytest.mark.parametrize("pause_s", [1, pytest.param(20, marks=pytest.mark.wide)])
-def test_those_who_came_first_find_those_who_come_later(pause_s: int) -> None:
+def test_early_nodes_discover_nodes_that_join_later(pause_s: int) -> None:
     """The seed answers the first host before the others are known, so it has to relay their addresses later."""
     world, first, others = crowd(seed=4)
     for host in (first, *others):
@@ -106,14 +106,14 @@ def named(seed: int, count: int = 4) -> tuple[World, list[Host]]:
     return world, [world.add(f"n{i}", discover=True) for i in range(count)]
 
 
-def test_the_seed_is_found_by_the_name_in_the_chain_spec() -> None:
+def test_seed_is_resolved_from_the_name_in_the_chain_spec() -> None:
     world, hosts = named(seed=1, count=COUNT)
     world.start()
     world.run_until(lambda: all(is_settled(host, hosts) for host in hosts[1:]), 60)
     mine_one(world, hosts[-1], hosts)
 
 
-def test_a_seed_may_be_an_ip_address() -> None:
+def test_seed_may_be_an_ip_address() -> None:
     address = World(Rulebook(quick_spec()), 1).address_of("n0")
     world = World(Rulebook(quick_spec(seeds=(str(address),))), 1)
     hosts = [world.add(name, discover=True) for name in ("n0", "n1")]
@@ -121,7 +121,7 @@ def test_a_seed_may_be_an_ip_address() -> None:
     world.run_until(lambda: neighbours(hosts[1]) == {address.host}, 5)
 
 
-def test_a_restarted_node_dials_those_it_knew_without_the_seed() -> None:
+def test_restarted_node_dials_known_addresses_without_the_seed() -> None:
     world, first, others = crowd(seed=2)
     world.start()
     world.run_for(90)  # the table of addresses is saved each minute
@@ -138,7 +138,7 @@ def test_a_restarted_node_dials_those_it_knew_without_the_seed() -> None:
     mine_one(world, others[0], others)
 
 
-def test_a_node_that_starts_before_the_name_has_an_answer_asks_again() -> None:
+def test_failed_seed_lookup_is_retried() -> None:
     world, hosts = named(seed=1)
     world.name(SEED_NAME, None)
     world.start()
@@ -148,7 +148,7 @@ def test_a_node_that_starts_before_the_name_has_an_answer_asks_again() -> None:
     world.run_until(lambda: all(is_settled(host, hosts) for host in hosts), 120)
 
 
-def test_a_table_that_leads_nowhere_is_given_up_for_the_seeds() -> None:
+def test_node_falls_back_to_seeds_when_known_addresses_are_dead() -> None:
     world, (first, other, *gone) = named(seed=1)
     world.start()
     world.run_until(lambda: all(len(neighbours(host)) == 3 for host in (first, other, *gone)), 60)
@@ -163,8 +163,8 @@ def test_a_table_that_leads_nowhere_is_given_up_for_the_seeds() -> None:
 
 
 @pytest.mark.wide
-def test_a_partition_of_a_network_that_found_itself_heals_by_itself() -> None:
-    """Each half has replaced its peers of the other half long before they can talk again."""
+def test_partition_heals_through_discovery_alone() -> None:
+    """Each half has replaced its peers in the other half long before the partition ends."""
     world, first, others = crowd(seed=6)
     hosts = [first, *others]
     world.start()

@@ -40,8 +40,8 @@ def announced(host: Host) -> bytes | None:
     return tips[-1] if tips else None
 
 
-def keeps(host: Host, tip: bytes | None) -> None:
-    """The node has all that it announced, and its tip is no lighter."""
+def assert_keeps_tip(host: Host, tip: bytes | None) -> None:
+    """Assert that the node still has the tip that it announced, and that its present tip has no less work."""
     if tip is not None:
         entry = host.node.queries.entry(tip)
         assert entry is not None
@@ -55,8 +55,8 @@ def chain(host: Host) -> list[bytes]:
     return [entry.hash for entry in entries if entry is not None]
 
 
-def is_whole(disk: Disk, block_hash: bytes) -> bool:
-    """Whether the disk returns a body. Damage is not reported to the node."""
+def is_readable(disk: Disk, block_hash: bytes) -> bool:
+    """Returns True if the disk can read a body. Damage is not reported to the node."""
     try:
         return disk.store.body(block_hash) is not None
     except DamagedBlockError:
@@ -64,7 +64,7 @@ def is_whole(disk: Disk, block_hash: bytes) -> bool:
 
 
 def read_all(host: Host) -> None:
-    """Read a host's chain as through its API: damage is reported to the node."""
+    """Read a host's chain as its API does, so that damage is reported to the node."""
     for block_hash in chain(host):
         with suppress(DamagedBlockError):
             assert host.body(block_hash) is not None, f"a block of {host.name} is gone"
@@ -73,7 +73,7 @@ def read_all(host: Host) -> None:
 # --- one fault at a time
 
 
-def test_a_full_disk_stops_the_node_on_its_durable_tip() -> None:
+def test_full_disk_stops_the_node_on_its_durable_tip() -> None:
     world, (miner, follower) = line_world(1, 2)
     world.start()
     world.run_until(lambda: host_height(follower) >= 5, 300)
@@ -84,20 +84,20 @@ def test_a_full_disk_stops_the_node_on_its_durable_tip() -> None:
     assert follower.store.tip() == tip
     follower.start()
     assert follower.fault is None
-    keeps(follower, tip)
+    assert_keeps_tip(follower, tip)
     world.run_until(lambda: not follower.is_running, 300)
     assert "no space left" in (follower.fault or ""), "it is full still"
     assert follower.store.tip() == tip
     follower.disk.free()
     follower.start()
-    keeps(follower, tip)
+    assert_keeps_tip(follower, tip)
     height = host_height(miner)
     world.run_until(lambda: host_height(follower) > height, 300)
     end_mining(world, [miner, follower])
     audit(follower)
 
 
-def test_a_damaged_body_comes_again_from_a_peer() -> None:
+def test_damaged_body_is_fetched_again_from_a_peer() -> None:
     world, (_, follower) = line_world(2, 2)
     world.start()
     world.run_until(lambda: host_height(follower) >= 8, 300)
@@ -107,13 +107,13 @@ def test_a_damaged_body_comes_again_from_a_peer() -> None:
     follower.disk.damage(entry.hash)
     with pytest.raises(DamagedBlockError):
         follower.body(entry.hash)
-    world.run_until(lambda: is_whole(follower.disk, entry.hash), 60)
+    world.run_until(lambda: is_readable(follower.disk, entry.hash), 60)
     assert follower.body(entry.hash) == raw
-    told = [event.text for event in follower.events if isinstance(event, Notice)]
-    assert told == [f"block 3 ({hash_hex(entry.hash)}) is damaged on the disk and will be fetched again"]
+    notices = [event.text for event in follower.events if isinstance(event, Notice)]
+    assert notices == [f"block 3 ({hash_hex(entry.hash)}) is damaged on the disk and will be fetched again"]
 
 
-def test_a_damaged_body_is_found_when_a_peer_asks_for_it() -> None:
+def test_damaged_body_is_found_when_a_peer_asks_for_it() -> None:
     """A restarted node has no block in memory: it finds the damage when it serves one, and repairs it."""
     world, (_, follower) = line_world(3, 2)
     world.start()
@@ -126,11 +126,11 @@ def test_a_damaged_body_is_found_when_a_peer_asks_for_it() -> None:
     world.add("late", ["n1"]).start()
     late = world.hosts["late"]
     world.run_until(lambda: late.is_running and host_height(late) >= 8, 300)
-    world.run_until(lambda: is_whole(follower.disk, entry.hash), 60)
+    world.run_until(lambda: is_readable(follower.disk, entry.hash), 60)
     audit(late)
 
 
-def test_damage_that_the_opening_finds_is_repaired_without_a_reader() -> None:
+def test_damage_found_at_startup_is_repaired_without_a_read() -> None:
     world, (_, follower) = line_world(4, 2)
     world.start()
     world.run_until(lambda: host_height(follower) >= 3, 300)
@@ -141,11 +141,11 @@ def test_damage_that_the_opening_finds_is_repaired_without_a_reader() -> None:
     assert [event.text for event in follower.events if isinstance(event, Notice)] == [
         f"block {tip.height} ({hash_hex(tip.hash)}) is damaged on the disk and will be fetched again"
     ]
-    world.run_until(lambda: is_whole(follower.disk, tip.hash), 60)
+    world.run_until(lambda: is_readable(follower.disk, tip.hash), 60)
 
 
-def test_a_torn_commit_is_there_as_a_whole_or_not_at_all() -> None:
-    """All results that a crash during a commit can have, with many seeds."""
+def test_torn_commit_is_applied_completely_or_not_at_all() -> None:
+    """The seeds cover every outcome that a crash during a commit can have."""
     series, left = Series(), Counter[str]()
     for seed in range(60):
         disk = Disk(EventHeap(), seed, "host")
@@ -183,7 +183,7 @@ def test_a_torn_commit_is_there_as_a_whole_or_not_at_all() -> None:
     }
 
 
-def test_a_full_disk_never_makes_a_torn_commit_whole() -> None:
+def test_torn_commit_on_a_full_disk_is_never_applied() -> None:
     series = Series()
     for seed in range(30):
         disk = Disk(EventHeap(), seed, "host")
@@ -194,7 +194,7 @@ def test_a_full_disk_never_makes_a_torn_commit_whole() -> None:
         assert disk.store.tip() is None
 
 
-def test_a_slow_disk_delays_what_it_does() -> None:
+def test_slow_disk_delays_commits() -> None:
     def committed_ns(slow: bool) -> int:
         world, (host,) = line_world(5, 1)
         if slow:
@@ -206,7 +206,7 @@ def test_a_slow_disk_delays_what_it_does() -> None:
     assert committed_ns(slow=True) > committed_ns(slow=False)
 
 
-def test_a_schedule_slows_fills_tears_and_damages_and_ends() -> None:
+def test_fault_schedule_injects_faults_until_it_is_stopped() -> None:
     heap = EventHeap()
     disk = Disk(heap, 7, "host")
     for number in range(5):
@@ -218,7 +218,7 @@ def test_a_schedule_slows_fills_tears_and_damages_and_ends() -> None:
         seen["full" if disk.store.full else "free"] += 1
         seen["slow" if disk.takes_ns(1) == SLOW_FACTOR else "fast"] += 1
     assert set(seen) == {"full", "free", "slow", "fast"}
-    assert not all(is_whole(disk, block_hash) for block_hash in disk.store.stored())
+    assert not all(is_readable(disk, block_hash) for block_hash in disk.store.stored())
     disk.calm()
     for _ in range(1_000):
         heap.step(heap.now_ns + 10_000_000)
@@ -226,7 +226,7 @@ def test_a_schedule_slows_fills_tears_and_damages_and_ends() -> None:
         assert disk.takes_ns(1) == 1
 
 
-# --- all of them at once
+# --- all faults at once
 
 
 def swarm(seed: int) -> tuple[World, list[Host], Random]:
@@ -244,13 +244,13 @@ def swarm(seed: int) -> tuple[World, list[Host], Random]:
 
 
 def restart(host: Host) -> None:
-    """Restart as an operator would: the node comes back with all that it announced."""
+    """Restart a host as an operator would, and assert that it kept the tip that it announced."""
     tip = announced(host)
     if host.is_running:
         host.crash()
     host.disk.free()
     host.start()
-    keeps(host, tip)
+    assert_keeps_tip(host, tip)
 
 
 def run(seed: int) -> World:
@@ -269,20 +269,20 @@ def run(seed: int) -> World:
     end_mining(world, hosts)
     for host in hosts:
         read_all(host)
-    world.run_until(lambda: all(is_whole(host.disk, each) for host in hosts for each in chain(host)), 600)
+    world.run_until(lambda: all(is_readable(host.disk, each) for host in hosts for each in chain(host)), 600)
     for host in hosts:
         audit(host)
     return world
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_swarm_on_bad_disks(seed: int) -> None:
+def test_random_networks_converge_despite_disk_faults(seed: int) -> None:
     run(seed)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", LONG_SEEDS)
-def test_swarm_on_bad_disks_long(seed: int) -> None:
+def test_random_networks_converge_despite_disk_faults_long(seed: int) -> None:
     run(seed)
 
 
@@ -290,11 +290,11 @@ def test_swarm_on_bad_disks_long(seed: int) -> None:
 
 
 @pytest.mark.wide
-def test_the_same_seed_has_the_same_faults() -> None:
+def test_disk_faults_are_reproducible_from_the_seed() -> None:
     assert run(1).trace.hexdigest() == run(1).trace.hexdigest()
 
 
-def test_draws_of_a_disk_leave_the_world_as_it_was() -> None:
+def test_disk_schedule_does_not_consume_the_worlds_randomness() -> None:
     """A schedule whose first fault is after the end of the run changes nothing."""
 
     def digest(faults: DiskFaults | None) -> str:

@@ -1,4 +1,4 @@
-"""A hundred sybils surround a node: it keeps the peers that it chose and the honest chain, over a restart too."""
+"""A node that a hundred sybils surround keeps its outbound peers and the honest chain, also after a restart."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def chosen(victim: Host) -> set[str]:
 
 
 def follows(world: World, miner: Host, victim: Host) -> None:
-    """A new block reaches the victim."""
+    """Mine a block and wait until it reaches the victim."""
     height = miner.node.queries.tip.height
     miner.hash_rate = HASH_RATE
     miner.ask(SetMining(dev_signer(0).key))
@@ -47,7 +47,7 @@ def follows(world: World, miner: Host, victim: Host) -> None:
 
 
 @pytest.mark.wide
-def test_a_hundred_sybils_do_not_isolate_a_node() -> None:
+def test_hundred_sybils_cannot_eclipse_a_node() -> None:
     world = World(Rulebook(quick_spec(retarget="fixed")), seed=5)
     first = world.add("n0", discover=True)
     honest = [first, *(world.add(f"n{i}", discover=True, seeds=["n0"]) for i in range(1, HONEST))]

@@ -13,7 +13,7 @@ spans = st.integers(-5, 5) | st.integers(0, 30_000_000) | st.integers(0, 10**13)
 
 
 @given(st.lists(st.tuples(spans, st.lists(spans, max_size=3)), max_size=20), st.lists(spans, max_size=5))
-def test_events_happen_in_order(planned: list[tuple[int, list[int]]], stops: list[int]) -> None:
+def test_actions_run_in_order_of_time(planned: list[tuple[int, list[int]]], stops: list[int]) -> None:
     """Each action schedules further ones, and an action scheduled for the past runs next."""
     heap = EventHeap()
     happened: list[tuple[int, int]] = []
@@ -44,7 +44,7 @@ def test_events_happen_in_order(planned: list[tuple[int, list[int]]], stops: lis
     assert happened == sorted(wanted)
 
 
-def test_reading_the_digest_changes_nothing() -> None:
+def test_reading_the_digest_does_not_change_the_trace() -> None:
     read, unread = Trace(), Trace()
     for number in range(5000):
         for trace in (read, unread):

@@ -38,7 +38,7 @@ def mine(host: Host, count: int) -> list[str]:
 # --- calls
 
 
-def test_what_is_there_at_once_takes_no_time() -> None:
+def test_immediate_calls_take_no_virtual_time() -> None:
     world, host = lone()
     world.run_for(3)
     assert host.api.call("getblockcount") == 0
@@ -47,7 +47,7 @@ def test_what_is_there_at_once_takes_no_time() -> None:
     assert world.heap.now_ns == 3 * NS
 
 
-def test_a_call_lets_the_world_run_until_it_is_answered() -> None:
+def test_call_runs_the_world_until_it_is_answered() -> None:
     world, hosts = line_world(3, 3)
     world.start()
     tip = hosts[0].api.call("waitforblockheight", 5)
@@ -60,7 +60,7 @@ def host_tip(host: Host) -> str:
     return host.node.queries.tip.hash[::-1].hex()
 
 
-def test_errors_are_those_of_the_method() -> None:
+def test_method_errors_reach_the_caller() -> None:
     _, host = lone()
     with pytest.raises(RpcError, match="out of range") as caught:
         host.api.call("getblockhash", 7)
@@ -69,7 +69,7 @@ def test_errors_are_those_of_the_method() -> None:
         host.api.call("getnothing")
 
 
-def test_a_call_that_waits_can_be_begun_and_looked_at_later() -> None:
+def test_blocking_call_can_be_started_and_collected_later() -> None:
     world, host = lone()
     pending = host.api.begin("waitforblockheight", 2)
     world.run_for(100)
@@ -82,13 +82,13 @@ def test_a_call_that_waits_can_be_begun_and_looked_at_later() -> None:
     assert pending.result["height"] == 2
 
 
-def test_a_wait_has_its_timeout_in_virtual_time() -> None:
+def test_wait_times_out_in_virtual_time() -> None:
     world, host = lone()
     assert host.api.call("waitfornewblock", 250_000)["height"] == 0
     assert world.heap.now_ns == 250 * NS
 
 
-def test_no_answer_is_an_error_that_names_the_seed() -> None:
+def test_unanswered_call_raises_an_error_that_names_the_seed() -> None:
     world, host = lone(seed=77)
     host.api.limit_s = 50
     with pytest.raises(UnansweredError, match=r"seed 77: no answer to waitfornewblock to lone: .* than 50 s"):
@@ -96,7 +96,7 @@ def test_no_answer_is_an_error_that_names_the_seed() -> None:
     assert world.heap.now_ns == 50 * NS
 
 
-def test_where_nothing_is_left_to_happen_none_is_waited_for() -> None:
+def test_call_fails_at_once_when_no_events_remain() -> None:
     world, host = lone(seed=78)
     pending = host.api.begin("waitfornewblock")
     host._tick_ns = NEVER
@@ -107,7 +107,7 @@ def test_where_nothing_is_left_to_happen_none_is_waited_for() -> None:
     assert world.heap.now_ns == 0
 
 
-def test_a_caller_may_disconnect() -> None:
+def test_cancelled_call_stops_its_work() -> None:
     world, host = lone()
     pending = host.api.begin("generatetoaddress", 1000, ADDRESS)
     world.run_until(lambda: host.node.queries.tip.height >= 3, limit_s=60)
@@ -118,7 +118,7 @@ def test_a_caller_may_disconnect() -> None:
         _ = pending.result
 
 
-def test_it_works_inside_a_running_event_loop() -> None:
+def test_api_works_inside_a_running_asyncio_loop() -> None:
     async def inside() -> int:
         _, host = lone()
         mine(host, 2)
@@ -130,16 +130,16 @@ def test_it_works_inside_a_running_event_loop() -> None:
     assert asyncio.run(inside()) == 3
 
 
-def test_two_runs_of_one_seed_are_the_same() -> None:
+def test_api_results_are_reproducible_from_the_seed() -> None:
     def run() -> tuple[str, object]:
         world, hosts = line_world(11, 3)
         world.start()
         hosts[1].api.call("waitforblockheight", 3)
         mine(hosts[1], 2)
         with hosts[2].api.events() as events:
-            heard = [next(events) for _ in range(5)]
+            received = [next(events) for _ in range(5)]
         hosts[0].api.call("setmining", None)
-        return world.trace.hexdigest(), (heard, hosts[0].api.get("/mining"))
+        return world.trace.hexdigest(), (received, hosts[0].api.get("/mining"))
 
     assert run() == run()
 
@@ -147,7 +147,7 @@ def test_two_runs_of_one_seed_are_the_same() -> None:
 # --- resources, pages, metrics
 
 
-def test_resources_are_answered_with_status_and_json() -> None:
+def test_resources_return_a_status_and_json() -> None:
     _, host = lone()
     (first,) = mine(host, 1)
     status, block = host.api.get(f"/block/{first}?limit=1")
@@ -166,7 +166,7 @@ def test_resources_are_answered_with_status_and_json() -> None:
         ("/metrics", "text/plain; version=1.0.0; charset=utf-8; escaping=underscores"),
     ],
 )
-def test_the_whole_site_is_there(path: str, content_type: str) -> None:
+def test_pages_schemas_and_metrics_are_served(path: str, content_type: str) -> None:
     _, host = lone()
     reply = host.api.request("GET", path)
     assert reply.status == 200
@@ -175,7 +175,7 @@ def test_the_whole_site_is_there(path: str, content_type: str) -> None:
     assert host.api.request("HEAD", path).body == b""
 
 
-def test_what_is_not_served_is_refused_as_by_a_daemon() -> None:
+def test_invalid_requests_get_the_same_status_as_from_a_daemon() -> None:
     world, host = lone()
     assert host.api.request("GET", "/nothing").status == 404
     assert host.api.request("DELETE", "/rpc").status == 405
@@ -188,28 +188,28 @@ def test_what_is_not_served_is_refused_as_by_a_daemon() -> None:
         host.api.request("GET", "/api/v1/events")
 
 
-def test_what_has_not_changed_is_not_sent_again() -> None:
+def test_matching_etag_returns_not_modified() -> None:
     _, host = lone()
     for path in ("/api/v1/tips", "/"):
         tag = host.api.request("GET", path).headers["etag"]
         assert host.api.request("GET", path, headers={"If-None-Match": tag}).status == 304
 
 
-def test_metrics_count_from_the_start_of_the_life() -> None:
+def test_metrics_count_from_the_start_of_the_node() -> None:
     world, hosts = line_world(5, 2)
     world.start()
     world.run_until(lambda: hosts[0].node.queries.tip.height >= 3, limit_s=600)
     hosts[0].api.call("getblockcount")
-    figures = metrics(hosts[0])
-    assert figures["pychain_block_height"] == hosts[0].node.queries.tip.height
-    assert figures["pychain_blocks_connected_total"] >= 3
-    assert figures['pychain_peers{direction="inbound"}'] == 1
-    assert figures["pychain_mining_hashes_per_second"] == hosts[0].hash_rate
-    assert figures["pychain_mining_hashes_total"] == pytest.approx(hosts[0].hash_rate * world.heap.now_ns / NS, rel=0.1)
-    assert figures["pychain_uptime_seconds"] == pytest.approx(world.heap.now_ns / NS, abs=0.01)
-    assert figures['pychain_api_request_seconds_count{method="getblockcount"}'] == 1
-    assert figures['pychain_http_responses_total{code="200"}'] == 1
-    assert not any(name.startswith("process_") for name in figures), "the process is not the node's"
+    values = metrics(hosts[0])
+    assert values["pychain_block_height"] == hosts[0].node.queries.tip.height
+    assert values["pychain_blocks_connected_total"] >= 3
+    assert values['pychain_peers{direction="inbound"}'] == 1
+    assert values["pychain_mining_hashes_per_second"] == hosts[0].hash_rate
+    assert values["pychain_mining_hashes_total"] == pytest.approx(hosts[0].hash_rate * world.heap.now_ns / NS, rel=0.1)
+    assert values["pychain_uptime_seconds"] == pytest.approx(world.heap.now_ns / NS, abs=0.01)
+    assert values['pychain_api_request_seconds_count{method="getblockcount"}'] == 1
+    assert values['pychain_http_responses_total{code="200"}'] == 1
+    assert not any(name.startswith("process_") for name in values), "the process is not the node's"
 
 
 def metrics(host: Host) -> dict[str, float]:
@@ -221,7 +221,7 @@ def metrics(host: Host) -> dict[str, float]:
 # --- events
 
 
-def test_events_come_in_their_order_and_end_after_a_silence() -> None:
+def test_event_stream_is_ordered_and_ends_at_its_timeout() -> None:
     world, host = lone()
     with host.api.events(timeout_s=30) as events:
         mine(host, 2)
@@ -231,7 +231,7 @@ def test_events_come_in_their_order_and_end_after_a_silence() -> None:
         assert next(events).data["height"] == 3
 
 
-def test_a_listener_may_choose_and_come_back() -> None:
+def test_listener_can_filter_events_and_resume_by_id() -> None:
     world, hosts = line_world(6, 2)
     with pytest.raises(HostDownError):
         hosts[0].api.events()
@@ -247,7 +247,7 @@ def test_a_listener_may_choose_and_come_back() -> None:
         hosts[0].api.events("nothing")
 
 
-def test_a_listener_hears_the_end_of_the_host() -> None:
+def test_event_stream_ends_when_the_host_crashes() -> None:
     world, host = lone()
     events = host.api.events(timeout_s=10_000)
     mine(host, 1)
@@ -256,8 +256,8 @@ def test_a_listener_hears_the_end_of_the_host() -> None:
     assert [event.kind for event in events] == ["tip"]
 
 
-def test_nobody_listens_and_nothing_runs() -> None:
-    """Keep-alives are sent only to listeners: without any, they do not keep the world running."""
+def test_closed_event_stream_leaves_no_timers() -> None:
+    """Keep-alives are sent only to listeners, so they do not keep the world running when there are none."""
     world, host = lone()
     host.api.call("getblockcount")
     world.run_for(100)
@@ -271,7 +271,7 @@ def test_nobody_listens_and_nothing_runs() -> None:
 # --- the machine
 
 
-def test_the_machine_is_the_host() -> None:
+def test_machine_information_describes_the_simulated_host() -> None:
     world, hosts = line_world(9, 2)
     world.start()
     world.run_for(20)
@@ -290,7 +290,7 @@ def test_the_machine_is_the_host() -> None:
     assert hosts[0].api.call("getmininginfo")["hashespersec"] == 0
 
 
-def test_the_clock_of_the_node_can_be_mocked_until_its_next_life() -> None:
+def test_mock_time_lasts_until_a_restart() -> None:
     world, host = lone()
     host.api.call("setmocktime", world.start_wall_s + 1000)
     mine(host, 1)
@@ -316,10 +316,10 @@ def test_snapshots_automining_and_checks_run_as_in_a_daemon() -> None:
     assert host.api.call("estimatesmartfee", 2)["blocks"] == 2
 
 
-# --- crash, restart, end
+# --- crash, restart and stop
 
 
-def test_a_crash_cuts_calls_off_and_a_new_life_answers_again() -> None:
+def test_crash_aborts_calls_and_restart_answers_again() -> None:
     world, host = lone()
     mine(host, 3)
     snapshot = host.api.call("dev_snapshot")
@@ -344,7 +344,7 @@ WAITING: list[tuple[str, tuple[Any, ...]]] = [
 ]
 
 
-def test_a_stop_in_order_tells_those_who_wait() -> None:
+def test_clean_stop_fails_waiting_calls() -> None:
     world, host = lone()
     pending = host.api.begin("waitfornewblock")
     assert host.api.call("stop") == "pychain stopping"
@@ -360,7 +360,7 @@ def test_a_stop_in_order_tells_those_who_wait() -> None:
 
 
 @pytest.mark.parametrize("method", ["getblocktemplate", "generatetoaddress"])
-def test_what_needs_the_node_while_it_stops_is_refused(method: str) -> None:
+def test_calls_that_need_the_node_fail_while_it_stops(method: str) -> None:
     _, host = lone()
     pending = host.api.begin(method, *([1, ADDRESS] if method == "generatetoaddress" else []))
     host.stop()
@@ -369,7 +369,7 @@ def test_what_needs_the_node_while_it_stops_is_refused(method: str) -> None:
     assert caught.value.code == Code.MISC_ERROR
 
 
-def test_automining_ends_with_the_node() -> None:
+def test_automining_does_not_survive_a_restart() -> None:
     world, host = lone()
     host.api.call("dev_automine", 1)
     world.run_for(2)
@@ -382,7 +382,7 @@ def test_automining_ends_with_the_node() -> None:
     assert host.api.call("getblockcount") == height
 
 
-def test_the_api_is_one_for_all_lives() -> None:
+def test_api_object_is_the_same_after_a_restart() -> None:
     _, host = lone()
     api = host.api
     assert isinstance(api, HostApi)
@@ -394,7 +394,7 @@ def test_the_api_is_one_for_all_lives() -> None:
 # --- the disk
 
 
-def test_a_damaged_block_is_told_of_and_can_be_asked_for_again() -> None:
+def test_damaged_block_gives_an_error_until_it_is_refetched() -> None:
     """A read finds the damage: the caller gets an error, and the node fetches the body from its peer."""
     world = World(Rulebook(quick_spec()), seed=4)
     hosts = [world.add("one"), world.add("other", connect=["one"])]
@@ -403,7 +403,7 @@ def test_a_damaged_block_is_told_of_and_can_be_asked_for_again() -> None:
     hosts[1].api.call("waitforblockheight", 3)
     host = hosts[1]
     host.crash()
-    host.start()  # what was in memory is on the disk alone
+    host.start()  # after the restart the block is only on the disk
     host.disk.damage(bytes.fromhex(blocks[1])[::-1])
     with pytest.raises(RpcError, match="damaged"):
         host.api.call("getblock", blocks[1])
@@ -411,7 +411,7 @@ def test_a_damaged_block_is_told_of_and_can_be_asked_for_again() -> None:
     assert host.api.call("getblock", blocks[1])["height"] == 2
 
 
-def test_a_check_of_the_chain_finds_what_the_disk_has_lost() -> None:
+def test_verifychain_detects_a_damaged_block() -> None:
     world, host = lone()
     blocks = mine(host, 3)
     assert host.api.call("verifychain", 0, 0) is True
@@ -423,7 +423,7 @@ def test_a_check_of_the_chain_finds_what_the_disk_has_lost() -> None:
     assert host.api.call("verifychain", 0, 0) is False
 
 
-def test_a_full_disk_ends_the_node_and_callers_are_told() -> None:
+def test_full_disk_stops_the_node_and_fails_the_call() -> None:
     _, host = lone()
     mine(host, 1)
     host.disk.fill()

@@ -26,14 +26,16 @@ def _as_before() -> Iterator[None]:
     [((700, 10, 10), THRESHOLDS), ((10**6, 10, 10), (10**6, 10, 10)), ((0, 10, 10), (0, 10, 10))],
     ids=["more often", "more rarely", "never"],
 )
-def test_collections_are_rare_only_meanwhile(before: tuple[int, int, int], within: tuple[int, int, int]) -> None:
+def test_gc_thresholds_are_raised_only_inside_the_context(
+    before: tuple[int, int, int], within: tuple[int, int, int]
+) -> None:
     gc.set_threshold(*before)
     with tuned_memory():
         assert gc.get_threshold() == within
     assert gc.get_threshold() == before
 
 
-def test_pages_are_joined_after_collections_and_only_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pages_are_joined_after_collections_only_inside_the_context(monkeypatch: pytest.MonkeyPatch) -> None:
     joined: list[None] = []
     monkeypatch.setattr(memory, "join_pages", lambda: joined.append(None))
     with tuned_memory():
@@ -46,14 +48,14 @@ def test_pages_are_joined_after_collections_and_only_meanwhile(monkeypatch: pyte
 
 
 def large_pages() -> int:
-    """Bytes that this process has in large pages."""
+    """Returns the number of bytes that this process has in huge pages."""
     found = re.search(r"^AnonHugePages: +(\d+) kB", Path("/proc/self/smaps_rollup").read_text("ascii"), re.MULTILINE)
     assert found is not None
     return int(found[1]) << 10
 
 
 @pytest.mark.linux("transparent huge pages")
-def test_objects_move_to_large_pages_and_stay_the_same() -> None:
+def test_joining_pages_uses_huge_pages_and_preserves_data() -> None:
     size = 64 << 20
     with mmap(-1, size, MAP_PRIVATE | MAP_ANONYMOUS) as probe:
         probe[::4096] = bytes(size >> 12)

@@ -1,4 +1,4 @@
-"""Participants may change a machine's blocks and messages; the honest one changes nothing."""
+"""A participant can change a host's blocks and messages. The honest participant changes nothing."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ OTHER = dev_key(7).public_key
 
 
 def pair(participant: Participant | None, seed: int = 1) -> tuple[World, Host, Host]:
-    """A driven miner, and a node that follows it."""
+    """Returns a world with a miner that the participant drives, and a node that follows the miner."""
     world = World(Rulebook(quick_spec(retarget="fixed")), seed)
     driven = world.add("m", ["n"], mine_to=dev_key(0).public_key, hash_rate=HASH_RATE, participant=participant)
     follower = world.add("n")
@@ -44,8 +44,8 @@ def height(host: Host) -> int:
     return host.node.queries.tip.height
 
 
-def hears_that_all_is_sent(world: World, host: Host) -> None:
-    """The node must not conclude that its peers are slow."""
+def wait_until_all_sent(world: World, host: Host) -> None:
+    """Stop mining and wait until no peer has unsent bytes. Otherwise the node would treat its peers as slow."""
     host.ask(SetMining(None))
     world.run_until(lambda: not any(peer.unsent() for peer in host.node.queries.peers()), 600)
 
@@ -59,7 +59,7 @@ def coinbase(host: Host, at: int) -> tuple[bytes, bytes]:
     return decode_block(raw).coinbase.recipient, decode_block(raw).coinbase.extra
 
 
-def test_an_honest_participant_changes_nothing() -> None:
+def test_honest_participant_does_not_change_the_trace() -> None:
     digests = []
     for participant in (None, Participant()):
         world, _, _ = pair(participant)
@@ -68,7 +68,7 @@ def test_an_honest_participant_changes_nothing() -> None:
     assert digests[0] == digests[1]
 
 
-def test_only_a_driven_host_is_another_class() -> None:
+def test_hosts_without_a_participant_use_the_plain_class() -> None:
     _, hosts = line_world(1, 2)
     assert [type(host) for host in hosts] == [Host, Host]
 
@@ -88,7 +88,7 @@ class Editor(Participant):
         self.events.append(event)
 
 
-def test_a_participant_chooses_coinbase_and_time() -> None:
+def test_participant_chooses_coinbase_and_time() -> None:
     editor = Editor()
     world, driven, follower = pair(editor)
     world.run_until(lambda: height(follower) >= 3, 600)
@@ -110,7 +110,7 @@ class Brancher(Participant):
         return self.host.work_on(genesis, work.recipient)
 
 
-def test_a_participant_chooses_the_parent() -> None:
+def test_participant_chooses_the_parent() -> None:
     world, driven, follower = pair(Brancher())
     world.run_until(lambda: driven.mined >= 4, 600)
     world.run_for(5)
@@ -124,7 +124,7 @@ class Idler(Participant):
         return None
 
 
-def test_a_participant_may_rest() -> None:
+def test_participant_can_decline_to_mine() -> None:
     world, driven, _ = pair(Idler())
     world.run_for(600)
     assert (driven.mined, height(driven)) == (0, 0)
@@ -137,17 +137,17 @@ class Hoarder(Participant):
         self.kept: list[Block] = []
 
     def started(self) -> None:
-        self.host.after(60, self.hand_in)
+        self.host.after(60, self.submit_first)
 
     def found(self, block: Block) -> bool:
         self.kept.append(block)
         return False
 
-    def hand_in(self) -> None:
+    def submit_first(self) -> None:
         self.host.submit(self.kept[0])
 
 
-def test_a_found_block_is_kept_and_handed_in_later() -> None:
+def test_found_block_can_be_withheld_and_submitted_later() -> None:
     hoarder = Hoarder()
     world, driven, follower = pair(hoarder)
     world.run_for(59)
@@ -163,11 +163,11 @@ class Mute(Participant):
         return None if isinstance(message, Headers | BlockMessage) else message
 
 
-def test_messages_are_dropped_without_harm_to_the_connection() -> None:
+def test_dropping_messages_does_not_harm_the_connection() -> None:
     world, driven, follower = pair(Mute())
     world.run_until(lambda: height(driven) >= 30, 600)
     assert height(follower) == 0
-    hears_that_all_is_sent(world, driven)
+    wait_until_all_sent(world, driven)
 
 
 class Sloth(Participant):
@@ -181,7 +181,7 @@ class Sloth(Participant):
         return Delayed(message, 30) if isinstance(message, Headers) else message
 
 
-def test_messages_are_delayed() -> None:
+def test_participant_can_delay_messages() -> None:
     sloth = Sloth()
     world, driven, follower = pair(sloth)
     world.run_until(lambda: height(driven) == 1, 600)
@@ -196,10 +196,10 @@ class Forger(Participant):
     """Answers pings wrongly, and sends a ping at each one received."""
 
     def __init__(self) -> None:
-        self.heard_of: list[Fields] = []
+        self.messages: list[Fields] = []
 
     def received(self, peer: str, message: Fields) -> None:
-        self.heard_of.append(message)
+        self.messages.append(message)
 
     def outgoing(self, peer: str, message: Fields) -> Fields:
         if isinstance(message, Headers) and message.headers:
@@ -211,17 +211,17 @@ class Forger(Participant):
         return message
 
 
-def test_messages_are_replaced_and_sent() -> None:
+def test_participant_can_replace_and_inject_messages() -> None:
     forger = Forger()
     world, driven, follower = pair(forger)
     world.run_until(lambda: height(follower) >= 3, 600)
-    pongs = [message.nonce for message in forger.heard_of if type(message).__name__ == "Pong"]
+    pongs = [message.nonce for message in forger.messages if type(message).__name__ == "Pong"]
     assert pongs.count(77) >= 3
     assert 78 not in pongs
-    hears_that_all_is_sent(world, driven)
+    wait_until_all_sent(world, driven)
 
 
-def test_a_participant_outlives_crashes_and_its_timers_do_not() -> None:
+def test_participant_survives_a_crash_but_its_timers_do_not() -> None:
     starts: list[int] = []
     rings: list[int] = []
 
@@ -238,7 +238,7 @@ def test_a_participant_outlives_crashes_and_its_timers_do_not() -> None:
     assert (len(starts), rings) == (2, [2])
 
 
-def test_an_object_drives_one_host() -> None:
+def test_participant_drives_only_one_host() -> None:
     participant = Participant()
     world, _, _ = pair(participant)
     with pytest.raises(ValueError, match="the participant of 'other' already drives 'm'"):
@@ -287,7 +287,7 @@ class Late(Participant):
         return 3
 
 
-def test_late_announcements_are_late_in_whatever_form() -> None:
+def test_announcement_delay_applies_to_headers_and_pushed_blocks() -> None:
     """The first block is announced by its header and later ones are pushed. A peer that asks is answered at once."""
     world, driven, follower = pair(Late())
     since: dict[tuple[Host, int], int] = {}
@@ -311,7 +311,7 @@ class Reporter(Participant):
         self.blocks.append(block)
 
 
-def test_a_participant_hears_once_of_each_block_in_whatever_form() -> None:
+def test_participant_is_notified_once_of_each_announced_block() -> None:
     reporter = Reporter()
     world, _, _, last = trio(reporter)
     world.run_until(lambda: height(last) >= 5, 600)
@@ -319,7 +319,7 @@ def test_a_participant_hears_once_of_each_block_in_whatever_form() -> None:
 
 
 class Sitter(Withholding):
-    """Hides each of its blocks for no time at all."""
+    """Hides each of its blocks for zero seconds."""
 
     name = "sitter-v1"
 
@@ -348,7 +348,7 @@ class Keeper(Withholding):
         return False
 
 
-def test_nothing_waits_for_a_block_that_the_node_never_gets() -> None:
+def test_release_does_not_poll_for_a_block_never_submitted() -> None:
     """Polling every millisecond would take 60,000 actions for every block."""
     world, driven, _ = pair(Keeper())
     world.run_until(lambda: driven.mined >= 2, 600)
@@ -384,7 +384,7 @@ class Quick(Laggard):
 
 
 @pytest.mark.parametrize("control", [Sitter, Releaser, Prompt, Harmless, Quick])
-def test_each_kind_of_participant_has_a_control_that_earns_what_honest_mining_earns(
+def test_participants_with_neutral_settings_earn_the_honest_revenue(
     control: type[Participant],
 ) -> None:
     plugins = (Plugin(control),)
@@ -399,7 +399,7 @@ def test_each_kind_of_participant_has_a_control_that_earns_what_honest_mining_ea
     assert gain(control.name) == pytest.approx(gain("honest"), abs=0.02)
 
 
-# --- agents of the package
+# --- built-in participants
 
 
 def trio(participant: Participant, spacing_s: int = 2) -> tuple[World, Host, Host, Host]:
@@ -413,23 +413,23 @@ def trio(participant: Participant, spacing_s: int = 2) -> tuple[World, Host, Hos
     return world, miner, driven, last
 
 
-def paying(world: World, index: int) -> bytes:
-    """The first payment of a funded key."""
+def first_payment(world: World, index: int) -> bytes:
+    """Returns the first payment of a funded key."""
     return dev_signer(index).transfer(world.rulebook.spec.genesis_hash, 0, dev_signer(9).key, 1, 5_000)
 
 
-def test_withholders_keep_blocks_or_transfers_to_themselves() -> None:
+def test_withholders_do_not_relay_their_kind_of_data() -> None:
     for participant, blocks, transfers in ((BlockWithholder(), False, True), (TransferWithholder(), True, False)):
         world, miner, driven, last = trio(participant)
         world.run_until(lambda miner=miner: height(miner) >= 3, 600)  # type: ignore[misc]
         miner.ask(SetMining(None))
-        driven.ask(SubmitTransfer(paying(world, 2)))
+        driven.ask(SubmitTransfer(first_payment(world, 2)))
         world.run_for(30)
         assert (height(last) == height(driven) > 0) is blocks
         assert (len(last.node.queries.mempool) == 1) is transfers
 
 
-def test_a_laggard_is_late() -> None:
+def test_laggard_delays_block_relay() -> None:
     world, miner, driven, last = trio(Laggard(3))
     world.run_until(lambda: height(driven) > 0, 600)
     miner.ask(SetMining(None))
@@ -439,15 +439,15 @@ def test_a_laggard_is_late() -> None:
     assert height(last) == height(driven) == height(miner)
 
 
-def test_a_spammer_pays_the_least_fee() -> None:
+def test_spammer_keeps_the_mempool_supplied_with_transfers() -> None:
     world, _, driven, _ = trio(Spammer(5))
     world.run_for(20)
     mempool = driven.node.queries.mempool
     assert sum([mempool.next_sequence(dev_key(index).public_key) for index in range(DEV_KEY_COUNT)]) > 90
 
 
-def test_a_feather_fork_bans_an_account_for_as_long_as_it_can() -> None:
-    """With most of the hash rate it succeeds; the others' blocks with the transfer are replaced."""
+def test_feather_forker_censors_an_account_while_it_runs() -> None:
+    """The forker has most of the hash rate, so it replaces the other miner's blocks that contain the transfer."""
     world = World(Rulebook(quick_spec(retarget="fixed")), 2)
     banned = dev_key(2).public_key
     miner = world.add("miner", mine_to=dev_key(1).public_key, hash_rate=HASH_RATE)
@@ -456,7 +456,7 @@ def test_a_feather_fork_bans_an_account_for_as_long_as_it_can() -> None:
     )
     world.start()
     world.run_for(2)
-    miner.ask(SubmitTransfer(paying(world, 2)))
+    miner.ask(SubmitTransfer(first_payment(world, 2)))
     world.run_for(100)
     tips = [event for event in driven.events if isinstance(event, NewTip) and event.disconnected]
     assert tips, "it replaced a block"
@@ -467,7 +467,7 @@ def test_a_feather_fork_bans_an_account_for_as_long_as_it_can() -> None:
 # --- in scenarios
 
 
-def test_registered_participants() -> None:
+def test_built_in_participants_are_registered_by_name() -> None:
     assert list(PARTICIPANTS.built_in) == [
         "honest",
         "selfish",
@@ -482,7 +482,7 @@ def test_registered_participants() -> None:
     assert PARTICIPANTS.named("selfish") is SelfishMiner
 
 
-def test_an_honest_attacker_earns_its_share() -> None:
+def test_honest_attacker_earns_its_share() -> None:
     report = play(SCENARIOS.named("attack"), 1, {"participant": "honest", "blocks": 150}).report
     assert report.failures == []
     assert report.figures is not None
@@ -490,7 +490,7 @@ def test_an_honest_attacker_earns_its_share() -> None:
     assert report.figures.deepest <= 2
 
 
-def test_choices_follow_from_the_seed() -> None:
+def test_participant_randomness_depends_on_the_seed() -> None:
     """Each machine has its own random stream."""
     world, driven, _ = pair(Participant())
     again, _, _ = pair(Participant())

@@ -156,7 +156,7 @@ def broken_rules(seed: int, genes: str) -> list[str]:
 @pytest.mark.parametrize(
     "name", [pytest.param(name, marks=[pytest.mark.wide] * (FLOOD in genes)) for name, (*_, genes, _) in FAULTS.items()]
 )
-def test_a_missing_fix_is_found(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_disabled_mechanism_is_detected_by_its_checker(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     owner, method, replacement, genes, rule = FAULTS[name]
     if owner is InvWindow:
         # A node also gathers the announcements of its own transfers, which would hide that the window has no rate.

@@ -17,23 +17,23 @@ def a_run(seed: int = 1) -> Run:
     return play(SCENARIOS.named("race"), seed, {"blocks": 3, "nodes": 2})
 
 
-def test_a_record_is_read_as_it_was_written() -> None:
+def test_record_survives_encoding_and_decoding() -> None:
     record = record_of(a_run())
     assert decode_record(encode_record(record)) == record
     assert record.head.parameters["blocks"] == 3
 
 
-def test_the_same_run_again_is_identical() -> None:
+def test_repeated_run_has_no_divergence() -> None:
     assert describe_divergence(record_of(a_run()), record_of(a_run())) is None
 
 
-def test_another_run_differs_with_the_first_bytes_that_nodes_send() -> None:
-    """Connections take the same time; their keys are drawn."""
+def test_different_seeds_diverge_at_the_first_bytes_sent() -> None:
+    """Connecting takes the same time in both runs, but the keys of the connections are random."""
     apart = describe_divergence(record_of(a_run(1)), record_of(a_run(2)))
     assert apart == "at 0.200000 s of virtual time, event 12"
 
 
-def test_one_changed_mark_is_found_at_its_moment() -> None:
+def test_changed_mark_is_located_in_virtual_time() -> None:
     record = record_of(a_run())
     steps = enumerate(pairwise(record.marks), start=1)
     later = [(place, step) for place, step in steps if step[0].virtual_ns < step[1].virtual_ns]
@@ -47,7 +47,7 @@ def test_one_changed_mark_is_found_at_its_moment() -> None:
     )
 
 
-def test_a_run_that_ends_early_is_seen() -> None:
+def test_shorter_run_is_reported_as_a_divergence() -> None:
     record = record_of(a_run())
     last = record.marks[-2]
     apart = describe_divergence(record, Record(head=record.head, marks=record.marks[:-1]))
@@ -58,12 +58,12 @@ def test_a_run_that_ends_early_is_seen() -> None:
 @pytest.mark.parametrize(
     "raw", [b"", b"\n", b"{}\n{}", b"\xff\n\xff", b'{"format": 1}\n{}', b"[" * 2000, b"\n" * 5000, b"x" * 2_000_000]
 )
-def test_what_is_no_record_is_refused(raw: bytes) -> None:
+def test_malformed_record_is_refused(raw: bytes) -> None:
     with pytest.raises(RecordError, match="not a record of a run"):
         decode_record(raw)
 
 
-def test_a_record_of_another_kind_is_refused() -> None:
+def test_record_with_another_format_is_refused() -> None:
     record = record_of(a_run())
     raw = encode_record(Record(head=msgspec.structs.replace(record.head, format="other"), marks=record.marks))
     with pytest.raises(RecordError, match="its format is 'other'"):
@@ -78,7 +78,7 @@ def noted(count: int) -> Trace:
 
 
 @pytest.mark.parametrize("count", [1, MAX_MARKS - 1, MAX_MARKS, 10 * MAX_MARKS, 100_000])
-def test_marks_are_bounded_and_even(count: int) -> None:
+def test_marks_are_bounded_and_evenly_spaced(count: int) -> None:
     marks = noted(count).marks
     assert MAX_MARKS // 2 - 1 <= len(marks) < MAX_MARKS or count < MAX_MARKS
     stride = marks[0].events
@@ -86,14 +86,14 @@ def test_marks_are_bounded_and_even(count: int) -> None:
     assert marks[-1].events > count - stride
 
 
-def test_marks_of_a_longer_run_are_those_of_a_shorter_one() -> None:
+def test_marks_of_a_shorter_run_match_a_longer_run() -> None:
     longer = {mark.events: mark for mark in noted(5000).marks}
     common = [mark for mark in noted(900).marks if mark.events in longer]
     assert len(common) > 50
     assert all(longer[mark.events] == mark for mark in common)
 
 
-def test_where_bytes_end_tells_traces_apart() -> None:
+def test_digest_depends_on_field_boundaries() -> None:
     one, other = Trace(), Trace()
     one.record(0, "a", "b", b"1|x")
     other.record(0, "a", "b|1", b"x")

@@ -1,5 +1,6 @@
-"""The studies in examples/research hold: the quick ones here, the others by the marker `wide`, and the long form of all
-by the marker `long`."""
+"""The checks of the studies in examples/research pass. Quick studies run by default, the others have the marker `wide`,
+and the long forms have the marker `long`.
+"""
 
 from __future__ import annotations
 
@@ -9,24 +10,24 @@ from pathlib import Path
 import pytest
 
 QUICK = {"relay", "timewarp"}
-"""The others play hundreds of blocks on many seeds; what they rest on has tests of its own in test_scenarios.py."""
+"""The other studies simulate hundreds of blocks with many seeds. Their scenarios are tested in test_scenarios.py."""
 RESEARCH = Path(__file__).parent.parent.parent / "examples" / "research"
 
 
 @pytest.fixture
 def studies(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The studies import each other as scripts beside each other do."""
+    """Lets the studies import each other, as scripts in one folder can."""
     monkeypatch.syspath_prepend(str(RESEARCH))
 
 
 def names() -> list[str]:
-    """The studies, as the page lists them."""
+    """Returns the names of the studies that the README lists."""
     lines = (RESEARCH / "README.md").read_text("utf-8").splitlines()
     return [line[3:].partition("]")[0] for line in lines if line.startswith("| [")]
 
 
 @pytest.mark.parametrize("name", [pytest.param(each, marks=[pytest.mark.wide][each in QUICK :]) for each in names()])
-def test_study(name: str, studies: None) -> None:
+def test_study_passes_its_checks(name: str, studies: None) -> None:
     checks = import_module(name).study(import_module("lab").Lab())
     assert checks
     assert [check for check in checks if not check.holds] == []
@@ -35,14 +36,14 @@ def test_study(name: str, studies: None) -> None:
 @pytest.mark.long
 @pytest.mark.timeout(7200)
 @pytest.mark.parametrize("name", names())
-def test_study_long(name: str, studies: None, tmp_path: Path) -> None:
+def test_study_passes_its_checks_long(name: str, studies: None, tmp_path: Path) -> None:
     checks = import_module(name).study(import_module("lab").Lab(long=True, jobs=2, folder=tmp_path))
     assert [check for check in checks if not check.holds] == []
     assert (tmp_path / f"{name}.svg").stat().st_size > 0
 
 
-def test_the_page_has_each_published_value_with_its_source(studies: None) -> None:
-    """The table is what the program printed; the values measured here are those of its last full run."""
+def test_readme_lists_each_published_value_with_its_source(studies: None) -> None:
+    """The README's table is the output of the last full run, so its measured values are not compared."""
     published = import_module("published")
     page = (RESEARCH / "README.md").read_text("utf-8")
     table = page.partition(published.HEAD)[2].strip().partition("\n\n")[0].splitlines()
@@ -57,7 +58,7 @@ def test_the_page_has_each_published_value_with_its_source(studies: None) -> Non
 
 @pytest.mark.parametrize("source", ["BIP 152", pytest.param("", marks=pytest.mark.wide)])
 def test_published_values_can_be_measured(source: str, studies: None) -> None:
-    """The short form has a few blocks; only the times of single links are certain then."""
+    """The short form has only a few blocks, so only the times of single links are reliable."""
     published = import_module("published")
     for row in published.rows():
         if source in row.source:
@@ -66,5 +67,5 @@ def test_published_values_can_be_measured(source: str, studies: None) -> None:
             assert not source or mean == pytest.approx(row.published, rel=0.4)
 
 
-def test_the_command_runs_what_the_page_lists(studies: None) -> None:
+def test_run_script_has_the_studies_that_the_readme_lists(studies: None) -> None:
     assert list(import_module("run").STUDIES) == names()

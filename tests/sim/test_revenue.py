@@ -12,7 +12,7 @@ from pychain.sim.scenarios.selfish import expected_revenue
 
 
 @pytest.mark.parametrize(("alpha", "gamma"), [(0.1, 0), (0.25, 0.5), (0.35, 0), (0.3, 1)])
-def test_selfish_mining_is_equation_8(alpha: float, gamma: float) -> None:
+def test_selfish_mining_revenue_matches_equation_8(alpha: float, gamma: float) -> None:
     assert revenue(selfish, alpha, gamma) == pytest.approx(expected_revenue(alpha, gamma), abs=1e-3)
 
 
@@ -22,7 +22,7 @@ def catalan(x: float) -> float:
 
 
 @pytest.mark.parametrize(("q", "gamma"), [(0.2, 0.3), (0.35, 0.7)])
-def test_stubborn_mining_has_the_closed_forms(q: float, gamma: float) -> None:
+def test_stubborn_mining_revenue_matches_the_closed_forms(q: float, gamma: float) -> None:
     """Grunspan and Perez-Marco, "On profitability of stubborn mining" (arXiv:1808.01041)."""
     p = 1 - q
     lead = q * (p + p * q - q * q) / (p + p * q - q) - p * q * (p - q) * (1 - gamma) / (gamma * (p + p * q - q)) * (
@@ -34,13 +34,13 @@ def test_stubborn_mining_has_the_closed_forms(q: float, gamma: float) -> None:
 
 
 @pytest.mark.parametrize(("alpha", "share"), [(0.3, 0.3), (1 / 3, 0.33707), (0.35, 0.37077)])
-def test_the_best_strategy_earns_what_the_paper_says(alpha: float, share: float) -> None:
-    """Table 1 of Sapirshtein et al., for gamma 0; theirs may have longer branches."""
+def test_optimal_strategy_revenue_matches_the_paper(alpha: float, share: float) -> None:
+    """See table 1 of Sapirshtein et al., for gamma 0. Their model allows longer branches."""
     _, found = best_strategy(alpha, 0)
     assert found == pytest.approx(share, abs=5e-4)
 
 
-def test_a_small_miner_is_best_off_honest() -> None:
+def test_optimal_strategy_of_a_small_miner_is_honest() -> None:
     strategy, share = best_strategy(0.15, 0)
     assert share == pytest.approx(0.15, abs=1e-5)
     assert strategy(1, 0, Fork.IRRELEVANT) is Action.OVERRIDE

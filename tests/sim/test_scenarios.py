@@ -1,4 +1,4 @@
-"""The scenarios, with small parameters: their figures agree with theory.
+"""The results of the scenarios, run with small parameters, agree with theory.
 
 Seeds are fixed; the bounds are three standard deviations of a run of that length.
 """
@@ -56,15 +56,15 @@ def test_gossip_reaches_all_with_few_duplicates() -> None:
     assert 55 < figures.spread_ms_median < 4 * 80, "a few hops"
 
 
-def test_new_rules_stand_against_more_hash_power() -> None:
-    """Four of ten miners have followed; three come late, and lose what they have found meanwhile."""
+def test_hard_fork_survives_a_majority_on_the_old_rules() -> None:
+    """Four of ten miners upgrade in time. Three upgrade late and lose the blocks that they found in between."""
     figures = run("upgrade", after=3, blocks=4).figures
     assert isinstance(figures, UpgradeFigures)
     assert figures.undone == 0
     assert 0 < figures.lost <= figures.old_blocks
 
 
-def test_the_lighter_part_reorganises() -> None:
+def test_lighter_side_of_a_partition_reorganises() -> None:
     figures = run("partition", blocks=20).figures
     assert isinstance(figures, PartitionFigures)
     assert figures.larger_blocks > figures.smaller_blocks > 1
@@ -74,7 +74,7 @@ def test_the_lighter_part_reorganises() -> None:
 
 
 @pytest.mark.wide
-def test_parts_of_equal_work_are_decided_by_the_next_block() -> None:
+def test_partition_with_equal_work_is_decided_by_the_next_block() -> None:
     """Two nodes with one block each at most: some seed has a tie."""
     for seed in range(30):
         figures = run("partition", seed, nodes=2, smaller=0.5, blocks=1).figures
@@ -84,7 +84,7 @@ def test_parts_of_equal_work_are_decided_by_the_next_block() -> None:
     pytest.fail("no seed had a tie")
 
 
-def test_nothing_durable_is_lost_by_crashes() -> None:
+def test_crashes_lose_no_durable_block() -> None:
     figures = run("churn", nodes=4, blocks=30, up=5).figures
     assert isinstance(figures, ChurnFigures)
     assert figures.crashes > 20
@@ -93,7 +93,7 @@ def test_nothing_durable_is_lost_by_crashes() -> None:
 
 @pytest.mark.wide
 @pytest.mark.parametrize(("delay", "interval"), [(400.0, 10.0), pytest.param(50.0, 10.0, marks=pytest.mark.wide)])
-def test_the_stale_rate_is_that_of_the_theory(delay: float, interval: float) -> None:
+def test_stale_rate_matches_the_theory(delay: float, interval: float) -> None:
     figures = run("latency", nodes=3, blocks=250, interval=interval, delay=delay).figures
     assert isinstance(figures, LatencyFigures)
     expected = figures.expected_stale_rate
@@ -101,9 +101,10 @@ def test_the_stale_rate_is_that_of_the_theory(delay: float, interval: float) -> 
     assert abs(figures.stale_rate - expected) < 3 * sqrt(expected / figures.found)
 
 
-def test_asert_follows_a_jump_as_fast_as_its_half_life_says() -> None:
-    """At a fivefold hash rate a block comes in a fifth of the time, so the difficulty doubles with each 1.25 half-lives
-    in blocks at first; it has to grow by log2(5) = 2.3 half-lives in all."""
+def test_asert_follows_a_hash_rate_jump_at_its_half_life() -> None:
+    """At five times the hash rate, a block takes a fifth of the time. At first the difficulty therefore doubles every
+    1.25 half-lives, counted in blocks. In all it must grow by log2(5) = 2.3 doublings.
+    """
     figures = run("hashrate", factor=5, blocks=120, window=10, nodes=1).figures
     assert isinstance(figures, HashrateFigures)
     assert 12 < figures.up_blocks < 60
@@ -111,15 +112,15 @@ def test_asert_follows_a_jump_as_fast_as_its_half_life_says() -> None:
     assert figures.overshoot < 2
 
 
-def test_a_window_that_is_not_over_does_not_follow() -> None:
-    """Bitcoin's rule changes nothing within a window: a jump that comes with a new one is seen at its end."""
+def test_bitcoin_retargeting_reacts_only_at_the_window_end() -> None:
+    """The difficulty is constant within a window, so a jump at the start of a window takes effect at its end."""
     figures = run("hashrate", retarget="bitcoin", factor=4, blocks=60, window=30, nodes=1).figures
     assert isinstance(figures, HashrateFigures)
     assert figures.up_blocks >= 29
     assert figures.up_interval_s < 45
 
 
-def test_nodes_of_the_internet_find_each_other() -> None:
+def test_internet_scenario_nodes_discover_each_other() -> None:
     figures = run("internet", nodes=12, miners=3, minutes=3, outbound=3, rate=0.2).figures
     assert isinstance(figures, InternetFigures)
     assert 2 * 3 <= figures.degree <= figures.most_peers <= 11
@@ -129,7 +130,7 @@ def test_nodes_of_the_internet_find_each_other() -> None:
 
 
 @pytest.mark.wide
-def test_a_hopping_miner_comes_and_goes() -> None:
+def test_hopping_miner_earns_more_than_its_share_of_time() -> None:
     figures = run("hopping", seed=2, retarget="bitcoin", blocks=100).figures
     assert isinstance(figures, HoppingFigures)
     assert 0 < figures.presence < 0.5
@@ -148,7 +149,7 @@ def test_equation_8_has_the_thresholds_of_the_paper() -> None:
 
 
 def duel(name: str, seed: int, **given: Value) -> DuelFigures:
-    """A run whose revenue is what theory says for the share of the blocks that the attacker found."""
+    """Run a scenario, and assert that the attacker's revenue matches the theory for its share of the blocks."""
     report = run(name, seed, **given)
     figures = report.figures
     assert isinstance(figures, DuelFigures)
@@ -159,14 +160,14 @@ def duel(name: str, seed: int, **given: Value) -> DuelFigures:
     return figures
 
 
-def test_selfish_mining_divides_the_honest_miners_as_told() -> None:
-    """What it earns is a study of tests/sim/test_research.py."""
+def test_selfish_mining_splits_honest_miners_by_gamma() -> None:
+    """The revenue is checked by a study in tests/sim/test_research.py."""
     figures = duel("selfish", 3, blocks=120, gamma=0.3, alpha=0.35)
     assert figures.seen_gamma == pytest.approx(0.3, abs=0.001)
     assert figures.ties > 20
 
 
-def test_a_small_selfish_miner_loses_by_it() -> None:
+def test_small_selfish_miner_earns_less_than_its_share() -> None:
     assert duel("selfish", 1, blocks=150, gamma=0, alpha=0.1).revenue < 0.1
 
 
@@ -174,20 +175,20 @@ def test_a_small_selfish_miner_loses_by_it() -> None:
 @pytest.mark.parametrize("gamma", [0, 0.5, 1])
 @pytest.mark.parametrize("alpha", [0.2, 0.35, 0.45])
 @pytest.mark.parametrize("name", ["selfish", "stubborn", "optimal"])
-def test_withholding_long(name: str, alpha: float, gamma: float) -> None:
+def test_withholding_revenue_matches_the_theory_long(name: str, alpha: float, gamma: float) -> None:
     duel(name, 1, blocks=3000, gamma=gamma, alpha=alpha)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("delay", [20.0, 100.0, 500.0])
-def test_stale_rate_long(delay: float) -> None:
+def test_stale_rate_matches_the_theory_long(delay: float) -> None:
     figures = run("latency", nodes=5, blocks=5000, delay=delay).figures
     assert isinstance(figures, LatencyFigures)
     expected = figures.expected_stale_rate
     assert abs(figures.stale_rate - expected) < 3 * sqrt(expected / figures.found)
 
 
-def test_a_partition_heals_under_harsh_conditions() -> None:
+def test_partition_heals_under_harsh_conditions() -> None:
     figures = run("partition", blocks=10, regions="internet-2019", loss=0.02, skew=30, hash_power="zipf").figures
     assert isinstance(figures, PartitionFigures)
     assert min(figures.smaller_blocks, figures.larger_blocks) > 0
@@ -197,18 +198,18 @@ def test_a_partition_heals_under_harsh_conditions() -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(20))
 @pytest.mark.parametrize("name", ["race", "partition", "churn", "hashrate"])
-def test_many_seeds_long(name: str, seed: int) -> None:
+def test_scenarios_pass_with_many_seeds_long(name: str, seed: int) -> None:
     run(name, seed)
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS.built_in.values(), ids=list(SCENARIOS.built_in))
-def test_every_parameter_has_a_default_that_fits_and_a_description(scenario: Scenario) -> None:  # type: ignore[type-arg]
+def test_scenario_parameters_have_valid_defaults_and_descriptions(scenario: Scenario) -> None:  # type: ignore[type-arg]
     described = scenario.described()
     scenario.read({each.name: str(each.default) for each in described})
     assert all(each.description for each in described)
 
 
-def test_parameters_that_do_not_fit_are_refused() -> None:
+def test_invalid_parameters_are_refused() -> None:
     race = SCENARIOS.named("race")
     for given, line in [
         ({"colour": "red"}, "has no parameter 'colour'"),
@@ -224,11 +225,11 @@ def test_parameters_that_do_not_fit_are_refused() -> None:
         play(race, -1, {})
 
 
-def test_programs_of_version_0_1_play_scenarios() -> None:
-    heard: list[tuple[int, int, int]] = []
-    run = play(scenario_named("race"), 7, {"nodes": 2, "blocks": 3}, tell=lambda *how_far: heard.append(how_far))
+def test_scenario_interface_of_version_0_1_still_works() -> None:
+    progress: list[tuple[int, int, int]] = []
+    run = play(scenario_named("race"), 7, {"nodes": 2, "blocks": 3}, tell=lambda *how_far: progress.append(how_far))
     assert run.report.failures == []
-    _, height, goal = heard[-1]
+    _, height, goal = progress[-1]
     assert height >= goal == 3
     by_position: list[tuple[int, int, int]] = []
 
@@ -236,31 +237,31 @@ def test_programs_of_version_0_1_play_scenarios() -> None:
         by_position.append((now_ns, height, goal))
 
     play(scenario_named("race"), 7, {"nodes": 2, "blocks": 3}, tell)  # type: ignore[arg-type]
-    assert by_position == heard
+    assert by_position == progress
 
 
 @pytest.mark.parametrize(
     ("given", "gamma"),
     [({"near": 2}, 0.5), ({"near": "0"}, 0), ({"nodes": 5, "near": 5}, 0.8), ({"nodes": 1, "near": 1}, 0), ({}, 0.5)],
 )
-def test_the_honest_miners_of_version_0_1_are_a_gamma(given: dict[str, Value], gamma: float) -> None:
+def test_near_parameter_of_version_0_1_converts_to_gamma(given: dict[str, Value], gamma: float) -> None:
     assert SCENARIOS.named("selfish").read(given).gamma == gamma
 
 
 @pytest.mark.parametrize("given", [{"near": 3}, {"near": -1}, {"nodes": 0}, {"near": "x"}, {"near": 1, "gamma": 1}])
-def test_honest_miners_that_do_not_fit_are_refused(given: dict[str, Value]) -> None:
+def test_invalid_near_parameter_is_refused(given: dict[str, Value]) -> None:
     with pytest.raises(ConfigError, match="near"):
         SCENARIOS.named("selfish").read(given)
 
 
 @pytest.mark.parametrize(("confirmations", "percent"), [(1, 20.0), (2, 5.6), (3, 1.712), (6, 0.059)])
-def test_double_spends_succeed_as_often_as_rosenfeld_says(confirmations: int, percent: float) -> None:
-    """Table 1 of the paper, for a tenth of the hash rate; its attacker never gives up."""
+def test_double_spend_success_matches_rosenfelds_table(confirmations: int, percent: float) -> None:
+    """See table 1 of the paper, for a tenth of the hash rate. Its attacker never gives up."""
     assert 100 * expected_success(0.1, confirmations, 100) == pytest.approx(percent, abs=0.0005)
 
 
 @pytest.mark.wide
-def test_a_merchant_loses_goods_as_often_as_expected() -> None:
+def test_simulated_double_spends_succeed_at_the_expected_rate() -> None:
     figures = run("doublespend", alpha=0.3, blocks=200).figures
     assert isinstance(figures, DoublespendFigures)
     assert figures.deliveries > 12
@@ -270,8 +271,8 @@ def test_a_merchant_loses_goods_as_often_as_expected() -> None:
     assert figures.deepest >= 2
 
 
-def test_an_error_names_its_file_wherever_that_lies() -> None:
-    """By the package that it belongs to, not by folders that happen to have its name."""
+def test_error_description_names_the_file_relative_to_its_package() -> None:
+    """A folder that merely has the package's name does not count as the package."""
     own = compile("raise ValueError('no')", "/srv/pychain/plans/own.py", "exec")
     with pytest.raises(ValueError, match="no") as theirs:
         exec(own, {})

@@ -1,7 +1,7 @@
-"""The swarm: whole configurations from seeds, with faults and hostile peers, and nothing wrong may happen.
+"""The swarm generates whole configurations from seeds, with faults and hostile peers. No checker may fail.
 
-A seed that has failed is added to PINNED. Each run of the suite also plays a few configurations that nobody has seen;
-one that fails is named with the command that repeats it. Thousands of them: `pychain sim swarm --runs 10000`.
+A seed that has failed is added to PINNED. Each run of the suite also tries a few random seeds, and a failure prints the
+command that reproduces it. To run thousands, use `pychain sim swarm --runs 10000`.
 """
 
 from __future__ import annotations
@@ -53,17 +53,17 @@ def check(configuration: Configuration) -> None:
 
 
 @pytest.mark.parametrize(("seed", "genes"), PINNED)
-def test_pinned_seeds(seed: int, genes: str) -> None:
+def test_swarm_passes_with_the_pinned_seeds(seed: int, genes: str) -> None:
     check(Configuration(seed, genes))
 
 
-def test_new_seeds() -> None:
+def test_swarm_passes_with_random_seeds() -> None:
     for _ in range(NEW_SEEDS):
         check(Configuration(secrets.randbelow(MAX_SEED)))
 
 
 @pytest.mark.long
-def test_new_seeds_long() -> None:
+def test_swarm_passes_with_random_seeds_long() -> None:
     for _ in range(LONG_RUNS):
         check(Configuration(secrets.randbelow(MAX_SEED)))
 
@@ -76,7 +76,7 @@ def test_forged_blocks_in_the_chain_do_not_lower_the_stale_rate() -> None:
     assert figures.stale_rate == pytest.approx(figures.stale / figures.found, abs=1e-6)
 
 
-def test_one_gene_can_be_exchanged() -> None:
+def test_gene_override_changes_only_its_part_of_the_plan() -> None:
     plan = plan_of(1, {}, len(FAULTS))
     other = plan_of(1, parse_genes("links:2"), len(FAULTS))
     assert other.spec == plan.spec
@@ -85,7 +85,7 @@ def test_one_gene_can_be_exchanged() -> None:
         parse_genes("links:2/weather:3")
 
 
-def test_the_guide_stays_near_what_was_new() -> None:
+def test_guide_mutates_configurations_that_found_new_coverage() -> None:
     guide = Guide(1)
     first = guide.next()
     assert first.genes == ""

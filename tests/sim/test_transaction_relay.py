@@ -1,4 +1,4 @@
-"""What the relay of a transaction costs: announcements by each node, and bodies on each link."""
+"""The cost of relaying a transaction: announcements per node, and bodies per link."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ TRANSACTIONS = 10
 
 
 @pytest.mark.parametrize("seed", seeds(3))
-def test_twenty_nodes_of_degree_four_announce_little_and_send_each_body_once(seed: int) -> None:
+def test_relay_announces_little_and_sends_each_body_once(seed: int) -> None:
     world = World(Rulebook(quick_spec()), seed)
     names = [f"n{i}" for i in range(COUNT)]
     steps = (1, 3 + seed)
@@ -45,7 +45,7 @@ def test_twenty_nodes_of_degree_four_announce_little_and_send_each_body_once(see
 
 @pytest.mark.wide
 @pytest.mark.parametrize("hides_origins", [True, pytest.param(False, marks=pytest.mark.wide)])
-def test_a_burst_at_one_node_reaches_all(hides_origins: bool) -> None:
+def test_transaction_burst_at_one_node_reaches_all_nodes(hides_origins: bool) -> None:
     payers = [Signer(sha256(number.to_bytes(2, "big")).digest()) for number in range(BURST // 60)]
     spec = replace(
         quick_spec(), dev=not hides_origins, allocations=tuple([(payer.key, 10_000_000) for payer in payers])

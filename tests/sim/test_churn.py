@@ -1,4 +1,4 @@
-"""A day in the life of a network: nodes come and go, change their addresses, and silently lose their connections."""
+"""A network under churn: nodes restart, change their addresses, and silently lose their connections."""
 
 from __future__ import annotations
 
@@ -25,18 +25,19 @@ HOUR_S = 3600
 FIXED = 3
 """The seed hosts, which keep their addresses and always run."""
 QUIET_S = 600
-"""Enough for a node that is just restarting, and for dead connections to end."""
+"""The quiet period is long enough for a restart to finish and for dead connections to time out."""
 RATE = 0.15
 """The hash rate of each miner. Together they find a block every ten minutes."""
 FAULTS = (GoodbyeCode.PROTOCOL_ERROR, GoodbyeCode.MISBEHAVIOUR, GoodbyeCode.BANNED)
 """Reasons for which an honest peer must never be disconnected."""
-KEPT = 60
-"""Pieces of Python's memory that a node may keep for each block that is found: its entry in the index, and the
-addresses learned meanwhile, are about 30. If it kept the connections that end meanwhile, they would be hundreds."""
+MAX_ALLOCATIONS_PER_BLOCK = 60
+"""The number of Python memory blocks that a node may keep for each mined block. The index entry and the addresses
+learned in that time take about 30. A leak of closed connections would take hundreds.
+"""
 
 
-class Life:
-    """Hosts, and what happens to them."""
+class ChurningNetwork:
+    """A network whose hosts restart, move and lose their links at random times."""
 
     def __init__(self, count: int, pace: float = 1.0) -> None:
         """`pace` scales how often things happen. At 1, each host restarts, moves and loses its link every few hours."""
@@ -47,21 +48,21 @@ class Life:
             world.add(name, discover=True, seeds=names[:FIXED], mine_to=dev_signer(number).key, hash_rate=RATE)
             for number, name in enumerate(names[:FIXED])
         ]
-        self.partings: Counter[str] = Counter()
+        self.disconnections: Counter[str] = Counter()
         self.happened: Counter[str] = Counter()
         self.is_quiet = False
         world.watchers.append(self)
         world.start()
-        for happening, hours in ((self._restart, 8), (world.move, 12), (world.silence, 4)):
+        for fault, hours in ((self._restart, 8), (world.move, 12), (world.silence, 4)):
             for host in self.hosts:
-                self._plan(host, happening, seconds(hours * HOUR_S / pace))
+                self._plan(host, fault, seconds(hours * HOUR_S / pace))
 
-    def _plan(self, host: Host, happening: Callable[[Host], None], mean_ns: int) -> None:
+    def _plan(self, host: Host, fault: Callable[[Host], None], mean_ns: int) -> None:
         def happen() -> None:
             if host.is_running and not self.is_quiet:
-                self.happened[happening.__name__] += 1
-                happening(host)
-            self._plan(host, happening, mean_ns)
+                self.happened[fault.__name__] += 1
+                fault(host)
+            self._plan(host, fault, mean_ns)
 
         self.world.heap.after(exponential(self.world.random, mean_ns), happen)
 
@@ -71,7 +72,7 @@ class Life:
 
     def published(self, host: Host, event: Event) -> None:
         if isinstance(event, PeerDown):
-            self.partings[event.reason.partition(":")[0]] += 1
+            self.disconnections[event.reason.partition(":")[0]] += 1
 
     def found(self, host: Host, block: Block) -> None: ...
 
@@ -80,30 +81,30 @@ class Life:
         self.is_quiet = True
         self.world.run_for(QUIET_S)
         self.world.run_until(self.world.agree, HOUR_S)
-        everybody = [*self.fixed, *self.hosts]
-        assert all(host.is_running for host in everybody)
-        assert is_connected(everybody)
-        assert not any(host.node.queries.bans(host.now) for host in everybody)
-        assert not any(self.partings[code] for code in FAULTS), self.partings
-        assert all(host.node.queries.external_addresses() in ((), (host.address,)) for host in everybody)
+        all_hosts = [*self.fixed, *self.hosts]
+        assert all(host.is_running for host in all_hosts)
+        assert is_connected(all_hosts)
+        assert not any(host.node.queries.bans(host.now) for host in all_hosts)
+        assert not any(self.disconnections[code] for code in FAULTS), self.disconnections
+        assert all(host.node.queries.external_addresses() in ((), (host.address,)) for host in all_hosts)
 
 
-def test_nodes_keep_together_whatever_happens_to_their_lines() -> None:
-    life = Life(8, pace=30)
-    life.world.run_for(HOUR_S / 2)
-    assert len(life.happened) == 3
-    life.check()
+def test_network_stays_connected_under_restarts_moves_and_silent_links() -> None:
+    network = ChurningNetwork(8, pace=30)
+    network.world.run_for(HOUR_S / 2)
+    assert len(network.happened) == 3
+    network.check()
 
 
 @pytest.mark.long
 @pytest.mark.timeout(7200)
-def test_a_hundred_nodes_live_for_a_day() -> None:
-    life, sizes = Life(100), []
+def test_hundred_nodes_run_for_a_day_without_leaking_memory() -> None:
+    network, sizes = ChurningNetwork(100), []
     for _ in range(4):
-        life.world.run_for(6 * HOUR_S)
+        network.world.run_for(6 * HOUR_S)
         gc.collect()
-        sizes.append((sys.getallocatedblocks(), life.fixed[0].node.queries.tip.height))
-        print(sizes[-1], dict(life.happened), dict(life.partings), flush=True)
-    life.check()
+        sizes.append((sys.getallocatedblocks(), network.fixed[0].node.queries.tip.height))
+        print(sizes[-1], dict(network.happened), dict(network.disconnections), flush=True)
+    network.check()
     (size, height), (last_size, last_height) = sizes[1], sizes[-1]
-    assert last_size - size < KEPT * 100 * (last_height - height)
+    assert last_size - size < MAX_ALLOCATIONS_PER_BLOCK * 100 * (last_height - height)
