@@ -1,8 +1,7 @@
-"""An attacker of one's own in a simulated network, beside an honest miner and a selfish one of the same hash rate.
+"""Simulate a custom block-withholding attacker, and compare it with an honest and a selfish miner of equal hash rate.
 
-A participant drives a machine with a real node. This one hides each block that it finds until it has a second one on
-top, or until another miner finds one. `pychain sim run attack --participant examples/attacker.py` plays it from the
-command line.
+A participant is the program that drives a simulated machine with a real node. This participant withholds each block
+that it finds. To run it from the command line, use `pychain sim run attack --participant examples/attacker.py`.
 
     honest: found ...% of the blocks, has ...% of the chain
     patient-v1: found ...% of the blocks, has ...% of the chain
@@ -19,13 +18,13 @@ from pychain.sim.play import play
 
 
 class Patient(Withholding):
-    """Two blocks at once, or one in haste."""
+    """Withholds a block until it has a second one, or until another miner finds one."""
 
     name = "patient-v1"
 
     def found(self, block: Block) -> bool:
         self.hide(block.hash)
-        return True  # the node has it and mines on, its peers hear nothing
+        return True  # our node accepts the block and mines on it, but does not announce it
 
     def hears_of(self, block: Entry) -> None:
         super().hears_of(block)
@@ -36,7 +35,7 @@ class Patient(Withholding):
             self.show()
 
     def show(self) -> None:
-        """Once the node has done with what it is about."""
+        """Publish the withheld blocks, after the node has finished handling its current input."""
         self.host.after(0, lambda: self.release(self.host.node.queries.tip))
 
 

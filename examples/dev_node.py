@@ -1,10 +1,10 @@
-"""A real node of the network `dev` for as long as a program needs one: a process of its own on loopback, on free ports.
+"""Run a real node of the `dev` network as a child process, on loopback and on free ports.
 
-The other examples that need a node import `dev_node` from here. The node tells in `ready.json` where it is, its cookie
-lets local programs in, and SIGTERM ends it in order.
+The other examples that need a node import `dev_node` from here. The node writes its addresses to `ready.json`. Local
+programs authenticate with its cookie file, and SIGTERM shuts it down cleanly.
 
     a node of dev at 127.0.0.1:..., height 0
-    the node has ended with 0
+    the node exited with code 0
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from pathlib import Path
 from pychain.client import Client, Endpoint, endpoint_of
 
 START_S = 60.0
-"""A node is up within a second; a busy machine may take its time."""
+"""A node usually starts within a second. The timeout is generous, because the machine may be busy."""
 END_S = 30.0
 
 
 @contextmanager
 def dev_node() -> Iterator[Endpoint]:
-    """Start a node with an empty chain, give its API, and end it, whatever happens."""
+    """Start a node with an empty chain and yield its API endpoint. The node is stopped on exit, even after an error."""
     with tempfile.TemporaryDirectory() as scratch:
         datadir = Path(scratch) / "node"
         process = subprocess.Popen(_command(datadir), stdin=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
@@ -42,20 +42,20 @@ def dev_node() -> Iterator[Endpoint]:
                 process.kill()
                 process.wait()
                 raise
-        print(f"the node has ended with {code}")
+        print(f"the node exited with code {code}")
 
 
 def _command(datadir: Path) -> list[str]:
-    where = ["--network", "dev", "--datadir", str(datadir), "--listen", "127.0.0.1"]
-    return [sys.executable, "-m", "pychain", "node", *where, "--p2p-port", "0", "--api-port", "0"]
+    options = ["--network", "dev", "--datadir", str(datadir), "--listen", "127.0.0.1"]
+    return [sys.executable, "-m", "pychain", "node", *options, "--p2p-port", "0", "--api-port", "0"]
 
 
 def _wait_ready(process: subprocess.Popen[bytes], ready: Path) -> None:
-    give_up = time.monotonic() + START_S
+    deadline = time.monotonic() + START_S
     while not ready.exists():
         if process.poll() is not None:
-            raise SystemExit(f"the node ended with {process.returncode}")
-        if time.monotonic() > give_up:
+            raise SystemExit(f"the node exited with code {process.returncode}")
+        if time.monotonic() > deadline:
             raise SystemExit(f"the node was not ready in {START_S:g} s")
         time.sleep(0.02)
 

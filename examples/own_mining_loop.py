@@ -1,12 +1,12 @@
-"""Mine with a loop of one's own: take a template, search for a nonce on the native kernels, submit the block.
+"""Write your own mining loop: get a block template, search for a nonce with the native kernels, and submit the block.
 
-That is all a miner does. The block's bytes are Bitcoin's framing: header, count, coinbase, transactions.
+A block is serialised as in Bitcoin: the header, the number of transactions, the coinbase, and the other transactions.
 
     height 1: nonce ..., searched by ...
     height 2: nonce ..., searched by ...
     height 3: nonce ..., searched by ...
     height 3 in the chain, 100 coins to spend
-    the node has ended with 0
+    the node exited with code 0
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from pychain.wallet import PrivateKey
 BLOCKS = 3
 NONCES = 2**32
 KEY = PrivateKey(bytes(range(32)))
-"""Whom the blocks pay."""
+"""The key that receives the mining rewards."""
 COIN = 100_000_000
 
 
-def solved(template: dict[str, Any]) -> tuple[bytes, int]:
-    """The raw block of a template, and its nonce."""
+def solve(template: dict[str, Any]) -> tuple[bytes, int]:
+    """Search for a valid nonce for a block template. Returns the raw block and the nonce."""
     raws = [template["coinbasetxn"]["data"], *[each["data"] for each in template["transactions"]]]
     transactions = [parse_transaction(bytes.fromhex(raw)) for raw in raws]
     root = native.merkle_root(b"".join(transaction.txid for transaction in transactions))
@@ -41,7 +41,7 @@ def solved(template: dict[str, Any]) -> tuple[bytes, int]:
 
     nonce, _ = native.search(header(0).raw, int(template["target"], 16), 0, NONCES)
     if nonce is None:
-        raise SystemExit("no nonce is a proof of work: another extra in the coinbase would give 2^32 more to try")
+        raise SystemExit("no nonce meets the target; change the coinbase's extra nonce to get 2^32 more")
     return new_block(header(nonce), transactions).raw, nonce
 
 
@@ -51,10 +51,10 @@ async def main() -> None:
         async with Client(endpoint) as node:
             for _ in range(BLOCKS):
                 template = await node.call("getblocktemplate", {"address": address})
-                raw, nonce = solved(template)
-                refused = await node.call("submitblock", raw.hex())
-                if refused is not None:
-                    raise SystemExit(f"the node refuses the block: {refused}")
+                raw, nonce = solve(template)
+                reason = await node.call("submitblock", raw.hex())
+                if reason is not None:
+                    raise SystemExit(f"the node rejected the block: {reason}")
                 print(f"height {template['height']}: nonce {nonce}, searched by {native.kernel.split(',')[0]}")
             height = await node.call("getblockcount", result=int)
             balance = (await node.account(address)).balance  # the newest reward is not mature yet

@@ -1,12 +1,12 @@
-"""From words on paper to the bytes of a signed payment, with no node and no network.
+"""Derive a key from a recovery phrase and sign a payment, without a node or a network connection.
 
-What comes out can be carried to any node of the network: `pychain rpc sendrawtransaction HEX`.
+You can submit the resulting bytes to any node of the network with `pychain rpc sendrawtransaction HEX`.
 
     account dpyc1...
     pays 25 coins to dpyc1...
     txid ...
     166 bytes: 01...
-    the signature holds on dev, and on no other network
+    the signature is valid on dev, and on no other network
 """
 
 from __future__ import annotations
@@ -16,18 +16,18 @@ from pychain.chain import encode_address, hash_hex, packaged_spec, signed_messag
 from pychain.consensus import parse_transfer
 from pychain.wallet import Payment, account_key, dev_key, fee_for, parse_mnemonic, seed_of, sign_transfer
 
-WORDS = "legal winner thank year wave sausage worth useful legal winner thank yellow"
-"""A test vector of BIP 39: everybody knows it, so nothing may ever be kept under it."""
+RECOVERY_PHRASE = "legal winner thank year wave sausage worth useful legal winner thank yellow"
+"""A test vector of BIP 39. It is public, so never use it for coins that matter."""
 COIN = 100_000_000
 FEE_RATE = 10_000
-"""Base units a kilobyte."""
+"""In base units per kilobyte."""
 SEQUENCE = 0
-"""How many transfers the account has sent so far: what other chains call its nonce."""
+"""The number of transfers that the account has sent so far. Ethereum calls it the nonce."""
 
 
 def main() -> None:
     spec = packaged_spec("dev")
-    key = account_key(seed_of(parse_mnemonic(WORDS)), 0)
+    key = account_key(seed_of(parse_mnemonic(RECOVERY_PHRASE)), 0)
     recipient = dev_key(1).public_key
     memo = b"invoice 17."
     size = Payment(recipient, 25 * COIN, 0, memo).size
@@ -39,14 +39,14 @@ def main() -> None:
     print(f"txid {hash_hex(transfer.txid)}")
     print(f"{len(transfer.raw)} bytes: {transfer.raw.hex()}")
 
-    again = parse_transfer(transfer.raw)
-    here, there = (
-        native.verify_strict(again.sender, signed_message(network.genesis_hash, again), again.signature)
+    parsed = parse_transfer(transfer.raw)
+    is_valid_on_dev, is_valid_on_test = (
+        native.verify_strict(parsed.sender, signed_message(network.genesis_hash, parsed), parsed.signature)
         for network in (spec, packaged_spec("test"))
     )
-    assert here
-    assert not there
-    print("the signature holds on dev, and on no other network")
+    assert is_valid_on_dev
+    assert not is_valid_on_test
+    print("the signature is valid on dev, and on no other network")
 
 
 if __name__ == "__main__":

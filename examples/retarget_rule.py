@@ -1,11 +1,11 @@
-"""A retarget rule of one's own, beside a built-in one while the hash rate jumps fivefold and falls back.
+"""Write a custom retarget rule, and compare it with ASERT while the hash rate jumps fivefold and falls back.
 
-The class is all that it takes. The same file works for commands and nodes: `pychain sim run hashrate --retarget
-examples/retarget_rule.py`, or `pychain node --network mine.toml --plugin examples/retarget_rule.py` if the chain spec
-names the rule wtema-v1.
+A rule is just a class. Commands and nodes can load this file too. To simulate the rule, run `pychain sim run hashrate
+--retarget examples/retarget_rule.py`. If a chain spec names the rule wtema-v1, start its nodes with `pychain node
+--network mine.toml --plugin examples/retarget_rule.py`.
 
-    asert: near the right difficulty after ... blocks up, ... blocks down
-    wtema-v1: near the right difficulty after ... blocks up, ... blocks down
+    asert: adapts to the jump in ... blocks, and to the fall in ... blocks
+    wtema-v1: adapts to the jump in ... blocks, and to the fall in ... blocks
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ WINDOW = 10
 
 
 class Wtema(RetargetRule):
-    """A weighted moving average: each block moves the target by a share of how far its solve time was off."""
+    """A weighted moving average. Each block moves the target in proportion to the error of its solve time."""
 
     name = "wtema-v1"
     parameters = MappingProxyType({"window": 2})
@@ -43,7 +43,7 @@ def main() -> None:
         report = play(hashrate, seed=1, given=given, plugins=plugins).report
         assert report.failures == [], report.failures
         up, down = report.figures.up_blocks, report.figures.down_blocks
-        print(f"{rule}: near the right difficulty after {up} blocks up, {down} blocks down")
+        print(f"{rule}: adapts to the jump in {up} blocks, and to the fall in {down} blocks")
 
 
 if __name__ == "__main__":

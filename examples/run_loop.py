@@ -1,8 +1,8 @@
-"""Drive one node by hand: the whole contract between a node and what runs it.
+"""Drive one node with a minimal runtime, which shows the whole contract between a node and its runtime.
 
-A node does no I/O. It takes one input at a time and returns effects; whoever runs it carries them out and comes back
-with what became of them. Here that is a loop over a queue, a store in memory, and a clock that moves when nothing else
-does. The daemon does the same with sockets, threads and a disk.
+A node does no I/O. It handles one input at a time and returns effects. The runtime performs the effects, and passes
+their results back as new inputs. This runtime has a queue of inputs, an in-memory store, and a clock that jumps to the
+node's next deadline when the queue is empty. The daemon does the same with sockets, threads and a disk.
 
     height 1 is durable
     height 2 is durable
@@ -45,8 +45,8 @@ BLOCKS = 3
 SPEC = packaged_spec("dev")
 
 
-def mined(effect: StartMining) -> BlockMined:
-    """A block for the template. On `dev` every second nonce is one."""
+def mine_block(effect: StartMining) -> BlockMined:
+    """Mine a block from the effect's template. On `dev`, every second nonce meets the target."""
     template = effect.template
     coinbase = template.coinbase(effect.recipient, bytes(32))
     nonce, _ = native.search(template.header_prefix(coinbase, template.time), template.target, 0, 2**32)
@@ -60,36 +60,36 @@ def main() -> None:
     node = Node(config, store, SeededEntropy(1, "example"))
     inputs: deque[Input] = deque([Start()])
     now_ns = 0
-    ended = False
+    is_stopped = False
 
-    def carry(effect: Effect) -> None:
-        nonlocal ended
+    def perform(effect: Effect) -> None:
+        nonlocal is_stopped
         match effect:
-            case Commit():  # make it durable, then let reads show it, then say so
+            case Commit():  # store the batch, make it visible to reads, and report that it is durable
                 store.commit(effect.batch)
                 store.advance()
                 inputs.append(CommitDone(effect.job))
-            case VerifyBlocks():  # signatures and proof of work; a thread's work elsewhere
+            case VerifyBlocks():  # checks signatures and proof of work; the daemon does this in a thread
                 inputs.append(
                     BlocksVerified(effect.job, tuple(verify_blocks(SPEC, effect.raws, heights=effect.heights)))
                 )
             case StartMining() if effect.template.height <= BLOCKS:
-                inputs.append(mined(effect))
+                inputs.append(mine_block(effect))
             case Publish(event=NewTip(height=height)):
                 print(f"height {height} is durable")
                 if height == BLOCKS:
                     inputs.append(Stop())
             case Stopped():
-                ended = True
+                is_stopped = True
 
-    while not ended:
+    while not is_stopped:
         if not inputs:
             deadline = node.deadline()
-            assert deadline is not None, "a node that waits for nothing would wait for ever"
+            assert deadline is not None, "the node has no input and no deadline, so it is stuck"
             now_ns = max(now_ns, deadline)
             inputs.append(Tick())
         for effect in node.handle(inputs.popleft(), Now(now_ns, SPEC.start_time + now_ns // NS)):
-            carry(effect)
+            perform(effect)
     print(f"stopped after {node.queries.tip.height} blocks")
 
 

@@ -1,10 +1,10 @@
-"""Cut a network in two, let both parts mine, heal it, and watch all nodes come to one chain again.
+"""Partition a network, let both sides mine, heal the partition, and see all nodes converge on one chain.
 
-Four real nodes run in one process and in virtual time: the minutes below take a moment. Everything follows from the
-seed, so each run prints the same.
+Four real nodes run in one process and in virtual time, so several simulated minutes take only a moment. The seed
+determines everything, so each run prints the same output.
 
-    together: 4 nodes, one tip at height ...
-    apart: left at height ..., right at height ..., ... blocks of their own
+    connected: 4 nodes, one tip at height ...
+    partitioned: left at height ..., right at height ..., ... blocks since the fork
     healed: 4 nodes, one tip at height ...
     trace ...
 """
@@ -19,10 +19,10 @@ from pychain.wallet import dev_key
 
 NAMES = ("a", "b", "c", "d")
 HASH_RATE = 0.05
-"""Hashes a second of each: on `dev` two hashes find a block, so each node finds one in 40 s of virtual time."""
+"""Each node's hashes per second. On `dev` a block takes two hashes on average, so a node finds one every 40 s."""
 
 
-def tip(host: Host) -> int:
+def tip_height(host: Host) -> int:
     return host.node.queries.tip.height
 
 
@@ -39,19 +39,21 @@ def main() -> None:
     world.run_for(120)
     world.run_until(world.agree, limit_s=60)
     fork = hosts[0].node.queries.tip
-    print(f"together: {len(hosts)} nodes, one tip at height {fork.height}")
+    print(f"connected: {len(hosts)} nodes, one tip at height {fork.height}")
 
     world.cut(left, right)
     world.run_for(300)
-    ours, theirs = tip(left[0]), tip(right[0])
-    own = ours + theirs - 2 * fork.height
-    print(f"apart: left at height {ours}, right at height {theirs}, {own} blocks of their own")
+    left_height, right_height = tip_height(left[0]), tip_height(right[0])
+    since_fork = left_height + right_height - 2 * fork.height
+    print(
+        f"partitioned: left at height {left_height}, right at height {right_height}, {since_fork} blocks since the fork"
+    )
 
     for host in hosts:
         host.ask(SetMining(None))
     world.heal()
     world.run_until(world.agree, limit_s=60)
-    print(f"healed: {len(hosts)} nodes, one tip at height {tip(hosts[0])}")
+    print(f"healed: {len(hosts)} nodes, one tip at height {tip_height(hosts[0])}")
     print(f"trace {world.trace.hexdigest()}")
 
 

@@ -1,14 +1,14 @@
-"""Test a program against the API of a simulated node: the methods, resources and events of a daemon, in virtual time.
+"""Test a program against a simulated node, which has a daemon's methods, resources and events but runs in virtual time.
 
-The program under test is a shop that waits for a payment to be three blocks deep. Two real nodes run in this process;
-the shop asks one of them, the customer pays through the other. An hour of the chain takes a moment, and each run of a
-seed prints the same.
+The program under test is a shop that waits until a payment has three confirmations. Two real nodes run in this process.
+The shop uses one node, and the customer pays through the other. An hour on the chain takes only a moment, and each run
+with the same seed prints the same output.
 
     the customer pays 2500000000 in ...
-    the shop hears of it: accepted
+    the shop sees the payment: accepted
     depth 1 at height ...
     depth 2 at height ...
-    depth 3 at height ..., the goods may go
+    depth 3 at height ..., the goods can be shipped
     the shop has 2500000000 more, after ... s
 """
 
@@ -26,18 +26,18 @@ CUSTOMER, SHOP, MINER = dev_key(0), dev_key(1), dev_key(2)
 PRICE = 2_500_000_000
 DEPTH = 3
 HASH_RATE = 2 / SPEC.spacing_s
-"""On `dev` two hashes find a block."""
+"""On `dev`, a block takes two hashes on average."""
 
 
 def wait_for_payment(api: HostApi, txid: str) -> None:
-    """The program under test; over HTTP it would make the same calls of a daemon."""
+    """Wait until a payment is confirmed. This is the program under test, and it would call a daemon in the same way."""
     with api.events("tx", "tip", timeout_s=7200) as events:
         for event in events:
             if event.kind == "tx" and event.data["txid"] == txid:
-                print(f"the shop hears of it: {event.data['status']}")
+                print(f"the shop sees the payment: {event.data['status']}")
             depth = api.get(f"/tx/{txid}").body["confirmations"]
             if event.kind == "tip" and depth:
-                end = ", the goods may go" if depth >= DEPTH else ""
+                end = ", the goods can be shipped" if depth >= DEPTH else ""
                 print(f"depth {depth} at height {event.data['height']}{end}")
             if depth >= DEPTH:
                 return

@@ -1,6 +1,6 @@
-"""Check every rule of a chain file (`pychain chain export`) without a node: a ledger needs neither peers nor a disk.
+"""Validate a chain file from `pychain chain export` with only a ledger, which needs no node, peers or disk.
 
-Give a file of the development network, or none for a short chain that is mined here.
+Pass a file of the `dev` network. Without an argument, the program mines a short chain and validates that.
 
     5 blocks are valid
 """
@@ -34,18 +34,18 @@ from pychain.wallet import dev_key
 SPEC = packaged_spec("dev")
 
 
-def blocks_of(data: bytes) -> list[bytes]:
-    """The raw blocks of a chain file, each behind four bytes of the network and its length."""
-    blocks, at = [], 0
-    while at < len(data):
-        (length,) = struct.unpack_from("<I", data, at + 4)
-        blocks.append(data[at + 8 : at + 8 + length])
-        at += 8 + length
+def parse_chain_file(data: bytes) -> list[bytes]:
+    """Returns the raw blocks of a chain file. Each block follows the network's four magic bytes and its length."""
+    blocks, offset = [], 0
+    while offset < len(data):
+        (length,) = struct.unpack_from("<I", data, offset + 4)
+        blocks.append(data[offset + 8 : offset + 8 + length])
+        offset += 8 + length
     return blocks
 
 
-def mined(count: int) -> list[bytes]:
-    """A chain of a simulated miner."""
+def mine_chain(count: int) -> list[bytes]:
+    """Mines a chain of `count` blocks in a simulation, and returns the raw blocks."""
     world = World(Rulebook(SPEC), seed=1)
     node = world.add("miner", hash_rate=1, mine_to=dev_key(0).public_key)
     world.start()
@@ -54,16 +54,16 @@ def mined(count: int) -> list[bytes]:
 
 
 def validate(blocks: list[bytes]) -> int:
-    """The height of the valid chain. What is wrong with a block is printed."""
+    """Returns the height of the valid chain, and prints the reason for each rejected block."""
     store, now = MemoryStore(), Now(0, int(time.time()))
     ledger = Ledger(Rulebook(SPEC), store, SystemEntropy())
     ledger.submit(blocks)
     while (jobs := ledger.turn(now)) or ledger.wants_turn:
         for job in jobs:
             match job:
-                case VerifyBlocks():  # proof of work and signatures: work for a thread
+                case VerifyBlocks():  # checks proof of work and signatures
                     ledger.take(BlocksVerified(job.job, tuple(verify_blocks(SPEC, job.raws, heights=job.heights))), now)
-                case ReadBlocks():  # of a long chain, whose blocks are not all kept in memory
+                case ReadBlocks():  # a long chain does not stay in memory
                     ledger.take(BlocksRead(job.job, job.blocks(lambda key, _: decode_block(store.body(key)))), now)
                 case Commit():
                     store.commit(job.batch)
@@ -75,4 +75,6 @@ def validate(blocks: list[bytes]) -> int:
 
 
 if __name__ == "__main__":
-    print(f"{validate(blocks_of(Path(sys.argv[1]).read_bytes()) if sys.argv[1:] else mined(5))} blocks are valid")
+    print(
+        f"{validate(parse_chain_file(Path(sys.argv[1]).read_bytes()) if sys.argv[1:] else mine_chain(5))} blocks are valid"
+    )

@@ -1,10 +1,10 @@
-"""Stamp a file's digest in a chain, and check the proof with nothing but the network's rules.
+"""Stamp a file's digest in a chain, and verify the proof with only the network's rules.
 
-The chain is made in a simulation. The check asks no node: it goes from the file to the memo of a transfer, from the
-transfer to its block, and from genesis to the tip by the proof of work of every header.
+The chain is mined in a simulation. Verification needs no node. It links the file to a transfer's memo and the transfer
+to its block, and it checks the proof of work of every header from genesis to the tip.
 
     stamped in block ... of ...
-    holds: 'the text that I wrote', in a block dated ...
+    verified: 'the text that I wrote', in a block dated ...
     refused: the proof is of another file: its SHA-256 is ...
 """
 
@@ -36,7 +36,7 @@ CONFIRMATIONS = 6
 
 
 def stamp(host: Host, digest: bytes) -> bytes:
-    """Pay oneself nothing, with the digest as memo; gives the txid."""
+    """Send a zero payment to ourselves, with the digest in its memo. Returns the txid."""
     key = dev_key(0)
     memo = encode_memo(Stamp(Kind.FILE, digest))
     transfer = sign_transfer(key, SPEC.genesis_hash, 0, Payment(key.public_key, 0, fee=10_000, memo=memo))
@@ -44,13 +44,13 @@ def stamp(host: Host, digest: bytes) -> bytes:
     return transfer.txid
 
 
-def proof_of(host: Host, txid: bytes, digest: bytes) -> Proof:
-    """All that a stranger needs, out of a node's chain."""
+def build_proof(host: Host, txid: bytes, digest: bytes) -> Proof:
+    """Build a proof from a node's chain. It contains everything that a third party needs to verify the stamp."""
     queries = host.node.queries
-    place = queries.transaction(txid)
-    assert place is not None
-    entry = queries.entry(place.block_hash)
-    raw = host.store.body(place.block_hash)
+    location = queries.transaction(txid)
+    assert location is not None
+    entry = queries.entry(location.block_hash)
+    raw = host.store.body(location.block_hash)
     assert entry is not None
     assert raw is not None
     block = decode_block(raw)
@@ -59,9 +59,9 @@ def proof_of(host: Host, txid: bytes, digest: bytes) -> Proof:
         genesis_hash=SPEC.genesis_hash,
         digest=digest,
         path=None,
-        transaction=block.transaction(place.position).raw,
-        index=place.position,
-        branch=branch_of(block.txid_list(), place.position),
+        transaction=block.transaction(location.position).raw,
+        index=location.position,
+        branch=branch_of(block.txid_list(), location.position),
         height=entry.height,
         header=block.header.raw,
         headers=b"".join(each.header.raw for each in chain if each is not None),
@@ -75,13 +75,13 @@ def main() -> None:
     world.start()
     txid = stamp(host, digest)
     world.run_until(lambda: host.node.queries.tip.height > CONFIRMATIONS, limit_s=3600)
-    document = encode_proof(proof_of(host, txid, digest))  # what is kept beside the file
+    document = encode_proof(build_proof(host, txid, digest))  # store this proof together with the file
 
     proof = decode_proof(document)
     wall_s = host.now.wall_s
     stamped, placed = check_offline(Rulebook(SPEC), proof, sha256(FILE).digest(), wall_s)
     print(f"stamped in block {stamped.height} of {stamped.height + placed.confirmations - 1}")
-    print(f"holds: {FILE.decode()!r}, in a block dated {datetime.fromtimestamp(stamped.header.time, UTC)}")
+    print(f"verified: {FILE.decode()!r}, in a block dated {datetime.fromtimestamp(stamped.header.time, UTC)}")
     try:
         check_offline(Rulebook(SPEC), proof, sha256(FILE + b"!").digest(), wall_s)
     except StampError as error:

@@ -1,13 +1,13 @@
-"""Listen to a node's events while it mines a block.
+"""Subscribe to a node's events while it mines a block.
 
-Events are server-sent (`GET /api/v1/events`), so a browser's EventSource and any HTTP client can read them; calls go
-through the typed client.
+The node sends server-sent events at `GET /api/v1/events`, so a browser's EventSource or any HTTP client can read them.
+This program reads them with urllib, and makes its calls with the typed client.
 
     listening
     mined ... at height 1
     event: tip
     data: {..."height":1,...}
-    the node has ended with 0
+    the node exited with code 0
 """
 
 from __future__ import annotations
@@ -26,20 +26,20 @@ TIMEOUT_S = 30.0
 
 
 async def mine_one(endpoint: Endpoint) -> None:
-    """Have the node mine a block, on networks for development alone."""
+    """Ask the node to mine a block. This works only on development networks."""
     address = encode_address(packaged_spec("dev").hrp, dev_key(0).public_key)
     async with Client(endpoint) as node:
         [block_hash] = await node.call("generatetoaddress", 1, address, result=list[str])
         print(f"mined {block_hash} at height {await node.call('getblockcount', result=int)}")
 
 
-def lines_until(lines: Iterable[bytes], prefix: str) -> str:
-    """The next line of the stream that begins so."""
+def read_until(lines: Iterable[bytes], prefix: str) -> str:
+    """Returns the next line of the stream that starts with `prefix`."""
     for line in lines:
         text = line.decode().rstrip()
         if text.startswith(prefix):
             return text
-    raise SystemExit("the node hung up")
+    raise SystemExit("the node closed the connection")
 
 
 def main() -> None:
@@ -47,11 +47,11 @@ def main() -> None:
         dev_node() as endpoint,
         urlopen(f"http://{endpoint.host_port}/api/v1/events?types=tip", timeout=TIMEOUT_S) as events,
     ):
-        lines_until(events, "retry")  # the stream has begun: nothing is missed from here on
+        read_until(events, "retry")  # the subscription is active, so no later event is missed
         print("listening")
         asyncio.run(mine_one(endpoint))
-        print(lines_until(events, "event: tip"))
-        print(lines_until(events, "data:"))
+        print(read_until(events, "event: tip"))
+        print(read_until(events, "data:"))
 
 
 if __name__ == "__main__":

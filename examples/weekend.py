@@ -1,8 +1,8 @@
-"""A scenario of one's own: what does it cost a miner to publish its blocks late, but only at weekends?
+"""Write a custom scenario: what does it cost a miner to publish its blocks late, but only at weekends?
 
-It has parameters, a miner, figures, and a function that plays it on a stage. `build` and `finish` are those of the
-scenario `attack`: one miner among honest ones. The command line knows the file as it knows built-in scenarios:
-`pychain sim sweep examples/weekend.py --seeds 1..10 --set late=600,1800`.
+The scenario has parameters, a miner, metrics, and a function that runs it on a stage. It reuses `build` and `finish`
+from the scenario `attack`, which puts one special miner among honest miners. The command line accepts this file like a
+built-in scenario: `pychain sim sweep examples/weekend.py --seeds 1..10 --set late=600,1800`.
 
     found on weekdays: ..., lost ...%
     found at weekends: ..., lost ...%
@@ -27,18 +27,18 @@ SATURDAY, SUNDAY = 2, 3
 
 
 class Weekend(Setting, frozen=True, kw_only=True):
-    """The parameters: those of `attack`, with other defaults, and one more."""
+    """The scenario's parameters. It changes some defaults of `attack`, and adds `late`."""
 
     late: Annotated[float, Meta(ge=0, le=100_000, description="seconds by which weekend blocks are late")] = 1800.0
     alpha: float = 0.3
     blocks: int = 336
-    """Two weeks."""
+    """Two weeks at one block an hour."""
     interval: float = 3600.0
     pings: int = 0
 
 
 class WeekendFigures(AttackFigures, kw_only=True):
-    """The figures: those of `attack`, and more. lost: the share of the miner's blocks that are not in the chain."""
+    """The scenario's metrics, in addition to those of `attack`. `*_lost` is the stale share of the miner's blocks."""
 
     weekday_found: int
     weekday_lost: float
@@ -47,14 +47,14 @@ class WeekendFigures(AttackFigures, kw_only=True):
 
 
 class Weekender(Participant):
-    """Mines honestly, but nobody is there at weekends to look after its line."""
+    """Mines honestly, but announces the blocks that it finds at weekends `late_s` seconds late."""
 
     name = "weekender-v1"
 
     def __init__(self, late_s: float = 1800.0) -> None:
         self.late_s = late_s
         self.blocks: dict[bytes, bool] = {}
-        """The blocks found, and whether at a weekend."""
+        """For each block that the miner found, whether it was found at a weekend."""
 
     def found(self, block: Block) -> bool:
         self.blocks[block.hash] = self.host.now.wall_s // DAY_S % 7 in (SATURDAY, SUNDAY)
@@ -65,7 +65,7 @@ class Weekender(Participant):
 
 
 def run(stage: Stage, weekend: Weekend) -> WeekendFigures:
-    """Play it: the stage has the world, follows its blocks, and checks what all nodes do."""
+    """Runs the scenario. The stage owns the simulated world, records its blocks, and checks every node's invariants."""
     miner = Weekender(weekend.late)
     honest = build(stage, weekend, miner)
     figures = finish(stage, weekend.blocks, weekend.interval, honest)

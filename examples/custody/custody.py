@@ -34,7 +34,7 @@ class Custody(Application):
 
     @action
     def accept(self, tx: Transaction, item: str, note: str = "") -> None:
-        """Takes over an item that was offered to the sender. The note can describe its condition."""
+        """Accepts an item that was offered to the sender. The note can describe its condition."""
         require(item in self.items and self.items[item].offered_to == tx.sender, "this item is not offered to you")
         self.record_holder(tx, item, self.items[item].handovers + 1, note)
 

@@ -1,4 +1,4 @@
-"""The chain of custody. `pytest` uses a real node, and `pytest --pychain-world=virtual` a simulated one."""
+"""Tests of the chain of custody. `pytest` uses a real node, and `pytest --pychain-world=virtual` a simulated one."""
 
 from pathlib import Path
 
@@ -16,7 +16,7 @@ def node(pychain_network):
 
 @pytest.fixture
 def custody(node):
-    """The application with a sample that the lab has offered to the courier."""
+    """Returns the application, with a sample that the lab has offered to the courier."""
     app, lab = node.app("custody"), node.wallet("lab")
     app.send(lab, "register", item="sample", note="sealed")
     app.send(lab, "offer", item="sample", to=node.wallet("courier").address)
@@ -24,7 +24,7 @@ def custody(node):
     return app
 
 
-def test_a_handover_needs_both_sides(node, custody):
+def test_handover_needs_an_offer_and_an_acceptance(node, custody):
     lab, courier, thief = (node.wallet(name) for name in ("lab", "courier", "thief"))
     with pytest.raises(CallError, match="not offered to you"):
         custody.send(thief, "accept", item="sample")
@@ -38,7 +38,7 @@ def test_a_handover_needs_both_sides(node, custody):
     ]
 
 
-def test_the_miner_decides_between_a_withdrawal_and_an_acceptance(node, custody):
+def test_block_order_decides_between_withdrawal_and_acceptance(node, custody):
     """Both calls pass their dry runs, so only the receipt shows which one has won."""
     accepted = custody.send(node.wallet("courier"), "accept", item="sample")
     withdrawn = custody.send(node.wallet("lab"), "offer", item="sample", to=node.wallet("lab").address)
@@ -46,7 +46,7 @@ def test_the_miner_decides_between_a_withdrawal_and_an_acceptance(node, custody)
     assert [custody.receipt(txid).status for txid in (withdrawn, accepted)] == ["done", "refused"]
 
 
-def test_a_reorganisation_takes_a_handover_back(node, custody):
+def test_reorganisation_undoes_a_handover(node, custody):
     txid = custody.send(node.wallet("courier"), "accept", item="sample")
     node.mine()
     node.reorg(1, drop=[txid])

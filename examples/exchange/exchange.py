@@ -1,21 +1,21 @@
-"""A small exchange: it credits deposits that are deep enough in the chain, and pays out withdrawals.
+"""A small exchange that credits confirmed deposits and pays out withdrawals.
 
     python exchange.py http://127.0.0.1:33701 USER:PASSWORD exchange.json alice=dpyc1...
     python exchange.py ... --hot-key hot.key --network dev --requests requests.jsonl
 
-The second form also pays out. The exchange's web site appends a line to the file of requests for each withdrawal:
+The second form also pays out. For each withdrawal, the exchange's web site appends a line to the requests file:
 
     {"id": "w-17", "customer": "alice", "address": "dpyc1...", "amount": 150000000}
 
-It survives what happens to such programs: blocks are replaced by others, the node is restarted or answers nonsense, and
-the exchange itself is killed at any moment. Its state is one file, written whole.
+The exchange survives reorganisations, restarts of the node and invalid responses, and it may be killed at any moment.
+Its state is one file, which is replaced atomically.
 
-Each withdrawal is made exactly once, by three rules:
+Three rules ensure that each withdrawal is paid exactly once:
 
-1. It gets one sequence (nonce) of the hot wallet. A chain can hold only one transfer with that sequence, so it is safe
-   to send the transfer again, or to sign it again with a higher fee.
-2. The signed transfer is on the disk before any node sees it. After a crash, the exchange sends the same one.
-3. Only the blocks decide whether it is made. No answer or error of a node ever leads to a second sequence.
+1. Each withdrawal gets one sequence (nonce) of the hot wallet. A chain can hold only one transfer with that sequence,
+   so it is safe to send the transfer again, or to sign it again with a higher fee.
+2. The signed transfer is on the disk before any node sees it. After a crash, the exchange resends that transfer.
+3. Only the blocks decide whether a withdrawal is paid. A node's response or error never leads to a second sequence.
 
 This is why the exchange signs its transfers itself. `BlockingClient.pay` is safe against lost answers, but it cannot
 know what a program had sent before it was killed.
@@ -39,26 +39,26 @@ from hot_wallet import HotWallet
 from pychain.client import BlockInfo, BlockingClient, ClientError, CursorError, RefusedError
 
 CONFIRMATIONS = 3
-"""A deposit counts once its block has this many, its own included."""
+"""A deposit is credited once it has this many confirmations. Its own block is the first confirmation."""
 KEPT = 1_000
-"""Blocks that are remembered, to find where the chain has changed; no reorganisation is that deep."""
+"""The number of recent blocks that the exchange keeps to undo a reorganisation. Older blocks are treated as final."""
 TIMEOUT_S = 10.0
 PAUSE_S = 0.1
-"""Between two looks, while nothing is new."""
+"""The pause between two polls while there is no new block."""
 MAX_PENDING = 64
-"""A node accepts so many pending transfers of one account."""
+"""The maximum number of pending transfers that a node accepts from one account."""
 PATIENCE = 3
-"""The fee of a withdrawal is doubled when so many blocks came without it."""
+"""A withdrawal's fee is doubled after this many blocks have been mined without it."""
 LEAST_FEE, MOST_FEE = 1_000, 1_000_000
 """The range of a withdrawal's fee, in base units. The exchange pays it."""
 MAX_ID_BYTES = 64
 
 NodeError = ClientError
-"""The node does not answer, or not with what was asked for. Try again later."""
+"""Raised if the node does not respond, or if its response is invalid. The caller should retry later."""
 
 
 class Exchange:
-    """Deposit addresses by customer, what was credited to each, and what each has withdrawn."""
+    """Tracks each customer's deposit address, credited deposits and withdrawals."""
 
     def __init__(
         self, url: str, login: str, addresses: Mapping[str, str], state: Path, hot_wallet: HotWallet | None = None
@@ -66,34 +66,35 @@ class Exchange:
         self._node = BlockingClient.connect(url=url, login=login)
         self._file, self._hot_wallet = state, hot_wallet
         self._customers = {address: customer for customer, address in addresses.items()}
-        known = json.loads(state.read_text(), object_pairs_hook=_unique) if state.exists() else {"blocks": []}
-        self.blocks: list[dict[str, Any]] = known["blocks"]
+        stored = json.loads(state.read_text(), object_pairs_hook=_unique) if state.exists() else {"blocks": []}
+        self.blocks: list[dict[str, Any]] = stored["blocks"]
         """Height, hash, deposits and the hot wallet's transfers of each of the last `KEPT` blocks."""
-        self.settled: dict[str, int] = known.get("settled", {})
-        """What blocks have paid that are no longer remembered."""
-        self._settled_height: int = self.blocks[0]["height"] - 1 if self.blocks else known.get("settled_height", 0)
-        self.withdrawals: dict[str, dict[str, Any]] = known.get("withdrawals", {})
-        """By id. Each has its request; once it is signed, also `sequence`, `fee`, `raw` and the `height` of that time;
-        and in the end a `result`."""
-        self._next_sequence: int = known.get("next_sequence", 0)
-        self._hot_address: str | None = known.get("hot_address") or (hot_wallet.address if hot_wallet else None)
+        self.settled: dict[str, int] = stored.get("settled", {})
+        """Each customer's total deposits in final blocks, which are no longer in `blocks`."""
+        self._settled_height: int = self.blocks[0]["height"] - 1 if self.blocks else stored.get("settled_height", 0)
+        self.withdrawals: dict[str, dict[str, Any]] = stored.get("withdrawals", {})
+        """The withdrawals by id. Each has the fields of its request. Signing adds `sequence`, `fee`, `raw` and the
+        tip's `height`. A refused or finally paid withdrawal has a `result`.
+        """
+        self._next_sequence: int = stored.get("next_sequence", 0)
+        self._hot_address: str | None = stored.get("hot_address") or (hot_wallet.address if hot_wallet else None)
         if hot_wallet is not None and hot_wallet.address != self._hot_address:
             raise ValueError(f"{state} belongs to the hot wallet {self._hot_address}")
         self._sent_at = ""
         """The tip at which all unmined withdrawals were last sent."""
 
     def credit(self, customer: str) -> int:
-        """A customer's deposits with enough confirmations."""
-        deep = self.blocks[: len(self.blocks) - CONFIRMATIONS + 1] if len(self.blocks) >= CONFIRMATIONS else []
-        return self.settled.get(customer, 0) + sum(block["deposits"].get(customer, 0) for block in deep)
+        """Returns the sum of a customer's deposits that have enough confirmations."""
+        confirmed = self.blocks[: len(self.blocks) - CONFIRMATIONS + 1] if len(self.blocks) >= CONFIRMATIONS else []
+        return self.settled.get(customer, 0) + sum(block["deposits"].get(customer, 0) for block in confirmed)
 
     def balance(self, customer: str) -> int:
-        """A customer's credit, less the withdrawals that were accepted."""
+        """Returns a customer's credit minus the accepted withdrawals."""
         accepted = [each for each in self.withdrawals.values() if each.get("result") in (None, "paid")]
         return self.credit(customer) - sum(each["amount"] for each in accepted if each["customer"] == customer)
 
     def look(self) -> bool:
-        """Follow the chain by one step; False if there is nothing new. An error of the node changes nothing."""
+        """Polls the node, and connects or disconnects one block. Returns False if nothing is new or the node fails."""
         try:
             changed = self._step()
         except NodeError:
@@ -103,7 +104,7 @@ class Exchange:
         return changed
 
     def is_up_to_date(self) -> bool:
-        """Whether the node answers, has caught up with its peers, and has no block that we have not read."""
+        """Returns True if the node responds, has caught up with its peers, and has no block that we have not read."""
         try:
             info = self._call("getblockchaininfo")
         except NodeError:
@@ -114,7 +115,9 @@ class Exchange:
     # --- withdrawals
 
     def withdraw(self, id: str, customer: str, address: str, amount: int) -> None:
-        """Accepts or refuses a request, finally. `statuses` has the answer. The same request again changes nothing.
+        """Accepts or refuses a withdrawal request. The decision is final, and `statuses` reports it.
+
+        Repeating a request changes nothing.
 
         Raises ValueError if the request is malformed, and NodeError if it cannot be checked now.
         """
@@ -136,15 +139,15 @@ class Exchange:
 
     def statuses(self) -> dict[str, str]:
         """Returns the state of each withdrawal: `queued`, `sent`, `paid`, or `refused: ...` with the reason."""
-        deep = self._mined(self.blocks[: max(0, len(self.blocks) - CONFIRMATIONS + 1)])
+        confirmed = self._mined(self.blocks[: max(0, len(self.blocks) - CONFIRMATIONS + 1)])
         states = {}
         for id, each in self.withdrawals.items():
-            is_paid = deep.get(each.get("sequence", -1)) == _payment(id, each)
+            is_paid = confirmed.get(each.get("sequence", -1)) == _payment(id, each)
             states[id] = each.get("result") or ("paid" if is_paid else "sent" if "raw" in each else "queued")
         return states
 
     def pay_out(self) -> None:
-        """Signs and sends what is due. Call it whenever `look` has nothing new. An error of the node loses nothing."""
+        """Signs and sends the due withdrawals. Call it when `look` returns False. A node error loses nothing."""
         mined = self._mined(self.blocks)
         due = {id: each for id, each in self.withdrawals.items() if "result" not in each}
         due = {id: each for id, each in due.items() if each.get("sequence") not in mined}
@@ -162,7 +165,7 @@ class Exchange:
             return
 
     def _sign(self, id: str, rate: int) -> bool:
-        """Signs a new withdrawal, or one that has waited too long with a higher fee. Returns True if it did."""
+        """Signs a new withdrawal, or signs a stuck one again with a higher fee. Returns True if it signed."""
         assert self._hot_wallet is not None
         withdrawal, height = self.withdrawals[id], self.blocks[-1]["height"]
         if "raw" not in withdrawal:
@@ -177,7 +180,7 @@ class Exchange:
         return True
 
     def _send(self, withdrawals: list[dict[str, Any]]) -> None:
-        """Sends those that the node lacks. After each block it sends all, because a miner may have missed one."""
+        """Sends the withdrawals that the node lacks. After each block it sends all, because a miner may lack one."""
         tip = self.blocks[-1]["hash"]
         pending = {(each["sequence"], each["fee"]) for each in self._call("getaccountpending", self._hot_address)}
         for withdrawal in withdrawals:
@@ -193,7 +196,7 @@ class Exchange:
         return {sequence: payment for block in blocks for sequence, payment in block.get("sent", ())}
 
     def _settle(self, block: dict[str, Any]) -> None:
-        """Books a block that is too deep to be replaced."""
+        """Records the deposits and withdrawals of a block that is too deep to be reorganised."""
         self._settled_height = block["height"]
         for customer, amount in block["deposits"].items():
             self.settled[customer] = self.settled.get(customer, 0) + amount
@@ -202,8 +205,8 @@ class Exchange:
             if "result" in each or each.get("sequence") not in mined:
                 continue
             request = {key: each[key] for key in ("customer", "address", "amount")}
-            # If another program used the key and the sequence, our transfer can never be mined now. So only here may a
-            # withdrawal go back to the queue.
+            # If another program used the key and the sequence, our transfer can never be mined now. This is the only
+            # case in which a withdrawal may return to the queue.
             is_ours = mined[each["sequence"]] == _payment(id, each)
             self.withdrawals[id] = request | {"result": "paid"} if is_ours else request
 
@@ -227,7 +230,7 @@ class Exchange:
 
     def _step(self) -> bool:
         """Applies the next event of the chain. Returns False if there is none."""
-        # Without a remembered block we go on after the settled ones, which must not be credited again.
+        # If `blocks` is empty, continue after the settled blocks, because they must not be credited again.
         cursor = self.blocks[-1]["hash"] if self.blocks else self._call("getblockhash", self._settled_height)
         try:
             event = next(self._node.follow(cursor, timeout_s=0), None)
@@ -243,7 +246,7 @@ class Exchange:
         return True
 
     def _summarise(self, block: BlockInfo) -> dict[str, Any]:
-        """Returns what the exchange remembers of a block. A mining reward counts as a deposit too."""
+        """Returns the fields of a block that the exchange stores. A mining reward also counts as a deposit."""
         deposits: dict[str, int] = {}
         payments = [(block.miner, block.reward), *[(each.recipient, each.amount) for each in block.transfers]]
         for address, amount in payments:
@@ -276,11 +279,11 @@ def _unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 
 
 def read_requests(exchange: Exchange, file: Path, offset: int) -> int:
-    """Hands the requests from a byte offset on to the exchange. Returns the offset at which to go on later."""
+    """Passes the requests that follow a byte offset to the exchange. Returns the offset of the first unread request."""
     with suppress(FileNotFoundError, NodeError), file.open("rb") as lines:
         lines.seek(offset)
         for line in lines:
-            if not line.endswith(b"\n"):  # it is still being written
+            if not line.endswith(b"\n"):  # the line is still being written
                 break
             try:
                 if line.strip():
@@ -291,8 +294,8 @@ def read_requests(exchange: Exchange, file: Path, offset: int) -> int:
     return offset
 
 
-def main(*words: str) -> None:
-    """Follow the chain for ever. Each change of the credits is a line of JSON, and so is each of a withdrawal."""
+def main(*argv: str) -> None:
+    """Follows the chain forever. Prints a line of JSON whenever a credit or a withdrawal's status changes."""
     parser = argparse.ArgumentParser(description="Credit deposits, and pay out withdrawals.")
     for name in ("url", "login", "state"):
         parser.add_argument(name)
@@ -300,19 +303,23 @@ def main(*words: str) -> None:
     parser.add_argument("--hot-key", type=Path, help="the file with the private key that pays withdrawals")
     parser.add_argument("--network", help="the name of a packaged network, or the path of a chain spec")
     parser.add_argument("--requests", type=Path, help="the file with a line of JSON for each withdrawal")
-    given = parser.parse_args(words)
-    if len({option is None for option in (given.hot_key, given.network, given.requests)}) > 1:
+    options = parser.parse_args(argv)
+    if len({option is None for option in (options.hot_key, options.network, options.requests)}) > 1:
         parser.error("--hot-key, --network and --requests are needed together")
     hot_wallet = None
-    if given.hot_key:
-        hot_wallet = HotWallet.from_file(given.hot_key, given.network)
-    addresses = dict(customer.split("=", 1) for customer in given.customers)
-    with Path(given.state).with_suffix(".lock").open("w") as lock:
+    if options.hot_key:
+        hot_wallet = HotWallet.from_file(options.hot_key, options.network)
+    addresses = dict(customer.split("=", 1) for customer in options.customers)
+    with Path(options.state).with_suffix(".lock").open("w") as lock:
         try:  # a second exchange on this state would give a withdrawal a second sequence
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            sys.exit(f"another exchange is using {given.state}")
-        _serve(Exchange(given.url, given.login, addresses, Path(given.state), hot_wallet), addresses, given.requests)
+            sys.exit(f"another exchange is using {options.state}")
+        _serve(
+            Exchange(options.url, options.login, addresses, Path(options.state), hot_wallet),
+            addresses,
+            options.requests,
+        )
 
 
 def _serve(exchange: Exchange, customers: Iterable[str], requests: Path | None) -> None:

@@ -1,4 +1,5 @@
-// The exchange, watched from another language: simulated nodes on real ports, whose time this test moves.
+// Tests the exchange from JavaScript. The nodes are simulated but listen on real ports, and the test controls their
+// clock.
 //
 //     node --test
 
@@ -18,8 +19,8 @@ const started = [];
 
 after(() => started.forEach((process) => process.kill()));
 
-function start(command, ...words) {
-  const process = spawn(command, words, { cwd: here, stdio: ["ignore", "pipe", "inherit"] });
+function start(command, ...args) {
+  const process = spawn(command, args, { cwd: here, stdio: ["ignore", "pipe", "inherit"] });
   started.push(process);
   return process;
 }
@@ -40,7 +41,7 @@ async function post(url, login, document) {
   return response.json();
 }
 
-test("a deposit counts after three confirmations, and no longer when its block is replaced", async () => {
+test("deposit is credited after three confirmations, and reverted by a reorganisation", async () => {
   const { control, login, nodes } = await serve();
   const call = (node, method, ...params) => post(`${nodes[node]}/rpc`, login, { id: 1, method, params });
   const state = join(mkdtempSync(join(tmpdir(), "exchange-")), "state.json");

@@ -9,7 +9,7 @@ from pychain.wallet import Payment, PrivateKey, sign_transfer
 
 
 class HotWallet:
-    """Signs transfers. Nothing else should pay from its account, because the exchange counts the sequences."""
+    """Signs transfers. Nothing else should pay from its account, because the exchange assigns the sequences."""
 
     def __init__(self, key: PrivateKey, spec: ChainSpec) -> None:
         self._key, self._spec = key, spec
@@ -17,7 +17,10 @@ class HotWallet:
 
     @classmethod
     def from_file(cls, key_file: Path, network: str) -> HotWallet:
-        """Reads the file of `pychain wallet export --account LABEL --output FILE`. `network` is a name or a spec."""
+        """Loads the key that `pychain wallet export --account LABEL --output FILE` wrote.
+
+        `network` is the name of a packaged network, or the path of a chain spec.
+        """
         spec = parse_spec(Path(network).read_text()) if network.endswith(".toml") else packaged_spec(network)
         return cls(PrivateKey(bytes.fromhex(key_file.read_text())), spec)
 

@@ -1,4 +1,4 @@
-"""The exchange against real nodes. `pytest` runs them as processes, `pytest --pychain-world=virtual` simulates them."""
+"""Tests of deposits. `pytest` runs the nodes as processes, and `pytest --pychain-world=virtual` simulates them."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ AMOUNT = 700
 
 
 class Bank:
-    """An exchange with one customer, at a node of a network."""
+    """An exchange with one customer, connected to the last node of a network."""
 
     def __init__(self, net, file: Path) -> None:
         self.net, self.file = net, file
@@ -23,7 +23,7 @@ class Bank:
         self.exchange = Exchange(self.node.url, self.node.login, {"alice": self.alice.address}, self.file)
 
     def deposit(self) -> str:
-        """A payment to Alice in a new block that all nodes have."""
+        """Pays Alice, mines a block, and waits until all nodes have it. Returns the txid."""
         txid = self.net[0].wallet(0).send(self.alice, AMOUNT)
         self.mine(1)
         return txid
@@ -33,7 +33,7 @@ class Bank:
         self.net.wait_converged()
 
     def credit(self) -> int:
-        """The credit of Alice once the exchange has seen everything."""
+        """Waits until the exchange has caught up with its node, and returns Alice's credit."""
         self.net.wait(lambda: not self.exchange.look() and self.is_up_to_date())
         return self.exchange.credit("alice")
 
@@ -47,7 +47,7 @@ def bank(pychain_network, tmp_path: Path) -> Bank:
     return Bank(pychain_network(2), tmp_path / "exchange.json")
 
 
-def test_a_deposit_counts_after_three_confirmations(bank: Bank) -> None:
+def test_deposit_is_credited_after_three_confirmations(bank: Bank) -> None:
     bank.deposit()
     assert bank.credit() == 0
     bank.mine(1)
@@ -56,7 +56,7 @@ def test_a_deposit_counts_after_three_confirmations(bank: Bank) -> None:
     assert bank.credit() == AMOUNT
 
 
-def test_a_payment_that_is_taken_back_never_counts(bank: Bank) -> None:
+def test_double_spent_deposit_is_never_credited(bank: Bank) -> None:
     txid = bank.deposit()
     bank.mine(1)
     assert bank.credit() == 0
@@ -66,7 +66,7 @@ def test_a_payment_that_is_taken_back_never_counts(bank: Bank) -> None:
     assert bank.credit() == 0
 
 
-def test_a_payment_that_moves_to_another_block_counts_once(bank: Bank) -> None:
+def test_deposit_mined_again_after_a_reorganisation_is_credited_once(bank: Bank) -> None:
     bank.deposit()
     bank.credit()
     bank.net.reorg(depth=1)
@@ -75,7 +75,7 @@ def test_a_payment_that_moves_to_another_block_counts_once(bank: Bank) -> None:
     assert bank.credit() == AMOUNT
 
 
-def test_restarts_lose_nothing(bank: Bank) -> None:
+def test_deposit_survives_restarts_of_the_exchange_and_the_node(bank: Bank) -> None:
     bank.deposit()
     bank.credit()
     bank.restart()
@@ -89,7 +89,7 @@ def test_restarts_lose_nothing(bank: Bank) -> None:
     assert bank.credit() == AMOUNT
 
 
-def test_an_api_that_misbehaves(bank: Bank) -> None:
+def test_deposits_are_credited_despite_api_faults(bank: Bank) -> None:
     bank.node.misbehave(rpc_errors=0.2, drop_connections=0.1, stale=0.2)
     for _ in range(3):
         bank.deposit()

@@ -1,4 +1,4 @@
-"""Each withdrawal is made exactly once, whatever happens to the exchange, its node and the chain."""
+"""Each withdrawal is paid exactly once, whatever happens to the exchange, its node and the chain."""
 
 from __future__ import annotations
 
@@ -19,15 +19,18 @@ from pychain.wallet import dev_key
 
 DEPOSIT, AMOUNT = 1_000_000, 700
 HOT = 8
-"""The number of the funded key that is the hot wallet."""
+"""The index of the funded development key that serves as the hot wallet."""
 
 
 class Killed(BaseException):
-    """The exchange's process ends here."""
+    """Raised to simulate that the exchange's process is killed."""
 
 
-class Mortal(Exchange):
-    """An exchange that is killed after so many steps. A step is before or after a write or a transfer's submission."""
+class KillableExchange(Exchange):
+    """An exchange that is killed after `steps_left` steps.
+
+    A step ends before and after each write of the state, and after each submission of a transfer.
+    """
 
     steps_left = -1
 
@@ -62,7 +65,9 @@ class Bank:
 
     def restart(self) -> None:
         hot_wallet = HotWallet(dev_key(HOT), self.node.spec)
-        self.exchange = Mortal(self.node.url, self.node.login, {"alice": self.alice.address}, self.file, hot_wallet)
+        self.exchange = KillableExchange(
+            self.node.url, self.node.login, {"alice": self.alice.address}, self.file, hot_wallet
+        )
 
     def restart_node(self) -> None:
         self.node.restart()
@@ -77,7 +82,7 @@ class Bank:
         self.net.wait(lambda: not self.exchange.look() and self.exchange.is_up_to_date())
 
     def work(self) -> None:
-        """One round of the exchange's loop. As after a restart, it is handed all requests again."""
+        """Runs one round of the exchange's loop. All requests are submitted again, as they are after a restart."""
         try:
             while self.exchange.look():
                 pass
@@ -90,7 +95,7 @@ class Bank:
             self.restart()
 
     def finish(self) -> None:
-        """Goes on until the exchange reports all as paid. Then each recipient must have the amount once."""
+        """Runs until the exchange reports all withdrawals as paid, and checks that each recipient was paid once."""
         for _ in range(40):
             self.work()
             self.mine()
@@ -104,7 +109,7 @@ class Bank:
         assert self.exchange.balance("alice") == DEPOSIT - AMOUNT * len(self.requests)
 
     def transfers(self, depth: int) -> list[str]:
-        """The txids of the transfers in the last blocks."""
+        """Returns the txids of the transfers in the last `depth` blocks."""
         top = self.miner.tip.height
         hashes = [self.miner.call("getblockhash", height) for height in range(top - depth + 1, top + 1)]
         return [txid for block in hashes for txid in self.miner.call("getblock", block, 1)["tx"][1:]]
@@ -115,7 +120,7 @@ def bank(pychain_network, tmp_path: Path) -> Bank:
     return Bank(pychain_network(2), tmp_path / "exchange.json")
 
 
-def test_a_request_is_checked_and_answered_once(bank: Bank) -> None:
+def test_request_is_validated_and_decided_once(bank: Bank) -> None:
     address = bank.node.wallet("shop").address
     for id, to, amount in (("much", address, DEPOSIT + 1), ("typo", address[:-1], 1), ("all", address, DEPOSIT)):
         bank.exchange.withdraw(id, "alice", to, amount)
@@ -132,20 +137,20 @@ def test_a_request_is_checked_and_answered_once(bank: Bank) -> None:
         bank.exchange.withdraw("all", "alice", address, 5)
 
 
-def test_the_exchange_is_killed_at_every_step(bank: Bank) -> None:
+def test_withdrawal_is_paid_once_after_a_kill_at_any_step(bank: Bank) -> None:
     for steps in range(1, 7):
         bank.requests.append(f"killed-{steps}")
         bank.catch_up()
         bank.exchange.steps_left = steps
         bank.work()
-        bank.mine()  # what the node got is mined while the exchange is down
+        bank.mine()  # any submitted transfer is mined while the exchange is down
         bank.restart()
         bank.work()
         bank.mine()
     bank.finish()
 
 
-def test_a_node_that_forgets_a_transfer_gets_it_again(bank: Bank) -> None:
+def test_transfer_that_the_node_lost_is_sent_again(bank: Bank) -> None:
     bank.net.partition([0], [1])
     bank.requests.append("forgotten")
     bank.work()
@@ -158,7 +163,7 @@ def test_a_node_that_forgets_a_transfer_gets_it_again(bank: Bank) -> None:
     bank.finish()
 
 
-def test_a_reorganisation_takes_back_what_was_reported_as_paid(bank: Bank) -> None:
+def test_reorganisation_reverts_paid_withdrawals_to_sent(bank: Bank) -> None:
     bank.requests += ["first", "second"]
     bank.finish()
     depth = bank.miner.tip.height - 3
@@ -169,7 +174,7 @@ def test_a_reorganisation_takes_back_what_was_reported_as_paid(bank: Bank) -> No
     bank.finish()
 
 
-def test_the_first_version_is_mined_after_the_fee_was_raised(bank: Bank) -> None:
+def test_withdrawal_is_paid_once_if_the_replaced_transfer_is_mined(bank: Bank) -> None:
     bank.requests.append("slow")
     bank.work()
     first = dict(bank.exchange.withdrawals["slow"])
@@ -181,8 +186,10 @@ def test_the_first_version_is_mined_after_the_fee_was_raised(bank: Bank) -> None
     bank.finish()
 
 
-def test_another_program_uses_the_sequence(bank: Bank, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The withdrawal is signed again only when that block is final, because it could be mined until then."""
+def test_withdrawal_is_paid_after_another_program_used_its_sequence(
+    bank: Bank, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The withdrawal is signed again only when the conflicting block is final, because until then it could be mined."""
     monkeypatch.setattr(exchange, "KEPT", 6)
     bank.requests.append("displaced")
     bank.work()
@@ -192,7 +199,7 @@ def test_another_program_uses_the_sequence(bank: Bank, monkeypatch: pytest.Monke
     bank.finish()
 
 
-def test_a_node_that_syncs_again_credits_nothing_twice(bank: Bank, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_resync_of_the_node_credits_nothing_twice(bank: Bank, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(exchange, "KEPT", 3)
     bank.mine(2)
     bank.catch_up()
@@ -207,13 +214,13 @@ def test_a_node_that_syncs_again_credits_nothing_twice(bank: Bank, monkeypatch: 
     assert bank.exchange.balance("alice") == DEPOSIT
 
 
-def test_more_withdrawals_than_a_node_accepts_at_once(bank: Bank) -> None:
+def test_withdrawals_beyond_the_pending_limit_are_all_paid(bank: Bank) -> None:
     bank.requests += [f"many-{number}" for number in range(exchange.MAX_PENDING + 6)]
     bank.finish()
 
 
 @pytest.mark.parametrize("seed", range(3), ids="seed{}".format)
-def test_everything_goes_wrong_in_random_order(bank: Bank, seed: int) -> None:
+def test_withdrawals_are_paid_once_under_random_faults(bank: Bank, seed: int) -> None:
     random = Random(seed)
     for step in range(25):
         bank.node.misbehave(rpc_errors=0.05, drop_connections=0.05, stale=0.1, seed=100 * seed + step)
@@ -234,11 +241,11 @@ def test_everything_goes_wrong_in_random_order(bank: Bank, seed: int) -> None:
     bank.finish()
 
 
-def test_the_program_pays_unattended(bank: Bank, tmp_path: Path) -> None:
+def test_program_pays_a_request_from_its_file_once(bank: Bank, tmp_path: Path) -> None:
     (tmp_path / "hot.key").write_text(dev_key(HOT).seed.hex())
     request = {"id": "w-1", "customer": "alice", "address": bank.node.wallet("w-1").address, "amount": AMOUNT}
     (tmp_path / "requests").write_text(f"{json.dumps(request)}\n" * 2)
-    words = [
+    command = [
         sys.executable,
         exchange.__file__,
         bank.node.url,
@@ -246,12 +253,12 @@ def test_the_program_pays_unattended(bank: Bank, tmp_path: Path) -> None:
         bank.file,
         f"alice={bank.alice.address}",
     ]
-    words += ["--hot-key", tmp_path / "hot.key", "--network", "dev", "--requests", tmp_path / "requests"]
-    with subprocess.Popen(words, stdout=subprocess.DEVNULL) as program:
+    command += ["--hot-key", tmp_path / "hot.key", "--network", "dev", "--requests", tmp_path / "requests"]
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as program:
         try:
             deadline = time.monotonic() + 120
             while not bank.miner.wallet("w-1").balance() and time.monotonic() < deadline:
-                time.sleep(0.2)  # the program lives in real time
+                time.sleep(0.2)  # the program runs in real time, even if the nodes are simulated
                 bank.mine()
         finally:
             program.kill()

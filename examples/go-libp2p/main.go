@@ -2,8 +2,8 @@
 //
 //	go run . ADDRESS [TRANSACTION]
 //
-// ADDRESS is what a node prints when it starts, TRANSACTION a signed one in hex. Each new block is a line, until
-// Ctrl-C:
+// ADDRESS is the multiaddress that a node prints when it starts. TRANSACTION is a signed transaction in hex. The
+// program prints a line for each new block, until you press Ctrl-C:
 //
 //	block 0000003f... with 2 kB
 package main
@@ -38,7 +38,8 @@ func watch(address string, transaction []byte) error {
 	if err != nil {
 		return err
 	}
-	// All programs of the network use the same message id and the same signature policy, StrictSign, which is the default.
+	// All peers must use the same message id function and the same signature policy. The policy is StrictSign, the
+	// default.
 	gossip, err := pubsub.NewGossipSub(ctx, host, pubsub.WithMessageIdFn(func(message *pb.Message) string {
 		return string(sha256d(message.GetData()))
 	}))
@@ -52,7 +53,8 @@ func watch(address string, transaction []byte) error {
 	if err := host.Connect(ctx, *node); err != nil {
 		return err
 	}
-	// A node says its network in identify: /pychain/<genesis>. The topics are below it.
+	// A node reports its network in identify, as the protocol version /pychain/<genesis>. That is the prefix of the
+	// topics.
 	version, err := host.Peerstore().Get(node.ID, "ProtocolVersion")
 	if err != nil {
 		return err

@@ -3,8 +3,8 @@
 //   npm install
 //   node watch.js ADDRESS [TRANSACTION]
 //
-// ADDRESS is what a node prints when it starts, TRANSACTION a signed one in hex. Each new block is a line, until
-// Ctrl-C:
+// ADDRESS is the multiaddress that a node prints when it starts. TRANSACTION is a signed transaction in hex. The
+// program prints a line for each new block, until you press Ctrl-C:
 //
 //   block 0000003f... with 2 kB
 
@@ -19,7 +19,7 @@ import { createLibp2p } from 'libp2p'
 
 const HEADER_BYTES = 80
 
-// Node.js 20 lacks it, and some of these packages use it.
+// A polyfill for Node.js 20, because some of these packages use Promise.withResolvers.
 Promise.withResolvers ??= function () {
   const found = {}
   found.promise = new Promise((resolve, reject) => Object.assign(found, { resolve, reject }))
@@ -33,7 +33,7 @@ function sha256d (data) {
 
 const [address, transaction] = process.argv.slice(2)
 
-// All programs of the network use the same message id and the same signature policy, StrictSign, which is the default.
+// All peers must use the same message id function and the same signature policy. The policy is StrictSign, the default.
 const node = await createLibp2p({
   transports: [tcp()],
   connectionEncrypters: [noise()],
@@ -43,7 +43,7 @@ const node = await createLibp2p({
 })
 const { pubsub } = node.services
 
-// A node says its network in identify: /pychain/<genesis>. The topics are below it.
+// A node reports its network in identify, as the protocol version /pychain/<genesis>. That is the prefix of the topics.
 const identified = new Promise((resolve) => node.addEventListener('peer:identify', resolve, { once: true }))
 await node.dial(multiaddr(address))
 const network = (await identified).detail.protocolVersion

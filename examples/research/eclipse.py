@@ -1,12 +1,17 @@
-"""Eclipse: sybils become all peers that a restarted node chooses, unless it defends itself.
+"""Eclipse attack: without countermeasures, sybils take all outbound slots of a restarted node.
 
 Source: E. Heilman, A. Kendler, A. Zohar and S. Goldberg, "Eclipse Attacks on Bitcoin's Peer-to-Peer Network", USENIX
 Security 2015.
 
-A node draws its peers from a table of addresses. If a share f of them is the attacker's, and nothing else protects the
-node, then all m peers are the attacker's with probability f^m. The countermeasures: only addresses that the node
-dialled itself count as tried, buckets by who named an address, feelers, tried addresses that answered lately stay, and
-anchors over a restart. The attacker here does not take the inbound slots too.
+A node selects its peers from a table of addresses. If the attacker owns a share f of the addresses, and nothing else
+protects the node, then the attacker owns all m peers with probability f^m. In this study, the attacker does not also
+fill the inbound slots. The countermeasures are:
+
+- Only addresses that the node dialled itself count as tried.
+- An address's bucket depends on the peer that sent the address.
+- Feeler connections test new addresses.
+- A tried address that responded recently is not evicted.
+- Anchor connections are restored after a restart.
 """
 
 from __future__ import annotations
@@ -25,7 +30,7 @@ DEFENCES = ("own_dials", "buckets", "feelers", "test", "anchors")
 
 
 def study(lab: Lab) -> list[Check]:
-    """The attacker's share of the peers chosen, without and with all countermeasures."""
+    """Checks the attacker's share of the outbound peers, without any countermeasure and with all of them."""
     seeds, restarts = (4, 10) if lab.long else (4, 3)
     given: dict[str, Value] = {"restarts": restarts}
     if not lab.long:
@@ -49,7 +54,7 @@ def study(lab: Lab) -> list[Check]:
 
 
 def draw(axes: Axes, before: list[object], after: list[object]) -> None:
-    """Both shares for each seed."""
+    """Plots the attacker's share for each seed, without and with the countermeasures."""
     for label, runs in (("undefended", before), ("defended", after)):
         axes.plot(range(1, len(runs) + 1), [run.captured for run in runs], "o", label=label)  # type: ignore[attr-defined]
     axes.set_ylim(0, 1)

@@ -16,12 +16,14 @@ if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
 ERRORS = 3
-"""A formula holds if the mean of many runs is within this many standard errors. An error that follows from a few runs
-is uncertain itself, so the bound is then that of Student's distribution for the same confidence."""
+"""A formula passes if the mean of many runs is within this many standard errors of it. A standard error that is
+estimated from a few runs is itself uncertain, so the bound then comes from Student's t-distribution at the same
+confidence level.
+"""
 
 
 class Estimate(NamedTuple):
-    """A mean over runs, and its standard error. runs: those from which the error follows, None where it is known."""
+    """A mean and its standard error. `runs` is the sample size, or None if the error is known from theory."""
 
     mean: float
     error: float
@@ -29,7 +31,7 @@ class Estimate(NamedTuple):
 
     @property
     def bound(self) -> float:
-        """The distance from the true value that one mean in 370 exceeds."""
+        """The distance from the true value that a mean exceeds with a probability of 1 in 370."""
         if self.runs is None:
             return ERRORS * self.error
         freedom, square = self.runs - 1, ERRORS**2  # Student's quantile as a series (Abramowitz and Stegun, 26.7.5)
@@ -40,7 +42,7 @@ class Estimate(NamedTuple):
 
 
 class Check(NamedTuple):
-    """A published value and the measured one, which has to be between two bounds."""
+    """A published value and a measured value. The check passes if the measured value is between the two bounds."""
 
     name: str
     published: float
@@ -54,7 +56,7 @@ class Check(NamedTuple):
 
 
 class Case(NamedTuple):
-    """Runs that differ by their seeds alone."""
+    """A group of runs that differ only in their seeds."""
 
     scenario: str
     seeds: int
@@ -62,7 +64,7 @@ class Case(NamedTuple):
 
 
 class Lab:
-    """Plays the runs of a study. `long` asks for the long form; without a folder no plots are drawn."""
+    """Runs the simulations of a study. `long` selects the long form. Plots are drawn only if `folder` is given."""
 
     def __init__(self, long: bool = False, jobs: int = 1, folder: Path | None = None) -> None:
         self.long = long
@@ -70,21 +72,21 @@ class Lab:
         self._folder = folder
 
     def play(self, cases: Iterable[Case]) -> list[list[Any]]:
-        """The figures of all runs, for each case in the order of its seeds."""
+        """Runs all cases. Returns a list of metrics for each case, in the order of the seeds."""
         cases = list(cases)
         runs = [(case.scenario, seed, case.given) for case in cases for seed in range(1, case.seeds + 1)]
-        figures = iter(self.map(_figures, runs))
+        figures = iter(self.map(_run_scenario, runs))
         return [[next(figures) for _ in range(case.seeds)] for case in cases]
 
     def map(self, function: Callable[[Any], Any], inputs: Sequence[Any]) -> list[Any]:
-        """The function's results, in order, computed on several cores."""
+        """Applies a function to the inputs on several cores. Returns the results in order."""
         if self._jobs == 1:
             return [function(each) for each in inputs]
         with ProcessPoolExecutor(self._jobs, multiprocessing.get_context("spawn")) as pool:
             return list(pool.map(function, inputs))
 
     def plot(self, name: str, across: str, up: str, draw: Callable[[Axes], None]) -> None:
-        """Draw a plot into the folder."""
+        """Saves a plot in the folder. `across` labels the x axis, and `up` labels the y axis."""
         if self._folder is None:
             return
         from matplotlib.figure import Figure
@@ -99,7 +101,7 @@ class Lab:
         figure.savefig(self._folder / f"{name}.svg")
 
 
-def _figures(run: tuple[str, int, dict[str, Value]]) -> Any:
+def _run_scenario(run: tuple[str, int, dict[str, Value]]) -> Any:
     scenario, seed, given = run
     report = play(SCENARIOS.named(scenario), seed, given).report
     if report.failures:
@@ -108,23 +110,23 @@ def _figures(run: tuple[str, int, dict[str, Value]]) -> Any:
 
 
 def estimate(values: Sequence[float]) -> Estimate:
-    """Mean and standard error of independent values."""
+    """Returns the mean and the standard error of independent values."""
     mean = sum(values) / len(values)
     variance = sum([(value - mean) ** 2 for value in values]) / (len(values) - 1)
     return Estimate(mean, sqrt(variance / len(values)), len(values))
 
 
 def formula(name: str, published: float, measured: Estimate) -> Check:
-    """The check of a formula."""
+    """Returns a check that the measured mean matches a formula within its statistical bound."""
     return Check(name, published, measured.mean, published - measured.bound, published + measured.bound)
 
 
 def factor_two(name: str, published: float, measured: float) -> Check:
-    """The check of a value that somebody measured in another network: within a factor of two."""
+    """Returns a check that a value is within a factor of two of a measurement from another network."""
     return Check(name, published, measured, published / 2, published * 2)
 
 
 def sign(name: str, published: float, measured: float) -> Check:
-    """The check of a gain or a loss: the sign alone."""
+    """Returns a check that the measured value has the same sign as the published one, for a gain or a loss."""
     infinity = float("inf")
     return Check(name, published, measured, *((0.0, infinity) if published > 0 else (-infinity, 0.0)))

@@ -3,10 +3,10 @@
 Source: A. Sapirshtein, Y. Sompolinsky and A. Zohar, "Optimal Selfish Mining Strategies in Bitcoin", Financial
 Cryptography 2016.
 
-After each block the attacker adopts the public branch, overrides it, matches it or waits. Its revenue R is the highest
-for which a race is still worth playing: own (1 - R) - honest R = 0 in expectation. `pychain.sim.revenue` solves this by
-value iteration. Table 1 of the paper has the results for gamma 0; here branches are shorter, which costs up to a
-hundredth.
+After each block, the attacker adopts the public branch, overrides it, matches it or waits. Its revenue is the highest R
+for which the expected value of own (1 - R) - honest R is 0, where own and honest count the blocks in the chain.
+`pychain.sim.revenue` solves this by value iteration. Table 1 of the paper has the results for gamma 0. Our solver
+truncates branches earlier, which lowers the revenue by up to 1%.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ TRUNCATION = 0.01
 
 
 def study(lab: Lab) -> list[Check]:
-    """The solver against the paper, and the simulation against the solver."""
+    """Checks the solver against the paper, and the simulation against the solver."""
     alphas = list(TABLE_1) if lab.long else [0.35]
     found = {alpha: best_strategy(alpha, 0) for alpha in alphas}
     solved = {alpha: share for alpha, (_, share) in found.items()}

@@ -1,8 +1,8 @@
-"""Put what others measured beside what the simulator measures: `python examples/research/published.py [--short]`.
+"""Compare the simulator with published measurements: `python examples/research/published.py [--short]`.
 
-Each row of published.toml has a value, its source, and the settings of a scenario. This program plays them by
-`pychain sim sweep`, as anybody can, and prints the table of README.md. It takes some six minutes on two cores; the
-short form takes half a minute, and its values say only that everything runs.
+Each row of published.toml has a value, its source, and the settings of a scenario. This program runs each row with
+`pychain sim sweep`, and prints the table of README.md. That takes about six minutes on two cores. The short form takes
+half a minute, but it only shows that everything runs.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ HEAD = "| | published | here | deviation | why |\n|---|---|---|---|---|"
 
 
 class Row(NamedTuple):
-    """A published value, and how to measure the same."""
+    """A published value, and the settings that measure it in the simulator."""
 
     what: str
     source: str
@@ -36,7 +36,7 @@ class Row(NamedTuple):
     fitted: bool = False
 
     def command(self, is_short: bool = False) -> tuple[str, ...]:
-        """The arguments of `pychain` that measure it."""
+        """Returns the arguments of the `pychain` command that measures this row."""
         scenario, *settings = self.run.split()
         given = dict([setting.split("=") for setting in (*settings, *(self.short.split() if is_short else ()))])
         options = [part for name, value in given.items() for part in ("--set", f"{name}={value}")]
@@ -44,37 +44,40 @@ class Row(NamedTuple):
 
 
 def rows() -> list[Row]:
-    """The rows of published.toml."""
+    """Returns the rows of published.toml."""
     return [Row(**row) for row in tomllib.loads((HERE / "published.toml").read_text("utf-8"))["row"]]
 
 
 @cache
 def played(command: tuple[str, ...]) -> Any:
-    """The one row of a sweep: rows of the table may share their runs."""
-    whole = [sys.executable, "-m", "pychain", *command, "--json"]
-    done = subprocess.run(whole, check=False, cwd=HERE, capture_output=True)
-    if done.returncode:
-        raise RuntimeError(f"pychain {' '.join(command)}: {done.stderr.decode()}")
-    return json.loads(done.stdout)["rows"][0]
+    """Runs a sweep and returns its only result row. It is cached, because several rows may use the same runs."""
+    argv = [sys.executable, "-m", "pychain", *command, "--json"]
+    process = subprocess.run(argv, check=False, cwd=HERE, capture_output=True)
+    if process.returncode:
+        raise RuntimeError(f"pychain {' '.join(command)}: {process.stderr.decode()}")
+    return json.loads(process.stdout)["rows"][0]
 
 
 def measured(row: Row, is_short: bool = False) -> tuple[float, float]:
-    """The mean here and half of its 95 % interval, without the luck of attackers where several runs show it."""
+    """Returns the simulated mean and the half-width of its 95% confidence interval.
+
+    The mean is adjusted for the attacker's luck if the sweep has enough runs for that.
+    """
     swept = played(row.command(is_short))
     value = swept.get("adjusted", {}).get(row.figure) or swept["figures"][row.figure]
     return row.scale * value["mean"], row.scale * (value["margin"] or 0)
 
 
 def line(row: Row, mean: float, margin: float) -> str:
-    """The line of the table."""
+    """Returns a row's line of the Markdown table."""
     here = f"{mean:.3g}" + (f" ± {margin:.1g}" if margin else "")
     deviation = "fitted" if row.fitted else f"{mean / row.published - 1:+.0%}"
     return f"| {row.what} ([{row.source}]({row.address})) | {row.published:.3g} | {here} | {deviation} | {row.why} |"
 
 
 def main() -> None:
-    """Print the table, line by line as it is measured."""
-    parser = ArgumentParser(description="Put published measurements beside those of the simulator.")
+    """Prints the table, each line as soon as it is measured."""
+    parser = ArgumentParser(description="Compare the simulator with published measurements.")
     parser.add_argument("--short", action="store_true", help="one seed and few blocks, to see that everything runs")
     is_short = parser.parse_args().short
     print(HEAD)

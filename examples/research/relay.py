@@ -1,9 +1,10 @@
-"""Compact blocks: a new block in a third of the time, for a fraction of its bytes.
+"""Compact blocks: a new block propagates in a third of the time, and needs a fraction of the bytes.
 
 Source: M. Corallo, "Compact Block Relay", BIP 152, 2016.
 
-Whole blocks are announced, requested and sent: three times the delay of a link for each hop. In the high-bandwidth mode
-of BIP 152 a peer pushes the block at once, with six bytes for each transaction that the other side has: one delay.
+A full block is announced, requested and sent, so each hop takes three link delays. In the high-bandwidth mode of BIP
+152, a peer pushes the block at once, with a short id of six bytes for each transaction. If the receiver has all the
+transactions, a hop takes one link delay.
 """
 
 from __future__ import annotations
@@ -19,22 +20,22 @@ if TYPE_CHECKING:
 
 
 def study(lab: Lab) -> list[Check]:
-    """The same network with and without compact blocks."""
+    """Compares the same network with and without compact blocks."""
     size: dict[str, Value] = {"nodes": 8, "miners": 4, "minutes": 6}
     if lab.long:
         size = {"nodes": 24, "miners": 6, "minutes": 12, "rate": 1}
     given = {**size, "interval": 20, "regions": "none"}
     cases = [Case("internet", 1, {**given, "compact": compact}) for compact in (0, 1)]
-    (whole,), (compact,) = lab.play(cases)
+    (full,), (compact,) = lab.play(cases)
 
     def draw(axes: Axes) -> None:
-        for label, run in (("whole blocks", whole), ("compact blocks", compact)):
+        for label, run in (("full blocks", full), ("compact blocks", compact)):
             times = [run.spread_ms_median, run.spread_ms_p90, run.spread_ms_p99]
             axes.plot(times, [50, 90, 99], "o-", label=label)
 
-    lab.plot("relay", "ms until others have a block", "percent of nodes and blocks", draw)
-    saved = whole.traffic_kb - compact.traffic_kb
+    lab.plot("relay", "propagation time in ms", "percent of nodes and blocks", draw)
+    saved = full.traffic_kb - compact.traffic_kb
     return [
-        factor_two("time of whole blocks beside compact ones", 3, whole.spread_ms_median / compact.spread_ms_median),
-        *([sign("kilobytes saved for each node", 1, saved)] if lab.long else []),
+        factor_two("propagation time, full over compact blocks", 3, full.spread_ms_median / compact.spread_ms_median),
+        *([sign("kilobytes saved per node", 1, saved)] if lab.long else []),
     ]

@@ -4,10 +4,10 @@ Sources: M. Lundeberg and J. Toomim, "aserti3-2d"
 (https://github.com/bitcoincashorg/bitcoincash.org/blob/master/spec/2020-11-15-asert.md); zawy12, "LWMA difficulty
 algorithm" (https://github.com/zawy12/difficulty-algorithms/issues/3); Bitcoin Core, `GetNextWorkRequired`.
 
-Under ASERT the difficulty doubles for each half-life that the chain is ahead of its schedule. After a jump by a factor
-f the difficulty is f / (1 + (f - 1) 2^(-n/w)) after n blocks, with a half-life of w spacings; so it is within a fifth
-of the right one after w log2(4 (f - 1)) blocks. Under LWMA and Bitcoin's rule the same follows from the rule itself,
-when each block takes exactly its expected time.
+Under ASERT, the difficulty doubles for each half-life that the chain is ahead of its schedule. Let the half-life be w
+block spacings. Then n blocks after the hash rate jumps by a factor f, the difficulty is f / (1 + (f - 1) 2^(-n/w)). So
+it is within 20% of the ideal difficulty after w log2(4 (f - 1)) blocks. For LWMA and Bitcoin's rule, we compute that
+number by applying the rule to blocks that take exactly their expected time.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ if TYPE_CHECKING:
 RULES = ("asert", "lwma", "bitcoin")
 FACTOR, WINDOW, SPACING_S = 4, 20, 600
 BEFORE = 100
-"""Blocks before the jump: a whole number of windows."""
+"""The number of blocks before the jump. It is a multiple of the window."""
 
 
 class _Times:
-    """A chain of times and bits, as far as retarget rules look."""
+    """A minimal branch that has only the fields that retarget rules read: times and bits."""
 
     def __init__(self, headers: list[_Header]) -> None:
         self._headers = headers
@@ -49,7 +49,10 @@ class _Header:
 
 
 def response(name: str, blocks: int) -> list[float]:
-    """The difficulty after the jump, beside the right one, if each block takes exactly its expected time."""
+    """Returns each block's difficulty after the jump, divided by the ideal difficulty.
+
+    Each block is assumed to take exactly its expected time.
+    """
     rule = RETARGET_RULES.named(name)
     params = {"window": WINDOW} if "window" in rule.parameters else {}
     spec = replace(spec_of(SPACING_S, name, params, WINDOW * SPACING_S), max_future_s=SPACING_S)
@@ -62,14 +65,14 @@ def response(name: str, blocks: int) -> list[float]:
 
 
 def study(lab: Lab) -> list[Check]:
-    """Blocks until the difficulty is within a fifth of the right one."""
+    """Checks how many blocks it takes until the difficulty is within 20% of the ideal difficulty."""
     blocks = BEFORE
     given = {"factor": FACTOR, "window": WINDOW, "blocks": blocks, "nodes": 1}
     cases = [Case("hashrate", 8 if lab.long else 4, {**given, "retarget": rule}) for rule in RULES]
     curves = {rule: response(rule, blocks) for rule in RULES}
-    expected = {rule: [abs(1 - seen) > 0.2 for seen in curve].index(False) for rule, curve in curves.items()}
-    closed = WINDOW * log2(4 * (FACTOR - 1))
-    checks = [Check("asert, closed form", closed, expected["asert"], closed - 3, closed + 3)]
+    expected = {rule: [abs(1 - ratio) > 0.2 for ratio in curve].index(False) for rule, curve in curves.items()}
+    closed_form = WINDOW * log2(4 * (FACTOR - 1))
+    checks = [Check("asert, closed form", closed_form, expected["asert"], closed_form - 3, closed_form + 3)]
     for rule, runs in zip(RULES, lab.play(cases), strict=True):
         measured = sum([run.up_blocks for run in runs]) / len(runs)
         checks.append(factor_two(f"{rule}, blocks after a jump by {FACTOR}", expected[rule], measured))
@@ -78,15 +81,15 @@ def study(lab: Lab) -> list[Check]:
         for rule, curve in curves.items():
             axes.plot(range(1, blocks + 1), curve, label=rule)
 
-    lab.plot("retarget", f"blocks after a jump by {FACTOR}", "difficulty beside the right one", draw)
+    lab.plot("retarget", f"blocks after a jump by {FACTOR}", "difficulty / ideal difficulty", draw)
     return [*checks, *(on_off(lab) if lab.long else [])]
 
 
 def on_off(lab: Lab) -> list[Check]:
-    """A miner that comes while blocks are cheap gains the least under ASERT, which follows each block."""
+    """Checks that a miner that mines only at low difficulty gains least under ASERT, which retargets at every block."""
     cases = [Case("hopping", 6, {"retarget": rule, "blocks": 300}) for rule in RULES]
     asert, *others = [sum([run.advantage for run in runs]) / len(runs) for runs in lab.play(cases)]
     return [
-        sign(f"on-off mining: gain a hash under {rule}, above that under asert", 1, gain - asert)
+        sign(f"on-off mining: gain per hash under {rule} minus gain under asert", 1, gain - asert)
         for rule, gain in zip(RULES[1:], others, strict=True)
     ]

@@ -1,7 +1,7 @@
 """Reproduce published results: `python examples/research/run.py [--long] [--jobs N] [--plots FOLDER] [STUDY ...]`.
 
-Each study is a file beside this one and begins with its source and formula. The short form takes a minute or two and
-has few points; the long form takes a quarter of an hour on two cores. The exit code is 1 if a result is outside its
+Each study is a file in this folder, and begins with its source and its formula. The short form checks a few points and
+takes a minute or two. The long form takes about 15 minutes on two cores. The exit code is 1 if a result is outside its
 tolerance.
 """
 
@@ -23,19 +23,19 @@ def main() -> int:
     parser = ArgumentParser(description="Reproduce published results.")
     parser.add_argument("studies", nargs="*", metavar="STUDY", help=f"one of {', '.join(STUDIES)}; all by default")
     parser.add_argument("--long", action="store_true", help="more points and more seeds")
-    parser.add_argument("--jobs", type=int, default=2, help="processes at once")
+    parser.add_argument("--jobs", type=int, default=2, help="the number of parallel processes")
     parser.add_argument("--plots", type=Path, help="folder for a plot of each study (needs matplotlib)")
-    chosen = parser.parse_args()
-    unknown = [name for name in chosen.studies if name not in STUDIES]
+    options = parser.parse_args()
+    unknown = [name for name in options.studies if name not in STUDIES]
     if unknown:
         parser.error(f"there is no study {unknown[0]}; there are {', '.join(STUDIES)}")
-    if chosen.plots is not None:
-        chosen.plots.mkdir(parents=True, exist_ok=True)
-    lab, failed = Lab(chosen.long, chosen.jobs, chosen.plots), 0
-    for name in chosen.studies or STUDIES:
-        began = monotonic()
+    if options.plots is not None:
+        options.plots.mkdir(parents=True, exist_ok=True)
+    lab, failed = Lab(options.long, options.jobs, options.plots), 0
+    for name in options.studies or STUDIES:
+        started = monotonic()
         checks = import_module(name).study(lab)
-        print(f"{name} ({monotonic() - began:.0f} s)")
+        print(f"{name} ({monotonic() - started:.0f} s)")
         for check in checks:
             failed += not check.holds
             state = "ok  " if check.holds else "FAIL"

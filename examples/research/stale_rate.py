@@ -1,13 +1,13 @@
-"""Stale blocks: the shorter the interval beside the time that blocks travel, the more are lost.
+"""Stale blocks: the shorter the block interval is compared with the propagation time, the more blocks become stale.
 
 Sources: C. Decker and R. Wattenhofer, "Information Propagation in the Bitcoin Network", IEEE P2P 2013; A. Gervais et
 al., "On the Security and Performance of Proof of Work Blockchains", ACM CCS 2016.
 
-While a block travels, whoever has not seen it may find a competing one. With n equal miners, a mean travel time D and
-the interval T, about (1 - 1/n) D / T competitors appear for each block. Decker and Wattenhofer counted 169 forks in
-10,000 blocks, while the mean travel time was 11.4 s; table 3 of Gervais et al. has the stale rates of their simulator
-by interval and median travel time. Miners there are not equal, and large ones hear of blocks early, so a factor of two
-is allowed.
+While a block propagates, a miner that has not received it may find a competing block. With n equal miners, a mean
+propagation time D and a block interval T, each block has about (1 - 1/n) D / T competitors. Decker and Wattenhofer
+counted 169 forks in 10,000 blocks, at a mean propagation time of 11.4 s. Table 3 of Gervais et al. has their
+simulator's stale rates by interval and median propagation time. In those networks the miners are not equal, and large
+miners receive blocks early, so the checks allow a factor of two.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 class Published(NamedTuple):
-    """Interval and travel time in seconds, and the share of stale blocks."""
+    """A published stale rate, with its block interval and propagation time in seconds."""
 
     source: str
     interval_s: float
@@ -38,33 +38,33 @@ MEASURED = [
 ]
 
 SPREAD = 1.15
-"""The median time until others have a block as their tip, beside the mean delay of a link, which is what is set."""
+"""The ratio of the median propagation time to the mean link delay. The scenario's parameter is the link delay."""
 
 
 def study(lab: Lab) -> list[Check]:
-    """The stale rate of equal miners at the published intervals and travel times."""
-    places = MEASURED if lab.long else MEASURED[3:]
+    """Checks the stale rate of equal miners at the published block intervals and propagation times."""
+    points = MEASURED if lab.long else MEASURED[3:]
     seeds, blocks = (4, 500) if lab.long else (1, 300)
     cases = []
-    for place in places:
-        scale = min(1, 30 / place.interval_s)  # the ratio alone matters, and long intervals are dear
-        given = {"interval": scale * place.interval_s, "delay": 1000 * scale * place.travel_s / SPREAD}
+    for point in points:
+        scale = min(1, 30 / point.interval_s)  # only the ratio matters, and long intervals are slow to simulate
+        given = {"interval": scale * point.interval_s, "delay": 1000 * scale * point.travel_s / SPREAD}
         cases.append(Case("latency", seeds, {**given, "nodes": 5, "blocks": blocks}))
     checks, rates = [], []
-    for place, runs in zip(places, lab.play(cases), strict=True):
+    for point, runs in zip(points, lab.play(cases), strict=True):
         found = sum([run.found for run in runs])
         rate = sum([run.stale for run in runs]) / found
         rates.append(rate)
-        what = f"stale rate, {place.travel_s} s in {place.interval_s} s"
-        checks.append(factor_two(f"{what}, {place.source}", place.stale, rate))
+        what = f"stale rate, {point.travel_s} s in {point.interval_s} s"
+        checks.append(factor_two(f"{what}, {point.source}", point.stale, rate))
         expected = sum([run.expected_stale_rate for run in runs]) / len(runs)
-        if expected < 0.1:  # stale branches are single blocks there
+        if expected < 0.1:  # the formula assumes that stale branches are single blocks
             checks.append(formula(f"{what}, by the formula", expected, Estimate(rate, sqrt(expected / found))))
 
     def draw(axes: Axes) -> None:
-        ratios = [place.travel_s / place.interval_s for place in places]
-        axes.loglog(ratios, [place.stale for place in places], "xC1", label="published")
+        ratios = [point.travel_s / point.interval_s for point in points]
+        axes.loglog(ratios, [point.stale for point in points], "xC1", label="published")
         axes.loglog(ratios, rates, "oC0", label="simulated")
 
-    lab.plot("stale_rate", "travel time beside the interval", "share of stale blocks", draw)
+    lab.plot("stale_rate", "propagation time / block interval", "share of stale blocks", draw)
     return checks

@@ -3,11 +3,16 @@
 Source: K. Nayak, S. Kumar, A. Miller and E. Shi, "Stubborn Mining: Generalizing Selfish Mining and Combining with an
 Eclipse Attack", IEEE European Symposium on Security and Privacy 2016.
 
-A selfish miner takes a sure win and gives up when it is behind. A stubborn one does not: L shows only as much as the
-others have while one block ahead, F withholds the block that breaks a tie, T goes on when one block behind. The paper
-finds by simulation that LF is best where many honest miners take the attacker's side, T where few do and the attacker
-is large, and selfish mining between them. For L and LF there are closed forms since (Grunspan and Perez-Marco, "On
-profitability of stubborn mining", arXiv:1808.01041), which `pychain.sim.revenue` agrees with.
+A selfish miner takes a certain win, and gives up when it is behind. A stubborn miner takes more risk, in up to three
+ways:
+
+- L (lead): when it is one block ahead, it publishes only as many blocks as the honest miners have.
+- F (equal fork): it withholds the block that would break a tie.
+- T (trail): it keeps mining its branch when it is one block behind.
+
+The paper finds by simulation that LF is best if gamma is high, T is best if gamma is low and the attacker is large, and
+selfish mining is best in between. Closed forms for L and LF were published later (Grunspan and Perez-Marco, "On
+profitability of stubborn mining", arXiv:1808.01041), and `pychain.sim.revenue` agrees with them.
 """
 
 from __future__ import annotations
@@ -31,19 +36,20 @@ STRATEGIES: dict[str, Strategy] = {
     "LFT": stubborn(lead=True, equal_fork=True, trail=1),
 }
 REGIONS = [("LF", 0.4, 0.7), ("LF", 0.4, 0.1), ("LF", 0.379, 0.5), ("LF", 0.299, 0.5), ("T", 0.42, 0.0)]
-"""Strategy, alpha and gamma. LF beats selfish mining in the first case and not in the second; the next two are 0.04
-above and below its threshold for that gamma, 0.339."""
+"""The strategy, alpha and gamma of each checked point. LF beats selfish mining at the first point, but not at the
+second. The next two points are 0.04 above and below LF's threshold for gamma 0.5, which is 0.339.
+"""
 VISIBLE = 0.01
-"""The gains of T are at most half of this, too little for the number of runs: there its revenue alone is checked."""
+"""The smallest gain that this number of runs can detect. T gains at most half of it, so only T's revenue is checked."""
 
 
 def switches(name: str) -> dict[str, int]:
-    """The parameters of the scenario for a strategy."""
+    """Returns the scenario's parameters for a strategy."""
     return {"lead": int("L" in name), "equal_fork": int("F" in name), "trail": int("T" in name)}
 
 
 def study(lab: Lab) -> list[Check]:
-    """Revenue at some points, against theory and against selfish mining."""
+    """Checks the revenue at several points against theory and against selfish mining."""
     places = REGIONS if lab.long else REGIONS[:1]
     points: list[Point] = [
         (STRATEGIES[name], "stubborn", alpha, gamma, switches(name)) for name, alpha, gamma in places
@@ -62,12 +68,12 @@ def study(lab: Lab) -> list[Check]:
 
 
 def best(place: tuple[float, float]) -> str:
-    """The strategy that earns the most for an alpha and a gamma."""
+    """Returns the name of the strategy with the highest revenue for a pair of alpha and gamma."""
     return max(STRATEGIES, key=lambda name: revenue(STRATEGIES[name], *place))
 
 
 def draw(axes: Axes, lab: Lab) -> None:
-    """The best of the strategies for each alpha and gamma."""
+    """Plots the best strategy for each alpha and gamma."""
     steps = 10 if lab.long else 4
     places = [(0.15 + 0.25 * a / steps, g / steps) for a in range(steps + 1) for g in range(steps + 1)]
     chosen = lab.map(best, places)

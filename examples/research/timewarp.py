@@ -1,12 +1,13 @@
-"""Time warp: most of the hash rate lowers Bitcoin's difficulty without end, by a factor of four a window.
+"""Time-warp attack: a majority miner keeps lowering Bitcoin's difficulty, by a factor of four in each window.
 
-Source: BIP 54, "Consensus Cleanup" (https://github.com/bitcoin/bips/blob/master/bip-0054.md), which also has the rules
-against it.
+Source: BIP 54, "Consensus Cleanup" (https://github.com/bitcoin/bips/blob/master/bip-0054.md), which also specifies the
+countermeasure.
 
-Bitcoin compares the times of a window's first and last block, and the next window begins with another block. If the
-last one lies about the future and the next about the past, the windows overlap and each seems to last for ever. BIP 54
-bounds the time of the first block by the one before it. At 60 % of the hash rate the honest miners cannot correct the
-times; 0.04 below one half the attacker cannot keep its chain.
+Bitcoin's retarget rule compares the times of a window's first and last block, and consecutive windows share no block.
+The attacker dates the last block of a window far ahead, and the first block of the next window far back. The windows
+then overlap in time, and each seems to have lasted very long. BIP 54 limits how far a window's first block may be dated
+before its parent. If the attacker has 60% of the hash rate, the honest miners cannot correct the times. With 46%, the
+attacker's branch does not stay ahead.
 """
 
 from __future__ import annotations
@@ -17,24 +18,24 @@ CLAMP = 4.0
 
 
 def study(lab: Lab) -> list[Check]:
-    """The fall of the difficulty at the last retarget, under both rules."""
+    """Checks how far the difficulty falls at the last retarget, under Bitcoin's rule and under BIP 54."""
     seeds = 4 if lab.long else 1
     warped, guarded = lab.play([Case("timewarp", seeds, {"retarget": rule}) for rule in ("bitcoin", "bip54")])
     fall = min([run.fall for run in warped])
     checks = [
-        Check("fall a window, bitcoin", CLAMP, fall, CLAMP * 0.99, CLAMP * 1.01),
+        Check("fall per window, bitcoin", CLAMP, fall, CLAMP * 0.99, CLAMP * 1.01),
         Check("difficulty left, bip54", 0.6, min([run.difficulty for run in guarded]), 0.2, 2),
     ]
     if lab.long:
-        sides = [0.46, 0.54]
-        played = lab.play([Case("timewarp", 4, {"alpha": side, "window": 160}) for side in sides])
-        for side, runs in zip(sides, played, strict=True):
+        alphas = [0.46, 0.54]
+        results = lab.play([Case("timewarp", 4, {"alpha": alpha, "window": 160}) for alpha in alphas])
+        for alpha, runs in zip(alphas, results, strict=True):
             kept = estimate([run.attacker_share for run in runs]).mean - 0.5
-            checks.append(sign(f"attacker's share of the chain at {side}, above one half", side - 0.5, kept))
+            checks.append(sign(f"attacker's share of the chain at {alpha}, above one half", alpha - 0.5, kept))
     lab.plot(
         "timewarp",
         "share of the hash rate 0.6, by seed",
-        "difficulty at the end, beside the first",
+        "final difficulty / initial difficulty",
         lambda axes: (
             [
                 axes.semilogy([run.difficulty for run in runs], "o", label=rule)

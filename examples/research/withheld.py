@@ -1,4 +1,4 @@
-"""The revenue of miners that withhold blocks, with the luck of the runs taken out."""
+"""Estimates the revenue of miners that withhold blocks, adjusted for their luck in each run."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ Point = tuple[Strategy, str, float, float, dict[str, int]]
 
 
 def earned(lab: Lab, points: list[Point], seeds: int, blocks: int) -> list[Estimate]:
-    """The revenue at each point.
+    """Returns the estimated revenue at each point.
 
-    An attacker that finds more blocks than alpha earns more. By how much is known from theory, so the share found
-    serves as a control variate, and a tenth of the runs is enough.
+    An attacker that happens to find more than its share alpha of the blocks earns more. Theory says how much more, so
+    the share that it found serves as a control variate. This needs only a tenth of the runs for the same precision.
     """
     cases = [
         Case(scenario, seeds, {"alpha": alpha, "gamma": gamma, "blocks": blocks, **more})
@@ -36,7 +36,7 @@ def earned(lab: Lab, points: list[Point], seeds: int, blocks: int) -> list[Estim
 
 
 def points_on(axes: Axes, alphas: list[float], measured: list[Estimate], colour: str) -> None:
-    """Measured revenue, with bars of one standard error."""
+    """Plots the measured revenue, with error bars of one standard error."""
     axes.errorbar(
         alphas, [each.mean for each in measured], [each.error for each in measured], fmt="o", ms=4, color=colour
     )

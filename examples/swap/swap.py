@@ -1,8 +1,9 @@
 """An atomic swap between two chains, as in BIP 199: two people exchange coins, or both keep their own.
 
-Alice pays on chain 1 to an account that opens for Bob with Alice's secret, or for Alice after a timelock. When that
-payment is deep in the chain, Bob pays on chain 2 to an account that opens for Alice with the same secret, or for Bob
-after a shorter timelock. Alice takes those coins, which reveals the secret, and Bob uses it to take the others.
+Alice pays on chain 1 into a multisig account with two spending paths: Bob can claim the coins with Alice's secret (a
+hash lock), or Alice can refund them after a timelock. When that payment is confirmed, Bob pays on chain 2 into an
+account that Alice can claim with the same secret, and that Bob can refund after a shorter timelock. Alice claims Bob's
+deposit, which reveals the secret. Bob then uses the secret to claim Alice's deposit.
 
     python swap.py terms.json key.txt URL1 USER:PASSWORD chain1.toml URL2 USER:PASSWORD chain2.toml
 
@@ -47,22 +48,23 @@ from pychain.client import BlockingClient, ClientError, RefusedError
 from pychain.wallet import Payment, PrivateKey, fee_for, sign_shared_transfer, sign_transfer
 
 CONFIRMATIONS = 6
-"""A payment counts from here on: who could replace so many blocks could cheat."""
+"""A payment is treated as final after this many confirmations. An attacker who can reorganise that deep can cheat."""
 LEAST_CONFIRMATIONS = 3
-"""Terms with fewer are refused. Raise this if the coins are worth more than the work of so many blocks."""
+"""Terms with fewer confirmations are refused. Raise this if the coins are worth more than mining that many blocks."""
 WINDOW_BLOCKS = 30
-"""In the time of so many blocks a payment gets its confirmations, even if its fee has to be raised first, or a
-reorganisation of one block less takes it back once."""
+"""The length of a window in blocks. It is enough to confirm a payment, even if its fee must be raised first, or if one
+reorganisation removes the payment just before its last confirmation.
+"""
 MOST_WINDOWS = 10
-"""Terms that could lock our coins for longer are refused."""
+"""Terms that could lock our coins for more windows than this are refused."""
 PAGE = 1_000
-"""The most entries of a history that a node returns at once."""
+"""The maximum number of history entries that a node returns in one call."""
 LEAST_FEE = 1_000
-"""Where nobody else pays: doubling it takes few blocks."""
+"""The lowest fee that we offer. Starting here, a few doublings reach a competitive fee."""
 MOST_FEE_SHARE = 4
-"""A fee may be a quarter of the amount: later the coins may be gone."""
+"""A fee may be up to a quarter of the amount, because a late claim can lose the whole amount."""
 LEAST_AMOUNT = 100 * LEAST_FEE
-"""A smaller deposit leaves no room to raise the fee for taking it."""
+"""A smaller deposit leaves no room to raise the fee of its claim."""
 FEE_REFUSALS = ("min-relay-fee-not-met", "insufficient-fee", "mempool-full")
 
 
@@ -77,7 +79,10 @@ class Node(Protocol):
 
 @dataclass(frozen=True)
 class Terms:
-    """The agreement. Chain 1 is where Alice pays. Keys are accounts, amounts are in base units, times Unix seconds."""
+    """The terms of a swap. Alice pays on chain 1, and Bob on chain 2.
+
+    `alice` and `bob` are public keys. Amounts are in base units, and times are in Unix seconds.
+    """
 
     alice: bytes
     bob: bytes
@@ -91,32 +96,34 @@ class Terms:
 
     @property
     def account_1(self) -> Condition:
-        return _either(self.bob, self.digest, self.alice, self.until_1)
+        return _hash_timelock(self.bob, self.digest, self.alice, self.until_1)
 
     @property
     def account_2(self) -> Condition:
-        return _either(self.alice, self.digest, self.bob, self.until_2)
+        return _hash_timelock(self.alice, self.digest, self.bob, self.until_2)
 
 
-def _either(payee: bytes, digest: bytes, payer: bytes, until: int) -> Condition:
+def _hash_timelock(payee: bytes, digest: bytes, payer: bytes, until: int) -> Condition:
     return payable_condition([Way(1, (payee,), digest=digest), Way(1, (payer,), int(Lock.TIME), until)])
 
 
 def secret_of(alice: PrivateKey, bob: bytes) -> bytes:
-    """Returns Alice's secret. It follows from the key, so it cannot be lost. Another swap with Bob needs another key,
-    and `Swap` refuses to use a secret twice."""
+    """Returns Alice's secret, which is derived from her key so that it cannot be lost.
+
+    A second swap with Bob needs another key, because `Swap` refuses to use a secret twice.
+    """
     return sha256(b"swap" + alice.seed + bob).digest()
 
 
 def window_of(specs: tuple[ChainSpec, ChainSpec]) -> int:
-    """Returns the seconds of a window. It includes the time by which a miner may set a block's time ahead."""
+    """Returns the length of a window in seconds. It includes the time by which a miner may date a block ahead."""
     return WINDOW_BLOCKS * max(spec.spacing_s for spec in specs) + max(spec.max_future_s for spec in specs)
 
 
 def offer(
     alice: PrivateKey, bob: bytes, amount_1: int, amount_2: int, specs: tuple[ChainSpec, ChainSpec], now_s: int
 ) -> Terms:
-    """Alice's terms. Each step may take a window: both pay, Alice takes, Bob takes, and one is to spare."""
+    """Returns the terms that Alice offers. They allow a window for each payment and claim, and a spare one."""
     window = window_of(specs)
     digest = sha256(secret_of(alice, bob)).digest()
     return Terms(alice.public_key, bob, digest, amount_1, amount_2, now_s + 5 * window, now_s + 3 * window, window)
@@ -148,14 +155,14 @@ class History:
 
 
 class Taking(NamedTuple):
-    """A payment from a deposit. `secret` is None if it used the timelock."""
+    """A payment out of a deposit, which is a claim or a refund. `secret` is None for a refund."""
 
     confirmations: int
     secret: bytes | None
 
 
 class Deposit:
-    """One of the two shared accounts, as a person with a key sees it."""
+    """One of the swap's two multisig accounts (shared accounts), as seen by the party that has `key`."""
 
     def __init__(self, node: Node, key: PrivateKey, condition: Condition, amount: int, until: int) -> None:
         self._node, self._key, self.condition = node, key, condition
@@ -167,7 +174,7 @@ class Deposit:
         self._secrets: dict[str, bytes | None] = {}
 
     def look(self) -> None:
-        """Reads the chain: what came, what left, and what time it is there."""
+        """Reads the account's balance and payments, and the chain's time, from the node."""
         call = self._node.call
         while True:
             self._info = call("getblockchaininfo")
@@ -176,7 +183,8 @@ class Deposit:
             self._own_pending = call("getaccountpending", self._own_address)
             self._pending = call("getaccountpending", self.address)
             self._history.update()
-            if call("getbestblockhash") == self._info["bestblockhash"]:  # or else the answers may not fit together
+            # otherwise the responses may be for different tips
+            if call("getbestblockhash") == self._info["bestblockhash"]:
                 break
         self.time: int = self._info["time"]
         # A payment from the account to itself reveals the secret too, and can give all coins to a miner as its fee.
@@ -185,15 +193,18 @@ class Deposit:
         self._takings += [self._taking(pending["txid"], 0) for pending in self._pending]
 
     def paid(self, confirmations: int) -> bool:
-        """Whether the amount has come, and is so deep in the chain. With 0, pending payments count too."""
-        came = [each for each in self._history.entries if each["direction"] == "in"]
-        total = sum(each["amount"] for each in came if self._depth(each) >= confirmations)
+        """Returns True if the amount has arrived with this many confirmations. With 0, pending payments count too."""
+        incoming = [each for each in self._history.entries if each["direction"] == "in"]
+        total = sum(each["amount"] for each in incoming if self._depth(each) >= confirmations)
         if confirmations == 0:
             total += self.amount if self.is_being_paid else self._account["incoming"]
         return bool(total >= self.amount)
 
     def taken(self, confirmations: int, *, by_secret: bool | None = None) -> bool:
-        """Whether a payment from the account has so many confirmations; by_secret: one by that spending path."""
+        """Returns True if a payment out of the deposit has this many confirmations.
+
+        If `by_secret` is True, only claims count. If it is False, only refunds count.
+        """
         return any(
             each.confirmations >= confirmations and by_secret in (None, each.secret is not None)
             for each in self._takings
@@ -201,22 +212,22 @@ class Deposit:
 
     @property
     def is_being_paid(self) -> bool:
-        """Whether our own payment into it is pending."""
+        """True if our own payment into the deposit is pending."""
         return self._own_payment() is not None
 
     @property
     def is_full(self) -> bool:
-        """Whether the whole amount is in it."""
+        """True if the deposit holds the whole amount."""
         return bool(self._account["balance"] >= self.amount)
 
     @property
     def has_coins(self) -> bool:
-        """Whether it holds more than the highest fee. The other side may take a part and leave the rest."""
+        """True if the deposit holds more than the highest fee. The counterparty may have withdrawn only a part."""
         return bool(self._account["balance"] > self.amount // MOST_FEE_SHARE)
 
     @property
     def is_open(self) -> bool:
-        """Whether the payer can have the coins back."""
+        """True if the timelock has expired, so that the payer can refund the deposit."""
         return bool(self._info["mediantime"] >= self.until)
 
     @property
@@ -234,7 +245,7 @@ class Deposit:
         return None
 
     def was_digest_used(self) -> bool:
-        """Whether our key has paid to another deposit with the same secret. Deposits have the digest as their memo."""
+        """Returns True if our key has funded another deposit with the same secret. A deposit's memo is the digest."""
         self._own_history.update()
         sent = [
             (each["counterparty"], each["memo"]) for each in self._own_history.entries if each["direction"] == "out"
@@ -243,7 +254,7 @@ class Deposit:
         return any(memo == self._digest.hex() and recipient != self.address for recipient, memo in sent)
 
     def pay(self) -> None:
-        """Pays the amount into it, or raises the fee if our payment is pending."""
+        """Pays the amount into the deposit, or raises the fee if our payment is pending."""
         pending = self._own_payment()
         sequence = self._own_account["pending_sequence"] if pending is None else pending["sequence"]
 
@@ -254,7 +265,10 @@ class Deposit:
         self._send(sign, pending, self._own_account["balance"])
 
     def take(self, secret: bytes = b"") -> None:
-        """Takes everything out, by the secret or, without one, by the timelock. Raises the fee if that is pending."""
+        """Claims the whole balance with the secret, or refunds it if no secret is given.
+
+        If our claim or refund is already pending, this raises its fee.
+        """
         sequence, balance = self._account["next_sequence"], self._account["balance"]
         way = next(number for number, way in enumerate(self.condition.ways) if bool(way.digest) == bool(secret))
         ours = (each for each in self._pending[:1] if bool(self._secrets[each["txid"]]) == bool(secret))
@@ -266,9 +280,9 @@ class Deposit:
         self._send(sign, next(ours, None), balance)
 
     def _send(self, sign: Callable[[int], Transfer], pending: dict[str, Any] | None, balance: int) -> None:
-        """Sends a transfer with the fee for the next block. The fee doubles with each block that comes without it."""
+        """Sends a transfer with the next block's estimated fee. The fee doubles after each block that omits it."""
         if pending is not None and pending["time"] >= self.time:
-            return  # no block has come since
+            return  # no block has been mined since we sent it
         fee = max(fee_for(500, self._node.call("estimatesmartfee", 1)["feerate"]), LEAST_FEE)
         if pending is not None:
             fee = max(fee, 2 * pending["fee"])
@@ -299,7 +313,7 @@ class Deposit:
 
 
 class Swap:
-    """One person's part. Call `act` after each block; it does what is due and returns how things stand."""
+    """One party's side of a swap. Call `act` after each block. It performs the due step and returns the state."""
 
     def __init__(self, terms: Terms, key: PrivateKey, node_1: Node, node_2: Node) -> None:
         self._terms, self._key = terms, key
@@ -322,12 +336,12 @@ class Swap:
         own, other = self._first, self._second
         secret = secret_of(self._key, self._terms.bob)
         is_ours = sha256(secret).digest() == self._terms.digest
-        # Revealing the secret gives Bob our deposit, so there must be time to confirm the payment that takes Bob's.
+        # Revealing the secret gives Bob our deposit, so there must be time to confirm our claim of Bob's deposit.
         is_safe = other.paid(self._depth) and other.is_full and self._has_time(other, 1)
         reveals = is_ours and (is_safe or own.secret or other.secret)
         if state := self._settle(own, other, secret if reveals else None):
             return state
-        windows = 3 if own.is_being_paid else 4  # one may pass until a pending payment gets into a block
+        windows = 3 if own.is_being_paid else 4  # a pending payment may already have used one window
         if not own.paid(1) and self._has_time(own, windows) and self._accepts(own, self._secret_refusal(is_ours)):
             own.pay()
             return "paying"
@@ -346,8 +360,8 @@ class Swap:
         return "waiting" if may_pay or own.is_being_paid or own.paid(1) else "done"
 
     def _settle(self, own: Deposit, other: Deposit, secret: bytes | None) -> str | None:
-        """Takes the other deposit if `secret` is given, or else ours back. Returns None if neither is due."""
-        # Only we can use the secret on the other deposit and the timelock on ours, and we always take everything.
+        """Claims the other deposit if `secret` is given, or else refunds ours. Returns None if neither is due."""
+        # Only we can claim the other deposit or refund ours, and we always withdraw the whole balance.
         if other.taken(1, by_secret=True):
             return "done" if other.taken(self._depth, by_secret=True) else "taking"
         if secret and other.has_coins:
@@ -361,7 +375,10 @@ class Swap:
         return None
 
     def _has_time(self, deposit: Deposit, windows: int) -> bool:
-        """Whether so many windows are left of a timelock. A chain without new blocks is late, so the later counts."""
+        """Returns True if this many windows remain until a deposit's timelock expires.
+
+        The current time is the later of the two chains' times, because a chain without new blocks lags behind.
+        """
         window_s = max(self._terms.window_s, self._window_s)
         return max(self._first.time, self._second.time) + windows * window_s <= deposit.until
 
@@ -393,11 +410,11 @@ class Swap:
         return None
 
 
-# --- as a program
+# --- the command line
 
 
 class Remote:
-    """A node behind its API."""
+    """A node that is reached through its HTTP API."""
 
     def __init__(self, url: str, login: str, spec: ChainSpec) -> None:
         self._client, self.spec = BlockingClient.connect(url=url, login=login), spec
@@ -413,7 +430,7 @@ def read_terms(path: Path) -> Terms:
         raise ValueError("the terms must be a JSON object")
     fields: dict[str, Any] = {}
     for name, value in pairs:
-        if name in fields:  # a reader would see the first value, and a parser takes the last
+        if name in fields:  # a person would read the first value, but the parser would use the last
             raise ValueError(f"the key {name!r} appears twice")
         is_hex = name in ("alice", "bob", "digest")
         if is_hex and not (isinstance(value, str) and re.fullmatch("[0-9a-fA-F]{64}", value)):
@@ -442,7 +459,7 @@ def main() -> None:
         try:
             state = swap.act()
         except (ClientError, ValueError) as error:
-            state = f"trying again: {error}"  # giving up could lose the coins, because the timelocks go on
+            state = f"trying again: {error}"  # giving up could lose the coins, because the timelocks keep running
         if state != before:
             print(state, flush=True)
         time.sleep(1)

@@ -1,5 +1,7 @@
-"""The swap against a counterparty that leaves, cheats, floods the history or chooses the terms, and with
-reorganisations and payments that wait until their fee is raised."""
+"""Tests of the swap against a counterparty that leaves, cheats, floods the history or chooses unfair terms.
+
+The tests also include reorganisations, and payments that are not mined until their fee is raised.
+"""
 
 from __future__ import annotations
 
@@ -20,55 +22,58 @@ from pychain.wallet import Payment, dev_key, sign_shared_transfer
 ALICE, BOB = dev_key(1), dev_key(2)
 COINS_1, COINS_2 = 500_000_000, 300_000_000
 DEPTH = 3
-TICKS = 9
-"""Blocks in a window."""
-LAST = 7 * TICKS
+BLOCKS_PER_WINDOW = 9
+"""The number of blocks that the tests mine in one window."""
+TOTAL_BLOCKS = 7 * BLOCKS_PER_WINDOW
 
 
-class Play:
-    """Two chains, and two people who may leave."""
+class Chains:
+    """Two chains, and the terms of a swap between Alice and Bob."""
 
     def __init__(self, first: Network, second: Network) -> None:
         self.nets = first, second
         self.node_1, self.node_2 = first[0], second[0]
         for net in self.nets:
-            net[0].mine()  # so that the chains know what time it is
+            net[0].mine()  # gives each chain a tip with the current time
         now = max(node.rpc.getblockchaininfo().time for node in (self.node_1, self.node_2))
         specs = self.node_1.spec, self.node_2.spec
         terms = offer(ALICE, BOB.public_key, COINS_1, COINS_2, specs, now)
         self.terms: Terms = replace(terms, confirmations=DEPTH)
-        self.before = self.worth()
+        self.before = self.balances()
 
-    def worth(self) -> dict[str, tuple[int, int]]:
+    def balances(self) -> dict[str, tuple[int, int]]:
         return {
             name: (self.node_1.wallet(number).balance(), self.node_2.wallet(number).balance())
             for name, number in (("alice", 1), ("bob", 2))
         }
 
     def tick(self, least_fee: int) -> None:
-        """A block on each chain, whose miners take no lower fee."""
+        """Mines a block on each chain, with only the transfers that pay at least `least_fee`."""
         for net in self.nets:
-            net.advance(self.terms.window_s // TICKS)
+            net.advance(self.terms.window_s // BLOCKS_PER_WINDOW)
             pool = net[0].call("getrawmempool", True)
             net[0].mine(txs=[txid for txid, entry in pool.items() if entry["fee"] >= least_fee])
 
-    def run(self, people: dict[str, Swap], shaken: int | None = None, least_fee: int = 0) -> None:
-        """Play to the end. shaken: the block after which both chains lose their last ones, one fewer than the
-        confirmations, and what was in them has to be mined again."""
-        for block in range(LAST):
-            for person in people.values():
-                person.act()
+    def run(self, parties: dict[str, Swap], reorg_after: int | None = None, least_fee: int = 0) -> None:
+        """Runs the parties until after both timelocks have expired.
+
+        After block number `reorg_after`, both chains reorganise one block less deep than the required confirmations.
+        The transfers of the stale blocks must then be mined again.
+        """
+        for block in range(TOTAL_BLOCKS):
+            for party in parties.values():
+                party.act()
             self.tick(least_fee)
-            if block == shaken:
+            if block == reorg_after:
                 for net in self.nets:
                     net.reorg(depth=DEPTH - 1, add=1, drop=transfers_in(net[0], DEPTH - 1))
 
-    def person(self, name: str, kind: type[Swap] = Swap) -> Swap:
+    def party(self, name: str, kind: type[Swap] = Swap) -> Swap:
         return kind(self.terms, {"alice": ALICE, "bob": BOB}[name], self.node_1, self.node_2)
 
     def changes(self) -> dict[str, tuple[int, int]]:
-        """The gains of each on both chains, fees aside."""
-        after = self.worth()
+        """Returns each party's gain on both chains, rounded so that fees do not count."""
+        after = self.balances()
         return {
             name: tuple(round((after[name][i] - self.before[name][i]) / 10**7) * 10**7 for i in (0, 1))
             for name in after
@@ -76,31 +81,31 @@ class Play:
 
 
 def transfers_in(node: Node, depth: int) -> list[str]:
-    """The transfers of the last blocks."""
+    """Returns the txids of the transfers in the last `depth` blocks."""
     heights = range(node.tip.height - depth + 1, node.tip.height + 1)
     blocks = [node.rpc.getblock(node.rpc.getblockhash(height), verbosity=1) for height in heights]
     return [txid for block in blocks for txid in block.tx[1:]]
 
 
-DONE = {"alice": (-COINS_1, COINS_2), "bob": (COINS_1, -COINS_2)}
-NOTHING = {"alice": (0, 0), "bob": (0, 0)}
+SWAPPED = {"alice": (-COINS_1, COINS_2), "bob": (COINS_1, -COINS_2)}
+UNCHANGED = {"alice": (0, 0), "bob": (0, 0)}
 
 
 class Leaver(Swap):
-    """Leaves after some acts that did something."""
+    """A party that leaves after it has performed `left` steps other than waiting."""
 
     left = 0
 
     def act(self) -> str:
         if self.left == 0:
             return "gone"
-        said = super().act()
-        self.left -= said not in ("waiting", "done")
-        return said
+        state = super().act()
+        self.left -= state not in ("waiting", "done")
+        return state
 
 
-class Late(Swap):
-    """Alice, who shows the secret only when Bob can take the coins back, and then takes back the own ones as well."""
+class LateClaimer(Swap):
+    """Alice, who reveals the secret only after Bob's timelock has expired, and then tries to refund her deposit."""
 
     def act(self) -> str:
         self._first.look()
@@ -112,8 +117,8 @@ class Late(Swap):
         return "waiting" if self._first.paid(0) or self._first.taken(0) else super().act()
 
 
-class Mean(Swap):
-    """Pays less than was agreed."""
+class Underpayer(Swap):
+    """A party that pays less than the agreed amount."""
 
     def __init__(self, terms: Terms, *others: Any) -> None:
         less = replace(terms, amount_1=terms.amount_1 - 10**8, amount_2=terms.amount_2 - 10**8)
@@ -121,62 +126,66 @@ class Mean(Swap):
 
 
 @pytest.fixture
-def play() -> Iterator[Play]:
+def chains() -> Iterator[Chains]:
     with ExitStack() as stack:
-        yield Play(*[stack.enter_context(network(1, seed=number)) for number in (1, 2)])
+        yield Chains(*[stack.enter_context(network(1, seed=number)) for number in (1, 2)])
 
 
-@pytest.mark.parametrize(("shaken", "least_fee"), [(None, 0), (4, 0), (8, 0), (12, 0), (None, 5_000)])
-def test_both_get_what_was_agreed(play: Play, shaken: int | None, least_fee: int) -> None:
-    play.run({name: play.person(name) for name in ("alice", "bob")}, shaken, least_fee)
-    assert play.changes() == DONE
+@pytest.mark.parametrize(("reorg_after", "least_fee"), [(None, 0), (4, 0), (8, 0), (12, 0), (None, 5_000)])
+def test_honest_parties_exchange_the_agreed_amounts(chains: Chains, reorg_after: int | None, least_fee: int) -> None:
+    chains.run({name: chains.party(name) for name in ("alice", "bob")}, reorg_after, least_fee)
+    assert chains.changes() == SWAPPED
 
 
-SHAKEN = [(None, 0), (None, 5_000), *[(block, 0) for block in range(1, 30, 4)]]
+CONDITIONS = [(None, 0), (None, 5_000), *[(block, 0) for block in range(1, 30, 4)]]
 
 
-@pytest.mark.parametrize(("shaken", "least_fee"), SHAKEN)
+@pytest.mark.parametrize(("reorg_after", "least_fee"), CONDITIONS)
 @pytest.mark.parametrize("acts", range(4))
 @pytest.mark.parametrize("who", ["alice", "bob"])
-def test_who_acts_in_time_loses_nothing(play: Play, who: str, acts: int, shaken: int | None, least_fee: int) -> None:
-    """The other one leaves at any step. Whoever stays has the own coins, or those that were agreed."""
-    stays = "bob" if who == "alice" else "alice"
-    leaver = play.person(who, Leaver)
+def test_party_loses_nothing_if_the_counterparty_leaves(
+    chains: Chains, who: str, acts: int, reorg_after: int | None, least_fee: int
+) -> None:
+    """The counterparty leaves at any step. The remaining party gets a refund or the agreed coins."""
+    remaining = "bob" if who == "alice" else "alice"
+    leaver = chains.party(who, Leaver)
     leaver.left = acts
-    play.run({who: leaver, stays: play.person(stays)}, shaken, least_fee)
-    assert play.changes()[stays] in (DONE[stays], NOTHING[stays])
+    chains.run({who: leaver, remaining: chains.party(remaining)}, reorg_after, least_fee)
+    assert chains.changes()[remaining] in (SWAPPED[remaining], UNCHANGED[remaining])
 
 
-@pytest.mark.parametrize("shaken", [None, *range(26, 32)])
-@pytest.mark.parametrize(("who", "kind"), [("alice", Late), ("alice", Mean), ("bob", Mean)])
-def test_who_cheats_gains_nothing(play: Play, who: str, kind: type[Swap], shaken: int | None) -> None:
-    stays = "bob" if who == "alice" else "alice"
-    play.run({who: play.person(who, kind), stays: play.person(stays)}, shaken)
-    assert play.changes()[stays] in (DONE[stays], NOTHING[stays])
+@pytest.mark.parametrize("reorg_after", [None, *range(26, 32)])
+@pytest.mark.parametrize(("who", "kind"), [("alice", LateClaimer), ("alice", Underpayer), ("bob", Underpayer)])
+def test_party_loses_nothing_if_the_counterparty_cheats(
+    chains: Chains, who: str, kind: type[Swap], reorg_after: int | None
+) -> None:
+    remaining = "bob" if who == "alice" else "alice"
+    chains.run({who: chains.party(who, kind), remaining: chains.party(remaining)}, reorg_after)
+    assert chains.changes()[remaining] in (SWAPPED[remaining], UNCHANGED[remaining])
 
 
 class Flooder(Swap):
-    """Follows each of its steps with more payments of nothing to both deposits than a page of a history has."""
+    """A party that follows each of its steps with more than a history page of zero payments to both deposits."""
 
     def act(self) -> str:
-        said = super().act()
-        if said in ("paying", "taking"):
+        state = super().act()
+        if state in ("paying", "taking"):
             for deposit in (self._first, self._second):
                 for _ in range(swap.PAGE + 1):
                     deposit._node.wallet(3).send(deposit.address, 0, fee=200)
-        return said
+        return state
 
 
 @pytest.mark.parametrize("who", ["alice", "bob"])
-def test_a_flood_hides_nothing(play: Play, monkeypatch: pytest.MonkeyPatch, who: str) -> None:
+def test_swap_completes_despite_a_flooded_history(chains: Chains, monkeypatch: pytest.MonkeyPatch, who: str) -> None:
     monkeypatch.setattr(swap, "PAGE", 3)
-    stays = "bob" if who == "alice" else "alice"
-    play.run({who: play.person(who, Flooder), stays: play.person(stays)})
-    assert play.changes() == DONE
+    remaining = "bob" if who == "alice" else "alice"
+    chains.run({who: chains.party(who, Flooder), remaining: chains.party(remaining)})
+    assert chains.changes() == SWAPPED
 
 
 class Burner(Swap):
-    """Alice as a miner, who takes Bob's deposit as the fee of a payment from the deposit to itself."""
+    """Alice as a miner, who collects Bob's deposit as the fee of a payment from the deposit to itself."""
 
     def act(self) -> str:
         self._second.look()
@@ -190,31 +199,31 @@ class Burner(Swap):
         return "taking"
 
 
-def test_a_secret_in_a_payment_to_the_deposit_itself_is_seen(play: Play) -> None:
-    play.run({"alice": play.person("alice", Burner), "bob": play.person("bob")})
-    assert play.changes()["bob"] == DONE["bob"]
+def test_bob_finds_the_secret_in_a_self_payment_of_the_deposit(chains: Chains) -> None:
+    chains.run({"alice": chains.party("alice", Burner), "bob": chains.party("bob")})
+    assert chains.changes()["bob"] == SWAPPED["bob"]
 
 
-def test_alice_goes_on_until_the_own_taking_is_mined(play: Play) -> None:
-    """Bob sees the secret in the mempool and takes first. That is no reason for Alice to stop raising the fee."""
-    alice, bob = play.person("alice"), play.person("bob")
+def test_alice_continues_until_her_claim_is_mined(chains: Chains) -> None:
+    """Bob sees the secret in the mempool and claims first. Alice must still keep raising the fee of her own claim."""
+    alice, bob = chains.party("alice"), chains.party("bob")
     while alice.act() != "taking":
         bob.act()
-        play.tick(0)
+        chains.tick(0)
     assert bob.act() == "taking"
-    play.node_1.mine(DEPTH)
+    chains.node_1.mine(DEPTH)
     assert alice.act() == "taking"
 
 
-def test_bob_takes_the_deposit_back_even_if_alice_was_first(play: Play) -> None:
-    alice, bob = play.person("alice"), play.person("bob")
+def test_bob_refunds_his_deposit_after_alice_refunded_hers(chains: Chains) -> None:
+    alice, bob = chains.party("alice"), chains.party("bob")
     alice.act()
     while bob.act() != "paying":
-        play.tick(0)
-    play.run({})
-    play.run({"alice": alice})
-    play.run({"bob": bob})
-    assert play.changes() == NOTHING
+        chains.tick(0)
+    chains.run({})
+    chains.run({"alice": alice})
+    chains.run({"bob": bob})
+    assert chains.changes() == UNCHANGED
 
 
 OTHER = dev_key(3).public_key
@@ -225,30 +234,30 @@ UNFAIR: dict[str, tuple[str, Callable[[Terms], dict[str, Any]], str]] = {
     "no confirmations": ("bob", lambda terms: {"confirmations": 0}, "confirmations must be"),
     "locked for decades": ("bob", lambda terms: {"until_1": 2**32 - 1, "until_2": 4 * 10**9}, "could be locked"),
     "a refund to somebody else": ("bob", lambda terms: {"bob": OTHER}, "neither Alice's nor Bob's"),
-    "too little to take": ("bob", lambda terms: {"amount_1": 1_000}, "both amounts"),
+    "too little to claim": ("bob", lambda terms: {"amount_1": 1_000}, "both amounts"),
     "a secret that Bob knows": ("alice", lambda terms: {"digest": sha256(bytes(32)).digest()}, "not that of our"),
     "Alice locked for decades": ("alice", lambda terms: {"until_1": 2**32 - 1}, "could be locked"),
 }
 
 
 @pytest.mark.parametrize("case", UNFAIR)
-def test_unfair_terms_are_refused(play: Play, case: str) -> None:
+def test_unfair_terms_are_refused(chains: Chains, case: str) -> None:
     who, change, why = UNFAIR[case]
-    play.terms = replace(play.terms, **change(play.terms))
+    chains.terms = replace(chains.terms, **change(chains.terms))
     if who == "bob":
-        play.node_1.wallet(1).send(play.person("alice")._first.address, play.terms.amount_1)
-        play.node_1.mine(DEPTH)
-    honest = play.person(who)
+        chains.node_1.wallet(1).send(chains.party("alice")._first.address, chains.terms.amount_1)
+        chains.node_1.mine(DEPTH)
+    honest = chains.party(who)
     assert honest.act() == "done"
     assert why in str(honest.refusal)
-    assert [net[0].call("getrawmempool") for net in play.nets] == [[], []]
+    assert [net[0].call("getrawmempool") for net in chains.nets] == [[], []]
 
 
-def test_a_secret_is_used_once(play: Play) -> None:
-    assert play.person("alice").act() == "paying"
-    play.tick(0)
-    play.terms = replace(play.terms, until_1=play.terms.until_1 + 1)
-    again = play.person("alice")
+def test_reuse_of_a_secret_is_refused(chains: Chains) -> None:
+    assert chains.party("alice").act() == "paying"
+    chains.tick(0)
+    chains.terms = replace(chains.terms, until_1=chains.terms.until_1 + 1)
+    again = chains.party("alice")
     assert (again.act(), "another swap" in str(again.refusal)) == ("done", True)
 
 

@@ -10,7 +10,7 @@ import pytest
 from tests.testing.runtimes import run_pytest
 
 PROJECT = Path(__file__).parents[2] / "examples" / "swap"
-DISTRUST = "(flood and alice) or refused or used_once or goes_on"
+DISTRUST = "(flood and alice) or refused or continues"
 
 
 @pytest.mark.parametrize(

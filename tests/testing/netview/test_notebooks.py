@@ -41,7 +41,7 @@ def test_the_example_notebook() -> None:
     figures, recording, text, tips = asyncio.run(shown(cells))
     assert figures.taken_back > 0
     assert "<iframe srcdoc=" in recording._repr_html_()
-    assert "messages told a node of a block" in text
+    assert "messages announced or delivered a block" in text
     assert tips[0].height == 2
     assert tips[0] == tips[1]
 
