@@ -8,7 +8,7 @@ from cffi import FFI
 
 HERE = Path(__file__).resolve().parent
 SLOWEST = ("sha256_avx512.c", "ifma.c", "sha256_avx2.c", "portable.c", "avx2.c", "sha256_shani.c", "sha256_portable.c")
-"""Each takes the compiler seconds, any other tenths. They begin first, so that no CPU waits for one at the end."""
+"""These sources take seconds to compile, and the others tenths. They start first, so that no CPU idles at the end."""
 
 
 def turn(path: Path) -> tuple[int, Path]:
@@ -21,7 +21,7 @@ DEPENDS = sorted(str(path.relative_to(HERE.parent)) for path in HERE.rglob("*.h"
 
 
 def declarations() -> str:
-    """The declarations between the two `cffi` lines of pychain.h."""
+    """Returns the declarations between the two `cffi` lines of pychain.h."""
     header = (HERE / "pychain.h").read_text(encoding="utf-8")
     return header[header.index("/* cffi: begin */") : header.index("/* cffi: end */")]
 
@@ -34,9 +34,9 @@ ffibuilder.set_source(
     sources=SOURCES,
     depends=DEPENDS,
     include_dirs=[HERE.name],
-    # Instruction sets are attributes of single functions, so no flag here depends on the machine.
-    # Python's own flags ask for debug data, half of the compiler's work and most of the module; what can be vectorised
-    # is written so.
+    # Instruction sets are enabled by function attributes, so no flag here depends on the machine. Python's default
+    # flags request debug data, which is half of the compile time and most of the module's size. Auto-vectorisation is
+    # off, because all code that benefits from it is vectorised by hand.
     extra_compile_args=["-std=c11", "-O2", "-g0", "-fno-tree-vectorize", "-fno-tree-slp-vectorize", "-pthread"],
     extra_link_args=["-pthread"],
     # Without a C compiler the package still installs and runs on pychain.native.reference.

@@ -1,4 +1,4 @@
-"""The build of the C core: one at a time in a source tree, on all CPUs, and never a module that cannot be loaded."""
+"""Builds the C core on all CPUs, allows only one build at a time in a source tree, and checks that the module loads."""
 
 from __future__ import annotations
 
@@ -18,13 +18,16 @@ HERE = Path(__file__).resolve().parent
 
 
 def usable_cpus() -> int:
-    """Those that this process may run on."""
+    """Returns the number of CPUs that this process may run on."""
     return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
 
 
 class BuildCore(build_ext):
-    """Two builds at once would link each other's half-written objects, and the result would fail at its first import,
-    long after the installation."""
+    """A `build_ext` that locks the source tree.
+
+    Two concurrent builds would link each other's half-written objects, and the module would fail only at its first
+    import, long after the installation.
+    """
 
     def run(self) -> None:
         tree = os.open(HERE, os.O_RDONLY)
@@ -35,7 +38,7 @@ class BuildCore(build_ext):
             os.close(tree)
 
     def build_extensions(self) -> None:
-        """With a compiler for each CPU. The sources take their turns as the extensions name them."""
+        """Runs one compiler per CPU. The sources start in the order in which the extensions list them."""
         compile_some = self.compiler.compile
         turns = {source: turn for turn, source in enumerate(s for ext in self.extensions for s in ext.sources)}
         self.parallel = usable_cpus()
@@ -50,7 +53,7 @@ class BuildCore(build_ext):
                     for done in as_completed(running):
                         objects[running[done]] = done.result()
                         self.announce(f"compiled {running[done]}, {len(objects)} of {len(sources)}", logging.INFO)
-                finally:  # after a failure the others need not begin
+                finally:  # after a failure, cancel the compilations that have not started
                     for waiting in running:
                         waiting.cancel()
                 return [path for source in sources for path in objects[source]]
@@ -60,7 +63,7 @@ class BuildCore(build_ext):
 
     def build_extension(self, ext: Extension) -> None:
         super().build_extension(ext)
-        if "_PYTHON_HOST_PLATFORM" in os.environ:  # a build for another machine
+        if "_PYTHON_HOST_PLATFORM" in os.environ:  # a cross-compiled module cannot be loaded here
             return
         try:
             ctypes.CDLL(self.get_ext_fullpath(ext.name), os.RTLD_NOW)

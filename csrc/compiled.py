@@ -1,5 +1,7 @@
-"""The modules of a simulated node's busiest paths, compiled from the same source by mypyc: on request, since it takes
-minutes, and since a module so built is for one version of Python."""
+"""Compiles the modules on a node's hot paths with mypyc, from the same source.
+
+This is optional, because it takes minutes and the result works with only one version of Python.
+"""
 
 from __future__ import annotations
 
@@ -38,13 +40,13 @@ def are_wanted() -> bool:
 
 
 def needs() -> list[str]:
-    """Requirements of such a build beside pyproject.toml's: mypyc reads all types, also of what is imported."""
+    """Returns the additional build requirements. mypyc needs the dependencies too, because it reads their types."""
     project = tomllib.loads(Path("pyproject.toml").read_text("utf-8"))["project"]
     return ["mypy>=2.3", *project["dependencies"]]
 
 
 def extensions() -> list[Extension]:
-    """The extension modules for setuptools. Takes a minute: mypyc reads the whole package and writes C."""
+    """Returns the extension modules for setuptools. This takes a minute, because mypyc analyses the whole package."""
     try:
         from mypyc.build import mypycify
     except ImportError:
@@ -52,7 +54,7 @@ def extensions() -> list[Extension]:
     root = Path("pychain")
     files = [str(root / package / f"{name}.py") for package, names in MODULES.items() for name in names.split()]
     modules = list(mypycify(files, opt_level="2", debug_level="0", multi_file=True))
-    if sys.platform == "linux":  # most of this code is calls, which would each take the dynamic linker's detour
+    if sys.platform == "linux":  # this code is mostly calls, so avoid the dynamic linker's indirection
         for module in modules:
             module.extra_compile_args = [*module.extra_compile_args, "-fno-plt", "-fvisibility=hidden"]
     return modules

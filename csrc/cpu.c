@@ -29,7 +29,7 @@ static uint64_t saved_state(void)
 
 unsigned cpu_features(void)
 {
-    const uint64_t YMM = 0x06, ZMM = 0xe6; /* SSE | AVX, and those with the opmask and both ZMM parts */
+    const uint64_t YMM = 0x06, ZMM = 0xe6; /* SSE | AVX; the same plus the opmask and both ZMM parts */
     unsigned a, b, c, d, features = 0;
     uint64_t saved;
 
@@ -46,7 +46,7 @@ unsigned cpu_features(void)
     if ((saved & YMM) == YMM)
         features |= b & bit_AVX2 ? CPU_AVX2 : 0;
 #ifdef __APPLE__
-    saved |= (saved & YMM) == YMM ? ZMM : 0; /* macOS begins to save them when a thread first uses them */
+    saved |= (saved & YMM) == YMM ? ZMM : 0; /* macOS saves the ZMM state only after a thread first uses it */
 #endif
     if ((saved & ZMM) == ZMM) {
         features |= b & bit_AVX512F ? CPU_AVX512F : 0;
@@ -100,7 +100,7 @@ unsigned cpu_features(void)
 
 void pychain_cpu_name(char *out, size_t size)
 {
-    if (size != 0) /* no instruction of user level gives a name; the caller asks the system */
+    if (size != 0) /* no user-level instruction returns the name, so the caller asks the system */
         out[0] = '\0';
 }
 

@@ -23,7 +23,8 @@ enum cpu_feature {
     CPU_AVX = 1 << 10,
 };
 
-/* The set of `enum cpu_feature` present. A feature is absent if the system does not save its registers. */
+/* Returns the set of `enum cpu_feature` that is present. A feature is absent if the system does not save its
+ * registers. */
 unsigned cpu_features(void);
 
 #endif

@@ -1,4 +1,5 @@
-/* The choice of kernel: detected, self-tested and chosen once, and changed by name on request. */
+/* Kernel selection. Kernels are detected and self-tested once, and the best is chosen. A caller can choose another by
+ * name. */
 #define _POSIX_C_SOURCE 200809L /* clock_gettime */
 
 #include <string.h>
@@ -7,8 +8,8 @@
 #include "hashing.h"
 #include "kernels.h"
 
-/* Fastest first. Neighbours that share their hashing are forms of one kernel, which search in different ways: which of them
- * is best for one version, and which for several, is measured. */
+/* The kernels, fastest first. Adjacent kernels with the same hashing functions are forms of one kernel, and differ only
+ * in their search. We measure which form is fastest for one header version, and which for several. */
 static const struct sha256_kernel *const TABLE[] = {
 #ifdef PYCHAIN_X86
     &SHA256_AVX512, &SHA256_AVX512_SERIAL,
@@ -27,7 +28,8 @@ enum { TABLE_SIZE = sizeof TABLE / sizeof *TABLE };
 static struct sha256_kernel usable[TABLE_SIZE];
 static size_t usable_count;
 
-/* sha256d of 0, 1, 2, ... (mod 251) for lengths about the edges of the padding, from an independent implementation. */
+/* sha256d of the bytes 0, 1, 2, ... (mod 251) at lengths around the padding boundaries, from an independent
+ * implementation. */
 static const struct {
     size_t size;
     uint8_t hash[DIGEST];
@@ -58,8 +60,8 @@ static const struct {
       0xa1, 0x3d, 0x6d, 0x00, 0xc7, 0x64, 0x9e, 0xb2, 0x72, 0xd2, 0x7a, 0x11, 0x23, 0x58, 0x71, 0x75}},
 };
 
-/* The double hash of the double hashes of 33 records (two times all lanes and one) of the same bytes, by record size:
- * a merkle node, a header, a transfer. */
+/* The double hash of the double hashes of 33 records of those bytes, which fill all lanes twice and leave one over. The
+ * record sizes are those of a merkle node, a header and a transfer. */
 enum { KNOWN_RECORDS = 33 };
 static const struct {
     size_t size;
@@ -76,7 +78,8 @@ static const struct {
       0xca, 0xd8, 0x0f, 0x82, 0x3a, 0x8e, 0xda, 0x90, 0x4f, 0xac, 0xee, 0x6b, 0x78, 0x68, 0x9b, 0x7f}},
 };
 
-/* The merkle root of the first leaves of the same bytes: enough for subtrees of all levels in 16 lanes, and some over. */
+/* The merkle root of 300 leaves of those bytes. That is enough for subtrees of every depth in 16 lanes, with a
+ * remainder. */
 enum { KNOWN_LEAVES = 300, KNOWN_BYTES = KNOWN_LEAVES * DIGEST };
 static const uint8_t KNOWN_ROOT[DIGEST] = {
     0xfa, 0x07, 0x1f, 0xf5, 0xeb, 0xdc, 0xba, 0x75, 0x3f, 0xb5, 0x9b, 0xa7, 0xef, 0xdd, 0x22, 0x08,
@@ -106,7 +109,7 @@ static int hashes_right(const struct sha256_kernel *kernel)
         if (memcmp(hash, KNOWN[i].hash, DIGEST) != 0)
             return 0;
     }
-    if (kernel->many == NULL) /* then records and trees are hashed in the same way */
+    if (kernel->many == NULL) /* without lanes, records and trees use the code that was just tested */
         return 1;
     for (size_t i = 0; i < sizeof KNOWN_OF_RECORDS / sizeof *KNOWN_OF_RECORDS; i++) {
         records_with(kernel, hashes, data, KNOWN_OF_RECORDS[i].size, KNOWN_RECORDS);
@@ -131,7 +134,8 @@ static int searches_right(const struct sha256_kernel *kernel)
     return rolled.hits == 1 && hits[0].nonce == GENESIS_NONCE && hits[0].version == 1 && rolled.hashes == 300;
 }
 
-/* The seconds of one short search: about 30 microseconds with AVX-512 or the SHA extensions. */
+/* Returns the duration of one short search in seconds. It is about 30 microseconds with AVX-512 or the SHA
+ * extensions. */
 static double search_time(const struct sha256_kernel *kernel, size_t versions)
 {
     enum { HASHES = 1024 };
@@ -146,14 +150,15 @@ static double search_time(const struct sha256_kernel *kernel, size_t versions)
     return (double)(end.tv_sec - begin.tv_sec) + 1e-9 * (double)(end.tv_nsec - begin.tv_nsec);
 }
 
-/* Whether the kernel is another form of the last usable one: with the same hashing, and another search. */
+/* Returns whether the kernel is another form of the last usable kernel, with the same hashing but a different
+ * search. */
 static int is_form_of_last(const struct sha256_kernel *kernel)
 {
     return usable_count != 0 && kernel->many != NULL && kernel->many == usable[usable_count - 1].many;
 }
 
-/* The index of the fastest form of the first kernel in searches under so many versions. The forms take turns, so that a
- * change of the clock rate meets them all. */
+/* Returns the index of the first kernel's fastest form for a search with this many versions. The forms are timed in
+ * alternation, so that a change of the clock rate affects all of them. */
 static size_t fastest_form(size_t versions)
 {
     enum { RUNS = 4 };
@@ -171,7 +176,7 @@ static size_t fastest_form(size_t versions)
     return fastest;
 }
 
-/* The kernel at `index` of the table; one that has only lanes gets the best available compress. */
+/* Returns the kernel at `index` of the table. A kernel that has only lanes gets the best available `compress`. */
 static struct sha256_kernel complete(size_t index, unsigned features)
 {
     struct sha256_kernel kernel = *TABLE[index];

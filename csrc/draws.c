@@ -1,4 +1,4 @@
-/* Random numbers for choices that an attacker may know. */
+/* Fast pseudorandom numbers. They are not cryptographic, so use them only for choices that an attacker may predict. */
 #include "pychain.h"
 
 static uint64_t draw(uint64_t *state)

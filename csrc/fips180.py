@@ -18,7 +18,7 @@ def primes(count: int) -> list[int]:
 
 
 def integer_root(number: int, degree: int) -> int:
-    """The greatest integer whose power is at most `number`."""
+    """Returns the greatest integer whose power of `degree` is at most `number`."""
     root = 0
     for bit in reversed(range(number.bit_length() // degree + 1)):
         if (root | 1 << bit) ** degree <= number:

@@ -1,4 +1,4 @@
-"""Write csrc/generated: SHA-256 unrolled for many lanes, with everything folded that is known before the lanes start.
+"""Write csrc/generated: SHA-256 unrolled for many lanes, with all values that are known in advance folded in.
 
 The compression function of FIPS 180-4 is run once on symbolic words. A word is a sum of a constant, of uniform values
 (the same in all lanes, known when a search begins) and of lane values. Sums merge, functions of constants are computed
@@ -24,7 +24,7 @@ from fips180 import FUNCTIONS, IV, MASK, K
 OUTPUT = Path(__file__).resolve().parent / "generated"
 ROUNDS = 64
 VERSIONS = 64  # PYCHAIN_MAX_VERSIONS
-AHEAD = 10  # a word of the schedule is computed this many rounds before its own, to be out of the critical path
+AHEAD = 10  # schedule words are computed this many rounds early, to keep them off the critical path
 
 
 # Vector operations of each macro. AVX-512 rotates in one operation and has any function of three inputs in another.
@@ -37,7 +37,7 @@ COSTS = {
 
 @dataclass(frozen=True)
 class Word:
-    """constant + the uniform values + the lane values, modulo 2^32; both kinds of value are C expressions."""
+    """A symbolic word: constant + uniform values + lane values, modulo 2^32. The values are C expressions."""
 
     constant: int = 0
     uniforms: tuple[str, ...] = ()
@@ -70,7 +70,7 @@ class Prologue:
         return Word(uniforms=(self.names.setdefault(code, f"p{len(self.names)}"),))
 
     def broadcast(self, word: Word) -> str:
-        """The scalar part of `word` as a vector."""
+        """Returns the scalar part of `word` as a vector."""
         if not word.uniforms:
             return f"SET({word.scalar})"
         return f"SET(u[{self.slots.setdefault(word.scalar, len(self.slots))}])"
@@ -89,14 +89,14 @@ class Program:
     lines: list[tuple[str, str]] = field(default_factory=list)
 
     def bind(self, name: str, word: Word) -> Word:
-        """`word` as one value: itself if it is one already, else a new variable that holds the sum."""
+        """Returns `word` as a single value. If it is a sum, this defines a new variable that holds the sum."""
         if not word.lanes or self.sum(word).isidentifier():
             return word
         self.lines.append((self.prefix + name, self.sum(word)))
         return Word(lanes=(self.prefix + name,))
 
     def sum(self, word: Word) -> str:
-        """The sum as nested ADDs: the scalar part and the oldest values innermost, the newest last."""
+        """Returns the sum as nested ADDs, with the scalar part and the oldest values innermost."""
         if not word.lanes:
             return self.prologue.broadcast(word)
         total, *rest = word.lanes
@@ -107,7 +107,7 @@ class Program:
         return total
 
     def call(self, function: str, *arguments: Word) -> Word:
-        """A function of words that are one value each."""
+        """Applies a function to words, each of which must be a single value."""
         if all(word.is_constant for word in arguments):
             return Word(FUNCTIONS[function](*(word.constant for word in arguments)))
         if not any(word.lanes for word in arguments):
@@ -119,7 +119,7 @@ class Program:
         self.lines.append((name, self.sum(word)))
 
     def live(self, outputs: set[str]) -> list[tuple[str, str]]:
-        """The lines that the outputs depend on."""
+        """Returns the lines that the outputs depend on."""
         needed, kept = set(outputs), []
         for name, expression in reversed(self.lines):
             if name in needed:
@@ -143,7 +143,7 @@ class Schedule:
             words.append(self.program.bind(f"w{t}", total))
 
     def keyed(self, t: int) -> Word:
-        """Word t plus the constant of its round."""
+        """Returns word t plus the constant of its round."""
         self.extend(t + AHEAD)
         return self.words[t] + Word(K[t])
 
@@ -157,7 +157,7 @@ class StoredSchedule(Schedule):
 
 
 def compress(program: Program, state: Sequence[Word], schedule: Schedule) -> list[Word]:
-    """The eight words of the state after one block, before the old state is added to them (FIPS 180-4, 6.2.2)."""
+    """Returns the state after one block, before the old state is added to it (FIPS 180-4, 6.2.2)."""
     a, b, c, d, e, f, g, h = state
     for t in range(ROUNDS):
         big1, ch = program.call("BIG1", e), program.call("CH", e, f, g)
@@ -181,7 +181,7 @@ def lane_values(pattern: str, count: int) -> list[Word]:
 
 
 def padding(size: int) -> list[Word]:
-    """The words that end a message of `size` bytes: one bit, zeros, the length in bits (FIPS 180-4, 5.1.1)."""
+    """Returns the padding of a message of `size` bytes: one bit, zeros, and the length in bits (FIPS 180-4, 5.1.1)."""
     zeros = -(size // 4 + 3) % 16
     return constants([0x80000000, *[0] * zeros, 0, size * 8])
 
@@ -190,17 +190,17 @@ Lines = list[tuple[str, str]]
 
 
 def header_block() -> list[Word]:
-    """The second block of a header: three words of `tail`, the same in all lanes, the lane's `nonce`, the padding."""
+    """Returns the second block of a header: three uniform words of `tail`, the lane's `nonce`, and the padding."""
     return [*(Word(uniforms=(f"tail[{i}]",)) for i in range(3)), Word(lanes=("nonce",)), *padding(80)]
 
 
 def digest_block() -> list[Word]:
-    """The digest s0 to s7 as a message."""
+    """Returns the digest s0 to s7 as a padded message block."""
     return [*lane_values("s{}", 8), *padding(32)]
 
 
 def first_hash(program: Program, schedule: Schedule) -> Lines:
-    """Hash 1 from the uniform `midstate`: gives d0 to d7."""
+    """Returns the code of hash 1, which computes d0 to d7 from the uniform `midstate`."""
     midstate = [Word(uniforms=(f"midstate[{i}]",)) for i in range(8)]
     state = compress(program, midstate, schedule)
     for i in range(8):
@@ -209,13 +209,13 @@ def first_hash(program: Program, schedule: Schedule) -> Lines:
 
 
 def search_first(prologue: Prologue) -> Lines:
-    """Hash 1 of a search."""
+    """Returns the code of hash 1 of a search."""
     program = Program("x", prologue)
     return first_hash(program, Schedule(program, header_block()))
 
 
 def search_schedule(prologue: Prologue) -> Lines:
-    """Only the schedule of hash 1, which headers that differ in their first block share: gives wk[18] and on."""
+    """Returns the code that stores hash 1's schedule in wk[18] and up. All versions of a header share that schedule."""
     program = Program("x", prologue)
     schedule = Schedule(program, header_block())
     for t in range(16, ROUNDS):
@@ -225,13 +225,13 @@ def search_schedule(prologue: Prologue) -> Lines:
 
 
 def search_rounds(prologue: Prologue) -> Lines:
-    """Hash 1 with a schedule that is stored in `wk`."""
+    """Returns the code of hash 1 with a schedule that is already stored in `wk`."""
     program = Program("x", prologue)
     return first_hash(program, StoredSchedule(program, header_block()))
 
 
 def search_second() -> Lines:
-    """Hash 2 of a search: gives only h7, the word that has the most significant bits of the hash."""
+    """Returns the code of hash 2 of a search. It computes only h7, which has the hash's most significant bits."""
     program = Program("y")
     state = compress(program, constants(IV), Schedule(program, digest_block()))
     program.output("h7", state[7] + Word(IV[7]))
@@ -239,13 +239,13 @@ def search_second() -> Lines:
 
 
 def interleave(one: Lines, two: Lines) -> Lines:
-    """Both programs in one, each in its order, evenly mixed."""
+    """Interleaves two programs evenly, and keeps the order of each."""
     places = [(i / len(lines), lines[i]) for lines in (one, two) for i in range(len(lines))]
     return [line for _, line in sorted(places, key=lambda place: place[0])]
 
 
 def final_hash() -> Lines:
-    """The hash of the digest s0 to s7, in d0 to d7."""
+    """Returns the code that hashes the digest s0 to s7 into d0 to d7."""
     program = Program("x")
     state = compress(program, constants(IV), Schedule(program, digest_block()))
     for i in range(8):
@@ -254,18 +254,18 @@ def final_hash() -> Lines:
 
 
 def padding_schedule() -> list[str]:
-    """Schedule plus constants of the block that ends a message of 64 bytes."""
+    """Returns the schedule plus round constants of the padding block of a 64-byte message."""
     schedule = Schedule(Program("x"), padding(64))
     return [f"{schedule.keyed(t).scalar}," for t in range(ROUNDS)]
 
 
 def operations(lines: Lines, costs: dict[str, int]) -> int:
-    """Vector operations of a program, by the macros that it calls."""
+    """Counts the vector operations of a program, from the macros that it calls."""
     return sum(costs.get(macro, 0) for _, expression in lines for macro in re.findall(r"[A-Z]\w*", expression))
 
 
 def batch_operations(isa: str) -> tuple[float, float]:
-    """Vector operations of a batch by instruction set: for one version, and for each of many that share a schedule."""
+    """Returns the vector operations per batch: for one version, and for each of many versions that share a schedule."""
     programs = lane_programs(Prologue())
     count = {name: operations(lines, COSTS[isa]) for name, (_, lines) in programs.items()}
     alone = count["search_first"] + count["search_second"]
@@ -277,13 +277,13 @@ def text(title: str, lines: Sequence[str]) -> str:
 
 
 def statements(lines: Lines) -> list[str]:
-    """C for the lines; the outputs d0 to d7, h7 and wk[...] are declared around it, all else here."""
+    """Returns C statements. The surrounding code declares d0 to d7, h7 and wk[...], and these declare the rest."""
     outputs = re.compile(r"[dh]\d|wk.*")
     return [f"{name} = {code};" if outputs.fullmatch(name) else f"const V {name} = {code};" for name, code in lines]
 
 
 def lane_programs(prologue: Prologue) -> dict[str, tuple[str, Lines]]:
-    """Each file of lane code: its title and lines. Their inputs from a search are written in `prologue`."""
+    """Returns the title and lines of each file of lane code. Code for their uniform inputs is added to `prologue`."""
     first, second, rounds = search_first(prologue), search_second(), search_rounds(prologue)
     mixed = interleave(second, first)
     mixed_rounds = interleave(second, rounds)
@@ -299,11 +299,11 @@ def lane_programs(prologue: Prologue) -> dict[str, tuple[str, Lines]]:
 
 
 def files() -> dict[str, str]:
-    """Every generated file by name."""
+    """Returns the content of every generated file, by name."""
     prologue = Prologue()
     programs = lane_programs(prologue)
     made = {f"{name}.inc": text(title, statements(lines)) for name, (title, lines) in programs.items()}
-    made["search_prologue.inc"] = text("Once a search: from `midstate` and `tail` to `u`.", prologue.code())
+    made["search_prologue.inc"] = text("Once per search: from `midstate` and `tail` to `u`.", prologue.code())
     made["search_slots.h"] = text("Slots of the array `u`.", [f"enum {{ SEARCH_SLOTS = {len(prologue.slots)} }};"])
     made |= shani.files()
     counts = [f"#define {isa.upper()}_OPERATIONS {{{', '.join(map(str, batch_operations(isa)))}}}" for isa in COSTS]

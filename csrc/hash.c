@@ -4,7 +4,7 @@
 #include "hashing.h"
 #include "kernels.h"
 
-/* Whole blocks in place, then the rest with its padding. */
+/* Hashes the whole blocks in place, and then the rest with its padding. */
 void sha256_with(const struct sha256_kernel *kernel, uint8_t out[DIGEST], const uint8_t *data, size_t size)
 {
     const size_t whole = size / BLOCK, rest = size % BLOCK;

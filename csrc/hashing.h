@@ -8,7 +8,7 @@
 /* SHA-256 once. */
 void sha256_with(const struct sha256_kernel *kernel, uint8_t out[DIGEST], const uint8_t *data, size_t size);
 
-/* The public functions with an explicit kernel: the self-test needs them before one is in use. */
+/* Versions of the public functions that take a kernel, because the self-test runs before a kernel is chosen. */
 void sha256d_with(const struct sha256_kernel *kernel, uint8_t out[DIGEST], const uint8_t *data, size_t size);
 void records_with(const struct sha256_kernel *kernel, uint8_t *out, const uint8_t *data, size_t size, size_t count);
 int merkle_with(const struct sha256_kernel *kernel, uint8_t root[DIGEST], const uint8_t *leaves, size_t count,

@@ -7,7 +7,7 @@
 
 extern const struct sha256_kernel SHA256_PORTABLE;
 #ifdef PYCHAIN_X86
-enum { SHA_ROUNDS = 61 }; /* sha256rnds2 of a nonce: 30 of hash 1, 31 of hash 2 */
+enum { SHA_ROUNDS = 61 }; /* sha256rnds2 instructions per nonce: 30 in hash 1, and 31 in hash 2 */
 extern const struct sha256_kernel SHA256_SHANI_STREAMS, SHA256_AVX2, SHA256_AVX512, SHA256_AVX512_SERIAL;
 #endif
 #ifdef __x86_64__
@@ -20,12 +20,12 @@ uint64_t sha256_shani_scan(const struct search_job *jobs, size_t versions, uint3
 extern const struct sha256_kernel SHA256_ARMV8;
 #endif
 
-/* The kernel in use, and the one for searches under several versions. A caller reads it once and keeps it, even if another
- * thread changes it. */
+/* Return the kernel in use, and the kernel for searches with several versions. A caller reads its kernel once and keeps
+ * using it, even if another thread selects a different one. */
 const struct sha256_kernel *sha256_kernel(void);
 const struct sha256_kernel *sha256_rolling_kernel(void);
 
-/* Put kernels in use, in all threads from now on. Only dispatch.c does. */
+/* Selects the kernels that all threads use from now on. Only dispatch.c calls this. */
 void sha256_use(const struct sha256_kernel *kernel, const struct sha256_kernel *rolling);
 
 #endif

@@ -1,4 +1,4 @@
-/* Rows that begin with distinct keys of 32 bytes, in the order of their arrival, and a hash table that finds them. */
+/* Rows that begin with distinct keys of 32 bytes, in insertion order, and a hash table that indexes them. */
 #ifndef PYCHAIN_KEYED_H
 #define PYCHAIN_KEYED_H
 
@@ -10,13 +10,13 @@ enum { ROW_KEY = 32, HASH_SEED = 8 };
 
 struct keyed {
     uint8_t *rows;
-    size_t size, count; /* bytes of a row, and rows */
+    size_t size, count; /* the size of a row in bytes, and the number of rows */
     uint32_t *slots;    /* 1 + the index of a row, or 0; never more than half are taken */
     unsigned bits;      /* there are 2^bits slots */
     uint64_t seed[HASH_SEED];
 };
 
-/* The `bits` of a table for `count` rows. */
+/* Returns the `bits` that a table needs for `count` rows. */
 static inline unsigned keyed_bits(size_t count)
 {
     unsigned bits = 3;
@@ -26,9 +26,9 @@ static inline unsigned keyed_bits(size_t count)
     return bits;
 }
 
-/* The slot that has a key, or the free one where it belongs. The hash is pair-multiply-shift (Thorup, High Speed Hashing
- * for Integers and Strings, 2015), whose collisions nobody can construct without the seed. It is linear, so a round of
- * SplitMix64 follows: otherwise keys that count up would lie in long runs under some seeds. */
+/* Returns the slot that has the key, or the free slot where it belongs. The hash is pair-multiply-shift (Thorup, High
+ * Speed Hashing for Integers and Strings, 2015), whose collisions nobody can construct without the seed. That hash is
+ * linear, so consecutive keys would form long runs under some seeds. A round of SplitMix64 prevents this. */
 static inline uint32_t *keyed_slot(const struct keyed *table, const uint8_t key[ROW_KEY])
 {
     const size_t mask = ((size_t)1 << table->bits) - 1;
@@ -45,7 +45,8 @@ static inline uint32_t *keyed_slot(const struct keyed *table, const uint8_t key[
     return &table->slots[slot];
 }
 
-/* The index of the row with the key of `row`, which is appended if there is none. The caller has made room. */
+/* Returns the index of the row that has the key of `row`, and appends `row` if there is none. The caller must have made
+ * room. */
 static inline uint32_t keyed_index(struct keyed *table, const uint8_t *row)
 {
     uint32_t *const slot = keyed_slot(table, row);

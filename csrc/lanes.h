@@ -1,4 +1,4 @@
-/* Search and many-message hashing for one instruction set, LANES words side by side.
+/* Nonce search and multi-message hashing for one instruction set, with LANES words in parallel.
  *
  * Each includer defines, for its vector type V of LANES 32-bit words:
  *   TARGET                          the function attribute that allows its instructions
@@ -7,7 +7,7 @@
  *   BYTE_SWAP(x)                    each word with its bytes reversed
  *   AT_MOST(x, y)                   bit mask of the lanes where x <= y, unsigned
  *   GET_PIECES(p, j, at)            16 bytes at p[j] + at, at p[j + 4] + at, ..., one after the other
- *   PUT_PIECES(p, j, at, x)         the same back
+ *   PUT_PIECES(p, j, at, x)         the reverse of GET_PIECES
  *   EQUAL(x, y)                     bit mask of the lanes where x = y
  *   LOW32 HIGH32 LOW64 HIGH64       unpack within each 16 bytes, as SSE2's punpck instructions
  */
@@ -15,7 +15,7 @@
 
 #include "sha256.h"
 
-enum { STAGE = 16 }; /* batches between the two halves of the search: 8 KB of digests at most */
+enum { STAGE = 16 }; /* batches that pass hash 1 before hash 2 runs, which is at most 8 KB of digests */
 
 #if defined(__GNUC__) && !defined(__clang__)
 /* GCC would rebalance the long sums and so lengthen the critical path that the generator's order keeps short. */
@@ -37,7 +37,7 @@ LANE_FUNCTION void transpose(V *a, V *b, V *c, V *d)
     *d = HIGH64(ab_high, cd_high);
 }
 
-/* Word t of each lane's block in w[t]. */
+/* Loads word t of each lane's block into w[t]. */
 LANE_FUNCTION void load_blocks(V w[16], const uint8_t *const block[LANES])
 {
     for (int t = 0; t < 16; t += 4) {
@@ -47,7 +47,7 @@ LANE_FUNCTION void load_blocks(V w[16], const uint8_t *const block[LANES])
     }
 }
 
-/* Each lane's digest, of which s[t] has word t, to its own place. */
+/* Stores each lane's digest at its own address. s[t] holds word t of all digests. */
 LANE_FUNCTION void store_digests(uint8_t *const out[LANES], V s[8])
 {
     for (int t = 0; t < 8; t += 4) {
@@ -65,7 +65,7 @@ TARGET static void fold_blocks(V s[8], const uint8_t *const block[LANES])
     fold_words(s, w);
 }
 
-/* Fold the padding of a message of 64 bytes. */
+/* Compresses the padding block of a 64-byte message into the state. */
 TARGET static void fold_padding(V s[8])
 {
     STATE_TO_VARIABLES;
@@ -107,7 +107,7 @@ TARGET static void many(uint8_t *const out[], const uint8_t *const blocks[], siz
     store_digests(out, s);
 }
 
-/* Whether the two digests of any lane's pair are equal. Equal first words are rare. */
+/* Returns whether the two digests of any lane's pair are equal. Their first words are rarely equal. */
 LANE_FUNCTION int has_equal_halves(const V w[16])
 {
     uint32_t lanes = EQUAL(w[0], w[8]);
@@ -126,8 +126,8 @@ LANE_FUNCTION void hash_pair(V s[8], V w[16])
     hash_again(s);
 }
 
-/* A subtree in each lane, depth first: a node waits in its lane for its sibling, so that only leaves and roots are
- * transposed. */
+/* Computes a subtree in each lane, depth first. A node stays in its lane until its sibling is ready, so that only
+ * leaves and roots are transposed. */
 TARGET static int subtrees(uint8_t *out, const uint8_t *leaves, unsigned levels)
 {
     const uint8_t *block[LANES];
@@ -164,11 +164,12 @@ TARGET static void pairs(uint8_t *out, const uint8_t *pairs)
     subtrees(out, pairs, 1);
 }
 
-/* The nonces of a batch as the header's word holds them, and the lanes of a second hash that are candidates. */
+/* NONCES gives a batch's nonces in the header's byte order. CANDIDATES gives the lanes whose second hash may meet the
+ * target. */
 #define NONCES(first) BYTE_SWAP(ADD(SET(first), RAMP()))
 #define CANDIDATES(h7, bound) AT_MOST(BYTE_SWAP(h7), SET(bound))
 
-/* The three loops of a search. What uses them calls them, since each takes the compiler about a second. */
+/* The three loops of a search. They are not inlined, because each copy takes about a second to compile. */
 #define LOOP_FUNCTION TARGET static __attribute__((noinline))
 
 /* Hash 1 of some batches of nonces. */
@@ -184,7 +185,7 @@ LOOP_FUNCTION void first_hashes(V digests[][8], const struct search_job *job, ui
     }
 }
 
-/* Hash 1 of one batch under some versions, from their common schedule. */
+/* Hash 1 of one batch for several header versions, from their common schedule. */
 LOOP_FUNCTION void hashes_of_versions(V digests[][8], const struct search_job *jobs, uint32_t first, const V wk[64],
                                       size_t count)
 {
@@ -198,7 +199,7 @@ LOOP_FUNCTION void hashes_of_versions(V digests[][8], const struct search_job *j
     }
 }
 
-/* Hash 2 of some digests, as the bit masks of their candidates. Returns the union of these. */
+/* Computes hash 2 of some digests, and writes the bit masks of their candidates. Returns the union of the masks. */
 LOOP_FUNCTION uint32_t second_hashes(uint32_t *candidates, V digests[][8], size_t count, uint32_t bound)
 {
     uint32_t any = 0;
@@ -213,13 +214,13 @@ LOOP_FUNCTION uint32_t second_hashes(uint32_t *candidates, V digests[][8], size_
     return any;
 }
 
-/* The schedule of hash 1, plus the constants of the rounds, as far as it depends on the nonce. */
+/* Stores the words of hash 1's schedule that depend on the nonce, with the round constants added. */
 LANE_FUNCTION void put_schedule(V wk[64], const uint32_t *u, V nonce)
 {
 #include "generated/search_schedule.inc"
 }
 
-/* Hash 1 of a few batches, then hash 2 of them: the code of one hash at a time stays in the fastest caches. */
+/* Computes hash 1 of a few batches and then their hash 2, so that the code of one hash stays in the fastest caches. */
 TARGET static uint64_t scan_one_version(const struct search_job *job, uint32_t first, uint64_t batches,
                                         uint32_t *candidates)
 {
@@ -242,7 +243,8 @@ TARGET static uint64_t scan_one_version(const struct search_job *job, uint32_t f
     return batches;
 }
 
-/* The same batch under each version: they share the schedule of hash 1, a sixth of all operations. */
+/* Hashes the same batch for each version. The versions share the schedule of hash 1, which is a sixth of all
+ * operations. */
 TARGET static uint64_t scan_versions(const struct search_job *jobs, size_t versions, uint32_t first, uint64_t batches,
                                      uint32_t *candidates)
 {

@@ -1,5 +1,6 @@
-/* The search with two independent chains of rounds at the code size of one: hash 2 of a batch is mixed with hash 1 of
- * the next. Best if one chain stalls on its own latency (Zen 5: 84 MH/s against 54). To be included after lanes.h. */
+/* A search with two independent chains of rounds at the code size of one: hash 2 of a batch is interleaved with hash 1
+ * of the next. It is best on CPUs where a single chain stalls on its own latency (Zen 5: 84 MH/s compared with 54).
+ * Include it after lanes.h. */
 
 #define GET_DIGEST(digest)                                              \
     do {                                                                \
@@ -27,7 +28,7 @@ TARGET static uint64_t pipeline_one_version(const struct search_job *job, uint32
     return batches;
 }
 
-/* Here hash 2 under a version is mixed with hash 1 under the next, or with that of the next batch under the first. */
+/* Interleaves hash 2 of each version with hash 1 of the next version. After the last version comes the next batch. */
 TARGET static uint64_t pipeline_versions(const struct search_job *jobs, size_t versions, uint32_t first,
                                          uint64_t batches, uint32_t *candidates)
 {

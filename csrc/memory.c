@@ -1,4 +1,4 @@
-/* The memory of the process. */
+/* Returns freed memory to the operating system. */
 #include <stdlib.h> /* says whether this is glibc */
 
 #ifdef __GLIBC__

@@ -4,7 +4,7 @@
 #include "hashing.h"
 #include "kernels.h"
 
-/* Whether two nodes that will be hashed together are equal: the sign of a list with a repeated tail. */
+/* Returns whether two sibling nodes are equal, which indicates a list with a repeated tail. */
 static int has_equal_pair(const uint8_t *nodes, size_t count)
 {
     for (size_t i = 0; i + 1 < count; i += 2) {
@@ -16,14 +16,14 @@ static int has_equal_pair(const uint8_t *nodes, size_t count)
     return 0;
 }
 
-/* The level above `count` nodes. It may replace them: hash i only overwrites pairs up to i, which are read by then.
- * Returns whether two siblings are equal. */
+/* Computes the level above `count` nodes, and returns whether two siblings are equal. `out` may be `nodes`, because
+ * hash i overwrites only pairs up to i, which have already been read. */
 static int climb(const struct sha256_kernel *kernel, uint8_t *out, const uint8_t *nodes, size_t count)
 {
     const int mutated = has_equal_pair(nodes, count);
 
     records_with(kernel, out, nodes, PAIR, count / 2);
-    if (count % 2 != 0) { /* an odd last node is its own partner */
+    if (count % 2 != 0) { /* an odd last node is paired with itself */
         uint8_t pair[PAIR];
 
         memcpy(pair, nodes + (count - 1) * DIGEST, DIGEST);
@@ -33,7 +33,8 @@ static int climb(const struct sha256_kernel *kernel, uint8_t *out, const uint8_t
     return mutated;
 }
 
-/* Levels computed at once by whole subtrees in every lane; 1 if there are too few nodes. */
+/* Returns how many levels can be computed at once with a whole subtree in every lane, or 1 if there are too few
+ * nodes. */
 static unsigned levels_at_once(const struct sha256_kernel *kernel, size_t count)
 {
     unsigned levels = kernel->subtrees != NULL ? MAX_LEVELS : 1;
@@ -57,7 +58,8 @@ int merkle_with(const struct sha256_kernel *kernel, uint8_t root[DIGEST], const 
         if (levels > 1)
             for (; count >= group; count -= group, nodes += group * DIGEST, out += roots * DIGEST)
                 mutated |= kernel->subtrees(out, nodes, levels);
-        /* The rest go up as many levels, the last one paired with itself. */
+        /* The remaining nodes climb the same number of levels, one at a time. An odd last node is paired with
+         * itself. */
         for (unsigned level = 0; level < levels && count != 0; level++) {
             mutated |= climb(kernel, out, nodes, count);
             count = (count + 1) / 2;

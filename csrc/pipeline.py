@@ -1,9 +1,9 @@
-"""Software pipelines: a loop in which the work of several turns overlaps, and the registers for it.
+"""Software pipelining: schedules a loop whose iterations overlap, and allocates its registers.
 
-A program computes one result. Each of its steps has a time. The loop begins a new result every `period` and does each
-step once a pass, for the result whose time has come: so several results are under way, each in its own part of the
-program, their chains of waiting instructions fill each other's gaps, and the code is as long as one program. (This is
-modulo scheduling: Rau, "Iterative modulo scheduling", 1994.)
+A program computes one result, and each of its steps has a time. The loop starts a new result every `period`. Each pass
+executes every step once, for the result that has reached that step's time. So several results are in flight, each in a
+different part of the program. Their dependency chains hide each other's latency, and the code is only as long as one
+program. This is modulo scheduling (Rau, "Iterative modulo scheduling", 1994).
 
 The registers are those of x86's SSE with the three-operand encoding of AVX, written in AT&T's syntax as C strings.
 """
@@ -17,16 +17,18 @@ from typing import NamedTuple
 
 REGISTERS = range(1, 16)
 IMPLICIT = 0
-"""The register that `sha256rnds2` reads without naming it: words plus constants of the next two rounds."""
+"""The implicit operand of `sha256rnds2`, which holds the words plus constants of the next two rounds."""
 OVERWRITING = ("sha256rnds2", "sha256msg1", "sha256msg2")
-"""Instructions of the old encoding: the result replaces the first source."""
+"""Instructions with the two-operand SSE encoding, whose result overwrites the first source."""
 SETTLED = 3
-"""Passes after which the registers at the head of the loop are those of every later pass."""
+"""The number of passes after which the register assignment at the head of the loop no longer changes."""
 
 
 class Instruction(NamedTuple):
-    """`result` and `sources` are names of values or memory operands; the last source may be in memory. In a memory
-    operand, which contains a parenthesis, an @ stands for the passes since its result was begun.
+    """An instruction whose `result` and `sources` are names of values or memory operands.
+
+    The last source may be in memory. A memory operand contains a parenthesis, and an @ in it stands for the number of
+    passes since its result was started.
     """
 
     name: str
@@ -67,15 +69,15 @@ class Loop:
 
     lines: list[str]
     registers: dict[str, int]
-    """The register of each value that goes from one pass to the next in one."""
+    """The register of each value that stays in a register from one pass to the next."""
     slots: dict[str, int]
-    """The place in memory of each value that is not always in a register, or that outlives the loop."""
+    """The memory slot of each value that is spilled, or that outlives the loop."""
     delay: int
     """Passes between the one that begins a result and the one that completes it."""
 
 
 def pipeline(steps: Sequence[Step], period: float) -> Loop:
-    """The loop that begins the program `steps` once every `period`."""
+    """Returns the loop that starts the program `steps` once every `period`."""
     order = sorted(steps, key=lambda step: (step.time % period, -step.time))
     body = [Planned(instruction, step, int(step.time // period)) for step in order for instruction in step.instructions]
     passes = _Passes(body)
@@ -94,7 +96,7 @@ def pipeline(steps: Sequence[Step], period: float) -> Loop:
 
 
 class _Passes:
-    """Registers and slots while the body runs again and again."""
+    """Allocates registers and memory slots by simulating repeated passes of the loop's body."""
 
     def __init__(self, body: Sequence[Planned]) -> None:
         self._body = body
@@ -102,7 +104,7 @@ class _Passes:
         self.registers: dict[Value, int] = {}
         self.slots: dict[str, int] = {}
         self._saved: set[Value] = set()
-        self._now = (0, 0)  # pass and place in the body
+        self._now = (0, 0)  # the pass, and the position in the body
         self._uses: dict[str, list[tuple[int, int]]] = defaultdict(list)
         self._implicit: set[str] = set()
         for place, (instruction, _, age) in enumerate(body):
@@ -111,7 +113,7 @@ class _Passes:
             self._implicit.update(instruction.sources[2:])
 
     def run(self) -> None:
-        """One pass."""
+        """Simulates one pass."""
         number, step = self._now[0], None
         for place, (instruction, its_step, age) in enumerate(self._body):
             self._now = (number, place)
@@ -159,14 +161,14 @@ class _Passes:
         return min((use for use in uses if use > self._now), default=None)
 
     def _release(self, values: Sequence[str | Value]) -> None:
-        """Forget those that are not used again."""
+        """Frees the registers and slots of the values that are not used again."""
         for value in values:
             if isinstance(value, Value) and self._next_use(value) is None:
                 self.registers.pop(value, None)
                 self._saved.discard(value)
 
     def _take(self, result: Value, sources: Sequence[str | Value]) -> int:
-        """A register for the result: a free one, or else that of the value whose next use is the last."""
+        """Returns a register for the result. If none is free, it spills the value whose next use is furthest away."""
         if result.name in self._implicit:
             return IMPLICIT
         free = set(REGISTERS) - set(self.registers.values())
@@ -186,7 +188,7 @@ class _Passes:
         self._saved.add(value)
 
     def slot(self, name: str) -> str:
-        """The place of a value in memory."""
+        """Returns the memory operand of a value's slot."""
         return f"{16 * self.slots.setdefault(name, len(self.slots))}(%[slots])"
 
     def _text(self, operand: str | Value) -> str:
@@ -195,14 +197,14 @@ class _Passes:
         return f"%%xmm{self.registers[operand]}" if operand in self.registers else self.slot(operand.name)
 
     def rearrange(self, wanted: dict[Value, int]) -> None:
-        """Bring each value to its register, and all others to memory."""
+        """Moves each wanted value to its register, and spills all other values."""
         for value in self.registers.keys() - wanted.keys():
             self._save(value)
         moves = {register: self.registers[value] for value, register in wanted.items() if value in self.registers}
         moves = {target: source for target, source in moves.items() if target != source}
         while moves:
             target = next((target for target in moves if target not in moves.values()), None)
-            if target is None:  # a circle: its first register waits in the implicit one
+            if target is None:  # break a cycle of moves by parking one value in the implicit register
                 target = next(iter(moves))
                 self.lines.append(f"vmovdqa %%xmm{target}, %%xmm{IMPLICIT}")
                 moves = {key: IMPLICIT if source == target else source for key, source in moves.items()}

@@ -1,4 +1,4 @@
-/* Records of one size, as for a table sorted by key: building, sorting, cutting into runs and into fields. */
+/* Fixed-size records for tables that are sorted by key: building, sorting, and splitting into runs and fields. */
 #include <stdlib.h>
 #include <string.h>
 

@@ -35,8 +35,8 @@
                                SMALL1(w[((t) + 14) % 16])), SET(k[t]))
 #define KNOWN(t) SET(wk[t])
 
-/* Fold the block w into the state; w is used up. Sixteen rounds per iteration: it is fully unrolled only if an includer
- * asks, since the code of a whole double hash then has to fit in the 32 KB of the instruction cache. */
+/* Compresses the block w into the state, and overwrites w. An iteration has sixteen rounds. The loop is fully unrolled
+ * only if the includer asks, because the code of a whole double hash must then fit in the 32 KB instruction cache. */
 TARGET static inline void fold_words(V s[8], V w[16])
 {
     const uint32_t *k = SHA256_K;

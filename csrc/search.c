@@ -8,7 +8,8 @@
 enum {
     HEADER = 80,
     NONCE_AT = 76,
-    FIRST_SCAN = 64, /* batches of the first scan and of each after a hit: some kernels finish a scan before they look */
+    /* batches in the first scan and in the scan after a hit, because some kernels check for hits only at the end */
+    FIRST_SCAN = 64,
 };
 
 static void store_le32(uint8_t *p, uint32_t x)
@@ -16,7 +17,8 @@ static void store_le32(uint8_t *p, uint32_t x)
     store_be32(p, byte_swap(x));
 }
 
-/* Four rounds of the header's second block with nonce 0; its nonce is the fourth word, and only adds to a and to e. */
+/* Computes four rounds of the header's second block with nonce 0. The nonce is the fourth word, and is only added to a
+ * and e. */
 static void four_rounds(uint32_t state[8], const struct search_job *job)
 {
     uint32_t a = job->midstate[0], b = job->midstate[1], c = job->midstate[2], d = job->midstate[3];
@@ -68,7 +70,7 @@ struct search {
     struct search_job jobs[MAX_VERSIONS];
 };
 
-/* Whether a candidate meets the target: the kernels compare only the most significant word. */
+/* Returns whether a candidate meets the full target. The kernels compare only the most significant word. */
 static int meets(struct search *search, uint32_t version, uint32_t nonce)
 {
     uint8_t hash[DIGEST];
@@ -79,8 +81,9 @@ static int meets(struct search *search, uint32_t version, uint32_t nonce)
     return at_most(hash, search->target);
 }
 
-/* Write the hits among the candidates of a batch that begins at `nonce`, of which `lanes` are in the range, until
- * there is no room for more. Returns the hashes up to the last hit in that case, else those of the batch. */
+/* Writes the hits among a batch's candidates until `hits` is full. The batch begins at `nonce`, and `lanes` of its
+ * nonces are in the range. Returns the number of hashes up to the last hit if `hits` is full, and else the number in
+ * the batch. */
 static uint64_t confirm(struct search *search, const uint32_t *candidates, uint32_t nonce, uint64_t lanes,
                         pychain_hit *hits, size_t room, size_t *found)
 {

@@ -17,7 +17,8 @@
 #define TARGET __attribute__((target("avx2,tune=btver2")))
 #endif
 #define LANES 8
-/* Operators where there are some: each intrinsic is a function for the compiler to inline, and there are thousands. */
+/* Use C operators where possible, because each intrinsic is a function that the compiler must inline, thousands of
+ * times. */
 typedef uint32_t V __attribute__((vector_size(4 * LANES)));
 
 #define ADD(x, y) ((x) + (y))
@@ -64,7 +65,7 @@ const struct sha256_kernel SHA256_AVX2 = {
     .name = "sha256:avx2",
     .needs = CPU_AVX2,
     .lanes = LANES,
-    .worthwhile = 3, /* against the portable code: few CPUs have the SHA extensions and use this kernel */
+    .worthwhile = 3, /* compared with the portable code, because few CPUs with SHA extensions use this kernel */
     .many = many,
     .pairs = pairs,
     .subtrees = subtrees,

@@ -10,7 +10,8 @@
 #define TARGET __attribute__((target("avx512f,avx512bw")))
 #define LANES 16
 #define UNROLL_FOLD
-/* Additions are operators: each intrinsic is a function for the compiler to inline, and there are thousands. */
+/* Additions use the C operator, because each intrinsic is a function that the compiler must inline, thousands of
+ * times. */
 typedef uint32_t V __attribute__((vector_size(4 * LANES)));
 
 #define ADD(x, y) ((x) + (y))

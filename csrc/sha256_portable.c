@@ -33,7 +33,7 @@ static void compress(uint32_t state[8], const uint8_t *blocks, size_t count)
     }
 }
 
-/* The most significant word of the hash of a nonce. */
+/* Returns the most significant word of the header's hash with this nonce. */
 static uint32_t hash_nonce(const struct search_job *job, uint32_t first)
 {
     const uint32_t *const u = job->uniforms;

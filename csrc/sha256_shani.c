@@ -49,7 +49,7 @@ TARGET static inline void FOUR_ROUNDS(struct state *s, Q wk)
     s->x = _mm_sha256rnds2_epu32(s->x, s->y, _mm_shuffle_epi32(wk, 0x0e));
 }
 
-/* After two of the four rounds, h of the fourth is in the place of f: the other two would only move it. */
+/* Returns h after four rounds. It is f after two rounds, because the other two rounds would only move it. */
 TARGET static inline uint32_t LAST_H(struct state s, Q wk)
 {
     return (uint32_t)_mm_cvtsi128_si32(_mm_sha256rnds2_epu32(s.y, s.x, wk));
@@ -59,14 +59,15 @@ TARGET static inline uint32_t LAST_H(struct state s, Q wk)
 
 #ifdef __x86_64__
 
-/* The search as loops that are scheduled by generate.py, registers included: no compiler keeps that order, and with 16
- * registers it decides the speed (docs/kernels.md). */
+/* The search loops are assembly that generate.py schedules and allocates registers for. No compiler keeps that
+ * instruction order, and with only 16 registers the order determines the speed (docs/kernels.md). */
 
 #include "generated/shani_sizes.h"
 
-#pragma GCC diagnostic ignored "-Woverlength-strings" /* every compiler that knows this asm takes long ones */
+#pragma GCC diagnostic ignored "-Woverlength-strings" /* every compiler that supports this asm accepts long strings */
 
-/* In the encoding of AVX, but for the SHA instructions, which wait for long if upper halves of registers are in use. */
+/* The loops use the AVX encoding, except for the SHA instructions, which stall if the upper halves of registers are in
+ * use. */
 #define AVX_TARGET __attribute__((target("avx,sha")))
 #define CLOBBERED                                                                                                    \
     "cc", "memory", "xmm0", "xmm1", "xmm2", "xmm3", "xmm4", "xmm5", "xmm6", "xmm7", "xmm8", "xmm9", "xmm10", "xmm11", \
@@ -81,16 +82,17 @@ static const _Alignas(32) uint32_t LOW_BYTES[256][8] = {
 #include "generated/shani_low.inc"
 };
 
-/* What 256 nonces have in common that differ in their last byte alone. */
+/* The values shared by 256 nonces that differ only in their last byte. */
 struct nonce_block {
     Q state;  /* x after four rounds */
     Q nonce;  /* what the other bytes add to words 16 to 19, to be joined by xor */
-    Q word4;  /* words 16 to 19 but for the nonce */
+    Q word4;  /* words 16 to 19 without the nonce's part */
     Q sum5;   /* all of words 20 to 23 that does not depend on the nonce */
     Q first7; /* the first part of words 28 to 31 */
 };
 
-/* The results of hash i are in h7[i + DELAY]: others are under way when a loop begins and ends. */
+/* The result of hash i is in h7[i + DELAY], because several hashes are in flight when the pipelined loop begins and
+ * ends. */
 AVX_TARGET static void one_version(uint32_t *h7, const struct search_job *job, uint32_t first, size_t count)
 {
     const Q zero = _mm_setzero_si128(), w0 = WORDS(job->tail), w1 = WORDS(PADDING_80), w2 = WORDS(PADDING_80 + 4);
@@ -148,7 +150,7 @@ AVX_TARGET static void many_versions(uint32_t *h7, const struct search_job *jobs
     }
 }
 
-/* The first hash that is a candidate, or `count`. */
+/* Returns the index of the first hash that is a candidate, or `count`. */
 TARGET static size_t first_candidate(const uint32_t *h7, size_t count, uint32_t bound)
 {
     const Q iv = _mm_set1_epi32((int)SHA256_IV[7]), most = _mm_set1_epi32((int)bound);

@@ -16,7 +16,7 @@ from pipeline import Instruction, Loop, Step, pipeline
 
 Known = tuple[int, ...]
 Quad = Known | str
-"""Four words: known ones, or the name of a value, or a place in memory."""
+"""Four words, given as constants, as the name of a value, or as a memory operand."""
 
 QUADS = 16
 ZERO = (0, 0, 0, 0)
@@ -24,22 +24,22 @@ MARKER = (0x80000000, 0, 0, 0)
 HEADER_PADDING = (MARKER, ZERO, (0, 0, 0, 80 * 8))
 DIGEST_PADDING = (MARKER, (0, 0, 0, 32 * 8))
 FIRST, SECOND = "1", "2"
-"""The two hashes, in names of values."""
+"""The prefixes of the two hashes in the names of values."""
 STATE4, MIDSTATE = 0, 32
 """Offsets in struct search_job."""
 KEYED = "-16(%[slots])"
-"""Words with constants, from which the last two are read back: that leaves the ports alone that rounds need."""
+"""A slot for words plus constants. Reloading the last two from it spares the execution ports that rounds need."""
 
 
 @dataclass(frozen=True)
 class Tuning:
-    """Found by measurement on Zen 3. Times are in units of four rounds."""
+    """Scheduling parameters, found by measurement on Zen 3. Times are in units of four rounds."""
 
     period: float
     lead: float
-    """From the computation of a quad to its rounds."""
+    """The time from the computation of a quad to its rounds."""
     gap: float
-    """Between the two hashes."""
+    """The time between the two hashes."""
     stored: str
     """The hashes that take the upper half of a quad from memory, and not from its register."""
 
@@ -53,7 +53,7 @@ def add(a: Known, b: Known) -> Known:
 
 
 def upper_half(place: str) -> str:
-    """The place of the last two words of a quad."""
+    """Returns the memory operand of the last two words of a quad."""
     offset, base = place.split("(")
     return f"{int(offset) + 8}({base}"
 
@@ -68,7 +68,7 @@ class Program:
     """The register that points to the header's struct search_job."""
     steps: list[Step] = field(default_factory=list)
     instructions: list[Instruction] = field(default_factory=list)
-    """Those of the next step."""
+    """The instructions of the step that is being built."""
 
     def operand(self, quad: Quad) -> str:
         if isinstance(quad, str):
@@ -94,19 +94,19 @@ class Program:
         return add(a, b)
 
     def shifted(self, result: str, a: Quad, b: Quad) -> Quad:
-        """The four words from the second of `a` on."""
+        """Returns the last three words of `a` and the first word of `b`."""
         if isinstance(a, str) or isinstance(b, str):
             return self.do("vpalignr $4,", result, b, a)
         return (*a[1:], b[0])
 
     def first_part(self, result: str, a: Quad, b: Quad) -> Quad:
-        """The part of new words that comes from those 16 and 15 places before them."""
+        """Returns the part of four new schedule words that depends on the words 16 and 15 positions earlier."""
         if isinstance(a, str) or isinstance(b, str):
             return self.do("sha256msg1", result, a, b)
         return add(a, tuple(map(FUNCTIONS["SMALL0"], (*a[1:], b[0]))))
 
     def rounds(self, begin: float, name: str, number: int, word: Quad, keyed: str = "") -> None:
-        """Four rounds with a quad of the schedule, or with `keyed`, the place of one that has the constants added."""
+        """Adds four rounds. They use the quad `word`, or the memory operand `keyed` that includes the constants."""
         constants = tuple(K[4 * number : 4 * number + 4])
         x, y, low, high = (f"{name}{part}{number}" for part in ("x", "y", "low", "high"))
         if isinstance(word, str) and not keyed:
@@ -124,12 +124,12 @@ class Program:
             else:
                 self.do("vpshufd $14,", high, low)
             self.do("sha256rnds2", f"{name}x{number + 1}", x, next_y, high)
-        else:  # h of the last round but three is now in the place of f
+        else:  # the final h is now in the position of f
             self.do("vmovd", "(%[h7])", next_y)
         self.step(begin + number, f"hash {name}, rounds {4 * number} to {4 * number + 3}")
 
     def schedule(self, begin: float, name: str, words: Sequence[Quad], given: Mapping[str, str]) -> list[Quad]:
-        """All quads of the schedule that begins with `words`; `given` has places of what is the same in all results."""
+        """Returns all quads of the schedule that begins with `words`. `given` has operands of precomputed values."""
         words = list(words)
         for number in range(len(words), QUADS):
             a, b, c, d = words[-4:]
@@ -144,8 +144,9 @@ class Program:
         return words
 
     def first_hash(self, words: Sequence[Quad], schedule: str = "") -> None:
-        """Hash 1 after its first four rounds: from x1 and y1 to the words of the digest. `schedule` is the place of one
-        that is there already, constants added.
+        """Adds hash 1 after its first four rounds, from x1 and y1 to the words of the digest.
+
+        `schedule` is the address of a precomputed schedule that includes the round constants.
         """
         for number in range(1, QUADS):
             keyed = f"{16 * number}({schedule})" if schedule else ""
@@ -157,7 +158,7 @@ class Program:
         self.step(QUADS - 1, "the digest of hash 1")
 
     def second_hash(self) -> None:
-        """Hash 2, up to the round that gives the word under test."""
+        """Adds hash 2, up to the round that gives the word that is compared with the target."""
         begin = QUADS - 1 + self.tuning.gap
         words = self.schedule(begin, SECOND, [f"{SECOND}w0", f"{SECOND}w1", *DIGEST_PADDING], {})
         f, e, b, a = (IV[i] for i in (5, 4, 1, 0))
@@ -170,8 +171,10 @@ class Program:
 
 
 def one_version(constants: list[Known]) -> Loop:
-    """Consecutive nonces. `low` is the table of what the last byte of each adds to the state and to the schedule;
-    `block` has what 256 nonces share.
+    """Returns the loop over consecutive nonces for one version.
+
+    `low` is a table of what each nonce's last byte adds to the state and to the schedule. `block` has the values that
+    256 nonces share.
     """
     program = Program(ONE_VERSION, constants, "%[job]")
     program.do("vpaddd", f"{FIRST}x1", "0(%[low])", "0(%[block])")
@@ -187,7 +190,7 @@ def one_version(constants: list[Known]) -> Loop:
 
 
 def versions(constants: list[Known]) -> Loop:
-    """One nonce under consecutive versions, whose common schedule is in memory."""
+    """Returns the loop over consecutive versions for one nonce. Their common schedule is in memory."""
     program = Program(VERSIONS, constants, "%[job@]")
     program.do("vpaddd", f"{FIRST}x1", "0(%[nonce])", f"{STATE4}(%[job@])")
     program.do("vmovdqa", f"{FIRST}y1", f"{STATE4 + 16}(%[job@])")
@@ -198,13 +201,13 @@ def versions(constants: list[Known]) -> Loop:
 
 
 def shift_pointers(loop: Loop, name: str) -> list[str]:
-    """Each step has the pointer that its result was begun with."""
+    """Returns the moves that shift a pointer along the pipeline, so that each result keeps its own pointer."""
     ages = [int(age) for age in re.findall(rf"%\[{name}(\d)\]", "".join(loop.lines))]
     return [f"mov %[{name}{age - 1}], %[{name}{age}]" for age in range(max(ages), 0, -1)]
 
 
 def assembly(title: str, loop: Loop, advance: Sequence[str]) -> str:
-    """The loop for an asm statement; between two runs its registers are in the slots."""
+    """Returns the loop as the text of an asm statement. Between two runs, its registers are saved in the slots."""
     places = {f"%%xmm{register}": f"{16 * loop.slots[name]}(%[slots])" for name, register in loop.registers.items()}
     lines = [
         *(f"vmovdqa {place}, {register}" for register, place in places.items()),
@@ -222,7 +225,7 @@ def assembly(title: str, loop: Loop, advance: Sequence[str]) -> str:
 
 
 def files() -> dict[str, str]:
-    """The generated files of the SHA extensions by name."""
+    """Returns the content of the generated files for the SHA extensions, by name."""
     constants: list[Known] = []
     one, many = one_version(constants), versions(constants)
     sizes = {

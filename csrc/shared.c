@@ -1,4 +1,5 @@
-/* Payments from shared accounts: a condition, one of its ways, and the signatures and preimage that this way needs. */
+/* Transfers from multisig accounts (shared accounts). Each has a condition, the chosen spending path (called a way in
+ * the code), and the signatures and preimage that this path needs. */
 #include <string.h>
 
 #include "hashing.h"
@@ -6,7 +7,7 @@
 #include "shared.h"
 
 enum { MAX_MEMO = 512, MAX_WAYS = 8, MAX_KEYS = 16 };
-/* A way has its two counts, its keys, a lock with its value, whether it has a hash, and that. */
+/* A spending path has two counts, its keys, a timelock with its value, a flag for a hash lock, and that lock's hash. */
 enum { COUNTS = 2, LOCK = 5, HAS_HASH = 1, HASH = 32, MOST_WAY = COUNTS + LOCK + HAS_HASH + HASH };
 enum { MAX_CONDITION = COUNTS + MAX_WAYS * MOST_WAY + MAX_KEYS * ACCOUNT_KEY };
 enum { WAY_AND_SIGNERS = 3, TIME_LOCK = 2 };
@@ -22,7 +23,8 @@ static int has_repeated_key(const uint8_t *keys, size_t count)
     return 0;
 }
 
-/* The size of the way at the start of `data`, 0 if there is none; adds its keys to `keys`. */
+/* Returns the size of the spending path at the start of `data`, or 0 if it is malformed. Adds its number of keys to
+ * `keys`. */
 static size_t way_size(const uint8_t *data, size_t size, size_t *keys)
 {
     if (size < COUNTS || data[0] < 1 || data[0] > data[1] || (*keys += data[1]) > MAX_KEYS)
@@ -45,7 +47,7 @@ static unsigned bits_in(unsigned word)
     return count;
 }
 
-/* What follows a condition: `way` is the chosen one. */
+/* Parses the witness, which follows the condition. `way` is the chosen spending path. */
 static int read_witness(pychain_shared *out, const uint8_t *data, size_t size, const uint8_t *way)
 {
     const unsigned needed = way[0], keys = way[1], signers = (unsigned)load_le(data + out->body, 2);

@@ -13,10 +13,10 @@
 
 enum { TXID = 32, LANES = 4 };
 
-/* A word of several hashes at once: one waits for itself after each step. */
+/* One word of several parallel hashes. A single hash would stall on its own latency after each step. */
 typedef uint64_t words __attribute__((vector_size(8 * LANES)));
 
-/* Little-endian words. Compilers see one instruction in each. */
+/* Little-endian loads and stores. Compilers turn each into one instruction. */
 static inline uint64_t load64(const uint8_t *data)
 {
     return (uint64_t)data[0] | (uint64_t)data[1] << 8 | (uint64_t)data[2] << 16 | (uint64_t)data[3] << 24 |
@@ -116,8 +116,8 @@ void pychain_short_ids(uint8_t *out, const uint8_t key[16], const uint8_t *txids
     }
 }
 
-/* A hash table of the short ids that are looked for. Its hash is multiply-shift (Dietzfelbinger and others, 1997) with a
- * random factor: the ids come from a stranger, who must not be able to make them collide. */
+/* A hash table of the short ids to match. Its hash is multiply-shift (Dietzfelbinger and others, 1997) with a random
+ * factor, because the ids come from an untrusted peer, which must not be able to make them collide. */
 struct table {
     uint32_t *slots; /* 1 + the index of a short id, or 0 */
     size_t mask;

@@ -4,9 +4,9 @@
  * Each includer defines, for its vector type Q of four words:
  *   TARGET              the function attribute that allows its instructions
  *   ADD(x, y)           the sum of two Q
- *   WORDS(p), PUT_WORDS(p, x)   the four words at p; the same back
+ *   WORDS(p), PUT_WORDS(p, x)   load or store the four words at p
  *   MESSAGE(p)          the four big-endian words at p, as words
- *   PUT_MESSAGE(p, x)   the same back
+ *   PUT_MESSAGE(p, x)   the reverse of MESSAGE
  *   FOURTH(x, n)        x with its last word replaced by n
  *   EXTEND0(a, b), EXTEND1(sum, c, d)   with sum = EXTEND0(a, b), the four words of the schedule that follow a b c d
  * and, for its own order of the state's words in `struct state`:
@@ -175,7 +175,8 @@ STREAM_FUNCTION struct state begin_hash(const struct search_job *job, uint32_t n
     return ADD_NONCE(s, byte_swap(nonce));
 }
 
-/* Hash the digests in s again, as far as the word under test. Returns the bit mask of the candidates. */
+/* Hashes the digests in s again, up to the word that is compared with the target. Returns the bit mask of the
+ * candidates. */
 STREAM_FUNCTION uint32_t second_hash(struct state s[STREAMS], uint32_t bound)
 {
     const struct state iv = pack_words(SHA256_IV);
@@ -193,7 +194,7 @@ STREAM_FUNCTION uint32_t second_hash(struct state s[STREAMS], uint32_t bound)
     return candidates;
 }
 
-/* STREAMS nonces at once. */
+/* Scans STREAMS nonces at a time for one version. */
 TARGET static uint64_t scan_one_version(const struct search_job *job, uint32_t first, uint64_t batches,
                                         uint32_t *candidates)
 {
@@ -230,7 +231,7 @@ TARGET static void put_schedules(uint32_t wk[STREAMS][4 * QUADS], const uint32_t
         }
 }
 
-/* A nonce under the versions of STREAMS jobs. */
+/* Hashes one nonce for the versions of STREAMS jobs. */
 STREAM_FUNCTION uint32_t hash_versions(const struct search_job *const job[STREAMS], const uint32_t *wk, uint32_t nonce)
 {
     struct state s[STREAMS];

@@ -1,4 +1,5 @@
-/* Tables of rows by key that grow, and that threads share: accounts and places of transactions between a block and the disk. */
+/* Growable, thread-safe tables of rows by key. They hold accounts and transaction locations until these are written to
+ * disk. */
 #define _GNU_SOURCE /* getentropy */
 
 #include <pthread.h>
@@ -11,11 +12,11 @@
 #include "keyed.h"
 #include "pychain.h"
 
-enum { MOST_ROWS = 1 << 30 }; /* their numbers, and that of the slots, fit into 32 bits */
+enum { MOST_ROWS = 1 << 30 }; /* so that row numbers and the number of slots fit into 32 bits */
 
 struct pychain_table {
     struct keyed keyed;
-    size_t room; /* rows */
+    size_t room; /* the capacity in rows */
     pthread_mutex_t lock;
 };
 
@@ -40,7 +41,7 @@ void pychain_table_free(pychain_table *table)
     free(table);
 }
 
-/* Make room for `more` rows. Returns 0 without memory, and then nothing has changed. */
+/* Makes room for `more` rows. Returns 0 and changes nothing if it is out of memory. */
 static int reserve(pychain_table *table, size_t more)
 {
     struct keyed *const keyed = &table->keyed;

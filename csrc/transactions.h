@@ -6,11 +6,11 @@
 #include <stdint.h>
 
 enum { ACCOUNT_KEY = 32, TRANSFER_SIGNATURE = 64 };
-enum { COINBASE = 0, TRANSFER = 1, SHARED = 2 }; /* the types above are those of later versions */
+enum { COINBASE = 0, TRANSFER = 1, SHARED = 2 }; /* higher types are reserved for later versions */
 /* Offsets of a transfer's fields, and the bytes of both kinds without their variable parts. */
 enum { SENDER = 1, SEQUENCE = 33, RECIPIENT = 41, AMOUNT = 73, FEE = 81, MEMO_SIZE = 89, MEMO = 91 };
 enum { TRANSFER_BYTES = MEMO + TRANSFER_SIGNATURE, EXTRA_SIZE = 45, COINBASE_BYTES = 46 };
-/* A payment from a shared account; the memo, the condition and what meets it follow. */
+/* Offsets in a multisig transfer. The memo, the condition and the witness follow these fields. */
 enum {
     SHARED_SEQUENCE = 3,
     SHARED_RECIPIENT = 11,
@@ -19,7 +19,7 @@ enum {
     SHARED_MEMO_SIZE = 59,
     SHARED_MEMO = 61,
 };
-/* From type 2 on, the length of what follows comes first, and none is shorter than a transfer. */
+/* From type 2 on, a transaction has a length prefix after its type, and is at least as long as a transfer. */
 enum { LATER_SIZE = 1, LATER_HEAD = 3, LATER_BYTES = TRANSFER_BYTES };
 
 static inline uint64_t load_le(const uint8_t *data, int bytes)
@@ -31,7 +31,7 @@ static inline uint64_t load_le(const uint8_t *data, int bytes)
     return value;
 }
 
-/* The size of the transaction at the start of `data`; 0 if it is incomplete or too short for its type. */
+/* Returns the size of the transaction at the start of `data`, or 0 if it is incomplete or too short for its type. */
 static inline size_t transaction_size(const uint8_t *data, size_t size)
 {
     size_t whole = 0;
@@ -48,7 +48,7 @@ static inline size_t transaction_size(const uint8_t *data, size_t size)
     return whole <= size ? whole : 0;
 }
 
-/* Whether data[start] to data[end] is exactly one transfer. */
+/* Returns whether data[start] to data[end] is exactly one transfer. */
 static inline int is_transfer(const uint8_t *data, size_t size, size_t start, size_t end)
 {
     return start < end && end <= size && data[start] == TRANSFER &&

@@ -1,4 +1,4 @@
-/* Measuring what a core does in a cycle, with blocks of instructions that do nothing else. */
+/* Measures a core's clock and throughput with blocks of synthetic instructions. */
 #define _POSIX_C_SOURCE 200809L /* clock_gettime */
 
 #include "units.h"
@@ -7,8 +7,9 @@
 #include <time.h>
 
 enum {
-    TURNS = 2000, /* of a block in a run: 10 to 50 microseconds */
-    RUNS = 100,   /* the shortest counts: an interrupt spoils some, and a clock lowered by wide vectors a millisecond */
+    TURNS = 2000, /* iterations of a block in a run, which takes 10 to 50 microseconds */
+    /* the fastest run counts, because interrupts spoil some runs, and wide vectors lower the clock for a millisecond */
+    RUNS = 100,
 };
 
 static double nanoseconds(void)
@@ -19,7 +20,8 @@ static double nanoseconds(void)
     return 1e9 * (double)now.tv_sec + (double)now.tv_nsec;
 }
 
-/* The nanoseconds of one of the `count` instructions in `block`, in the fastest run. `leave` cleans up after it. */
+/* Measures the nanoseconds per instruction of `block`, which has `count` of them, in the fastest run. `leave` cleans up
+ * after it. */
 #define MEASURE(count, block, leave, ...)                       \
     do {                                                        \
         double shortest = 1e9;                                  \
@@ -37,17 +39,18 @@ static double nanoseconds(void)
 #if defined(__x86_64__)
 
 #define EIGHT(op) op(0) op(1) op(2) op(3) op(4) op(5) op(6) op(7)
-/* Upper halves that stay in use would slow all SSE code of the thread from then on. */
+/* Clears the registers' upper halves, which would otherwise slow all later SSE code of the thread. */
 #define CLEAN "vzeroupper"
 #define VECTORS "xmm0", "xmm1", "xmm2", "xmm3", "xmm4", "xmm5", "xmm6", "xmm7", "xmm8"
 
-/* Additions, each of which waits for the one before: one cycle each on every x86 of today. */
+/* A chain of dependent additions. Each takes one cycle on every current x86. */
 #define CHAIN(n) "add %%rax, %%rax\n"
 #define CHAIN_16 EIGHT(CHAIN) EIGHT(CHAIN)
 #define CYCLE(leave, beside) \
     MEASURE(64, CHAIN_16 beside CHAIN_16 beside CHAIN_16 beside CHAIN_16 beside, leave, "rax", VECTORS)
 
-/* Some CPUs lower their clock for wide vectors, so a few of these run beside the chain, where ports are idle. */
+/* Some CPUs lower their clock for wide vectors, so a few vector operations run on idle ports in parallel with the
+ * chain. */
 double cycle_ns(enum unit unit)
 {
 #define ADD512(n) "vpaddd %%zmm8, %%zmm" #n ", %%zmm" #n "\n"

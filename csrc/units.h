@@ -1,4 +1,4 @@
-/* What a core of this CPU does in a cycle, measured: the limit of the searches. Internal to the core. */
+/* The measured clock and throughput of this CPU's cores, which limit the search. Internal to the core. */
 #ifndef PYCHAIN_UNITS_H
 #define PYCHAIN_UNITS_H
 
@@ -6,13 +6,13 @@
 enum unit {
     UNIT_UNKNOWN,
     UNIT_AVX512,     /* a vector operation of 512 bits */
-    UNIT_AVX2,       /* one of 256 bits */
+    UNIT_AVX2,       /* a vector operation of 256 bits */
     UNIT_SHA_ROUNDS, /* a sha256rnds2, which does two rounds, with the instructions that feed it */
 };
 
-/* Nanoseconds of thread time that a cycle takes beside operations of a kind which this CPU has, and that a core takes for
- * each of many independent ones, in a search with one version or with many; 0 where that is not known. Each call measures
- * for a few milliseconds. */
+/* cycle_ns returns the nanoseconds of thread time per cycle while the core executes operations of this kind, which the
+ * CPU must support. operation_ns returns the nanoseconds per operation if many are independent, in a search with one
+ * version or with many. Both return 0 if the value is unknown, and measure for a few milliseconds. */
 double cycle_ns(enum unit unit);
 double operation_ns(enum unit unit, int versions);
 

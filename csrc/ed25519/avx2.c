@@ -1,5 +1,6 @@
-/* The portable kernel, with its powers taken four at a time in AVX2. They are nearly half of a batch, and more than half of
- * a strict one. Sums stay scalar: their additions go to buckets in no order. */
+/* The portable kernel, with its exponentiations computed four at a time in AVX2. They are nearly half the cost of a
+ * batch, and more than half of a strict batch. Sums stay scalar, because their additions access the buckets in random
+ * order. */
 #include "cpu.h"
 #include "scalar.h"
 
@@ -9,7 +10,7 @@
 
 #include "points.h"
 
-/* One point alone is faster in scalar code. */
+/* A single point is faster in scalar code. */
 static void decompress_any(struct ed25519_affine *points, uint8_t *valid, const uint8_t *const *encodings, size_t count)
 {
     (count > 1 ? decompress_all : ED25519_PORTABLE.decompress)(points, valid, encodings, count);

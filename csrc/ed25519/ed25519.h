@@ -16,12 +16,13 @@ enum {
     POINT_LIMBS = 5,
 };
 
-/* A point with Z = 1, ready to be added: y - x, y + x, 2 d x y in limbs of 51 bits. The portable and AVX2 kernels store
- * limbs below 2^53.4, but the IFMA kernel needs them below 2^52. So it must never get a point that those decompressed. */
+/* A point with Z = 1, prepared for addition: y - x, y + x, 2 d x y in limbs of 51 bits. The portable and AVX2 kernels
+ * store limbs below 2^53.4, but the IFMA kernel needs them below 2^52. So it must never get a point that another kernel
+ * decompressed. */
 struct ed25519_affine {
     _Alignas(64) uint64_t diff[POINT_LIMBS];
     uint64_t sum[POINT_LIMBS], t2d[POINT_LIMBS];
-    uint64_t unused; /* two cache lines */
+    uint64_t unused; /* pads the struct to two cache lines */
 };
 
 /* Any point: Y - X, Y + X, Z, T, limbs below 2^54. */
@@ -44,22 +45,24 @@ struct ed25519_single {
     uint64_t vs[SCALAR_WORDS];     /* v s modulo L */
 };
 
-/* One way to compute on one family of CPUs. */
+/* An implementation of Ed25519 verification for one family of CPUs. */
 struct ed25519_kernel {
     const char *name;
     unsigned needs; /* set of enum cpu_feature */
 
-    /* The number of signatures from which a batch costs less than one at a time. */
+    /* The number of signatures from which a batch is faster than single verifications. */
     size_t worthwhile;
-    /* The most signatures in one sum: more gain little, and all are searched when one is bad. */
+    /* The maximum number of signatures in one sum. Larger sums gain little, and take longer to search for a bad
+     * signature. */
     size_t chunk;
     /* Decompress `count` encodings; valid[i] is 1 or 0, and points[i] is undefined if it is 0. */
     void (*decompress)(struct ed25519_affine *points, uint8_t *valid, const uint8_t *const *encodings, size_t count);
-    /* Whether each of `count` decompressed points is in the group of prime order, and not the identity: 1 or 0. */
+    /* Sets prime[i] to 1 if decompressed point i is in the group of prime order and is not the identity, and else to
+     * 0. */
     void (*in_prime_group)(uint8_t *prime, const struct ed25519_affine *points, size_t count);
     /* SHA-512 of `count` inputs. */
     void (*hash)(uint8_t (*out)[SHA512_DIGEST], const struct sha512_input *inputs, size_t count);
-    /* Bytes of work memory, aligned to 64, that `sum` needs for at most that many terms. */
+    /* Returns the bytes of work memory, aligned to 64, that `sum` needs for at most that many terms. */
     size_t (*work_size)(size_t longs, size_t shorts);
     /* The sum of [scalar]point over `longs` terms of scalars below 2^253, followed by `shorts` below 2^128. */
     void (*sum)(struct ed25519_point *out, const struct ed25519_affine *points, const struct ed25519_term *terms,
@@ -79,7 +82,7 @@ void ed25519_from_affine(struct ed25519_point *out, const struct ed25519_affine 
 /* out = a - b. */
 void ed25519_subtract(struct ed25519_point *out, const struct ed25519_point *a, const struct ed25519_point *b);
 
-/* Whether [8]p is the identity: p is one of the eight points of small order. */
+/* Returns whether [8]p is the identity, which means that p is one of the eight points of small order. */
 int ed25519_is_small(const struct ed25519_point *p);
 
 #endif

@@ -94,7 +94,7 @@ FIELD_FUNCTION wide wide_sub(wide a, wide b)
                    a.v[4] + high - b.v[4]}};
 }
 
-/* Columns of a product to limbs: one pass of carries, and a second step out of limb 0. */
+/* Reduces the columns of a product to limbs, with one pass of carries and a second carry out of limb 0. */
 FIELD_FUNCTION wide wide_from_columns(uint128 t0, uint128 t1, uint128 t2, uint128 t3, uint128 t4)
 {
     wide r;
@@ -127,7 +127,7 @@ FIELD_FUNCTION wide fe_mul(fe a, fe b)
                              a0 * b.v[4] + a1 * b.v[3] + a2 * b.v[2] + a3 * b.v[1] + a4 * b.v[0]);
 }
 
-/* fe_mul(a, a); the doubled and the 19-fold limbs stay below 2^59.3, and the columns are the same. */
+/* Computes fe_mul(a, a). The limbs multiplied by 2 and by 19 stay below 2^59.3, and the columns are those of fe_mul. */
 FIELD_FUNCTION wide fe_square(fe a)
 {
     const uint64_t d0 = 2 * a.v[0], d1 = 2 * a.v[1], n3 = 19 * a.v[3], n4 = 19 * a.v[4];
@@ -140,7 +140,7 @@ FIELD_FUNCTION wide fe_square(fe a)
                              a4 * d0 + a3 * d1 + a2 * a.v[2]);
 }
 
-/* The one representative in [0, p), limbs of 51 bits. */
+/* Returns the unique representative in [0, p), in limbs of 51 bits. */
 FIELD_FUNCTION fe fe_canonical(fe a)
 {
     CHECK_LIMBS(a, ELEMENT_BOUND);
@@ -176,7 +176,7 @@ FIELD_FUNCTION lanes fe_is_odd(fe a)
     return fe_canonical(a).v[0] & 1;
 }
 
-/* b in the lanes of `which`, else a. */
+/* Returns b in the lanes of `which`, and a in the other lanes. */
 FIELD_FUNCTION fe fe_select(fe a, fe b, lanes which)
 {
     return which ? b : a;

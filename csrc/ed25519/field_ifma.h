@@ -52,7 +52,7 @@ typedef __mmask8 lanes; /* a bit for each of the eight elements that an `fe` hol
 #define SHIFT(x) _mm512_srli_epi64(x, LIMB_BITS)
 #define LOW(x) _mm512_and_si512(x, SET((1ULL << LIMB_BITS) - 1))
 
-/* 19 x, from shifts: the instruction set's 64-bit multiplication is three operations. */
+/* Computes 19 x with shifts, because this instruction set's 64-bit multiplication costs three operations. */
 FIELD_FUNCTION vector times_19(vector x)
 {
     return ADD(ADD(x, ADD(x, x)), _mm512_slli_epi64(x, 4));
@@ -109,7 +109,7 @@ FIELD_FUNCTION wide wide_sub(wide a, wide b)
                    SUB(ADD(a.v[3], high), b.v[3]), SUB(ADD(a.v[4], high), b.v[4])}};
 }
 
-/* 2p - a in the lanes of `which`, else a. */
+/* Returns 2p - a in the lanes of `which`, and a in the other lanes. */
 FIELD_FUNCTION fe fe_negate_some(fe a, lanes which)
 {
     const vector low = SET(((1ULL << LIMB_BITS) - 19) << 1), high = SET(((1ULL << LIMB_BITS) - 1) << 1);
@@ -156,7 +156,7 @@ FIELD_FUNCTION wide fe_mul(fe a, fe b)
     return wide_from_columns(z0, z1, z2, z3, z4, z5, z6, z7, z8, z9);
 }
 
-/* fe_mul(a, a), the products of two different limbs computed once and doubled. */
+/* Computes fe_mul(a, a). Each product of two different limbs is computed once and doubled. */
 FIELD_FUNCTION wide fe_square(fe a)
 {
     const fe b = a;
@@ -179,7 +179,8 @@ FIELD_FUNCTION wide fe_square(fe a)
 #undef LOWER
 #undef TWICE
 
-/* A limb's overflow added to the next, from limb 0 to limb 4; `fold` times the overflow of limb 4 to limb 0. */
+/* Carries each limb's overflow into the next, from limb 0 to limb 4, and adds `fold` times the overflow of limb 4 to
+ * limb 0. */
 FIELD_FUNCTION fe fe_ripple(fe a, uint64_t fold)
 {
     a.v[1] = ADD(a.v[1], SHIFT(a.v[0]));
@@ -193,7 +194,7 @@ FIELD_FUNCTION fe fe_ripple(fe a, uint64_t fold)
     return a;
 }
 
-/* The one representative in [0, p), limbs of 51 bits. */
+/* Returns the unique representative in [0, p), in limbs of 51 bits. */
 FIELD_FUNCTION fe fe_canonical(fe a)
 {
     a = fe_ripple(fe_ripple(a, 19), 19); /* the first leaves at most 2^255 + 19, so the second leaves < 2^255 */
@@ -219,7 +220,7 @@ FIELD_FUNCTION lanes fe_is_odd(fe a)
     return _mm512_test_epi64_mask(fe_canonical(a).v[0], SET(1));
 }
 
-/* b in the lanes of `which`, else a. */
+/* Returns b in the lanes of `which`, and a in the other lanes. */
 FIELD_FUNCTION fe fe_select(fe a, fe b, lanes which)
 {
     return (fe){{_mm512_mask_mov_epi64(a.v[0], which, b.v[0]), _mm512_mask_mov_epi64(a.v[1], which, b.v[1]),

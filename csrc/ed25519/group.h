@@ -1,10 +1,10 @@
-/* The curve -x^2 + y^2 = 1 + d x^2 y^2 over the field that the includer has chosen: LANES points side by side. Internal
- * to the core, for public data only: nothing here runs in constant time.
+/* The curve -x^2 + y^2 = 1 + d x^2 y^2 over the field that the includer has chosen, for LANES points in parallel.
+ * Internal to the core. Use it only for public data, because nothing here runs in constant time.
  *
- * Coordinates are extended homogeneous ones (Hisil, Wong, Carter, Dawson 2008), x = X/Z, y = Y/Z, xy = T/Z, of which
- * the sum and the difference of Y and X are kept, since addition uses them. Addition is complete: no pair of
- * points is an exception. All sums and differences are taken of products before they are carried (see the field's
- * bounds).
+ * Points use extended homogeneous coordinates (Hisil, Wong, Carter, Dawson 2008): x = X/Z, y = Y/Z, xy = T/Z. We store
+ * Y + X and Y - X instead of X and Y, because addition uses them. The addition law is complete, so it has no
+ * exceptional pairs of points. All sums and differences are computed on products before they are carried (see the
+ * field's bounds).
  */
 #ifndef PYCHAIN_ED25519_GROUP_H
 #define PYCHAIN_ED25519_GROUP_H
@@ -23,11 +23,11 @@ typedef struct {
 } point;
 
 typedef struct {
-    fe diff, sum, t2d; /* y - x, y + x, 2 d x y: a point with Z = 1 to add */
+    fe diff, sum, t2d; /* y - x, y + x, 2 d x y: an addend with Z = 1 */
 } affine;
 
 typedef struct {
-    fe diff, sum, z2, t2d; /* Y - X, Y + X, 2 Z, 2 d T: any point to add */
+    fe diff, sum, z2, t2d; /* Y - X, Y + X, 2 Z, 2 d T: an addend with any Z */
 } addend;
 
 FIELD_FUNCTION fe fe_product(fe a, fe b)
@@ -45,7 +45,7 @@ FIELD_FUNCTION point point_identity(void)
     return (point){fe_small(1), fe_small(1), fe_small(1), fe_small(0)};
 }
 
-/* (E F : G H : F G : E H), how every formula below ends. */
+/* Returns the point (E F : G H : F G : E H). This is the last step of every formula below. */
 FIELD_FUNCTION point point_of(fe e, fe f, fe g, fe h)
 {
     const wide x = fe_mul(e, f), y = fe_mul(g, h);
@@ -76,16 +76,16 @@ FIELD_FUNCTION addend point_to_addend(const point *p)
     return (addend){p->diff, p->sum, fe_double(p->z), fe_product(p->t, fe_constant(CURVE_2D))};
 }
 
-/* At least one, and at most WAYS, vectors of elements. */
+/* Loops over `ways` vectors of elements. There is at least one, and there are at most WAYS. */
 #define EACH_WAY for (int w = 0; w == 0 || w < ways; w++)
 
 #ifndef FIELD_HAS_SQUARES
 enum { WAYS = 2 };
 
-/* In each of `ways` vectors, x^(2^count). The ways are independent, so one fills the gaps of the other. */
+/* Computes x^(2^count) in each of `ways` vectors. The vectors are independent, so each hides the other's latency. */
 FIELD_FUNCTION void fe_square_times(fe *x, int ways, int count)
 {
-    fe first = x[0], second = x[ways - 1]; /* WAYS is 2; variables of their own stay in registers */
+    fe first = x[0], second = x[ways - 1]; /* WAYS is 2; separate variables stay in registers */
 
     for (int i = 0; i < count; i++) {
         first = fe_carry(fe_square(first));
@@ -105,7 +105,7 @@ FIELD_FUNCTION void fe_shift_multiply(fe *r, int ways, int count, const fe *y)
         r[w] = fe_product(r[w], y[w]);
 }
 
-/* r = x^(2^252 - 3), which is (p - 5) / 8: powers x^(2^n - 1) for growing n. */
+/* Computes r = x^((p - 5) / 8) = x^(2^252 - 3), through the powers x^(2^n - 1). The comments below give n. */
 FIELD_PROCEDURE void fe_power_p58(fe *r, const fe *x, int ways)
 {
     fe x2[WAYS], x9[WAYS], x10[WAYS], x50[WAYS], x100[WAYS];
@@ -137,10 +137,10 @@ FIELD_PROCEDURE void fe_power_p58(fe *r, const fe *x, int ways)
         x100[w] = r[w];
     fe_shift_multiply(r, ways, 100, x100); /* 200 */
     fe_shift_multiply(r, ways, 50, x50);   /* 250 */
-    fe_shift_multiply(r, ways, 2, x);      /* 252, less 3 */
+    fe_shift_multiply(r, ways, 2, x);      /* x^(2^252 - 3) */
 }
 
-/* The points of `ways` vectors of y and of the sign bits of x; returns in `valid` the lanes that have one.
+/* Decompresses `ways` vectors of y coordinates and sign bits of x. Sets `valid` to the lanes that encode a point.
  *
  * ZIP-215: y is any number below 2^255, taken modulo p, and the sign bit may be set where x = 0. x^2 = u / v with
  * u = y^2 - 1 and v = d y^2 + 1 has the candidate root u v^3 (u v^7)^((p - 5) / 8) (RFC 8032, 5.1.3). */

@@ -1,5 +1,6 @@
-/* Which points lie in the group of prime order L: those that can be halved three times, since the whole group is cyclic of
- * order 8 L. Internal to the core; the includer has chosen a field, as for group.h. Four times faster than [L]P.
+/* Tests which points lie in the group of prime order L. The whole group is cyclic of order 8 L, so these are the points
+ * that can be halved three times. This is four times faster than computing [L]P. Internal to the core; the includer has
+ * chosen a field, as for group.h.
  *
  * A point (x, y) of the curve is u = (1 + y) / (1 - y), v = c u / x on v^2 = u (u^2 + A u + 1), with c^2 = -(A + 2) and
  * A = 486662 (RFC 7748), where (0, 0) is the one point of order 2 and (1, l) with l^2 = A + 2 one of order 4.
@@ -26,16 +27,16 @@ static const uint64_t MONTGOMERY_2C[LIMBS] = {0x40955fe8afc0c, 0x452df46a0b31b, 
                                               0x1e4ddbe8c1400};
 static const uint64_t MONTGOMERY_2L[LIMBS] = {0x36e20c6ef77b0, 0x635ed5b270597, 0x5ac884e52f71, 0x5503de0588528,
                                               0x283616d00cac7};
-/* Roots of D times a root of -1, and of -D times it. */
+/* The square roots of D i and of -D i, where i is a square root of -1. */
 static const uint64_t ROOT_OF_D_I[LIMBS] = {0x374105eb49c67, 0x4274b2f267fe8, 0x3f166de60e579, 0x2078c19f0b198,
                                             0x680fe74c4f11};
 static const uint64_t ROOT_OF_MINUS_D_I[LIMBS] = {0x71277b3ba5222, 0x2970a394eb516, 0xb29a3e775c7b, 0xf75f12ecb490,
                                                   0x219fc5bc27acf};
 
-/* The results for n / d: with e = (n d^7)^((p - 5) / 8), the root n d^3 e if it is a square. */
+/* The square root of a ratio n / d. With e = (n d^7)^((p - 5) / 8), the root is n d^3 e if the ratio is a square. */
 typedef struct {
-    fe root, d4e; /* d^4 e = root of n / d divided by n / d, but for a fourth root of 1 */
-    lanes square, plus_i; /* root^2 = n / d; else it is n / d times +-i, plus_i where + */
+    fe root, d4e; /* d^4 e, which is root / (n / d) up to a fourth root of 1 */
+    lanes square, plus_i; /* square: root^2 = n / d. Otherwise root^2 = +-i n / d, and plus_i marks +. */
 } root_of_ratio;
 
 FIELD_PROCEDURE void fe_root_of_ratio(root_of_ratio *out, const fe *n, const fe *d, int ways)
@@ -62,7 +63,7 @@ FIELD_PROCEDURE void fe_root_of_ratio(root_of_ratio *out, const fe *n, const fe 
     }
 }
 
-/* In `prime`, the lanes whose points are in the group of prime order, and are not the identity. */
+/* Sets `prime` to the lanes whose points are in the group of prime order and are not the identity. */
 FIELD_FUNCTION void in_prime_group(lanes *prime, const affine *points, int ways)
 {
     fe x[WAYS], n[WAYS], d[WAYS], f[WAYS], e[WAYS];

@@ -1,5 +1,5 @@
-/* A pool of threads: starting and joining one costs more than a hundredth of a block's verification, so they stay,
- * asleep, until the process ends. */
+/* A thread pool. Starting and joining a thread costs more than 1% of a block's verification, so idle threads sleep
+ * until the process exits. */
 #define _GNU_SOURCE /* pthread_sigmask, clock_gettime */
 
 #include "helpers.h"
@@ -10,12 +10,12 @@
 #include <stdint.h>
 #include <time.h>
 
-enum { PATIENCE_NS = 200000 }; /* how long to spin for the others, who are nearly done, before sleeping */
+enum { PATIENCE_NS = 200000 }; /* how long to spin for helpers that are nearly done, before sleeping */
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER; /* guards everything below */
 static pthread_cond_t posted = PTHREAD_COND_INITIALIZER, returned = PTHREAD_COND_INITIALIZER;
 static struct task *tasks;            /* tasks that want helpers */
-static unsigned wanted, alive, busy;  /* helpers: wanted by all tasks, existing, running a task */
+static unsigned wanted, alive, busy;  /* numbers of helpers: requested by all tasks, existing, and running a task */
 
 static void before_fork(void)
 {
@@ -42,7 +42,7 @@ void helpers_init(void)
     pthread_atfork(before_fork, in_parent, in_child);
 }
 
-/* Remove the task's remaining wants from the list. */
+/* Cancel the task's remaining requests for helpers. */
 static void withdraw(struct task *task)
 {
     struct task **link = &tasks;
@@ -76,13 +76,13 @@ static void *help(void *unused)
         task->run(task->context);
         pthread_mutex_lock(&lock);
         busy--;
-        if (atomic_fetch_sub(&task->active, 1) == 1) /* the waiting thread may have returned now, and the task with it */
+        if (atomic_fetch_sub(&task->active, 1) == 1) /* the waiting thread may now return and free the task */
             pthread_cond_broadcast(&returned);
     }
     return NULL;
 }
 
-/* Start a helper with signals blocked: those are for the threads of the program. */
+/* Start a helper with all signals blocked, so that signals go to the program's own threads. */
 static int start_helper(void)
 {
     sigset_t all, before;

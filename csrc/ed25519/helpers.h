@@ -6,17 +6,17 @@
 
 enum { MOST_HELPERS = 63 };
 
-/* Work that any number of threads may join, each by one call of `run`, which returns when nothing is left to do. */
+/* Work that any number of threads may join. Each calls `run` once, which returns when no work is left. */
 struct task {
     void (*run)(void *context);
     void *context;
-    /* The rest is only for helpers.c. */
+    /* The remaining fields are private to helpers.c. */
     unsigned wanted;    /* helpers that may still join */
-    atomic_uint active; /* those that have joined and not returned */
+    atomic_uint active; /* helpers that have joined and not yet returned */
     struct task *next;
 };
 
-/* Call once, before any other call: lets a forked child begin without helpers, since it has none. */
+/* Call this once, before helpers_run. It resets the pool in a forked child, which inherits no threads. */
 void helpers_init(void);
 
 /* Do the task on the calling thread and up to `helpers` others; returns when all have returned. If a thread cannot be

@@ -1,8 +1,8 @@
 /* The kernel for AVX-512 IFMA: eight field elements at a time.
  *
- * Eight points are decompressed side by side, and eight inputs hashed. In a sum by Pippenger's method each lane adds up
- * buckets of its own, and then each of eight windows its buckets. For a single sum, to join the windows or to verify
- * one signature, the four coordinates of a point are in four lanes (Hisil et al. 2008, section 4).
+ * Eight points are decompressed in parallel, and eight inputs are hashed in parallel. In a sum by Pippenger's method,
+ * each lane first fills its own buckets, and then each lane sums the buckets of one window. To combine the windows, or
+ * to verify one signature, the four coordinates of a point use four lanes (Hisil et al. 2008, section 4).
  */
 #include "cpu.h"
 
@@ -78,9 +78,9 @@ IFMA_TARGET static void hash_all(uint8_t (*out)[SHA512_DIGEST], const struct sha
 /* --- Pippenger's method in lanes */
 
 struct bucket_list {
-    uint32_t *entries; /* by bucket: the index of a point, doubled, and 1 where it is subtracted */
-    uint32_t *starts;  /* of each bucket in the entries, and the end */
-    size_t buckets;    /* of all windows together */
+    uint32_t *entries; /* sorted by bucket: twice the index of a point, plus 1 if it is subtracted */
+    uint32_t *starts;  /* where each bucket starts in `entries`, followed by the end */
+    size_t buckets;    /* the number of buckets in all windows together */
 };
 
 struct pippenger {
@@ -97,8 +97,8 @@ static int rounded_windows(int bits)
     return (windows_of(LONG_BITS, bits) + LANES - 1) / LANES * LANES;
 }
 
-/* The parts of the work memory; returns its size. For fewer terms the best windows are no wider, so the sums have room;
- * and their cost, with which the entries are counted, is at most that of these windows. */
+/* Divides the work memory into its parts, and returns its size. The layout also fits fewer terms: their best windows
+ * are no wider, so the sums have room, and their cost, which bounds the number of entries, is no higher. */
 static size_t lay_out(struct pippenger *p, uint8_t *work, size_t longs, size_t shorts)
 {
     const int bits = plan_best_bits(longs, shorts);
@@ -120,7 +120,7 @@ static size_t work_size(size_t longs, size_t shorts)
     return lay_out(&counted, NULL, longs, shorts);
 }
 
-/* List the terms of one window by bucket, from entry `at` on; returns where they end. */
+/* Lists the terms of one window by bucket, starting at entry `at`. Returns the index after the last entry. */
 static size_t sort_window(struct pippenger *p, const struct ed25519_term *terms, size_t longs, size_t shorts, int window,
                           size_t at)
 {
@@ -128,7 +128,7 @@ static size_t sort_window(struct pippenger *p, const struct ed25519_term *terms,
     const size_t from_long = window < p->plan.long_windows ? longs : 0;
     const size_t count = window < p->plan.short_windows ? longs + shorts : from_long;
     uint32_t *const starts = p->list.starts + ((size_t)window << (bits - 1));
-    uint32_t next[MOST_BUCKETS + 1]; /* by absolute digit: how many, then where the next goes */
+    uint32_t next[MOST_BUCKETS + 1]; /* by absolute digit: first a count, then the position of the next entry */
 
     memset(next, 0, ((size_t)buckets + 1) * sizeof *next);
     for (size_t i = 0; i < count; i++) {
@@ -156,10 +156,10 @@ static size_t sort_window(struct pippenger *p, const struct ed25519_term *terms,
 /* A lane's progress through its buckets. */
 struct walk {
     const uint32_t *entry, *bucket_end;
-    size_t bucket, last_bucket; /* last_bucket is past the lane's own */
+    size_t bucket, last_bucket; /* last_bucket is one past the lane's last bucket */
 };
 
-/* Four columns of eight rows, as four vectors. */
+/* Loads four columns of eight rows as four vectors. */
 FIELD_FUNCTION void load_columns(vector out[4], const uint64_t *const rows[LANES], int at)
 {
     vector r[4];
@@ -176,7 +176,7 @@ FIELD_FUNCTION void load_columns(vector out[4], const uint64_t *const rows[LANES
     out[3] = _mm512_permutex2var_epi64(odd01, high, odd23);
 }
 
-/* Eight points, those in the lanes of `minus` negated. */
+/* Loads eight points, and negates the points in the lanes of `minus`. */
 FIELD_FUNCTION affine load_affines(const uint64_t *const rows[LANES], lanes minus)
 {
     vector c[16];
@@ -238,7 +238,7 @@ FIELD_FUNCTION point select_point(const point *a, const point *b, lanes which)
                    fe_select(a->z, b->z, which), fe_select(a->t, b->t, which)};
 }
 
-/* The place of a bucket's sum: POINT_VECTORS words, LANES apart. */
+/* Returns the address of a bucket's sum, which is POINT_VECTORS words with a stride of LANES. */
 static uint64_t *sum_place(const struct pippenger *p, size_t bucket)
 {
     const size_t each = (size_t)1 << (p->plan.bits - 1), window = bucket / each, b = bucket % each;
@@ -246,7 +246,8 @@ static uint64_t *sum_place(const struct pippenger *p, size_t bucket)
     return (uint64_t *)(void *)&p->sums[(window / LANES * each + b) * POINT_VECTORS] + window % LANES;
 }
 
-/* The lane's sum is that of its bucket; empty ones that follow get the identity. Returns whether there is another. */
+/* Stores the lane's sum as its bucket's sum, and sets any empty buckets after it to the identity. Returns whether the
+ * lane has another bucket. */
 static int finish_bucket(const struct pippenger *p, struct walk *walk, const uint64_t *sum)
 {
     static const uint64_t IDENTITY[POINT_VECTORS] = {[0] = 1, [LIMBS] = 1, [2 * LIMBS] = 1};
@@ -281,7 +282,7 @@ static void share_out(const struct bucket_list *list, struct walk walks[LANES])
     }
 }
 
-/* Every bucket's sum: each lane goes through its own. */
+/* Computes the sum of every bucket. Each lane processes its own range of buckets. */
 IFMA_TARGET static void fill_buckets(const struct pippenger *p, const struct ed25519_affine *points)
 {
     static const struct ed25519_affine NEUTRAL = {.diff = {1}, .sum = {1}};
@@ -322,7 +323,7 @@ IFMA_TARGET static void fill_buckets(const struct pippenger *p, const struct ed2
     }
 }
 
-/* The sums of LANES windows, each over b of (b + 1) times bucket b. */
+/* Computes the sums of LANES windows. A window's sum is the sum over b of (b + 1) times bucket b. */
 IFMA_TARGET static void sum_buckets(const struct pippenger *p, size_t group, struct quad_addend out[LANES])
 {
     const size_t each = (size_t)1 << (p->plan.bits - 1);

@@ -1,4 +1,4 @@
-/* Decompression and the test of the group for any number of points, WAYS at a time, in the field of field.h. Internal to
+/* Decompression and the prime-order test for any number of points, WAYS at a time, in the field of field.h. Internal to
  * the core. */
 #ifndef PYCHAIN_ED25519_POINTS_H
 #define PYCHAIN_ED25519_POINTS_H

@@ -28,7 +28,7 @@ static fe negative(fe a)
     return fe_carry(wide_sub(fe_small(0), a));
 }
 
-/* The point p of an addend as it comes, or -p. */
+/* Returns p, or -p if `negate` is set. */
 static affine affine_signed(const affine *p, int negate)
 {
     return negate ? (affine){p->sum, p->diff, negative(p->t2d)} : *p;
@@ -87,8 +87,8 @@ enum {
     BASE_WIDTH = 8,           /* of the base points, whose multiples are precomputed */
 };
 
-/* The digits of x, of `words` words: x = sum of digits[i] * 2^i, of any `width` neighbours at most one not 0. Returns
- * how many digits there are. */
+/* Writes the sparse digits of x, which has `words` words: x = sum of digits[i] * 2^i, and among any `width` adjacent
+ * digits at most one is not 0. Returns the number of digits. */
 static int sparse_digits(int8_t digits[DIGITS], const uint64_t *x, int words, int width)
 {
     const int bits = 64 * words;
@@ -253,12 +253,14 @@ static void pippenger(struct ed25519_point *out, const struct ed25519_affine *po
     store_point(out, &sum);
 }
 
-/* Whether Straus's method costs fewer additions: table and sparse digits of each term, against windows and buckets. */
+/* Returns whether Straus's method is cheaper. It pays for each term's table and sparse digits, and Pippenger's method
+ * pays for windows and buckets. */
 static int straus_is_better(size_t longs, size_t shorts)
 {
     const size_t cost = longs * (TABLE + LONG_BITS / (WIDTH + 1)) + shorts * (TABLE + SHORT_BITS / (WIDTH + 1));
 
-    /* Eight multiplications against seven, and tables that do not stay in the nearest cache. */
+    /* Straus's additions cost more: they need eight multiplications instead of seven, and their tables do not stay in
+     * the L1 cache. */
     return cost * 4 / 3 < plan_cost(longs, shorts, plan_best_bits(longs, shorts));
 }
 

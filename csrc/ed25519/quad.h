@@ -15,7 +15,7 @@ struct quad_addend {
     _Alignas(32) uint64_t limbs[LIMBS][4];
 };
 
-/* Lanes w, x, y, z of each four in place of 0, 1, 2, 3. */
+/* A permutation that moves lanes w, x, y, z of each group of four to the positions 0, 1, 2, 3. */
 #define ORDER(w, x, y, z) ((w) | (x) << 2 | (y) << 4 | (z) << 6)
 #define BOTH(lanes_of_four) ((lanes)((lanes_of_four) | (lanes_of_four) << 4))
 
@@ -47,7 +47,7 @@ FIELD_FUNCTION quad quad_combine(wide a, wide b, lanes minus)
     return fe_carry(r);
 }
 
-/* The end of every formula: of E, H, G, F the point (E F : G H : F G : E H). */
+/* The last step of every formula. It computes the point (E F : G H : F G : E H) from E, H, G, F. */
 FIELD_FUNCTION quad quad_of(quad ehgf)
 {
     const fe left = PERMUTED(ehgf, ORDER(0, 2, 3, 0)), right = PERMUTED(ehgf, ORDER(3, 1, 2, 1));
@@ -95,7 +95,7 @@ FIELD_FUNCTION quad quad_to_addend(quad p)
     return fe_product(p, factor);
 }
 
-/* Two addends, the first or the second negated where asked. */
+/* Negates the first addend if `first` is set, and the second addend if `second` is set. */
 FIELD_FUNCTION quad quad_negate_some(quad p, int first, int second)
 {
     const lanes which = (lanes)((first ? 0x0f : 0) | (second ? 0xf0 : 0));
@@ -142,7 +142,7 @@ FIELD_FUNCTION quad quad_swap_halves(quad p)
     return p;
 }
 
-/* The first point. */
+/* Stores the first of the two points. */
 FIELD_FUNCTION void quad_store(struct ed25519_point *out, quad p)
 {
     struct quad_addend first, second;

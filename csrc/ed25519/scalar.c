@@ -24,7 +24,7 @@ static uint64_t subtract(uint64_t *a, const uint64_t *b, int words)
     return borrow;
 }
 
-/* Whether a < b. */
+/* Returns whether a < b. */
 static int less(const uint64_t *a, const uint64_t *b, int words)
 {
     for (int i = words - 1; i >= 0; i--)
@@ -33,7 +33,7 @@ static int less(const uint64_t *a, const uint64_t *b, int words)
     return 0;
 }
 
-/* out += a * b; out has room for the sum. `out` has `out_words` words, which the carry may run through. */
+/* Computes out += a * b. `out` has `out_words` words, and the carry may propagate through all of them. */
 static void multiply_add(uint64_t *out, int out_words, const uint64_t *a, int a_words, const uint64_t *b, int b_words)
 {
     for (int i = 0; i < a_words; i++) {
@@ -107,7 +107,7 @@ static int bit_length(const uint64_t *x, int words)
     return 0;
 }
 
-/* out = x << bits, of four words and bits below 256. */
+/* Computes out = x << bits, on four words. `bits` is below 256. */
 static void shift_left(uint64_t out[SCALAR_WORDS], const uint64_t x[SCALAR_WORDS], int bits)
 {
     const int words = bits / 64, rest = bits % 64;
@@ -126,7 +126,7 @@ int scalar_halve(uint64_t u[2], uint64_t v[2], const uint64_t k[SCALAR_WORDS])
 {
     uint64_t r[2][SCALAR_WORDS], shifted[SCALAR_WORDS];
     uint128 t[2] = {0, 1};
-    int now = 1; /* index of the smaller remainder; an even number of steps leaves it as it is */
+    int now = 1; /* index of the smaller remainder; an even number of steps does not change it */
 
     memcpy(r[0], ORDER, sizeof r[0]);
     memcpy(r[1], k, sizeof r[1]);

@@ -10,22 +10,22 @@ enum {
     SUM_WORDS = 7, /* room for the sum of 2^64 products of a weight (below 2^128) and a scalar (below 2^256) */
 };
 
-/* Whether the 32 bytes, little-endian, are below L; the words are set in any case. */
+/* Reads 32 little-endian bytes into `out`. Returns whether the value is below L; `out` is set either way. */
 int scalar_from_bytes(uint64_t out[SCALAR_WORDS], const uint8_t bytes[32]);
 
-/* x modulo L, of eight words. */
+/* Reduces x, which has eight words, modulo L. */
 void scalar_reduce(uint64_t out[SCALAR_WORDS], const uint64_t x[8]);
 
 /* sum += weight * x */
 void scalar_accumulate(uint64_t sum[SUM_WORDS], const uint64_t weight[2], const uint64_t x[SCALAR_WORDS]);
 
-/* The sum modulo L. */
+/* Reduces the sum modulo L. */
 void scalar_finish(uint64_t out[SCALAR_WORDS], const uint64_t sum[SUM_WORDS]);
 
-/* L - x, of x below L; 0 stays 0. */
+/* Computes L - x for an x below L. The result for 0 is 0. */
 void scalar_negate(uint64_t out[SCALAR_WORDS], const uint64_t x[SCALAR_WORDS]);
 
-/* u and v with v k = u modulo L, or v k = -u where 1 is returned; both below 2^127, and v is not 0. */
+/* Finds u and v below 2^127, with v not 0. Returns 0 if v k = u modulo L, and 1 if v k = -u. */
 int scalar_halve(uint64_t u[2], uint64_t v[2], const uint64_t k[SCALAR_WORDS]);
 
 static inline uint64_t load_le64(const uint8_t *p)

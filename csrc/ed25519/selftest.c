@@ -1,4 +1,5 @@
-/* The self-test of a kernel: RFC 8032's signatures, whole and damaged, and one of small order, in a batch and alone. */
+/* The self-test of a kernel. It verifies RFC 8032's signatures, corrupted copies and a signature of small order, both
+ * in a batch and singly. */
 #include "selftest.h"
 
 #ifdef __SIZEOF_INT128__
@@ -38,7 +39,7 @@ static const struct {
      2},
 };
 
-/* The changes to some of them, and the whole batch. */
+/* A test batch: copies of the vectors, some of them corrupted, and the expected results. */
 struct trial {
     uint8_t keys[COUNT][ENCODING], signatures[COUNT][SIGNATURE], messages[COUNT * LONGEST_MESSAGE];
     uint32_t offsets[COUNT + 1];
@@ -102,7 +103,7 @@ static int answers_right(const struct ed25519_kernel *kernel, struct trial *tria
         return 0;
     for (size_t i = 0; i < COUNT; i++) {
         if (i >= VECTORS && trial->expected[i] == VALID_IN_PRIME_GROUP)
-            continue; /* a copy of one before it, at 50 us each for every start */
+            continue; /* skip a copy of an earlier signature, which would add 50 us to every start */
         if (verify_one(kernel, &batch, i) != (trial->expected[i] != INVALID))
             return 0;
     }

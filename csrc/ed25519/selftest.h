@@ -4,7 +4,7 @@
 
 #include "verify.h"
 
-/* Whether a kernel that the CPU can run gives right answers; call ed25519_fill_base first. */
+/* Returns whether a kernel gives correct results. The CPU must support it. Call ed25519_fill_base first. */
 int ed25519_selftest(const struct ed25519_kernel *kernel);
 
 #endif

@@ -1,4 +1,4 @@
-/* SHA-512, one input at a time, and the constants and padding shared with its forms in lanes. */
+/* SHA-512 of one input at a time, and the constants and padding that the vectorised version shares. */
 #include "sha512.h"
 
 #include <string.h>
@@ -50,7 +50,7 @@ void sha512_block(uint64_t words[16], const struct sha512_input *input, size_t i
 {
     const size_t size = input_size(input), begin = index * SHA512_BLOCK;
     uint8_t bytes[SHA512_BLOCK] = {0};
-    size_t at = 0; /* of the piece's first byte in the input */
+    size_t at = 0; /* the offset of the piece in the input */
 
     for (int i = 0; i < SHA512_PIECES; i++) {
         const size_t end = at + input->sizes[i];
@@ -64,7 +64,7 @@ void sha512_block(uint64_t words[16], const struct sha512_input *input, size_t i
         bytes[size - begin] = 0x80;
     for (int i = 0; i < 16; i++)
         words[i] = load_be64(bytes + 8 * i);
-    if (index + 1 == sha512_blocks(input)) { /* the length in bits, of 128 */
+    if (index + 1 == sha512_blocks(input)) { /* the length in bits, as a 128-bit number */
         words[14] = (uint64_t)size >> 61;
         words[15] = (uint64_t)size << 3;
     }
@@ -75,7 +75,7 @@ static uint64_t rotate(uint64_t x, int n)
     return x >> n | x << (64 - n);
 }
 
-/* The word that replaces w[t]. */
+/* Returns the next word of the message schedule, which replaces w[t]. */
 static uint64_t schedule(const uint64_t w[16], int t)
 {
     const uint64_t w15 = w[(t + 1) % 16], w2 = w[(t + 14) % 16];
@@ -84,7 +84,7 @@ static uint64_t schedule(const uint64_t w[16], int t)
            (rotate(w2, 19) ^ rotate(w2, 61) ^ w2 >> 6);
 }
 
-/* One round; afterwards the names of the state's words have moved on by one. */
+/* One round. The roles of the state's variables rotate by one each round. */
 #define ROUND(a, b, c, d, e, f, g, h, base, i)                                                                         \
     do {                                                                                                               \
         if ((base) != 0)                                                                                               \

@@ -21,7 +21,7 @@ struct sha512_input {
     size_t sizes[SHA512_PIECES];
 };
 
-/* Blocks of the padded input. */
+/* Returns the number of blocks of the padded input. */
 size_t sha512_blocks(const struct sha512_input *input);
 
 /* Block `index` of the padded input, as 16 words. */

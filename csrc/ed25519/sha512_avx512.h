@@ -1,4 +1,4 @@
-/* SHA-512 of eight inputs side by side. Internal to the core; the includer defines the vector operations of AVX-512. */
+/* SHA-512 of eight inputs in parallel. Internal to the core; the includer defines the vector operations of AVX-512. */
 #ifndef PYCHAIN_ED25519_SHA512_AVX512_H
 #define PYCHAIN_ED25519_SHA512_AVX512_H
 
@@ -10,7 +10,7 @@
 #define MAJORITY(x, y, z) _mm512_ternarylogic_epi64(x, y, z, 0xe8)
 #define ROTATE(x, n) _mm512_ror_epi64(x, n)
 
-/* The word that replaces w[t]. */
+/* Returns the next word of the message schedule, which replaces w[t]. */
 FIELD_FUNCTION vector sha512_schedule(const vector w[16], int t)
 {
     const vector w15 = w[(t + 1) % 16], w2 = w[(t + 14) % 16];
@@ -19,7 +19,7 @@ FIELD_FUNCTION vector sha512_schedule(const vector w[16], int t)
                ADD(w[(t + 9) % 16], XOR3(ROTATE(w2, 19), ROTATE(w2, 61), _mm512_srli_epi64(w2, 6))));
 }
 
-/* One round; afterwards the names of the state's words have moved on by one. */
+/* One round. The roles of the state's variables rotate by one each round. */
 #define ROUND(a, b, c, d, e, f, g, h, base, i)                                                                         \
     do {                                                                                                               \
         if ((base) != 0)                                                                                               \
@@ -59,7 +59,7 @@ IFMA_TARGET static void sha512_compress_lanes(vector state[SHA512_WORDS], vector
 #undef EIGHT_ROUNDS
 #undef ROUND
 
-/* Up to eight inputs; shorter ones are masked in the last blocks. */
+/* Hashes up to eight inputs. The lanes of shorter inputs are masked out in the last blocks. */
 IFMA_TARGET static void sha512_hash_lanes(uint8_t (*out)[SHA512_DIGEST], const struct sha512_input *inputs, size_t count)
 {
     _Alignas(64) uint64_t block[16][LANES] = {{0}}, digest[SHA512_WORDS][LANES];

@@ -22,9 +22,10 @@
 
 enum {
     THREAD_SHARE = 128, /* the fewest signatures for which another thread is used */
-    STRICT_SHARE = 6,   /* the same under the strict rule: each costs three times as much, and callers wait for few */
+    /* THREAD_SHARE for strict verification, which costs three times as much and whose callers wait for small batches */
+    STRICT_SHARE = 6,
     MOST_THREADS = MOST_HELPERS + 1,
-    LAST_ROUND = 40, /* its first chunk is larger by this part */
+    LAST_ROUND = 40, /* the first chunk of the last round is larger by 1 / LAST_ROUND */
 };
 
 static const struct ed25519_kernel *const TABLE[] = {
@@ -113,7 +114,7 @@ int pychain_ed25519_verify(const uint8_t public_key[32], const uint8_t *message,
     return verify_one(ed25519_kernel(), &one, 0);
 }
 
-/* Cores that this process may use. */
+/* Returns the number of cores that this process may use. */
 static size_t cores(void)
 {
 #ifdef __linux__
@@ -131,12 +132,13 @@ static size_t cores(void)
 struct job {
     const struct ed25519_kernel *kernel;
     const struct signature_batch *batch;
-    size_t threads, chunks, size; /* of a chunk, about */
+    size_t threads, chunks, size; /* `size` is the approximate size of a chunk */
     atomic_size_t next;
 };
 
-/* The start of chunk `index`. Each thread gets equally many chunks, of equal size except in the last round, where they
- * get smaller: the first thread to ask, usually the caller, has worked longest, so that all end together. */
+/* Returns the start of chunk `index`. Each thread gets the same number of chunks. They have equal sizes, except that
+ * they shrink in the last round. The first thread to ask, usually the caller, gets the largest, so that all threads
+ * finish together. */
 static size_t begin_of(const struct job *job, size_t index)
 {
     const size_t before = job->chunks - job->threads, late = index > before ? index - before : 0;
@@ -164,7 +166,7 @@ static void run(void *context)
     verify_chunks(job->kernel, job->batch, job->size + job->size / LAST_ROUND + 1, next_chunk, job);
 }
 
-/* The first bad offset of a batch, or -1. */
+/* Returns the index of the first bad offset of a batch, or -1. */
 static int64_t bad_offset(const uint32_t *offsets, size_t count, size_t size)
 {
     for (size_t i = 0; i <= count; i++)
@@ -214,7 +216,7 @@ int64_t pychain_ed25519_verify_batch(uint8_t *valid, const uint8_t *public_keys,
     return bad;
 }
 
-/* Whether y is below p (RFC 8032, 5.1.3). */
+/* Returns whether y is below p (RFC 8032, 5.1.3). */
 static int is_canonical(const uint8_t encoding[ENCODING])
 {
     if (encoding[0] < 0xed || (encoding[ENCODING - 1] & 0x7f) != 0x7f)
@@ -237,8 +239,8 @@ int pychain_ed25519_is_canonical_large_order(const uint8_t public_key[32])
     return valid[0] && is_canonical(public_key) && !ed25519_is_small(&point);
 }
 
-/* If A and R are canonical points of the group of prime order, and S < L, the equation with and without the cofactor
- * is the same. */
+/* If A and R are canonical points in the group of prime order, and S < L, then the equations with and without the
+ * cofactor agree. */
 int64_t pychain_ed25519_verify_strict_batch(uint8_t *valid, const uint8_t *public_keys, const uint8_t *messages,
                                             size_t size, const uint32_t *offsets, const uint8_t *signatures,
                                             size_t count, const uint8_t *seed, unsigned threads)

@@ -4,7 +4,7 @@
 
 #include "verify.h"
 
-/* The whole batch, on up to `threads` threads, 0 for as many as there are cores. */
+/* Verifies the whole batch on up to `threads` threads. 0 means one thread per core. */
 void verify_all(struct signature_batch batch, unsigned threads);
 
 #endif

@@ -41,7 +41,8 @@ AVX2_TARGET static inline void carry_from(four limbs[HALVES], int i)
     limbs[(i + 1) % HALVES] += i + 1 < HALVES ? carry : times_19(carry);
 }
 
-/* Limbs i and j meet in column i + j: twice unless they are one, twice if both are odd, and 19 times past the top. */
+/* The product of limbs i and j is added to column i + j. It is doubled if i and j differ, doubled again if both are
+ * odd, and multiplied by 19 if the column wraps around. */
 AVX2_TARGET static inline void square_four(four limbs[HALVES])
 {
     four columns[HALVES] = {{0}};
@@ -59,7 +60,7 @@ AVX2_TARGET static inline void square_four(four limbs[HALVES])
         }
     }
     CHECK_LIMBS(columns, TWO_TO(59));
-    EVERY_HALF(i) { /* two chains side by side */
+    EVERY_HALF(i) { /* two carry chains in parallel */
         if (i <= 4)
             carry_from(columns, i);
         if (i <= 6)

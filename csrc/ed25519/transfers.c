@@ -29,7 +29,8 @@ static struct signed_message from_transfers(const void *source, size_t i)
                                    .sizes = {transfers->domain.size, body}};
 }
 
-/* Where transfers from shared accounts are among them, each signature has an entry: its transfer, its key, and itself. */
+/* The location of one signature. It is used if the block has transfers from multisig accounts, which can have
+ * several. */
 struct signature_place {
     uint32_t transfer, key, signature, body;
 };
@@ -55,8 +56,8 @@ static struct signed_message from_places(const void *source, size_t i)
                                    .sizes = {all->shared.size, place->body}};
 }
 
-/* The places of a transfer's signatures, behind the `count` others; returns how many there are then. `places` may be NULL, to
- * count them. */
+/* Appends the locations of a transfer's signatures after the first `count` entries, and returns the new count. If
+ * `places` is NULL, it only counts. */
 static size_t add_places(struct signature_place *places, size_t count, uint32_t transfer, const pychain_shared *shared)
 {
     uint32_t signature = shared->signatures;
@@ -72,7 +73,7 @@ static size_t add_places(struct signature_place *places, size_t count, uint32_t 
     return count;
 }
 
-/* All places, or their number alone. */
+/* Writes the locations of all signatures, and returns their number. If `places` is NULL, it only counts. */
 static size_t find_places(struct signature_place *places, const struct transfers *transfers, size_t size, size_t count)
 {
     size_t found = 0;

@@ -6,14 +6,15 @@
  *
  *     [8]( sum [z]R + sum [z k]A - [sum z S]B ) = 0,
  *
- * the sums of A taken for each distinct key together. Times 8, every term lies in the group of prime order L, so
- * scalars may be taken modulo L, and a batch with a bad signature passes for one value of its weight at most: with
- * probability 2^-128, whatever the other signatures are (Bellare, Garay, Rabin 1998; Bernstein et al. 2011).
+ * where the terms of equal keys A are merged. After the multiplication by 8, every term lies in the group of prime
+ * order L, so scalars may be reduced modulo L. A batch with a bad signature passes for at most one value of that
+ * signature's weight. That has probability 2^-128, whatever the other signatures are (Bellare, Garay, Rabin 1998;
+ * Bernstein et al. 2011).
  *
- * A sum that is not small is halved: the left half is summed with the same weights, the right half is the difference.
- * So finding one bad signature costs about one more sum, of points already decompressed and hashed. An attacker could
- * make this slow with many bad ones: once the summed halves reach PATIENCE times the chunk, the remaining signatures are
- * verified one by one.
+ * If a sum is not of small order, it is bisected. The left half is summed with the same weights, and the right half is
+ * the difference. So finding one bad signature costs about one more sum, of points that are already decompressed and
+ * hashed. An attacker could make this slow with many bad signatures, so once the summed halves reach PATIENCE times the
+ * chunk's size, the remaining signatures are verified one by one.
  */
 #include "verify.h"
 
@@ -26,33 +27,34 @@
 
 enum {
     WEIGHTS_A_HASH = SHA512_DIGEST / 16,
-    PROBES = 8,        /* slots of the table of keys to try; a key that finds none is summed alone */
+    PROBES = 8,        /* probes in the table of keys; a key that finds no slot gets its own term */
     PATIENCE = 2,
-    SUM_OVERHEAD = 16, /* signatures that the fixed cost of a sum is worth */
+    SUM_OVERHEAD = 16, /* the fixed cost of a sum, measured in signatures */
 };
 
 /* The working memory of one thread: a chunk of the batch. Arrays have `capacity` elements unless noted. */
 struct chunk {
     const struct ed25519_kernel *kernel;
     const struct signature_batch *batch;
-    size_t begin, count;   /* signatures of the batch */
+    size_t begin, count;   /* the chunk's range of signatures in the batch */
     struct signed_message *items;
-    size_t live;           /* those whose S, A and R are well-formed; the arrays below marked * hold these alone */
-    uint32_t *index;       /* * which signature of the chunk */
-    uint32_t *key;         /* the signature's key, among the distinct ones; * likewise */
+    /* the number of signatures whose S, A and R are well-formed; arrays marked * hold only these */
+    size_t live;
+    uint32_t *index;       /* * the signature's index in the chunk */
+    uint32_t *key;         /* the index of the signature's key among the distinct keys; later also * */
     uint64_t (*s)[SCALAR_WORDS], (*challenge)[SCALAR_WORDS]; /* * */
     uint64_t (*weight)[2];                                   /* * */
-    uint32_t *r;                                             /* * R's place in `points` */
+    uint32_t *r;                                             /* * R's index in `points` */
     size_t keys;
     const uint8_t **encodings;      /* 2 * capacity: the distinct keys, then each R */
-    struct ed25519_affine *points;  /* 2 * capacity + 1: the same decompressed, and the base point */
-    uint8_t *valid;                 /* 2 * capacity: the same decompress */
-    uint64_t (*key_sum)[SUM_WORDS]; /* of a key's scalars in the sum under way; zero between sums */
-    uint8_t *key_used;              /* whether it has any; zero between sums */
+    struct ed25519_affine *points;  /* 2 * capacity + 1: the decompressed encodings, and the base point */
+    uint8_t *valid;                 /* 2 * capacity: whether each encoding is a point */
+    uint64_t (*key_sum)[SUM_WORDS]; /* the sum of a key's scalars in the current sum; zero between sums */
+    uint8_t *key_used;              /* whether the current sum uses the key; zero between sums */
     struct ed25519_term *terms;     /* 2 * capacity + 1 */
     struct sha512_input *inputs;
     uint8_t (*digests)[SHA512_DIGEST];
-    uint32_t *table; /* of keys, 1 + the index of a distinct one; 0 is free */
+    uint32_t *table; /* a hash table of keys: 1 + the index of a distinct key, or 0 if free */
     size_t table_size;
     void *work;
     size_t summed; /* signatures in the halves that were summed */
@@ -100,7 +102,8 @@ static void challenge_from_digest(uint64_t challenge[SCALAR_WORDS], const uint8_
     scalar_reduce(challenge, words);
 }
 
-/* Whether the equation holds for one signature; multiplied by v, which halves the scalars. */
+/* Returns whether the equation holds for one signature. The equation is multiplied by v, which halves the scalars'
+ * length. */
 static int holds(const struct ed25519_kernel *kernel, const struct ed25519_affine *a, const struct ed25519_affine *r,
                  const uint64_t s[SCALAR_WORDS], const uint64_t challenge[SCALAR_WORDS])
 {
@@ -190,11 +193,11 @@ static void prepare(struct chunk *chunk)
         challenge_from_digest(chunk->challenge[i], chunk->digests[i]);
 }
 
-/* Four weights to each SHA-512 of seed, first signature of the chunk, and a counter. */
+/* Derives the random weights. Each SHA-512 of the seed, the chunk's start and a counter gives four weights. */
 static void draw_weights(struct chunk *chunk)
 {
     const size_t hashes = (chunk->live + WEIGHTS_A_HASH - 1) / WEIGHTS_A_HASH;
-    uint64_t(*const counters)[2] = (uint64_t(*)[2])chunk->weight; /* are overwritten by the weights */
+    uint64_t(*const counters)[2] = (uint64_t(*)[2])chunk->weight; /* the weights overwrite these */
 
     for (size_t i = 0; i < hashes; i++) {
         counters[i][0] = chunk->begin;
@@ -253,7 +256,7 @@ static void set_valid(const struct chunk *chunk, size_t i, int valid)
     chunk->batch->valid[chunk->begin + chunk->index[i]] = (uint8_t)valid;
 }
 
-/* Decide live signatures begin to end - 1, each by its own equation. */
+/* Verifies live signatures begin to end - 1, each by its own equation. */
 static void settle_singly(struct chunk *chunk, size_t begin, size_t end)
 {
     for (size_t i = begin; i < end; i++)
@@ -261,7 +264,7 @@ static void settle_singly(struct chunk *chunk, size_t begin, size_t end)
                                   chunk->challenge[i]));
 }
 
-/* The same if their weighted sum is known. */
+/* Verifies live signatures begin to end - 1 by bisection, given their weighted sum. */
 static void settle(struct chunk *chunk, size_t begin, size_t end, const struct ed25519_point *sum)
 {
     struct ed25519_point left, right;
@@ -283,7 +286,7 @@ static void settle(struct chunk *chunk, size_t begin, size_t end, const struct e
     settle(chunk, middle, end, &right);
 }
 
-/* Which valid signatures have both points in the group of prime order. */
+/* Marks the valid signatures whose A and R are both in the group of prime order. */
 static void tell_group(struct chunk *chunk)
 {
     chunk->kernel->in_prime_group(chunk->valid, chunk->points, chunk->keys + chunk->count);

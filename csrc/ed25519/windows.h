@@ -12,7 +12,7 @@
 enum {
     LONG_BITS = 253, /* a scalar modulo L */
     SHORT_BITS = 128,
-    NARROWEST = 3, /* windows: below, Straus's method is better in any case */
+    NARROWEST = 3, /* the smallest window width; below it, Straus's method is always better */
     WIDEST = 12,
     MOST_BUCKETS = 1 << (WIDEST - 1),
 };
@@ -28,7 +28,8 @@ static inline int windows_of(int scalar_bits, int bits)
     return (scalar_bits + 1 + bits - 1) / bits;
 }
 
-/* The additions of a sum with windows of `bits` bits: points to buckets, and buckets to sums of windows. */
+/* Returns the number of additions in a sum with windows of `bits` bits: points into buckets, and buckets into window
+ * sums. */
 static inline size_t plan_cost(size_t longs, size_t shorts, int bits)
 {
     const size_t windows = (size_t)windows_of(LONG_BITS, bits);
@@ -80,7 +81,7 @@ static inline void offset_scalar(uint64_t out[SCALAR_WORDS], const uint64_t *sca
     }
 }
 
-/* Digit `window` of `windows` of a scalar with its offset. */
+/* Returns digit `window` of a scalar that has `windows` digits and already includes its offset. */
 static inline int window_digit(const uint64_t with_offset[SCALAR_WORDS], int window, int windows, int bits)
 {
     const int at = window * bits;

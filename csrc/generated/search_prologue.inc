@@ -1,4 +1,4 @@
-/* Once a search: from `midstate` and `tail` to `u`. Written by generate.py. */
+/* Once per search: from `midstate` and `tail` to `u`. Written by generate.py. */
 const uint32_t p0 = BIG1(midstate[4]);
 const uint32_t p1 = CH(midstate[4], midstate[5], midstate[6]);
 const uint32_t p2 = MAJ(midstate[0], midstate[1], midstate[2]);
