@@ -1,4 +1,4 @@
-"""Build the C core. Everything else about the package stands in pyproject.toml."""
+"""Build the C core. Everything else about the package is in pyproject.toml."""
 
 import sys
 
@@ -18,14 +18,14 @@ sys.path.insert(0, str(Path(__file__).resolve().parent / "csrc"))
 import compiled
 from building import BuildCore
 
-is_build = {"egg_info", "dist_info"}.isdisjoint(sys.argv)  # and not a question about the package
+is_build = {"egg_info", "dist_info"}.isdisjoint(sys.argv)  # these two commands only query the metadata
 is_free_threaded = bool(get_config_var("Py_GIL_DISABLED"))
 setup(
     cffi_modules=["csrc/build_native.py:ffibuilder"],
     cmdclass={"build_ext": BuildCore},
     ext_modules=compiled.extensions() if compiled.are_wanted() and is_build else [],
     setup_requires=compiled.needs() if compiled.are_wanted() else [],
-    # One wheel serves this and every later Python, but for the modules that mypyc compiles, and for free-threaded
-    # Pythons, which lack that interface up to 3.14.
+    # The stable ABI lets one wheel serve this and every later Python. It is not available for modules that mypyc
+    # compiles, or on free-threaded Pythons up to 3.14.
     options={} if compiled.are_wanted() or is_free_threaded else {"bdist_wheel": {"py_limited_api": "cp311"}},
 )

@@ -2,8 +2,8 @@
 
     python3 .ci/leftovers.py NAME=VALUE SECONDS
 
-They are recognised by a variable that only the stage's processes have, and get some seconds to end by themselves.
-Systems without /proc are not checked.
+The processes are recognised by an environment variable that only the stage's processes have. They get SECONDS to exit
+by themselves. Systems without /proc are not checked.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from pathlib import Path
 
 
 def find_marked(mark: str) -> dict[int, str]:
-    """The command of each process that has the variable, by process id."""
+    """Returns the command line of each process that has the variable, by process id."""
     found = {}
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):  # it has ended, or belongs to another user
