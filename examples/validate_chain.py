@@ -74,7 +74,10 @@ def validate(blocks: list[bytes]) -> int:
     return ledger.tip.height
 
 
+def main() -> None:
+    blocks = parse_chain_file(Path(sys.argv[1]).read_bytes()) if sys.argv[1:] else mine_chain(5)
+    print(f"{validate(blocks)} blocks are valid")
+
+
 if __name__ == "__main__":
-    print(
-        f"{validate(parse_chain_file(Path(sys.argv[1]).read_bytes()) if sys.argv[1:] else mine_chain(5))} blocks are valid"
-    )
+    main()
