@@ -1,4 +1,4 @@
-"""A wire that records the actions of managers, and peers and clocks to call them with."""
+"""A wire that records the actions of managers, and helpers that build peers and clocks for them."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ class CountedEntropy:
 
 
 class RecordingWire:
-    """Records everything, and closes the peers it knows as the node would."""
+    """Records every action, and closes the peers that it knows as a node would."""
 
     def __init__(self) -> None:
         self.sent: list[tuple[int, Fields]] = []
@@ -130,8 +130,11 @@ def make_peer(
     channel: Channel | None = None,
     codec: Codec = STANDARD,
 ) -> Peer:
-    """A connection; ready when a hello is given, ended by the wire's hang-ups when the wire is given. `expected`: the
-    peer id that was dialled."""
+    """Returns a peer for a test.
+
+    The peer is ready if `hello` is given. If `wire` is given, a hang-up on that wire closes the peer. `expected` is the
+    peer id that was dialled.
+    """
     peer = Peer(
         peer_id,
         Endpoint(NetAddress(host, port), expected),

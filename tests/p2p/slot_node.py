@@ -1,4 +1,4 @@
-"""A slot manager with its neighbours, for tests of which peers are dialled and accepted."""
+"""A slot manager with its collaborators, for tests of which peers are dialled and accepted."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def endpoint_of(target: NetAddress | Endpoint) -> Endpoint:
 
 
 class Node:
-    """A slot manager with its neighbours, and the part of the node that dispatches connections."""
+    """A slot manager with its collaborators, and the part of the node that dispatches connections."""
 
     def __init__(
         self,
@@ -38,7 +38,7 @@ class Node:
         feelers: bool = False,
         seed: int = 1,
     ) -> None:
-        """Without peers for blocks only and feelers, unless a test is about them."""
+        """Blocks-only peers and feelers are disabled unless a test enables them."""
         self.wire = RecordingWire()
         self.addresses = AddressManager(self.wire, Random(seed), SECRET)
         self.misbehaviour = Misbehaviour(self.wire)
@@ -58,14 +58,14 @@ class Node:
         self.count = 0
 
     def open(self, address: NetAddress, moment: float, *, inbound: bool = False) -> Peer:
-        """A stream opens."""
+        """Open a connection."""
         self.count += 1
         peer = make_peer(self.count, address.host, address.port, inbound=inbound, now=at(moment), wire=self.wire)
         self.slots.peer_opened(peer, at(moment))
         return peer
 
     def ready(self, peer: Peer, moment: float, nonce: int | None = None, listen_port: int = 30700) -> bool:
-        """The handshake completes."""
+        """Complete the handshake. Returns True if the peer is admitted."""
         peer.accept_hello(make_hello(peer.peer_id if nonce is None else nonce, listen_port))
         if not self.slots.admit(peer, at(moment)):
             return False
@@ -85,7 +85,7 @@ class Node:
         self.addresses.peer_closed(peer, at(moment))
 
     def run(self, start: float, end: float) -> list[tuple[float, NetAddress]]:
-        """Serve deadlines; returns the dials with their times."""
+        """Poll at each deadline until `end`. Returns the dials with their times."""
         dials = []
         moment = start
         while True:

@@ -90,7 +90,7 @@ dns_hosts = st.from_regex(r"[a-z][a-z0-9]{0,10}(\.[a-z][a-z0-9]{0,5}){0,3}", ful
 
 @st.composite
 def damaged(draw: st.DrawFn, sound: st.SearchStrategy[bytes]) -> bytes:
-    """Bytes of `sound` after a few changes: a byte set, cut out or put in, or the end cut off."""
+    """Draw bytes from `sound` and apply a few mutations: overwrite, insert, delete or truncate."""
     data = bytearray(draw(sound))
     for _ in range(draw(st.integers(1, 4))):
         place = draw(st.integers(0, len(data)))

@@ -1,4 +1,4 @@
-"""The address table: which addresses its buckets keep, how they are drawn, and how little an attacker gets of it."""
+"""The address table: which addresses its buckets keep, how they are drawn, and how it limits an attacker."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ def add(table: AddressTable, address: NetAddress, source: str = "", last_seen: i
     return table.add(address, 0, last_seen, source or address.netgroup, NOW_S)
 
 
-def reach(table: AddressTable, address: NetAddress, wall_s: int = NOW_S) -> None:
-    """A dial to the address succeeds."""
+def mark_reached(table: AddressTable, address: NetAddress, wall_s: int = NOW_S) -> None:
+    """Record a successful dial to the address."""
     known = table.get(address)
     assert known is not None
     known.last_success = wall_s
@@ -44,15 +44,15 @@ def poison(number: int) -> NetAddress:
 # --- attackers
 
 
-def test_one_source_fills_few_buckets_however_many_addresses_it_names() -> None:
+def test_single_source_fills_only_a_few_buckets() -> None:
     table = make_table()
     for number in range(20_000):
         add(table, poison(number), "198.51.0.0/16")
     assert len(table) <= SOURCE_MOST
 
 
-def test_poison_from_eight_sources_gets_no_more_than_their_buckets_and_few_draws() -> None:
-    """Heilman et al. 2015: the first slice of this table was filled to 98 % in this way."""
+def test_poisoning_from_eight_sources_is_limited_to_their_buckets() -> None:
+    """This is the attack of Heilman et al. 2015, which fills a table without such limits almost completely."""
     table = make_table()
     honest = [public(number) for number in range(2_000)]
     for address in honest:
@@ -66,7 +66,7 @@ def test_poison_from_eight_sources_gets_no_more_than_their_buckets_and_few_draws
     assert sum(address not in honest for address in drawn) < 400
 
 
-def test_repeating_addresses_changes_nothing() -> None:
+def test_repeated_addresses_do_not_change_the_table() -> None:
     table = make_table()
     crowd = [poison(number) for number in range(1000)]
     for address in crowd:
@@ -77,7 +77,7 @@ def test_repeating_addresses_changes_nothing() -> None:
     assert {known.address for known in table.rows()} == kept
 
 
-def test_who_does_not_know_the_key_cannot_aim_at_a_bucket() -> None:
+def test_bucket_placement_depends_on_the_secret_key() -> None:
     kept = []
     for key in (SECRET, bytes(32)):
         table = make_table(key)
@@ -87,18 +87,18 @@ def test_who_does_not_know_the_key_cannot_aim_at_a_bucket() -> None:
     assert kept[0] != kept[1]
 
 
-def test_addresses_that_answered_lately_are_not_replaced_by_others_that_answer() -> None:
-    """All of one network group, which reaches eight of the tried buckets."""
+def test_recently_tried_addresses_are_not_replaced() -> None:
+    """All addresses are in one network group, which maps to eight of the tried buckets."""
     table = make_table()
     first = [NetAddress(f"60.1.{number}.1", 30700) for number in range(250)]
     for address in first:
         if add(table, address, "60.1.0.0/16"):
-            reach(table, address)
+            mark_reached(table, address)
     tried = {known.address for known in table.rows() if known.is_tried}
     newcomers = [NetAddress(f"60.1.{number}.2", 30700) for number in range(250)]
     for address in newcomers:
         if add(table, address, "60.1.0.0/16"):
-            reach(table, address, NOW_S + limits.TRIED_KEPT_S - 1)
+            mark_reached(table, address, NOW_S + limits.TRIED_KEPT_S - 1)
     assert all(known.is_tried for known in table.rows() if known.address in tried)
     assert tried <= {known.address for known in table.rows()}
 
@@ -106,7 +106,7 @@ def test_addresses_that_answered_lately_are_not_replaced_by_others_that_answer()
 # --- buckets
 
 
-def test_a_stale_address_makes_room() -> None:
+def test_stale_address_is_evicted_for_a_new_one() -> None:
     table = make_table()
     old = [poison(number) for number in range(5000)]
     for address in old:
@@ -115,43 +115,43 @@ def test_a_stale_address_makes_room() -> None:
     assert all(add(table, public(number), "source") for number in range(20))
 
 
-def test_an_address_has_a_few_buckets_at_most_and_leaves_them_when_it_answers() -> None:
+def test_address_has_few_new_buckets_and_leaves_them_when_tried() -> None:
     table = make_table()
     for number in range(1000):
         add(table, public(1), f"source {number}")
     (known,) = table.rows()
     assert len(known.buckets) == limits.ADDRESS_BUCKETS
     assert not known.is_tried
-    reach(table, public(1))
+    mark_reached(table, public(1))
     assert known.is_tried
     assert list(table.draw(tried=True)) == [known]
     assert list(table.draw(tried=False)) == []
     assert not add(table, public(1), "another source")
 
 
-def test_a_replaced_tried_address_is_new_again() -> None:
+def test_replaced_tried_address_returns_to_the_new_buckets() -> None:
     table = make_table()
     group = [NetAddress(f"60.1.{number // 250}.{number % 250 + 1}", 30700) for number in range(500)]
     for number, address in enumerate(group):
         if add(table, address, f"source {number}"):
-            reach(table, address, NOW_S + number * limits.TRIED_KEPT_S)
+            mark_reached(table, address, NOW_S + number * limits.TRIED_KEPT_S)
     tried = sum(known.is_tried for known in table.rows())
     assert tried <= SOURCE_MOST
     assert len(table) > tried
 
 
-def test_a_replaced_address_does_not_push_out_the_one_that_answered(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Both may fall into one new bucket, and that may be full."""
+def test_demoted_address_does_not_evict_its_replacement(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Both addresses may map to the same new bucket, which may be full."""
     for limit, value in {"ADDRESS_BUCKET_SIZE": 2, "NEW_BUCKETS": 1, "TRIED_BUCKETS": 1}.items():
         monkeypatch.setattr(limits, limit, value)
     table = make_table()
     for number in range(60):
         if add(table, public(number)):
-            reach(table, public(number), NOW_S + number * limits.TRIED_KEPT_S)
+            mark_reached(table, public(number), NOW_S + number * limits.TRIED_KEPT_S)
             assert public(number) in [known.address for known in table.draw(tried=True)]
 
 
-def test_every_bucket_is_drawn_as_often() -> None:
+def test_buckets_are_drawn_with_equal_probability() -> None:
     table = make_table()
     for number in range(2000):
         add(table, poison(number), "a loud source")
@@ -160,7 +160,7 @@ def test_every_bucket_is_drawn_as_often() -> None:
     assert quiet > 2000 / (2 * (limits.BUCKETS_A_SOURCE + 1))
 
 
-def test_a_draw_names_each_address_once() -> None:
+def test_draw_yields_each_address_once() -> None:
     table = make_table()
     for number in range(200):
         for source in ("a", "b", "c"):
@@ -188,20 +188,20 @@ MAGIC = b"pychain addresses 2\n"
         [ROW] * (limits.MAX_ADDRESS_TABLE + 1),
     ],
 )
-def test_a_dump_with_impossible_rows_raises_decode_error(rows: object) -> None:
+def test_dump_with_impossible_rows_raises_decode_error(rows: object) -> None:
     with pytest.raises(DecodeError):
         make_table().load(saved.dump(MAGIC, [SECRET, rows]))
 
 
-def test_a_forged_dump_does_not_get_a_bucket_above_its_size() -> None:
+def test_forged_dump_cannot_overfill_a_bucket() -> None:
     rows = [[str(public(number)), *ROW[1:]] for number in range(100)]
     table = make_table()
     table.load(saved.dump(MAGIC, [SECRET, [*rows, *rows]]))
     assert len(table) == len(list(table.rows())) == limits.ADDRESS_BUCKET_SIZE
 
 
-def test_the_rows_of_format_1_get_places() -> None:
-    """It had no buckets, but the source of each address."""
+def test_format_1_rows_are_migrated_into_buckets() -> None:
+    """Format 1 had no buckets, but stored the source of each address."""
     rows = [
         ["/ip4/127.0.0.1/tcp/1", 1, NOW_S, "", 2, NOW_S - 5, NOW_S - 9],
         ["/dns/node.example/tcp/2", 0, NOW_S - DAY, "", 0, 0, 0],
@@ -217,13 +217,13 @@ def test_the_rows_of_format_1_get_places() -> None:
     assert {known.address for known in others} == {public(number) for number in range(40)}
 
 
-def test_a_second_dump_is_added_to_the_first() -> None:
-    """The addresses of before a downgrade come back beside those that were learned meanwhile."""
+def test_second_dump_is_merged_with_the_first() -> None:
+    """Addresses from before a downgrade are restored, together with those that were learned since."""
     first, second = make_table(), make_table(bytes(32))
     for table, numbers in ((first, (1, 2, 3)), (second, (3, 4, 5))):
         for number in numbers:
             add(table, public(number))
-        reach(table, public(numbers[0]))
+        mark_reached(table, public(numbers[0]))
     table = make_table()
     table.load(first.dump())
     table.load(second.dump())
@@ -237,7 +237,7 @@ def test_a_second_dump_is_added_to_the_first() -> None:
 
 
 @given(st.binary(min_size=32, max_size=32))
-def test_the_key_stays_over_a_restart(key: bytes) -> None:
+def test_table_key_survives_a_restart(key: bytes) -> None:
     table = make_table(key)
     for number in range(50):
         add(table, public(number), "source")
@@ -258,38 +258,38 @@ class Table(RuleBasedStateMachine):
         self.patch.setattr(limits, "ADDRESS_BUCKET_SIZE", 2)
         self.patch.setattr(limits, "NEW_BUCKETS", 4)
         self.patch.setattr(limits, "TRIED_BUCKETS", 2)
-        self.twins = [make_table(), make_table()]
+        self.tables = [make_table(), make_table()]
 
     def teardown(self) -> None:
         self.patch.undo()
 
     @rule(number=st.integers(0, 40), source=st.sampled_from(("a", "b", "c")), age=st.integers(0, 60))
     def add(self, number: int, source: str, age: int) -> None:
-        results = [add(twin, public(number), source, NOW_S - age * DAY) for twin in self.twins]
+        results = [add(replica, public(number), source, NOW_S - age * DAY) for replica in self.tables]
         assert results[0] == results[1]
 
     @rule(number=st.integers(0, 40))
     def forget(self, number: int) -> None:
-        for twin in self.twins:
-            twin.forget(public(number))
-            assert public(number) not in twin
+        for replica in self.tables:
+            replica.forget(public(number))
+            assert public(number) not in replica
 
     @rule(number=st.integers(0, 40), later=st.integers(0, 100_000))
     def answer(self, number: int, later: int) -> None:
-        for twin in self.twins:
-            if public(number) in twin:
-                reach(twin, public(number), NOW_S + later)
+        for replica in self.tables:
+            if public(number) in replica:
+                mark_reached(replica, public(number), NOW_S + later)
 
     @invariant()
     def agrees(self) -> None:
-        table, twin = self.twins
+        table, replica = self.tables
         rows = {known.address: known for known in table.rows()}
         drawn = [known.address for tried in (False, True) for known in table.draw(tried=tried)]
-        assert drawn == [known.address for tried in (False, True) for known in twin.draw(tried=tried)]
+        assert drawn == [known.address for tried in (False, True) for known in replica.draw(tried=tried)]
         assert sorted(map(str, drawn)) == sorted(map(str, rows))
         assert len(rows) == len(table) <= 2 * (4 + 2)
         assert all(table.get(address) is known for address, known in rows.items())
-        assert table.dump() == twin.dump()
+        assert table.dump() == replica.dump()
 
 
 TestTable = Table.TestCase

@@ -1,5 +1,6 @@
-"""The exchange of addresses: what is learned, told, relayed and drawn to dial (the table itself:
-test_address_table)."""
+"""Address exchange: which addresses are learned, sent, relayed and selected for dialling. The table itself is tested in
+test_address_table.py.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +51,7 @@ def accept_all(address: NetAddress) -> bool:
 # --- learning
 
 
-def test_peers_are_noted_where_they_listen() -> None:
+def test_peers_are_recorded_with_their_listen_address() -> None:
     _, manager = setup()
     ready(manager, 1, "198.51.100.7")
     ready(manager, 2, "203.0.113.9", inbound=True)
@@ -58,21 +59,21 @@ def test_peers_are_noted_where_they_listen() -> None:
     assert table(manager) == [NetAddress("198.51.100.7", 30700), NetAddress("203.0.113.9", 30700)]
 
 
-def test_an_address_was_alive_as_long_as_we_were_connected() -> None:
+def test_last_seen_is_updated_when_a_peer_disconnects() -> None:
     _, manager = setup()
     peer = ready(manager, 1)
     manager.peer_closed(peer, at(500))
     assert [known.last_seen for known in manager.known()] == [START_S + 500]
 
 
-def test_only_those_we_dialled_are_asked() -> None:
+def test_only_outbound_peers_are_asked_for_addresses() -> None:
     wire, manager = setup()
     ready(manager, 1)
     ready(manager, 2, inbound=True)
     assert wire.sent == [(1, GetAddrs())]
 
 
-def test_one_full_answer_is_taken_from_who_was_asked_and_little_from_who_was_not() -> None:
+def test_unsolicited_addresses_are_rate_limited_but_answers_are_not() -> None:
     _, manager = setup()
     asked, unasked = ready(manager, 1, "198.51.100.7"), ready(manager, 2, "203.0.113.9", inbound=True)
     before = len(manager)
@@ -85,7 +86,7 @@ def test_one_full_answer_is_taken_from_who_was_asked_and_little_from_who_was_not
 
 
 @pytest.mark.parametrize(
-    ("teller", "address", "taken"),
+    ("sender", "address", "is_accepted"),
     [
         ("198.51.100.7", "/ip4/203.0.113.1/tcp/30700", True),
         ("198.51.100.7", "/ip4/127.0.0.1/tcp/30700", False),
@@ -103,12 +104,12 @@ def test_one_full_answer_is_taken_from_who_was_asked_and_little_from_who_was_not
         ("198.51.100.7", "nonsense", False),
     ],
 )
-def test_only_addresses_that_mean_something_here_are_taken(teller: str, address: str, taken: bool) -> None:
+def test_addresses_are_accepted_only_within_the_senders_scope(sender: str, address: str, is_accepted: bool) -> None:
     _, manager = setup()
-    peer = ready(manager, 1, teller)
+    peer = ready(manager, 1, sender)
     before = len(manager)
     manager.on_addrs(peer, Addrs((AddressEntry(address, START_S, 0),)), at(0))
-    assert len(manager) - before == taken
+    assert len(manager) - before == is_accepted
 
 
 @pytest.mark.parametrize(
@@ -120,14 +121,14 @@ def test_only_addresses_that_mean_something_here_are_taken(teller: str, address:
         (5, 0),
     ],
 )
-def test_hearsay_is_aged_and_the_future_is_not_believed(claimed: int, kept: int) -> None:
+def test_relayed_timestamps_are_aged_and_future_ones_distrusted(claimed: int, kept: int) -> None:
     _, manager = setup()
     peer = ready(manager, 1)
     manager.on_addrs(peer, entries([public(1)], claimed), at(0))
     assert [known.last_seen for known in manager.known() if known.address == public(1)] == [kept]
 
 
-def test_a_known_address_is_freshened_by_clearly_newer_reports_only() -> None:
+def test_known_address_is_refreshed_only_by_much_newer_reports() -> None:
     _, manager = setup()
     assert manager.add(public(1), at(0), last_seen=1000)
     assert not manager.add(public(1), at(0), last_seen=1000 + 1200)
@@ -138,7 +139,7 @@ def test_a_known_address_is_freshened_by_clearly_newer_reports_only() -> None:
     assert (known.last_seen, known.services) == (2201, 3)
 
 
-def test_peers_for_blocks_only_exchange_no_addresses() -> None:
+def test_blocks_only_peers_exchange_no_addresses() -> None:
     wire, manager = setup()
     manager.add(public(1), at(0))
     peer = make_peer(1, public(1).host, hello=make_hello())
@@ -158,7 +159,7 @@ def answer(wire: RecordingWire, peer_id: int) -> list[NetAddress]:
     return [NetAddress.parse(entry.multiaddr) for entry in addrs.entries]
 
 
-def test_a_small_table_is_told_whole_except_the_asker() -> None:
+def test_small_table_is_sent_whole_except_the_requester() -> None:
     wire, manager = setup()
     for number in range(60):
         manager.add(public(number), at(0))
@@ -167,18 +168,18 @@ def test_a_small_table_is_told_whole_except_the_asker() -> None:
     assert sorted(answer(wire, 1), key=str) == sorted(map(public, range(60)), key=str)
 
 
-def test_a_large_table_is_told_in_part() -> None:
+def test_large_table_is_sent_only_in_part() -> None:
     wire, manager = setup()
     for number in range(1000):
         manager.add(public(number), at(0))
     peer = make_peer(1, inbound=True, hello=make_hello(listen_port=0))
     manager.peer_ready(peer, at(0))
     manager.on_get_addrs(peer, GetAddrs(), at(0))
-    told = answer(wire, 1)
-    assert len(told) == len(set(told)) == 230
+    sent = answer(wire, 1)
+    assert len(sent) == len(set(sent)) == 230
 
 
-def test_an_answer_is_given_once_and_to_inbound_peers_alone() -> None:
+def test_get_addrs_is_answered_once_and_only_for_inbound_peers() -> None:
     wire, manager = setup()
     inbound, outbound = ready(manager, 1, inbound=True), ready(manager, 2, "203.0.113.9")
     for _ in range(3):
@@ -188,7 +189,7 @@ def test_an_answer_is_given_once_and_to_inbound_peers_alone() -> None:
     assert wire.sent_to(2, Addrs) == []
 
 
-def test_stale_and_foreign_addresses_are_not_told() -> None:
+def test_stale_failing_and_local_addresses_are_not_sent() -> None:
     wire, manager = setup()
     manager.add(NetAddress("127.0.0.1", 1), at(0))
     manager.add(NetAddress("10.0.0.1", 1), at(0))
@@ -204,61 +205,61 @@ def test_stale_and_foreign_addresses_are_not_told() -> None:
 # --- relaying
 
 
-def passed_on(wire: RecordingWire, manager: AddressManager, seconds: float) -> dict[int, list[NetAddress]]:
+def relayed_by(wire: RecordingWire, manager: AddressManager, seconds: float) -> dict[int, list[NetAddress]]:
     """The addresses that each peer has been sent by a time."""
     manager.poll(at(seconds))
-    told: dict[int, list[NetAddress]] = {}
+    sent: dict[int, list[NetAddress]] = {}
     for peer_id, message in wire.sent:
         if isinstance(message, Addrs):
-            told.setdefault(peer_id, []).extend(NetAddress.parse(entry.multiaddr) for entry in message.entries)
-    return told
+            sent.setdefault(peer_id, []).extend(NetAddress.parse(entry.multiaddr) for entry in message.entries)
+    return sent
 
 
-def crowd(manager: AddressManager, count: int) -> list[Peer]:
-    """Outbound peers whose answers are here; each is new to us in turn."""
+def outbound_peers(manager: AddressManager, count: int) -> list[Peer]:
+    """Connect outbound peers with new addresses, and let each of them answer `GetAddrs`."""
     peers = [ready(manager, number, public(number).host) for number in range(1, count + 1)]
     for peer in peers:
         manager.on_addrs(peer, Addrs(()), at(0))
     return peers
 
 
-def test_an_address_that_is_new_is_passed_on_to_two_others_in_a_while() -> None:
+def test_new_address_is_relayed_to_two_peers_after_a_delay() -> None:
     wire, manager = setup()
-    crowd(manager, 9)
-    before = passed_on(wire, manager, 60)
+    outbound_peers(manager, 9)
+    before = relayed_by(wire, manager, 60)
     newcomer = make_peer(20, public(20).host, inbound=True, hello=make_hello())
     manager.peer_ready(newcomer, at(60))
     deadline = manager.deadline()
     assert deadline is not None
     assert at(75).mono_ns <= deadline <= at(105).mono_ns
-    assert passed_on(wire, manager, 74.9) == before
-    after = passed_on(wire, manager, 105)
+    assert relayed_by(wire, manager, 74.9) == before
+    after = relayed_by(wire, manager, 105)
     assert public(20) not in after.get(newcomer.peer_id, [])
     assert sum(addresses.count(public(20)) for addresses in after.values()) == 2
     assert manager.deadline() is None
 
 
-def test_nothing_waits_for_a_peer_that_is_gone() -> None:
+def test_relay_queue_is_cleared_when_peers_disconnect() -> None:
     _, manager = setup()
-    peers = crowd(manager, 3)
+    peers = outbound_peers(manager, 3)
     assert manager._relay._waiting
     for peer in peers:
         manager.peer_closed(peer, at(1))
     assert not manager._relay._waiting
 
 
-def test_one_that_is_told_goes_on_once_and_not_back() -> None:
+def test_received_address_is_relayed_once_and_not_to_its_sender() -> None:
     wire, manager = setup()
-    teller, other = crowd(manager, 2)
-    passed_on(wire, manager, 60)
+    sender, other = outbound_peers(manager, 2)
+    relayed_by(wire, manager, 60)
     wire.sent.clear()
-    manager.on_addrs(teller, entries([public(20)]), at(60))
+    manager.on_addrs(sender, entries([public(20)]), at(60))
     manager.on_addrs(other, entries([public(20)]), at(60))
-    assert passed_on(wire, manager, 105) == {other.peer_id: [public(20)]}
+    assert relayed_by(wire, manager, 105) == {other.peer_id: [public(20)]}
 
 
 @pytest.mark.parametrize(
-    ("addrs", "goes_on"),
+    ("addrs", "is_relayed"),
     [
         (entries(map(public, range(20, 30))), True),
         (entries(map(public, range(20, 31))), False),  # an answer
@@ -267,47 +268,47 @@ def test_one_that_is_told_goes_on_once_and_not_back() -> None:
         (entries([public(20)], START_S + 601), False),  # from the future
     ],
 )
-def test_only_news_goes_on(addrs: Addrs, goes_on: bool) -> None:
+def test_only_small_batches_of_fresh_addresses_are_relayed(addrs: Addrs, is_relayed: bool) -> None:
     wire, manager = setup()
-    teller, _ = crowd(manager, 2)
-    passed_on(wire, manager, 60)
+    sender, _ = outbound_peers(manager, 2)
+    relayed_by(wire, manager, 60)
     wire.sent.clear()
-    manager.on_addrs(teller, addrs, at(0))
+    manager.on_addrs(sender, addrs, at(0))
     expected = [NetAddress.parse(entry.multiaddr) for entry in addrs.entries]
-    assert passed_on(wire, manager, 105) == ({2: expected} if goes_on else {})
+    assert relayed_by(wire, manager, 105) == ({2: expected} if is_relayed else {})
 
 
-def test_an_answer_does_not_go_on_however_short() -> None:
+def test_answer_to_get_addrs_is_never_relayed() -> None:
     wire, manager = setup()
-    crowd(manager, 2)
-    passed_on(wire, manager, 60)
+    outbound_peers(manager, 2)
+    relayed_by(wire, manager, 60)
     wire.sent.clear()
-    asked = make_peer(20, public(1).host, hello=make_hello())  # known, so nothing is told of it
+    asked = make_peer(20, public(1).host, hello=make_hello())  # a known address, which is not relayed
     manager.peer_ready(asked, at(60))
     manager.on_addrs(asked, entries([public(30)], START_S + 60), at(60))
-    assert passed_on(wire, manager, 105) == {}
+    assert relayed_by(wire, manager, 105) == {}
     manager.on_addrs(asked, entries([public(31)], START_S + 100), at(100))
-    assert list(passed_on(wire, manager, 200).values()) == [[public(31)]] * 2
+    assert list(relayed_by(wire, manager, 200).values()) == [[public(31)]] * 2
 
 
-def test_a_private_address_goes_to_private_peers_alone() -> None:
+def test_private_address_is_relayed_only_to_private_peers() -> None:
     wire, manager = setup()
     for number, host in enumerate(["198.51.100.7", "10.0.0.1", "127.0.0.1", "203.0.113.9"]):
         ready(manager, number, host)
-    passed_on(wire, manager, 60)
+    relayed_by(wire, manager, 60)
     wire.sent.clear()
     manager.peer_ready(make_peer(20, "10.0.0.2", inbound=True, hello=make_hello()), at(60))
     manager.peer_ready(make_peer(21, "127.0.0.2", inbound=True, hello=make_hello()), at(60))
-    told = passed_on(wire, manager, 100)
-    assert sorted(told) == [1, 2]
-    assert NetAddress("127.0.0.2", 30700) not in told[1]
+    sent = relayed_by(wire, manager, 100)
+    assert sorted(sent) == [1, 2]
+    assert NetAddress("127.0.0.2", 30700) not in sent[1]
 
 
-def test_however_many_nodes_come_a_peer_is_told_little() -> None:
+def test_address_relay_stays_within_the_receivers_rate() -> None:
     """Otherwise the peer would penalise us for flooding."""
     wire, manager = setup()
-    crowd(manager, 2)
-    passed_on(wire, manager, 60)
+    outbound_peers(manager, 2)
+    relayed_by(wire, manager, 60)
     wire.sent.clear()
     for number in range(1000):
         second = 60 + number / 100
@@ -322,19 +323,19 @@ def test_however_many_nodes_come_a_peer_is_told_little() -> None:
         assert sum(len(message.entries) for message in messages) <= 1 + 100 // 10, "the peer accepts one in 10 s"
 
 
-def test_who_is_gone_is_told_nothing() -> None:
+def test_disconnected_peer_is_sent_no_addresses() -> None:
     wire, manager = setup()
-    peers = crowd(manager, 2)
+    peers = outbound_peers(manager, 2)
     for peer in peers:
         manager.peer_closed(peer, at(1))
-    assert passed_on(wire, manager, 105) == {}
+    assert relayed_by(wire, manager, 105) == {}
     assert manager.deadline() is None
 
 
 # --- dialling
 
 
-def test_the_wait_doubles_with_failures_and_the_address_is_forgotten_in_the_end() -> None:
+def test_dial_backoff_doubles_until_the_address_is_forgotten() -> None:
     _, manager = setup()
     manager.add(public(1), at(0))
     moment = 0
@@ -349,7 +350,7 @@ def test_the_wait_doubles_with_failures_and_the_address_is_forgotten_in_the_end(
     assert waits == [10, 20, 40, 80, 160, 320, 640, 1280, 2560, 3600, 0]
 
 
-def test_a_success_ends_the_backoff_but_not_the_pause() -> None:
+def test_successful_dial_resets_the_backoff_to_its_minimum() -> None:
     _, manager = setup()
     manager.add(public(1), at(0))
     for second in (0, 100, 200):
@@ -359,14 +360,14 @@ def test_a_success_ends_the_backoff_but_not_the_pause() -> None:
     assert manager.select(at(210), accept_all) == public(1)
 
 
-def test_a_clock_set_back_does_not_lock_an_address() -> None:
+def test_clock_set_back_does_not_lock_an_address() -> None:
     _, manager = setup()
     manager.add(public(1), at(0))
     manager.record_attempt(public(1), at(0))
     assert manager.select(Now(at(1).mono_ns, START_S - 400 * DAY), accept_all) == public(1)
 
 
-def test_refused_addresses_are_not_selected_and_all_others_are() -> None:
+def test_selection_skips_only_the_excluded_addresses() -> None:
     _, manager = setup()
     for number in range(20):
         manager.add(public(number), at(0))
@@ -376,7 +377,7 @@ def test_refused_addresses_are_not_selected_and_all_others_are() -> None:
     assert seen == odd
 
 
-def test_about_half_of_the_dials_prefer_proven_addresses() -> None:
+def test_half_of_the_dials_prefer_tried_addresses() -> None:
     _, manager = setup()
     for number in range(40):
         manager.add(public(number), at(0))
@@ -385,7 +386,7 @@ def test_about_half_of_the_dials_prefer_proven_addresses() -> None:
     assert 900 < proven < 1150  # half, and one in forty of the rest; six standard errors
 
 
-def test_a_feeler_goes_to_an_address_that_never_answered() -> None:
+def test_feeler_selects_only_untried_addresses() -> None:
     _, manager = setup()
     for number in range(20):
         manager.add(public(number), at(0))
@@ -402,7 +403,7 @@ addresses = st.builds(NetAddress, st.one_of(ipv4_hosts, ipv6_hosts), ports)
 
 
 @given(st.lists(addresses, max_size=20), st.integers(0, 2**64 - 1))
-def test_the_table_survives_a_restart(given_addresses: list[NetAddress], seed: int) -> None:
+def test_address_table_survives_a_restart(given_addresses: list[NetAddress], seed: int) -> None:
     _, manager = setup(seed)
     for number, address in enumerate(given_addresses):
         manager.add(address, at(number), services=number, source="group" if number % 2 else "")
@@ -422,7 +423,7 @@ def sample_dump() -> bytes:
 
 
 @given(st.one_of(st.binary(max_size=100), damaged(st.just(sample_dump()))))
-def test_a_damaged_dump_raises_decode_error_and_changes_nothing(data: bytes) -> None:
+def test_damaged_dump_raises_decode_error_and_changes_nothing(data: bytes) -> None:
     if data != sample_dump():
         _, manager = setup()
         manager.add(public(7), at(0))

@@ -1,4 +1,4 @@
-"""Anchors: saved whole, and a damaged file changes nothing."""
+"""Anchors survive a restart, and a damaged file changes nothing."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pychain.p2p.slots import Anchors
 from tests.p2p.slot_node import public
 
 
-def test_those_that_are_left_to_dial_are_not_lost_by_another_restart() -> None:
+def test_undialled_anchors_survive_a_second_restart() -> None:
     anchors = Anchors()
     anchors.add(1, public(1))
     anchors.add(2, public(2))
@@ -23,7 +23,7 @@ def test_those_that_are_left_to_dial_are_not_lost_by_another_restart() -> None:
 
 
 @pytest.mark.parametrize("content", [["nonsense"], ["/ip4/192.0.2.1/tcp/1"] * 3, 7, ["x" * 1000]])
-def test_a_forged_file_raises_decode_error(content: object) -> None:
+def test_malformed_anchor_file_raises_decode_error(content: object) -> None:
     anchors = Anchors()
     with pytest.raises(DecodeError):
         anchors.load(saved.dump(b"pychain anchors 1\n", content))

@@ -36,7 +36,7 @@ class ProvingChannel(ChannelBase):
         self._nonce = entropy.bytes(PROOF_BYTES)
         self._greeting = self._nonce + ours.encode()
         self._size = len(self._greeting) + (PROOF_BYTES if dialled else 0)
-        """Bytes of the other side's greeting, to which the listener's proof belongs."""
+        """The size of the other side's greeting, including the listener's proof."""
         self._output = self._greeting if dialled else b""
         self._received = b""
         self._mask = 0
@@ -127,7 +127,7 @@ class End:
 
 
 def a_pair(expected: PeerId | None = None, listener: PeerId = BOB) -> tuple[End, End]:
-    """Alice has dialled somebody."""
+    """Returns both ends of a connection that Alice has dialled."""
     dialler, listening = (
         ProvingChannel(ALICE, True, CountedEntropy("dialler")),
         ProvingChannel(listener, False, CountedEntropy("listener")),
@@ -148,7 +148,7 @@ def carry(ends: tuple[End, End], cuts: list[int]) -> None:
 
 
 @given(st.lists(st.integers(1, 60), max_size=60))
-def test_two_ends_prove_who_they_are_and_then_say_hello(cuts: list[int]) -> None:
+def test_channel_proves_identities_before_hello_is_exchanged(cuts: list[int]) -> None:
     ends = a_pair(expected=BOB)
     carry(ends, cuts)
     dialler, listener = ends
@@ -162,7 +162,7 @@ def test_two_ends_prove_who_they_are_and_then_say_hello(cuts: list[int]) -> None
         assert one.peer.sent.messages == other.peer.received.messages
 
 
-def test_no_hello_before_the_channel_is_established() -> None:
+def test_hello_waits_until_the_channel_is_established() -> None:
     dialler, listener = a_pair()
     assert listener.take_sent() == b"", "the dialler speaks first"
     greeting = dialler.take_sent()
@@ -182,7 +182,7 @@ def test_no_hello_before_the_channel_is_established() -> None:
     assert dialler.peer.state is PeerState.READY, "hello came in the same read as the end of the handshake"
 
 
-def test_everything_goes_through_the_channel() -> None:
+def test_all_messages_are_sealed_by_the_channel() -> None:
     dialler, listener = a_pair()
     listener.receive(dialler.take_sent())
     answer = listener.take_sent()
@@ -199,7 +199,7 @@ def test_everything_goes_through_the_channel() -> None:
 # --- identities
 
 
-def test_an_impostor_is_recognised_and_told_nothing_but_goodbye() -> None:
+def test_impostor_is_detected_and_receives_only_goodbye() -> None:
     ends = a_pair(expected=BOB, listener=MALLORY)
     carry(ends, [])
     dialler, listener = ends
@@ -213,7 +213,7 @@ def test_an_impostor_is_recognised_and_told_nothing_but_goodbye() -> None:
     ("expected", "is_impostor"), [(None, False), (MALLORY, False), (BOB, True)], ids=["anybody", "it", "another"]
 )
 @pytest.mark.parametrize("inbound", [False, True])
-def test_only_another_identity_than_the_dialled_one_makes_an_impostor(
+def test_impostor_means_an_identity_other_than_the_dialled_one(
     expected: PeerId | None, is_impostor: bool, inbound: bool
 ) -> None:
     channel = PlainChannel()
@@ -222,13 +222,13 @@ def test_only_another_identity_than_the_dialled_one_makes_an_impostor(
     assert peer.is_impostor == is_impostor
 
 
-def test_where_nothing_is_proved_nobody_is_an_impostor() -> None:
+def test_peer_without_a_proved_identity_is_not_an_impostor() -> None:
     assert not make_peer(1, expected=BOB).is_impostor
     end = End(ProvingChannel(ALICE, True, CountedEntropy()), inbound=False, expected=BOB)
     assert not end.peer.is_impostor
 
 
-def test_a_wrong_proof_is_a_protocol_error() -> None:
+def test_wrong_proof_is_a_protocol_error() -> None:
     dialler, _ = a_pair()
     with pytest.raises(DecodeError, match="the proof is wrong"):
         dialler.receive(bytes(PROOF_BYTES) + BOB.encode() + bytes(PROOF_BYTES))
@@ -251,23 +251,23 @@ def test_bytes_before_the_channel_is_established_are_bounded(sizes: list[int]) -
     assert peer.received.bytes == total > MAX_CHANNEL_HANDSHAKE
 
 
-def test_afterwards_they_are_not() -> None:
+def test_bytes_after_the_channel_is_established_are_not_bounded() -> None:
     peer = make_peer(1, secured=False)
     peer.unseal(bytes(MAX_CHANNEL_HANDSHAKE))
     peer.on_secured()
     assert peer.unseal(bytes(MAX_CHANNEL_HANDSHAKE)) == bytes(MAX_CHANNEL_HANDSHAKE)
 
 
-def test_the_read_that_ends_the_handshake_may_bring_any_number_of_bytes() -> None:
+def test_final_handshake_read_may_exceed_the_byte_limit() -> None:
     peer = make_peer(1, secured=False, channel=ProvingChannel(BOB, False, CountedEntropy("bob")))
     greeting = bytes(PROOF_BYTES) + ALICE.encode()
     assert len(peer.unseal(greeting + bytes(MAX_CHANNEL_HANDSHAKE))) == MAX_CHANNEL_HANDSHAKE
 
 
-# --- ends
+# --- closing
 
 
-def test_who_is_hung_up_on_while_its_channel_is_made_is_sent_nothing() -> None:
+def test_hang_up_during_the_channel_handshake_sends_nothing() -> None:
     peer = make_peer(1, secured=False, channel=NeverEstablished())
     assert peer.hang_up(GoodbyeCode.TIMEOUT, "too late") == b""
     assert peer.state is PeerState.CLOSING
@@ -276,7 +276,7 @@ def test_who_is_hung_up_on_while_its_channel_is_made_is_sent_nothing() -> None:
     assert peer.sent.messages == {}
 
 
-def test_nothing_can_be_sent_after_the_end() -> None:
+def test_peer_cannot_be_sent_to_after_a_hang_up() -> None:
     peer = make_peer(1)
     assert peer.can_be_sent_to
     assert peer.hang_up(GoodbyeCode.REQUESTED, "") != b""
@@ -284,14 +284,14 @@ def test_nothing_can_be_sent_after_the_end() -> None:
 
 
 @pytest.mark.parametrize("message", [make_hello(), Goodbye("requested", ""), Ping(1)])
-def test_no_message_may_come_before_the_channel_is_established(message: Fields) -> None:
+def test_message_before_the_channel_is_established_is_refused(message: Fields) -> None:
     peer = make_peer(1, secured=False)
     with pytest.raises(MessageError, match="may not come while securing"):
         list(peer.receive(frame(encode(message))))
 
 
 @given(st.binary(), st.booleans())
-def test_the_plain_channel_is_the_stream_itself(data: bytes, dialled: bool) -> None:
+def test_plain_channel_passes_bytes_unchanged(data: bytes, dialled: bool) -> None:
     channel = plain_channel(dialled, CountedEntropy())
     assert channel.established
     assert channel.remote is None
@@ -299,7 +299,7 @@ def test_the_plain_channel_is_the_stream_itself(data: bytes, dialled: bool) -> N
     assert channel.receive(data) == channel.seal(data) == data
 
 
-def test_a_peer_without_a_channel_speaks_in_the_open() -> None:
+def test_peer_without_a_channel_sends_plaintext() -> None:
     peer = make_peer(1)
     assert peer.identity is None
     assert peer.pack(Ping(1)) == frame(encode(Ping(1)))

@@ -43,38 +43,38 @@ def received(peer: Peer, message: Fields, codec: Codec = CODEC) -> list[Fields |
     return list(peer.receive(peer.unseal(frame(codec.encode(message)))))
 
 
-def test_private_numbers_begin_after_those_of_the_protocol() -> None:
+def test_private_type_numbers_follow_the_protocols_numbers() -> None:
     assert FIRST_PRIVATE_TYPE == 128
     assert max(MessageType) < FIRST_PRIVATE_TYPE
 
 
 @pytest.mark.parametrize("number", [128, 255])
-def test_the_bounds_of_private_numbers(number: int) -> None:
+def test_lowest_and_highest_private_type_numbers_work(number: int) -> None:
     codec = Codec({number: Whisper})
     assert codec.encode(Whisper("a", 1))[0] == codec.type_of(Whisper("b")) == number
     assert codec.decode(codec.encode(Whisper("a", 1))) == Whisper("a", 1)
 
 
 @pytest.mark.parametrize("number", [-1, 0, *MessageType, 19, 127, 256, 1000])
-def test_any_other_number_is_refused_by_name(number: int) -> None:
+def test_type_number_outside_the_private_range_is_refused(number: int) -> None:
     with pytest.raises(ConfigError, match=f"message type {number} of Whisper is not in 128 to 255"):
         Codec({130: Shout, number: Whisper})
 
 
 @given(every_message)
-def test_the_messages_of_the_protocol_stay_as_they_are(message: Fields) -> None:
+def test_private_types_do_not_change_the_standard_encoding(message: Fields) -> None:
     data = CODEC.encode(message)
     assert data == STANDARD.encode(message)
     assert CODEC.decode(data) == message
 
 
 @given(st.text(), st.integers(-(2**63), 2**63))
-def test_round_trip(text: str, count: int) -> None:
+def test_private_message_survives_encoding_and_decoding(text: str, count: int) -> None:
     assert CODEC.decode(CODEC.encode(Whisper(text, count))) == Whisper(text, count)
 
 
 @given(st.binary(max_size=50))
-def test_a_malformed_private_message_is_a_message_error_that_names_its_number(body: bytes) -> None:
+def test_malformed_private_message_error_names_its_type_number(body: bytes) -> None:
     try:
         message = CODEC.decode(bytes((NUMBER,)) + body)
     except MessageError as error:
@@ -85,12 +85,12 @@ def test_a_malformed_private_message_is_a_message_error_that_names_its_number(bo
     assert refusal.startswith(f"malformed type_{NUMBER}: ")
 
 
-def test_what_a_codec_does_not_know_it_does_not_encode() -> None:
+def test_codec_cannot_encode_an_unregistered_type() -> None:
     with pytest.raises(KeyError):
         STANDARD.encode(Whisper("a"))
 
 
-def test_numbers_as_people_read_them() -> None:
+def test_type_name_is_readable_for_known_and_unknown_numbers() -> None:
     assert [type_name(number) for number in (MessageType.FEE_FILTER, 2, 99, NUMBER)] == [
         "fee_filter",
         "ping",
@@ -102,7 +102,7 @@ def test_numbers_as_people_read_them() -> None:
 # --- over a connection
 
 
-def test_a_private_message_is_delivered_and_counted_by_its_number() -> None:
+def test_private_message_is_delivered_and_counted_by_its_number() -> None:
     peer = make_peer(1, hello=make_hello(), codec=CODEC)
     assert received(peer, Whisper("a")) == [Whisper("a")]
     assert peer.received.messages == {NUMBER: 1}
@@ -111,7 +111,7 @@ def test_a_private_message_is_delivered_and_counted_by_its_number() -> None:
     assert peer.sent.messages == {NUMBER: 1}
 
 
-def test_who_does_not_know_it_ignores_it() -> None:
+def test_peer_ignores_an_unregistered_private_message() -> None:
     peer = make_peer(1, hello=make_hello())
     data = frame(CODEC.encode(Whisper("a"))) + frame(STANDARD.encode(Ping(7)))
     assert list(peer.receive(peer.unseal(data))) == [None, Ping(7)]
@@ -120,25 +120,25 @@ def test_who_does_not_know_it_ignores_it() -> None:
 
 
 @pytest.mark.parametrize("secured", [False, True])
-def test_it_may_not_come_before_the_peer_is_ready(secured: bool) -> None:
+def test_private_message_before_hello_is_refused(secured: bool) -> None:
     peer = make_peer(1, secured=secured, codec=CODEC)
     state = PeerState.AWAITING_HELLO if secured else PeerState.SECURING
     with pytest.raises(MessageError, match=f"type_{NUMBER} may not come while {state.value}"):
         received(peer, Whisper("a"))
 
 
-def test_nor_may_one_of_unknown_type() -> None:
+def test_unknown_message_type_before_hello_is_refused() -> None:
     with pytest.raises(MessageError, match=f"message type {NUMBER} came before hello"):
         received(make_peer(1), Whisper("a"))
 
 
-def test_a_message_of_the_protocol_gets_no_private_number() -> None:
+def test_standard_message_cannot_get_a_private_number() -> None:
     with pytest.raises(ConfigError, match="Ping is a message of the protocol"):
         Codec({FIRST_PRIVATE_TYPE: Ping})
 
 
 @given(st.lists(every_message, max_size=6), st.integers(0, 12))
-def test_a_codec_that_remembers_gives_what_another_does(messages: list[Fields], cut: int) -> None:
+def test_caching_codec_gives_the_same_results_as_the_standard_one(messages: list[Fields], cut: int) -> None:
     shared = Codec(remembered=2)
     for message in messages * 2:
         data = shared.framers[type(message)](message)
@@ -148,7 +148,7 @@ def test_a_codec_that_remembers_gives_what_another_does(messages: list[Fields], 
         assert shared.unframe(data[: min(cut, len(data) - 1)]) is None
 
 
-def test_a_malformed_frame_is_refused_each_time() -> None:
+def test_caching_codec_refuses_a_malformed_frame_every_time() -> None:
     shared = Codec(remembered=2)
     for _ in range(2):
         with pytest.raises(MessageError, match="malformed ping"):

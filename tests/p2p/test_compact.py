@@ -1,4 +1,4 @@
-"""Compact blocks against a pool of transactions: all that are there are found, wherever they are in it."""
+"""Rebuilding compact blocks from a pool of transactions."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
 
 POOL = [sha256(number.to_bytes(4, "big")).digest() for number in range(4_000)]
-"""Ids; the transactions are their ids reversed, since nobody looks into them here."""
+"""Transaction ids. Each transaction is its id reversed, because these tests never parse it."""
 ABSENT = [sha256(txid).digest() for txid in POOL[:5]]
 HEADER = bytes(80)
 
@@ -34,29 +34,31 @@ def partial(txids: list[bytes], nonce: int) -> PartialBlock:
     st.integers(0, 2**64 - 1),
     st.randoms(use_true_random=False),
 )
-def test_all_that_are_at_hand_are_taken(places: list[int], absent: list[bytes], nonce: int, random: Random) -> None:
+def test_fill_finds_every_transaction_that_is_in_the_pool(
+    places: list[int], absent: list[bytes], nonce: int, random: Random
+) -> None:
     txids = [POOL[place] for place in places] + absent
     random.shuffle(txids)
     block = partial(txids, nonce)
-    taken: list[bytes] = []
+    fetched: list[bytes] = []
 
-    def take(txid: bytes) -> bytes:
-        taken.append(txid)
+    def fetch(txid: bytes) -> bytes:
+        fetched.append(txid)
         return txid[::-1]
 
-    assert block.fill(bytearray().join(POOL), take)
-    assert sorted(taken) == sorted(POOL[place] for place in places)
+    assert block.fill(bytearray().join(POOL), fetch)
+    assert sorted(fetched) == sorted(POOL[place] for place in places)
     assert block.missing == [position for position, txid in enumerate(txids) if txid in absent]
     block.complete([txid[::-1] for txid in absent])
 
 
 @pytest.mark.parametrize("pool", [POOL, []])
-def test_a_repeated_short_id_means_nothing(pool: list[bytes]) -> None:
+def test_duplicate_short_id_makes_fill_fail(pool: list[bytes]) -> None:
     assert not partial([POOL[0], POOL[1], POOL[0]], 1).fill(b"".join(pool), lambda txid: txid)
 
 
 @given(st.sets(st.integers(1, 5)))
-def test_a_block_comes_back_whichever_transactions_are_sent_along(unknown: set[int]) -> None:
+def test_block_is_rebuilt_with_any_set_of_prefilled_transactions(unknown: set[int]) -> None:
     network = Network()
     pays = [signer("alice").transfer(network.genesis_hash, sequence, bytes(32), 1) for sequence in range(5)]
     block = decode_block(forge(network, "b", genesis(network), pays).raw)

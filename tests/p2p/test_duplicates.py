@@ -23,7 +23,7 @@ BOB, MALLORY = PeerId("B" * 8), PeerId("M" * 8)
 
 
 @given(st.integers(0, 2**64 - 1), st.integers(0, 2**64 - 1), st.permutations(range(4)))
-def test_crossing_dials_leave_one_connection_on_both_sides(a: int, b: int, order: list[int]) -> None:
+def test_simultaneous_dials_leave_the_same_connection_on_both_sides(a: int, b: int, order: list[int]) -> None:
     """Two nodes dial each other; whatever order the four hellos arrive in, both end the same connection."""
     if a == b:
         return
@@ -50,7 +50,7 @@ def test_crossing_dials_leave_one_connection_on_both_sides(a: int, b: int, order
     assert ended[0] == ended[1] == [(0 if a > b else 1, GoodbyeCode.DUPLICATE)]
 
 
-def test_another_host_with_a_copied_nonce_is_not_taken_for_the_same_node() -> None:
+def test_copied_nonce_from_another_host_is_not_a_duplicate() -> None:
     node = Node()
     first, second = node.open(public(1), 0), node.open(public(2), 0, inbound=True)
     assert node.ready(first, 0, nonce=5)
@@ -58,7 +58,7 @@ def test_another_host_with_a_copied_nonce_is_not_taken_for_the_same_node() -> No
     assert node.wire.ended() == []
 
 
-def test_nodes_behind_one_host_are_told_apart_by_their_nonces() -> None:
+def test_nodes_on_one_host_are_distinguished_by_their_nonces() -> None:
     node = Node()
     first, second = node.open(public(1), 0), node.open(public(1), 0, inbound=True)
     assert node.ready(first, 0, nonce=5)
@@ -66,8 +66,8 @@ def test_nodes_behind_one_host_are_told_apart_by_their_nonces() -> None:
     assert node.wire.ended() == []
 
 
-def test_a_manual_address_of_a_node_met_otherwise_is_not_dialled_while_that_lasts() -> None:
-    """The node listens on two ports; we hold one open and are asked to hold the other."""
+def test_manual_address_of_a_connected_node_is_not_redialled() -> None:
+    """The node listens on two ports. We are connected to one port, and the operator adds the other."""
     node = Node(public(1, 1))
     node.run(0, 0)
     first = node.open(public(1, 1), 0)
@@ -83,7 +83,7 @@ def test_a_manual_address_of_a_node_met_otherwise_is_not_dialled_while_that_last
     assert {address for _, address in node.run(1000, 1010)} == {public(1, 1), public(1, 2)}
 
 
-def test_a_peer_met_by_chance_becomes_manual_when_the_operator_asks_for_it() -> None:
+def test_automatic_peer_becomes_manual_when_its_duplicate_is_manual() -> None:
     node = Node()
     node.addresses.add(public(1, 1), at(0))
     node.run(0, 0)
@@ -95,7 +95,7 @@ def test_a_peer_met_by_chance_becomes_manual_when_the_operator_asks_for_it() -> 
     assert first.manual
 
 
-def test_the_side_that_was_dialled_twice_leaves_it_to_the_other() -> None:
+def test_two_inbound_duplicates_are_left_to_the_dialler() -> None:
     node = Node()
     first, second = node.open(public(1, 5001), 0, inbound=True), node.open(public(1, 5002), 0, inbound=True)
     assert node.ready(first, 0, nonce=5)
@@ -116,7 +116,7 @@ def test_the_side_that_was_dialled_twice_leaves_it_to_the_other() -> None:
         ((None, None), (5, 5), (1, 1), True),
     ],
 )
-def test_who_has_proved_an_identity_is_known_by_that_alone(
+def test_proved_identity_alone_decides_whether_peers_are_duplicates(
     identities: tuple[PeerId | None, PeerId | None], nonces: tuple[int, int], hosts: tuple[int, int], is_same: bool
 ) -> None:
     node = Node()

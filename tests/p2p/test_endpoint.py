@@ -14,7 +14,7 @@ from tests.p2p.strategies import damaged, dns_hosts, ipv4_hosts, ipv6_hosts, por
 
 PEER_ID = PeerId("12D3KooWPjceQrSwdWXPyLLeABRXmuqt69Rg3sBYbU1Nft9HyQ6X")
 CID = "bafzaajaiaejcbtwmcud5yho5okkzkhbjbcepbfnnxece2g3t22lonxyglvudxvh4"
-"""The same in its newer form."""
+"""The same peer id in the newer CID notation."""
 
 addresses = st.one_of(
     st.builds(NetAddress, st.one_of(ipv4_hosts, ipv6_hosts), ports),
@@ -25,12 +25,12 @@ endpoints = st.builds(Endpoint, addresses, st.none() | peer_ids)
 
 
 @given(endpoints)
-def test_what_is_printed_is_read_back(endpoint: Endpoint) -> None:
+def test_endpoint_survives_printing_and_parsing(endpoint: Endpoint) -> None:
     assert Endpoint.parse(str(endpoint)) == endpoint
 
 
 @given(addresses)
-def test_without_a_peer_id_it_is_read_and_printed_as_its_address(address: NetAddress) -> None:
+def test_endpoint_without_a_peer_id_prints_as_its_address(address: NetAddress) -> None:
     assert str(Endpoint(address)) == str(address)
     assert Endpoint.parse(str(address)) == Endpoint(address)
     assert Endpoint(address).host_port == address.host_port
@@ -55,14 +55,16 @@ def test_without_a_peer_id_it_is_read_and_printed_as_its_address(address: NetAdd
         ("/ip4/192.0.2.1/tcp/5/", "192.0.2.1:5", None, "/ip4/192.0.2.1/tcp/5"),
     ],
 )
-def test_forms(text: str, host_port: str, peer_id: PeerId | None, printed: str | None) -> None:
+def test_endpoint_notations_parse_to_the_canonical_form(
+    text: str, host_port: str, peer_id: PeerId | None, printed: str | None
+) -> None:
     endpoint = Endpoint.parse(text, default_port=30700)
     assert (endpoint.host_port, endpoint.peer_id) == (host_port, peer_id)
     assert str(endpoint) == (printed or text)
 
 
 @pytest.mark.parametrize(("protocol", "family"), [("dns", None), ("dns4", 4), ("dns6", 6)])
-def test_a_name_keeps_the_family_that_it_is_to_be_resolved_to(protocol: str, family: int | None) -> None:
+def test_dns_endpoint_keeps_its_address_family(protocol: str, family: int | None) -> None:
     endpoint = Endpoint.parse(f"/{protocol}/node.example/tcp/5/p2p/{PEER_ID}")
     assert endpoint.address.family == family
 
@@ -76,7 +78,7 @@ def test_a_name_keeps_the_family_that_it_is_to_be_resolved_to(protocol: str, fam
         f"node.example/p2p/{PEER_ID}",
     ],
 )
-def test_a_peer_id_after_host_and_port_is_refused(text: str) -> None:
+def test_peer_id_after_host_and_port_is_refused(text: str) -> None:
     with pytest.raises(AddressError, match="only a multiaddr can name a peer id"):
         Endpoint.parse(text, default_port=30700)
 
@@ -94,7 +96,7 @@ def test_a_peer_id_after_host_and_port_is_refused(text: str) -> None:
         "1" * 129,
     ],
 )
-def test_a_bad_peer_id_is_refused_in_one_line(peer_id: str) -> None:
+def test_bad_peer_id_is_refused_in_one_line(peer_id: str) -> None:
     with pytest.raises(AddressError, match="is not a peer id") as caught:
         Endpoint.parse(f"/ip4/192.0.2.1/tcp/5/p2p/{peer_id}")
     assert str(caught.value).isprintable()
@@ -103,19 +105,19 @@ def test_a_bad_peer_id_is_refused_in_one_line(peer_id: str) -> None:
 
 @pytest.mark.parametrize("relay", [f"/ip4/192.0.2.1/tcp/5/p2p/{PEER_ID}", f"/ip4/192.0.2.1/tcp/5/ipfs/{CID}/"])
 @pytest.mark.parametrize("end", [f"/p2p/{PEER_ID}", f"/ipfs/{CID}/ "])
-def test_a_way_through_a_relay_has_one_form(relay: str, end: str) -> None:
+def test_relayed_endpoint_has_one_canonical_form(relay: str, end: str) -> None:
     found = RelayedEndpoint.parse(f"{relay.removesuffix('/')}/p2p-circuit{end}")
     assert str(found) == f"/ip4/192.0.2.1/tcp/5/p2p/{PEER_ID}/p2p-circuit/p2p/{PEER_ID}"
 
 
 @pytest.mark.parametrize("text", ["/p2p-circuit", "/p2p-circuit/", f"/p2p-circuit/ws/p2p/{PEER_ID}"])
-def test_a_way_through_a_relay_names_who_is_at_its_end(text: str) -> None:
+def test_relayed_endpoint_must_name_the_target_peer_id(text: str) -> None:
     with pytest.raises(AddressError, match="must name the relay's peer id and the node's"):
         RelayedEndpoint.parse(f"/ip4/192.0.2.1/tcp/5/p2p/{PEER_ID}{text}")
 
 
 @pytest.mark.parametrize("text", ["", "/", f"/p2p/{PEER_ID}", f"/ip4/192.0.2.1/p2p/{PEER_ID}", "/ip4/192.0.2.1/udp/5"])
-def test_no_endpoint_without_an_address(text: str) -> None:
+def test_endpoint_without_an_address_is_refused(text: str) -> None:
     with pytest.raises(AddressError):
         Endpoint.parse(text)
 
@@ -124,7 +126,7 @@ damaged_texts = damaged(endpoints.map(lambda endpoint: str(endpoint).encode())).
 
 
 @given(st.one_of(st.text(), damaged_texts))
-def test_any_other_text_raises_only_address_error(text: str) -> None:
+def test_arbitrary_text_raises_only_address_error(text: str) -> None:
     try:
         endpoint = Endpoint.parse(text)
     except AddressError:
@@ -132,6 +134,6 @@ def test_any_other_text_raises_only_address_error(text: str) -> None:
     assert Endpoint.parse(str(endpoint)) == endpoint
 
 
-def test_a_bad_endpoint_is_an_error_of_a_setting_and_of_a_message() -> None:
+def test_address_error_is_a_config_error_and_a_decode_error() -> None:
     assert issubclass(AddressError, ConfigError)
     assert issubclass(AddressError, DecodeError)

@@ -1,4 +1,4 @@
-"""Frames: any cut of the stream gives the same payloads, and no claimed length costs memory."""
+"""Framing gives the same payloads however the stream is split, and a claimed length allocates no memory."""
 
 from __future__ import annotations
 
@@ -33,26 +33,26 @@ def cut(stream: bytes, places: list[int]) -> list[bytes]:
 
 
 @given(payloads, st.lists(st.integers(0, 10_000), max_size=20))
-def test_a_stream_cut_anywhere_gives_the_frames_that_went_in(sent: list[bytes], places: list[int]) -> None:
+def test_stream_split_anywhere_yields_the_original_frames(sent: list[bytes], places: list[int]) -> None:
     stream = b"".join(map(frame, sent))
     assert read(FrameReader(100), cut(stream, places)) == (sent, None)
 
 
 @given(st.binary(max_size=300), st.lists(st.integers(0, 10_000), max_size=20), st.integers(1, 80))
-def test_garbage_is_read_the_same_however_it_is_cut(stream: bytes, places: list[int], limit: int) -> None:
+def test_garbage_is_read_the_same_however_it_is_split(stream: bytes, places: list[int], limit: int) -> None:
     reader = FrameReader(limit)
     assert read(reader, cut(stream, places)) == read(FrameReader(limit), [stream])
     assert reader.pending <= min(len(stream), limit + 4)
 
 
 @given(payloads)
-def test_one_byte_at_a_time(sent: list[bytes]) -> None:
+def test_frames_can_be_fed_one_byte_at_a_time(sent: list[bytes]) -> None:
     stream = b"".join(map(frame, sent))
     assert read(FrameReader(100), [bytes((byte,)) for byte in stream]) == (sent, None)
 
 
 @pytest.mark.parametrize("kind", [bytes, bytearray, memoryview])
-def test_a_reused_buffer_may_change_after_feeding(kind: type) -> None:
+def test_input_buffer_can_be_reused_after_feeding(kind: type) -> None:
     buffer = bytearray(frame(b"first") + frame(b"second")[:6])
     reader = FrameReader(100)
     assert list(reader.feed(kind(buffer))) == [b"first"]
@@ -62,7 +62,7 @@ def test_a_reused_buffer_may_change_after_feeding(kind: type) -> None:
 
 
 @pytest.mark.parametrize("length", [0, 101, 2**31, 2**32 - 1])
-def test_a_bad_length_is_refused_with_its_fourth_byte(length: int) -> None:
+def test_bad_length_is_refused_at_its_fourth_byte(length: int) -> None:
     reader = FrameReader(100)
     head = length.to_bytes(4, "big")
     assert list(reader.feed(frame(b"sound") + head[:3])) == [b"sound"]
@@ -71,14 +71,14 @@ def test_a_bad_length_is_refused_with_its_fourth_byte(length: int) -> None:
     assert isinstance(caught.value, DecodeError)
 
 
-def test_nothing_is_read_after_an_error() -> None:
+def test_reader_stays_failed_after_an_error() -> None:
     reader = FrameReader(100)
     assert read(reader, [frame(b"before") + bytes(4) + frame(b"after")])[0] == [b"before"]
     with pytest.raises(FrameError):
         list(reader.feed(frame(b"later")))
 
 
-def test_the_limit_may_rise_between_two_frames_of_one_read() -> None:
+def test_limit_may_rise_between_two_frames_of_one_read() -> None:
     reader = FrameReader(5)
     got = []
     for payload in reader.feed(frame(b"hello") + frame(bytes(50))):
@@ -88,7 +88,7 @@ def test_the_limit_may_rise_between_two_frames_of_one_read() -> None:
 
 
 @pytest.mark.parametrize("claimed", [2**32 - 1, 64 * 2**20])
-def test_a_claimed_length_allocates_nothing(claimed: int) -> None:
+def test_claimed_length_allocates_nothing(claimed: int) -> None:
     reader = FrameReader(64 * 2**20)
     tracemalloc.start()
     try:
@@ -99,7 +99,7 @@ def test_a_claimed_length_allocates_nothing(claimed: int) -> None:
     assert peak < 16 * 1024
 
 
-def test_a_large_frame_in_small_pieces_takes_its_size_and_little_more() -> None:
+def test_large_frame_in_small_pieces_needs_bounded_memory() -> None:
     payload = bytes(range(256)) * (4 * 2**20 // 256)
     stream = frame(payload)
     pieces = [stream[start : start + 1000] for start in range(0, len(stream), 1000)]

@@ -1,4 +1,4 @@
-"""Half-open connections: bounded in number, and a crowd from one network competes with itself."""
+"""Half-open connections are limited in number, and a flood from one network group displaces only its own."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pychain.p2p.slots import HalfOpen
 from tests.p2p.recording import RecordingWire, at, make_peer
 
 
-class Door:
+class Listener:
     def __init__(self, most: int) -> None:
         self.wire = RecordingWire()
         self.half_open = HalfOpen(self.wire, most)
@@ -23,40 +23,40 @@ class Door:
         return peer
 
 
-def test_the_oldest_of_the_largest_group_goes() -> None:
-    door = Door(10)
-    honest = [door.open(f"20.{number}.0.1") for number in range(4)]
-    crowd = [door.open(f"30.1.{number}.1") for number in range(100)]
-    assert door.wire.dropped == [peer.peer_id for peer in crowd[:94]]
+def test_oldest_connection_of_the_largest_group_is_dropped() -> None:
+    listener = Listener(10)
+    honest = [listener.open(f"20.{number}.0.1") for number in range(4)]
+    flood = [listener.open(f"30.1.{number}.1") for number in range(100)]
+    assert listener.wire.dropped == [peer.peer_id for peer in flood[:94]]
     assert all(peer.is_open for peer in honest)
 
 
-def test_who_says_hello_does_not_count_any_more() -> None:
-    door = Door(2)
+def test_ready_peers_do_not_count_as_half_open() -> None:
+    listener = Listener(2)
     for number in range(100):
-        door.half_open.peer_ready(door.open(f"20.{number}.0.1"), at(0))
-    assert door.wire.dropped == []
-    peers = [door.open("30.1.0.1") for _ in range(3)]
-    assert door.wire.dropped == [peers[0].peer_id]
+        listener.half_open.peer_ready(listener.open(f"20.{number}.0.1"), at(0))
+    assert listener.wire.dropped == []
+    peers = [listener.open("30.1.0.1") for _ in range(3)]
+    assert listener.wire.dropped == [peers[0].peer_id]
 
 
-def test_our_own_dials_do_not_count() -> None:
-    door = Door(1)
+def test_outbound_connections_do_not_count_as_half_open() -> None:
+    listener = Listener(1)
     for number in range(10):
-        door.open(f"20.{number}.0.1", inbound=False)
-    assert door.wire.dropped == []
+        listener.open(f"20.{number}.0.1", inbound=False)
+    assert listener.wire.dropped == []
 
 
-def test_local_hosts_are_told_apart() -> None:
-    door = Door(4)
-    peers = [door.open("127.0.0.1") for _ in range(3)]
-    other = door.open("127.0.0.2")
-    door.open("127.0.0.1")
-    assert door.wire.dropped == [peers[0].peer_id]
+def test_local_hosts_are_separate_groups() -> None:
+    listener = Listener(4)
+    peers = [listener.open("127.0.0.1") for _ in range(3)]
+    other = listener.open("127.0.0.2")
+    listener.open("127.0.0.1")
+    assert listener.wire.dropped == [peers[0].peer_id]
     assert other.is_open
 
 
-def test_a_burst_drops_a_different_connection_each_time() -> None:
+def test_burst_drops_a_different_connection_each_time() -> None:
     wire = RecordingWire()
     half_open = HalfOpen(wire, 2)
     for number in range(1, 6):

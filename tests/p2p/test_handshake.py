@@ -22,13 +22,13 @@ def handshake(wire: RecordingWire) -> Handshake:
 
 
 def secure(handshake: Handshake, peer: Peer, moment: float) -> None:
-    """The stream opens, and its channel is established at once."""
+    """Open a connection and establish its channel at once."""
     handshake.peer_opened(peer, at(moment))
     peer.on_secured()
     handshake.peer_secured(peer, at(moment))
 
 
-def test_hello_goes_out_at_once_and_says_who_we_are(wire: RecordingWire, handshake: Handshake) -> None:
+def test_hello_is_sent_at_once_with_the_local_values(wire: RecordingWire, handshake: Handshake) -> None:
     handshake.ours.listen_port = 1234
     handshake.ours.tip_height = 7
     handshake.ours.tip_work = 0x1020
@@ -51,7 +51,7 @@ def test_hello_goes_out_at_once_and_says_who_we_are(wire: RecordingWire, handsha
     ]
 
 
-def test_a_fitting_hello_makes_the_peer_ready(wire: RecordingWire, handshake: Handshake) -> None:
+def test_valid_hello_makes_the_peer_ready(wire: RecordingWire, handshake: Handshake) -> None:
     peer = make_peer(1, secured=False, wire=wire)
     secure(handshake, peer, 0)
     assert handshake.on_hello(peer, make_hello(nonce=3), at(0))
@@ -62,7 +62,7 @@ def test_a_fitting_hello_makes_the_peer_ready(wire: RecordingWire, handshake: Ha
     assert wire.ended() == []
 
 
-def test_refusals_name_the_reason(wire: RecordingWire, handshake: Handshake) -> None:
+def test_refused_hello_gets_a_goodbye_with_the_reason(wire: RecordingWire, handshake: Handshake) -> None:
     other = digest(9)
     refused = [
         (make_hello(genesis=other), GoodbyeCode.WRONG_NETWORK, [GENESIS[::-1].hex(), other[::-1].hex()]),
@@ -79,13 +79,13 @@ def test_refusals_name_the_reason(wire: RecordingWire, handshake: Handshake) -> 
         assert all(word in peer.goodbye_sent.text for word in words), "the text must survive the bound of a goodbye"
 
 
-def test_a_newer_protocol_is_welcome(wire: RecordingWire, handshake: Handshake) -> None:
+def test_newer_protocol_version_is_accepted(wire: RecordingWire, handshake: Handshake) -> None:
     peer = make_peer(1, secured=False, wire=wire)
     secure(handshake, peer, 0)
     assert handshake.on_hello(peer, make_hello(protocol=2**32 - 1), at(0))
 
 
-def test_silence_ends_the_connection_after_ten_seconds(wire: RecordingWire, handshake: Handshake) -> None:
+def test_missing_hello_times_out_after_ten_seconds(wire: RecordingWire, handshake: Handshake) -> None:
     peers = {number: make_peer(number, secured=False, wire=wire) for number in (1, 2, 3)}
     secure(handshake, peers[1], 0)
     secure(handshake, peers[2], 4)
@@ -102,7 +102,7 @@ def test_silence_ends_the_connection_after_ten_seconds(wire: RecordingWire, hand
     assert handshake.deadline() is None
 
 
-def test_nothing_is_said_before_the_channel_is_established(wire: RecordingWire, handshake: Handshake) -> None:
+def test_unfinished_channel_times_out_without_sending_anything(wire: RecordingWire, handshake: Handshake) -> None:
     handshake.peer_opened(make_peer(1, secured=False, wire=wire), at(3))
     assert wire.sent == []
     assert handshake.deadline() == at(13).mono_ns
@@ -114,7 +114,7 @@ def test_nothing_is_said_before_the_channel_is_established(wire: RecordingWire, 
     assert handshake.deadline() is None
 
 
-def test_the_time_for_hello_begins_when_the_channel_is_established(wire: RecordingWire, handshake: Handshake) -> None:
+def test_hello_timeout_starts_when_the_channel_is_established(wire: RecordingWire, handshake: Handshake) -> None:
     peer = make_peer(1, secured=False, wire=wire)
     handshake.peer_opened(peer, at(0))
     peer.on_secured()
@@ -126,7 +126,7 @@ def test_the_time_for_hello_begins_when_the_channel_is_established(wire: Recordi
     assert wire.hung_up == [(1, GoodbyeCode.TIMEOUT, "no hello within 10 s")]
 
 
-def test_who_leaves_while_its_channel_is_made_is_forgotten(wire: RecordingWire, handshake: Handshake) -> None:
+def test_peer_that_closes_before_the_channel_is_ready_is_forgotten(wire: RecordingWire, handshake: Handshake) -> None:
     peer = make_peer(1, secured=False, wire=wire)
     handshake.peer_opened(peer, at(0))
     handshake.peer_closed(peer, at(1))

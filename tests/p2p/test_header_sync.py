@@ -23,7 +23,7 @@ NOTHING = HeaderCheck(answered=True)
 
 
 class View:
-    """A chain that consists of works alone."""
+    """A chain view that stores only the work of each header."""
 
     def __init__(self, best_work: int) -> None:
         self.best_work = best_work
@@ -40,7 +40,7 @@ class View:
 
 
 class Sync:
-    """Header sync between a wire and a view, and the peers that the owner keeps."""
+    """A `HeaderSync` with a recording wire, a chain view and its peers."""
 
     def __init__(self, *claims: int, best_work: int = 10) -> None:
         """Outbound peers 1, 2, ... with the work that they claim."""
@@ -82,28 +82,28 @@ OURS = (BEST, digest(0))
 """The locator from our best chain."""
 
 
-# --- the table
+# --- the transition table
 
 
-def test_every_state_has_a_row() -> None:
+def test_transition_table_has_a_row_for_every_state() -> None:
     assert list(TRANSITIONS) == list(HeaderState)
 
 
-def test_every_state_is_reached_and_every_event_occurs() -> None:
+def test_transition_table_uses_every_state_and_event() -> None:
     reached = [HeaderState.IDLE]
-    for state in reached:  # which grows meanwhile
+    for state in reached:  # the list grows during the loop
         reached += [following for following in TRANSITIONS[state].values() if following not in reached]
     assert set(reached) == set(HeaderState)
     assert {event for row in TRANSITIONS.values() for event in row} == set(HeaderEvent)
 
 
-def test_there_may_be_a_reason_to_ask_in_any_state() -> None:
+def test_ask_event_is_allowed_in_every_state() -> None:
     assert all(HeaderEvent.ASK in row for row in TRANSITIONS.values())
 
 
 @pytest.mark.parametrize("state", HeaderState)
 @pytest.mark.parametrize("event", HeaderEvent)
-def test_an_impossible_event_is_a_bug(state: HeaderState, event: HeaderEvent) -> None:
+def test_impossible_event_raises_an_assertion_error(state: HeaderState, event: HeaderEvent) -> None:
     if event in TRANSITIONS[state]:
         assert next_state(state, event) is TRANSITIONS[state][event]
     else:
@@ -119,7 +119,7 @@ def state(source: Source) -> HeaderState:
     return source.headers
 
 
-def test_who_is_asked_owes_an_answer_in_time() -> None:
+def test_header_request_starts_a_timeout() -> None:
     sync = Sync(0)
     source = sync.sources[1]
     sync.headers.ask(source, at(3))
@@ -129,7 +129,7 @@ def test_who_is_asked_owes_an_answer_in_time() -> None:
     assert sync.asked() == [(1, OURS)]
 
 
-def test_who_owes_an_answer_is_not_asked_again() -> None:
+def test_peer_with_a_pending_request_is_not_asked_again() -> None:
     sync = Sync(0)
     source = sync.sources[1]
     for moment in range(3):
@@ -139,7 +139,7 @@ def test_who_owes_an_answer_is_not_asked_again() -> None:
     assert len(sync.asked()) == 1
 
 
-def test_one_message_answers_and_the_next_is_an_announcement() -> None:
+def test_only_the_first_headers_message_counts_as_the_answer() -> None:
     sync = Sync(0)
     source = sync.sources[1]
     assert not sync.headers.on_response(source)
@@ -152,7 +152,7 @@ def test_one_message_answers_and_the_next_is_an_announcement() -> None:
     assert state(source) is HeaderState.CHECKING
 
 
-def test_a_judged_answer_settles_what_was_owed() -> None:
+def test_checked_answer_returns_the_peer_to_idle() -> None:
     sync = Sync(0)
     source = sync.sources[1]
     sync.headers.ask(source, at(0))
@@ -164,7 +164,7 @@ def test_a_judged_answer_settles_what_was_owed() -> None:
 
 
 @pytest.mark.parametrize("times", [1, 3])
-def test_who_is_being_judged_is_asked_once_more_afterwards(times: int) -> None:
+def test_request_during_a_check_is_sent_once_afterwards(times: int) -> None:
     sync = Sync(0)
     source = sync.sources[1]
     sync.headers.ask(source, at(0))
@@ -182,7 +182,7 @@ def test_who_is_being_judged_is_asked_once_more_afterwards(times: int) -> None:
 
 
 @pytest.mark.parametrize("how", ["full", "resume"])
-def test_who_is_asked_for_more_anyway_is_not_asked_twice(how: str) -> None:
+def test_deferred_request_is_merged_with_the_follow_up_request(how: str) -> None:
     sync = Sync(0)
     source = sync.sources[1]
     last = sync.header(1, 50)
@@ -199,7 +199,7 @@ def test_who_is_asked_for_more_anyway_is_not_asked_twice(how: str) -> None:
     assert source.headers is HeaderState.ASKED
 
 
-def test_silence_is_given_up_in_time_and_claims_are_believed_no_longer() -> None:
+def test_timeout_ends_the_request_and_resets_the_claimed_work() -> None:
     sync = Sync(90, 80)
     first, second = sync.sources.values()
     assert sync.asks_best() == [1]
@@ -214,7 +214,7 @@ def test_silence_is_given_up_in_time_and_claims_are_believed_no_longer() -> None
     assert sync.asks_best(TIMEOUT_S) == [2]
 
 
-def test_no_time_runs_while_an_answer_is_checked() -> None:
+def test_timeout_is_suspended_while_an_answer_is_checked() -> None:
     sync = Sync(0)
     source = sync.sources[1]
     sync.headers.ask(source, at(0))
@@ -224,7 +224,7 @@ def test_no_time_runs_while_an_answer_is_checked() -> None:
 
 
 @pytest.mark.parametrize("state", [HeaderState.IDLE, HeaderState.ASKED, HeaderState.CHECKING_ASK_AGAIN])
-def test_the_judgement_of_an_announcement_changes_no_state(state: HeaderState) -> None:
+def test_checked_announcement_does_not_change_the_state(state: HeaderState) -> None:
     sync = Sync(0)
     source = sync.sources[1]
     source.headers = state
@@ -234,7 +234,7 @@ def test_the_judgement_of_an_announcement_changes_no_state(state: HeaderState) -
     assert sync.asked() == []
 
 
-def test_an_answer_that_nobody_asked_for_is_a_bug() -> None:
+def test_unrequested_answer_raises_an_assertion_error() -> None:
     sync = Sync(0)
     with pytest.raises(AssertionError, match="checked cannot happen"):
         sync.headers.on_checked(sync.sources[1], NOTHING, at(0))
@@ -244,13 +244,13 @@ def test_an_answer_that_nobody_asked_for_is_a_bug() -> None:
 
 
 def answer(sync: Sync, peer_id: int, result: HeaderCheck) -> None:
-    """The answer of a peer that was asked."""
+    """Deliver and check the answer of a peer that was asked."""
     assert sync.headers.on_response(sync.sources[peer_id])
     sync.asked()
     sync.headers.on_checked(sync.sources[peer_id], result, at(1))
 
 
-def test_after_a_full_answer_it_goes_on_from_the_last_header() -> None:
+def test_full_answer_continues_from_its_last_header() -> None:
     sync = Sync(90)
     sync.asks_best()
     last = sync.header(1, 50)
@@ -258,21 +258,21 @@ def test_after_a_full_answer_it_goes_on_from_the_last_header() -> None:
     assert sync.asked() == [(1, (last, digest(0)))]
 
 
-def test_a_chain_that_is_not_stored_yet_is_resumed_beyond_what_we_keep() -> None:
+def test_unstored_chain_is_resumed_from_its_last_checked_header() -> None:
     sync = Sync(90)
     sync.asks_best()
     answer(sync, 1, HeaderCheck(answered=True, resume=(digest(5), digest(7))))
     assert sync.asked() == [(1, (digest(7), digest(5), digest(0)))]
 
 
-def test_who_has_no_more_is_believed_what_it_showed() -> None:
+def test_final_answer_lowers_the_claim_to_the_shown_work() -> None:
     sync = Sync(90)
     sync.asks_best()
     answer(sync, 1, HeaderCheck(answered=True, last=sync.header(1, 50), count=3, ended=True))
     assert sync.sources[1].claimed_weight == 50
 
 
-def test_a_peer_that_has_more_keeps_its_claim_and_is_asked_again() -> None:
+def test_peer_with_more_headers_keeps_its_claim_and_is_asked_again() -> None:
     sync = Sync(90)
     sync.asks_best()
     answer(sync, 1, HeaderCheck(answered=True, last=sync.header(1, 50), count=3))
@@ -280,7 +280,7 @@ def test_a_peer_that_has_more_keeps_its_claim_and_is_asked_again() -> None:
     assert sync.asks_best(2) == [1]
 
 
-def test_the_heaviest_that_was_shown_counts() -> None:
+def test_best_header_of_a_peer_is_the_heaviest_shown() -> None:
     sync = Sync(0)
     source = sync.sources[1]
     for number, work in enumerate((20, 60, 40)):
@@ -291,21 +291,21 @@ def test_the_heaviest_that_was_shown_counts() -> None:
 # --- choosing a peer
 
 
-def test_the_greatest_claim_is_asked_first_and_alone() -> None:
+def test_only_the_peer_with_the_greatest_claim_is_asked_first() -> None:
     sync = Sync(50, 90, 70)
     assert sync.asks_best() == [2]
     assert sync.asks_best() == []
 
 
-def test_while_nobody_answers_twice_as_many_are_asked_each_second() -> None:
+def test_number_of_asked_peers_doubles_each_second_without_answers() -> None:
     sync = Sync(*range(100, 120))
     asked = [len(sync.asks_best(second)) for second in range(7)]
     assert asked == [1, 1, 2, 4, 8, 4, 0]
     assert sync.headers.deadline() is None
 
 
-def test_answers_that_lead_nowhere_are_not_followed_for_ever() -> None:
-    """A peer that always answers in time, but shows no better chain, is alone for half a minute at most."""
+def test_fruitless_answers_delay_other_peers_only_for_a_while() -> None:
+    """A peer that answers in time but shows no better chain is the only one asked for at most half a minute."""
     sync = Sync(90, 80)
     assert sync.asks_best() == [1]
     moment = 0.0
@@ -330,7 +330,7 @@ def test_full_response_with_a_heavier_chain_begins_a_new_round() -> None:
     assert len(sync.asks_best(5)) == 1
 
 
-def test_headers_that_come_one_by_one_do_not_keep_other_peers_from_being_asked() -> None:
+def test_single_headers_do_not_block_requests_to_other_peers() -> None:
     sync = Sync(100, 10**9)
     assert sync.asks_best(0) == [2]
     sync.view.best_work = 11
@@ -339,7 +339,7 @@ def test_headers_that_come_one_by_one_do_not_keep_other_peers_from_being_asked()
     assert sync.asks_best(1) == [1]
 
 
-def test_repeated_known_headers_do_not_keep_other_peers_from_being_asked() -> None:
+def test_repeated_known_headers_do_not_block_requests_to_other_peers() -> None:
     sync = Sync(100, 10**9)
     assert sync.asks_best(0) == [2]
     assert sync.headers.on_response(sync.sources[2])
@@ -357,7 +357,7 @@ def test_liars_that_replace_each_other_do_not_restart_the_round() -> None:
     assert sync.asks_best(1) == [1]
 
 
-def test_pending_request_does_not_keep_a_peer_with_our_chain_unknown() -> None:
+def test_pending_request_does_not_block_asking_a_peer_with_equal_work() -> None:
     sync = Sync(10, 10**9)
     assert sync.asks_best(0) == [2]
     assert sync.asks_best(1) == [1]
@@ -370,33 +370,33 @@ def test_outbound_peers_are_asked_before_inbound_ones() -> None:
     assert sync.asks_best() == [2]
 
 
-def test_inbound_peers_are_asked_where_no_other_claims_more() -> None:
+def test_inbound_peer_is_asked_if_it_alone_claims_more_work() -> None:
     sync = Sync(10)
     sync.join(11, inbound=True)
     assert sync.asks_best() == [2]
 
 
-def test_who_claims_no_more_than_we_know_is_asked_what_it_has() -> None:
+def test_peers_without_more_work_are_asked_for_their_best_header() -> None:
     """All peers that have shown nothing are asked at once; a claim of no work needs no proof."""
     sync = Sync(10, 3, 0, 9)
     sync.sources[2].best = sync.header(2, 3)
     assert sync.asks_best() == [1, 4]
 
 
-def test_who_leaves_is_not_asked() -> None:
+def test_closed_peer_is_not_asked() -> None:
     sync = Sync(90, 50)
     sync.sources[1].peer.on_closed()
     assert sync.asks_best() == [2]
 
 
-def test_a_chain_through_an_invalid_block_claims_nothing() -> None:
+def test_claim_through_an_invalid_block_is_ignored() -> None:
     sync = Sync(90, 50)
     sync.sources[1].best = sync.header(1, 0)
     assert sync.asks_best() == [2]
 
 
 @pytest.mark.parametrize("change", ["our work", "a claim"])
-def test_a_crowd_with_nothing_new_is_looked_at_once(change: str) -> None:
+def test_peers_are_rescanned_only_after_a_change(change: str) -> None:
     sync = Sync(10)
     source = sync.sources[1]
     source.best = sync.header(1, 10)
@@ -421,8 +421,8 @@ steps = st.lists(
 
 
 @given(steps)
-def test_each_question_is_answered_or_given_up_before_the_next(taken: list[tuple[str, int, int]]) -> None:
-    """Any order of events follows the table, and no peer has two pending requests."""
+def test_peer_never_has_two_pending_requests(taken: list[tuple[str, int, int]]) -> None:
+    """Any order of events follows the transition table."""
     sync = Sync(30, 20, 0)
     owed = dict.fromkeys(sync.sources, 0)
     now = Now(0, START_S)

@@ -15,7 +15,7 @@ from pychain.p2p.limits import unsent_limit
 from pychain.p2p.messages import Block, Fields, Goodbye, GoodbyeCode, Ping, encode
 from pychain.p2p.peers import LARGE_FRAME, Peers
 from pychain.p2p.streams import HangUp, Send
-from tests.p2p.test_secure_channel import ends, talk
+from tests.p2p.test_secure_channel import complete_handshake, ends
 
 MAX_BLOCK_BYTES = 100_000
 
@@ -23,7 +23,7 @@ MAX_BLOCK_BYTES = 100_000
 def connect(peers: Peers, number: int) -> Channel:
     """Add an encrypted peer. Returns the other end of its channel."""
     ours, theirs = ends(number)
-    talk(ours, theirs)
+    complete_handshake(ours, theirs)
     peers.add_peer(number, Endpoint.parse("127.0.0.1:1"), False, ours, Now(0, 0)).on_secured()
     return theirs
 
@@ -37,7 +37,7 @@ def peers() -> Peers:
     return Peers(Outbox(), MAX_BLOCK_BYTES)
 
 
-def test_each_peer_gets_its_messages_in_order_in_one_noise_message(peers: Peers) -> None:
+def test_messages_for_one_peer_are_joined_into_one_noise_message(peers: Peers) -> None:
     remote = {number: connect(peers, number) for number in (1, 2)}
     for nonce in range(10):
         peers.send(1 + nonce % 2, Ping(nonce))
@@ -61,7 +61,7 @@ def test_each_peer_gets_its_messages_in_order_in_one_noise_message(peers: Peers)
         (lambda peers: peers.drop(1, "done"), []),
     ],
 )
-def test_waiting_messages_leave_before_the_connection_closes(
+def test_queued_messages_are_sent_before_the_connection_closes(
     peers: Peers, close: Callable[[Peers], None], last: list[Fields]
 ) -> None:
     remote = connect(peers, 1)
@@ -73,7 +73,7 @@ def test_waiting_messages_leave_before_the_connection_closes(
     assert remote.receive(b"".join(send.data for send in sends)) == frames(Ping(7), *last)
 
 
-def test_waiting_messages_count_towards_the_limit_of_the_send_queue(peers: Peers) -> None:
+def test_queued_messages_count_towards_the_send_limit(peers: Peers) -> None:
     connect(peers, 1)
     for _ in range(unsent_limit(MAX_BLOCK_BYTES) // 50_000 + 1):
         peers.send(1, Block(bytes(50_000)))
@@ -81,7 +81,7 @@ def test_waiting_messages_count_towards_the_limit_of_the_send_queue(peers: Peers
     assert [type(effect) for effect in peers.outbox.pop_effects()] == [Send, Send, HangUp]
 
 
-def test_a_large_frame_leaves_at_once_behind_the_waiting_ones(peers: Peers) -> None:
+def test_large_frame_flushes_the_queue_at_once(peers: Peers) -> None:
     remote = connect(peers, 1)
     messages = [Ping(7), Block(bytes(LARGE_FRAME))]
     for message in messages:

@@ -18,7 +18,7 @@ LARGE = frame(encode(messages.Block(bytes(UNASKED_FRAME))))
 
 
 def accepts_large(peer: Peer) -> bool:
-    """Whether a large frame may begin now. Nothing more can come from this peer after a refusal."""
+    """Returns True if the peer accepts a large frame now. After a refusal, the peer cannot receive anything more."""
     try:
         list(peer.receive(LARGE))
     except FrameError:
@@ -30,7 +30,7 @@ def ready() -> Peer:
     return make_peer(1, hello=make_hello())
 
 
-def test_nobody_sends_large_frames_unasked() -> None:
+def test_unrequested_large_frame_is_refused() -> None:
     peer = ready()
     assert len(list(peer.receive(frame(encode(messages.Block(bytes(UNASKED_FRAME - 16))))))) == 1
     assert not accepts_large(peer)
@@ -46,7 +46,7 @@ def test_nobody_sends_large_frames_unasked() -> None:
         (GetBlockTxs(HASH, (1,)), BlockTxs(HASH, ())),
     ],
 )
-def test_a_request_allows_one_until_it_is_answered(request_: Fields, answer: Fields) -> None:
+def test_block_request_allows_large_frames_until_it_is_answered(request_: Fields, answer: Fields) -> None:
     asked, answered = ready(), ready()
     for peer in (asked, answered):
         peer.pack(request_)
@@ -55,14 +55,14 @@ def test_a_request_allows_one_until_it_is_answered(request_: Fields, answer: Fie
     assert not accepts_large(answered)
 
 
-def test_a_pushed_block_does_not_end_the_wait_for_the_whole_one() -> None:
+def test_pushed_compact_block_does_not_answer_a_full_block_request() -> None:
     peer = ready()
     peer.pack(Want(Kind.BLOCK, (HASH,)))
     list(peer.receive(frame(encode(CompactBlock(HEADER, 0, b"", ())))))
     assert accepts_large(peer)
 
 
-def test_transactions_are_never_large() -> None:
+def test_transaction_request_does_not_allow_large_frames() -> None:
     peer = ready()
     peer.pack(Want(Kind.TRANSACTION, (digest(1),)))
     assert not accepts_large(peer)

@@ -47,12 +47,12 @@ def decodes(data: bytes) -> bool:
 
 
 @given(every_message)
-def test_round_trip(message: Message) -> None:
+def test_message_survives_encoding_and_decoding(message: Message) -> None:
     assert decode(encode(message)) == message
 
 
 @given(every_message)
-def test_the_encoding_is_the_type_byte_and_the_fields_in_order(message: Message) -> None:
+def test_encoding_is_the_type_byte_and_the_fields_in_order(message: Message) -> None:
     data = encode(message)
     assert data[0] == messages.type_of(message)
     fields = [getattr(message, name) for name in message.__struct_fields__]
@@ -70,11 +70,11 @@ def test_garbage_of_a_known_type_raises_only_message_error(kind: MessageType, bo
 
 
 @given(st.integers(0, 255).filter(lambda number: number not in set(MessageType)), st.binary(max_size=50))
-def test_unknown_types_are_told_apart_before_the_body_is_looked_at(number: int, body: bytes) -> None:
+def test_unknown_type_is_skipped_without_parsing_its_body(number: int, body: bytes) -> None:
     assert decode(bytes((number,)) + body) is None
 
 
-def test_no_payload_is_no_message() -> None:
+def test_empty_payload_is_refused() -> None:
     with pytest.raises(MessageError):
         decode(b"")
 
@@ -86,7 +86,7 @@ def test_unknown_trailing_fields_are_ignored(message: Message, extra: list[objec
 
 
 @given(every_message)
-def test_a_missing_field_is_refused_unless_later_versions_added_it(message: Message) -> None:
+def test_missing_field_is_refused_unless_it_is_optional(message: Message) -> None:
     fields = [getattr(message, name) for name in message.__struct_fields__]
     required = len(fields) - len(message.__struct_defaults__)
     if required:
@@ -94,7 +94,7 @@ def test_a_missing_field_is_refused_unless_later_versions_added_it(message: Mess
     assert decodes(payload(messages.type_of(message), fields[:required]))
 
 
-def test_hello_has_values_of_any_kind_for_later_versions() -> None:
+def test_hello_carries_arbitrary_named_values_within_limits() -> None:
     fields = list(astuple(make_hello()))[:-1]
     values = {"upgrades": [[120_000, b"digest"]], "\N{SNOWMAN}": {"deep": [None, 1.5, {}]}, "": -1}
     hello = decode(payload(1, [*fields, values]))
@@ -155,7 +155,7 @@ BEYOND = {
 
 
 @pytest.mark.parametrize("case", BEYOND)
-def test_bounds(case: str) -> None:
+def test_field_outside_its_bounds_is_refused(case: str) -> None:
     number, fields = BEYOND[case]
     with pytest.raises(MessageError, match=f"malformed {MessageType(number).name.lower()}"):
         decode(payload(number, fields))
@@ -171,17 +171,17 @@ def test_bounds(case: str) -> None:
         messages.Addrs((messages.AddressEntry("\N{SNOWMAN}" * 64, 2**64 - 1, 2**64 - 1),) * 1000),
     ],
 )
-def test_the_largest_messages_decode_and_fit_a_frame_of_any_network(largest: Message) -> None:
+def test_largest_messages_decode_and_fit_every_frame_limit(largest: Message) -> None:
     data = encode(largest)
     assert decode(data) == largest
     assert len(data) <= frame_limit(1)
 
 
-def test_the_largest_block_fits_a_frame() -> None:
+def test_largest_block_fits_a_frame() -> None:
     assert len(encode(messages.Block(bytes(4_000_000)))) <= frame_limit(4_000_000)
 
 
-def test_the_largest_hello_fits_the_limit_before_hello() -> None:
+def test_largest_hello_fits_the_limit_before_hello() -> None:
     hello = make_hello()
     largest = messages.Hello(
         2**32 - 1,
@@ -208,7 +208,7 @@ def test_deep_nesting_is_a_message_error() -> None:
 @pytest.mark.parametrize(
     "head", [b"\xdd\xff\xff\xff\xff", b"\xdf\xff\xff\xff\xff", b"\xc6\xff\xff\xff\xff", b"\xdb\xff\xff\xff\xff"]
 )
-def test_a_claimed_count_allocates_nothing(number: MessageType, head: bytes) -> None:
+def test_claimed_count_allocates_nothing(number: MessageType, head: bytes) -> None:
     """Counts of 2^32 - 1 as the whole body, as the first and as the second field."""
     for body in (head, b"\x91" + head, b"\x92" + head, b"\x92\x01" + head):
         tracemalloc.start()
@@ -220,7 +220,7 @@ def test_a_claimed_count_allocates_nothing(number: MessageType, head: bytes) -> 
         assert peak < 64 * 1024
 
 
-def test_a_goodbye_with_an_unknown_code_is_read() -> None:
+def test_goodbye_with_an_unknown_code_is_accepted() -> None:
     assert decode(payload(17, ["some_new_reason", "why"])) == messages.Goodbye("some_new_reason", "why")
 
 
@@ -231,12 +231,12 @@ def test_batches_keep_all_transactions_in_order_and_fit_frames(raw: list[bytes])
     assert all(batch.transactions and len(encode(batch)) <= 140 * 1024 for batch in batches)
 
 
-def test_batches_hold_at_most_a_thousand() -> None:
+def test_batches_hold_at_most_a_thousand_transactions() -> None:
     assert [len(batch.transactions) for batch in batched_transactions([b"t"] * 2500)] == [1000, 1000, 500]
 
 
 @given(st.text(max_size=600))
-def test_text_from_peers_is_one_harmless_line(text: str) -> None:
+def test_peer_text_is_reduced_to_one_printable_line(text: str) -> None:
     shown = printable(text)
     assert shown.isprintable()
     assert len(shown) <= 256 + len("...")

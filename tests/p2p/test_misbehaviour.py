@@ -28,13 +28,13 @@ def judge(wire: RecordingWire) -> Misbehaviour:
     return Misbehaviour(wire)
 
 
-def test_every_offence_has_its_points() -> None:
+def test_every_offence_has_a_valid_number_of_points() -> None:
     assert list(POINTS) == list(Offence)
     assert all(0 < points <= 100 for points in POINTS.values())
 
 
 @pytest.mark.parametrize("offence", [offence for offence in Offence if POINTS[offence] >= 100])
-def test_a_grave_offence_ends_the_connection_and_discourages_the_host(
+def test_grave_offence_disconnects_and_discourages_the_host(
     wire: RecordingWire, judge: Misbehaviour, offence: Offence
 ) -> None:
     peer = make_peer(1, HOST, inbound=True, hello=make_hello(), wire=wire)
@@ -65,27 +65,25 @@ def test_small_offences_are_forgiven_in_time(wire: RecordingWire, judge: Misbeha
 
 
 @given(st.lists(st.integers(0, 25), min_size=1, max_size=30))
-def test_forgiveness_is_the_same_however_often_one_looks(gaps: list[int]) -> None:
-    looked, unlooked = Misbehaviour(RecordingWire()), Misbehaviour(RecordingWire())
+def test_forgiveness_does_not_depend_on_how_often_points_are_read(gaps: list[int]) -> None:
+    polled, unpolled = Misbehaviour(RecordingWire()), Misbehaviour(RecordingWire())
     peer = make_peer(1, HOST, hello=make_hello())
-    for judge in (looked, unlooked):
+    for judge in (polled, unpolled):
         judge.penalise(peer, Offence.WRONG_ANSWER, "", at(0))
     moment = 0
     for gap in gaps:
         moment += gap
-        looked.points(1, at(moment))
-    assert looked.points(1, at(moment)) == unlooked.points(1, at(moment)) == max(20 - moment // 10, 0)
+        polled.points(1, at(moment))
+    assert polled.points(1, at(moment)) == unpolled.points(1, at(moment)) == max(20 - moment // 10, 0)
 
 
-def test_loopback_is_disconnected_and_not_discouraged(wire: RecordingWire, judge: Misbehaviour) -> None:
+def test_loopback_peer_is_disconnected_but_not_discouraged(wire: RecordingWire, judge: Misbehaviour) -> None:
     judge.penalise(make_peer(1, "127.0.0.1", hello=make_hello(), wire=wire), Offence.INVALID_BLOCK, "", at(0))
     assert wire.ended() == [(1, GoodbyeCode.MISBEHAVIOUR)]
     assert not judge.is_discouraged(NetAddress("127.0.0.1", 1), at(0))
 
 
-def test_whom_the_operator_asked_for_is_not_punished_unless_the_stream_is_broken(
-    wire: RecordingWire, judge: Misbehaviour
-) -> None:
+def test_manual_peer_is_disconnected_only_for_protocol_errors(wire: RecordingWire, judge: Misbehaviour) -> None:
     peer = make_peer(1, HOST, manual=True, hello=make_hello(), wire=wire)
     judge.penalise(peer, Offence.INVALID_BLOCK, "", at(0))
     assert wire.ended() == []
@@ -94,13 +92,13 @@ def test_whom_the_operator_asked_for_is_not_punished_unless_the_stream_is_broken
     assert not judge.is_discouraged(peer.address, at(0))
 
 
-def test_one_ipv6_customer_is_one_host(wire: RecordingWire, judge: Misbehaviour) -> None:
+def test_ipv6_hosts_are_discouraged_by_their_64_bit_prefix(wire: RecordingWire, judge: Misbehaviour) -> None:
     judge.penalise(make_peer(1, "2001:db8:1:2::1", hello=make_hello()), Offence.INVALID_BLOCK, "", at(0))
     assert judge.is_discouraged(NetAddress("2001:db8:1:2:ffff::9", 1), at(0))
     assert not judge.is_discouraged(NetAddress("2001:db8:1:3::1", 1), at(0))
 
 
-def test_the_table_of_discouraged_hosts_is_bounded_oldest_first(
+def test_discouraged_hosts_are_bounded_and_the_oldest_is_dropped(
     judge: Misbehaviour, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "MAX_DISCOURAGED", 3)
@@ -113,7 +111,7 @@ def test_the_table_of_discouraged_hosts_is_bounded_oldest_first(
     assert after[5] == [1, 3, 4]
 
 
-def test_points_go_with_the_connection(judge: Misbehaviour) -> None:
+def test_points_are_cleared_when_the_connection_closes(judge: Misbehaviour) -> None:
     peer = make_peer(1, HOST, hello=make_hello())
     judge.penalise(peer, Offence.WRONG_ANSWER, "", at(0))
     judge.peer_closed(peer, at(0))
@@ -123,7 +121,7 @@ def test_points_go_with_the_connection(judge: Misbehaviour) -> None:
 # --- bans
 
 
-def test_a_ban_covers_its_network_until_its_time(judge: Misbehaviour) -> None:
+def test_ban_covers_its_subnet_until_it_expires(judge: Misbehaviour) -> None:
     judge.ban(parse_network("198.51.100.0/24"), START_S + 100, at(0))
     assert judge.is_banned(NetAddress(HOST, 1), at(99))
     assert not judge.is_banned(NetAddress("198.51.101.7", 1), at(0))
@@ -134,7 +132,7 @@ def test_a_ban_covers_its_network_until_its_time(judge: Misbehaviour) -> None:
     assert judge.bans(at(100)) == []
 
 
-def test_a_ban_is_lifted_by_its_exact_name(judge: Misbehaviour) -> None:
+def test_unban_needs_the_exact_subnet(judge: Misbehaviour) -> None:
     judge.ban(parse_network(HOST), START_S + 100, at(0))
     assert not judge.unban(parse_network("198.51.100.0/24"))
     assert judge.unban(parse_network(f"{HOST}/32"))
@@ -153,7 +151,7 @@ def test_bans_are_bounded_and_expired_ones_make_room(judge: Misbehaviour, monkey
 
 
 @pytest.mark.parametrize("text", ["", "node.example", "192.0.2.1/33", "192.0.2.1:5", "x" * 500])
-def test_what_cannot_be_banned_is_refused_in_one_line(text: str) -> None:
+def test_invalid_subnet_is_refused_with_a_short_error(text: str) -> None:
     with pytest.raises(AddressError) as caught:
         parse_network(text)
     assert len(str(caught.value)) < 200
@@ -171,7 +169,7 @@ def test_what_cannot_be_banned_is_refused_in_one_line(text: str) -> None:
         ("fe80::1%eth0/64", "fe80::/64"),
     ],
 )
-def test_a_network_has_the_form_of_peers_addresses(text: str, network: str) -> None:
+def test_subnet_is_normalised_like_peer_addresses(text: str, network: str) -> None:
     assert str(parse_network(text)) == network
 
 
@@ -197,7 +195,7 @@ def sample_dump() -> bytes:
 
 
 @given(st.one_of(st.binary(max_size=100), damaged(st.just(sample_dump()))))
-def test_a_damaged_dump_raises_decode_error_and_changes_nothing(data: bytes) -> None:
+def test_damaged_dump_raises_decode_error_and_changes_nothing(data: bytes) -> None:
     if data != sample_dump():
         judge = Misbehaviour(RecordingWire())
         judge.ban(parse_network("203.0.113.1"), START_S + 100, at(0))
@@ -207,6 +205,6 @@ def test_a_damaged_dump_raises_decode_error_and_changes_nothing(data: bytes) -> 
 
 
 @pytest.mark.parametrize("rows", [[["nonsense", 0, 0]], [["192.0.2.1", -1, 0]], [["192.0.2.1", 0, 0]] * 1025])
-def test_a_dump_with_impossible_rows_raises_decode_error(judge: Misbehaviour, rows: object) -> None:
+def test_dump_with_impossible_rows_raises_decode_error(judge: Misbehaviour, rows: object) -> None:
     with pytest.raises(DecodeError):
         judge.load(saved.dump(b"pychain bans 1\n", rows))

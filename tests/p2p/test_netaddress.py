@@ -32,7 +32,7 @@ PEER_ID = "12D3KooWPjceQrSwdWXPyLLeABRXmuqt69Rg3sBYbU1Nft9HyQ6X"
 
 
 @given(hosts, ports)
-def test_both_written_forms_read_back(host: str, port: int) -> None:
+def test_address_survives_printing_and_parsing_in_both_notations(host: str, port: int) -> None:
     address = NetAddress(host, port)
     assert NetAddress.parse(str(address)) == address
     assert NetAddress.parse(address.host_port) == address
@@ -40,14 +40,14 @@ def test_both_written_forms_read_back(host: str, port: int) -> None:
 
 
 @given(hosts, ports)
-def test_the_host_is_canonical(host: str, port: int) -> None:
+def test_host_is_canonical(host: str, port: int) -> None:
     address = NetAddress(host, port)
     assert NetAddress(address.host, port) == address
     assert NetAddress(host.upper(), port) == address
 
 
 @given(st.text(max_size=80))
-def test_any_text_gives_an_address_or_an_address_error(text: str) -> None:
+def test_arbitrary_text_parses_or_raises_address_error(text: str) -> None:
     address = parsed_or_refused(text)
     if address is not None:
         assert NetAddress.parse(str(address)) == address
@@ -74,12 +74,12 @@ def test_damaged_multiaddrs_raise_only_address_error(data: bytes) -> None:
         (f"/onion3/{ONION}:80", f"/onion3/{ONION}:80"),
     ],
 )
-def test_known_forms(text: str, expected: str) -> None:
+def test_known_notations_parse_to_the_canonical_multiaddr(text: str, expected: str) -> None:
     assert str(NetAddress.parse(text)) == expected
 
 
 @pytest.mark.parametrize("text", ["192.0.2.1", "[2001:db8::1]", "2001:db8::1", "node.example"])
-def test_the_default_port_fills_in(text: str) -> None:
+def test_default_port_is_used_when_the_port_is_missing(text: str) -> None:
     assert NetAddress.parse(text, 30700).port == 30700
     with pytest.raises(AddressError, match="the port is missing"):
         NetAddress.parse(text)
@@ -125,19 +125,19 @@ def test_the_default_port_fills_in(text: str) -> None:
         ("/ip4/192.0.2.1/tcp/1/p2p/x", "not a peer id"),
     ],
 )
-def test_refusals_are_one_line_that_says_why(text: str, reason: str) -> None:
+def test_invalid_address_error_is_one_line_with_the_reason(text: str, reason: str) -> None:
     with pytest.raises(AddressError, match=reason) as caught:
         NetAddress.parse(text)
     assert "\n" not in str(caught.value)
 
 
 @pytest.mark.parametrize("port", [-1, 65536])
-def test_no_address_has_an_impossible_port(port: int) -> None:
+def test_port_outside_its_range_is_refused(port: int) -> None:
     with pytest.raises(AddressError):
         NetAddress("192.0.2.1", port)
 
 
-def test_sockets_show_zones_and_mapped_addresses() -> None:
+def test_observed_address_drops_zones_and_ipv4_mapping() -> None:
     assert NetAddress.observed("fe80::1%eth0", 5) == NetAddress("fe80::1", 5)
     assert NetAddress.observed("::ffff:127.0.0.1", 5).is_loopback
 
@@ -167,7 +167,9 @@ def test_sockets_show_zones_and_mapped_addresses() -> None:
         ("ff02::1", False, False, False),
     ],
 )
-def test_scopes(host: str, loopback: bool, private: bool, usable: bool) -> None:
+def test_address_is_classified_as_loopback_private_or_usable(
+    host: str, loopback: bool, private: bool, usable: bool
+) -> None:
     address = NetAddress(host, 1)
     assert (address.is_loopback, address.is_private, address.is_usable) == (loopback, private, usable)
     assert address.is_local == (loopback or private)
@@ -178,19 +180,19 @@ public_ipv4 = st.ip_addresses(v=4).filter(lambda ip: not NetAddress(str(ip), 1).
 
 
 @given(public_ipv4, public_ipv4)
-def test_ipv4_groups_are_sixteen_bits(one: object, other: object) -> None:
+def test_ipv4_netgroup_is_the_first_sixteen_bits(one: object, other: object) -> None:
     a, b = ip_address(str(one)), ip_address(str(other))
     same = NetAddress(str(a), 1).netgroup == NetAddress(str(b), 2).netgroup
     assert same == (int(a) >> 16 == int(b) >> 16)
 
 
-def test_other_groups() -> None:
+def test_netgroup_is_the_ipv6_prefix_or_the_dns_name() -> None:
     assert NetAddress("2001:db8::1", 1).netgroup == NetAddress("2001:db8:ffff::1", 1).netgroup
     assert NetAddress("2001:db8::1", 1).netgroup != NetAddress("2001:db9::1", 1).netgroup
     assert NetAddress("node.example", 1).netgroup == "node.example"
 
 
-def test_each_local_address_is_a_group_of_its_own_and_each_local_host_one_source() -> None:
+def test_local_addresses_have_separate_netgroups_but_one_source_per_host() -> None:
     one, other = NetAddress("10.0.0.1", 1), NetAddress("10.0.0.1", 2)
     assert one.netgroup != other.netgroup
     assert one.source_group == other.source_group != NetAddress("10.0.0.2", 1).source_group

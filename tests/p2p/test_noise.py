@@ -39,7 +39,7 @@ MESSAGES = [
     ("79656c6c6f777375626d6172696e65", "a52ef02ba60e12696d1d6b9ef4245c88fca757b6134ad6e76b56e310a6adf6"),
     ("7375626d6172696e6579656c6c6f77", "2445aa438ebd649281c636cc7269ca82f1d9023d72520943aeabf909cdf521"),
 ]
-"""Payload and message, in turn: a vector of https://github.com/flynn/noise (vectors.txt, v1.1.0)."""
+"""Pairs of payload and message, from https://github.com/flynn/noise (vectors.txt, v1.1.0)."""
 
 
 def key(name: str) -> bytes:
@@ -53,7 +53,7 @@ def side(*, dialled: bool, prologue: bytes = b"") -> Handshake:
     )
 
 
-def test_the_published_vector() -> None:
+def test_handshake_matches_the_published_vector() -> None:
     sides = side(dialled=True), side(dialled=False)
     *handshake, to_other, to_dialler = [tuple(map(bytes.fromhex, pair)) for pair in MESSAGES]
     for turn, (payload, message) in enumerate(handshake):
@@ -72,7 +72,9 @@ def test_the_published_vector() -> None:
 
 @settings(max_examples=examples(25), deadline=None)
 @given(st.booleans(), st.binary(max_size=40), st.lists(st.binary(max_size=200), min_size=3, max_size=8))
-def test_another_implementation_understands_it(dialled: bool, prologue: bytes, payloads: list[bytes]) -> None:
+def test_handshake_interoperates_with_another_noise_implementation(
+    dialled: bool, prologue: bytes, payloads: list[bytes]
+) -> None:
     ours = side(dialled=dialled, prologue=prologue)
     theirs = NoiseConnection.from_name(PROTOCOL)
     theirs.set_prologue(prologue)
@@ -92,7 +94,7 @@ def test_another_implementation_understands_it(dialled: bool, prologue: bytes, p
         assert open_.open(theirs.encrypt(payload)) == payload
 
 
-def test_sides_that_disagree_on_the_prologue_do_not_understand_each_other() -> None:
+def test_different_prologues_fail_the_handshake() -> None:
     dialler, other = side(dialled=True, prologue=b"one"), side(dialled=False, prologue=b"two")
     other.read(dialler.write())
     with pytest.raises(NoiseError, match="authentic"):
@@ -100,7 +102,7 @@ def test_sides_that_disagree_on_the_prologue_do_not_understand_each_other() -> N
 
 
 @pytest.mark.parametrize("size", [0, 31, 32, 79, 95])
-def test_a_short_message_is_refused(size: int) -> None:
+def test_short_message_is_refused(size: int) -> None:
     dialler, other = side(dialled=True), side(dialled=False)
     first = dialler.write()
     if size < len(first):
@@ -112,7 +114,7 @@ def test_a_short_message_is_refused(size: int) -> None:
         dialler.read(other.write()[:size])
 
 
-def test_a_key_that_shares_its_secret_with_everybody_is_refused() -> None:
+def test_low_order_public_key_is_refused() -> None:
     other = side(dialled=False)
     other.read(bytes(32))
     with pytest.raises(NoiseError, match="unusable"):

@@ -27,14 +27,14 @@ from tests.p2p.recording import make_hello, make_peer
 from tests.p2p.strategies import every_message
 
 LARGE = Headers((bytes(80),) * 100)
-"""Over the limit before hello."""
+"""A message that is larger than the limit before hello."""
 
 
 def stream(*messages: Message) -> bytes:
     return b"".join(frame(encode(message)) for message in messages)
 
 
-def talk(peer: Peer, data: bytes) -> list[Fields | None]:
+def receive_all(peer: Peer, data: bytes) -> list[Fields | None]:
     """The messages in the peer's bytes, with each hello accepted as it comes."""
     got: list[Fields | None] = []
     for message in peer.receive(peer.unseal(data)):
@@ -44,13 +44,13 @@ def talk(peer: Peer, data: bytes) -> list[Fields | None]:
     return got
 
 
-def test_every_state_has_both_rows() -> None:
+def test_every_state_has_transitions_and_allowed_messages() -> None:
     assert list(TRANSITIONS) == list(PeerState) == list(ALLOWED_MESSAGES)
 
 
-def test_every_state_is_reached_and_all_ends_are_closed() -> None:
+def test_every_state_is_reachable_and_can_be_closed() -> None:
     reached = [make_peer(1, secured=False).state]
-    for state in reached:  # which grows meanwhile
+    for state in reached:  # the list grows during the loop
         reached += [following for following in TRANSITIONS[state].values() if following not in reached]
     assert set(reached) == set(PeerState)
     assert all(
@@ -59,7 +59,7 @@ def test_every_state_is_reached_and_all_ends_are_closed() -> None:
 
 
 @given(st.sampled_from(PeerState), st.sampled_from(PeerEvent))
-def test_an_impossible_event_is_a_bug(state: PeerState, event: PeerEvent) -> None:
+def test_impossible_event_raises_an_assertion_error(state: PeerState, event: PeerEvent) -> None:
     if event in TRANSITIONS[state]:
         assert next_state(state, event) is TRANSITIONS[state][event]
     else:
@@ -67,45 +67,45 @@ def test_an_impossible_event_is_a_bug(state: PeerState, event: PeerEvent) -> Non
             next_state(state, event)
 
 
-def test_hello_and_a_long_message_in_one_read() -> None:
+def test_long_message_may_follow_hello_in_the_same_read() -> None:
     peer = make_peer(1)
-    assert talk(peer, stream(make_hello(), LARGE)) == [make_hello(), LARGE]
+    assert receive_all(peer, stream(make_hello(), LARGE)) == [make_hello(), LARGE]
     assert peer.state is PeerState.READY
 
 
-def test_a_long_message_before_hello_is_refused() -> None:
+def test_long_message_before_hello_is_refused() -> None:
     with pytest.raises(FrameError):
-        talk(make_peer(1), stream(LARGE))
+        receive_all(make_peer(1), stream(LARGE))
 
 
 @given(every_message)
-def test_first_comes_hello_or_goodbye(message: Message) -> None:
+def test_first_message_must_be_hello_or_goodbye(message: Message) -> None:
     peer = make_peer(1)
     data = stream(message)
     if isinstance(message, Hello | Goodbye):
-        assert talk(peer, data) == [message]
+        assert receive_all(peer, data) == [message]
     else:
         with pytest.raises(DecodeError):
-            talk(peer, data)
+            receive_all(peer, data)
 
 
 @given(every_message)
-def test_after_hello_comes_anything_but_hello(message: Message) -> None:
+def test_ready_peer_accepts_every_message_except_hello(message: Message) -> None:
     peer = make_peer(1, hello=make_hello())
     if isinstance(message, Hello):
         with pytest.raises(MessageError, match="hello may not come while ready"):
-            talk(peer, stream(message))
+            receive_all(peer, stream(message))
     else:
-        assert talk(peer, stream(message)) == [message]
+        assert receive_all(peer, stream(message)) == [message]
 
 
 def test_unknown_types_are_counted_after_hello_and_refused_before() -> None:
     unknown = frame(b"\x63anything")
     peer = make_peer(1, hello=make_hello())
-    assert talk(peer, unknown + stream(Ping(1)) + unknown) == [None, Ping(1), None]
+    assert receive_all(peer, unknown + stream(Ping(1)) + unknown) == [None, Ping(1), None]
     assert peer.unknown_messages == 2
     with pytest.raises(MessageError, match="message type 99 came before hello"):
-        talk(make_peer(2), unknown)
+        receive_all(make_peer(2), unknown)
 
 
 def test_messages_before_a_broken_one_are_delivered() -> None:
@@ -116,20 +116,20 @@ def test_messages_before_a_broken_one_are_delivered() -> None:
         next(messages)
 
 
-def test_nothing_is_delivered_after_we_hang_up() -> None:
+def test_messages_after_a_hang_up_are_not_delivered() -> None:
     peer = make_peer(1, hello=make_hello())
     got = []
     for message in peer.receive(stream(Ping(1), Ping(2))):
         got.append(message)
         peer.hang_up(GoodbyeCode.MISBEHAVIOUR, "enough")
     assert got == [Ping(1)]
-    assert talk(peer, stream(Ping(3))) == []
+    assert receive_all(peer, stream(Ping(3))) == []
 
 
 def test_traffic_is_counted_by_type() -> None:
     peer = make_peer(1, hello=make_hello())
     data = stream(Ping(1), Ping(2), Pong(3))
-    talk(peer, data)
+    receive_all(peer, data)
     assert peer.received.bytes == len(data)
     assert peer.received.messages == {MessageType.PING: 2, MessageType.PONG: 1}
     packed = peer.pack(Ping(7))
@@ -142,18 +142,18 @@ def test_traffic_is_counted_by_type() -> None:
         peer.on_drained(len(packed))
 
 
-def test_the_goodbye_is_bounded_and_printable_in_both_directions() -> None:
+def test_goodbye_text_is_bounded_and_printable_in_both_directions() -> None:
     ours = make_peer(1, hello=make_hello())
     theirs = make_peer(2, hello=make_hello())
     assert ours.goodbye_reason is None
     packed = ours.hang_up(GoodbyeCode.PROTOCOL_ERROR, "line\n" * 1000)
     assert ours.state is PeerState.CLOSING
     assert not ours.is_open
-    talk(theirs, packed)
+    receive_all(theirs, packed)
     assert theirs.goodbye_received == ours.goodbye_sent
     assert ours.goodbye_reason is not None
     assert ours.goodbye_reason.startswith("protocol_error: line\ufffdline")
-    talk(theirs, b"")
+    receive_all(theirs, b"")
     assert theirs.goodbye_reason is not None
     assert theirs.goodbye_reason.startswith("peer said protocol_error: line")
     assert theirs.goodbye_reason.isprintable()
@@ -165,7 +165,9 @@ def test_the_goodbye_is_bounded_and_printable_in_both_directions() -> None:
     ("inbound", "listen_port", "expected"),
     [(True, 30700, "192.0.2.1:30700"), (True, 0, None), (False, 0, "192.0.2.1:4444"), (False, 30700, "192.0.2.1:4444")],
 )
-def test_where_a_peer_can_be_dialled(inbound: bool, listen_port: int, expected: str | None) -> None:
+def test_listen_address_comes_from_the_dial_or_from_hello(
+    inbound: bool, listen_port: int, expected: str | None
+) -> None:
     peer = make_peer(1, "192.0.2.1", 4444, inbound=inbound)
     assert (peer.listen_address is None) == inbound
     peer.accept_hello(make_hello(listen_port=listen_port))

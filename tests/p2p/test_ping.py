@@ -22,13 +22,13 @@ def last_nonce(wire: RecordingWire) -> int:
     return wire.sent_to(1, Ping)[-1].nonce
 
 
-def test_a_new_peer_is_measured_at_once() -> None:
+def test_new_peer_is_pinged_at_once() -> None:
     wire, manager, peer = setup()
     manager.on_pong(peer, Pong(last_nonce(wire)), at(3.25))
     assert peer.round_trip.last_ns == peer.round_trip.least_ns == at(0.25).mono_ns
 
 
-def test_pings_go_on_at_jittered_intervals_with_fresh_nonces() -> None:
+def test_pings_repeat_at_jittered_intervals_with_fresh_nonces() -> None:
     wire, manager, peer = setup()
     gaps = []
     moment = 3.0
@@ -46,7 +46,7 @@ def test_pings_go_on_at_jittered_intervals_with_fresh_nonces() -> None:
     assert max(gaps) - min(gaps) > 1
 
 
-def test_a_wrong_or_repeated_pong_changes_nothing() -> None:
+def test_wrong_or_repeated_pong_changes_nothing() -> None:
     wire, manager, peer = setup()
     manager.on_pong(peer, Pong(last_nonce(wire) ^ 1), at(3.1))
     assert peer.round_trip.last_ns is None
@@ -57,7 +57,7 @@ def test_a_wrong_or_repeated_pong_changes_nothing() -> None:
     assert manager.deadline() == deadline
 
 
-def test_silence_ends_the_connection() -> None:
+def test_silent_peer_is_disconnected_after_the_timeout() -> None:
     wire, manager, peer = setup()
     manager.on_pong(peer, Pong(0), at(4))
     manager.poll(at(47.9))
@@ -70,13 +70,13 @@ def test_silence_ends_the_connection() -> None:
     assert wire.ended() == [(1, GoodbyeCode.TIMEOUT)]
 
 
-def test_a_ping_is_answered_with_its_nonce() -> None:
+def test_ping_is_answered_with_its_nonce() -> None:
     wire, manager, peer = setup()
     manager.on_ping(peer, Ping(2**64 - 1), at(4))
     assert wire.sent[-1] == (1, Pong(2**64 - 1))
 
 
-def test_a_closed_peer_is_forgotten() -> None:
+def test_closed_peer_is_forgotten() -> None:
     wire, manager, peer = setup()
     nonce = last_nonce(wire)
     manager.peer_closed(peer, at(4))
@@ -87,7 +87,7 @@ def test_a_closed_peer_is_forgotten() -> None:
     assert peer.round_trip.last_ns is None
 
 
-def test_a_peer_that_talks_is_pinged_for_its_round_trip_time_alone() -> None:
+def test_active_peer_is_pinged_less_often() -> None:
     wire, manager, peer = setup()
     manager.on_pong(peer, Pong(last_nonce(wire)), at(3.1))
     turns = []
@@ -104,7 +104,7 @@ def test_a_peer_that_talks_is_pinged_for_its_round_trip_time_alone() -> None:
     assert turns == [*[False] * PINGS_LEFT_OUT, True] * 3
 
 
-def test_a_peer_that_falls_silent_is_pinged_at_the_next_turn() -> None:
+def test_newly_silent_peer_is_pinged_at_the_next_interval() -> None:
     wire, manager, peer = setup()
     manager.on_pong(peer, Pong(last_nonce(wire)), at(3.1))
     peer.unseal(b"something")

@@ -21,7 +21,7 @@ def new_blocks(first: int, count: int) -> list[NewBlock]:
     return [NewBlock(digest(number), number.to_bytes(80, "big")) for number in range(first, first + count)]
 
 
-def test_a_new_tip_goes_at_once_as_a_header() -> None:
+def test_new_tip_is_announced_at_once_by_its_header() -> None:
     wire, relay = setup()
     (block,) = new_blocks(1, 1)
     relay.mark_known(1, [block.block_hash])
@@ -30,7 +30,7 @@ def test_a_new_tip_goes_at_once_as_a_header() -> None:
     assert wire.sent == [(2, Headers((block.header,))), (3, Headers((block.header,)))]
 
 
-def test_a_short_branch_goes_as_headers_after_the_last_that_the_peer_has() -> None:
+def test_short_branch_is_announced_by_the_headers_a_peer_lacks() -> None:
     wire, relay = setup(peers=3)
     blocks = new_blocks(1, 8)
     relay.mark_known(2, [blocks[1].block_hash])
@@ -41,14 +41,14 @@ def test_a_short_branch_goes_as_headers_after_the_last_that_the_peer_has() -> No
     assert wire.sent_to(3, Headers) == []
 
 
-def test_a_long_branch_goes_as_the_hash_of_its_tip() -> None:
+def test_long_branch_is_announced_by_its_tip_hash() -> None:
     wire, relay = setup(peers=1)
     blocks = new_blocks(1, 9)
     relay.announce_blocks(blocks)
     assert wire.sent == [(1, Inv(BLOCK, (blocks[-1].block_hash,)))]
 
 
-def test_a_closed_peer_is_forgotten() -> None:
+def test_closed_peer_is_forgotten() -> None:
     wire, relay = setup(peers=2)
     relay.peer_closed(make_peer(1, hello=make_hello()), at(0))
     relay.mark_known(1, [digest(2)])

@@ -1,4 +1,6 @@
-"""The secure channel: two ends of it, a stranger's implementation at the other end, and greetings of other kinds."""
+"""The secure channel, tested against itself, against a third-party Noise implementation, and with the greetings of
+other protocols.
+"""
 
 from __future__ import annotations
 
@@ -24,13 +26,13 @@ def identity(number: int) -> Identity:
 
 
 def ends(seed: int = 1) -> tuple[Channel, Channel]:
-    """The dialler's, and that of the node that was dialled."""
+    """Returns the channels of the dialler and of the listener."""
     entropy = SeededEntropy(seed, "channel")
     return channels(identity(1))(True, entropy), channels(identity(2))(False, entropy)
 
 
-def talk(one: Channel, other: Channel) -> None:
-    """Carry handshake bytes to and fro until nobody has any."""
+def complete_handshake(one: Channel, other: Channel) -> None:
+    """Exchange handshake bytes until neither side has any to send."""
     while (first := one.output()) or (second := other.output()):
         assert (other.receive(first) if first else one.receive(second)) == b""
 
@@ -38,7 +40,7 @@ def talk(one: Channel, other: Channel) -> None:
 def test_both_sides_prove_their_identities() -> None:
     dialler, other = ends()
     assert not dialler.established
-    talk(dialler, other)
+    complete_handshake(dialler, other)
     assert dialler.established
     assert other.established
     assert (dialler.remote, other.remote) == (identity(2).peer_id, identity(1).peer_id)
@@ -47,9 +49,9 @@ def test_both_sides_prove_their_identities() -> None:
 
 @settings(max_examples=examples(40), deadline=None)
 @given(st.lists(st.binary(min_size=1, max_size=300) | st.integers(60_000, 200_000).map(bytes), max_size=6), st.data())
-def test_a_stream_comes_out_as_it_went_in_however_it_is_cut(pieces: list[bytes], data: st.DataObject) -> None:
+def test_sealed_stream_is_restored_however_it_is_split(pieces: list[bytes], data: st.DataObject) -> None:
     dialler, other = ends()
-    talk(dialler, other)
+    complete_handshake(dialler, other)
     stream = b"".join(other.seal(piece) for piece in pieces)
     came = b""
     while stream:
@@ -59,15 +61,15 @@ def test_a_stream_comes_out_as_it_went_in_however_it_is_cut(pieces: list[bytes],
     assert came == b"".join(pieces)
 
 
-def test_the_last_message_of_the_handshake_may_bring_the_first_frame() -> None:
+def test_last_handshake_message_may_arrive_with_the_first_frame() -> None:
     dialler, other = ends()
     other.receive(dialler.output())
     dialler.receive(other.output())
     assert other.receive(dialler.output() + dialler.seal(b"hello")) == b"hello"
 
 
-def test_a_stranger_s_implementation_gets_in() -> None:
-    """As docs/wire.md describes it, with other people's Noise and Ed25519."""
+def test_third_party_implementation_completes_the_handshake() -> None:
+    """The dialler follows docs/wire.md, and uses third-party Noise and Ed25519 libraries."""
     noise = NoiseConnection.from_name(b"Noise_XX_25519_ChaChaPoly_SHA256")
     noise.set_prologue(b"pychain/1")
     noise.set_keypair_from_private_bytes(Keypair.STATIC, STATIC)
@@ -94,7 +96,7 @@ def test_a_stranger_s_implementation_gets_in() -> None:
 
 
 @pytest.mark.parametrize("place", [0, 2, 10, 40, 60, 95, 150, 199])
-def test_whoever_changes_a_byte_on_the_way_is_noticed(place: int) -> None:
+def test_modified_handshake_byte_is_detected(place: int) -> None:
     dialler, other = ends()
     other.receive(dialler.output())
     answer = bytearray(other.output())
@@ -103,9 +105,9 @@ def test_whoever_changes_a_byte_on_the_way_is_noticed(place: int) -> None:
         dialler.receive(bytes(answer) + bytes(70_000))
 
 
-def test_a_stream_that_is_repeated_or_cut_is_noticed() -> None:
+def test_replayed_or_misplaced_message_is_detected() -> None:
     dialler, other = ends()
-    talk(dialler, other)
+    complete_handshake(dialler, other)
     first, second = dialler.seal(b"first"), dialler.seal(b"second")
     assert other.receive(first) == b"first"
     with pytest.raises(ChannelError):
@@ -119,7 +121,7 @@ def test_a_stream_that_is_repeated_or_cut_is_noticed() -> None:
     [b"\x16\x03\x01\x02\x00", b"GET / HTTP/1.1\r\n", b"\x13/multistream/1.0.0\n", b"\x00\x21" + bytes(33)],
     ids=["TLS", "HTTP", "libp2p", "another length"],
 )
-def test_other_greetings_are_refused_at_their_second_byte(greeting: bytes) -> None:
+def test_other_protocols_are_refused_at_their_second_byte(greeting: bytes) -> None:
     _, other = ends()
     assert other.receive(greeting[:1]) == b""
     with pytest.raises(ChannelError, match="secure"):
@@ -127,7 +129,7 @@ def test_other_greetings_are_refused_at_their_second_byte(greeting: bytes) -> No
     assert other.output() == b""
 
 
-def test_the_plain_form_is_spoken_where_it_is_allowed() -> None:
+def test_plaintext_is_used_where_it_is_allowed() -> None:
     entropy = SeededEntropy(1, "channel")
     assert isinstance(channels(identity(1), dials_plain=True)(True, entropy), PlainChannel)
     accepts = channels(identity(1), accepts_plain=True)
@@ -138,13 +140,13 @@ def test_the_plain_form_is_spoken_where_it_is_allowed() -> None:
     assert (other.established, other.remote, other.seal(b"x")) == (True, None, b"x")
     secure = accepts(False, entropy)
     dialler = accepts(True, entropy)
-    talk(dialler, secure)
+    complete_handshake(dialler, secure)
     assert secure.remote == identity(1).peer_id
 
 
 @pytest.mark.parametrize("dialled", [True, False])
-def test_where_it_is_not_allowed_it_is_heard_all_the_same(dialled: bool) -> None:
-    """So that the other side can be told why the connection ends."""
+def test_disallowed_plaintext_is_still_read_and_marked_outdated(dialled: bool) -> None:
+    """This lets the node send the other side the reason why the connection ends."""
     ours = ends()[0 if dialled else 1]
     assert len(ours.output()) == (34 if dialled else 0)
     assert ours.receive(b"\0") == b""
@@ -167,7 +169,7 @@ def test_where_it_is_not_allowed_it_is_heard_all_the_same(dialled: bool) -> None
         lambda proof: proof + b"\x22\x80\x02" + bytes(128),
     ],
 )
-def test_an_identity_must_be_proved(changed: object) -> None:
+def test_invalid_identity_proof_is_refused(changed: object) -> None:
     ours = identity(3)
     static = crypto_scalarmult_base(ours.static)
     assert verify_identity(ours.proof + b"\x2a\x03new", static).peer_id == ours.peer_id, "fields to come are ignored"
@@ -177,7 +179,7 @@ def test_an_identity_must_be_proved(changed: object) -> None:
         verify_identity(ours.proof, crypto_scalarmult_base(identity(4).static))
 
 
-def test_a_peer_id_is_libp2p_s() -> None:
+def test_peer_id_matches_the_libp2p_test_vector() -> None:
     """The Ed25519 key among the test vectors of libp2p's peer id specification."""
     public_key = bytes.fromhex("1ed1e8fae2c4a144b8be8fd4b47bf3d3b34b871c3cacf6010f0e42d474fce27e")
     assert peer_id(public_key) == "12D3KooWBtg3aaRMjxwedh83aGiUkwSxDwUZkzuJcfaqUmo7R3pq"

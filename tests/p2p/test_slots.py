@@ -27,7 +27,7 @@ BOB = PeerId("B" * 8)
 # --- manual addresses
 
 
-def test_manual_addresses_are_dialled_at_once_and_for_ever_with_growing_pauses() -> None:
+def test_manual_address_is_redialled_with_exponential_backoff() -> None:
     node = Node(public(1))
     moments = []
     moment = 0.0
@@ -42,7 +42,7 @@ def test_manual_addresses_are_dialled_at_once_and_for_ever_with_growing_pauses()
         assert mean / 2 <= pause <= 1.5 * mean + 0.001
 
 
-def test_a_long_connection_resets_the_backoff() -> None:
+def test_long_connection_resets_the_backoff() -> None:
     node = Node(public(1))
     node.run(0, 0)
     for _ in range(8):
@@ -56,7 +56,7 @@ def test_a_long_connection_resets_the_backoff() -> None:
     assert when - 131 <= 1.6
 
 
-def test_a_connection_that_ends_at_once_counts_as_a_failure() -> None:
+def test_short_lived_connection_counts_as_a_failure() -> None:
     node = Node(public(1))
     moment = 0.0
     for _ in range(6):
@@ -69,7 +69,7 @@ def test_a_connection_that_ends_at_once_counts_as_a_failure() -> None:
     assert deadline / 1e9 - moment > 7
 
 
-def test_a_manual_address_keeps_its_pauses_though_the_table_has_it() -> None:
+def test_manual_backoff_holds_although_the_table_has_the_address() -> None:
     node = Node(public(1))
     node.addresses.add(public(1), at(0))
     node.run(0, 0)
@@ -77,7 +77,7 @@ def test_a_manual_address_keeps_its_pauses_though_the_table_has_it() -> None:
     assert node.run(0, 0.49) == []
 
 
-def test_the_operator_adds_and_removes_addresses() -> None:
+def test_manual_addresses_can_be_added_and_removed() -> None:
     node = Node(connect_only=True)
     assert node.slots.deadline() is None
     node.slots.add_manual(Endpoint(public(1)), at(5))
@@ -94,7 +94,7 @@ def test_the_operator_adds_and_removes_addresses() -> None:
     assert node.run(6, 100) == []
 
 
-def test_an_address_added_while_connected_makes_that_peer_manual() -> None:
+def test_adding_a_connected_address_makes_its_peer_manual() -> None:
     node = Node()
     inbound = node.join(NetAddress(public(1).host, 5555), 0, inbound=True)
     node.slots.add_manual(Endpoint(public(1)), at(1))
@@ -110,7 +110,7 @@ def test_manual_addresses_are_bounded() -> None:
         node.slots.add_manual(Endpoint(public(99)), at(0))
 
 
-def test_a_manual_endpoint_is_dialled_with_the_peer_id_that_is_expected_there() -> None:
+def test_manual_dial_carries_the_expected_peer_id() -> None:
     endpoint = Endpoint(public(1), BOB)
     node = Node(endpoint, connect_only=True)
     node.slots.poll(at(0))
@@ -124,13 +124,13 @@ def test_a_manual_endpoint_is_dialled_with_the_peer_id_that_is_expected_there() 
     assert node.slots.manual == (endpoint,), "an address is held once"
 
 
-def test_a_single_dial_names_the_peer_id_that_is_expected() -> None:
+def test_single_dial_carries_the_expected_peer_id() -> None:
     node = Node()
     node.slots.dial_once(Endpoint(public(1), BOB))
     assert node.wire.take_dialled() == [Endpoint(public(1), BOB)]
 
 
-def test_a_single_dial_is_not_repeated() -> None:
+def test_single_dial_is_not_repeated() -> None:
     node = Node()
     node.slots.dial_once(Endpoint(public(1)))
     node.slots.dial_once(Endpoint(public(1)))
@@ -155,7 +155,7 @@ def test_eight_slots_are_filled_quickly_from_distinct_groups() -> None:
     assert node.run(1, 1000) == []
 
 
-def test_a_lost_peer_is_replaced() -> None:
+def test_lost_peer_is_replaced() -> None:
     node = Node(max_outbound=2)
     for number in range(10):
         node.addresses.add(public(number), at(0))
@@ -164,8 +164,8 @@ def test_a_lost_peer_is_replaced() -> None:
     assert len(node.run(5, 6)) == 1
 
 
-def test_a_slot_is_filled_in_time_when_the_operator_wants_the_peer_that_was_dialled_for_it() -> None:
-    """A manual connection does not count as automatic, as soon as it is open."""
+def test_slot_is_refilled_when_its_pending_dial_becomes_manual() -> None:
+    """A connection stops counting as automatic as soon as it opens as a manual one."""
     node = Node(max_outbound=1)
     wakes: list[int] = []
     node.slots.wakes_by(wakes.append)
@@ -189,7 +189,7 @@ def test_local_addresses_are_exempt_from_distinct_groups() -> None:
     assert len(node.run(0, 10)) == 8
 
 
-def test_failed_dials_go_on_to_other_addresses() -> None:
+def test_failed_addresses_are_retried_after_a_pause() -> None:
     node = Node()
     for number in range(8):
         node.addresses.add(public(number), at(0))
@@ -200,7 +200,7 @@ def test_failed_dials_go_on_to_other_addresses() -> None:
     assert {address for _, address in again} == {public(number) for number in range(8)}
 
 
-def test_an_empty_table_asks_for_no_deadline_and_news_wake_it() -> None:
+def test_empty_table_has_no_deadline_until_an_address_arrives() -> None:
     node = Node()
     assert node.slots.deadline() is None
     node.addresses.add(public(1), at(50))
@@ -218,7 +218,7 @@ def test_connect_only_dials_nothing_else() -> None:
     assert [address for _, address in node.run(0, 0.5)] == [public(1)]
 
 
-def test_who_is_met_banned_or_discouraged_is_not_dialled() -> None:
+def test_connected_banned_and_discouraged_addresses_are_not_dialled() -> None:
     node = Node()
     inbound = node.join(NetAddress(public(1).host, 5555), 0, inbound=True)
     assert inbound.listen_address == public(1)
@@ -229,13 +229,13 @@ def test_who_is_met_banned_or_discouraged_is_not_dialled() -> None:
     assert [address for _, address in node.run(0, 5)] == [public(4)]
 
 
-@pytest.mark.parametrize("told_by", ["us", "them"])
-def test_we_dial_ourselves_once(told_by: str) -> None:
+@pytest.mark.parametrize("detected_by", ["us", "them"])
+def test_own_address_is_dialled_only_once(detected_by: str) -> None:
     node = Node()
     node.addresses.add(public(1), at(0))
     node.run(0, 1)
     peer = node.open(public(1), 1)
-    if told_by == "us":
+    if detected_by == "us":
         node.wire.hang_up(peer.peer_id, GoodbyeCode.SELF_CONNECTION, "")
     else:
         peer.goodbye_received = Goodbye(GoodbyeCode.SELF_CONNECTION, "")
@@ -245,7 +245,7 @@ def test_we_dial_ourselves_once(told_by: str) -> None:
     assert node.run(2, 10_000) == []
 
 
-def test_own_addresses_of_the_operator_are_not_dialled_again() -> None:
+def test_manual_self_connection_is_not_redialled() -> None:
     node = Node(public(1))
     node.run(0, 0)
     peer = node.open(public(1), 0)
@@ -262,7 +262,7 @@ def fill(node: Node, count: int) -> list[Peer]:
     return [node.join(public(number), number, inbound=True) for number in range(count)]
 
 
-def test_a_full_house_evicts_one_for_each_newcomer() -> None:
+def test_full_inbound_slots_evict_one_peer_per_newcomer() -> None:
     node = Node(max_inbound=20)
     fill(node, 20)
     for number in range(100, 110):
@@ -271,7 +271,7 @@ def test_a_full_house_evicts_one_for_each_newcomer() -> None:
     assert sum(peer.is_open for peer in node.wire.peers.values()) == 20
 
 
-def test_the_oldest_half_is_safe_from_a_flood() -> None:
+def test_oldest_half_is_safe_from_a_flood() -> None:
     node = Node(max_inbound=20)
     old = fill(node, 20)
     for number in range(500):
@@ -287,7 +287,7 @@ def test_banned_hosts_are_refused() -> None:
     assert node.wire.ended() == [(peer.peer_id, GoodbyeCode.BANNED)]
 
 
-def test_discouraged_hosts_get_free_slots_only_and_go_first() -> None:
+def test_discouraged_hosts_get_only_free_slots_and_are_evicted_first() -> None:
     node = Node(max_inbound=3)
     peers = fill(node, 2)
     node.misbehaviour.penalise(make_peer(99, public(50).host, hello=make_hello()), Offence.INVALID_BLOCK, "", at(0))
@@ -301,13 +301,13 @@ def test_discouraged_hosts_get_free_slots_only_and_go_first() -> None:
     assert all(peer.is_open for peer in peers)
 
 
-def test_with_no_slot_everybody_is_refused_with_the_reason() -> None:
+def test_zero_inbound_slots_refuse_peers_with_the_reason() -> None:
     node = Node(max_inbound=0)
     peer = node.join(public(1), 0, inbound=True)
     assert node.wire.hung_up == [(peer.peer_id, GoodbyeCode.TOO_MANY_PEERS, "all 0 inbound slots are taken")]
 
 
-# --- peers for blocks only, anchors, feelers
+# --- blocks-only peers, anchors and feelers
 
 
 def with_addresses(count: int = 40, **settings: Any) -> Node:
@@ -317,7 +317,7 @@ def with_addresses(count: int = 40, **settings: Any) -> Node:
     return node
 
 
-def test_two_more_peers_are_for_blocks_only() -> None:
+def test_blocks_only_slots_are_filled_after_the_outbound_slots() -> None:
     node = with_addresses(max_blocks_only=2)
     dials = node.run(0, 10)
     peers = [node.join(address, 1) for _, address in dials]
@@ -325,8 +325,8 @@ def test_two_more_peers_are_for_blocks_only() -> None:
     assert len({peer.address.netgroup for peer in peers}) == 10
 
 
-def test_peers_for_blocks_only_are_dialled_first_after_a_restart() -> None:
-    """Whoever fills the address table in between does not choose all our peers."""
+def test_anchors_are_dialled_first_after_a_restart() -> None:
+    """An attacker who fills the address table before the restart then cannot choose all our peers."""
     before = with_addresses(max_blocks_only=2)
     peers = [before.join(address, 1) for _, address in before.run(0, 10)]
     anchors = {peer.address for peer in peers if peer.role is Role.BLOCKS_ONLY}
@@ -339,7 +339,7 @@ def test_peers_for_blocks_only_are_dialled_first_after_a_restart() -> None:
     assert [restarted.join(address, 10).role for address in dials[:2]] == [Role.BLOCKS_ONLY] * 2
 
 
-def test_an_anchor_that_does_not_answer_is_replaced() -> None:
+def test_anchor_that_does_not_answer_is_replaced() -> None:
     node = with_addresses(max_blocks_only=1, max_outbound=1)
     node.slots.anchors.to_dial = [public(500)]
     dials = node.run(0, 1)
@@ -377,29 +377,29 @@ def dials_from(node: Node, moment: float) -> Iterator[tuple[float, NetAddress]]:
         yield from ((moment, endpoint.address) for endpoint in node.wire.take_dialled())
 
 
-# --- who the operator asked for
+# --- manual peers and identities
 
 
-def proved(peer: Peer, identity: PeerId) -> None:
+def set_identity(peer: Peer, identity: PeerId) -> None:
     channel = PlainChannel()
     channel.remote = identity
     peer.channel = channel
 
 
-def test_an_inbound_peer_is_manual_by_what_it_proved_and_not_by_its_address() -> None:
+def test_inbound_peer_is_manual_by_identity_and_not_by_address() -> None:
     node = Node(Endpoint(public(1), BOB))
     for identity in (BOB, PeerId("M" * 8)):
         peer = node.open(NetAddress(public(1).host, 5555), 0, inbound=True)
-        proved(peer, identity)
+        set_identity(peer, identity)
         assert node.ready(peer, 0)
         assert peer.manual == (identity == BOB)
 
 
-def test_an_inbound_peer_cannot_keep_the_operator_from_dialling_another_node_on_its_host() -> None:
-    """It names that node's port as its own."""
+def test_inbound_peer_cannot_block_a_manual_dial_to_its_host() -> None:
+    """The inbound peer claims the listen port of another node on the same host."""
     node = Node(connect_only=True)
     liar = node.open(NetAddress(public(1).host, 5555), 0, inbound=True)
-    proved(liar, BOB)
+    set_identity(liar, BOB)
     assert node.ready(liar, 0, listen_port=public(1).port)
     node.slots.dial_once(Endpoint(public(1)))
     assert node.wire.take_dialled() == [Endpoint(public(1))]
@@ -414,8 +414,8 @@ def test_an_inbound_peer_cannot_keep_the_operator_from_dialling_another_node_on_
     st.lists(st.tuples(st.integers(0, 5), st.integers(0, 30), st.integers(0, 30)), max_size=60),
     st.integers(0, 2**64 - 1),
 )
-def test_limits_hold_and_runs_repeat(steps: list[tuple[int, int, int]], seed: int) -> None:
-    def play() -> list[object]:
+def test_slot_limits_hold_and_runs_are_reproducible(steps: list[tuple[int, int, int]], seed: int) -> None:
+    def run_steps() -> list[object]:
         node = Node(public(90), max_inbound=5, max_outbound=3, seed=seed)
         pending: list[NetAddress] = []
         moment = 0.0
@@ -445,4 +445,4 @@ def test_limits_hold_and_runs_repeat(steps: list[tuple[int, int, int]], seed: in
             log.append((pending.copy(), node.wire.ended(), node.slots.deadline()))
         return log
 
-    assert play() == play()
+    assert run_steps() == run_steps()

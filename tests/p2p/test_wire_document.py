@@ -71,13 +71,13 @@ def leaves(value: object) -> Iterator[object]:
         yield value
 
 
-def test_there_is_an_example_for_every_message() -> None:
+def test_every_message_type_has_an_example() -> None:
     assert [type_of(message) for message in EXAMPLES.values()] == list(MessageType)
     assert list(EXAMPLES) == [kind.name.lower() for kind in MessageType]
 
 
 @pytest.mark.parametrize("name", EXAMPLES)
-def test_examples_are_what_we_send_and_read(name: str) -> None:
+def test_documented_examples_match_the_encoder_and_decoder(name: str) -> None:
     shown = example(name)
     assert shown == frame(encode(EXAMPLES[name]))
     (payload,) = FrameReader(len(shown)).feed(shown)
@@ -85,7 +85,7 @@ def test_examples_are_what_we_send_and_read(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", [name for name in EXAMPLES if "```hex" in section(name)])
-def test_comments_in_the_examples_tell_the_values(name: str) -> None:
+def test_example_comments_state_the_encoded_values(name: str) -> None:
     text = section(name)
     for leaf in leaves(EXAMPLES[name]):
         if isinstance(leaf, str):
@@ -104,16 +104,16 @@ def test_field_tables_name_the_fields_in_order(name: str) -> None:
     assert [row[0] for row in rows(section(name), "field")] == list(EXAMPLES[name].__struct_fields__)
 
 
-def test_the_table_of_types() -> None:
+def test_documented_message_types_match_the_code() -> None:
     table = {int(row[0]): row[1] for row in rows(section("Messages"), "type")}
     assert table == {kind: f"[{kind.name.lower()}](#{kind.name.lower()})" for kind in MessageType}
 
 
-def test_the_table_of_goodbye_codes() -> None:
+def test_documented_goodbye_codes_match_the_code() -> None:
     assert [row[0].strip("`") for row in rows(section("Goodbye codes"), "code")] == list(GoodbyeCode)
 
 
-def test_the_table_of_offences() -> None:
+def test_documented_offence_points_match_the_code() -> None:
     assert {row[0]: int(row[1]) for row in rows(section("Misbehaviour"), "offence")} == dict(POINTS)
 
 
@@ -121,26 +121,26 @@ LIMITS = [pair for row in rows(section("Limits"), "name") for pair in (row[:2], 
 
 
 @pytest.mark.parametrize(("name", "value"), LIMITS)
-def test_the_table_of_limits(name: str, value: str) -> None:
+def test_documented_limits_match_the_code(name: str, value: str) -> None:
     constant = name.strip("`")
     scale = 1_000_000_000 if constant.endswith("_NS") else 1
     assert getattr(limits, constant) == number(value) * scale
     assert value.endswith(" s") == constant.endswith("_NS")
 
 
-def test_the_table_of_rates() -> None:
-    told = {}
+def test_documented_rates_match_the_code() -> None:
+    documented = {}
     for names, _, rate, burst in rows(section("Limits"), "message"):
         match = re.fullmatch(r"([\d,]+) / (\d*) ?s", rate)
         assert match is not None
         for name in names.split(", "):
-            told[name] = (number(match[1]) / float(match[2] or 1), number(burst))
-    assert told == {
+            documented[name] = (number(match[1]) / float(match[2] or 1), number(burst))
+    assert documented == {
         kind.name.lower(): (rate.tokens * 1e9 / rate.period_ns, rate.burst) for kind, rate in MESSAGE_RATES.items()
     }
 
 
-def test_the_decoder_reads_every_example() -> None:
+def test_documented_decoder_reads_every_example() -> None:
     program = re.search(r"^```python\n(.*?)^```", section("A decoder"), re.MULTILINE | re.DOTALL)
     assert program is not None
     namespace: dict[str, Any] = {}

@@ -21,17 +21,17 @@ TEXT = CARD.invitation("192.0.2.1:20000")
 
 
 @pytest.mark.parametrize("address", ["192.0.2.1:20000", "[2001:db8::1]:1", "node.example:65535"])
-def test_an_invitation_has_the_documented_text(address: str) -> None:
+def test_invitation_text_matches_the_documented_format(address: str) -> None:
     invitation = Invitation(ANNA, NetAddress.parse(address))
     assert encode_invitation(invitation) == CARD.invitation(address)
     assert decode_invitation(CARD.invitation(address)) == invitation
 
 
-def test_the_proof_has_the_documented_bytes() -> None:
+def test_membership_proof_matches_the_documented_bytes() -> None:
     assert bytes(ANNA.hello_value(b"k" * 32, 7)["member"]) == msgspec.msgpack.encode(CARD.member(b"k" * 32, 7))
 
 
-def test_each_name_has_its_own_secret_and_no_repr_shows_it() -> None:
+def test_member_secrets_differ_by_name_and_are_hidden_from_repr() -> None:
     assert KEY.certify(GENESIS, "anna") == ANNA
     assert KEY.certify(GENESIS, "ben").secret != ANNA.secret
     assert NetworkKey(KEY.seed, b"j" * 32).certify(GENESIS, "anna").secret != ANNA.secret
@@ -39,17 +39,17 @@ def test_each_name_has_its_own_secret_and_no_repr_shows_it() -> None:
     assert "nnnn" not in repr(KEY)
 
 
-def test_case_and_white_space_are_ignored() -> None:
+def test_invitation_parser_ignores_case_and_white_space() -> None:
     wrapped = "\r\n \t".join(TEXT.upper()[start : start + 7] for start in range(0, len(TEXT), 7))
     assert decode_invitation(f"\ufeff\u00a0{wrapped}\u200b\n") == decode_invitation(TEXT)
 
 
 @pytest.mark.parametrize("form", ["> {}\r\n> {}\r\n", " > > {}\n>>{}", '"{}{}"', "<{}\n{}>", "`{}{}`."])
-def test_the_quoting_of_mail_and_chat_programs_is_ignored(form: str) -> None:
+def test_invitation_parser_ignores_mail_and_chat_quoting(form: str) -> None:
     assert decode_invitation(form.format(TEXT[:70], TEXT[70:])) == decode_invitation(TEXT)
 
 
-def test_one_wrong_character_in_the_name_or_code_is_refused() -> None:
+def test_invitation_with_one_wrong_character_is_refused() -> None:
     for position in [*range(TEXT.index("anna"), TEXT.index("@")), *range(TEXT.index("/") + 1, len(TEXT))]:
         for other in {"a", "7", "1", "=", "é", "", "aa"} - {TEXT[position]}:
             with pytest.raises(InvitationError) as refused:
@@ -72,24 +72,24 @@ def test_one_wrong_character_in_the_name_or_code_is_refused() -> None:
     ],
     ids=["empty", "code", "two", "long", "no port", "no host", "other name", "other secret", "invalid name"],
 )
-def test_other_invalid_invitations(text: str) -> None:
+def test_malformed_invitation_is_refused(text: str) -> None:
     with pytest.raises(InvitationError):
         decode_invitation(text)
 
 
-def test_a_manifest_has_the_documented_bytes() -> None:
+def test_manifest_matches_the_documented_bytes() -> None:
     signed = sign_manifest(KEY, GENESIS, 100, "spec", {"zoe", "ben"})
     assert signed.message == Manifest(*manifest(KEY.seed, GENESIS, 100, "spec", ["ben", "zoe"]))
 
 
-def test_the_next_manifest_is_newer_and_keeps_further_elements() -> None:
+def test_next_manifest_has_a_higher_serial_and_keeps_extra_elements() -> None:
     previous = verify_manifest(ANNA.network, Manifest(*manifest(KEY.seed, GENESIS, 100, "spec", [], {"app": b"x"})))
     for wall_s, serial in ((5, 101), (100, 101), (200, 200)):
         following = sign_manifest(KEY, GENESIS, wall_s, "new", (), previous)
         assert msgspec.msgpack.decode(following.message.body) == [serial, "new", [], {"app": b"x"}]
 
 
-def test_a_manifest_with_one_changed_bit_is_refused() -> None:
+def test_manifest_with_one_changed_bit_is_refused() -> None:
     body, signature = manifest(KEY.seed, GENESIS, 100, "spec", ["ben"])
     changed = [Manifest(flip(body, bit), signature) for bit in range(8 * len(body))]
     changed += [Manifest(body, flip(signature, bit)) for bit in range(8 * len(signature))]
@@ -98,7 +98,7 @@ def test_a_manifest_with_one_changed_bit_is_refused() -> None:
             verify_manifest(ANNA.network, message)
 
 
-def test_the_size_limit_of_a_manifest() -> None:
+def test_manifest_above_the_size_limit_is_refused() -> None:
     overhead = len(manifest(KEY.seed, GENESIS, 1, "x" * 70_000)[0]) - 70_000
     assert len(sign_manifest(KEY, GENESIS, 1, "x" * (MAX_MANIFEST_BODY - overhead)).message.body) == MAX_MANIFEST_BODY
     with pytest.raises(ManifestError, match=str(MAX_MANIFEST_BODY)):

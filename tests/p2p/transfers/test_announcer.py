@@ -64,23 +64,23 @@ class Bench:
     def ask(self, peer_id):
         self.announcer.on_get_mempool(self.wire.peers[peer_id], GetMempool(), self.now)
 
-    def heard(self, peer_id):
+    def announced_to(self, peer_id):
         return [txid for _, receiver, inv in self.log if receiver == peer_id for txid in inv.hashes]
 
 
 # --- once, and after a delay
 
 
-def test_a_transaction_goes_once_to_each_peer_that_lacks_it():
+def test_transaction_is_announced_once_to_each_peer_lacking_it():
     bench = Bench(3)
     bench.announcer.mark_known(2, [digest(0)])
     for _ in range(3):
         txids = bench.add([0])
         bench.wait()
-    assert [bench.heard(peer) for peer in (1, 2, 3)] == [txids, [], txids]
+    assert [bench.announced_to(peer) for peer in (1, 2, 3)] == [txids, [], txids]
 
 
-def test_transactions_wait_and_go_together_in_order():
+def test_announcements_are_delayed_and_batched_in_order():
     bench = Bench()
     txids = [bench.add([number])[0] for number in range(50)]
     bench.wait(0)
@@ -89,7 +89,7 @@ def test_transactions_wait_and_go_together_in_order():
     assert [list(inv.hashes) for _, _, inv in bench.log] == [txids]
 
 
-def test_a_full_message_goes_at_once():
+def test_full_inv_is_sent_at_once():
     bench = Bench(2)
     txids = bench.add(range(999))
     bench.wait(0)
@@ -97,11 +97,11 @@ def test_a_full_message_goes_at_once():
     txids += bench.add(range(999, 2500))
     bench.wait(0)
     assert [len(inv.hashes) for _, peer, inv in bench.log if peer == 1] == [1000, 1000, 500]
-    assert bench.heard(1) == bench.heard(2) == txids
+    assert bench.announced_to(1) == bench.announced_to(2) == txids
 
 
 @pytest.mark.parametrize(("trickle", "mean_s"), [(1, 0.2), (10, 2.0)], ids=["usual", "Bitcoin Core's"])
-def test_outbound_peers_hear_at_different_times_with_the_documented_mean(trickle, mean_s):
+def test_outbound_peers_get_independent_delays_with_the_documented_mean(trickle, mean_s):
     bench = Bench(1000, trickle=trickle)
     bench.add([0])
     bench.wait(100)
@@ -110,7 +110,7 @@ def test_outbound_peers_hear_at_different_times_with_the_documented_mean(trickle
     assert abs(sum(waits) / 1000 - mean_s) < 0.19 * mean_s  # six standard errors
 
 
-def test_inbound_peers_hear_together_with_the_documented_mean():
+def test_inbound_peers_share_one_delay_with_the_documented_mean():
     bench, waits = Bench(3, inbound=True), []
     for number in range(1000):
         began_ns = bench.now.mono_ns
@@ -132,7 +132,7 @@ def test_many_inbound_peers_are_served_over_several_turns():
 
 
 @pytest.mark.parametrize("event", ["the peer announced it", "it left the mempool", "the peer filters it"])
-def test_a_transaction_is_judged_when_it_is_sent(event):
+def test_announcement_is_filtered_at_the_time_of_sending(event):
     bench = Bench()
     (first,), second = bench.add([0], 1000), bench.add([1], 1001)
     match event:
@@ -143,10 +143,10 @@ def test_a_transaction_is_judged_when_it_is_sent(event):
         case _:
             bench.announcer.on_fee_filter(bench.wire.peers[1], FeeFilter(1001), bench.now)
     bench.wait()
-    assert bench.heard(1) == second
+    assert bench.announced_to(1) == second
 
 
-def test_a_closed_peer_is_forgotten():
+def test_closed_peer_is_forgotten():
     bench = Bench(2)
     txids = bench.add([0])
     bench.announcer.announce_first(1, txids, bench.now)
@@ -155,31 +155,31 @@ def test_a_closed_peer_is_forgotten():
     bench.ask(1)
     bench.ack(1, 5)
     bench.wait()
-    assert (bench.heard(1), bench.heard(2)) == ([], txids)
+    assert (bench.announced_to(1), bench.announced_to(2)) == ([], txids)
 
 
-def test_one_peer_can_hear_first_and_does_not_hear_again():
+def test_first_announcement_to_one_peer_is_not_repeated():
     bench = Bench(2)
     txids = bench.add(range(1500), announce=False)
     assert bench.announcer.announce_first(1, txids, bench.now)
     assert not bench.announcer.announce_first(3, txids, bench.now), "there is no such peer"
     bench.wait(0)
-    assert (bench.heard(1), bench.heard(2)) == (txids, [])
+    assert (bench.announced_to(1), bench.announced_to(2)) == (txids, [])
     bench.announcer.announce(txids, bench.now)
     bench.wait()
-    assert bench.heard(1) == bench.heard(2) == txids
+    assert bench.announced_to(1) == bench.announced_to(2) == txids
 
 
-def test_a_peer_that_announces_the_latest_transaction_still_hears_of_earlier_ones():
+def test_known_latest_transaction_does_not_suppress_earlier_announcements():
     bench = Bench()
     earlier, latest = bench.add([0]), bench.add([1])
     bench.announcer.mark_known(1, latest)
     bench.wait()
-    assert bench.heard(1) == earlier
+    assert bench.announced_to(1) == earlier
 
 
 @given(st.lists(st.tuples(st.sampled_from(("add", "know", "wait")), st.integers(1, 2), st.integers(0, 3)), max_size=40))
-def test_each_peer_hears_once_of_all_that_it_lacks(steps):
+def test_each_peer_receives_every_unknown_txid_exactly_once(steps):
     bench, known = Bench(2), {1: set(), 2: set()}
     for action, peer_id, number in [*steps, ("wait", 1, 400)]:
         if action == "add":
@@ -191,8 +191,10 @@ def test_each_peer_hears_once_of_all_that_it_lacks(steps):
             bench.log.clear()
             bench.wait(number / 10)
             for each in (1, 2):
-                assert len(known[each] | set(bench.heard(each))) == len(known[each]) + len(bench.heard(each))
-                known[each].update(bench.heard(each))
+                assert len(known[each] | set(bench.announced_to(each))) == len(known[each]) + len(
+                    bench.announced_to(each)
+                )
+                known[each].update(bench.announced_to(each))
     assert known[1] >= set(bench.pool) <= known[2]
 
 
@@ -200,54 +202,54 @@ def test_each_peer_hears_once_of_all_that_it_lacks(steps):
 
 
 @pytest.mark.parametrize("inbound", [False, True])
-def test_a_silent_peer_hears_of_no_more_than_it_remembers_and_misses_nothing(inbound):
+def test_unacknowledged_announcements_are_bounded_and_none_is_lost(inbound):
     bench = Bench(2, inbound=inbound)
     bench.acking.remove(2)
     txids = bench.add(range(20_000))
     bench.wait(3600)
-    assert bench.heard(1) == txids
-    assert 0 < len(bench.heard(2)) <= limits.MAX_ANNOUNCED_BY_PEER
+    assert bench.announced_to(1) == txids
+    assert 0 < len(bench.announced_to(2)) <= limits.MAX_ANNOUNCED_BY_PEER
     bench.acking.add(2)
-    bench.ack(2, len(bench.heard(2)))
+    bench.ack(2, len(bench.announced_to(2)))
     bench.wait()
-    assert bench.heard(2) == txids
+    assert bench.announced_to(2) == txids
 
 
-def test_an_acknowledgement_gives_no_credit_for_the_future():
+def test_acknowledgement_gives_no_credit_for_the_future():
     bench = Bench()
     bench.acking.clear()
     bench.ack(1, 2**64 - 1)
     bench.add(range(20_000))
     bench.wait()
-    assert len(bench.heard(1)) == limits.MAX_UNACKNOWLEDGED
+    assert len(bench.announced_to(1)) == limits.MAX_UNACKNOWLEDGED
 
 
-def test_the_window_of_an_old_peer_opens_by_its_requests_or_its_pong_but_not_by_time():
+def test_window_of_an_old_peer_opens_only_on_its_traffic():
     bench = Bench(old=True)
     bench.add(range(20_000))
     bench.wait(40)
-    assert len(bench.heard(1)) == 3000
+    assert len(bench.announced_to(1)) == 3000
     assert bench.pinged == [1]
     bench.announcer.on_requested(1, 256, bench.now)
     bench.wait(5)
-    assert len(bench.heard(1)) == 4000
+    assert len(bench.announced_to(1)) == 4000
     bench.wire.peers[1].received.bytes += 14
     bench.wait(5)
-    assert len(bench.heard(1)) == 7000
+    assert len(bench.announced_to(1)) == 7000
 
 
-def test_a_peer_that_does_not_read_hears_of_nothing_more():
+def test_announcements_pause_while_the_peer_does_not_read():
     bench = Bench()
     bench.wire.peers[1].sent.bytes = limits.UNSENT_ANNOUNCEMENTS
     txids = bench.add([0])
     bench.wait()
-    assert bench.heard(1) == []
+    assert bench.announced_to(1) == []
     bench.wire.peers[1].on_drained(1)
     bench.wait()
-    assert bench.heard(1) == txids
+    assert bench.announced_to(1) == txids
 
 
-def test_a_minute_of_single_announcements_fits_into_the_receivers_burst():
+def test_minute_of_single_announcements_fits_the_receivers_burst():
     """A paused receiver reads all of them at the same moment."""
     bench, buckets, txids = Bench(), Buckets(), []
     for number in range(12_000):
@@ -255,15 +257,15 @@ def test_a_minute_of_single_announcements_fits_into_the_receivers_burst():
         bench.announcer.announce_first(1, txids[-1:], bench.now)
         bench.wait(0.005)
     bench.wait(1)
-    assert bench.heard(1) == txids
+    assert bench.announced_to(1) == txids
     assert all(buckets.allow(inv, 100 * NS) for _, _, inv in bench.log)
 
 
-def test_a_large_mempool_is_announced_within_the_receivers_rate():
+def test_large_mempool_is_announced_within_the_receivers_rate():
     bench, buckets = Bench(), Buckets()
     txids = bench.add(range(150_000))
     bench.wait()
-    assert bench.heard(1) == txids
+    assert bench.announced_to(1) == txids
     assert all(buckets.allow(inv, at_ns) for at_ns, _, inv in bench.log)
 
 
@@ -271,27 +273,27 @@ def test_a_large_mempool_is_announced_within_the_receivers_rate():
 
 
 @pytest.mark.parametrize("old", [False, True])
-def test_a_new_peer_hears_of_the_mempool_before_new_transactions(old):
+def test_new_peer_receives_the_mempool_before_new_transactions(old):
     bench = Bench(0)
     txids = bench.add(range(10))
     del bench.pool[txids.pop(3)]
     bench.join(1, old=old)
     txids += bench.add([10])
     bench.wait()
-    assert bench.heard(1) == txids
+    assert bench.announced_to(1) == txids
 
 
-def test_a_replay_has_what_the_peer_was_thought_to_have_but_nothing_that_is_held_back():
+def test_replay_includes_known_transactions_but_not_withheld_ones():
     bench = Bench()
     bench.announcer.mark_known(1, [digest(0)])
     txids = bench.add([0])
     bench.add([1], announce=False)
     bench.ask(1)
     bench.wait()
-    assert bench.heard(1) == txids
+    assert bench.announced_to(1) == txids
 
 
-def test_asking_does_not_show_a_new_transaction_sooner_than_other_inbound_peers_see_it():
+def test_mempool_request_does_not_reveal_new_transactions_early():
     bench = Bench(2, inbound=True)
     bench.add([0])
     bench.wait()
@@ -307,18 +309,18 @@ def test_asking_does_not_show_a_new_transaction_sooner_than_other_inbound_peers_
     assert all(first[1, txid] == first[2, txid] for txid in bench.pool)
 
 
-def test_a_replay_ends_however_often_the_peer_asks_and_is_then_repeated():
+def test_replay_completes_before_repeated_requests_restart_it():
     bench = Bench(0)
     txids = bench.add(range(120_000))
     bench.join(1)
-    while len(bench.heard(1)) < len(txids):
+    while len(bench.announced_to(1)) < len(txids):
         bench.ask(1)
         bench.wait(0.5)
     bench.wait()
-    assert bench.heard(1)[: 2 * len(txids)] == txids * 2
+    assert bench.announced_to(1)[: 2 * len(txids)] == txids * 2
 
 
-def test_replays_for_a_crowd_share_one_rate_and_do_not_hold_up_new_transactions():
+def test_replays_share_one_rate_and_do_not_delay_new_transactions():
     bench = Bench(0)
     bench.add(range(30_000))
     for peer_id in range(1, 41):
@@ -327,14 +329,14 @@ def test_replays_for_a_crowd_share_one_rate_and_do_not_hold_up_new_transactions(
     assert len(bench.log) <= limits.REPLAY_RATE.burst + 2 * limits.REPLAY_RATE.tokens
     (new,) = bench.add([30_000])
     bench.wait(3)
-    assert all(new in bench.heard(peer_id) for peer_id in range(1, 41))
+    assert all(new in bench.announced_to(peer_id) for peer_id in range(1, 41))
 
 
 # --- the log
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_the_log_agrees_with_a_dictionary_and_stays_small(seed):
+def test_announcement_log_matches_a_dictionary_and_stays_small(seed):
     draw, pending, order = Draw(seed), {}, {}
     log = AnnouncementLog(pending)
     for _ in range(400):

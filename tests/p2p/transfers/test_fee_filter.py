@@ -7,7 +7,7 @@ from pychain.p2p.transfers.fee_filter import FeeFilterManager
 from tests.p2p.recording import RecordingWire, at, make_hello, make_peer
 
 
-def test_peers_believe_zero_until_told() -> None:
+def test_zero_fee_floor_is_not_sent() -> None:
     wire = RecordingWire()
     manager = FeeFilterManager(wire)
     manager.peer_ready(make_peer(1, hello=make_hello()), at(0))
@@ -17,7 +17,7 @@ def test_peers_believe_zero_until_told() -> None:
     assert wire.sent == [(1, FeeFilter(1000)), (2, FeeFilter(1000))]
 
 
-def test_a_restless_floor_is_told_once_in_ten_seconds() -> None:
+def test_changing_fee_floor_is_sent_once_in_ten_seconds() -> None:
     wire = RecordingWire()
     manager = FeeFilterManager(wire)
     manager.peer_ready(make_peer(1, hello=make_hello()), at(0))
@@ -30,7 +30,7 @@ def test_a_restless_floor_is_told_once_in_ten_seconds() -> None:
     assert wire.sent_to(1, FeeFilter)[1:] == [FeeFilter(1099)]
 
 
-def test_a_floor_that_came_back_is_not_told() -> None:
+def test_reverted_fee_floor_is_not_sent_again() -> None:
     wire = RecordingWire()
     manager = FeeFilterManager(wire)
     manager.peer_ready(make_peer(1, hello=make_hello()), at(0))
@@ -43,7 +43,7 @@ def test_a_floor_that_came_back_is_not_told() -> None:
     assert wire.sent_to(1, FeeFilter)[1:] == [FeeFilter(7)]
 
 
-def test_a_closed_peer_is_forgotten() -> None:
+def test_closed_peer_is_forgotten() -> None:
     wire = RecordingWire()
     manager = FeeFilterManager(wire)
     peer = make_peer(1, hello=make_hello())

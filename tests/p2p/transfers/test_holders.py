@@ -1,4 +1,4 @@
-"""Holders: who has which transactions, held against sets."""
+"""The record of which peers have which transactions, compared with a model of sets."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ steps = st.lists(
 
 
 @given(steps)
-def test_it_knows_who_has_what(actions: list[tuple[str, int, list[int]]]) -> None:
+def test_holders_match_a_model_of_sets(actions: list[tuple[str, int, list[int]]]) -> None:
     """A peer that left is replaced by a new one, which has nothing."""
     holders = Holders(100)
     bits = [holders.allocate_bit() for _ in range(4)]
@@ -38,7 +38,7 @@ def test_it_knows_who_has_what(actions: list[tuple[str, int, list[int]]]) -> Non
         assert [bool(have_all & bit) for bit in bits] == [known.issuperset(numbers) for known in model]
 
 
-def test_the_latest_are_remembered_in_bounded_memory() -> None:
+def test_latest_transactions_are_remembered_in_bounded_memory() -> None:
     holders = Holders(10)
     bit = holders.allocate_bit()
     for number in range(1000):

@@ -40,7 +40,7 @@ def asked(wire: RecordingWire) -> list[tuple[int, list[bytes]]]:
     return [(peer_id, list(want.hashes)) for peer_id, want in wire.take_sent() if isinstance(want, Want)]
 
 
-def test_the_first_announcer_is_asked_alone() -> None:
+def test_only_the_first_announcer_is_asked() -> None:
     wire, tracker = setup()
     for peer_id in (2, 1, 3):
         tracker.on_announced(peer_id, [digest(0)], at(0))
@@ -52,8 +52,8 @@ def test_the_first_announcer_is_asked_alone() -> None:
     assert asked(wire) == []
 
 
-def test_an_answered_request_keeps_nothing_alive() -> None:
-    """Nor does it have to be polled for that: a busy node polls only what is due."""
+def test_answered_request_keeps_no_references() -> None:
+    """This must hold without a poll, because a busy node polls only the managers that are due."""
     wire, tracker = setup()
     txids = [digest(number) for number in range(1_000)]
     references = [sys.getrefcount(txid) for txid in txids]
@@ -64,7 +64,7 @@ def test_an_answered_request_keeps_nothing_alive() -> None:
     assert [sys.getrefcount(txid) for txid in txids] == references
 
 
-def test_what_is_named_twice_is_asked_for_once() -> None:
+def test_duplicate_announcement_is_requested_once() -> None:
     wire, tracker = setup()
     tracker.on_announced(1, map(digest, (5, 4, 5, 3)), at(0))
     assert asked(wire) == [(1, [digest(5), digest(4), digest(3)])]
@@ -78,7 +78,7 @@ def test_wants_are_batched_by_peer() -> None:
     assert wire.take_sent() == [(peer, Want(Kind.TRANSACTION, tuple(map(digest, batch)))) for peer, batch in batches]
 
 
-def test_a_silent_announcer_costs_one_timeout() -> None:
+def test_silent_announcer_costs_one_timeout() -> None:
     wire, tracker = setup()
     for peer_id in (1, 2, 3):
         tracker.on_announced(peer_id, [digest(0)], at(0))
@@ -96,7 +96,7 @@ def test_a_silent_announcer_costs_one_timeout() -> None:
 
 
 @pytest.mark.parametrize("how", ["missing", "closed"])
-def test_the_next_is_asked_at_once_when_the_asked_one_cannot(how: str) -> None:
+def test_next_announcer_is_asked_at_once_after_missing_or_close(how: str) -> None:
     wire, tracker = setup()
     for peer_id in (1, 2):
         tracker.on_announced(peer_id, [digest(0), digest(1)], at(0))
@@ -109,7 +109,7 @@ def test_the_next_is_asked_at_once_when_the_asked_one_cannot(how: str) -> None:
     assert tracker.deadline() == at(6).mono_ns
 
 
-def test_outbound_announcers_go_before_inbound_ones() -> None:
+def test_outbound_announcers_are_asked_before_inbound_ones() -> None:
     wire, tracker = setup(outbound=2)
     for peer_id in (1, 2, 102, 3, 101):
         tracker.on_announced(peer_id, [digest(0)], at(0))
@@ -121,8 +121,8 @@ def test_outbound_announcers_go_before_inbound_ones() -> None:
     assert (peer_ids[0], set(peer_ids[1:3]), set(peer_ids[3:])) == (1, {101, 102}, {2, 3})
 
 
-def test_the_order_of_announcers_is_another_one_for_each_transaction() -> None:
-    """Who announces early, or over many connections, is not asked first."""
+def test_announcer_order_is_random_for_each_transaction() -> None:
+    """Announcing early, or over many connections, does not get a peer asked first."""
     seconds = set()
     for number in range(20):
         wire, tracker = setup()
@@ -140,7 +140,7 @@ def tracker_deadline(tracker: RequestTracker) -> float:
     return deadline / NS
 
 
-def test_a_liar_who_let_a_request_pass_is_asked_last() -> None:
+def test_announcer_that_let_a_request_expire_is_asked_last() -> None:
     wire, tracker = setup(outbound=1, inbound=3)
     liar = 101
     tracker.on_announced(liar, [digest(0)], at(0))
@@ -180,7 +180,7 @@ def asked_last(wire: RecordingWire, number: int) -> int:
     return [peer_id for peer_id, want in wire.sent if isinstance(want, Want) and digest(number) in want.hashes][-1]
 
 
-def test_announcing_again_brings_no_second_turn() -> None:
+def test_repeated_announcement_does_not_earn_a_second_request() -> None:
     wire, tracker = setup(outbound=1, inbound=1)
     tracker.on_announced(101, [digest(0)], at(0))
     tracker.on_announced(1, [digest(0)], at(0))
@@ -193,7 +193,7 @@ def test_announcing_again_brings_no_second_turn() -> None:
     assert len(tracker) == 0
 
 
-def test_requests_to_one_peer_are_bounded_and_flow_on_as_answers_come() -> None:
+def test_requests_per_peer_are_bounded_and_continue_as_answers_arrive() -> None:
     wire, tracker = setup(inbound=1)
     count = 3 * limits.MAX_REQUESTS_IN_FLIGHT + 7
     tracker.on_announced(1, map(digest, range(count)), at(0))
@@ -227,7 +227,7 @@ def test_new_announcements_wait_behind_earlier_ones() -> None:
     assert order == list(map(digest, range(3 * in_flight)))
 
 
-def test_what_a_busy_peer_cannot_take_goes_to_another() -> None:
+def test_requests_beyond_a_peers_limit_go_to_another_peer() -> None:
     wire, tracker = setup(inbound=2)
     count = limits.MAX_REQUESTS_IN_FLIGHT + 5
     tracker.on_announced(1, map(digest, range(count)), at(0))
@@ -235,7 +235,7 @@ def test_what_a_busy_peer_cannot_take_goes_to_another() -> None:
     assert [(peer, len(hashes)) for peer, hashes in asked(wire)] == [(1, limits.MAX_REQUESTS_IN_FLIGHT), (2, 5)]
 
 
-def test_nobody_is_left_idle_when_two_become_free_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_peers_that_become_free_together_are_both_asked(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MAX_REQUESTS_IN_FLIGHT", 2)
     wire, tracker = setup(inbound=1, outbound=1)
     tracker.on_announced(1, map(digest, (0, 1)), at(0))
@@ -255,7 +255,7 @@ def test_announcements_of_one_peer_are_bounded() -> None:
     assert len(tracker) == 0
 
 
-def test_a_crowd_that_announces_all_it_may_leaves_the_others_their_share(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_announcement_flood_leaves_other_peers_their_share(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MAX_OBJECTS_TRACKED", 600)
     wire, tracker = setup(inbound=5, outbound=1)
     for liar in range(1, 6):

@@ -1,4 +1,4 @@
-"""All managers with timers: the wake that one asks for is never later than its deadline, so no deadline is missed."""
+"""Each manager with timers asks to be woken no later than its deadline, so no deadline is missed."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ OUR_NONCE = 1000
 
 
 class Watched:
-    """A manager with some peers, and when it would be polled by its own wakes."""
+    """A manager with some peers, and the time at which it has asked to be polled."""
 
     def __init__(self) -> None:
         self.wire = RecordingWire()
@@ -62,7 +62,7 @@ class Watched:
         self.armed = at_ns if self.armed is None else min(self.armed, at_ns)
 
     def wait(self, span_ns: int) -> None:
-        """Time passes, and a poll comes only if one was asked for."""
+        """Advance the time, and poll the manager only if it has asked for that."""
         self.now = Now(self.now.mono_ns + span_ns, self.now.wall_s + span_ns // NS)
         if self.armed is not None and self.armed <= self.now.mono_ns:
             self.poll()
@@ -92,7 +92,7 @@ class Watched:
     # --- peers
 
     def peer(self, number: int) -> Peer | None:
-        """One of those that are connected."""
+        """Returns one of the connected peers."""
         peers = list(self.wire.peers.values())
         return peers[number % len(peers)] if peers else None
 
@@ -304,7 +304,7 @@ def void(result: object) -> None:
     steps=st.lists(st.tuples(st.integers(0, 11), st.integers(0, 12), st.sampled_from((0, 0, 1, 3, 40))), max_size=60)
 )
 @example(steps=[(7, 0, 0), (2, 0, 0), (7, 1, 0)]).via("networking was off while the first address came")
-def test_a_manager_asks_to_be_polled_in_time(kind: type[Watched], steps: list[tuple[int, int, int]]) -> None:
+def test_manager_asks_to_be_polled_by_its_deadline(kind: type[Watched], steps: list[tuple[int, int, int]]) -> None:
     watched = kind()
     watched.check()
     for action, number, quarters in steps:

@@ -1,4 +1,4 @@
-"""A message that only leads to other messages costs the node no turn, in which its stages look for work."""
+"""A message that only causes other messages does not trigger a turn, in which the node's stages check for work."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from pychain.testing import network
 from tests.support.networks import quick_spec
 
 
-def test_a_ping_needs_no_turn() -> None:
-    """With the managers that every node has."""
+def test_ping_does_not_trigger_a_turn() -> None:
+    """The node has only the default managers."""
     world = World(Rulebook(quick_spec()), 1)
     one = world.add("one", ["other"])
     world.add("other")
@@ -24,8 +24,8 @@ def test_a_ping_needs_no_turn() -> None:
     assert not one.node._protocol.on_bytes(peer.peer_id, frame(encode(Ping(1))), now)
 
 
-def test_a_full_turn_after_every_message_changes_nothing(monkeypatch) -> None:
-    """So the messages that skip the turn really leave it nothing to do."""
+def test_forcing_a_turn_after_every_message_changes_nothing(monkeypatch) -> None:
+    """This shows that the messages that skip the turn leave no work for it."""
 
     def digest() -> str:
         with network(5, world="virtual", topology="ring", seed=1) as net:

@@ -1,5 +1,6 @@
-"""Nodes that consist of the managers alone talk over real bytes, cut anywhere: they find each other, and runs repeat
-exactly."""
+"""Minimal nodes that consist only of the managers exchange real bytes, split at random positions. They must find each
+other, and a run must be reproducible.
+"""
 
 from __future__ import annotations
 
@@ -33,8 +34,8 @@ from tests.p2p.recording import FRAME_LIMIT, GENESIS, START_S, CountedEntropy, d
 from tests.p2p.slot_node import SECRET
 
 
-class Talker:
-    """The managers of one node, joined; it holds transactions by hash alone."""
+class ManagerNode:
+    """The managers of one node, wired together. A transaction is represented by its hash only."""
 
     def __init__(self, world: World, number: int, bootstrap: NetAddress | None, seed: int) -> None:
         entropy, random = CountedEntropy(f"{seed}/{number}"), Random(seed * 1000 + number)
@@ -125,9 +126,9 @@ class Talker:
     def on_txs(self, peer: Peer, txs: messages.Txs, now: Now) -> None:
         self.requests.on_received(txs.transactions, now)
         for txid in txs.transactions:
-            self.take(txid)
+            self.accept_transaction(txid)
 
-    def take(self, txid: bytes) -> None:
+    def accept_transaction(self, txid: bytes) -> None:
         if txid not in self.held:
             self.held[txid] = pending_with_rate(txid, 1000)
             self.relay.announce([txid], self.now)
@@ -141,32 +142,32 @@ class Talker:
             manager.peer_closed(peer, self.now)
 
     def poll(self) -> int:
-        """Serve what is due; returns the next deadline."""
+        """Poll the managers that are due. Returns the next deadline."""
         self.deadlines.poll(self.now)
         return self.deadlines.next
 
 
 class World:
-    """A heap of timed events, 50 ms of delay on each link, streams cut at random places."""
+    """A network with an event heap, 50 ms of delay on each link, and streams that are split at random positions."""
 
     def __init__(self, size: int, seed: int) -> None:
         self.random = Random(seed)
         self.serial = count(1)
-        self.heap: list[tuple[int, int, Talker, str, tuple[object, ...]]] = []
-        self.links: dict[int, tuple[Talker, int]] = {}
+        self.heap: list[tuple[int, int, ManagerNode, str, tuple[object, ...]]] = []
+        self.links: dict[int, tuple[ManagerNode, int]] = {}
         """One end of a connection -> the node at the other end, and its id there."""
         self.trace = sha256()
         self.mono_ns = 0
         first = NetAddress("127.0.0.1", 30_000)
-        self.nodes = [Talker(self, number, first if number else None, seed) for number in range(size)]
+        self.nodes = [ManagerNode(self, number, first if number else None, seed) for number in range(size)]
         self.by_address = {node.address: node for node in self.nodes}
         for node in self.nodes:
             self.push(0, node, "poll")
 
-    def push(self, delay_ns: int, node: Talker, what: str, *arguments: object) -> None:
+    def push(self, delay_ns: int, node: ManagerNode, what: str, *arguments: object) -> None:
         heappush(self.heap, (self.mono_ns + delay_ns, next(self.serial), node, what, arguments))
 
-    def connect(self, node: Talker, endpoint: Endpoint) -> None:
+    def connect(self, node: ManagerNode, endpoint: Endpoint) -> None:
         there = self.by_address[endpoint.address]
         mine, theirs = next(self.serial), next(self.serial)
         self.links[mine], self.links[theirs] = (there, theirs), (node, mine)
@@ -174,7 +175,7 @@ class World:
         self.push(NS // 20, node, "opened", mine, endpoint, False)
         self.push(NS // 20, there, "opened", theirs, here, True)
 
-    def carry(self, node: Talker, peer_id: int, data: bytes) -> None:
+    def carry(self, node: ManagerNode, peer_id: int, data: bytes) -> None:
         node.peers[peer_id].on_drained(len(data))
         there, theirs = self.links[peer_id]
         while data:
@@ -182,7 +183,7 @@ class World:
             self.push(NS // 20, there, "received", theirs, data[:cut])
             data = data[cut:]
 
-    def end(self, node: Talker, peer_id: int) -> None:
+    def end(self, node: ManagerNode, peer_id: int) -> None:
         there, theirs = self.links[peer_id]
         self.push(NS // 20, there, "closed", theirs)
         self.push(NS // 20, node, "closed", peer_id)
@@ -199,20 +200,22 @@ class World:
                 self.push(max(deadline - self.mono_ns, 0), node, "poll")
 
 
-def meeting(size: int, seed: int) -> World:
-    """All nodes know the first one; after they met, one of them gets twenty transactions."""
+def run_network(size: int, seed: int) -> World:
+    """Run a network whose nodes all know the first node. After they have connected, one node gets twenty
+    transactions.
+    """
     world = World(size, seed)
     world.run(20)
     for number in range(20):
-        world.nodes[-1].take(digest(number))
+        world.nodes[-1].accept_transaction(digest(number))
     world.push(0, world.nodes[-1], "poll")
     world.run(40)
     return world
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_nodes_find_each_other_and_share(seed: int) -> None:
-    world = meeting(6, seed)
+def test_nodes_discover_each_other_and_relay_transactions(seed: int) -> None:
+    world = run_network(6, seed)
     for node in world.nodes:
         assert len(node.held) == 20
         met = [peer.listen_address for peer in node.peers.values() if peer.hello is not None]
@@ -223,13 +226,13 @@ def test_nodes_find_each_other_and_share(seed: int) -> None:
         assert all(peer.round_trip.last_ns == NS // 10 for peer in node.peers.values())
 
 
-def test_one_seed_one_trace() -> None:
-    digests = [meeting(5, seed).trace.hexdigest() for seed in (1, 1, 2)]
+def test_trace_is_determined_by_the_seed() -> None:
+    digests = [run_network(5, seed).trace.hexdigest() for seed in (1, 1, 2)]
     assert digests[0] == digests[1] != digests[2]
 
 
-def test_the_trace_does_not_hang_on_the_order_of_sets() -> None:
-    program = "from tests.p2p.test_conversation import meeting; print(meeting(5, 3).trace.hexdigest())"
+def test_trace_does_not_depend_on_the_python_hash_seed() -> None:
+    program = "from tests.p2p.test_manager_network import run_network; print(run_network(5, 3).trace.hexdigest())"
     digests = {
         subprocess.run(
             [sys.executable, "-c", program],
@@ -240,4 +243,4 @@ def test_the_trace_does_not_hang_on_the_order_of_sets() -> None:
         ).stdout
         for hash_seed in ("1", "2")
     }
-    assert digests == {f"{meeting(5, 3).trace.hexdigest()}\n"}
+    assert digests == {f"{run_network(5, 3).trace.hexdigest()}\n"}

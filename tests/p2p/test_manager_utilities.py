@@ -1,4 +1,4 @@
-"""The small tools of the managers: timers, token buckets, random durations, saved tables."""
+"""The utilities of the managers: timers, token buckets, random durations and saved tables."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ def test_timers_set_while_firing_fire_too_if_due() -> None:
     assert timers.deadline() is None
 
 
-def test_timers_that_are_moved_for_ever_stay_small() -> None:
+def test_rescheduled_timers_use_bounded_memory() -> None:
     timers: Timers[int] = Timers()
     for moment in range(10_000):
         timers.set(moment % 3, moment)
@@ -84,9 +84,7 @@ def test_timers_that_are_moved_for_ever_stay_small() -> None:
 
 
 @given(st.integers(1, 1000), st.integers(1, 10**10), st.integers(0, 100), st.lists(st.integers(0, 10**9), max_size=30))
-def test_a_bucket_gives_no_more_than_its_rate_and_wastes_nothing(
-    tokens: int, period_ns: int, burst: int, steps: list[int]
-) -> None:
+def test_token_bucket_yields_exactly_its_rate(tokens: int, period_ns: int, burst: int, steps: list[int]) -> None:
     bucket = TokenBucket(Rate(tokens, period_ns, burst), 0)
     elapsed = taken = 0
     for step in [0, *steps]:
@@ -98,7 +96,7 @@ def test_a_bucket_gives_no_more_than_its_rate_and_wastes_nothing(
         assert taken == burst + elapsed * tokens // period_ns
 
 
-def test_a_bucket_fills_to_its_burst_and_is_topped_up_to_two() -> None:
+def test_token_bucket_refills_to_its_burst_and_caps_additions_at_double() -> None:
     bucket = TokenBucket(Rate(1, NS, 10), 0, initial=0)
     assert bucket.available(1000 * NS) == 10
     bucket.add(15, 1000 * NS)
@@ -117,13 +115,13 @@ def test_a_bucket_fills_to_its_burst_and_is_topped_up_to_two() -> None:
         (Txs((b"a",) * 500), limits.TXS_RATE),
     ],
 )
-def test_messages_cost_what_they_name(message: Fields, rate: Rate) -> None:
+def test_message_cost_is_its_number_of_items(message: Fields, rate: Rate) -> None:
     buckets = Buckets()
     assert sum(buckets.allow(message, 0) for _ in range(1000)) == rate.burst // 500
 
 
 @given(st.lists(st.tuples(st.integers(0, NS // 2), st.integers(0, 1000)), max_size=300))
-def test_a_peer_may_send_what_two_token_buckets_allow(steps: list[tuple[int, int]]) -> None:
+def test_message_must_pass_the_overall_and_the_per_type_bucket(steps: list[tuple[int, int]]) -> None:
     buckets, now_ns = Buckets(), 5 * NS
     every, invs = TokenBucket(limits.MESSAGE_RATE, now_ns), TokenBucket(limits.INV_RATE, now_ns)
     for span_ns, count in steps:
@@ -133,7 +131,7 @@ def test_a_peer_may_send_what_two_token_buckets_allow(steps: list[tuple[int, int
             assert buckets.allow(inv, now_ns) == (every.take(1, now_ns) and invs.take(count, now_ns))
 
 
-def test_each_kind_has_its_own_bucket() -> None:
+def test_each_message_type_has_its_own_bucket() -> None:
     buckets = Buckets()
     allowed = 0
     while buckets.allow(Ping(1), 0):
@@ -146,24 +144,25 @@ def test_each_kind_has_its_own_bucket() -> None:
     assert buckets.allow(Ping(1), NS)
 
 
-def test_no_message_costs_more_than_a_full_bucket_has() -> None:
+def test_largest_message_fits_into_a_full_bucket() -> None:
     assert max(limits.MAX_INV, limits.MAX_TXS) <= min(
         limits.INV_RATE.burst, limits.WANT_RATE.burst, limits.TXS_RATE.burst
     )
 
 
 @given(st.integers(0, 2**64 - 1))
-def test_exponential_draws_have_their_mean_and_tail(seed: int) -> None:
+def test_exponential_draws_have_the_expected_mean_and_tail(seed: int) -> None:
     random = Random(seed)
     draws = [exponential(random, 1_000_000) for _ in range(4000)]
-    # The mean of 4,000 has a standard error of 1.6 %, the share above it (1/e) one of 0.8 %: bounds at six of them.
+    # With 4,000 draws, the standard error is 1.6 % for the mean and 0.8 % for the share above it (1/e). The bounds are
+    # six standard errors.
     assert abs(statistics.fmean(draws) - 1_000_000) < 100_000
     assert abs(sum(draw > 1_000_000 for draw in draws) / len(draws) - 0.3679) < 0.048
     assert abs(sum(draw > 3_000_000 for draw in draws) / len(draws) - 0.0498) < 0.021
 
 
 @given(st.integers(0, 2**64 - 1), st.integers(0, 10**12))
-def test_spread_stays_within_half_and_one_and_a_half(seed: int, span_ns: int) -> None:
+def test_jitter_stays_within_half_of_the_duration(seed: int, span_ns: int) -> None:
     assert span_ns // 2 <= jitter_duration(Random(seed), span_ns) <= span_ns // 2 + span_ns
 
 
@@ -172,7 +171,7 @@ DECODER = msgpack.Decoder(Annotated[tuple[int, ...], Meta(max_length=10)])
 
 
 @given(st.lists(st.integers(0, 2**64 - 1), max_size=10))
-def test_saved_tables_read_back(rows: list[int]) -> None:
+def test_saved_table_survives_dump_and_load(rows: list[int]) -> None:
     assert saved.load(MAGIC, saved.dump(MAGIC, rows), DECODER) == tuple(rows)
 
 
@@ -189,6 +188,6 @@ def test_tables_of_another_shape_raise_decode_error(rows: object) -> None:
         saved.load(MAGIC, saved.dump(MAGIC, rows), DECODER)
 
 
-def test_a_table_of_another_kind_raises_decode_error() -> None:
+def test_table_of_another_kind_raises_decode_error() -> None:
     with pytest.raises(DecodeError, match="does not begin"):
         saved.load(b"b table 1\n", saved.dump(MAGIC, []), DECODER)
