@@ -101,14 +101,18 @@ class Source:
         return self.headers_due_ns is not None or bool(self.in_flight)
 
     @property
+    def is_unproven(self) -> bool:
+        """Whether the peer is inbound and has delivered no block. An attacker can have any number of such peers."""
+        return self.peer.inbound and not self.has_delivered
+
+    @property
     def rank(self) -> tuple[int, bool, int, int]:
         """The sort key for choosing a peer, lowest first.
 
         It prefers fewer stalls and failures, then outbound peers and peers that have delivered a block, then fewer
         blocks in flight, and then the older connection.
         """
-        is_unproven = self.peer.inbound and not self.has_delivered
-        return self.stalls + self.failures, is_unproven, len(self.in_flight), self.peer.peer_id
+        return self.stalls + self.failures, self.is_unproven, len(self.in_flight), self.peer.peer_id
 
     def record_request(self, block_hash: bytes, mono_ns: int) -> None:
         """Record that a block was requested from the peer at `mono_ns`."""

@@ -382,8 +382,12 @@ class SyncManager(Manager):
                 continue
             candidates = [source for source in self._peers.values() if self._can_deliver(source, block_hash)]
             candidates.sort(key=lambda source: source.rank)
+            chosen = candidates[: 1 if is_first_retry else _MAX_ASKED_TOO]
+            # A new connection has no failures, so an attacker's could outrank a proven peer with one failure for ever.
+            if all(source.is_unproven for source in chosen):
+                chosen += [source for source in candidates if not source.is_unproven][:1]
             batches: dict[int, list[bytes]] = {}
-            for source in candidates[: 1 if is_first_retry else _MAX_ASKED_TOO]:
+            for source in chosen:
                 self._assign(source, block_hash, batches, now)
             self._send_wants(batches)
 

@@ -141,3 +141,13 @@ def test_peer_whose_push_found_no_free_slot_is_asked_for_the_block(stage: Stage)
     push(honest, FULL)
     stage.wait(limits.COMPACT_TIMEOUT_NS / NS + 2 * RETRY_S)
     assert tip(stage) == FULL.hash
+
+
+def test_new_connections_do_not_crowd_out_an_outbound_peer_that_has_failed_once(stage: Stage) -> None:
+    honest = stage.puppet(inbound=False)
+    honest.announce(FULL)
+    for _ in range(30):
+        stage.puppet().announce(FULL)
+    deny_and_announce(honest)
+    stage.wait(RETRY_S)
+    assert requests(honest) == 2
