@@ -131,6 +131,19 @@ def test_cookie_gets_no_peer_events(office: Office, tmp_path: Path) -> None:
         assert hers.next("peer", "tip").kind == "tip"
 
 
+@pytest.mark.wide
+def test_name_and_its_revocation_count_at_another_node(office: Office, tmp_path: Path) -> None:
+    key = dev_key(6)
+    with Office(tmp_path / "member", connect=[office.process.p2p], web=True, api_open_reads=False) as member:
+        visitor = Visitor(member.base)
+        office.name(dora=key)
+        member.process.until(lambda: visitor.log_in(key).status == 200)
+        txid = visitor.call("sendnewtransaction", transfer(key, 0)).json["result"]
+        office.process.until(lambda: txid in office.call("getrawmempool"))
+        office.revoke("dora")
+        member.process.until(lambda: visitor.get("/api/v1/status").status == 401)
+
+
 def test_revoked_key_cannot_read_send_or_log_in_and_its_stream_ends(office: Office) -> None:
     carl = Visitor(office.base)
     carl.log_in(CARL)

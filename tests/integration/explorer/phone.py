@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from selenium.webdriver.common.by import By
+from selenium.webdriver.common.keys import Keys
 
 from tests.api.visitor import Office
 from tests.cli.run import Shell
@@ -49,7 +50,7 @@ def send_form(browser: Browser, name: str, **texts: str) -> str:
     item = f".forms li[data-key={name}]"
     for parameter, text in texts.items():
         type_into(browser, f"{item} [data-parameter={parameter}]", text)
-    browser.driver.switch_to.active_element.send_keys("\n")
+    browser.driver.switch_to.active_element.send_keys(Keys.ENTER)
     return f"{item} .outcome"
 
 

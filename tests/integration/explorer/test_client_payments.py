@@ -249,6 +249,20 @@ def test_payment_without_any_answer_ends_with_its_txid(
     assert (sent(node, error["txid"]).amount, mined_balance(node, payee)) == (1, 1)
 
 
+def test_payment_waits_while_the_node_is_behind(page: Browser, payee: str) -> None:
+    script = """
+        const node = await connect({ key: await devKey(6) }), realFetch = fetch, asked = [];
+        window.fetch = async (url, options) => {
+          asked.push(url.pathname.split("/")[3] ?? "send");
+          const answer = await realFetch(url, options);
+          return asked.length > 3 ? answer : new Response((await answer.text()).replace('nd":false', 'nd":true'));
+        };
+        await node.pay(args[0], 1);
+        return asked;
+    """
+    assert run(page, script, payee) == [*["status"] * 4, "account", "send"]
+
+
 def test_payment_equal_to_a_dropped_one_gets_another_txid(page: Browser, node: ApiNode, payee: str) -> None:
     script = "return (await connect({ key: await devKey(7) })).pay(args[0], 1)"
     dropped = run(page, script, payee)
