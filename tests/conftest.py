@@ -11,10 +11,11 @@ from typing import Any, TypeVar
 import pytest
 
 from pychain.devnet.stores import release_semaphores
-from tests.support import collecting, examples, quick_keys, warm
+from tests.support import collecting, examples, miner_priority, quick_keys, warm
 from tests.support.programs import need, need_linux
 
 quick_keys.lower_costs()
+miner_priority.install()
 
 # Shells start background jobs with these ignored, and what the tests start would inherit that.
 signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -1,4 +1,8 @@
-"""Real daemons for tests: each a process of its own, started from Python, called over its API."""
+"""Starts node processes for tests, and calls their API.
+
+`Daemon` runs a node of this checkout from settings. `DaemonProcess` runs any command line, such as `pychain node` of
+an installed release. Neither uses pychain's client, so a bug in the client cannot hide a bug in the node.
+"""
 
 from __future__ import annotations
 
@@ -8,24 +12,25 @@ import os
 import signal
 import subprocess
 import sys
-import time
-import urllib.error
 import urllib.request
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from types import TracebackType
-from typing import Any
+from typing import Any, Self
 
 from pychain.testing.chainspec.network import Network
+from tests.support import miner_priority
+from tests.support.waiting import wait_until
 
 TIMEOUT_S = 120.0
-"""Generous: test machines are busy."""
+"""The limit for one call, or for a process to exit. It only catches hangs."""
 
 QUICK = Network(name="quick", spacing_s=1)
-"""Every second hash is a proof of work, so mining runs as fast as the node takes blocks; the two hours that a block may
-be ahead of the clock have room for 40,000 of them."""
+"""A network on which half of all hashes solve a block, so a node mines as fast as it can connect blocks.
 
-PROGRAM = """
+A block may be two hours ahead of the clock, which leaves room for 40,000 blocks.
+"""
+
+_PROGRAM = """
 import json, sys
 {prelude}
 from pychain.daemon.daemon import run
@@ -33,6 +38,8 @@ from pychain.daemon.settings import load_settings
 fault = run(load_settings(json.loads(sys.argv[1])))
 sys.exit(fault and "pychain: " + fault)
 """
+_RAISE_MINER_PRIORITY = f"import runpy; runpy.run_path({miner_priority.__file__!r})['install']()"
+"""A process that is not forked from the warm server needs this line, and cannot import the package `tests`."""
 
 
 class RpcFailedError(Exception):
@@ -49,79 +56,20 @@ def _result(answer: dict[str, Any]) -> Any:
     return answer["result"]
 
 
-class Daemon:
-    """A node process on loopback and free ports. As a context manager it is killed at the end, whatever happened."""
+class DaemonApi:
+    """The API of the node that runs on a data directory, whoever started it."""
 
-    def __init__(self, datadir: Path, prelude: str = "", inside: Sequence[str] = (), **flags: Any) -> None:
-        """`prelude`: Python that the process runs first. `inside`: a command that runs it somewhere, as the same
-        process. `flags`: settings."""
+    def __init__(self, datadir: Path) -> None:
         self.datadir = datadir
-        self._log = datadir.with_suffix(".log")
-        settings = {"datadir": str(datadir), "listen": ["127.0.0.1"], "p2p_port": 0, "api_port": 0}
-        settings |= {"allow_slow": True, **flags}  # the tests also run where there is no C compiler
-        with self._log.open("ab") as log:
-            self.process = subprocess.Popen(
-                [*inside, sys.executable, "-c", PROGRAM.format(prelude=prelude), json.dumps(settings)],
-                stdin=subprocess.DEVNULL,
-                stdout=subprocess.DEVNULL,
-                stderr=log,
-                env={name: value for name, value in os.environ.items() if not name.startswith("PYCHAIN_")},
-            )
-        self._cookie = ""
-
-    def __enter__(self) -> Daemon:
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
-        self.kill()
-
-    # --- life
-
-    def wait_ready(self) -> Daemon:
-        self.until(lambda: self.ready is not None)
-        self._cookie = (self.datadir / ".cookie").read_text()
-        return self
 
     @property
     def ready(self) -> dict[str, Any] | None:
-        """The content of `ready.json`, if this process wrote one."""
+        """The content of `ready.json`, or None if there is no such file."""
         try:
             content: dict[str, Any] = json.loads((self.datadir / "ready.json").read_bytes())
         except FileNotFoundError:
             return None
-        return content if content["pid"] == self.process.pid else None
-
-    def until(self, condition: Callable[[], bool]) -> None:
-        """Wait until something is so, as long as the process lives."""
-        deadline = time.monotonic() + TIMEOUT_S
-        while True:
-            asked = time.monotonic()
-            if condition():
-                return
-            assert self.process.poll() is None, f"the node ended with {self.process.returncode}:\n{self.log}"
-            assert time.monotonic() < deadline, f"the node did not come so far:\n{self.log}"
-            time.sleep(0.01 + 4 * (time.monotonic() - asked))  # an answer costs the node and this process their CPU
-
-    def wait(self) -> int:
-        """Wait for the end; the exit code."""
-        return self.process.wait(TIMEOUT_S)
-
-    def stop(self, number: signal.Signals = signal.SIGTERM) -> int:
-        self.process.send_signal(number)
-        return self.wait()
-
-    def kill(self) -> None:
-        self.process.kill()
-        self.process.wait()
-
-    @property
-    def log(self) -> str:
-        """All that this and earlier processes on the directory wrote."""
-        return self._log.read_text(errors="replace")
-
-    # --- talking to it
+        return content
 
     @property
     def p2p(self) -> str:
@@ -133,7 +81,7 @@ class Daemon:
         return _result(self._post(_call(method, *params)))
 
     def batch(self, calls: Sequence[Sequence[Any]]) -> list[Any]:
-        """The results of a JSON-RPC batch. Each call is a method and its parameters."""
+        """Returns the results of a JSON-RPC batch. Each call is a method and its parameters."""
         return [_result(answer) for answer in self._post([_call(*call) for call in calls])]
 
     def _post(self, content: Any) -> Any:
@@ -143,7 +91,7 @@ class Daemon:
             data=json.dumps(content).encode(),
             headers={
                 "Content-Type": "application/json",
-                "Authorization": "Basic " + base64.b64encode(self._cookie.encode()).decode(),
+                "Authorization": "Basic " + base64.b64encode((self.datadir / ".cookie").read_bytes()).decode(),
             },
         )
         with urllib.request.urlopen(request, timeout=TIMEOUT_S) as response:
@@ -158,3 +106,87 @@ class Daemon:
     def tip(self) -> str:
         tip: str = self.rpc("getbestblockhash")
         return tip
+
+
+class DaemonProcess(DaemonApi):
+    """A node process. As a context manager, it is killed when the block ends."""
+
+    def __init__(self, datadir: Path, command: Sequence[str | Path], log: Path | None = None, **options: Any) -> None:
+        """Start `command`, which must run a node on `datadir`.
+
+        log: the file to which standard error is appended. By default it is next to the data directory.
+        options: arguments of `subprocess.Popen`. By default the process gets no `PYCHAIN_` variables.
+        """
+        super().__init__(datadir)
+        self._log = log or datadir.with_suffix(".log")
+        environment = {name: value for name, value in os.environ.items() if not name.startswith("PYCHAIN_")}
+        with self._log.open("ab") as errors:
+            defaults = {"stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL, "stderr": errors, "env": environment}
+            self.process: subprocess.Popen[bytes] = subprocess.Popen(command, **defaults | options)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.kill()
+
+    @property
+    def ready(self) -> dict[str, Any] | None:
+        """The content of `ready.json`, or None unless this process wrote it. A killed node leaves its file behind."""
+        content = super().ready
+        return content if content is not None and content["pid"] == self.process.pid else None
+
+    def wait_ready(self) -> Self:
+        self.until(lambda: self.ready is not None)
+        return self
+
+    def until(self, condition: Callable[[], object]) -> None:
+        """Wait until `condition` is true. Fails with the node's log on timeout, or at once if the node exits."""
+
+        def check() -> bool:
+            if condition():
+                return True
+            assert self.process.poll() is None, f"the node exited with {self.process.returncode}:\n{self.log}"
+            return False
+
+        wait_until(check, lambda: f"the node's log:\n{self.log}")
+
+    def wait(self) -> int:
+        """Wait until the process exits. Returns its exit code."""
+        return self.process.wait(TIMEOUT_S)
+
+    def stop(self, number: signal.Signals = signal.SIGTERM) -> int:
+        """Send a signal and wait until the process exits. Returns its exit code."""
+        self.process.send_signal(number)
+        return self.wait()
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+    @property
+    def log(self) -> str:
+        """The standard error of this process, and of earlier processes with the same log file."""
+        return self._log.read_text(errors="replace")
+
+
+def daemon_command(datadir: Path, prelude: str = "", **flags: Any) -> list[str]:
+    """Returns the command of a node on loopback and free ports. See `Daemon` for the arguments."""
+    settings = {"datadir": str(datadir), "listen": ["127.0.0.1"], "p2p_port": 0, "api_port": 0}
+    settings |= {"allow_slow": True, **flags}  # the tests also run where there is no C compiler
+    if "mine" in flags:
+        prelude += f"\n{_RAISE_MINER_PRIORITY}"
+    return [sys.executable, "-c", _PROGRAM.format(prelude=prelude), json.dumps(settings)]
+
+
+class Daemon(DaemonProcess):
+    """A node of this checkout, on loopback and free ports."""
+
+    def __init__(self, datadir: Path, prelude: str = "", inside: Sequence[str] = (), **flags: Any) -> None:
+        """Start the node.
+
+        prelude: Python code that the process runs first.
+        inside: the start of a command that executes the node in the same process, such as `ip netns exec NAME`.
+        flags: the node's settings.
+        """
+        super().__init__(datadir, [*inside, *daemon_command(datadir, prelude, **flags)])

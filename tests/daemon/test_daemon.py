@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import pty
 import random
@@ -10,10 +9,10 @@ import re
 import select
 import signal
 import socket
-import subprocess
-import sys
 import time
 from contextlib import suppress
+from dataclasses import replace
+from http.client import HTTPException
 from pathlib import Path
 from typing import Any
 
@@ -26,11 +25,12 @@ from pychain.libp2p.keys import peer_id
 from pychain.p2p.framing import FrameReader, frame
 from pychain.p2p.limits import FRAME_LIMIT_BEFORE_HELLO
 from pychain.p2p.messages import Hello, decode
-from tests.daemon.process import PROGRAM, QUICK, TIMEOUT_S, Daemon
+from pychain.testing.chainspec.forge import forge, genesis
+from pychain.testing.chainspec.keys import signer
+from tests.daemon.process import QUICK, TIMEOUT_S, Daemon, DaemonProcess, RpcFailedError, daemon_command
 from tests.support.puppet import hello
 from tests.support.wire_client import WireClient
 
-RACE_MINER = encode_address("rpyc", bytes(range(32)))
 DEV_MINER = encode_address("dpyc", bytes(range(32)))
 QUICK_MINER = encode_address(QUICK.hrp, bytes(range(32)))
 
@@ -166,9 +166,10 @@ def test_a_directory_that_cannot_be_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.wide
-def test_two_nodes_that_mine_on_race_agree(tmp_path: Path) -> None:
-    with Daemon(tmp_path / "a", network="race", mine=RACE_MINER).wait_ready() as a:
-        with Daemon(tmp_path / "b", network="race", mine=RACE_MINER, connect=[a.p2p]).wait_ready() as b:
+def test_two_mining_nodes_agree(tmp_path: Path) -> None:
+    mining = {"network": "dev", "mine": DEV_MINER, "mine_interval_s": 0.5}
+    with Daemon(tmp_path / "a", **mining).wait_ready() as a:
+        with Daemon(tmp_path / "b", connect=[a.p2p], **mining).wait_ready() as b:
             b.until(lambda: b.height >= 4)
             b.until(lambda: a.tip == b.tip)
             assert len(b.rpc("getpeerinfo")) == 1
@@ -179,13 +180,15 @@ def test_two_nodes_that_mine_on_race_agree(tmp_path: Path) -> None:
 
 
 def test_a_newcomer_catches_up_and_a_miner_s_blocks_reach_it_at_once(tmp_path: Path, quick: str) -> None:
-    with Daemon(tmp_path / "old", network=quick, mine=QUICK_MINER).wait_ready() as old:
-        old.until(lambda: old.height >= 100)
+    with Daemon(tmp_path / "old", network=quick).wait_ready() as old:
+        old.rpc("generatetoaddress", 100, QUICK_MINER)
         with Daemon(tmp_path / "new", network=quick, connect=[old.p2p]).wait_ready() as new:
-            new.until(lambda: new.height >= 120)
+            new.until(lambda: new.height == 100)
+            old.rpc("generatetoaddress", 20, QUICK_MINER)
+            new.until(lambda: new.height == 120)
             assert new.stop() == 0
         height, tip = announced(new)[-1]
-        assert height >= 120
+        assert height == 120
         assert old.rpc("getblockhash", height) == tip
         assert old.stop() == 0
 
@@ -248,16 +251,28 @@ def test_a_killed_node_starts_again_with_every_tip_that_it_announced(tmp_path: P
     assert "Traceback" not in node.log
 
 
-def test_a_full_disk_stops_a_node_and_leaves_its_tip(tmp_path: Path, quick: str) -> None:
-    """The system limits the size of files, which to a node is like a full disk."""
-    prelude = "import resource; resource.setrlimit(resource.RLIMIT_FSIZE, (1_000_000, resource.RLIM_INFINITY))"
-    with Daemon(tmp_path / "node", prelude, network=quick, mine=QUICK_MINER).wait_ready() as node:
+def test_a_full_disk_stops_a_node_and_leaves_its_tip(tmp_path: Path) -> None:
+    """A limit on the size of files acts like a full disk. The test submits large blocks, which reach it quickly."""
+    limit, per_block, memo = 1_000_000, 100, bytes(500)
+    payer = signer("alice")
+    network = replace(QUICK, allocations=((payer.key, 10**9),))
+    spec = tmp_path / "funded.toml"
+    spec.write_text(network.toml())
+    prelude = f"import resource; resource.setrlimit(resource.RLIMIT_FSIZE, ({limit}, resource.RLIM_INFINITY))"
+    with Daemon(tmp_path / "node", prelude, network=str(spec)).wait_ready() as node:
+        block = genesis(network)
+        with suppress(OSError, HTTPException, RpcFailedError):  # the node stops during one of the calls
+            for first in range(0, limit // len(memo), per_block):
+                sequences = range(first, first + per_block)
+                transfers = [payer.transfer(network.genesis_hash, each, payer.key, 1, 0, memo) for each in sequences]
+                block = forge(network, f"from {first}", block, transfers)
+                node.rpc("submitblock", block.raw.hex())
         assert node.wait() == 1
     lines = node.log.splitlines()
     assert lines[-1].startswith("pychain: ")
     assert "Traceback" not in node.log
     last = announced(node)[-1]
-    with Daemon(tmp_path / "node", network=quick).wait_ready() as node:
+    with Daemon(tmp_path / "node", network=str(spec)).wait_ready() as node:
         assert (node.height, node.tip) == last
         assert node.stop() == 0
 
@@ -268,11 +283,11 @@ from pychain.ledger.mining import Mining
 from pychain.node.node import Node
 follow = Mining.on_outcomes
 def broken(mining, outcomes, now):
-    assert mining._tree.tip.height < 500, "a bug for the test"
+    assert mining._tree.tip.height < 20, "a bug for the test"
     follow(mining, outcomes, now)
 Mining.on_outcomes = broken
 """
-    with Daemon(tmp_path / "node", prelude, network=quick, mine=QUICK_MINER).wait_ready() as node:
+    with Daemon(tmp_path / "node", prelude, network=quick, mine=QUICK_MINER) as node:
         assert node.wait() == 1
     assert "Traceback" in node.log
     assert node.log.splitlines()[-1].startswith("pychain: internal error: AssertionError: a bug for the test")
@@ -370,15 +385,10 @@ def test_garbage_from_strangers_harms_nothing(tmp_path: Path) -> None:
 
 def test_on_a_terminal_the_live_view_shows_the_node_and_the_log_goes_to_a_file(tmp_path: Path, quick: str) -> None:
     datadir = tmp_path / "node"
-    settings = {"datadir": str(datadir), "network": quick, "listen": [], "api_port": 0, "mine": QUICK_MINER}
+    command = daemon_command(datadir, network=quick, listen=[], mine=QUICK_MINER)
+    environment = {**os.environ, "TERM": "xterm", "COLUMNS": "120", "LINES": "40"}
     master, slave = pty.openpty()
-    process = subprocess.Popen(
-        [sys.executable, "-c", PROGRAM.format(prelude=""), json.dumps(settings)],
-        stdin=slave,
-        stdout=slave,
-        stderr=slave,
-        env={**os.environ, "TERM": "xterm", "COLUMNS": "120", "LINES": "40"},
-    )
+    process = DaemonProcess(datadir, command, stdin=slave, stdout=slave, stderr=slave, env=environment).process
     os.close(slave)
     shown = b""
     try:

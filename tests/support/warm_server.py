@@ -25,7 +25,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
 
-from tests.support import quick_keys, warm
+from tests.support import miner_priority, quick_keys, warm
 
 LOADED: Final = (
     "uvloop",
@@ -195,6 +195,7 @@ def run(job: dict[str, Any]) -> None:
 def first() -> dict[str, Any]:
     """Load everything, then serve."""
     quick_keys.lower_costs()
+    miner_priority.install()
     for module in LOADED:
         importlib.import_module(module)
     gc.collect()
