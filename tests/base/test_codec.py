@@ -1,4 +1,4 @@
-"""The bounded reader and the writers: round trips, one encoding per value, and only DecodeError."""
+"""Tests of the bounded reader and the writers: round trips, one encoding per value, and no error except DecodeError."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from pychain.base.errors import DecodeError
 u64 = st.integers(0, 2**64 - 1)
 
 COMPACT_SIZES = [
-    # Bitcoin's variable-length integers at both sides of each border.
+    # Bitcoin's variable-length integers, on both sides of each boundary.
     (0, "00"),
     (252, "fc"),
     (253, "fdfd00"),
@@ -29,7 +29,7 @@ COMPACT_SIZES = [
 
 
 @pytest.mark.parametrize(("value", "encoding"), COMPACT_SIZES)
-def test_compact_size_borders(value: int, encoding: str) -> None:
+def test_compact_size_matches_bitcoin_at_each_boundary(value: int, encoding: str) -> None:
     assert codec.compact_size(value).hex() == encoding
     reader = Reader(bytes.fromhex(encoding))
     assert reader.compact_size() == value
@@ -37,7 +37,7 @@ def test_compact_size_borders(value: int, encoding: str) -> None:
 
 
 @given(u64)
-def test_compact_size_round_trip(value: int) -> None:
+def test_compact_size_round_trips(value: int) -> None:
     reader = Reader(codec.compact_size(value))
     assert reader.compact_size() == value
     reader.finish()
@@ -56,7 +56,7 @@ def test_compact_size_has_one_encoding(value: int) -> None:
 
 
 @given(st.binary(max_size=12))
-def test_compact_size_of_any_bytes(data: bytes) -> None:
+def test_compact_size_bytes_round_trip_or_raise_decode_error(data: bytes) -> None:
     reader = Reader(data)
     try:
         value = reader.compact_size()
@@ -66,7 +66,7 @@ def test_compact_size_of_any_bytes(data: bytes) -> None:
 
 
 @given(st.integers(0, 2**16 - 1), st.integers(0, 2**32 - 1), u64)
-def test_integers_round_trip(two: int, four: int, eight: int) -> None:
+def test_integers_round_trip_in_little_endian(two: int, four: int, eight: int) -> None:
     data = codec.u16(two) + codec.u32(four) + codec.u64(eight)
     assert data == struct.pack("<HIQ", two, four, eight)
     reader = Reader(data)
@@ -75,7 +75,7 @@ def test_integers_round_trip(two: int, four: int, eight: int) -> None:
 
 
 @given(st.binary(max_size=20), st.lists(st.sampled_from(["u8", "u16", "u32", "u64", "compact_size"]), max_size=8))
-def test_reading_past_the_end(data: bytes, calls: list[str]) -> None:
+def test_failed_read_keeps_the_position_consistent(data: bytes, calls: list[str]) -> None:
     """A failed read raises DecodeError and reads nothing; position and remaining always add up."""
     reader = Reader(data)
     for name in calls:
@@ -89,7 +89,7 @@ def test_reading_past_the_end(data: bytes, calls: list[str]) -> None:
 
 
 @given(st.binary(max_size=64), st.integers(0, 80), st.integers(-5, 100))
-def test_take(data: bytes, start: int, count: int) -> None:
+def test_read_bytes_returns_the_slice_or_raises(data: bytes, start: int, count: int) -> None:
     reader = Reader(data, start)
     if start + count <= len(data) and count >= 0:
         assert reader.read_bytes(count) == data[start : start + count]
@@ -99,14 +99,14 @@ def test_take(data: bytes, start: int, count: int) -> None:
             reader.read_bytes(count)
 
 
-def test_finish_names_what_is_left() -> None:
+def test_finish_reports_trailing_bytes() -> None:
     reader = Reader(b"abc")
     reader.u8()
     with pytest.raises(DecodeError, match="2 trailing bytes after offset 1"):
         reader.finish()
 
 
-def test_a_huge_length_allocates_nothing() -> None:
+def test_huge_length_allocates_nothing() -> None:
     tracemalloc.start()
     with pytest.raises(DecodeError):
         Reader(b"short").read_bytes(2**62)

@@ -1,4 +1,4 @@
-"""Deadlines: nobody is polled too late, and those that are due together in order."""
+"""Tests of `Deadlines`: no part is polled late, and parts that are due together are polled in order."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ SPANS = st.integers(0, 50)
 
 
 class Part:
-    """Wants to be polled at a time that the test sets; notes each poll in a list that all share."""
+    """A part whose deadline the test sets. It records each poll in a list that all parts share."""
 
     def __init__(self, number: int, polls: list[int], deadlines: Deadlines) -> None:
         self.number = number
         self.wanted: int | None = None
         self.during_poll: list[tuple[Wake, int]] = []
-        """Whom it wakes in its next poll, for when."""
+        """The wake functions that the part calls in its next poll, each with its time."""
         self._polls = polls
         self.wake = deadlines.add(self)
 
@@ -34,7 +34,7 @@ class Part:
 
 
 class DeadlinesMachine(RuleBasedStateMachine):
-    """Deadlines against a plain list of times, one for each part."""
+    """Compares `Deadlines` with a plain list that has one time for each part."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -42,9 +42,9 @@ class DeadlinesMachine(RuleBasedStateMachine):
         self.polls: list[int] = []
         self.parts = [Part(number, self.polls, self.deadlines) for number in range(PARTS)]
         self.model: list[int | None] = [None] * PARTS
-        """For each part the earliest of its deadline after the last poll and its wakes since."""
+        """For each part, the earliest of its deadline after the last poll and of its wake times since then."""
         self.promised: list[tuple[int, int, int]] = []
-        """Who will wake whom in its next poll, for when."""
+        """The wakes that parts will make in their next poll, as (waker, woken, time)."""
         self.now_ns = 0
 
     def model_wake(self, number: int, at_ns: int) -> None:
@@ -53,7 +53,7 @@ class DeadlinesMachine(RuleBasedStateMachine):
 
     @rule(number=st.integers(0, PARTS - 1), span=st.none() | SPANS)
     def want(self, number: int, span: int | None) -> None:
-        """What it will say after its next poll."""
+        """Sets the deadline that the part returns after its next poll."""
         self.parts[number].wanted = None if span is None else self.now_ns + span
 
     @rule(number=st.integers(0, PARTS - 1), span=SPANS)
@@ -68,7 +68,7 @@ class DeadlinesMachine(RuleBasedStateMachine):
 
     @rule(waker=st.integers(0, PARTS - 1), woken=st.integers(0, PARTS - 1), span=SPANS)
     def wake_while_polled(self, waker: int, woken: int, span: int) -> None:
-        """It will wake another, or itself, when it is polled."""
+        """Makes a part wake another part, or itself, during its next poll."""
         self.parts[waker].during_poll.append((self.parts[woken].wake, self.now_ns + span))
         self.promised.append((waker, woken, self.now_ns + span))
 
@@ -97,14 +97,14 @@ class DeadlinesMachine(RuleBasedStateMachine):
 TestDeadlines = DeadlinesMachine.TestCase
 
 
-def test_without_parts_there_is_nothing_to_do() -> None:
+def test_deadline_is_never_without_parts() -> None:
     deadlines = Deadlines()
     deadlines.poll(Now(0, 0))
     assert deadlines.next == NEVER
 
 
-def test_a_part_that_is_overdue_is_polled_again_at_the_next_turn_only() -> None:
-    """So that one that never catches up cannot hold a turn for ever."""
+def test_overdue_part_is_polled_once_per_turn() -> None:
+    """Otherwise a part that never catches up could make a turn last forever."""
     polls: list[int] = []
     deadlines = Deadlines()
     part = Part(7, polls, deadlines)

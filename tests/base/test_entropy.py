@@ -1,4 +1,4 @@
-"""SplitMix64 against its published output, and unbiased draws."""
+"""Tests of SplitMix64 against its published output, and of unbiased draws."""
 
 from __future__ import annotations
 
@@ -27,21 +27,21 @@ PUBLISHED = {
 
 
 @pytest.mark.parametrize("seed", PUBLISHED)
-def test_published_sequence(seed: int) -> None:
+def test_splitmix64_matches_the_published_output(seed: int) -> None:
     random = Random(seed)
     assert [random.u64() for _ in PUBLISHED[seed]] == PUBLISHED[seed]
 
 
 @given(st.integers(0, 2**64 - 1))
-def test_the_core_draws_what_the_reference_does(seed: int) -> None:
-    """Some at once, and the next ones after them."""
+def test_native_draws_match_the_reference(seed: int) -> None:
+    """The generator draws numbers in batches, so 100 draws also cover the step from one batch to the next."""
     random, count = Random(seed), 100
     assert [random.u64() for _ in range(count)] == reference.draws(seed, count) == native.draws(seed, count)
 
 
 @given(st.integers(0, 2**64 - 1), st.lists(st.integers(0, 40), max_size=4))
-def test_waits_at_once_are_those_drawn_one_by_one(seed: int, counts: list[int]) -> None:
-    """Other draws between them keep their places in the sequence."""
+def test_batched_waits_equal_single_waits(seed: int, counts: list[int]) -> None:
+    """Other draws between the batches keep their positions in the sequence."""
     many, single = Random(seed), Random(seed)
     for count in counts:
         assert many.waits(count) == [exponential(single, 1 << WAIT_BITS) for _ in range(count)]
@@ -49,18 +49,18 @@ def test_waits_at_once_are_those_drawn_one_by_one(seed: int, counts: list[int]) 
     assert reference.waits(seed, 50) == native.waits(seed, 50)
 
 
-def test_seeds_count_modulo_two_to_the_64() -> None:
+def test_seed_is_reduced_modulo_two_to_the_64() -> None:
     assert Random(2**64 + 5).u64() == Random(5).u64()
     assert Random(-1).u64() == Random(2**64 - 1).u64()
 
 
 @given(st.integers(0, 2**64 - 1), st.integers(1, 2**64))
-def test_below_its_bound(seed: int, bound: int) -> None:
+def test_bounded_draw_stays_below_its_bound(seed: int, bound: int) -> None:
     random = Random(seed)
     assert all(0 <= random.below(bound) < bound for _ in range(5))
 
 
-def test_below_rejects_what_would_bias() -> None:
+def test_bounded_draw_rejects_values_that_would_bias_it() -> None:
     """A bound just over 2^63 makes almost half of the draws repeat; a plain modulo would favour low values."""
     random, plain = Random(7), Random(7)
     bound = 2**63 + 1
@@ -68,7 +68,7 @@ def test_below_rejects_what_would_bias() -> None:
     assert [random.below(bound) for _ in range(50)] == [next(accepted) for _ in range(50)]
 
 
-def test_below_two_to_the_64_is_everything() -> None:
+def test_bounded_draw_over_the_full_range_equals_u64() -> None:
     random, plain = Random(9), Random(9)
     assert [random.below(2**64) for _ in range(5)] == [plain.u64() for _ in range(5)]
 
@@ -87,7 +87,7 @@ def test_shuffled_is_a_permutation(seed: int, items: list[int]) -> None:
     assert items == before
 
 
-def test_shuffled_reaches_every_order_about_as_often() -> None:
+def test_shuffled_gives_every_order_about_equally_often() -> None:
     random = Random(11)
     seen = Counter(tuple(random.shuffled("abc")) for _ in range(6000))
     assert set(seen) == set(permutations("abc"))

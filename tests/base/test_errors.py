@@ -1,4 +1,4 @@
-"""Errors are one line for a person, whatever they quote."""
+"""An error message is one printable line, whatever it quotes."""
 
 from __future__ import annotations
 
@@ -12,24 +12,24 @@ from pychain.base.errors import ConfigError, DecodeError, PychainError
 
 
 @given(st.text())
-def test_any_text_becomes_one_printable_line(quoted: str) -> None:
+def test_error_message_is_one_printable_line(quoted: str) -> None:
     line = str(PychainError(f"no such thing: '{quoted}'"))
     assert line.isprintable()
     assert "\n" not in line
 
 
-def test_what_is_printable_stays_as_it_is() -> None:
+def test_printable_text_is_unchanged() -> None:
     assert str(DecodeError("größer als 2^63: zu viel")) == "größer als 2^63: zu viel"
 
 
 @pytest.mark.parametrize(
     ("quoted", "shown"), [("a\nb", "a\\nb"), ("\x1b[31mred", "\\x1b[31mred"), ("\u202eevil", "\\u202eevil")]
 )
-def test_breaks_and_escapes_are_spelt_out(quoted: str, shown: str) -> None:
+def test_control_characters_are_escaped(quoted: str, shown: str) -> None:
     assert str(ConfigError(f"'{quoted}'")) == f"'{shown}'"
 
 
-def test_errors_travel_between_processes() -> None:
+def test_errors_survive_pickling() -> None:
     copy = pickle.loads(pickle.dumps(DecodeError("a\nline")))
     assert type(copy) is DecodeError
     assert str(copy) == "a\\nline"

@@ -1,4 +1,4 @@
-"""The model of a slow link: a fixed delay, a random one, and what TCP sends again."""
+"""Tests of the model of a slow link: latency, jitter and TCP retransmission."""
 
 from __future__ import annotations
 
@@ -6,16 +6,17 @@ from pychain.base.entropy import Random
 from pychain.base.links import MIN_RESEND_NS, PACKET_BYTES, link_delay_ns
 
 
-def test_lag_and_jitter() -> None:
+def test_delay_is_latency_plus_jitter() -> None:
     below = Random(1).below
     assert link_delay_ns(100, 7_000, 0, 0, below) == 7_000
     delays = [link_delay_ns(100, 7_000, 50, 0, below) for _ in range(1000)]
     assert (min(delays), max(delays)) == (7_000, 7_049)
 
 
-def test_lost_packets() -> None:
-    """One packet of five is lost, again and again: 0.25 waits in the mean. Of three packets at least one is lost in
-    61 of 125 cases, and what is sent again is one."""
+def test_packet_loss_adds_the_expected_retransmission_delay() -> None:
+    """Each packet is lost with probability 1/5, also when it is resent, so one packet needs 0.25 retransmissions on
+    average. Of three packets, at least one is lost in 61 of 125 cases, and the model then resends one packet.
+    """
     below, count = Random(1).below, 20_000
     one, three = (
         sum(link_delay_ns(size, 0, 0, 0.2, below) for _ in range(count)) / count / MIN_RESEND_NS

@@ -1,4 +1,4 @@
-"""Registries: a name stands for one thing alone, wherever it comes from, and what is no plug-in is refused."""
+"""Tests of plugin registries: a name has one meaning, whatever its source, and invalid plugins are refused."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ CLASSES: Registry[type[Tune]] = Registry("class of tunes", "tests.tunes", Tune, 
 
 
 def install(monkeypatch: pytest.MonkeyPatch, *points: tuple[str, str]) -> None:
-    """Entry points as installed packages would declare them."""
+    """Fakes the entry points that installed packages would declare."""
 
     def entry_points(group: str) -> list[EntryPoint]:
         return [EntryPoint(name, value, group) for name, value in points]
@@ -64,51 +64,51 @@ def install(monkeypatch: pytest.MonkeyPatch, *points: tuple[str, str]) -> None:
     monkeypatch.setattr("importlib.metadata.entry_points", entry_points)
 
 
-def test_names_are_found() -> None:
+def test_built_in_and_plugin_names_are_found() -> None:
     assert TUNES.named("march").note() == "c"
     for given in (Waltz, Waltz()):
         assert TUNES.named("waltz", [Plugin(given)]).note() == "d"
         assert list(TUNES.all([Plugin(given)])) == ["march", "waltz"]
 
 
-def test_a_built_in_name_needs_no_look_at_installed_packages(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_built_in_lookup_does_not_scan_installed_packages(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delattr("importlib.metadata.entry_points")
     assert TUNES.named("march").note() == "c"
 
 
-def test_a_registry_of_classes_makes_no_objects() -> None:
+def test_registry_of_classes_creates_no_instances() -> None:
     assert CLASSES.named("march") is March
     assert CLASSES.named("waltz", [Plugin(Waltz)]) is Waltz
     assert not CLASSES.holds(Waltz())
 
 
-def test_what_is_of_another_kind_is_left_to_other_registries() -> None:
-    for other in (Tune, Unfinished, int, 3, "march", None, test_names_are_found):
+def test_plugins_of_another_kind_are_ignored() -> None:
+    for other in (Tune, Unfinished, int, 3, "march", None, test_built_in_and_plugin_names_are_found):
         assert not TUNES.holds(other)
         assert list(TUNES.all([Plugin(other)])) == ["march"]
 
 
-def test_an_unknown_name() -> None:
+def test_unknown_name_error_lists_the_known_names() -> None:
     with pytest.raises(ConfigError) as refused:
         TUNES.named("polka", [Plugin(Waltz)])
     assert str(refused.value) == "tune 'polka' is unknown; there are march, waltz; --plugin FILE.py loads your own"
 
 
-def test_a_name_given_twice_is_refused() -> None:
+def test_duplicate_name_is_refused() -> None:
     origin = Origin(kind="tune", name="waltz", file="./w.py", attribute="W", digest="")
     assert TUNES.named("waltz", [Plugin(Waltz), Plugin(Waltz, origin)]).note() == "d", "one thing given twice is one"
     with pytest.raises(ConfigError, match=r"two of tune 'waltz': \./w\.py:W and .*OtherWaltz"):
         TUNES.named("waltz", [Plugin(Waltz, origin), Plugin(OtherWaltz)])
 
 
-def test_a_built_in_name_is_refused_whatever_is_looked_for() -> None:
+def test_plugin_with_a_built_in_name_fails_every_lookup() -> None:
     for name in ("march", "polka"):
         with pytest.raises(ConfigError, match=r"tune 'march' of .*FalseMarch has a built-in one's name"):
             TUNES.named(name, [Plugin(FalseMarch)])
 
 
 @pytest.mark.parametrize("name", ["", "Waltz", "a b", "../waltz", "a" * 65, "waltz\n", None, 7])
-def test_names_that_no_chain_spec_can_hold(name: object) -> None:
+def test_names_invalid_in_a_chain_spec_are_refused(name: object) -> None:
     tune = type("Bad", (March,), {"name": name})
     with pytest.raises(ConfigError, match="Bad: `name` must be 1 to 64 of a-z"):
         name_of(tune)
@@ -116,7 +116,7 @@ def test_names_that_no_chain_spec_can_hold(name: object) -> None:
         TUNES.named("march", [Plugin(tune)])
 
 
-def test_what_packages_install(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_entry_points_of_installed_packages_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
     install(monkeypatch, ("waltz", f"{__name__}:Waltz"), ("waltz", f"{__name__}:Waltz"))
     assert TUNES.named("waltz").note() == "d"
     assert list(TUNES.all()) == ["march", "waltz"]
@@ -125,7 +125,7 @@ def test_what_packages_install(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(
-    ("points", "complaint"),
+    ("points", "message"),
     [
         ([("march", f"{__name__}:Waltz")], "two of tune 'march', one in the installed package"),
         ([("waltz", f"{__name__}:Waltz"), ("waltz", f"{__name__}:OtherWaltz")], "two packages install tune 'waltz'"),
@@ -136,9 +136,9 @@ def test_what_packages_install(monkeypatch: pytest.MonkeyPatch) -> None:
         ([("waltz", f"{__name__}:Unplayable")], "cannot be loaded: ValueError: too fast"),
     ],
 )
-def test_what_packages_install_wrongly(
-    monkeypatch: pytest.MonkeyPatch, points: list[tuple[str, str]], complaint: str
+def test_invalid_entry_points_are_refused(
+    monkeypatch: pytest.MonkeyPatch, points: list[tuple[str, str]], message: str
 ) -> None:
     install(monkeypatch, *points)
-    with pytest.raises(ConfigError, match=complaint):
+    with pytest.raises(ConfigError, match=message):
         TUNES.named("waltz")

@@ -9,7 +9,7 @@ from pychain.base.rolling import RollingSet
 
 
 @given(st.lists(st.integers(0, 30)), st.integers(1, 8))
-def test_a_rolling_set_knows_at_least_the_latest(items: list[int], capacity: int) -> None:
+def test_rolling_set_contains_at_least_the_latest_items(items: list[int], capacity: int) -> None:
     rolling: RollingSet[int] = RollingSet(capacity)
     latest: list[int] = []
     for item in items:

@@ -1,4 +1,4 @@
-"""Coins and base units: reading and writing amounts."""
+"""Tests of parsing and formatting amounts in coins and base units."""
 
 from __future__ import annotations
 
@@ -23,17 +23,17 @@ EXAMPLES = [
 
 
 @pytest.mark.parametrize(("units", "coins"), EXAMPLES)
-def test_format_coins(units: int, coins: str) -> None:
+def test_format_coins_matches_the_examples(units: int, coins: str) -> None:
     assert format_coins(units) == coins
 
 
 @given(st.integers(-(2**63), 2**63 - 1))
-def test_format_is_the_decimal_value(units: int) -> None:
+def test_formatted_amount_has_the_exact_decimal_value(units: int) -> None:
     assert Decimal(format_coins(units)) * COIN == units
 
 
 @given(st.integers(0, 2**63 - 1))
-def test_round_trip(units: int) -> None:
+def test_amounts_round_trip(units: int) -> None:
     assert parse_coins(format_coins(units)) == units
 
 
@@ -48,7 +48,7 @@ def test_round_trip(units: int) -> None:
         ("1coin", COIN),
     ],
 )
-def test_other_spellings(text: str, units: int) -> None:
+def test_parse_coins_accepts_alternative_spellings(text: str, units: int) -> None:
     assert parse_coins(text) == units
 
 
@@ -60,7 +60,7 @@ def test_other_spellings(text: str, units: int) -> None:
         *("9" * 5000, "1." + "0" * 5000),
     ],
 )
-def test_what_is_no_amount(text: str) -> None:
+def test_invalid_amounts_are_refused_with_a_short_message(text: str) -> None:
     with pytest.raises(DecodeError, match="is not an amount of coins") as refused:
         parse_coins(text)
     assert str(refused.value).isprintable()
@@ -78,13 +78,13 @@ def test_what_is_no_amount(text: str) -> None:
         ("coins", "write digits"),
     ],
 )
-def test_the_error_says_how_to_write_an_amount(text: str, advice: str) -> None:
+def test_amount_error_explains_the_correct_format(text: str, advice: str) -> None:
     with pytest.raises(DecodeError, match=advice):
         parse_coins(text)
 
 
 @given(st.text(max_size=30))
-def test_any_text(text: str) -> None:
+def test_arbitrary_text_parses_exactly_or_raises_decode_error(text: str) -> None:
     try:
         units = parse_coins(text)
     except DecodeError:

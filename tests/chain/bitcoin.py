@@ -1,6 +1,6 @@
-"""Facts of Bitcoin's chain that anyone can restate: headers, their heights and hashes, txids and merkle roots.
+"""Test data from Bitcoin's chain: headers with their heights and hashes, txids and merkle roots.
 
-Each header's proof of work vouches for it.
+Each header's proof of work shows that it is authentic.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ HEADERS = (
         "7ba1a3c3540bf7b1cdb606e857233e0e61bc6649ffff001d01e36299",
     ),
     KnownHeader(
-        170,  # the first with a payment in it
+        170,  # the first block with a payment
         "00000000d1145790a8694403d4063f323d499e655c83426834d4ce2f8dd4a2ee",
         "0100000055bd840a78798ad0da853f68974f3d183e2bd1db6a842c1feecf222a00000000ff104ccb05421ab93e63f8c3ce5c2c2e"
         "9dbb37de2764b3a3175c8166562cac7d51b96a49ffff001d283e9e70",
@@ -52,7 +52,7 @@ HEADERS = (
         "bc05bb8364af75b4b5409e7823f2b48923ec3a4bffff001dbd5fa412",
     ),
     KnownHeader(
-        32256,  # the first whose difficulty rose
+        32256,  # the first block with a higher difficulty
         "000000004f2886a170adb7204cb0c7a824217dd24d11a74423d564c4e0904967",
         "010000004b0360d834a330ec7833e30e1f523ee05a0793361e29a73421964f980000000027b64a020af294e903feed9376870533"
         "6a20090612a043f47af462a2f5e5b564f8ee3a4b6ad8001dd3a43707",

@@ -1,4 +1,4 @@
-"""Addresses against BIP 350's vectors for the checksum, and the project's own layout over it."""
+"""Tests of addresses: the checksum against BIP 350's vectors, and pychain's layout of the data."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ SEGWIT_VALID = {
 }
 """BIP 350's valid segwit addresses of versions 1 to 16, and their witness programs."""
 SEGWIT_NOT_BECH32M = {
-    "BC1QW508D6QEJXTDG4Y5R3ZARVARY0C5XW7KV8F3T4": "mistyped",  # valid, of version 0: the older checksum
+    "BC1QW508D6QEJXTDG4Y5R3ZARVARY0C5XW7KV8F3T4": "mistyped",  # a valid address of version 0, with the older checksum
     "tb1qrp33g0q5c5txsp9arysrx4k6zdkfs4nce4xj0gdcccefvpysxf3q0sl5k7": "mistyped",
     "tb1qqqqqp399et2xygdj5xreqhjjvcmzhxw4aywxecjdzew6hylgvsesrxh6hy": "mistyped",
     "bc1p0xlxvlhemja6c4dqv22uapctqupfhlxm9h8z3k2e72q4k9hcz7vqh2y7hd": "mistyped",
@@ -62,39 +62,41 @@ SEGWIT_NOT_BECH32M = {
     "BC1QR508D6QEJXTDG4Y5R3ZARVARYV98GJ9P": "mistyped",
     "bc1gmk9yu": "mistyped",
 }
-"""Segwit addresses of BIP 350's lists whose text is no bech32m."""
+"""Segwit addresses from BIP 350's lists that are not valid Bech32m."""
 SEGWIT_INVALID = {
     "tc1p0xlxvlhemja6c4dqv22uapctqupfhlxm9h8z3k2e72q4k9hcz7vq5zuyut": "of another network",
     "bc1qw508d6qejxtdg4y5r3zarvary0c5xw7kemeawh": "characters",
-    "tb1q0xlxvlhemja6c4dqv22uapctqupfhlxm9h8z3k2e72q4k9hcz7vq24jc47": None,  # wrong for its version alone
+    "tb1q0xlxvlhemja6c4dqv22uapctqupfhlxm9h8z3k2e72q4k9hcz7vq24jc47": None,  # only its version is wrong
     "BC130XLXVLHEMJA6C4DQV22UAPCTQUPFHLXM9H8Z3K2E72Q4K9HCZ7VQ7ZWS8R": None,
     "bc1pw5dgrnzv": "characters",
     "bc1p0xlxvlhemja6c4dqv22uapctqupfhlxm9h8z3k2e72q4k9hcz7v8n0nx0muaewav253zgeav": "characters",
     "bc1p0xlxvlhemja6c4dqv22uapctqupfhlxm9h8z3k2e72q4k9hcz7v07qwwzcrf": "characters",
     "tb1p0xlxvlhemja6c4dqv22uapctqupfhlxm9h8z3k2e72q4k9hcz7vpggkg4j": "padding",
 }
-"""BIP 350's invalid segwit addresses whose checksum is that of bech32m, and what is wrong with their data if it is
-taken for ours: without the version symbol, in the network of its own prefix (but for the first)."""
+"""BIP 350's invalid segwit addresses that have a valid Bech32m checksum, each with the error that its data causes in
+our format. The test removes the version symbol, and uses the address's own prefix as the network (except for the
+first).
+"""
 CHARSET = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
 hrps = st.text(alphabet="abcdefghijklmnopqrstuvwxyz", min_size=1, max_size=16)
 
 
 @pytest.mark.parametrize("text", VALID)
-def test_bip_350_valid(text: str) -> None:
+def test_bip_350_valid_strings_round_trip(text: str) -> None:
     prefix, symbols = bech32m_decode(text)
     assert bech32m_encode(prefix, symbols) == text.lower()
 
 
 @pytest.mark.parametrize("text", INVALID)
-def test_bip_350_invalid(text: str) -> None:
+def test_bip_350_invalid_strings_are_refused(text: str) -> None:
     with pytest.raises(DecodeError, match=INVALID[text]) as refused:
         bech32m_decode(text)
     assert str(refused.value).isprintable()
 
 
 @pytest.mark.parametrize("text", SEGWIT_VALID)
-def test_bip_350_valid_segwit_addresses(text: str) -> None:
-    """After the version symbol, which our addresses lack, the data are regrouped as in ours."""
+def test_bip_350_segwit_programs_decode_if_they_have_32_bytes(text: str) -> None:
+    """Our addresses lack the version symbol, but they regroup the data's bits in the same way."""
     prefix, symbols = bech32m_decode(text)
     assert bech32m_encode(prefix, symbols) == text.lower()
     program = bytes.fromhex(SEGWIT_VALID[text])
@@ -108,14 +110,14 @@ def test_bip_350_valid_segwit_addresses(text: str) -> None:
 
 
 @pytest.mark.parametrize("text", SEGWIT_NOT_BECH32M)
-def test_bip_350_segwit_addresses_that_are_no_bech32m(text: str) -> None:
+def test_bip_350_addresses_that_are_not_bech32m_are_refused(text: str) -> None:
     with pytest.raises(DecodeError, match=SEGWIT_NOT_BECH32M[text]):
         bech32m_decode(text)
 
 
 @pytest.mark.parametrize("text", SEGWIT_INVALID)
-def test_bip_350_invalid_segwit_addresses(text: str) -> None:
-    """Their checksum is valid, their data are wrong; ours refuse the same data unless only the version is wrong."""
+def test_bip_350_addresses_with_invalid_data_are_refused(text: str) -> None:
+    """Their checksum is valid but their data is not. We refuse the same data, unless only the version is wrong."""
     prefix, symbols = bech32m_decode(text)
     ours = bech32m_encode(prefix, symbols[1:])
     network = "bc" if prefix == "tc" else prefix
@@ -128,12 +130,12 @@ def test_bip_350_invalid_segwit_addresses(text: str) -> None:
 
 
 def test_bech32_of_bip_173_is_refused() -> None:
-    """The older checksum of the same form."""
+    """BIP 173 has the same format with an older checksum."""
     with pytest.raises(DecodeError, match="mistyped"):
         bech32m_decode("a12uel5l")
 
 
-def test_layout_of_a_published_address() -> None:
+def test_key_symbols_match_a_published_segwit_address() -> None:
     """BIP 350's segwit address bc1p0xlx...: after its version symbol it has the same 32 bytes as ours."""
     key = bytes.fromhex("79be667ef9dcbbac55a06295ce870b07029bfcdb2dce28d959f2815b16f81798")
     _, theirs = bech32m_decode("bc1p0xlxvlhemja6c4dqv22uapctqupfhlxm9h8z3k2e72q4k9hcz7vqzk5jj0")
@@ -142,19 +144,19 @@ def test_layout_of_a_published_address() -> None:
 
 
 @given(hrps, bytes32)
-def test_round_trip(hrp: str, key: bytes) -> None:
+def test_address_round_trips_in_either_case(hrp: str, key: bytes) -> None:
     address = encode_address(hrp, key)
     assert len(address) == len(hrp) + 1 + 52 + 6
     assert decode_address(hrp, address) == decode_address(hrp, address.upper()) == key
 
 
 @given(hrps, bytes32, st.data())
-def test_up_to_four_substitutions_are_always_noticed(hrp: str, key: bytes, data: st.DataObject) -> None:
+def test_checksum_detects_up_to_four_substitutions(hrp: str, key: bytes, data: st.DataObject) -> None:
     """BIP 173's guarantee, within the 89 symbols for which the code was chosen."""
     address = list(encode_address(hrp, key))
     first = len(hrp) + 1
-    for place in data.draw(st.lists(st.integers(first, len(address) - 1), min_size=1, max_size=4, unique=True)):
-        address[place] = data.draw(st.sampled_from([c for c in CHARSET if c != address[place]]))
+    for position in data.draw(st.lists(st.integers(first, len(address) - 1), min_size=1, max_size=4, unique=True)):
+        address[position] = data.draw(st.sampled_from([c for c in CHARSET if c != address[position]]))
     with pytest.raises(DecodeError, match="mistyped"):
         decode_address(hrp, "".join(address))
 
@@ -179,7 +181,7 @@ PASTED = {
 
 
 @pytest.mark.parametrize("text", PASTED)
-def test_what_people_paste_instead_of_an_address(text: str) -> None:
+def test_error_explains_what_was_pasted_instead_of_an_address(text: str) -> None:
     with pytest.raises(DecodeError) as refused:
         decode_address("dpyc", text)
     assert PASTED[text] in str(refused.value)
@@ -187,27 +189,27 @@ def test_what_people_paste_instead_of_an_address(text: str) -> None:
 
 
 @given(hrps, bytes32, st.data())
-def test_a_single_mistyped_character_is_pointed_out(hrp: str, key: bytes, data: st.DataObject) -> None:
+def test_error_locates_a_single_mistyped_character(hrp: str, key: bytes, data: st.DataObject) -> None:
     address = encode_address(hrp, key)
-    place = data.draw(st.integers(len(hrp) + 1, len(address) - 1))
-    typed = data.draw(st.sampled_from([character for character in CHARSET if character != address[place]]))
-    with pytest.raises(DecodeError, match=f"look at character {place + 1}, '{typed}'$"):
-        decode_address(hrp, address[:place] + typed + address[place + 1 :])
+    position = data.draw(st.integers(len(hrp) + 1, len(address) - 1))
+    typed = data.draw(st.sampled_from([character for character in CHARSET if character != address[position]]))
+    with pytest.raises(DecodeError, match=f"look at character {position + 1}, '{typed}'$"):
+        decode_address(hrp, address[:position] + typed + address[position + 1 :])
 
 
-def test_the_packaged_prefixes_are_those_of_the_packaged_networks() -> None:
+def test_packaged_prefixes_match_the_packaged_networks() -> None:
     assert {packaged_spec(name).hrp: name for name in PACKAGED_NETWORKS} == PACKAGED_PREFIXES
 
 
 @pytest.mark.parametrize("padding", [1, 8])
-def test_the_padding_must_be_zero(padding: int) -> None:
+def test_nonzero_padding_is_refused(padding: int) -> None:
     """52 symbols have four bits more than 32 bytes."""
     with pytest.raises(DecodeError, match="padding"):
         decode_address("pyc", bech32m_encode("pyc", [0] * 51 + [padding]))
 
 
 @given(st.text(max_size=100) | st.text(alphabet=CHARSET + "1", max_size=95))
-def test_any_text(text: str) -> None:
+def test_arbitrary_text_round_trips_or_raises_decode_error(text: str) -> None:
     try:
         key = decode_address("pyc", text)
     except DecodeError:

@@ -20,7 +20,7 @@ raw_blocks = st.builds(wire.block, raw_headers, st.lists(raw_transactions, max_s
 
 
 @given(raw_headers, st.lists(raw_transactions, max_size=6))
-def test_round_trip(raw_header: bytes, raws: list[bytes]) -> None:
+def test_block_round_trips(raw_header: bytes, raws: list[bytes]) -> None:
     raw = wire.block(raw_header, raws)
     block = decode_block(raw)
     assert block.raw == raw
@@ -32,7 +32,7 @@ def test_round_trip(raw_header: bytes, raws: list[bytes]) -> None:
 
 
 @given(mutants(raw_blocks) | st.binary(max_size=400))
-def test_any_bytes_decode_to_themselves_or_not_at_all(data: bytes) -> None:
+def test_arbitrary_bytes_round_trip_or_raise_decode_error(data: bytes) -> None:
     try:
         block = decode_block(data)
     except DecodeError:
@@ -41,7 +41,7 @@ def test_any_bytes_decode_to_themselves_or_not_at_all(data: bytes) -> None:
 
 
 @given(raw_blocks, st.data())
-def test_every_cut_is_refused(raw: bytes, data: st.DataObject) -> None:
+def test_truncated_block_is_refused(raw: bytes, data: st.DataObject) -> None:
     with pytest.raises(DecodeError):
         decode_block(raw[: data.draw(st.integers(0, len(raw) - 1))])
 
@@ -53,7 +53,7 @@ def test_trailing_bytes_are_refused(raw: bytes, extra: bytes) -> None:
 
 
 @given(st.integers(1, 2**64 - 1), st.binary(max_size=2000))
-def test_a_lying_count_allocates_nothing(count: int, rest: bytes) -> None:
+def test_inflated_transaction_count_allocates_nothing(count: int, rest: bytes) -> None:
     """A count is checked against the bytes after it, at the minimum of 78 bytes per transaction."""
     raw = bytes(80) + wire.compact_size(count) + rest
 
@@ -65,7 +65,7 @@ def test_a_lying_count_allocates_nothing(count: int, rest: bytes) -> None:
     assert peak_of(decode) < 65_536
 
 
-def test_memory_stays_in_proportion() -> None:
-    """A block of a megabyte of the smallest transactions: objects cost, but a bounded factor."""
+def test_decoding_memory_is_proportional_to_block_size() -> None:
+    """The worst case is a block of the smallest transactions, because each object has an overhead."""
     raw = wire.block(bytes(80), [wire.coinbase(number, bytes(32), 0) for number in range(13_000)])
     assert peak_of(lambda: decode_block(raw)) < 12 * len(raw)

@@ -1,4 +1,4 @@
-"""Genesis: one coinbase, paid to nobody, that commits to the rules."""
+"""The genesis block has one coinbase, which pays nobody and commits to the rules."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pychain.testing.chainspec import wire
 
 
 @pytest.mark.parametrize("name", PACKAGED_NETWORKS)
-def test_shape(name: str) -> None:
+def test_genesis_has_one_coinbase_that_commits_to_the_spec(name: str) -> None:
     spec = packaged_spec(name)
     header = spec.genesis.header
     assert (header.version, header.prev_hash, header.nonce) == (1, bytes(32), 0)
@@ -22,6 +22,6 @@ def test_shape(name: str) -> None:
     assert header.merkle_root == coinbase.txid
 
 
-def test_made_once() -> None:
+def test_genesis_is_built_only_once() -> None:
     spec = packaged_spec("dev")
     assert spec.genesis is spec.genesis

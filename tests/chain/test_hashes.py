@@ -1,4 +1,4 @@
-"""The two ways to write a hash."""
+"""Tests of converting hashes between internal byte order and display hex."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.support.strategies import bytes32
 
 
 @given(bytes32)
-def test_round_trip(digest: bytes) -> None:
+def test_hash_hex_round_trips(digest: bytes) -> None:
     text = hash_hex(digest)
     assert text == digest[::-1].hex()
     assert parse_hash_hex(text) == parse_hash_hex(text.upper()) == digest
@@ -22,13 +22,13 @@ def test_round_trip(digest: bytes) -> None:
     "text",
     ["", "0" * 63, "0" * 65, "0x" + "0" * 62, "g" * 64, "0" * 62 + " 1", " " * 64, "00 " * 21 + "0", "\uff10" * 64],
 )
-def test_what_is_no_hash(text: str) -> None:
+def test_invalid_hash_text_is_refused(text: str) -> None:
     with pytest.raises(DecodeError):
         parse_hash_hex(text)
 
 
 @given(st.text(alphabet="0123456789abcdefABCDEF \n\t", min_size=64, max_size=64))
-def test_any_text_of_the_right_length(text: str) -> None:
+def test_hash_text_is_refused_only_if_it_has_whitespace(text: str) -> None:
     try:
         digest = parse_hash_hex(text)
     except DecodeError:

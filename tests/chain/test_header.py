@@ -1,4 +1,4 @@
-"""Headers: Bitcoin's own, round trips, and bytes of the wrong length."""
+"""Tests of headers: real Bitcoin headers, round trips, and input of the wrong length."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from tests.support.strategies import HeaderFields, headers
 
 
 @pytest.mark.parametrize("known", HEADERS, ids=lambda known: str(known.height))
-def test_bitcoin_header(known: KnownHeader) -> None:
+def test_bitcoin_header_has_its_known_hash_and_meets_its_target(known: KnownHeader) -> None:
     header = decode_header(bytes.fromhex(known.raw))
     assert hash_hex(header.hash) == known.hash
     assert int.from_bytes(header.hash, "little") <= target_from_bits(header.bits)
 
 
-def test_fields_of_the_bitcoin_genesis() -> None:
+def test_bitcoin_genesis_decodes_to_its_known_fields() -> None:
     genesis, first = (decode_header(bytes.fromhex(known.raw)) for known in HEADERS[:2])
     assert (genesis.version, genesis.time, genesis.bits, genesis.nonce) == (1, 1231006505, 0x1D00FFFF, 2083236893)
     assert genesis.prev_hash == bytes(32)
@@ -31,7 +31,7 @@ def test_fields_of_the_bitcoin_genesis() -> None:
 
 
 @given(headers)
-def test_round_trip(fields: HeaderFields) -> None:
+def test_header_round_trips(fields: HeaderFields) -> None:
     header = decode_header(fields.raw)
     values = (fields.version, fields.prev_hash, fields.merkle_root, fields.time, fields.bits, fields.nonce)
     assert header == Header(fields.raw, wire.sha256d(fields.raw), *values)
@@ -39,13 +39,13 @@ def test_round_trip(fields: HeaderFields) -> None:
 
 
 @given(st.lists(headers, max_size=5))
-def test_many_at_once(many: list[HeaderFields]) -> None:
+def test_batch_decoding_equals_single_decoding(many: list[HeaderFields]) -> None:
     raws = [fields.raw for fields in many]
     assert decode_headers(raws) == [decode_header(raw) for raw in raws]
 
 
 @given(st.binary(max_size=200).filter(lambda data: len(data) != HEADER_BYTES))
-def test_wrong_length(data: bytes) -> None:
+def test_header_of_the_wrong_length_is_refused(data: bytes) -> None:
     with pytest.raises(DecodeError, match="a header has 80 bytes"):
         decode_header(data)
     with pytest.raises(DecodeError, match="a header has 80 bytes"):
@@ -53,6 +53,6 @@ def test_wrong_length(data: bytes) -> None:
 
 
 @pytest.mark.parametrize(("prev", "root"), [(31, 32), (33, 32), (32, 0), (32, 64)])
-def test_hashes_of_the_wrong_length_are_a_bug(prev: int, root: int) -> None:
+def test_hash_of_the_wrong_length_fails_an_assertion(prev: int, root: int) -> None:
     with pytest.raises(AssertionError):
         new_header(1, bytes(prev), bytes(root), 0, 0, 0)

@@ -31,7 +31,7 @@ GENESIS_HASHES = {
     "race": "96c148369457d8428039594b81b10e547f449baf3d4da7f2cfcca4f8ad402116",
     "dev": "6c5749cddf3dc01ef62850d0c8259d7a6aa0f880d9faa741058098e22aeff13f",
 }
-"""A network is its genesis hash: a change here is another network."""
+"""A network is identified by its genesis hash, so a change here creates another network."""
 
 
 def packaged_text(name: str) -> str:
@@ -41,12 +41,12 @@ def packaged_text(name: str) -> str:
 # --- the packaged networks
 
 
-def test_all_are_pinned() -> None:
+def test_packaged_networks_all_have_a_pinned_genesis_hash() -> None:
     assert set(GENESIS_HASHES) == set(PACKAGED_NETWORKS)
 
 
 @pytest.mark.parametrize("name", PACKAGED_NETWORKS)
-def test_packaged_genesis(name: str) -> None:
+def test_packaged_genesis_matches_its_pin_and_the_specification(name: str) -> None:
     spec = packaged_spec(name)
     specified = read_network(packaged_text(name))
     assert spec.name == name
@@ -64,7 +64,7 @@ def test_packaged_genesis(name: str) -> None:
         ("dev", 10, 43_200, 7200, "fixed", True),
     ],
 )
-def test_packaged_rules(
+def test_packaged_networks_have_the_expected_rules(
     name: str, spacing_s: int, half_life_s: int, max_future_s: int, retarget: str, dev: bool
 ) -> None:
     spec = packaged_spec(name)
@@ -84,13 +84,13 @@ def test_networks_differ_in_prefix_and_ports() -> None:
     assert len({port for spec in specs for port in (spec.p2p_port, spec.api_port)}) == 2 * len(specs)
 
 
-def test_funded_keys_of_dev() -> None:
+def test_dev_allocations_fund_the_ten_development_keys() -> None:
     seeds = [sha256(b"pychain/dev/" + str(number).encode()).digest() for number in range(10)]
     keys = [key for key, _ in packaged_spec("dev").allocations]
     assert keys == [SigningKey(seed).verify_key.encode() for seed in seeds]
 
 
-def test_unknown_network() -> None:
+def test_unknown_network_error_lists_the_packaged_networks() -> None:
     with pytest.raises(ConfigError, match="network 'mian' is unknown; there are main, test, race, dev"):
         packaged_spec("mian")
 
@@ -104,7 +104,7 @@ scalar_text = st.text(st.characters(codec="utf-8"), max_size=40)
 
 @st.composite
 def networks(draw: st.DrawFn) -> Network:
-    """Any spec that a file may hold; its rules need not exist."""
+    """Generates any spec that a file may hold. The rules that it names need not exist."""
     times = st.integers(0, LAST_TIME)
     positive, u31 = st.integers(1, 2**31 - 1), st.integers(0, 2**31 - 1)
     pow_limit = draw(st.integers(1, 2**256 - 1))
@@ -134,7 +134,7 @@ def networks(draw: st.DrawFn) -> Network:
 
 
 @given(networks())
-def test_canonical_text_is_what_the_document_says(network: Network) -> None:
+def test_canonical_text_matches_the_documented_format(network: Network) -> None:
     spec = spec_of(network)
     assert spec.canonical() == network.canonical_text()
     assert spec.genesis.raw == network.genesis
@@ -142,7 +142,7 @@ def test_canonical_text_is_what_the_document_says(network: Network) -> None:
 
 
 @given(networks(), st.data())
-def test_order_of_a_file_does_not_matter(network: Network, data: st.DataObject) -> None:
+def test_field_order_does_not_change_the_canonical_text(network: Network, data: st.DataObject) -> None:
     file = tomllib.loads(network.toml())
     shuffled = {name: file[name] for name in data.draw(st.permutations(sorted(file)))}
     assert parse_spec(toml_text(shuffled)).canonical() == network.canonical_text()
@@ -174,11 +174,11 @@ COMMITTED_CHANGES: list[dict[str, Any]] = [
 
 
 @pytest.mark.parametrize("change", COMMITTED_CHANGES, ids=",".join)
-def test_every_rule_changes_genesis(change: dict[str, Any]) -> None:
+def test_genesis_hash_changes_with_every_committed_field(change: dict[str, Any]) -> None:
     assert spec_of(replace(PLAIN, **change)).genesis_hash != spec_of(PLAIN).genesis_hash
 
 
-def test_advice_to_nodes_does_not() -> None:
+def test_genesis_hash_ignores_the_name_and_node_settings() -> None:
     file = tomllib.loads(PLAIN.toml())
     file["name"] = "another-name"
     file["node"] = {
@@ -194,7 +194,7 @@ def test_advice_to_nodes_does_not() -> None:
     assert spec.min_chain_work == 77
 
 
-def test_an_allocation_may_name_its_account_by_address() -> None:
+def test_allocation_may_name_its_account_by_address() -> None:
     key = bytes(range(32))
     by_key = replace(PLAIN, allocations=((key, 5),))
     text = by_key.toml().replace(f'"key" = "{key.hex()}"', f'"address" = "{encode_address(PLAIN.hrp, key)}"')
@@ -210,7 +210,7 @@ def test_allocations_keep_the_order_of_the_file() -> None:
     assert forth.genesis_hash != back.genesis_hash
 
 
-def test_start_time_is_genesis_time_where_it_is_not_said() -> None:
+def test_start_time_defaults_to_genesis_time() -> None:
     file = tomllib.loads(PLAIN.toml())
     del file["start_time"]
     assert parse_spec(toml_text(file)).start_time == PLAIN.genesis_time
@@ -219,7 +219,7 @@ def test_start_time_is_genesis_time_where_it_is_not_said() -> None:
 # --- what is refused
 
 REFUSED: list[tuple[str, Any, str]] = [
-    # path in the file, value (None removes it), what the line says
+    # the field's path, its value (None removes it), and a part of the expected error
     ("name", None, "`name` (the network's name) is missing"),
     ("name", "Main", "Expected 1 to 32 of a-z, 0-9, '_' and '-' - at `$.name`"),
     ("name", "", "at `$.name`"),
@@ -297,7 +297,7 @@ REFUSED: list[tuple[str, Any, str]] = [
 
 
 def edited(path: str, value: Any) -> str:
-    """The plain spec's file with one value added or removed."""
+    """Returns the file of the plain spec, with one value set or removed."""
     file = tomllib.loads(PLAIN.toml())
     *tables, name = path.split(".")
     table = file
@@ -311,7 +311,7 @@ def edited(path: str, value: Any) -> str:
 
 
 @pytest.mark.parametrize(("path", "value", "line"), REFUSED)
-def test_refusals(path: str, value: Any, line: str) -> None:
+def test_invalid_field_is_refused_with_a_specific_error(path: str, value: Any, line: str) -> None:
     with pytest.raises(ConfigError) as refused:
         parse_spec(edited(path, value))
     assert line in str(refused.value)
@@ -325,7 +325,7 @@ def refusal_of(file: dict[str, Any]) -> str:
     return str(refused.value)
 
 
-def test_all_missing_fields_are_named_at_once() -> None:
+def test_missing_fields_are_all_named_in_one_error() -> None:
     file = tomllib.loads(PLAIN.toml())
     del file["hrp"], file["maturity"], file["genesis"]["bits"]
     file["upgrades"] = {"max_block_bytes": {}, "retarget": [{"height": 5, "rule": "lwma"}, {}]}
@@ -343,13 +343,13 @@ def test_all_missing_fields_are_named_at_once() -> None:
     }
 
 
-def test_a_misspelt_field_is_named_with_the_missing_one() -> None:
+def test_misspelt_field_is_named_with_the_missing_field() -> None:
     file = tomllib.loads(PLAIN.toml())
     file["spacing"] = file.pop("spacing_s")
     assert re.findall("`(.*?)`", refusal_of(file)) == ["spacing", "spacing_s"]
 
 
-def test_a_field_that_many_entries_lack_is_named_once() -> None:
+def test_field_missing_from_many_entries_is_named_once() -> None:
     file = tomllib.loads(PLAIN.toml())
     file["genesis"]["allocations"] += [{"key": "02" * 32}] * 100
     line = refusal_of(file)
@@ -357,7 +357,7 @@ def test_a_field_that_many_entries_lack_is_named_once() -> None:
     assert "entry 2 (and 99 more)" in line
 
 
-def test_asert_bounds_the_future_by_its_half_life() -> None:
+def test_asert_limits_max_future_to_its_half_life() -> None:
     allowed = replace(PLAIN, retarget="asert", half_life_s=600, max_future_s=600)
     assert spec_of(allowed).max_future_s == 600
     with pytest.raises(ConfigError, match="max_future_s 601 is over half_life_s 600"):
@@ -376,7 +376,7 @@ def test_asert_bounds_the_future_by_its_half_life() -> None:
         ("#" * (MAX_SPEC_BYTES + 1), f"at most {MAX_SPEC_BYTES} characters"),
     ],
 )
-def test_what_is_no_spec_at_all(text: str, line: str) -> None:
+def test_empty_malformed_and_oversized_files_are_refused(text: str, line: str) -> None:
     with pytest.raises(ConfigError) as refused:
         parse_spec(text)
     assert line in str(refused.value)
@@ -389,7 +389,7 @@ PLAIN_FILE = PLAIN.toml().encode()
 @given(
     mutants(st.just(PLAIN_FILE)) | mutants(st.sampled_from([packaged_text(name).encode() for name in ("main", "race")]))
 )
-def test_mutated_files(data: bytes) -> None:
+def test_mutated_file_parses_or_raises_config_error(data: bytes) -> None:
     """A damaged file yields a spec with its genesis, or one line of error."""
     try:
         spec = parse_spec(data.decode("utf-8", errors="replace"))
@@ -399,6 +399,6 @@ def test_mutated_files(data: bytes) -> None:
 
 
 @given(st.text(max_size=200))
-def test_any_text(text: str) -> None:
+def test_arbitrary_text_raises_config_error(text: str) -> None:
     with pytest.raises(ConfigError):
         parse_spec(text)

@@ -23,7 +23,7 @@ SET_COMPACT = [
     (0x04123456, 0x12345600, 0x04123456),
     (0x05009234, 0x92340000, 0x05009234),
     (0x20123456, 0x123456 << 8 * 29, 0x20123456),
-    # and what the wiki and the genesis block show
+    # two more, from the Bitcoin wiki and from the genesis block
     (0x1B0404CB, 0x404CB << 8 * 24, 0x1B0404CB),
     (0x1D00FFFF, 0xFFFF << 8 * 26, 0x1D00FFFF),
 ]
@@ -34,23 +34,23 @@ OVERFLOW = [0xFF123456]
 
 
 @pytest.mark.parametrize(("bits", "value", "again"), SET_COMPACT)
-def test_core_vectors(bits: int, value: int, again: int) -> None:
+def test_compact_encoding_matches_bitcoin_core_vectors(bits: int, value: int, again: int) -> None:
     assert target_from_bits(bits) == value
     assert bits_from_target(value) == again
 
 
-def test_no_sign_bit_is_ever_written() -> None:
+def test_encoding_never_sets_the_sign_bit() -> None:
     assert bits_from_target(0x80) == 0x02008000
 
 
 @pytest.mark.parametrize("bits", [*ZERO, *ZERO_WITH_SIGN, *NEGATIVE, *OVERFLOW])
-def test_core_vectors_that_are_no_target(bits: int) -> None:
+def test_zero_negative_and_overflowing_vectors_are_refused(bits: int) -> None:
     with pytest.raises(DecodeError, match=re.compile("negative|zero|over 256 bits")):
         target_from_bits(bits)
 
 
 def plain_target(bits: int) -> Fraction:
-    """The encoding as its definition has it: a signed number of 23 bits times a power of 256, rounded down."""
+    """Decodes by the definition: a signed 23-bit number times a power of 256, rounded down."""
     digits = Fraction(bits % 2**23)
     sign = -1 if bits & 2**23 else 1
     exponent = bits // 2**24 - 3
@@ -58,7 +58,7 @@ def plain_target(bits: int) -> Fraction:
 
 
 @given(u32 | st.builds(lambda size, digits: size << 24 | digits, st.integers(0, 36), st.integers(0, 2**24 - 1)))
-def test_against_the_definition(bits: int) -> None:
+def test_decoding_matches_the_definition(bits: int) -> None:
     expected = plain_target(bits)
     try:
         target = target_from_bits(bits)
@@ -69,8 +69,8 @@ def test_against_the_definition(bits: int) -> None:
 
 
 @given(u32)
-def test_core_calls_the_same_encodings_wrong(bits: int) -> None:
-    """Negative or overflowing in the terms of Core's SetCompact, or a value of zero."""
+def test_decoding_refuses_the_same_encodings_as_bitcoin_core(bits: int) -> None:
+    """An encoding is invalid if Core's SetCompact calls it negative or overflowing, or if its value is zero."""
     size, word = bits >> 24, bits & 0x7FFFFF
     if size <= 3:
         word >>= 8 * (3 - size)
@@ -86,7 +86,7 @@ def test_core_calls_the_same_encodings_wrong(bits: int) -> None:
 
 
 @given(targets)
-def test_encoding_rounds_down_a_little(target: int) -> None:
+def test_encoding_rounds_down_within_its_precision(target: int) -> None:
     bits = bits_from_target(target)
     rounded = target_from_bits(bits)
     assert rounded <= target
@@ -107,5 +107,5 @@ def test_work_is_the_expected_number_of_hashes(target: int) -> None:
 
 
 @pytest.mark.parametrize(("bits", "work"), [(0x1D00FFFF, 4295032833), (0x207FFFFF, 2), (0x2100FFFF, 1)])
-def test_work_of_bits(bits: int, work: int) -> None:
+def test_work_from_bits_matches_known_values(bits: int, work: int) -> None:
     assert work_from_bits(bits) == work

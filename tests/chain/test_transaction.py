@@ -38,7 +38,7 @@ from tests.support.strategies import (
 
 
 @given(transfers)
-def test_transfer_round_trip(fields: TransferFields) -> None:
+def test_transfer_round_trips(fields: TransferFields) -> None:
     transfer = decode_transaction(fields.raw)
     assert isinstance(transfer, Transfer)
     values = (fields.sender, fields.sequence, fields.amount, fields.fee)
@@ -51,7 +51,7 @@ def test_transfer_round_trip(fields: TransferFields) -> None:
 
 
 @given(mutants(transactions.map(lambda fields: fields.raw)) | st.binary(max_size=400))
-def test_the_recipient_is_known_before_all_else(data: bytes) -> None:
+def test_recipient_of_agrees_with_full_decoding(data: bytes) -> None:
     try:
         transaction = decode_transaction(data)
     except DecodeError:
@@ -61,7 +61,7 @@ def test_the_recipient_is_known_before_all_else(data: bytes) -> None:
 
 
 @given(coinbases)
-def test_coinbase_round_trip(fields: CoinbaseFields) -> None:
+def test_coinbase_round_trips(fields: CoinbaseFields) -> None:
     coinbase = decode_transaction(fields.raw)
     values = (fields.height, fields.recipient, fields.amount, fields.extra)
     assert coinbase == Coinbase(fields.raw, wire.sha256d(fields.raw), *values)
@@ -71,7 +71,7 @@ def test_coinbase_round_trip(fields: CoinbaseFields) -> None:
 
 
 @given(bytes32, transfers)
-def test_what_a_signature_covers(genesis_hash: bytes, fields: TransferFields) -> None:
+def test_signed_message_covers_the_genesis_hash_and_the_body(genesis_hash: bytes, fields: TransferFields) -> None:
     message = wire.signing_message(genesis_hash, fields.body)
     transfer = decode_transaction(fields.raw)
     assert isinstance(transfer, Transfer)
@@ -79,12 +79,12 @@ def test_what_a_signature_covers(genesis_hash: bytes, fields: TransferFields) ->
 
 
 @given(transactions.map(lambda fields: fields.raw), st.binary(max_size=300), st.integers(0, 80))
-def test_end_is_found_inside_other_bytes(raw: bytes, after: bytes, before: int) -> None:
+def test_transaction_end_is_found_inside_a_larger_buffer(raw: bytes, after: bytes, before: int) -> None:
     assert transaction_end(bytes(before) + raw + after, before) == before + len(raw)
 
 
 @given(transactions.map(lambda fields: fields.raw), st.data())
-def test_every_cut_is_refused(raw: bytes, data: st.DataObject) -> None:
+def test_truncated_transaction_is_refused(raw: bytes, data: st.DataObject) -> None:
     with pytest.raises(DecodeError):
         decode_transaction(raw[: data.draw(st.integers(0, len(raw) - 1))])
 
@@ -96,7 +96,7 @@ def test_trailing_bytes_are_refused(raw: bytes, extra: bytes) -> None:
 
 
 @given(mutants(transactions.map(lambda fields: fields.raw)) | st.binary(max_size=400))
-def test_any_bytes_decode_to_themselves_or_not_at_all(data: bytes) -> None:
+def test_arbitrary_bytes_round_trip_or_raise_decode_error(data: bytes) -> None:
     try:
         transaction = decode_transaction(data)
     except DecodeError:
@@ -111,8 +111,8 @@ def test_any_bytes_decode_to_themselves_or_not_at_all(data: bytes) -> None:
 
 
 @pytest.mark.parametrize("kind", [3, 127, 255])
-def test_types_of_later_versions(kind: int) -> None:
-    """They are whole or not, but cannot be read."""
+def test_unknown_types_are_framed_but_not_decoded(kind: int) -> None:
+    """A node can tell whether a transaction of a later version is complete, but cannot read its content."""
     whole = wire.later(kind, bytes(152))
     assert transaction_end(b"\0" + whole + b"\0", 1) == 156
     with pytest.raises(LaterTypeError, match=f"transaction type {kind} needs a newer pychain"):
@@ -123,24 +123,24 @@ def test_types_of_later_versions(kind: int) -> None:
         decode_transaction(whole[:-1])
 
 
-def test_a_lying_length_allocates_nothing() -> None:
-    lying = wire.transfer_body(bytes(32), 0, bytes(32), 0, 0)[:-2] + b"\xff\xff" + bytes(64)
+def test_inflated_memo_length_allocates_nothing() -> None:
+    inflated = wire.transfer_body(bytes(32), 0, bytes(32), 0, 0)[:-2] + b"\xff\xff" + bytes(64)
 
     def decode() -> None:
         with pytest.raises(DecodeError):
-            decode_transaction(lying)
+            decode_transaction(inflated)
 
     assert peak_of(decode) < 65_536
 
 
-def test_no_transaction_has_the_size_of_an_inner_node() -> None:
+def test_transaction_is_always_larger_than_an_inner_merkle_node() -> None:
     """CVE-2017-12842: 64 bytes must never pass as a transaction of a block."""
     assert MIN_TRANSACTION_BYTES == 46 + MIN_EXTRA_BYTES == 78 > 64
     assert 46 + MAX_EXTRA_BYTES == 146
 
 
 @pytest.mark.parametrize("size", [0, 31, 33])
-def test_keys_of_the_wrong_length_are_a_bug(size: int) -> None:
+def test_key_of_the_wrong_length_fails_an_assertion(size: int) -> None:
     with pytest.raises(AssertionError):
         transfer_body(bytes(size), 0, bytes(32), 0, 0, b"")
     with pytest.raises(AssertionError):

@@ -1,6 +1,6 @@
 """The objects whose bytes docs/consensus.md shows: block 1 of network `dev`, with one transfer in it.
 
-Made with the independent encoder from the values that the document states.
+They are built with the independent encoder, from the values that the document states.
 """
 
 from __future__ import annotations

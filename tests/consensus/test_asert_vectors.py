@@ -1,10 +1,10 @@
-"""The published aserti3-2d vectors, run01 to run12, every one of their 15,004 rows.
+"""Tests of ASERT against all 15,004 rows of the published aserti3-2d vectors, run01 to run12.
 
-Bitcoin Cash Node publishes them (qa-assets, test_vectors/aserti3-2d; they are linked from the specification) together
-with the parameters of each run. Here each run is made again from its parameters, its bits by the project's ASERT, and
-the digest of all rows ("iteration height time bits", a line each) is compared with the digest of the published rows;
-the first and the last row stand beside it to be looked at. Three runs draw solve times from C++'s std::mt19937 through
-libstdc++'s distributions, which is restated below.
+Bitcoin Cash Node publishes the vectors with the parameters of each run (qa-assets, test_vectors/aserti3-2d, linked from
+the specification). These tests regenerate each run from its parameters with pychain's ASERT. They compare the digest of
+all rows ("iteration height time bits", one per line) with the digest of the published rows. The first and the last row
+are also given in full, for the reader. Three runs draw solve times from C++'s std::mt19937 through libstdc++'s
+distributions, which are reimplemented below.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ HALF_LIFE_S = 2 * 24 * 3600
 POW_LIMIT = 2**224 - 1
 RECENT_BITS = 0x1802AEE8
 _SEED = 424242
-"""Of the runs that draw their solve times."""
+"""The seed of the runs that draw random solve times."""
 
 
 def mt19937(seed: int) -> Iterator[int]:
-    """The 32-bit outputs of std::mt19937. Python's own generator is the same one, seeded otherwise."""
+    """Yields the 32-bit outputs of std::mt19937. Python uses the same generator, but seeds it differently."""
     state = [seed]
     for index in range(1, 624):
         state.append((1812433253 * (state[-1] ^ state[-1] >> 30) + index) & 0xFFFFFFFF)
@@ -45,7 +45,7 @@ def mt19937(seed: int) -> Iterator[int]:
 
 
 def exponential_times() -> Iterator[int]:
-    """std::exponential_distribution with mean 600, cut to whole seconds: two words make one number in [0, 1)."""
+    """Yields std::exponential_distribution with mean 600, truncated to seconds. Each draw uses two words."""
     words = mt19937(_SEED)
     while True:
         unit = (next(words) + (next(words) << 32)) / 2**64
@@ -53,7 +53,7 @@ def exponential_times() -> Iterator[int]:
 
 
 def uniform_times() -> Iterator[int]:
-    """std::uniform_int_distribution on [-300, 900]: equal shares of the words, what is left over drawn again."""
+    """Yields std::uniform_int_distribution on [-300, 900], which divides the words equally and rejects the rest."""
     share = 0xFFFFFFFF // 1201
     return (word // share - 300 for word in mt19937(_SEED) if word < share * 1201)
 
@@ -73,7 +73,7 @@ def ramp_down() -> Iterator[int]:
 
 @dataclass(frozen=True)
 class Run:
-    """A run's parameters as its head states them; the rows' digest, and the first and last row."""
+    """A run's published parameters, the digest of its rows, and its first and last row."""
 
     number: int
     anchor_bits: int
@@ -165,13 +165,13 @@ RUNS = [
 ]
 
 
-def test_the_generator_is_mt19937() -> None:
+def test_generator_matches_std_mt19937() -> None:
     """The C++ standard demands 4123659995 as the 10,000th output under the default seed, 5489."""
     assert next(islice(mt19937(5489), 9999, None)) == 4123659995
 
 
 @pytest.mark.parametrize("run", RUNS, ids=lambda run: f"run{run.number:02}")
-def test_published_rows(run: Run) -> None:
+def test_asert_target_reproduces_the_published_rows(run: Run) -> None:
     anchor_target = target_from_bits(run.anchor_bits)
     rows = []
     for iteration, height, time in run.blocks():
@@ -186,9 +186,11 @@ ON_OUR_CHAIN = [run for run in RUNS if run.anchor_height == run.height_step == 1
 
 
 @pytest.mark.parametrize("run", ON_OUR_CHAIN, ids=lambda run: f"run{run.number:02}")
-def test_published_rows_on_our_chain(run: Run) -> None:
-    """The same blocks as a branch whose block 1 is the anchor, one spacing after the published parent time. Only the
-    tip and the anchor are read: genesis' own time plays no part."""
+def test_rulebook_reproduces_the_published_rows_on_a_branch(run: Run) -> None:
+    """Block 1 is the anchor, one spacing after the published parent time.
+
+    The rule reads only the tip and the anchor, so the time of genesis does not matter.
+    """
     network = Network(
         retarget="asert",
         genesis_bits=run.anchor_bits,
@@ -207,7 +209,7 @@ def test_published_rows_on_our_chain(run: Run) -> None:
         assert rulebook.next_bits(branch) == bits_from_target(expected)
 
 
-def test_the_anchor_itself_owes_nothing() -> None:
+def test_anchor_time_does_not_change_the_next_bits() -> None:
     """However late block 1 comes, block 2 carries the same bits."""
     rulebook = Rulebook(spec_of(Network(retarget="asert", genesis_bits=0x1D00FFFF, pow_limit=POW_LIMIT)))
     for time in (1, 1_000_000, 2**32 - 1):

@@ -18,7 +18,7 @@ leaf_lists = st.lists(st.sampled_from([wire.sha256d(bytes([n])) for n in range(3
 
 
 def doubled(leaves: list[bytes], level: int) -> list[bytes] | None:
-    """The leaves with the last node of a level sent twice; None if that node has a sibling already."""
+    """Returns the leaves with the last node of a level duplicated, or None if that node already has a sibling."""
     width = 1 << level
     nodes = -(-len(leaves) // width)
     if nodes < 2 or nodes % 2 == 0:
@@ -27,7 +27,7 @@ def doubled(leaves: list[bytes], level: int) -> list[bytes] | None:
 
 
 def padded(leaves: list[bytes], level: int) -> list[bytes]:
-    """The leaves with every odd level below `level` made even by hand, as the tree makes it by itself."""
+    """Returns the leaves with every odd level below `level` padded explicitly, as the tree pads it implicitly."""
     for below in range(level):
         width = 1 << below
         if -(-len(leaves) // width) % 2:
@@ -35,7 +35,7 @@ def padded(leaves: list[bytes], level: int) -> list[bytes]:
     return leaves
 
 
-def test_bitcoin_trees() -> None:
+def test_merkle_roots_match_bitcoin_blocks() -> None:
     known = {header.height: bytes.fromhex(header.raw)[36:68] for header in HEADERS}
     for height, (root, txids) in MERKLE_TREES.items():
         leaves = b"".join(bytes.fromhex(txid)[::-1] for txid in txids)
@@ -45,13 +45,13 @@ def test_bitcoin_trees() -> None:
 
 
 @given(leaf_lists)
-def test_root_and_flag_against_the_oracle(leaves: list[bytes]) -> None:
+def test_root_and_mutation_flag_match_the_oracle(leaves: list[bytes]) -> None:
     assert native.merkle_root_checked(b"".join(leaves)) == (merkle_root(leaves), is_mutated(leaves))
 
 
 @pytest.mark.parametrize("count", range(1, 34))
-def test_every_mutant_of_every_size(count: int) -> None:
-    """Distinct leaves are no mutation; the last node of any odd level sent twice keeps the root and is noticed."""
+def test_duplicated_tail_is_detected_at_every_size_and_level(count: int) -> None:
+    """Distinct leaves are not flagged. Duplicating the last node of an odd level keeps the root, and is flagged."""
     leaves = [wire.sha256d(bytes([number])) for number in range(count)]
     root, mutated = native.merkle_root_checked(b"".join(leaves))
     assert (root, mutated) == (merkle_root(leaves), False)
@@ -63,7 +63,7 @@ def test_every_mutant_of_every_size(count: int) -> None:
 
 
 @given(st.lists(st.binary(max_size=3), min_size=1, max_size=9), st.booleans())
-def test_check_body(extras: list[bytes], honest: bool) -> None:
+def test_check_body_accepts_only_the_correct_merkle_root(extras: list[bytes], honest: bool) -> None:
     """A block's transactions are the leaves; a wrong root is the sender's fault, whatever the transactions are."""
     transactions = [wire.coinbase(number, bytes(32), 0, extra + bytes(32)) for number, extra in enumerate(extras)]
     root = wire.root_of(transactions) if honest else bytes(32)
@@ -76,7 +76,7 @@ def test_check_body(extras: list[bytes], honest: bool) -> None:
         assert refused.value.rule is Rule.MERKLE_ROOT
 
 
-def test_wrong_root_is_said_before_mutation() -> None:
+def test_wrong_root_is_reported_before_mutation() -> None:
     """If a body has both faults, the wrong root is reported: equal neighbours prove nothing about another block."""
     twice = [wire.coinbase(1, bytes(32), 0)] * 2
     block = decode_block(wire.block(wire.header(1, bytes(32), bytes(32), 0, 0, 0), twice))

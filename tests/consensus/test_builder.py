@@ -1,4 +1,4 @@
-"""The chain builder's blocks under every retarget rule, judged by the reference chain."""
+"""Tests that the reference chain accepts the chain builder's blocks under every retarget rule."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def network_of(rule: str) -> Network:
 
 @settings(max_examples=examples(15))
 @given(st.sampled_from(list(RETARGET_RULES.built_in)), st.lists(st.integers(1, 40), min_size=1, max_size=14))
-def test_any_pace_under_any_rule(rule: str, waits: list[int]) -> None:
+def test_built_blocks_are_valid_at_any_pace_under_any_rule(rule: str, waits: list[int]) -> None:
     """The chain accepts bits that follow the blocks' times, and the supply is exact."""
     network = network_of(rule)
     builder = ChainBuilder(network)
@@ -48,8 +48,8 @@ def test_any_pace_under_any_rule(rule: str, waits: list[int]) -> None:
 
 
 @pytest.mark.parametrize("rule", RETARGET_RULES.built_in)
-def test_branches(rule: str) -> None:
-    """A builder remembers each branch: what is built on an old block follows from that block's own headers."""
+def test_builder_extends_an_old_block_into_a_valid_branch(rule: str) -> None:
+    """The builder keeps every branch, so a block's bits follow from its own ancestors."""
     builder = ChainBuilder(network_of(rule))
     trunk = builder.chain(4)
     branch = builder.chain(5, on=trunk[1].hash)

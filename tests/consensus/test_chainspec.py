@@ -1,4 +1,4 @@
-"""Play every case of the executable chain specification on every driver."""
+"""Runs every case of the conformance suite on every driver."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ DRIVERS: dict[str, DriverFactory] = {"reference": ReferenceChain}
 
 @pytest.mark.parametrize("driver", DRIVERS)
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.name)
-def test_case(case: Case, driver: str) -> None:
+def test_driver_passes_the_conformance_case(case: Case, driver: str) -> None:
     play(case.make(), DRIVERS[driver])
 
 
-def test_there_are_enough_cases() -> None:
+def test_suite_has_at_least_100_uniquely_named_cases() -> None:
     twice = [name for name, times in Counter(case.name for case in CASES).items() if times > 1]
     assert twice == []
     assert len(CASES) >= 100
 
 
-def test_every_rule_is_exercised() -> None:
+def test_suite_exercises_every_rule() -> None:
     exercised = {code for case in CASES for code in case.make().codes()}
     assert exercised == {rule.code for rule in Rule}

@@ -1,4 +1,4 @@
-"""The executable chain specification as another implementation meets it: a program, a port, and `submitblock`."""
+"""Runs the conformance suite as another implementation would use it: against a program, over `submitblock`."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 
 from pychain.testing.chainspec.cases import CASES
 
-PATIENCE_S = 120.0
+TIMEOUT_S = 120.0
 NODE = (
     *(sys.executable, "-m", "pychain", "node", "--network", "{spec}", "--datadir", "{datadir}", "--api-port", "{port}"),
     *("--p2p-port", "0", "--connect-only", "--no-live"),
@@ -19,33 +19,35 @@ NODE = (
 PROGRAM = (sys.executable, "-m", "pychain.testing.chainspec", "--cookie", "{datadir}/.cookie")
 
 
-def hold(*patterns: str, command: tuple[str, ...] = NODE, timeout_s: float = PATIENCE_S) -> tuple[int, dict[str, str]]:
-    """The exit code, and what became of each case."""
+def run_suite(
+    *patterns: str, command: tuple[str, ...] = NODE, timeout_s: float = TIMEOUT_S
+) -> tuple[int, dict[str, str]]:
+    """Runs the suite against a command. Returns the exit code and the outcome of each case."""
     chosen = [word for pattern in patterns for word in ("--case", pattern)]
-    words = [*PROGRAM, *chosen, "--", *command]
-    done = subprocess.run(words, capture_output=True, text=True, check=False, timeout=timeout_s)
+    argv = [*PROGRAM, *chosen, "--", *command]
+    done = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=timeout_s)
     assert done.stderr == ""
     return done.returncode, {line[10:].partition(":")[0]: line[:10].strip() for line in done.stdout.splitlines()}
 
 
 @pytest.mark.wide
-def test_our_own_node_keeps_it() -> None:
+def test_node_passes_selected_cases_over_http() -> None:
     names = ("there_and_back", "too_early_and_later_accepted", "reconsidering_does_not_verify")
-    assert hold(*names) == (0, dict.fromkeys([case.name for case in CASES if case.name in names], "ok"))
+    assert run_suite(*names) == (0, dict.fromkeys([case.name for case in CASES if case.name in names], "ok"))
 
 
-def test_a_chain_that_breaks_a_rule_fails() -> None:
-    """A node of another network: its rewards are halved sooner."""
+def test_node_with_different_rules_fails_the_suite() -> None:
+    """The node runs another network, whose subsidy halves sooner."""
     halved = "sed -i 's/^.halving_interval. =.*/halving_interval = 1/' {spec}; exec \"$@\""
-    code, outcomes = hold("one_more_block_wins", command=("sh", "-c", halved, "sh", *NODE))
+    code, outcomes = run_suite("one_more_block_wins", command=("sh", "-c", halved, "sh", *NODE))
     assert (code, outcomes) == (1, {"one_more_block_wins": "FAILED"})
 
 
-def test_a_program_that_does_not_start_is_told() -> None:
-    assert hold("one_more_block_wins", command=("false",)) == (1, {"one_more_block_wins": "FAILED"})
+def test_program_that_does_not_start_is_reported_as_failed() -> None:
+    assert run_suite("one_more_block_wins", command=("false",)) == (1, {"one_more_block_wins": "FAILED"})
 
 
 @pytest.mark.long
 @pytest.mark.timeout(1200)
-def test_our_own_node_keeps_all_of_it() -> None:
-    assert hold(timeout_s=1200) == (0, dict.fromkeys([case.name for case in CASES], "ok"))
+def test_node_passes_all_cases_over_http() -> None:
+    assert run_suite(timeout_s=1200) == (0, dict.fromkeys([case.name for case in CASES], "ok"))

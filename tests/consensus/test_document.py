@@ -48,13 +48,13 @@ def integer(text: str) -> int:
 
 
 @pytest.mark.parametrize("title", HEX_EXAMPLES)
-def test_hex_examples(title: str) -> None:
+def test_hex_examples_match_the_encoder(title: str) -> None:
     assert DOCUMENT.hex_bytes(title) == HEX_EXAMPLES[title]
 
 
 @pytest.mark.parametrize("title", HEX_EXAMPLES)
-def test_hashes_beside_the_examples(title: str) -> None:
-    """In display order."""
+def test_example_hashes_are_correct(title: str) -> None:
+    """The document shows hashes in display order."""
     assert f"`{hash_hex(wire.sha256d(HEX_EXAMPLES[title]))}`" in DOCUMENT.section(title)
 
 
@@ -71,23 +71,23 @@ def test_hashes_beside_the_examples(title: str) -> None:
     ],
     ids=["header", "transfer", "shared", "coinbase"],
 )
-def test_comments_name_fields_and_values(title: str, record: object) -> None:
-    """They follow the section's field table; a comment gives the value where that is a number or a text."""
+def test_hex_comments_name_the_correct_fields_and_values(title: str, record: object) -> None:
+    """The comments follow the section's table of fields. A comment gives the value if it is a number or text."""
     lines = DOCUMENT.hex_lines(title)
     names = [comment.partition(":")[0] for _, comment in lines]
     assert names == [row[0] for row in DOCUMENT.rows(title, "field", "type")]
     for (data, comment), name in zip(lines, names, strict=True):
-        told = comment.partition(": ")[2]
-        if told.startswith('"'):
-            assert told == f'"{data.decode()}"'
-        elif told:
-            assert integer(told) == int.from_bytes(data, "little")
+        stated = comment.partition(": ")[2]
+        if stated.startswith('"'):
+            assert stated == f'"{data.decode()}"'
+        elif stated:
+            assert integer(stated) == int.from_bytes(data, "little")
         if hasattr(record, name):
             assert getattr(record, name) in (data, int.from_bytes(data, "little"))
 
 
-def test_the_example_block_is_valid() -> None:
-    """It is what block 1 of `dev` may be: signatures, work, balances and all."""
+def test_example_block_is_valid() -> None:
+    """The example is a valid block 1 of `dev`, including its signatures, work and balances."""
     block = verify_block(DEV, BLOCK)
     connection = connect_block(DEV, block, 1, Accounts(genesis_accounts(DEV)), None)
     assert connection.changes[SENDER.key].sequence == 1
@@ -96,7 +96,7 @@ def test_the_example_block_is_valid() -> None:
     assert f"`{hash_hex(BLOCK[36:68])}`" in DOCUMENT.section("Block")
 
 
-def test_what_the_signature_covers() -> None:
+def test_signature_example_verifies() -> None:
     section = DOCUMENT.section("Signatures")
     assert f"it has {len(MESSAGE)} bytes" in section
     assert f"`{DEV.genesis_hash.hex()}`" in section
@@ -104,7 +104,7 @@ def test_what_the_signature_covers() -> None:
     assert native.verify_strict(SENDER.key, MESSAGE, TRANSFER[-64:])
 
 
-def test_table_of_targets() -> None:
+def test_target_table_matches_the_code() -> None:
     for bits, target, work in DOCUMENT.rows("Target and work", "bits", "target"):
         if work:
             assert f"{target_from_bits(integer(bits)):064x}" == target
@@ -115,7 +115,7 @@ def test_table_of_targets() -> None:
                 target_from_bits(integer(bits))
 
 
-def test_table_of_merkle_nodes() -> None:
+def test_merkle_table_matches_the_code() -> None:
     leaves = [wire.sha256d(letter) for letter in (b"a", b"b", b"c")]
     levels = merkle_levels(leaves)
     shown = [bytes.fromhex(value) for _, value in DOCUMENT.rows("Merkle root", "node")]
@@ -124,22 +124,22 @@ def test_table_of_merkle_nodes() -> None:
     assert native.merkle_root_checked(b"".join([*leaves, leaves[-1]])) == (shown[-1], True)
 
 
-def test_table_of_subsidies() -> None:
+def test_subsidy_table_matches_the_code() -> None:
     rows = DOCUMENT.rows("Subsidy", "height on `main`")
     assert len(rows) > 3
     for height, amount in rows:
         assert subsidy(packaged_spec("main"), integer(height)) == integer(amount)
 
 
-def test_table_of_next_bits() -> None:
+def test_next_bits_table_matches_the_code() -> None:
     """Each row states spacing, window or half-life, bits, and the times of some blocks."""
     rows = DOCUMENT.rows("Difficulty", "rule")
     assert [rule for rule, _, _ in rows] == ["asert", "bitcoin", "lwma"]
-    for rule, story, expected in rows:
-        known = {name: int(value) for name, value in re.findall(r"(spacing|half-life|window) (\d+)", story)}
-        bits = integer(re.findall(r"0x[0-9a-f]{8}", story)[0])
-        first = int(re.findall(r"times of blocks (\d)", story)[0])
-        times = [int(time) for time in story.rpartition(": ")[2].split(", ")]
+    for rule, description, expected in rows:
+        known = {name: int(value) for name, value in re.findall(r"(spacing|half-life|window) (\d+)", description)}
+        bits = integer(re.findall(r"0x[0-9a-f]{8}", description)[0])
+        first = int(re.findall(r"times of blocks (\d)", description)[0])
+        times = [int(time) for time in description.rpartition(": ")[2].split(", ")]
         network = Network(
             retarget=rule,
             retarget_params={"window": known["window"]} if "window" in known else {},
@@ -152,7 +152,7 @@ def test_table_of_next_bits() -> None:
         assert f"0x{Rulebook(spec_of(network)).next_bits(branch):08x}" == expected
 
 
-def test_table_of_addresses() -> None:
+def test_address_table_matches_the_code() -> None:
     for prefix, key, address in DOCUMENT.rows("Addresses", "prefix", "key"):
         assert encode_address(prefix, bytes.fromhex(key)) == address
 
@@ -160,8 +160,8 @@ def test_table_of_addresses() -> None:
 # --- chain specs and genesis
 
 
-def test_table_of_spec_fields() -> None:
-    """The fields of a file, except those that are not committed according to the text."""
+def test_spec_field_table_lists_every_field() -> None:
+    """The table has all fields of a spec file, except those that the text describes as not committed."""
     fields = {row[0] for row in DOCUMENT.rows("Chain spec", "field", "range")}
     assert fields | {"name", "node", "upgrades"} == set(_SpecFile.__struct_fields__)
     node = next(field.type for field in msgspec.structs.fields(_SpecFile) if field.name == "node")
@@ -169,29 +169,29 @@ def test_table_of_spec_fields() -> None:
         assert f"`{name}`" in DOCUMENT.section("Chain spec")
 
 
-def test_canonical_text_of_main() -> None:
+def test_canonical_text_example_matches_main() -> None:
     canonical = DOCUMENT.block("Chain spec", "json").strip().encode()
     assert canonical == packaged_spec("main").canonical()
     assert f"`{wire.sha256d(canonical).hex()}`" in DOCUMENT.section("Chain spec")
 
 
-def test_the_example_of_a_mark() -> None:
+def test_upgrade_mark_example_matches_the_code() -> None:
     main = resources.files("pychain.chain").joinpath("networks", "main.toml").read_text("utf-8")
     spec = parse_spec(f"{main.partition('[upgrades]')[0]}\n{DOCUMENT.block('Upgrades', 'toml')}")
     described = DOCUMENT.block("Upgrades", "json").strip().encode()
     assert spec.upgrades.marks[140_000] == wire.sha256d(described)
 
 
-def test_genesis_of_main() -> None:
+def test_genesis_example_matches_main() -> None:
     assert DOCUMENT.hex_bytes("Genesis") == packaged_spec("main").genesis.raw
 
 
-def test_table_of_genesis_hashes() -> None:
+def test_genesis_hash_table_matches_the_code() -> None:
     rows = DOCUMENT.rows("Genesis", "network", "genesis hash")
     assert rows == [[name, hash_hex(packaged_spec(name).genesis_hash)] for name in PACKAGED]
 
 
-def test_table_of_networks() -> None:
+def test_network_table_matches_the_packaged_specs() -> None:
     specs = [packaged_spec(name) for name in PACKAGED]
     assert DOCUMENT.rows("Genesis", "network", "prefix") == [
         [
@@ -214,7 +214,7 @@ def test_table_of_networks() -> None:
 # --- rules
 
 
-def test_table_of_rules() -> None:
+def test_rule_table_matches_the_code() -> None:
     rows = DOCUMENT.rows("Rules", "code", "level")
     assert rows == [[rule.code, rule.level.value, rule.blame.value, rule.meaning] for rule in Rule]
 
@@ -229,7 +229,7 @@ def program() -> dict[str, Any]:
     return namespace
 
 
-def test_the_decoder_reads_the_example(program: dict[str, Any]) -> None:
+def test_documented_decoder_reads_the_example_block(program: dict[str, Any]) -> None:
     read: Callable[[bytes], tuple[dict[str, Any], list[dict[str, Any]]]] = program["read_block"]
     header, transactions = read(BLOCK)
     block = decode_block(BLOCK)
@@ -244,19 +244,19 @@ def test_the_decoder_reads_the_example(program: dict[str, Any]) -> None:
         read(BLOCK + b"\0")
 
 
-def test_the_decoder_finds_its_way_past_later_types(program: dict[str, Any]) -> None:
+def test_documented_decoder_skips_unknown_types(program: dict[str, Any]) -> None:
     later = wire.later(9, bytes(300))
     _, transactions = program["read_block"](BLOCK[:80] + b"\x03" + BLOCK[81:] + later)
     assert transactions[2] == {"type": 9, "length": 300, "txid": wire.sha256d(later)}
 
 
-def test_the_decoder_reads_long_counts(program: dict[str, Any]) -> None:
+def test_documented_decoder_reads_multi_byte_counts(program: dict[str, Any]) -> None:
     raw = wire.block(bytes(80), [wire.coinbase(number, bytes(32), 0) for number in range(300)])
     _, transactions = program["read_block"](raw)
     assert [transaction["height"] for transaction in transactions] == list(range(300))
 
 
-def test_the_miner_mines_what_a_chain_accepts(program: dict[str, Any]) -> None:
+def test_documented_miner_produces_valid_blocks(program: dict[str, Any]) -> None:
     network = Network(maturity=0, allocations=((SENDER.key, 1000),))
     chain = ReferenceChain(network.toml(), network.genesis_time + 1000)
     time = network.genesis_time + 10

@@ -1,5 +1,7 @@
-"""Drawn blocks, valid or broken in one rule: the C core, its Python twin and the specification give the same accounts,
-undo record and code."""
+"""Differential test on random blocks that are valid or break one rule.
+
+The C core, its Python reference and the specification must give the same accounts, undo record and error code.
+"""
 
 from __future__ import annotations
 
@@ -27,47 +29,47 @@ from tests.support.accounts import Accounts
 from tests.support.builder import spec_of
 from tests.support.undo import encode_undo
 
-PEOPLE = [signer(f"person {number}") for number in range(6)]
+SIGNERS = [signer(f"person {number}") for number in range(6)]
 NETWORKS = [Network(maturity=each, initial_subsidy=5, halving_interval=2, max_block_bytes=3000) for each in range(3)]
 IN_A_TRANSFER = ("sequence", "balance", "last sequence", "overflow", "memo", "signature")
 FAULTS = (*IN_A_TRANSFER, "height", "amount", "extra", "no coinbase", "two coinbases", "type", "root", "cut", "length")
-TWINS = (
+NATIVE_FUNCTIONS = (
     *("Table", "look_up", "apply_transfers", "transfers_in_bounds"),
     *("transaction_types", "transaction_offsets", "transfer_rows"),
 )
 Result = str | tuple[dict[bytes, Account], bytes]
 
 
-def drawn_state(draw: Random, network: Network) -> specified.State:
+def random_state(rng: Random, network: Network) -> specified.State:
     accounts = {
-        each.key: specified.Account(draw.choice((1, 40, 2**32, 2**59)), draw.choice((0, 1, 2**32, 2**63)))
-        for each in draw.sample(PEOPLE, draw.randrange(len(PEOPLE)))
+        each.key: specified.Account(rng.choice((1, 40, 2**32, 2**59)), rng.choice((0, 1, 2**32, 2**63)))
+        for each in rng.sample(SIGNERS, rng.randrange(len(SIGNERS)))
     }
-    height = draw.randrange(8)
-    rewards = [specified.Reward(draw.choice(PEOPLE).key, draw.randrange(3)) for _ in range(height)]
+    height = rng.randrange(8)
+    rewards = [specified.Reward(rng.choice(SIGNERS).key, rng.randrange(3)) for _ in range(height)]
     return specified.State(height, accounts, tuple(rewards[: network.maturity]))
 
 
-def drawn_transfers(
-    draw: Random, network: Network, state: specified.State, fault: str
+def random_transfers(
+    rng: Random, network: Network, state: specified.State, fault: str
 ) -> tuple[list[bytes], list[bytes], int]:
-    """Transfers, the accounts that they name, and their fees."""
+    """Returns random transfers, the accounts that they name, and the sum of their fees."""
     balances = Counter({key: each.balance for key, each in state.accounts.items()})
     sequences = Counter({key: each.sequence for key, each in state.accounts.items()})
-    faults = [fault] * (fault in IN_A_TRANSFER) + [""] * draw.randrange(5)
+    faults = [fault] * (fault in IN_A_TRANSFER) + [""] * rng.randrange(5)
     raws, named, fees = [], [], 0
-    for wrong in draw.sample(faults, len(faults)):
-        sender, recipient = draw.choice(PEOPLE), draw.choice(PEOPLE).key
+    for wrong in rng.sample(faults, len(faults)):
+        sender, recipient = rng.choice(SIGNERS), rng.choice(SIGNERS).key
         has, sequence = balances[sender.key], sequences[sender.key]
-        fee = draw.randint(0, has)
-        amount = draw.choice((0, has - fee, draw.randint(0, has - fee)))
+        fee = rng.randint(0, has)
+        amount = rng.choice((0, has - fee, rng.randint(0, has - fee)))
         fields = {
-            "sequence": (sequence ^ 1 << draw.choice((0, 32, 63)), recipient, amount, fee),
+            "sequence": (sequence ^ 1 << rng.choice((0, 32, 63)), recipient, amount, fee),
             "last sequence": (2**64 - 1, recipient, amount, fee),
-            "balance": (sequence, recipient, draw.choice((has + 1, 2**64 - 1)) - fee, fee),
+            "balance": (sequence, recipient, rng.choice((has + 1, 2**64 - 1)) - fee, fee),
             "overflow": (sequence, recipient, 2**64 - 1 - fee, fee + 1),
         }.get(wrong, (sequence, recipient, amount, fee))
-        raw = sender.transfer(network.genesis_hash, *fields, bytes(513 if wrong == "memo" else draw.choice((0, 9))))
+        raw = sender.transfer(network.genesis_hash, *fields, bytes(513 if wrong == "memo" else rng.choice((0, 9))))
         raws.append(raw[:-32] + bytes(32) if wrong == "signature" else raw)
         balances[sender.key] -= amount + fee
         balances[recipient] += amount
@@ -77,15 +79,15 @@ def drawn_transfers(
     return raws, named, fees
 
 
-def drawn_block(draw: Random, network: Network, state: specified.State, fault: str) -> tuple[bytes, list[bytes]]:
-    """A block, and the accounts that it touches."""
-    raws, touched, fees = drawn_transfers(draw, network, state, fault)
-    height, miner = state.height + 1, draw.choice(PEOPLE).key
+def random_block(rng: Random, network: Network, state: specified.State, fault: str) -> tuple[bytes, list[bytes]]:
+    """Returns a random block, and the accounts that it touches."""
+    raws, touched, fees = random_transfers(rng, network, state, fault)
+    height, miner = state.height + 1, rng.choice(SIGNERS).key
     due = network.subsidy(height) + fees
     extra = bytes(133 if fault == "extra" else 32)
     raws.insert(0, wire.coinbase(height ^ (fault == "height"), miner, due ^ (fault == "amount"), extra))
     raws = {
-        "no coinbase": [PEOPLE[0].transfer(network.genesis_hash, 7, miner, 1), *raws[1:]],
+        "no coinbase": [SIGNERS[0].transfer(network.genesis_hash, 7, miner, 1), *raws[1:]],
         "two coinbases": [*raws, wire.coinbase(height, miner, due + 1)],
         "type": [*raws, wire.later(9, bytes(152))],
     }.get(fault, raws)
@@ -111,7 +113,7 @@ def by_specification(network: SpecifiedNetwork, state: specified.State, raw: byt
 
 
 def by_package(spec: ChainSpec, state: specified.State, raw: bytes, *, in_a_row: bool = False) -> Result:
-    """Every other account is in a table, over a store with the rest."""
+    """Connects the block with the package. Half of the accounts are in a layer's table, and half in the store below."""
     accounts = [(key, Account(*each)) for key, each in state.accounts.items()]
     layer, after = AccountLayer(Accounts(dict(accounts[::2]))), Accounts(dict(accounts))
     layer.changes.update(accounts[1::2])
@@ -131,20 +133,20 @@ def by_package(spec: ChainSpec, state: specified.State, raw: bytes, *, in_a_row:
 
 
 @pytest.mark.parametrize("count", [300, pytest.param(100_000, marks=[pytest.mark.long, pytest.mark.timeout(3600)])])
-def test_core_twin_and_specification_agree(count: int) -> None:
+def test_core_reference_and_specification_agree(count: int) -> None:
     networks = [(each, spec_of(each), read_network(each.toml())) for each in NETWORKS]
     seen = Counter[str]()
     for seed in range(count):
-        draw = Random(seed)
-        network, spec, written = draw.choice(networks)
-        state = drawn_state(draw, network)
-        raw, touched = drawn_block(draw, network, state, draw.choice(FAULTS) if seed % 2 else "")
+        rng = Random(seed)
+        network, spec, written = rng.choice(networks)
+        state = random_state(rng, network)
+        raw, touched = random_block(rng, network, state, rng.choice(FAULTS) if seed % 2 else "")
         expected = by_specification(written, state, raw, touched)
         assert by_package(spec, state, raw) == by_package(spec, state, raw, in_a_row=True) == expected, seed
         with pytest.MonkeyPatch.context() as patch:
-            for name in TWINS:
+            for name in NATIVE_FUNCTIONS:
                 patch.setattr(native, name, getattr(reference, name))
             assert by_package(spec, state, raw) == expected, seed
         seen[expected if isinstance(expected, str) else "valid"] += 1
     assert seen.pop("valid") == count // 2
-    assert len(seen) >= len(FAULTS), seen  # by chance also two equal transfers
+    assert len(seen) >= len(FAULTS), seen  # two transfers can also be equal by chance

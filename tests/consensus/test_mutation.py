@@ -26,14 +26,14 @@ PAYS = [ALICE.transfer(NETWORK.genesis_hash, sequence, BOB.key, 1, 1, bytes(sequ
 GOOD = forge(NETWORK, "good", genesis(NETWORK), PAYS)
 
 
-def test_the_original_is_good() -> None:
+def test_unmutated_block_is_valid() -> None:
     block = verify_block(SPEC, GOOD.raw)
     assert block.raw == GOOD.raw
     assert [parse_transfer(pay) for pay in PAYS] == list(block.transactions[1:])
 
 
 @given(mutants(st.just(GOOD.raw)) | st.binary(max_size=400))
-def test_mutated_block(data: bytes) -> None:
+def test_mutated_block_is_rejected_unless_only_free_fields_changed(data: bytes) -> None:
     """A mutation that still passes differs only in free fields of the header, and has its own proof of work."""
     rule = broken_rule(lambda: verify_block(SPEC, data))
     if rule is None:
@@ -44,7 +44,7 @@ def test_mutated_block(data: bytes) -> None:
 
 
 @given(mutants(st.just(GOOD.raw[80:])) | st.binary(max_size=400))
-def test_no_other_body_condemns_a_block(body: bytes) -> None:
+def test_wrong_body_never_marks_a_block_invalid(body: bytes) -> None:
     """With a valid header, any bytes other than the true body are only the sender's fault: otherwise the first peer to
     send garbage could make a valid block permanently invalid.
     """
@@ -57,7 +57,7 @@ def test_no_other_body_condemns_a_block(body: bytes) -> None:
 
 
 @given(st.lists(st.sampled_from(GOOD.transactions), max_size=8))
-def test_no_other_arrangement_condemns_a_block(transactions: list[bytes]) -> None:
+def test_rearranged_transactions_never_mark_a_block_invalid(transactions: list[bytes]) -> None:
     rule = broken_rule(lambda: verify_block(SPEC, GOOD.with_body(transactions)))
     if tuple(transactions) == GOOD.transactions:
         assert rule is None
@@ -66,8 +66,8 @@ def test_no_other_arrangement_condemns_a_block(transactions: list[bytes]) -> Non
 
 
 @given(mutants(st.sampled_from(PAYS)) | st.binary(max_size=300))
-def test_mutated_transfer(data: bytes) -> None:
-    """A single transfer: malformed, out of bounds, not signed, or one of the originals."""
+def test_mutated_transfer_is_rejected(data: bytes) -> None:
+    """A single transfer is malformed, out of bounds or badly signed, unless it is one of the originals."""
 
     rule = broken_rule(lambda: check_transfer(SPEC, data))
     if data in PAYS:
@@ -78,7 +78,7 @@ def test_mutated_transfer(data: bytes) -> None:
 
 
 @given(headers)
-def test_any_header_proves_work_or_not(fields: HeaderFields) -> None:
+def test_proof_of_work_check_matches_the_definition(fields: HeaderFields) -> None:
     header = decode_header(fields.raw)
     size, digits, sign = fields.bits >> 24, fields.bits & 0x7FFFFF, fields.bits & 0x800000
     target = digits * 256**size // 256**3
@@ -91,14 +91,14 @@ def test_any_header_proves_work_or_not(fields: HeaderFields) -> None:
     assert broken_rule(lambda: check_proof_of_work(SPEC, header)) is expected
 
 
-def test_an_oversize_block_is_not_even_looked_at() -> None:
+def test_oversized_block_is_rejected_before_parsing() -> None:
     raw = GOOD.raw + bytes(8_000_000)
     assert peak_of(lambda: broken_rule(lambda: parse_block(SPEC, raw))) < 65_536
     assert broken_rule(lambda: parse_block(SPEC, raw)) is Rule.BLOCK_LENGTH
 
 
 @given(st.integers(1, 2**64 - 1))
-def test_a_lying_count_costs_nothing(count: int) -> None:
+def test_inflated_transaction_count_allocates_nothing(count: int) -> None:
     raw = GOOD.header + wire.compact_size(count) + bytes(77)
     assert peak_of(lambda: broken_rule(lambda: parse_block(SPEC, raw))) < 65_536
     assert broken_rule(lambda: parse_block(SPEC, raw)) is Rule.BLOCK_ENCODING

@@ -1,7 +1,7 @@
-"""What others publish judges the specification.
+"""Tests of the specification against published test vectors.
 
-That is facts of Bitcoin's chain, and the vectors of Bitcoin Core, of Bitcoin Cash Node, of RFC 8032, of ZIP-215 and of
-"Taming the many EdDSAs". Where they are kept says who made them; the node's own code is held against them there.
+The vectors are data from Bitcoin's chain, and the vectors of Bitcoin Core, Bitcoin Cash Node, RFC 8032, ZIP-215 and
+"Taming the many EdDSAs". The modules that define them name their sources, and test the node's own code against them.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from tests.native.vectors import RFC_8032, SMALL_ORDER_ENCODINGS, ZIP_215_MESSAG
 KNOWN = {known.height: read_header(Reader(bytes.fromhex(known.raw))) for known in HEADERS}
 
 
-class SomeHeaders(Sequence[Header]):
+class SparseHeaders(Sequence[Header]):
     """A branch of which only some headers are known: a rule that reads any other fails."""
 
     def __init__(self, known: Mapping[int, Header]) -> None:
@@ -50,7 +50,7 @@ def bare(time: int, bits: int) -> Header:
 # --- Bitcoin
 
 
-def test_headers_of_bitcoin() -> None:
+def test_bitcoin_headers_have_their_hashes_and_valid_work() -> None:
     for known in HEADERS:
         header = KNOWN[known.height]
         assert (header.hash[::-1].hex(), header.raw.hex()) == (known.hash, known.raw)
@@ -59,14 +59,14 @@ def test_headers_of_bitcoin() -> None:
             check_proof_of_work(BITCOIN, header._replace(hash=b"\xff" * 32))
 
 
-def test_merkle_trees_of_bitcoin() -> None:
+def test_merkle_roots_match_bitcoin_blocks() -> None:
     for root, txids in MERKLE_TREES.values():
         leaves = [bytes.fromhex(txid)[::-1] for txid in txids]
         assert merkle_root(leaves)[::-1].hex() == root
         assert not is_mutated(leaves)
 
 
-def test_targets_of_bitcoin_core() -> None:
+def test_compact_targets_match_bitcoin_core_vectors() -> None:
     for bits, target, again in SET_COMPACT:
         assert target_of(bits) == target
         assert bits_of(target) == again
@@ -75,17 +75,17 @@ def test_targets_of_bitcoin_core() -> None:
             target_of(bits)
 
 
-def test_retarget_vectors_of_bitcoin_core() -> None:
+def test_retargeting_matches_bitcoin_core_vectors() -> None:
     for height, first, last, bits, due in CORE_VECTORS:
-        branch = SomeHeaders({height - 2015: bare(first, bits), height: bare(last, bits)})
+        branch = SparseHeaders({height - 2015: bare(first, bits), height: bare(last, bits)})
         assert next_bits(BITCOIN, branch) == due
 
 
 @pytest.mark.parametrize("first", [0, 30240, 32256, 864864])
-def test_difficulty_of_bitcoin(first: int) -> None:
+def test_retargeting_matches_bitcoin_history(first: int) -> None:
     """Real windows, and the bits that the network put into the block after each."""
     last = first + 2015
-    branch = SomeHeaders({first: KNOWN[first], last: KNOWN[last]})
+    branch = SparseHeaders({first: KNOWN[first], last: KNOWN[last]})
     assert next_bits(BITCOIN, branch) == (KNOWN[last + 1].bits if first else 0x1D00FFFF)
 
 
@@ -93,7 +93,7 @@ def test_difficulty_of_bitcoin(first: int) -> None:
 
 
 @pytest.mark.parametrize("run", RUNS, ids=lambda run: f"run{run.number:02}")
-def test_every_published_row_of_asert(run: Run) -> None:
+def test_asert_reproduces_every_published_row(run: Run) -> None:
     """The anchor is block 1, one spacing after its parent's published time: only differences of heights count."""
     network = Network(
         retarget="asert",
@@ -105,7 +105,7 @@ def test_every_published_row_of_asert(run: Run) -> None:
     anchor = bare(run.anchor_parent_time + SPACING_S, run.anchor_bits)
     rows = []
     for iteration, height, time in run.blocks():
-        branch = SomeHeaders({1: anchor, 1 + height - run.anchor_height: bare(time, 0)})
+        branch = SparseHeaders({1: anchor, 1 + height - run.anchor_height: bare(time, 0)})
         rows.append(f"{iteration} {height} {time} 0x{next_bits(network, branch):08x}\n")
     assert sha256("".join(rows).encode()).hexdigest() == run.digest
 
@@ -113,12 +113,12 @@ def test_every_published_row_of_asert(run: Run) -> None:
 # --- signatures
 
 
-def test_rfc_8032_vectors() -> None:
+def test_rfc_8032_vectors_are_valid() -> None:
     assert all(signatures.is_valid(*vector) for vector in RFC_8032)
     assert signatures.is_valid(SENDER.key, MESSAGE, TRANSFER[-64:])
 
 
-def test_all_196_pairs_of_zip_215_are_valid() -> None:
+def test_zip_215_small_order_pairs_are_all_valid() -> None:
     for key in SMALL_ORDER_ENCODINGS:
         for r in SMALL_ORDER_ENCODINGS:
             assert signatures.is_valid(key, ZIP_215_MESSAGE, r + bytes(32))
@@ -126,12 +126,12 @@ def test_all_196_pairs_of_zip_215_are_valid() -> None:
 
 
 @pytest.mark.parametrize("case", TAMING, ids=lambda case: case.about)
-def test_taming_the_many_eddsas(case: EdgeCase) -> None:
+def test_taming_the_many_eddsas_cases_get_their_expected_verdicts(case: EdgeCase) -> None:
     assert signatures.is_valid(case.public_key, case.message, case.signature) is case.valid
 
 
-def test_the_base_point() -> None:
-    """RFC 8032 gives its x; L is its order."""
+def test_base_point_has_the_published_x_and_order() -> None:
+    """RFC 8032 gives the base point's x coordinate and its order L."""
     x = 15112221349535400772501151409588531511454012693041857206046113283949847762202
     assert signatures.BASE[0] == x
     doubled = signatures.add(signatures.BASE, signatures.BASE)
@@ -140,7 +140,7 @@ def test_the_base_point() -> None:
 
 
 @pytest.mark.parametrize("encoding", EDGE_POINTS, ids=lambda encoding: encoding.hex())
-def test_points_that_decompress_are_on_the_curve(encoding: bytes) -> None:
+def test_decompressed_points_are_on_the_curve(encoding: bytes) -> None:
     point = signatures.decompress(encoding)
     if point is not None:
         x, y, _, _ = point

@@ -22,7 +22,7 @@ CLOCK = NETWORK.genesis_time + 10_000
 
 @st.composite
 def trees(draw: st.DrawFn, bad: bool = False) -> list[Forged]:
-    """Blocks, parents first: each on any earlier one. Where `bad`, some claim a unit too much."""
+    """Generates a tree of blocks, parents first. If `bad` is set, some coinbases claim one unit too much."""
     blocks = [genesis(NETWORK)]
     for number in range(draw(st.integers(1, 12))):
         parent = draw(st.sampled_from(blocks[-4:]))
@@ -40,7 +40,7 @@ def fresh() -> ReferenceChain:
 
 @settings(max_examples=examples(50))
 @given(trees())
-def test_parents_first(blocks: list[Forged]) -> None:
+def test_tip_is_the_first_highest_block_when_parents_arrive_first(blocks: list[Forged]) -> None:
     """Every valid block is accepted; the tip is the highest, the first seen of equals; the supply is exact."""
     chain = fresh()
     best = genesis(NETWORK)
@@ -54,8 +54,8 @@ def test_parents_first(blocks: list[Forged]) -> None:
 
 @settings(max_examples=examples(50))
 @given(trees(), st.data())
-def test_any_order(blocks: list[Forged], data: st.DataObject) -> None:
-    """However blocks arrive, in the end all are in and a highest one is the tip."""
+def test_tip_is_a_highest_block_in_any_arrival_order(blocks: list[Forged], data: st.DataObject) -> None:
+    """In whatever order the blocks arrive, all are accepted in the end."""
     chain = fresh()
     for block in data.draw(st.permutations(blocks)):
         assert chain.submit(block.raw) in (ACCEPTED, pending("prev-blk-not-found"))
@@ -67,16 +67,16 @@ def test_any_order(blocks: list[Forged], data: st.DataObject) -> None:
 
 @settings(max_examples=examples(50))
 @given(trees(bad=True))
-def test_no_invalid_block_is_ever_on_the_chain(blocks: list[Forged]) -> None:
+def test_active_chain_never_contains_an_invalid_block(blocks: list[Forged]) -> None:
     """The tip is the highest block whose ancestors are all valid; children of invalid blocks are rejected."""
     chain = fresh()
-    sound = {genesis(NETWORK).hash: True}
+    is_valid = {genesis(NETWORK).hash: True}
     best = genesis(NETWORK)
     for block in blocks:
         claim = int.from_bytes(block.transactions[0][37:45], "little")
-        sound[block.hash] = sound[block.header[4:36]] and claim == NETWORK.subsidy(block.height)
+        is_valid[block.hash] = is_valid[block.header[4:36]] and claim == NETWORK.subsidy(block.height)
         verdict = chain.submit(block.raw)
-        if sound[block.hash]:
+        if is_valid[block.hash]:
             assert verdict == ACCEPTED
             best = block if block.height > best.height else best
         else:
@@ -91,7 +91,7 @@ def test_no_invalid_block_is_ever_on_the_chain(blocks: list[Forged]) -> None:
 
 @settings(max_examples=examples(30))
 @given(trees(), st.data())
-def test_invalidate_and_reconsider_is_no_change(blocks: list[Forged], data: st.DataObject) -> None:
+def test_invalidate_then_reconsider_restores_the_tip_and_state(blocks: list[Forged], data: st.DataObject) -> None:
     chain = fresh()
     for block in blocks:
         chain.submit(block.raw)
@@ -103,7 +103,7 @@ def test_invalidate_and_reconsider_is_no_change(blocks: list[Forged], data: st.D
     assert (chain.tip(), chain.state()) == (tip, state)
 
 
-def test_a_clock_alone_makes_it_move() -> None:
+def test_future_block_connects_when_the_clock_advances() -> None:
     chain = fresh()
     early = forge(NETWORK, "early", genesis(NETWORK), time=CLOCK + NETWORK.max_future_s + 1)
     assert chain.submit(early.raw) == pending("time-too-new")
@@ -111,7 +111,7 @@ def test_a_clock_alone_makes_it_move() -> None:
     assert chain.tip() == early.hash
 
 
-def test_networks_do_not_mix() -> None:
+def test_block_of_another_network_does_not_connect() -> None:
     other = replace(NETWORK, genesis_message="another chain")
     block = forge(other, "b", genesis(other))
     assert fresh().submit(block.raw) == pending("prev-blk-not-found")

@@ -38,7 +38,7 @@ def rulebook_of(network: Network) -> Rulebook:
 
 
 @pytest.mark.parametrize("rule", RETARGET_RULES.built_in)
-def test_block_1_carries_genesis_bits(rule: str) -> None:
+def test_block_1_has_the_genesis_bits(rule: str) -> None:
     network = Network(retarget=rule, genesis_bits=MIDDLE)
     for late in (0, 1, 10**9):
         assert rulebook_of(network).next_bits(timed_branch([T0 + late], MIDDLE)) == MIDDLE
@@ -50,7 +50,7 @@ def test_block_1_carries_genesis_bits(rule: str) -> None:
     st.lists(st.integers(-7200, 100_000), min_size=1, max_size=14),
     st.sampled_from([0x01010000, 0x03123456, 0x1D00FFFF, MIDDLE, EASY]),
 )
-def test_any_branch_gets_bits_within_the_limit(rule: str, spacing_s: int, waits: list[int], bits: int) -> None:
+def test_next_bits_are_canonical_and_within_the_limit(rule: str, spacing_s: int, waits: list[int], bits: int) -> None:
     """For any times, the bits are a canonical encoding of a target from 1 to pow_limit."""
     params = {"window": 4} if rule in ("bitcoin", "lwma", "bip54") else {}
     network = Network(retarget=rule, retarget_params=params, spacing_s=spacing_s, genesis_bits=bits)
@@ -62,7 +62,7 @@ def test_any_branch_gets_bits_within_the_limit(rule: str, spacing_s: int, waits:
     assert bits_from_target(target_from_bits(demanded)) == demanded
 
 
-def test_fixed_stays() -> None:
+def test_fixed_rule_never_changes_the_bits() -> None:
     network = Network(retarget="fixed", genesis_bits=MIDDLE)
     for times in ([T0], [T0, T0 + 1], [T0, T0 + 10**8, T0 + 2 * 10**8]):
         assert rulebook_of(network).next_bits(timed_branch(times, MIDDLE)) == MIDDLE
@@ -78,7 +78,7 @@ def test_fixed_stays() -> None:
     st.integers(20, 10**6),
     st.integers(2**60, 2**200),
 )
-def test_asert_is_an_exponential(
+def test_asert_approximates_the_exponential(
     thousandths: int, height_delta: int, spacing_s: int, half_life_s: int, anchor: int
 ) -> None:
     """The polynomial is within 0.013 % of 2^x (the specification's bound), the exponent within 2^-16 of x."""
@@ -95,7 +95,7 @@ def test_asert_doubles_exactly_each_half_life(bit: int, doublings: int, half_lif
     assert target == max(1, min(int(Fraction(2) ** (bit + doublings)), 2**256 - 1))
 
 
-def test_asert_reaches_both_ends_exactly() -> None:
+def test_asert_reaches_both_target_bounds_exactly() -> None:
     for doublings in range(300):
         up, down = (
             asert_target(anchor, 60 + lag, 0, 60, 1, 2**256 - 1)
@@ -106,7 +106,7 @@ def test_asert_reaches_both_ends_exactly() -> None:
 
 
 @given(st.integers(-(10**9), 10**9), st.integers(0, 10**9), st.integers(1, 10**6), st.integers(1, 10**6))
-def test_asert_never_falls_as_time_passes(time_delta: int, later: int, spacing_s: int, half_life_s: int) -> None:
+def test_asert_target_never_falls_as_time_passes(time_delta: int, later: int, spacing_s: int, half_life_s: int) -> None:
     early, late = (
         asert_target(2**200, delta, 5, spacing_s, half_life_s, 2**240) for delta in (time_delta, time_delta + later)
     )
@@ -116,7 +116,7 @@ def test_asert_never_falls_as_time_passes(time_delta: int, later: int, spacing_s
 @pytest.mark.parametrize(
     ("halvings", "target"), [(257, 1), (10**12, 1), (200, 1), (201, 1), (-257, 2**240), (-(10**12), 2**240)]
 )
-def test_asert_far_out(halvings: int, target: int) -> None:
+def test_asert_clamps_extreme_exponents(halvings: int, target: int) -> None:
     """Exponents that would shift by billions of bits are clamped to the bounds."""
     assert asert_target(2**200, 60 - halvings * 100, 0, 60, 100, 2**240) == target
 
@@ -139,7 +139,9 @@ CORE_VECTORS = [
 
 
 @pytest.mark.parametrize(("height", "first", "last", "bits", "demanded"), CORE_VECTORS)
-def test_core_vectors(height: int, first: int, last: int, bits: int, demanded: int) -> None:
+def test_bitcoin_rule_matches_bitcoin_core_vectors(
+    height: int, first: int, last: int, bits: int, demanded: int
+) -> None:
     branch = SparseBranch({height - 2015: bare_header(first, bits), height: bare_header(last, bits)})
     assert rulebook_of(BITCOIN).next_bits(branch) == demanded
 
@@ -148,7 +150,7 @@ KNOWN: dict[int, Header] = {known.height: decode_header(bytes.fromhex(known.raw)
 
 
 @pytest.mark.parametrize("first", [0, 30240, 32256, 864864])
-def test_bitcoin_itself(first: int) -> None:
+def test_bitcoin_rule_matches_bitcoin_history(first: int) -> None:
     """Real windows, and the bits that the network put into the block after each."""
     last = first + 2015
     branch = SparseBranch({first: KNOWN[first], last: KNOWN[last]})
@@ -160,8 +162,11 @@ def test_bitcoin_itself(first: int) -> None:
 
 
 def warped_difficulty(rule: str, **parameters: int) -> float:
-    """The difficulty after ten windows of the time-warp attack, with a block every spacing, beside the first one: the
-    last block of each window has the latest time that is allowed, all others the earliest."""
+    """Returns the difficulty after ten windows of a time-warp attack, relative to the initial difficulty.
+
+    Blocks are mined at the target spacing. The last block of each window has the latest allowed time, and all others
+    have the earliest.
+    """
     window, spacing_s = 60, 600
     network = Network(
         retarget=rule,
@@ -183,7 +188,7 @@ def warped_difficulty(rule: str, **parameters: int) -> float:
     return work_from_bits(headers[-1].bits) / work_from_bits(network.genesis_bits)
 
 
-def test_the_time_warp_attack_works_on_bitcoin_and_not_on_bip54() -> None:
+def test_time_warp_attack_works_on_bitcoin_but_not_on_bip54() -> None:
     assert warped_difficulty("bitcoin") < 0.001
     assert warped_difficulty("bip54", grace=1) > 0.5
 
@@ -191,7 +196,7 @@ def test_the_time_warp_attack_works_on_bitcoin_and_not_on_bip54() -> None:
 # --- lwma
 
 
-def test_lwma_keeps_what_is_on_time() -> None:
+def test_lwma_keeps_the_bits_if_blocks_are_on_time() -> None:
     rulebook = rulebook_of(Network(retarget="lwma", genesis_bits=MIDDLE))
     assert rulebook.next_bits(timed_branch(range(T0, T0 + 700, 10), MIDDLE)) == MIDDLE
 
@@ -205,7 +210,7 @@ def test_lwma_window_is_60_by_default() -> None:
     assert rulebook.next_bits(timed_branch(fast, MIDDLE)) == half
 
 
-def test_lwma_weighs_the_latest_most() -> None:
+def test_lwma_weights_the_latest_solve_time_most() -> None:
     rulebook = rulebook_of(Network(retarget="lwma", retarget_params={"window": 3}, genesis_bits=MIDDLE))
     slow_first = timed_branch([0, T0, T0 + 30, T0 + 40, T0 + 50], MIDDLE)
     slow_last = timed_branch([0, T0, T0 + 10, T0 + 20, T0 + 50], MIDDLE)
@@ -229,13 +234,13 @@ def test_lwma_weighs_the_latest_most() -> None:
         ("lwma", {"window": -60}, "retarget parameter window must be at least 2"),
     ],
 )
-def test_parameters_out_of_form(rule: str, params: dict[str, int], line: str) -> None:
+def test_invalid_parameters_are_refused(rule: str, params: dict[str, int], line: str) -> None:
     with pytest.raises(ConfigError, match=line):
         rulebook_of(Network(retarget=rule, retarget_params=params))
 
 
-def test_a_bitcoin_window_that_measures_nothing() -> None:
-    """With 2 blocks of 1 s a window could take 0 of 2 s, and the target would be 0."""
+def test_bitcoin_window_under_four_seconds_is_refused() -> None:
+    """With 2 blocks of 1 s, a window's time could be clamped to 0 s, and the target would be 0."""
     with pytest.raises(ConfigError, match="window times spacing_s must be at least 4 s"):
         rulebook_of(Network(retarget="bitcoin", retarget_params={"window": 2}, spacing_s=1))
     shortest = rulebook_of(Network(retarget="bitcoin", retarget_params={"window": 4}, spacing_s=1, genesis_bits=MIDDLE))

@@ -1,4 +1,4 @@
-"""Rules by name: built in, unknown, and from other packages."""
+"""Tests of looking up rules by name: built-in rules, unknown names, and plugins."""
 
 from __future__ import annotations
 
@@ -42,16 +42,16 @@ class Shortest(ForkChoiceRule):
         return -height
 
 
-GIVEN = (Plugin(Double), Plugin(Shortest()))
+PLUGINS = (Plugin(Double), Plugin(Shortest()))
 
 
 def double_bits(spec: ChainSpec, branch: Branch) -> int:
-    """A retarget rule as packages had it for version 0.1."""
+    """A retarget rule written as a function, as for version 0.1."""
     return spec.retarget_params["base"] + branch.height
 
 
 def shortest(chain_work: int, height: int) -> int:
-    """A fork-choice rule of that time."""
+    """A fork-choice rule written as a function, as for version 0.1."""
     return -height
 
 
@@ -68,7 +68,7 @@ def installed(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -
     monkeypatch.setattr("importlib.metadata.entry_points", entry_points)
 
 
-def test_fork_choice_weights() -> None:
+def test_fork_choice_weight_is_work_or_height() -> None:
     assert Rulebook(spec_of(Network())).weight(1000, 7) == 1000
     assert Rulebook(spec_of(Network(fork_choice="longest"))).weight(1000, 7) == 7
 
@@ -76,28 +76,28 @@ def test_fork_choice_weights() -> None:
 NETWORK = Network(retarget="double-v1", retarget_params={"base": 500}, fork_choice="shortest-v1")
 
 
-def check_foreign_rules(rulebook: Rulebook) -> None:
+def check_plugin_rules(rulebook: Rulebook) -> None:
     assert rulebook.next_bits(timed_branch([1, 2, 3], 0)) == 502
     assert rulebook.weight(1000, 7) == -7
 
 
 @pytest.mark.usefixtures("installed")
-def test_rules_of_other_packages() -> None:
-    check_foreign_rules(Rulebook(spec_of(NETWORK)))
+def test_rules_are_loaded_from_installed_packages() -> None:
+    check_plugin_rules(Rulebook(spec_of(NETWORK)))
 
 
-def test_rules_that_are_given() -> None:
-    check_foreign_rules(Rulebook(spec_of(NETWORK), GIVEN))
+def test_rules_are_loaded_from_plugins() -> None:
+    check_plugin_rules(Rulebook(spec_of(NETWORK), PLUGINS))
     with pytest.raises(ConfigError, match=r"'double-v1' is unknown.*--plugin FILE\.py loads your own"):
         Rulebook(spec_of(NETWORK))
 
 
-def test_genesis_commits_to_the_name_of_a_given_rule() -> None:
+def test_genesis_commits_to_the_name_of_a_plugin_rule() -> None:
     assert b'"rule":"double-v1"' in spec_of(NETWORK).canonical()
 
 
 @pytest.mark.usefixtures("installed")
-def test_unknown_rules_name_those_there_are() -> None:
+def test_unknown_rule_error_lists_the_known_rules() -> None:
     with pytest.raises(
         ConfigError, match="retarget rule 'dgw' is unknown; there are asert, fixed, bitcoin, lwma, bip54, double-v1"
     ):
@@ -109,7 +109,7 @@ def test_unknown_rules_name_those_there_are() -> None:
 
 
 @pytest.mark.parametrize("rule", ["most-work", "longest"])
-def test_fork_choice_takes_no_parameters(rule: str) -> None:
+def test_built_in_fork_choice_rules_refuse_parameters(rule: str) -> None:
     with pytest.raises(ConfigError, match=f"fork_choice rule '{rule}' takes no parameter 'depth'"):
         Rulebook(spec_of(Network(fork_choice=rule, fork_choice_params={"depth": 6})))
 
@@ -122,6 +122,6 @@ def test_fork_choice_takes_no_parameters(rule: str) -> None:
         ({}, "chain spec 'story': double-v1 needs a base"),
     ],
 )
-def test_parameters_of_a_given_rule_are_checked(parameters: dict[str, int], complaint: str) -> None:
+def test_parameters_of_a_plugin_rule_are_checked(parameters: dict[str, int], complaint: str) -> None:
     with pytest.raises(ConfigError, match=complaint):
-        Rulebook(spec_of(Network(retarget="double-v1", retarget_params=parameters)), GIVEN)
+        Rulebook(spec_of(Network(retarget="double-v1", retarget_params=parameters)), PLUGINS)

@@ -1,4 +1,4 @@
-"""Transfers from shared accounts: a program that knows docs/consensus.md alone, and three readers of the same bytes."""
+"""Tests of multisig transfers: transfers built only from docs/consensus.md, and a comparison of three parsers."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from pychain.testing.chainspec.story import Story
 from tests.support.node_driver import NodeDriver
 from tests.support.strategies import mutants
 
-# --- by the document: struct, hashlib and PyNaCl
+# --- built from the document, with struct, hashlib and PyNaCl
 
 
 def sha256d(data: bytes) -> bytes:
@@ -62,20 +62,20 @@ def spend(
     domain: bytes = b"pychain/conditional/v1",
     chain: bytes = ADOPTED.genesis_hash,
 ) -> bytes:
-    """signers: the places that the payment claims; keys: who signs for them."""
+    """Builds a transfer. `signers` are the key positions that it claims, and `keys` are the keys that actually sign."""
     keys = signers if keys is None else keys
     rest = struct.pack("<Q32sQQH", sequence, ALICE.key, amount, 1, 0) + condition + bytes((way,))
     body = struct.pack("<BH", 2, len(rest) + 2 + 64 * len(keys) + len(preimage)) + rest
-    said = sum(1 << place for place in signers) if bits is None else bits
+    signer_bits = sum(1 << position for position in signers) if bits is None else bits
     signatures = [KEYS[key].sign(domain + chain + body).signature for key in keys]
-    return body + struct.pack("<H", said) + b"".join(signatures) + preimage
+    return body + struct.pack("<H", signer_bits) + b"".join(signatures) + preimage
 
 
 def near_misses() -> Iterator[tuple[str, bytes]]:
-    """Payments in which one thing is wrong, and the rule that each breaks. All are for block 3."""
+    """Yields transfers for block 3 that each have one error, with the code of the rule that each breaks."""
     good, other = spend(), spend(1, (0,), (3,), preimage=SECRET)
-    for place in range(3):
-        yield "bad-tx-witness", spend(signers=(place,))
+    for position in range(3):
+        yield "bad-tx-witness", spend(signers=(position,))
     yield "bad-tx-witness", spend(signers=(0, 1, 2))
     yield "bad-tx-witness", spend(signers=(0, 2), keys=(0, 1, 2))
     for wrong in ((2, 0), (0, 1), (0, 3), (1, 2), (0, 0)):
@@ -110,7 +110,7 @@ def near_misses() -> Iterator[tuple[str, bytes]]:
 
 
 def chain_until(height: int) -> tuple[NodeDriver, Forged]:
-    """A real node whose next block is at that height; the account has 1,000."""
+    """Returns a real node whose next block has this height, and its tip. The account's balance is 1,000."""
     node = NodeDriver(ADOPTED.toml(), CLOCK)
     tip = Story(ADOPTED).genesis
     pays = [ALICE.transfer(ADOPTED.genesis_hash, 0, ACCOUNT, 1_000)]
@@ -120,7 +120,7 @@ def chain_until(height: int) -> tuple[NodeDriver, Forged]:
     return node, tip
 
 
-def test_a_node_takes_what_the_document_describes_and_refuses_near_misses() -> None:
+def test_node_accepts_documented_transfers_and_rejects_near_misses() -> None:
     node, tip = chain_until(LOCKED_UNTIL - 1)
     early = forge(ADOPTED, "early", tip, [spend()])
     assert node.submit(early.raw).code == "bad-txns-nonfinal"
@@ -136,7 +136,7 @@ def test_a_node_takes_what_the_document_describes_and_refuses_near_misses() -> N
     assert node.account(ACCOUNT) == (1_000 - 22, 2)
 
 
-# --- three readers
+# --- three parsers
 
 ways = st.builds(
     lambda needed, keys, lock, until, digest: Way(min(needed, len(keys)), tuple(keys), lock, until, digest),
@@ -164,24 +164,24 @@ conditions = st.builds(
 
 @st.composite
 def payments(draw: st.DrawFn) -> bytes:
-    """A payment whose signatures are zeros; mostly everything else fits."""
+    """Generates a transfer whose signatures are zeros, and whose other fields are usually valid."""
     condition = draw(conditions)
     memo = draw(st.binary(max_size=40) | st.just(bytes(512)) | st.just(bytes(513)))
     number = draw(st.integers(0, condition[1]))
     head = struct.pack("<Q32sQQH", 0, bytes(32), 1, 1, len(memo))
     try:
         way = decode_condition(condition).ways[number]
-        needed, preimage, places = way.needed, SECRET if way.digest else b"", len(way.keys)
+        needed, preimage, key_count = way.needed, SECRET if way.digest else b"", len(way.keys)
     except (DecodeError, IndexError):
-        needed, preimage, places = 1, b"", 1
-    bits = (1 << needed) - 1 << draw(st.integers(0, max(0, places - needed)))
+        needed, preimage, key_count = 1, b"", 1
+    bits = (1 << needed) - 1 << draw(st.integers(0, max(0, key_count - needed)))
     rest = head + memo + condition + bytes((number,)) + struct.pack("<H", bits) + bytes(64 * needed) + preimage
     rest = rest.ljust(152, b"\0")
     return struct.pack("<BH", 2, len(rest)) + rest
 
 
-def answers(raw: bytes) -> tuple[object, object, object]:
-    """The reading of the C core, of its twin, and of the specification."""
+def parse_results(raw: bytes) -> tuple[object, object, object]:
+    """Returns the results of the C core's parser, of its Python reference, and of the specification."""
     found = []
     for read in (native.read_shared, reference.read_shared):
         try:
@@ -196,11 +196,11 @@ def answers(raw: bytes) -> tuple[object, object, object]:
 
 
 @given(payments() | mutants(payments()))
-def test_three_readers_agree(raw: bytes) -> None:
+def test_core_reference_and_specification_parse_alike(raw: bytes) -> None:
     if len(raw) < 155 or raw[0] != 2 or int.from_bytes(raw[1:3], "little") != len(raw) - 3:
         return
-    core, twin, specified = answers(raw)
-    assert core == twin
+    core, fallback, specified = parse_results(raw)
+    assert core == fallback
     if isinstance(core, str):
         assert specified == core
         return
@@ -212,23 +212,23 @@ def test_three_readers_agree(raw: bytes) -> None:
         specified.recipient,
         specified.memo,
     )
-    rows = [door.transfer_rows(raw, [0, len(raw)]) for door in (native, reference)]
+    rows = [backend.transfer_rows(raw, [0, len(raw)]) for backend in (native, reference)]
     assert rows[0] == rows[1]
     assert rows[0][1][:32] == transfer.sender
-    locks = [door.shared_locks(raw, [0, len(raw)]) for door in (native, reference)]
+    locks = [backend.shared_locks(raw, [0, len(raw)]) for backend in (native, reference)]
     assert locks == [transfer.locks] * 2
 
 
-@pytest.mark.parametrize("door", [native, reference])
-def test_signatures_in_a_block_of_both_kinds(door: Any) -> None:
+@pytest.mark.parametrize("backend", [native, reference])
+def test_signatures_are_verified_in_a_mix_of_both_transfer_types(backend: Any) -> None:
     prefixes = b"pychain/transfer/v1" + ADOPTED.genesis_hash, b"pychain/conditional/v1" + ADOPTED.genesis_hash
     items = [ALICE.transfer(ADOPTED.genesis_hash, 0, ACCOUNT, 5), spend(), spend(keys=(2, 0)), spend(signers=(1, 2))]
     ends = [sum(map(len, items[: number + 1])) for number in range(len(items))]
-    valid = door.verify_transfers(b"".join(items), [0, *ends[:-1]], ends, prefixes[0], shared_prefix=prefixes[1])
+    valid = backend.verify_transfers(b"".join(items), [0, *ends[:-1]], ends, prefixes[0], shared_prefix=prefixes[1])
     assert valid == b"\1\1\0\1"
 
 
-def test_who_means_the_same_has_the_same_account() -> None:
+def test_account_does_not_depend_on_the_order_of_keys_or_paths() -> None:
     one = payable_condition([Way(2, tuple(MEMBERS[:3])), Way(1, (MEMBERS[3],), 1, 9)])
     other = payable_condition([Way(1, (MEMBERS[3],), 1, 9), Way(2, tuple(reversed(MEMBERS[:3])))])
     assert one == other

@@ -1,4 +1,4 @@
-"""Blocks verified together: each has its own result, and signatures checked before are not checked again."""
+"""Tests of batch verification: each block gets its own result, and known signatures are not checked again."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ BAD = [
 
 
 @given(st.lists(st.sampled_from([*GOOD, *BAD]), max_size=12))
-def test_each_block_has_its_own_verdict(blocks: list[Forged]) -> None:
+def test_batch_gives_each_block_its_own_verdict(blocks: list[Forged]) -> None:
     results = verify_blocks(SPEC, [block.raw for block in blocks])
     for block, result in zip(blocks, results, strict=True):
         if block in GOOD:
@@ -48,8 +48,8 @@ def test_each_block_has_its_own_verdict(blocks: list[Forged]) -> None:
             assert f"transfer {1 if block is BAD[0] else 2} of the block" in str(result)
 
 
-def test_what_is_known_to_be_signed_is_not_checked_again() -> None:
-    """A transfer in `known` is not checked, even if it is forged; txids cover all bytes, so none can pass for it."""
+def test_known_signatures_are_not_checked_again() -> None:
+    """A transfer in `known` is not checked, even if it is forged. That is safe, because a txid covers all bytes."""
     forged, real = BAD[0], GOOD[1]
     known = {wire.sha256d(forged.transactions[1])}
     accepted, fine = verify_blocks(SPEC, [forged.raw, real.raw], known)

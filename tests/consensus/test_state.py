@@ -80,7 +80,7 @@ class PlainLedger:
 
 @st.composite
 def histories(draw: st.DrawFn) -> tuple[Network, list[Block], list[dict[bytes, Account]], list[int]]:
-    """Valid blocks under a maturity of 0 to 3; after each, the plain ledger's accounts and immature rewards."""
+    """Generates valid blocks with a maturity of 0 to 3, and the plain ledger's accounts and immature sum after each."""
     network = replace(BASE, maturity=draw(st.integers(0, 3)))
     ledger = PlainLedger(network)
     blocks, accounts, immature = [], [], []
@@ -100,7 +100,7 @@ def histories(draw: st.DrawFn) -> tuple[Network, list[Block], list[dict[bytes, A
 def _payments(
     draw: st.DrawFn, network: Network, ledger: PlainLedger
 ) -> tuple[list[tuple[bytes, bytes, int, int]], list[bytes]]:
-    """Transfers that the ledger covers, one after the other, self-sends and empty ones among them."""
+    """Generates a sequence of funded transfers, including payments to oneself and of zero."""
     balances, sequences = dict(ledger.balances), dict(ledger.sequences)
     moves, raws = [], []
     for _ in range(draw(st.integers(0, 5))):
@@ -128,10 +128,10 @@ def matured_for(network: Network, blocks: list[Block], height: int) -> Reward | 
 
 
 @given(histories())
-def test_history_against_a_plain_ledger(
+def test_connect_and_undo_match_a_plain_ledger(
     history: tuple[Network, list[Block], list[dict[bytes, Account]], list[int]],
 ) -> None:
-    """Forward: the plain ledger's accounts, and supply conserved. Back by the undo records: each state exactly."""
+    """Connecting gives the plain ledger's accounts and conserves the supply. Undoing restores each state exactly."""
     network, blocks, accounts, immature = history
     spec = spec_of(network)
     state = Accounts(genesis_accounts(spec))
@@ -139,7 +139,7 @@ def test_history_against_a_plain_ledger(
     for height, block in enumerate(blocks, 1):
         befores.append(dict(state.held))
         connection = connect_block(spec, block, height, state, matured_for(network, blocks, height))
-        assert state.held == befores[-1]  # nothing is written before the caller takes the changes
+        assert state.held == befores[-1]  # nothing is written until the caller applies the changes
         state.write(connection.changes)
         assert connection.undo_record == encode_undo(connection.undo)
         undos.append(decode_undo(connection.undo_record))
@@ -153,7 +153,7 @@ def test_history_against_a_plain_ledger(
 
 
 @given(histories(), st.data())
-def test_any_slicing_gives_the_same(
+def test_sliced_connection_equals_whole_connection(
     history: tuple[Network, list[Block], list[dict[bytes, Account]], list[int]], data: st.DataObject
 ) -> None:
     network, blocks, accounts, _ = history
@@ -169,7 +169,7 @@ def test_any_slicing_gives_the_same(
 
 
 @pytest.mark.parametrize("budget", [1, 2, 3, 100])
-def test_an_error_is_found_in_any_slicing(budget: int) -> None:
+def test_invalid_transfer_is_found_in_any_slicing(budget: int) -> None:
     """The third transfer has the wrong sequence; wherever the slices end, the state is unchanged."""
     alice, bob = PEOPLE[:2]
     pays = [alice.transfer(BASE.genesis_hash, sequence, bob.key, 1) for sequence in (0, 1, 3)]
@@ -184,7 +184,7 @@ def test_an_error_is_found_in_any_slicing(budget: int) -> None:
     assert state.held == genesis_accounts(spec)
 
 
-def test_undo_holds_each_account_once_in_the_order_of_touch() -> None:
+def test_undo_lists_each_account_once_in_order_of_first_use() -> None:
     alice, bob, carol, dave = PEOPLE
     network = replace(BASE, maturity=0)
     pays = [
@@ -199,14 +199,14 @@ def test_undo_holds_each_account_once_in_the_order_of_touch() -> None:
     assert undo == ((alice.key, Account(5000, 0)), (carol.key, ABSENT), (bob.key, Account(40, 0)), (dave.key, ABSENT))
 
 
-def test_a_matured_reward_of_nothing_touches_no_account() -> None:
+def test_zero_reward_touches_no_account() -> None:
     network = replace(BASE, initial_subsidy=0, halving_interval=0, maturity=0)
     spec = spec_of(network)
     connection = connect_block(spec, decode_block(forge(network, "b", genesis(network)).raw), 1, Accounts({}), None)
     assert (connection.changes, connection.undo) == ({}, ())
 
 
-def test_allocations_of_nothing_are_no_accounts() -> None:
+def test_zero_allocation_creates_no_account() -> None:
     spec = spec_of(replace(BASE, allocations=((PEOPLE[0].key, 0), (PEOPLE[1].key, 1))))
     assert genesis_accounts(spec) == {PEOPLE[1].key: Account(1, 0)}
 
@@ -215,7 +215,7 @@ def test_allocations_of_nothing_are_no_accounts() -> None:
     ("maturity", "height", "matures"),
     [(0, 1, 1), (1, 1, None), (1, 2, 1), (3, 3, None), (3, 4, 1), (100, 100, None), (100, 101, 1)],
 )
-def test_maturing_height(maturity: int, height: int, matures: int | None) -> None:
+def test_maturing_height_is_height_minus_maturity(maturity: int, height: int, matures: int | None) -> None:
     assert maturing_height(spec_of(replace(BASE, maturity=maturity)), height) == matures
 
 
@@ -223,7 +223,7 @@ undos = st.lists(st.tuples(bytes32, st.builds(Account, u64, u64)), max_size=6, u
 
 
 @given(undos)
-def test_undo_round_trip(undo: tuple[tuple[bytes, Account], ...]) -> None:
+def test_undo_record_round_trips(undo: tuple[tuple[bytes, Account], ...]) -> None:
     data = encode_undo(undo)
     rows = [
         key + account.balance.to_bytes(8, "little") + account.sequence.to_bytes(8, "little") for key, account in undo
@@ -233,7 +233,7 @@ def test_undo_round_trip(undo: tuple[tuple[bytes, Account], ...]) -> None:
 
 
 @given(mutants(undos.map(encode_undo)) | st.binary(max_size=120))
-def test_damaged_undo(data: bytes) -> None:
+def test_corrupted_undo_record_round_trips_or_raises_decode_error(data: bytes) -> None:
     try:
         undo = decode_undo(data)
     except DecodeError:
@@ -241,7 +241,7 @@ def test_damaged_undo(data: bytes) -> None:
     assert encode_undo(undo) == data
 
 
-def test_signers_of_a_forged_block_are_what_they_seem() -> None:
+def test_forged_block_has_the_requested_fields() -> None:
     """The plain ledger applies the transfers' fields; this checks that the builder sets them as asked."""
     forged: Forged = forge(BASE, "b", genesis(BASE), [PEOPLE[0].transfer(BASE.genesis_hash, 0, PEOPLE[1].key, 3, 2)])
     coinbase, transfer = decode_block(forged.raw).transactions

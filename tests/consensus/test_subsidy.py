@@ -19,7 +19,7 @@ KEY = b"\x01" * 32
 
 
 def plain_subsidy(initial: int, interval: int, height: int) -> int:
-    """Halved, rounded down, once for each whole interval below."""
+    """Returns the initial subsidy, halved and rounded down once for each completed interval."""
     amount = initial
     for _ in range(height // interval):
         amount //= 2
@@ -27,7 +27,7 @@ def plain_subsidy(initial: int, interval: int, height: int) -> int:
 
 
 @given(st.integers(0, 2**62), st.integers(1, 9), st.integers(0, 700), st.integers(0, 5))
-def test_against_brute_force(initial: int, interval: int, height: int, allocated: int) -> None:
+def test_subsidy_and_supply_match_brute_force(initial: int, interval: int, height: int, allocated: int) -> None:
     spec = spec_of(Network(initial_subsidy=initial, halving_interval=interval, allocations=((KEY, allocated),)))
     amounts = [plain_subsidy(initial, interval, block) for block in range(1, height + 1)]
     assert [subsidy(spec, block) for block in range(1, height + 1)] == amounts
@@ -35,29 +35,29 @@ def test_against_brute_force(initial: int, interval: int, height: int, allocated
 
 
 @given(st.integers(0, 2**62), st.integers(1, 9))
-def test_total_is_what_the_last_block_leaves(initial: int, interval: int) -> None:
+def test_total_supply_equals_the_supply_after_the_last_subsidy(initial: int, interval: int) -> None:
     spec = spec_of(Network(initial_subsidy=initial, halving_interval=interval))
     end = 70 * interval
     assert total_supply(spec) == supply_at(spec, end) == sum(plain_subsidy(initial, interval, h) for h in range(1, end))
 
 
-def test_no_interval_means_no_subsidy() -> None:
+def test_zero_halving_interval_means_no_subsidy() -> None:
     spec = spec_of(Network(initial_subsidy=0, halving_interval=0, allocations=((KEY, 7),)))
     assert [subsidy(spec, height) for height in (1, 2, 10**9)] == [0, 0, 0]
     assert supply_at(spec, 10**9) == total_supply(spec) == 7
 
 
 @pytest.mark.parametrize("name", PACKAGED_NETWORKS)
-def test_packaged_supply(name: str) -> None:
-    """21 million coins, less the block at height 0, which has no subsidy, and less what halving rounds away."""
+def test_packaged_supply_is_the_sum_of_all_eras(name: str) -> None:
+    """The supply is 21 million coins, minus the subsidy that genesis lacks, and minus what halving rounds away."""
     spec = packaged_spec(name)
     eras = [5_000_000_000 // 2**era for era in range(64)]
     assert total_supply(spec) - supply_at(spec, 0) == 2_100_000 * sum(eras) - 5_000_000_000
     assert Rulebook(spec).spec is spec
 
 
-def test_supply_at_its_bound() -> None:
-    """2^63 - 1 in all is allowed, one unit more is not: by allocations alone, and together with subsidies."""
+def test_supply_is_limited_to_63_bits() -> None:
+    """A total of 2^63 - 1 is allowed and more is not, whether it comes only from allocations or also from subsidies."""
     full = Network(initial_subsidy=0, halving_interval=0, allocations=((KEY, 2**63 - 1),))
     assert total_supply(Rulebook(spec_of(full)).spec) == 2**63 - 1
     mixed = Network(initial_subsidy=8, halving_interval=1, allocations=((KEY, 2**63 - 1 - 7),))

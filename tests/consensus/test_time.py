@@ -1,4 +1,4 @@
-"""Median time, and the time that a template takes."""
+"""Tests of the median time, and of the time of a block template."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ chain_times = st.integers(1, 30).flatmap(lambda size: st.lists(st.integers(0, 50
 
 
 @given(chain_times)
-def test_median(times: list[int]) -> None:
+def test_median_time_is_the_median_of_the_last_11_blocks(times: list[int]) -> None:
     last = times[-SPAN:]
     median = median_time_past(timed_branch(times, EASY_BITS))
     assert median == sorted(last)[len(last) // 2]
@@ -30,7 +30,7 @@ def test_median(times: list[int]) -> None:
 
 
 @given(chain_times, st.integers(0, 100), st.integers(0, 60))
-def test_template_time_is_allowed_and_the_least_there_is(times: list[int], wall_s: int, start: int) -> None:
+def test_template_time_is_the_earliest_valid_time_from_now(times: list[int], wall_s: int, start: int) -> None:
     rulebook = Rulebook(spec_of(replace(Network(), start_time=start)))
     branch = timed_branch(times, EASY_BITS)
     time = template_time(rulebook, branch, wall_s)
@@ -43,7 +43,7 @@ def test_template_time_is_allowed_and_the_least_there_is(times: list[int], wall_
 
 
 @given(st.integers(0, 2**32 - 1), st.integers(-10, 10))
-def test_too_new(wall_s: int, over: int) -> None:
+def test_header_beyond_the_future_limit_is_too_new(wall_s: int, over: int) -> None:
     rulebook = Rulebook(spec_of(Network(max_future_s=120)))
     header = bare_header(wall_s + 120 + over, EASY_BITS)
     if over <= 0:
@@ -54,7 +54,7 @@ def test_too_new(wall_s: int, over: int) -> None:
         assert refused.value.rule.blame is Blame.NOBODY
 
 
-def test_the_start_binds_the_first_block_alone() -> None:
+def test_start_time_applies_only_to_the_first_block() -> None:
     rulebook = Rulebook(spec_of(Network(start_time=GENESIS_TIME + 100)))
     early = bare_header(GENESIS_TIME + 50, EASY_BITS)
     with pytest.raises(RuleError, match="time-before-start"):

@@ -1,4 +1,4 @@
-"""Rules that differ between heights: blocks are judged by those of their own height, which the node tells."""
+"""Tests of upgrades. A block is checked by the rules of its own height, which the node passes to the verifier."""
 
 from __future__ import annotations
 
@@ -48,12 +48,14 @@ def from_height_3(**changed: Any) -> Any:
     ("changed", "rule"),
     [({"max_block_bytes": len(RAW) - 1}, Rule.BLOCK_LENGTH), ({"transaction_types": b"\1"}, Rule.NEEDS_NEWER)],
 )
-def test_blocks_by_their_heights(changed: dict[str, Any], rule: Rule, monkeypatch: pytest.MonkeyPatch) -> None:
-    for judge in (structure, semantic):
-        monkeypatch.setattr(judge, "rules_at", from_height_3(**changed))
-    before, after, untold = *verify_blocks(SPEC, [RAW, RAW], heights=[2, 3]), *verify_blocks(SPEC, [RAW])
+def test_block_is_checked_by_the_rules_of_its_height(
+    changed: dict[str, Any], rule: Rule, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for module in (structure, semantic):
+        monkeypatch.setattr(module, "rules_at", from_height_3(**changed))
+    before, after, without_height = *verify_blocks(SPEC, [RAW, RAW], heights=[2, 3]), *verify_blocks(SPEC, [RAW])
     assert isinstance(before, Block)
-    assert isinstance(untold, Block)
+    assert isinstance(without_height, Block)
     assert isinstance(after, RuleError)
     assert after.rule is rule
 
@@ -65,9 +67,11 @@ def asert_from(height: int, **more: Any) -> ChainSpec:
 
 
 @pytest.mark.parametrize("rule", ["fixed", "lwma"])
-def test_a_chain_that_was_found_too_fast_gets_a_rule_that_follows(rule: str) -> None:
-    """130,000 blocks came ten times too fast, and then asert takes over. The chain never stands still, and after two
-    half-lives its blocks come at the right pace."""
+def test_retarget_upgrade_slows_a_chain_that_was_too_fast(rule: str) -> None:
+    """130,000 blocks were mined ten times too fast, and then ASERT activates.
+
+    The chain never stalls, and after two half-lives its blocks arrive at the target spacing.
+    """
     start, hash_rate = 130_000, 1_000_000
     easy = bits_from_target(2**256 // hash_rate)  # a block a second, where ten seconds are due
     spec = replace(asert_from(start), retarget=rule, genesis_bits=easy, genesis_time=GENESIS_TIME, half_life_s=3600)
@@ -83,14 +87,14 @@ def test_a_chain_that_was_found_too_fast_gets_a_rule_that_follows(rule: str) -> 
     assert 0.7 * spec.spacing_s < sum(spans[-100:]) / 100 < 1.3 * spec.spacing_s
 
 
-def test_a_chain_that_stands_still_gets_other_bits() -> None:
+def test_retarget_upgrade_can_reset_the_bits_of_a_stalled_chain() -> None:
     hard, easy = bits_from_target(2**200), bits_from_target(2**240)
     branch = timed_branch([GENESIS_TIME + at for at in range(4)], hard)
     assert Rulebook(asert_from(4, bits=easy)).next_bits(branch) == easy
 
 
-def test_marks_cover_what_has_changed_so_far() -> None:
-    """So a later upgrade changes no mark that a chain has."""
+def test_mark_covers_only_the_upgrades_up_to_its_height() -> None:
+    """A later upgrade therefore changes no mark that is already in a chain."""
     first, second = Upgrade(5, max_block_bytes=1000), Upgrade(9, max_block_bytes=2000)
     one, two = Upgrades((first,)), Upgrades((first, second))
     assert one.marks[5] == two.marks[5]
@@ -108,8 +112,8 @@ retarget = { height = 7, rule = "asert" }
 """
 
 
-def test_a_spec_file_with_the_table() -> None:
-    """The chain is the same one."""
+def test_upgrades_table_changes_the_rules_but_not_genesis() -> None:
+    """The spec with upgrades still describes the same network."""
     text = read_packaged("main")
     spec = parse_spec(text + UPGRADES)
     assert spec.genesis_hash == packaged_spec("main").genesis_hash
@@ -143,28 +147,28 @@ def test_a_spec_file_with_the_table() -> None:
         ("shared_accounts_mark = 9\nshared_accounts = 9", "Remove one of the two lines"),
     ],
 )
-def test_tables_that_do_not_fit(table: str, why: str) -> None:
+def test_invalid_upgrades_tables_are_refused(table: str, why: str) -> None:
     with pytest.raises(ConfigError, match=why):
         Rulebook(parse_spec(f"{read_packaged('main')}\n[upgrades]\n{table}\n"))
 
 
-def test_nodes_tell_the_height_of_each_block(monkeypatch: pytest.MonkeyPatch) -> None:
-    told = []
+def test_node_passes_each_block_height_to_the_verifier(monkeypatch: pytest.MonkeyPatch) -> None:
+    recorded = []
 
-    def noted(spec: ChainSpec, raws: Sequence[bytes], *, heights: Sequence[int]) -> list[Block | RuleError]:
-        told.extend(zip(raws, heights, strict=True))
+    def recording_verify(spec: ChainSpec, raws: Sequence[bytes], *, heights: Sequence[int]) -> list[Block | RuleError]:
+        recorded.extend(zip(raws, heights, strict=True))
         return verify_blocks(spec, raws, heights=heights)
 
-    monkeypatch.setattr(shared, "verify_blocks", noted)
+    monkeypatch.setattr(shared, "verify_blocks", recording_verify)
     assert play(SCENARIOS.named("race"), 1, {"nodes": 2, "blocks": 5}).report.failures == []
-    assert len(told) >= 5
-    for raw, height in told:
+    assert len(recorded) >= 5
+    for raw, height in recorded:
         coinbase = decode_block(raw).coinbase
         assert coinbase is not None
         assert coinbase.height == height
 
 
-def test_without_heights_blocks_are_judged_at_the_heights_that_they_name() -> None:
+def test_verifier_uses_the_coinbase_height_if_none_is_passed() -> None:
     """The run loop of 0.2 passes no heights."""
     network = upgraded({"height": 2, "max_block_bytes": 500}, {"height": 2, "shared_accounts": True})
     spec, first = spec_of(network), funding_block()
