@@ -1,4 +1,4 @@
-/* In place of the kernels for AVX-512 where the CPU has none: what cannot run needs no sanitizer. */
+/* Stubs for the AVX-512 kernels on a CPU that lacks AVX-512. Code that cannot run need not be built with sanitizers. */
 #include "ed25519/ed25519.h"
 #include "kernels.h"
 

@@ -13,7 +13,7 @@ from .kernels import SHA256_KERNELS
 
 @pytest.fixture(scope="module", params=SHA256_KERNELS)
 def kernel(request: pytest.FixtureRequest) -> Iterator[str]:
-    """Force one kernel for the tests of a module; module scope, so that Hypothesis may use it."""
+    """Selects one kernel for a module's tests. It has module scope, so that Hypothesis tests may use it."""
     before = [name for name in native.kernel.split(",") if name.startswith("sha256:")]
     native.use(request.param)
     yield request.param

@@ -1,6 +1,6 @@
-/* Runs every function of the C core on every kernel of the machine, over buffers of exactly the size that it may use,
- * and compares the results with those of the portable kernel. Meant for a build with sanitizers, or for another
- * architecture; prints one line for each kernel and ends with 0 if nothing differs. */
+/* Runs every function of the C core on every kernel of the machine, with buffers of exactly the allowed size, and
+ * compares the results with the portable kernel's. It is meant for a build with sanitizers, or for another
+ * architecture. It prints one line for each kernel, and exits with 0 if nothing differs. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -37,8 +37,8 @@ static struct buffer allocate(size_t size)
     return buffer;
 }
 
-/* Each check runs one case on the kernel in use and writes what it gave to `result`; returns the bytes written. The
- * case depends on `number` alone, so both kernels get the same. */
+/* A check runs one case on the kernel in use, writes the output to `result`, and returns the number of bytes written.
+ * The case depends only on `number`, so both kernels get the same input. */
 typedef size_t check(unsigned number, uint8_t result[MOST_RESULT]);
 
 static size_t check_one(unsigned number, uint8_t result[MOST_RESULT])
@@ -92,7 +92,8 @@ static size_t check_records(unsigned number, uint8_t result[MOST_RESULT])
 
 static size_t check_merkle(unsigned number, uint8_t result[MOST_RESULT])
 {
-    const size_t count = number < 64 ? number + 1 : number * 9, half = (size_t)1 << number % 6; /* of a subtree */
+    /* `half` is half a subtree */
+    const size_t count = number < 64 ? number + 1 : number * 9, half = (size_t)1 << number % 6;
     const struct buffer leaves = allocate(count * 32), scratch = allocate((count + 1) / 2 * 32), root = allocate(32);
 
     if (number % 5 == 0 && count >= 2 * half)
@@ -138,7 +139,7 @@ static size_t check_search(unsigned number, uint8_t result[MOST_RESULT])
     return sizeof some.hashes + some.hits * sizeof *hits;
 }
 
-/* Some transactions of both kinds, cut off anywhere, read back: offsets, and the rows of the first run of transfers. */
+/* Parses truncated lists of transactions of both kinds: their offsets, and the rows of the first run of transfers. */
 static size_t check_transactions(unsigned number, uint8_t result[MOST_RESULT])
 {
     const struct buffer data = allocate(number * 7);
@@ -172,7 +173,7 @@ static size_t check_transactions(unsigned number, uint8_t result[MOST_RESULT])
     return (found + 1) * sizeof *offsets;
 }
 
-/* Records of few different bytes, sorted. */
+/* Sorts records that consist of few different bytes. */
 static size_t check_sort(unsigned number, uint8_t result[MOST_RESULT])
 {
     const size_t size = 1 + random_word() % 40, count = number;
@@ -197,7 +198,7 @@ static size_t check_sort(unsigned number, uint8_t result[MOST_RESULT])
     return size * count;
 }
 
-/* Two fields of some records, the second of which reaches to their end. */
+/* Extracts two fields from some records. The second field reaches to the end of the record. */
 static size_t check_fields(unsigned number, uint8_t result[MOST_RESULT])
 {
     const size_t size = 1 + random_word() % 40, count = number;
@@ -217,7 +218,7 @@ static size_t check_fields(unsigned number, uint8_t result[MOST_RESULT])
     return width * count;
 }
 
-/* The touches of a block of few accounts, and their runs. */
+/* Builds the account index records of a block with few accounts, and splits them into runs. */
 static size_t check_touches(unsigned number, uint8_t result[MOST_RESULT])
 {
     const size_t keys = 1 + random_word() % 5, count = number;
@@ -262,7 +263,7 @@ static const struct {
     {"touches", check_touches, 40},
 };
 
-/* Whether a case gives the same on `kernel` and on the portable one. */
+/* Returns whether a case gives the same result on `kernel` and on the portable kernel. */
 static int same(size_t which, unsigned number, const char *kernel)
 {
     static uint8_t expected[MOST_RESULT], result[MOST_RESULT];

@@ -1,9 +1,9 @@
-/* Verifies batches on every kernel of the machine, over buffers of exactly the size that may be used, and compares with
- * what is known of each signature. Meant for a build with sanitizers; prints one line for each kernel and ends with 0
- * if nothing differs. Arguments are sizes of batches, in place of the usual ones.
+/* Verifies batches on every kernel of the machine, with buffers of exactly the allowed size, and compares the verdicts
+ * with the expected ones. It is meant for a build with sanitizers. It prints one line for each kernel, and exits with 0
+ * if nothing differs. Its arguments, if any, replace the default batch sizes.
  *
- * Nothing here can sign. But a key and an R of small order make a valid signature with S = 0 on any message, and none
- * with S = 1 (ZIP-215). */
+ * This program cannot sign. But under ZIP-215, a key and an R of small order make a valid signature on any message with
+ * S = 0, and an invalid one with S = 1. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -101,8 +101,8 @@ static size_t wrong_answers(size_t count, unsigned share, unsigned threads, cons
     return wrong;
 }
 
-/* How many answers about transfers in one buffer, `count` of them with memos of many lengths, differ from those about
- * each by itself. */
+/* Verifies `count` transfers with memos of many lengths in one buffer. Returns how many verdicts differ from those of
+ * single verification. */
 static int wrong_transfers(size_t count)
 {
     enum { PREFIX = 51, HEAD = 91 };
@@ -120,7 +120,7 @@ static int wrong_transfers(size_t count)
         data.bytes[at + HEAD - 2] = (uint8_t)(i % 40);
         data.bytes[at + HEAD - 1] = 0;
         memset(data.bytes + at + 1, i % 2 ? 0 : 1, 32);                             /* R = A = the neutral element, */
-        memset(data.bytes + at + HEAD + i % 40, 0, SIGNATURE);                      /* S = 0: holds for any message */
+        memset(data.bytes + at + HEAD + i % 40, 0, SIGNATURE);                      /* S = 0: valid for any message */
         data.bytes[at + 1] = 1, data.bytes[at + HEAD + i % 40] = 1;
         memset(data.bytes + at + 2, i % 3 == 0 ? 7 : 0, 31);
         at += HEAD + i % 40 + SIGNATURE;

@@ -1,6 +1,6 @@
-/* The parts of Ed25519 behind functions that a test can call: the field of the portable kernel, or with -DIFMA that in
- * eight lanes; scalars, hashes, digits, and the sums of a kernel. Elements are five limbs, one element after another;
- * `count` is a multiple of LANES. */
+/* Exposes the internals of Ed25519 as functions that a test can call: field arithmetic, scalars, hashes, digits and
+ * sums. The field is the portable kernel's, or with -DIFMA the field in eight lanes. An element is five limbs, elements
+ * are adjacent, and `count` is a multiple of LANES. */
 #include <stdlib.h>
 #include <string.h>
 
@@ -116,7 +116,7 @@ TARGET void part_predicates(element *out, const element *a, const element *b, si
     }
 }
 
-/* a or b, lane by lane in turn. */
+/* Selects a in even lanes and b in odd lanes. */
 TARGET void part_select(element *out, const element *a, const element *b, size_t count)
 {
     FOR_EACH store(out + i, fe_select(load(a + i), load(b + i), (lanes)(LANES == 1 ? i & 1 : 0xaa)));
@@ -164,7 +164,8 @@ void part_fill_base(void)
     ed25519_fill_base();
 }
 
-/* The sum of [scalar]point, each scalar four words; the points are encodings. Returns 0 if one of these is none. */
+/* Computes the sum of [scalar]point. A scalar is four words, and a point is an encoding. Returns 0 if an encoding is
+ * invalid. */
 int part_sum(struct ed25519_point *out, const uint8_t *encodings, const uint64_t (*scalars)[SCALAR_WORDS], size_t longs,
              size_t shorts)
 {

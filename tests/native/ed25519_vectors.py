@@ -9,7 +9,7 @@ ORDER = 2**252 + 27742317777372353535851937790883648493
 
 
 class EdgeCase(NamedTuple):
-    """A signature, and what ZIP-215 says of it."""
+    """A signature and its validity under ZIP-215."""
 
     about: str
     message: bytes

@@ -1,7 +1,7 @@
-"""The kernels of this machine, by kind, in the order of their names.
+"""The kernels of this machine, by kind and sorted by name.
 
-`native.kernels()` has the fastest first. Which one that is, each process measures for itself; the parallel processes of
-one test run have to agree on the list of tests.
+`native.kernels()` lists the fastest first, and each process measures that for itself. The lists here are sorted,
+because the parallel processes of a test run must agree on the order of the tests.
 """
 
 from __future__ import annotations

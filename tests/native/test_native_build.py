@@ -1,4 +1,4 @@
-"""Building the core: without a compiler, the fallback, kernels forced by name."""
+"""Tests of building and loading the core: without a compiler, the Python fallback, and kernels forced by name."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def has_compiler() -> bool:
     return shutil.which(compiler) is not None
 
 
-def test_the_core_is_compiled_where_there_is_a_compiler() -> None:
+def test_core_is_compiled_if_a_compiler_exists() -> None:
     assert native.compiled is has_compiler(), native.fallback_reason
     assert (native.fallback_reason is None) is native.compiled
 
@@ -46,18 +46,18 @@ def test_kernels_have_prefixed_names_and_one_is_in_use() -> None:
     assert not rolling or f"sha256:{rolling}" in native.kernels()
 
 
-def test_unknown_attributes_stay_errors() -> None:
+def test_unknown_attribute_raises_attribute_error() -> None:
     with pytest.raises(AttributeError, match="no attribute 'kernal'"):
         getattr(native, "kern" + "al")
 
 
 @pytest.mark.parametrize("name", KERNELS)
-def test_a_kernel_forced_by_the_environment(name: str) -> None:
+def test_environment_variable_forces_a_kernel(name: str) -> None:
     done = run_python("from pychain import native; print(native.kernel)", PYCHAIN_KERNEL=f" {name} ,")
     assert name in done.stdout.strip().split(","), done.stderr
 
 
-def test_two_forms_are_forced_together_and_shown_so() -> None:
+def test_search_and_rolling_kernels_can_be_forced_together() -> None:
     code = "from pychain import native; native.use(native.kernel.split(',')[0]); print(native.kernel)"
     one, other = SHA256_KERNELS[0], SHA256_KERNELS[-1]
     both = f"{one}+{other.removeprefix('sha256:')}"
@@ -65,7 +65,7 @@ def test_two_forms_are_forced_together_and_shown_so() -> None:
     assert done.stdout.strip().split(",")[0] == (both if other != one else one), done.stderr
 
 
-def test_an_unknown_kernel_in_the_environment_is_one_clear_line() -> None:
+def test_unknown_kernel_in_the_environment_gives_a_clear_error() -> None:
     code = "from pychain import native"
     done = run_python(code, PYCHAIN_KERNEL=f"{native.kernels()[0]},sha256:abacus")
     assert done.returncode == 1
@@ -73,7 +73,7 @@ def test_an_unknown_kernel_in_the_environment_is_one_clear_line() -> None:
     assert "KernelError: PYCHAIN_KERNEL: kernel 'sha256:abacus' is not available on this machine, which has" in last
 
 
-def test_without_the_core_the_twin_does_its_work() -> None:
+def test_reference_is_used_if_the_core_is_missing() -> None:
     code = (
         HIDE_CORE + "from pychain import native\n"
         "print(native.compiled, native.kernel, native.kernels(), native.sha256d(b'abc').hex(), native.cpu().compiler)\n"
@@ -87,7 +87,7 @@ def test_without_the_core_the_twin_does_its_work() -> None:
 
 
 @pytest.mark.wide
-def test_a_build_without_a_compiler_succeeds_and_falls_back(tmp_path: Path) -> None:
+def test_build_without_a_compiler_succeeds_and_falls_back(tmp_path: Path) -> None:
     source, target = tmp_path / "source", tmp_path / "target"
     source.mkdir()
     for name in ("csrc", "pychain"):
@@ -116,12 +116,12 @@ names = [f"part{number}" for number in range(6)]
 core = Extension("small", ["small.c", *(f"{name}.c" for name in names)], optional=True)
 setup(name="small", cmdclass={"build_ext": BuildCore}, ext_modules=[core])
 """
-"""The project's build of a smaller module."""
+"""A setup.py that builds a small module with the project's build command."""
 
 
 @pytest.fixture
 def small(tmp_path: Path) -> list[str]:
-    """The command that builds it in the working directory of this fixture."""
+    """Writes the small module's sources into `tmp_path`, and returns the command that builds it."""
     (tmp_path / "setup.py").write_text(SETUP)
     module = 'static PyModuleDef small = {PyModuleDef_HEAD_INIT, "small"};'
     start = "PyMODINIT_FUNC PyInit_small(void) { part0(); return PyModule_Create(&small); }"
@@ -132,8 +132,8 @@ def small(tmp_path: Path) -> list[str]:
 
 
 @pytest.mark.skipif(not has_compiler(), reason="no C compiler here: nothing was built")
-def test_a_core_that_cannot_be_loaded_is_no_success(tmp_path: Path, small: list[str]) -> None:
-    """The linker accepts it, since Python's own functions are found only when a module is loaded."""
+def test_build_fails_if_the_module_cannot_be_loaded(tmp_path: Path, small: list[str]) -> None:
+    """The linker accepts an undefined symbol, because Python's own symbols are resolved only at load time."""
     (tmp_path / "part0.c").write_text("")
     done = subprocess.run(small, cwd=tmp_path, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
     assert done.returncode == 1
@@ -144,14 +144,14 @@ def test_a_core_that_cannot_be_loaded_is_no_success(tmp_path: Path, small: list[
 
 @pytest.mark.wide
 @pytest.mark.skipif(not has_compiler(), reason="no C compiler here: nothing was built")
-def test_builds_at_the_same_time_wait_for_each_other(tmp_path: Path, small: list[str]) -> None:
+def test_concurrent_builds_wait_for_each_other(tmp_path: Path, small: list[str]) -> None:
     builds = [subprocess.Popen(small, cwd=tmp_path, stdout=subprocess.DEVNULL) for _ in range(4)]
     assert [build.wait(TIMEOUT_S) for build in builds] == [0] * 4
     assert run_python("import small", cwd=tmp_path).returncode == 0
 
 
 @pytest.mark.parametrize("name", [None, *SHA256_KERNELS])
-def test_the_bound_of_a_search(name: str | None) -> None:
+def test_search_bound_is_positive_and_consistent(name: str | None) -> None:
     bound = native.search_bound(name)
     if bound is not None:
         assert min(bound.cycle_ns, bound.one_version, bound.versions) > 0
@@ -159,12 +159,12 @@ def test_the_bound_of_a_search(name: str | None) -> None:
         assert bound.share(1e9 / bound.cycle_ns / bound.versions, versions=True) == pytest.approx(1)
 
 
-def test_lanes_and_sha_instructions_have_a_bound() -> None:
+def test_avx_and_sha_kernels_have_a_search_bound() -> None:
     bounded = {name for name in native.kernels() if native.search_bound(name) is not None}
     assert {name for name in SHA256_KERNELS if re.search("avx|shani", name)} <= bounded
 
 
-def test_cpu_is_described() -> None:
+def test_cpu_info_has_a_name_compiler_and_features() -> None:
     cpu = native.cpu()
     assert cpu.name
     assert cpu.compiler

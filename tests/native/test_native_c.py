@@ -1,5 +1,7 @@
-"""The C core itself: under sanitizers, by a second compiler, on ARMv8 by cross compiler and emulator, and its generated
-files against their generator."""
+"""Tests of the C sources: with sanitizers, with a second compiler, and on ARMv8 with a cross compiler and an emulator.
+
+The generated files are also compared with their generator's output.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +44,7 @@ def run(*command: str | Path, cwd: Path | None = None) -> str:
 
 
 def build(folder: Path, compiler: str, flags: Iterable[str], sources: Iterable[Path], *checks: Path) -> list[Path]:
-    """The programs of `checks`, each with all objects of the sources."""
+    """Builds each of `checks` into a program that is linked with all the sources. Returns the programs' paths."""
     run(compiler, *WARNINGS, *flags, "-c", *sorted(sources), *checks, cwd=folder)
     objects = [folder / f"{source.stem}.o" for source in sources]
     for check in checks:
@@ -56,7 +58,7 @@ def agreement(kernels: Iterable[str]) -> list[str]:
 
 @pytest.mark.wide
 @needs_compiler
-def test_every_kernel_under_address_and_undefined_behaviour_sanitizers(tmp_path: Path) -> None:
+def test_kernels_pass_address_and_undefined_behaviour_sanitizers(tmp_path: Path) -> None:
     sources = SHA256 | ED25519
     if not any("avx512" in feature for feature in native.cpu().features):
         sources = sources - WIDE | {HERE / "absent.c"}
@@ -72,7 +74,7 @@ def test_every_kernel_under_address_and_undefined_behaviour_sanitizers(tmp_path:
         ("wide_sub(fe_small(1), fe_small(TWO_TO(53)))", "wide_sub"),
     ],
 )
-def test_only_the_checked_build_aborts_on_a_limb_that_is_too_large(call: str, function: str, tmp_path: Path) -> None:
+def test_oversized_limb_aborts_only_the_checked_build(call: str, function: str, tmp_path: Path) -> None:
     source, program = tmp_path / "limb.c", tmp_path / "limb"
     source.write_text(f'#include "ed25519/field.h"\nint main(void) {{ {call}; return 0; }}\n')
     run(COMPILERS[0], *WARNINGS, source, "-o", program)
@@ -85,8 +87,8 @@ def test_only_the_checked_build_aborts_on_a_limb_that_is_too_large(call: str, fu
 
 @pytest.mark.wide
 @needs_compiler
-def test_threads_do_not_race(tmp_path: Path) -> None:
-    """Only signatures are checked on threads of the core's own."""
+def test_threads_have_no_data_race(tmp_path: Path) -> None:
+    """The core starts its own threads only to verify signatures."""
     sources = SHA256 | ED25519
     (program,) = build(tmp_path, COMPILERS[0], ("-O1", "-g1", "-fsanitize=thread"), sources, ED25519_CHECK)
     assert sorted(run(program, "513").splitlines()) == agreement(ED25519_KERNELS)
@@ -94,14 +96,14 @@ def test_threads_do_not_race(tmp_path: Path) -> None:
 
 @pytest.mark.wide
 @pytest.mark.parametrize("compiler", COMPILERS[1:])
-def test_every_other_compiler_builds_the_same_core(compiler: str, tmp_path: Path) -> None:
+def test_kernels_agree_when_built_with_other_compilers(compiler: str, tmp_path: Path) -> None:
     programs = build(tmp_path, compiler, ["-O1"], SHA256 | ED25519, CORE_CHECK, ED25519_CHECK)
     assert sorted("".join(map(run, programs)).splitlines()) == agreement(KERNELS)
 
 
 @pytest.mark.wide
 @pytest.mark.skipif(ARM_COMPILER is None, reason="no cross compiler here: the ARMv8 kernel was not even compiled")
-def test_the_kernels_of_armv8_agree_with_the_portable_ones(tmp_path: Path) -> None:
+def test_armv8_kernels_agree_with_the_portable_kernels(tmp_path: Path) -> None:
     assert ARM_COMPILER is not None
     core, ed25519 = build(tmp_path, ARM_COMPILER, ["-O1", "-static"], SHA256 | ED25519, CORE_CHECK, ED25519_CHECK)
     if ARM_EMULATOR is None:
@@ -110,7 +112,7 @@ def test_the_kernels_of_armv8_agree_with_the_portable_ones(tmp_path: Path) -> No
     assert run(ARM_EMULATOR, ed25519, "1", "7", "65").splitlines() == ["ed25519:portable agrees"]
 
 
-def test_generated_files_are_what_the_generator_writes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_generated_files_match_the_generator(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.syspath_prepend(CSRC)
     generate = importlib.import_module("generate")
     written = {path.name: path.read_text(encoding="ascii") for path in (CSRC / "generated").iterdir()}

@@ -1,4 +1,4 @@
-"""Each kernel of Ed25519 against the oracle: edge cases, honest, damaged and twisted signatures, any batches."""
+"""Tests of each Ed25519 kernel against the reference: edge cases, corrupted signatures, torsion components, batches."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from .vectors import RFC_8032, SMALL_ORDER_ENCODINGS
 
 TORSION = [point for point in map(ed25519.decompress, SMALL_ORDER_ENCODINGS[:8]) if point is not None]
 ORDINARY_TOTAL, LONG_TOTAL, PART = 20_000, 1_000_000, 2_500
-ASKED = 25  # of each part, about which the oracle is asked too
+REFERENCE_SAMPLE = 25  # signatures per part that the slow reference also verifies
 CHUNK = 512  # signatures that the core sums together
 
 
@@ -39,7 +39,7 @@ class Signed(NamedTuple):
 
 @pytest.fixture(scope="module", params=ED25519_KERNELS)
 def kernel(request: pytest.FixtureRequest) -> Iterator[str]:
-    """Force one kernel for the tests of a module; module scope, so that Hypothesis may use it."""
+    """Selects one kernel for a module's tests. It has module scope, so that Hypothesis tests may use it."""
     before = [name for name in native.kernel.split(",") if name.startswith("ed25519:")]
     native.use(request.param)
     yield request.param
@@ -66,14 +66,14 @@ def s_of(signed: Signed) -> int:
 
 @cache
 def multiples() -> list[tuple[int, ed25519.Point]]:
-    """Scalars and these multiples of the base point: each takes milliseconds, so keys and nonces are chosen of them."""
+    """Returns scalars with their multiples of the base point. Keys and nonces reuse them, because each is slow."""
     rng = random.Random("multiples")
     scalars = [rng.randrange(1, ORDER) for _ in range(64)]
     return [(scalar, ed25519.double_multiply(scalar, ed25519.BASE, 0, ed25519.IDENTITY)) for scalar in scalars]
 
 
 def twisted(rng: random.Random, message: bytes, *parts: ed25519.Point) -> Signed:
-    """A signature with these parts of small order in A and in R: valid, by the cofactored equation alone."""
+    """Returns a signature with these small-order components in A and R. The cofactored equation accepts it."""
     (secret, a), (nonce, r) = rng.choice(multiples()), rng.choice(multiples())
     key, start = (ed25519.compress(ed25519.add(*pair)) for pair in zip((a, r), parts, strict=True))
     s = (nonce + ed25519.challenge(start, key, message) * secret) % ORDER
@@ -93,7 +93,7 @@ def damaged(rng: random.Random, signed: Signed) -> Signed:
 
 @cache
 def edge_cases() -> list[tuple[Signed, bool]]:
-    """Keys, R and S at their edges, and what the oracle says of them."""
+    """Returns signatures with extreme keys, R and S, each with the reference's verdict."""
     rng = random.Random("edges")
     points = EDGE_POINTS + SMALL_ORDER_ENCODINGS
     cases = [
@@ -104,7 +104,7 @@ def edge_cases() -> list[tuple[Signed, bool]]:
 
 
 def mixture(rng: random.Random) -> tuple[Signed, bool]:
-    """Honest, damaged, twisted and edge cases, so that both answers are common, and whether it is valid."""
+    """Returns a random honest, corrupted, twisted or edge-case signature, and whether it is valid."""
     message = rng.randbytes(rng.choice((0, 1, 32, 47, 48, 142, 175, 176, 300)))
     kind = rng.randrange(10)
     if kind == 0:
@@ -116,7 +116,7 @@ def mixture(rng: random.Random) -> tuple[Signed, bool]:
 # --- published and constructed cases
 
 
-def test_rfc_8032_vectors(kernel: str) -> None:
+def test_rfc_8032_vectors_are_valid(kernel: str) -> None:
     vectors = [Signed(*vector) for vector in RFC_8032]
     assert all(native.verify(*vector) for vector in vectors)
     for copies in (1, 3, 60):
@@ -124,7 +124,9 @@ def test_rfc_8032_vectors(kernel: str) -> None:
 
 
 @pytest.mark.parametrize("case", TAMING, ids=lambda case: case.about)
-def test_taming_the_many_eddsas(kernel: str, case: tuple[str, bytes, bytes, bytes, bool]) -> None:
+def test_taming_the_many_eddsas_cases_get_their_expected_verdicts(
+    kernel: str, case: tuple[str, bytes, bytes, bytes, bool]
+) -> None:
     _, message, public_key, signature, valid = case
     assert reference.verify(public_key, message, signature) is valid
     assert native.verify(public_key, message, signature) is valid
@@ -134,7 +136,7 @@ def test_taming_the_many_eddsas(kernel: str, case: tuple[str, bytes, bytes, byte
         assert verify_batch(batch * copies) == [True, valid, True] * copies
 
 
-def test_all_pairs_of_small_order(kernel: str) -> None:
+def test_small_order_pairs_are_valid_only_with_s_zero(kernel: str) -> None:
     """ZIP-215: any two encodings of points of small order are a valid A and R with S = 0, and with no other S."""
     pairs = list(itertools.product(SMALL_ORDER_ENCODINGS, repeat=2))
     for s, valid in ((0, True), (1, False), (ORDER, False)):
@@ -143,15 +145,14 @@ def test_all_pairs_of_small_order(kernel: str) -> None:
         assert verify_batch(batch) == [valid] * len(pairs)
 
 
-def test_every_edge_of_encodings(kernel: str) -> None:
-    """All A and R at the edges of the field, S in turn at those of the order: as the oracle says, alone and in one
-    batch."""
+def test_edge_encodings_get_the_reference_verdict(kernel: str) -> None:
+    """Combines all edge values of A and R with edge values of S, and verifies them singly and in one batch."""
     batch = [
         Signed(a, b"edge", r + s.to_bytes(32, "little"))
         for i, (a, r) in enumerate(itertools.product(EDGE_POINTS, repeat=2))
         for s in ((0, 1, ORDER - 1)[i % 3], ORDER, ORDER + 1)
     ]
-    # The oracle's answer to most of them: there is no such point, or S is too large.
+    # Most cases are invalid without asking the reference, because a point does not exist or S is too large.
     points = {encoding: ed25519.decompress(encoding) for encoding in EDGE_POINTS}
     assert 8 < sum(point is not None for point in points.values()) < len(EDGE_POINTS)
 
@@ -166,7 +167,7 @@ def test_every_edge_of_encodings(kernel: str) -> None:
 
 
 @pytest.mark.parametrize("limb", range(5))
-def test_points_whose_square_of_y_has_a_limb_at_its_edge(kernel: str, limb: int) -> None:
+def test_points_with_an_edge_limb_in_y_squared_decompress(kernel: str, limb: int) -> None:
     """A product can hold such a limb with or without its carry, and both forms must compare as equal."""
     rng, keys = random.Random(limb), []
     mask = 2**51 - 1
@@ -180,8 +181,8 @@ def test_points_whose_square_of_y_has_a_limb_at_its_edge(kernel: str, limb: int)
     assert [key.hex() for key in keys if not native.is_canonical_large_order(key)] == []
 
 
-def test_s_at_the_order(kernel: str) -> None:
-    """A known nonce and key give a valid signature with any S: here 0, 1, L - 1, and those that equal them modulo L."""
+def test_s_is_valid_only_below_the_group_order(kernel: str) -> None:
+    """With a known nonce and key, any S can be made valid. The test uses 0, 1 and L - 1, and adds L and 2 L."""
     message = b"chosen S"
     for s in (0, 1, ORDER - 1):
         # [S]B = R + [k]A with A = [a]B of small order, so that k does not matter, and R = [S]B.
@@ -194,14 +195,14 @@ def test_s_at_the_order(kernel: str) -> None:
             assert verify_batch([signed] * 20) == [valid] * 20
 
 
-# --- random ones
+# --- random cases
 
 
 def check_against_the_oracle(part: int) -> None:
     rng = random.Random(f"oracle {part}")
     batch, expected = map(list, zip(*[mixture(rng) for _ in range(PART)], strict=True))
     assert PART // 4 < sum(expected) < 3 * PART // 4
-    assert [reference.verify(*signed) for signed in batch[:ASKED]] == expected[:ASKED]
+    assert [reference.verify(*signed) for signed in batch[:REFERENCE_SAMPLE]] == expected[:REFERENCE_SAMPLE]
     for name in ED25519_KERNELS:
         native.use(name)
         assert verify_batch(batch) == expected
@@ -209,29 +210,29 @@ def check_against_the_oracle(part: int) -> None:
 
 
 @pytest.fixture
-def restored() -> Iterator[None]:
-    """The kernels in use are again in use afterwards."""
+def restore_kernels() -> Iterator[None]:
+    """Restores the kernels that were in use before the test."""
     before = native.kernel.split(",")
     yield
     for name in before:
         native.use(name)
 
 
-@pytest.mark.usefixtures("restored")
+@pytest.mark.usefixtures("restore_kernels")
 @pytest.mark.parametrize("part", seeds(ORDINARY_TOTAL // PART))
-def test_against_the_oracle(part: int) -> None:
+def test_random_signatures_get_the_reference_verdict(part: int) -> None:
     check_against_the_oracle(part)
 
 
 @pytest.mark.long
-@pytest.mark.usefixtures("restored")
+@pytest.mark.usefixtures("restore_kernels")
 @pytest.mark.parametrize("part", range(ORDINARY_TOTAL // PART, LONG_TOTAL // PART))
-def test_a_million_against_the_oracle(part: int) -> None:
+def test_million_random_signatures_get_the_reference_verdict(part: int) -> None:
     check_against_the_oracle(part)
 
 
 def check_against_libsodium(name: str, total: int, seed: int) -> None:
-    """Equality for honest keys, whose signatures are good or damaged; S + L is among the damage."""
+    """Compares verdicts on valid and corrupted signatures of honest keys. One corruption adds L to S."""
     rng = random.Random(seed)
     native.use(name)
     done = 0
@@ -255,17 +256,17 @@ def check_against_libsodium(name: str, total: int, seed: int) -> None:
         done += len(batch)
 
 
-@pytest.mark.usefixtures("restored")
+@pytest.mark.usefixtures("restore_kernels")
 @pytest.mark.parametrize("name", ED25519_KERNELS)
-def test_against_libsodium(name: str) -> None:
+def test_verdicts_on_honest_keys_match_libsodium(name: str) -> None:
     check_against_libsodium(name, 6_000, 1)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(3600)
-@pytest.mark.usefixtures("restored")
+@pytest.mark.usefixtures("restore_kernels")
 @pytest.mark.parametrize("name", ED25519_KERNELS)
-def test_a_million_against_libsodium(name: str) -> None:
+def test_million_verdicts_on_honest_keys_match_libsodium(name: str) -> None:
     check_against_libsodium(name, 1_000_000, 2)
 
 
@@ -279,14 +280,14 @@ POOL = [sign(POOL_RNG, POOL_RNG.randbytes(length)) for length in range(160)]
     st.lists(st.tuples(st.integers(0, len(POOL) - 1), st.booleans()), max_size=150), st.binary(min_size=32, max_size=32)
 )
 @settings(max_examples=examples(60), deadline=None)
-def test_batches_of_any_make(kernel: str, picks: list[tuple[int, bool]], seed: bytes) -> None:
-    """Any number of any of the pool's signatures, repeated or not, any of them bad: bisection finds just those."""
+def test_batch_finds_exactly_the_bad_signatures(kernel: str, picks: list[tuple[int, bool]], seed: bytes) -> None:
+    """The batch has any number of signatures from the pool, possibly repeated, and any of them may be bad."""
     batch = [POOL[i] if good else with_s(POOL[i], (s_of(POOL[i]) + 1) % ORDER) for i, good in picks]
     assert verify_batch(batch, seed) == [good for _, good in picks]
 
 
 @pytest.mark.parametrize("size", [2, 3, 5, 6, 7, 8, 9, 63, 64, 65, CHUNK - 1, CHUNK, CHUNK + 1, 1000, 2 * CHUNK + 1])
-def test_one_bad_signature_anywhere(kernel: str, size: int) -> None:
+def test_batch_finds_one_bad_signature_at_any_position(kernel: str, size: int) -> None:
     rng = random.Random(size)
     batch = [POOL[rng.randrange(len(POOL))] for _ in range(size)]
     for threads, bad in ((0, None), (1, 0), (2, size - 1), (3, rng.randrange(size))):
@@ -296,7 +297,7 @@ def test_one_bad_signature_anywhere(kernel: str, size: int) -> None:
 
 
 @pytest.mark.parametrize("share", [0.01, 0.1, 0.5, 0.9, 1.0])
-def test_many_bad_signatures(kernel: str, share: float) -> None:
+def test_batch_finds_many_bad_signatures(kernel: str, share: float) -> None:
     rng = random.Random(share)
     good = [rng.random() > share for _ in range(1200)]
     batch = [POOL[i % len(POOL)] for i in range(len(good))]
@@ -304,7 +305,7 @@ def test_many_bad_signatures(kernel: str, share: float) -> None:
     assert verify_batch(trial) == good
 
 
-def test_repeated_keys_are_summed_apart_from_others(kernel: str) -> None:
+def test_merging_repeated_keys_keeps_senders_apart(kernel: str) -> None:
     """Few senders with many transfers each, one of them bad: folding terms must not mix up the senders."""
     rng = random.Random("senders")
     seeds = [rng.randbytes(32) for _ in range(7)]
@@ -315,8 +316,8 @@ def test_repeated_keys_are_summed_apart_from_others(kernel: str) -> None:
     assert verify_batch(batch) == [i != 100 for i in range(len(batch))]
 
 
-def test_keys_that_collide_in_the_table(kernel: str) -> None:
-    """Keys with equal words where the table of keys looks: more of them than it probes for."""
+def test_keys_that_collide_in_the_table_are_verified_correctly(kernel: str) -> None:
+    """More keys hash to the same slot of the key table than the table probes."""
     keys = []
     rng = random.Random("collisions")
     while len(keys) < 40:
@@ -329,8 +330,8 @@ def test_keys_that_collide_in_the_table(kernel: str) -> None:
     assert verify_batch(batch) == [reference.verify(*signed) for signed in batch]
 
 
-def test_errors_that_cancel_under_equal_weights(kernel: str) -> None:
-    """S + 1 in one and S - 1 in another leave the unweighted sum of all equations as it was."""
+def test_errors_that_cancel_under_equal_weights_are_found(kernel: str) -> None:
+    """S + 1 in one signature and S - 1 in another leave the unweighted sum of all equations unchanged."""
     batch = POOL[:64]
     batch = [with_s(batch[0], s_of(batch[0]) + 1), with_s(batch[1], s_of(batch[1]) - 1), *batch[2:]]
     total = ed25519.IDENTITY
@@ -347,14 +348,13 @@ def test_errors_that_cancel_under_equal_weights(kernel: str) -> None:
 
 
 def weights(seed: bytes, count: int) -> list[int]:
-    """The weights of a chunk's signatures, as docs/signatures.md gives them; the chunk begins with signature 0."""
+    """Returns the weights of a chunk that begins with signature 0, as docs/signatures.md defines them."""
     drawn = b"".join(sha512(seed + bytes(8) + i.to_bytes(8, "little")).digest() for i in range(-(-count // 4)))
     return [int.from_bytes(drawn[16 * i : 16 * i + 16], "little") for i in range(count)]
 
 
-def test_weights_make_the_difference(kernel: str) -> None:
-    """With weights known beforehand two errors can cancel; so they are derived from a seed, and each seed gives
-    others."""
+def test_errors_cancel_only_under_the_seed_they_were_made_for(kernel: str) -> None:
+    """An attacker who knows the weights can make two errors cancel. That is why they come from a random seed."""
     seed, other = bytes(range(32)), bytes(range(1, 33))
     first, second = weights(seed, 64)[:2]
     error = 12345
@@ -368,19 +368,19 @@ def test_weights_make_the_difference(kernel: str) -> None:
     assert verify_batch(batch) == [False, False, *[True] * 62]
 
 
-def test_entropy_is_asked_once_for_each_batch(kernel: str) -> None:
-    asked: list[int] = []
+def test_entropy_is_requested_once_per_batch(kernel: str) -> None:
+    requested: list[int] = []
 
     def source(count: int) -> bytes:
-        asked.append(count)
-        return bytes([len(asked)]) * count
+        requested.append(count)
+        return bytes([len(requested)]) * count
 
     for _ in range(3):
         assert verify_batch(POOL, source) == [True] * len(POOL)
-    assert asked == [32, 32, 32]
+    assert requested == [32, 32, 32]
 
 
-def test_threads_of_python_share_the_core(kernel: str) -> None:
+def test_batches_from_several_python_threads_are_independent(kernel: str) -> None:
     """Batches from several threads at once, each on several threads of its own."""
     batches = [[POOL[(i * j) % len(POOL)] for j in range(600)] for i in range(1, 7)]
     for i, batch in enumerate(batches):
@@ -390,7 +390,7 @@ def test_threads_of_python_share_the_core(kernel: str) -> None:
             assert answers == [j != i for j in range(600)]
 
 
-def test_long_and_unequal_messages(kernel: str) -> None:
+def test_long_and_unequal_messages_are_verified_correctly(kernel: str) -> None:
     rng = random.Random("lengths")
     batch = [sign(rng, rng.randbytes(length)) for length in (0, 100_000, 1, 47, 48, 175, 176, 5_000, 303, 304, 64)]
     assert verify_batch(batch) == [True] * len(batch)
@@ -418,12 +418,12 @@ def test_long_and_unequal_messages(kernel: str) -> None:
         (lambda: native.verify(bytes(32), "a", bytes(64)), "message must be bytes, not str"),
     ],
 )
-def test_bad_arguments_are_one_clear_line(call: Callable[[], object], message: str) -> None:
+def test_bad_arguments_raise_a_clear_value_error(call: Callable[[], object], message: str) -> None:
     with pytest.raises(ValueError, match=message):
         call()
 
 
-def test_bytes_like_arguments(kernel: str) -> None:
+def test_bytes_like_arguments_are_accepted(kernel: str) -> None:
     public_key, message, signature = POOL[9]
     assert native.verify(bytearray(public_key), memoryview(message), bytearray(signature))
     batch = ([memoryview(public_key)] * 20, [bytearray(message)] * 20, [memoryview(signature)] * 20)

@@ -1,4 +1,4 @@
-"""The parts of Ed25519 in C against Python's integers, by kernel: the field at its limbs' extremes, scalars, sums."""
+"""Tests of each Ed25519 kernel's internals against Python's integers: field arithmetic at its bounds, scalars, sums."""
 
 from __future__ import annotations
 
@@ -35,11 +35,11 @@ _NEEDS_A_COMPILER = pytest.mark.skipif(
     COMPILER is None or not ED25519_KERNELS, reason="no C compiler, so there is no C to check"
 )
 pytestmark = [_NEEDS_A_COMPILER, pytest.mark.wide]
-"""The whole is tested by test_native_ed25519.py, on the core as it is installed."""
+"""test_native_ed25519.py tests complete verification, on the installed core."""
 
 LIMBS, LIMB_BITS = 5, 51
 TIGHT = 2**LIMB_BITS
-# What the headers of the two fields promise: limbs of factors, of products, of what may be subtracted, carried.
+# The limb bounds that the headers of the two fields derive, for factors, products, subtrahends and minuends.
 BOUNDS = {
     "ed25519:portable": {"factor": 2**54, "product": TIGHT + 2**13, "subtrahend": 2**53 - 76, "minuend": 2**53},
     "ed25519:ifma": {"factor": 2**52, "product": 267 * 2**52, "subtrahend": 2**62 + 2**58, "minuend": 2**62 + 2**58},
@@ -49,7 +49,7 @@ Element = tuple[int, ...]
 
 
 class Parts:
-    """One kernel's parts."""
+    """The internal functions of one kernel, loaded with ctypes."""
 
     def __init__(self, kernel: str, library: Path) -> None:
         self.kernel = kernel
@@ -59,7 +59,7 @@ class Parts:
         self.lanes = ctypes.c_int.in_dll(self.c, "PART_LANES").value
 
     def each(self, name: str, a: list[Element], b: list[Element] | None = None) -> list[Element]:
-        """A field operation on each pair of elements."""
+        """Applies a field operation to each pair of elements."""
         room = -len(a) % self.lanes
         count = len(a) + room
         first, second = ((x or a) + (x or a)[:1] * room for x in (a, b))
@@ -90,7 +90,7 @@ def value(limbs: Element) -> int:
 
 
 def extremes(below: int) -> list[Element]:
-    """Elements with each limb at an edge, all of them together or one against the rest; and random ones."""
+    """Returns random elements, and elements whose limbs are at edge values, either all alike or all but one."""
     rng = random.Random(below)
     edges = [edge for edge in (0, 1, 18, 19, TIGHT - 20, TIGHT - 19, TIGHT - 1, TIGHT, below - 1) if edge < below]
     found = [(edge,) * LIMBS for edge in edges]
@@ -106,7 +106,7 @@ def extremes(below: int) -> list[Element]:
 
 
 def pairs(first: list[Element], second: list[Element]) -> tuple[list[Element], list[Element]]:
-    """Each of the first 40 with each of the first 40, and all with those in another order."""
+    """Pairs each of the first 40 elements of both lists, and adds random pairs of all elements."""
     rng = random.Random(7)
     both = list(itertools.product(first[:40], second[:40]))
     both += [(a, rng.choice(second)) for a in first * 4]
@@ -116,13 +116,13 @@ def pairs(first: list[Element], second: list[Element]) -> tuple[list[Element], l
 def check_field(
     parts: Parts, name: str, a: list[Element], b: list[Element] | None, limit: int, right: Callable[[int, int], int]
 ) -> None:
-    """The values are right modulo p, and the limbs within the limit."""
+    """Checks that an operation's results are correct modulo p, and that their limbs are below the limit."""
     for x, y, r in zip(a, b or a, parts.each(name, a, b), strict=True):
         assert value(r) % P == right(value(x), value(y)) % P, (name, x, y, r)
         assert max(r) < limit, (name, x, y, r)
 
 
-def test_multiplication_and_squaring(parts: Parts) -> None:
+def test_products_and_squares_are_correct_and_within_bounds(parts: Parts) -> None:
     factors = extremes(parts.bounds["factor"])
     a, b = pairs(factors, factors)
     check_field(parts, "mul", a, b, parts.bounds["product"], lambda x, y: x * y)
@@ -130,22 +130,22 @@ def test_multiplication_and_squaring(parts: Parts) -> None:
 
 
 @pytest.mark.parametrize("count", [1, 2, 100])
-def test_runs_of_squarings(parts: Parts, count: int) -> None:
-    """Also where the halves of 26 and 25 bits, into which AVX2 cuts a limb, are at their edges."""
+def test_repeated_squaring_is_correct_and_within_bounds(parts: Parts, count: int) -> None:
+    """AVX2 splits a limb into halves of 26 and 25 bits, so the test includes the edge values of those halves."""
     halves = itertools.product((0, 2**26 - 1, TIGHT - 2**26, TIGHT - 1, TIGHT + 2**13 - 1), repeat=LIMBS)
     products = [*extremes(TIGHT + 2**13), *halves]
     counts: list[Element] = [(count, 0, 0, 0, 0)] * len(products)
     check_field(parts, "squares", products, counts, 2**52, lambda x, times: pow(x, 2**times, P))
 
 
-def test_sums_and_differences(parts: Parts) -> None:
+def test_sums_and_differences_are_correct_and_within_bounds(parts: Parts) -> None:
     a, b = pairs(extremes(parts.bounds["minuend"]), extremes(parts.bounds["subtrahend"]))
     check_field(parts, "add", a, b, 2**64, lambda x, y: x + y)
     check_field(parts, "sub", a, b, 2**54 if parts.kernel != "ed25519:ifma" else 2**64, lambda x, y: x - y)
 
 
-def test_carries(parts: Parts) -> None:
-    """Lanes carry any columns to elements; the portable products need none."""
+def test_carry_keeps_the_value_and_reduces_the_limbs(parts: Parts) -> None:
+    """The IFMA kernel carries any columns to an element. Products of the portable kernel need no carry."""
     if parts.kernel != "ed25519:ifma":
         products = extremes(parts.bounds["product"])
         assert parts.each("carry", products) == products
@@ -155,7 +155,7 @@ def test_carries(parts: Parts) -> None:
         check_field(parts, "negate", elements, None, 2**52, lambda x, _: -x)
 
 
-def test_canonical_form_and_predicates(parts: Parts) -> None:
+def test_canonical_form_and_predicates_match_integers(parts: Parts) -> None:
     elements = extremes(parts.bounds["factor"])
     canonical = [value(r) for r in parts.each("canonical", elements)]
     assert canonical == [value(x) % P for x in elements]
@@ -164,17 +164,17 @@ def test_canonical_form_and_predicates(parts: Parts) -> None:
     assert answers == [(c == 0, c % 2 == 1) for c in canonical]
 
 
-def test_selection(parts: Parts) -> None:
+def test_select_chooses_by_lane(parts: Parts) -> None:
     a, b = extremes(parts.bounds["factor"]), extremes(parts.bounds["factor"] - 1)[::-1]
     assert parts.each("select", a, b) == [x if i % 2 == 0 else y for i, (x, y) in enumerate(zip(a, b, strict=True))]
 
 
-def test_powers(parts: Parts) -> None:
+def test_power_p58_matches_integers(parts: Parts) -> None:
     elements = extremes(parts.bounds["factor"])
     check_field(parts, "power", elements, None, TIGHT + 2**18, lambda x, _: pow(x, (P - 5) // 8, P))
 
 
-def test_decompression(parts: Parts) -> None:
+def test_decompression_matches_the_reference(parts: Parts) -> None:
     rng = random.Random(3)
     encodings = [*EDGE_POINTS, *SMALL_ORDER_ENCODINGS, *(rng.randbytes(32) for _ in range(150))]
     for count in (1, 2, 7, 8, 9, 15, 16, 17, len(encodings)):
@@ -190,7 +190,7 @@ def test_decompression(parts: Parts) -> None:
 
 
 def spread(rng: random.Random, number: int) -> Element:
-    """Limbs below 2^52 that make a number modulo p, by any of the ways there are."""
+    """Returns a random representation of a number modulo p, in limbs below 2^52."""
     number += P * rng.randrange(2)
     limbs = [number >> LIMB_BITS * i & TIGHT - 1 for i in range(LIMBS - 1)] + [number >> LIMB_BITS * (LIMBS - 1)]
     for i in range(LIMBS - 1):
@@ -199,8 +199,8 @@ def spread(rng: random.Random, number: int) -> Element:
     return tuple(limbs)
 
 
-def test_the_group_of_prime_order(parts: Parts) -> None:
-    """Multiples of the base point with each part of small order, and any points: as [L]P says, but for the identity."""
+def test_prime_order_test_matches_multiplication_by_the_order(parts: Parts) -> None:
+    """The points are multiples of the base point plus each torsion point, and random points. The identity fails."""
     rng = random.Random(19)
     torsion = [point for point in map(ed25519.decompress, SMALL_ORDER_ENCODINGS[:8]) if point is not None]
     points = list(torsion)
@@ -232,7 +232,7 @@ def words(number: int, count: int = 4) -> list[int]:
 
 
 def point_of(out: ctypes.Array[ctypes.c_uint64]) -> ed25519.Point:
-    """The oracle's form of Y - X, Y + X, Z, T."""
+    """Converts Y - X, Y + X, Z, T to the reference's representation of a point."""
     diff, total, z, t = (value(tuple(out[LIMBS * i : LIMBS * (i + 1)])) for i in range(4))
     half = pow(2, -1, P)
     x, y = (total - diff) * half % P, (total + diff) * half % P
@@ -241,7 +241,7 @@ def point_of(out: ctypes.Array[ctypes.c_uint64]) -> ed25519.Point:
 
 
 def random_encodings(rng: random.Random, count: int) -> list[bytes]:
-    """Points of all orders."""
+    """Returns encodings of random points of all orders."""
     found = []
     while len(found) < count:
         candidate = rng.randbytes(32) if rng.randrange(4) else rng.choice(SMALL_ORDER_ENCODINGS)
@@ -260,8 +260,8 @@ def sum_of(encodings: list[bytes], scalars: list[int]) -> ed25519.Point:
 
 
 @pytest.mark.parametrize(("longs", "shorts"), [(1, 0), (1, 1), (2, 1), (3, 5), (8, 8), (1, 40), (41, 40), (150, 150)])
-def test_sums_of_points(parts: Parts, longs: int, shorts: int) -> None:
-    """Scalars at their edges and random, by Straus's and by Pippenger's method, exact with parts of small order."""
+def test_multiscalar_sum_matches_the_reference(parts: Parts, longs: int, shorts: int) -> None:
+    """The sizes cover Straus's and Pippenger's method. The sums must be exact, including torsion components."""
     rng = random.Random(longs * 1000 + shorts)
     long_edges = (0, 1, ORDER - 1, ORDER, 2**252, 2**253 - 1, 2**128, (2**256 - 1) // 3 >> 3)
     short_edges = (0, 1, 2**127, 2**128 - 1, 2**64, (2**128 - 1) // 3, 0x7F << 121, 0x80808080 << 96)
@@ -279,7 +279,7 @@ def test_sums_of_points(parts: Parts, longs: int, shorts: int) -> None:
         assert ed25519.compress(point_of(out)) == ed25519.compress(sum_of(encodings, scalars))
 
 
-def test_sum_of_one_signature(parts: Parts) -> None:
+def test_single_signature_sum_matches_the_reference(parts: Parts) -> None:
     rng = random.Random(11)
     edges = (0, 1, 8, 2**126, 2**127 - 1, 2**64, 0x7777 << 100, 0x8888 << 108)
     base = ed25519.compress(ed25519.BASE)
@@ -296,8 +296,8 @@ def test_sum_of_one_signature(parts: Parts) -> None:
         assert ed25519.compress(point_of(out)) == ed25519.compress(sum_of([*encodings, base], signs))
 
 
-def test_hashes(parts: Parts) -> None:
-    """Every length about the edges of blocks, pieces empty or not, in groups that fill lanes and that do not."""
+def test_sha512_matches_hashlib(parts: Parts) -> None:
+    """Covers lengths around block boundaries, empty pieces, and groups that do and do not fill the lanes."""
     rng = random.Random(5)
     for count in (0, 1, 7, 8, 9, 300):
         sizes = [
@@ -319,7 +319,7 @@ def test_hashes(parts: Parts) -> None:
 
 
 @pytest.mark.parametrize("scalar_bits", [127, 128, 253])
-def test_digits_of_windows(parts: Parts, scalar_bits: int) -> None:
+def test_window_digits_are_bounded_and_sum_to_the_scalar(parts: Parts, scalar_bits: int) -> None:
     rng = random.Random(scalar_bits)
     numbers = [0, 1, 2**scalar_bits - 1, 2 ** (scalar_bits - 1), (2**scalar_bits - 1) // 3]
     numbers += [rng.randrange(2**scalar_bits) for _ in range(50)]
@@ -332,7 +332,7 @@ def test_digits_of_windows(parts: Parts, scalar_bits: int) -> None:
             assert all(abs(digit) <= 2 ** (bits - 1) for digit in digits)
 
 
-def test_scalars(parts: Parts) -> None:
+def test_scalar_arithmetic_matches_integers(parts: Parts) -> None:
     rng = random.Random(13)
     four = ctypes.c_uint64 * 4
     numbers = [k * ORDER + d for k in (0, 1, 2, 3, 2**256, 2**512 // ORDER) for d in (-1, 0, 1)]
@@ -359,7 +359,7 @@ def test_scalars(parts: Parts) -> None:
         assert list(out) == words(-number % ORDER)
 
 
-def test_scalars_of_half_the_length(parts: Parts) -> None:
+def test_scalar_halving_gives_a_short_equivalent_pair(parts: Parts) -> None:
     rng = random.Random(17)
     edges = [
         0,

@@ -15,7 +15,7 @@ from pychain.native import reference
 
 from .vectors import BITCOIN_BLOCKS, BLOCK_100000_TXIDS, SHA256_EXAMPLES, BitcoinBlock
 
-# Lengths about the edges of a block and of its padding, in blocks of one to nine.
+# Lengths around the boundaries of a block and of its padding, for one to nine blocks.
 EDGE_LENGTHS = sorted({64 * blocks + edge for blocks in range(9) for edge in (0, 1, 8, 31, 32, 54, 55, 56, 57, 63)})
 
 
@@ -24,34 +24,34 @@ def some_bytes(size: int) -> bytes:
 
 
 @pytest.mark.parametrize(("message", "digest"), SHA256_EXAMPLES, ids=lambda value: str(len(value)))
-def test_nist_examples(kernel: str, message: bytes, digest: str) -> None:
+def test_sha256d_matches_nist_examples(kernel: str, message: bytes, digest: str) -> None:
     assert native.sha256d(message) == hashlib.sha256(bytes.fromhex(digest)).digest()
 
 
 @pytest.mark.parametrize("block", BITCOIN_BLOCKS, ids=lambda block: f"block-{block.height}")
-def test_bitcoin_headers(kernel: str, block: BitcoinBlock) -> None:
+def test_header_hash_matches_bitcoin_blocks(kernel: str, block: BitcoinBlock) -> None:
     assert native.header_hash(block.header)[::-1].hex() == block.hash
 
 
-def test_bitcoin_merkle_root(kernel: str) -> None:
+def test_merkle_root_matches_a_bitcoin_block(kernel: str) -> None:
     leaves = b"".join(bytes.fromhex(txid)[::-1] for txid in BLOCK_100000_TXIDS)
     assert native.merkle_root(leaves)[::-1].hex() == BITCOIN_BLOCKS[2].merkle_root
 
 
-def test_every_edge_length(kernel: str) -> None:
+def test_sha256d_matches_the_reference_at_padding_boundaries(kernel: str) -> None:
     for size in EDGE_LENGTHS:
         data = some_bytes(size)
         assert native.sha256d(data) == reference.sha256d(data), size
 
 
 @given(st.binary(max_size=1000))
-def test_sha256d(kernel: str, data: bytes) -> None:
+def test_sha256d_matches_the_reference(kernel: str, data: bytes) -> None:
     assert native.sha256d(data) == reference.sha256d(data)
     assert native.sha256d(bytearray(data)) == native.sha256d(memoryview(data)) == reference.sha256d(data)
 
 
 @given(st.lists(st.binary(max_size=300), max_size=70))
-def test_sha256d_many(kernel: str, messages: list[bytes]) -> None:
+def test_sha256d_many_matches_the_reference(kernel: str, messages: list[bytes]) -> None:
     offsets = [0]
     for message in messages:
         offsets.append(offsets[-1] + len(message))
@@ -73,19 +73,19 @@ def test_sha256d_many_mixes_lengths_in_any_order(kernel: str) -> None:
     assert hashes == b"".join(map(reference.sha256d, messages))
 
 
-def test_no_messages(kernel: str) -> None:
+def test_empty_batches_give_empty_output(kernel: str) -> None:
     assert native.sha256d_many(b"", [0]) == native.sha256d_many(b"abc", [3]) == b""
     assert native.sha256d_records(b"", 80) == b""
 
 
 @given(st.integers(1, 200), st.integers(0, 40), st.randoms(use_true_random=False))
-def test_sha256d_records(kernel: str, size: int, count: int, source: random.Random) -> None:
+def test_sha256d_records_matches_the_reference(kernel: str, size: int, count: int, source: random.Random) -> None:
     buffer = source.randbytes(size * count)
     assert native.sha256d_records(buffer, size) == reference.sha256d_records(buffer, size)
 
 
 @pytest.mark.parametrize("count", [*range(1, 70), 127, 128, 129, 255, 256, 257, 300, 511, 640, 1000, 2049, 4113])
-def test_merkle_root(kernel: str, count: int) -> None:
+def test_merkle_root_matches_the_reference(kernel: str, count: int) -> None:
     leaves = some_bytes(32 * count)
     assert native.merkle_root_checked(leaves) == reference.merkle_root_checked(leaves)
     assert native.merkle_root_checked(leaves)[1] is False
@@ -93,15 +93,15 @@ def test_merkle_root(kernel: str, count: int) -> None:
 
 
 @given(st.lists(st.sampled_from([bytes([value]) * 32 for value in range(3)]), min_size=1, max_size=40))
-def test_merkle_mutation(kernel: str, leaves: list[bytes]) -> None:
+def test_merkle_mutation_flag_matches_the_reference(kernel: str, leaves: list[bytes]) -> None:
     """With three different leaves, equal neighbours are common at every level."""
     joined = b"".join(leaves)
     assert native.merkle_root_checked(joined) == reference.merkle_root_checked(joined)
 
 
 @pytest.mark.parametrize("count", [48, 256, 257, 600, 777])
-def test_equal_siblings_at_every_height(kernel: str, count: int) -> None:
-    """Two subtrees of equal leaves anywhere in the tree, of those that lanes climb alone as of those left over."""
+def test_equal_siblings_are_flagged_at_every_height(kernel: str, count: int) -> None:
+    """The equal subtrees are either among those that lanes compute whole, or among the remaining nodes."""
     source = random.Random(count)
     for height in range((count // 2).bit_length()):
         width = 32 << height
@@ -114,7 +114,7 @@ def test_equal_siblings_at_every_height(kernel: str, count: int) -> None:
 
 
 @pytest.mark.parametrize("same", range(4, 32, 4))
-def test_siblings_that_are_equal_in_part_are_no_mutation(kernel: str, same: int) -> None:
+def test_partly_equal_siblings_are_not_a_mutation(kernel: str, same: int) -> None:
     source = random.Random(same)
     for left, right in (((0, same), (same, 32)), ((32 - same, 32), (0, 32 - same))):
         leaves = bytearray(source.randbytes(32 * 300))
@@ -125,7 +125,7 @@ def test_siblings_that_are_equal_in_part_are_no_mutation(kernel: str, same: int)
 
 
 def test_repeated_tail_is_a_mutation(kernel: str) -> None:
-    """The attack of CVE-2012-2459: a list with its tail repeated has the same root, and only it is marked."""
+    """In CVE-2012-2459, a list with its tail repeated has the same root. Only that list must be flagged."""
     leaves = [bytes([value]) * 32 for value in range(6)]
     honest = native.merkle_root_checked(b"".join(leaves))
     forged = native.merkle_root_checked(b"".join(leaves + leaves[-2:]))
@@ -133,7 +133,7 @@ def test_repeated_tail_is_a_mutation(kernel: str) -> None:
     assert forged[1] is True
 
 
-def test_equal_leaves_that_are_not_siblings_are_no_mutation(kernel: str) -> None:
+def test_equal_leaves_that_are_not_siblings_are_not_a_mutation(kernel: str) -> None:
     one, two, three = (bytes([value]) * 32 for value in range(3))
     assert native.merkle_root_checked(one + two + two + three)[1] is False
     assert native.merkle_root_checked(one + one)[1] is True

@@ -1,7 +1,9 @@
-"""The layers of the C core, which the head of csrc/pychain.h names: no circle among includes, none among the files that
-use each other's functions and data, and no header that declares what belongs to different layers.
+"""Checks the layers of the C core, which the top of csrc/pychain.h lists.
 
-Read from the sources, with or without a compiler. What a header uses is used by the files that include it.
+Includes have no cycle, files that use each other's functions and data have no cycle, and no header declares names of
+different layers.
+
+The tests read the sources, so they need no compiler. A name that a header uses counts for every file that includes it.
 """
 
 from __future__ import annotations
@@ -14,13 +16,13 @@ from pathlib import Path
 import pytest
 
 CSRC = Path(__file__).resolve().parents[2] / "csrc"
-PUBLIC_HEADER = "pychain.h"  # declares functions of all layers, for those outside
+PUBLIC_HEADER = "pychain.h"  # declares functions of all layers, for external callers
 
-Graph = dict[str, set[str]]  # a file, and those that it needs
+Graph = dict[str, set[str]]  # maps a file to the files that it depends on
 
 COMMENT = re.compile(r"/\*.*?\*/", re.DOTALL)
 INCLUDE = re.compile(r'^#include "([^"]+)"$', re.MULTILINE)
-# What stands outside of all functions begins its line, and nothing else does but directives.
+# Top-level declarations start in column 0, and nothing else does except preprocessor directives.
 PRIVATE = r"(?!(?:\w+_TARGET |TARGET )?static\b|typedef\b|\w+_FUNCTION\b|\w+_PROCEDURE\b)"
 FUNCTION = re.compile(rf"^{PRIVATE}[A-Za-z_][\w *]*?\b(\w+)\([^{{}};]*\)(?=;|\n\{{)", re.MULTILINE)
 EXTERN = re.compile(r"^extern\b[^;]*;", re.MULTILINE)
@@ -31,18 +33,18 @@ NAME = re.compile(r"(?<![\w.>])[A-Za-z_]\w*")
 
 
 def reach(graph: Graph, begin: Iterable[str]) -> set[str]:
-    """The files of `begin` and all that they need, over any number of steps."""
+    """Returns the files of `begin` and all their transitive dependencies."""
     seen: set[str] = set()
-    ahead = list(begin)
-    while ahead:
-        file = ahead.pop()
+    queue = list(begin)
+    while queue:
+        file = queue.pop()
         if file not in seen:
             seen.add(file)
-            ahead += graph[file]
+            queue += graph[file]
     return seen
 
 
-def circle(graph: Graph) -> list[str]:
+def find_cycle(graph: Graph) -> list[str]:
     try:
         TopologicalSorter(graph).prepare()
     except CycleError as error:
@@ -67,9 +69,9 @@ class Core:
         self.uses: Graph = {file: self._used_files(file) for file in self.sources}
 
     def _included(self, root: Path, file: str, name: str) -> str:
-        """As the compiler looks for it: beside the file, then in the root."""
-        beside = (root / file).parent.joinpath(name).resolve()
-        return str(beside.relative_to(root.resolve())) if beside.exists() else name
+        """Resolves an include as the compiler does: in the including file's folder, and then in the root."""
+        sibling = (root / file).parent.joinpath(name).resolve()
+        return str(sibling.relative_to(root.resolve())) if sibling.exists() else name
 
     def _declarations(self, code: str) -> set[str]:
         data = (name for extern in EXTERN.findall(code) for name in DECLARED_DATA.findall(extern))
@@ -90,7 +92,7 @@ class Core:
         return {definer for name in names & self.definers.keys() for definer in self.definers[name]} - {file}
 
     def headers_of_several_layers(self) -> list[str]:
-        """Headers that declare what is on both sides of some other file."""
+        """Returns the headers that declare names from both above and below some other file."""
         wrong = []
         for header in self.declared.keys() - {PUBLIC_HEADER}:
             own = {file for name in self.declared[header] for file in self.definers[name]}
@@ -104,19 +106,19 @@ def core() -> Core:
     return Core(CSRC)
 
 
-def test_includes_form_no_circle(core: Core) -> None:
-    assert circle(core.includes) == []
+def test_includes_have_no_cycle(core: Core) -> None:
+    assert find_cycle(core.includes) == []
 
 
-def test_files_that_use_each_other_form_no_circle(core: Core) -> None:
-    assert circle(core.uses) == []
+def test_file_dependencies_have_no_cycle(core: Core) -> None:
+    assert find_cycle(core.uses) == []
 
 
-def test_no_header_declares_what_belongs_to_different_layers(core: Core) -> None:
+def test_header_declares_names_of_only_one_layer(core: Core) -> None:
     assert core.headers_of_several_layers() == []
 
 
-def test_each_public_name_is_declared_in_a_header_and_defined_in_one_file(core: Core) -> None:
+def test_public_name_is_declared_in_a_header_and_defined_once(core: Core) -> None:
     assert {name: files for name, files in core.definers.items() if len(files) != 1} == {}
     for file in core.sources:
         assert {*FUNCTION.findall(core.code[file])} <= core.definers.keys(), file
@@ -128,26 +130,26 @@ def write_core(root: Path, files: dict[str, str]) -> Core:
     return Core(root)
 
 
-def test_a_circle_of_includes_is_found(tmp_path: Path) -> None:
+def test_checker_finds_an_include_cycle(tmp_path: Path) -> None:
     core = write_core(tmp_path, {"a.h": '#include "b.h"\n', "b.h": '#include "a.h"\n', "c.c": '#include "a.h"\n'})
-    assert set(circle(core.includes)) == {"a.h", "b.h"}
+    assert set(find_cycle(core.includes)) == {"a.h", "b.h"}
 
 
-def test_a_circle_of_uses_is_found_across_headers_and_data(tmp_path: Path) -> None:
+def test_checker_finds_a_dependency_cycle_through_headers_and_data(tmp_path: Path) -> None:
     files = {
         "a.h": "/* void not_code(void); */\nint high(struct low *low);\nextern const int LOW[3], MORE;\n",
         "inline.h": '#include "a.h"\nstatic int third(void)\n{\n    return LOW[2];\n}\n',
         "high.c": '#include "inline.h"\nint high(struct low *low)\n{\n    return low->high + third();\n}\n',
         "low.c": '#include "a.h"\nconst int LOW[3] = {1, 2, 3}, MORE = 4;\n',
     }
-    assert circle(write_core(tmp_path, files).uses) == []
+    assert find_cycle(write_core(tmp_path, files).uses) == []
     files["low.c"] += "static int (*const UP)(struct low *) = high;\n"
     core = write_core(tmp_path, files)
     assert core.definers == {"high": {"high.c"}, "LOW": {"low.c"}, "MORE": {"low.c"}}
-    assert set(circle(core.uses)) == {"high.c", "low.c"}
+    assert set(find_cycle(core.uses)) == {"high.c", "low.c"}
 
 
-def test_a_header_of_two_layers_is_found(tmp_path: Path) -> None:
+def test_checker_finds_a_header_of_two_layers(tmp_path: Path) -> None:
     files = {
         "all.h": "int low(void);\nint high(void);\n",
         "middle.h": "int middle(void);\n",
@@ -156,5 +158,5 @@ def test_a_header_of_two_layers_is_found(tmp_path: Path) -> None:
         "high.c": '#include "middle.h"\nint high(void)\n{\n    return middle();\n}\n',
     }
     core = write_core(tmp_path, files)
-    assert circle(core.uses) == []
+    assert find_cycle(core.uses) == []
     assert core.headers_of_several_layers() == ["all.h, around middle.c"]

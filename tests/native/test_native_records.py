@@ -1,4 +1,4 @@
-"""Records: the C core against Python, and against their meaning."""
+"""Tests of the functions on fixed-size records: the C core against its Python reference and against plain Python."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ sizes = st.one_of(st.integers(1, 12), st.sampled_from([32, 40, 48]))
 
 
 @given(st.data(), sizes, st.integers(0, 200))
-def test_any_records_are_sorted(data: st.DataObject, size: int, count: int) -> None:
-    """Records of few different bytes, so that they share their beginnings or are equal."""
+def test_sort_records_matches_sorted(data: st.DataObject, size: int, count: int) -> None:
+    """The records use few different bytes, so that many share a prefix or are equal."""
     alphabet = st.sampled_from([b"\0", b"\1", b"\x7f", b"\x80", b"\xff"])
     heads = data.draw(st.lists(st.lists(alphabet, min_size=size, max_size=size).map(b"".join), min_size=1, max_size=6))
     draw = Random(data.draw(st.integers(0, 2**32)))
@@ -31,7 +31,7 @@ def test_any_records_are_sorted(data: st.DataObject, size: int, count: int) -> N
 
 @pytest.mark.parametrize("count", [0, 1, 2, 7, 8, 9, 15, 16, 17, 1_000, 65_537])
 @pytest.mark.parametrize("order", ["rising", "falling", "random", "equal"])
-def test_runs_of_any_length(count: int, order: str) -> None:
+def test_sort_records_handles_any_length_and_order(count: int, order: str) -> None:
     draw = Random(count)
     numbers = {
         "rising": range(count),
@@ -43,7 +43,7 @@ def test_runs_of_any_length(count: int, order: str) -> None:
     assert native.sort_records([b"".join(records)], 5) == b"".join(sorted(records))
 
 
-@pytest.mark.parametrize("door", [native, reference])
+@pytest.mark.parametrize("backend", [native, reference])
 @pytest.mark.parametrize(
     ("data", "size", "line"),
     [
@@ -53,13 +53,13 @@ def test_runs_of_any_length(count: int, order: str) -> None:
         ("text", 1, "a part must be bytes, not str"),
     ],
 )
-def test_what_are_no_records_is_refused(door: ModuleType, data: bytes, size: int, line: str) -> None:
+def test_sort_records_refuses_invalid_arguments(backend: ModuleType, data: bytes, size: int, line: str) -> None:
     with pytest.raises(ValueError, match=line):
-        door.sort_records([data], size)
+        backend.sort_records([data], size)
 
 
 @given(st.lists(st.sampled_from([b"aa", b"ab", b"b\0"]), max_size=60).map(sorted), st.integers(1, 5))
-def test_runs_share_a_key_and_are_cut(keys: list[bytes], longest: int) -> None:
+def test_runs_share_a_key_and_respect_the_length_limit(keys: list[bytes], longest: int) -> None:
     data = b"".join([key + bytes((number,)) for number, key in enumerate(keys)])
     starts = native.record_runs(data, 3, 2, longest)
     assert starts == reference.record_runs(data, 3, 2, longest)
@@ -70,7 +70,7 @@ def test_runs_share_a_key_and_are_cut(keys: list[bytes], longest: int) -> None:
 
 
 @given(st.binary(max_size=600), st.integers(1, 12), st.data())
-def test_fields_of_records_are_cut_out(data: bytes, size: int, draw: st.DataObject) -> None:
+def test_record_fields_extracts_the_slices(data: bytes, size: int, draw: st.DataObject) -> None:
     data = data[: len(data) // size * size]
     places = st.tuples(st.integers(0, size), st.integers(0, size)).map(sorted)
     fields = draw.draw(st.lists(places, max_size=4))
@@ -80,7 +80,7 @@ def test_fields_of_records_are_cut_out(data: bytes, size: int, draw: st.DataObje
     assert reference.record_fields(data, size, *map(tuple, fields)) == expected
 
 
-@pytest.mark.parametrize("door", [native, reference])
+@pytest.mark.parametrize("backend", [native, reference])
 @pytest.mark.parametrize(
     ("size", "field", "line"),
     [
@@ -90,13 +90,13 @@ def test_fields_of_records_are_cut_out(data: bytes, size: int, draw: st.DataObje
         (3, (-1, 1), "the start of a field -1 is not within 0 to 1"),
     ],
 )
-def test_fields_outside_a_record_are_refused(door: ModuleType, size: int, field: tuple[int, int], line: str) -> None:
+def test_fields_outside_a_record_are_refused(backend: ModuleType, size: int, field: tuple[int, int], line: str) -> None:
     with pytest.raises(ValueError, match=line):
-        door.record_fields(bytes(6), size, field)
+        backend.record_fields(bytes(6), size, field)
 
 
 @given(st.lists(st.one_of(st.integers(-3, 3), st.integers(-(2**63), 2**63 - 1)), max_size=60), st.integers(0, 2))
-def test_items_of_a_hash_table_are_found_from_their_slots_on(hashes: list[int], room: int) -> None:
+def test_filled_slots_are_reachable_by_linear_probing(hashes: list[int], room: int) -> None:
     size = 1 << len(hashes).bit_length() + room
     slots = native.filled_slots(array("q", hashes), size)
     assert slots == reference.filled_slots(array("q", hashes), size)
@@ -106,7 +106,7 @@ def test_items_of_a_hash_table_are_found_from_their_slots_on(hashes: list[int], 
         assert all(slots[(item + step) % size] for step in range((place - item) % size))
 
 
-@pytest.mark.parametrize("door", [native, reference])
+@pytest.mark.parametrize("backend", [native, reference])
 @pytest.mark.parametrize(
     ("hashes", "size", "line"),
     [
@@ -115,9 +115,9 @@ def test_items_of_a_hash_table_are_found_from_their_slots_on(hashes: list[int], 
         (array("I", [1, 2]), 4, "hashes must be an array"),
     ],
 )
-def test_tables_without_room_are_refused(door: ModuleType, hashes: array[int], size: int, line: str) -> None:
+def test_tables_without_room_are_refused(backend: ModuleType, hashes: array[int], size: int, line: str) -> None:
     with pytest.raises(ValueError, match=line):
-        door.filled_slots(hashes, size)
+        backend.filled_slots(hashes, size)
 
 
 pairs = st.lists(st.tuples(st.integers(0, 3), st.integers(0, 3)), max_size=30)
@@ -132,11 +132,11 @@ def test_touches_name_senders_and_recipients(pairs: list[tuple[int, int]], first
         for number, (sender, recipient) in enumerate(pairs)
         for account in ((sender,) if sender == recipient else (sender, recipient))
     ]
-    for door in (native, reference):
-        assert door.touches(b"".join(keys), senders, recipients, first) == b"".join(expected)
+    for backend in (native, reference):
+        assert backend.touches(b"".join(keys), senders, recipients, first) == b"".join(expected)
 
 
-@pytest.mark.parametrize("door", [native, reference])
+@pytest.mark.parametrize("backend", [native, reference])
 @pytest.mark.parametrize(
     ("keys", "senders", "recipients", "first", "line"),
     [
@@ -149,14 +149,16 @@ def test_touches_name_senders_and_recipients(pairs: list[tuple[int, int]], first
     ],
 )
 def test_touches_of_unknown_keys_are_refused(
-    door: ModuleType, keys: bytes, senders: list[int], recipients: list[int], first: int, line: str
+    backend: ModuleType, keys: bytes, senders: list[int], recipients: list[int], first: int, line: str
 ) -> None:
     with pytest.raises(ValueError, match=line):
-        door.touches(keys, senders, recipients, first)
+        backend.touches(keys, senders, recipients, first)
 
 
-@pytest.mark.parametrize("door", [native, reference])
+@pytest.mark.parametrize("backend", [native, reference])
 @pytest.mark.parametrize(("key", "longest", "line"), [(0, 1, "key 0"), (4, 1, "key 4"), (1, 0, "longest 0")])
-def test_runs_of_no_records_are_refused(door: ModuleType, key: int, longest: int, line: str) -> None:
+def test_record_runs_refuses_invalid_key_sizes_and_limits(
+    backend: ModuleType, key: int, longest: int, line: str
+) -> None:
     with pytest.raises(ValueError, match=line):
-        door.record_runs(bytes(6), 3, key, longest)
+        backend.record_runs(bytes(6), 3, key, longest)

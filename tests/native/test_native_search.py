@@ -37,7 +37,7 @@ def hash_number(header: bytes, nonce: int) -> int:
 
 @pytest.mark.parametrize("block", BITCOIN_BLOCKS, ids=lambda block: f"block-{block.height}")
 @pytest.mark.parametrize("before", [0, 1, 15, 16, 17, 1000])
-def test_real_blocks_are_found_again(kernel: str, block: BitcoinBlock, before: int) -> None:
+def test_search_finds_the_nonces_of_bitcoin_blocks(kernel: str, block: BitcoinBlock, before: int) -> None:
     start = block.nonce - before
     assert native.search(block.header, block.target, start, before + 500) == (block.nonce, before + 1)
     assert native.search_all(block.header, block.target, start, before + 500) == ([block.nonce], before + 500)
@@ -45,24 +45,24 @@ def test_real_blocks_are_found_again(kernel: str, block: BitcoinBlock, before: i
 
 
 @given(headers, targets, st.integers(0, NONCES - 1), st.integers(0, 300))
-def test_search(kernel: str, header: bytes, target: int, start: int, count: int) -> None:
+def test_search_matches_the_reference(kernel: str, header: bytes, target: int, start: int, count: int) -> None:
     count = min(count, NONCES - start)
     assert native.search(header, target, start, count) == reference.search(header, target, start, count)
     assert native.search_all(header, target, start, count) == reference.search_all(header, target, start, count)
 
 
 @given(headers, st.integers(0, NONCES - 200), st.integers(1, 200), st.data())
-def test_the_target_is_exact_to_the_last_bit(
+def test_target_comparison_is_exact_to_the_last_bit(
     kernel: str, header: bytes, start: int, count: int, data: st.DataObject
 ) -> None:
-    """With the hash of a nonce as the target that nonce is a hit, with one less it is not."""
+    """A nonce is a hit if the target equals its hash, and is not a hit if the target is one less."""
     nonce = start + data.draw(st.integers(0, count - 1))
     target = hash_number(header, nonce)
     assert nonce in native.search_all(header, target, start, count)[0]
     assert nonce not in native.search_all(header, target - 1, start, count)[0]
 
 
-def test_targets_that_differ_in_one_word_only(kernel: str) -> None:
+def test_target_comparison_uses_all_eight_words(kernel: str) -> None:
     """Around the hash of one nonce, each of the eight words of the target is raised and lowered by one."""
     number = hash_number(HEADER, 5)
     for word in range(8):
@@ -72,7 +72,7 @@ def test_targets_that_differ_in_one_word_only(kernel: str) -> None:
 
 
 @pytest.mark.parametrize("count", [*range(40), 63, 64, 65, 100])
-def test_every_short_range_at_both_ends_of_the_nonces(kernel: str, count: int) -> None:
+def test_short_ranges_are_exact_at_both_ends_of_the_nonces(kernel: str, count: int) -> None:
     for start in (0, 1, 16, NONCES - count):
         expected = (start, 1) if count else (None, 0)
         assert native.search(HEADER, EVERY, start, count) == expected
@@ -80,14 +80,14 @@ def test_every_short_range_at_both_ends_of_the_nonces(kernel: str, count: int) -
         assert native.search(HEADER, 0, start, count) == (None, count)
 
 
-def test_the_headers_own_nonce_is_ignored(kernel: str) -> None:
+def test_search_ignores_the_nonce_in_the_header(kernel: str) -> None:
     target = EVERY >> 3
     expected = reference.search_all(HEADER, target, 0, 100)
     assert native.search_all(HEADER[:76] + b"\xff\xff\xff\xff", target, 0, 100) == expected
 
 
-def test_many_hits_come_in_order_and_complete(kernel: str) -> None:
-    """More hits than one call of the core returns."""
+def test_search_all_returns_every_hit_in_order(kernel: str) -> None:
+    """There are more hits than one call of the core returns."""
     count = 20_000
     expected = [nonce for nonce in range(count) if hash_number(HEADER, nonce) <= EVERY // 2]
     assert native.search_all(HEADER, EVERY // 2, 0, count) == (expected, count)
@@ -104,8 +104,8 @@ def hits_of_a_long_range(seed: int) -> tuple[bytes, int, int, list[int]]:
 
 
 @pytest.mark.parametrize("seed", seeds(LONG_RANGES, quick=2))
-def test_long_random_ranges(kernel: str, seed: int) -> None:
-    """2^20 nonces over all kernels together."""
+def test_search_over_long_ranges_matches_hashlib(kernel: str, seed: int) -> None:
+    """All kernels together try 2^20 nonces."""
     header, target, start, hits = hits_of_a_long_range(seed)
     assert native.search_all(header, target, start, LONG_RANGE) == (hits, LONG_RANGE)
 
@@ -117,12 +117,14 @@ def test_long_random_ranges(kernel: str, seed: int) -> None:
     st.integers(0, NONCES - 100),
     st.integers(0, 100),
 )
-def test_rolling_versions(kernel: str, header: bytes, versions: list[int], target: int, start: int, count: int) -> None:
+def test_rolling_search_matches_the_reference(
+    kernel: str, header: bytes, versions: list[int], target: int, start: int, count: int
+) -> None:
     found = native.search_rolling(header, versions, target, start, count)
     assert found == reference.search_rolling(header, versions, target, start, count)
 
 
-def test_one_version_among_many_is_found_with_its_nonce(kernel: str) -> None:
+def test_rolling_search_finds_the_correct_version_and_nonce(kernel: str) -> None:
     for block in BITCOIN_BLOCKS:
         versions = [*range(100, 100 + native.MAX_VERSIONS - 1), block.version]
         found, tried = native.search_rolling(block.header, versions, block.target, block.nonce - 777, 2000)
@@ -130,7 +132,7 @@ def test_one_version_among_many_is_found_with_its_nonce(kernel: str) -> None:
         assert tried == 778 * native.MAX_VERSIONS
 
 
-def test_a_stopped_rolling_search_counts_whole_nonces(kernel: str) -> None:
+def test_rolling_search_counts_hashes_in_whole_nonces(kernel: str) -> None:
     stop = StopFlag()
     stop.set()
     assert native.search_rolling(HEADER, [1, 2], EVERY, 0, NONCES, stop) == (None, 0)
@@ -138,7 +140,7 @@ def test_a_stopped_rolling_search_counts_whole_nonces(kernel: str) -> None:
     assert native.search_rolling(HEADER, [1, 2], 0, 0, 5000, stop) == (None, 10_000)
 
 
-def test_a_flag_that_is_set_ends_a_search_at_once(kernel: str) -> None:
+def test_stop_flag_ends_a_search_before_it_starts(kernel: str) -> None:
     stop = StopFlag()
     stop.set()
     assert stop.is_set()
@@ -149,8 +151,8 @@ def test_a_flag_that_is_set_ends_a_search_at_once(kernel: str) -> None:
     assert native.search(HEADER, EVERY, 0, NONCES, stop) == (0, 1)
 
 
-def test_a_running_search_is_stopped_from_another_thread(kernel: str) -> None:
-    """Proves too that the interpreter's lock is released: the search covers all nonces, hours of work for one lock."""
+def test_running_search_is_stopped_from_another_thread(kernel: str) -> None:
+    """This also shows that the search releases the GIL, because otherwise it would run through all 2^32 nonces."""
     stop, results = StopFlag(), []
     started = threading.Event()
 

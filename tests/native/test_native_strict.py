@@ -1,5 +1,6 @@
-"""Batches by the strict rule against libsodium itself, by kernel: every published edge case, and those left to
-libsodium."""
+"""Tests of strict batch verification against libsodium on each kernel, including the cases that libsodium must
+decide.
+"""
 
 from __future__ import annotations
 
@@ -30,8 +31,8 @@ def kernel(request: pytest.FixtureRequest) -> Iterator[str]:
 
 
 @pytest.fixture
-def asked(monkeypatch: pytest.MonkeyPatch) -> list[Signed]:
-    """The signatures that libsodium checked one by one."""
+def libsodium_calls(monkeypatch: pytest.MonkeyPatch) -> list[Signed]:
+    """Records the signatures that libsodium verifies one by one."""
     found: list[Signed] = []
 
     def verify_strict(public_key: bytes, message: bytes, signature: bytes) -> bool:
@@ -43,13 +44,13 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> list[Signed]:
 
 
 def check(batch: list[Signed], threads: int = 0) -> list[bool]:
-    """The answers, which are libsodium's."""
+    """Verifies a batch strictly, asserts that the verdicts equal libsodium's, and returns them."""
     answers = native.verify_strict_batch(*zip(*batch, strict=True), threads=threads)
     assert answers == [_libsodium.verify_strict(*signed) for signed in batch]
     return answers
 
 
-def test_published_cases(kernel: str) -> None:
+def test_published_cases_match_libsodium(kernel: str) -> None:
     batch = [Signed(*vector) for vector in RFC_8032]
     batch += [Signed(case.public_key, case.message, case.signature) for case in TAMING]
     assert check(batch)[: len(RFC_8032)] == [True] * len(RFC_8032)
@@ -57,7 +58,7 @@ def test_published_cases(kernel: str) -> None:
         check(batch * copies)
 
 
-def test_all_pairs_of_small_order(kernel: str) -> None:
+def test_small_order_pairs_are_all_refused(kernel: str) -> None:
     """Valid by ZIP-215 with S = 0, and all refused by libsodium."""
     pairs = itertools.product(SMALL_ORDER_ENCODINGS, repeat=2)
     batch = [Signed(a, b"Zcash", r + bytes(32)) for a, r in pairs]
@@ -65,7 +66,7 @@ def test_all_pairs_of_small_order(kernel: str) -> None:
     assert not any(check(batch))
 
 
-def test_every_edge_of_encodings(kernel: str) -> None:
+def test_edge_encodings_match_libsodium(kernel: str) -> None:
     rng = random.Random(1)
     honest = sign(rng, b"edge")
     batch = [
@@ -76,13 +77,13 @@ def test_every_edge_of_encodings(kernel: str) -> None:
     assert check(batch).count(True) == 1
 
 
-def test_parts_of_small_order(kernel: str, asked: list[Signed]) -> None:
-    """All pairs, several times: libsodium is asked where there is such a part, and answers for itself."""
+def test_torsion_components_are_decided_by_libsodium(kernel: str, libsodium_calls: list[Signed]) -> None:
+    """libsodium must be called for exactly the signatures that have a torsion component in A or R."""
     rng = random.Random(2)
     pairs = [pair for pair in itertools.product(TORSION, repeat=2) for _ in range(4)]
     batch = [twisted(rng, rng.randbytes(142), *pair) for pair in pairs]
     answers = check(batch)
-    assert asked == [
+    assert libsodium_calls == [
         signed for pair, signed in zip(pairs, batch, strict=True) if not all(map(ed25519.is_identity, pair))
     ]
     twisted_keys = [
@@ -90,27 +91,29 @@ def test_parts_of_small_order(kernel: str, asked: list[Signed]) -> None:
         for (a, r), answer in zip(pairs, answers, strict=True)
         if not ed25519.is_identity(a) and ed25519.is_identity(r)
     ]
-    assert any(twisted_keys)  # by chance: the part of A times k vanishes
+    assert any(twisted_keys)  # k times the torsion component of A is sometimes zero
     assert not all(twisted_keys)
 
 
 @pytest.mark.parametrize("count", [1, 2, 5, 6, 63, 512, 1_300])
-def test_honest_signatures_need_no_help(kernel: str, count: int, asked: list[Signed]) -> None:
+def test_honest_signatures_are_verified_without_libsodium(
+    kernel: str, count: int, libsodium_calls: list[Signed]
+) -> None:
     rng = random.Random(count)
     seeds = [rng.randbytes(32) for _ in range(max(1, count // 5))]
     batch = [sign(rng, rng.randbytes(rng.randrange(300)), rng.choice(seeds)) for _ in range(count)]
     for threads in (1, 2):
         assert native.verify_strict_batch(*zip(*batch, strict=True), threads=threads) == [True] * count
-    assert asked == []
+    assert libsodium_calls == []
 
 
-def test_mixtures(kernel: str) -> None:
+def test_mixed_batch_matches_libsodium(kernel: str) -> None:
     rng = random.Random(3)
     answers = check([mixture(rng)[0] for _ in range(MIXED)])
     assert MIXED // 5 < answers.count(True) < MIXED
 
 
-def test_few_at_a_time(kernel: str) -> None:
+def test_small_batches_match_libsodium(kernel: str) -> None:
     rng = random.Random(4)
     assert native.verify_strict_batch([], [], []) == []
     for count in range(1, 9):
@@ -118,7 +121,7 @@ def test_few_at_a_time(kernel: str) -> None:
             check([mixture(rng)[0] for _ in range(count)])
 
 
-def test_without_the_core(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_fallback_without_the_core_matches_libsodium(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(signatures, "_in_core", lambda: False)
     rng = random.Random(5)
     batch = [mixture(rng)[0] for _ in range(50)]
@@ -127,8 +130,8 @@ def test_without_the_core(monkeypatch: pytest.MonkeyPatch) -> None:
         assert native.is_canonical_large_order(key) is reference.is_canonical_large_order(key)
 
 
-def test_keys_that_may_be_paid(kernel: str) -> None:
-    """As the oracle says: at all edges, for any bytes, and for keys with a part of small order, which may be paid."""
+def test_payable_key_check_matches_the_reference(kernel: str) -> None:
+    """Covers all edge encodings, random bytes, and keys with a torsion component, which are payable."""
     rng = random.Random(6)
     mixed = [twisted(rng, b"", part, ed25519.IDENTITY).public_key for part in TORSION]
     keys = [*EDGE_POINTS, *SMALL_ORDER_ENCODINGS, *mixed, *(rng.randbytes(32) for _ in range(200))]

@@ -1,4 +1,6 @@
-"""Tables and the columns of a block: the C core and its twin against dictionaries, and against each other."""
+"""Tests of tables and block columns: the C core and its Python reference against dictionaries, and against each
+other.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +17,7 @@ from hypothesis import strategies as st
 from pychain import native
 from pychain.native import reference
 
-both = pytest.mark.parametrize("door", [native, reference], ids=["core", "twin"])
+both = pytest.mark.parametrize("backend", [native, reference], ids=["core", "reference"])
 keys = st.integers(0, 31).map(lambda place: (1 << 8 * place).to_bytes(32, "big"))
 rows = st.tuples(keys, st.binary(min_size=3, max_size=3)).map(b"".join)
 edges = st.sampled_from([0, 0, 1, 2, 9, 2**63, 2**64 - 2, 2**64 - 1])
@@ -23,10 +25,10 @@ edges = st.sampled_from([0, 0, 1, 2, 9, 2**63, 2**64 - 2, 2**64 - 1])
 
 @both
 @given(st.lists(st.tuples(st.integers(0, 2), st.lists(rows), st.booleans())), st.lists(keys))
-def test_tables_are_dictionaries_read_in_order(
-    door: ModuleType, puts: list[tuple[int, list[bytes], bool]], wanted: list[bytes]
+def test_tables_behave_like_dictionaries_searched_in_order(
+    backend: ModuleType, puts: list[tuple[int, list[bytes], bool]], wanted: list[bytes]
 ) -> None:
-    tables, models = [door.Table(35) for _ in range(3)], [dict[bytes, bytes]() for _ in range(3)]
+    tables, models = [backend.Table(35) for _ in range(3)], [dict[bytes, bytes]() for _ in range(3)]
     for which, some, replace in puts:
         tables[which].put(b"".join(some), replace=replace)
         for row in some:
@@ -40,13 +42,13 @@ def test_tables_are_dictionaries_read_in_order(
         assert missing == b"".join([key for key in wanted if key not in known]) != b""
         return b"".join([key + b"new" for key in wanted if key not in known])
 
-    assert door.look_up(b"".join(wanted), tables, rest) == b"".join([known.get(key, key + b"new") for key in wanted])
+    assert backend.look_up(b"".join(wanted), tables, rest) == b"".join([known.get(key, key + b"new") for key in wanted])
 
 
 @both
-def test_a_table_is_read_while_it_grows(door: ModuleType) -> None:
-    whole = door.numbered(b"".join([number.to_bytes(32, "big") for number in range(40_000)]), 7)
-    table = door.Table(40, whole[:40])
+def test_table_can_be_read_while_it_grows(backend: ModuleType) -> None:
+    whole = backend.numbered(b"".join([number.to_bytes(32, "big") for number in range(40_000)]), 7)
+    table = backend.Table(40, whole[:40])
     with ThreadPoolExecutor(1) as pool:
         puts = [pool.submit(table.put, whole[at : at + 4_000]) for at in range(0, len(whole), 4_000)]
         while not puts[-1].done():
@@ -60,7 +62,7 @@ def test_a_table_is_read_while_it_grows(door: ModuleType) -> None:
     st.lists(st.tuples(keys, edges, edges), min_size=2, max_size=2),
     st.lists(st.tuples(st.integers(0, 1), st.integers(0, 1), edges, edges, edges), max_size=4),
 )
-def test_core_and_twin_agree_at_the_ends_of_64_bits(
+def test_core_and_reference_agree_at_64_bit_limits(
     accounts: list[tuple[bytes, int, int]], moves: list[tuple[int, ...]]
 ) -> None:
     before = b"".join([struct.pack("<32sQQ", *each) for each in accounts])
@@ -71,20 +73,23 @@ def test_core_and_twin_agree_at_the_ends_of_64_bits(
 
 @both
 @pytest.mark.parametrize(
-    ("call", "words"),
+    ("call", "message"),
     [
-        (lambda door: door.Table(31), "row size"),
-        (lambda door: door.Table(40, bytes(41)), "multiple of 40"),
-        (lambda door: door.look_up(bytes(33), [], bytes), "multiple of 32"),
-        (lambda door: door.look_up(b"k" * 32, [door.Table(40, bytes(40))], bytes), "must be 40 bytes"),
-        (lambda door: door.look_up(bytes(32), [door.Table(n, bytes(n)) for n in (40, 48)], bytes), "of one size"),
-        (lambda door: door.apply_transfers(b"", bytes(32)), "beyond the list of keys"),
-        (lambda door: door.apply_transfers(bytes(47), b""), "multiple of 48"),
-        (lambda door: door.transaction_types(b"ab", [0, 3]), "do not rise"),
-        (lambda door: door.transaction_types(b"ab", [2, 2]), "do not rise"),
-        (lambda door: door.numbered(bytes(64), 2**64 - 1), "first"),
+        (lambda backend: backend.Table(31), "row size"),
+        (lambda backend: backend.Table(40, bytes(41)), "multiple of 40"),
+        (lambda backend: backend.look_up(bytes(33), [], bytes), "multiple of 32"),
+        (lambda backend: backend.look_up(b"k" * 32, [backend.Table(40, bytes(40))], bytes), "must be 40 bytes"),
+        (
+            lambda backend: backend.look_up(bytes(32), [backend.Table(n, bytes(n)) for n in (40, 48)], bytes),
+            "of one size",
+        ),
+        (lambda backend: backend.apply_transfers(b"", bytes(32)), "beyond the list of keys"),
+        (lambda backend: backend.apply_transfers(bytes(47), b""), "multiple of 48"),
+        (lambda backend: backend.transaction_types(b"ab", [0, 3]), "do not rise"),
+        (lambda backend: backend.transaction_types(b"ab", [2, 2]), "do not rise"),
+        (lambda backend: backend.numbered(bytes(64), 2**64 - 1), "first"),
     ],
 )
-def test_wrong_arguments_are_refused(door: ModuleType, call: Callable[[ModuleType], object], words: str) -> None:
-    with pytest.raises(ValueError, match=words):
-        call(door)
+def test_wrong_arguments_are_refused(backend: ModuleType, call: Callable[[ModuleType], object], message: str) -> None:
+    with pytest.raises(ValueError, match=message):
+        call(backend)

@@ -1,4 +1,6 @@
-"""Transactions in bulk: the C core against its twin, on whole blocks, damaged ones and random bytes."""
+"""Tests of bulk parsing: the C core against its Python reference, on valid blocks, corrupted blocks and random
+bytes.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +41,7 @@ def offsets_of(items: list[bytes]) -> array[int]:
 
 
 @given(bodies, st.integers(0, 50), st.integers(0, 200))
-def test_offsets_are_those_of_the_twin(body: bytes, count: int, start: int) -> None:
+def test_offsets_match_the_reference(body: bytes, count: int, start: int) -> None:
     count, start = min(count, len(body)), min(start, len(body))
     offsets = native.transaction_offsets(body, start, count)
     assert offsets == reference.transaction_offsets(body, start, count)
@@ -47,19 +49,19 @@ def test_offsets_are_those_of_the_twin(body: bytes, count: int, start: int) -> N
     assert offsets[-1] <= len(body)
 
 
-def test_offsets_stop_before_what_is_not_whole() -> None:
+def test_offsets_stop_before_an_incomplete_transaction() -> None:
     assert list(native.transaction_offsets(BODY[:-1], 0, 43)) == list(native.transaction_offsets(BODY, 0, 42))
 
 
-@pytest.mark.parametrize("door", [native, reference])
-def test_a_later_type_tells_its_length(door: ModuleType) -> None:
-    assert list(door.transaction_offsets(b"".join(LATER), 0, 9)) == [0, 155, 155 + 203]
+@pytest.mark.parametrize("backend", [native, reference])
+def test_unknown_type_is_framed_by_its_length_prefix(backend: ModuleType) -> None:
+    assert list(backend.transaction_offsets(b"".join(LATER), 0, 9)) == [0, 155, 155 + 203]
     for broken in (wire.later(2, bytes(151)) + bytes(9), LATER[0][:-1], b"\2\xff\xff" + bytes(300)):
-        assert list(door.transaction_offsets(broken, 0, 1)) == [0]
+        assert list(backend.transaction_offsets(broken, 0, 1)) == [0]
 
 
 @given(st.lists(st.sampled_from(TRANSFERS), max_size=30))
-def test_rows_are_those_of_the_twin(items: list[bytes]) -> None:
+def test_rows_match_the_reference(items: list[bytes]) -> None:
     offsets = offsets_of(items)
     rows, keys = native.transfer_rows(b"".join(items), offsets)
     assert (rows, keys) == reference.transfer_rows(b"".join(items), offsets)
@@ -68,7 +70,7 @@ def test_rows_are_those_of_the_twin(items: list[bytes]) -> None:
     assert accounts == list(dict.fromkeys(key for item in items for key in (item[1:33], item[41:73])))
 
 
-def test_many_accounts_that_look_alike_are_kept_apart() -> None:
+def test_similar_account_keys_are_kept_apart() -> None:
     """Keys that share most of their bytes, as an attacker might choose them."""
     items = [
         wire.transfer_body(bytes(28) + i.to_bytes(4, "big"), 0, i.to_bytes(32, "little"), 1, 1) + bytes(64)
@@ -78,21 +80,21 @@ def test_many_accounts_that_look_alike_are_kept_apart() -> None:
     assert native.transfer_rows(b"".join(items), offsets) == reference.transfer_rows(b"".join(items), offsets)
 
 
-@pytest.mark.parametrize("door", [native, reference])
-def test_what_is_no_transfer_is_named(door: ModuleType) -> None:
+@pytest.mark.parametrize("backend", [native, reference])
+def test_error_names_the_item_that_is_not_a_transfer(backend: ModuleType) -> None:
     body, offsets = BODY, offsets_of([COINBASE, *TRANSFERS])
     with pytest.raises(ValueError, match="item 0 is not a complete transfer"):
-        door.transfer_rows(body, offsets)
+        backend.transfer_rows(body, offsets)
     with pytest.raises(ValueError, match="item 1 is not a complete transfer"):
-        door.transfer_rows(body, [offsets[1], offsets[2], offsets[3] - 1])
+        backend.transfer_rows(body, [offsets[1], offsets[2], offsets[3] - 1])
     with pytest.raises(ValueError, match="item 1 is not a complete transfer"):
-        door.verify_transfers(body, [offsets[1], 0], [offsets[2], offsets[1]], DOMAIN)
+        backend.verify_transfers(body, [offsets[1], 0], [offsets[2], offsets[1]], DOMAIN)
     with pytest.raises(ValueError, match="item 0 is not a complete transfer"):
-        door.verify_transfers(body, [len(body)], [len(body) + 155], DOMAIN)
+        backend.verify_transfers(body, [len(body)], [len(body) + 155], DOMAIN)
 
 
-@pytest.mark.parametrize("door", [native, reference])
-def test_signatures_are_checked_where_they_lie(door: ModuleType) -> None:
+@pytest.mark.parametrize("backend", [native, reference])
+def test_signatures_are_verified_in_place(backend: ModuleType) -> None:
     items = TRANSFERS[:12]
     bad = {3: 40, 7: -1, 11: 1}  # the recipient, the signature, the sender
     broken = [
@@ -102,14 +104,14 @@ def test_signatures_are_checked_where_they_lie(door: ModuleType) -> None:
         for i, item in enumerate(items)
     ]
     offsets = offsets_of(broken)
-    answer = door.verify_transfers(b"".join(broken), offsets[:-1], offsets[1:], DOMAIN, bytes(range(32)), 1)
+    answer = backend.verify_transfers(b"".join(broken), offsets[:-1], offsets[1:], DOMAIN, bytes(range(32)), 1)
     assert list(answer) == [int(i not in bad) for i in range(12)]
-    assert door.verify_transfers(b"".join(items), offsets[1:3], offsets[2:4], DOMAIN) == b"\1\1"
-    assert door.verify_transfers(b"".join(items), offsets[1:3], offsets[2:4], DOMAIN + b"!") == b"\0\0"
-    assert door.verify_transfers(b"", [], [], DOMAIN) == b""
+    assert backend.verify_transfers(b"".join(items), offsets[1:3], offsets[2:4], DOMAIN) == b"\1\1"
+    assert backend.verify_transfers(b"".join(items), offsets[1:3], offsets[2:4], DOMAIN + b"!") == b"\0\0"
+    assert backend.verify_transfers(b"", [], [], DOMAIN) == b""
 
 
-def test_a_block_of_thousands_on_all_cores() -> None:
+def test_large_block_verifies_on_all_cores() -> None:
     items = TRANSFERS * 50
     extents = list(pairwise(offsets_of(items)))
     starts, ends = [start for start, _ in extents], [end for _, end in extents]

@@ -1,4 +1,4 @@
-"""Published facts: NIST's SHA-256 examples, blocks of Bitcoin's chain, RFC 8032 and ZIP-215 test vectors."""
+"""Published test vectors: NIST's SHA-256 examples, blocks of Bitcoin's chain, RFC 8032 and ZIP-215."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class BitcoinBlock:
-    """A real header, its fields as block explorers show them, and the hash that everybody agrees on."""
+    """A real header, with its fields and its hash as block explorers show them."""
 
     height: int
     version: int

@@ -1,4 +1,4 @@
-"""The chain is made once: its work takes a second."""
+"""The stamped chain is built once per session, because mining it takes a second."""
 
 from __future__ import annotations
 

@@ -22,12 +22,12 @@ DIGEST = sha256(FILE).digest()
 DIGESTS = [sha256(file).digest() for file in FILES]
 ALICE = signer("alice")
 HARD_BITS = 0x1F03FFFF
-"""One hash in 2^14: a header that was changed by chance is none."""
+"""One hash in 2^14 meets this target, so a randomly changed header almost never has valid work."""
 NETWORK = Network(name="stamps", genesis_bits=HARD_BITS, retarget="asert", allocations=((ALICE.key, 10**9),))
 BLOCK, BLOCKS = 6, 14
-"""Where the stamps are, and how long the chain is."""
+"""The height of the block with the stamps, and the length of the chain."""
 NOW = GENESIS_TIME + 3600
-"""A clock by which no header is too far ahead."""
+"""A time at which no header is too far in the future."""
 
 
 @dataclass(frozen=True)
@@ -46,7 +46,7 @@ class StampedChain:
         return b"".join(block.header.raw for block in self.blocks)
 
     def proof(self, position: int, digest: bytes, path: tuple[Step, ...] | None, block: Block | None = None) -> Proof:
-        """The proof of the transaction at that position in the block."""
+        """Returns the proof of the transaction at this position in the block."""
         block = block or self.blocks[BLOCK - 1]
         txids = [transaction.txid for transaction in block.transactions]
         return Proof(
@@ -63,12 +63,12 @@ class StampedChain:
 
     @cached_property
     def single(self) -> Proof:
-        """The proof of `FILE`, stamped alone."""
+        """The proof of `FILE`, which has its own stamp."""
         return self.proof(2, DIGEST, None)
 
     @cached_property
     def many(self) -> list[Proof]:
-        """The proofs of `FILES`, stamped together, by the last of an odd number of transactions."""
+        """The proofs of `FILES`, which share one stamp. It is the last of an odd number of transactions."""
         return [self.proof(4, digest, path) for digest, path in zip(DIGESTS, root_and_paths(DIGESTS)[1], strict=True)]
 
 
@@ -78,7 +78,7 @@ def stamp_transfer(network: Network, sequence: int, stamp: Stamp) -> bytes:
 
 
 def build(network: Network = NETWORK, blocks: int = BLOCKS) -> StampedChain:
-    """The chain."""
+    """Mines the stamped chain."""
     builder = ChainBuilder(network)
     genesis = network.genesis_hash
     made = builder.chain(BLOCK - 1)

@@ -1,4 +1,4 @@
-"""Branches of a block's tree: every place has one, and no branch proves another place."""
+"""Tests of merkle branches: every position in a block has one, and no branch proves another position."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def txids(count: int) -> list[bytes]:
 
 
 @pytest.mark.parametrize("count", [*range(1, 20), 33, 64, 65])
-def test_every_transaction_has_a_branch_to_the_root(count: int) -> None:
+def test_branch_of_every_transaction_leads_to_the_root(count: int) -> None:
     ids = txids(count)
     root = wire.merkle_root(ids)
     for index, txid in enumerate(ids):
@@ -30,21 +30,21 @@ def test_every_transaction_has_a_branch_to_the_root(count: int) -> None:
 
 
 @given(count=st.integers(2, 40), data=st.data())
-def test_at_no_other_index_does_a_branch_hold(count: int, data: st.DataObject) -> None:
-    """A doubled last node would give its transaction a second place; the error names it."""
+def test_branch_is_invalid_at_any_other_index(count: int, data: st.DataObject) -> None:
+    """A duplicated last node would give its transaction a second position, so that case raises an error."""
     ids = txids(count)
     root = wire.merkle_root(ids)
-    place = data.draw(st.integers(0, count - 1))
-    branch = branch_of(ids, place)
-    other = data.draw(st.integers(0, 2 ** len(branch) - 1).filter(lambda index: index != place))
+    position = data.draw(st.integers(0, count - 1))
+    branch = branch_of(ids, position)
+    other = data.draw(st.integers(0, 2 ** len(branch) - 1).filter(lambda index: index != position))
     try:
-        claimed = fold_branch(ids[place], other, branch)
+        claimed = fold_branch(ids[position], other, branch)
     except StampError:
-        return  # by name: see the next test
+        return  # the next test checks this error
     assert claimed != root
 
 
-def test_the_last_of_an_odd_number_has_one_place_only() -> None:
+def test_duplicated_last_node_gives_no_second_position() -> None:
     ids = txids(5)
     branch = branch_of(ids, 4)
     assert fold_branch(ids[4], 4, branch) == wire.merkle_root(ids)
@@ -54,7 +54,7 @@ def test_the_last_of_an_odd_number_has_one_place_only() -> None:
 
 
 @pytest.mark.parametrize(("index", "depth"), [(1, 0), (-1, 1), (2, 1), (4, 2)])
-def test_an_index_outside_of_the_tree_is_refused(index: int, depth: int) -> None:
+def test_index_outside_the_tree_is_refused(index: int, depth: int) -> None:
     with pytest.raises(StampError, match=f"index {index} is not in a tree of depth {depth}"):
         fold_branch(bytes(32), index, [bytes(32)] * depth)
 
@@ -62,12 +62,12 @@ def test_an_index_outside_of_the_tree_is_refused(index: int, depth: int) -> None
 @pytest.mark.parametrize(
     ("max_block_bytes", "depth"),
     [
-        (80 + 1 + 78 + 154, 0),  # the coinbase alone
+        (80 + 1 + 78 + 154, 0),  # only the coinbase
         (80 + 1 + 78 + 155, 1),
         (80 + 1 + 78 + 3 * 155, 2),
         (80 + 1 + 78 + 4 * 155, 3),
         (1_000_000, 13),
     ],
 )
-def test_no_branch_is_deeper_than_the_fullest_block(max_block_bytes: int, depth: int) -> None:
+def test_max_depth_is_that_of_the_fullest_block(max_block_bytes: int, depth: int) -> None:
     assert max_depth(spec_of(Network(max_block_bytes=max_block_bytes))) == depth

@@ -10,7 +10,7 @@ from pychain.client import RefusedError
 from pychain.stamps.fetch import _download_headers
 
 
-def test_a_chain_that_becomes_shorter_is_downloaded_again() -> None:
+def test_headers_are_downloaded_again_if_the_chain_becomes_shorter() -> None:
     header, node = packaged_spec("dev").genesis.header.raw, AsyncMock()
     node.raw_headers.side_effect = [header, RefusedError(-8, "Block height out of range"), header]
     node.call.side_effect = [2, 1, 1]  # the height of the chain

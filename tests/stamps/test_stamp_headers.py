@@ -1,4 +1,4 @@
-"""Headers of a proof: checked by every rule, with every retarget rule, and their work counted."""
+"""Tests of a proof's header chain: every header rule and retarget rule is checked, and the work is summed."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.support.builder import ChainBuilder, HeaderBranch
 
 
 def solved(raw: bytes, **changes: int | bytes) -> bytes:
-    """A changed header with its proof of work done again."""
+    """Returns a changed header with new proof of work."""
     header = decode_header(raw)
     fields = {
         "version": header.version,
@@ -31,22 +31,22 @@ def solved(raw: bytes, **changes: int | bytes) -> bytes:
     return wire.solve(*fields.values())  # type: ignore[arg-type]
 
 
-def test_a_block_is_placed_with_the_work_on_top_of_it(chain: StampedChain) -> None:
+def test_verification_reports_confirmations_work_and_median_time(chain: StampedChain) -> None:
     headers = [block.header for block in chain.blocks]
     works = [work_from_bits(header.bits) for header in headers]
-    told: list[int] = []
-    placed = verify_header_chain(chain.rulebook, chain.headers, BLOCK, NOW, told.append)
+    progress: list[int] = []
+    placed = verify_header_chain(chain.rulebook, chain.headers, BLOCK, NOW, progress.append)
     assert placed.header == headers[BLOCK - 1]
     assert placed.confirmations == BLOCKS - BLOCK + 1
     assert placed.work_on_top == sum(works[BLOCK - 1 :])
     assert placed.work == sum(works) + work_from_bits(chain.network.genesis_bits)
     genesis = decode_header(chain.network.genesis[:80])
     assert placed.median_time == median_time_past(HeaderBranch([genesis, *headers[:BLOCK]]))
-    assert told == [0, BLOCKS]
+    assert progress == [0, BLOCKS]
 
 
 @pytest.mark.parametrize("height", [1, BLOCKS])
-def test_the_first_and_the_last_block_can_be_placed(chain: StampedChain, height: int) -> None:
+def test_first_and_last_block_can_be_verified(chain: StampedChain, height: int) -> None:
     assert verify_header_chain(chain.rulebook, chain.headers, height, NOW).header == chain.blocks[height - 1].header
 
 
@@ -59,7 +59,7 @@ def test_headers_that_do_not_reach_the_block_are_refused(chain: StampedChain, he
         verify_header_chain(chain.rulebook, raw, height, NOW)
 
 
-def test_more_headers_than_anybody_waits_for_are_refused_at_once(chain: StampedChain) -> None:
+def test_too_many_headers_are_refused_before_verification(chain: StampedChain) -> None:
     with pytest.raises(StampError, match="at most 1,000,000 headers, this one 1,000,001"):
         verify_header_chain(chain.rulebook, bytes(80 * (MAX_HEADERS + 1)), 1, NOW)
 
@@ -68,8 +68,8 @@ def test_more_headers_than_anybody_waits_for_are_refused_at_once(chain: StampedC
     ("rule", "params", "blocks"),
     [("fixed", {}, 20), ("asert", {}, 20), ("bitcoin", {"window": 5}, 20), ("bitcoin", {}, 200), ("lwma", {}, 200)],
 )
-def test_every_retarget_rule_is_applied(rule: str, params: dict[str, int], blocks: int) -> None:
-    """`bitcoin` and `lwma` look further back than headers are kept decoded."""
+def test_header_bits_are_checked_under_every_retarget_rule(rule: str, params: dict[str, int], blocks: int) -> None:
+    """`bitcoin` and `lwma` read headers that are older than those that the verifier keeps decoded."""
     network = Network(retarget=rule, retarget_params=params, genesis_bits=EASY_BITS)
     builder = ChainBuilder(network)
     raw = b"".join(block.header.raw for block in builder.chain(blocks))
@@ -90,7 +90,7 @@ def test_every_retarget_rule_is_applied(rule: str, params: dict[str, int], block
         (BLOCKS, {"time": NOW + 7201}, f"header {BLOCKS} of the proof breaks a rule: time-too-new"),
     ],
 )
-def test_a_header_that_breaks_a_rule_is_named(
+def test_error_names_the_header_that_breaks_a_rule(
     chain: StampedChain, at: int, changes: dict[str, int | bytes], line: str
 ) -> None:
     start = 80 * (at - 1)
@@ -99,20 +99,20 @@ def test_a_header_that_breaks_a_rule_is_named(
         verify_header_chain(chain.rulebook, raw, 1, NOW)
 
 
-def test_a_header_without_its_work_is_refused(chain: StampedChain) -> None:
+def test_header_without_proof_of_work_is_refused(chain: StampedChain) -> None:
     last = chain.blocks[-1].header
-    idle = new_header(last.version, last.prev_hash, last.merkle_root, last.time, last.bits, last.nonce ^ 1)
+    unmined = new_header(last.version, last.prev_hash, last.merkle_root, last.time, last.bits, last.nonce ^ 1)
     with pytest.raises(StampError, match=f"header {BLOCKS} of the proof breaks a rule: high-hash"):
-        verify_header_chain(chain.rulebook, chain.headers[:-80] + idle.raw, 1, NOW)
+        verify_header_chain(chain.rulebook, chain.headers[:-80] + unmined.raw, 1, NOW)
 
 
-def test_headers_in_another_order_are_refused(chain: StampedChain) -> None:
+def test_reordered_headers_are_refused(chain: StampedChain) -> None:
     raw = chain.headers
     with pytest.raises(StampError, match="header 4 of the proof does not follow"):
         verify_header_chain(chain.rulebook, raw[:240] + raw[320:400] + raw[240:320] + raw[400:], 1, NOW)
 
 
-def test_a_chain_with_less_work_than_the_network_is_known_to_have_is_another(chain: StampedChain) -> None:
+def test_chain_below_the_minimum_work_is_refused(chain: StampedChain) -> None:
     work = verify_header_chain(chain.rulebook, chain.headers, 1, NOW).work
     for least in (work, work + 1):
         rulebook = Rulebook(replace(chain.rulebook.spec, min_chain_work=least))

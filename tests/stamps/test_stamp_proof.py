@@ -1,4 +1,4 @@
-"""Forged proofs: every byte, every part, and parts of other proofs."""
+"""Tests of valid and forged proofs. Forgeries change any byte, change a field, or reuse parts of other proofs."""
 
 from __future__ import annotations
 
@@ -43,17 +43,17 @@ def check(chain: StampedChain, proof: Proof, digest: bytes) -> tuple[Stamped, Pl
 
 
 def refused(chain: StampedChain, proof: Proof, digest: bytes = DIGEST) -> str:
-    """The error that refuses a proof, one line."""
+    """Asserts that a proof is refused with an error of one line, and returns that line."""
     with pytest.raises(StampError) as error:
         check(chain, proof, digest)
     assert str(error.value).count("\n") == 0
     return str(error.value)
 
 
-# --- proofs that hold
+# --- valid proofs
 
 
-def test_one_file(chain: StampedChain) -> None:
+def test_proof_of_one_file_verifies(chain: StampedChain) -> None:
     stamped, placed = check(chain, decode_proof(encode_proof(chain.single)), DIGEST)
     assert stamped.transfer.sender == ALICE.key
     assert stamped.header == placed.header == chain.blocks[BLOCK - 1].header
@@ -61,29 +61,28 @@ def test_one_file(chain: StampedChain) -> None:
 
 
 @pytest.mark.parametrize("place", range(len(DIGESTS)))
-def test_many_files(chain: StampedChain, place: int) -> None:
+def test_proof_of_each_file_in_a_tree_verifies(chain: StampedChain, place: int) -> None:
     stamped, _ = check(chain, decode_proof(encode_proof(chain.many[place])), DIGESTS[place])
     assert stamped.transfer == chain.blocks[BLOCK - 1].transactions[4]
 
 
-def test_a_proof_without_headers_is_checked_up_to_its_block(chain: StampedChain) -> None:
+def test_proof_without_headers_is_checked_up_to_its_block(chain: StampedChain) -> None:
     short = decode_proof(encode_proof(replace(chain.single, headers=None)))
     assert check_content(chain.rulebook.spec, short, DIGEST).header == chain.blocks[BLOCK - 1].header
     assert "carries no headers" in refused(chain, short)
 
 
-def test_later_headers_make_it_stronger_and_nothing_else(chain: StampedChain) -> None:
+def test_proof_that_ends_at_its_block_has_one_confirmation(chain: StampedChain) -> None:
     fewer = replace(chain.single, headers=chain.headers[: BLOCK * 80])
     _, placed = check(chain, fewer, DIGEST)
     assert placed.confirmations == 1
 
 
-# --- every byte
+# --- changed bytes
 
 
-def test_every_flipped_byte_is_noticed(chain: StampedChain) -> None:
-    """Each in the written file. A change that JSON ignores (another blank for a line break) gives the same proof; every
-    other is refused."""
+def test_bit_flip_in_any_byte_is_detected(chain: StampedChain) -> None:
+    """A change that JSON ignores, such as different whitespace, gives the same proof. Any other change is refused."""
     data = encode_proof(chain.single)
     accepted = []
     for position in range(len(data)):
@@ -101,12 +100,12 @@ def test_every_flipped_byte_is_noticed(chain: StampedChain) -> None:
 
 @settings(max_examples=examples(300))
 @given(data=st.data())
-def test_any_changed_byte_of_a_proof_of_many_is_noticed(chain: StampedChain, data: st.DataObject) -> None:
+def test_changed_byte_in_a_tree_proof_is_detected(chain: StampedChain, data: st.DataObject) -> None:
     place = data.draw(st.integers(0, len(DIGESTS) - 1))
-    spoilt = bytearray(encode_proof(chain.many[place]))
-    spoilt[data.draw(st.integers(0, len(spoilt) - 1))] = data.draw(st.integers(0, 255))
+    corrupted = bytearray(encode_proof(chain.many[place]))
+    corrupted[data.draw(st.integers(0, len(corrupted) - 1))] = data.draw(st.integers(0, 255))
     try:
-        proof = decode_proof(bytes(spoilt))
+        proof = decode_proof(bytes(corrupted))
         check(chain, proof, DIGESTS[place])
     except StampError:
         return
@@ -114,19 +113,19 @@ def test_any_changed_byte_of_a_proof_of_many_is_noticed(chain: StampedChain, dat
 
 
 @given(cut=st.integers(0, 6000))
-def test_a_proof_cut_short_is_none(chain: StampedChain, cut: int) -> None:
+def test_truncated_proof_is_refused(chain: StampedChain, cut: int) -> None:
     data = encode_proof(chain.single)
     with pytest.raises(StampError, match="not a stamp's proof"):
         decode_proof(data[: min(cut, len(data) - 2)])
 
 
 @given(st.binary(max_size=300) | st.sampled_from([b"[" * 5000, b"{}", b"null"]))
-def test_garbage_is_no_proof(data: bytes) -> None:
+def test_arbitrary_bytes_are_refused(data: bytes) -> None:
     with pytest.raises(StampError, match="not a stamp's proof"):
         decode_proof(data)
 
 
-def test_a_file_without_end_is_not_read() -> None:
+def test_oversized_file_is_refused_before_parsing() -> None:
     class Endless(bytes):
         def __len__(self) -> int:
             return MAX_PROOF_BYTES + 1
@@ -162,22 +161,22 @@ def document(proof: Proof) -> dict[str, Any]:
         {"headers": base64.b64encode(bytes(80)).decode() + "\n"},
     ],
 )
-def test_a_document_of_another_form_is_no_proof(chain: StampedChain, change: dict[str, Any]) -> None:
+def test_malformed_fields_are_refused(chain: StampedChain, change: dict[str, Any]) -> None:
     with pytest.raises(StampError, match="not a stamp's proof"):
         decode_proof(msgspec.json.encode(document(chain.single) | change))
 
 
-# --- every part
+# --- changed fields
 
 
-def test_another_file(chain: StampedChain) -> None:
+def test_proof_of_another_file_is_refused(chain: StampedChain) -> None:
     other = sha256(b"another contract").digest()
     assert "the proof is of another file" in refused(chain, chain.single, other)
     assert "does not match this file" in refused(chain, replace(chain.single, digest=other), other)
     assert "does not match this file" in refused(chain, replace(chain.many[0], digest=DIGESTS[1]), DIGESTS[1])
 
 
-def test_another_network(chain: StampedChain) -> None:
+def test_proof_of_another_network_is_refused(chain: StampedChain) -> None:
     """The proof names its genesis; with that changed, its headers do not connect and its signature fails."""
     other = ChainBuilder(replace(NETWORK, genesis_message="another")).rulebook
     with pytest.raises(StampError, match=r"is of the chain of genesis \w{64}, not of the network 'stamps'"):
@@ -187,7 +186,7 @@ def test_another_network(chain: StampedChain) -> None:
         check_offline(other, renamed, DIGEST, NOW)
 
 
-def test_a_chain_that_was_made_for_the_occasion(chain: StampedChain) -> None:
+def test_proof_from_a_fabricated_chain_is_refused(chain: StampedChain) -> None:
     """The same stamp on an easier chain: its headers are not the network's."""
     easy = build(replace(NETWORK, genesis_bits=0x207FFFFF), BLOCKS)
     forged = replace(chain.single, headers=easy.headers, header=easy.blocks[BLOCK - 1].header.raw)
@@ -196,7 +195,7 @@ def test_a_chain_that_was_made_for_the_occasion(chain: StampedChain) -> None:
     assert "signature is not valid" in refused(chain, theirs)
 
 
-def test_a_block_that_is_not_in_the_chain(chain: StampedChain) -> None:
+def test_block_that_is_not_in_the_chain_is_refused(chain: StampedChain) -> None:
     """A made-up header over the right transactions, without proof of work."""
     block = chain.blocks[BLOCK - 1]
     own = bytearray(block.header.raw)
@@ -208,7 +207,7 @@ def test_a_block_that_is_not_in_the_chain(chain: StampedChain) -> None:
 
 
 @pytest.mark.parametrize("cut", range(1, BLOCKS - BLOCK + 3))
-def test_a_truncated_chain(chain: StampedChain, cut: int) -> None:
+def test_truncated_chain_loses_confirmations_or_is_refused(chain: StampedChain, cut: int) -> None:
     shorter = replace(chain.single, headers=chain.headers[: -80 * cut])
     if cut <= BLOCKS - BLOCK:
         assert check(chain, shorter, DIGEST)[1].confirmations == BLOCKS - BLOCK + 1 - cut
@@ -216,7 +215,7 @@ def test_a_truncated_chain(chain: StampedChain, cut: int) -> None:
         assert "not the one at height" in refused(chain, shorter)
 
 
-def test_an_inner_node_does_not_pass_as_a_transaction(chain: StampedChain) -> None:
+def test_inner_merkle_node_does_not_pass_as_a_transaction(chain: StampedChain) -> None:
     """CVE-2017-12842: the two ids under a node are 64 bytes that hash to it, one level further up."""
     transactions = chain.blocks[BLOCK - 1].transactions
     node = transactions[2].txid + transactions[3].txid
@@ -226,23 +225,23 @@ def test_an_inner_node_does_not_pass_as_a_transaction(chain: StampedChain) -> No
     assert "the proof's transaction is not a transfer" in refused(chain, forged)
 
 
-def test_what_a_node_would_have_to_be_is_longer_than_a_node() -> None:
+def test_transfer_is_longer_than_an_inner_merkle_node() -> None:
     """The reverse: no transfer has 64 bytes, so none passes as a node with leaves below it."""
     assert len(stamp_transfer(NETWORK, 0, Stamp(Kind.FILE, DIGEST))) == 155 + 49
     assert len(ALICE.transfer(NETWORK.genesis_hash, 0, ALICE.key, 0)) == 155
 
 
-def test_another_place_in_the_block(chain: StampedChain) -> None:
+def test_wrong_position_in_the_block_is_refused(chain: StampedChain) -> None:
     single, many = chain.single, chain.many[0]
     for index in (1, 3, 4, 5, 6, 7):
         assert "does not lead" in refused(chain, replace(single, index=index))
     assert "where a block has its coinbase" in refused(chain, replace(single, index=0))
     assert "is not in a tree of depth 3" in refused(chain, replace(single, index=8))
-    for phantom in (5, 6, 7):  # the doubles of the last transaction of five
+    for phantom in (5, 6, 7):  # the duplicates of the last of five transactions
         assert "doubled last node" in refused(chain, replace(many, index=phantom), DIGESTS[0])
 
 
-def test_a_branch_that_is_longer_or_shorter(chain: StampedChain) -> None:
+def test_branch_of_the_wrong_length_is_refused(chain: StampedChain) -> None:
     branch = chain.single.branch
     assert "does not lead" in refused(chain, replace(chain.single, branch=branch[:-1], index=2))
     assert "does not lead" in refused(chain, replace(chain.single, branch=(*branch, branch[-1])))
@@ -251,17 +250,17 @@ def test_a_branch_that_is_longer_or_shorter(chain: StampedChain) -> None:
     assert "where a block has its coinbase" in refused(chain, alone)
 
 
-def test_the_coinbase_is_no_stamp(chain: StampedChain) -> None:
+def test_coinbase_is_refused_as_a_stamp(chain: StampedChain) -> None:
     coinbase = chain.proof(0, DIGEST, None)
     assert "not a transfer: bad-cb-multiple" in refused(chain, coinbase)
 
 
-def test_a_transfer_whose_memo_is_something_else(chain: StampedChain) -> None:
+def test_transfer_with_another_memo_is_refused(chain: StampedChain) -> None:
     assert "memo is not a stamp" in refused(chain, chain.proof(1, DIGEST, None))
     assert "memo is not a stamp" in refused(chain, chain.proof(3, DIGEST, None))
 
 
-def test_one_kind_of_stamp_is_not_taken_for_the_other(chain: StampedChain) -> None:
+def test_file_stamp_and_tree_stamp_are_not_interchangeable(chain: StampedChain) -> None:
     """A root as the digest of a file, or a single file's digest as a root."""
     root, _ = root_and_paths(DIGESTS)
     assert "does not match this file" in refused(chain, chain.proof(4, root, None), root)
@@ -269,7 +268,7 @@ def test_one_kind_of_stamp_is_not_taken_for_the_other(chain: StampedChain) -> No
     assert "does not match this file" in refused(chain, chain.proof(2, DIGEST, path))
 
 
-def test_a_path_that_was_changed(chain: StampedChain) -> None:
+def test_changed_tree_path_is_refused(chain: StampedChain) -> None:
     proof = chain.many[1]
     assert proof.path is not None
     for path in (
@@ -281,9 +280,11 @@ def test_a_path_that_was_changed(chain: StampedChain) -> None:
         assert "does not match this file" in refused(chain, replace(proof, path=path), DIGESTS[1])
 
 
-def test_who_is_proven_by_the_signature(chain: StampedChain) -> None:
-    """A miner could forge a transfer of another key in a block that no node accepts; no proof check accepts it
-    either."""
+def test_forged_sender_is_refused(chain: StampedChain) -> None:
+    """A miner can put a transfer with a forged sender into a block.
+
+    Nodes reject that block, and so must the verifier.
+    """
     mallory = signer("mallory")
     genesis = NETWORK.genesis_hash
     honest = stamp_transfer(NETWORK, 1, Stamp(Kind.FILE, DIGEST))
@@ -294,7 +295,7 @@ def test_who_is_proven_by_the_signature(chain: StampedChain) -> None:
     assert "signature is not valid" in refused(chain, proof)
 
 
-def test_trailing_bytes_of_the_transaction(chain: StampedChain) -> None:
+def test_trailing_bytes_after_the_transaction_are_refused(chain: StampedChain) -> None:
     longer = replace(chain.single, transaction=chain.single.transaction + b"\0")
     assert "not a transfer: bad-tx-encoding" in refused(chain, longer)
 

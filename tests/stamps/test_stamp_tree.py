@@ -26,12 +26,12 @@ ROOTS = [
     "ddb89be403809e325750d3d263cd78929c2942b7942a34b77e122c9594a74c8c",
     "5dc9da79a70659a9ad559cb701ded9a2ab9d823aad2f4960cfe370eff4604328",
 ]
-"""Certificate Transparency's reference tree (the leaves of its own tests), after one to eight leaves."""
+"""The roots of Certificate Transparency's reference tree with one to eight leaves. The leaves are from its tests."""
 digests = st.binary(min_size=32, max_size=32)
 
 
 @pytest.mark.parametrize("count", range(1, 9))
-def test_roots_are_those_of_certificate_transparency(count: int) -> None:
+def test_roots_match_certificate_transparency(count: int) -> None:
     root, paths = root_and_paths(LEAVES[:count])
     assert root.hex() == ROOTS[count - 1]
     assert [fold_path(leaf, path).hex() for leaf, path in zip(LEAVES, paths, strict=False)] == [
@@ -40,7 +40,7 @@ def test_roots_are_those_of_certificate_transparency(count: int) -> None:
 
 
 @given(st.lists(digests, min_size=1, max_size=70))
-def test_every_path_leads_to_the_root_in_few_steps(files: list[bytes]) -> None:
+def test_path_leads_to_the_root_in_logarithmic_steps(files: list[bytes]) -> None:
     root, paths = root_and_paths(files)
     assert len(paths) == len(files)
     for digest, path in zip(files, paths, strict=True):
@@ -49,7 +49,7 @@ def test_every_path_leads_to_the_root_in_few_steps(files: list[bytes]) -> None:
 
 
 @given(st.lists(digests, min_size=2, max_size=20, unique=True), st.data())
-def test_no_other_digest_has_the_path(files: list[bytes], data: st.DataObject) -> None:
+def test_path_is_invalid_for_another_digest_or_flipped_sides(files: list[bytes], data: st.DataObject) -> None:
     root, paths = root_and_paths(files)
     place = data.draw(st.integers(0, len(files) - 1))
     assert fold_path(data.draw(digests.filter(lambda digest: digest != files[place])), paths[place]) != root
@@ -57,7 +57,7 @@ def test_no_other_digest_has_the_path(files: list[bytes], data: st.DataObject) -
     assert fold_path(files[place], turned) != root
 
 
-def test_a_node_does_not_pass_as_a_file() -> None:
+def test_inner_node_does_not_pass_as_a_file() -> None:
     """The digest of a file that consists of two leaves is not the node over them."""
     left, right = leaf_hash(bytes(32)), leaf_hash(bytes(range(32)))
     root, _ = root_and_paths([bytes(32), bytes(range(32))])
@@ -67,7 +67,7 @@ def test_a_node_does_not_pass_as_a_file() -> None:
 
 
 @given(st.sampled_from(Kind), digests)
-def test_a_memo_reads_back(kind: Kind, digest: bytes) -> None:
+def test_stamp_memo_round_trips(kind: Kind, digest: bytes) -> None:
     memo = encode_memo(Stamp(kind, digest))
     assert len(memo) == 49
     assert memo == b"pychain/stamp/v1" + bytes([kind]) + digest
@@ -75,12 +75,12 @@ def test_a_memo_reads_back(kind: Kind, digest: bytes) -> None:
 
 
 @pytest.mark.parametrize("memo", [b"", b"invoice 17", TAG[:-1], TAG.upper() + bytes(33)])
-def test_other_memos_are_no_stamps(memo: bytes) -> None:
+def test_other_memos_are_not_stamps(memo: bytes) -> None:
     with pytest.raises(StampError, match=r"memo is not a stamp$"):
         decode_memo(memo)
 
 
 @pytest.mark.parametrize("memo", [TAG, TAG + b"\0", TAG + bytes(32), TAG + bytes(34), TAG + b"\2" + bytes(32)])
-def test_stamps_of_another_form_are_not_known(memo: bytes) -> None:
+def test_stamp_of_an_unknown_kind_or_length_is_refused(memo: bytes) -> None:
     with pytest.raises(StampError, match="a stamp of an unknown kind"):
         decode_memo(memo)

@@ -19,8 +19,10 @@ FAULTS = (errno.EINVAL, errno.EIO, errno.ENOSPC, signal.SIGINT)
 
 
 class Disk:
-    """The module `os` for those who write files. The step of this number fails, or a signal follows it. To save time
-    nothing is synced: the machine stays on."""
+    """Replaces the module `os` in the code that writes files.
+
+    Step number `at` fails, or a signal follows it. Nothing is really synced, to save time.
+    """
 
     def __init__(self, at: int = -1, fault: int = 0) -> None:
         self.steps: list[str] = []
@@ -28,7 +30,7 @@ class Disk:
         self._fault = fault
 
     def install(self, patch: pytest.MonkeyPatch) -> None:
-        """Write all files through it."""
+        """Patches all modules that write files to use this disk."""
         for module in (block_files, changes, files):
             patch.setattr(module, "os", self)
 

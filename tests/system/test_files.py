@@ -1,5 +1,4 @@
-"""Files that are written: whole or not at all, through links and into pipes and devices, and never over the wrong
-thing."""
+"""Tests of writing files: atomically, through links, into pipes and devices, and never over the wrong file."""
 
 from __future__ import annotations
 
@@ -20,7 +19,7 @@ ROOT = os.geteuid() == 0
 
 @pytest.fixture
 def umask() -> Iterator[None]:
-    """The least careful one."""
+    """Sets the most permissive umask."""
     before = os.umask(0)
     yield
     os.umask(before)
@@ -30,11 +29,11 @@ def mode(path: Path) -> int:
     return stat.S_IMODE(path.stat().st_mode)
 
 
-def test_a_file_appears_when_it_is_whole_and_an_error_changes_nothing(tmp_path: Path) -> None:
+def test_output_is_replaced_atomically_or_not_at_all(tmp_path: Path) -> None:
     path = tmp_path / "out"
     path.write_bytes(b"before")
 
-    def break_off() -> None:
+    def interrupt_write() -> None:
         with open_output(path) as out:
             out.write(b"half")
             out.flush()
@@ -42,7 +41,7 @@ def test_a_file_appears_when_it_is_whole_and_an_error_changes_nothing(tmp_path: 
             raise KeyboardInterrupt
 
     with pytest.raises(KeyboardInterrupt):
-        break_off()
+        interrupt_write()
     assert path.read_bytes() == b"before"
     with open_output(path) as out:
         out.write(b"whole")
@@ -50,7 +49,7 @@ def test_a_file_appears_when_it_is_whole_and_an_error_changes_nothing(tmp_path: 
     assert os.listdir(tmp_path) == ["out"]
 
 
-def test_links_stay_and_what_they_point_to_is_written(tmp_path: Path) -> None:
+def test_write_follows_symlinks_and_keeps_them(tmp_path: Path) -> None:
     (tmp_path / "elsewhere").mkdir()
     target, link, second = tmp_path / "elsewhere" / "file", tmp_path / "link", tmp_path / "second"
     link.symlink_to("elsewhere/file")
@@ -62,7 +61,7 @@ def test_links_stay_and_what_they_point_to_is_written(tmp_path: Path) -> None:
     assert link.is_symlink()
 
 
-def test_a_pipe_gets_the_bytes_and_stays(tmp_path: Path) -> None:
+def test_write_to_a_named_pipe_keeps_the_pipe(tmp_path: Path) -> None:
     pipe, got = tmp_path / "pipe", []
     os.mkfifo(pipe)
     reader = threading.Thread(target=lambda: got.append(pipe.read_bytes()))
@@ -73,7 +72,7 @@ def test_a_pipe_gets_the_bytes_and_stays(tmp_path: Path) -> None:
     assert stat.S_ISFIFO(pipe.stat().st_mode)
 
 
-def test_devices_stay_devices(tmp_path: Path) -> None:
+def test_write_to_a_device_keeps_the_device(tmp_path: Path) -> None:
     link = tmp_path / "null"
     link.symlink_to("/dev/null")
     write_whole(link, b"gone")
@@ -83,8 +82,8 @@ def test_devices_stay_devices(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("kind", ["file", "pipe", "socket"])
 @pytest.mark.parametrize("name", ["/dev/fd/{}", "/proc/self/fd/{}", "{}/link"])
-def test_a_descriptor_is_written_from_where_it_stands(tmp_path: Path, kind: str, name: str) -> None:
-    """As `/dev/stdout` is: what the shell wrote before into the same file stays."""
+def test_descriptor_is_written_at_its_current_position(tmp_path: Path, kind: str, name: str) -> None:
+    """This matters for `/dev/stdout`, because what the shell has already written to the same file must remain."""
     if not Path("/proc/self/fd").exists() and "proc" in name:
         pytest.skip("there is no /proc")
     near, far = socket.socketpair()
@@ -110,7 +109,7 @@ def test_a_descriptor_is_written_from_where_it_stands(tmp_path: Path, kind: str,
     far.close()
 
 
-def test_a_descriptor_is_read_from_where_it_stands() -> None:
+def test_descriptor_is_read_from_its_current_position() -> None:
     near, far = socket.socketpair()
     with near, far:
         far.sendall(b"bytes")
@@ -120,7 +119,7 @@ def test_a_descriptor_is_read_from_where_it_stands() -> None:
 
 
 @pytest.mark.usefixtures("umask")
-def test_permissions(tmp_path: Path) -> None:
+def test_permissions_are_private_by_default_and_otherwise_kept(tmp_path: Path) -> None:
     write_whole(tmp_path / "secret", b"")
     assert mode(tmp_path / "secret") == 0o600
     write_whole(tmp_path / "open", b"", private=False)
@@ -133,7 +132,7 @@ def test_permissions(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(not ROOT, reason="only root can write the files of others")
-def test_what_root_writes_over_somebody_s_file_stays_theirs(tmp_path: Path) -> None:
+def test_file_replaced_by_root_keeps_its_owner(tmp_path: Path) -> None:
     path = tmp_path / "theirs"
     path.touch()
     os.chown(path, 1234, 1234)
@@ -142,7 +141,7 @@ def test_what_root_writes_over_somebody_s_file_stays_theirs(tmp_path: Path) -> N
 
 
 @pytest.mark.linux("/dev/full")
-def test_a_fault_names_the_file(tmp_path: Path) -> None:
+def test_write_error_names_the_file(tmp_path: Path) -> None:
     with pytest.raises(OSError, match="No space left") as raised:
         write_whole(Path("/dev/full"), b"x")
     assert raised.value.filename == "/dev/full"
@@ -154,10 +153,8 @@ def test_a_fault_names_the_file(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("volume", ["HFS", "exFAT"])
-def test_on_macos_the_drive_s_cache_is_written_too(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, volume: str
-) -> None:
-    """Where the volume can do that."""
+def test_sync_on_macos_flushes_the_drive_cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, volume: str) -> None:
+    """If the volume does not support F_FULLFSYNC, a plain fsync is used."""
     calls: list[str] = []
 
     def full_sync(_descriptor: int, command: int) -> None:
@@ -174,8 +171,8 @@ def test_on_macos_the_drive_s_cache_is_written_too(
     assert calls == ["F_FULLFSYNC", "fsync"] + ["fsync"] * (volume == "exFAT"), "the last one is the directory's"
 
 
-def test_a_rename_that_was_done_is_no_fault(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Over NFS a request is repeated when its answer was lost, and then it fails."""
+def test_retried_rename_that_had_succeeded_is_not_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """NFS repeats a request if its response was lost, and the repeated rename then fails."""
     rename = os.replace
 
     def repeated(part: Path, path: Path) -> None:
@@ -188,18 +185,18 @@ def test_a_rename_that_was_done_is_no_fault(tmp_path: Path, monkeypatch: pytest.
     assert (tmp_path / "file").read_bytes() == b"second"
 
 
-def test_two_writers_of_one_file_never_mix(tmp_path: Path) -> None:
-    def write_beside() -> None:
+def test_concurrent_writers_of_one_file_never_mix(tmp_path: Path) -> None:
+    def write_concurrently() -> None:
         with atomic_replace(tmp_path / "file") as slow:
             slow.write(b"slow")
             write_whole(tmp_path / "file", b"fast")
 
     with pytest.raises(OSError, match="another process writes this file too"):
-        write_beside()
+        write_concurrently()
     assert (tmp_path / "file").read_bytes() == b"fast"
 
 
-def test_files_of_the_program_s_own_never_follow_a_link(tmp_path: Path) -> None:
+def test_internal_files_never_follow_a_symlink(tmp_path: Path) -> None:
     victim, link = tmp_path / "victim", tmp_path / "link"
     victim.write_bytes(b"precious")
     link.symlink_to(victim)

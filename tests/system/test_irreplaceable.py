@@ -1,4 +1,4 @@
-"""No output is written over a file that cannot be made again."""
+"""Output never overwrites a file that cannot be recreated, such as a wallet or a recovery phrase."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ NAMES = ["R&D $(date)", "../up", "it's", "-rf", "x\x1b]0;T\a", "caf\udce9", ".."
     ],
     ids=range(11),
 )
-def test_it_is_not_overwritten_even_through_a_link(tmp_path: Path, content: bytes) -> None:
+def test_irreplaceable_file_is_not_overwritten_even_through_a_link(tmp_path: Path, content: bytes) -> None:
     (tmp_path / "file").write_bytes(content)
     (tmp_path / "link").symlink_to("file")
     for name in ("file", "link"):
@@ -53,7 +53,7 @@ def test_other_files_are_replaced(tmp_path: Path, content: bytes) -> None:
 
 
 @pytest.mark.parametrize("name", NAMES, ids=range(len(NAMES)))
-def test_a_name_is_harmless_in_advice_and_as_a_file_name(name: str) -> None:
+def test_hostile_name_is_safe_in_shell_commands_and_file_names(name: str) -> None:
     quoted = shell_path(name)
     assert is_safe_line(quoted)
     echoed = subprocess.run(["bash", "-c", f"printf %s {quoted}"], capture_output=True, check=True).stdout
@@ -63,16 +63,16 @@ def test_a_name_is_harmless_in_advice_and_as_a_file_name(name: str) -> None:
     assert len(f"{stem}-{2**64}-99.json.part".encode()) <= 255
 
 
-def test_a_harmless_name_is_its_own_file_name() -> None:
+def test_harmless_name_is_unchanged_as_a_file_name() -> None:
     assert file_stem("Bob's club & co.") == "Bob's club & co."
 
 
 @pytest.mark.parametrize("text", ['{"a": 1, "a": 1}', '{"b": [{"a": 1, "\\u0061": 2}]}'])
-def test_a_repeated_key_is_named(text: str) -> None:
+def test_error_names_a_repeated_json_key(text: str) -> None:
     with pytest.raises(DecodeError, match="the key 'a' appears twice"):
         refuse_repeated_keys(text.encode(), "a document")
 
 
-def test_a_character_that_only_looks_like_a_blank_is_named() -> None:
+def test_error_names_a_character_that_looks_like_a_space() -> None:
     with pytest.raises(DecodeError, match=r"line 2 .* U\+00A0 \(no-break space\)"):
         parse_toml('a = "\u00a0"\nb =\u00a01\n')

@@ -16,14 +16,14 @@ def empty_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setenv(name, str(tmp_path / "home"))
 
 
-def keep(directory: Path, name: str) -> Path:
+def make_datadir(directory: Path, name: str) -> Path:
     directory.mkdir(parents=True)
     (directory / "spec.toml").write_text(f'name = "{name}"\n')
     return directory
 
 
-def test_a_data_directory_names_its_network_unless_something_else_does(tmp_path: Path) -> None:
-    directory = keep(tmp_path / "data", "office")
+def test_data_directory_gives_the_network_unless_one_is_chosen(tmp_path: Path) -> None:
+    directory = make_datadir(tmp_path / "data", "office")
     assert locate(datadir=directory, environ={})[:3] == ("office", directory, directory / "spec.toml")
     assert locate(environ={"PYCHAIN_DATADIR": str(directory)}).name == "office"
     assert locate("dev", directory, environ={})[:3] == ("dev", directory, None)
@@ -32,9 +32,9 @@ def test_a_data_directory_names_its_network_unless_something_else_does(tmp_path:
     assert locate(datadir=directory, environ={}).name == "race"
 
 
-def test_a_name_means_the_spec_in_the_chosen_directory_and_else_the_one_in_its_own(tmp_path: Path) -> None:
-    own = keep(data_directory(None, "office"), "office")
-    same, other = keep(tmp_path / "same", "office"), keep(tmp_path / "other", "lab")
+def test_named_network_prefers_the_spec_in_the_chosen_directory(tmp_path: Path) -> None:
+    own = make_datadir(data_directory(None, "office"), "office")
+    same, other = make_datadir(tmp_path / "same", "office"), make_datadir(tmp_path / "other", "lab")
     assert locate(environ={"PYCHAIN_NETWORK": "office"})[:3] == ("office", own, own / "spec.toml")
     assert locate("office", same, environ={})[:3] == ("office", same, same / "spec.toml")
     assert locate("office", other, environ={})[:3] == ("office", other, own / "spec.toml")
@@ -42,20 +42,20 @@ def test_a_name_means_the_spec_in_the_chosen_directory_and_else_the_one_in_its_o
 
 
 @pytest.mark.parametrize("name", ["ofice", "..", "lab"])
-def test_an_unknown_name_lists_the_known_ones(name: str) -> None:
-    keep(data_directory(None, "office"), "office")
+def test_unknown_network_error_lists_the_known_networks(name: str) -> None:
+    make_datadir(data_directory(None, "office"), "office")
     with pytest.raises(ConfigError, match=r"unknown.*dev, office.*network join"):
         locate(name, environ={})
 
 
 def test_other_networks_are_suggested_only_if_none_was_chosen() -> None:
-    office = keep(data_directory(None, "office"), "office")
+    office = make_datadir(data_directory(None, "office"), "office")
     assert known_networks()[-1] == "office"
     assert other_networks(locate(environ={}), office.__eq__) == ["office"]
     assert other_networks(locate(environ={"PYCHAIN_NETWORK": "main"}), office.__eq__) == []
 
 
-def test_the_chosen_directory_is_found_without_a_network(tmp_path: Path) -> None:
+def test_chosen_directory_is_found_without_a_network(tmp_path: Path) -> None:
     (tmp_path / "a.toml").write_text('network = "not-yet"\ndatadir = "/from/file"\n')
     assert chosen_datadir(None, None, {}) is None
     assert chosen_datadir(None, str(tmp_path / "a.toml"), {}) == "/from/file"

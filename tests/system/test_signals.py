@@ -22,7 +22,7 @@ def _kept() -> Iterator[None]:
         signal.signal(number, handler)
 
 
-def test_what_a_program_was_started_to_ignore_it_does_not_catch() -> None:
+def test_ignored_signals_stay_ignored_except_sigterm() -> None:
     for number in ENDING:
         signal.signal(number, signal.SIG_IGN)
     assert unignored_signals() == [signal.SIGTERM], "which always ends a program"
@@ -30,7 +30,7 @@ def test_what_a_program_was_started_to_ignore_it_does_not_catch() -> None:
     assert unignored_signals() == [signal.SIGTERM, signal.SIGHUP]
 
 
-def test_the_second_signal_has_the_system_s_default() -> None:
+def test_second_signal_has_the_default_action() -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.signal(signal.SIGHUP, signal.SIG_DFL)
 

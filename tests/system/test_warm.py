@@ -1,4 +1,4 @@
-"""Processes that tests start warm are what a cold start makes of the same words."""
+"""A process that the tests start warm is indistinguishable from a cold start of the same command."""
 
 from __future__ import annotations
 
@@ -34,11 +34,11 @@ sys.exit(int(sys.argv[1]))
 """
 
 
-def told(popen: type[subprocess.Popen[Any]], folder: Path, **options: Any) -> dict[str, Any]:
-    """What a process says of itself."""
-    words = [sys.executable, "-c", FACTS, "3", "a word", "ü"]
+def process_facts(popen: type[subprocess.Popen[Any]], folder: Path, **options: Any) -> dict[str, Any]:
+    """Starts a process, and returns what it reports about itself."""
+    argv = [sys.executable, "-c", FACTS, "3", "a word", "ü"]
     with popen(
-        words,
+        argv,
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.DEVNULL,
@@ -54,14 +54,14 @@ def told(popen: type[subprocess.Popen[Any]], folder: Path, **options: Any) -> di
 
 @pytest.mark.linux("starting processes warm")
 @pytest.mark.parametrize("options", [{}, {"start_new_session": True, "umask": 0o77}])
-def test_a_warm_process_is_what_a_cold_one_is(tmp_path: Path, options: dict[str, Any]) -> None:
-    cold = told(warm.ColdPopen, tmp_path, **options)
-    assert told(warm.WarmPopen, tmp_path, **options) == cold
+def test_warm_process_has_the_same_state_as_a_cold_process(tmp_path: Path, options: dict[str, Any]) -> None:
+    cold = process_facts(warm.ColdPopen, tmp_path, **options)
+    assert process_facts(warm.WarmPopen, tmp_path, **options) == cold
     assert cold["parent"] == os.getpid()
     assert cold["read"] == "typed"
 
 
-def test_a_signal_ends_it_as_it_would_end_any_process() -> None:
+def test_warm_process_is_ended_by_signals() -> None:
     for number in (signal.SIGTERM, signal.SIGKILL, signal.SIGINT):
         code = "import pychain, time; print('ready', flush=True); time.sleep(100)"
         with subprocess.Popen(
@@ -73,7 +73,7 @@ def test_a_signal_ends_it_as_it_would_end_any_process() -> None:
         assert process.returncode == -number
 
 
-def test_a_terminal_is_its_own() -> None:
+def test_warm_process_gets_its_own_terminal() -> None:
     code = "import pychain, os; print(os.isatty(0), open('/dev/tty').isatty(), flush=True); input('name? ')"
     with Terminal("-c", code, program=[sys.executable]) as terminal:
         assert "True True" in terminal.wait_for("name? ")

@@ -1,4 +1,4 @@
-"""Plug-ins from files: which of a file's things are meant, and one line with file and line for whatever is wrong."""
+"""Tests of loading plugins from files: which definitions are loaded, and errors that name the file and the line."""
 
 from __future__ import annotations
 
@@ -63,48 +63,48 @@ def names(plugins: tuple[Plugin, ...]) -> list[str]:
 
 
 @pytest.mark.parametrize("text", ["./rule.py", "rule.py", "a/b.py:Rule", "/x.py:Y"])
-def test_references(text: str) -> None:
+def test_python_file_paths_are_references(text: str) -> None:
     assert is_reference(text)
 
 
 @pytest.mark.parametrize("text", ["asert", "steady-v1", "a/b", "rule.pyc", "x:Rule", "7", ""])
-def test_names_are_no_references(text: str) -> None:
+def test_plain_names_are_not_references(text: str) -> None:
     assert not is_reference(text)
 
 
-def test_a_file_without_a_name_means_all_that_it_defines(file: str) -> None:
+def test_reference_without_a_name_loads_all_definitions(file: str) -> None:
     plugins = load_plugins([file], RETARGET_RULES, FORK_CHOICE_RULES)
     assert names(plugins) == ["steady-v1", "steadier-v1", "shortest-v1"]
     assert [plugin.origin.attribute for plugin in plugins if plugin.origin] == ["Steady", "Steadier", "Shortest"]
     assert names(load_plugins([file], FORK_CHOICE_RULES)) == ["shortest-v1"]
 
 
-def test_a_file_with_a_name_means_that(file: str) -> None:
+def test_reference_with_a_name_loads_only_that_definition(file: str) -> None:
     assert names(load_plugins([f"{file}:Steady"], RETARGET_RULES, FORK_CHOICE_RULES)) == ["steady-v1"]
     kind: Registry[ForkChoiceRule] = Registry("rule", "tests.rules", ForkChoiceRule, ())
     assert names(load_plugins([f"{file}:Longest"], kind)) == ["longest"], "one that the file imports may be meant too"
 
 
-def test_what_is_named_twice_is_loaded_once(file: str) -> None:
+def test_plugin_named_twice_is_loaded_once(file: str) -> None:
     plugins = load_plugins([f"{file}:Steady", file, f"{file}:Steady"], RETARGET_RULES)
     assert names(plugins) == ["steady-v1", "steadier-v1"]
 
 
-def test_one_of_a_kind(file: str) -> None:
+def test_load_one_requires_exactly_one_match(file: str) -> None:
     assert load_one(file, FORK_CHOICE_RULES).name == "shortest-v1"
     assert load_one(f"{file}:Steadier", RETARGET_RULES).name == "steadier-v1"
     with pytest.raises(ConfigError, match=r"rules\.py has more than one retarget rule: .* among Steady, Steadier"):
         load_one(file, RETARGET_RULES)
 
 
-def test_a_rule_from_a_file_is_a_rule(file: str) -> None:
+def test_rules_from_a_file_work_in_a_rulebook(file: str) -> None:
     network = Network(retarget="steadier-v1", fork_choice="shortest-v1")
     rulebook = Rulebook(spec_of(network), load_plugins([file], RETARGET_RULES, FORK_CHOICE_RULES))
     assert rulebook.next_bits(timed_branch([1, 2, 3], 0)) == 0x1F0FFFFF
     assert rulebook.weight(1000, 7) == -7
 
 
-def test_a_file_is_executed_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_plugin_file_is_executed_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = tmp_path / "counted.py"
     path.write_text(RULES + f"with open({str(tmp_path / 'count')!r}, 'a') as file:\n    file.write('x')\n")
     monkeypatch.chdir(tmp_path)
@@ -113,8 +113,8 @@ def test_a_file_is_executed_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     assert (tmp_path / "count").read_text() == "x"
 
 
-def test_annotations_of_a_file_are_found(tmp_path: Path) -> None:
-    """Structs and dataclasses look their module up."""
+def test_annotations_in_a_plugin_file_resolve(tmp_path: Path) -> None:
+    """Structs and dataclasses look up their module to resolve annotations."""
     path = tmp_path / "struct.py"
     path.write_text(
         "from __future__ import annotations\nimport msgspec\n"
@@ -124,7 +124,7 @@ def test_annotations_of_a_file_are_found(tmp_path: Path) -> None:
     assert len(load_plugins([str(path)], RETARGET_RULES)) == 2
 
 
-def test_a_plug_in_again(file: str) -> None:
+def test_reload_refuses_a_changed_or_missing_file(file: str) -> None:
     plugin = load_one(f"{file}:Steady", RETARGET_RULES)
     assert plugin.origin is not None
     assert reload_plugin(plugin.origin, FORK_CHOICE_RULES, RETARGET_RULES) == plugin
@@ -136,7 +136,7 @@ def test_a_plug_in_again(file: str) -> None:
         reload_plugin(plugin.origin, RETARGET_RULES)
 
 
-def test_two_files_with_one_name(file: str, tmp_path: Path) -> None:
+def test_same_name_in_two_files_is_refused(file: str, tmp_path: Path) -> None:
     other = tmp_path / "other.py"
     other.write_text(RULES)
     with pytest.raises(
@@ -145,7 +145,7 @@ def test_two_files_with_one_name(file: str, tmp_path: Path) -> None:
         load_plugins([f"{file}:Steady", f"{other}:Steady"], RETARGET_RULES)
 
 
-def test_a_built_in_name(tmp_path: Path) -> None:
+def test_plugin_with_a_built_in_name_is_refused(tmp_path: Path) -> None:
     path = tmp_path / "mine.py"
     path.write_text(RULES.replace("steady-v1", "asert"))
     with pytest.raises(ConfigError, match=r"retarget rule 'asert' of .*mine\.py:Steady has a built-in one's name"):
@@ -172,7 +172,9 @@ def test_a_built_in_name(tmp_path: Path) -> None:
         (RULES.replace("    bits", "    def __init__(self): 1 / 0\n    bits"), "Steady", "7: ZeroDivisionError: "),
     ],
 )
-def test_a_broken_file_is_one_line(tmp_path: Path, source: str | bytes, name: str, line: str) -> None:
+def test_broken_file_gives_one_line_with_its_location(
+    tmp_path: Path, source: str | bytes, name: str, line: str
+) -> None:
     path = tmp_path / "broken.py"
     path.write_bytes(source if isinstance(source, bytes) else source.encode())
     with pytest.raises(ConfigError) as refused:
@@ -181,7 +183,7 @@ def test_a_broken_file_is_one_line(tmp_path: Path, source: str | bytes, name: st
     assert "\n" not in str(refused.value)
 
 
-def test_a_file_that_fails_is_forgotten(tmp_path: Path) -> None:
+def test_failed_file_is_not_cached(tmp_path: Path) -> None:
     path, before = tmp_path / "broken.py", set(sys.modules)
     path.write_text(f"{RULES}\n1 / number.imag\n")
     with pytest.raises(ConfigError, match=r"broken\.py:\d+: ZeroDivisionError"):
@@ -194,12 +196,12 @@ def test_a_file_that_fails_is_forgotten(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("path", "complaint"), [("nowhere.py", "there is no file nowhere.py"), ("a\0.py", "not a path")]
 )
-def test_files_that_cannot_be_read(path: str, complaint: str) -> None:
+def test_missing_file_and_invalid_path_are_refused(path: str, complaint: str) -> None:
     with pytest.raises(ConfigError, match=complaint):
         load_one(path, RETARGET_RULES)
 
 
-def test_a_directory_and_a_large_file(tmp_path: Path) -> None:
+def test_directory_and_oversized_file_are_refused(tmp_path: Path) -> None:
     folder, large = tmp_path / "folder.py", tmp_path / "large.py"
     folder.mkdir()
     large.write_bytes(b"#" * (MAX_SOURCE_BYTES + 1))

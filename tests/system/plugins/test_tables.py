@@ -40,22 +40,22 @@ def read(tmp_path: Path, text: str) -> Any:
         ",second,note,factor\n0,1200,an outage,0.5\n",
     ],
 )
-def test_a_trace_is_read_however_it_was_saved(text: str, tmp_path: Path) -> None:
+def test_trace_is_read_in_any_spreadsheet_format(text: str, tmp_path: Path) -> None:
     assert read(tmp_path, text).steps == [(1200, 0.5)]
 
 
-def test_file_with_commas_has_decimal_points(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_comma_separated_file_uses_decimal_points(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     assert read(tmp_path, "second,factor\n5,1.250\n10,2.500\n").steps == [(5, 1.25), (10, 2.5)]
     assert [record.getMessage().count("'1.250' is read as 1.25") for record in caplog.records] == [1]
 
 
 @pytest.mark.parametrize("text", ["second,factor\n1,1.125\n", "second;factor\n1;1,125\n", "second\tfactor\n1.0\t1.125"])
-def test_three_decimals_are_read_where_the_mark_is_clear(text: str, tmp_path: Path) -> None:
+def test_three_decimals_are_read_if_the_separator_is_unambiguous(text: str, tmp_path: Path) -> None:
     assert read(tmp_path, text).steps == [(1, 1.125)]
 
 
 @pytest.mark.parametrize("rows", ["40,5\n59,5", '"40,5"\n"59,5"', "40.5%\n59.5%", "40,5 %\n59,5 %"])
-def test_a_single_column_has_decimal_commas_and_percentages(rows: str, tmp_path: Path) -> None:
+def test_single_column_accepts_decimal_commas_and_percentages(rows: str, tmp_path: Path) -> None:
     assert read(tmp_path, f"Hash share\n{rows}").shares(2) == [40.5, 59.5]
 
 
@@ -66,7 +66,7 @@ def test_columns_are_found_by_name(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "message"),
     [
         ("second;factor\n1.200;3\n", ":2: column 'second': '1.200' may mean 1200 or 1.2: write 1200 or 1.2"),
         ("second;factor\n1.234;3\n", "write 1234 or 1.2340"),
@@ -95,12 +95,12 @@ def test_columns_are_found_by_name(tmp_path: Path) -> None:
         ("dials,dialled\n1,0\n2,2\n", "node 2 has no link"),
     ],
 )
-def test_a_table_that_could_be_misread_is_refused(text: str, says: str, tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match=re.escape(says)):
+def test_ambiguous_or_invalid_table_is_refused(text: str, message: str, tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match=re.escape(message)):
         read(tmp_path, text)
 
 
-def test_a_file_with_the_columns_of_two_kinds_needs_its_kind(tmp_path: Path) -> None:
+def test_table_with_columns_of_two_kinds_needs_an_explicit_kind(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="give each table its own file"):
         read(tmp_path, "second,factor,hash_share\n1,2,3\n")
     origin = load_one(str(tmp_path / "table.csv"), HASH_TRACES).origin
@@ -108,7 +108,7 @@ def test_a_file_with_the_columns_of_two_kinds_needs_its_kind(tmp_path: Path) -> 
     assert reload_plugin(origin, *REGISTRIES).origin == origin
 
 
-def test_many_regions_cost_only_the_links_in_use(tmp_path: Path) -> None:
+def test_geography_creates_only_the_links_in_use(tmp_path: Path) -> None:
     header = "share,up_mbit,down_mbit," + ",".join(f"ms_to_{number}" for number in range(50))
     rows = ["1,1,1," + ",".join(str(one + other) for other in range(50)) for one in range(50)]
     geography = Geography(read(tmp_path, "\n".join([header, *rows])), seed=1)

@@ -1,4 +1,4 @@
-"""Branches as a tree, and views that fit: what is seen on terminals of any size."""
+"""Tests of drawing forks as a tree, and of fitting a view into a terminal of any size."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def row(height: int, signs: str, label: str = "") -> Row:
     return Row(height, [Block(sign) for sign in signs], label)
 
 
-def test_branches_hang_below_the_blocks_that_they_follow() -> None:
+def test_branches_are_drawn_below_their_fork_points() -> None:
     chain = row(100, "01120012012", "node0")
     branches = [row(104, "22", "node2"), row(108, "1", "stale"), row(104, "1", "stale"), row(101, "1" * 9, "node3")]
     lines = [line.rstrip() for line in draw_fork_tree(chain, branches, 80, most=5).plain.split("\n")]
@@ -30,8 +30,8 @@ def test_branches_hang_below_the_blocks_that_they_follow() -> None:
     assert draw_fork_tree(chain, branches, 80, most=1).plain.count("\n") == 1
 
 
-def test_long_branches_are_cut_on_the_left() -> None:
-    """What lies further left is only named, and only if a node is on it."""
+def test_long_branches_are_truncated_on_the_left() -> None:
+    """A branch that lies further left gets only a label, and only if it is some node's active chain."""
     branches = [row(3, "1" * 295, "b"), row(5, "2", "c")._replace(is_used=True), row(6, "2", "stale")]
     lines = draw_fork_tree(row(1, "0" * 300, "a"), branches, 30, most=5).plain.split("\n")
     assert lines == ["0─0─0─0─0─0─0  a", "…              c", "1─1─1─1        b"]
@@ -42,7 +42,7 @@ def test_long_branches_are_cut_on_the_left() -> None:
     columns=st.integers(8, 200),
     most=st.integers(0, 8),
 )
-def test_any_tree_is_aligned(branches: list[tuple[int, int]], columns: int, most: int) -> None:
+def test_labels_are_aligned_in_any_tree(branches: list[tuple[int, int]], columns: int, most: int) -> None:
     lines = draw_fork_tree(
         row(1, "x" * 40, "|"), [row(height, "y" * n, "|") for height, n in branches], columns, most
     ).plain
@@ -68,12 +68,12 @@ SECTIONS = [
         (8, "pychain,,first,,third,third,,name       value"),
     ],
 )
-def test_what_matters_least_is_left_out_first(rows: int, expected: str) -> None:
+def test_least_important_sections_are_dropped_first(rows: int, expected: str) -> None:
     lines = fit_sections(Console(width=30), SECTIONS, rows)
     assert ",".join(lines).replace("            Ctrl-C ends", "") == expected
 
 
-def test_lines_end_at_the_edge() -> None:
+def test_long_lines_are_truncated_or_wrapped() -> None:
     text = Text("0123456789abc\nshort")
     assert fit_sections(Console(width=10), [Section(0, text)], 5) == ["012345678…", "short"]
     assert fit_sections(Console(width=10), [Section(0, text, wraps=True)], 5) == ["0123456789", "abc", "short"]

@@ -1,4 +1,4 @@
-"""The alternate screen on a real terminal: it is left however the program ends."""
+"""Tests of the alternate screen on a real terminal. The terminal is restored however the program ends."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ main()
 
 
 def main() -> None:
-    """The program of these tests: shows how large it is, and breaks if it is too small."""
+    """The program under test. It shows the terminal's size in a loop."""
     signal.signal(signal.SIGHUP, signal.SIG_DFL)  # the tests may run under nohup
     with Screen(lambda columns, rows: [Section(0, Text(f"{columns} by {rows}"))]) as screen:
         while True:
@@ -43,7 +43,7 @@ def main() -> None:
             time.sleep(0.01)
 
 
-def test_it_follows_the_size_and_comes_back_after_ctrl_z() -> None:
+def test_screen_follows_resizes_and_resumes_after_ctrl_z() -> None:
     with Terminal("--norc", "-i", program=["bash"]) as terminal:
         terminal.type(shlex.join(PROGRAM))
         terminal.wait_for(ENTERED)
@@ -67,7 +67,7 @@ def test_it_follows_the_size_and_comes_back_after_ctrl_z() -> None:
         terminal.end()
 
 
-def test_a_terminal_that_does_not_know_its_size_is_taken_for_a_usual_one(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unknown_terminal_size_defaults_to_80_by_24(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("COLUMNS", "LINES"):
         monkeypatch.delenv(name, raising=False)
     with Terminal(program=PROGRAM) as terminal:
@@ -79,7 +79,7 @@ def test_a_terminal_that_does_not_know_its_size_is_taken_for_a_usual_one(monkeyp
 
 
 @pytest.mark.parametrize("number", [signal.SIGHUP, signal.SIGQUIT, signal.SIGTERM])
-def test_it_is_left_when_a_signal_ends_the_program(number: signal.Signals) -> None:
+def test_screen_is_restored_when_a_signal_ends_the_program(number: signal.Signals) -> None:
     with Terminal(program=PROGRAM) as terminal:
         terminal.wait_for(ENTERED)
         terminal.send(number)
@@ -87,14 +87,14 @@ def test_it_is_left_when_a_signal_ends_the_program(number: signal.Signals) -> No
         assert terminal.seen.endswith(LEFT)
 
 
-def test_it_is_left_when_ctrl_c_comes_with_the_first_frame() -> None:
+def test_screen_is_restored_after_ctrl_c_during_the_first_frame() -> None:
     with Terminal(program=[sys.executable, "-c", INTERRUPTED]) as terminal:
         terminal.wait_for(ENTERED)
         terminal.wait_for(LEFT)
         assert terminal.end() == -signal.SIGINT
 
 
-def test_a_terminal_that_takes_no_output_stops_nobody() -> None:
+def test_paused_terminal_does_not_block_termination() -> None:
     with Terminal(program=PROGRAM) as terminal:
         terminal.wait_for(ENTERED)
         terminal.press(CTRL_S)
@@ -102,7 +102,7 @@ def test_a_terminal_that_takes_no_output_stops_nobody() -> None:
         assert terminal.end() == -signal.SIGTERM
 
 
-def test_only_terminals_that_can_draw_show_a_view(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_view_is_drawn_only_on_a_capable_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sys.stdout.isatty", lambda: True)
     for term, drawable in [("xterm", True), ("dumb", False)]:
         monkeypatch.setenv("TERM", term)
