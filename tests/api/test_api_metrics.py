@@ -6,7 +6,6 @@ import json
 import re
 import socket
 import subprocess
-import time
 import urllib.parse
 import urllib.request
 from collections.abc import Iterator
@@ -21,6 +20,7 @@ from pychain.wallet.keys import dev_key
 from tests.api.node import ApiError, ApiNode
 from tests.api.web import get
 from tests.daemon.process import TIMEOUT_S
+from tests.support.waiting import wait_until
 
 DASHBOARD = Path(__file__).parent.parent.parent / "docs" / "grafana" / "pychain.json"
 Labels = tuple[tuple[str, str], ...]
@@ -186,11 +186,11 @@ def test_a_real_prometheus_scrapes_and_answers_what_the_dashboard_asks(
             except OSError:
                 return 0
 
-        deadline = time.monotonic() + TIMEOUT_S
-        while count("rate(pychain_turn_seconds_count[5s])") < len(pair):
+        def has_rates() -> bool:
             assert server.poll() is None, (tmp_path / "log").read_text()
-            assert time.monotonic() < deadline
-            time.sleep(0.2)
+            return count("rate(pychain_turn_seconds_count[5s])") >= len(pair)
+
+        wait_until(has_rates)
         assert [sample["value"][1] for sample in ask("up")] == ["1", "1"]
         for expression in expressions(json.loads(DASHBOARD.read_text())):
             if expression.startswith(("label_values", "prometheus")):

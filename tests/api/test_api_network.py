@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -12,20 +12,14 @@ from pychain import __version__
 from pychain.api.methods.network import version_number
 from pychain.wallet.keys import PrivateKey, dev_key
 from tests.api.node import SPEC, ApiError, ApiNode, address
-from tests.daemon.process import TIMEOUT_S, Daemon
+from tests.daemon.process import Daemon
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture(scope="module")
 def other(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiNode]:
     with ApiNode(tmp_path_factory.mktemp("api") / "other") as api_node:
         yield api_node
-
-
-def until(condition: Callable[[], bool]) -> None:
-    give_up = time.monotonic() + TIMEOUT_S
-    while not condition():
-        assert time.monotonic() < give_up
-        time.sleep(0.02)
 
 
 def connections(node: ApiNode) -> int:
@@ -36,8 +30,8 @@ def connections(node: ApiNode) -> int:
 def test_a_peer_is_added_seen_from_both_sides_and_removed(node: ApiNode, other: ApiNode) -> None:
     there = other.process.p2p
     node.call("addnode", there, "add")
-    until(lambda: connections(node) == connections(other) == 1)
-    until(lambda: "pingtime" in node.call("getpeerinfo")[0])
+    wait_until(lambda: connections(node) == connections(other) == 1)
+    wait_until(lambda: "pingtime" in node.call("getpeerinfo")[0])
     [seen], [sees] = node.call("getpeerinfo"), other.call("getpeerinfo")
     assert (seen["addr"], seen["inbound"], seen["connection_type"], seen["state"]) == (there, False, "manual", "ready")
     assert (sees["inbound"], sees["connection_type"]) == (True, "inbound")
@@ -64,7 +58,7 @@ def test_a_peer_is_added_seen_from_both_sides_and_removed(node: ApiNode, other: 
     assert there in [f"{each['address']}:{each['port']}" for each in known if each["network"] == "ipv4"]
     pings = node.call("getpeerinfo")[0]["messagessent"]["ping"]
     node.call("ping")
-    until(lambda: node.call("getpeerinfo")[0]["messagessent"]["ping"] > pings)
+    wait_until(lambda: node.call("getpeerinfo")[0]["messagessent"]["ping"] > pings)
     with pytest.raises(ApiError, match=r"-23: .* is already kept connected"):
         node.call("addnode", there, "add")
 
@@ -74,7 +68,7 @@ def test_a_peer_is_added_seen_from_both_sides_and_removed(node: ApiNode, other: 
     node.call("addnode", there, "remove")
     assert connections(node) == 1, "an open connection stays"
     node.call("disconnectnode", there)
-    until(lambda: connections(node) == connections(other) == 0)
+    wait_until(lambda: connections(node) == connections(other) == 0)
     with pytest.raises(ApiError, match=r"-24: .* was not added"):
         node.call("addnode", there, "remove")
 
@@ -86,7 +80,7 @@ def test_a_node_connects_to_peers_behind_relays_from_its_start(other: ApiNode, t
     peer = f"{relay}/p2p-circuit/p2p/{relay.rpartition('/')[2]}"
     with ApiNode(tmp_path / "node", connect=[peer]) as node:
         assert node.call("getnetworkinfo")["addednodes"] == [peer]
-        until(lambda: any(each.get("transport") == "libp2p" for each in other.call("getpeerinfo")))
+        wait_until(lambda: any(each.get("transport") == "libp2p" for each in other.call("getpeerinfo")))
 
 
 def test_a_peer_behind_a_relay_is_added_and_removed(node: ApiNode, other: ApiNode) -> None:
@@ -110,9 +104,9 @@ def test_a_peer_behind_a_relay_is_added_and_removed(node: ApiNode, other: ApiNod
 
 def test_a_peer_is_tried_once_and_disconnected_by_its_number(node: ApiNode, other: ApiNode) -> None:
     node.call("addnode", other.process.p2p, "onetry")
-    until(lambda: connections(node) == 1)
+    wait_until(lambda: connections(node) == 1)
     node.call("disconnectnode", nodeid=node.call("getpeerinfo")[0]["id"])
-    until(lambda: node.call("getpeerinfo") == [])
+    wait_until(lambda: node.call("getpeerinfo") == [])
 
 
 def test_a_banned_network_is_kept_out(node: ApiNode, other: ApiNode) -> None:
@@ -121,7 +115,7 @@ def test_a_banned_network_is_kept_out(node: ApiNode, other: ApiNode) -> None:
     assert (ban["address"], ban["ban_duration"]) == ("127.0.0.0/8", 1000)
     assert ban["banned_until"] - ban["ban_created"] == 1000 >= ban["time_remaining"] > 0
     other.call("addnode", node.process.p2p, "onetry")
-    until(lambda: f"{node.process.p2p.rpartition(':')[0]}" in other.process.log and "banned" in other.process.log)
+    wait_until(lambda: f"{node.process.p2p.rpartition(':')[0]}" in other.process.log and "banned" in other.process.log)
     assert connections(other) == 0
     node.call("setban", "127.0.0.0/8", "add", 2000)
     assert [ban["ban_duration"] for ban in node.call("listbanned")] == [2000], "a ban is renewed"

@@ -27,7 +27,7 @@ from pychain.api.jsonrpc import JsonRpc
 from pychain.api.meters import CallMeter
 from pychain.api.method import Group, method_table
 from pychain.daemon.clock import Clock
-from tests.support.turns import turn_until
+from tests.support.waiting import async_wait_until
 
 MAX_BODY = 100_000
 LOGIN = "Basic " + base64.b64encode(b"zoe:secret").decode()
@@ -326,10 +326,10 @@ def test_a_call_that_waits_ends_with_its_caller_and_others_are_carried_out(
         left.clear()
         caller = await connect()
         caller.call(json.dumps([{"jsonrpc": "2.0", "id": 1, "method": method} for method in order]).encode())
-        await turn_until(lambda: any(connection._task for connection in server.connections))
+        await async_wait_until(lambda: any(connection._task for connection in server.connections))
         caller.writer.close()
         ended = order[: order.index("wait") + 1] if "wait" in order else order
-        await turn_until(lambda: left == ended and not server.connections)
+        await async_wait_until(lambda: left == ended and not server.connections)
 
     on_a_server(test)
 
@@ -457,7 +457,7 @@ def test_who_only_stops_sending_gets_the_answers() -> None:
         caller.writer.write_eof()
         assert [(await caller.answer())[0] for _ in range(3)] == [200] * 3
         assert await caller.ended()
-        await turn_until(lambda: not server.connections)
+        await async_wait_until(lambda: not server.connections)
 
     on_a_server(test)
 
@@ -479,7 +479,7 @@ def test_who_stops_sending_and_still_reads_is_waited_for(monkeypatch: pytest.Mon
             assert (await new.reader.readuntil(b"\r\n\r\n")) == b"HTTP/1.1 100 Continue\r\n\r\n"
         assert left == []
         assert await old.ended(), "it was sent nothing in between, and waits no longer than an idle connection"
-        await turn_until(lambda: left == ["wait"])
+        await async_wait_until(lambda: left == ["wait"])
 
     on_a_server(test)
 

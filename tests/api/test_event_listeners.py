@@ -25,7 +25,7 @@ from pychain.daemon.rlimit import raise_descriptor_limit
 from pychain.node.events import PeerDown
 from tests.api.node import ApiNode
 from tests.daemon.process import TIMEOUT_S
-from tests.support.turns import turn_until
+from tests.support.waiting import async_wait_until
 
 QUERIES = SimpleNamespace(spec=SimpleNamespace(hrp="dpyc"))
 
@@ -98,10 +98,10 @@ def test_each_listener_is_told_each_event_once() -> None:
     async def test(stage: Stage) -> None:
         sinks = [stage.listen() for _ in range(50)]
         stage.happen(3)
-        await turn_until(lambda: all(sink.events == 3 for sink in sinks))
+        await async_wait_until(lambda: all(sink.events == 3 for sink in sinks))
         late = stage.listen()
         stage.happen()
-        await turn_until(lambda: all(sink.events == 4 for sink in sinks))
+        await async_wait_until(lambda: all(sink.events == 4 for sink in sinks))
         assert late.events == 1
         assert len({sink.data for sink in sinks}) == 1
 
@@ -113,7 +113,7 @@ def test_a_slow_listener_is_told_later_and_costs_no_memory_meanwhile() -> None:
         slow, quick = stage.listen(room=100), stage.listen()
         for _ in range(10):
             stage.happen()
-            await turn_until(lambda: quick.events == stage.broadcaster.ring.last)
+            await async_wait_until(lambda: quick.events == stage.broadcaster.ring.last)
         assert 1 <= slow.events < 10
         told = slow.events
         slow.room = 10**9
@@ -129,13 +129,13 @@ def test_a_listener_behind_the_ring_is_disconnected_and_gets_a_reset_on_reconnec
     async def test(stage: Stage) -> None:
         slow, quick = stage.listen(room=0), stage.listen()
         stage.happen()
-        await turn_until(lambda: quick.events == 1)
+        await async_wait_until(lambda: quick.events == 1)
         stage.happen(KEPT["peer"] + 1)
-        await turn_until(lambda: slow.ended)
+        await async_wait_until(lambda: slow.ended)
         assert slow.stream not in stage.broadcaster.listeners
         assert quick.data.count(b"event: reset") == 1, "it all happened before even the quick one was served"
         stage.happen()
-        await turn_until(lambda: quick.events == 3)
+        await async_wait_until(lambda: quick.events == 3)
         again = stage.listen(last_event_id="run-1")
         # An id before the reset would hide the gap if the connection broke between the two.
         assert again.data.partition(b"id: ")[0] == b"retry: 2000\n\n"
@@ -152,7 +152,7 @@ def test_a_listener_who_reads_nothing_at_all_is_hung_up_on(monkeypatch: pytest.M
     async def test(stage: Stage) -> None:
         stalled, quick = stage.listen(room=0), stage.listen()
         stage.happen()
-        await turn_until(lambda: stalled.ended)
+        await async_wait_until(lambda: stalled.ended)
         assert not quick.ended
         assert b"\n\n:\n\n" in quick.data, "those that read get keep-alives"
 
@@ -168,7 +168,7 @@ def test_what_fails_for_one_is_told_to_the_others(caplog: pytest.LogCaptureFixtu
 
         broken.write = fail  # type: ignore[method-assign]
         stage.happen()
-        await turn_until(lambda: sound.events == 1)
+        await async_wait_until(lambda: sound.events == 1)
 
     staged(test)
     assert "internal error in sending events" in caplog.text
@@ -224,15 +224,15 @@ async def _many_hear(node: ApiNode, count: int) -> None:
             opened.append(await loop.create_connection(Listener, url.hostname, url.port))
             opened[-1][0].write(head)
         listeners = [listener for _, listener in opened]
-        await turn_until(lambda: all(b"\n\n" in listener.data for listener in listeners))
+        await async_wait_until(lambda: all(b"\n\n" in listener.data for listener in listeners))
         hashes = await asyncio.to_thread(node.generate, 3)
-        await turn_until(lambda: all(listener.tips == 3 for listener in listeners))
+        await async_wait_until(lambda: all(listener.tips == 3 for listener in listeners))
         assert all(block_hash.encode() in listener.data for listener in listeners for block_hash in hashes)
         assert not any(listener.lost for listener in listeners)
     finally:
         for transport, _ in opened:
             transport.abort()
-        await turn_until(lambda: all(listener.lost for _, listener in opened))
+        await async_wait_until(lambda: all(listener.lost for _, listener in opened))
 
 
 @pytest.mark.parametrize("count", [300, pytest.param(5_000, marks=pytest.mark.long)])

@@ -22,7 +22,7 @@ from tests.apps.chain import FILES
 from tests.cli.payer import PASSWORD
 from tests.cli.run import Shell
 from tests.daemon.process import Daemon
-from tests.support.machines import wait_until
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture(scope="module")

@@ -9,7 +9,6 @@ import socket
 import stat
 import subprocess
 import textwrap
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -28,7 +27,7 @@ from pychain.wallet.keys import dev_key
 from tests.cli.payer import PASSWORD
 from tests.cli.run import Shell
 from tests.cli.terminal import Terminal
-from tests.daemon.process import TIMEOUT_S, Daemon
+from tests.daemon.process import TIMEOUT_S, Daemon, DaemonProcess
 
 TEXT = packaged_text("dev").replace('name = "dev"', 'name = "office"')
 SPEC = parse_spec(TEXT)
@@ -401,10 +400,7 @@ def test_a_chain_of_the_last_release_is_closed(shell: Shell, tmp_path: Path, mon
     def call_old(*words: str) -> str:
         return subprocess.run([*old, "a", *words], capture_output=True, text=True, check=True, timeout=TIMEOUT_S).stdout
 
-    with subprocess.Popen([*old, "a", "node", *LOCAL, "--stop-on-eof"], stdin=subprocess.PIPE) as process:
-        while not Path("a/ready.json").exists():
-            assert process.poll() is None
-            time.sleep(0.05)
+    with DaemonProcess(tmp_path / "a", [*old, "a", "node", *LOCAL]).wait_ready() as node:
         call_old("wallet", "create")
         address = json.loads(call_old("wallet", "address", "--json"))["address"]
         call_old("faucet", address, "7")
@@ -412,6 +408,7 @@ def test_a_chain_of_the_last_release_is_closed(shell: Shell, tmp_path: Path, mon
         questions = [("rpc", "getblockhash", "0"), ("rpc", "getbestblockhash"), ("wallet", "balance", "--json")]
         before = [call_old(*words) for words in questions]
         assert "a node runs" in shell.fails(1, "network", "close", "--network", "./office.toml", "--datadir", "a")
+        assert node.stop() == 0
     shutil.copytree("a", "b")
 
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -24,7 +21,7 @@ from pychain.client.results import MempoolPage, PagedEntry
 from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 from tests.cli.run import Shell
-from tests.daemon.process import TIMEOUT_S, Daemon
+from tests.daemon.process import TIMEOUT_S, Daemon, DaemonProcess
 
 SPEC = packaged_spec("dev")
 MINER = encode_address(SPEC.hrp, dev_key(9).public_key)
@@ -179,52 +176,20 @@ def test_arguments_may_come_from_standard_input(node: Daemon) -> None:
 # --- the node's own command
 
 
-class Node:
-    """`pychain node` as a process."""
-
-    ON_FREE_PORTS = ("--network", "dev", "--p2p-port", "0", "--api-port", "0")
-
-    def __init__(self, datadir: Path, *words: str) -> None:
-        self.datadir = datadir
-        self.process = subprocess.Popen(
-            [sys.executable, "-m", "pychain", "node", "--datadir", str(datadir), *self.ON_FREE_PORTS, *words],
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
-        )
-
-    def __enter__(self) -> Node:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.process.kill()
-        self.process.communicate()
-
-    def ready(self) -> dict[str, Any]:
-        give_up = time.monotonic() + TIMEOUT_S
-        while not (self.datadir / "ready.json").exists():
-            assert self.process.poll() is None, self.process.communicate()
-            assert time.monotonic() < give_up
-            time.sleep(0.02)
-        ready: dict[str, Any] = json.loads((self.datadir / "ready.json").read_text())
-        return ready
-
-    def end(self, number: signal.Signals) -> tuple[int, str]:
-        """Stop it; returns its exit code and its output."""
-        self.process.send_signal(number)
-        _, said = self.process.communicate(timeout=TIMEOUT_S)
-        return self.process.returncode, said
+def start_node(datadir: Path, *words: str, log: Path | None = None) -> DaemonProcess:
+    """Start `pychain node` on the dev network and free ports."""
+    options = ("--datadir", str(datadir), "--network", "dev", "--p2p-port", "0", "--api-port", "0")
+    return DaemonProcess(datadir, [sys.executable, "-m", "pychain", "node", *options, *words], log)
 
 
 def test_a_node_runs_until_it_is_interrupted(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with Node(tmp_path / "node", "--mine", "--mine-interval", "0.05") as node:
-        node.ready()
+    with start_node(tmp_path / "node", "--mine", "--mine-interval", "0.05") as node:
+        node.wait_ready()
         shell = Shell(capsys, "--network", "dev", "--datadir", str(node.datadir))
         shell.ok("rpc", "waitforblockheight", "2")
         assert shell.ok("rpc", "getmininginfo").json["miningaddress"] == encode_address(SPEC.hrp, dev_key(0).public_key)
-        code, said = node.end(signal.SIGINT)
-    assert code == 0
-    assert "Traceback" not in said
+        assert node.stop(signal.SIGINT) == 0
+    assert "Traceback" not in node.log
 
 
 def test_a_node_mines_to_ones_own_wallet(
@@ -233,12 +198,12 @@ def test_a_node_mines_to_ones_own_wallet(
     monkeypatch.setenv("PYCHAIN_PASSWORD", "secret")
     shell = Shell(capsys, "--network", "dev", "--datadir", str(tmp_path / "node"))
     own = shell.ok("wallet", "create", "--kdf", "interactive", "--json").json["address"]
-    with Node(tmp_path / "node", "--mine") as node:
-        node.ready()
+    with start_node(tmp_path / "node", "--mine") as node:
+        node.wait_ready()
         shell.ok("rpc", "waitforblockheight", "2")
-        assert node.end(signal.SIGTERM)[0] == 0
-    with Node(tmp_path / "node") as node:
-        node.ready()
+        assert node.stop() == 0
+    with start_node(tmp_path / "node") as node:
+        node.wait_ready()
         [account] = shell.ok("wallet", "balance", "--json").json
         assert account["address"] == own
         assert account["balance"] >= SPEC.initial_subsidy
@@ -253,15 +218,13 @@ def test_mining_needs_somebody_to_mine_for(capsys: pytest.CaptureFixture[str], t
 def test_a_second_node_on_one_directory_and_a_taken_port_are_one_line_each(
     node: Daemon, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    with Node(node.datadir) as second:
-        _, said = second.process.communicate(timeout=TIMEOUT_S)
-        assert second.process.returncode == 1
-        assert said.startswith("pychain: another node")
-        assert said.count("\n") == 1
+    with start_node(node.datadir, log=tmp_path / "second.log") as second:
+        assert second.wait() == 1
+        assert second.log.startswith("pychain: another node")
+        assert second.log.count("\n") == 1
     port = node.p2p.rpartition(":")[2]
-    with Node(tmp_path / "other", "--p2p-port", port, "--log-level", "error") as third:
-        _, said = third.process.communicate(timeout=TIMEOUT_S)
-        assert third.process.returncode == 1
-        assert f"cannot listen on 127.0.0.1:{port}: address already in use" in said
-        assert said.count("\n") == 1
+    with start_node(tmp_path / "other", "--p2p-port", port, "--log-level", "error") as third:
+        assert third.wait() == 1
+        assert f"cannot listen on 127.0.0.1:{port}: address already in use" in third.log
+        assert third.log.count("\n") == 1
     assert node.rpc("uptime") >= 0, "the first one goes on"

@@ -9,7 +9,6 @@ import shlex
 import signal
 import subprocess
 import sys
-import time
 from importlib.metadata import EntryPoint
 from pathlib import Path
 
@@ -27,6 +26,7 @@ from pychain.sim.sweep import sweeps
 from pychain.sim.sweep.sweeps import MAX_RUNS, Cell
 from tests.cli.run import Result, Shell
 from tests.cli.terminal import Terminal
+from tests.support.waiting import wait_until
 
 SMALL = ("--set", "blocks=5", "--nodes", "3")
 
@@ -273,9 +273,9 @@ def test_the_processes_of_a_sweep_end_with_it() -> None:
     words = ("-m", "pychain", "sim", "sweep", "race", "--seeds", "1..500", "--set", "blocks=100000", "--jobs", "2")
     with subprocess.Popen([sys.executable, *words], stderr=subprocess.DEVNULL) as sweep:
         try:
-            while len(workers := psutil.Process(sweep.pid).children(recursive=True)) < 2:
-                assert sweep.poll() is None
-                time.sleep(0.05)
+            parent = psutil.Process(sweep.pid)
+            wait_until(lambda: len(parent.children(recursive=True)) >= 2, "the sweep started no workers")
+            workers = parent.children(recursive=True)
         finally:
             sweep.kill()
     _, left = psutil.wait_procs(workers, timeout=60)

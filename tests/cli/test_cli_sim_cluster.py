@@ -5,7 +5,6 @@ from __future__ import annotations
 import socket
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -17,6 +16,7 @@ from pychain.sim.sweep.sources import own_code
 from tests.cli.run import Shell
 from tests.cli.terminal import Terminal
 from tests.support.dask_cluster import PATIENCE_S, DaskCluster
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from distributed import Worker
@@ -110,19 +110,12 @@ def test_ctrl_c_ends_the_runs_on_the_cluster(cluster: DaskCluster) -> None:
     words = ("sim", "sweep", "race", "--seeds", "1..9", "--set", "blocks=100000", "--scheduler", cluster.address)
     with Client(cluster.address, set_as_default=False) as client, Terminal(*words) as terminal:
         terminal.wait_for("run 0 of 9")
-        _until(lambda: any(client.processing().values()))
+        wait_until(lambda: any(client.processing().values()))
         terminal.type("\x03")
         terminal.wait_for("pychain: interrupted")
         assert terminal.end() == 1
         assert "Traceback" not in terminal.seen
-        _until(lambda: not any(client.run(running).values()))
-
-
-def _until(condition: Callable[[], bool]) -> None:
-    until = time.monotonic() + PATIENCE_S
-    while not condition():
-        assert time.monotonic() < until
-        time.sleep(0.1)
+        wait_until(lambda: not any(client.run(running).values()))
 
 
 def test_a_cluster_that_is_not_there(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -164,7 +157,7 @@ def test_a_sweep_fails_when_it_loses_its_cluster(
         words = ("sim", "sweep", "race", "--seeds", "1..2", "--set", "blocks=100000", "--scheduler", cluster.address)
         with Client(cluster.address, set_as_default=False) as client:
             sweep = subprocess.Popen([sys.executable, "-m", "pychain", *words], stderr=subprocess.PIPE, text=True)
-            _until(lambda: any(client.processing().values()))
+            wait_until(lambda: any(client.processing().values()))
         try:
             lose(cluster)
             _, error = sweep.communicate(timeout=PATIENCE_S)

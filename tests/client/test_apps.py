@@ -19,6 +19,7 @@ from pychain.client import apps as apps_module
 from pychain.testing import Node, network
 from pychain.wallet import dev_key
 from tests.daemon.process import Daemon
+from tests.support.waiting import async_wait_until
 
 SOURCE = """
 from pychain.apps import Application, Record, Table, Transaction, action, require, view
@@ -307,8 +308,7 @@ def test_waiters_share_one_long_poll_and_never_sleep(datadir: Path, monkeypatch:
             txids = await app.send_many(dev_key(5), [("add", {"text": "a"})] * 5)
             waiters = asyncio.gather(client.wait(txids[0]), *map(app.wait, txids))
             # The first long poll returns the tip at once, and the second waits.
-            while client.requests.count(["waitfornewblock"]) < 2:  # noqa: ASYNC110
-                await asyncio.sleep(0.01)
+            await async_wait_until(lambda: client.requests.count(["waitfornewblock"]) >= 2)
             mine(datadir)
             assert all(each.confirmations == 1 for each in await waiters)
         assert client.requests.count(["waitfornewblock"]) == 2

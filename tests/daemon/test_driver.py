@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Callable
 from functools import partial
 
 import pytest
@@ -22,6 +21,7 @@ from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.netaddress import NetAddress
 from tests.conftest import Run
 from tests.daemon.scripted import ScriptedNode
+from tests.support.waiting import async_wait_until
 
 ENDPOINT = Endpoint(NetAddress("127.0.0.1", 1))
 
@@ -37,14 +37,6 @@ def spin(span_ns: int) -> None:
     until_ns = time.monotonic_ns() + span_ns
     while time.monotonic_ns() < until_ns:
         pass
-
-
-async def turn_until(condition: Callable[[], bool]) -> None:
-    """Let the loop turn until something is so."""
-    while True:
-        if condition():
-            return
-        await asyncio.sleep(0)
 
 
 def test_effects_are_carried_out_in_order_and_what_they_cause_waits(run: Run[None]) -> None:
@@ -103,7 +95,7 @@ def test_a_long_queue_leaves_the_loop_its_turns(run: Run[None]) -> None:
         node = ScriptedNode(script)
         driver = driver_of(node)
         driver.feed(BytesReceived(1, b"first"))
-        await turn_until(lambda: len(node.handled) == 101)
+        await async_wait_until(lambda: len(node.handled) == 101)
         assert handled_when_others_ran[0] < 101
         assert node.deepest == 1
 
@@ -123,7 +115,7 @@ def test_congestion_is_told_once_and_ends_with_the_queue(run: Run[None]) -> None
         node = ScriptedNode(script)
         driver = driver_of(node, on_congestion=lambda congested: told.append((congested, len(node.handled))))
         driver.feed(BytesReceived(1, b"first"))
-        await turn_until(lambda: len(told) == 2)
+        await async_wait_until(lambda: len(told) == 2)
         assert told == [(True, 1), (False, 2 * CONGESTED_INPUTS + 1)]
 
     run(scenario())
@@ -193,7 +185,7 @@ def test_a_deadline_of_now_comes_round_by_the_loop(run: Run[None]) -> None:
         driver = driver_of(node)
         task = asyncio.get_running_loop().create_task(other())
         driver.feed(BytesReceived(1, b"x"))
-        await turn_until(lambda: len(node.handled) == 50)
+        await async_wait_until(lambda: len(node.handled) == 50)
         assert turns >= 40
         task.cancel()
 

@@ -25,6 +25,7 @@ from pychain.mining.threads import NONCES
 from pychain.native import reference
 from pychain.testing.chainspec.network import EASY_BITS, GENESIS_TIME, Network
 from tests.support.builder import spec_of
+from tests.support.waiting import wait_until
 
 SPEC = spec_of(Network())
 RECIPIENT = b"\x07" * 32
@@ -75,13 +76,6 @@ def mine(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Ite
         each.miner.close()
         assert each.failures.empty()
     assert [thread.name for thread in threading.enumerate() if thread.name.startswith("mine-")] == []
-
-
-def wait_until(condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + TIMEOUT_S
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.001)
 
 
 def test_mined_blocks_are_valid_and_pay_the_recipient(mine: Callable[[int], Mine]) -> None:

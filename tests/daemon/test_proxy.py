@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import socket
 import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -14,8 +13,9 @@ import pytest
 from pychain.base.errors import ConfigError
 from pychain.daemon.settings import load_settings
 from pychain.system.proxy import Proxy
-from tests.daemon.process import QUICK, TIMEOUT_S, Daemon, RpcFailedError
+from tests.daemon.process import QUICK, Daemon, RpcFailedError
 from tests.support.socks import SocksServer
+from tests.support.waiting import wait_until
 
 ONION = "pychainpychainpychainpychainpychainpychainpychainpychain.onion"
 
@@ -142,16 +142,14 @@ def microsocks(*arguments: str) -> Iterator[int]:
     process = subprocess.Popen(
         ["microsocks", "-i", "127.0.0.1", "-p", str(port), *arguments], stderr=subprocess.DEVNULL
     )
+
+    def is_listening() -> bool:
+        assert process.poll() is None
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", port)) == 0
+
     try:
-        deadline = time.monotonic() + TIMEOUT_S
-        while True:
-            try:
-                socket.create_connection(("127.0.0.1", port)).close()
-                break
-            except ConnectionRefusedError:
-                assert process.poll() is None
-                assert time.monotonic() < deadline
-                time.sleep(0.01)
+        wait_until(is_listening)
         yield port
     finally:
         process.kill()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from pathlib import Path
 
 import pytest
@@ -15,7 +14,7 @@ from pychain.ledger.store import Batch
 from pychain.testing.chainspec.forge import Forged, forge, genesis
 from pychain.testing.chainspec.network import Network
 from pychain.wallet.keys import dev_key
-from tests.daemon.process import TIMEOUT_S, Daemon, RpcFailedError
+from tests.daemon.process import Daemon, RpcFailedError
 
 NETWORK = Network()
 SPEC = packaged_spec("dev")
@@ -118,9 +117,7 @@ def test_a_pruned_node_follows_the_chain_and_says_what_is_gone(tmp_path: Path) -
         old, new = node.rpc("getblockhash", 5), node.rpc("getblockhash", 140)
         assert node.rpc("getblockheader", old)["height"] == 5
         assert node.rpc("getblock", new)["height"] == 140
-        give_up = time.monotonic() + TIMEOUT_S
-        while (node.datadir / "blocks" / "blk00000.dat").exists() and time.monotonic() < give_up:
-            time.sleep(0.05)
+        node.until(lambda: not (node.datadir / "blocks" / "blk00000.dat").exists())
         with pytest.raises(RpcFailedError, match="can no longer be disconnected"):
             node.rpc("dev_revert", snapshot)
         assert node.rpc("getnetworkinfo")["networkactive"] is True, "nothing has changed"

@@ -6,7 +6,6 @@ import os
 import signal
 import socket
 import subprocess
-import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -19,7 +18,7 @@ from pychain.chain.spec import packaged_spec
 from pychain.daemon.supervisor import VARIABLE
 from pychain.wallet.keys import dev_key
 from tests.cli.terminal import PYCHAIN, Terminal
-from tests.daemon.process import TIMEOUT_S, Daemon
+from tests.daemon.process import TIMEOUT_S, Daemon, DaemonProcess
 
 OPTIONS = ("--network", "dev", "--p2p-port", "0", "--api-port", "0")
 NODE = (*PYCHAIN, "node", "--no-live", *OPTIONS)
@@ -107,30 +106,18 @@ def full() -> tuple[int]:
 @pytest.mark.parametrize("output", [unread, abandoned, pytest.param(full, marks=pytest.mark.linux("/dev/full"))])
 def test_a_node_needs_nobody_to_read_what_it_prints(tmp_path: Path, output: Callable[[], Sequence[int]]) -> None:
     stream, *others = output()
-    with subprocess.Popen([*NODE, "--datadir", str(tmp_path)], stdout=stream, stderr=stream) as process:
-        stopped_when_ready(process, tmp_path)
+    datadir = tmp_path / "node"
+    with DaemonProcess(datadir, [*NODE, "--datadir", datadir], stdout=stream, stderr=stream) as node:
+        assert node.wait_ready().stop() == 0
     for each in (stream, *others):
         os.close(each)
 
 
 def test_closed_streams_harm_neither_a_node_nor_its_files(tmp_path: Path) -> None:
     closed = shell('exec "$@" <&- >&- 2>&-')
-    with subprocess.Popen([*closed, *NODE, "--datadir", str(tmp_path)]) as process:
-        stopped_when_ready(process, tmp_path)
-
-
-def stopped_when_ready(process: subprocess.Popen[bytes], datadir: Path) -> None:
-    """Wait until a node serves, and have it end."""
-    give_up = time.monotonic() + TIMEOUT_S
-    try:
-        while not (datadir / "ready.json").exists():
-            assert process.poll() is None
-            assert time.monotonic() < give_up
-            time.sleep(0.02)
-        process.send_signal(signal.SIGTERM)
-        assert process.wait(TIMEOUT_S) == 0
-    finally:
-        process.kill()
+    datadir = tmp_path / "node"
+    with DaemonProcess(datadir, [*closed, *NODE, "--datadir", datadir]) as node:
+        assert node.wait_ready().stop() == 0
 
 
 def test_a_service_manager_hears_of_start_and_end_and_rotates_the_log(

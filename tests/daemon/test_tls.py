@@ -6,8 +6,7 @@ import asyncio
 import hashlib
 import socket
 import ssl
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
@@ -30,6 +29,7 @@ from tests.api.visitor import Visitor, trusting_anything
 from tests.cli.run import Shell
 from tests.daemon.process import TIMEOUT_S
 from tests.daemon.served import serving
+from tests.support.waiting import wait_until
 
 FILES = {"api_tls_cert": "a.crt", "api_tls_key": "a.key"}
 
@@ -157,13 +157,6 @@ async def _slow(request: Request) -> Response:
 ROUTES = [RouteDef("GET", "/", _slow)]
 
 
-def until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + TIMEOUT_S
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.005)
-
-
 def is_closed_by_peer(client: socket.socket) -> bool:
     with suppress(ConnectionResetError):
         return client.recv(1) == b""
@@ -173,10 +166,10 @@ def is_closed_by_peer(client: socket.socket) -> bool:
 def test_socket_counts_against_the_limit_before_its_handshake(tmp_path: Path) -> None:
     with serving(ROUTES, own_certificate(tmp_path, []).context, max_connections=1) as served:
         with socket.create_connection(served.tls, TIMEOUT_S):
-            until(lambda: served.server.connections)
+            wait_until(lambda: served.server.connections)
             with socket.create_connection(served.tls, TIMEOUT_S) as second:
                 assert is_closed_by_peer(second)
-        until(lambda: not served.server.connections)
+        wait_until(lambda: not served.server.connections)
         assert Visitor("https://{}:{}".format(*served.tls)).get("/").body == b"tls"
 
 
@@ -191,7 +184,7 @@ def test_failed_and_silent_handshakes_end_without_a_log_line(
                 assert is_closed_by_peer(client)
         with socket.create_connection(served.tls, TIMEOUT_S) as client, pytest.raises(OSError):  # noqa: PT011
             ssl.create_default_context().wrap_socket(client, server_hostname="localhost")
-        until(lambda: not served.server.connections)
+        wait_until(lambda: not served.server.connections)
     assert caplog.text == ""
 
 
@@ -203,9 +196,9 @@ def test_half_closed_tls_connection_and_open_handshake_end_quietly(
             client.sendall(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")
             with suppress(OSError):
                 client.unwrap()
-        until(lambda: not served.server.connections)
+        wait_until(lambda: not served.server.connections)
         silent.connect(served.tls)
-        until(lambda: served.server.connections)
+        wait_until(lambda: served.server.connections)
     assert not served.server.connections
     assert caplog.text == ""
 

@@ -8,7 +8,6 @@ import signal
 import socket
 import subprocess
 import sys
-import time
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +19,7 @@ from pychain.devnet.identity import identify
 from pychain.devnet.record import require_record
 from tests.devnet.output import STATUS_LINE, read_until
 from tests.support.user_rules import write_network, write_rules
+from tests.support.waiting import wait_until
 
 TIMEOUT_S = 120.0
 
@@ -195,10 +195,7 @@ def test_killing_a_devnet_ends_all_its_processes(tmp_path: Path) -> None:
         shell.run("restart", "0")
         assert len(running_nodes(shell.directory)) == 2
         up.kill()
-    give_up = time.monotonic() + TIMEOUT_S
-    while is_up(shell.directory):
-        assert time.monotonic() < give_up
-        time.sleep(0.05)
+    wait_until(lambda: not is_up(shell.directory))
 
 
 def test_foreground_devnet_can_be_stopped_from_another_shell(tmp_path: Path) -> None:

@@ -6,7 +6,6 @@ Blocks are made on demand, so that nothing depends on how fast the machine is.
 from __future__ import annotations
 
 import asyncio
-import itertools
 import signal
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -23,10 +22,10 @@ from pychain.devnet.links import Quality
 from pychain.devnet.load import Latency, Load, Traffic
 from pychain.devnet.network import Devnet, Plan
 from pychain.devnet.status import collect_status
+from tests.support.waiting import async_wait_until
 
 DEV = packaged_spec("dev")
 TIMEOUT_S = 120.0
-POLL_S = 0.05
 
 
 def on_devnet(directory: Path, count: int, test: Callable[[Devnet], Awaitable[None]], *options: str) -> None:
@@ -45,13 +44,6 @@ def on_devnet(directory: Path, count: int, test: Callable[[Devnet], Awaitable[No
     asyncio.run(run())
 
 
-async def until(condition: Callable[[], Awaitable[bool]]) -> None:
-    for _ in itertools.count():
-        if await condition():
-            return
-        await asyncio.sleep(POLL_S)
-
-
 async def generate(devnet: Devnet, index: int, blocks: int) -> str:
     """Mine blocks on one node and return its tip."""
     node = devnet.nodes[index].client
@@ -65,7 +57,7 @@ async def wait_for_tip(devnet: Devnet, indexes: tuple[int, ...], tip: str) -> No
     async def all_have() -> bool:
         return {await devnet.nodes[index].client.call("getbestblockhash") for index in indexes} == {tip}
 
-    await until(all_have)
+    await async_wait_until(all_have)
 
 
 async def peers(devnet: Devnet, index: int) -> int:
@@ -78,7 +70,7 @@ async def wait_for_peers(devnet: Devnet, *counts: int) -> None:
     async def all_have() -> bool:
         return [await peers(devnet, index) for index in range(len(counts))] == list(counts)
 
-    await until(all_have)
+    await async_wait_until(all_have)
 
 
 def test_partitioned_halves_fork_and_converge_after_healing(tmp_path: Path) -> None:
@@ -203,9 +195,9 @@ def test_background_traffic_skips_a_killed_node_until_it_is_restarted(tmp_path: 
         await devnet.kill(0)
         traffic = Traffic(DEV, lambda index: devnet.nodes[index].client, 2)
         paying = asyncio.create_task(traffic.run(20))
-        await until(lambda: has_paid(1))
+        await async_wait_until(lambda: has_paid(1))
         await devnet.restart(0)
-        await until(lambda: has_paid(0))
+        await async_wait_until(lambda: has_paid(0))
         paying.cancel()
         await asyncio.wait([paying])
         assert paying.cancelled()

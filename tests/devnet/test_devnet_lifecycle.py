@@ -25,6 +25,7 @@ from pychain.devnet.identity import Identity, identify
 from pychain.devnet.network import Devnet, Plan
 from pychain.devnet.processes import LOG_FILE, READY_FILE, NodeProcess, Ready
 from pychain.devnet.record import NodeRecord, Record, change_record, write_record
+from tests.support.waiting import async_wait_until
 
 SPEC = packaged_spec("dev")
 EXIT_CALL = {"x86_64": 60, "aarch64": 93}
@@ -36,8 +37,7 @@ async def during_restart(devnet: Devnet, act: Callable[[], Coroutine[Any, Any, o
     before = devnet.nodes[0].process.identity
     elsewhere = Devnet.attach(devnet.plan.directory, SPEC)
     restarting = asyncio.create_task(elsewhere.restart(0))
-    while devnet.record.nodes[0].process == before:  # noqa: ASYNC110  # the record is a file
-        await asyncio.sleep(0.01)
+    await async_wait_until(lambda: devnet.record.nodes[0].process != before)
     assert elsewhere.nodes[0].process.read_ready_file() is None, "it is just starting"
     await act()
     await restarting

@@ -8,7 +8,6 @@ import signal
 import socket
 import subprocess
 import sys
-import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -38,6 +37,7 @@ from pychain.devnet.record import NodeRecord, Record, change_record, read_record
 from pychain.devnet.topology import Links, named_links
 from pychain.wallet.keys import dev_key
 from tests.devnet.node_states import state
+from tests.support.waiting import wait_until
 
 SPEC = packaged_spec("race")
 
@@ -103,10 +103,7 @@ def test_process_identity_is_not_confused_by_a_reused_pid() -> None:
         assert not reused.send(signal.SIGKILL)
         assert child.poll() is None, "the process that has the number now was left alone"
         assert identity.send(signal.SIGKILL)
-        give_up = time.monotonic() + 60
-        while identity.is_running:
-            assert time.monotonic() < give_up, "a process that nobody has collected yet counts as running"
-            time.sleep(0.01)
+        wait_until(lambda: not identity.is_running, "a process that was not reaped yet counts as running")
     assert identify(child.pid) is None
 
 

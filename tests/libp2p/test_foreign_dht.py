@@ -17,6 +17,7 @@ from pychain.node.libp2p.dht import PROTOCOL, network_name
 from tests.api.node import ApiNode
 from tests.libp2p.foreign import DISCOVERING, GO, Foreign, Stack, case
 from tests.support.programs import INSTALL_TIMEOUT_S
+from tests.support.waiting import async_wait_until
 
 THEIRS, OURS = b"provided by them", b"provided by us"
 ATTEMPTS, RETRY_S = 60, 0.5
@@ -73,10 +74,7 @@ def test_peers_and_providers_are_found(two: tuple[Foreign, Foreign]) -> None:
         async with Host() as stranger:
             dht = Dht(stranger, PROTOCOL)
             await stranger.connect(one.address)
-            for _ in range(ATTEMPTS):
-                if found := await dht.find_peer(second):
-                    break
-                await asyncio.sleep(RETRY_S)
+            found = await async_wait_until(lambda: dht.find_peer(second))
             assert [where in contact.addresses for contact in found] == [True]
 
     asyncio.run(meet())

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack
+from functools import partial
 from hashlib import sha256
 from itertools import combinations
 
@@ -23,6 +23,7 @@ from tests.libp2p.foreign import GO, JS, RUST, STACKS, Foreign, Stack, case
 from tests.libp2p.line import Line
 from tests.support.programs import INSTALL_TIMEOUT_S
 from tests.support.puppet import hello
+from tests.support.waiting import async_wait_until, wait_until
 
 EVERY = [case(stack) for stack in (*STACKS, RUST)]
 
@@ -93,6 +94,10 @@ def test_a_program_that_comes_back_from_a_dead_line_hears_the_next_block(node: A
     lines: list[Line] = []
     with ExitStack() as opened, stack.start() as program:
         program.ask("subscribed", "subscribe", blocks)
+
+        def has_received(header: str) -> bool:
+            return any(line.startswith(f"message {blocks}") and header in line for line in program.said())
+
         for command in ("dial", *["again"] * 10):
             for line in lines[-1:]:
                 line.dies()
@@ -103,10 +108,8 @@ def test_a_program_that_comes_back_from_a_dead_line_hears_the_next_block(node: A
             program.event("identified")
             (block,) = node.generate(1)
             header = node.call("getblockheader", block, False)
-            due = time.monotonic() + HEARS_S
-            while not any(line.startswith(f"message {blocks}") and header in line for line in program.said()):
-                assert time.monotonic() < due, f"{len(lines) - 1} times it heard the next block, and now no more"
-                time.sleep(0.05)
+            failure = f"the program received the next block {len(lines) - 1} times, but not this time"
+            wait_until(partial(has_received, header), failure, HEARS_S)
 
 
 async def heard(program: Foreign) -> str:
@@ -122,8 +125,7 @@ def test_gossip_goes_through_us_between_two_that_do_not_know_each_other(first: S
             gossip.subscribe(TOPIC)
             for program in (one, other):
                 await host.connect(program.address)
-            while len(gossip.router.meshes.mesh(TOPIC)) < 2:  # noqa: ASYNC110
-                await asyncio.sleep(0.01)
+            await async_wait_until(lambda: len(gossip.router.meshes.mesh(TOPIC)) >= 2)
             gossip.publish(TOPIC, b"from us")
             for program in (one, other):  # who has heard us knows that it is in our mesh, too
                 assert await heard(program) == b"from us".hex()

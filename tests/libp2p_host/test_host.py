@@ -6,17 +6,16 @@ import asyncio
 from asyncio import StreamReader, StreamWriter
 from collections.abc import Awaitable, Callable
 from functools import wraps
-from itertools import count
 
 import pytest
 
 from pychain.base.errors import DecodeError
-from pychain.libp2p.dht_messages import Contact
 from pychain.libp2p.gossipsub import Arrived, Verdict
 from pychain.libp2p.limits import INITIAL_WINDOW
 from pychain.libp2p_host import Dht, Gossip, Host, host, link
 from tests.libp2p.line import Line
 from tests.libp2p.pair import identity
+from tests.support.waiting import async_wait_until
 
 ECHO, DEAF = "/echo/1.0.0", "/deaf/1.0.0"
 
@@ -48,13 +47,6 @@ async def asked(one: Host, peer: str, data: bytes) -> bytes:
     writer.close()
     await writer.wait_closed()
     return answer
-
-
-async def until(found: Callable[[], bool]) -> None:
-    for _ in count():
-        if found():
-            return
-        await asyncio.sleep(0.01)
 
 
 def port_of(address: str) -> int:
@@ -161,8 +153,8 @@ async def test_a_peer_that_is_kept_is_dialled_whenever_it_is_back(monkeypatch: p
                 address = await other.listen(where)
                 where = address.partition("/p2p/")[0]
                 one.keep(address)
-                await until(lambda other=other: one.peer_id in other.peers)
-            await until(lambda: not one.peers)
+                await async_wait_until(lambda other=other: one.peer_id in other.peers)
+            await async_wait_until(lambda: not one.peers)
 
 
 @on_a_loop
@@ -171,7 +163,7 @@ async def test_others_can_open_so_many_connections() -> None:
         address = await full.listen()
         await first.connect(address)
         await second.connect(address)  # it learns of it next
-        await until(lambda: not second.peers)
+        await async_wait_until(lambda: not second.peers)
         assert full.peers == (first.peer_id,)
 
 
@@ -213,11 +205,11 @@ async def test_gossip_goes_from_host_to_host() -> None:
         await line_of_three(first, middle, last)
         for gossip in (publisher, *others):
             gossip.subscribe("news")
-        await until(lambda: len(others[0].router.meshes.mesh("news")) == 2)
+        await async_wait_until(lambda: len(others[0].router.meshes.mesh("news")) == 2)
         assert publisher.publish("news", b"something") == 1
         assert [await heard.get(), await heard.get()] == [b"something"] * 2
         others[1].unsubscribe("news")
-        await until(lambda: len(others[0].router.meshes.mesh("news")) == 1)
+        await async_wait_until(lambda: len(others[0].router.meshes.mesh("news")) == 1)
 
 
 @on_a_loop
@@ -226,12 +218,7 @@ async def test_hosts_find_each_other_in_a_dht() -> None:
         members = [Dht(each, "/test/kad/1.0.0") for each in (first, middle, last)]
         members[2].provide(b"a service")
         await line_of_three(first, middle, last)
-        found: tuple[Contact, ...] = ()
-        for _ in count():
-            found = await members[0].find_providers(b"a service")
-            if found:
-                break
-            await asyncio.sleep(0.01)
+        found = await async_wait_until(lambda: members[0].find_providers(b"a service"))
         (contact,) = found
         assert contact.peer == last.peer_id
         assert await members[0].find_peer(last.peer_id) == found

@@ -17,9 +17,10 @@ from pychain.client import BlockingClient
 from pychain.testing import network
 from pychain.wallet import dev_key
 from tests.support.guide import Guide
-from tests.support.machines import STEP, Machine, wait_until
+from tests.support.machines import STEP, Machine
 from tests.support.nat import internet
 from tests.support.output import Shown
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.wide, pytest.mark.timeout(600)]
 

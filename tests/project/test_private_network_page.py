@@ -9,9 +9,10 @@ from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
-from tests.support.machines import PATIENCE_S, STEP, Machine, wait_until
+from tests.support.machines import PATIENCE_S, STEP, Machine
 from tests.support.nat import internet
 from tests.support.output import Shown
+from tests.support.waiting import wait_until
 
 PAGE = Path(__file__).parents[2] / "docs" / "private-network.md"
 

@@ -6,8 +6,9 @@ import itertools
 import json
 import subprocess
 import sys
-import time
 from pathlib import Path
+
+from tests.support.waiting import wait_until
 
 PATIENCE_S = 120.0
 PROGRAM = """
@@ -25,21 +26,19 @@ class DaskCluster:
         self._folder = folder
         self._numbers = itertools.count()
         self._scheduler = self._start("scheduler", "--port", "0", "--scheduler-file", str(folder / "scheduler"))
-        self.address: str = self._told()["address"]
+        self.address: str = wait_until(self._read_address, self._read_log)
         self._workers: list[subprocess.Popen[bytes]] = []
 
-    def _told(self) -> dict[str, str]:
-        """What the scheduler writes about itself when it listens."""
-        until = time.monotonic() + PATIENCE_S
-        while time.monotonic() < until:
-            try:
-                told: dict[str, str] = json.loads((self._folder / "scheduler").read_text("utf-8"))
-            except (FileNotFoundError, json.JSONDecodeError):
-                assert self._scheduler.poll() is None, (self._folder / "log").read_text("utf-8")
-                time.sleep(0.05)
-            else:
-                return told
-        raise AssertionError("the scheduler did not start")
+    def _read_address(self) -> str | None:
+        """Returns the scheduler's address, or None if it does not listen yet."""
+        assert self._scheduler.poll() is None, self._read_log()
+        try:
+            return str(json.loads((self._folder / "scheduler").read_text("utf-8"))["address"])
+        except (FileNotFoundError, json.JSONDecodeError):
+            return None
+
+    def _read_log(self) -> str:
+        return (self._folder / "log").read_text("utf-8")
 
     def add_worker(self) -> None:
         """Start a worker that does one run at a time, and wait until the scheduler knows it."""
@@ -48,11 +47,11 @@ class DaskCluster:
         name = f"worker{next(self._numbers)}"
         options = ("--nthreads", "1", "--no-nanny", "--local-directory", str(self._folder))
         self._workers.append(self._start("worker", self.address, "--name", name, *options))
-        until = time.monotonic() + PATIENCE_S
         with Client(self.address, timeout=PATIENCE_S, set_as_default=False) as client:
-            while name not in [worker["name"] for worker in client.scheduler_info()["workers"].values()]:
-                assert time.monotonic() < until, (self._folder / "log").read_text("utf-8")
-                time.sleep(0.1)
+            wait_until(
+                lambda: name in [worker["name"] for worker in client.scheduler_info()["workers"].values()],
+                self._read_log,
+            )
 
     def kill_worker(self) -> None:
         """Kill the one that was started last."""

@@ -22,7 +22,6 @@ import shlex
 import signal
 import subprocess
 import sys
-import time
 from contextlib import suppress
 from pathlib import Path
 from typing import IO
@@ -30,6 +29,7 @@ from typing import IO
 from pychain.wallet.keystore.unlocked import lock
 from tests.support import warm
 from tests.support.output import read_blocks
+from tests.support.waiting import wait_until
 
 PATIENCE_S = 500.0
 """Generous: a page is dozens of processes, and test machines are busy."""
@@ -142,11 +142,12 @@ class Guide:
             stderr=subprocess.DEVNULL,
             start_new_session=True,
         )
-        give_up = time.monotonic() + PATIENCE_S
-        while not (new := set(self._clone.rglob("ready.json")) - earlier):
-            assert node.poll() is None, f"{text} ended with {node.returncode}"
-            assert time.monotonic() < give_up, f"{text} was not ready in time"
-            time.sleep(0.05)
+
+        def find_new_ready_files() -> set[Path]:
+            assert node.poll() is None, f"{text} exited with {node.returncode}"
+            return set(self._clone.rglob("ready.json")) - earlier
+
+        new = wait_until(find_new_ready_files, f"{text} did not become ready", PATIENCE_S)
         if not self._ports:
             told = json.loads(new.pop().read_text("utf-8"))
             self._ports = {_SHOWN_PEER: told["p2p"], _SHOWN_API: told["api"]}

@@ -8,12 +8,11 @@ import re
 import shlex
 import subprocess
 import sys
-import time
-from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
 from tests.support.nat import NatHost
+from tests.support.waiting import wait_until
 
 STEP = re.compile(r"```sh by-hand\n# (\w+)\n(.*?)```\n(?:\n```text\n(.*?)```)?", re.DOTALL)
 """Matches whose machine a block is for, its commands, and the output that the page shows."""
@@ -60,10 +59,3 @@ class Machine:
 
     def count_peers(self) -> int:
         return int(self.run("pychain getconnectioncount --network office"))
-
-
-def wait_until(condition: Callable[[], bool]) -> None:
-    give_up = time.monotonic() + PATIENCE_S
-    while not condition():
-        assert time.monotonic() < give_up
-        time.sleep(0.5)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
@@ -10,9 +9,7 @@ from typing import Any
 
 from tests.daemon.process import Daemon
 from tests.support.nat import PORT, NatHost
-
-SOON_S = 60
-"""How long nodes may take to find each other, and to come back with their line."""
+from tests.support.waiting import TIMEOUT_S, wait_until
 
 
 class NatNode:
@@ -57,13 +54,9 @@ class NatNode:
         height: int = self.rpc("getblockcount")
         return height
 
-    def until(self, what: str, condition: Callable[[], bool], seconds: float = SOON_S) -> None:
-        """Wait until something is so."""
-        began = time.monotonic()
-        while not condition():
-            assert time.monotonic() < began + seconds, f"not within {seconds} s: {what}\n{self.daemon.log}"
-            time.sleep(0.5)
-        print(f"{what}: {time.monotonic() - began:.1f} s")
+    def until(self, what: str, condition: Callable[[], bool], seconds: float = TIMEOUT_S) -> None:
+        """Wait until `condition` is true. `what` describes it in the failure."""
+        wait_until(condition, lambda: f"{what}\n{self.daemon.log}", seconds)
 
 
 def start_nodes(stack: ExitStack, *nodes: NatNode) -> tuple[NatNode, ...]:

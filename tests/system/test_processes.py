@@ -6,8 +6,7 @@ import asyncio
 import os
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
 from multiprocessing import get_context
 from pathlib import Path
@@ -20,6 +19,7 @@ from pychain.system import processes
 from pychain.system.processes import bare_environment, isolated_python, isolated_workers
 from pychain.wallet.keys import dev_key
 from pychain.wallet.keystore.unlocked import lock, unlock
+from tests.support.waiting import wait_until
 
 TIMEOUT_S = 60.0
 HOSTILE = ("msgspec", "json", "struct", "multiprocessing", "sitecustomize", "usercustomize", "pychain", "nacl")
@@ -90,18 +90,11 @@ def children_of(pid: int) -> list[int]:
     return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
 
 
-def until(condition: Callable[[], bool]) -> None:
-    give_up = time.monotonic() + TIMEOUT_S
-    while not condition():
-        assert time.monotonic() < give_up
-        time.sleep(0.05)
-
-
 @pytest.mark.linux("the children of a process in /proc")
 def test_the_workers_of_a_sweep_end_when_it_is_killed() -> None:
     words = ["sim", "sweep", "race", "--seeds", "1..100000", "--jobs", "2"]
     with subprocess.Popen([sys.executable, "-m", "pychain", *words], stderr=subprocess.DEVNULL) as sweep:
-        until(lambda: len(children_of(sweep.pid)) == 3)  # and multiprocessing's own
+        wait_until(lambda: len(children_of(sweep.pid)) == 3)  # and multiprocessing's own
         workers = [identify(pid) for pid in children_of(sweep.pid)]
         sweep.kill()
-    until(lambda: not any(worker is not None and worker.is_running for worker in workers))
+    wait_until(lambda: not any(worker is not None and worker.is_running for worker in workers))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
@@ -14,6 +13,7 @@ from pychain import testing
 from pychain.devnet.identity import identify
 from pychain.testing.runtime import World
 from pychain.testing.session import Session
+from tests.support.waiting import wait_until
 from tests.testing.runtimes import environment, run_pytest
 
 pytest_plugins = ["pytester"]
@@ -89,10 +89,7 @@ def test_no_node_outlives_a_killed_pytest(pytester: pytest.Pytester, request: py
     directory, *numbers = (pytester.path / "left").read_text().splitlines()
     pids = [int(pid) for pid in numbers]
     assert len(pids) >= 2
-    give_up = time.monotonic() + PATIENCE_S
-    while any(identify(pid) for pid in pids):
-        assert time.monotonic() < give_up, "they still run"
-        time.sleep(0.02)
+    wait_until(lambda: not any(identify(pid) for pid in pids), "the nodes still run")
     with testing.network(1):
         assert not Path(directory).exists()
 

@@ -36,6 +36,7 @@ from tests.support.applications import (
     send_notes,
     write_registry,
 )
+from tests.support.waiting import wait_until
 
 MINER = node_address(DEV, 20)
 with_proc = pytest.mark.linux("/proc")
@@ -195,10 +196,7 @@ def test_a_busy_child_ends_with_a_killed_node(tmp_path: Path) -> None:
         node.until(lambda: "behaved as busy" in node.log)
         (child,) = children(node)
         os.kill(child, signal.SIGSTOP)  # so that its own time limit cannot end it
-    give_up = time.monotonic() + TIMEOUT_S
-    while is_running(child) and time.monotonic() < give_up:
-        time.sleep(0.01)
-    assert not is_running(child)
+    wait_until(lambda: not is_running(child), "the child outlived its node")
 
 
 @with_proc

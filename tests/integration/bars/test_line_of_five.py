@@ -19,7 +19,7 @@ from pychain.devnet.audit import audit, wait_for_agreement
 from pychain.devnet.load import Traffic
 from pychain.devnet.network import Devnet, Plan
 from pychain.devnet.observer import Observer
-from tests.integration.bars.waiting import until
+from tests.support.waiting import async_wait_until
 
 NODES = 5
 CUT = (2, 3)
@@ -54,8 +54,8 @@ async def race(directory: Path, seconds: float, cut_seconds: float) -> None:
         await watch(observer, seconds / 2)
         await part_until_both_sides_mined(devnet, cut_seconds)
         await watch(observer, seconds - (time.monotonic() - begin))
-        await until(lambda: has_height(devnet, spec.maturity + 2))  # rewards have matured
-        await until(lambda: has_paid(traffic))  # and transfers have spent them
+        await async_wait_until(lambda: has_height(devnet, spec.maturity + 2))  # rewards have matured
+        await async_wait_until(lambda: has_paid(traffic))  # and transfers have spent them
         paying.cancel()
         with suppress(asyncio.CancelledError):
             await paying
@@ -82,7 +82,7 @@ async def part_until_both_sides_mined(devnet: Devnet, least_seconds: float) -> N
     await devnet.cut(one, other)
     begin = time.monotonic()
     before = await heights(devnet)
-    await until(lambda: has_forked(devnet, before, begin + least_seconds))
+    await async_wait_until(lambda: has_forked(devnet, before, begin + least_seconds))
     await devnet.link(one, other)
 
 

@@ -12,7 +12,7 @@ from pychain.chain.spec import packaged_spec
 from pychain.devnet.keys import node_address, node_key
 from pychain.devnet.network import Devnet, Plan
 from pychain.wallet.payment import Payment, sign_transfer
-from tests.integration.bars.waiting import until
+from tests.support.waiting import async_wait_until
 
 HALVES = ((0, 1, 2), (3, 4, 5))
 BLOCKS = (60, 61)
@@ -39,18 +39,18 @@ async def part_and_join(directory: Path) -> None:
         await loser.call("generatetoaddress", BLOCKS[0], node_address(spec, 0))
         await winner.call("generatetoaddress", BLOCKS[1], node_address(spec, 3))
         assert await loser.call("getrawmempool") == []
-        await until(lambda: agree(devnet, HALVES[0]))
-        await until(lambda: agree(devnet, HALVES[1]))
+        await async_wait_until(lambda: agree(devnet, HALVES[0]))
+        await async_wait_until(lambda: agree(devnet, HALVES[1]))
 
         await devnet.link(HALVES[0][2], HALVES[1][2])
-        await until(lambda: agree(devnet, (*HALVES[0], *HALVES[1])))
+        await async_wait_until(lambda: agree(devnet, (*HALVES[0], *HALVES[1])))
         assert await loser.call("getblockcount") == BLOCKS[1]
         for half in HALVES:
             for index in half:
-                await until(lambda index=index: has_pending(devnet, index, only_there))  # type: ignore[misc]
+                await async_wait_until(lambda index=index: has_pending(devnet, index, only_there))  # type: ignore[misc]
 
         await winner.call("generatetoaddress", 1, node_address(spec, 3))
-        await until(lambda: agree(devnet, (*HALVES[0], *HALVES[1])))
+        await async_wait_until(lambda: agree(devnet, (*HALVES[0], *HALVES[1])))
         assert await loser.call("getrawmempool") == []
         assert (await loser.account(node_address(spec, PAYER))).next_sequence == len(only_there)
     finally:

@@ -14,21 +14,18 @@ from pychain.api.events.ring import KEPT
 from tests.api.node import ApiNode
 from tests.integration.clients.listeners import LISTENERS, NEEDS, Listener, Relay
 from tests.support.programs import INSTALL_TIMEOUT_S
+from tests.support.waiting import async_wait_until
 
 SEED = 1
-LOOK_S = 0.05
 PATIENCE_S = 300.0
 """Some wait for seconds before they connect again, and each connection may break at once."""
 
 
-async def until(listeners: list[Listener], condition: Callable[[Listener], bool]) -> None:
-    """Wait until it is so for all of them."""
-    for _ in range(int(PATIENCE_S / LOOK_S)):
-        late = [each for each in listeners if not condition(each)]
-        if not late:
-            return
-        await asyncio.sleep(LOOK_S)
-    pytest.fail("; ".join(f"{each.name} waits for block {each.next_height}" for each in late))
+async def wait_for_all(listeners: list[Listener], condition: Callable[[Listener], bool]) -> None:
+    def describe_late() -> str:
+        return "; ".join(f"{each.name} waits for block {each.next_height}" for each in listeners if not condition(each))
+
+    await async_wait_until(lambda: all(map(condition, listeners)), describe_late, PATIENCE_S)
 
 
 async def listen(node: ApiNode, blocks: int, breaks: int, pause_s: float) -> list[Listener]:
@@ -46,14 +43,14 @@ async def listen(node: ApiNode, blocks: int, breaks: int, pause_s: float) -> lis
 
     async with asyncio.TaskGroup() as group:
         running = [group.create_task(listener.run()) for listener in listeners]
-        await until(listeners, lambda each: each.opened > 0 and each.relay.heard.is_set())
+        await wait_for_all(listeners, lambda each: each.opened > 0 and each.relay.heard.is_set())
         for relay in relays:
             relay.breaks = breaks
             relay.break_all()  # before the first event
         for _ in range(blocks):
             await mine(1)
             await asyncio.sleep(random.random() * pause_s)
-        await until(listeners, lambda each: each.next_height == height + 1)
+        await wait_for_all(listeners, lambda each: each.next_height == height + 1)
         assert [each.resets for each in listeners] == [0] * len(listeners)
         for relay in relays:
             relay.lets_in.clear()
@@ -61,9 +58,9 @@ async def listen(node: ApiNode, blocks: int, breaks: int, pause_s: float) -> lis
         await mine(KEPT["tip"] + 1)
         for relay in relays:
             relay.lets_in.set()
-        await until(listeners, lambda each: each.resets > 0)
+        await wait_for_all(listeners, lambda each: each.resets > 0)
         await mine(1)
-        await until(listeners, lambda each: each.next_height == height + 1)
+        await wait_for_all(listeners, lambda each: each.next_height == height + 1)
         for task in running:
             task.cancel()
     return listeners

@@ -11,13 +11,11 @@ from __future__ import annotations
 
 import json
 import os
-import signal
 import subprocess
 import sys
 import tarfile
 import tempfile
 import time
-from base64 import b64encode
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
@@ -25,9 +23,9 @@ from http.client import HTTPException
 from pathlib import Path
 from shutil import copytree
 from typing import Any
-from urllib.request import Request, urlopen
 
-TIMEOUT_S = 120
+from tests.daemon.process import TIMEOUT_S, DaemonApi, DaemonProcess
+
 PASSWORD = "correct horse"
 START = 1_735_689_600
 """The time of genesis, before any clock on which the tests run."""
@@ -108,18 +106,21 @@ class Release:
         kept = {name: value for name, value in os.environ.items() if not name.startswith(("PYCHAIN_", "XDG_"))}
         self._environment = {**kept, "HOME": str(home), "PYCHAIN_PASSWORD": PASSWORD}
 
-    def start(self, *words: str) -> subprocess.Popen[str]:
-        pipe = subprocess.PIPE
-        command = [self._program, *words]
-        return subprocess.Popen(command, cwd=self.home, env=self._environment, stdout=pipe, stderr=pipe, text=True)
-
     def says(self, *words: str) -> str | None:
-        """What a command prints; None if it fails."""
-        process = self.start(*words)
-        output, errors = process.communicate(timeout=TIMEOUT_S)
-        if process.returncode:
-            print(f"left out: {' '.join(words)}: {errors.strip()}", file=sys.stderr)
-        return None if process.returncode else output
+        """Returns what a command prints, or None if it fails."""
+        command = [self._program, *words]
+        done = subprocess.run(
+            command,
+            cwd=self.home,
+            env=self._environment,
+            capture_output=True,
+            text=True,
+            timeout=TIMEOUT_S,
+            check=False,
+        )
+        if done.returncode:
+            print(f"left out: {' '.join(words)}: {done.stderr.strip()}", file=sys.stderr)
+        return None if done.returncode else done.stdout
 
     def do(self, *words: str) -> Any:
         """What a command that must succeed prints as JSON."""
@@ -134,49 +135,21 @@ class Release:
 
     @contextmanager
     def node(self, name: str, *words: str) -> Iterator[Node]:
-        """A node on the directory of this name, stopped at the end."""
-        process = self.start("node", "--datadir", name, "--config", "node/pychain.toml", *words)
-        node = Node(self.home / name)
-        try:
-            while not node.is_served_by(process.pid):
-                assert process.poll() is None, process.communicate()
-                time.sleep(0.05)
-            yield node
-            process.send_signal(signal.SIGTERM)
-            process.communicate(timeout=TIMEOUT_S)
-        finally:
-            process.kill()
+        """Run a node on the directory `name`, and stop it at the end."""
+        command = [self._program, "node", "--datadir", name, "--config", "node/pychain.toml", *words]
+        with Node(self.home / name, command, cwd=self.home, env=self._environment) as node:
+            yield node.wait_ready()
+            node.stop()
 
 
-class Node:
-    """The API of the node on a directory."""
-
-    def __init__(self, datadir: Path) -> None:
-        self._datadir = datadir
-
-    def is_served_by(self, pid: int) -> bool:
-        """Whether this process serves it now; a killed one has left its file."""
-        return (self._datadir / "ready.json").exists() and self.ready["pid"] == pid
-
-    @property
-    def ready(self) -> dict[str, Any]:
-        ready: dict[str, Any] = json.loads((self._datadir / "ready.json").read_text())
-        return ready
-
-    def ask(self, method: str, *params: Any) -> Any:
-        call = json.dumps({"jsonrpc": "2.0", "id": 1, "method": method, "params": params}).encode()
-        user = b64encode((self._datadir / ".cookie").read_bytes()).decode()
-        headers = {"Content-Type": "application/json", "Authorization": f"Basic {user}"}
-        with urlopen(Request(f"{self.ready['api']}/rpc", call, headers), timeout=TIMEOUT_S) as response:
-            answer = json.load(response)
-        assert "error" not in answer, (method, params, answer)
-        return answer["result"]
+class Node(DaemonProcess):
+    """A node of the release."""
 
     def mine(self, blocks: int, address: str) -> None:
-        """Mine at the chain's pace, by the clock of a development network."""
+        """Mine blocks whose timestamps are one spacing apart, using the mock clock of a development network."""
         for _ in range(blocks):
-            self.ask("setmocktime", START + 10 * (self.ask("getblockcount") + 1))
-            self.ask("generatetoaddress", 1, address)
+            self.rpc("setmocktime", START + 10 * (self.height + 1))
+            self.rpc("generatetoaddress", 1, address)
 
 
 def write_files(release: Release) -> None:
@@ -210,23 +183,23 @@ def write_chain(release: Release, node: Node) -> None:
     pay(egg, "3")
     node.mine(4, egg)
     pay(own, "1.25", "--account", "rent")
-    fork = node.ask("generatetoaddress", 1, rent)[0]
+    fork = node.rpc("generatetoaddress", 1, rent)[0]
     node.mine(2, rent)
-    node.ask("invalidateblock", fork)
+    node.rpc("invalidateblock", fork)
     node.mine(5, egg)
-    node.ask("reconsiderblock", fork)
+    node.rpc("reconsiderblock", fork)
     for number in range(4):
         (release.home / f"page{number}.txt").write_text(f"page {number}\n")
     pages = ("page1.txt", "page2.txt", "page3.txt")
     stamps = {files: release.do("stamp", *files, "--no-wait", *here)["txid"] for files in (("page0.txt",), pages)}
-    node.mine(50 - node.ask("getblockcount"), own)
+    node.mine(50 - node.rpc("getblockcount"), own)
     for files, txid in stamps.items():
         release.do("stamp", *files, "--txid", txid, *here)
     pay(egg, "5")
     pay(rent, "1")
     pay(own, "0.5", "--wallet", "savings", "--account", "nest egg")
     for subnet in ("203.0.113.0/24", "2001:db8::1"):
-        node.ask("setban", subnet, "add", 4_102_444_800, True)
+        node.rpc("setban", subnet, "add", 4_102_444_800, True)
 
 
 def questions(node: Node, every: int = 1) -> Iterator[tuple[Any, ...]]:
@@ -235,18 +208,18 @@ def questions(node: Node, every: int = 1) -> Iterator[tuple[Any, ...]]:
     every: of the blocks without transfers, only one in so many is included.
     """
     yield from (("getblockchaininfo",), ("getchaintips",), ("getchainspec",), ("listbanned",), ("getrawmempool",))
-    hashes = [node.ask("getblockhash", height) for height in range(node.ask("getblockcount") + 1)]
-    stale = [tip["hash"] for tip in node.ask("getchaintips") if tip["status"] not in ("active", "headers-only")]
+    hashes = [node.rpc("getblockhash", height) for height in range(node.rpc("getblockcount") + 1)]
+    stale = [tip["hash"] for tip in node.rpc("getchaintips") if tip["status"] not in ("active", "headers-only")]
     addresses: dict[str, None] = {}
     for block_hash in (*hashes, *stale):
-        block = node.ask("getblock", block_hash, 2)
+        block = node.rpc("getblock", block_hash, 2)
         addresses.update(dict.fromkeys(output for each in block["tx"] for output in (each.get("recipient"),) if output))
         if len(block["tx"]) > 1 or block["height"] % every == 0:
             yield ("getblock", block_hash, 2)
     for address in addresses:
         yield ("getaccount", address)
         yield ("getaccounthistory", address, 100)
-    for txid in node.ask("getrawmempool"):
+    for txid in node.rpc("getrawmempool"):
         yield ("getrawtransaction", txid, True)
 
 
@@ -271,11 +244,11 @@ def kill_in_the_middle(release: Release) -> dict[str, Any]:
     with release.node("killed") as node:
         address = release.do("wallet", "address", "--datadir", "killed")["address"]
         node.mine(5, address)
-        told = {"height": node.ask("getblockcount"), "hash": node.ask("getbestblockhash")}
+        told = {"height": node.rpc("getblockcount"), "hash": node.rpc("getbestblockhash")}
         with suppress(OSError, HTTPException), ThreadPoolExecutor() as pool:
-            pool.submit(node.ask, "generatetoaddress", 100_000, address)
+            pool.submit(node.rpc, "generatetoaddress", 100_000, address)
             time.sleep(0.2)
-            os.kill(node.ready["pid"], signal.SIGKILL)
+            node.kill()
     return told
 
 
@@ -283,9 +256,9 @@ def make_devnet(release: Release) -> str:
     """A stopped devnet of two nodes. Returns the tip of both."""
     place = ("--dir", "devnet", "--network", "dev")
     release.do("devnet", "up", "-n", "2", "--no-mine", "--transfers", "0", "--detach", *place)
-    one, other = (Node(release.home / "devnet" / name) for name in ("node0", "node1"))
-    one.ask("generatetoaddress", 3, DEV_ADDRESS)
-    tip: str = other.ask("waitforblockheight", 3)["hash"]
+    one, other = (DaemonApi(release.home / "devnet" / name) for name in ("node0", "node1"))
+    one.rpc("generatetoaddress", 3, DEV_ADDRESS)
+    tip: str = other.rpc("waitforblockheight", 3)["hash"]
     release.do("devnet", "down", *place)
     return tip
 
@@ -325,9 +298,9 @@ def write_multisig(release: Release) -> dict[str, Any]:
         release.do("wallet", "send", other, "1", "--fee", "0.001", *here)
         return {
             "time": START + 600,
-            "asked": [[question, node.ask(*question)] for question in questions(node, every=10)],
+            "asked": [[question, node.rpc(*question)] for question in questions(node, every=10)],
             "commands": {words: release.do(*words.split(), *here) for words in MULTISIG_COMMANDS},
-            "node_id": node.ready["node_id"],
+            "node_id": (node.ready or {})["node_id"],
         }
 
 
@@ -346,7 +319,7 @@ def write_stamps(release: Release, node: Node, miner: str) -> None:
     for page in pages:
         (release.home / page).write_text(f"{page}\n")
     txid = release.do("stamp", *pages, "--no-wait", "--datadir", "node")["txid"]
-    node.mine(60 - node.ask("getblockcount"), miner)
+    node.mine(60 - node.rpc("getblockcount"), miner)
     words = ("stamp", *pages, "--txid", txid, "--datadir", "node")
     if release.says(*words, "--shared-headers") is None:  # 0.3 has no such flag, and decides by the size
         release.do(*words)
@@ -389,7 +362,7 @@ def write_closed_network(release: Release) -> dict[str, Any]:
     with release.node("node", "--app", "ballot.py") as node:
         node.mine(5, own)
         for name in ("anna", "eve"):
-            invitation = release.says("network", "invite", name, "--host", node.ready["p2p"], *here)
+            invitation = release.says("network", "invite", name, "--host", node.p2p, *here)
             (release.home / f"{name}.txt").write_text(invitation or "")
         release.do("network", "join", "--invitation-file", "anna.txt", *anna)
         release.do("network", "revoke", "eve", *here)
@@ -400,17 +373,17 @@ def write_closed_network(release: Release) -> dict[str, Any]:
             txids.append(release.do("app", "call", "ballot", action, "poll=lunch", argument, *here)["txid"])
             node.mine(1, own)
         with release.node("anna", "--app", "ballot.py") as member:
-            member.ask("waitforblockheight", node.ask("getblockcount"))
+            member.rpc("waitforblockheight", node.rpc("getblockcount"))
         asked = (*CLOSED_QUESTIONS, *(("getappreceipt", "ballot", txid) for txid in txids))
         answers = {
             "address": own,
-            "asked": [[question, node.ask(*question)] for question in asked],
-            "digest": node.ask("getapp", "ballot")["digest"],
+            "asked": [[question, node.rpc(*question)] for question in asked],
+            "digest": node.rpc("getapp", "ballot")["digest"],
             "show": release.do("network", "show", *here),
         }
     with release.node("node", "--app", "ballot.py") as node:
         answers["sweep"] = release.do("wallet", "send", own, "all", "--account", "spare", "--fee", "0.001", *here)
-        os.kill(node.ready["pid"], signal.SIGKILL)
+        node.kill()
     return answers
 
 
@@ -424,14 +397,13 @@ def make(program: Path, target: Path) -> None:
         write_files(release)
         with release.node("node") as node, release.node("other") as other:
             write_chain(release, node)
-            node.ask("addnode", other.ready["p2p"], "add")
-            while not node.ask("getconnectioncount"):
-                time.sleep(0.05)
+            node.rpc("addnode", other.p2p, "add")
+            node.until(lambda: node.rpc("getconnectioncount"))
             answers = {
                 "version": release.says("--version"),
                 "time": START + 500,
-                "asked": [[question, node.ask(*question)] for question in questions(node)],
-                "peer": other.ready["p2p"],
+                "asked": [[question, node.rpc(*question)] for question in questions(node)],
+                "peer": other.p2p,
             }
         release.do("chain", "export", "chain.dat", "--datadir", "node")
         answers["commands"] = {words: release.says(*words.split(), "--json", "--datadir", "node") for words in COMMANDS}

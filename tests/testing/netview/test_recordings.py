@@ -23,6 +23,7 @@ from pychain.testing.netview.recording import (
     TipChanged,
 )
 from tests.devnet.test_devnet_faults import DEV, generate, on_devnet
+from tests.support.waiting import async_wait_until
 from tests.testing.netview.recorded import recorded
 
 
@@ -89,12 +90,14 @@ def test_a_devnet_as_it_goes_on(tmp_path: Path) -> None:
         following = asyncio.create_task(recorder.run())
 
         async def comes(*wanted: tuple[type[RecordedEvent], object]) -> None:
-            while not all(
-                any(isinstance(each, kind) and msgspec.structs.astuple(each)[1:] == fields for each in seen)
-                for kind, fields in wanted
-            ):
-                await asyncio.sleep(0.05)
+            def has_all() -> bool:
                 assert not following.done()
+                return all(
+                    any(isinstance(each, kind) and msgspec.structs.astuple(each)[1:] == fields for each in seen)
+                    for kind, fields in wanted
+                )
+
+            await async_wait_until(has_all)
 
         await comes((LinkChanged, (0, 1, "open")), (TipChanged, (0, 0, 0)), (TipChanged, (1, 0, 0)))
         await generate(devnet, 0, 1)

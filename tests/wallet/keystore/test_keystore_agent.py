@@ -20,6 +20,7 @@ from pychain.wallet.keystore.agent import MAX_TIMEOUT_S, Agent, Answer, Lock, Re
 from pychain.wallet.keystore.errors import KeystoreError
 from pychain.wallet.keystore.unlocked import AgentKey, lock, unlock, unlocked_until
 from pychain.wallet.payment import Payment, sign_transfer
+from tests.support.waiting import wait_until
 
 GENESIS = bytes(range(32))
 KEY, OTHER = dev_key(0), dev_key(1)
@@ -102,10 +103,7 @@ def test_unlocking_again_takes_the_place_of_the_first(directory: Path) -> None:
 @pytest.mark.linux("the list of processes in /proc")
 def test_it_ends_by_itself(directory: Path) -> None:
     unlock(directory, "savings", [KEY], 1)
-    give_up = time.monotonic() + 60
-    while processes_of(directory):
-        assert time.monotonic() < give_up
-        time.sleep(0.05)
+    wait_until(lambda: not processes_of(directory))
     assert not (directory / "savings.agent").exists()
     assert unlocked_until(directory, "savings") is None
 
@@ -115,10 +113,7 @@ def test_what_a_dead_one_left_is_nothing(directory: Path) -> None:
     unlock(directory, "savings", [KEY], 60)
     [process] = processes_of(directory)
     os.kill(int(process.name), 9)
-    give_up = time.monotonic() + 60
-    while unlocked_until(directory, "savings") is not None:
-        assert time.monotonic() < give_up
-        time.sleep(0.01)
+    wait_until(lambda: unlocked_until(directory, "savings") is None)
     assert (directory / "savings.agent").exists()
     unlock(directory, "savings", [KEY], 60)
     assert unlocked_until(directory, "savings") is not None

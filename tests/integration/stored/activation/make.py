@@ -11,7 +11,6 @@ from __future__ import annotations
 import sys
 import tarfile
 import tempfile
-import time
 from collections.abc import Sequence
 from pathlib import Path
 from shutil import copytree
@@ -49,9 +48,8 @@ def _store(release: Release, name: str, network: Network, blocks: Sequence[Forge
     (release.home / "small.toml").write_text(network.toml())
     with release.node(name) as node:
         for block in blocks:
-            assert node.ask("submitblock", block.raw.hex()) is None
-        while node.ask("getblockcount") != height:
-            time.sleep(0.05)
+            assert node.rpc("submitblock", block.raw.hex()) is None
+        node.until(lambda: node.height == height)
 
 
 def make(program_of_0_2: Path, program_of_0_3: Path) -> None:
@@ -67,7 +65,7 @@ def make(program_of_0_2: Path, program_of_0_3: Path) -> None:
         _store(third, "cut-and-mined", SPEC_OF_0_3, CHAIN_OF_0_3[HEIGHT - 1 : HEIGHT + 2], HEIGHT + 2)
         _store(second, "refused-the-mark", SPEC_OF_0_2, TRUNK, HEIGHT - 1)
         with second.node("refused-the-mark") as node:
-            assert node.ask("submitblock", CHAIN_OF_0_3[HEIGHT - 1].raw.hex()) == "bad-cb-length"
+            assert node.rpc("submitblock", CHAIN_OF_0_3[HEIGHT - 1].raw.hex()) == "bad-cb-length"
         with tarfile.open(ARCHIVE, "x:gz") as archive:
             for path in sorted([*home.glob("*/blocks/*"), *home.glob("*/state/data.mdb")]):
                 archive.add(path, path.relative_to(home))
