@@ -154,6 +154,8 @@ class Follower:
 
     async def read(self, make_job: Callable[[], Read]) -> Found | Failure:
         """Execute a read at the node's tip. Raises RpcError if the application is stalled, behind or too busy."""
+        if self.code_error is not None:  # the worker may still be starting again after its time limit
+            raise self._stalled()
         if len(self._reads) >= MAX_WAITING_READS:
             raise self._not_ready(f"is too busy, with {MAX_WAITING_READS} reads waiting; try again later")
         read = _WaitingRead(make_job, self._backend.signal())
@@ -173,6 +175,9 @@ class Follower:
 
     def _not_ready(self, why: str) -> RpcError:
         return RpcError(Code.IN_INITIAL_DOWNLOAD, f"the application {self.host.description.name} {why}")
+
+    def _stalled(self) -> RpcError:
+        return self._not_ready(f"is stalled at block {self.head.height:,}: {self.error}")
 
     def _fail_reads(self, error: RpcError) -> None:
         while self._reads:
@@ -264,7 +269,7 @@ class Follower:
 
     async def _wait_while_stalled(self) -> None:
         self._reset_failures()
-        self._fail_reads(self._not_ready(f"is stalled at block {self.head.height:,}: {self.error}"))
+        self._fail_reads(self._stalled())
         await self._wakeup.wait()
 
     def _is_active(self, blockhash: bytes) -> bool:
