@@ -1,4 +1,4 @@
-"""Where a node says that it is reached: what libp2p programs hear of a node behind a router, and when it changes."""
+"""The addresses that a node behind a NAT advertises to libp2p peers, and when they change."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from pychain.p2p.advertised_addresses import AdvertisedAddresses
 from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.secure_channel import channels, libp2p_channels
 from tests.libp2p.pair import identity
-from tests.node.test_libp2p_peers import NETWORK, Foreigner
+from tests.node.test_libp2p_peers import NETWORK, Libp2pClient
 from tests.support.puppet import Stage
 
 INNER = Multiaddr.parse("/ip4/10.0.1.2/tcp/30700")
@@ -38,65 +38,65 @@ def a_node(*, external: tuple[NetAddress, ...] = ()) -> Stage:
     )
 
 
-class Caller(Foreigner):
-    """A public program that has dialled the node at its router's address."""
+class Caller(Libp2pClient):
+    """A public libp2p peer that has dialled the node at its router's address."""
 
-    def talk(self) -> None:
+    def exchange(self) -> None:
         self.connection.observed = OUTER
-        super().talk()
+        super().exchange()
 
-    def told(self) -> tuple[tuple[Multiaddr, ...], tuple[Multiaddr, ...] | None]:
-        """The addresses in identify, and those in the signed record."""
-        self.talk()
+    def advertised(self) -> tuple[tuple[Multiaddr, ...], tuple[Multiaddr, ...] | None]:
+        """Returns the addresses in the identify message, and the addresses in the signed record."""
+        self.exchange()
         about = self.connection.about
         return about.addresses, None if about.record is None else about.record.addresses
 
 
-def test_a_caller_hears_the_address_that_it_dialled() -> None:
-    """It is not signed: the caller could have made it up, and show it to others."""
-    assert Caller(a_node()).told() == ((OUTER,), None)
+def test_inbound_peer_is_sent_the_address_that_it_dialled() -> None:
+    """The address is not signed, because the peer could have invented it and could show the record to others."""
+    assert Caller(a_node()).advertised() == ((OUTER,), None)
 
 
-def test_a_forwarded_port_is_signed_and_told_at_once() -> None:
+def test_mapped_port_is_signed_and_advertised_at_once() -> None:
     stage = a_node()
     caller = Caller(stage)
     stage.feed(PortMapped(30701, "5.10.0.9"))
     forwarded = (Multiaddr.parse("/ip4/5.10.0.9/tcp/30701"),)
-    assert caller.told() == (forwarded, forwarded)
-    assert Caller(stage, 4).told() == (forwarded, forwarded)
+    assert caller.advertised() == (forwarded, forwarded)
+    assert Caller(stage, 4).advertised() == (forwarded, forwarded)
 
 
 @pytest.mark.parametrize("host", ["203.0.113.5", "node.example", "pychain" * 8 + ".onion"])
-def test_the_operator_s_address_is_there_from_the_start(host: str) -> None:
+def test_configured_address_is_advertised_from_the_start(host: str) -> None:
     address = NetAddress(host, 9000)
     stage = a_node(external=(address,))
     named = (Multiaddr.parse(str(address)),)
-    assert Caller(stage).told() == (named, named)
+    assert Caller(stage).advertised() == (named, named)
 
 
-def test_who_speaks_ipv4_is_not_left_with_an_ipv6_address() -> None:
-    """Many homes have both, and only the first behind a router that translates."""
+def test_ipv4_peer_also_gets_an_ipv4_address() -> None:
+    """Many home networks have both families, and only IPv4 is behind a NAT."""
     stage = a_node()
     public = NetAddress("2001:db8::7", 30700)
     stage.feed(Moved((NetAddress("10.0.1.2", 30700), public)))
-    assert Caller(stage).told() == ((OUTER, Multiaddr.parse(str(public))), None)
+    assert Caller(stage).advertised() == ((OUTER, Multiaddr.parse(str(public))), None)
 
 
-def test_another_line_has_other_addresses() -> None:
+def test_network_change_replaces_the_advertised_addresses() -> None:
     stage = a_node()
     caller = Caller(stage)
     public = NetAddress("203.0.113.8", 30700)
     stage.feed(Moved((NetAddress("192.168.0.5", 30700), public)))
-    assert caller.told() == ((Multiaddr.parse(str(public)),),) * 2
+    assert caller.advertised() == ((Multiaddr.parse(str(public)),),) * 2
 
 
-def test_the_dht_tells_a_program_the_address_that_it_sees() -> None:
+def test_dht_answer_has_the_address_that_the_peer_observed() -> None:
     caller = Caller(a_node())
     stream = caller.connection.open(PROTOCOL)
     assert stream is not None
     question = DhtMessage(Kind.FIND_NODE, identity(1).public_key.multihash)
     caller.connection.send(stream, add_length_prefix(question.encode()))
-    caller.talk()
+    caller.exchange()
     (answer,) = [event.data for event in caller.events if isinstance(event, Received) and event.stream == stream]
     encoded = pop_prefixed(bytearray(answer), 65536)
     assert encoded is not None

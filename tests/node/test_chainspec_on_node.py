@@ -1,4 +1,4 @@
-"""The executable chain specification, run on the real node and the reference: both give the same answers."""
+"""The cases of the executable chain specification give the same results on the real node and on the reference."""
 
 from __future__ import annotations
 
@@ -10,5 +10,5 @@ from tests.support.differential import DifferentialDriver
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.name)
-def test_case(case: Case) -> None:
+def test_node_and_reference_agree_on_the_case(case: Case) -> None:
     play(case.make(), DifferentialDriver)

@@ -60,7 +60,7 @@ def as_written_by_0_3(stage: Stage) -> Stage:
 # --- the spec has a new upgrade
 
 
-def test_the_warning_says_how_many_blocks_were_disconnected_and_why() -> None:
+def test_warning_reports_how_many_blocks_were_disconnected_and_why() -> None:
     stage = restarted(node_with(PLAIN, *TRUNK, *UNMARKED), AT_5)
     assert tip(stage) == TRUNK[-1].hash
     (line,) = warnings(stage)
@@ -70,12 +70,12 @@ def test_the_warning_says_how_many_blocks_were_disconnected_and_why() -> None:
     assert warnings(restarted(stage, AT_5)) == [], "the next start disconnects nothing"
 
 
-def test_an_upgrade_in_the_future_disconnects_nothing() -> None:
+def test_future_upgrade_disconnects_nothing() -> None:
     stage = restarted(node_with(PLAIN, *TRUNK, *UNMARKED), AT_500)
     assert (tip(stage), warnings(stage)) == (UNMARKED[-1].hash, [])
 
 
-def test_the_warning_survives_a_crash_before_the_blocks_are_disconnected() -> None:
+def test_warning_survives_a_crash_before_the_disconnection() -> None:
     store = node_with(PLAIN, *TRUNK, *UNMARKED).store
     crashed = Stage(AT_5, store=store, held_back=(ReadBlocks,))
     assert tip(crashed) == UNMARKED[-1].hash
@@ -84,7 +84,7 @@ def test_the_warning_survives_a_crash_before_the_blocks_are_disconnected() -> No
     assert "disconnected 6 blocks" in warnings(stage)[0]
 
 
-def test_no_template_is_made_on_a_tip_that_is_being_disconnected() -> None:
+def test_template_waits_until_invalid_blocks_are_disconnected() -> None:
     stage = Stage(AT_5, store=node_with(PLAIN, *TRUNK, *UNMARKED).store, held_back=(ReadBlocks,))
     request = stage.ask_later(GetTemplate())
     stage.wait(5)
@@ -96,13 +96,13 @@ def test_no_template_is_made_on_a_tip_that_is_being_disconnected() -> None:
 
 
 @pytest.mark.parametrize("old_table", [False, True])
-def test_the_right_spec_restores_what_a_mistyped_height_disconnected(old_table: bool) -> None:
+def test_corrected_upgrade_height_restores_the_disconnected_blocks(old_table: bool) -> None:
     mistyped = restarted(node_with(PLAIN, *TRUNK, *UNMARKED), AT_5)
     stage = restarted(as_written_by_0_3(mistyped) if old_table else mistyped, AT_500)
     assert (tip(stage), warnings(stage)) == (UNMARKED[-1].hash, [])
 
 
-def test_a_mistyped_height_can_be_taken_back_after_mining_as_the_error_says() -> None:
+def test_mistyped_height_is_revertible_after_mining_by_invalidateblock() -> None:
     mistyped = submit(restarted(node_with(PLAIN, *TRUNK, *UNMARKED), AT_5), MARKED)
     with pytest.raises(ConfigError, match=f"invalidateblock {hash_hex(MARKED[0].hash)}"):
         restarted(mistyped, AT_500)
@@ -111,28 +111,28 @@ def test_a_mistyped_height_can_be_taken_back_after_mining_as_the_error_says() ->
 
 
 @pytest.mark.parametrize("old_table", [False, True])
-def test_reconsiderblock_does_not_bring_back_a_chain_that_the_spec_refuses(old_table: bool) -> None:
+def test_reconsiderblock_cannot_restore_a_chain_that_the_spec_refuses(old_table: bool) -> None:
     stage = restarted(node_with(PLAIN, *TRUNK, *UNMARKED), AT_5)
     stage = restarted(as_written_by_0_3(stage) if old_table else stage, AT_5)
     assert stage.ask(ReconsiderBlock(UNMARKED[-1].hash)) is None
     assert tip(stage) == TRUNK[-1].hash
 
 
-def test_a_stored_block_that_was_never_connected_is_refused_too() -> None:
+def test_stored_side_branch_block_is_refused_by_the_new_spec() -> None:
     other = forge(PLAIN, "other", TRUNK[-1])
     stage = restarted(node_with(PLAIN, *TRUNK, *UNMARKED, other), AT_5)
     assert tip(stage) == stage.node.queries.best_header.hash == TRUNK[-1].hash
     assert [event for event in stage.events if isinstance(event, BlockRefused)] == [], "it was not even tried"
 
 
-def test_a_pruned_node_that_cannot_go_back_does_not_start() -> None:
+def test_pruned_node_that_cannot_rewind_refuses_to_start() -> None:
     stage = node_with(PLAIN, *TRUNK, *UNMARKED)
     assert stage.store.prune(below=7, keep_bytes=0)
     with pytest.raises(ConfigError, match=r"rules change at block 5, but the blocks since then are pruned"):
         restarted(stage, AT_5)
 
 
-def test_a_chain_that_an_older_version_extended_past_a_known_upgrade() -> None:
+def test_unmarked_blocks_from_an_older_version_are_disconnected() -> None:
     """Version 0.2 ignores the stored table, so the table is no proof that the block has the mark."""
     table = node_with(AT_5, *TRUNK).store.table(TABLE)
     stage = node_with(PLAIN, *TRUNK, *UNMARKED)
@@ -144,7 +144,7 @@ def test_a_chain_that_an_older_version_extended_past_a_known_upgrade() -> None:
 # --- headers
 
 
-def test_a_retarget_rule_from_block_1_refuses_the_whole_chain() -> None:
+def test_retarget_rule_from_block_1_refuses_the_whole_chain() -> None:
     stage = restarted(node_with(PLAIN, *TRUNK), retarget_at(1))
     assert tip(stage) == ROOT.hash
     assert "disconnected 4 blocks (1 to 4)" in warnings(stage)[0]
@@ -153,14 +153,14 @@ def test_a_retarget_rule_from_block_1_refuses_the_whole_chain() -> None:
     assert tip(restarted(stage, PLAIN)) == TRUNK[-1].hash
 
 
-def test_a_retarget_rule_that_0_3_adopted_without_a_check_is_checked_once() -> None:
+def test_retarget_rule_adopted_unchecked_by_0_3_is_checked() -> None:
     stage = node_with(PLAIN, *TRUNK)
     stage.store.commit(Batch(tables={TABLE: Stage(retarget_at(1)).store.table(TABLE) or b""}))
     stage.store.advance()
     assert tip(restarted(as_written_by_0_3(stage), retarget_at(1))) == ROOT.hash
 
 
-def test_the_first_header_that_a_new_rule_refuses_may_come_after_its_height() -> None:
+def test_new_retarget_rule_may_refuse_only_a_later_header() -> None:
     """Under asert the bits stay the same while the blocks come on time."""
     early = forge(PLAIN, "early", TRUNK[-1], time=TRUNK[-1].time + 1)
     stage = restarted(node_with(PLAIN, *TRUNK, early, *grow(PLAIN, early, 2)), retarget_at(1, "asert", 0))
@@ -168,7 +168,7 @@ def test_the_first_header_that_a_new_rule_refuses_may_come_after_its_height() ->
     assert "block 6 does not follow its upgrade at block 1 (retarget)" in warnings(stage)[0]
 
 
-def test_stored_headers_without_bodies_are_judged_under_a_new_retarget_rule() -> None:
+def test_headers_without_bodies_are_rechecked_under_a_new_retarget_rule() -> None:
     """They have the new mark and the old bits, so only their headers show that they are invalid."""
     new = retarget_at(5)
     wrong = grow(new, TRUNK[-1], 3, "old bits")
@@ -182,7 +182,7 @@ def test_stored_headers_without_bodies_are_judged_under_a_new_retarget_rule() ->
     assert stage.node.queries.tip.height == 5
 
 
-def test_stored_headers_are_judged_when_a_retarget_rule_is_taken_back() -> None:
+def test_headers_are_rechecked_when_a_retarget_rule_is_removed() -> None:
     stage = node_with(retarget_at(5), *TRUNK)
     harder = forge(PLAIN, "new bits and no mark", TRUNK[-1], bits=HARDER)
     assert stage.ask(SubmitHeader(decode_header(harder.header))) is None
@@ -193,7 +193,7 @@ def test_stored_headers_are_judged_when_a_retarget_rule_is_taken_back() -> None:
 # --- block sizes and shared accounts from block 1
 
 
-def test_a_smaller_size_from_block_1_refuses_the_first_block_that_is_too_large() -> None:
+def test_smaller_size_limit_refuses_the_first_oversized_block() -> None:
     large = forge(PLAIN, "large", TRUNK[-1], [PAYER.transfer(PLAIN.genesis_hash, 0, ROOT.hash, 1, 0, bytes(500))])
     stage = node_with(PLAIN, *TRUNK, large, *grow(PLAIN, large, 1))
     assert restarted(stage, upgraded({"height": 1, "max_block_bytes": len(large.raw)})).node.queries.tip.height == 6
@@ -210,7 +210,7 @@ PAID = forge(SHARED, "paid", FUNDING, [shared_payment()])
 
 
 @pytest.mark.parametrize("network", [PLAIN, upgraded({"height": 3, "shared_accounts": True})])
-def test_shared_accounts_that_have_paid_cannot_be_lost_or_moved(network: Network) -> None:
+def test_shared_accounts_cannot_be_disabled_after_a_payment(network: Network) -> None:
     stage = node_with(SHARED, FUNDING, PAID)
     with pytest.raises(ConfigError, match=r"a shared account has paid in block 2 .* `shared_accounts = 1`"):
         restarted(stage, network)
@@ -219,7 +219,7 @@ def test_shared_accounts_that_have_paid_cannot_be_lost_or_moved(network: Network
         restarted(stage, network)
 
 
-def test_a_shared_payment_on_another_branch_is_refused_when_it_would_be_connected() -> None:
+def test_shared_payment_on_a_side_branch_is_refused_on_connection() -> None:
     empty = grow(PLAIN, FUNDING, 2, "empty")
     stage = restarted(node_with(SHARED, FUNDING, PAID, *empty), PLAIN)
     assert stage.ask(InvalidateBlock(empty[0].hash)) is None
@@ -230,13 +230,13 @@ def test_a_shared_payment_on_another_branch_is_refused_when_it_would_be_connecte
 # --- the spec lacks an upgrade
 
 
-def test_an_upgrade_has_passed_once_its_block_is_the_tip() -> None:
+def test_passed_upgrade_cannot_be_removed_from_the_spec() -> None:
     assert tip(restarted(node_with(AT_5, *TRUNK), PLAIN)) == TRUNK[-1].hash
     with pytest.raises(ConfigError, match="changed its rules at block 5"):
         restarted(node_with(AT_5, *TRUNK, MARKED[0]), PLAIN)
 
 
-def test_a_marked_branch_that_is_not_active_is_refused_when_it_would_be_connected() -> None:
+def test_marked_side_branch_is_refused_on_connection() -> None:
     longer = grow(PLAIN, TRUNK[1], 2, "longer")
     stage = node_with(AT_5, *TRUNK, *MARKED)
     assert stage.ask(InvalidateBlock(TRUNK[2].hash)) is None
@@ -245,17 +245,17 @@ def test_a_marked_branch_that_is_not_active_is_refused_when_it_would_be_connecte
     assert stage.node.queries.tip.height == 4
 
 
-def test_a_block_that_a_peer_sent_without_the_mark_is_valid_once_the_upgrade_is_postponed() -> None:
+def test_unmarked_block_becomes_valid_when_the_upgrade_is_postponed() -> None:
     stage = node_with(AT_5, *TRUNK)
     assert stage.ask(SubmitBlock(UNMARKED[0].raw)) == "bad-cb-mark"
     assert restarted(stage, AT_500).ask(SubmitBlock(UNMARKED[0].raw)) is None
 
 
-# --- the operator's marks
+# --- invalidateblock
 
 
 @pytest.mark.parametrize("old_table", [False, True])
-def test_an_upgrade_is_taken_back_by_invalidateblock_and_the_earlier_spec(old_table: bool) -> None:
+def test_upgrade_is_reverted_by_invalidateblock_and_the_earlier_spec(old_table: bool) -> None:
     stage = node_with(AT_5, *TRUNK, *MARKED)
     assert stage.ask(InvalidateBlock(MARKED[0].hash)) is None
     stage = restarted(as_written_by_0_3(stage) if old_table else stage, PLAIN)
@@ -264,7 +264,7 @@ def test_an_upgrade_is_taken_back_by_invalidateblock_and_the_earlier_spec(old_ta
 
 @pytest.mark.parametrize("height", [2, 5, 8])
 @pytest.mark.parametrize("has_bodies", [True, False])
-def test_no_change_of_the_spec_undoes_invalidateblock(height: int, has_bodies: bool) -> None:
+def test_invalidateblock_survives_any_change_of_the_spec(height: int, has_bodies: bool) -> None:
     chain = [*TRUNK, *UNMARKED]
     stage = node_with(PLAIN, *chain[: 10 if has_bodies else 1])
     stage.puppet().announce(*chain)
@@ -276,12 +276,12 @@ def test_no_change_of_the_spec_undoes_invalidateblock(height: int, has_bodies: b
     assert stage.node.queries.best_header.height == 10
 
 
-def test_a_start_with_the_same_spec_writes_nothing() -> None:
+def test_start_with_an_unchanged_spec_writes_nothing() -> None:
     stage = node_with(AT_5, *TRUNK, *MARKED)
     assert Stage(AT_5, store=stage.store, held_back=(Commit,)).held == []
 
 
-def test_a_template_request_that_still_waits_is_answered_at_a_stop() -> None:
+def test_waiting_template_request_is_answered_at_a_stop() -> None:
     stage = Stage(AT_5, store=node_with(PLAIN, *TRUNK, *UNMARKED).store, held_back=(ReadBlocks,))
     request = stage.ask_later(GetTemplate())
     stage.feed(Stop())

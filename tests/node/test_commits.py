@@ -15,7 +15,7 @@ NETWORK = Network()
 
 
 class Writer(LoneNode):
-    """Keeps the batches that it was given to write."""
+    """A node that records the batches that it commits."""
 
     def __init__(self) -> None:
         self.batches: list[Batch] = []
@@ -27,7 +27,7 @@ class Writer(LoneNode):
         super()._carry(effect)
 
 
-def test_header_body_and_state_of_a_new_block_are_written_together() -> None:
+def test_new_block_is_written_in_a_single_batch() -> None:
     node = Writer()
     node.batches.clear()
     block = forge(NETWORK, "first", genesis(NETWORK))

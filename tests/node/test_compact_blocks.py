@@ -1,4 +1,6 @@
-"""Compact blocks: made from the mempool, completed by peers, pushed on at once, and no way to lie or to stall."""
+"""Compact blocks are rebuilt from the mempool, completed by peers and pushed at once. A peer cannot use them to lie or
+to stall the node.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +60,7 @@ def points(stage: Stage, peer: Puppet) -> int:
     return stage.node.queries.points(peer.peer, stage.now)
 
 
-def test_a_block_is_made_from_the_mempool(stage: Stage) -> None:
+def test_block_is_rebuilt_from_the_mempool(stage: Stage) -> None:
     peer = stage.puppet()
     peer.say("txs", TRANSFERS)
     push(peer, FULL)
@@ -67,7 +69,7 @@ def test_a_block_is_made_from_the_mempool(stage: Stage) -> None:
     assert peer.wanted(BLOCK) == []
 
 
-def test_what_the_mempool_lacks_is_requested_from_the_sender(stage: Stage) -> None:
+def test_missing_transactions_are_requested_from_the_sender(stage: Stage) -> None:
     peer = stage.puppet()
     peer.say("txs", TRANSFERS[3:7])
     push(peer, FULL, prefilled=(0, 12))
@@ -78,7 +80,7 @@ def test_what_the_mempool_lacks_is_requested_from_the_sender(stage: Stage) -> No
     assert points(stage, peer) == 0
 
 
-def test_up_to_three_peers_are_asked_one_of_them_outbound(stage: Stage) -> None:
+def test_missing_transactions_are_requested_from_at_most_three_peers(stage: Stage) -> None:
     inbound = [stage.puppet() for _ in range(3)]
     outbound = [stage.puppet(inbound=False) for _ in range(2)]
     for peer in (*inbound, *outbound):
@@ -90,7 +92,7 @@ def test_up_to_three_peers_are_asked_one_of_them_outbound(stage: Stage) -> None:
     assert points(stage, inbound[0]) == 0, "too late is no offence"
 
 
-def test_who_does_not_deliver_delays_a_block_by_two_seconds(stage: Stage) -> None:
+def test_silent_sender_delays_a_block_by_two_seconds(stage: Stage) -> None:
     silent, honest = stage.puppet(), stage.chain_puppet([FULL], ready=False)
     honest.greet(work=0)
     push(silent, FULL)
@@ -101,7 +103,7 @@ def test_who_does_not_deliver_delays_a_block_by_two_seconds(stage: Stage) -> Non
     assert honest.wanted(BLOCK) == [FULL.hash]
 
 
-def test_a_peer_that_announces_and_shows_no_headers_can_be_asked_again(stage: Stage) -> None:
+def test_header_request_can_be_repeated_after_it_timed_out(stage: Stage) -> None:
     peer = stage.puppet()
     peer.take("get_headers")
     for _ in range(2):
@@ -110,7 +112,7 @@ def test_a_peer_that_announces_and_shows_no_headers_can_be_asked_again(stage: St
         stage.wait(11)
 
 
-def test_who_leaves_is_replaced_at_once(stage: Stage) -> None:
+def test_disconnected_sender_is_replaced_at_once(stage: Stage) -> None:
     first, honest = stage.puppet(), stage.chain_puppet([FULL], ready=False)
     honest.greet(work=0)
     push(first, FULL)
@@ -119,8 +121,8 @@ def test_who_leaves_is_replaced_at_once(stage: Stage) -> None:
     assert tip(stage) == FULL.hash
 
 
-def test_wrong_transactions_lead_to_the_whole_block(stage: Stage) -> None:
-    """As a collision of short ids does, so nobody is to blame yet."""
+def test_wrong_transactions_fall_back_to_the_full_block(stage: Stage) -> None:
+    """A collision of short ids has the same effect, so the peer is not penalised yet."""
     stage.puppet().say("txs", TRANSFERS[:1])  # with an empty mempool no compact form would be requested anyway
     liar = stage.chain_puppet([FULL], ready=False)
     liar.greet(work=0)
@@ -131,7 +133,7 @@ def test_wrong_transactions_lead_to_the_whole_block(stage: Stage) -> None:
     assert tip(stage) == FULL.hash
 
 
-def test_equal_short_ids_lead_to_the_whole_block(stage: Stage) -> None:
+def test_duplicate_short_ids_fall_back_to_the_full_block(stage: Stage) -> None:
     peer = stage.chain_puppet([FULL], ready=False)
     peer.greet(work=0)
     header, nonce, ids, prefilled = compact(FULL)
@@ -151,14 +153,14 @@ def test_equal_short_ids_lead_to_the_whole_block(stage: Stage) -> None:
     ],
     ids=["cut", "out of place", "out of order", "twice"],
 )
-def test_malformed_ones_are_protocol_errors(stage: Stage, fields: tuple[object, ...]) -> None:
+def test_malformed_compact_block_is_a_protocol_error(stage: Stage, fields: tuple[object, ...]) -> None:
     peer = stage.puppet()
     peer.say("compact_block", *fields)
     assert peer.farewell is not None
     assert peer.farewell[0] == "protocol_error"
 
 
-def test_a_bad_header_is_punished_and_a_bad_signature_is_not(stage: Stage) -> None:
+def test_bad_header_is_penalised_but_a_bad_signature_is_not(stage: Stage) -> None:
     careless, bad = stage.puppet(), stage.puppet()
     push(careless, forge(NETWORK, "forged", ROOT, [TRANSFERS[0][:-64] + bytes(64)]), prefilled=(0, 1))
     assert points(stage, careless) == 0
@@ -169,7 +171,7 @@ def test_a_bad_header_is_punished_and_a_bad_signature_is_not(stage: Stage) -> No
     assert tip(stage) == ROOT.hash
 
 
-def test_an_unknown_parent_costs_points_and_leads_to_headers(stage: Stage) -> None:
+def test_unknown_parent_costs_points_and_triggers_header_sync(stage: Stage) -> None:
     peer = stage.chain_puppet([FULL, forge(NETWORK, "next", FULL)], ready=False)
     peer.greet(work=0)
     push(peer, peer.chain[2])
@@ -201,8 +203,8 @@ def test_blocks_are_pushed_before_they_are_verified(stage: Stage) -> None:
 
 
 @pytest.mark.parametrize("is_compact", [True, False])
-def test_a_block_that_is_too_long_is_not_pushed(is_compact: bool) -> None:
-    """Whoever pushes one is disconnected by the peers that get it, and they would go on asking for it."""
+def test_oversized_block_is_not_pushed(is_compact: bool) -> None:
+    """Peers would disconnect a node that pushes such a block, and would keep requesting it."""
     small = Network(allocations=NETWORK.allocations, max_block_bytes=1_000)
     transfers = [payer.transfer(small.genesis_hash, 0, PAYERS[0].key, 1, 1000) for payer in PAYERS]
     stage, long = Stage(small), forge(small, "long", genesis(small), transfers)
@@ -217,8 +219,8 @@ def test_a_block_that_is_too_long_is_not_pushed(is_compact: bool) -> None:
     assert source.all("goodbye")[0][0] == "misbehaviour"
 
 
-def test_a_peer_that_has_another_block_after_all_is_asked_for_it(stage: Stage) -> None:
-    """It pushed a block before it had verified it, and then followed another one of the same height."""
+def test_rival_block_is_requested_after_a_pushed_block_goes_missing(stage: Stage) -> None:
+    """The peer pushed a block before it had verified the block, and then followed another one of the same height."""
     peer = stage.puppet()
     rival = forge(NETWORK, "rival", ROOT)
     push(peer, FULL)
@@ -229,7 +231,7 @@ def test_a_peer_that_has_another_block_after_all_is_asked_for_it(stage: Stage) -
     assert tip(stage) == rival.hash
 
 
-def test_what_was_new_here_is_sent_along(stage: Stage) -> None:
+def test_transactions_missing_from_our_mempool_are_prefilled(stage: Stage) -> None:
     source, listener = stage.puppet(), stage.puppet()
     listener.say("push_blocks", True)
     source.say("txs", TRANSFERS[2:])
@@ -239,7 +241,7 @@ def test_what_was_new_here_is_sent_along(stage: Stage) -> None:
     assert len(ids) == 6 * 10
 
 
-def test_one_block_a_height_is_pushed_and_nothing_after_it_was_switched_off(stage: Stage) -> None:
+def test_push_sends_one_block_per_height_until_switched_off(stage: Stage) -> None:
     listener, source = stage.puppet(), stage.puppet()
     listener.say("push_blocks", True)
     rival = forge(NETWORK, "rival", ROOT)
@@ -254,7 +256,7 @@ def test_one_block_a_height_is_pushed_and_nothing_after_it_was_switched_off(stag
     assert pushed(listener) == [FULL.header]
 
 
-def test_three_peers_are_asked_to_push_and_one_of_them_is_outbound(stage: Stage) -> None:
+def test_push_is_requested_from_three_peers_including_an_outbound_one(stage: Stage) -> None:
     outbound = stage.puppet(inbound=False)
     inbound = [stage.puppet() for _ in range(4)]
     block = ROOT
@@ -265,7 +267,7 @@ def test_three_peers_are_asked_to_push_and_one_of_them_is_outbound(stage: Stage)
     assert [peer.all("push_blocks") for peer in inbound] == [[[True], [False]]] * 2 + [[[True]]] * 2
 
 
-def test_a_wanted_block_comes_in_its_compact_form(stage: Stage) -> None:
+def test_recent_block_is_served_in_compact_form_on_request(stage: Stage) -> None:
     stage.chain_puppet([FULL]).leave()
     peer = stage.puppet()
     peer.say("want", COMPACT_BLOCK, [FULL.hash, ROOT.hash, bytes(32)])
@@ -274,7 +276,7 @@ def test_a_wanted_block_comes_in_its_compact_form(stage: Stage) -> None:
     assert peer.all("missing") == [[BLOCK, [bytes(32)]]]
 
 
-def test_the_next_block_is_requested_in_its_compact_form_where_there_is_a_mempool(stage: Stage) -> None:
+def test_next_block_is_requested_compact_if_the_mempool_has_transfers(stage: Stage) -> None:
     peer = stage.puppet()
     peer.say("txs", TRANSFERS)
     peer.announce(FULL)
@@ -283,7 +285,7 @@ def test_the_next_block_is_requested_in_its_compact_form_where_there_is_a_mempoo
     assert tip(stage) == FULL.hash
 
 
-def test_transactions_of_unknown_blocks_and_places(stage: Stage) -> None:
+def test_get_block_txs_rejects_unknown_blocks_and_positions(stage: Stage) -> None:
     stage.chain_puppet([FULL]).leave()
     peer = stage.puppet()
     peer.say("get_block_txs", bytes(32), [0])

@@ -1,4 +1,4 @@
-"""A crash between any two effects: nothing announced is lost, and the balances are right."""
+"""After a crash between any two effects, no announced block is lost and the balances are right."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class MachineCrash(Exception):  # noqa: N818 - not an error
 
 
 class FragileNode(LoneNode):
-    """A lone node that crashes before its n-th effect is carried out; a commit counts as three."""
+    """A lone node that crashes before its n-th effect is carried out. A commit has three crash points."""
 
     def __init__(self, rulebook: Rulebook, store: MemoryStore, gaps: int, announced: list[bytes]) -> None:
         self.gaps = gaps
@@ -60,7 +60,7 @@ def pay(sender: Signer, sequence: int, recipient: Signer, amount: int) -> bytes:
     return sender.transfer(NETWORK.genesis_hash, sequence, recipient.key, amount, fee=10)
 
 
-def story() -> list[Forged]:
+def competing_branches() -> list[Forged]:
     """Two branches that overtake each other twice, with transfers that differ between them.
 
     genesis -> a1 -> a2 -> a3 -> a4 -> a5*
@@ -84,7 +84,7 @@ def accounts(node: LoneNode) -> list[tuple[int, int]]:
 
 
 def replay(blocks: list[Forged], tip: bytes) -> list[tuple[int, int]]:
-    """The accounts after `tip`, by the reference chain fed with only its branch."""
+    """Returns the accounts after `tip`, computed by a reference chain that gets only the branch of `tip`."""
     chain = ReferenceChain(NETWORK.toml(), CLOCK)
     branch = "b" if tip in {block.hash for block in blocks if block.name.startswith("b")} else "a"
     for block in blocks:
@@ -94,8 +94,8 @@ def replay(blocks: list[Forged], tip: bytes) -> list[tuple[int, int]]:
     return [chain.account(key) for key in (ALICE.key, BOB.key, MINER)]
 
 
-def unplugged(store: MemoryStore, gaps: int, blocks: list[Forged]) -> list[bytes] | None:
-    """The tips announced before the crash; None if the run ended before it."""
+def run_until_crash(store: MemoryStore, gaps: int, blocks: list[Forged]) -> list[bytes] | None:
+    """Run a node until it crashes. Returns the tips that it announced, or None if it finished without a crash."""
     announced: list[bytes] = []
     try:
         node = FragileNode(Rulebook(spec_of(NETWORK)), store, gaps, announced)
@@ -106,11 +106,11 @@ def unplugged(store: MemoryStore, gaps: int, blocks: list[Forged]) -> list[bytes
     return None
 
 
-def test_every_gap() -> None:
-    blocks = story()
+def test_crash_at_any_point_keeps_announced_blocks_and_balances() -> None:
+    blocks = competing_branches()
     for gap in count():
         store = MemoryStore()
-        announced = unplugged(store, gap, blocks)
+        announced = run_until_crash(store, gap, blocks)
         if announced is None:
             break
         check_restart(store, announced, blocks)
@@ -137,8 +137,8 @@ def check_restart(store: MemoryStore, announced: list[bytes], blocks: list[Forge
     assert accounts(node) == replay(blocks, blocks[-1].hash)
 
 
-def test_restart_after_the_end_changes_nothing() -> None:
-    blocks = story()
+def test_clean_restart_keeps_the_tip_and_the_accounts() -> None:
+    blocks = competing_branches()
     store = MemoryStore()
     node = LoneNode(Rulebook(spec_of(NETWORK)), CLOCK, store)
     for block in blocks:

@@ -1,4 +1,4 @@
-"""Nodes in the DHT: what libp2p programs learn from them, and how they find each other there."""
+"""Nodes in the DHT: what libp2p peers learn from them, and how they find each other."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ from pychain.p2p.secure_channel import channels, libp2p_channels
 from pychain.p2p.states import Role
 from pychain.sim.world import World
 from tests.libp2p.pair import identity
-from tests.node.test_channel_seam import RULEBOOK
-from tests.node.test_libp2p_peers import NETWORK, Foreigner
+from tests.node.test_custom_channel import RULEBOOK
+from tests.node.test_libp2p_peers import NETWORK, Libp2pClient
 from tests.support.puppet import Stage
 
 GENESIS = RULEBOOK.spec.genesis_hash
@@ -29,7 +29,7 @@ ADDRESS = Multiaddr.parse("/ip4/203.0.113.1/tcp/4001")
 
 
 def a_world(names: str, bootstrap: str = "", expected: int = 1) -> World:
-    """Hosts with libp2p; those in `bootstrap` have the first one as a bootstrap peer, which they expect to be that."""
+    """Returns a world of libp2p hosts. The hosts in `bootstrap` dial the first host and expect identity `expected`."""
     world = World(RULEBOOK, seed=5)
     first = Endpoint(world.address_of(names[0]), identity(expected).peer_id)
     for number, name in enumerate(names, 1):
@@ -49,7 +49,7 @@ def peers(world: World, name: str) -> dict[PeerId | None, Role]:
     return {peer.identity: peer.role for peer in world.hosts[name].node.queries.peers() if peer.hello is not None}
 
 
-def test_nodes_that_know_only_the_same_bootstrap_peer_find_each_other() -> None:
+def test_nodes_with_the_same_bootstrap_peer_find_each_other() -> None:
     world = a_world("abc", bootstrap="bc")
     world.run_until(lambda: identity(3).peer_id in peers(world, "b"), 60)
     assert identity(1).peer_id not in peers(world, "b"), "a bootstrap peer need not be a peer"
@@ -58,7 +58,7 @@ def test_nodes_that_know_only_the_same_bootstrap_peer_find_each_other() -> None:
     assert all(peer.is_guest for peer in others), "whoever dialled"
 
 
-def test_a_bootstrap_peer_is_dialled_again() -> None:
+def test_bootstrap_peer_is_redialled_after_its_restart() -> None:
     world = a_world("ab", bootstrap="b")
     a, b = world.hosts.values()
     world.run_for(5)
@@ -69,27 +69,27 @@ def test_a_bootstrap_peer_is_dialled_again() -> None:
     world.run_until(lambda: len(b.node.queries.peers()) == 1, 60)
 
 
-def test_an_impostor_is_no_bootstrap_peer() -> None:
+def test_bootstrap_peer_with_a_wrong_identity_is_refused() -> None:
     world = a_world("ab", bootstrap="b", expected=9)
     world.run_for(5)
     assert not list(world.hosts["b"].node.queries.peers())
 
 
-class Program(Foreigner):
-    """A program that speaks the DHT alone."""
+class DhtClient(Libp2pClient):
+    """A libp2p peer that supports only the DHT."""
 
     def __init__(self, stage: Stage, number: int, version: str = "") -> None:
         self.dht = Kademlia(identity(number).peer_id, Random(number), (ADDRESS,))
         self.link: KademliaLink | None = None
         super().__init__(stage, number, About(version=version, protocols=(PROTOCOL,), addresses=(ADDRESS,)))
 
-    def take(self, event: Event) -> None:
+    def on_event(self, event: Event) -> None:
         if self.link is None:
             self.link = KademliaLink(self.connection, self.dht, PROTOCOL, "", 0)
         self.link.take(event, self.stage.mono_ns)
 
     def found(self, search: int | None) -> list[PeerId]:
-        """Ask the node, and nobody else; returns what a search finds."""
+        """Query only the node. Returns the peers that a search finds."""
         node = identity(1).peer_id
         while questions := self.dht.output(self.stage.mono_ns):
             for question in questions:
@@ -97,7 +97,7 @@ class Program(Foreigner):
                     self.link.ask(question)
                 else:
                     self.dht.failed(question.number)
-            self.talk()
+            self.exchange()
         return [contact.peer for each in self.dht.results() if each.search == search for contact in each.contacts]
 
 
@@ -110,26 +110,26 @@ def a_stage() -> Stage:
     )
 
 
-def test_programs_find_nodes_and_each_other() -> None:
+def test_dht_clients_find_nodes_and_each_other() -> None:
     stage = a_stage()
     nodes, listeners, *_ = [key_of(name.encode()) for name in provided_names(NETWORK.genesis_hash)]
-    peer = Foreigner(stage, 3)
+    peer = Libp2pClient(stage, 3)
     peer.join(services=LIBP2P_SERVICE, listen_port=4001)
-    program, other = Program(stage, 4), Program(stage, 5)
-    assert program.found(program.dht.find_providers(nodes, 0)) == [identity(3).peer_id]
-    assert program.found(program.dht.find_peer(identity(5).peer_id)) == [identity(5).peer_id]
+    client, other = DhtClient(stage, 4), DhtClient(stage, 5)
+    assert client.found(client.dht.find_providers(nodes, 0)) == [identity(3).peer_id]
+    assert client.found(client.dht.find_peer(identity(5).peer_id)) == [identity(5).peer_id]
     for key in (listeners, key_of(b"something of another network")):
         other.dht.provide(key)
         other.dht.poll(stage.mono_ns)
         other.found(None)
         other.dht.withdraw(key)
         expected = [identity(5).peer_id] if key == listeners else []
-        assert program.found(program.dht.find_providers(key, 0)) == expected
+        assert client.found(client.dht.find_providers(key, 0)) == expected
     stage.wait(CHANNEL_TIMEOUT_NS / seconds(1) + 1)
-    assert program.wire.closed is None, "who asks is a guest"
+    assert client.wire.closed is None, "who asks is a guest"
 
 
-def test_a_program_of_another_network_is_refused() -> None:
+def test_dht_client_of_another_network_is_refused() -> None:
     stage = a_stage()
-    assert Program(stage, 4, network_name(bytes(32))).wire.closed is not None
-    assert Program(stage, 5, "ipfs/0.1.0").wire.closed is None
+    assert DhtClient(stage, 4, network_name(bytes(32))).wire.closed is not None
+    assert DhtClient(stage, 5, "ipfs/0.1.0").wire.closed is None

@@ -45,8 +45,8 @@ def networks(draw: st.DrawFn) -> Network:
 
 @settings(max_examples=examples(40), phases=READABLE)
 @given(networks(), st.data())
-def test_any_story(network: Network, data: st.DataObject) -> None:
-    """Blocks come in nearly the order in which they were made, some of them again and again."""
+def test_node_matches_the_reference_on_random_block_trees(network: Network, data: st.DataObject) -> None:
+    """Blocks arrive in nearly the order in which they were made, and some arrive several times."""
     driver = DifferentialDriver(network.toml(), CLOCK)
     world, made = World(network, CLOCK), [root(network)]
     for number in range(data.draw(st.integers(1, 14))):
@@ -67,7 +67,7 @@ def test_any_story(network: Network, data: st.DataObject) -> None:
 
 
 def _submit(driver: DifferentialDriver, block: Grown, raw: bytes) -> None:
-    """Unless the operator has invalidated it: no rule has a code for that."""
+    """Submit a block, unless the operator has invalidated it: no rule has an error code for that."""
     known = driver.reference.specification.nodes.get(block.block.hash)
     if known is None or known.failure != OPERATOR:
         driver.submit(raw)

@@ -1,4 +1,4 @@
-"""Blocks that can no longer be disconnected: the node keeps its chain, says so, and lives."""
+"""Final blocks can no longer be disconnected. The node keeps its chain, logs a warning and keeps running."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def stage_without(*heights: int, record: bytes | None = None) -> Stage:
 
 @pytest.mark.parametrize("lost", [(5,), (7,), (1, 2, 3, 4, 5, 6, 7, 8)])
 @pytest.mark.parametrize("record", [None, b"\x05torn"])
-def test_a_heavier_branch_below_a_final_block_is_not_followed(lost: tuple[int, ...], record: bytes | None) -> None:
+def test_heavier_branch_below_a_final_block_is_not_followed(lost: tuple[int, ...], record: bytes | None) -> None:
     stage = stage_without(*lost, record=record)
     peer = stage.chain_puppet([*MAIN[:4], *FORK])
     assert stage.stopped is None
@@ -64,7 +64,7 @@ def test_a_heavier_branch_below_a_final_block_is_not_followed(lost: tuple[int, .
     assert stage.node.queries.warnings() == [], "and is the heaviest now"
 
 
-def test_a_branch_above_the_final_block_is_followed() -> None:
+def test_branch_above_the_final_block_is_followed() -> None:
     stage = stage_without(1, 2, 3, 4)
     stage.chain_puppet([*MAIN[:4], *FORK])
     assert tip(stage) == FORK[-1].hash
@@ -74,7 +74,7 @@ def test_a_branch_above_the_final_block_is_followed() -> None:
 # --- the operator's requests
 
 
-def test_a_final_block_cannot_be_invalidated() -> None:
+def test_final_block_cannot_be_invalidated() -> None:
     stage = stage_without(1, 2, 3)
     for block in MAIN[:3]:
         answer = stage.ask(InvalidateBlock(block.hash))
@@ -87,8 +87,8 @@ def test_a_final_block_cannot_be_invalidated() -> None:
     assert tip(stage) == MAIN[-1].hash
 
 
-def test_a_gap_between_undo_records_is_found_on_the_way() -> None:
-    """Only the lowest record is looked at before the chain goes back."""
+def test_gap_in_undo_records_is_detected_during_the_rewind() -> None:
+    """Only the lowest undo record is checked before the rewind begins."""
     stage = stage_without(6)
     answer = stage.ask(InvalidateBlock(MAIN[3].hash))
     assert isinstance(answer, Refused)
@@ -98,7 +98,7 @@ def test_a_gap_between_undo_records_is_found_on_the_way() -> None:
     assert tip(stage) == MAIN[5].hash
 
 
-def test_a_reconsidered_branch_below_a_final_block_is_not_followed() -> None:
+def test_reconsidered_branch_below_a_final_block_is_not_followed() -> None:
     stage = Stage(NETWORK)
     stage.chain_puppet(MAIN).leave()
     stage.chain_puppet([*MAIN[:4], *FORK]).leave()
@@ -111,8 +111,8 @@ def test_a_reconsidered_branch_below_a_final_block_is_not_followed() -> None:
     assert len(stage.node.queries.warnings()) == 1
 
 
-def test_a_start_with_an_invalid_mark_on_a_final_block_keeps_the_chain() -> None:
-    """As an interrupted invalidation leaves it."""
+def test_invalid_mark_on_a_final_block_is_cleared_at_startup() -> None:
+    """An interrupted invalidation leaves the store in this state."""
     stage = stage_without(1, 2, 3, 4, 5)
     store = stage.store
     record = next(record for record in store._visible_rows.index.values() if record.hash == MAIN[2].hash)
@@ -128,7 +128,7 @@ def test_a_start_with_an_invalid_mark_on_a_final_block_keeps_the_chain() -> None
         assert not entry.invalid
 
 
-def test_a_precious_block_is_preferred_to_its_equals() -> None:
+def test_precious_block_wins_among_tips_of_equal_work() -> None:
     stage = Stage(NETWORK)
     stage.chain_puppet(MAIN[:6]).leave()
     stage.chain_puppet([*MAIN[:4], *FORK[:2]]).leave()
@@ -145,7 +145,7 @@ def test_a_precious_block_is_preferred_to_its_equals() -> None:
 
 
 def pruned_minority() -> tuple[World, Host, Host]:
-    """Two hosts that grew apart below the blocks that the first one has pruned; the other one's branch is heavier."""
+    """Returns two hosts that forked below the pruned height of the first one. The second has the heavier branch."""
     world = World(Rulebook(packaged_spec("dev")), 1)
     pruned, other = world.add("pruned"), world.add("other", ["pruned"])
     world.start()
@@ -160,7 +160,7 @@ def pruned_minority() -> tuple[World, Host, Host]:
     return world, pruned, other
 
 
-def test_a_pruned_minority_lives_on_its_branch_and_rests() -> None:
+def test_pruned_node_stays_on_its_lighter_branch_without_request_loops() -> None:
     world, pruned, other = pruned_minority()
     own = pruned.node.queries.tip
     world.run_for(60)

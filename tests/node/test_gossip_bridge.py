@@ -1,4 +1,4 @@
-"""The bridge to gossipsub: a program that speaks only that hears of blocks, and brings blocks and transactions."""
+"""The gossipsub bridge: a peer that supports only gossipsub receives blocks, and publishes blocks and transactions."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from pychain.p2p.messages import STANDARD, CompactBlock, Prefilled
 from pychain.p2p.secure_channel import channels, libp2p_channels
 from pychain.testing.chainspec.forge import Forged, genesis
 from tests.libp2p.pair import identity
-from tests.node.test_libp2p_peers import NETWORK, Foreigner
+from tests.node.test_libp2p_peers import NETWORK, Libp2pClient
 from tests.support.puppet import Stage, grow
 
 BLOCKS, TXS = topics(NETWORK.genesis_hash)
@@ -39,52 +39,52 @@ def a_stage() -> Stage:
     )
 
 
-class Guest(Foreigner):
-    """A program that speaks gossipsub and not the peer protocol."""
+class Guest(Libp2pClient):
+    """A libp2p peer that supports gossipsub but not the peer protocol."""
 
     def __init__(self, stage: Stage, number: int = 3, settling_s: int = 3) -> None:
         self.router = Gossipsub(identity(number), Random(number), message_id)
         self.link: GossipLink | None = None
-        self.heard: list[Arrived] = []
+        self.arrived: list[Arrived] = []
         super().__init__(stage, number, About(agent="guest", protocols=PROTOCOLS))
         for topic in (BLOCKS, TXS):
             self.router.subscribe(topic, stage.mono_ns)
         self.pass_time(settling_s)
 
-    def take(self, event: Event) -> None:
+    def on_event(self, event: Event) -> None:
         if self.link is None:
             self.link = GossipLink(self.connection, self.router, "host", outbound=True)
-        for told in self.link.take(event, self.stage.mono_ns) or ():
-            if isinstance(told, Arrived):
-                self.heard.append(told)
-                self.router.judge(told.identifier, Verdict.ACCEPT)
+        for result in self.link.take(event, self.stage.mono_ns) or ():
+            if isinstance(result, Arrived):
+                self.arrived.append(result)
+                self.router.judge(result.identifier, Verdict.ACCEPT)
 
     def pass_time(self, duration_s: int) -> None:
         """Let time pass for the node and for the guest."""
         for _ in range(duration_s):
             self.router.poll(self.stage.mono_ns)
-            self.talk()
+            self.exchange()
             self.stage.wait(1)
-        self.talk()
+        self.exchange()
 
-    def talk(self) -> None:
-        super().talk()
+    def exchange(self) -> None:
+        super().exchange()
         while output := self.router.output():
             for _, data in output:
                 assert self.link is not None
                 self.link.send(data)
-            super().talk()
+            super().exchange()
 
     def publish(self, topic: str, data: bytes) -> None:
         self.router.publish(topic, data, self.stage.mono_ns)
-        self.talk()
+        self.exchange()
 
 
 def published(block: Forged) -> bytes:
     return block_message(decode_block(block.raw))
 
 
-def test_a_guest_stays_and_hears_of_new_blocks() -> None:
+def test_guest_stays_connected_and_receives_new_blocks() -> None:
     stage = a_stage()
     guest = Guest(stage)
     guest.pass_time(CHANNEL_TIMEOUT_NS // seconds(1) + 5)
@@ -92,33 +92,34 @@ def test_a_guest_stays_and_hears_of_new_blocks() -> None:
     (block,) = grow(NETWORK, genesis(NETWORK), 1)
     stage.deliver(BlockMined(block.raw))
     guest.pass_time(2)
-    assert [(each.topic, each.data) for each in guest.heard] == [(BLOCKS, published(block))]
-    assert decode_header(guest.heard[0].data[:80]).hash == block.hash
+    assert [(each.topic, each.data) for each in guest.arrived] == [(BLOCKS, published(block))]
+    assert decode_header(guest.arrived[0].data[:80]).hash == block.hash
 
 
-def test_a_program_that_comes_again_hears_the_next_block_whichever_connection_dies() -> None:
-    """Its link dies without a close, and it comes as a new process of the same identity. The node cannot know which of
-    the connections are dead until nobody answers there."""
+def test_reconnected_guest_receives_blocks_whichever_connection_dies() -> None:
+    """The guest's link dies without a close, and it reconnects as a new process with the same identity. The node cannot
+    know which connection is dead until that connection times out.
+    """
     stage = a_stage()
     blocks = iter(grow(NETWORK, genesis(NETWORK), 3))
 
-    def hears(guest: Guest) -> bool:
-        guest.heard.clear()
+    def receives_next_block(guest: Guest) -> bool:
+        guest.arrived.clear()
         stage.deliver(BlockMined(next(blocks).raw))
         guest.pass_time(2)
-        return len(guest.heard) == 1
+        return len(guest.arrived) == 1
 
     silent, back = Guest(stage), Guest(stage)
     assert silent.wire.closed is None
-    assert hears(back)
+    assert receives_next_block(back)
     stage.closed(silent.wire, "nobody answers")
-    assert hears(back)
+    assert receives_next_block(back)
     again = Guest(stage)
     stage.closed(again.wire, "it leaves")
-    assert hears(back), "the node goes on with the older connection"
+    assert receives_next_block(back), "the node goes on with the older connection"
 
 
-def test_a_block_that_a_guest_publishes_is_connected_and_goes_on_to_others_once() -> None:
+def test_published_block_is_connected_and_forwarded_once() -> None:
     stage = a_stage()
     publisher, other = Guest(stage, 3), Guest(stage, 4)
     (block,) = grow(NETWORK, genesis(NETWORK), 1)
@@ -127,26 +128,26 @@ def test_a_block_that_a_guest_publishes_is_connected_and_goes_on_to_others_once(
     for _ in range(3):
         publisher.pass_time(1)
         other.pass_time(1)
-    assert [each.data for each in other.heard] == [published(block)]
-    assert publisher.heard == [], "nothing comes back"
+    assert [each.data for each in other.arrived] == [published(block)]
+    assert publisher.arrived == [], "nothing comes back"
 
 
 @pytest.mark.parametrize("spoil", ["header", "compact block", "garbage"])
-def test_what_is_invalid_goes_nowhere_and_costs_score(spoil: str) -> None:
+def test_invalid_message_is_not_forwarded_and_lowers_the_score(spoil: str) -> None:
     stage = a_stage()
     publisher, other = Guest(stage, 3), Guest(stage, 4)
     (block,) = grow(NETWORK, genesis(NETWORK), 1)
     whole = published(block)
     publisher.publish(BLOCKS, {"header": whole[:68] + bytes(12), "compact block": whole[:-9], "garbage": b"x"}[spoil])
     other.pass_time(2)
-    assert other.heard == []
+    assert other.arrived == []
     bridge = stage.node._parts.bridge
     assert bridge is not None
     assert bridge._router.scores.score(identity(3).peer_id) < 0
 
 
 @pytest.mark.parametrize("lie", ["wrong body", "no body"])
-def test_block_with_a_wrong_body_or_none_does_not_hide_the_right_one(lie: str) -> None:
+def test_wrong_or_missing_body_does_not_hide_the_right_one(lie: str) -> None:
     stage = a_stage()
     liar, honest = Guest(stage, 3), Guest(stage, 4)
     (block,) = grow(NETWORK, genesis(NETWORK), 1)
@@ -154,10 +155,10 @@ def test_block_with_a_wrong_body_or_none_does_not_hide_the_right_one(lie: str) -
     liar.publish(BLOCKS, block.header + (wrong if lie == "wrong body" else b""))
     honest.publish(BLOCKS, published(block))
     assert stage.node.queries.tip.hash == block.hash
-    assert block.header + wrong not in [each.data for each in honest.heard]
+    assert block.header + wrong not in [each.data for each in honest.arrived]
 
 
-def test_message_of_a_guest_over_its_rate_limit_is_still_accepted_from_another(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rate_limited_message_is_still_accepted_from_another_guest(monkeypatch: pytest.MonkeyPatch) -> None:
     stage = a_stage()
     flooder, honest = Guest(stage, 3), Guest(stage, 4)
     (block,) = grow(NETWORK, genesis(NETWORK), 1)
@@ -169,7 +170,7 @@ def test_message_of_a_guest_over_its_rate_limit_is_still_accepted_from_another(m
     assert stage.node.queries.tip.hash == block.hash
 
 
-def test_a_program_that_comes_again_and_again_takes_no_places_from_others() -> None:
+def test_reconnecting_guest_cannot_use_up_the_guest_slots() -> None:
     stage = a_stage()
     guests = [Guest(stage, settling_s=0) for _ in range(MAX_GUESTS + 1)]
     assert [guest.wire.closed is None for guest in guests] == [
@@ -178,7 +179,7 @@ def test_a_program_that_comes_again_and_again_takes_no_places_from_others() -> N
     assert Guest(stage, 4).wire.closed is None
 
 
-def test_guests_have_a_number_of_places() -> None:
+def test_number_of_guests_is_limited() -> None:
     stage = a_stage()
     guests = [Guest(stage, 10 + number, settling_s=0) for number in range(MAX_GUESTS + 1)]
     assert [guest.wire.closed is None for guest in guests] == [True] * MAX_GUESTS + [False]

@@ -1,4 +1,6 @@
-"""Blocks and transactions of later versions: refused as such, from honest peers, and only until the node is updated."""
+"""Blocks and transactions of later versions are refused as such, without a penalty, and only until the node is
+updated.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +44,7 @@ def stage() -> Stage:
 
 
 def bring(stage: Stage, block: Forged, way: str) -> ChainPuppet:
-    """A peer of a later version that has this block."""
+    """Connect a peer of a later version, which delivers this block in the given way."""
     peer = stage.chain_puppet(TRUNK)
     peer.follow([*TRUNK, block])
     if way == "fetched":
@@ -66,7 +68,7 @@ def refusals(stage: Stage) -> list[BlockRefused]:
 
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("why", NEWER)
-def test_a_block_of_a_later_version_is_refused_as_such_and_its_sender_stays(stage: Stage, why: str, way: str) -> None:
+def test_later_version_block_is_refused_without_penalising_its_sender(stage: Stage, why: str, way: str) -> None:
     block = NEWER[why]
     listener = stage.puppet()
     listener.say("push_blocks", True)
@@ -81,8 +83,8 @@ def test_a_block_of_a_later_version_is_refused_as_such_and_its_sender_stays(stag
     assert not listener.all("compact_block"), "peers that know no more than this node would punish it"
 
 
-def test_a_chain_of_a_later_version_is_watched_and_not_followed(stage: Stage) -> None:
-    """Its blocks come without end, their bodies are not fetched, and a block of ours is still the next one."""
+def test_later_version_chain_is_tracked_but_not_followed(stage: Stage) -> None:
+    """Its headers keep arriving, its bodies are not fetched, and a block of ours still becomes the tip."""
     first = NEWER["a transaction has type 9"]
     peer = bring(stage, first, "fetched")
     rest = grow(NETWORK, first, 30, "newer")
@@ -105,8 +107,10 @@ def test_a_chain_of_a_later_version_is_watched_and_not_followed(stage: Stage) ->
     assert stage.node.queries.warnings() == [], "no more"
 
 
-def test_headers_under_new_rules_are_no_offence(stage: Stage) -> None:
-    """After a mark the difficulty may follow another rule; before it, the same headers cost the connection."""
+def test_headers_after_an_unknown_mark_are_not_penalised(stage: Stage) -> None:
+    """After a mark, the difficulty may follow another rule. Before the mark, the same header gets the peer
+    disconnected.
+    """
     marked = NEWER["the coinbase marks new rules by 101 bytes of extra"]
     peer = bring(stage, marked, "fetched")
     peer.announce(forge(NETWORK, "harder", marked, bits=0x1F7FFFFF))
@@ -116,7 +120,7 @@ def test_headers_under_new_rules_are_no_offence(stage: Stage) -> None:
     assert "bad-diffbits" in peer.farewell[1]
 
 
-def test_the_store_lets_the_next_version_judge_again(stage: Stage) -> None:
+def test_later_version_block_is_checked_again_after_a_restart(stage: Stage) -> None:
     block = NEWER["a transaction has type 9"]
     bring(stage, block, "fetched")
     stage.wait(60)
@@ -130,7 +134,7 @@ def test_the_store_lets_the_next_version_judge_again(stage: Stage) -> None:
     assert entry.needs_newer
 
 
-def test_what_is_submitted_here_is_answered(stage: Stage) -> None:
+def test_submitted_later_version_block_returns_needs_newer_version(stage: Stage) -> None:
     block = NEWER["a transaction has type 9"]
     assert stage.ask(SubmitBlock(block.raw)) == "needs-newer-version"
     (child,) = grow(NETWORK, block, 1)
@@ -152,7 +156,7 @@ class Relayer(ChainPuppet):
             super().on_message(said)
 
 
-def test_a_transaction_of_a_later_type_is_fetched_once_and_no_offence(stage: Stage) -> None:
+def test_later_transaction_type_is_fetched_once_without_a_penalty(stage: Stage) -> None:
     relayers = [stage.connect(Relayer) for _ in range(3)]
     for relayer in relayers:
         relayer.say("inv", TRANSACTION, [wire.sha256d(TYPE_9)])
@@ -162,12 +166,12 @@ def test_a_transaction_of_a_later_type_is_fetched_once_and_no_offence(stage: Sta
     assert not relayers[0].wanted(BLOCK)
 
 
-def test_a_submitted_transaction_of_a_later_type_is_refused_in_clear_words(stage: Stage) -> None:
+def test_submitted_later_transaction_type_is_refused_with_a_reason(stage: Stage) -> None:
     answer = stage.ask(SubmitTransfer(TYPE_9))
     assert answer == Refused("needs-newer-version", "transaction type 9 needs a newer pychain")
 
 
-def test_what_is_no_transaction_of_any_version_is_still_an_offence(stage: Stage) -> None:
+def test_malformed_later_transaction_is_still_penalised(stage: Stage) -> None:
     peer = stage.puppet()
     peer.say("txs", [wire.later(9, bytes(151))])
     assert peer.farewell is not None

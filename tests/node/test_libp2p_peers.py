@@ -1,4 +1,6 @@
-"""libp2p peers of whole nodes: another node that dials with libp2p, strangers' floods, and what the peer is told."""
+"""Whole nodes with libp2p peers: syncing over libp2p, floods from third-party peers, and how a peer learns why it is
+disconnected.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +30,7 @@ from pychain.testing.chainspec.forge import genesis
 from pychain.testing.chainspec.network import Network
 from pychain.wallet.keys import dev_key
 from tests.libp2p.pair import identity
-from tests.node.test_channel_seam import RULEBOOK
+from tests.node.test_custom_channel import RULEBOOK
 from tests.support.puppet import BLOCK, Puppet, Stage, grow, hello, message
 
 NETWORK = Network()
@@ -53,7 +55,7 @@ def test_nodes_sync_over_libp2p() -> None:
     assert PROTOCOL in peer.channel.protocols
 
 
-def test_a_node_that_understands_only_libp2p_is_dialled_so_the_second_time() -> None:
+def test_libp2p_only_node_is_redialled_with_libp2p() -> None:
     world = World(RULEBOOK, seed=3)
     a = world.add("a", config=config(1, dials_libp2p=True))  # its listener's channel is libp2p's too
     b = world.add("b", config=config(2))
@@ -65,7 +67,7 @@ def test_a_node_that_understands_only_libp2p_is_dialled_so_the_second_time() -> 
 
 
 class Wire(Puppet):
-    """A connection whose bytes are kept as they come."""
+    """A connection that buffers the raw bytes that the node sends."""
 
     def __init__(self, stage: Stage, peer: int, address: NetAddress, inbound: bool) -> None:
         super().__init__(stage, peer, address, inbound)
@@ -76,8 +78,8 @@ class Wire(Puppet):
         self.raw += data
 
 
-class Foreigner:
-    """A libp2p program at a real node."""
+class Libp2pClient:
+    """A third-party libp2p peer that is connected to a real node."""
 
     def __init__(self, stage: Stage, number: int = 3, about: About | None = None) -> None:
         self.stage = stage
@@ -85,26 +87,26 @@ class Foreigner:
         about = about or About(agent="stranger")
         self.connection = Connection(identity(number), True, SeededEntropy(number, "stranger"), about)
         self.events: list[Event] = []
-        self.talk()
+        self.exchange()
 
-    def talk(self) -> None:
-        """Carry bytes until neither side has any."""
+    def exchange(self) -> None:
+        """Exchange bytes until neither side has any to send."""
         while (sent := self.connection.output()) or self.wire.raw:
             self.wire.send(sent)
             came, self.wire.raw = self.wire.raw, b""
             for event in self.connection.receive(came):
-                self.take(event)
+                self.on_event(event)
 
-    def take(self, event: Event) -> None:
-        """Act on an event."""
+    def on_event(self, event: Event) -> None:
+        """Handle an event of the connection."""
         self.events.append(event)
 
     def join(self, **told: Any) -> int:
-        """Open the stream of the peer protocol and say hello on it."""
+        """Open the stream of the peer protocol and send hello on it."""
         stream = self.connection.open(PROTOCOL)
         assert stream is not None
         self.connection.send(stream, hello(NETWORK.genesis_hash, nonce=77, **told))
-        self.talk()
+        self.exchange()
         return stream
 
 
@@ -112,92 +114,92 @@ def a_stage() -> Stage:
     return Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, channel=config(1).channel))
 
 
-def test_a_stranger_with_a_libp2p_stack_is_a_full_peer() -> None:
+def test_third_party_libp2p_client_becomes_a_full_peer() -> None:
     stage = a_stage()
-    foreigner = Foreigner(stage)
-    stream = foreigner.join()
-    assert StreamReady(stream, PROTOCOL, False) in foreigner.events
-    came = b"".join([event.data for event in foreigner.events if isinstance(event, Received)])
+    client = Libp2pClient(stage)
+    stream = client.join()
+    assert StreamReady(stream, PROTOCOL, False) in client.events
+    came = b"".join([event.data for event in client.events if isinstance(event, Received)])
     first = next(FrameReader(4096).feed(came))
     assert isinstance(STANDARD.decode(first), Hello)
     (peer,) = stage.node.queries.peers()
     assert (peer.state, peer.identity) == (PeerState.READY, identity(3).peer_id)
-    assert foreigner.connection.about.observed == Multiaddr.parse(str(foreigner.wire.address))
+    assert client.connection.about.observed == Multiaddr.parse(str(client.wire.address))
 
 
-def test_one_connection_is_one_peer() -> None:
-    foreigner = Foreigner(a_stage())
-    foreigner.join()
-    second = foreigner.join()
-    assert foreigner.events[-1] == Reset(second)
-    assert foreigner.wire.closed is None
+def test_second_peer_protocol_stream_is_reset() -> None:
+    client = Libp2pClient(a_stage())
+    client.join()
+    second = client.join()
+    assert client.events[-1] == Reset(second)
+    assert client.wire.closed is None
 
 
-def test_a_connection_that_never_asks_for_the_peer_protocol_ends() -> None:
+def test_connection_without_the_peer_protocol_times_out() -> None:
     stage = a_stage()
-    foreigner = Foreigner(stage)
-    foreigner.connection.ping()
-    foreigner.talk()
-    assert PingAnswered() in foreigner.events
+    client = Libp2pClient(stage)
+    client.connection.ping()
+    client.exchange()
+    assert PingAnswered() in client.events
     stage.wait(CHANNEL_TIMEOUT_NS / 1e9 + 1)
-    assert foreigner.wire.closed is not None
-    assert "10 s" in foreigner.wire.closed
+    assert client.wire.closed is not None
+    assert "10 s" in client.wire.closed
 
 
-def test_a_program_hears_why_it_is_disconnected() -> None:
-    """By yamux's Go Away, the only word for it that every program understands."""
+def test_disconnected_libp2p_peer_receives_the_reason() -> None:
+    """The reason is sent as yamux's Go Away, which every libp2p implementation understands."""
     stage = a_stage()
-    idle, faulty = Foreigner(stage), Foreigner(stage, 4)
+    idle, faulty = Libp2pClient(stage), Libp2pClient(stage, 4)
     stream = faulty.join()
     faulty.events.clear()
     faulty.connection.send(stream, bytes(8))
-    faulty.talk()
+    faulty.exchange()
     stage.wait(CHANNEL_TIMEOUT_NS / 1e9 + 1)
-    idle.talk()
+    idle.exchange()
     assert (idle.connection.farewell, faulty.connection.farewell) == (GoAway.NORMAL, GoAway.PROTOCOL_ERROR)
     came = b"".join([event.data for event in faulty.events if isinstance(event, Received)])
     assert isinstance(STANDARD.decode(next(FrameReader(4096).feed(came))), Goodbye), "and in words before"
     assert faulty.events[-1] == Ended(stream)
 
 
-def test_the_end_of_the_stream_ends_the_peer() -> None:
-    foreigner = Foreigner(a_stage())
-    foreigner.connection.close(foreigner.join())
-    foreigner.talk()
-    assert foreigner.wire.closed is not None
-    assert "the stream was closed" in foreigner.wire.closed
+def test_closing_the_stream_disconnects_the_peer() -> None:
+    client = Libp2pClient(a_stage())
+    client.connection.close(client.join())
+    client.exchange()
+    assert client.wire.closed is not None
+    assert "the stream was closed" in client.wire.closed
 
 
 @pytest.mark.parametrize("flood", ["streams", "pings"])
-def test_a_flood_of_small_frames_ends_the_peer(flood: str) -> None:
+def test_flood_of_small_frames_disconnects_the_peer(flood: str) -> None:
     stage = a_stage()
-    foreigner = Foreigner(stage)
-    foreigner.join()
+    client = Libp2pClient(stage)
+    client.join()
     for _ in range(100 + OVERHEAD_RATE.burst // 20):
         for _ in range(20):
             if flood == "pings":
-                foreigner.connection.ping()
-            elif (stream := foreigner.connection.open("/nothing/1")) is not None:
-                foreigner.connection.reset(stream)
-        foreigner.talk()
-    assert foreigner.wire.closed is not None
-    assert "more messages than allowed" in foreigner.wire.closed
+                client.connection.ping()
+            elif (stream := client.connection.open("/nothing/1")) is not None:
+                client.connection.reset(stream)
+        client.exchange()
+    assert client.wire.closed is not None
+    assert "more messages than allowed" in client.wire.closed
 
 
-def test_a_peer_that_gives_no_room_is_served_no_further() -> None:
-    """It asks for blocks, and never lets the node send more than yamux's first window."""
+def test_serving_pauses_when_the_peers_window_is_full() -> None:
+    """The peer requests blocks, but never extends yamux's initial window."""
     stage = a_stage()
     blocks = grow(NETWORK, genesis(NETWORK), 40)
     for block in blocks:
         stage.deliver(BlockMined(block.raw))
-    foreigner = Foreigner(stage)
-    stream = foreigner.join()
+    client = Libp2pClient(stage)
+    stream = client.join()
     asked = message("want", BLOCK, [block.hash for block in blocks])
     (peer,) = stage.node.queries.peers()
     most = 0
     for _ in range(200):
-        foreigner.connection.send(stream, asked)
-        foreigner.talk()
+        client.connection.send(stream, asked)
+        client.exchange()
         most = max(most, peer.channel.held)
     assert 0 < most < UNSENT_PAUSE + stage.frame_limit
-    assert foreigner.wire.closed is None
+    assert client.wire.closed is None

@@ -1,4 +1,4 @@
-"""The transfers submitted to a node: one peer hears of them first, so that their origin stays hidden."""
+"""Transfers that are submitted to a node are announced to one peer first, so that their origin stays hidden."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def pay(sequence: int) -> bytes:
     return ALICE.transfer(NETWORK.genesis_hash, sequence, ALICE.key, 1, 1000)
 
 
-def told(peer: Puppet) -> list[bytes]:
+def announced_to(peer: Puppet) -> list[bytes]:
     return [txid for fields in peer.all("inv") if fields[0] == TRANSACTION for txid in fields[1]]
 
 
@@ -33,44 +33,44 @@ def stage() -> Stage:
     return Stage(NETWORK)
 
 
-def test_one_peer_that_we_dialled_hears_of_them_first(stage: Stage) -> None:
+def test_local_transfers_are_announced_to_one_outbound_peer_first(stage: Stage) -> None:
     inbound = [stage.puppet() for _ in range(4)]
     outbound = [stage.puppet(inbound=False) for _ in range(4)]
     txids = [submit(stage, sequence) for sequence in range(10)]
-    first = [peer for peer in (*inbound, *outbound) if told(peer)]
+    first = [peer for peer in (*inbound, *outbound) if announced_to(peer)]
     assert len(first) == 1
     assert first[0] in outbound
-    assert told(first[0]) == txids
+    assert announced_to(first[0]) == txids
     stage.wait(60)
-    assert all(told(peer) == txids for peer in (*inbound, *outbound))
+    assert all(announced_to(peer) == txids for peer in (*inbound, *outbound))
 
 
-def test_a_steady_stream_reaches_the_first_peer_in_batches_and_in_order(stage: Stage) -> None:
+def test_steady_stream_reaches_the_first_peer_in_ordered_batches(stage: Stage) -> None:
     peer = stage.puppet(inbound=False)
     txids = []
     for sequence in range(60):
         txids.append(submit(stage, sequence))
         stage.wait(0.01)
     stage.wait(0.2)
-    assert told(peer) == txids
+    assert announced_to(peer) == txids
     assert len(peer.all("inv")) < 20
 
 
-def test_the_first_peer_stays_the_same_for_minutes(stage: Stage) -> None:
+def test_first_peer_stays_the_same_for_minutes(stage: Stage) -> None:
     outbound = [stage.puppet(inbound=False) for _ in range(8)]
     first = []
     for sequence in range(20):
         txid = submit(stage, sequence)
-        first += [peer for peer in outbound if txid in told(peer)]
+        first += [peer for peer in outbound if txid in announced_to(peer)]
         stage.wait(10)
     assert len(first) == 20
     assert len(set(first)) == 1
 
 
-def test_once_another_peer_has_heard_of_it_everybody_may(stage: Stage) -> None:
+def test_announcement_by_another_peer_ends_the_head_start(stage: Stage) -> None:
     peers = [stage.puppet(inbound=False) for _ in range(3)]
     txid = submit(stage, 0)
-    (first,) = [peer for peer in peers if told(peer)]
+    (first,) = [peer for peer in peers if announced_to(peer)]
     second, third = [peer for peer in peers if peer is not first]
     first.say("inv", TRANSACTION, [txid])
     held = stage.node._parts.local_announcer.held
@@ -78,46 +78,46 @@ def test_once_another_peer_has_heard_of_it_everybody_may(stage: Stage) -> None:
     second.say("inv", TRANSACTION, [txid])
     assert txid not in stage.node._parts.local_announcer.held
     stage.wait(5)
-    assert told(third) == [txid]
+    assert announced_to(third) == [txid]
 
 
-def test_without_a_peer_that_we_dialled_all_are_told(stage: Stage) -> None:
+def test_node_without_outbound_peers_announces_to_all_peers(stage: Stage) -> None:
     peers = [stage.puppet() for _ in range(3)]
     txid = submit(stage, 0)
     stage.wait(5)
-    assert all(told(peer) == [txid] for peer in peers)
+    assert all(announced_to(peer) == [txid] for peer in peers)
 
 
-def test_a_new_peer_does_not_hear_of_one_during_the_head_start(stage: Stage, monkeypatch) -> None:
+def test_mempool_request_does_not_reveal_a_held_transfer(stage: Stage, monkeypatch) -> None:
     monkeypatch.setattr("pychain.p2p.transfers.local_announcer.HEAD_START_NS", 10**15)
     stage.puppet(inbound=False)
     submit(stage, 0)
     monitor = stage.puppet()
     monitor.say("get_mempool")
     stage.wait(30)
-    assert told(monitor) == []
+    assert announced_to(monitor) == []
 
 
-def test_those_that_are_held_go_first_when_the_first_peer_is_gone(stage: Stage, monkeypatch) -> None:
+def test_held_transfers_keep_their_order_when_the_first_peer_leaves(stage: Stage, monkeypatch) -> None:
     monkeypatch.setattr("pychain.p2p.transfers.local_announcer.HEAD_START_NS", 10**15)
     listener, first = stage.puppet(), stage.puppet(inbound=False)
     txids = [submit(stage, 0)]
     first.leave()
     txids.append(submit(stage, 1))
     stage.wait(60)
-    assert told(listener) == txids
+    assert announced_to(listener) == txids
 
 
 @pytest.mark.parametrize("inbound", [False, True])
-def test_submitting_one_again_announces_it_again(stage: Stage, inbound: bool) -> None:
+def test_resubmitted_transfer_is_announced_again(stage: Stage, inbound: bool) -> None:
     peers = [stage.puppet(inbound=inbound), stage.puppet()]
     for _ in range(2):
         txid = submit(stage, 0)
         stage.wait(60)
-    assert [told(peer) for peer in peers] == [[txid, txid]] * 2
+    assert [announced_to(peer) for peer in peers] == [[txid, txid]] * 2
 
 
-def test_a_burst_of_single_submissions_is_gathered(stage: Stage) -> None:
+def test_burst_of_single_submissions_is_batched(stage: Stage) -> None:
     """A message for each would make the first peer disconnect this node as a flooder."""
     first = stage.puppet(inbound=False)
     txids = []
@@ -126,5 +126,5 @@ def test_a_burst_of_single_submissions_is_gathered(stage: Stage) -> None:
             txid = submit(stage, sequence)
         txids.append(txid)
     stage.wait(1)
-    assert list(dict.fromkeys(told(first))) == txids
+    assert list(dict.fromkeys(announced_to(first))) == txids
     assert len(first.all("inv")) < 100

@@ -1,4 +1,6 @@
-"""A node keeps the transfers that were submitted to it until they are deep in the chain, or says why it does not."""
+"""A node keeps the transfers that were submitted to it until they are deep in the chain, or reports why it dropped
+them.
+"""
 
 from __future__ import annotations
 
@@ -147,7 +149,7 @@ def test_mined_transfer_is_kept_for_100_blocks(depth, is_kept):
 
 
 @pytest.mark.parametrize("when", ["in the reorganisation", "in a later block", "in the mempool"])
-def test_conflict_of_its_funding_drops_a_transfer_and_those_that_it_funds(when):
+def test_funding_conflict_drops_a_transfer_and_its_dependents(when):
     chain, onward, second = Chain(), pay(SHOP, 0, OTHER, 50_000), pay(HOT, 1, OTHER)
     for raws in ([FUNDING], [SPENDING], [onward, second]):
         chain.submit(*raws)
@@ -168,7 +170,7 @@ def test_conflict_of_its_funding_drops_a_transfer_and_those_that_it_funds(when):
     assert (chain.pending(HOT), chain.queries.pending.next_sequence(HOT.key)) == ([], 0)
 
 
-def test_higher_fee_for_its_funding_drops_nothing_else():
+def test_fee_bump_of_the_funding_drops_nothing_else():
     chain, bumped = Chain(), pay(COLD, 0, HOT, 500_000, fee=5000)
     chain.defer_spending()
     chain.submit(bumped)
@@ -178,7 +180,7 @@ def test_higher_fee_for_its_funding_drops_nothing_else():
 
 @restarts
 @pytest.mark.parametrize(("amount", "recipient"), [(1, HOT), (1, SHOP), (900_000, SHOP)])
-def test_stranger_cannot_have_a_transfer_dropped_whose_funding_is_missing(restart, amount, recipient):
+def test_third_party_cannot_get_an_unfunded_transfer_dropped(restart, amount, recipient):
     chain = Chain()
     chain.defer_spending()
     chain.stage.ask(DropTransfer(txid(FUNDING)))
@@ -189,7 +191,7 @@ def test_stranger_cannot_have_a_transfer_dropped_whose_funding_is_missing(restar
     assert SPENDING in chain.pool()
 
 
-def test_earlier_payment_of_a_stranger_does_not_hide_that_funding_is_missing():
+def test_third_party_payment_does_not_mask_missing_funding():
     chain = Chain()
     chain.defer_spending()
     chain.submit(pay(OTHER, 0, HOT, 900_000))
@@ -199,7 +201,7 @@ def test_earlier_payment_of_a_stranger_does_not_hide_that_funding_is_missing():
 
 
 @pytest.mark.parametrize("source", ["a peer", "the saved mempool"])
-def test_conflict_of_funding_that_came_back_drops_a_transfer(source):
+def test_conflict_with_reorganised_funding_drops_a_transfer(source):
     chain = Chain()
     chain.mine(FUNDING)
     chain.submit(SPENDING)
@@ -214,7 +216,7 @@ def test_conflict_of_funding_that_came_back_drops_a_transfer(source):
 
 
 @pytest.mark.parametrize("count", [3, 150])
-def test_obstacle_is_that_of_the_first_deferred_transfer(count):
+def test_obstacle_comes_from_the_first_deferred_transfer(count):
     chain, raws = Chain(max_pending_per_account=200), [pay(HOT, sequence) for sequence in range(count)]
     chain.mine(FUNDING)
     chain.submit(*raws)
@@ -264,7 +266,7 @@ def test_disconnected_transfer_of_a_peer_returns_with_its_funding():
     assert chain.pool() == [SPENDING]
 
 
-# --- giving up
+# --- expiry and drops
 
 
 @restarts
@@ -368,7 +370,7 @@ def test_dropped_transfer_does_not_return_as_an_orphan():
 
 
 @pytest.mark.parametrize("request_", [DropTransfer(txid(FUNDING)), DropTransfers(10)], ids=["drop", "revert"])
-def test_disconnected_transfer_stays_discarded_although_the_checkpoint_has_it_as_mined(request_):
+def test_discarded_transfer_stays_discarded_despite_a_stale_checkpoint(request_):
     chain = Chain()
     chain.submit(FUNDING)
     chain.mine(FUNDING)
@@ -381,7 +383,7 @@ def test_disconnected_transfer_stays_discarded_although_the_checkpoint_has_it_as
         assert (chain.pending(COLD), chain.reason(FUNDING)) == ([], reason)
 
 
-def test_drop_takes_the_later_deferred_transfers_along():
+def test_drop_also_removes_the_later_deferred_transfers():
     chain, later = Chain(), [pay(HOT, sequence) for sequence in (1, 2)]
     chain.mine(FUNDING)
     chain.submit(SPENDING, *later)
@@ -517,7 +519,7 @@ def test_transfer_that_cannot_be_written_is_refused_and_not_announced(monkeypatc
 
 
 @pytest.mark.parametrize("cut", [1, 100, 185])
-def test_log_that_a_crash_has_cut_off_keeps_what_was_answered(cut):
+def test_truncated_log_keeps_its_complete_records(cut):
     chain, raws = Chain(), [pay(COLD, sequence) for sequence in range(3)]
     chain.submit(*raws[:2])
     log = chain.stage.store.transfer_log
@@ -566,7 +568,7 @@ def test_log_stays_until_its_checkpoint_is_durable():
     assert chain.pool() == [FUNDING]
 
 
-def test_reorganisation_that_the_log_has_lost_is_noticed_at_the_start():
+def test_reorganisation_missing_from_the_log_is_detected_at_startup():
     chain = Chain()
     chain.mine(FUNDING)
     chain.submit(SPENDING)
@@ -579,7 +581,7 @@ def test_reorganisation_that_the_log_has_lost_is_noticed_at_the_start():
     assert chain.pending(HOT) == [SPENDING]
 
 
-def test_table_of_version_1_names_the_local_transfers_of_the_mempool():
+def test_version_1_table_identifies_the_local_transfers():
     chain = Chain()
     tables = {
         "own": saved.dump(b"pychain own transfers 1\n", [txid(FUNDING)]),

@@ -1,4 +1,6 @@
-"""One account's long queue, on a network without `dev`: it arrives in any order, and no turn handles all of it."""
+"""One account's long queue on a network without `dev`. The queue can arrive in any order, and no turn handles all of
+it.
+"""
 
 from __future__ import annotations
 
@@ -73,7 +75,7 @@ def minable(stage: Stage) -> list[bytes]:
 
 @lengths
 @pytest.mark.parametrize(("peers", "order"), [(1, "reversed"), (3, "shuffled")])
-def test_a_queue_arrives_in_any_order(length: int, peers: int, order: str) -> None:
+def test_queue_is_accepted_in_any_order(length: int, peers: int, order: str) -> None:
     stage, raws = start(), payments(length)
     puppets, mixed = [stage.puppet() for _ in range(peers)], raws[::-1]
     if order == "shuffled":
@@ -86,7 +88,7 @@ def test_a_queue_arrives_in_any_order(length: int, peers: int, order: str) -> No
 
 @lengths
 @pytest.mark.parametrize("source", ["api", "peer"])
-def test_a_queue_survives_a_reorganisation_and_a_restart(length: int, source: str) -> None:
+def test_queue_survives_a_reorganisation_and_a_restart(length: int, source: str) -> None:
     stage, raws = start(), payments(length)
     puppet = stage.puppet()
     for some in slices(raws, 1_000):
@@ -111,7 +113,7 @@ def test_a_queue_survives_a_reorganisation_and_a_restart(length: int, source: st
 
 
 @lengths
-def test_a_queue_expires_with_its_first_transfer(length: int) -> None:
+def test_queue_expires_with_its_first_transfer(length: int) -> None:
     stage, raws = start(), payments(length)
     stage.ask(request(raws[:1]))
     stage.wait(EXPIRY_S // 2)
@@ -125,7 +127,7 @@ def test_a_queue_expires_with_its_first_transfer(length: int) -> None:
 @pytest.mark.parametrize(
     ("length", "seed"), [(600, 1), *[pytest.param(LONGEST, seed, marks=pytest.mark.wide) for seed in (1, 2)]]
 )
-def test_a_queue_reaches_the_miner_through_several_peers(length: int, seed: int) -> None:
+def test_queue_reaches_the_miner_through_several_peers(length: int, seed: int) -> None:
     spec = replace(spec_of(NETWORK), dev=False, max_pending_per_account=LONGEST)
     world = World(Rulebook(spec), seed)
     relays = [world.add(f"relay{number}", ["miner"]) for number in range(3)]

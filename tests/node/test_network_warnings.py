@@ -1,4 +1,4 @@
-"""What parts a node from others is told to both sides: peers of older versions, and mining alone.
+"""A node warns about what separates it from others: peers of older versions, and mining without peers.
 
 The bytes of earlier versions were recorded from the programs themselves, on the network of these tests.
 """
@@ -26,20 +26,20 @@ OLD_HELLO = bytes.fromhex(
     "0000006a019901af2f7079636861696e3a302e312e302fc420019f49e175ac686d29dc8ac1e48f103f608a4d6c6e249f6975b58130185487b8ce"
     "6b2ceaca00c4200000000000000000000000000000000000000000000000000000000000000002cd980100cf834bae932877c6d5"
 )
-"""The first that it sends, whichever side dialled."""
+"""The first message that version 0.1 sends, whichever side dialled."""
 OLD_ANSWER = message("goodbye", "protocol_error", "protocol error: a frame of 2097153 bytes, 1 to 4096 are allowed")
-"""What it says to the beginning of a secure channel, and then closes."""
+"""The answer of version 0.1 to the start of a secure channel, after which it closes the connection."""
 HELLO_0_2 = bytes.fromhex(
     "0000006a019901af2f7079636861696e3a302e322e302fc420019f49e175ac686d29dc8ac1e48f103f608a4d6c6e249f6975b58130185487b8ce"
     "6b2cf9e800c4200000000000000000000000000000000000000000000000000000000000000002cdab7701cf661cf0f710e3a16f"
 )
-"""That of version 0.2, where plain connections are allowed. It ends before the named values."""
+"""The hello of version 0.2 where plaintext connections are allowed. It ends before the named values."""
 THERE = Endpoint(NetAddress("203.0.113.7", 30700))
 NEWER = "this node runs a newer version, /pychain:"
 
 
 def a_stage(**settings: object) -> Stage:
-    """A node that speaks through secure channels, as all do outside of simulations."""
+    """A node that uses secure channels, as all nodes do outside of simulations."""
     return Stage(
         NETWORK,
         config=lambda rulebook: NodeConfig(rulebook, channel=channels(identity(1)), **settings),  # type: ignore[arg-type]
@@ -55,12 +55,12 @@ def notices(stage: Stage) -> list[str]:
 
 
 class OldNode(Puppet):
-    """A node of version 0.1 that was dialled. heard: all bytes that came."""
+    """A node of version 0.1 that was dialled. `raw` holds all bytes that it has received."""
 
-    heard = b""
+    raw = b""
 
     def receive(self, data: bytes) -> None:
-        self.heard += data
+        self.raw += data
         if data.startswith(b"\0\x20"):
             self.send(OLD_HELLO + OLD_ANSWER)
         else:
@@ -70,7 +70,7 @@ class OldNode(Puppet):
 # --- peers of version 0.1
 
 
-def test_an_older_peer_that_dials_is_told_in_its_own_form() -> None:
+def test_inbound_old_peer_gets_a_plaintext_goodbye() -> None:
     stage = a_stage()
     old = stage.puppet("203.0.113.7", ready=False)
     for byte in OLD_HELLO:
@@ -86,14 +86,14 @@ def test_an_older_peer_that_dials_is_told_in_its_own_form() -> None:
     assert notices(stage) == [line]
 
 
-def test_an_older_peer_that_is_dialled_is_told_on_a_second_connection() -> None:
+def test_outbound_old_peer_gets_its_goodbye_on_a_second_connection() -> None:
     stage = a_stage(connect=(THERE,))
     assert stage.effects.count(Dial(THERE)) == 1
     first = stage.connect(OldNode, THERE.address.host, inbound=False, ready=False)
     assert first.closed
     assert stage.effects.count(Dial(THERE)) == 2
     second = stage.connect(OldNode, THERE.address.host, inbound=False, ready=False)
-    assert second.heard == b"", "it speaks first"
+    assert second.raw == b"", "it speaks first"
     second.send(OLD_HELLO)
     assert [said.name for said in second.said] == ["goodbye"]
     assert second.farewell is not None
@@ -104,11 +104,13 @@ def test_an_older_peer_that_is_dialled_is_told_on_a_second_connection() -> None:
     stage.wait(2)
     assert stage.effects.count(Dial(THERE)) == 3, "the operator wants this peer: it may be updated by now"
     third = stage.connect(OldNode, THERE.address.host, inbound=False, ready=False)
-    assert third.heard.startswith(b"\0\x20")
+    assert third.raw.startswith(b"\0\x20")
 
 
-def test_an_older_peer_is_not_forgotten_before_it_is_updated() -> None:
-    """Addresses that do not answer are, after some hours: then both would be alone."""
+def test_address_of_an_old_peer_is_not_forgotten() -> None:
+    """An address that does not answer is forgotten after some hours. The two nodes would then never reconnect after the
+    update.
+    """
     stage = a_stage()
     stage.node._parts.addresses.add(THERE.address, stage.now)
     dials = 0
@@ -122,16 +124,16 @@ def test_an_older_peer_is_not_forgotten_before_it_is_updated() -> None:
     assert [known.address for known in stage.node.queries.addresses()] == [THERE.address]
 
 
-def test_a_second_connection_that_fails_changes_nothing() -> None:
+def test_failed_second_connection_does_not_affect_the_next_dial() -> None:
     stage = a_stage(connect=(THERE,))
     stage.connect(OldNode, THERE.address.host, inbound=False, ready=False)
     stage.deliver(DialFailed(THERE, "refused"))
     stage.wait(2)
     later = stage.connect(OldNode, THERE.address.host, inbound=False, ready=False)
-    assert later.heard.startswith(b"\0\x20")
+    assert later.raw.startswith(b"\0\x20")
 
 
-def test_an_older_peer_that_is_banned_is_only_told_that() -> None:
+def test_banned_old_peer_gets_only_the_ban_goodbye() -> None:
     stage = a_stage()
     stage.ask(Ban("203.0.113.0/24", 3600))
     old = stage.puppet("203.0.113.7", ready=False)
@@ -140,7 +142,7 @@ def test_an_older_peer_that_is_banned_is_only_told_that() -> None:
     assert warnings(stage) == []
 
 
-def test_an_older_peer_of_another_network_is_only_told_that() -> None:
+def test_old_peer_of_another_network_gets_only_wrong_network() -> None:
     stage = a_stage()
     old = stage.puppet(ready=False)
     old.send(OLD_HELLO.replace(NETWORK.genesis_hash, bytes(32)))
@@ -149,7 +151,7 @@ def test_an_older_peer_of_another_network_is_only_told_that() -> None:
     assert warnings(stage) == []
 
 
-def test_a_hello_of_version_0_2_is_accepted() -> None:
+def test_hello_of_version_0_2_is_accepted() -> None:
     stage = Stage(NETWORK)
     peer = stage.puppet(ready=False)
     peer.send(HELLO_0_2)
@@ -157,7 +159,7 @@ def test_a_hello_of_version_0_2_is_accepted() -> None:
     assert peer.all("ping")
 
 
-def test_who_speaks_plainly_with_a_newer_version_is_told_the_reason() -> None:
+def test_plaintext_peer_of_0_2_is_asked_to_encrypt() -> None:
     stage = a_stage()
     peer = stage.puppet(ready=False)
     peer.send(HELLO_0_2)
@@ -165,7 +167,7 @@ def test_who_speaks_plainly_with_a_newer_version_is_told_the_reason() -> None:
     assert warnings(stage) == []
 
 
-def test_older_peers_are_forgotten_and_cannot_fill_memory() -> None:
+def test_list_of_old_peers_is_bounded_and_expires() -> None:
     stage = a_stage()
     for number in range(MAX_OLDER + 5):
         stage.puppet(f"203.0.113.{number}", ready=False).send(OLD_HELLO)
@@ -174,7 +176,7 @@ def test_older_peers_are_forgotten_and_cannot_fill_memory() -> None:
     assert warnings(stage) == []
 
 
-def test_a_silent_stranger_is_not_waited_for_longer_than_before() -> None:
+def test_incomplete_plaintext_greeting_times_out_after_ten_seconds() -> None:
     stage = a_stage()
     stranger = stage.puppet(ready=False)
     stranger.send(b"\0\0")
@@ -186,7 +188,7 @@ def test_a_silent_stranger_is_not_waited_for_longer_than_before() -> None:
 # --- mining alone
 
 
-def test_a_node_that_mines_without_the_peers_that_it_knew_warns() -> None:
+def test_miner_that_lost_its_known_peers_warns_once() -> None:
     stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, mine_to=MINER))
     peer = stage.puppet()
     stage.wait(100)
@@ -205,7 +207,7 @@ def test_a_node_that_mines_without_the_peers_that_it_knew_warns() -> None:
 @pytest.mark.parametrize("mines", [True, False])
 def test_node_that_reaches_none_of_its_peers_warns(mines: bool) -> None:
     stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, connect=(THERE,)))
-    if mines:  # by a program outside
+    if mines:  # an external miner asks for a template
         stage.ask(GetTemplate())
     stage.wait(70)
     assert warnings(stage) == [MINES_ALONE if mines else NO_PEER]
@@ -238,7 +240,7 @@ def test_failed_dial_is_logged_with_the_warning_but_not_shown() -> None:
     assert notices(stage) == [f"{NO_PEER} (the last dial, to 203.0.113.7:30700, failed: connection refused)"]
 
 
-def test_a_node_that_never_knew_others_may_mine_alone() -> None:
+def test_miner_without_known_peers_does_not_warn() -> None:
     stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, mine_to=MINER))
     stage.wait(200)
     assert warnings(stage) == []

@@ -25,7 +25,7 @@ from tests.support.puppet import Stage, grow
 ALICE, BOB = signer("alice"), signer("bob")
 PLAIN = Network(allocations=((ALICE.key, 10_000_000),))
 FIRST_HEIGHT = 4
-"""Of the first block that may have the multisig transfer."""
+"""The height of the first block that may have the multisig transfer."""
 
 
 def pay(network, sequence, recipient=BOB.key, amount=1):
@@ -69,7 +69,7 @@ def multisig(request):
     return Multisig(request.param)
 
 
-def test_one_block_early_the_api_refuses_it_and_one_from_a_peer_waits(multisig):
+def test_premature_transfer_is_refused_by_the_api_but_held_from_peers(multisig):
     stage = multisig.stage
     multisig.connect(multisig.blocks[:-1])
     assert stage.ask(SubmitTransfer(multisig.spend(1))).code == multisig.obstacle
@@ -81,7 +81,7 @@ def test_one_block_early_the_api_refuses_it_and_one_from_a_peer_waits(multisig):
 
 
 @pytest.mark.parametrize("was_mined", [False, True])
-def test_it_leaves_the_mempool_when_the_tip_goes_back_and_returns_later(multisig, was_mined):
+def test_transfer_leaves_the_mempool_on_a_rewind_and_returns_later(multisig, was_mined):
     stage, network = multisig.stage, multisig.network
     multisig.connect(multisig.blocks)
     assert stage.ask(SubmitTransfer(multisig.raw)) == txid(multisig.raw)
@@ -94,7 +94,7 @@ def test_it_leaves_the_mempool_when_the_tip_goes_back_and_returns_later(multisig
     assert pool(stage) == [multisig.raw]
 
 
-def test_it_is_refused_if_the_tip_goes_back_during_its_signature_check(multisig):
+def test_transfer_is_refused_after_a_rewind_during_its_signature_check(multisig):
     stage = multisig.stage
     multisig.connect(multisig.blocks)
     stage.held_back = (VerifyTransfers,)
@@ -104,7 +104,7 @@ def test_it_is_refused_if_the_tip_goes_back_during_its_signature_check(multisig)
     assert (stage.answers[request].code, pool(stage)) == (multisig.obstacle, [])
 
 
-def test_each_signature_of_a_multisig_transfer_counts_for_the_size_of_a_job(multisig, monkeypatch):
+def test_every_multisig_signature_counts_towards_the_job_size(multisig, monkeypatch):
     monkeypatch.setattr(signature_checks, "BATCH", 10)
     multisig.connect(multisig.blocks)
     multisig.stage.held_back = (VerifyTransfers,)
@@ -112,7 +112,7 @@ def test_each_signature_of_a_multisig_transfer_counts_for_the_size_of_a_job(mult
     assert [len(job.transfers) for job in multisig.stage.held] == [5]
 
 
-def test_transfers_that_are_returning_at_a_stop_are_saved():
+def test_disconnected_transfers_in_transit_are_saved_at_a_stop():
     stage, raw = Stage(PLAIN), pay(PLAIN, 0)
     block = forge(PLAIN, "block", genesis(PLAIN), [raw])
     stage.ask(SubmitBlock(block.raw))
@@ -142,7 +142,7 @@ def mine(stage):
     stage.feed(BlockMined(latest.block(coinbase, latest.time, nonce).raw))
 
 
-def test_a_transfer_from_a_peer_reaches_the_template_and_the_disk():
+def test_relayed_transfer_reaches_the_template_and_the_disk():
     stage, raw = miner(), pay(PLAIN, 0)
     stage.wait(200)  # nothing is left to save, so the timer for that has stopped
     stage.puppet().say("txs", [raw])
@@ -151,7 +151,7 @@ def test_a_transfer_from_a_peer_reaches_the_template_and_the_disk():
     assert pool(Stage(PLAIN, store=stage.store)) == [raw]
 
 
-def test_a_transfer_that_makes_the_own_block_invalid_is_dropped_and_mining_goes_on():
+def test_transfer_that_invalidates_a_mined_block_is_dropped():
     stage, good, forged = miner(), pay(PLAIN, 0), pay(PLAIN, 1)[:-64] + bytes(64)
     stage.ask(SubmitTransfer(good))
     stage.held_back = (VerifyTransfers,)
@@ -168,7 +168,7 @@ def test_a_transfer_that_makes_the_own_block_invalid_is_dropped_and_mining_goes_
     assert (stage.node.queries.tip.height, pool(stage)) == (1, [])
 
 
-def test_an_invalid_block_of_another_program_costs_no_transfer():
+def test_invalid_submitted_block_drops_no_transfer():
     stage, raw = miner(), pay(PLAIN, 0)
     stage.ask(SubmitTransfer(raw))
     stage.wait(3)

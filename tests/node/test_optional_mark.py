@@ -53,7 +53,7 @@ def test_new_nodes_write_the_mark_and_list_it() -> None:
 
 
 @pytest.mark.parametrize("is_pruned", [False, True])
-def test_the_chains_of_both_versions_open_whole(is_pruned: bool) -> None:
+def test_stored_chains_of_both_versions_open_unchanged(is_pruned: bool) -> None:
     for network, branch in ((OF_0_2, UNMARKED), (OF_0_3, MARKED)):
         old = submit(Stage(network), [*TRUNK, *branch])
         old.store.prune(below=8 if is_pruned else 0, keep_bytes=0)
@@ -63,12 +63,12 @@ def test_the_chains_of_both_versions_open_whole(is_pruned: bool) -> None:
         assert bool(warnings(stage)) == (network is OF_0_2), "a node of 0.3 cannot follow the unmarked chain"
 
 
-def test_a_chain_that_0_3_has_cut_is_restored() -> None:
+def test_chain_truncated_by_0_3_is_restored() -> None:
     stage = restarted(cut_by_0_3(), TODAY)
     assert (tip(stage), warnings(stage)) == (UNMARKED[-1].hash, [])
 
 
-def test_a_cut_chain_is_not_restored_over_blocks_that_were_mined_since() -> None:
+def test_truncated_chain_is_not_restored_over_newer_blocks() -> None:
     stage = cut_by_0_3(*MARKED[:2])
     for _ in range(2):
         stage = restarted(stage, TODAY)
@@ -80,7 +80,7 @@ def test_a_cut_chain_is_not_restored_over_blocks_that_were_mined_since() -> None
     assert (tip(stage), warnings(stage)) == (UNMARKED[-1].hash, [])
 
 
-def test_a_cut_chain_with_less_work_is_an_ordinary_branch_after_one_warning() -> None:
+def test_lighter_truncated_chain_causes_only_one_warning() -> None:
     stage = restarted(cut_by_0_3(*MARKED), TODAY)
     assert tip(stage) == MARKED[-1].hash
     assert "keeps its tip" in warnings(stage)[0]
@@ -90,19 +90,19 @@ def test_a_cut_chain_with_less_work_is_an_ordinary_branch_after_one_warning() ->
     assert tip(submit(stage, more)) == more[-1].hash
 
 
-def test_the_unmarked_block_of_a_peer_that_0_3_refused_is_valid_now() -> None:
+def test_unmarked_block_refused_by_0_3_is_valid_now() -> None:
     old = submit(Stage(OF_0_3), TRUNK)
     assert old.ask(SubmitBlock(UNMARKED[0].raw)) == "bad-cb-mark"
     assert restarted(old, TODAY).ask(SubmitBlock(UNMARKED[0].raw)) is None
 
 
-def test_a_user_s_own_height_keeps_its_meaning() -> None:
+def test_custom_activation_height_keeps_its_meaning() -> None:
     assert tip(restarted(submit(Stage(TODAY), [*TRUNK, *UNMARKED]), OF_0_3)) == TRUNK[-1].hash
     with pytest.raises(ConfigError, match="a shared account has paid in block 3"):
         restarted(submit(Stage(TODAY), [*TRUNK[:2], EARLY_PAYMENT]), OF_0_3)
 
 
-def test_no_old_peer_is_disconnected_for_the_mark() -> None:
+def test_mark_does_not_disconnect_old_peers() -> None:
     stage = Stage(TODAY)
     peers = [stage.puppet(), peer_of_0_3(stage)]
     submit(stage, [*TRUNK, *MARKED])
@@ -119,7 +119,7 @@ def test_peers_of_0_2_follow_an_unmarked_chain_until_a_shared_account_pays() -> 
     assert "0.2 or older cannot follow this chain from block 11 on, which has a payment" in warnings(stage)[0]
 
 
-def test_a_node_warns_about_0_3_once_the_chain_has_an_early_payment() -> None:
+def test_early_payment_triggers_a_warning_about_0_3_peers() -> None:
     stage = submit(Stage(TODAY), TRUNK[:2])
     peer_of_0_3(stage)
     stage.puppet(ready=False).greet(named={**LISTED, "shared_accounts_mark": 5})
@@ -137,13 +137,13 @@ def test_a_node_warns_about_0_3_once_the_chain_has_an_early_payment() -> None:
     assert warnings(stage) == []
 
 
-def test_a_payment_at_the_height_is_none_that_0_3_refuses() -> None:
+def test_payment_at_the_activation_height_triggers_no_warning() -> None:
     stage = submit(Stage(TODAY), [*TRUNK, forge(TODAY, "paid", TRUNK[-1], [shared_payment()])])
     peer_of_0_3(stage)
     assert warnings(stage) == []
 
 
-def test_a_later_upgrade_disconnects_old_peers_at_its_own_height() -> None:
+def test_later_upgrade_disconnects_old_peers_at_its_own_height() -> None:
     later = upgraded(SHARED_FROM_THE_START, AT_5, {"height": 2000, "max_block_bytes": 100_000})
     stage = submit(Stage(later), [*TRUNK, *MARKED])
     assert stage.puppet().closed is None

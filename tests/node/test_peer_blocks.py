@@ -31,7 +31,7 @@ def claimed(block_height: int, fees: int = 0) -> bytes:
 
 
 FULL = forge(NETWORK, "full", TIP, [pay(0), pay(1)])
-"""A good block with three transactions: the last is doubled in its merkle tree."""
+"""A valid block with three transactions, so the last one is duplicated in its merkle tree."""
 BAD_BODIES = {
     "bad-txnmrklroot": FULL.with_body(FULL.transactions[:2]),
     "bad-txns-duplicate": FULL.with_body([*FULL.transactions, FULL.transactions[-1]]),
@@ -82,9 +82,7 @@ def refusals(stage: Stage) -> list[tuple[bytes, str]]:
 
 @pytest.mark.parametrize("code", BAD_BODIES)
 @pytest.mark.parametrize("asked", [True, False])
-def test_a_wrong_body_costs_its_sender_the_connection_and_says_nothing_of_the_block(
-    stage: Stage, code: str, asked: bool
-) -> None:
+def test_wrong_body_disconnects_its_sender_without_invalidating_the_block(stage: Stage, code: str, asked: bool) -> None:
     if asked:
         liar: Puppet = stage.chain_puppet([*TRUNK, FULL], ready=False)
         assert isinstance(liar, ChainPuppet)
@@ -102,7 +100,7 @@ def test_a_wrong_body_costs_its_sender_the_connection_and_says_nothing_of_the_bl
 
 
 @pytest.mark.parametrize("code", BAD_BODIES)
-def test_after_a_wrong_body_the_block_is_fetched_elsewhere(stage: Stage, code: str) -> None:
+def test_block_is_fetched_from_another_peer_after_a_wrong_body(stage: Stage, code: str) -> None:
     liar = stage.chain_puppet([*TRUNK, FULL], inbound=False, ready=False)
     liar.swaps[FULL.hash] = BAD_BODIES[code]
     stage.held_back = (VerifyBlocks,)
@@ -115,7 +113,7 @@ def test_after_a_wrong_body_the_block_is_fetched_elsewhere(stage: Stage, code: s
     assert tip(stage) == FULL.hash
 
 
-def test_a_wrong_body_does_not_shadow_the_right_one_of_our_own_miner(stage: Stage) -> None:
+def test_wrong_body_does_not_hide_a_submitted_block(stage: Stage) -> None:
     """A body under verification must not hide the one that an operator submits meanwhile."""
     stage.held_back = (VerifyBlocks,)
     liar = stage.puppet()
@@ -127,7 +125,7 @@ def test_a_wrong_body_does_not_shadow_the_right_one_of_our_own_miner(stage: Stag
     assert liar.closed
 
 
-def test_a_body_too_short_for_a_header_is_a_protocol_error(stage: Stage) -> None:
+def test_body_shorter_than_a_header_is_a_protocol_error(stage: Stage) -> None:
     peer = stage.puppet()
     peer.say("block", FULL.raw[:79])
     assert peer.farewell is not None
@@ -138,9 +136,7 @@ def test_a_body_too_short_for_a_header_is_a_protocol_error(stage: Stage) -> None
 
 
 @pytest.mark.parametrize("code", INVALID_BLOCKS)
-def test_an_invalid_block_that_was_asked_for_is_remembered_and_its_sender_is_not_punished(
-    stage: Stage, code: str
-) -> None:
+def test_requested_invalid_block_is_marked_without_penalising_its_sender(stage: Stage, code: str) -> None:
     block = INVALID_BLOCKS[code]
     peer = stage.chain_puppet([*TRUNK, block])
     assert peer.served == [block.hash]
@@ -152,7 +148,7 @@ def test_an_invalid_block_that_was_asked_for_is_remembered_and_its_sender_is_not
 
 
 @pytest.mark.parametrize("code", INVALID_BLOCKS)
-def test_children_of_an_invalid_block_are_refused_and_it_is_not_fetched_again(stage: Stage, code: str) -> None:
+def test_invalid_block_is_not_refetched_and_its_children_are_refused(stage: Stage, code: str) -> None:
     block = INVALID_BLOCKS[code]
     child = forge(NETWORK, "child", block)
     stage.chain_puppet([*TRUNK, block])
@@ -168,7 +164,7 @@ def test_children_of_an_invalid_block_are_refused_and_it_is_not_fetched_again(st
 
 
 @pytest.mark.parametrize("code", INVALID_BLOCKS)
-def test_children_that_were_known_before_the_judgement_fall_with_it(stage: Stage, code: str) -> None:
+def test_known_children_become_invalid_with_their_parent(stage: Stage, code: str) -> None:
     block = INVALID_BLOCKS[code]
     children = grow(NETWORK, block, 3, "children")
     peer = stage.chain_puppet([*TRUNK, block, *children])
@@ -180,7 +176,7 @@ def test_children_that_were_known_before_the_judgement_fall_with_it(stage: Stage
 
 
 @pytest.mark.parametrize("code", ["bad-tx-signature", "bad-cb-missing", "bad-cb-multiple"])
-def test_an_unasked_block_that_is_invalid_by_itself_costs_its_sender_the_connection(stage: Stage, code: str) -> None:
+def test_unrequested_block_failing_stateless_checks_disconnects_its_sender(stage: Stage, code: str) -> None:
     peer = stage.puppet()
     peer.say("block", INVALID_BLOCKS[code].raw)
     assert peer.farewell is not None
@@ -189,9 +185,7 @@ def test_an_unasked_block_that_is_invalid_by_itself_costs_its_sender_the_connect
 
 
 @pytest.mark.parametrize("code", ["bad-cb-amount", "bad-cb-height", "bad-tx-balance", "bad-tx-sequence"])
-def test_an_unasked_block_that_is_invalid_against_the_state_costs_its_sender_the_connection(
-    stage: Stage, code: str
-) -> None:
+def test_unrequested_block_failing_state_checks_disconnects_its_sender(stage: Stage, code: str) -> None:
     peer = stage.puppet()
     peer.say("block", INVALID_BLOCKS[code].raw)
     assert is_invalid(stage, INVALID_BLOCKS[code])
@@ -202,14 +196,14 @@ def test_an_unasked_block_that_is_invalid_against_the_state_costs_its_sender_the
 # --- unrequested blocks
 
 
-def test_an_unasked_block_with_more_work_is_taken(stage: Stage) -> None:
+def test_unrequested_block_with_more_work_is_accepted(stage: Stage) -> None:
     peer = stage.puppet()
     peer.say("block", FULL.raw)
     assert tip(stage) == FULL.hash
     assert points(stage, peer) == 0
 
 
-def test_unasked_blocks_without_more_work_than_the_tip_are_dropped(stage: Stage) -> None:
+def test_unrequested_block_without_more_work_is_dropped(stage: Stage) -> None:
     competing = forge(NETWORK, "competing", ROOT)
     peer = stage.puppet()
     peer.say("block", competing.raw)
@@ -228,14 +222,14 @@ def entry_of(stage: Stage, block: Forged):  # type: ignore[no-untyped-def]
     return entry
 
 
-def test_a_block_that_is_here_already_costs_nothing(stage: Stage) -> None:
+def test_duplicate_block_is_not_penalised(stage: Stage) -> None:
     peer = stage.puppet()
     for block in (ROOT, *TRUNK):
         peer.say("block", block.raw)
     assert points(stage, peer) == 0
 
 
-def test_unasked_bodies_do_not_pile_up_while_the_workers_are_busy(stage: Stage) -> None:
+def test_unrequested_bodies_do_not_pile_up_behind_busy_workers(stage: Stage) -> None:
     """Unrequested bodies do not queue for workers: only a bounded number is under verification."""
     many = grow(NETWORK, TIP, 300, "many")
     lazy = stage.chain_puppet([*TRUNK, *many], ready=False)
@@ -250,7 +244,7 @@ def test_unasked_bodies_do_not_pile_up_while_the_workers_are_busy(stage: Stage) 
     assert stage.node.queries.tip.height >= 2 + 64
 
 
-def test_an_unasked_block_whose_parent_is_unknown_starts_a_question_for_headers(stage: Stage) -> None:
+def test_unrequested_block_with_unknown_parent_triggers_header_sync(stage: Stage) -> None:
     more = grow(NETWORK, TIP, 3)
     peer = stage.chain_puppet([*TRUNK, *more], ready=False)
     peer.greet(work=0)
@@ -259,7 +253,7 @@ def test_an_unasked_block_whose_parent_is_unknown_starts_a_question_for_headers(
     assert tip(stage) == more[-1].hash
 
 
-def test_a_late_body_is_taken_after_it_was_asked_of_another(stage: Stage) -> None:
+def test_late_body_is_accepted_after_its_request_timed_out(stage: Stage) -> None:
     slow = stage.chain_puppet([*TRUNK, FULL], inbound=False, ready=False)
     slow.silent = {"want"}
     slow.greet()

@@ -70,7 +70,7 @@ ENDLESS: dict[str, Callable[[int], bytes]] = {
 
 
 @pytest.mark.parametrize("name", ENDLESS)
-def test_small_messages_without_end_are_flooding(stage: Stage, name: str) -> None:
+def test_flood_of_small_messages_disconnects_the_peer(stage: Stage, name: str) -> None:
     """A peer that floods any kind of message is disconnected, and nothing of it is kept."""
     peer = stage.puppet()
     data = b"".join(ENDLESS[name](number) for number in range(2_100))
@@ -81,7 +81,7 @@ def test_small_messages_without_end_are_flooding(stage: Stage, name: str) -> Non
 
 
 @pytest.mark.parametrize("name", ["unknown types", "a known block", "a known header", "inv of a known block"])
-def test_the_pace_of_an_honest_peer_is_no_flooding(stage: Stage, name: str) -> None:
+def test_honest_message_rate_is_not_penalised(stage: Stage, name: str) -> None:
     peer = stage.puppet()
     for second in range(20):
         peer.send(b"".join(ENDLESS[name](number) for number in range(90)))
@@ -89,7 +89,7 @@ def test_the_pace_of_an_honest_peer_is_no_flooding(stage: Stage, name: str) -> N
         assert points(stage, peer) == 0, second
 
 
-def test_what_is_over_the_rate_is_not_looked_at(stage: Stage) -> None:
+def test_messages_over_the_rate_are_ignored_and_penalised(stage: Stage) -> None:
     peer = stage.puppet()
     for _ in range(70):
         peer.say("ping", 9)
@@ -103,7 +103,7 @@ def test_what_is_over_the_rate_is_not_looked_at(stage: Stage) -> None:
 # --- announcements
 
 
-def test_announcements_without_end_are_forgotten_beyond_a_bound(stage: Stage) -> None:
+def test_tracked_announcements_are_bounded(stage: Stage) -> None:
     """An inv flood: 256 objects are requested, at most 5,000 tracked, and memory stays constant."""
     peer = stage.puppet()
     peer.send(in_thousands("inv", TRANSACTION, MANY[:10_000]))
@@ -115,7 +115,7 @@ def test_announcements_without_end_are_forgotten_beyond_a_bound(stage: Stage) ->
     assert peer.closed is None
 
 
-def test_a_flood_of_announcements_does_not_keep_others_from_being_heard(stage: Stage) -> None:
+def test_announcement_flood_does_not_block_other_peers(stage: Stage) -> None:
     for _ in range(12):
         stage.puppet().send(in_thousands("inv", TRANSACTION, MANY[:5_000]))
         MANY.append(MANY.pop(0))
@@ -124,7 +124,7 @@ def test_a_flood_of_announcements_does_not_keep_others_from_being_heard(stage: S
     assert honest.wanted(TRANSACTION) == [wire.sha256d(b"news")]
 
 
-def test_unknown_blocks_announced_without_end_ask_one_question_at_a_time(stage: Stage) -> None:
+def test_unknown_block_announcements_cause_one_header_request_at_a_time(stage: Stage) -> None:
     peer = stage.puppet()
     for block_hash in MANY[:200]:
         peer.say("inv", BLOCK, [block_hash])
@@ -135,14 +135,14 @@ def test_unknown_blocks_announced_without_end_ask_one_question_at_a_time(stage: 
 # --- wants
 
 
-def test_wants_for_what_is_not_here_are_answered_together(stage: Stage) -> None:
+def test_wants_for_unknown_objects_get_one_missing_message(stage: Stage) -> None:
     peer = stage.puppet()
     for kind in (TRANSACTION, BLOCK):
         peer.say("want", kind, MANY[:1000])
         assert peer.take("missing") == [[kind, MANY[:1000]]]
 
 
-def test_wants_without_end_are_refused_beyond_a_bound(stage: Stage) -> None:
+def test_wants_beyond_the_queue_limit_are_answered_as_missing(stage: Stage) -> None:
     peer = stage.puppet()
     chain = grow(NETWORK, CHAIN[-1], 4_700)
     stage.chain_puppet([*CHAIN, *chain]).leave()
@@ -175,7 +175,7 @@ def test_missing_and_present_blocks_are_answered_in_the_order_asked(stage: Stage
     assert [block_hash for hashes in answered for block_hash in hashes] == asked
 
 
-def test_more_missing_blocks_than_fit_in_one_message(stage: Stage) -> None:
+def test_missing_blocks_are_split_over_several_messages(stage: Stage) -> None:
     """A thousand unknown blocks, twice, queued behind one that is read from disk."""
     stage.held_back = (ReadBlocks,)
     peer = stage.puppet()
@@ -192,7 +192,7 @@ def test_more_missing_blocks_than_fit_in_one_message(stage: Stage) -> None:
 ALICE = signer("alice")
 BULKY = Network(allocations=((ALICE.key, 10**9),))
 PAUSE = 1024 * 1024
-"""Unsent bytes of one peer from which on nothing more is served to it (docs/wire.md)."""
+"""The number of unsent bytes at which serving a peer pauses (docs/wire.md)."""
 
 
 def bulky_blocks(count: int) -> list[Forged]:
@@ -208,7 +208,7 @@ def bulky_blocks(count: int) -> list[Forged]:
     return blocks
 
 
-def test_blocks_wait_for_the_peer_to_read() -> None:
+def test_block_serving_pauses_until_the_peer_reads() -> None:
     """Serving stops at a megabyte; then each block is sent as the peer makes room for it."""
     blocks = bulky_blocks(20)
     stage = Stage(BULKY)
@@ -227,7 +227,7 @@ def test_blocks_wait_for_the_peer_to_read() -> None:
     assert peer.closed is None
 
 
-def test_transactions_are_not_served_to_who_does_not_read() -> None:
+def test_transactions_are_not_served_to_a_peer_that_does_not_read() -> None:
     blocks = bulky_blocks(14)
     stage = Stage(BULKY)
     stage.chain_puppet(blocks).leave()
@@ -243,8 +243,8 @@ def test_transactions_are_not_served_to_who_does_not_read() -> None:
     assert peer.all("txs") == [[[raw]]]
 
 
-def test_headers_wait_for_the_peer_to_read_too() -> None:
-    """While it does not, its last question is kept."""
+def test_header_serving_pauses_until_the_peer_reads() -> None:
+    """While the peer does not read, only its last request is kept."""
     stage = Stage(NETWORK)
     stage.chain_puppet(grow(NETWORK, ROOT, 2_000)).leave()
     peer = stage.puppet()
@@ -262,8 +262,8 @@ def test_headers_wait_for_the_peer_to_read_too() -> None:
     assert peer.closed is None
 
 
-def test_peers_that_read_nothing_leave_room_for_those_that_do() -> None:
-    """Forty of them would hold 45 MB; the last ones wait, and after two seconds the others are cut off."""
+def test_stalled_readers_are_disconnected_to_make_room_for_others() -> None:
+    """Forty stalled peers would hold 45 MB. The last ones wait, and after two seconds the others are disconnected."""
     blocks = bulky_blocks(14)
     stage = Stage(BULKY)
     stage.chain_puppet(blocks).leave()
@@ -281,7 +281,7 @@ def test_peers_that_read_nothing_leave_room_for_those_that_do() -> None:
     assert all(peer.closed for peer in silent[:30])
 
 
-def test_the_same_questions_are_answered_to_who_reads() -> None:
+def test_reading_peer_gets_every_header_request_answered() -> None:
     stage = Stage(NETWORK)
     stage.chain_puppet(grow(NETWORK, ROOT, 2_000)).leave()
     peer = stage.puppet()
@@ -298,7 +298,7 @@ def entries(count: int, net: str = "198.51") -> list[list[object]]:
     return [[f"/ip4/{net}.{number // 250}.{1 + number % 250}/tcp/30700", seen, 0] for number in range(count)]
 
 
-def test_a_flood_of_addresses_fills_only_a_part_of_the_table(stage: Stage) -> None:
+def test_address_flood_fills_only_part_of_the_table(stage: Stage) -> None:
     dialled = stage.puppet(inbound=False)
     assert dialled.all("get_addrs")
     for _ in range(20):
@@ -307,7 +307,7 @@ def test_a_flood_of_addresses_fills_only_a_part_of_the_table(stage: Stage) -> No
     assert dialled.closed is None
 
 
-def test_unasked_addresses_are_taken_one_in_ten_seconds(stage: Stage) -> None:
+def test_unrequested_addresses_are_limited_to_one_in_ten_seconds(stage: Stage) -> None:
     peer = stage.puppet()
     peer.say("addrs", entries(1000))
     assert stage.node.queries.known_addresses() == 1
@@ -316,22 +316,22 @@ def test_unasked_addresses_are_taken_one_in_ten_seconds(stage: Stage) -> None:
     assert stage.node.queries.known_addresses() == 3
 
 
-def test_the_address_book_is_told_once_and_only_to_who_dialled_us(stage: Stage) -> None:
-    teller = stage.puppet(inbound=False)
-    teller.say("addrs", [entry for group in range(10) for entry in entries(3, f"198.{group}")])
-    asker = stage.puppet()
-    asker.say("get_addrs")
-    assert [len(fields[0]) for fields in asker.all("addrs")] == [31]
-    asker.say("get_addrs")
-    assert len(asker.all("addrs")) == 1
-    teller.say("get_addrs")
-    assert teller.all("addrs") == []
+def test_get_addrs_is_answered_once_and_only_for_inbound_peers(stage: Stage) -> None:
+    sender = stage.puppet(inbound=False)
+    sender.say("addrs", [entry for group in range(10) for entry in entries(3, f"198.{group}")])
+    requester = stage.puppet()
+    requester.say("get_addrs")
+    assert [len(fields[0]) for fields in requester.all("addrs")] == [31]
+    requester.say("get_addrs")
+    assert len(requester.all("addrs")) == 1
+    sender.say("get_addrs")
+    assert sender.all("addrs") == []
 
 
-def test_names_and_nonsense_among_addresses_are_passed_over(stage: Stage) -> None:
-    teller = stage.puppet(inbound=False)
+def test_dns_local_and_malformed_addresses_are_ignored(stage: Stage) -> None:
+    sender = stage.puppet(inbound=False)
     known = stage.node.queries.known_addresses()
     nonsense = ["/dns/example.org/tcp/1", "/ip4/0.0.0.0/tcp/1", "/ip4/127.0.0.1/tcp/1", "/ip4/10.0.0.1/tcp/1", "", "?"]
-    teller.say("addrs", [[text, 1, 0] for text in nonsense])
+    sender.say("addrs", [[text, 1, 0] for text in nonsense])
     assert stage.node.queries.known_addresses() == known
-    assert teller.closed is None
+    assert sender.closed is None

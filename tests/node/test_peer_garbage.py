@@ -109,7 +109,7 @@ anything = st.one_of(plausible, plausible, malformed, st.sampled_from(SESSION), 
 
 
 def pieces(data: bytes, cuts: list[int]) -> list[bytes]:
-    """The same bytes, cut at these places."""
+    """Split the bytes at these positions."""
     edges = [0, *sorted(cut % (len(data) + 1) for cut in cuts), len(data)]
     return [data[start:end] for start, end in pairwise(edges)]
 
@@ -125,8 +125,8 @@ def start() -> Stage:
     return stage
 
 
-def goes_on(stage: Stage) -> None:
-    """The node still serves an honest peer and follows the chain, once the others have had their time to deliver."""
+def assert_still_works(stage: Stage) -> None:
+    """Assert that the node still serves an honest peer and follows its chain, once the other peers have timed out."""
     longer = [*CHAIN, *grow(NETWORK, CHAIN[-1], 3, "longer")]
     honest = stage.chain_puppet(longer, "198.51.100.7", inbound=False)
     stage.wait(3 * limits.BLOCK_TIMEOUT_MAX_NS / 10**9 + 10)
@@ -144,39 +144,41 @@ def fresh(start: Stage) -> Stage:
 
 @given(st.lists(st.binary(max_size=300) | malformed | mutants(st.just(HELLO)), max_size=6))
 @settings(max_examples=examples(150))
-def test_garbage_before_hello(start: Stage, garbage: list[bytes]) -> None:
+def test_node_survives_garbage_before_hello(start: Stage, garbage: list[bytes]) -> None:
     stage = fresh(start)
     peer = stage.puppet(ready=False)
     for data in garbage:
         peer.send(data)
     stage.wait(11)
-    goes_on(stage)
+    assert_still_works(stage)
 
 
 @given(st.lists(anything, max_size=12), cuts, st.booleans())
 @settings(max_examples=examples(300))
-def test_garbage_after_hello(start: Stage, garbage: list[bytes], places: list[int], inbound: bool) -> None:
+def test_node_survives_garbage_after_hello(
+    start: Stage, garbage: list[bytes], positions: list[int], inbound: bool
+) -> None:
     stage = fresh(start)
     peer = stage.puppet(inbound=inbound, ready=False)
     peer.send(HELLO)
-    for data in pieces(b"".join(garbage), places):
+    for data in pieces(b"".join(garbage), positions):
         peer.send(data)
-    goes_on(stage)
+    assert_still_works(stage)
 
 
 @given(mutants(st.permutations(SESSION[:-1]).map(lambda order: HELLO + b"".join(order))), cuts)
 @settings(max_examples=examples(200))
-def test_a_session_that_was_damaged_on_the_way(start: Stage, session: bytes, places: list[int]) -> None:
+def test_node_survives_a_corrupted_session(start: Stage, session: bytes, positions: list[int]) -> None:
     stage = fresh(start)
     peer = stage.puppet(ready=False)
-    for data in pieces(session, places):
+    for data in pieces(session, positions):
         peer.send(data)
-    goes_on(stage)
+    assert_still_works(stage)
 
 
 @given(st.lists(st.tuples(st.integers(0, 2), anything), max_size=20), st.lists(st.booleans(), min_size=20, max_size=20))
 @settings(max_examples=examples(150))
-def test_garbage_from_several_peers_in_turn_with_pauses(
+def test_node_survives_interleaved_garbage_from_several_peers(
     start: Stage, garbage: list[tuple[int, bytes]], pauses: list[bool]
 ) -> None:
     stage = fresh(start)
@@ -185,14 +187,14 @@ def test_garbage_from_several_peers_in_turn_with_pauses(
         peers[number].send(data)
         if pause:
             stage.wait(7)
-    goes_on(stage)
+    assert_still_works(stage)
 
 
 def reachable(stage: Stage) -> int:
-    """Number of objects that the node keeps."""
+    """Returns the number of objects that the node keeps."""
     seen: set[int] = set()
     waiting: list[object] = [stage.node]
-    shared = (type, ModuleType, FunctionType, ChainSpec, Rulebook, MemoryStore, Random)  # which draws some ahead
+    shared = (type, ModuleType, FunctionType, ChainSpec, Rulebook, MemoryStore, Random)  # it draws values ahead
     while waiting:
         found = waiting.pop()
         if id(found) not in seen and not isinstance(found, shared):
@@ -203,8 +205,8 @@ def reachable(stage: Stage) -> int:
 
 @given(st.lists(anything, max_size=12))
 @settings(max_examples=examples(60))
-def test_nothing_is_kept_of_a_peer_that_repeats_itself(start: Stage, garbage: list[bytes]) -> None:
-    """Repeating the same garbage, on a new connection each time, does not grow the node."""
+def test_repeated_garbage_does_not_grow_the_node(start: Stage, garbage: list[bytes]) -> None:
+    """Each repetition uses a new connection."""
     stage = fresh(start)
 
     def visit() -> None:

@@ -38,7 +38,7 @@ def ups(stage: Stage) -> int:
     return sum(isinstance(event, PeerUp) for event in stage.events)
 
 
-def test_both_sides_say_hello_unasked(stage: Stage) -> None:
+def test_both_sides_send_hello_without_waiting(stage: Stage) -> None:
     peer = stage.puppet(ready=False)
     [fields] = peer.all("hello")
     assert fields[:1] == [1]
@@ -49,13 +49,13 @@ def test_both_sides_say_hello_unasked(stage: Stage) -> None:
     assert peer.all("ping")
 
 
-def test_hello_tells_the_port_that_a_router_forwards(stage: Stage) -> None:
+def test_hello_carries_the_mapped_port(stage: Stage) -> None:
     stage.feed(PortMapped(40_000))
     [fields] = stage.puppet(ready=False).all("hello")
     assert fields[6] == 40_000
 
 
-def test_hello_tells_the_durable_tip(stage: Stage) -> None:
+def test_hello_carries_the_durable_tip(stage: Stage) -> None:
     blocks = puppet.grow(NETWORK, ROOT, 3)
     stage.chain_puppet(blocks)
     [fields] = stage.puppet(ready=False).all("hello")
@@ -63,7 +63,7 @@ def test_hello_tells_the_durable_tip(stage: Stage) -> None:
     assert int.from_bytes(fields[5], "big") == puppet.chain_work([ROOT, *blocks])
 
 
-def test_another_chain_is_refused_and_both_names_are_told(stage: Stage) -> None:
+def test_wrong_network_goodbye_names_both_genesis_hashes(stage: Stage) -> None:
     there = Network(genesis_message="another chain").genesis_hash
     peer = stage.puppet(ready=False)
     peer.send(puppet.hello(there))
@@ -76,14 +76,14 @@ def test_another_chain_is_refused_and_both_names_are_told(stage: Stage) -> None:
     assert ups(stage) == 0
 
 
-def test_another_chain_is_named_before_an_old_protocol(stage: Stage) -> None:
+def test_wrong_network_is_reported_before_an_old_protocol(stage: Stage) -> None:
     peer = stage.puppet(ready=False)
     peer.send(puppet.hello(bytes(32), protocol=0))
     assert peer.farewell is not None
     assert peer.farewell[0] == "wrong_network"
 
 
-def test_an_old_protocol_is_refused_and_a_newer_one_is_not(stage: Stage) -> None:
+def test_old_protocol_is_refused_and_a_newer_one_accepted(stage: Stage) -> None:
     old, new = stage.puppet(ready=False), stage.puppet(ready=False)
     old.greet(protocol=0)
     assert old.farewell == ("old_protocol", "protocol version 0 is too old, 1 or newer is needed")
@@ -92,7 +92,7 @@ def test_an_old_protocol_is_refused_and_a_newer_one_is_not(stage: Stage) -> None
     assert ups(stage) == 1
 
 
-def test_a_connection_to_oneself_is_refused_and_its_address_not_dialled_again() -> None:
+def test_self_connection_is_refused_and_not_redialled() -> None:
     own = Endpoint(NetAddress("203.0.113.1", 30700))
     stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, connect=(own,)))
     peer = stage.puppet(own.address.host, inbound=False, ready=False)
@@ -104,7 +104,7 @@ def test_a_connection_to_oneself_is_refused_and_its_address_not_dialled_again() 
     assert stage.effects.count(Dial(own)) == dials
 
 
-def test_one_node_dialled_twice_keeps_the_first_connection(stage: Stage) -> None:
+def test_duplicate_dial_keeps_the_first_connection(stage: Stage) -> None:
     first = stage.puppet("203.0.113.9", inbound=False, ready=False)
     first.greet(nonce=77)
     second = stage.puppet("203.0.113.9", inbound=False, ready=False)
@@ -115,7 +115,7 @@ def test_one_node_dialled_twice_keeps_the_first_connection(stage: Stage) -> None
 
 
 @pytest.mark.parametrize("theirs_is_greater", [False, True])
-def test_two_nodes_who_dial_each_other_agree_on_one_connection(stage: Stage, theirs_is_greater: bool) -> None:
+def test_simultaneous_dials_keep_one_connection(stage: Stage, theirs_is_greater: bool) -> None:
     """The connection dialled by the greater nonce ends, whichever came first."""
     dialled = stage.puppet("203.0.113.9", inbound=False, ready=False)
     nonce = own_nonce(dialled) + (1 if theirs_is_greater else -1)
@@ -128,7 +128,7 @@ def test_two_nodes_who_dial_each_other_agree_on_one_connection(stage: Stage, the
     assert winner.closed is None
 
 
-def test_a_nonce_repeated_from_another_host_refuses_nobody(stage: Stage) -> None:
+def test_nonce_copied_by_another_host_disconnects_no_peer(stage: Stage) -> None:
     first = stage.puppet("203.0.113.9", ready=False)
     first.greet(nonce=77)
     mimic = stage.puppet("203.0.113.10", ready=False)
@@ -137,7 +137,7 @@ def test_a_nonce_repeated_from_another_host_refuses_nobody(stage: Stage) -> None
     assert mimic.closed is None
 
 
-def test_silence_ends_after_ten_seconds(stage: Stage) -> None:
+def test_missing_hello_times_out_after_ten_seconds(stage: Stage) -> None:
     peer = stage.puppet(ready=False)
     stage.wait(9.9)
     assert peer.closed is None
@@ -146,7 +146,7 @@ def test_silence_ends_after_ten_seconds(stage: Stage) -> None:
     assert any(isinstance(event, PeerDown) and event.peer == peer.peer for event in stage.events)
 
 
-def test_a_hello_in_drops_has_ten_seconds_as_well(stage: Stage) -> None:
+def test_slowly_sent_hello_also_times_out_after_ten_seconds(stage: Stage) -> None:
     peer = stage.puppet(ready=False)
     for byte in puppet.hello(HERE)[:-1]:
         peer.send(bytes([byte]))
@@ -155,7 +155,7 @@ def test_a_hello_in_drops_has_ten_seconds_as_well(stage: Stage) -> None:
     assert peer.farewell[0] == "timeout"
 
 
-def test_no_pong_ends_the_connection_and_pongs_keep_it(stage: Stage) -> None:
+def test_missing_pong_disconnects_the_peer(stage: Stage) -> None:
     deaf = stage.puppet(ready=False)
     deaf.polite = False
     deaf.greet()
@@ -170,7 +170,7 @@ def test_no_pong_ends_the_connection_and_pongs_keep_it(stage: Stage) -> None:
 
 
 @pytest.mark.parametrize("length", [BIG + 1, 2**31, 2**32 - 1])
-def test_an_oversize_frame_before_hello_ends_the_connection_at_its_length(stage: Stage, length: int) -> None:
+def test_oversized_frame_before_hello_is_refused_at_its_length(stage: Stage, length: int) -> None:
     peer = stage.puppet(ready=False)
     assert peak_of(lambda: peer.send(length.to_bytes(4, "big"))) < 100_000
     assert peer.farewell is not None
@@ -179,7 +179,7 @@ def test_an_oversize_frame_before_hello_ends_the_connection_at_its_length(stage:
 
 
 @pytest.mark.parametrize("excess", [1, 2**31])
-def test_an_oversize_frame_after_hello_ends_the_connection_at_its_length(stage: Stage, excess: int) -> None:
+def test_oversized_frame_after_hello_is_refused_at_its_length(stage: Stage, excess: int) -> None:
     peer = stage.puppet()
     assert peak_of(lambda: peer.send((stage.frame_limit + excess).to_bytes(4, "big"))) < 100_000
     assert peer.farewell is not None
@@ -187,14 +187,14 @@ def test_an_oversize_frame_after_hello_ends_the_connection_at_its_length(stage: 
     assert peer.closed
 
 
-def test_the_largest_frame_is_only_held_as_far_as_it_came(stage: Stage) -> None:
+def test_partial_frame_uses_memory_only_for_received_bytes(stage: Stage) -> None:
     peer = stage.puppet()
     peer.send(stage.frame_limit.to_bytes(4, "big"))
     assert peak_of(lambda: peer.send(bytes([99]) * 1000)) < 100_000
     assert peer.closed is None
 
 
-def test_a_large_frame_may_stand_directly_behind_the_hello(stage: Stage) -> None:
+def test_large_frame_may_directly_follow_hello(stage: Stage) -> None:
     peer = stage.puppet(ready=False)
     hashes = [wire.sha256d(bytes([n])) for n in range(200)]
     peer.send(puppet.hello(HERE) + puppet.message("inv", puppet.TRANSACTION, hashes))
@@ -203,14 +203,14 @@ def test_a_large_frame_may_stand_directly_behind_the_hello(stage: Stage) -> None
 
 
 @pytest.mark.parametrize("name", sorted(puppet.TYPES.keys() - {"hello", "goodbye"}))
-def test_nothing_else_may_come_before_hello(stage: Stage, name: str) -> None:
+def test_other_messages_before_hello_are_protocol_errors(stage: Stage, name: str) -> None:
     peer = stage.puppet(ready=False)
     peer.send(WELL_FORMED[name])
     assert peer.farewell is not None
     assert peer.farewell[0] == "protocol_error"
 
 
-def test_an_unknown_message_is_an_error_before_hello_and_passed_over_after_it(stage: Stage) -> None:
+def test_unknown_message_is_refused_before_hello_and_ignored_after(stage: Stage) -> None:
     early, late = stage.puppet(ready=False), stage.puppet()
     early.send(puppet.frame(bytes([200])))
     assert early.farewell is not None
@@ -219,7 +219,7 @@ def test_an_unknown_message_is_an_error_before_hello_and_passed_over_after_it(st
     assert late.closed is None
 
 
-def test_a_second_hello_is_an_error(stage: Stage) -> None:
+def test_second_hello_is_a_protocol_error(stage: Stage) -> None:
     peer = stage.puppet()
     peer.greet()
     assert peer.farewell is not None
@@ -227,7 +227,7 @@ def test_a_second_hello_is_an_error(stage: Stage) -> None:
 
 
 @pytest.mark.parametrize("ready", [False, True])
-def test_a_goodbye_ends_the_connection_and_is_repeated_to_the_operator(stage: Stage, ready: bool) -> None:
+def test_goodbye_closes_the_connection_and_its_reason_is_reported(stage: Stage, ready: bool) -> None:
     peer = stage.puppet(ready=ready)
     peer.say("goodbye", "tea_time", "it is five\no'clock")
     assert peer.closed
@@ -237,7 +237,7 @@ def test_a_goodbye_ends_the_connection_and_is_repeated_to_the_operator(stage: St
     assert down.reason.isprintable()
 
 
-def test_nothing_is_read_after_the_end(stage: Stage) -> None:
+def test_bytes_after_a_refused_hello_are_ignored(stage: Stage) -> None:
     peer = stage.puppet(ready=False)
     said = puppet.hello(HERE, protocol=0)
     peer.send(said + puppet.hello(HERE) + puppet.message("ping", 5))

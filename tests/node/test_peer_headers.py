@@ -54,7 +54,7 @@ BROKEN = {
 
 @pytest.mark.parametrize("code", BROKEN)
 @pytest.mark.parametrize("asked", [False, True])
-def test_an_invalid_header_costs_its_sender_the_connection(stage: Stage, code: str, asked: bool) -> None:
+def test_invalid_header_disconnects_its_sender(stage: Stage, code: str, asked: bool) -> None:
     block = BROKEN[code]
     if asked:
         peer: Puppet = stage.chain_puppet([*TRUNK, block])
@@ -69,7 +69,7 @@ def test_an_invalid_header_costs_its_sender_the_connection(stage: Stage, code: s
 
 
 @pytest.mark.parametrize("code", BROKEN)
-def test_the_body_of_an_invalid_header_is_never_looked_at(stage: Stage, code: str) -> None:
+def test_block_with_an_invalid_header_disconnects_its_sender(stage: Stage, code: str) -> None:
     peer = stage.puppet()
     peer.say("block", BROKEN[code].raw)
     assert peer.farewell is not None
@@ -77,7 +77,7 @@ def test_the_body_of_an_invalid_header_is_never_looked_at(stage: Stage, code: st
     assert not known(stage, BROKEN[code])
 
 
-def test_what_comes_before_an_invalid_header_is_kept(stage: Stage) -> None:
+def test_headers_before_an_invalid_one_are_kept(stage: Stage) -> None:
     good = grow(NETWORK, TIP, 2)
     bad = forge(NETWORK, "bad", good[-1], solved=False)
     stage.chain_puppet([*TRUNK, *good, bad])
@@ -87,7 +87,7 @@ def test_what_comes_before_an_invalid_header_is_kept(stage: Stage) -> None:
     assert tip(stage) == good[-1].hash
 
 
-def test_headers_that_are_no_chain_are_a_wrong_answer(stage: Stage) -> None:
+def test_non_contiguous_headers_are_penalised(stage: Stage) -> None:
     more = grow(NETWORK, TIP, 3)
     peer = stage.puppet()
     peer.announce(more[0], more[2])
@@ -99,7 +99,7 @@ def test_headers_that_are_no_chain_are_a_wrong_answer(stage: Stage) -> None:
     assert peer.farewell[0] == "misbehaviour"
 
 
-def test_an_announcement_that_connects_to_nothing_is_no_offence_and_the_gap_is_asked_for(stage: Stage) -> None:
+def test_unconnected_announcement_triggers_header_sync_without_a_penalty(stage: Stage) -> None:
     more = grow(NETWORK, TIP, 3)
     peer = stage.chain_puppet([*TRUNK, *more], ready=False)
     peer.greet(work=0)
@@ -108,20 +108,20 @@ def test_an_announcement_that_connects_to_nothing_is_no_offence_and_the_gap_is_a
     assert tip(stage) == more[-1].hash
 
 
-def test_more_headers_than_an_announcement_has_that_connect_to_nothing_add_up(stage: Stage) -> None:
-    strangers = grow(NETWORK, forge(NETWORK, "unknown", TIP), 9, "orphan")
+def test_long_unconnected_header_lists_are_penalised(stage: Stage) -> None:
+    others = grow(NETWORK, forge(NETWORK, "unknown", TIP), 9, "orphan")
     peer = stage.puppet(ready=False)
     peer.greet(work=puppet.MOST_WORK)
     for said in range(20):
         assert peer.closed is None
         assert points(stage, peer) == 5 * said
-        peer.announce(*strangers)
+        peer.announce(*others)
     assert peer.farewell is not None
     assert peer.farewell[0] == "misbehaviour"
-    assert not known(stage, strangers[0])
+    assert not known(stage, others[0])
 
 
-def test_new_tips_that_cross_our_questions_are_no_offence_and_no_answers(stage: Stage) -> None:
+def test_announcements_during_a_header_request_are_not_answers_or_offences(stage: Stage) -> None:
     """While a node syncs headers from a peer for a long time, that peer finds new blocks and announces them."""
     more = grow(NETWORK, TIP, 3)
     peer = stage.chain_puppet([*TRUNK, *more], ready=False)
@@ -135,7 +135,7 @@ def test_new_tips_that_cross_our_questions_are_no_offence_and_no_answers(stage: 
     assert tip(stage) == more[-1].hash
 
 
-def test_headers_that_come_faster_than_they_are_judged_are_dropped(stage: Stage) -> None:
+def test_headers_arriving_faster_than_they_are_checked_are_dropped(stage: Stage) -> None:
     """Known headers, thousands in each message, all in one read."""
     long = grow(NETWORK, TIP, 2_000, "long")
     stage.chain_puppet([*TRUNK, *long]).leave()
@@ -146,7 +146,7 @@ def test_headers_that_come_faster_than_they_are_judged_are_dropped(stage: Stage)
     assert tip(stage) == long[-1].hash
 
 
-def test_children_of_an_invalid_block_are_refused_and_add_up(stage: Stage) -> None:
+def test_children_of_an_invalidated_block_are_refused_and_penalised(stage: Stage) -> None:
     more = grow(NETWORK, TIP, 30)
     stage.chain_puppet([*TRUNK, *more[:1]])
     assert stage.ask(InvalidateBlock(more[0].hash)) is None
@@ -170,7 +170,7 @@ def early(stage: Stage, ahead_s: int, name: str = "early", parent: Forged = TIP)
     return forge(NETWORK, name, parent, time=stage.wall_s + NETWORK.max_future_s + ahead_s)
 
 
-def test_a_block_dated_ahead_is_set_aside_and_taken_in_time(stage: Stage) -> None:
+def test_future_block_is_held_and_accepted_at_its_time(stage: Stage) -> None:
     block = early(stage, 30)
     peer = stage.chain_puppet([*TRUNK, block], ready=False)
     peer.greet(work=0)
@@ -184,7 +184,7 @@ def test_a_block_dated_ahead_is_set_aside_and_taken_in_time(stage: Stage) -> Non
     assert refusals(stage) == []
 
 
-def test_what_follows_a_block_dated_ahead_is_fetched_after_it(stage: Stage) -> None:
+def test_child_of_a_future_block_is_fetched_after_it(stage: Stage) -> None:
     block = early(stage, 30)
     following = forge(NETWORK, "following", block, time=stage.wall_s)
     peer = stage.chain_puppet([*TRUNK, block, following], ready=False)
@@ -194,7 +194,7 @@ def test_what_follows_a_block_dated_ahead_is_fetched_after_it(stage: Stage) -> N
     assert tip(stage) == following.hash
 
 
-def test_a_whole_block_dated_ahead_is_taken_in_time_though_its_sender_is_gone(stage: Stage) -> None:
+def test_future_block_header_is_kept_after_its_sender_leaves(stage: Stage) -> None:
     block = early(stage, 30)
     peer = stage.puppet()
     peer.say("block", block.raw)
@@ -206,7 +206,7 @@ def test_a_whole_block_dated_ahead_is_taken_in_time_though_its_sender_is_gone(st
     assert tip(stage) == block.hash
 
 
-def test_a_block_over_twice_the_span_ahead_is_forgotten(stage: Stage) -> None:
+def test_block_beyond_twice_the_future_limit_is_forgotten(stage: Stage) -> None:
     block = early(stage, NETWORK.max_future_s + 1)
     peer = stage.puppet()
     peer.announce(block)
@@ -215,7 +215,7 @@ def test_a_block_over_twice_the_span_ahead_is_forgotten(stage: Stage) -> None:
     assert not known(stage, block)
 
 
-def test_at_most_sixty_four_blocks_are_set_aside(stage: Stage) -> None:
+def test_held_future_blocks_are_limited_to_64(stage: Stage) -> None:
     blocks = [early(stage, 30, f"early {n}") for n in range(100)]
     peer = stage.puppet()
     for block in blocks:
@@ -228,7 +228,7 @@ def test_at_most_sixty_four_blocks_are_set_aside(stage: Stage) -> None:
 # --- work
 
 
-def test_a_peer_that_claims_work_and_shows_none_is_asked_once(stage: Stage) -> None:
+def test_peer_with_an_unproven_work_claim_is_asked_once(stage: Stage) -> None:
     liar = stage.chain_puppet(TRUNK, ready=False)
     liar.greet(work=puppet.MOST_WORK, height=10**9)
     assert len(liar.all("get_headers")) == 1
@@ -237,7 +237,7 @@ def test_a_peer_that_claims_work_and_shows_none_is_asked_once(stage: Stage) -> N
     assert tip(stage) == TIP.hash
 
 
-def test_a_peer_that_claims_work_and_says_nothing_holds_headers_up_for_a_second(stage: Stage) -> None:
+def test_silent_work_claim_delays_header_sync_by_one_second(stage: Stage) -> None:
     silent = stage.chain_puppet(inbound=False, ready=False)
     silent.silent = {"get_headers"}
     silent.greet(work=puppet.MOST_WORK)
@@ -258,21 +258,21 @@ def mute_liars(stage: Stage, count: int) -> list[ChainPuppet]:
     return liars
 
 
-def test_a_crowd_that_claims_work_and_says_nothing_holds_headers_up_for_seconds(stage: Stage) -> None:
-    """Twice as many are asked each second, so thirty liars cost five."""
+def test_many_silent_work_claims_delay_header_sync_by_seconds(stage: Stage) -> None:
+    """Twice as many peers are asked each second, so thirty liars cost five seconds."""
     mute_liars(stage, 30)
     honest = stage.chain_puppet([*TRUNK, *grow(NETWORK, TIP, 1)])
     stage.wait(6)
     assert tip(stage) == honest.chain[-1].hash
 
 
-def test_a_peer_that_we_dialled_is_asked_at_once_beside_liars_that_dialled_us(stage: Stage) -> None:
+def test_outbound_peer_is_asked_at_once_despite_inbound_liars(stage: Stage) -> None:
     mute_liars(stage, 30)
     honest = stage.chain_puppet([*TRUNK, *grow(NETWORK, TIP, 1)], inbound=False)
     assert tip(stage) == honest.chain[-1].hash
 
 
-def test_a_branch_with_less_work_is_known_by_its_headers_and_its_bodies_are_not_fetched(stage: Stage) -> None:
+def test_lighter_branch_is_indexed_but_its_bodies_are_not_fetched(stage: Stage) -> None:
     branch = grow(NETWORK, ROOT, 3, "branch")
     peer = stage.puppet()
     peer.announce(*branch)
@@ -288,7 +288,7 @@ def known_headers(stage: Stage) -> int:
     return stage.node.queries.best_header.height
 
 
-def test_a_branch_far_below_our_tip_is_not_stored() -> None:
+def test_branch_far_below_the_tip_is_not_stored() -> None:
     """Less work than the tip's without its last 144 blocks: no offence, and not stored in the index."""
     stage = Stage(NETWORK)
     stage.chain_puppet(grow(NETWORK, ROOT, 300)).leave()
@@ -301,7 +301,7 @@ def test_a_branch_far_below_our_tip_is_not_stored() -> None:
     assert known(stage, enough[-1])
 
 
-def test_a_long_chain_that_does_not_show_the_work_it_claimed_is_not_stored() -> None:
+def test_long_chain_without_its_claimed_work_is_not_stored() -> None:
     stage = Stage(NETWORK)
     liar = stage.chain_puppet(grow(NETWORK, ROOT, 2_100), ready=False)
     liar.greet(work=puppet.MOST_WORK)
@@ -310,7 +310,7 @@ def test_a_long_chain_that_does_not_show_the_work_it_claimed_is_not_stored() -> 
     assert len(liar.all("get_headers")) == 2
 
 
-def test_a_long_chain_that_is_not_shown_twice_is_not_stored() -> None:
+def test_long_chain_that_changes_between_passes_is_not_stored() -> None:
     class TwoFaced(ChainPuppet):
         """Shows a chain in the first pass, and one with less work in the second."""
 
@@ -329,7 +329,7 @@ def test_a_long_chain_that_is_not_shown_twice_is_not_stored() -> None:
     assert tip(stage) == honest.chain[-1].hash
 
 
-def test_body_that_continues_a_presync_is_not_taken_for_an_earlier_block() -> None:
+def test_body_during_presync_is_not_mistaken_for_an_earlier_block() -> None:
     """In its second pass, a presync stores older headers than the one that arrives with the body."""
 
     class Interrupter(ChainPuppet):
@@ -352,34 +352,34 @@ def test_body_that_continues_a_presync_is_not_taken_for_an_earlier_block() -> No
     assert not last_stored.invalid
 
 
-def test_strangers_that_begin_long_chains_and_fall_silent_do_not_keep_others_out() -> None:
-    """Each has a presync of its own, and an honest inbound peer is asked within seconds."""
+def test_stalled_presyncs_do_not_block_an_honest_peer() -> None:
+    """Each peer has its own presync, and an honest inbound peer is asked within seconds."""
     stage = Stage(NETWORK)
     start = grow(NETWORK, ROOT, 2_000, "start")
-    strangers = [stage.puppet(ready=False) for _ in range(20)]
-    for stranger in strangers:
-        stranger.greet(work=puppet.MOST_WORK)
-        stranger.announce(*start)
+    others = [stage.puppet(ready=False) for _ in range(20)]
+    for other_peer in others:
+        other_peer.greet(work=puppet.MOST_WORK)
+        other_peer.announce(*start)
     assert known_headers(stage) == 0
     honest = stage.chain_puppet(grow(NETWORK, ROOT, 2_500, "honest"))
     stage.wait(6)
     assert tip(stage) == honest.chain[-1].hash
 
 
-def test_a_new_tip_does_not_wait_behind_long_chains() -> None:
+def test_new_tip_does_not_wait_behind_long_chains() -> None:
     """Headers that follow a known block are checked before the chains that others show."""
     stage = Stage(NETWORK)
     stage.chain_puppet(TRUNK).leave()
     start = grow(NETWORK, ROOT, 2_000, "start")
     honest = stage.puppet()
     news = grow(NETWORK, TIP, 1)[0]
-    strangers = [stage.puppet(ready=False) for _ in range(20)]
-    for stranger in strangers:
-        stranger.greet(work=puppet.MOST_WORK)
+    others = [stage.puppet(ready=False) for _ in range(20)]
+    for other_peer in others:
+        other_peer.greet(work=puppet.MOST_WORK)
     ahead: list[bool] = []
     stage.watch(lambda: ahead.append(known(stage, news) and stage.node._parts.ledger.headers.wants_turn))
     with stage.together():
-        for stranger in strangers:
-            stranger.announce(*start)
+        for other_peer in others:
+            other_peer.announce(*start)
         honest.announce(news)
     assert any(ahead)

@@ -34,7 +34,7 @@ def raw_headers(blocks: list[Forged]) -> list[bytes]:
     return [block.header for block in blocks]
 
 
-def test_a_block_is_told_to_all_but_to_whom_it_came_from(stage: Stage) -> None:
+def test_block_is_announced_to_all_peers_except_its_sender(stage: Stage) -> None:
     source, others = stage.puppet(), [stage.puppet() for _ in range(4)]
     source.say("block", CHAIN[0].raw)
     for peer in others:
@@ -42,7 +42,7 @@ def test_a_block_is_told_to_all_but_to_whom_it_came_from(stage: Stage) -> None:
     assert headers(source) == []
 
 
-def test_a_block_is_not_announced_to_a_peer_that_announced_it(stage: Stage) -> None:
+def test_block_is_not_announced_to_a_peer_that_announced_it(stage: Stage) -> None:
     by_header, by_hash = stage.puppet(), stage.puppet()
     by_header.announce(CHAIN[0])
     by_hash.say("inv", BLOCK, [CHAIN[0].hash])
@@ -51,13 +51,13 @@ def test_a_block_is_not_announced_to_a_peer_that_announced_it(stage: Stage) -> N
     assert headers(by_header) == headers(by_hash) == []
 
 
-def test_a_block_of_our_own_is_told_to_all(stage: Stage) -> None:
+def test_submitted_block_is_announced_to_all_peers(stage: Stage) -> None:
     peers = [stage.puppet() for _ in range(3)]
     assert stage.ask(SubmitBlock(CHAIN[0].raw)) is None
     assert all(headers(peer) == [CHAIN[0].header] for peer in peers)
 
 
-def test_each_block_is_told_once(stage: Stage) -> None:
+def test_each_block_is_announced_once(stage: Stage) -> None:
     peer = stage.puppet()
     for block in CHAIN[:10]:
         stage.puppet().say("block", block.raw)
@@ -65,7 +65,7 @@ def test_each_block_is_told_once(stage: Stage) -> None:
     assert headers(peer) == raw_headers(CHAIN[:10])
 
 
-def test_blocks_are_told_before_they_are_durable(stage: Stage) -> None:
+def test_blocks_are_announced_before_they_are_durable(stage: Stage) -> None:
     peer = stage.puppet()
     stage.held_back = (Commit,)
     stage.chain_puppet(CHAIN[:5])
@@ -73,7 +73,7 @@ def test_blocks_are_told_before_they_are_durable(stage: Stage) -> None:
 
 
 @pytest.mark.parametrize(("count", "by_headers"), [(8, True), (9, False), (30, False)])
-def test_many_new_blocks_at_once_are_told_by_the_tip_alone(stage: Stage, count: int, by_headers: bool) -> None:
+def test_many_new_blocks_are_announced_by_the_tip_hash(stage: Stage, count: int, by_headers: bool) -> None:
     stage.chain_puppet(CHAIN[: count - 1]).leave()
     peer = stage.puppet()
     branch = grow(NETWORK, ROOT, count, "branch")
@@ -83,7 +83,7 @@ def test_many_new_blocks_at_once_are_told_by_the_tip_alone(stage: Stage, count: 
     assert invs(peer) == ([] if by_headers else [branch[-1].hash])
 
 
-def test_a_reorganisation_is_told_by_the_headers_of_the_new_branch(stage: Stage) -> None:
+def test_reorganisation_is_announced_by_the_new_branchs_headers(stage: Stage) -> None:
     stage.chain_puppet(CHAIN[:6]).leave()
     peer = stage.puppet()
     branch = grow(NETWORK, CHAIN[3], 3, "branch")
@@ -92,7 +92,7 @@ def test_a_reorganisation_is_told_by_the_headers_of_the_new_branch(stage: Stage)
     assert headers(peer) == raw_headers(branch)
 
 
-def test_a_reorganisation_goes_on_where_the_peer_is_known_to_be(stage: Stage) -> None:
+def test_reorganisation_announcement_skips_headers_that_the_peer_has(stage: Stage) -> None:
     stage.chain_puppet(CHAIN[:6]).leave()
     branch = grow(NETWORK, CHAIN[3], 3, "branch")
     peer = stage.puppet()
@@ -101,7 +101,7 @@ def test_a_reorganisation_goes_on_where_the_peer_is_known_to_be(stage: Stage) ->
     assert headers(peer) == raw_headers(branch[1:])
 
 
-def test_a_chain_that_the_operator_shortened_is_not_announced(stage: Stage) -> None:
+def test_tip_lowered_by_invalidateblock_is_not_announced(stage: Stage) -> None:
     stage.chain_puppet(CHAIN[:6]).leave()
     peer = stage.puppet()
     assert stage.ask(InvalidateBlock(CHAIN[4].hash)) is None
@@ -110,7 +110,7 @@ def test_a_chain_that_the_operator_shortened_is_not_announced(stage: Stage) -> N
     assert invs(peer) == []
 
 
-def test_an_announcement_by_hash_is_answered_with_a_question_for_headers(stage: Stage) -> None:
+def test_block_inv_triggers_a_header_request(stage: Stage) -> None:
     peer = stage.chain_puppet(CHAIN[:12], ready=False)
     peer.greet(work=0)
     peer.say("inv", BLOCK, [CHAIN[11].hash])
@@ -118,7 +118,7 @@ def test_an_announcement_by_hash_is_answered_with_a_question_for_headers(stage: 
     assert stage.node.queries.tip.hash == CHAIN[11].hash
 
 
-def test_a_known_block_announced_by_hash_asks_nothing(stage: Stage) -> None:
+def test_inv_of_a_known_block_triggers_no_request(stage: Stage) -> None:
     stage.chain_puppet(CHAIN[:3]).leave()
     peer = stage.puppet(ready=False)
     peer.greet(work=0)
@@ -127,7 +127,7 @@ def test_a_known_block_announced_by_hash_asks_nothing(stage: Stage) -> None:
     assert peer.wanted(BLOCK) == []
 
 
-def test_the_first_announcer_who_can_is_asked_and_nobody_else(stage: Stage) -> None:
+def test_block_is_requested_only_from_its_first_announcer(stage: Stage) -> None:
     first, second = stage.puppet(), stage.puppet()
     first.announce(CHAIN[0])
     second.announce(CHAIN[0])
@@ -154,7 +154,7 @@ def test_headers_follow_the_first_known_hash_of_the_locator(stage: Stage) -> Non
         assert peer.take("headers") == [[raw_headers(answer)]]
 
 
-def test_headers_end_at_the_stop(stage: Stage) -> None:
+def test_headers_end_at_the_stop_hash(stage: Stage) -> None:
     stage.chain_puppet(CHAIN).leave()
     peer = stage.puppet()
     stops = {CHAIN[4].hash: CHAIN[:5], CHAIN[0].hash: CHAIN[:1], CHAIN[29].hash: CHAIN, wire.sha256d(b"?"): CHAIN}
@@ -163,7 +163,7 @@ def test_headers_end_at_the_stop(stage: Stage) -> None:
         assert peer.take("headers") == [[raw_headers(answer)]]
 
 
-def test_headers_of_a_branch_that_lost_are_not_told(stage: Stage) -> None:
+def test_headers_of_a_stale_branch_are_not_served(stage: Stage) -> None:
     """A locator on a stale branch is answered from its fork point on the active chain."""
     stage.chain_puppet(CHAIN[:6]).leave()
     branch = grow(NETWORK, CHAIN[3], 2, "branch")
@@ -176,7 +176,7 @@ def test_headers_of_a_branch_that_lost_are_not_told(stage: Stage) -> None:
     assert peer.take("block") == [[branch[1].raw]], "its blocks are still served"
 
 
-def test_blocks_that_were_judged_invalid_are_not_served(stage: Stage) -> None:
+def test_invalid_blocks_are_not_served(stage: Stage) -> None:
     stage.chain_puppet(CHAIN[:6]).leave()
     assert stage.ask(InvalidateBlock(CHAIN[4].hash)) is None
     peer = stage.puppet()

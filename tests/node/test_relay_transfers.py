@@ -54,7 +54,7 @@ def points(stage: Stage, peer: Puppet) -> int:
     return stage.node.queries.points(peer.peer, stage.now)
 
 
-def told(peer: Puppet) -> list[bytes]:
+def announced_to(peer: Puppet) -> list[bytes]:
     """Txids that the node announced to this peer, in order."""
     return [announced for fields in peer.all("inv") if fields[0] == TRANSACTION for announced in fields[1]]
 
@@ -80,18 +80,18 @@ def holder(stage: Stage, *, inbound: bool = True) -> Holder:
 # --- asking
 
 
-def test_what_is_announced_is_asked_for_taken_and_told_on(stage: Stage) -> None:
+def test_announced_transfer_is_requested_accepted_and_relayed(stage: Stage) -> None:
     source, others = holder(stage), [stage.puppet() for _ in range(5)]
     raws = [pay(ALICE, sequence) for sequence in range(20)]
     source.offer(raws)
     assert pool(stage) == raws
     stage.wait(20)
     for peer in others:
-        assert told(peer) == [txid(raw) for raw in raws], "each once, an account's in sequence"
-    assert told(source) == []
+        assert announced_to(peer) == [txid(raw) for raw in raws], "each once, an account's in sequence"
+    assert announced_to(source) == []
 
 
-def test_one_that_was_submitted_before_its_predecessor_is_asked_for_later(stage: Stage) -> None:
+def test_transfer_refused_for_a_gap_is_requested_when_announced_later(stage: Stage) -> None:
     first, second = pay(ALICE, 0), pay(ALICE, 1)
     assert isinstance(stage.ask(SubmitTransfer(second)), Refused)
     source = holder(stage)
@@ -100,7 +100,7 @@ def test_one_that_was_submitted_before_its_predecessor_is_asked_for_later(stage:
     assert pool(stage) == [first, second]
 
 
-def test_one_announcer_is_asked_at_a_time_and_the_next_after_a_timeout(stage: Stage) -> None:
+def test_announcers_are_asked_one_at_a_time_until_one_delivers(stage: Stage) -> None:
     silent = [stage.puppet() for _ in range(3)]
     raw = pay(ALICE, 0)
     for peer in silent:
@@ -119,7 +119,7 @@ def test_one_announcer_is_asked_at_a_time_and_the_next_after_a_timeout(stage: St
     assert [peer for peer in silent if peer.wanted(TRANSACTION)] == asked
 
 
-def test_missing_and_leaving_turn_to_the_next_at_once(stage: Stage) -> None:
+def test_next_announcer_is_asked_at_once_after_missing_or_close(stage: Stage) -> None:
     first, second = stage.puppet(), stage.puppet()
     raw = pay(ALICE, 0)
     for peer in (first, second):
@@ -132,7 +132,7 @@ def test_missing_and_leaving_turn_to_the_next_at_once(stage: Stage) -> None:
     assert pool(stage) == [raw]
 
 
-def test_an_announcer_whom_we_dialled_is_asked_before_those_who_dialled_us(stage: Stage) -> None:
+def test_outbound_announcer_is_asked_before_inbound_ones(stage: Stage) -> None:
     """Of two announcers that could be next, the outbound peer is asked before the inbound one."""
     first, inbound, outbound = stage.puppet(), stage.puppet(), stage.puppet(inbound=False)
     for peer in (first, inbound, outbound):
@@ -142,7 +142,7 @@ def test_an_announcer_whom_we_dialled_is_asked_before_those_who_dialled_us(stage
     assert not inbound.wanted(TRANSACTION)
 
 
-def test_another_answer_than_was_asked_for_satisfies_no_request(stage: Stage) -> None:
+def test_unrelated_transfer_does_not_satisfy_a_request(stage: Stage) -> None:
     liar = stage.puppet()
     wanted, other = pay(ALICE, 0), pay(CAROL, 0)
     liar.say("inv", TRANSACTION, [txid(wanted)])
@@ -154,16 +154,16 @@ def test_another_answer_than_was_asked_for_satisfies_no_request(stage: Stage) ->
     assert pool(stage) == [other, wanted]
 
 
-def test_a_burst_is_looked_at_in_turns_and_a_flood_beyond_it_is_dropped(stage: Stage) -> None:
+def test_burst_is_handled_in_turns_and_its_excess_is_dropped(stage: Stage) -> None:
     """Two thousand unrequested transfers in one message: the turn is short, and the excess is dropped."""
     peer = stage.puppet()
     raws = [POOR.transfer(NETWORK.genesis_hash, number, BOB.key, 1, 1000) for number in range(50)] * 40
-    looked = []
-    stage.watch(lambda: looked.append(stage.node._parts.ledger.transfers._arrived.count(peer.peer)))
+    queued = []
+    stage.watch(lambda: queued.append(stage.node._parts.ledger.transfers._arrived.count(peer.peer)))
     peer.send(message("txs", raws[:1000]) + message("txs", raws[1000:]))
-    assert looked[0] == 1000 - 256
-    assert looked[-1] == 0
-    assert len(looked) < 8
+    assert queued[0] == 1000 - 256
+    assert queued[-1] == 0
+    assert len(queued) < 8
     assert peer.closed is None
 
 
@@ -175,12 +175,12 @@ def verifications(stage: Stage) -> list[bytes]:
     return [t.txid for effect in stage.held if isinstance(effect, VerifyTransfers) for t in effect.transfers]
 
 
-def test_an_unfunded_key_never_costs_a_signature(stage: Stage) -> None:
+def test_unfunded_transfer_costs_no_signature_check(stage: Stage) -> None:
     stage.held_back = (VerifyTransfers,)
     peer = stage.puppet()
     for number in range(100):
-        stranger = Signer(sha256(str(number).encode()).digest())
-        peer.say("txs", [stranger.transfer(NETWORK.genesis_hash, 0, BOB.key, 0, 1000)])
+        unfunded = Signer(sha256(str(number).encode()).digest())
+        peer.say("txs", [unfunded.transfer(NETWORK.genesis_hash, 0, BOB.key, 0, 1000)])
     assert verifications(stage) == []
     assert points(stage, peer) == 0
 
@@ -194,7 +194,7 @@ def test_an_unfunded_key_never_costs_a_signature(stage: Stage) -> None:
         (pay(ALICE, 1), "waits for its predecessor"),
     ],
 )
-def test_what_cannot_be_mined_next_never_costs_a_signature(stage: Stage, raw: bytes, why: str) -> None:
+def test_unminable_transfer_costs_no_signature_check(stage: Stage, raw: bytes, why: str) -> None:
     stage.held_back = (VerifyTransfers,)
     peer = stage.puppet()
     peer.say("txs", [forged(raw)])
@@ -202,7 +202,7 @@ def test_what_cannot_be_mined_next_never_costs_a_signature(stage: Stage, raw: by
     assert points(stage, peer) == 0
 
 
-def test_all_that_an_account_has_pending_is_covered_before_a_signature_is_checked(stage: Stage) -> None:
+def test_balance_must_cover_pending_transfers_before_a_signature_check(stage: Stage) -> None:
     stage.held_back = (VerifyTransfers,)
     peer = stage.puppet()
     raws = [pay(ALICE, sequence, amount=4_000_000) for sequence in range(3)]
@@ -211,7 +211,7 @@ def test_all_that_an_account_has_pending_is_covered_before_a_signature_is_checke
 
 
 @pytest.mark.parametrize("raw", [b"\x01", b"\x01" * 700, wire.coinbase(1, bytes(32), 5), pay(ALICE, 2**64 - 1)])
-def test_what_no_node_could_relay_costs_the_connection(stage: Stage, raw: bytes) -> None:
+def test_malformed_transfer_disconnects_its_sender(stage: Stage, raw: bytes) -> None:
     peer = stage.puppet()
     peer.say("txs", [raw])
     assert peer.farewell is not None
@@ -219,7 +219,7 @@ def test_what_no_node_could_relay_costs_the_connection(stage: Stage, raw: bytes)
     assert pool(stage) == []
 
 
-def test_a_forged_signature_costs_the_connection_and_nothing_else(stage: Stage) -> None:
+def test_forged_signature_disconnects_its_sender_without_blocking_the_txid(stage: Stage) -> None:
     peer = stage.puppet()
     raw = pay(ALICE, 0)
     peer.say("txs", [forged(raw)])
@@ -230,7 +230,7 @@ def test_a_forged_signature_costs_the_connection_and_nothing_else(stage: Stage) 
 
 
 @pytest.mark.parametrize("kind", ["peer", "request"])
-def test_a_forged_transfer_under_check_does_not_shadow_the_true_one(stage: Stage, kind: str) -> None:
+def test_forgery_under_check_does_not_hide_the_real_transfer(stage: Stage, kind: str) -> None:
     stage.held_back = (VerifyTransfers,)
     raw = pay(ALICE, 0)
     stage.puppet().say("txs", [forged(raw)])
@@ -246,7 +246,7 @@ def test_a_forged_transfer_under_check_does_not_shadow_the_true_one(stage: Stage
         assert stage.answers.pop(answer) == txid(raw)
 
 
-def test_of_many_with_one_sequence_some_are_kept_for_their_turn_and_every_request_is_answered(stage: Stage) -> None:
+def test_conflicting_submissions_are_bounded_and_all_answered(stage: Stage) -> None:
     stage.held_back = (VerifyTransfers,)
     raws = [pay(ALICE, 0, fee=1000 + number) for number in range(12)]
     asked = [stage.ask_later(SubmitTransfer(raw)) for raw in raws]
@@ -258,7 +258,7 @@ def test_of_many_with_one_sequence_some_are_kept_for_their_turn_and_every_reques
     assert stage.answers == {}
 
 
-def test_a_gap_in_the_sequence_waits_for_what_fills_it(stage: Stage) -> None:
+def test_orphan_transfer_is_accepted_when_its_gap_is_filled(stage: Stage) -> None:
     peer = stage.puppet()
     raws = [pay(ALICE, sequence) for sequence in range(5)]
     for raw in reversed(raws[1:]):
@@ -269,7 +269,7 @@ def test_a_gap_in_the_sequence_waits_for_what_fills_it(stage: Stage) -> None:
     assert pool(stage) == raws
 
 
-def test_a_gap_is_filled_by_a_block_too(stage: Stage) -> None:
+def test_block_can_fill_a_sequence_gap(stage: Stage) -> None:
     raws = [pay(ALICE, sequence) for sequence in range(2)]
     stage.puppet().say("txs", [raws[1]])
     stage.puppet().say("block", forge(NETWORK, "filler", ROOT, [raws[0]]).raw)
@@ -277,14 +277,14 @@ def test_a_gap_is_filled_by_a_block_too(stage: Stage) -> None:
     assert pool(stage) == [raws[1]]
 
 
-def test_what_waits_is_not_asked_for_again(stage: Stage) -> None:
+def test_orphan_transfer_is_not_requested_again(stage: Stage) -> None:
     stage.puppet().say("txs", [pay(ALICE, 1)])
     other = stage.puppet()
     other.say("inv", TRANSACTION, [txid(pay(ALICE, 1))])
     assert other.wanted(TRANSACTION) == []
 
 
-def test_forged_transfers_that_wait_do_not_take_the_places_of_true_ones(stage: Stage) -> None:
+def test_forged_orphans_do_not_displace_real_ones(stage: Stage) -> None:
     raws = [pay(ALICE, sequence) for sequence in range(3)]
     forger = stage.puppet()
     for number in range(300):
@@ -298,7 +298,7 @@ def test_forged_transfers_that_wait_do_not_take_the_places_of_true_ones(stage: S
     assert honest.closed is None
 
 
-def test_one_peer_cannot_make_the_node_forget_what_waits_from_another(stage: Stage) -> None:
+def test_peer_cannot_evict_the_orphans_of_another_peer(stage: Stage) -> None:
     raws = [pay(ALICE, sequence) for sequence in range(2)]
     honest = stage.puppet()
     honest.say("txs", [raws[1]])
@@ -310,8 +310,8 @@ def test_one_peer_cannot_make_the_node_forget_what_waits_from_another(stage: Sta
     assert pool(stage) == raws
 
 
-def test_who_sends_a_forged_transfer_that_waits_is_found_out_later(stage: Stage) -> None:
-    """Its signature is checked when its turn comes, and its sender is still known."""
+def test_sender_of_a_forged_orphan_is_penalised_later(stage: Stage) -> None:
+    """The signature is checked when the gap is filled, and the node still knows the sender then."""
     forger = stage.puppet()
     forger.say("txs", [forged(pay(ALICE, 1))])
     assert forger.closed is None
@@ -320,18 +320,18 @@ def test_who_sends_a_forged_transfer_that_waits_is_found_out_later(stage: Stage)
     assert "bad-tx-signature" in forger.farewell[1]
 
 
-def test_a_refused_transfer_is_not_asked_for_again_before_the_next_tip(stage: Stage) -> None:
+def test_refused_transfer_is_not_requested_until_the_next_tip(stage: Stage) -> None:
     raw = pay(ALICE, 0, fee=1)
     stage.puppet().say("txs", [raw])
-    teller = stage.puppet()
-    teller.say("inv", TRANSACTION, [txid(raw)])
-    assert teller.wanted(TRANSACTION) == []
+    announcing_peer = stage.puppet()
+    announcing_peer.say("inv", TRANSACTION, [txid(raw)])
+    assert announcing_peer.wanted(TRANSACTION) == []
     stage.puppet().say("block", forge(NETWORK, "next", ROOT).raw)
-    teller.say("inv", TRANSACTION, [txid(raw)])
-    assert teller.wanted(TRANSACTION) == [txid(raw)]
+    announcing_peer.say("inv", TRANSACTION, [txid(raw)])
+    assert announcing_peer.wanted(TRANSACTION) == [txid(raw)]
 
 
-def test_refusals_are_remembered_within_a_bound(stage: Stage) -> None:
+def test_set_of_refused_transfers_is_bounded(stage: Stage) -> None:
     peer = stage.puppet()
     stage.wait(0.1)
     for start in range(0, 12_000, 500):
@@ -344,27 +344,27 @@ def test_refusals_are_remembered_within_a_bound(stage: Stage) -> None:
 # --- announcing
 
 
-def test_a_transfer_is_not_announced_to_its_sender(stage: Stage) -> None:
+def test_transfer_is_not_announced_to_its_sender(stage: Stage) -> None:
     raw = pay(ALICE, 0)
     source, announcer, listener = holder(stage), stage.puppet(), stage.puppet()
     announcer.say("inv", TRANSACTION, [txid(raw)])
     source.offer([raw])
     stage.wait(ASKING_S)
     stage.wait(20)
-    assert told(listener) == [txid(raw)]
-    assert told(announcer) == []
-    assert told(source) == []
+    assert announced_to(listener) == [txid(raw)]
+    assert announced_to(announcer) == []
+    assert announced_to(source) == []
 
 
-def test_a_peer_who_came_later_hears_of_the_mempool(stage: Stage) -> None:
+def test_new_peer_is_announced_the_mempool(stage: Stage) -> None:
     holder(stage).offer([pay(ALICE, 0)])
     stage.wait(20)
     late = stage.puppet()
     stage.wait(20)
-    assert told(late) == [txid(pay(ALICE, 0))]
+    assert announced_to(late) == [txid(pay(ALICE, 0))]
 
 
-def test_a_replacement_is_told_and_the_replaced_one_is_not_served(stage: Stage) -> None:
+def test_replacement_is_announced_and_the_replaced_transfer_not_served(stage: Stage) -> None:
     old, new = pay(ALICE, 0), pay(ALICE, 0, fee=2000)
     listener = stage.puppet()
     holder(stage).offer([old])
@@ -372,37 +372,37 @@ def test_a_replacement_is_told_and_the_replaced_one_is_not_served(stage: Stage) 
     holder(stage).offer([new])
     stage.wait(20)
     assert pool(stage) == [new]
-    assert told(listener) == [txid(old), txid(new)]
+    assert announced_to(listener) == [txid(old), txid(new)]
     listener.say("want", TRANSACTION, [txid(old), txid(new)])
     assert listener.all("txs") == [[[new]]]
     assert listener.all("missing") == [[TRANSACTION, [txid(old)]]]
 
 
-def test_what_is_replaced_before_it_was_told_is_never_told(stage: Stage) -> None:
+def test_transfer_replaced_before_its_announcement_is_never_announced(stage: Stage) -> None:
     old, new = pay(ALICE, 0), pay(ALICE, 0, fee=2000)
     listener = stage.puppet()
     stage.puppet().say("txs", [old, new])
     stage.puppet().say("txs", [new])
     stage.wait(20)
-    assert told(listener) == [txid(new)]
+    assert announced_to(listener) == [txid(new)]
 
 
-def test_what_pays_less_than_a_peers_filter_is_not_announced_to_it(stage: Stage) -> None:
+def test_transfer_below_a_peers_fee_filter_is_not_announced(stage: Stage) -> None:
     picky, open_minded = stage.puppet(), stage.puppet()
     picky.say("fee_filter", 10_000)
     cheap, dear = pay(ALICE, 0), pay(CAROL, 0, fee=10_000)
     holder(stage).offer([cheap, dear])
     stage.wait(20)
-    assert told(picky) == [txid(dear)]
-    assert sorted(told(open_minded)) == sorted([txid(cheap), txid(dear)])
+    assert announced_to(picky) == [txid(dear)]
+    assert sorted(announced_to(open_minded)) == sorted([txid(cheap), txid(dear)])
 
 
-def test_our_own_filter_is_the_relay_fee() -> None:
+def test_fee_filter_sent_to_peers_is_the_relay_fee() -> None:
     stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, mempool=MempoolLimits(relay_fee=7_000)))
     assert stage.puppet().all("fee_filter") == [[7_000]]
 
 
-def test_a_reorganisation_brings_transfers_back_and_tells_of_them(stage: Stage) -> None:
+def test_reorganisation_restores_transfers_and_announces_them(stage: Stage) -> None:
     kept, lost, moved = pay(ALICE, 0), pay(CAROL, 0), pay(BOB, 0)
     first = forge(NETWORK, "first", ROOT, [kept, lost, moved])
     stage.puppet().say("block", first.raw)
@@ -414,14 +414,14 @@ def test_a_reorganisation_brings_transfers_back_and_tells_of_them(stage: Stage) 
     assert stage.node.queries.tip.height == 2
     assert pool(stage) == [kept]
     stage.wait(20)
-    assert told(listener) == [txid(kept)]
+    assert announced_to(listener) == [txid(kept)]
     dropped = [event.transfer.txid for event in stage.events if isinstance(event, TransferDropped)]
     assert dropped == [txid(lost)]
     listener.say("want", TRANSACTION, [txid(kept)])
     assert listener.all("txs") == [[[kept]]]
 
 
-def test_what_follows_on_undone_transfers_comes_back_with_them(stage: Stage) -> None:
+def test_disconnected_transfers_return_ahead_of_their_pending_successors(stage: Stage) -> None:
     """Three were mined and three more are pending; the block of the first three is disconnected."""
     peer = stage.puppet()
     raws = [pay(ALICE, sequence) for sequence in range(6)]
@@ -434,20 +434,20 @@ def test_what_follows_on_undone_transfers_comes_back_with_them(stage: Stage) -> 
     assert pool(stage) == raws
 
 
-def test_mined_transfers_leave_and_are_neither_told_nor_asked_for_again(stage: Stage) -> None:
+def test_mined_transfer_is_neither_announced_nor_accepted_again(stage: Stage) -> None:
     raw = pay(ALICE, 0)
     listener = stage.puppet()
     holder(stage).offer([raw])
     stage.puppet().say("block", forge(NETWORK, "miner", ROOT, [raw]).raw)
     assert pool(stage) == []
     stage.wait(20)
-    assert told(listener) == []
+    assert announced_to(listener) == []
     assert not any(isinstance(event, TransferDropped) for event in stage.events)
     stage.puppet().say("txs", [raw])
     assert pool(stage) == []
 
 
-def test_nothing_is_asked_for_while_the_chain_is_behind(stage: Stage) -> None:
+def test_transfers_are_not_requested_during_a_sync(stage: Stage) -> None:
     chain = grow(NETWORK, ROOT, 20)
     lazy = stage.chain_puppet(chain, ready=False)
     lazy.silent = {"want"}
@@ -466,7 +466,7 @@ def test_nothing_is_asked_for_while_the_chain_is_behind(stage: Stage) -> None:
 # --- across a restart
 
 
-def test_transfers_that_wait_for_their_signatures_survive_a_stop(stage: Stage) -> None:
+def test_transfers_awaiting_signature_checks_survive_a_stop(stage: Stage) -> None:
     """A clean stop loses neither pending transfers nor those on the way into the mempool."""
     stage.puppet().say("txs", [pay(ALICE, 0)])
     stage.held_back = (VerifyTransfers,)
@@ -477,7 +477,7 @@ def test_transfers_that_wait_for_their_signatures_survive_a_stop(stage: Stage) -
     assert pool(again) == [pay(ALICE, 0), pay(ALICE, 1), pay(CAROL, 0)]
 
 
-def test_many_saved_transfers_come_back_in_turns() -> None:
+def test_saved_mempool_is_restored_completely() -> None:
     stage = Stage(NETWORK)
     senders = [ALICE, CAROL, BOB]
     raws = [pay(sender, sequence) for sequence in range(64) for sender in senders]
@@ -489,22 +489,22 @@ def test_many_saved_transfers_come_back_in_turns() -> None:
     assert sum(isinstance(event, TransferAccepted) for event in again.events) == len(raws)
 
 
-def test_who_knew_a_transfer_before_it_was_mined_hears_of_it_again(stage: Stage) -> None:
-    """It may have mined blocks since, and lost the transfer with them."""
+def test_transfer_is_announced_again_after_its_block_is_disconnected(stage: Stage) -> None:
+    """The peer may have mined blocks in the meantime, and lost the transfer with them."""
     raw = pay(ALICE, 0)
     listener = stage.puppet()
     holder(stage).offer([raw])
     stage.wait(20)
-    assert told(listener) == [txid(raw)]
+    assert announced_to(listener) == [txid(raw)]
     stage.puppet().say("block", forge(NETWORK, "first", ROOT, [raw]).raw)
     assert pool(stage) == []
     stage.chain_puppet(grow(NETWORK, ROOT, 2))
     assert pool(stage) == [raw]
     stage.wait(20)
-    assert told(listener) == [txid(raw)] * 2
+    assert announced_to(listener) == [txid(raw)] * 2
 
 
-def test_a_peer_that_asks_is_told_of_more_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_want_from_a_peer_opens_its_announcement_window(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pychain.p2p.limits.MAX_UNACKNOWLEDGED", 1)
     monkeypatch.setattr("pychain.p2p.limits.UNREQUESTED_NS", 3600 * 10**9)
     stage = Stage(NETWORK)
@@ -512,6 +512,6 @@ def test_a_peer_that_asks_is_told_of_more_at_once(monkeypatch: pytest.MonkeyPatc
     for raw in raws:
         source.say("txs", [raw])
         stage.wait(3)
-    assert told(peer) == [txid(raws[0])]
-    peer.say("want", TRANSACTION, told(peer))
-    assert told(peer) == list(map(txid, raws))
+    assert announced_to(peer) == [txid(raws[0])]
+    peer.say("want", TRANSACTION, announced_to(peer))
+    assert announced_to(peer) == list(map(txid, raws))

@@ -15,7 +15,7 @@ from pychain.sim import SeededEntropy
 PAGE = Path(__file__).parents[2] / "docs" / "architecture.md"
 
 
-def test_the_run_loop_of_the_document_runs() -> None:
+def test_documented_run_loop_drives_a_node() -> None:
     (example,) = re.findall(r"```python\n(.*?)```", PAGE.read_text("utf-8"), re.DOTALL)
     spec, store = packaged_spec("dev"), MemoryStore()
     names: dict[str, Any] = {"deque": deque, "Start": Start, "Tick": Tick, "Now": Now, "NS": NS, "spec": spec}

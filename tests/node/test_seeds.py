@@ -27,13 +27,13 @@ CONFIG = NodeConfig(RULEBOOK, seeds=SEEDS)
 
 
 def asked(node: LoneNode, seconds: int = 0) -> list[Resolve]:
-    """The names that it resolves within the next seconds."""
+    """Returns the names that the node resolves within the next `seconds`."""
     node.effects.clear()
     node.move_clock(node.wall_s + seconds)
     return [effect for effect in node.effects if isinstance(effect, Resolve)]
 
 
-def test_a_node_that_knows_nobody_asks_at_once_and_again_each_minute() -> None:
+def test_node_without_addresses_resolves_seeds_at_once_and_each_minute() -> None:
     node = LoneNode(RULEBOOK, START_S, config=CONFIG)
     assert node.effects == ASKED
     assert asked(node, 59) == []
@@ -41,7 +41,7 @@ def test_a_node_that_knows_nobody_asks_at_once_and_again_each_minute() -> None:
     assert asked(node, 60) == ASKED
 
 
-def test_behind_a_proxy_seeds_are_dialled_by_name_and_never_looked_up() -> None:
+def test_proxied_node_dials_seeds_by_name_without_resolving() -> None:
     node = LoneNode(RULEBOOK, START_S, config=replace(CONFIG, proxied=True))
     dialled = [Dial(Endpoint(seed)) for seed in SEEDS]
     assert node.effects == dialled
@@ -52,7 +52,7 @@ def test_behind_a_proxy_seeds_are_dialled_by_name_and_never_looked_up() -> None:
     assert [effect for effect in node.effects if isinstance(effect, Dial | Resolve)] == dialled
 
 
-def test_one_that_knows_some_gives_them_a_minute() -> None:
+def test_node_with_known_addresses_waits_a_minute_before_resolving() -> None:
     first = LoneNode(RULEBOOK, START_S, config=CONFIG)
     first.feed(NameResolved("seed.test", (NetAddress("198.51.100.7", 30700),)))
     asked(first, 60)  # its tables are saved
@@ -65,13 +65,13 @@ def test_one_that_knows_some_gives_them_a_minute() -> None:
 @pytest.mark.parametrize(
     "settings", [{"connect": (Endpoint(NetAddress("198.51.100.7", 30700)),)}, {"connect_only": True}, {"seeds": ()}]
 )
-def test_a_node_with_peers_from_its_operator_does_not_ask(settings: dict[str, object]) -> None:
+def test_node_with_manual_peers_or_no_seeds_resolves_nothing(settings: dict[str, object]) -> None:
     node = LoneNode(RULEBOOK, START_S, config=replace(CONFIG, **settings))  # type: ignore[arg-type]
     assert not any(isinstance(effect, Resolve) for effect in node.effects)
     assert asked(node, 600) == []
 
 
-def test_a_node_off_the_network_does_not_ask() -> None:
+def test_node_with_networking_off_resolves_no_seeds() -> None:
     node = LoneNode(RULEBOOK, START_S, config=CONFIG)
     node.ask(SetNetworking(False))
     assert asked(node, 60) == []
@@ -79,7 +79,7 @@ def test_a_node_off_the_network_does_not_ask() -> None:
     assert asked(node, 60) == ASKED
 
 
-def test_a_node_with_a_peer_does_not_ask_until_it_has_lost_it() -> None:
+def test_seeds_are_resolved_only_after_the_last_peer_is_lost() -> None:
     stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, seeds=SEEDS))
     puppet = stage.puppet()
     assert asked(stage, 60) == []
@@ -87,7 +87,7 @@ def test_a_node_with_a_peer_does_not_ask_until_it_has_lost_it() -> None:
     assert asked(stage, 60) == ASKED
 
 
-def test_a_connection_without_a_hello_is_no_peer() -> None:
+def test_connection_without_hello_does_not_count_as_a_peer() -> None:
     stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, seeds=SEEDS))
     stage.puppet(ready=False)
     assert asked(stage, 60) == ASKED

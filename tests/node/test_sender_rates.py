@@ -69,20 +69,20 @@ def mine(world: World, miner: Host, blocks: list[Forged], interval_s: float) -> 
         world.run_for(interval_s)
 
 
-def test_a_fast_sync(chain: list[Forged]) -> None:
+def test_fast_sync_stays_within_the_rates(chain: list[Forged]) -> None:
     _, _, peer = pair(chain)
     assert peer.node.queries.tip.hash == chain[-1].hash
 
 
 @pytest.mark.parametrize("interval_s", [0.0005, pytest.param(0.02, marks=pytest.mark.wide)])
-def test_a_burst_of_blocks(chain: list[Forged], interval_s: float) -> None:
+def test_block_burst_stays_within_the_rates(chain: list[Forged], interval_s: float) -> None:
     world, miner, _ = pair(chain[:1])
     mine(world, miner, chain[1:5], 1)
     mine(world, miner, chain[5:3000], interval_s)
     world.run_until(world.agree, 2)
 
 
-def test_a_receiver_that_is_paused_during_a_burst_and_slower_blocks(chain: list[Forged]) -> None:
+def test_paused_receiver_sees_no_rate_violation(chain: list[Forged]) -> None:
     world, miner, peer = pair(chain[:1])
     mine(world, miner, chain[1:5], 1)  # after which the peer has asked for pushed blocks
     peer.pause()
@@ -94,7 +94,7 @@ def test_a_receiver_that_is_paused_during_a_burst_and_slower_blocks(chain: list[
     assert world.agree()
 
 
-def test_blocks_are_pushed_again_once_the_peer_has_the_headers_after_a_jump(chain: list[Forged]) -> None:
+def test_pushing_resumes_once_the_peer_has_the_skipped_headers(chain: list[Forged]) -> None:
     stage = Stage(NETWORK)
     listener = stage.puppet()
     listener.say("push_blocks", True)
@@ -108,7 +108,7 @@ def test_blocks_are_pushed_again_once_the_peer_has_the_headers_after_a_jump(chai
     assert [fields[0] for fields in listener.take("compact_block")] == [chain[21].header]
 
 
-def test_a_burst_of_blocks_is_not_pushed_one_by_one(chain: list[Forged]) -> None:
+def test_block_burst_is_not_pushed_one_by_one(chain: list[Forged]) -> None:
     """A peer that withdraws its request counts the pushed blocks that are still on their way."""
     stage = Stage(NETWORK)
     listener = stage.puppet()
@@ -117,7 +117,7 @@ def test_a_burst_of_blocks_is_not_pushed_one_by_one(chain: list[Forged]) -> None
     assert len(listener.all("compact_block")) == limits.new_blocks_pace(is_dev=False).burst
 
 
-def test_requests_for_headers(chain: list[Forged]) -> None:
+def test_header_requests_stay_within_the_rate(chain: list[Forged]) -> None:
     """Each announcement of an unknown block leads to a request, which this peer answers at once."""
     stage = Stage(NETWORK)
     peer = stage.chain_puppet()
@@ -129,7 +129,7 @@ def test_requests_for_headers(chain: list[Forged]) -> None:
     assert tip(stage) == chain[199].hash, "the last request was delayed, and not dropped"
 
 
-def test_requests_for_the_transactions_of_compact_blocks() -> None:
+def test_block_transaction_requests_stay_within_the_rate() -> None:
     stage = Stage(NETWORK)
     peer, blocks = stage.chain_puppet(), [ROOT]
     for sequence in range(limits.GET_BLOCK_TXS_RATE.burst + 1):
@@ -142,7 +142,7 @@ def test_requests_for_the_transactions_of_compact_blocks() -> None:
     assert len(peer.all("get_block_txs")) <= limits.GET_BLOCK_TXS_RATE.burst
 
 
-def test_requests_to_push_when_peers_bring_blocks_in_turn(chain: list[Forged]) -> None:
+def test_push_blocks_requests_stay_within_the_rate(chain: list[Forged]) -> None:
     stage = Stage(NETWORK)
     peers = [stage.puppet() for _ in range(4)]
     for number, block in enumerate(chain[:300]):
@@ -150,7 +150,7 @@ def test_requests_to_push_when_peers_bring_blocks_in_turn(chain: list[Forged]) -
     assert 0 < max(len(peer.all("push_blocks")) for peer in peers) <= limits.PUSH_BLOCKS_RATE.burst
 
 
-def test_pings_that_the_operator_asks_for() -> None:
+def test_operator_pings_stay_within_the_rate() -> None:
     stage = Stage(NETWORK)
     peer = stage.puppet()
     for _ in range(2 * limits.PING_RATE.burst):
@@ -158,7 +158,7 @@ def test_pings_that_the_operator_asks_for() -> None:
     assert 1 < len(peer.all("ping")) <= limits.PING_RATE.burst
 
 
-def test_a_pruned_node_answers_one_request_with_few_messages(chain: list[Forged]) -> None:
+def test_pruned_node_answers_one_request_with_few_messages(chain: list[Forged]) -> None:
     stage = submit(Stage(NETWORK), chain[:128])
     stage.store.prune(below=200, keep_bytes=0)
     peer = Stage(NETWORK, store=stage.store).puppet()
@@ -166,7 +166,7 @@ def test_a_pruned_node_answers_one_request_with_few_messages(chain: list[Forged]
     assert [len(fields[1]) for fields in peer.all("missing")] == [128]
 
 
-def test_blocks_of_another_branch_that_come_after_their_timeout_are_no_offence(chain: list[Forged]) -> None:
+def test_requested_blocks_arriving_after_their_timeout_are_not_penalised(chain: list[Forged]) -> None:
     """A node that was paused first sees the timeout, and then reads the blocks."""
     stage = submit(Stage(NETWORK), chain[:40])
     other = grow(NETWORK, ROOT, 41, "other")

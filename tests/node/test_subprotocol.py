@@ -1,4 +1,6 @@
-"""A sub-protocol from outside the package: one class, one message, one line of registration; simulated and real."""
+"""A sub-protocol from outside the package needs one class, one message and one line of registration. It runs on
+simulated and on real nodes.
+"""
 
 from __future__ import annotations
 
@@ -48,8 +50,8 @@ class Greeter(Manager):
 
     def __init__(self, surroundings: Surroundings) -> None:
         self._wire = surroundings.wire
-        self.heard: list[str] = []
-        self.on_heard: Callable[[], None] = lambda: None
+        self.greetings: list[str] = []
+        self.on_received: Callable[[], None] = lambda: None
 
     def handlers(self) -> Mapping[type[Fields], Handler]:
         return {Greeting: self._on_greeting}
@@ -58,8 +60,8 @@ class Greeter(Manager):
         self._wire.send(peer.peer_id, Greeting(TEXT))
 
     def _on_greeting(self, peer: Peer, greeting: Greeting, now: Now) -> None:
-        self.heard.append(greeting.text)
-        self.on_heard()
+        self.greetings.append(greeting.text)
+        self.on_received()
 
 
 class Registered:
@@ -73,7 +75,7 @@ class Registered:
         return self.greeters[-1]
 
 
-def test_it_runs_between_two_simulated_nodes() -> None:
+def test_subprotocol_runs_between_two_simulated_nodes() -> None:
     registered = Registered()
     world = World(RULEBOOK, seed=1)
     config = NodeConfig(RULEBOOK, managers=(registered,))
@@ -81,18 +83,18 @@ def test_it_runs_between_two_simulated_nodes() -> None:
     world.add("b", ["a"], config=config)
     world.start()
     world.run_for(5)
-    assert [greeter.heard for greeter in registered.greeters] == [[TEXT], [TEXT]]
+    assert [greeter.greetings for greeter in registered.greeters] == [[TEXT], [TEXT]]
 
 
-def test_a_node_that_does_not_know_it_ignores_it() -> None:
+def test_node_without_the_subprotocol_ignores_its_messages() -> None:
     registered = Registered()
     world = World(RULEBOOK, seed=1)
     world.add("a", config=NodeConfig(RULEBOOK, managers=(registered,)))
-    stranger = world.add("b", ["a"])
+    plain_node = world.add("b", ["a"])
     world.start()
     world.run_for(5)
-    assert registered.greeters[0].heard == []
-    (peer,) = stranger.node.queries.peers()
+    assert registered.greeters[0].greetings == []
+    (peer,) = plain_node.node.queries.peers()
     assert peer.is_open
     assert peer.unknown_messages == 1
 
@@ -125,7 +127,7 @@ class RealNode:
         await self.transport.close("the test is over")
 
 
-def test_it_runs_between_two_real_nodes(run: Run[None], tmp_path: Path) -> None:
+def test_subprotocol_runs_between_two_real_nodes(run: Run[None], tmp_path: Path) -> None:
     registered = Registered()
 
     async def scenario() -> None:
@@ -139,19 +141,19 @@ def test_it_runs_between_two_real_nodes(run: Run[None], tmp_path: Path) -> None:
                 node = RealNode(tmp_path / name, config, stack)
                 if not connect:
                     await node.transport.serve([listener])
-                events[registered.greeters[-1]] = heard = asyncio.Event()
-                registered.greeters[-1].on_heard = heard.set
+                events[registered.greeters[-1]] = received = asyncio.Event()
+                registered.greeters[-1].on_received = received.set
                 node.engine.driver.feed(Start())
-            for greeter, heard in events.items():
-                if not greeter.heard:
-                    await heard.wait()
+            for greeter, received in events.items():
+                if not greeter.greetings:
+                    await received.wait()
 
     run(scenario())
-    assert [greeter.heard for greeter in registered.greeters] == [[TEXT], [TEXT]]
+    assert [greeter.greetings for greeter in registered.greeters] == [[TEXT], [TEXT]]
 
 
 @pytest.mark.parametrize("number", [0, FIRST_PRIVATE_TYPE - 1, 256])
-def test_a_number_that_is_not_private_is_refused(number: int) -> None:
+def test_type_number_outside_the_private_range_is_refused(number: int) -> None:
     class Clash(Greeter):
         messages: ClassVar[Mapping[int, type[Fields]]] = {number: Greeting}
 
@@ -161,7 +163,7 @@ def test_a_number_that_is_not_private_is_refused(number: int) -> None:
         world.start()
 
 
-def test_a_message_that_has_a_handler_already_is_refused() -> None:
+def test_second_handler_for_a_message_is_refused() -> None:
     class Pinger(Greeter):
         messages: ClassVar[Mapping[int, type[Fields]]] = {}
 

@@ -52,8 +52,8 @@ def serve_all(peer: ChainPuppet) -> None:
         peer.serve(block_hash)
 
 
-def test_a_peer_serves_its_chain_though_it_told_of_a_heavier_one(stage: Stage) -> None:
-    """A block that it told of too early may turn out invalid there."""
+def test_peer_serves_its_chain_after_announcing_a_heavier_one(stage: Stage) -> None:
+    """A block that the peer announced before verifying it may turn out to be invalid."""
     light, heavy = grow(NETWORK, ROOT, 2, "light"), grow(NETWORK, ROOT, 3, "heavy")
     peer = stage.chain_puppet(light, ready=False)
     peer.greet(work=0)
@@ -63,7 +63,7 @@ def test_a_peer_serves_its_chain_though_it_told_of_a_heavier_one(stage: Stage) -
     assert tip(stage) == light[-1].hash
 
 
-def test_a_chain_is_fetched_from_all_who_have_it(stage: Stage) -> None:
+def test_chain_is_fetched_from_all_peers_that_have_it(stage: Stage) -> None:
     peers = [mute(stage, CHAIN) for _ in range(4)]
     asked = [owed(peer) for peer in peers]
     assert [len(hashes) for hashes in asked] == [16] * 4
@@ -76,7 +76,7 @@ def test_a_chain_is_fetched_from_all_who_have_it(stage: Stage) -> None:
     assert all(len(peer.served) > 100 for peer in peers)
 
 
-def test_who_delivers_in_time_is_asked_for_more_at_once_and_who_does_not_for_less(stage: Stage) -> None:
+def test_request_quota_grows_with_deliveries_and_shrinks_with_timeouts(stage: Stage) -> None:
     peer = mute(stage, CHAIN)
     asked = []
     for _ in range(5):
@@ -92,13 +92,13 @@ def test_who_delivers_in_time_is_asked_for_more_at_once_and_who_does_not_for_les
         assert len(slow.wanted(BLOCK)) == before + quota
 
 
-def test_what_is_in_flight_is_bounded(stage: Stage) -> None:
+def test_blocks_in_flight_are_bounded(stage: Stage) -> None:
     for _ in range(60):
         mute(stage, CHAIN)
     assert 256 <= stage.node.queries.sync().in_flight <= 512
 
 
-def test_unknown_sizes_are_taken_for_the_largest() -> None:
+def test_unknown_block_sizes_are_assumed_to_be_the_maximum() -> None:
     """Before the first block comes, no more is requested than fits in memory with blocks of maximum size."""
     network = Network(max_block_bytes=4_000_000)
     stage = Stage(network)
@@ -111,7 +111,7 @@ def test_unknown_sizes_are_taken_for_the_largest() -> None:
     assert height(stage) == 100
 
 
-def test_nothing_more_is_asked_while_the_workers_are_busy(stage: Stage) -> None:
+def test_requests_pause_while_the_workers_are_busy(stage: Stage) -> None:
     stage.held_back = (VerifyBlocks,)
     peer = stage.chain_puppet(CHAIN)
     in_flight = stage.node.queries.sync().in_flight
@@ -121,7 +121,7 @@ def test_nothing_more_is_asked_while_the_workers_are_busy(stage: Stage) -> None:
     assert peer.closed is None
 
 
-def test_what_a_stalling_peer_owes_is_asked_of_the_others(stage: Stage) -> None:
+def test_blocks_of_a_stalling_peer_are_requested_from_others(stage: Stage) -> None:
     lazy = mute(stage, CHAIN[:100], inbound=False)
     kept = owed(lazy)
     assert len(kept) > 10
@@ -132,7 +132,7 @@ def test_what_a_stalling_peer_owes_is_asked_of_the_others(stage: Stage) -> None:
     assert set(kept) <= set(good.served)
 
 
-def test_a_peer_that_keeps_stalling_is_hung_up_on(stage: Stage) -> None:
+def test_peer_that_keeps_stalling_is_disconnected(stage: Stage) -> None:
     lazy = mute(stage, CHAIN[:10])
     stage.wait(4 * TIMEOUT_S - 1)
     assert lazy.closed is None
@@ -142,7 +142,7 @@ def test_a_peer_that_keeps_stalling_is_hung_up_on(stage: Stage) -> None:
 
 
 @pytest.mark.parametrize("what", ["known", "unasked"])
-def test_other_blocks_do_not_excuse_the_ones_that_were_asked_for(stage: Stage, what: str) -> None:
+def test_unrequested_blocks_do_not_excuse_a_stall(stage: Stage, what: str) -> None:
     """A stalling peer cannot stay connected by sending unrequested blocks."""
     stage.chain_puppet(CHAIN[:5]).leave()
     lazy = mute(stage, CHAIN[:20])
@@ -156,7 +156,7 @@ def test_other_blocks_do_not_excuse_the_ones_that_were_asked_for(stage: Stage, w
     assert lazy.farewell is not None
 
 
-def test_a_peer_that_leaves_in_the_middle_is_replaced(stage: Stage) -> None:
+def test_peer_that_leaves_during_a_sync_is_replaced(stage: Stage) -> None:
     leaver = mute(stage, CHAIN, inbound=False)
     serve_all(leaver)
     assert height(stage) == 16
@@ -167,7 +167,7 @@ def test_a_peer_that_leaves_in_the_middle_is_replaced(stage: Stage) -> None:
     assert tip(stage) == CHAIN[-1].hash
 
 
-def test_missing_is_believed_and_the_next_is_asked_at_once(stage: Stage) -> None:
+def test_missing_block_is_requested_from_the_next_peer_at_once(stage: Stage) -> None:
     first = stage.chain_puppet(CHAIN[:30], inbound=False, ready=False)
     first.lacks = {CHAIN[9].hash, CHAIN[10].hash}
     first.greet()
@@ -179,7 +179,7 @@ def test_missing_is_believed_and_the_next_is_asked_at_once(stage: Stage) -> None
     assert second.served == [CHAIN[9].hash, CHAIN[10].hash]
 
 
-def test_a_lie_about_work_holds_nothing_up(stage: Stage) -> None:
+def test_false_work_claim_does_not_delay_the_sync(stage: Stage) -> None:
     liar = stage.chain_puppet(CHAIN[:50], inbound=False, ready=False)
     liar.greet(work=puppet.MOST_WORK, height=10**9)
     assert tip(stage) == CHAIN[49].hash
@@ -187,10 +187,10 @@ def test_a_lie_about_work_holds_nothing_up(stage: Stage) -> None:
     assert tip(stage) == CHAIN[-1].hash
 
 
-def test_a_peer_with_the_chain_that_we_know_already_becomes_a_source(stage: Stage) -> None:
+def test_peer_with_an_already_known_chain_becomes_a_source(stage: Stage) -> None:
     """Its hello claims no more work than we have headers for, but its blocks are needed."""
-    teller = mute(stage, CHAIN[:40], inbound=False)
-    teller.leave()
+    announcer = mute(stage, CHAIN[:40], inbound=False)
+    announcer.leave()
     assert height(stage) == 0
     assert stage.node.queries.best_header.height == 40
     peer = stage.chain_puppet(CHAIN[:40])
@@ -198,7 +198,7 @@ def test_a_peer_with_the_chain_that_we_know_already_becomes_a_source(stage: Stag
     assert peer.closed is None
 
 
-def test_a_peer_on_the_way_of_the_chain_serves_what_it_has(stage: Stage) -> None:
+def test_peer_with_part_of_the_chain_serves_that_part(stage: Stage) -> None:
     mute(stage, CHAIN[:40], inbound=False)
     peer = stage.chain_puppet(CHAIN[:25])
     stage.wait(TIMEOUT_S + 1)
@@ -206,7 +206,7 @@ def test_a_peer_on_the_way_of_the_chain_serves_what_it_has(stage: Stage) -> None
     assert peer.closed is None
 
 
-def test_a_peer_on_another_branch_is_not_asked_for_this_one(stage: Stage) -> None:
+def test_peer_on_another_branch_is_not_asked_for_blocks(stage: Stage) -> None:
     other = stage.chain_puppet(grow(NETWORK, ROOT, 5, "other"))
     mute(stage, CHAIN[:30], inbound=False)
     stage.wait(3 * TIMEOUT_S)
@@ -214,7 +214,7 @@ def test_a_peer_on_another_branch_is_not_asked_for_this_one(stage: Stage) -> Non
     assert other.closed is None
 
 
-def test_two_branches_are_compared_by_work_and_the_heavier_one_is_fetched(stage: Stage) -> None:
+def test_heavier_of_two_branches_is_fetched(stage: Stage) -> None:
     short, long = grow(NETWORK, CHAIN[9], 5, "short"), grow(NETWORK, CHAIN[9], 7, "long")
     stage.chain_puppet([*CHAIN[:10], *short])
     assert tip(stage) == short[-1].hash
@@ -222,7 +222,7 @@ def test_two_branches_are_compared_by_work_and_the_heavier_one_is_fetched(stage:
     assert tip(stage) == long[-1].hash
 
 
-def test_more_headers_than_fit_in_one_message_are_asked_for_in_turn(stage: Stage) -> None:
+def test_headers_beyond_one_message_are_requested_in_sequence(stage: Stage) -> None:
     long = [*CHAIN, *grow(NETWORK, CHAIN[-1], 2500 - len(CHAIN), "long")]
     peer = stage.chain_puppet(long)
     assert tip(stage) == long[-1].hash
@@ -230,7 +230,7 @@ def test_more_headers_than_fit_in_one_message_are_asked_for_in_turn(stage: Stage
     assert len(peer.served) == len(long)
 
 
-def test_results_of_verification_in_any_order(stage: Stage) -> None:
+def test_verification_results_may_arrive_in_any_order(stage: Stage) -> None:
     stage.held_back = (VerifyBlocks,)
     stage.chain_puppet(CHAIN[:50])
     assert len(stage.held) == 50
@@ -238,7 +238,7 @@ def test_results_of_verification_in_any_order(stage: Stage) -> None:
     assert tip(stage) == CHAIN[49].hash
 
 
-def test_results_that_come_after_their_sender_has_left(stage: Stage) -> None:
+def test_verification_results_count_after_their_sender_has_left(stage: Stage) -> None:
     stage.held_back = (VerifyBlocks,)
     peer = stage.chain_puppet(CHAIN[:50])
     peer.leave()
@@ -246,7 +246,7 @@ def test_results_that_come_after_their_sender_has_left(stage: Stage) -> None:
     assert tip(stage) == CHAIN[49].hash
 
 
-def test_peers_need_not_wait_for_the_disk(stage: Stage) -> None:
+def test_peers_are_served_blocks_before_the_commit(stage: Stage) -> None:
     stage.held_back = (Commit,)
     stage.chain_puppet(CHAIN[:10])
     listener = stage.puppet()
@@ -260,7 +260,7 @@ def test_peers_need_not_wait_for_the_disk(stage: Stage) -> None:
     assert height(stage) == 10
 
 
-def test_an_operator_who_invalidates_a_block_does_not_lose_peers(stage: Stage) -> None:
+def test_invalidateblock_does_not_lose_peers(stage: Stage) -> None:
     """The peers' chain is heavier than the rest of ours, but they are not asked for it in a loop."""
     peers = [stage.chain_puppet(CHAIN[:20]) for _ in range(3)]
     assert stage.ask(InvalidateBlock(CHAIN[9].hash)) is None
@@ -290,7 +290,7 @@ def test_bodies_lost_on_the_disk_are_fetched_again(stage: Stage) -> None:
     assert stage.store.body(branch[3].hash) == branch[3].raw
 
 
-def test_blocks_come_in_the_order_asked(stage: Stage) -> None:
+def test_blocks_are_served_in_the_requested_order(stage: Stage) -> None:
     stage.chain_puppet(CHAIN[:300])
     reader = stage.puppet()
     asked = [block.hash for block in CHAIN[100:0:-1]]
@@ -298,7 +298,7 @@ def test_blocks_come_in_the_order_asked(stage: Stage) -> None:
     assert [wire.sha256d(fields[0][:80]) for fields in reader.all("block")] == asked
 
 
-def test_blocks_from_the_disk_come_in_the_order_asked() -> None:
+def test_blocks_from_the_disk_are_served_in_the_requested_order() -> None:
     store = Stage(NETWORK)
     store.chain_puppet(CHAIN[:300])
     stage = Stage(NETWORK, store=store.store, held_back=(ReadBlocks,))
@@ -314,7 +314,7 @@ def test_blocks_from_the_disk_come_in_the_order_asked() -> None:
     assert [fields[0] for fields in reader.all("block")] == [block.raw for block in CHAIN[:50]]
 
 
-def test_a_crowd_of_silent_peers_does_not_stop_a_sync(stage: Stage) -> None:
+def test_many_silent_peers_do_not_stop_a_sync(stage: Stage) -> None:
     """A hundred peers announce the chain and deliver none of it; one honest peer is enough."""
     crowd = [mute(stage, CHAIN) for _ in range(100)]
     honest = stage.chain_puppet(CHAIN)
@@ -324,7 +324,7 @@ def test_a_crowd_of_silent_peers_does_not_stop_a_sync(stage: Stage) -> None:
     assert all(peer.closed for peer in crowd if len(peer.wanted(BLOCK)) > 1)
 
 
-def test_competing_branches_without_end_are_bounded(stage: Stage) -> None:
+def test_competing_branches_are_bounded_in_number(stage: Stage) -> None:
     """Branches with as much work as the tip are fetched too, but those that no peer delivers are forgotten."""
     stage.chain_puppet(CHAIN[:3]).leave()
     peer = stage.puppet()
@@ -350,8 +350,10 @@ def test_inbound_peers_are_asked_after_outbound_ones(stage: Stage) -> None:
     assert not any(peer.wanted(BLOCK) for peer in others)
 
 
-def test_a_new_block_is_asked_from_others_after_a_second(stage: Stage) -> None:
-    """A tenth of the spacing: the first peer may still deliver it, and is not to blame yet."""
+def test_new_block_is_requested_from_another_peer_each_second(stage: Stage) -> None:
+    """A second is a tenth of the block spacing. The first peer may still deliver the block, and is not penalised
+    yet.
+    """
     stage.chain_puppet(CHAIN[:5]).leave()
     first, second, third = [mute(stage, CHAIN[:6]) for _ in range(3)]
     assert [len(owed(peer)) for peer in (first, second, third)] == [1, 0, 0]
@@ -365,7 +367,7 @@ def test_a_new_block_is_asked_from_others_after_a_second(stage: Stage) -> None:
     assert all(peer.closed is None for peer in (first, second, third))
 
 
-def test_who_leaves_after_another_was_asked_as_well(stage: Stage) -> None:
+def test_block_is_fetched_after_both_asked_peers_leave(stage: Stage) -> None:
     stage.chain_puppet(CHAIN[:5]).leave()
     first, second = [mute(stage, CHAIN[:6]) for _ in range(2)]
     stage.wait(1)
@@ -375,7 +377,7 @@ def test_who_leaves_after_another_was_asked_as_well(stage: Stage) -> None:
     assert tip(stage) == CHAIN[5].hash
 
 
-def test_who_is_sending_a_large_block_is_left_in_peace(stage: Stage) -> None:
+def test_large_download_in_progress_limits_parallel_requests(stage: Stage) -> None:
     """On a slow link, more copies would only delay each other."""
     stage.chain_puppet(CHAIN[:5]).leave()
     peers = [mute(stage, CHAIN[:6]) for _ in range(12)]
@@ -386,7 +388,7 @@ def test_who_is_sending_a_large_block_is_left_in_peace(stage: Stage) -> None:
     assert [len(owed(peer)) for peer in peers] == [1, 1, *[0] * 10]
 
 
-def test_a_crowd_that_never_serves_delays_a_new_block_little(stage: Stage) -> None:
+def test_many_stalling_peers_delay_a_new_block_only_briefly(stage: Stage) -> None:
     stage.chain_puppet(CHAIN[:5]).leave()
     for _ in range(9):
         mute(stage, CHAIN[:6])

@@ -37,7 +37,7 @@ def paused(stage: Stage, count: int) -> ChainPuppet:
 
 
 @pytest.mark.parametrize("count", [1, 16, 100, 399])
-def test_a_sync_goes_on_after_a_crash(count: int) -> None:
+def test_sync_continues_after_a_crash(count: int) -> None:
     first = Stage(NETWORK)
     before = paused(first, count)
     assert height(first) == count
@@ -52,8 +52,8 @@ def test_a_sync_goes_on_after_a_crash(count: int) -> None:
 
 
 @pytest.mark.parametrize("missing", [1, 5, 399])
-def test_a_peer_serves_what_it_has_of_a_chain_whose_end_nobody_has(missing: int) -> None:
-    """It answers our request for headers with none: all that it has is named there."""
+def test_peer_serves_its_part_of_a_known_longer_chain(missing: int) -> None:
+    """The peer answers our header request with no headers, because the locator already covers its whole chain."""
     first = Stage(NETWORK)
     paused(first, 0).leave()
     first.store.crash()
@@ -63,7 +63,7 @@ def test_a_peer_serves_what_it_has_of_a_chain_whose_end_nobody_has(missing: int)
     assert height(second) == 400 - missing
 
 
-def test_what_was_not_durable_is_fetched_again() -> None:
+def test_uncommitted_blocks_are_fetched_again_after_a_crash() -> None:
     stage = Stage(NETWORK)
     paused(stage, 50).leave()
     stage.held_back = (Commit,)
@@ -77,7 +77,7 @@ def test_what_was_not_durable_is_fetched_again() -> None:
     assert peer.served == [block.hash for block in CHAIN[50:]]
 
 
-def test_blocks_that_came_out_of_order_are_kept_over_a_crash() -> None:
+def test_out_of_order_blocks_survive_a_crash() -> None:
     """Bodies above a gap are on the disk: after a restart only those of the gap are missing."""
     stage = Stage(NETWORK)
     peer = paused(stage, 0)
@@ -93,7 +93,7 @@ def test_blocks_that_came_out_of_order_are_kept_over_a_crash() -> None:
     assert set(owed[:5]) <= set(other.served)
 
 
-def test_a_stop_in_the_middle_of_a_sync_loses_nothing_that_was_connected() -> None:
+def test_stop_during_a_sync_keeps_every_connected_block() -> None:
     stage = Stage(NETWORK)
     stage.held_back = (Commit,)
     peer = paused(stage, 60)
@@ -106,10 +106,8 @@ def test_a_stop_in_the_middle_of_a_sync_loses_nothing_that_was_connected() -> No
     assert again.chain_puppet(CHAIN).served == [block.hash for block in CHAIN[60:]]
 
 
-def test_a_crash_at_every_commit_of_a_sync() -> None:
-    """A crash after any number of durable commits, with another one begun: after a restart the sync reaches the same
-    tip.
-    """
+def test_sync_recovers_from_a_crash_at_every_commit() -> None:
+    """The crash comes after any number of durable commits, while the next commit is in progress."""
     for commits in range(25):
         durable = commits
         stage = Stage(NETWORK, held_back=(Commit,))
@@ -125,11 +123,11 @@ def test_a_crash_at_every_commit_of_a_sync() -> None:
         for commit in stage.held:
             assert isinstance(commit, Commit)
             stage.store.start(commit.batch)
-        told = stage.node.queries.tip
+        announced = stage.node.queries.tip
         stage.store.crash()
         again = Stage(NETWORK, store=stage.store)
-        assert again.node.queries.tip.work >= told.work
+        assert again.node.queries.tip.work >= announced.work
         again.chain_puppet(CHAIN[:12])
         assert tip(again) == CHAIN[11].hash
         audit_books(again.node.queries, again.store)
-    assert told.height == 12
+    assert announced.height == 12

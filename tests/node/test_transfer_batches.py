@@ -61,7 +61,7 @@ def deliver_together(stage: Stage, sent: list[tuple[Puppet, bytes]]) -> None:
 # --- jobs
 
 
-def test_a_single_transfer_is_checked_at_once_and_few_gather_while_a_job_is_under_way(stage: Stage) -> None:
+def test_transfers_are_batched_only_while_a_job_is_running(stage: Stage) -> None:
     asked = [stage.ask_later(SubmitTransfer(pay(payer, 0))) for payer in PAYERS[:9]]
     assert jobs(stage) == [1]
     stage.step()
@@ -71,8 +71,8 @@ def test_a_single_transfer_is_checked_at_once_and_few_gather_while_a_job_is_unde
     assert pooled(stage) == 9
 
 
-def test_many_are_another_job_and_jobs_are_decided_in_their_order(stage: Stage, raws: list[bytes]) -> None:
-    """Each account has transfers in both, and the second is done first."""
+def test_large_batch_gets_its_own_job_and_results_stay_ordered(stage: Stage, raws: list[bytes]) -> None:
+    """Each account has transfers in both jobs, and the second job finishes first."""
     first, second = (
         AskedTogether(tuple([Asked(number, SubmitTransfer(raws[number])) for number in numbers]))
         for numbers in (range(100), range(100, 200))
@@ -88,7 +88,7 @@ def test_many_are_another_job_and_jobs_are_decided_in_their_order(stage: Stage, 
     assert pooled(stage) == 200
 
 
-def test_requests_of_one_moment_are_one_job_and_each_is_answered(stage: Stage) -> None:
+def test_simultaneous_requests_share_one_job_and_are_all_answered(stage: Stage) -> None:
     raws = [pay(payer, 0) for payer in PAYERS[:20]]
     raws[7] = raws[7][:-64] + bytes(64)
     stage.deliver(AskedTogether(tuple([Asked(number, SubmitTransfer(raw)) for number, raw in enumerate(raws)])))
@@ -100,16 +100,14 @@ def test_requests_of_one_moment_are_one_job_and_each_is_answered(stage: Stage) -
     assert stage.answers == {number: wire.sha256d(raw) for number, raw in enumerate(raws) if number != 7}
 
 
-def test_requests_of_one_moment_are_all_turned_away_by_a_node_that_stopped(stage: Stage) -> None:
+def test_simultaneous_requests_are_all_refused_by_a_stopped_node(stage: Stage) -> None:
     stage.deliver(Stop())
     stage.deliver(AskedTogether((Asked(1, GetTemplate()), Asked(2, GetTemplate()))))
     answers = [stage.answers.pop(number) for number in (1, 2)]
     assert [answer.code for answer in answers if isinstance(answer, Refused)] == ["stopping", "stopping"]
 
 
-def test_jobs_have_a_greatest_size_and_no_more_is_looked_at_than_can_be_checked(
-    stage: Stage, raws: list[bytes]
-) -> None:
+def test_job_size_and_unchecked_transfers_are_bounded(stage: Stage, raws: list[bytes]) -> None:
     """Over a thousand signatures wait; other arrivals stay queued, and need no turns until there is room."""
     peer = stage.puppet()
     peer.send(message("txs", raws[:1000]))
@@ -129,7 +127,7 @@ def test_jobs_have_a_greatest_size_and_no_more_is_looked_at_than_can_be_checked(
     assert pooled(stage) == 2000
 
 
-def test_one_forged_signature_among_many_spoils_none_but_its_own(stage: Stage, raws: list[bytes]) -> None:
+def test_forged_signature_in_a_batch_affects_only_its_transfer(stage: Stage, raws: list[bytes]) -> None:
     honest, liar = stage.puppet(), stage.puppet()
     forged = pay(CAROL, 0)[:-64] + bytes(64)
     deliver_together(stage, [(honest, message("txs", raws[:400])), (liar, message("txs", [forged]))])
@@ -142,7 +140,7 @@ def test_one_forged_signature_among_many_spoils_none_but_its_own(stage: Stage, r
 # --- fairness
 
 
-def test_a_flood_does_not_starve_another_peer(stage: Stage, raws: list[bytes]) -> None:
+def test_flood_does_not_starve_another_peer(stage: Stage, raws: list[bytes]) -> None:
     """One peer floods, another sends a single transfer, which is in the mempool after a few jobs."""
     flooder, honest = stage.puppet(), stage.puppet()
     flood = iter([raws[at : at + 500] for at in range(0, len(raws), 500)])
@@ -157,7 +155,7 @@ def test_a_flood_does_not_starve_another_peer(stage: Stage, raws: list[bytes]) -
     assert steps <= MOST_UNCHECKED // BATCH + 3
 
 
-def test_a_flood_does_not_keep_others_from_being_answered(stage: Stage, raws: list[bytes]) -> None:
+def test_flood_does_not_delay_answers_to_other_peers(stage: Stage, raws: list[bytes]) -> None:
     flooder, honest = stage.puppet(), stage.puppet()
     deliver_together(
         stage, [(flooder, message("txs", raws[:1000]))] * 3 + [(honest, message("ping", 7))] + [(flooder, b"")]
@@ -165,7 +163,7 @@ def test_a_flood_does_not_keep_others_from_being_answered(stage: Stage, raws: li
     assert honest.all("pong") == [[7]]
 
 
-def test_a_turn_looks_at_so_many(stage: Stage, raws: list[bytes]) -> None:
+def test_turn_handles_a_bounded_number_of_transfers(stage: Stage, raws: list[bytes]) -> None:
     """However many transfers of however many peers are queued, each input does a bounded piece of work."""
     waiting = [0]
     stage.watch(lambda: waiting.append(len(stage.node._parts.ledger.transfers.raws_in_transit())))
@@ -188,7 +186,7 @@ def drained(arrivals: Arrivals, budget: int) -> Iterator[tuple[int | None, int]]
 
 
 @given(st.lists(st.tuples(st.integers(1, 4), st.integers(0, 1500)), max_size=12), st.integers(1, 300))
-def test_arrivals_are_bounded_for_each_peer_and_come_out_in_turn(puts: list[tuple[int, int]], budget: int) -> None:
+def test_arrivals_are_bounded_per_peer_and_popped_round_robin(puts: list[tuple[int, int]], budget: int) -> None:
     arrivals = Arrivals()
     kept: dict[int, list[bytes]] = {}
     for number, (peer, size) in enumerate(puts):
@@ -208,7 +206,7 @@ def test_arrivals_are_bounded_for_each_peer_and_come_out_in_turn(puts: list[tupl
     assert got == {peer: raws for peer, raws in kept.items() if raws}
 
 
-def test_who_has_little_waits_for_one_round_of_the_others() -> None:
+def test_light_sender_waits_at_most_one_round() -> None:
     arrivals = Arrivals()
     for peer in range(1, 9):
         arrivals.put([b"flood"] * 1000, peer)
@@ -217,7 +215,7 @@ def test_who_has_little_waits_for_one_round_of_the_others() -> None:
     assert order.index(99) <= 8
 
 
-def test_our_own_are_all_kept_and_a_peer_who_left_is_forgotten() -> None:
+def test_local_arrivals_are_unbounded_and_departed_peers_are_forgotten() -> None:
     arrivals = Arrivals()
     arrivals.put([b"own"] * 5000, None)
     arrivals.put([b"sent"] * 10, 7)

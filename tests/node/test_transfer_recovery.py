@@ -47,7 +47,7 @@ def pool(stage):
     return [pending.transfer.raw for pending in stage.node.queries.mempool.entries()]
 
 
-def told(peer):
+def announced_to(peer):
     return [each for fields in peer.all("inv") if fields[0] == TRANSACTION for each in fields[1]]
 
 
@@ -56,7 +56,7 @@ def stage():
     return Stage(NETWORK)
 
 
-def test_hello_announces_the_messages_and_an_old_peer_gets_none(stage):
+def test_hello_advertises_recovery_and_old_peers_get_no_recovery_messages(stage):
     old = stage.puppet()
     assert old.all("hello")[0][9]["transfer_recovery"] is True
     old.say("txs", [pay(ALICE, 1)])
@@ -69,7 +69,7 @@ def test_hello_announces_the_messages_and_an_old_peer_gets_none(stage):
 # --- asking again
 
 
-def test_a_gap_is_asked_for_and_only_from_the_peer_that_showed_it(stage):
+def test_gap_triggers_a_mempool_request_to_its_sender_only(stage):
     raws = [pay(ALICE, sequence) for sequence in range(3)]
     peer, other = source(stage, raws), source(stage)
     peer.say("txs", raws[2:])
@@ -78,7 +78,7 @@ def test_a_gap_is_asked_for_and_only_from_the_peer_that_showed_it(stage):
     assert (len(peer.all("get_mempool")), other.all("get_mempool")) == (1, [])
 
 
-def test_a_gap_that_closes_by_itself_costs_nothing(stage):
+def test_gap_that_closes_quickly_triggers_no_request(stage):
     peer = source(stage)
     peer.say("txs", [pay(ALICE, 1)])
     stage.wait(1)
@@ -87,7 +87,7 @@ def test_a_gap_that_closes_by_itself_costs_nothing(stage):
     assert peer.all("get_mempool") == []
 
 
-def test_announcements_during_a_sync_are_asked_for_after_it(stage):
+def test_announcements_during_a_sync_are_requested_after_it(stage):
     chain, raws = grow(NETWORK, ROOT, 20), [pay(ALICE, 0)]
     lazy = stage.chain_puppet(chain, ready=False)
     lazy.silent = {"want"}
@@ -102,7 +102,7 @@ def test_announcements_during_a_sync_are_asked_for_after_it(stage):
     assert pool(stage) == raws
 
 
-def test_a_request_that_timed_out_is_made_again(stage):
+def test_timed_out_request_is_repeated(stage):
     peer = source(stage)
     peer.say("inv", TRANSACTION, [txid(pay(ALICE, 0))])
     peer.raws = [pay(ALICE, 0)]
@@ -110,7 +110,7 @@ def test_a_request_that_timed_out_is_made_again(stage):
     assert pool(stage) == peer.raws
 
 
-def test_a_waiting_transfer_that_was_evicted_is_asked_for(stage):
+def test_evicted_orphan_is_requested_again(stage):
     raws = [pay(POOR, 0)]
     peer = source(stage, raws)
     peer.say("txs", raws + [pay(signer(f"unfunded {number}"), 0) for number in range(256)])
@@ -120,7 +120,7 @@ def test_a_waiting_transfer_that_was_evicted_is_asked_for(stage):
     assert pool(stage) == raws
 
 
-def test_a_peer_that_keeps_showing_gaps_is_asked_once_in_ten_seconds(stage):
+def test_mempool_requests_are_limited_to_one_in_ten_seconds(stage):
     peer = source(stage)
     for sequence in range(1, 61):
         peer.say("txs", [pay(ALICE, sequence)])
@@ -131,13 +131,13 @@ def test_a_peer_that_keeps_showing_gaps_is_asked_once_in_ten_seconds(stage):
 # --- checking again
 
 
-def test_a_transfer_that_comes_before_its_funding_is_accepted_with_it(stage):
+def test_transfer_arriving_before_its_funding_is_accepted_with_it(stage):
     stage.puppet().say("txs", [pay(POOR, 0), pay(POOR, 1)])
     stage.ask(SubmitBlock(forge(NETWORK, "funding", ROOT, [pay(ALICE, 0, POOR, 5000)]).raw))
     assert pool(stage) == [pay(POOR, 0), pay(POOR, 1)]
 
 
-def test_a_transfer_beyond_a_full_queue_is_accepted_after_the_next_block(stage):
+def test_transfer_beyond_a_full_queue_is_accepted_after_a_block(stage):
     raws = [pay(ALICE, sequence) for sequence in range(70)]
     stage.puppet().say("txs", raws)
     assert pool(stage) == raws[:64]
@@ -148,7 +148,7 @@ def test_a_transfer_beyond_a_full_queue_is_accepted_after_the_next_block(stage):
 # --- acknowledgements
 
 
-def test_announcements_are_acknowledged_once_they_are_worked_through(stage):
+def test_announcements_are_acknowledged_once_they_are_resolved(stage):
     peer, txids = source(stage), list(map(digest, range(2000)))
     for start in (0, 1000):
         peer.say("inv", TRANSACTION, txids[start : start + 1000])
@@ -166,7 +166,7 @@ def test_known_transfers_are_acknowledged_at_once(stage):
     assert peer.all("inv_ack") == [[1000]]
 
 
-def test_a_liar_cannot_make_the_node_flood_an_honest_peer_with_requests(stage):
+def test_liar_cannot_make_the_node_flood_an_honest_peer(stage):
     """The liar answers `missing` for one transfer at a time, each of which is then requested from the honest peer."""
     liar, honest = stage.puppet(), stage.connect(Refuser)
     for start in range(0, 1500, 250):
@@ -192,7 +192,7 @@ class Refuser(Puppet):
 
 
 @pytest.mark.parametrize(("age_s", "has_room", "times"), [(30, True, 2), (10, True, 1), (30, False, 1)])
-def test_an_old_transfer_that_a_block_had_room_for_is_announced_again(age_s, has_room, times):
+def test_old_transfer_left_out_of_a_block_is_announced_again(age_s, has_room, times):
     network = Network(allocations=NETWORK.allocations, max_block_bytes=2000)
     stage = Stage(network)
     raw = ALICE.transfer(network.genesis_hash, 0, BOB.key, 1, 1000)
@@ -202,29 +202,29 @@ def test_an_old_transfer_that_a_block_had_room_for_is_announced_again(age_s, has
     stage.wait(age_s)
     assert stage.ask(SubmitBlock(forge(network, "block", genesis(network), [] if has_room else others).raw)) is None
     stage.wait(60)
-    assert told(listener) == [txid(raw)] * times
+    assert announced_to(listener) == [txid(raw)] * times
 
 
-def test_a_mined_transfer_causes_no_replay(stage):
+def test_mined_transfer_causes_no_replay(stage):
     listener, raws = stage.puppet(), [pay(ALICE, 0), pay(BOB, 0)]
     for raw, wait_s in zip(raws, (30, 5), strict=True):
         stage.puppet().say("txs", [raw])
         stage.wait(wait_s)
     stage.ask(SubmitBlock(forge(NETWORK, "block", ROOT, raws[:1]).raw))
     stage.wait(60)
-    assert told(listener) == list(map(txid, raws))
+    assert announced_to(listener) == list(map(txid, raws))
 
 
-def test_empty_blocks_cause_a_replay_every_twenty_seconds_at_most(stage):
+def test_empty_blocks_cause_at_most_one_replay_in_twenty_seconds(stage):
     listener = stage.puppet()
     stage.puppet().say("txs", [pay(ALICE, 0)])
     for block in grow(NETWORK, ROOT, 100):
         stage.ask(SubmitBlock(block.raw))
         stage.wait(1)
-    assert len(told(listener)) == 1 + 4
+    assert len(announced_to(listener)) == 1 + 4
 
 
-def test_a_transfer_that_was_evicted_is_announced_again_when_it_returns():
+def test_evicted_transfer_is_announced_again_when_it_returns():
     stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, mempool=MempoolLimits(max_bytes=155)))
     listener, peer, cheap = stage.puppet(), stage.puppet(), pay(ALICE, 0)
     dear = BOB.transfer(NETWORK.genesis_hash, 0, BOB.key, 1, 5000)
@@ -234,10 +234,10 @@ def test_a_transfer_that_was_evicted_is_announced_again_when_it_returns():
     stage.ask(SubmitBlock(forge(NETWORK, "block", ROOT, [dear]).raw))
     peer.say("txs", [cheap])
     stage.wait(5)
-    assert told(listener) == [txid(cheap), txid(dear), txid(cheap)]
+    assert announced_to(listener) == [txid(cheap), txid(dear), txid(cheap)]
 
 
-def test_a_request_that_is_refused_because_the_peer_reads_slowly_is_announced_again(stage):
+def test_transfer_refused_to_a_slow_reader_is_announced_again(stage):
     raw, slow = pay(ALICE, 0), stage.puppet()
     stage.puppet().say("txs", [raw])
     stage.wait(5)
@@ -246,4 +246,4 @@ def test_a_request_that_is_refused_because_the_peer_reads_slowly_is_announced_ag
     slow.say("want", TRANSACTION, [txid(raw)])
     peer.sent.bytes -= limits.UNSENT_PAUSE
     stage.wait(5)
-    assert (slow.all("missing"), told(slow)) == ([[TRANSACTION, [txid(raw)]]], [txid(raw)] * 2)
+    assert (slow.all("missing"), announced_to(slow)) == ([[TRANSACTION, [txid(raw)]]], [txid(raw)] * 2)

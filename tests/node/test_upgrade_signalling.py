@@ -1,4 +1,4 @@
-"""A chain that changes its rules: who follows, early or late, who does not, and what each of them hears."""
+"""Hard forks: nodes that upgrade early, late or never, and the warnings and goodbyes that each of them gets."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ ROOT = genesis(OLD)
 TRUNK = grow(OLD, ROOT, HEIGHT - 1)
 OLD_BRANCH = grow(OLD, TRUNK[-1], 500, "old")
 NEW_BRANCH = grow(NEW, TRUNK[-1], 3, "new")
-SAID = {"upgrades": [[HEIGHT, NEW.rules_at(HEIGHT).mark]]}
+UPGRADE_HELLO = {"upgrades": [[HEIGHT, NEW.rules_at(HEIGHT).mark]]}
 
 
 def warned(stage: Stage) -> list[str]:
@@ -30,14 +30,14 @@ def warned(stage: Stage) -> list[str]:
 
 
 def follower(stage: Stage) -> Puppet:
-    """A peer that goes along."""
+    """Connect a peer that has the upgrade."""
     peer = stage.puppet(ready=False)
-    peer.greet(named=SAID)
+    peer.greet(named=UPGRADE_HELLO)
     return peer
 
 
-def test_who_follows_late_comes_back_to_the_upgraded_chain() -> None:
-    """It has the old branch, with more work, and has refused the new one."""
+def test_late_upgrader_returns_to_the_upgraded_chain() -> None:
+    """The node has the old branch, which has more work, and has refused the new branch."""
     late = Stage(OLD)
     late.chain_puppet([*TRUNK, *OLD_BRANCH]).leave()
     late.chain_puppet([*TRUNK, *NEW_BRANCH])
@@ -46,7 +46,7 @@ def test_who_follows_late_comes_back_to_the_upgraded_chain() -> None:
     assert upgraded.node.queries.tip.hash == TRUNK[-1].hash, "it has gone back to before the upgrade"
     peer = upgraded.chain_puppet(ready=False)
     peer.follow([*TRUNK, *NEW_BRANCH])
-    peer.greet(named=SAID, work=2**250)
+    peer.greet(named=UPGRADE_HELLO, work=2**250)
     upgraded.wait(5)
     assert upgraded.node.queries.tip.hash == NEW_BRANCH[-1].hash
     assert not set(peer.served) & {block.hash for block in TRUNK}, "what it had is not fetched again"
@@ -54,17 +54,17 @@ def test_who_follows_late_comes_back_to_the_upgraded_chain() -> None:
     assert again.node.queries.tip.hash == NEW_BRANCH[-1].hash
 
 
-def test_yesterdays_spec_is_refused() -> None:
+def test_spec_without_a_passed_upgrade_is_refused() -> None:
     upgraded = Stage(NEW)
-    upgraded.chain_puppet(ready=False).greet(named=SAID)
+    upgraded.chain_puppet(ready=False).greet(named=UPGRADE_HELLO)
     for block in [*TRUNK, *NEW_BRANCH]:
         assert upgraded.ask(SubmitBlock(block.raw)) is None
     with pytest.raises(ConfigError, match=r"changed its rules at block 5, .* it is an older file"):
         Stage(OLD, store=upgraded.store)
 
 
-def test_shared_accounts_from_the_start_change_no_chain() -> None:
-    """The nodes of a development network have them as soon as they are updated."""
+def test_shared_accounts_from_block_1_keep_the_stored_chain() -> None:
+    """The nodes of a development network have shared accounts as soon as they are updated."""
     shared = replace(NEW, upgrades=({"height": 1, "shared_accounts": True}, *NEW.upgrades))
     assert shared.rules_at(HEIGHT).mark == NEW.rules_at(HEIGHT).mark
     stage = Stage(NEW)
@@ -75,14 +75,14 @@ def test_shared_accounts_from_the_start_change_no_chain() -> None:
         assert stage.node.queries.tip.hash == NEW_BRANCH[-1].hash
 
 
-def test_upgraded_nodes_part_with_the_others_just_before() -> None:
+def test_upgraded_node_disconnects_old_peers_just_before_activation() -> None:
     stage = Stage(NEW)
     for block in TRUNK[:-1]:
         assert stage.ask(SubmitBlock(block.raw)) is None
     stage.wait(10)
     old, new = stage.puppet(), follower(stage)
-    told = "the rules of this network change at block 5, in 2 blocks: get its new chain spec, and update"
-    assert old.farewell == ("other_rules", told)
+    reason = "the rules of this network change at block 5, in 2 blocks: get its new chain spec, and update"
+    assert old.farewell == ("other_rules", reason)
     back = stage.puppet(old.address.host)
     assert back.farewell is None, "it is told once a day"
     assert stage.node.queries.warnings() == ["peers that do not follow the new rules from block 5 on: 1"]
@@ -95,7 +95,7 @@ def test_upgraded_nodes_part_with_the_others_just_before() -> None:
     assert stage.node.queries.warnings() == ["peers that do not follow the new rules from block 5 on: 1"]
 
 
-def test_who_has_not_followed_hears_of_it_before() -> None:
+def test_node_without_the_upgrade_warns_before_activation() -> None:
     stage = Stage(OLD)
     peer = follower(stage)
     (line,) = stage.node.queries.warnings()
@@ -106,7 +106,7 @@ def test_who_has_not_followed_hears_of_it_before() -> None:
     assert stage.node.queries.warnings() == [line], "it stays true when they have left"
 
 
-def test_templates_have_the_mark() -> None:
+def test_template_at_the_activation_height_has_the_mark() -> None:
     stage = Stage(NEW)
     for block in TRUNK:
         assert stage.ask(SubmitBlock(block.raw)) is None
@@ -122,8 +122,8 @@ def test_templates_have_the_mark() -> None:
     assert found.is_marked
 
 
-def test_a_node_that_lacks_an_upgrade_keeps_its_upgraded_peers() -> None:
-    """They decide when to part. Until then it can still fetch the blocks before the upgrade from them."""
+def test_node_without_the_upgrade_keeps_its_upgraded_peers() -> None:
+    """The upgraded peers decide when to disconnect. Until then, the node can fetch the earlier blocks from them."""
     stage = Stage(OLD)
     peer = follower(stage)
     for block in [*TRUNK, *OLD_BRANCH[:2]]:
@@ -131,8 +131,10 @@ def test_a_node_that_lacks_an_upgrade_keeps_its_upgraded_peers() -> None:
     assert (peer.farewell, peer.closed) == (None, None)
 
 
-@pytest.mark.parametrize(("network", "theirs", "ours"), [(OLD, SAID, None), (NEW, None, SAID)], ids=["ahead", "behind"])
-def test_a_warning_ends_when_that_peer_returns_with_our_rules(network: Network, theirs: Any, ours: Any) -> None:
+@pytest.mark.parametrize(
+    ("network", "theirs", "ours"), [(OLD, UPGRADE_HELLO, None), (NEW, None, UPGRADE_HELLO)], ids=["ahead", "behind"]
+)
+def test_warning_ends_when_the_peer_returns_with_our_rules(network: Network, theirs: Any, ours: Any) -> None:
     stage = Stage(network)
     peer = stage.puppet(ready=False)
     peer.greet(named=theirs, listen_port=4000)
@@ -144,7 +146,7 @@ def test_a_warning_ends_when_that_peer_returns_with_our_rules(network: Network, 
     assert stage.node.queries.warnings() == []
 
 
-def test_a_warning_ends_if_the_peer_is_back_before_its_old_connection_ends() -> None:
+def test_warning_ends_if_the_peer_reconnects_before_disconnecting() -> None:
     stage = Stage(OLD)
     stale = follower(stage)
     stage.puppet(stale.address.host)
@@ -152,13 +154,13 @@ def test_a_warning_ends_if_the_peer_is_back_before_its_old_connection_ends() -> 
     assert stage.node.queries.warnings() == []
 
 
-def test_a_warning_ends_a_day_after_the_peer_was_last_seen() -> None:
+def test_warning_ends_a_day_after_the_peer_was_last_seen() -> None:
     stage = Stage(OLD)
     first = follower(stage)
     first.leave()
     stage.move_clock(stage.wall_s + 23 * 3600)
     again = stage.puppet(first.address.host, ready=False)
-    again.greet(named=SAID)
+    again.greet(named=UPGRADE_HELLO)
     again.leave()
     stage.move_clock(stage.wall_s + 24 * 3600 - 1)
     assert len(stage.node.queries.warnings()) == 1
@@ -168,7 +170,7 @@ def test_a_warning_ends_a_day_after_the_peer_was_last_seen() -> None:
     assert len(warned(stage)) == 2, "it is logged again when it comes back, and not for each connection"
 
 
-def test_a_peer_that_keeps_dialling_counts_once() -> None:
+def test_peer_that_keeps_dialling_counts_once() -> None:
     stage = Stage(NEW)
     for block in TRUNK:
         assert stage.ask(SubmitBlock(block.raw)) is None
@@ -177,7 +179,7 @@ def test_a_peer_that_keeps_dialling_counts_once() -> None:
     assert stage.node.queries.warnings() == ["peers that do not follow the new rules from block 5 on: 1"]
 
 
-def test_neither_side_is_called_outdated_when_an_upgrade_was_moved() -> None:
+def test_moved_upgrade_calls_neither_side_outdated() -> None:
     postponed = replace(OLD, upgrades=({"height": 500, "max_block_bytes": 100_000},))
     for ours, theirs in ((NEW, postponed), (postponed, NEW)):
         stage, height = Stage(ours), theirs.upgrades[0]["height"]

@@ -1,4 +1,4 @@
-"""Headers of a longer chain whose blocks nobody gives: the node goes on with the best chain that it can get."""
+"""When no peer delivers the blocks of a heavier chain of headers, the node follows the best chain that it can get."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def liar_on(stage: Stage, length: int) -> ChainPuppet:
     return liar
 
 
-def test_blocks_are_relayed_again_after_a_minute(stage: Stage) -> None:
+def test_block_relay_resumes_after_withheld_blocks_time_out(stage: Stage) -> None:
     honest = stage.chain_puppet(TRUNK)
     listener = stage.puppet()
     liar_on(stage, 30)
@@ -43,7 +43,7 @@ def test_blocks_are_relayed_again_after_a_minute(stage: Stage) -> None:
     assert [news.header] in [said[0] for said in listener.take("headers")]
 
 
-def test_a_slow_sync_is_a_sync(stage: Stage) -> None:
+def test_slow_sync_still_counts_as_being_behind(stage: Stage) -> None:
     """A block every 50 s is on time."""
     slow = liar_on(stage, 30)
     for block in slow.chain[1:5]:
@@ -66,13 +66,13 @@ def withholder(stage: Stage, chain: Sequence[Forged] = HEAVY) -> ChainPuppet:
     return peer
 
 
-def test_headers_of_a_peer_that_left_hide_nothing(stage: Stage) -> None:
+def test_headers_of_a_departed_peer_do_not_block_a_lighter_branch(stage: Stage) -> None:
     withholder(stage).leave()
     stage.chain_puppet(LIGHT)
     assert tip(stage) == LIGHT[-1].hash
 
 
-def test_headers_from_before_a_restart_hide_nothing(stage: Stage) -> None:
+def test_headers_from_before_a_restart_do_not_block_a_lighter_branch(stage: Stage) -> None:
     withholder(stage)
     stage = Stage(NETWORK, store=stage.store)
     assert stage.node.queries.best_header.hash == HEAVY[-1].hash
@@ -80,7 +80,7 @@ def test_headers_from_before_a_restart_hide_nothing(stage: Stage) -> None:
     assert tip(stage) == LIGHT[-1].hash
 
 
-def test_headers_of_a_pruned_peer_hide_nothing(stage: Stage) -> None:
+def test_headers_of_a_pruned_peer_do_not_block_a_lighter_branch(stage: Stage) -> None:
     pruned = stage.chain_puppet(HEAVY, ready=False)
     pruned.lacks = {block.hash for block in HEAVY[:50]}
     pruned.greet()
@@ -91,7 +91,7 @@ def test_headers_of_a_pruned_peer_hide_nothing(stage: Stage) -> None:
     assert tip(stage) == HEAVY[-1].hash, "the heavier branch is still asked for"
 
 
-def test_withholding_peers_that_keep_reconnecting_hide_nothing(stage: Stage) -> None:
+def test_reconnecting_withholders_do_not_block_a_lighter_branch(stage: Stage) -> None:
     submit(stage, TRUNK)
     peers = [withholder(stage)]
     stage.chain_puppet(LIGHT)
@@ -102,7 +102,7 @@ def test_withholding_peers_that_keep_reconnecting_hide_nothing(stage: Stage) -> 
     assert tip(stage) == LIGHT[-1].hash
 
 
-def test_several_heavier_branches_hide_nothing(stage: Stage) -> None:
+def test_several_withheld_branches_do_not_block_a_lighter_branch(stage: Stage) -> None:
     submit(stage, TRUNK)
     withholder(stage)
     withholder(stage, [*TRUNK, *grow(NETWORK, TRUNK[-1], 80, "second")])
@@ -111,7 +111,7 @@ def test_several_heavier_branches_hide_nothing(stage: Stage) -> None:
     assert tip(stage) == LIGHT[-1].hash
 
 
-def test_a_stalled_branch_is_fetched_when_a_peer_has_it_although_a_lighter_one_is_the_target(stage: Stage) -> None:
+def test_stalled_heavier_branch_is_fetched_once_a_peer_has_it(stage: Stage) -> None:
     submit(stage, TRUNK)
     withholder(stage).leave()
     stage.wait(TIMEOUT_S)
@@ -121,14 +121,14 @@ def test_a_stalled_branch_is_fetched_when_a_peer_has_it_although_a_lighter_one_i
     assert stage.node.queries.tip.height > len(TRUNK)
 
 
-def test_a_pending_request_for_headers_does_not_keep_the_lighter_peer_from_being_asked(stage: Stage) -> None:
+def test_pending_header_request_does_not_block_the_lighter_peer(stage: Stage) -> None:
     withholder(stage).leave()
     stage.puppet(ready=False).greet(work=MOST_WORK)
     stage.chain_puppet(LIGHT)
     assert tip(stage) == LIGHT[-1].hash
 
 
-def test_a_peer_that_went_to_a_lighter_branch_is_followed(stage: Stage) -> None:
+def test_peer_that_switched_to_a_lighter_branch_is_followed(stage: Stage) -> None:
     """Its operator has invalidated the heavier branch, whose blocks this node had not fetched yet."""
     peer = withholder(stage)
     peer.silent.clear()
@@ -138,7 +138,7 @@ def test_a_peer_that_went_to_a_lighter_branch_is_followed(stage: Stage) -> None:
     assert tip(stage) == LIGHT[-1].hash
 
 
-def test_the_lighter_branch_is_not_fetched_while_the_best_one_comes(stage: Stage) -> None:
+def test_lighter_branch_is_not_fetched_while_the_best_one_arrives(stage: Stage) -> None:
     submit(stage, TRUNK)
     slow = withholder(stage)
     light = stage.chain_puppet(LIGHT)
@@ -148,7 +148,7 @@ def test_the_lighter_branch_is_not_fetched_while_the_best_one_comes(stage: Stage
     assert light.served == []
 
 
-def test_the_node_warns_until_the_blocks_come(stage: Stage) -> None:
+def test_node_warns_until_the_withheld_blocks_arrive(stage: Stage) -> None:
     withholder(stage).leave()
     stage.chain_puppet(LIGHT)
     listener = stage.puppet()
@@ -166,7 +166,7 @@ def test_the_node_warns_until_the_blocks_come(stage: Stage) -> None:
     assert "deep reorganisation" in remaining
 
 
-def test_a_restarted_node_without_peers_stops_waiting_too(stage: Stage) -> None:
+def test_restarted_node_without_peers_stops_waiting_after_a_minute(stage: Stage) -> None:
     withholder(stage)
     stage = Stage(NETWORK, store=stage.store)
     assert stage.node.queries.sync().behind

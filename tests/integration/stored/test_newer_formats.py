@@ -1,5 +1,5 @@
-"""What a newer version wrote is refused by name and left as it is. (Tables of a node: tests/node/test_tables.py; its
-store: tests/daemon/store/test_lmdb_store.py.)"""
+"""What a newer version wrote is refused by name and left as it is. (Tables of a node: tests/node/test_saved_tables.py;
+its store: tests/daemon/store/test_lmdb_store.py.)"""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from pychain.testing.chainspec.forge import MINER, forge, genesis
 from pychain.testing.chainspec.network import Network
 from pychain.wallet.keys import dev_key
 from tests.cli.run import Shell
-from tests.node.test_tables import TABLES
+from tests.node.test_saved_tables import TABLES
 from tests.support.document import Document
 from tests.support.puppet import grow
 

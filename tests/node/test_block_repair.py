@@ -34,7 +34,7 @@ def notices(stage: Stage) -> list[str]:
 
 
 def commits(stage: Stage) -> list[Batch]:
-    """The batches from now on."""
+    """Returns a list that records the batches that are committed from now on."""
     batches: list[Batch] = []
     commit = stage.store.commit
 
@@ -46,7 +46,7 @@ def commits(stage: Stage) -> list[Batch]:
     return batches
 
 
-def test_it_is_asked_of_a_peer_that_has_it_and_stored_again(stage: Stage) -> None:
+def test_damaged_body_is_fetched_from_a_peer_and_stored_again(stage: Stage) -> None:
     stage.feed(BodyDamaged(OLD.hash))
     assert len(notices(stage)) == 1
     batches = commits(stage)
@@ -60,7 +60,7 @@ def test_it_is_asked_of_a_peer_that_has_it_and_stored_again(stage: Stage) -> Non
     assert peer.wanted(BLOCK) == [OLD.hash], "it is here again"
 
 
-def test_a_wrong_body_does_not_repair_it(stage: Stage) -> None:
+def test_wrong_body_does_not_repair_the_block(stage: Stage) -> None:
     stage.feed(BodyDamaged(OLD.hash))
     liar = stage.chain_puppet(CHAIN, ready=False)
     liar.silent = {"want"}
@@ -72,7 +72,7 @@ def test_a_wrong_body_does_not_repair_it(stage: Stage) -> None:
     assert honest.wanted(BLOCK) == [OLD.hash]
 
 
-def test_what_is_damaged_twice_or_unknown_is_asked_for_once_or_not(stage: Stage) -> None:
+def test_repeated_damage_reports_cause_one_request_and_unknown_ones_none(stage: Stage) -> None:
     for block_hash in (OLD.hash, OLD.hash, bytes(32)):
         stage.feed(BodyDamaged(block_hash))
     peer = stage.chain_puppet(CHAIN)
@@ -95,8 +95,8 @@ def test_genesis_is_stored_again_without_a_peer(stage: Stage) -> None:
     assert stage.node.queries.tip.hash == CHAIN[-1].hash
 
 
-def test_a_peer_that_did_not_have_it_is_asked_again_later(stage: Stage) -> None:
-    """It may have lost the block as well, and fetched it since, without any other event."""
+def test_peer_that_lacked_the_block_is_asked_again_later(stage: Stage) -> None:
+    """The peer may also have lost the block and fetched it again since, which causes no event here."""
     stage.feed(BodyDamaged(OLD.hash))
     peer = stage.chain_puppet(CHAIN, ready=False)
     peer.silent = {"want"}

@@ -1,4 +1,6 @@
-"""Nodes behind relays, in a simulated network, and strangers that ask a node to dial or to relay."""
+"""Nodes behind circuit relays in a simulated network, and third-party peers that ask a node to dial back or to
+relay.
+"""
 
 from __future__ import annotations
 
@@ -36,8 +38,8 @@ from pychain.p2p.secure_channel import channels, libp2p_channels
 from pychain.sim.world import World
 from tests.libp2p import relayed as relayed_world
 from tests.libp2p.pair import connection, identity
-from tests.node.test_channel_seam import RULEBOOK
-from tests.node.test_libp2p_peers import NETWORK, Foreigner, Wire
+from tests.node.test_custom_channel import RULEBOOK
+from tests.node.test_libp2p_peers import NETWORK, Libp2pClient, Wire
 from tests.support.puppet import Stage, hello
 
 RELAY, TARGET, CALLER = 1, 2, 3
@@ -45,7 +47,7 @@ PROTOCOLS = (PEERS, DHT, STOP, AUTONAT)
 
 
 def a_world(*, relay: bool = True) -> World:
-    """A relay, a node that wants to be reached through it, and one that is to reach that."""
+    """Returns a world with a relay, a target that is reachable through it, and a caller."""
     world = World(RULEBOOK, seed=5)
     first = Endpoint(world.address_of("relay"), identity(RELAY).peer_id)
     for number, name in enumerate(("relay", "target", "caller"), 1):
@@ -61,7 +63,7 @@ def a_world(*, relay: bool = True) -> World:
 
 
 def relayed(world: World) -> RelayedEndpoint:
-    """How the caller reaches the target."""
+    """Returns the target's endpoint through the relay."""
     relay = Endpoint(world.address_of("relay"), identity(RELAY).peer_id)
     return RelayedEndpoint(relay, identity(TARGET).peer_id)
 
@@ -70,7 +72,7 @@ def peers(world: World, name: str) -> set[PeerId | None]:
     return {peer.identity for peer in world.hosts[name].node.queries.peers() if peer.hello is not None}
 
 
-def test_a_relay_leads_to_a_direct_connection() -> None:
+def test_relayed_connection_is_upgraded_to_a_direct_one() -> None:
     world = a_world()
     caller, target = world.hosts["caller"], world.hosts["target"]
     world.run_until(lambda: bool(target.node.queries.relayed_addresses()), 10)
@@ -85,7 +87,7 @@ def test_a_relay_leads_to_a_direct_connection() -> None:
     world.run_until(lambda: identity(TARGET).peer_id in peers(world, "caller"), 200)
 
 
-def test_a_reservation_is_renewed_and_ends_with_the_relay() -> None:
+def test_reservation_is_renewed_and_ends_with_the_relay() -> None:
     world = a_world()
     queries = world.hosts["target"].node.queries
     world.run_for(RESERVATION_S * 2)
@@ -96,8 +98,8 @@ def test_a_reservation_is_renewed_and_ends_with_the_relay() -> None:
     world.run_until(lambda: bool(queries.relayed_addresses()), 120)
 
 
-def test_two_nodes_behind_relays_do_not_tell_each_other_for_ever() -> None:
-    """Each is the other's relay, and tells where it is reached; so both have something to say at each word."""
+def test_mutual_relays_do_not_exchange_address_updates_forever() -> None:
+    """Each node is the other's relay, so each address update of one node could cause an update of the other."""
     world = World(RULEBOOK, seed=5)
     places = {
         number: Endpoint(world.address_of(name), identity(number).peer_id) for number, name in ((1, "a"), (2, "b"))
@@ -118,7 +120,7 @@ def test_two_nodes_behind_relays_do_not_tell_each_other_for_ever() -> None:
     assert a.received().bytes == before
 
 
-def test_requests_to_reach_a_peer_are_answered() -> None:
+def test_reach_peer_requests_are_answered() -> None:
     world = a_world(relay=False)
     caller, wanted = world.hosts["caller"], relayed(world)
     answers = []
@@ -132,25 +134,25 @@ def test_requests_to_reach_a_peer_are_answered() -> None:
     assert any("no reservation" in text for text in notices)
 
 
-class Asker(Foreigner):
-    """A program that wants to know whether it can be dialled."""
+class AutonatClient(Libp2pClient):
+    """A libp2p peer that asks the node whether it can be dialled."""
 
     def __init__(self, stage: Stage, number: int = 3) -> None:
         self.link: AutonatLink | None = None
         self.answers: list[bool | None] = []
         super().__init__(stage, number, About(protocols=(AUTONAT,)))
 
-    def take(self, event: Event) -> None:
+    def on_event(self, event: Event) -> None:
         if self.link is None:
             self.link = AutonatLink(self.connection)
         self.answers += [told.reached for told in self.link.take(event) or () if isinstance(told, DialTried)]
 
     def ask(self, *addresses: str) -> list[Dial]:
-        """Ask, and see whom the node dials for that."""
+        """Request a dial-back. Returns the dials that the node makes for it."""
         assert self.link is not None
         before = len(self.stage.effects)
         self.link.ask(self.connection.remote or PeerId(""), map(Multiaddr.parse, addresses))
-        self.talk()
+        self.exchange()
         return [effect for effect in self.stage.effects[before:] if isinstance(effect, Dial)]
 
 
@@ -161,35 +163,35 @@ def a_stage() -> Stage:
     return Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, channel=channel, libp2p=libp2p))
 
 
-def test_only_the_host_that_asks_is_dialled() -> None:
-    asker = Asker(a_stage())
-    own = f"/ip4/{asker.wire.address.host}/tcp"
-    assert not asker.ask("/ip4/198.51.100.1/tcp/4001", "/dns4/victim.example/tcp/4001", f"{own}/22")
-    assert asker.answers == [None]
-    dials = asker.ask("/ip4/198.51.100.1/tcp/4001", *[f"{own}/{4001 + number}" for number in range(20)])
-    assert {dial.endpoint.address.host for dial in dials} == {asker.wire.address.host}
+def test_dial_back_goes_only_to_the_requesting_host() -> None:
+    client = AutonatClient(a_stage())
+    own = f"/ip4/{client.wire.address.host}/tcp"
+    assert not client.ask("/ip4/198.51.100.1/tcp/4001", "/dns4/victim.example/tcp/4001", f"{own}/22")
+    assert client.answers == [None]
+    dials = client.ask("/ip4/198.51.100.1/tcp/4001", *[f"{own}/{4001 + number}" for number in range(20)])
+    assert {dial.endpoint.address.host for dial in dials} == {client.wire.address.host}
     assert len(dials) == MAX_DIALLED_BACK
     for dial in dials:
         assert not dial.from_listener, "that could get through a router by accident"
-        asker.stage.deliver(DialFailed(dial.endpoint, "refused"))
-    asker.talk()
-    assert asker.answers == [None, False]
+        client.stage.deliver(DialFailed(dial.endpoint, "refused"))
+    client.exchange()
+    assert client.answers == [None, False]
 
 
-def test_questions_whether_one_can_be_dialled_are_bounded() -> None:
-    asker = Asker(a_stage())
+def test_dial_back_requests_are_rate_limited() -> None:
+    client = AutonatClient(a_stage())
     dialled = 0
     for number in range(DIAL_BACK_RATE.burst + 5):
-        dials = asker.ask(f"/ip4/{asker.wire.address.host}/tcp/{4001 + number}")
+        dials = client.ask(f"/ip4/{client.wire.address.host}/tcp/{4001 + number}")
         dialled += len(dials)
         for dial in dials:
-            asker.stage.deliver(DialFailed(dial.endpoint, "refused"))
+            client.stage.deliver(DialFailed(dial.endpoint, "refused"))
     assert dialled == DIAL_BACK_RATE.burst
-    asker.stage.wait(DIAL_BACK_RATE.period_ns / NS + 1)
+    client.stage.wait(DIAL_BACK_RATE.period_ns / NS + 1)
 
 
 @pytest.mark.parametrize("reached", [True, False])
-def test_a_node_that_nobody_can_dial_looks_for_a_relay(reached: bool) -> None:
+def test_unreachable_node_reserves_a_relay(reached: bool) -> None:
     """The relay is a bootstrap peer that also tries to dial the node."""
     world = World(RULEBOOK, seed=5)
     first = Endpoint(world.address_of("relay"), identity(RELAY).peer_id)
@@ -203,7 +205,7 @@ def test_a_node_that_nobody_can_dial_looks_for_a_relay(reached: bool) -> None:
         world.add(name, config=config)
     world.start()
     if not reached:
-        world.hosts["target"].feed(PortMapped(9999))  # there is nobody
+        world.hosts["target"].feed(PortMapped(9999))  # nothing listens on this port
     world.run_for(300)
     target = world.hosts["target"]
     assert bool(target.node.queries.relayed_addresses()) is not reached
@@ -212,7 +214,7 @@ def test_a_node_that_nobody_can_dial_looks_for_a_relay(reached: bool) -> None:
     world.run_until(lambda: not target.node.queries.relayed_addresses(), 200)  # not after 15 minutes
 
 
-def test_every_stream_is_served_or_reset_on_each_connection_of_a_program() -> None:
+def test_every_stream_is_served_or_reset_on_each_connection() -> None:
     protocols = (*PROTOCOLS, *GOSSIPSUB, HOP, DIAL_BACK)
     channel = channels(identity(1), libp2p=libp2p_channels(identity(1), About(protocols=protocols)))
     libp2p = Libp2pConfig(identity(1), serves_relay=True)
@@ -225,19 +227,19 @@ def test_every_stream_is_served_or_reset_on_each_connection_of_a_program() -> No
         AUTONAT: add_length_prefix(b""),
         DIAL_BACK: add_length_prefix(b""),
     }
-    programs = [Foreigner(stage) for _ in range(3)]
+    programs = [Libp2pClient(stage) for _ in range(3)]
     for program in programs:
         for protocol, message in asked.items():
             stream = program.connection.open(protocol)
             assert stream is not None
             program.connection.send(stream, message)
-            program.talk()
+            program.exchange()
             answers = [event for event in program.events if isinstance(event, Received | Reset)]
             assert stream in [event.stream for event in answers], protocol
 
 
 class Rendezvous:
-    """A relay with which a node has made a reservation, and a stranger that uses it."""
+    """A relay at which a node has a reservation, and a third-party peer that uses the relay."""
 
     def __init__(self) -> None:
         host = Endpoint(NetAddress("203.0.0.1", 30700), identity(relayed_world.RELAY).peer_id)
@@ -247,7 +249,7 @@ class Rendezvous:
             NETWORK, config=lambda rulebook: NodeConfig(rulebook, other_channel=foreign, libp2p=libp2p, listen_port=1)
         )
         self.relay = relayed_world.Relay()
-        self.stranger = self.relay.add(7)
+        self.caller = self.relay.add(7)
         self.wire = self.stage.connect(Wire, inbound=False, ready=False)
         assert self.wire.address == host.address
         self.end = connection(relayed_world.RELAY, False, HOP)
@@ -255,7 +257,7 @@ class Rendezvous:
         self.carry()
 
     def carry(self) -> None:
-        """Carry bytes until nobody has any."""
+        """Exchange bytes until no side has any to send."""
         self.relay.carry()
         while (sent := self.end.output()) or self.wire.raw:
             self.wire.send(sent)
@@ -265,59 +267,59 @@ class Rendezvous:
             self.relay.carry()
 
     def reach(self) -> None:
-        self.stranger.client.connect(identity(TARGET).peer_id)
+        self.caller.client.connect(identity(TARGET).peer_id)
         self.carry()
 
 
-def test_a_relayed_connection_carries_no_other_protocols() -> None:
-    place = Rendezvous()
-    place.reach()
-    ((end),) = relayed_world.ends(place.stranger)
+def test_relayed_connection_carries_no_other_protocols() -> None:
+    rendezvous = Rendezvous()
+    rendezvous.reach()
+    ((end),) = relayed_world.ends(rendezvous.caller)
     assert end.about.protocols == (*SERVICES, DCUTR)
     refused = [end.open(protocol) for protocol in (PEERS, GOSSIPSUB[0], DHT, HOP, STOP, AUTONAT)]
-    place.stranger.client.flush()
-    place.carry()
-    events = [event for told in place.stranger.told_of(Relayed) for event in told.events]
+    rendezvous.caller.client.flush()
+    rendezvous.carry()
+    events = [event for told in rendezvous.caller.told_of(Relayed) for event in told.events]
     assert [event.stream for event in events if isinstance(event, Reset)] == refused
 
 
-def test_who_comes_through_a_relay_is_bounded() -> None:
-    place = Rendezvous()
+def test_relayed_connections_are_limited_in_number_and_time() -> None:
+    rendezvous = Rendezvous()
     for _ in range(MAX_CIRCUITS_OF_RELAYS + 2):
-        place.reach()
-    assert len(place.stranger.client.circuits) == MAX_CIRCUITS_OF_RELAYS
+        rendezvous.reach()
+    assert len(rendezvous.caller.client.circuits) == MAX_CIRCUITS_OF_RELAYS
     for _ in range(CIRCUIT_S // 10 + 1):
-        place.stage.wait(10)
-        place.carry()
-    assert not place.stranger.client.circuits, "the node ends them after their time, whatever the relay does"
+        rendezvous.stage.wait(10)
+        rendezvous.carry()
+    assert not rendezvous.caller.client.circuits, "the node ends them after their time, whatever the relay does"
 
 
-def test_calls_to_those_who_come_through_a_relay_are_bounded() -> None:
-    """Each names a public address, which may be somebody else's."""
-    place = Rendezvous()
+def test_hole_punching_dials_are_rate_limited() -> None:
+    """Each relayed peer names a public address, which may belong to a third party."""
+    rendezvous = Rendezvous()
     for number in range(PUNCH_RATE.burst + 2):
-        place.stranger.listens = Multiaddr.parse(f"/ip4/198.51.100.1/tcp/{4001 + number}")
-        place.reach()
-        (circuit,) = place.stranger.client.circuits.values()
-        place.stranger.client.part(circuit)
-        place.carry()
-    dials = [effect.endpoint.address.port for effect in place.stage.effects if isinstance(effect, Dial)]
+        rendezvous.caller.listens = Multiaddr.parse(f"/ip4/198.51.100.1/tcp/{4001 + number}")
+        rendezvous.reach()
+        (circuit,) = rendezvous.caller.client.circuits.values()
+        rendezvous.caller.client.part(circuit)
+        rendezvous.carry()
+    dials = [effect.endpoint.address.port for effect in rendezvous.stage.effects if isinstance(effect, Dial)]
     assert [port for port in dials if port < 30700] == list(range(4001, 4001 + PUNCH_RATE.burst))
 
 
-def test_a_stranger_cannot_have_many_addresses_dialled() -> None:
-    place = Rendezvous()
-    place.reach()
-    (end,) = relayed_world.ends(place.stranger)
-    stranger = HolePuncher(end, [Multiaddr.parse(f"/ip4/198.51.100.1/tcp/{port}") for port in (22, *range(4001, 4100))])
-    for event in [event for told in place.stranger.told_of(Relayed) for event in told.events]:
-        stranger.take(event, 0)
+def test_hole_punching_dials_few_addresses_per_peer() -> None:
+    rendezvous = Rendezvous()
+    rendezvous.reach()
+    (end,) = relayed_world.ends(rendezvous.caller)
+    puncher = HolePuncher(end, [Multiaddr.parse(f"/ip4/198.51.100.1/tcp/{port}") for port in (22, *range(4001, 4100))])
+    for event in [event for told in rendezvous.caller.told_of(Relayed) for event in told.events]:
+        puncher.take(event, 0)
     for _ in range(4):
-        place.stranger.told.clear()
-        place.stranger.client.flush()
-        place.carry()
-        for event in [event for told in place.stranger.told_of(Relayed) for event in told.events]:
-            stranger.take(event, 0)
-    place.stage.wait(1)
-    dials = [effect for effect in place.stage.effects if isinstance(effect, Dial) and effect.as_listener]
+        rendezvous.caller.told.clear()
+        rendezvous.caller.client.flush()
+        rendezvous.carry()
+        for event in [event for told in rendezvous.caller.told_of(Relayed) for event in told.events]:
+            puncher.take(event, 0)
+    rendezvous.stage.wait(1)
+    dials = [effect for effect in rendezvous.stage.effects if isinstance(effect, Dial) and effect.as_listener]
     assert [dial.endpoint.address.port for dial in dials] == list(range(4001, 4001 + MAX_PUNCHED_ADDRESSES))

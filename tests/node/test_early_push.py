@@ -1,4 +1,6 @@
-"""Blocks that a node pushes before it has verified them: whoever cannot use the compact form may ask for the block."""
+"""A node pushes blocks before it has verified them. A peer that cannot use the compact form can request the full
+block.
+"""
 
 from __future__ import annotations
 
@@ -12,12 +14,12 @@ from tests.api.node import SPEC
 from tests.api.simulated import mine
 
 SOON_S = 0.5
-"""Several times what the blocks need; a peer that has no block is asked again much later."""
+"""Several times as long as the blocks need, but much shorter than the delay before a failed request is repeated."""
 
 
 @pytest.mark.parametrize("seed", range(8))
 def test_blocks_in_quick_succession_arrive_at_once(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each comes while the one before is still being verified."""
+    """Each block arrives while the previous one is still being verified."""
     monkeypatch.setattr(backend, "THREAD_WORK_NS", 0)
     world = World(Rulebook(SPEC), seed, LinkModel(latency_ns=300_000))
     miner = world.add("miner")
@@ -31,8 +33,8 @@ def test_blocks_in_quick_succession_arrive_at_once(seed: int, monkeypatch: pytes
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_a_competing_branch_reaches_peers_that_are_pushed_to(seed: int) -> None:
-    """Its last block is pushed while its first was never announced: it did not lead on."""
+def test_competing_branch_reaches_peers_in_push_mode(seed: int) -> None:
+    """The branch's last block is pushed, but its first block was never announced, because it did not become the tip."""
     world = World(Rulebook(SPEC), seed, LinkModel(latency_ns=300_000))
     miner = world.add("miner")
     world.add("peer", connect=["miner"])

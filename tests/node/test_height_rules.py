@@ -1,4 +1,4 @@
-"""Rules that depend on a height are taken from the block's own place: in activation, templates and pushed blocks."""
+"""Height-dependent rules follow the block's own height: in activation, in templates and in pushed blocks."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.support.upgrades import (
 SHARED = upgraded(SHARED_FROM_THE_START)
 
 
-def test_a_timelock_that_is_open_on_the_tip_is_closed_on_a_lower_branch() -> None:
+def test_timelock_open_at_the_tip_blocks_a_lower_branch() -> None:
     funding = funding_block(locked_until=4)
     active = grow(SHARED, funding, 5)
     early = forge(SHARED, "early", funding, [shared_payment(locked_until=4)])
@@ -32,7 +32,7 @@ def test_a_timelock_that_is_open_on_the_tip_is_closed_on_a_lower_branch() -> Non
     assert tip(stage) == funding.hash
 
 
-def test_a_timelock_that_is_closed_on_the_tip_is_open_on_a_higher_branch() -> None:
+def test_timelock_closed_at_the_tip_allows_a_higher_branch() -> None:
     funding = funding_block(locked_until=4)
     active, other = grow(SHARED, funding, 1), grow(SHARED, funding, 2, "other")
     paid = forge(SHARED, "paid", other[-1], [shared_payment(locked_until=4)])
@@ -44,7 +44,7 @@ def test_a_timelock_that_is_closed_on_the_tip_is_open_on_a_higher_branch() -> No
 
 
 @pytest.mark.parametrize("limit", range(1_000, 1_160, 16))
-def test_the_template_at_an_upgrade_fits_the_new_size_together_with_the_mark(limit: int) -> None:
+def test_upgrade_template_fits_the_new_size_including_the_mark(limit: int) -> None:
     """The limits cover the length of one transfer, so for some of them the mark decides whether the last one fits."""
     network = upgraded({"height": 2, "max_block_bytes": limit})
     stage = submit(Stage(network), grow(network, ROOT, 1))

@@ -16,7 +16,7 @@ DRIVERS: dict[str, DriverFactory] = {"reference": ReferenceChain, "node": NodeDr
 
 
 @pytest.mark.parametrize("driver", DRIVERS)
-def test_after_invalidate_the_first_seen_of_equals_returns(driver: str) -> None:
+def test_first_seen_tip_wins_after_invalidate(driver: str) -> None:
     chain = DRIVERS[driver](NETWORK.toml(), CLOCK)
     root = genesis(NETWORK)
     a1, b1 = forge(NETWORK, "a1", root), forge(NETWORK, "b1", root)
@@ -29,7 +29,7 @@ def test_after_invalidate_the_first_seen_of_equals_returns(driver: str) -> None:
 
 
 @pytest.mark.parametrize("driver", DRIVERS)
-def test_after_reconsider_the_first_seen_of_equals_returns(driver: str) -> None:
+def test_first_seen_tip_wins_after_reconsider(driver: str) -> None:
     chain = DRIVERS[driver](NETWORK.toml(), CLOCK)
     root = genesis(NETWORK)
     a1, c1 = forge(NETWORK, "a1", root), forge(NETWORK, "c1", root)

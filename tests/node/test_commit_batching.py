@@ -30,12 +30,12 @@ def peer() -> ChainPuppet:
     return peer
 
 
-def test_held_blocks_become_durable_after_the_interval_although_the_peer_stalls(peer: ChainPuppet) -> None:
+def test_held_blocks_are_committed_after_the_interval_despite_a_stall(peer: ChainPuppet) -> None:
     peer.stage.wait(INTERVAL_NS / NS)
     assert height(peer.stage) == 16
 
 
-def test_a_stop_commits_the_held_blocks(peer: ChainPuppet) -> None:
+def test_stop_commits_the_held_blocks(peer: ChainPuppet) -> None:
     peer.stage.feed(Stop())
     assert peer.stage.stopped is not None
     assert peer.stage.store.tip() == chain()[15].hash
@@ -47,7 +47,7 @@ def test_blocks_near_the_end_of_a_sync_are_committed_at_once(peer: ChainPuppet) 
     assert height(peer.stage) == 100
 
 
-def test_a_submitted_block_is_not_held_while_nothing_is_downloaded(peer: ChainPuppet) -> None:
+def test_submitted_block_is_committed_at_once_without_a_download(peer: ChainPuppet) -> None:
     peer.leave()
     assert peer.stage.ask(SubmitBlock(chain()[16].raw)) is None
     assert height(peer.stage) == 17

@@ -1,4 +1,4 @@
-"""The node's tables over versions: those of a newer one are kept for it, and come back."""
+"""The node's saved tables across versions. Tables of a newer version are kept, and that version reads them again."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def run(store: MemoryStore, sender: Signer, banned: str) -> Stage:
 
 
 def kept(stage: Stage) -> tuple[set[bytes], set[str], set[str]]:
-    """Who pays, who is banned, and who can be dialled."""
+    """Returns the senders in the mempool, the banned subnets and the known hosts."""
     queries = stage.node.queries
     senders = {pending.transfer.sender for pending in queries.mempool.entries()}
     return (
@@ -65,7 +65,7 @@ def notices(stage: Stage) -> list[str]:
     return [event.text for event in stage.events if isinstance(event, Notice) and event.level == "warning"]
 
 
-def test_the_tables_of_a_newer_version_are_kept_and_come_back() -> None:
+def test_tables_of_a_newer_version_survive_a_downgrade() -> None:
     with newer_version():
         store = run(MemoryStore(), ALICE, "60.0.0.1").store
         written = {name: store.table(name) for name in TABLES}
@@ -88,7 +88,7 @@ def test_the_tables_of_a_newer_version_are_kept_and_come_back() -> None:
         assert kept(Stage(NETWORK, store=store)) == both
 
 
-def test_a_crash_before_the_first_save_loses_nothing_of_a_newer_version() -> None:
+def test_crash_before_the_first_save_keeps_newer_tables() -> None:
     with newer_version():
         store = run(MemoryStore(), ALICE, "60.0.0.1").store
         before = {name: store.table(name) for name in TABLES}
@@ -96,7 +96,7 @@ def test_a_crash_before_the_first_save_loses_nothing_of_a_newer_version() -> Non
     assert {name: store.table(name) for name in TABLES} == before
 
 
-def test_damaged_tables_are_told_by_another_message() -> None:
+def test_damaged_tables_are_reported_as_unreadable() -> None:
     store = run(MemoryStore(), ALICE, "60.0.0.1").store
     store.commit(Batch(tables=dict.fromkeys(TABLES, b"pychain")))
     store.advance()

@@ -91,8 +91,8 @@ def worst(stage: Stage, action: Callable[[], object]) -> int:
     return max(turns)
 
 
-def test_the_accounts_of_large_blocks_are_read_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
-    """And the tip moves to the first block before the second is whole."""
+def test_accounts_of_large_blocks_are_read_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The tip also moves to the first block before the second block is complete."""
     read, tips = [0], set[int]()
     account_rows = Overlay.account_rows
 
@@ -114,7 +114,7 @@ def test_the_accounts_of_large_blocks_are_read_in_slices(monkeypatch: pytest.Mon
     assert tips == {0, 1}
 
 
-def test_two_thousand_headers_are_judged_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_two_thousand_headers_are_checked_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     judged = [0]
     judge = HeaderIntake._check_and_append
 
@@ -133,7 +133,7 @@ def test_two_thousand_headers_are_judged_in_slices(monkeypatch: pytest.MonkeyPat
 
 
 @pytest.mark.parametrize("count", [2_000, 20_000])
-def test_a_block_costs_a_turn_the_same_whatever_its_size(count: int) -> None:
+def test_turn_cost_does_not_grow_with_block_size(count: int) -> None:
     stage = Trusting(NETWORK)
     block = forge(NETWORK, "big", ROOT, unsigned(count))
     assert worst(stage, lambda: stage.chain_puppet([block])) < 15_000
@@ -144,7 +144,7 @@ def pending(stage: Stage) -> set[bytes]:
     return {entry.transfer.txid for entry in stage.node.queries.mempool.entries()}
 
 
-def test_a_reorganisation_gives_transfers_back_in_slices_and_loses_none() -> None:
+def test_reorganisation_returns_transfers_in_slices_and_loses_none() -> None:
     """Twelve thousand transfers leave the chain, and five thousand are mined again in the same reorganisation."""
     raws = unsigned(12_000)
     stage = Trusting(NETWORK)
@@ -158,7 +158,7 @@ def test_a_reorganisation_gives_transfers_back_in_slices_and_loses_none() -> Non
     assert pending(stage) == {wire.sha256d(raw) for raw in raws[5_000:12_000]}
 
 
-def test_a_block_costs_a_turn_the_same_whatever_the_mempool_holds() -> None:
+def test_turn_cost_does_not_grow_with_mempool_size() -> None:
     """Ten thousand pending transfers are mined at once, with fifty peers listening."""
     raws = unsigned(10_000)
     stage = Trusting(NETWORK)
@@ -175,7 +175,7 @@ def test_a_block_costs_a_turn_the_same_whatever_the_mempool_holds() -> None:
     assert pending(stage) == set()
 
 
-def test_the_transfers_of_a_template_are_chosen_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_template_transfers_are_selected_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     """Ten thousand are pending when a template is asked for."""
     ranked = [0]
     chunks_of = template.chunks_of
@@ -196,7 +196,7 @@ def test_the_transfers_of_a_template_are_chosen_in_slices(monkeypatch: pytest.Mo
 
 
 @pytest.mark.wide
-def test_a_deep_reorganisation_is_prepared_in_slices() -> None:
+def test_deep_reorganisation_is_prepared_in_slices() -> None:
     stage = Stage(NETWORK)
     stage.chain_puppet(grow(NETWORK, ROOT, 2_000)).leave()
     deeper = grow(NETWORK, ROOT, 2_001, "deeper")
@@ -204,7 +204,7 @@ def test_a_deep_reorganisation_is_prepared_in_slices() -> None:
     assert stage.node.queries.tip.hash == deeper[-1].hash
 
 
-def test_a_crowd_of_silent_sources_costs_a_turn_little() -> None:
+def test_many_stalling_peers_keep_turns_within_the_budget() -> None:
     stage = Stage(NETWORK)
     chain = grow(NETWORK, ROOT, 1_000)
 
@@ -218,7 +218,7 @@ def test_a_crowd_of_silent_sources_costs_a_turn_little() -> None:
     assert worst(stage, join_and_stall) < BUDGET
 
 
-def test_a_crowd_at_rest_costs_a_turn_nothing() -> None:
+def test_idle_peers_add_no_cost_to_a_turn() -> None:
     """Peers that have our chain and no pending requests cost nothing, neither in `poll` nor in `deadline`."""
     chain = grow(NETWORK, ROOT, 3)
 
@@ -228,7 +228,7 @@ def test_a_crowd_at_rest_costs_a_turn_nothing() -> None:
             stage.chain_puppet(chain)
         now = Now(stage.mono_ns, stage.wall_s)
         stage.node._parts.addresses.add(NetAddress("198.51.100.1", 8333), now)
-        stage.node.handle(Tick(), now)  # which dials it: there are free slots for more
+        stage.node.handle(Tick(), now)  # this dials the address, and free slots remain
         return operations_of(lambda: (stage.node.handle(Tick(), now), stage.node.deadline()))
 
     assert cost(100) <= cost(10)
@@ -239,7 +239,7 @@ def hash_of(number: int) -> bytes:
 
 
 @pytest.mark.wide
-def test_a_crowd_with_the_same_announcements_costs_a_turn_little() -> None:
+def test_duplicate_announcements_from_many_peers_keep_turns_within_budget() -> None:
     """A hundred peers announce the same two thousand objects, and none delivers any."""
     stage = Stage(NETWORK)
     hashes = [hash_of(number) for number in range(2_000)]
@@ -253,7 +253,7 @@ def test_a_crowd_with_the_same_announcements_costs_a_turn_little() -> None:
     assert worst(stage, lambda: stage.wait(30)) < BUDGET
 
 
-def test_a_commit_of_many_blocks_costs_a_turn_little_though_many_listen() -> None:
+def test_large_commit_with_many_peers_keeps_turns_within_budget() -> None:
     stage = Stage(NETWORK, held_back=(Commit,))
     for _ in range(100):
         stage.puppet()
@@ -283,7 +283,7 @@ def unfunded(number: int) -> bytes:
 
 
 @pytest.mark.parametrize("name", FLOODS)
-def test_no_read_full_of_messages_costs_a_turn_much(name: str) -> None:
+def test_message_flood_keeps_turns_within_the_budget(name: str) -> None:
     stage = Stage(NETWORK)
     stage.chain_puppet(grow(NETWORK, ROOT, 50)).leave()
     data = FLOODS[name]()

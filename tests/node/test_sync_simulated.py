@@ -47,7 +47,7 @@ def is_at(host: Host, block: Forged) -> bool:
 
 
 @pytest.mark.wide
-def test_a_new_node_joins_a_chain_of_three_thousand_blocks() -> None:
+def test_new_node_syncs_three_thousand_blocks() -> None:
     blocks, _ = long_chain()
     world, _, new = world_with(1, 3)
     world.start()
@@ -61,7 +61,7 @@ def test_a_new_node_joins_a_chain_of_three_thousand_blocks() -> None:
 
 
 @pytest.mark.parametrize("seed", seeds(3, quick=0))
-def test_it_crashes_and_is_cut_off_on_the_way(seed: int) -> None:
+def test_sync_survives_crashes_and_a_partition(seed: int) -> None:
     """A crash of the joining node, then a partition from most of its sources, then a crash of one of these."""
     blocks, _ = long_chain()
     world, old, new = world_with(seed, 3)

@@ -1,4 +1,4 @@
-"""Requests and the end of a node: each request is answered exactly once, whatever happens in whatever order."""
+"""Each request is answered exactly once, in any order of events, also when the node stops or fails."""
 
 from __future__ import annotations
 
@@ -101,22 +101,22 @@ def all_are_answered(stage: Stage) -> bool:
     return sorted(stage.answers) == stage.asked
 
 
-def check_what_is_left(stage: Stage) -> None:
-    """The store of a stopped node holds the last tip that it announced; a new node continues from there, with the right
-    balances.
+def check_store(stage: Stage) -> None:
+    """Assert that the store of a stopped node holds the last announced tip, and that a new node continues from there
+    with the right balances.
     """
-    told = stage.node.queries.tip
-    assert stage.store.tip() == told.hash
+    announced = stage.node.queries.tip
+    assert stage.store.tip() == announced.hash
     again = Stage(NETWORK, store=stage.store)
-    assert again.node.queries.tip.work >= told.work
+    assert again.node.queries.tip.work >= announced.work
     audit_books(again.node.queries, stage.store)
 
 
 @given(st.lists(steps, min_size=3, max_size=25))
 @settings(max_examples=examples(100))
-def test_every_request_is_answered_once_at_rest(story: list[Step]) -> None:
+def test_every_request_is_answered_once_in_normal_operation(history: list[Step]) -> None:
     stage = Stage(NETWORK)
-    for step in story:
+    for step in history:
         step(stage)
     stage.release()
     stage.wait(0)
@@ -125,11 +125,11 @@ def test_every_request_is_answered_once_at_rest(story: list[Step]) -> None:
 
 @given(st.lists(steps, min_size=3, max_size=25), st.lists(requests, max_size=3), st.booleans(), st.booleans())
 @settings(max_examples=examples(100))
-def test_every_request_is_answered_once_at_a_stop_in_the_middle(
-    story: list[Step], late: list[Request], newest_first: bool, busy: bool
+def test_every_request_is_answered_once_despite_a_stop(
+    history: list[Step], late: list[Request], newest_first: bool, busy: bool
 ) -> None:
     stage = Stage(NETWORK, held_back=JOBS if busy else ())
-    for step in story:
+    for step in history:
         step(stage)
     stage.deliver(Stop())
     for request in late:
@@ -141,14 +141,14 @@ def test_every_request_is_answered_once_at_a_stop_in_the_middle(
         stage.ask_later(request)
     assert all_are_answered(stage)
     assert all(puppet.closed for puppet in stage.puppets.values())
-    check_what_is_left(stage)
+    check_store(stage)
 
 
 @given(st.lists(steps, min_size=3, max_size=25), st.lists(requests, max_size=3))
 @settings(max_examples=examples(100))
-def test_every_request_is_answered_once_where_the_disk_is_full(story: list[Step], late: list[Request]) -> None:
+def test_every_request_is_answered_once_despite_a_full_disk(history: list[Step], late: list[Request]) -> None:
     stage = Stage(NETWORK, held_back=JOBS)
-    for step in story:
+    for step in history:
         step(stage)
     commits = [effect for effect in stage.held if isinstance(effect, Commit)]
     if not commits:

@@ -1,4 +1,4 @@
-"""Development networks do not flood: a block a second, whoever mines, unless the operator wants it otherwise."""
+"""Development networks mine one block a second, whoever mines, unless the operator sets another interval."""
 
 from __future__ import annotations
 
@@ -48,26 +48,26 @@ def solve(host: Host, template: Answer, extra: int = 0) -> bytes:
     return template.block(coinbase, template.time, nonce).raw
 
 
-# --- the node's own miner
+# --- the built-in miner
 
 
 @pytest.mark.parametrize(
     ("interval_s", "least", "most"), [(None, 90, 110), (1, 70, 130), (5, 8, 35), (0, 1_000, 20_000)]
 )
-def test_the_own_miner_keeps_the_interval(interval_s: float | None, least: int, most: int) -> None:
+def test_built_in_miner_keeps_the_interval(interval_s: float | None, least: int, most: int) -> None:
     world, host = lone(interval_s=interval_s)
     world.run_for(100 if interval_s != 0 else 20)
     assert least <= height(host) <= most
     assert host.api.call("getmininginfo")["interval"] == (1 if interval_s is None else interval_s or None)
 
 
-def test_a_difficulty_that_follows_the_miners_needs_no_pause() -> None:
+def test_retargeting_network_has_no_mining_interval() -> None:
     _, host = lone(quick_spec())
     assert host.api.call("getmininginfo")["interval"] is None
 
 
 @pytest.mark.wide
-def test_several_miners_make_a_block_a_second_together_and_seldom_the_same() -> None:
+def test_several_miners_share_the_interval_and_rarely_fork() -> None:
     world = World(Rulebook(DEV), 3)
     names = [f"n{number}" for number in range(5)]
     config = NodeConfig(world.rulebook)
@@ -79,7 +79,7 @@ def test_several_miners_make_a_block_a_second_together_and_seldom_the_same() -> 
     assert len(reorganisations) < 30
 
 
-def test_the_same_seed_gives_the_same_blocks() -> None:
+def test_paced_mining_is_reproducible_from_the_seed() -> None:
     tips = []
     for _ in range(2):
         world, host = lone(seed=7)
@@ -88,7 +88,7 @@ def test_the_same_seed_gives_the_same_blocks() -> None:
     assert tips[0] == tips[1]
 
 
-def test_blocks_on_demand_come_at_once() -> None:
+def test_generated_blocks_are_not_paced() -> None:
     world, host = lone(mine=False)
     before_ns = world.heap.now_ns
     assert len(host.api.call("generatetoaddress", 100, ADDRESS)) == 100
@@ -101,7 +101,7 @@ def test_blocks_on_demand_come_at_once() -> None:
 # --- external miners
 
 
-def test_an_external_miner_is_held_to_the_interval() -> None:
+def test_external_miner_is_held_to_the_interval() -> None:
     world, host = lone(mine=False)
     times = []
     for _ in range(20):
@@ -122,8 +122,8 @@ def ask(world: World, host: Host, request: GetTemplate | SubmitBlock) -> Answer:
     return answers[0]
 
 
-def test_blocks_that_no_template_led_to_are_taken_at_once() -> None:
-    """As programs submit that bring their own chain."""
+def test_blocks_submitted_without_getblocktemplate_are_not_paced() -> None:
+    """This is how programs submit a chain of their own."""
     world, host = lone(mine=False)
     before_ns = world.heap.now_ns
     for _ in range(20):
@@ -145,7 +145,7 @@ def test_only_the_first_block_on_a_parent_is_held() -> None:
     assert height(host) == 1
 
 
-def test_a_held_block_makes_way_for_another_tip() -> None:
+def test_held_block_is_released_when_the_tip_changes() -> None:
     world, host = lone(mine=False)
     answers: list[Answer] = []
     host.ask(SubmitBlock(solve(host, ask(world, host, GetTemplate())), is_paced=True), answers.append)
@@ -155,7 +155,7 @@ def test_a_held_block_makes_way_for_another_tip() -> None:
 
 
 @pytest.mark.parametrize("end", ["stop", "invalid"])
-def test_a_held_block_is_always_answered(end: str) -> None:
+def test_held_block_is_always_answered(end: str) -> None:
     world, host = lone(mine=False)
     raw = solve(host, ask(world, host, GetTemplate()))
     answers: list[Answer] = []

@@ -1,4 +1,4 @@
-"""The channel between a stream and its frames, in whole nodes: a toy with a handshake, an identity and a cipher."""
+"""Whole nodes with a custom channel: a toy channel that has a handshake, an identity and a cipher."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class ToyChannel(ChannelBase):
         self._greeting = name.encode() + b"\0"
         self._output = self._greeting if dialled else b""
         self._dialled = dialled
-        self._came = bytearray()
+        self._received = bytearray()
         self.remote: PeerId | None = None
 
     @property
@@ -45,8 +45,8 @@ class ToyChannel(ChannelBase):
     def receive(self, data: bytes) -> bytes:
         if self.remote is not None:
             return _changed(data)
-        self._came += data
-        name, end, rest = bytes(self._came).partition(b"\0")
+        self._received += data
+        name, end, rest = bytes(self._received).partition(b"\0")
         if not end:
             return b""
         if not name.isalpha():
@@ -68,7 +68,7 @@ def _changed(data: bytes) -> bytes:
     return bytes(byte ^ 0x55 for byte in data)
 
 
-def speaking_as(name: str) -> Callable[[bool, Entropy], Channel]:
+def toy_channel_of(name: str) -> Callable[[bool, Entropy], Channel]:
     return lambda dialled, entropy: ToyChannel(name, dialled)
 
 
@@ -76,15 +76,15 @@ def pair(expected: str | None = None) -> tuple[World, Host, Host]:
     """Two hosts with toy channels; `b` dials `a`, and may expect a name there."""
     world = World(RULEBOOK, seed=3)
     a = world.add(
-        "a", mine_to=dev_key(0).public_key, hash_rate=1, config=NodeConfig(RULEBOOK, channel=speaking_as("alice"))
+        "a", mine_to=dev_key(0).public_key, hash_rate=1, config=NodeConfig(RULEBOOK, channel=toy_channel_of("alice"))
     )
-    b = world.add("b", config=NodeConfig(RULEBOOK, channel=speaking_as("bob")))
+    b = world.add("b", config=NodeConfig(RULEBOOK, channel=toy_channel_of("bob")))
     world.start()
     b.ask(AddPeer(Endpoint(a.address, None if expected is None else PeerId(expected))))
     return world, a, b
 
 
-def test_nodes_speak_through_it_and_know_each_other_s_identity() -> None:
+def test_nodes_sync_over_a_custom_channel_and_learn_identities() -> None:
     world, a, b = pair("alice")
     world.run_until(lambda: b.node.queries.tip.height >= 3, 600)
     (peer,) = b.node.queries.peers()
@@ -94,18 +94,18 @@ def test_nodes_speak_through_it_and_know_each_other_s_identity() -> None:
     assert peer.state is PeerState.READY
 
 
-def test_another_identity_than_the_expected_one_is_refused_and_dialled_again() -> None:
+def test_unexpected_identity_is_refused_and_redialled() -> None:
     world, a, b = pair("carol")
     world.run_for(30)
     assert not list(a.node.queries.peers())
-    told = [event.reason for event in b.events if isinstance(event, PeerDown)]
-    assert len(told) > 1
-    assert set(told) == {"wrong_identity: alice answered, carol was expected"}
+    reasons = [event.reason for event in b.events if isinstance(event, PeerDown)]
+    assert len(reasons) > 1
+    assert set(reasons) == {"wrong_identity: alice answered, carol was expected"}
 
 
-def test_a_node_that_speaks_no_such_channel_becomes_no_peer() -> None:
+def test_node_without_the_channel_does_not_become_a_peer() -> None:
     world = World(RULEBOOK, seed=3)
-    a = world.add("a", config=NodeConfig(RULEBOOK, channel=speaking_as("alice")))
+    a = world.add("a", config=NodeConfig(RULEBOOK, channel=toy_channel_of("alice")))
     b = world.add("b", ["a"])
     world.start()
     world.run_for(60)
@@ -117,10 +117,10 @@ NETWORK = Network()
 
 
 def secured_stage() -> Stage:
-    return Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, channel=speaking_as("alice")))
+    return Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, channel=toy_channel_of("alice")))
 
 
-def test_a_handshake_has_a_time_limit() -> None:
+def test_channel_handshake_has_a_time_limit() -> None:
     stage = secured_stage()
     silent = stage.puppet(ready=False)
     stage.wait(CHANNEL_TIMEOUT_NS / 1e9 - 0.1)
@@ -130,7 +130,7 @@ def test_a_handshake_has_a_time_limit() -> None:
     assert "no secure channel within 10 s" in silent.closed
 
 
-def test_a_handshake_has_a_size_limit() -> None:
+def test_channel_handshake_has_a_size_limit() -> None:
     stage = secured_stage()
     endless = stage.puppet(ready=False)
     endless.send(b"x" * MAX_CHANNEL_HANDSHAKE)
@@ -140,14 +140,14 @@ def test_a_handshake_has_a_size_limit() -> None:
 
 
 @pytest.mark.parametrize("data", [b"\x00\x20", b"GET / HTTP/1.1\r\n\0"])
-def test_what_is_no_handshake_ends_the_connection(data: bytes) -> None:
+def test_invalid_channel_handshake_closes_the_connection(data: bytes) -> None:
     stage = secured_stage()
     other = stage.puppet(ready=False)
     other.send(data)
     assert other.closed is not None
 
 
-def test_an_endpoint_is_dialled_with_all_its_parts() -> None:
+def test_dial_keeps_all_parts_of_the_endpoint() -> None:
     stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, connect=(NAMED,)))
     assert Dial(NAMED) in stage.effects
     (kept,) = stage.node.queries.manual_peers()

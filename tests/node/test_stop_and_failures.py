@@ -43,9 +43,7 @@ def tips(stage: Stage) -> list[bytes]:
 
 @pytest.mark.parametrize("held", [(), (Commit,), (VerifyBlocks,), (ReadBlocks,), (Commit, VerifyBlocks, ReadBlocks)])
 @pytest.mark.parametrize("phase", ["idle", "syncing", "reorganising"])
-def test_a_stop_in_the_middle_ends_with_a_consistent_store(
-    stage: Stage, held: tuple[type[Effect], ...], phase: str
-) -> None:
+def test_stop_in_any_phase_leaves_a_consistent_store(stage: Stage, held: tuple[type[Effect], ...], phase: str) -> None:
     stage.chain_puppet(MAIN).leave()
     if phase == "reorganising":
         stage = Stage(NETWORK, store=stage.store)  # bodies must be read again
@@ -67,13 +65,13 @@ def test_a_stop_in_the_middle_ends_with_a_consistent_store(
     assert tip(again) == FORK[-1].hash
 
 
-def test_peers_are_told_why(stage: Stage) -> None:
+def test_stop_sends_every_peer_a_goodbye(stage: Stage) -> None:
     ready, half_open = stage.puppet(), stage.puppet(ready=False)
     stage.deliver(Stop())
     assert ready.farewell == half_open.farewell == ("shutting_down", "this node is stopping")
 
 
-def test_who_connects_while_the_node_stops_is_told_so(stage: Stage) -> None:
+def test_peer_that_connects_during_a_stop_gets_a_goodbye(stage: Stage) -> None:
     stage.held_back = (Commit,)
     stage.puppet().say("block", MAIN[0].raw)
     stage.deliver(Stop())
@@ -86,7 +84,7 @@ def test_who_connects_while_the_node_stops_is_told_so(stage: Stage) -> None:
     assert stage.stopped == Stopped(None)
 
 
-def test_a_second_stop_changes_nothing(stage: Stage) -> None:
+def test_second_stop_changes_nothing(stage: Stage) -> None:
     stage.held_back = (Commit,)
     stage.puppet().say("block", MAIN[0].raw)
     stage.deliver(Stop())
@@ -97,21 +95,21 @@ def test_a_second_stop_changes_nothing(stage: Stage) -> None:
     assert stage.effects.count(StopMining()) == 1
 
 
-def test_a_stopped_node_asks_for_nothing_and_turns_requests_away(stage: Stage) -> None:
+def test_stopped_node_has_no_effects_and_refuses_requests(stage: Stage) -> None:
     stage.deliver(Stop())
     assert stage.node.handle(PeerOpened(99, Endpoint(NetAddress("203.0.113.9", 1)), True), stage.now) == []
     assert stage.ask(GetTemplate()) == STOPPING
     assert stage.node.deadline() is None
 
 
-def test_what_waits_for_a_block_is_answered_at_a_stop(stage: Stage) -> None:
+def test_block_awaiting_verification_is_answered_at_a_stop(stage: Stage) -> None:
     stage.held_back = (VerifyBlocks,)
     submitted = stage.ask_later(SubmitBlock(MAIN[0].raw))
     stage.deliver(Stop())
     assert stage.answers == {submitted: STOPPING}
 
 
-def test_a_block_that_becomes_durable_on_the_way_out_is_answered_as_such(stage: Stage) -> None:
+def test_block_committed_during_a_stop_is_answered_as_accepted(stage: Stage) -> None:
     stage.held_back = (Commit,)
     first = stage.ask_later(SubmitBlock(MAIN[0].raw))
     second = stage.ask_later(SubmitBlock(MAIN[1].raw))
@@ -122,7 +120,7 @@ def test_a_block_that_becomes_durable_on_the_way_out_is_answered_as_such(stage: 
     assert stage.stopped == Stopped(None)
 
 
-def test_what_waits_for_a_signature_is_answered_at_a_stop(stage: Stage) -> None:
+def test_transfer_awaiting_its_signature_check_is_answered_at_a_stop(stage: Stage) -> None:
     stage.held_back = (VerifyTransfers,)
     raws = [ALICE.transfer(NETWORK.genesis_hash, 0, BOB.key, 1, 1000 + extra) for extra in range(2)]
     asked = [stage.ask_later(SubmitTransfer(raw)) for raw in raws]
@@ -136,7 +134,7 @@ def test_what_waits_for_a_signature_is_answered_at_a_stop(stage: Stage) -> None:
 
 
 @pytest.mark.parametrize("phase", ["extension", "reorganisation", "genesis"])
-def test_a_full_disk_ends_the_node_with_its_durable_tip_intact(stage: Stage, phase: str) -> None:
+def test_full_disk_stops_the_node_with_its_durable_tip_intact(stage: Stage, phase: str) -> None:
     if phase == "genesis":
         stage = Stage(NETWORK, held_back=(Commit,))
     else:
@@ -157,7 +155,7 @@ def test_a_full_disk_ends_the_node_with_its_durable_tip_intact(stage: Stage, pha
     assert tip(again) == FORK[-1].hash
 
 
-def test_a_full_disk_during_a_stop_is_reported(stage: Stage) -> None:
+def test_full_disk_during_a_stop_is_reported(stage: Stage) -> None:
     stage.held_back = (Commit,)
     stage.chain_puppet(MAIN)
     stage.deliver(Stop())
@@ -179,7 +177,7 @@ def reorganising(stage: Stage) -> Stage:
     return again
 
 
-def test_the_target_is_invalidated_while_a_reorganisation_is_prepared(stage: Stage) -> None:
+def test_invalidating_the_target_cancels_a_pending_reorganisation(stage: Stage) -> None:
     stage = reorganising(stage)
     answer = stage.ask_later(InvalidateBlock(FORK[2].hash))
     stage.release()
@@ -190,7 +188,7 @@ def test_the_target_is_invalidated_while_a_reorganisation_is_prepared(stage: Sta
     assert tip(stage) == FORK[-1].hash
 
 
-def test_our_own_chain_is_invalidated_while_a_reorganisation_is_prepared(stage: Stage) -> None:
+def test_invalidating_the_active_chain_lets_a_pending_reorganisation_finish(stage: Stage) -> None:
     stage = reorganising(stage)
     answer = stage.ask_later(InvalidateBlock(MAIN[4].hash))
     stage.release()
@@ -203,7 +201,7 @@ def test_our_own_chain_is_invalidated_while_a_reorganisation_is_prepared(stage: 
     audit_books(stage.node.queries, stage.store)
 
 
-def test_the_fork_point_is_invalidated_while_a_reorganisation_is_prepared(stage: Stage) -> None:
+def test_invalidating_the_fork_point_during_a_reorganisation_rewinds_the_tip(stage: Stage) -> None:
     stage = reorganising(stage)
     answer = stage.ask_later(InvalidateBlock(MAIN[1].hash))
     stage.release()
@@ -212,7 +210,7 @@ def test_the_fork_point_is_invalidated_while_a_reorganisation_is_prepared(stage:
     audit_books(stage.node.queries, stage.store)
 
 
-def test_a_stop_while_a_reorganisation_is_prepared_leaves_the_old_tip(stage: Stage) -> None:
+def test_stop_during_a_pending_reorganisation_keeps_the_old_tip(stage: Stage) -> None:
     stage = reorganising(stage)
     stage.deliver(Stop())
     stage.release()
@@ -223,7 +221,7 @@ def test_a_stop_while_a_reorganisation_is_prepared_leaves_the_old_tip(stage: Sta
 # --- results late, out of order, or never
 
 
-def test_a_verification_that_never_ends_holds_up_nothing_else(stage: Stage) -> None:
+def test_stuck_verification_blocks_nothing_else(stage: Stage) -> None:
     stage.held_back = (VerifyBlocks,)
     stage.puppet().say("block", MAIN[0].raw)
     stage.held.clear()
@@ -235,14 +233,14 @@ def test_a_verification_that_never_ends_holds_up_nothing_else(stage: Stage) -> N
     assert stage.stopped == Stopped(None)
 
 
-def test_reads_that_come_in_another_order(stage: Stage) -> None:
+def test_reorganisation_completes_when_reads_finish_out_of_order(stage: Stage) -> None:
     stage = reorganising(stage)
     stage.release(newest_first=True)
     assert tip(stage) == FORK[-1].hash
     audit_books(stage.node.queries, stage.store)
 
 
-def test_a_read_for_a_peer_who_is_gone_is_dropped(stage: Stage) -> None:
+def test_read_for_a_disconnected_peer_is_dropped(stage: Stage) -> None:
     stage.chain_puppet(MAIN).leave()
     again = Stage(NETWORK, store=stage.store, held_back=(ReadBlocks,))
     peers = [again.puppet() for _ in range(3)]
@@ -255,7 +253,7 @@ def test_a_read_for_a_peer_who_is_gone_is_dropped(stage: Stage) -> None:
     assert peers[1].all("block") == []
 
 
-def test_signatures_that_come_after_their_transfer_was_mined(stage: Stage) -> None:
+def test_transfer_mined_during_its_signature_check_is_refused(stage: Stage) -> None:
     stage.held_back = (VerifyTransfers,)
     raw = ALICE.transfer(NETWORK.genesis_hash, 0, BOB.key, 1, 1000)
     answer = stage.ask_later(SubmitTransfer(raw))
@@ -269,7 +267,7 @@ def test_signatures_that_come_after_their_transfer_was_mined(stage: Stage) -> No
     assert len(stage.node.queries.mempool) == 0
 
 
-def test_a_block_that_is_invalidated_while_it_is_verified_stays_invalid(stage: Stage) -> None:
+def test_block_invalidated_during_verification_stays_invalid(stage: Stage) -> None:
     stage.chain_puppet(MAIN[:3])
     stage.held_back = (VerifyBlocks,)
     stage.puppet().say("block", MAIN[3].raw)
@@ -281,7 +279,7 @@ def test_a_block_that_is_invalidated_while_it_is_verified_stays_invalid(stage: S
     assert tip(stage) == MAIN[3].hash
 
 
-def test_commits_gather_while_one_is_under_way(stage: Stage) -> None:
+def test_commits_are_batched_while_one_is_in_progress(stage: Stage) -> None:
     stage.held_back = (Commit,)
     stage.chain_puppet(MAIN)
     assert len(stage.held) == 1
