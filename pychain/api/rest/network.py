@@ -64,8 +64,8 @@ class Status(Struct, kw_only=True):
     version: str
     network: str
     genesis: HashHex
-    hrp: Annotated[str, Meta(description="the prefix of this network's addresses")]
     dev: bool
+    hrp: Annotated[str, Meta(description="the prefix of this network's addresses")]
     closed: Annotated[bool, Meta(description="whether only invited members can connect")]
     web: Annotated[bool, Meta(description="whether the node accepts transfers that browsers have signed")]
     site: Annotated[bool, Meta(description="whether the node serves its operator's pages at /site/")]
@@ -102,8 +102,8 @@ def status(context: Context) -> Status:
         version=__version__,
         network=spec.name,
         genesis=hash_hex(spec.genesis_hash),
-        hrp=spec.hrp,
         dev=spec.dev,
+        hrp=spec.hrp,
         closed=queries.member is not None,
         web=context.serves_web,
         site=context.serves_site,
