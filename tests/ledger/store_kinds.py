@@ -1,4 +1,4 @@
-"""The stores that the contract's suite tests, and how each is brought into the states that it needs.
+"""The stores that the contract tests run on, and how faults are injected into each of them.
 
 To test another store, add one line to KINDS: a class whose objects are a `Kind`.
 """
@@ -28,11 +28,11 @@ class Kind(Protocol):
 
     @property
     def store(self) -> WritableStore:
-        """Open; another object after a crash or a reopening."""
+        """The open store. It is a new object after a crash or a reopening."""
         ...
 
     def reopen(self) -> None:
-        """Close the store in order, and reopen it."""
+        """Close the store cleanly, and reopen it."""
         ...
 
     def crash(self) -> None:
@@ -40,8 +40,9 @@ class Kind(Protocol):
         ...
 
     def crash_in_commit(self, batch: Batch, *, bodies_written: bool) -> None:
-        """The process dies in the middle of a commit, before it was durable; reopen the store. bodies_written: the
-        bodies had reached the disk.
+        """Crash in the middle of a commit, before it is durable, and reopen the store.
+
+        `bodies_written` is True if the bodies reached the disk before the crash.
         """
         ...
 
@@ -56,7 +57,7 @@ class Kind(Protocol):
     def make_room(self) -> None: ...
 
     def end(self) -> None:
-        """The test is over."""
+        """Release the store at the end of the test."""
         ...
 
 

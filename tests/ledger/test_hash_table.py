@@ -1,4 +1,4 @@
-"""The table of rows by hash, against a dict: growth, many rows at once, and hashes that collide."""
+"""The table of rows by hash, compared with a dict: growth, bulk filling, and colliding hashes."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ UNKNOWN = [sha256(number.to_bytes(5, "big")).digest() for number in range(200)]
 
 @pytest.fixture(params=["as they fall", "into eight slots", "into one slot"])
 def crowding(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> int:
-    """How many hashes a test may use: if they collide, every lookup takes as many steps as there are rows."""
+    """Returns how many hashes a test may use. If they collide, every lookup takes as many steps as there are rows."""
     slots: dict[str, Callable[[bytes], int]] = {
         "into eight slots": lambda block_hash: block_hash[0] & 7,
-        "into one slot": lambda block_hash: -1,  # the last one, so that places wrap around
+        "into one slot": lambda block_hash: -1,  # the last slot, so that probing wraps around
     }
     if request.param not in slots:
         return len(HASHES)
@@ -39,7 +39,7 @@ def test_rows_are_found_while_the_table_grows(crowding: int) -> None:
 
 
 @pytest.mark.parametrize("filled", [0, 1, 127, 128, 129, 255, 256, 257])
-def test_rows_filled_in_at_once_and_more_after_them(crowding: int, filled: int) -> None:
+def test_rows_are_found_after_a_bulk_fill_and_later_additions(crowding: int, filled: int) -> None:
     table = HashTable(bytearray(b"".join(HASHES)))
     table.fill(filled)
     for block_hash in HASHES[filled:crowding]:
@@ -48,7 +48,7 @@ def test_rows_filled_in_at_once_and_more_after_them(crowding: int, filled: int) 
     assert table.find(UNKNOWN[0]) is None
 
 
-def test_no_row_costs_the_growth_of_all() -> None:
+def test_table_growth_is_spread_over_the_additions() -> None:
     """Counts the rows that are put into a slot, for the first time or again."""
     placed = 0
 
@@ -66,8 +66,8 @@ def test_no_row_costs_the_growth_of_all() -> None:
     assert placed < 3 * len(HASHES)
 
 
-def test_rows_removed_from_the_end_make_room_for_others() -> None:
-    """A network that is reverted again and again adds and removes rows for ever: the table must not grow or fill up."""
+def test_truncated_rows_free_their_slots() -> None:
+    """A network that is reverted repeatedly keeps adding and removing rows. The table must not grow or fill up."""
     hashes = bytearray()
     table = HashTable(hashes)
     known: list[bytes] = []

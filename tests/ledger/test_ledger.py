@@ -1,4 +1,4 @@
-"""The ledger without peers: it takes blocks, gives jobs, and says what is wrong with a block."""
+"""The ledger without peers: it receives blocks, returns jobs, and reports why a block is invalid."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ from tests.support.puppet import grow
 RULEBOOK = Rulebook(spec_of(NETWORK))
 
 
-def told(ledger: Ledger, raws: list[bytes]) -> list[object]:
-    """What a ledger publishes until it rests, its jobs being done at once."""
+def submit_and_run(ledger: Ledger, raws: list[bytes]) -> list[object]:
+    """Submit blocks and run the ledger's jobs until it is idle. Returns the events that it published."""
     now, events = Now(0, RULEBOOK.spec.start_time + 10**6), []
     ledger.submit(raws)
     while (jobs := ledger.turn(now)) or ledger.wants_turn:
@@ -43,11 +43,11 @@ def told(ledger: Ledger, raws: list[bytes]) -> list[object]:
     return events
 
 
-def test_a_chain_is_connected_and_stored() -> None:
+def test_submitted_chain_is_connected_and_stored() -> None:
     raws = [block.raw for block in grow(NETWORK, genesis(NETWORK), 250)]
     store = MemoryStore()
     ledger = Ledger(RULEBOOK, store, SeededEntropy(1, "ledger"))
-    events = told(ledger, raws)
+    events = submit_and_run(ledger, raws)
     assert isinstance(events[-1], NewTip)
     assert (ledger.tip.height, store.tip()) == (250, ledger.tip.hash)
     again = Ledger(RULEBOOK, store, SeededEntropy(2, "ledger"))
@@ -55,19 +55,19 @@ def test_a_chain_is_connected_and_stored() -> None:
 
 
 @pytest.mark.parametrize(("at", "code"), [(HEADER_BYTES - 1, "high-hash"), (-1, "bad-txnmrklroot")])
-def test_a_wrong_block_is_named_and_what_came_before_stays(at: int, code: str) -> None:
+def test_invalid_block_is_reported_and_earlier_blocks_stay(at: int, code: str) -> None:
     raws = [bytearray(block.raw) for block in grow(NETWORK, genesis(NETWORK), 5)]
     raws[4][at] ^= 1
     ledger = Ledger(RULEBOOK, MemoryStore(), SeededEntropy(1, "ledger"))
-    refused = [event for event in told(ledger, list(map(bytes, raws))) if isinstance(event, BlockRefused)]
+    refused = [event for event in submit_and_run(ledger, list(map(bytes, raws))) if isinstance(event, BlockRefused)]
     assert [event.code for event in refused] == [code]
     assert ledger.tip.height == 4
 
 
-def test_a_body_that_was_damaged_can_be_read_once_it_has_come_again() -> None:
+def test_damaged_body_is_readable_after_it_is_fetched_again() -> None:
     blocks = grow(NETWORK, genesis(NETWORK), 3)
     store = MemoryStore()
-    told(Ledger(RULEBOOK, store, SeededEntropy(1, "ledger")), [block.raw for block in blocks])
+    submit_and_run(Ledger(RULEBOOK, store, SeededEntropy(1, "ledger")), [block.raw for block in blocks])
     ledger = Ledger(RULEBOOK, store, SeededEntropy(2, "ledger"))  # which has no body in memory
     entry, bodies = ledger.tip, ledger.bodies
     for found in (None, decode_block(blocks[-1].raw)):
@@ -86,5 +86,5 @@ def test_only_the_latest_blocks_stay_in_memory(monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr("pychain.ledger.bodies.RECENT_BYTES", 3 * (len(blocks[-1].raw) + DECODED_BYTES))
     ledger = Ledger(RULEBOOK, MemoryStore(), SeededEntropy(1, "ledger"))
     for block in blocks:
-        told(ledger, [block.raw])
+        submit_and_run(ledger, [block.raw])
     assert [ledger.bodies.get_cached(block.hash) is not None for block in blocks] == [False] * 5 + [True] * 3

@@ -234,11 +234,11 @@ class OverlayMachine(RuleBasedStateMachine):
         assert self.overlay.connected_transactions == waiting
 
 
-def test_overlay_agrees_with_dictionaries() -> None:
+def test_overlay_agrees_with_a_dictionary_model() -> None:
     run_state_machine_as_test(OverlayMachine, settings=settings(max_examples=examples(150), stateful_step_count=30))
 
 
-def test_a_layer_hides_its_base_and_never_writes_it() -> None:
+def test_account_layer_shadows_its_base_without_writing_it() -> None:
     overlay = Overlay(MemoryStore())
     overlay.put_accounts({KEYS[0]: Account(5, 1), KEYS[1]: Account(7, 2)})
     layer = AccountLayer(overlay)

@@ -31,13 +31,13 @@ def chain(miner: bytes) -> list[Header]:
     return [builder.extend(miner=miner).header for _ in range(LENGTH)]
 
 
-def examination(required: int, wall_s: int = LATER) -> Presync:
+def make_presync(required: int, wall_s: int = LATER) -> Presync:
     return Presync(SPEC, BlockTree(Rulebook(SPEC)).genesis, required, SALT, wall_s)
 
 
-def test_a_chain_is_stored_once_it_has_shown_its_work_twice() -> None:
+def test_chain_is_released_after_both_passes_show_its_work() -> None:
     headers = chain(b"\x01" * 32)
-    presync = examination(required=(LENGTH + 1) * WORK_PER_BLOCK)
+    presync = make_presync(required=(LENGTH + 1) * WORK_PER_BLOCK)
     presync.process_headers(headers[:25])
     assert not presync.start_second_pass()
     presync.process_headers(headers[25:])
@@ -55,16 +55,16 @@ def test_a_chain_is_stored_once_it_has_shown_its_work_twice() -> None:
     assert presync.done
 
 
-def test_too_little_work_is_never_enough() -> None:
-    presync = examination(required=(LENGTH + 2) * WORK_PER_BLOCK)
+def test_chain_with_too_little_work_gets_no_second_pass() -> None:
+    presync = make_presync(required=(LENGTH + 2) * WORK_PER_BLOCK)
     presync.process_headers(chain(b"\x01" * 32))
     assert not presync.start_second_pass()
 
 
-def test_another_chain_in_the_second_pass_is_found_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Forty salted bits: a lie passes with one chance in 2^40."""
+def test_different_chain_in_the_second_pass_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
+    """There are forty salted bits, so a different chain passes with a probability of 2^-40."""
     monkeypatch.setattr(presync_module, "COMMITMENT_PERIOD", 1)
-    presync = examination(required=LENGTH * WORK_PER_BLOCK)
+    presync = make_presync(required=LENGTH * WORK_PER_BLOCK)
     presync.process_headers(chain(b"\x01" * 32))
     assert presync.start_second_pass()
     with pytest.raises(PresyncError, match="differ"):
@@ -75,7 +75,7 @@ def test_headers_are_held_back_until_later_ones_have_matched(monkeypatch: pytest
     monkeypatch.setattr(presync_module, "COMMITMENT_PERIOD", 2)
     monkeypatch.setattr(presync_module, "HELD_BACK", 16)
     headers = chain(b"\x01" * 32)
-    presync = examination(required=(LENGTH + 1) * WORK_PER_BLOCK)
+    presync = make_presync(required=(LENGTH + 1) * WORK_PER_BLOCK)
     presync.process_headers(headers)
     assert presync.start_second_pass()
     presync.process_headers(headers[:30])
@@ -83,26 +83,26 @@ def test_headers_are_held_back_until_later_ones_have_matched(monkeypatch: pytest
     assert list(presync.pop_ready_headers(100)) == headers[:14]
 
 
-def test_the_second_pass_cannot_be_longer_than_the_first(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_second_pass_cannot_be_longer_than_the_first(monkeypatch: pytest.MonkeyPatch) -> None:
     """More headers with less work each would fill the index."""
     monkeypatch.setattr(presync_module, "COMMITMENT_PERIOD", 8)
     headers = chain(b"\x01" * 32)
-    presync = examination(required=0)
+    presync = make_presync(required=0)
     presync.process_headers(headers[:8])
     assert presync.start_second_pass()
     with pytest.raises(PresyncError, match="differ"):
         presync.process_headers(headers)
 
 
-def test_ten_years_of_headers_take_half_a_megabyte() -> None:
-    """Of each 512 headers one bit is kept: the bound for ten years at the fastest pace, by calculation."""
+def test_commitments_for_ten_years_take_under_half_a_megabyte() -> None:
+    """One bit is kept for every 512 headers. The bound is calculated for the highest possible header rate."""
     most = HEADERS_PER_SECOND * 10 * 365 * 86_400
     assert most / presync_module.COMMITMENT_PERIOD / 8 < 500_000
 
 
-def test_headers_must_be_one_chain() -> None:
+def test_headers_must_form_one_chain() -> None:
     headers = chain(b"\x01" * 32)
-    presync = examination(required=10**9)
+    presync = make_presync(required=10**9)
     presync.process_headers(headers[:5])
     with pytest.raises(PresyncError, match="do not continue"):
         presync.process_headers(headers[6:])
@@ -119,13 +119,13 @@ def test_headers_must_have_proof_of_work() -> None:
         > SPEC.pow_limit
     )
     with pytest.raises(RuleError) as caught:
-        examination(required=10**9).process_headers([idle])
+        make_presync(required=10**9).process_headers([idle])
     assert caught.value.rule is Rule.HIGH_HASH
 
 
-def test_no_more_headers_than_time_allows() -> None:
+def test_header_count_is_limited_by_the_elapsed_time() -> None:
     soon = NETWORK.genesis_time - SPEC.max_future_s + 2
-    presync = examination(required=10**9, wall_s=soon)
+    presync = make_presync(required=10**9, wall_s=soon)
     headers = chain(b"\x01" * 32)
     presync.process_headers(headers[: 2 * HEADERS_PER_SECOND])
     with pytest.raises(PresyncError, match="time allows"):

@@ -1,4 +1,4 @@
-"""Reorganisation plans: the cases with a name. Random ones are in test_tree_model.py."""
+"""Reorganisation plans in specific cases. Random cases are in test_tree_model.py."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ def tree() -> BlockTree:
     return BlockTree(rulebook("most-work"))
 
 
-def test_the_tip_itself_takes_nothing(tree: BlockTree) -> None:
+def test_plan_to_the_current_tip_is_empty(tree: BlockTree) -> None:
     plan = plan_reorg(tree, tree.tip)
     assert (plan.fork, plan.disconnect, plan.connect) == (tree.genesis, (), ())
 
 
 @pytest.mark.parametrize("length", [1, EXTENSION_STEP, EXTENSION_STEP + 1, 200])
-def test_an_extension_is_planned_in_steps(tree: BlockTree, length: int) -> None:
+def test_extension_is_planned_in_steps(tree: BlockTree, length: int) -> None:
     chain = grow(tree, tree.genesis, [BITS[0]] * length, bodies=True)
     connected: list[Entry] = []
     while (target := tree.best_candidate()) is not None:
@@ -33,7 +33,7 @@ def test_an_extension_is_planned_in_steps(tree: BlockTree, length: int) -> None:
     assert connected == chain
 
 
-def test_a_reorganisation_ends_where_it_outweighs_the_tip(tree: BlockTree) -> None:
+def test_reorganisation_plan_ends_where_it_outweighs_the_tip(tree: BlockTree) -> None:
     old = grow(tree, tree.genesis, [BITS[0]] * 5, bodies=True)
     tree.activate(old[-1])
     new = grow(tree, old[1], [BITS[0]] * 100, nonce=1, bodies=True)
@@ -45,7 +45,7 @@ def test_a_reorganisation_ends_where_it_outweighs_the_tip(tree: BlockTree) -> No
     assert plan.connect == tuple(new[:4])
 
 
-def test_many_light_blocks_against_few_heavy_ones(tree: BlockTree) -> None:
+def test_plan_connects_enough_light_blocks_to_outweigh_heavy_ones(tree: BlockTree) -> None:
     """The branch passes the tip's work only far beyond the step of a plain extension."""
     old = grow(tree, tree.genesis, [BITS[1]] * 40, bodies=True)
     tree.activate(old[-1])
@@ -55,7 +55,7 @@ def test_many_light_blocks_against_few_heavy_ones(tree: BlockTree) -> None:
     assert plan.connect == tuple(new[:81])
 
 
-def test_after_invalidation_the_plan_stops_at_what_is_valid(tree: BlockTree) -> None:
+def test_plan_after_invalidation_stops_at_the_last_valid_block(tree: BlockTree) -> None:
     old = grow(tree, tree.genesis, [BITS[0]] * 5, bodies=True)
     tree.activate(old[-1])
     tree.invalidate(old[2])
@@ -67,7 +67,7 @@ def test_after_invalidation_the_plan_stops_at_what_is_valid(tree: BlockTree) -> 
     assert plan.connect == ()
 
 
-def test_after_invalidation_the_commit_stays_small(tree: BlockTree) -> None:
+def test_plan_after_invalidation_keeps_the_first_commit_small(tree: BlockTree) -> None:
     """A long competing branch: the first commit ends one block beyond what is left of the old chain."""
     old = grow(tree, tree.genesis, [BITS[0]] * 60, bodies=True)
     tree.activate(old[-1])

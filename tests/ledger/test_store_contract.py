@@ -62,7 +62,7 @@ def header(name: str, parent: bytes = bytes(32)) -> Header:
     return new_header(1, parent, digest(name), 7, 0x207FFFFF, 7)
 
 
-def test_a_new_store_has_nothing(store: WritableStore) -> None:
+def test_new_store_is_empty(store: WritableStore) -> None:
     assert store.tip() is None
     assert known(store) == []
     assert store.account(digest("a")) == ABSENT
@@ -102,8 +102,8 @@ def test_each_part_of_a_batch_is_read_back(store: WritableStore, apply: Callable
     assert store.table("addresses") == b"\0\1"
 
 
-def test_a_scan_finds_every_account_once(store: WritableStore, apply: Callable[[Batch], None]) -> None:
-    """Wherever a store keeps it: what was changed, removed, or only written now."""
+def test_scan_finds_every_account_once(store: WritableStore, apply: Callable[[Batch], None]) -> None:
+    """This holds wherever the store keeps an account, also if it was just changed, removed or created."""
     keys = [digest(str(number)) for number in range(6_000)]
     accounts = {key: Account(number + 1, 0) for number, key in enumerate(keys)}
     apply(Batch(accounts=accounts))
@@ -121,7 +121,7 @@ def test_a_scan_finds_every_account_once(store: WritableStore, apply: Callable[[
         assert some == {key: account for key, account in expected.items() if key.startswith(prefix)}
 
 
-def test_reads_wait_for_advance_and_bodies_do_not(store: WritableStore) -> None:
+def test_only_bodies_are_visible_before_advance(store: WritableStore) -> None:
     series = Series()
     first, second = series.batch(0), series.batch(1)
     store.commit(first)
@@ -143,7 +143,7 @@ def test_reads_wait_for_advance_and_bodies_do_not(store: WritableStore) -> None:
     assert {key: store.account(key) for key in second.accounts} == dict(second.accounts)
 
 
-def test_several_commits_show_at_once(store: WritableStore) -> None:
+def test_advance_shows_several_commits_at_once(store: WritableStore) -> None:
     series = Series()
     for number in range(12):
         store.commit(series.batch(number))
@@ -156,7 +156,7 @@ def test_several_commits_show_at_once(store: WritableStore) -> None:
     assert_same(store, model, series)
 
 
-def test_committed_is_durable_whether_or_not_it_was_advanced_to(kind: Kind) -> None:
+def test_commit_is_durable_with_or_without_advance(kind: Kind) -> None:
     series, model = Series(), MemoryStore()
     for number in range(11):
         kind.store.commit(series.batch(number))
@@ -168,9 +168,7 @@ def test_committed_is_durable_whether_or_not_it_was_advanced_to(kind: Kind) -> N
     assert_same(kind.store, model, series)
 
 
-def test_the_index_has_parents_before_children_however_it_came(
-    apply: Callable[[Batch], None], store: WritableStore
-) -> None:
+def test_index_lists_parents_first_in_any_commit_order(apply: Callable[[Batch], None], store: WritableStore) -> None:
     roots = [header(f"root {i}") for i in range(3)]
     middles = [header(f"middle {i}", root.hash) for i, root in enumerate(roots)]
     tops = [header(f"top {i}", middle.hash) for i, middle in enumerate(middles)]
@@ -181,28 +179,28 @@ def test_the_index_has_parents_before_children_however_it_came(
     assert [set(stored[:3]), set(stored[3:6]), set(stored[6:])] == [set(roots), set(middles), set(tops)]
 
 
-def test_a_long_index_is_whole(apply: Callable[[Batch], None], store: WritableStore) -> None:
+def test_long_index_is_read_back_completely(apply: Callable[[Batch], None], store: WritableStore) -> None:
     series = Series()
     records = [series.record(number) for number in range(10_000)]
     apply(Batch(index=tuple(reversed(records))))
     assert known(store) == unpacked(packed(records))
 
 
-def test_a_status_is_replaced(apply: Callable[[Batch], None], store: WritableStore) -> None:
+def test_index_record_status_is_replaced(apply: Callable[[Batch], None], store: WritableStore) -> None:
     block = header("block")
     for status in (Status.HEADER, Status.BODY | Status.VERIFIED, Status.BODY | Status.INVALID):
         apply(Batch(index=(IndexRecord.of(block, 9, status),)))
         assert known(store) == [(block, status)]
 
 
-def test_an_absent_account_is_removed(apply: Callable[[Batch], None], store: WritableStore) -> None:
+def test_absent_account_is_removed(apply: Callable[[Batch], None], store: WritableStore) -> None:
     keep, go, never = digest("keep"), digest("go"), digest("never")
     apply(Batch(accounts={keep: Account(1, 0), go: Account(0, 1)}))
     apply(Batch(accounts={go: ABSENT, never: ABSENT}))
     assert [store.account(key) for key in (keep, go, never)] == [Account(1, 0), ABSENT, ABSENT]
 
 
-def test_many_accounts_come_in_the_order_of_their_keys(store: WritableStore, apply: Callable[[Batch], None]) -> None:
+def test_bulk_account_read_follows_the_order_of_its_keys(store: WritableStore, apply: Callable[[Batch], None]) -> None:
     keys = [digest(f"account {number}") for number in range(500)]
     apply(Batch(accounts={key: Account(number, 1) for number, key in enumerate(keys) if number % 3}))
     wanted = keys[::-1] + keys[:2]
@@ -216,7 +214,7 @@ def test_many_accounts_come_in_the_order_of_their_keys(store: WritableStore, app
 
 
 def connects(*blocks: Block, instead_of: tuple[Block, ...] = ()) -> Batch:
-    """The batch that takes blocks off the end of the chain and puts others there."""
+    """Returns a batch that connects `blocks` after disconnecting the blocks `instead_of`."""
     return Batch(
         connected={block.hash: block for block in blocks}, disconnected=tuple(block.hash for block in instead_of)
     )
@@ -254,11 +252,11 @@ def test_transactions_move_with_a_reorganisation(apply: Callable[[Batch], None],
     assert found() == places(root, old, newer)
     apply(connects(old, new, instead_of=(old, newer)))  # a block that leaves and comes back
     assert found() == places(root, old) | places(new)
-    apply(connects(instead_of=(newer,)))  # which is not there
+    apply(connects(instead_of=(newer,)))  # this block is not connected
     assert found() == places(root, old) | places(new)
 
 
-def test_positions_of_any_size(apply: Callable[[Batch], None], store: WritableStore) -> None:
+def test_large_transaction_positions_are_stored_correctly(apply: Callable[[Batch], None], store: WritableStore) -> None:
     block = plain_block(0, CAROL, [unsigned(ALICE, BOB, number) for number in range(65_537)])
     apply(connects(block))
     for position in (0, 1, 255, 256, 65_535, 65_536, 65_537):
@@ -276,7 +274,7 @@ def test_one_batch_may_connect_many_blocks(apply: Callable[[Batch], None], store
     assert store.history(BOB, 99) == [TransactionPlace(block.hash, 1) for block in reversed(blocks)]
 
 
-def test_history_names_each_party_once_newest_first(apply: Callable[[Batch], None], store: WritableStore) -> None:
+def test_history_lists_each_transaction_once_newest_first(apply: Callable[[Batch], None], store: WritableStore) -> None:
     to_bob, to_self, from_bob = unsigned(ALICE, BOB, 0), unsigned(ALICE, ALICE, 1), unsigned(BOB, CAROL, 0)
     first, second = plain_block(0, CAROL, [to_bob, to_self]), plain_block(1, ALICE, [from_bob])
     apply(connects(first))
@@ -289,7 +287,7 @@ def test_history_names_each_party_once_newest_first(apply: Callable[[Batch], Non
     assert store.history(ALICE, 0) == []
 
 
-def test_history_comes_in_pages(apply: Callable[[Batch], None], store: WritableStore) -> None:
+def test_history_can_be_read_in_pages(apply: Callable[[Batch], None], store: WritableStore) -> None:
     blocks = [
         plain_block(number, CAROL, [unsigned(ALICE, BOB, 100 * number + i) for i in range(number * 3)])
         for number in range(25)
@@ -309,12 +307,12 @@ def test_history_comes_in_pages(apply: Callable[[Batch], None], store: WritableS
             assert len(page) <= size
             pages += page
         assert pages == whole
-    coinbase = blocks[20].transactions[0].txid  # one that does not name the account will do
+    coinbase = blocks[20].transactions[0].txid  # the cursor need not involve the account
     assert store.history(BOB, 1, coinbase) == [TransactionPlace(blocks[19].hash, 57)]
     assert store.history(BOB, 1, digest("unknown")) == []
 
 
-def test_history_forgets_blocks_that_left(kind: Kind, apply: Callable[[Batch], None], store: WritableStore) -> None:
+def test_history_forgets_disconnected_blocks(kind: Kind, apply: Callable[[Batch], None], store: WritableStore) -> None:
     root = plain_block(0, CAROL, [PAID[0]])
     old = [plain_block(number, CAROL, [PAID[number]]) for number in (1, 2)]
     new = [plain_block(number, BOB, [PAID[number - 10]]) for number in (11, 12, 13)]
@@ -328,7 +326,7 @@ def test_history_forgets_blocks_that_left(kind: Kind, apply: Callable[[Batch], N
     assert kind.store.history(ALICE, 2) == [TransactionPlace(block.hash, 1) for block in (new[2], new[1])]
 
 
-def test_a_batch_without_a_tip_leaves_it(apply: Callable[[Batch], None], store: WritableStore) -> None:
+def test_batch_without_a_tip_keeps_the_old_tip(apply: Callable[[Batch], None], store: WritableStore) -> None:
     apply(Batch(tip=digest("tip")))
     apply(Batch(tables={"bans": b"x"}))
     assert store.tip() == digest("tip")
@@ -362,7 +360,7 @@ def test_forgotten_blocks_leave_nothing(kind: Kind, apply: Callable[[Batch], Non
         kind.reopen()
 
 
-def test_an_empty_batch_changes_nothing(kind: Kind, apply: Callable[[Batch], None]) -> None:
+def test_empty_batch_changes_nothing(kind: Kind, apply: Callable[[Batch], None]) -> None:
     series, model = Series(), MemoryStore()
     for batch in (series.batch(0), Batch()):
         model.commit(batch)
@@ -373,7 +371,7 @@ def test_an_empty_batch_changes_nothing(kind: Kind, apply: Callable[[Batch], Non
     assert_same(kind.store, model, series)
 
 
-def test_a_body_may_be_stored_again(kind: Kind, apply: Callable[[Batch], None]) -> None:
+def test_body_may_be_stored_again(kind: Kind, apply: Callable[[Batch], None]) -> None:
     block = header("block")
     for _ in range(2):
         apply(Batch(bodies={block.hash: block.raw}))
@@ -385,7 +383,7 @@ def test_a_body_may_be_stored_again(kind: Kind, apply: Callable[[Batch], None]) 
 
 
 def grown(kind: Kind, last: int) -> tuple[Series, MemoryStore]:
-    """The series and a model of it, both stores with its batches up to `last`."""
+    """Commit the series up to `last` to the store and to a model. Returns the series and the model."""
     series, model = Series(), MemoryStore()
     for number in range(last + 1):
         kind.store.commit(series.batch(number))
@@ -396,7 +394,7 @@ def grown(kind: Kind, last: int) -> tuple[Series, MemoryStore]:
 
 
 @pytest.mark.parametrize("advanced", [True, False])
-def test_a_crash_loses_nothing_that_was_committed(kind: Kind, advanced: bool) -> None:
+def test_crash_loses_no_committed_batch(kind: Kind, advanced: bool) -> None:
     series, model = grown(kind, 7)
     kind.store.commit(series.batch(8))
     model.commit(series.batch(8))
@@ -409,7 +407,7 @@ def test_a_crash_loses_nothing_that_was_committed(kind: Kind, advanced: bool) ->
 
 
 @pytest.mark.parametrize("bodies_written", [True, False])
-def test_a_crash_in_a_commit_leaves_nothing_that_reads_see(kind: Kind, bodies_written: bool) -> None:
+def test_crash_during_a_commit_leaves_no_visible_change(kind: Kind, bodies_written: bool) -> None:
     """Its bodies may be stored without an index entry; the same batch is then committed again."""
     series, model = grown(kind, 5)
     torn = series.batch(6)
@@ -426,7 +424,7 @@ def test_a_crash_in_a_commit_leaves_nothing_that_reads_see(kind: Kind, bodies_wr
     assert_same(kind.store, model, series)
 
 
-def test_a_crash_of_what_was_crashed_changes_nothing(kind: Kind) -> None:
+def test_repeated_crashes_change_nothing(kind: Kind) -> None:
     series, model = grown(kind, 4)
     for _ in range(2):
         kind.crash()
@@ -434,7 +432,7 @@ def test_a_crash_of_what_was_crashed_changes_nothing(kind: Kind) -> None:
     assert_same(kind.store, model, series)
 
 
-def test_a_full_disk_refuses_the_batch_and_all_that_follow(kind: Kind) -> None:
+def test_full_disk_refuses_this_and_all_later_batches(kind: Kind) -> None:
     series, model = grown(kind, 5)
     kind.fill()
     with pytest.raises(StoreFullError) as full:
@@ -455,7 +453,7 @@ def test_a_full_disk_refuses_the_batch_and_all_that_follow(kind: Kind) -> None:
 # --- damage
 
 
-def test_a_damaged_body_is_found_by_whoever_reads_it(kind: Kind) -> None:
+def test_damaged_body_raises_an_error_on_every_read(kind: Kind) -> None:
     series, _ = grown(kind, 20)
     block_hash = series.record(3).hash
     kind.damage(block_hash)
@@ -468,7 +466,7 @@ def test_a_damaged_body_is_found_by_whoever_reads_it(kind: Kind) -> None:
     assert kind.store.damaged == (), "opening found nothing"
 
 
-def test_a_damaged_body_is_repaired_by_committing_it_again(kind: Kind) -> None:
+def test_damaged_body_is_repaired_by_committing_it_again(kind: Kind) -> None:
     series, model = grown(kind, 20)
     block_hash = series.record(3).hash
     kind.damage(block_hash)
@@ -478,7 +476,7 @@ def test_a_damaged_body_is_repaired_by_committing_it_again(kind: Kind) -> None:
     assert_same(kind.store, model, series)
 
 
-def test_a_damaged_newest_body_is_reported_by_the_opening(kind: Kind) -> None:
+def test_damaged_newest_body_is_reported_on_opening(kind: Kind) -> None:
     series, model = grown(kind, 20)
     newest = series.record(20).hash
     kind.damage(newest)
@@ -519,7 +517,7 @@ def blocks(store: WritableStore) -> list[Block]:
     return blocks
 
 
-def test_pruning_takes_the_oldest_until_the_rest_is_within_bounds(
+def test_pruning_removes_the_oldest_bodies_until_the_rest_fits(
     kind: Kind, store: WritableStore, blocks: list[Block]
 ) -> None:
     assert store.pruned_below == 0
@@ -544,7 +542,7 @@ def test_pruning_takes_the_oldest_until_the_rest_is_within_bounds(
         kind.reopen()
 
 
-def test_pruning_keeps_what_is_not_deep_enough(store: WritableStore, blocks: list[Block]) -> None:
+def test_pruning_keeps_blocks_above_the_given_height(store: WritableStore, blocks: list[Block]) -> None:
     assert store.prune(15, 0) > 0
     kept = stored(store, blocks)
     assert 0 < kept[0] <= 15
@@ -552,7 +550,7 @@ def test_pruning_keeps_what_is_not_deep_enough(store: WritableStore, blocks: lis
     assert store.prune(15, 0) == 0
 
 
-def test_nothing_is_pruned_where_there_is_room(store: WritableStore, blocks: list[Block]) -> None:
+def test_pruning_removes_nothing_within_the_size_limit(store: WritableStore, blocks: list[Block]) -> None:
     assert store.prune(10**6, 10**9) == 0
     assert stored(store, blocks) == list(range(40))
 
@@ -568,17 +566,17 @@ def test_pruning_spares_a_body_that_was_stored_again(kind: Kind, store: Writable
     assert store.body(blocks[1].hash) == blocks[1].raw
 
 
-def test_a_pruned_body_may_come_again(store: WritableStore, blocks: list[Block]) -> None:
+def test_pruned_body_can_be_stored_again(store: WritableStore, blocks: list[Block]) -> None:
     store.prune(30, 0)
     assert store.body(blocks[0].hash) is None
     store.commit(Batch(bodies={blocks[0].hash: blocks[0].raw}))
     assert store.body(blocks[0].hash) == blocks[0].raw
 
 
-# --- what a runtime does beside, and the end
+# --- maintenance and closing
 
 
-def test_reads_go_on_after_memory_was_released_and_work_was_done(kind: Kind) -> None:
+def test_reads_still_work_after_maintenance_and_memory_release(kind: Kind) -> None:
     series, model = grown(kind, 20)
     kind.store.prefetch([digest("nobody"), *series.batch(3).accounts])
     while kind.store.tend(quiet=True):
@@ -588,7 +586,7 @@ def test_reads_go_on_after_memory_was_released_and_work_was_done(kind: Kind) -> 
     assert_same_after(kind.store, model, series, 21)
 
 
-def test_a_closed_store_answers_nothing(kind: Kind) -> None:
+def test_closed_store_refuses_every_operation(kind: Kind) -> None:
     series, model = grown(kind, 3)
     store, block_hash = kind.store, series.record(3).hash
     (key, *_) = series.batch(3).accounts

@@ -1,4 +1,4 @@
-"""A tree from a store's index: cut into slices anywhere, with branches anywhere, and damaged."""
+"""Restoring a tree from a store's index, which may be split into any slices, have any branches, or be damaged."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def loaded(slices: Sequence[IndexSlice], tip_hash: bytes) -> BlockTree:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_a_tree_comes_back_as_it_was(seed: int) -> None:
+def test_restored_tree_equals_the_original(seed: int) -> None:
     tree = forked_tree(seed)
     index = packed(tree.headers.records(range(len(tree))))
     draw = random.Random(seed)
@@ -78,7 +78,7 @@ def test_a_tree_comes_back_as_it_was(seed: int) -> None:
     assert {leaf.hash for leaf in back.leaves()} == {leaf.hash for leaf in tree.leaves()}
 
 
-def test_what_was_connected_is_linked_though_its_body_is_gone() -> None:
+def test_connected_block_stays_linked_after_pruning() -> None:
     """The chain can grow when old bodies are pruned."""
     tree = BlockTree(rulebook("most-work"))
     chain = grow(tree, tree.genesis, [BITS[0]] * 9, bodies=True)
@@ -92,7 +92,7 @@ def test_what_was_connected_is_linked_though_its_body_is_gone() -> None:
     assert back.best_candidate() is following
 
 
-def test_a_chain_that_was_judged_invalid_before_the_end_is_left() -> None:
+def test_restored_tree_leaves_a_chain_that_is_marked_invalid() -> None:
     """The invalid mark was durable, the reorganisation that follows was not."""
     tree = BlockTree(rulebook("most-work"))
     chain = grow(tree, tree.genesis, [BITS[0]] * 9, bodies=True)
@@ -112,7 +112,7 @@ def test_a_chain_that_was_judged_invalid_before_the_end_is_left() -> None:
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_an_index_that_lacks_a_header_is_one_clear_line(seed: int) -> None:
+def test_index_with_a_missing_header_is_reported_as_damaged(seed: int) -> None:
     tree = forked_tree(seed)
     records = tree.headers.records(range(len(tree)))
     for lacking in random.Random(seed).sample(range(1, len(records)), 20):
@@ -122,7 +122,7 @@ def test_an_index_that_lacks_a_header_is_one_clear_line(seed: int) -> None:
                 loaded(cut(packed(rest), iter(lambda: 16, 0)), tree.tip.hash)
 
 
-def test_an_index_without_the_tip_is_one_clear_line() -> None:
+def test_index_without_the_tip_is_reported_as_damaged() -> None:
     tree = forked_tree(0)
     with pytest.raises(OSError, match=r"^the header index is damaged: "):
         loaded([packed(tree.headers.records(range(len(tree))))], bytes(32))

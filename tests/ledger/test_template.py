@@ -30,7 +30,7 @@ from tests.support.operations import operations_of
 
 SIZE = 155
 FRAME = 80 + 5 + 46 + 100
-"""Header, count and coinbase at their longest."""
+"""The maximum size of the header, the transaction count and the coinbase together."""
 WHOLE = 10**9
 
 
@@ -81,7 +81,7 @@ equal = st.lists(st.lists(st.tuples(st.integers(0, 12), st.just(0)), min_size=1,
 
 
 @given(sized, st.integers(0, 5_000))
-def test_a_choice_is_made_of_prefixes_and_fits(rows: list[list[tuple[int, int]]], room: int) -> None:
+def test_selection_consists_of_queue_prefixes_and_fits(rows: list[list[tuple[int, int]]], room: int) -> None:
     queues = queues_of(rows)
     chosen = select(queues, room)
     assert chosen.fees == sum(each.fee for each in chosen.transfers)
@@ -95,14 +95,14 @@ def test_a_choice_is_made_of_prefixes_and_fits(rows: list[list[tuple[int, int]]]
 
 
 @given(sized, st.integers(0, 5_000), st.integers(1, 7))
-def test_slices_do_not_change_the_choice(rows: list[list[tuple[int, int]]], room: int, budget: int) -> None:
+def test_slice_budget_does_not_change_the_selection(rows: list[list[tuple[int, int]]], room: int, budget: int) -> None:
     queues = queues_of(rows)
     assert select(queues, room, budget).transfers == select(queues, room).transfers
 
 
 @given(st.lists(st.tuples(fees, st.sampled_from([0, 1, 512])), max_size=8), st.integers(0, 3))
 def test_chunks_are_the_best_paying_runs(row: list[tuple[int, int]], start: int) -> None:
-    """Repeatedly the run that pays most per byte, the longest of equals."""
+    """Each chunk is the run that pays the most per byte. Among equal runs it is the longest."""
     (queue,) = queues_of([row])
     expected = []
     first = start
@@ -131,7 +131,7 @@ def best_fees(queues: list[Queue], count: int) -> int:
 
 
 @given(equal)
-def test_equal_sizes_against_all_choices(rows: list[list[tuple[int, int]]]) -> None:
+def test_equal_sized_selection_is_optimal_at_chunk_boundaries(rows: list[list[tuple[int, int]]]) -> None:
     """The selection is optimal if a block ends with a chunk, and a block is always filled."""
     queues = queues_of(rows)
     chunks = [chunk for queue in queues for chunk in chunks_of(queue)]
@@ -148,58 +148,58 @@ def test_equal_sizes_against_all_choices(rows: list[list[tuple[int, int]]]) -> N
 
 
 @given(equal.map(lambda rows: [sorted(row, reverse=True) for row in rows]), st.integers(0, 12))
-def test_falling_fees_are_chosen_best(rows: list[list[tuple[int, int]]], count: int) -> None:
+def test_selection_is_optimal_for_falling_fees(rows: list[list[tuple[int, int]]], count: int) -> None:
     queues = queues_of(rows)
     assert select(queues, count * SIZE).fees == best_fees(queues, count)
 
 
-def test_a_child_pays_for_its_parent() -> None:
+def test_child_pays_for_its_parent() -> None:
     queues = queues_of([[(10, 0), (990, 0)], [(400, 0)], [(450, 0)]])
     chosen = select(queues, 3 * SIZE).transfers
     assert [each.fee for each in chosen] == [10, 990, 450]
 
 
-def test_of_equals_the_earlier_queue_goes_first() -> None:
+def test_earlier_queue_wins_a_tie() -> None:
     queues = queues_of([[(5, 0)], [(5, 0)], [(5, 0)]])
     assert select(queues, 2 * SIZE).transfers == [queues[0][0].transfer, queues[1][0].transfer]
 
 
-def test_rounding_decides_nothing() -> None:
+def test_rounding_does_not_affect_the_order() -> None:
     """A long run that pays a single unit more than another goes first."""
     queues = queues_of([[(1_000, 0)] * 60, [(1_000, 0)] * 59 + [(1_001, 0)]])
     assert select(queues, 60 * SIZE).fees == 60_001
 
 
-def test_what_fits_of_a_chunk_competes_by_its_own_rate() -> None:
-    """The run of three does not fit; its first two alone pay less than what others offer for the place."""
+def test_partial_chunk_competes_by_its_own_rate() -> None:
+    """The run of three does not fit, and its first two transfers pay less than the other queues offer."""
     queues = queues_of([[(0, 0), (30, 0), (900, 0)], [(20, 0)], [(10, 0)]])
     assert [each.fee for each in select(queues, 2 * SIZE).transfers] == [20, 10]
     assert [each.fee for each in select(queues_of([[(0, 0), (30, 0), (900, 0)]]), 2 * SIZE).transfers] == [0, 30]
 
 
-def test_a_block_too_small_for_any_is_empty() -> None:
+def test_block_too_small_for_any_transfer_is_empty() -> None:
     queues = queues_of([[(5, 0)]])
     for room in (-FRAME, -1, 0, SIZE - 1):
         assert select(queues, room).transfers == []
     assert len(select(queues, SIZE).transfers) == 1
 
 
-def test_a_full_block_is_not_searched_to_the_end() -> None:
+def test_search_in_a_full_block_stops_after_bounded_misses() -> None:
     """However many there are that do not fit, only a bounded number is tried."""
 
     def tries(misfits: int) -> int:
         queues = queues_of([[(10**9, 0)], *[[(number, 200)] for number in range(misfits)]])
         selection = Selection(queues, FRAME + SIZE + 200)
         assert not selection.advance(2 * len(queues))  # all are ranked
-        looks = operations_of(lambda: selection.advance(WHOLE))
+        operations = operations_of(lambda: selection.advance(WHOLE))
         assert selection.is_complete
         assert len(selection.transfers) == 1
-        return looks
+        return operations
 
     assert tries(MAX_MISSES // 2) < tries(MAX_MISSES) == tries(3 * MAX_MISSES)
 
 
-def test_misfits_count_in_a_row() -> None:
+def test_miss_limit_counts_only_consecutive_misses() -> None:
     """One that fits after many that did not continues the search."""
     misfits = MAX_MISSES // 2 + 1
     rates = [9, *[8] * misfits, 7, *[6] * misfits, 5]
@@ -209,7 +209,7 @@ def test_misfits_count_in_a_row() -> None:
 
 @pytest.mark.parametrize("shape", [(1_000, 1), (20, 64)])
 @pytest.mark.parametrize("falling", [True, False])
-def test_a_slice_keeps_to_its_budget(shape: tuple[int, int], falling: bool) -> None:
+def test_selection_slice_keeps_to_its_budget(shape: tuple[int, int], falling: bool) -> None:
     """Operations of every slice are few for each transfer of its budget, whatever the fees are."""
     accounts, length = shape
     fees = range(length, 0, -1) if falling else range(length)
@@ -225,7 +225,7 @@ def test_a_slice_keeps_to_its_budget(shape: tuple[int, int], falling: bool) -> N
 
 
 @pytest.mark.parametrize("count", range(71))
-def test_the_merkle_branch_folds_to_the_root(count: int) -> None:
+def test_merkle_branch_folds_to_the_root(count: int) -> None:
     template = template_of(select(queues_of([[(1, 0)] for _ in range(count)]), WHOLE))
     coinbase = template.coinbase(key(0), bytes(32))
     txids = [coinbase.txid, *[each.txid for each in template.transfers]]
@@ -237,7 +237,7 @@ def test_the_merkle_branch_folds_to_the_root(count: int) -> None:
 
 @settings(max_examples=examples(50))
 @given(sized, st.integers(FRAME, 4_000), st.integers(32, 100), st.integers(-(2**31), 2**31 - 1))
-def test_a_block_is_what_was_promised(
+def test_built_block_matches_its_template(
     rows: list[list[tuple[int, int]]], max_block_bytes: int, extra: int, version: int
 ) -> None:
     selection = Selection(queues_of(rows), max_block_bytes)
@@ -261,7 +261,7 @@ def test_a_block_is_what_was_promised(
     assert template.target == wire.target_of(EASY_BITS)
 
 
-def test_a_count_of_many_transfers_fits_too() -> None:
+def test_block_with_a_long_transaction_count_still_fits() -> None:
     """Past 252 transactions the count takes three bytes."""
     queues = queues_of([[(1, 0)] for _ in range(300)])
     for room in (252 * SIZE, 253 * SIZE, 300 * SIZE):
@@ -295,7 +295,7 @@ class OnChain:
         return [self.account(key) for key in keys]
 
     def pay(self, payer: int, fee: int, amount: int) -> bool:
-        """A payment to the next payer, if the pool takes it."""
+        """Pay the next payer. Returns False if the balance does not cover the payment."""
         mine, other = SIGNERS[payer].key, SIGNERS[(payer + 1) % 3].key
         sequence = self.pool.next_sequence(mine)
         raw = SIGNERS[payer].transfer(NETWORK.genesis_hash, sequence, other, amount, fee)
@@ -306,7 +306,7 @@ class OnChain:
         return covered
 
     def mine(self) -> tuple[Transfer, ...]:
-        """A block from a template, which the reference chain judges."""
+        """Mine a block from a template, and check that the reference chain accepts it."""
         selection = Selection(self.pool.queues(), NETWORK.max_block_bytes)
         while not selection.advance(10):
             pass

@@ -22,7 +22,7 @@ from tests.support.trees import add, is_active
 LENGTH = 66_000
 FORKS = (0, 1, 777, 50_000, 65_536, 65_990)
 STEPS = 110
-"""By Bitcoin Core's simulations of the same skips, no walk among 2^18 blocks takes more (`GetSkipHeight`)."""
+"""In Bitcoin Core's simulations of the same skip list (`GetSkipHeight`), no walk among 2^18 blocks takes more steps."""
 
 
 class CountedHeaders(PackedHeaders):
@@ -70,7 +70,7 @@ def trunk(long_tree: BlockTree) -> list[Entry]:
 # --- walks
 
 
-def test_ancestors_on_a_long_chain(long_tree: BlockTree, trunk: list[Entry]) -> None:
+def test_ancestor_lookup_on_a_long_chain_takes_few_steps(long_tree: BlockTree, trunk: list[Entry]) -> None:
     assert len(trunk) == LENGTH + 1
     most = 0
     for start in (LENGTH, LENGTH - 1, 65_536, 65_535, 40_000, 17, 1, 0):
@@ -81,7 +81,7 @@ def test_ancestors_on_a_long_chain(long_tree: BlockTree, trunk: list[Entry]) -> 
     assert most <= STEPS
 
 
-def test_fork_points_on_a_long_chain(long_tree: BlockTree, trunk: list[Entry]) -> None:
+def test_fork_point_lookup_on_a_long_chain_takes_few_steps(long_tree: BlockTree, trunk: list[Entry]) -> None:
     ends = [leaf for leaf in long_tree.leaves() if leaf.header.nonce == 1]
     for end, fork in zip(ends, FORKS, strict=True):
         for other in (trunk[-1], trunk[fork], trunk[min(fork + 5, LENGTH)]):
@@ -90,7 +90,7 @@ def test_fork_points_on_a_long_chain(long_tree: BlockTree, trunk: list[Entry]) -
             assert CountedHeaders.steps <= 2 * 4 * STEPS
 
 
-def test_descent_on_a_long_chain(long_tree: BlockTree, trunk: list[Entry]) -> None:
+def test_descends_from_is_correct_on_a_long_chain(long_tree: BlockTree, trunk: list[Entry]) -> None:
     end = next(leaf for leaf in long_tree.leaves() if long_tree.fork_point(leaf, trunk[-1]) is trunk[777])
     assert trunk[-1].descends_from(trunk[-1])
     assert trunk[-1].descends_from(trunk[778])
@@ -100,8 +100,8 @@ def test_descent_on_a_long_chain(long_tree: BlockTree, trunk: list[Entry]) -> No
 
 
 @given(st.lists(st.tuples(st.integers(0, 10**6), st.sampled_from(BITS)), max_size=40))
-def test_any_pair_of_a_random_tree(parents: list[tuple[int, int]]) -> None:
-    """Ancestors and fork points against paths walked parent by parent."""
+def test_ancestors_and_fork_points_match_a_naive_walk(parents: list[tuple[int, int]]) -> None:
+    """Each pair of blocks in a random tree is compared with paths that are walked parent by parent."""
     tree = BlockTree(rulebook("most-work"))
     paths = [[tree.genesis]]
     for nonce, (pick, bits) in enumerate(parents):
@@ -116,7 +116,7 @@ def test_any_pair_of_a_random_tree(parents: list[tuple[int, int]]) -> None:
 
 
 @given(st.lists(st.integers(0, 100), max_size=30))
-def test_median_time_of_an_entry(times: list[int]) -> None:
+def test_median_time_of_an_entry_matches_its_headers(times: list[int]) -> None:
     tree = BlockTree(rulebook("most-work"))
     headers, entry = [tree.genesis.header], tree.genesis
     for nonce, time in enumerate(times):
@@ -144,7 +144,7 @@ def test_locators_step_back_at_doubling_distances(long_tree: BlockTree, trunk: l
     assert heights == (expected if height == 0 else [*expected, 0])
 
 
-def test_a_locator_leads_to_where_the_chains_parted(long_tree: BlockTree, trunk: list[Entry]) -> None:
+def test_locator_finds_a_block_near_the_fork_point(long_tree: BlockTree, trunk: list[Entry]) -> None:
     long_tree.activate(trunk[-1])
     unknown = b"\x07" * 32
     for end in long_tree.leaves():
@@ -158,10 +158,10 @@ def test_a_locator_leads_to_where_the_chains_parted(long_tree: BlockTree, trunk:
     long_tree.activate(long_tree.genesis)
 
 
-# --- choice
+# --- fork choice
 
 
-def test_the_first_linked_of_equals_is_chosen_and_kept() -> None:
+def test_first_linked_of_equal_branches_is_chosen_and_kept() -> None:
     """
     genesis -> a1
            \\-> b1 -> b2      (b's headers came before c's, its bodies after)
@@ -184,14 +184,14 @@ def test_the_first_linked_of_equals_is_chosen_and_kept() -> None:
     assert not is_active(tree, a1)
 
 
-def test_a_branch_of_equal_weight_never_moves_the_tip() -> None:
+def test_branch_of_equal_weight_never_moves_the_tip() -> None:
     tree = BlockTree(rulebook("longest"))
     tree.activate(grow(tree, tree.genesis, [BITS[0]] * 3, bodies=True)[-1])
     grow(tree, tree.genesis, [BITS[1]] * 3, nonce=1, bodies=True)
     assert tree.best_candidate() is None
 
 
-def test_longest_and_most_work_differ() -> None:
+def test_longest_and_most_work_rules_choose_different_tips() -> None:
     """Three light blocks against two heavy ones."""
     chosen = {}
     for name in ("longest", "most-work"):
@@ -226,7 +226,7 @@ def test_invalidating_the_tip_falls_back_and_reconsidering_returns() -> None:
     assert b[0].invalid
 
 
-def test_a_child_of_an_invalid_block_is_invalid_from_the_start() -> None:
+def test_child_of_an_invalid_block_is_invalid_when_added() -> None:
     tree = BlockTree(rulebook("most-work"))
     (a1,) = grow(tree, tree.genesis, [BITS[0]], bodies=True)
     tree.invalidate(a1)
@@ -243,8 +243,8 @@ def test_a_child_of_an_invalid_block_is_invalid_from_the_start() -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_a_tree_that_forgets_is_as_if_the_headers_had_never_come(seed: int) -> None:
-    """Compared with a tree that did not get them, and again after both have grown the same branches."""
+def test_forgotten_headers_leave_no_trace_in_the_tree(seed: int) -> None:
+    """The tree is compared with one that never got the headers, and again after both have grown the same branches."""
     random = Random(seed)
     reverted, other = BlockTree(rulebook("most-work")), BlockTree(rulebook("most-work"))
 

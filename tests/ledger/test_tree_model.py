@@ -44,7 +44,7 @@ class TreeMachine(RuleBasedStateMachine):
     def block(self, entry: Entry) -> ModelBlock:
         return next(block for block in self.model.blocks if block.header.hash == entry.hash)
 
-    # --- what happens
+    # --- events
 
     @rule(
         pick=picks,
@@ -172,10 +172,10 @@ class TreeMachine(RuleBasedStateMachine):
         self.tree.restore([index], tip)
         self.model.restart()
 
-    # --- what must hold
+    # --- invariants
 
     def check_plan(self, plan: ReorgPlan, target: Entry) -> None:
-        """Valid, and no longer than it must be."""
+        """Assert that a plan is valid and no longer than necessary."""
         tip, goal = self.model.tip, self.block(target)
         fork = self.model.fork_point(tip, goal)
         assert self.block(plan.fork) is fork

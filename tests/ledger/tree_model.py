@@ -11,7 +11,7 @@ from tests.support.builder import spec_of
 from tests.support.trees import add
 
 BITS = (0x207FFFFF, 0x203FFFFF)
-"""Work 2 and 4: sums that tie often."""
+"""Blocks with work 2 and 4, so that the sums of branches often tie."""
 
 
 class ToyRulebook(Rulebook):
@@ -44,10 +44,11 @@ def grow(tree: BlockTree, parent: Entry, chain: list[int], *, nonce: int = 0, bo
 
 
 class ModelBlock:
-    """A block by the definitions.
+    """A block of the model.
 
-    path: from genesis to it. work: the sum over its path. moment: when it became linked, None while it is not.
-    preference: below 0 if it is preferred to others of its weight, lowest for the one that was preferred last.
+    `path` lists the blocks from genesis to this one, and `work` is their sum. `moment` is the time at which the block
+    became linked, or None. `preference` is negative if the block is preferred to others of its weight, and lowest for
+    the block that was preferred last.
     """
 
     def __init__(self, header: Header, parent: ModelBlock | None) -> None:
@@ -115,8 +116,10 @@ class TreeModel:
         return [block for block in self.tip.path if not block.is_on_invalid_branch][-1]
 
     def best(self) -> list[ModelBlock]:
-        """The possible tips: the heaviest, the first linked of equals (several if they became linked at the same time),
-        and of equals whose moments are forgotten the rest of the active chain.
+        """Returns the acceptable tips, which are the heaviest blocks that were linked first.
+
+        There are several if they were linked at the same time. If a restart has lost those times, the valid tip of the
+        active chain wins a tie.
         """
         ranks = {
             block: (-self.weight(block), block.preference, block.moment)
@@ -131,7 +134,9 @@ class TreeModel:
         return max(self.weight(block) for block in self.blocks if self.is_eligible(block))
 
     def heaviest_missed_weight(self) -> int:
-        """Of the valid headers that only the final block rules out; 0 if none is heavier than the best one."""
+        """Returns the weight of the heaviest valid header that only finality excludes, or 0 if it is not the
+        heaviest.
+        """
         missed = [self.weight(block) for block in self.blocks if not block.is_on_invalid_branch]
         return max(missed) if max(missed) > self.heaviest_header_weight() else 0
 

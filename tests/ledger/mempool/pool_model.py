@@ -1,4 +1,4 @@
-"""The mempool by definition: lists, recomputed from scratch at every question."""
+"""A reference model of the mempool: plain lists that are recomputed for every query."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pychain.ledger.mempool.pending import Pending
 from pychain.ledger.template import chunks_of
 
 MAX_PENDING = 64
-"""An account may have this many pending."""
+"""The number of transfers that an account may have pending."""
 
 
 @lru_cache(maxsize=256)
@@ -35,7 +35,9 @@ def rate(transfer: Transfer) -> int:
 
 
 def end_rate(queue: list[Transfer]) -> int:
-    """The rate at which a block template takes the last transfer of a queue: that of its chunk."""
+    """Returns the rate at which a block template selects the last transfer of a queue, which is the rate of its
+    chunk.
+    """
     _, _, fees, size = chunks_of(tuple(Pending(each, 0) for each in queue))[0]
     return fees * 1000 // size
 
@@ -45,7 +47,7 @@ def cost(transfer: Transfer) -> int:
 
 
 class Chain:
-    """Accounts, and a stack of blocks that made them so. It is a `BulkAccountReader`."""
+    """Accounts, and the stack of blocks that produced them. It implements `BulkAccountReader`."""
 
     def __init__(self, balances: Mapping[bytes, int]) -> None:
         self.state = {key: Account(balance, 0) for key, balance in balances.items()}
@@ -64,7 +66,7 @@ class Chain:
         return transfer.sequence == account.sequence and cost(transfer) <= account.balance
 
     def connect(self, transfers: Iterable[Transfer]) -> list[Transfer]:
-        """Apply a block of those transfers that are valid in turn. Returns them."""
+        """Apply a block of those transfers that are valid in the given order. Returns the applied transfers."""
         before = dict(self.state)
         taken = []
         for transfer in transfers:
@@ -78,14 +80,14 @@ class Chain:
         return taken
 
     def disconnect(self) -> tuple[Transfer, ...]:
-        """Undo the last block; its transfers."""
+        """Undo the last block. Returns its transfers."""
         transfers, self.state = self.blocks.pop()
         return transfers
 
 
 @dataclass
 class PoolModel:
-    """Pending transfers by account, in sequence order. All that the real one must agree with."""
+    """The pending transfers of each account, in sequence order. The real mempool must agree with this model."""
 
     chain: Chain
     max_bytes: int

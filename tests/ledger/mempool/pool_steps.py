@@ -10,14 +10,14 @@ from pychain.ledger.mempool.account_queue import Unverified
 from tests.ledger.mempool.pool_model import Chain
 
 RICH = 10**12
-"""A balance that covers whatever comes."""
+"""A balance that covers every transfer in these tests."""
 MEMO = 512
 """The longest memo."""
 WHOLE = 10**9
-"""A budget for everything."""
+"""A budget that is large enough for all work."""
 
 
-def take(pool: Mempool, *transfers: Transfer, wall_s: int = 0) -> None:
+def admit(pool: Mempool, *transfers: Transfer, wall_s: int = 0) -> None:
     for each in transfers:
         pool.check(each)
         pool.add(each, wall_s)

@@ -63,7 +63,7 @@ def test_queue_ends_find_the_cheapest_transfers_after_any_change(seed: int, acco
             assert queues.ends.cheapest(excess, exempt) == queues.cheapest(excess, exempt)
 
 
-def test_heap_size_stays_proportional_to_the_accounts() -> None:
+def test_heap_size_stays_proportional_to_the_number_of_accounts() -> None:
     """However often queues change and are read, there are few entries per account."""
     queues = Queues(1, 200)
     most = 0
@@ -72,6 +72,6 @@ def test_heap_size_stays_proportional_to_the_accounts() -> None:
         if turn % 7 == 0:
             queues.ends.cheapest(600)
         most = max(most, len(queues.ends))
-    # the old heap at its largest, what is pushed while the new one is built, and the new one
+    # the old heap at its largest, the entries pushed while the new heap is built, and the new heap
     assert MAX_ENTRIES_PER_ACCOUNT * 200 < most <= (MAX_ENTRIES_PER_ACCOUNT + 1) * 200 + 64 + 2 * (200 // STEP + 1)
     assert queues.ends.cheapest(10**9) == queues.cheapest(10**9, None)

@@ -9,7 +9,7 @@ import pytest
 from pychain.chain.spec import packaged_spec
 from pychain.ledger.mempool import Mempool, MempoolLimits, Policy, network_limits
 from tests.ledger.mempool.pool_model import Chain, key, transfer
-from tests.ledger.mempool.pool_steps import refusal, take
+from tests.ledger.mempool.pool_steps import admit, refusal
 
 
 @pytest.mark.parametrize(
@@ -37,7 +37,7 @@ def test_empty_account_can_send_only_free_transfers() -> None:
     free = transfer(key(1), 0, 0, amount=0)
     assert refusal(Mempool(MempoolLimits(relay_fee=0), Chain({})), free) is Policy.UNFUNDED
     pool = Mempool(MempoolLimits(relay_fee=0, max_pending_per_account=2, free_transfers=True), Chain({}))
-    take(pool, free)
+    admit(pool, free)
     assert refusal(pool, transfer(key(1), 1, 1, amount=0)) is Policy.UNFUNDED
-    take(pool, transfer(key(1), 1, 0, amount=0))
+    admit(pool, transfer(key(1), 1, 0, amount=0))
     assert refusal(pool, transfer(key(1), 2, 0, amount=0)) is Policy.TOO_MANY_PENDING

@@ -12,7 +12,7 @@ import pytest
 from pychain.chain.transaction import TRANSFER_BYTES
 from pychain.ledger.mempool import Mempool, MempoolLimits, Policy
 from tests.ledger.mempool.pool_model import Chain, key, transfer
-from tests.ledger.mempool.pool_steps import MEMO, RICH, WHOLE, connect, refusal, take
+from tests.ledger.mempool.pool_steps import MEMO, RICH, WHOLE, admit, connect, refusal
 from tests.support.operations import operations_of
 
 A, B, POOR = key(1), key(2), key(4)
@@ -24,7 +24,7 @@ def crowd(accounts: int, each: int, max_bytes: int = 10**9) -> tuple[Mempool, Ch
     chain = Chain(dict.fromkeys([*keys, A, B], RICH))
     pool = Mempool(MempoolLimits(max_bytes, 0), chain)
     for place in range(each):
-        take(pool, *[transfer(sender, place, 100 + number) for number, sender in enumerate(keys)])
+        admit(pool, *[transfer(sender, place, 100 + number) for number, sender in enumerate(keys)])
     return pool, chain, keys
 
 
@@ -35,7 +35,7 @@ def test_admission_costs_the_same_in_a_large_pool(full: bool) -> None:
     def dearest(accounts: int) -> int:
         pool, _, _ = crowd(accounts, 2, 2 * accounts * TRANSFER_BYTES if full else 10**9)
         news = [transfer(A, place, 9_999) for place in range(40)]
-        return max(operations_of(partial(take, pool, new)) for new in news)
+        return max(operations_of(partial(admit, pool, new)) for new in news)
 
     assert dearest(2_000) <= dearest(50) + 40
 
@@ -79,7 +79,7 @@ def test_pending_transfer_uses_little_memory() -> None:
     tracemalloc.start()
     try:
         before = tracemalloc.get_traced_memory()[0]
-        take(pool, *[transfer(bytes(each), 0, 1_000 + number, to=bytes(each)) for number, each in enumerate(keys)])
+        admit(pool, *[transfer(bytes(each), 0, 1_000 + number, to=bytes(each)) for number, each in enumerate(keys)])
         used = tracemalloc.get_traced_memory()[0] - before
     finally:
         tracemalloc.stop()
@@ -107,7 +107,7 @@ def lines_of(call: Callable[[], object]) -> int:
 def long_queue(length: int, max_bytes: int = 10**9) -> tuple[Mempool, Chain]:
     chain = Chain({A: RICH, B: RICH})
     pool = Mempool(MempoolLimits(max_bytes, 0, max_pending_per_account=10_000), chain)
-    take(pool, *[transfer(A, sequence, 100) for sequence in range(length)])
+    admit(pool, *[transfer(A, sequence, 100) for sequence in range(length)])
     return pool, chain
 
 
@@ -121,9 +121,9 @@ def test_steps_cost_no_more_in_a_long_queue() -> None:
             connect(pool, chain, transfer(A, 0, 100))
             pool.rebuild_stale(WHOLE)
 
-        append = partial(take, pool, transfer(A, length, 100))
-        replace = partial(take, pool, transfer(A, 5, 200))
-        evict = partial(take, pool, transfer(B, 0, 9_999))
+        append = partial(admit, pool, transfer(A, length, 100))
+        replace = partial(admit, pool, transfer(A, 5, 200))
+        evict = partial(admit, pool, transfer(B, 0, 9_999))
         withdraw = partial(pool.withdraw, transfer(A, length - 2, 100).txid)
         return [lines_of(step) for step in (append, replace, evict, withdraw, mine)]
 
@@ -132,7 +132,7 @@ def test_steps_cost_no_more_in_a_long_queue() -> None:
 
 def test_high_fee_at_the_end_does_not_protect_a_long_cheap_queue() -> None:
     pool, _ = long_queue(900, 1_000 * TRANSFER_BYTES)
-    take(pool, *[transfer(A, sequence, 1_000) for sequence in range(900, 1_000)])
+    admit(pool, *[transfer(A, sequence, 1_000) for sequence in range(900, 1_000)])
     assert refusal(pool, transfer(B, 0, 190)) is Policy.FULL
-    take(pool, transfer(B, 0, 191))
+    admit(pool, transfer(B, 0, 191))
     assert pool.totals(A)[0] == 999

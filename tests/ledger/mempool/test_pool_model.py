@@ -24,9 +24,9 @@ EXPIRY_S = 50
 WHOLE = 10**9
 """A budget that settles everything."""
 HISTORIES = examples(60)
-"""Of each machine in the ordinary run: a few seconds."""
+"""The number of histories for each machine in the default run, which takes a few seconds."""
 LONG_HISTORIES = 2_000
-"""The sweep: some minutes."""
+"""The number of histories in the long run, which takes some minutes."""
 STEPS = 30
 
 senders = st.sampled_from(SENDERS)
@@ -61,7 +61,9 @@ class MempoolMachine(RuleBasedStateMachine):
         self.known: dict[bytes, Transfer] = {}
         self.added: set[bytes] = set()
         self.checked: tuple[Transfer, int, int] | None = None
-        """The transfer last checked and not added, its place, and the pool's losses."""
+        """The transfer that was last checked but not added, its position in the queue, and the pool's losses at that
+        time.
+        """
         self.seen = (self.content(), self.pool.revision)
 
     def make(self, sender: bytes, sequence: int, fee: int, amount: int, memo: int) -> Transfer:
@@ -75,7 +77,7 @@ class MempoolMachine(RuleBasedStateMachine):
 
     @rule(offers=st.lists(offers, min_size=1, max_size=12))
     def offer_some(self, offers: list[Offer]) -> None:
-        """Transfers at the end of a queue or about it, and in the place of pending ones."""
+        """Offer transfers at or near the end of a queue, and replacements of pending transfers."""
         for sender, offered, amount, memo, place in offers:
             start = self.chain.account(sender).sequence
             pending = [tx for tx, _ in self.model.queues.get(sender, [])]
@@ -180,7 +182,7 @@ class MempoolMachine(RuleBasedStateMachine):
     def settle_a_little(self, budget: int) -> None:
         self.pool.rebuild_stale(budget)
 
-    # --- what must hold
+    # --- invariants
 
     @invariant()
     def changes_account_for_every_difference(self) -> None:
@@ -224,7 +226,9 @@ class MempoolMachine(RuleBasedStateMachine):
 
     @invariant()
     def queues_are_sound(self) -> None:
-        """Consecutive from the account's sequence, covered by its balance, not too long."""
+        """Each queue is consecutive from the account's sequence, covered by its balance, and within the length
+        limit.
+        """
         if not self.pool.is_up_to_date:
             return
         for queue in self.pool.queues():
