@@ -1,4 +1,4 @@
-"""Stand-ins for the tests of the shell: a node that plays a script, and a listener that remembers inputs."""
+"""Test doubles for the daemon's shell: a node that follows a script, and a listener that records inputs."""
 
 from __future__ import annotations
 

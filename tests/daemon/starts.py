@@ -1,5 +1,6 @@
-"""Starts of a node on a disk where one step of writing fails, or is followed by Ctrl-C, all in one process:
-`python -m tests.daemon.starts DIRECTORY FAULT...` prints a line of JSON for each."""
+"""Starts a node many times in one process. In each start, one disk operation fails or is followed by Ctrl-C. `python -m
+tests.daemon.starts DIRECTORY FAULT...` prints a line of JSON for each start.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +43,7 @@ def start(datadir: Path, disk: Disk, fault: int = 0) -> dict[str, Any]:
 
 
 def main(directory: Path, *faults: int) -> None:
-    """Each step with each fault, and after a failure a start on the disk that works again."""
+    """Inject each fault at each step. After a failed start, start again on a working disk."""
     directory.mkdir(exist_ok=True)
     disk = Disk()
     start(directory / "first", disk)

@@ -28,12 +28,12 @@ def read(data: bytes) -> list[bytes]:
 
 
 @given(st.lists(st.binary(max_size=MOST), min_size=1, max_size=8))
-def test_what_was_written_is_read(blocks: list[bytes]) -> None:
+def test_written_chain_file_is_read_back(blocks: list[bytes]) -> None:
     assert read(written(blocks)) == blocks
 
 
 @given(st.lists(st.binary(min_size=1, max_size=20), min_size=1, max_size=4), st.data())
-def test_a_file_that_was_cut_says_so(blocks: list[bytes], data: st.DataObject) -> None:
+def test_truncated_file_is_reported(blocks: list[bytes], data: st.DataObject) -> None:
     whole = written(blocks)
     ends = {len(written(blocks[:count])) for count in range(len(blocks) + 1)}
     cut = data.draw(st.integers(0, len(whole)).filter(lambda cut: cut not in ends))
@@ -41,7 +41,7 @@ def test_a_file_that_was_cut_says_so(blocks: list[bytes], data: st.DataObject) -
         read(whole[:cut])
 
 
-def test_what_is_not_of_this_network_says_so() -> None:
+def test_foreign_damaged_or_compressed_file_is_reported() -> None:
     with pytest.raises(ChainFileError, match=r"not a chain of this network: .*00010203.*706b6c21"):
         read(b"pkl!" + bytes(100))
     with pytest.raises(ChainFileError, match=r"record 2 \(at byte 11\) is damaged"):
@@ -54,11 +54,11 @@ def test_what_is_not_of_this_network_says_so() -> None:
         read(b"pw\n")
 
 
-def test_a_chain_without_blocks_is_read_back() -> None:
+def test_chain_without_blocks_is_read_back() -> None:
     assert read(written([])) == []
 
 
-def test_a_length_is_judged_before_anything_is_allocated_for_it() -> None:
+def test_oversized_record_is_refused_before_allocation() -> None:
     def oversize() -> None:
         with pytest.raises(ChainFileError, match=r"record 1 \(at byte 0\) has 4294967295 bytes.* 1000"):
             read(GENESIS[:4] + b"\xff" * 4 + bytes(50))

@@ -73,7 +73,7 @@ NOT_MEMBERS: dict[str, Any] = {
 
 @pytest.mark.parametrize("case", NOT_MEMBERS)
 @pytest.mark.parametrize("genesis", [GENESIS, bytes(32)], ids=["same genesis", "other genesis"])
-def test_a_stranger_receives_only_not_member(node: Daemon, case: str, genesis: bytes) -> None:
+def test_non_member_receives_only_a_not_member_goodbye(node: Daemon, case: str, genesis: bytes) -> None:
     named = {} if NOT_MEMBERS[case] is None else {"member": NOT_MEMBERS[case]}
     with WireClient(node.p2p, IDENTITY) as stranger:
         stranger.send(puppet.hello(genesis, work=puppet.MOST_WORK, named=named))
@@ -83,7 +83,7 @@ def test_a_stranger_receives_only_not_member(node: Daemon, case: str, genesis: b
     assert node.rpc("listbanned") == []
 
 
-def test_a_reflected_proof_is_refused(node: Daemon) -> None:
+def test_reflected_proof_is_refused(node: Daemon) -> None:
     with WireClient(node.p2p, IDENTITY) as member:
         member.send(puppet.hello(GENESIS, named={"member": ANNA.member(PUBLIC)}))
         proof = member.receive().fields[9]["member"]
@@ -93,7 +93,7 @@ def test_a_reflected_proof_is_refused(node: Daemon) -> None:
         assert [said.fields[0] for said in stranger.messages()] == ["not_member"]
 
 
-def test_plain_frames_and_libp2p_are_refused_although_the_spec_allows_them(node: Daemon) -> None:
+def test_plaintext_and_libp2p_are_refused_despite_the_spec(node: Daemon) -> None:
     host, _, port = node.p2p.rpartition(":")
     with socket.create_connection((host, int(port)), TIMEOUT_S) as plain:
         plain.sendall(puppet.hello(GENESIS, named={"member": ANNA.member(PUBLIC)}))
@@ -106,7 +106,7 @@ def test_plain_frames_and_libp2p_are_refused_although_the_spec_allows_them(node:
         assert libp2p.recv(4096) == b""
 
 
-def test_a_member_with_a_lower_serial_gets_the_manifest_directly_after_hello(node: Daemon) -> None:
+def test_outdated_member_gets_the_manifest_directly_after_hello(node: Daemon) -> None:
     with connect(node, "anna", 0) as behind, connect(node, "ben", serial(node)) as current:
         message = read_manifest(node.datadir).message
         assert behind.receive() == ("manifest", [message.body, message.signature])
@@ -114,7 +114,7 @@ def test_a_member_with_a_lower_serial_gets_the_manifest_directly_after_hello(nod
         assert {"anna", "ben"} <= {peer.get("member") for peer in node.rpc("getpeerinfo")}
 
 
-def test_a_newer_manifest_is_stored_enforced_and_forwarded_unchanged(node: Daemon) -> None:
+def test_newer_manifest_is_stored_enforced_and_forwarded_unchanged(node: Daemon) -> None:
     number = serial(node) + 1
     new = signed(number, ("carl",), TEXT, {"later": b"x"})
     with connect(node, "anna") as anna, connect(node, "ben") as ben, connect(node, "carl") as carl:
@@ -151,7 +151,7 @@ def test_old_foreign_and_forged_manifests_have_no_effect(node: Daemon) -> None:
     assert serial(node) == number
 
 
-def test_the_largest_manifest_passes_and_its_spec_awaits_a_restart(node: Daemon) -> None:
+def test_largest_manifest_is_relayed_and_its_spec_awaits_a_restart(node: Daemon) -> None:
     number = serial(node) + 1
     revoked = read_manifest(node.datadir).all[0].revocation_list
     padding = 256 * 1024 - len(signed(number, revoked, TEXT + "#" * 70_000)[0]) + 70_000
@@ -166,7 +166,7 @@ def test_the_largest_manifest_passes_and_its_spec_awaits_a_restart(node: Daemon)
 
 
 @pytest.mark.wide
-def test_a_spec_for_a_newer_version_revokes_and_does_not_stop_the_next_start(tmp_path: Path) -> None:
+def test_manifest_with_a_newer_spec_revokes_and_allows_a_restart(tmp_path: Path) -> None:
     ADMIN.write_directory(tmp_path / "node", 1)
     with Daemon(tmp_path / "node").wait_ready() as node, connect(node, "anna") as anna:
         anna.say("manifest", *signed(NEWEST, ("anna",), f"later = true\n{TEXT}"))
@@ -177,7 +177,7 @@ def test_a_spec_for_a_newer_version_revokes_and_does_not_stop_the_next_start(tmp
 
 
 @pytest.mark.wide
-def test_a_manifest_that_cannot_be_stored_stops_the_node_and_fails_the_call(tmp_path: Path) -> None:
+def test_unstorable_manifest_stops_the_node_and_fails_the_call(tmp_path: Path) -> None:
     ADMIN.write_directory(tmp_path / "node", 0)
     (tmp_path / "node" / "manifest.json.part").mkdir()
     with Daemon(tmp_path / "node").wait_ready() as node:
@@ -189,7 +189,7 @@ def test_a_manifest_that_cannot_be_stored_stops_the_node_and_fails_the_call(tmp_
 
 @pytest.mark.wide
 @pytest.mark.parametrize("way", ["noise", "plain", "libp2p"])
-def test_a_stranger_with_a_heavier_chain_moves_no_tip(way: str, node: Daemon, tmp_path: Path) -> None:
+def test_non_member_with_a_heavier_chain_cannot_move_the_tip(way: str, node: Daemon, tmp_path: Path) -> None:
     (tmp_path / "office.toml").write_text(TEXT)
     assert node.ready is not None
     flags = {"network": str(tmp_path / "office.toml"), "plain": way == "plain"}

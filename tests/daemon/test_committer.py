@@ -1,4 +1,4 @@
-"""The committer: steps of the store's own work between commits, all of it when nothing is committed for a while."""
+"""The committer runs the store's maintenance in steps between commits, and finishes it when the store is idle."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def failed(error: BaseException) -> None:
     raise AssertionError("nothing was to fail") from error
 
 
-def test_a_commit_waits_for_one_step_at_most(run: Run[None]) -> None:
+def test_commit_waits_for_at_most_one_maintenance_step(run: Run[None]) -> None:
     async def scenario() -> None:
         store = Busy(steps=4)
         committer = Committer(store, failed, LONG_S)
@@ -56,7 +56,7 @@ def test_a_commit_waits_for_one_step_at_most(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_in_a_quiet_time_all_is_done(run: Run[None]) -> None:
+def test_idle_committer_finishes_all_maintenance(run: Run[None]) -> None:
     async def scenario() -> None:
         store = Busy(steps=5, kept=3)
         store.go_on.release(100)
@@ -69,7 +69,7 @@ def test_in_a_quiet_time_all_is_done(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_closing_waits_for_the_step_under_way_and_no_longer(run: Run[None]) -> None:
+def test_close_waits_only_for_the_current_step(run: Run[None]) -> None:
     async def scenario() -> None:
         store = Busy(steps=9)
         committer = Committer(store, failed, 0.01)
@@ -85,16 +85,16 @@ def test_closing_waits_for_the_step_under_way_and_no_longer(run: Run[None]) -> N
     run(scenario())
 
 
-def test_a_bug_in_the_work_is_told_on_the_loop(run: Run[None]) -> None:
+def test_maintenance_exception_is_reported_on_the_loop_thread(run: Run[None]) -> None:
     class Broken(MemoryStore):
         def tend(self, quiet: bool) -> bool:
             raise ZeroDivisionError
 
     async def scenario() -> None:
-        told: asyncio.Future[tuple[BaseException, int]] = asyncio.get_running_loop().create_future()
-        committer = Committer(Broken(), lambda error: told.set_result((error, threading.get_ident())), LONG_S)
+        reported: asyncio.Future[tuple[BaseException, int]] = asyncio.get_running_loop().create_future()
+        committer = Committer(Broken(), lambda error: reported.set_result((error, threading.get_ident())), LONG_S)
         committer.submit(lambda: None)
-        error, thread = await told
+        error, thread = await reported
         assert isinstance(error, ZeroDivisionError)
         assert thread == threading.get_ident()
         await committer.close()

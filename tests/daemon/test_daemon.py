@@ -1,4 +1,4 @@
-"""Real daemons, each a process: they become ready, mine, agree, stop cleanly, die badly, and start again."""
+"""Real daemon processes: they become ready, mine, agree, stop cleanly, crash, and start again."""
 
 from __future__ import annotations
 
@@ -53,11 +53,11 @@ def announced(node: Daemon) -> list[tuple[int, str]]:
     return [(int(height), tip) for height, tip in re.findall(r"new tip at height (\d+).*: ([0-9a-f]{64})\n", node.log)]
 
 
-# --- becoming ready, and ending
+# --- starting and stopping
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_node_says_when_it_is_ready_and_stops_cleanly(tmp_path: Path, number: signal.Signals) -> None:
+def test_node_writes_its_ready_file_and_stops_cleanly(tmp_path: Path, number: signal.Signals) -> None:
     with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
         ready = node.ready
         assert ready is not None
@@ -78,13 +78,13 @@ def test_a_node_says_when_it_is_ready_and_stops_cleanly(tmp_path: Path, number: 
         assert "Traceback" not in node.log
 
 
-def test_the_api_can_stop_a_node(tmp_path: Path) -> None:
+def test_api_can_stop_a_node(tmp_path: Path) -> None:
     with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
         node.rpc("stop")
         assert node.wait() == 0
 
 
-def test_a_second_signal_ends_a_node_that_hangs(tmp_path: Path) -> None:
+def test_second_signal_kills_a_hanging_node(tmp_path: Path) -> None:
     prelude = """
 from pychain.node.node import Node
 from pychain.node.inputs import Stop
@@ -112,7 +112,7 @@ def test_identity_and_chain_survive_a_restart(tmp_path: Path, quick: str) -> Non
         assert node.stop() == 0
 
 
-# --- an impossible setup is one clear line
+# --- an invalid setup gives a one-line error
 
 
 def refusal(node: Daemon) -> str:
@@ -122,7 +122,7 @@ def refusal(node: Daemon) -> str:
     return line
 
 
-def test_a_second_node_on_a_directory_is_refused_and_harms_nothing(tmp_path: Path) -> None:
+def test_second_node_on_a_directory_is_refused_without_harm(tmp_path: Path) -> None:
     with Daemon(tmp_path / "node", network="dev").wait_ready() as first:
         ready = (first.datadir / "ready.json").read_bytes()
         line_count = len(first.log.splitlines())
@@ -138,7 +138,7 @@ def test_a_second_node_on_a_directory_is_refused_and_harms_nothing(tmp_path: Pat
 
 
 @pytest.mark.parametrize("setting", ["p2p_port", "api_port"])
-def test_a_taken_port_is_one_line(tmp_path: Path, setting: str) -> None:
+def test_port_in_use_gives_a_one_line_error(tmp_path: Path, setting: str) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         with Daemon(tmp_path / "node", network="dev", **{setting: port}) as node:
@@ -146,7 +146,7 @@ def test_a_taken_port_is_one_line(tmp_path: Path, setting: str) -> None:
     assert sorted(path.name for path in (tmp_path / "node").iterdir() if path.name in ("ready.json", ".cookie")) == []
 
 
-def test_a_directory_of_another_chain_is_refused(tmp_path: Path) -> None:
+def test_directory_of_another_chain_is_refused(tmp_path: Path) -> None:
     with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
         assert node.stop() == 0
     said = len(node.log.splitlines())
@@ -156,7 +156,7 @@ def test_a_directory_of_another_chain_is_refused(tmp_path: Path) -> None:
     assert line.startswith(f"pychain: {node.datadir} holds the chain of genesis ")
 
 
-def test_a_directory_that_cannot_be_is_refused(tmp_path: Path) -> None:
+def test_file_as_data_directory_is_refused(tmp_path: Path) -> None:
     (tmp_path / "node").write_text("not a directory")
     with Daemon(tmp_path / "node", network="dev") as node:
         assert refusal(node).startswith(f"pychain: {node.datadir} cannot be the data directory")
@@ -179,7 +179,7 @@ def test_two_mining_nodes_agree(tmp_path: Path) -> None:
         assert "shutting_down" in a.log
 
 
-def test_a_newcomer_catches_up_and_a_miner_s_blocks_reach_it_at_once(tmp_path: Path, quick: str) -> None:
+def test_new_node_catches_up_and_follows_the_miner(tmp_path: Path, quick: str) -> None:
     with Daemon(tmp_path / "old", network=quick).wait_ready() as old:
         old.rpc("generatetoaddress", 100, QUICK_MINER)
         with Daemon(tmp_path / "new", network=quick, connect=[old.p2p]).wait_ready() as new:
@@ -196,7 +196,7 @@ def test_a_newcomer_catches_up_and_a_miner_s_blocks_reach_it_at_once(tmp_path: P
 WITHOUT_CORE = "sys.modules['pychain.native._core'] = None"
 
 
-def test_a_node_without_uvloop_and_without_the_core_says_so_everywhere(tmp_path: Path, quick: str) -> None:
+def test_missing_c_core_is_reported_in_the_log_and_the_api(tmp_path: Path, quick: str) -> None:
     prelude = f"sys.modules['uvloop'] = None; {WITHOUT_CORE}"
     with Daemon(tmp_path / "node", prelude, network=quick, mine=QUICK_MINER, threads=2).wait_ready() as node:
         node.until(lambda: node.height >= 5)
@@ -206,7 +206,7 @@ def test_a_node_without_uvloop_and_without_the_core_says_so_everywhere(tmp_path:
         assert node.stop() == 0
 
 
-def test_without_the_core_only_dev_networks_run_unless_it_is_allowed(tmp_path: Path, quick: str) -> None:
+def test_missing_c_core_needs_allow_slow_outside_dev_networks(tmp_path: Path, quick: str) -> None:
     with Daemon(tmp_path / "node", WITHOUT_CORE, network=quick, allow_slow=False) as refused:
         assert refused.wait() == 1
         (line,) = refused.log.splitlines()
@@ -218,8 +218,8 @@ def test_without_the_core_only_dev_networks_run_unless_it_is_allowed(tmp_path: P
 
 
 @pytest.mark.parametrize(("limit", "value"), [("AS", 200_000_000), ("AS", 1_000_000_000), ("NOFILE", 40)])
-def test_nodes_run_within_the_limits_of_the_system(tmp_path: Path, limit: str, value: int) -> None:
-    """Also on a directory that a node without limits has made."""
+def test_node_runs_under_low_resource_limits(tmp_path: Path, limit: str, value: int) -> None:
+    """The directory was created by a node without limits."""
     with Daemon(tmp_path / "node", network="dev").wait_ready() as free:
         assert free.stop() == 0
     prelude = f"import resource; resource.setrlimit(resource.RLIMIT_{limit}, ({value}, {value}))"
@@ -230,11 +230,11 @@ def test_nodes_run_within_the_limits_of_the_system(tmp_path: Path, limit: str, v
     assert "Traceback" not in node.log
 
 
-# --- dying
+# --- crashes
 
 
-def test_a_killed_node_starts_again_with_every_tip_that_it_announced(tmp_path: Path, quick: str) -> None:
-    """SIGKILL at moments that a seed draws, while blocks come as fast as they can be committed."""
+def test_killed_node_restarts_with_every_announced_tip(tmp_path: Path, quick: str) -> None:
+    """The node is killed at seeded random moments, while blocks are mined as fast as they can be committed."""
     draw = Random(20261120)
     for _ in range(3):
         with Daemon(tmp_path / "node", network=quick, mine=QUICK_MINER) as node:
@@ -251,7 +251,7 @@ def test_a_killed_node_starts_again_with_every_tip_that_it_announced(tmp_path: P
     assert "Traceback" not in node.log
 
 
-def test_a_full_disk_stops_a_node_and_leaves_its_tip(tmp_path: Path) -> None:
+def test_full_disk_stops_the_node_and_keeps_its_tip(tmp_path: Path) -> None:
     """A limit on the size of files acts like a full disk. The test submits large blocks, which reach it quickly."""
     limit, per_block, memo = 1_000_000, 100, bytes(500)
     payer = signer("alice")
@@ -277,7 +277,7 @@ def test_a_full_disk_stops_a_node_and_leaves_its_tip(tmp_path: Path) -> None:
         assert node.stop() == 0
 
 
-def test_a_bug_in_the_node_stops_it_with_a_traceback_and_leaves_its_tip(tmp_path: Path, quick: str) -> None:
+def test_bug_in_the_node_stops_it_and_keeps_its_tip(tmp_path: Path, quick: str) -> None:
     prelude = """
 from pychain.ledger.mining import Mining
 from pychain.node.node import Node
@@ -298,10 +298,10 @@ Mining.on_outcomes = broken
         assert node.stop() == 0
 
 
-# --- strangers on the wire
+# --- invalid input from peers
 
 
-def test_an_oversize_frame_is_answered_with_a_goodbye_and_the_end(tmp_path: Path) -> None:
+def test_oversized_frame_gets_a_goodbye_and_a_close(tmp_path: Path) -> None:
     with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
         with WireClient(node.p2p) as stranger:
             stranger.send((2**32 - 1).to_bytes(4, "big") + random.Random(1).randbytes(10_000))
@@ -321,7 +321,7 @@ def test_an_oversize_frame_is_answered_with_a_goodbye_and_the_end(tmp_path: Path
     ],
     ids=["tls", "http", "a key of small order"],
 )
-def test_who_begins_no_secure_channel_gets_nothing_but_a_close(tmp_path: Path, greeting: bytes) -> None:
+def test_invalid_channel_greeting_gets_only_a_close(tmp_path: Path, greeting: bytes) -> None:
     with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
         with socket.create_connection(addresses(node.p2p), timeout=TIMEOUT_S) as stranger:
             stranger.sendall(greeting)
@@ -330,7 +330,7 @@ def test_who_begins_no_secure_channel_gets_nothing_but_a_close(tmp_path: Path, g
         assert node.stop() == 0
 
 
-def test_who_says_hello_in_the_clear_hears_why_they_part(tmp_path: Path) -> None:
+def test_plaintext_hello_is_refused_with_the_reason(tmp_path: Path) -> None:
     with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
         with socket.create_connection(addresses(node.p2p), timeout=TIMEOUT_S) as stranger:
             stranger.sendall(hello(bytes.fromhex(node.tip)[::-1]))
@@ -338,7 +338,7 @@ def test_who_says_hello_in_the_clear_hears_why_they_part(tmp_path: Path) -> None
         assert node.stop() == 0
 
 
-def test_the_client_of_the_wire_document_gets_in(tmp_path: Path) -> None:
+def test_documented_wire_client_completes_the_handshake(tmp_path: Path) -> None:
     page = (Path(__file__).parents[2] / "docs" / "wire.md").read_text("utf-8")
     (program,) = re.findall(r"^```python\n(.*?)^```", page.partition("## A client")[2], re.MULTILINE | re.DOTALL)
     namespace: dict[str, Any] = {}
@@ -353,7 +353,7 @@ def test_the_client_of_the_wire_document_gets_in(tmp_path: Path) -> None:
         assert node.stop() == 0
 
 
-def test_a_network_can_allow_the_plain_form(tmp_path: Path) -> None:
+def test_network_spec_can_allow_plaintext(tmp_path: Path) -> None:
     path = tmp_path / "plain.toml"
     path.write_text(QUICK.toml() + "[node]\nplain = true\n")
     with Daemon(tmp_path / "node", network=str(path)).wait_ready() as node:
@@ -364,7 +364,7 @@ def test_a_network_can_allow_the_plain_form(tmp_path: Path) -> None:
         assert node.stop() == 0
 
 
-def test_garbage_from_strangers_harms_nothing(tmp_path: Path) -> None:
+def test_garbage_from_peers_does_not_harm_the_node(tmp_path: Path) -> None:
     with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
         garbage = random.Random(2)
         for number in range(50):
@@ -383,7 +383,7 @@ def test_garbage_from_strangers_harms_nothing(tmp_path: Path) -> None:
 # --- on a terminal
 
 
-def test_on_a_terminal_the_live_view_shows_the_node_and_the_log_goes_to_a_file(tmp_path: Path, quick: str) -> None:
+def test_terminal_shows_the_live_view_and_logs_to_a_file(tmp_path: Path, quick: str) -> None:
     datadir = tmp_path / "node"
     command = daemon_command(datadir, network=quick, listen=[], mine=QUICK_MINER)
     environment = {**os.environ, "TERM": "xterm", "COLUMNS": "120", "LINES": "40"}

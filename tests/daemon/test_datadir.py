@@ -1,4 +1,4 @@
-"""The data directory: one node at a time, whatever became of the last one."""
+"""The data directory is locked by one node at a time, however the previous node ended."""
 
 from __future__ import annotations
 
@@ -51,13 +51,13 @@ def hold(directory: Path) -> subprocess.Popen[str]:
     return holder
 
 
-def test_it_is_made_for_its_owner(tmp_path: Path) -> None:
+def test_directory_is_private_to_its_owner(tmp_path: Path) -> None:
     directory = DataDirectory(tmp_path / "a" / "b")
     assert mode(tmp_path / "a" / "b") == 0o700
     directory.close()
 
 
-def test_a_second_node_is_refused_with_the_pid_of_the_first(tmp_path: Path) -> None:
+def test_second_node_is_refused_with_the_pid_of_the_first(tmp_path: Path) -> None:
     with hold(tmp_path) as holder:
         assert holder.stdin is not None
         for _ in range(2):
@@ -72,7 +72,7 @@ def test_a_second_node_is_refused_with_the_pid_of_the_first(tmp_path: Path) -> N
     assert holder.returncode == 0
 
 
-def test_one_process_cannot_take_it_twice(tmp_path: Path) -> None:
+def test_process_cannot_lock_a_directory_twice(tmp_path: Path) -> None:
     directory = DataDirectory(tmp_path)
     with pytest.raises(DirectoryInUseError, match=str(os.getpid())):
         DataDirectory(tmp_path)
@@ -81,7 +81,7 @@ def test_one_process_cannot_take_it_twice(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("content", [b"", b"no pid\n", b"9" * 100])
-def test_a_holder_that_left_no_pid_is_still_a_holder(tmp_path: Path, content: bytes) -> None:
+def test_lock_holds_without_a_valid_pid(tmp_path: Path, content: bytes) -> None:
     directory = DataDirectory(tmp_path)
     (tmp_path / ".lock").write_bytes(content)
     with pytest.raises(DirectoryInUseError, match=r"^another node.* is using "):
@@ -89,7 +89,7 @@ def test_a_holder_that_left_no_pid_is_still_a_holder(tmp_path: Path, content: by
     directory.close()
 
 
-def test_a_killed_node_leaves_nothing_that_a_new_one_minds(tmp_path: Path) -> None:
+def test_stale_files_of_a_killed_node_are_removed(tmp_path: Path) -> None:
     with hold(tmp_path) as holder:
         os.kill(holder.pid, signal.SIGKILL)
     assert (tmp_path / "ready.json").exists()
@@ -100,7 +100,7 @@ def test_a_killed_node_leaves_nothing_that_a_new_one_minds(tmp_path: Path) -> No
     directory.close()
 
 
-def test_ready_has_the_promised_fields_and_goes_with_the_node(tmp_path: Path) -> None:
+def test_ready_file_has_the_documented_fields_and_is_removed(tmp_path: Path) -> None:
     directory = DataDirectory(tmp_path)
     directory.write_ready_file(READY)
     assert json.loads((tmp_path / "ready.json").read_text()) == {
@@ -125,7 +125,7 @@ def test_ready_has_the_promised_fields_and_goes_with_the_node(tmp_path: Path) ->
     assert not (tmp_path / "ready.json").exists()
 
 
-def test_the_cookie_is_the_owners_alone_whatever_was_there(tmp_path: Path) -> None:
+def test_cookie_is_private_despite_a_leftover_file(tmp_path: Path) -> None:
     (tmp_path / ".cookie.part").write_text("left by a crash")
     (tmp_path / ".cookie.part").chmod(0o666)
     directory = DataDirectory(tmp_path)
@@ -139,7 +139,7 @@ def test_the_cookie_is_the_owners_alone_whatever_was_there(tmp_path: Path) -> No
     assert [path.name for path in tmp_path.iterdir()] == [".lock"]
 
 
-def test_a_path_that_cannot_be_it_is_one_clear_line(tmp_path: Path) -> None:
+def test_invalid_directory_path_gives_a_clear_error(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     with pytest.raises(ConfigError, match=r"^.*/file cannot be the data directory: File exists$"):
         DataDirectory(tmp_path / "file")
@@ -147,8 +147,10 @@ def test_a_path_that_cannot_be_it_is_one_clear_line(tmp_path: Path) -> None:
         DataDirectory(tmp_path / "file" / "in")
 
 
-def test_no_file_of_a_node_is_written_through_a_link(tmp_path: Path) -> None:
-    """Who may write to the directory could have a node of another user overwrite any file of that user."""
+def test_node_files_are_never_written_through_symlinks(tmp_path: Path) -> None:
+    """Otherwise anyone who can write to the directory could make another user's node overwrite any file of that
+    user.
+    """
     victim = tmp_path / "victim"
     victim.write_text("precious")
     datadir = tmp_path / "node"
@@ -169,7 +171,7 @@ def test_no_file_of_a_node_is_written_through_a_link(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("mode", "warned"), [(0o700, False), (0o755, False), (0o775, True), (0o1777, True)])
-def test_a_directory_that_others_may_write_gets_a_warning(tmp_path: Path, mode: int, warned: bool) -> None:
+def test_directory_writable_by_others_gets_a_warning(tmp_path: Path, mode: int, warned: bool) -> None:
     directory = DataDirectory(tmp_path / "node")
     directory.path.chmod(mode)
     assert [("other users may write" in line) for line in directory.warnings()] == [True] * warned
@@ -177,9 +179,7 @@ def test_a_directory_that_others_may_write_gets_a_warning(tmp_path: Path, mode: 
 
 
 @pytest.mark.parametrize(("kind", "warned"), [("ext4", False), ("nfs4", True), ("cifs", True)])
-def test_a_network_drive_gets_a_warning(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, warned: bool
-) -> None:
+def test_network_drive_gets_a_warning(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, warned: bool) -> None:
     device = tmp_path.stat().st_dev
     mounts = tmp_path / "mountinfo"
     mounts.write_text(
@@ -194,7 +194,7 @@ def test_a_network_drive_gets_a_warning(
     assert directory.warnings() == []
 
 
-def test_the_lock_is_not_inherited(tmp_path: Path) -> None:
+def test_lock_is_not_inherited_by_child_processes(tmp_path: Path) -> None:
     """A program that the node starts and that outlives it must not keep the next node out."""
     directory = DataDirectory(tmp_path)
     with subprocess.Popen(
@@ -210,7 +210,7 @@ def test_the_lock_is_not_inherited(tmp_path: Path) -> None:
         program.communicate(b"\n")
 
 
-def test_a_replaced_spec_is_backed_up(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_replaced_spec_is_backed_up(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     (tmp_path / "spec.toml").write_bytes(b"mine \xff")
     directory = DataDirectory(tmp_path)
     for text in ("first", "first", "second"):

@@ -1,4 +1,6 @@
-"""The driver: one input at a time, effects in order, one deadline, and an end when the node ends or has a bug."""
+"""The driver handles one input at a time, runs effects in order, keeps one deadline, and ends when the node stops or
+raises.
+"""
 
 from __future__ import annotations
 
@@ -39,34 +41,34 @@ def spin(span_ns: int) -> None:
         pass
 
 
-def test_effects_are_carried_out_in_order_and_what_they_cause_waits(run: Run[None]) -> None:
+def test_effects_run_in_order_before_the_inputs_they_cause(run: Run[None]) -> None:
     """A send that drains at once feeds the driver while it carries effects out: the node must not be re-entered."""
 
     async def scenario() -> None:
-        story: list[str] = []
+        trace: list[str] = []
 
         def script(event: Input, now: Now) -> list[Effect]:
-            story.append(type(event).__name__)
+            trace.append(type(event).__name__)
             if isinstance(event, BytesReceived):
                 return [Send(1, b"one"), Send(1, b"three"), Dial(ENDPOINT)]
             return []
 
         def execute_effect(effect: Effect) -> None:
-            story.append(type(effect).__name__)
+            trace.append(type(effect).__name__)
             if isinstance(effect, Send):
                 driver.feed(BytesDrained(1, len(effect.data)))
 
         node = ScriptedNode(script)
         driver = driver_of(node, execute_effect=execute_effect)
         driver.feed(BytesReceived(1, b"hello"))
-        assert story == ["BytesReceived", "Send", "Send", "Dial", "BytesDrained", "BytesDrained"]
+        assert trace == ["BytesReceived", "Send", "Send", "Dial", "BytesDrained", "BytesDrained"]
         assert [event.count for event in node.inputs if isinstance(event, BytesDrained)] == [3, 5]
         assert node.deepest == 1
 
     run(scenario())
 
 
-def test_now_is_read_for_each_input(run: Run[None]) -> None:
+def test_clock_is_read_for_each_input(run: Run[None]) -> None:
     async def scenario() -> None:
         node = ScriptedNode(lambda event, now: spin(1_000_000) or [])
         driver = driver_of(node)
@@ -80,7 +82,7 @@ def test_now_is_read_for_each_input(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_a_long_queue_leaves_the_loop_its_turns(run: Run[None]) -> None:
+def test_long_queue_yields_to_the_event_loop(run: Run[None]) -> None:
     async def scenario() -> None:
         handled_when_others_ran: list[int] = []
 
@@ -102,9 +104,9 @@ def test_a_long_queue_leaves_the_loop_its_turns(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_congestion_is_told_once_and_ends_with_the_queue(run: Run[None]) -> None:
+def test_congestion_is_signalled_once_and_ends_with_the_queue(run: Run[None]) -> None:
     async def scenario() -> None:
-        told: list[tuple[bool, int]] = []
+        signals: list[tuple[bool, int]] = []
 
         def script(event: Input, now: Now) -> list[Effect]:
             if len(node.handled) == 1:
@@ -113,15 +115,15 @@ def test_congestion_is_told_once_and_ends_with_the_queue(run: Run[None]) -> None
             return []
 
         node = ScriptedNode(script)
-        driver = driver_of(node, on_congestion=lambda congested: told.append((congested, len(node.handled))))
+        driver = driver_of(node, on_congestion=lambda congested: signals.append((congested, len(node.handled))))
         driver.feed(BytesReceived(1, b"first"))
-        await async_wait_until(lambda: len(told) == 2)
-        assert told == [(True, 1), (False, 2 * CONGESTED_INPUTS + 1)]
+        await async_wait_until(lambda: len(signals) == 2)
+        assert signals == [(True, 1), (False, 2 * CONGESTED_INPUTS + 1)]
 
     run(scenario())
 
 
-def test_the_deadline_brings_one_tick_and_never_early(run: Run[None]) -> None:
+def test_deadline_causes_one_tick_and_never_early(run: Run[None]) -> None:
     async def scenario() -> None:
         ticked = asyncio.Event()
         due_ns = 0
@@ -144,7 +146,7 @@ def test_the_deadline_brings_one_tick_and_never_early(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_an_earlier_deadline_replaces_a_later_one(run: Run[None]) -> None:
+def test_earlier_deadline_replaces_a_later_one(run: Run[None]) -> None:
     async def scenario() -> None:
         ticked = asyncio.Event()
 
@@ -165,8 +167,8 @@ def test_an_earlier_deadline_replaces_a_later_one(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_a_deadline_of_now_comes_round_by_the_loop(run: Run[None]) -> None:
-    """A node with sliced work asks for `now` again and again; others get their turn in between."""
+def test_immediate_deadline_yields_to_the_event_loop(run: Run[None]) -> None:
+    """A node with sliced work keeps returning the present as its deadline. Other tasks must run in between."""
 
     async def scenario() -> None:
         turns = 0
@@ -214,7 +216,7 @@ def test_ticks_are_not_starved_by_a_queue_that_never_empties(run: Run[None]) -> 
     run(scenario())
 
 
-def test_a_request_is_answered_by_its_reply(run: Run[None]) -> None:
+def test_requests_are_matched_with_their_replies(run: Run[None]) -> None:
     async def scenario() -> None:
         asked: list[Asked] = []
 
@@ -238,7 +240,7 @@ def answer_all(sizes: list[int], event: Input, now: Now) -> list[Effect]:
     return [Reply(each.request_id, "done") for each in asked if isinstance(each, Asked)]
 
 
-def test_requests_of_one_moment_are_one_input_of_a_bounded_size(run: Run[None]) -> None:
+def test_simultaneous_requests_are_batched_up_to_a_limit(run: Run[None]) -> None:
     async def scenario() -> None:
         sizes: list[int] = []
         driver = driver_of(ScriptedNode(partial(answer_all, sizes)))
@@ -249,7 +251,7 @@ def test_requests_of_one_moment_are_one_input_of_a_bounded_size(run: Run[None]) 
     run(scenario())
 
 
-def test_requests_are_gathered_as_long_as_each_turn_brings_more(run: Run[None]) -> None:
+def test_requests_are_batched_while_each_loop_turn_brings_more(run: Run[None]) -> None:
     async def scenario() -> None:
         sizes: list[int] = []
         driver = driver_of(ScriptedNode(partial(answer_all, sizes)))
@@ -269,7 +271,7 @@ def test_requests_are_gathered_as_long_as_each_turn_brings_more(run: Run[None]) 
     run(scenario())
 
 
-def test_a_reply_to_one_who_gave_up_is_dropped(run: Run[None]) -> None:
+def test_reply_to_a_cancelled_request_is_dropped(run: Run[None]) -> None:
     async def scenario() -> None:
         pending: list[int] = []
 
@@ -288,27 +290,27 @@ def test_a_reply_to_one_who_gave_up_is_dropped(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_the_store_advances_just_before_the_commit_is_handled(run: Run[None]) -> None:
+def test_store_advances_just_before_commit_done_is_handled(run: Run[None]) -> None:
     async def scenario() -> None:
-        story: list[str] = []
+        trace: list[str] = []
 
         def script(event: Input, now: Now) -> list[Effect]:
-            story.append(type(event).__name__)
+            trace.append(type(event).__name__)
             return [Commit(7, Batch())] if isinstance(event, Tick) else []
 
         def execute_effect(effect: Effect) -> None:
             driver.feed(BytesReceived(1, b"before"))
             driver.feed(CommitDone(7))
 
-        driver = driver_of(ScriptedNode(script), execute_effect=execute_effect, advance=lambda: story.append("advance"))
+        driver = driver_of(ScriptedNode(script), execute_effect=execute_effect, advance=lambda: trace.append("advance"))
         driver.feed(Tick())
-        assert story == ["Tick", "BytesReceived", "advance", "CommitDone"]
+        assert trace == ["Tick", "BytesReceived", "advance", "CommitDone"]
 
     run(scenario())
 
 
 @pytest.mark.parametrize("fault", [None, "the disk is full"])
-def test_a_node_that_stops_ends_the_driver(run: Run[None], fault: str | None) -> None:
+def test_stopped_node_ends_the_driver(run: Run[None], fault: str | None) -> None:
     async def scenario() -> None:
         node = ScriptedNode(lambda event, now: [Stopped(fault)] if isinstance(event, Stop) else [])
         driver = driver_of(node)
@@ -327,7 +329,7 @@ def test_a_node_that_stops_ends_the_driver(run: Run[None], fault: str | None) ->
 
 
 @pytest.mark.parametrize("where", ["node", "deadline", "execute_effect", "job"])
-def test_a_bug_ends_the_driver_with_a_line_and_a_traceback(
+def test_exception_ends_the_driver_and_logs_a_traceback(
     run: Run[None], where: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def scenario() -> None:

@@ -1,4 +1,4 @@
-"""Strangers cannot fill the log."""
+"""Peers cannot flood the log."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pychain.daemon.event_log import EventLog, logged_kinds
 from pychain.node.events import Notice, PeerDown, TransferAccepted, TransferDropped
 
 
-def test_a_crowd_writes_a_bounded_number_of_lines(caplog: pytest.LogCaptureFixture) -> None:
+def test_flood_of_peer_events_logs_a_bounded_number_of_lines(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level("INFO", "pychain")
     now = 0
     log = EventLog(lambda: now)
@@ -24,7 +24,7 @@ def test_a_crowd_writes_a_bounded_number_of_lines(caplog: pytest.LogCaptureFixtu
     assert 57_000 < left_out < 60_000
 
 
-def test_a_calm_node_leaves_nothing_out(caplog: pytest.LogCaptureFixture) -> None:
+def test_slow_peer_events_are_all_logged(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level("INFO", "pychain")
     now = 0
     log = EventLog(lambda: now)

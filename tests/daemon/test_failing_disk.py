@@ -1,4 +1,6 @@
-"""A node starts, or says why not, whichever step of writing fails or is interrupted; and then it starts again."""
+"""Whichever disk operation fails or is interrupted, a node either starts or reports why not. It can then start
+again.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +20,7 @@ ROOT = Path(__file__).parents[2]
 @pytest.mark.parametrize(
     "faults", [(errno.EINVAL, SIGINT), pytest.param((errno.EIO, errno.ENOSPC), marks=pytest.mark.wide)]
 )
-def test_a_node_starts_or_says_why_not(tmp_path: Path, faults: tuple[int, ...]) -> None:
+def test_disk_fault_during_startup_is_reported_and_recoverable(tmp_path: Path, faults: tuple[int, ...]) -> None:
     words = [sys.executable, "-m", "tests.daemon.starts", str(tmp_path), *(str(int(fault)) for fault in faults)]
     done = subprocess.run(words, cwd=ROOT, capture_output=True, text=True, timeout=240, check=False)
     assert done.returncode == 0, done.stderr

@@ -1,4 +1,4 @@
-"""Peers behind two routers that let nobody in: through a relay they agree to dial each other, and that works."""
+"""Hole punching: peers behind two NATs coordinate through a relay, and then dial each other directly."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ def node(place: nat.NatHost, directory: Path, **flags: object) -> Daemon:
     return Daemon(directory / place.name, inside=place.inside, network="dev", listen=listen, p2p_port=PORT, **flags)
 
 
-def told(daemon: Daemon, pattern: str) -> str:
-    """What the node's log tells, once it does."""
+def wait_for_log(daemon: Daemon, pattern: str) -> str:
+    """Wait for a pattern in the node's log. Returns its first group."""
     daemon.until(lambda: re.search(pattern, daemon.log) is not None)
     found = re.search(pattern, daemon.log)
     assert found is not None
@@ -56,25 +56,25 @@ def connects(source: nat.NatHost, host: str) -> bool:
 
 
 @pytest.mark.foreign
-def test_two_nodes_behind_routers_become_peers(places: Places, tmp_path: Path) -> None:
+def test_two_nodes_behind_nats_become_peers(places: Places, tmp_path: Path) -> None:
     public, home, other = places
     with node(public, tmp_path, relay_server=True).wait_ready() as relay:
-        address = told(relay, LISTENS)
+        address = wait_for_log(relay, LISTENS)
         with node(home, tmp_path, relay=[address]) as target, node(other, tmp_path).wait_ready() as caller:
-            through = told(target, THROUGH)
+            through = wait_for_log(target, THROUGH)
             assert connects(public, public.address)
             assert not connects(public, home.outer)
             command = [sys.executable, "-m", "pychain", "peers", "add", through, "--datadir", str(caller.datadir)]
             subprocess.run([*other.inside, *command], check=True, capture_output=True)
-            peer = told(caller, r"connected to (\S+)/p2p/" + through.rpartition("/")[2])
+            peer = wait_for_log(caller, r"connected to (\S+)/p2p/" + through.rpartition("/")[2])
             assert peer == f"/ip4/{home.outer}/tcp/{PORT}"
 
 
 @pytest.mark.long
 @pytest.mark.needs(*GO.needs)
 @pytest.mark.parametrize("version", [1, 2])
-def test_a_node_finds_out_whether_it_can_be_dialled(places: Places, tmp_path: Path, version: int) -> None:
-    """It asks thrice, which takes over a minute."""
+def test_node_detects_whether_it_can_be_dialled(places: Places, tmp_path: Path, version: int) -> None:
+    """The node asks three times, which takes over a minute."""
     public, home, _ = places
     options = ["relay", "public", f"listen=/ip4/{public.address}/tcp/4001", *(["autonat2"] if version == 2 else [])]
     with (
@@ -82,14 +82,14 @@ def test_a_node_finds_out_whether_it_can_be_dialled(places: Places, tmp_path: Pa
         node(home, tmp_path, bootstrap=[server.address]) as hidden,
         node(public, tmp_path, bootstrap=[server.address]) as open_node,
     ):
-        assert told(hidden, "(others cannot) connect to this node")
-        assert told(hidden, "through a relay: (.*)").startswith(server.address)
-        assert told(open_node, "(others can) connect to this node")
+        assert wait_for_log(hidden, "(others cannot) connect to this node")
+        assert wait_for_log(hidden, "through a relay: (.*)").startswith(server.address)
+        assert wait_for_log(open_node, "(others can) connect to this node")
 
 
 @pytest.mark.foreign
 @pytest.mark.needs(*GO.needs)
-def test_a_go_program_becomes_a_peer_by_a_go_relay(places: Places, tmp_path: Path) -> None:
+def test_go_peer_connects_through_a_go_relay(places: Places, tmp_path: Path) -> None:
     public, home, other = places
     listen = f"listen=/ip4/{{}}/tcp/{PORT}"
     with (
@@ -97,28 +97,28 @@ def test_a_go_program_becomes_a_peer_by_a_go_relay(places: Places, tmp_path: Pat
         node(home, tmp_path, relay=[relay.address]) as target,
         GO.start("punch", listen.format(other.address), inside=other.inside) as caller,
     ):
-        caller.ask("dialled", "dial", told(target, THROUGH))
+        caller.ask("dialled", "dial", wait_for_log(target, THROUGH))
         assert caller.ask("direct", "direct") == [f"/ip4/{home.outer}/tcp/{PORT}"]
-        becomes_a_peer(caller)
+        assert_becomes_peer(caller)
 
 
 @pytest.mark.foreign
 @pytest.mark.needs(*JS.needs)
-def test_a_public_program_is_called_back(places: Places, tmp_path: Path) -> None:
+def test_public_js_peer_is_dialled_back(places: Places, tmp_path: Path) -> None:
     """js-libp2p cannot punch holes over TCP, and need not where it can be dialled."""
     public, home, _ = places
     with (
         node(public, tmp_path, relay_server=True).wait_ready() as relay,
-        node(home, tmp_path, relay=[told(relay, LISTENS)]) as target,
+        node(home, tmp_path, relay=[wait_for_log(relay, LISTENS)]) as target,
         JS.start(f"listen=/ip4/{public.address}/tcp/4001", inside=public.inside) as caller,
     ):
-        caller.ask("dialled", "dial", told(target, THROUGH))
+        caller.ask("dialled", "dial", wait_for_log(target, THROUGH))
         caller.ask("direct", "direct")
-        becomes_a_peer(caller)
+        assert_becomes_peer(caller)
 
 
-def becomes_a_peer(program: Foreign) -> None:
-    """It opens the stream of the peer protocol, and gets the node's hello."""
+def assert_becomes_peer(program: Foreign) -> None:
+    """Open the stream of the peer protocol, and assert that the node sends its hello."""
     genesis = packaged_spec("dev").genesis_hash
     (answer,) = program.ask("exchanged", "exchange", PROTOCOL, hello(genesis).hex(), 60)
     assert genesis.hex() in answer

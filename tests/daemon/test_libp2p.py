@@ -1,4 +1,4 @@
-"""The switches for libp2p: by default a node answers it, and none does where the operator or the network says so."""
+"""A node accepts libp2p by default. The operator or the chain spec can switch it off."""
 
 from __future__ import annotations
 
@@ -34,15 +34,15 @@ def greeted(daemon: Daemon) -> bytes:
 
 
 @pytest.mark.parametrize("off", [None, "option", "network"])
-def test_a_node_answers_libp2p_unless_it_is_off(off: str | None, tmp_path: Path) -> None:
+def test_node_answers_libp2p_unless_it_is_switched_off(off: str | None, tmp_path: Path) -> None:
     flags: dict[str, Any] = {"network": network(tmp_path) if off == "network" else "dev", "libp2p": off != "option"}
     with Daemon(tmp_path / "node", **flags).wait_ready() as node:
         assert greeted(node) == (encode_line(HEADER) + encode_line(NOISE) if off is None else b"")
-        with WireClient(node.p2p) as peer:  # its own protocol is spoken in any case
+        with WireClient(node.p2p) as peer:  # the node's own protocol works in every case
             assert peer.until("hello").fields[7] == (off is None), "the service bit of libp2p"
 
 
-def test_a_bootstrap_peer_needs_libp2p(tmp_path: Path) -> None:
+def test_bootstrap_peer_needs_libp2p(tmp_path: Path) -> None:
     place = {"datadir": str(tmp_path), "bootstrap": BOOTSTRAP}
     assert [str(each) for each in load_settings(place, {}).bootstrap] == BOOTSTRAP
     for off in ({"libp2p": False}, {"network": network(tmp_path)}):

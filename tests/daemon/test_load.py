@@ -28,7 +28,7 @@ def submit(node: Daemon, count: int) -> None:
     ("count", "pause_s"),
     [(3000, 0), pytest.param(12_000, 3, marks=pytest.mark.wide), pytest.param(12_000, 30, marks=pytest.mark.long)],
 )
-def test_a_peer_gets_every_transfer_and_stays_connected(tmp_path, count, pause_s):
+def test_peer_receives_every_transfer_and_stays_connected(tmp_path, count, pause_s):
     spec = tmp_path / "busy.toml"
     spec.write_text(NETWORK.toml())
     with (

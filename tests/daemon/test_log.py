@@ -1,4 +1,4 @@
-"""The log: every event has its line, both formats hold whatever peers write, files rotate."""
+"""The log has a line for every event, stays intact whatever text peers send, and rotates its files."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def log_file(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Path]:
 
 
 @pytest.mark.parametrize(("event", "level", "line"), EVENTS)
-def test_an_event_has_a_level_and_a_line(event: Event, level: str, line: str) -> None:
+def test_event_has_the_expected_level_and_text(event: Event, level: str, line: str) -> None:
     number, text, fields = describe(event)
     assert logging.getLevelName(number).lower() == level
     assert text == line
@@ -96,7 +96,7 @@ def test_text_lines_have_utc_time_level_and_message(log_file: Path) -> None:
 
 
 @pytest.mark.parametrize("log_file", ["text"], indirect=True)
-def test_transfers_are_worded_where_somebody_wants_to_read_of_them(log_file: Path) -> None:
+def test_transfer_events_are_logged_only_at_debug_level(log_file: Path) -> None:
     log_event(TransferAccepted(TRANSFER))
     logging.getLogger("pychain").setLevel(logging.INFO)
     log_event(TransferDropped(TRANSFER, "expired"))
@@ -113,7 +113,7 @@ def test_json_lines_carry_the_fields(log_file: Path) -> None:
 
 
 @pytest.mark.parametrize("log_file", ["text", "json"], indirect=True)
-def test_a_peer_cannot_forge_a_line_or_steer_a_terminal(log_file: Path) -> None:
+def test_peer_cannot_forge_log_lines_or_send_terminal_escapes(log_file: Path) -> None:
     agent = "/evil/\n2026-11-20T12:00:00.000Z error all is lost\x1b[2J\r\u202e\x85\u2028"
     log_event(PeerUp(1, "/ip4/192.0.2.1/tcp/1", True, agent))
     content = log_file.read_text(encoding="utf-8")
@@ -125,7 +125,7 @@ def test_a_peer_cannot_forge_a_line_or_steer_a_terminal(log_file: Path) -> None:
 
 
 @pytest.mark.parametrize("log_file", ["text", "json"], indirect=True)
-def test_tracebacks_are_told_line_by_line(log_file: Path) -> None:
+def test_tracebacks_are_logged_line_by_line_and_escaped(log_file: Path) -> None:
     try:
         raise ValueError("first\nsecond\x1b[0m")
     except ValueError:
@@ -140,7 +140,7 @@ def test_tracebacks_are_told_line_by_line(log_file: Path) -> None:
 
 
 @given(text=st.text(st.characters()))
-def test_any_text_becomes_printable(text: str) -> None:
+def test_arbitrary_text_becomes_printable(text: str) -> None:
     shown = printable(text)
     assert shown.isprintable()
     assert shown == text or not text.isprintable()
@@ -148,20 +148,20 @@ def test_any_text_becomes_printable(text: str) -> None:
 
 @given(text=st.text(st.characters()))
 @pytest.mark.parametrize("formatter", [TextFormatter(), JsonFormatter()])
-def test_any_message_is_one_line(formatter: logging.Formatter, text: str) -> None:
+def test_arbitrary_message_is_formatted_as_one_line(formatter: logging.Formatter, text: str) -> None:
     record = logging.LogRecord("pychain", logging.INFO, "", 0, "%s", (text,), None)
     assert len(formatter.format(record).splitlines()) == 1
 
 
 @pytest.mark.parametrize("log_file", ["text"], indirect=True)
-def test_libraries_are_heard_from_warnings_on(log_file: Path) -> None:
+def test_libraries_are_logged_only_from_warning_level(log_file: Path) -> None:
     logging.getLogger("asyncio").info("chatter")
     logging.getLogger("asyncio").warning("trouble")
     logging.getLogger("pychain.p2p").debug("detail")
     assert [line.split(maxsplit=2)[2] for line in log_file.read_text().splitlines()] == ["trouble", "detail"]
 
 
-def test_without_a_file_lines_go_to_standard_error(capsys: pytest.CaptureFixture[str]) -> None:
+def test_log_goes_to_standard_error_without_a_file(capsys: pytest.CaptureFixture[str]) -> None:
     handler = set_up_log("info", "text")
     log_event(Notice("info", "hello"))
     close_log(handler)
@@ -172,7 +172,7 @@ def test_without_a_file_lines_go_to_standard_error(capsys: pytest.CaptureFixture
 
 
 @pytest.mark.parametrize("log_file", ["text"], indirect=True)
-def test_a_log_that_was_moved_or_deleted_begins_again(log_file: Path) -> None:
+def test_moved_or_deleted_log_file_is_recreated(log_file: Path) -> None:
     log_event(Notice("info", "one"))
     moved = log_file.rename(log_file.with_name("moved"))
     log_event(Notice("info", "two"))
@@ -181,14 +181,14 @@ def test_a_log_that_was_moved_or_deleted_begins_again(log_file: Path) -> None:
     reopen_log()
     assert log_file.read_text() == ""
     log_file.unlink()
-    log_file.mkdir()  # where none can be opened, the old one goes on
+    log_file.mkdir()  # if no file can be opened, the old one stays in use
     log_event(Notice("info", "three"))
     log_file.rmdir()
     log_event(Notice("info", "four"))
     assert log_file.read_text().endswith("four\n")
 
 
-def test_a_file_is_rotated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_log_file_is_rotated_at_its_size_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_module, "LOG_FILE_BYTES", 2000)
     handler = set_up_log("info", "text", tmp_path / "node.log")
     for number in range(200):

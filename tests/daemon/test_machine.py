@@ -26,14 +26,14 @@ from pychain.system.threads import lower_priority, set_os_thread_name
 from tests.conftest import Run
 
 
-def test_the_clock_shows_the_machine_s_time() -> None:
+def test_clock_returns_the_system_time() -> None:
     clock = Clock()
     before, now, after = time.monotonic_ns(), clock.now(), time.monotonic_ns()
     assert before <= now.mono_ns <= after
     assert abs(now.wall_s - time.time()) < 60
 
 
-def test_a_mocked_clock_stands_still_and_leaves_the_monotonic_time_alone() -> None:
+def test_mocked_clock_freezes_only_the_wall_time() -> None:
     clock = Clock()
     clock.mock(12345)
     first, second = clock.now(), clock.now()
@@ -44,15 +44,15 @@ def test_a_mocked_clock_stands_still_and_leaves_the_monotonic_time_alone() -> No
     assert clock.mocked_s is None
 
 
-def test_entropy_is_fresh() -> None:
+def test_system_entropy_does_not_repeat() -> None:
     entropy = SystemEntropy()
     assert len({entropy.bytes(16) for _ in range(100)}) == 100
     assert len(entropy.bytes(0)) == 0
 
 
 @pytest.mark.parametrize(("soft", "hard", "expected"), [(64, 256, 256), (256, 256, 256)])
-def test_the_descriptor_limit_is_raised_to_the_hard_one(soft: int, hard: int, expected: int) -> None:
-    """In a process of its own: limits that were lowered cannot be raised again."""
+def test_descriptor_limit_is_raised_to_the_hard_limit(soft: int, hard: int, expected: int) -> None:
+    """The test needs its own process, because a lowered hard limit cannot be raised again."""
     program = (
         "import resource; from pychain.daemon.rlimit import raise_descriptor_limit; "
         f"resource.setrlimit(resource.RLIMIT_NOFILE, ({soft}, {hard})); "
@@ -62,7 +62,7 @@ def test_the_descriptor_limit_is_raised_to_the_hard_one(soft: int, hard: int, ex
     assert done.stdout.split() == [str(expected)] * 2
 
 
-def test_the_descriptor_limit_is_never_lowered() -> None:
+def test_descriptor_limit_is_never_lowered() -> None:
     program = (
         "import resource; from pychain.daemon.rlimit import raise_descriptor_limit; "
         "before = resource.getrlimit(resource.RLIMIT_NOFILE); limit = raise_descriptor_limit(); "
@@ -73,18 +73,18 @@ def test_the_descriptor_limit_is_never_lowered() -> None:
     assert resource.getrlimit(resource.RLIMIT_NOFILE)[0] != 0
 
 
-def test_a_thread_s_priority_is_its_own() -> None:
-    """Where the system has priorities of threads, the thread is idle and this one is as it was."""
-    said: list[tuple[str | None, int | None]] = []
+def test_lowering_priority_affects_only_the_calling_thread() -> None:
+    """On systems with thread priorities, the other thread gets idle priority and this thread keeps its own."""
+    results: list[tuple[str | None, int | None]] = []
 
     def lower() -> None:
         how = lower_priority()
-        said.append((how, os.sched_getscheduler(0) if hasattr(os, "sched_getscheduler") else None))
+        results.append((how, os.sched_getscheduler(0) if hasattr(os, "sched_getscheduler") else None))
 
     thread = threading.Thread(target=lower)
     thread.start()
     thread.join()
-    ((how, policy),) = said
+    ((how, policy),) = results
     if sys.platform.startswith("linux"):
         assert how in ("idle", "nice")
         assert how != "idle" or policy == os.SCHED_IDLE
@@ -94,21 +94,21 @@ def test_a_thread_s_priority_is_its_own() -> None:
 
 
 @pytest.mark.linux("the names of threads in /proc")
-def test_a_thread_s_name_is_seen_by_the_system() -> None:
+def test_thread_name_is_visible_to_the_system() -> None:
     seen: list[str] = []
 
-    def look() -> None:
+    def callback() -> None:
         set_os_thread_name()
         seen.append(Path(f"/proc/self/task/{threading.get_native_id()}/comm").read_text().strip())
 
     for name in ("mine-0", "a-very-long-name-of-a-thread"):
-        thread = threading.Thread(target=look, name=name)
+        thread = threading.Thread(target=callback, name=name)
         thread.start()
         thread.join()
     assert seen == ["mine-0", "a-very-long-nam"]
 
 
-def test_the_hottest_sensor_of_the_cpu_counts(tmp_path: Path) -> None:
+def test_cpu_temperature_is_that_of_the_hottest_cpu_sensor(tmp_path: Path) -> None:
     assert cpu_temperature(tmp_path) is None
     for place, (driver, *millidegrees) in enumerate(
         [("nvme", "99000"), ("k10temp", "61125", "58000"), ("coretemp", "no number")]
@@ -121,7 +121,7 @@ def test_the_hottest_sensor_of_the_cpu_counts(tmp_path: Path) -> None:
     assert cpu_temperature(tmp_path) == 61.125
 
 
-def test_the_identity_stays_and_is_private(tmp_path: Path) -> None:
+def test_node_identity_is_persistent_and_private(tmp_path: Path) -> None:
     first, second = (load_identity(tmp_path, SystemEntropy()) for _ in range(2))
     assert first.peer_id == second.peer_id
     assert first.proof != second.proof, "the key of the handshake lives as long as the process"
@@ -130,7 +130,7 @@ def test_the_identity_stays_and_is_private(tmp_path: Path) -> None:
     assert [path.name for path in tmp_path.iterdir()] == [KEY_FILE]
 
 
-def test_a_damaged_identity_is_one_line(tmp_path: Path) -> None:
+def test_damaged_identity_file_gives_a_clear_error(tmp_path: Path) -> None:
     (tmp_path / KEY_FILE).write_bytes(b"short")
     with pytest.raises(ConfigError, match="is not a node key: it has 5 bytes, not 32"):
         load_identity(tmp_path, SystemEntropy())
@@ -143,7 +143,7 @@ def work(seconds: float) -> None:
         pass
 
 
-def test_the_watchdog_sees_a_stall(run: Run[None]) -> None:
+def test_watchdog_detects_a_stalled_loop(run: Run[None]) -> None:
     async def scenario() -> None:
         watchdog = LoopWatchdog(asyncio.get_running_loop())
         watchdog.start()
@@ -152,26 +152,26 @@ def test_the_watchdog_sees_a_stall(run: Run[None]) -> None:
         assert watchdog.stalls >= 1
         assert watchdog.worst_s > STALL_S
         watchdog.stop()
-        looks = watchdog.checks
+        checks_before = watchdog.checks
         await asyncio.sleep(5 * PERIOD_S)
-        assert watchdog.checks == looks
+        assert watchdog.checks == checks_before
 
     run(scenario())
 
 
-def test_the_watchdog_rests_while_the_loop_does(run: Run[None]) -> None:
+def test_watchdog_polls_less_often_while_the_loop_is_idle(run: Run[None]) -> None:
     async def scenario() -> None:
-        rested = asyncio.Event()
+        idle = asyncio.Event()
 
-        def look(_late_ns: int) -> None:
+        def callback(_late_ns: int) -> None:
             if watchdog.period_s == IDLE_PERIOD_S:
-                rested.set()
+                idle.set()
 
-        watchdog = LoopWatchdog(asyncio.get_running_loop(), look)
+        watchdog = LoopWatchdog(asyncio.get_running_loop(), callback)
         watchdog.start()
-        await rested.wait()
-        looks = watchdog.checks
-        while watchdog.checks == looks:
+        await idle.wait()
+        checks_before = watchdog.checks
+        while watchdog.checks == checks_before:
             work(PERIOD_S)
             await asyncio.sleep(0)
         assert watchdog.period_s == PERIOD_S
@@ -191,7 +191,7 @@ def test_the_watchdog_rests_while_the_loop_does(run: Run[None]) -> None:
         ({"cpu/cpu.cfs_quota_us": "-1\n", "cpu/cpu.cfs_period_us": "100000\n"}, 8),
     ],
 )
-def test_the_cpu_quota_of_a_container_counts(
+def test_usable_cpus_respect_the_container_quota(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, files: dict[str, str], expected: int
 ) -> None:
     monkeypatch.setattr(os, "sched_getaffinity", lambda _: range(8), raising=False)
@@ -202,7 +202,7 @@ def test_the_cpu_quota_of_a_container_counts(
 
 
 @pytest.mark.needs("ps")
-def test_the_dashboard_gets_its_process_metrics_without_proc() -> None:
+def test_process_metrics_are_available_without_proc() -> None:
     values = {sample.name: sample.value for metric in collect_without_proc() for sample in metric.samples}
     dashboard = (Path(__file__).parents[2] / "docs" / "grafana" / "pychain.json").read_text("utf-8")
     assert set(values) == set(re.findall(r"\bprocess_\w+", dashboard))

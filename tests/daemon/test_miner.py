@@ -48,7 +48,7 @@ def template(bits: int = EASY_BITS, height: int = 1, time: int = GENESIS_TIME + 
     )
 
 
-class Mine:
+class MinerHarness:
     """A miner, the blocks it found, and the bugs it reported."""
 
     def __init__(self, threads: int) -> None:
@@ -60,30 +60,30 @@ class Mine:
 
 
 @pytest.fixture(params=["native", "reference"])
-def mine(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[int], Mine]]:
+def mine(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[int], MinerHarness]]:
     """Makes miners on each implementation of the search; whatever they do, they must end without a bug."""
     if request.param == "reference":
         stand_in = SimpleNamespace(search_rolling=reference.search_rolling, compiled=False)
         monkeypatch.setattr(threads_module, "native", stand_in)
-    mines: list[Mine] = []
+    harnesses: list[MinerHarness] = []
 
-    def make(threads: int) -> Mine:
-        mines.append(Mine(threads))
-        return mines[-1]
+    def make(threads: int) -> MinerHarness:
+        harnesses.append(MinerHarness(threads))
+        return harnesses[-1]
 
     yield make
-    for each in mines:
+    for each in harnesses:
         each.miner.close()
         assert each.failures.empty()
     assert [thread.name for thread in threading.enumerate() if thread.name.startswith("mine-")] == []
 
 
-def test_mined_blocks_are_valid_and_pay_the_recipient(mine: Callable[[int], Mine]) -> None:
-    shop = mine(2)
+def test_mined_blocks_are_valid_and_pay_the_recipient(mine: Callable[[int], MinerHarness]) -> None:
+    harness = mine(2)
     hashes = set()
     for height in range(1, 20):
-        shop.miner.start(template(height=height), RECIPIENT)
-        block = shop.found.get(timeout=TIMEOUT_S)
+        harness.miner.start(template(height=height), RECIPIENT)
+        block = harness.found.get(timeout=TIMEOUT_S)
         semantic.verify_block(SPEC, block.raw)
         coinbase = semantic.coinbase_of(block)
         assert (coinbase.height, coinbase.recipient, coinbase.amount) == (height, RECIPIENT, 5_000_000_000)
@@ -92,43 +92,43 @@ def test_mined_blocks_are_valid_and_pay_the_recipient(mine: Callable[[int], Mine
     assert len(hashes) == 19
 
 
-def test_a_template_yields_one_block(mine: Callable[[int], Mine]) -> None:
-    shop = mine(4)
-    shop.miner.start(template(), RECIPIENT)
-    shop.found.get(timeout=TIMEOUT_S)
+def test_template_yields_only_one_block(mine: Callable[[int], MinerHarness]) -> None:
+    harness = mine(4)
+    harness.miner.start(template(), RECIPIENT)
+    harness.found.get(timeout=TIMEOUT_S)
     time.sleep(0.05)
-    assert shop.found.empty()
+    assert harness.found.empty()
 
 
-def test_a_header_is_never_older_than_its_template(mine: Callable[[int], Mine]) -> None:
-    shop = mine(1)
-    shop.miner.start(template(time=GENESIS_TIME + 500), RECIPIENT)
-    assert shop.found.get(timeout=TIMEOUT_S).header.time == GENESIS_TIME + 500
+def test_header_is_never_older_than_its_template(mine: Callable[[int], MinerHarness]) -> None:
+    harness = mine(1)
+    harness.miner.start(template(time=GENESIS_TIME + 500), RECIPIENT)
+    assert harness.found.get(timeout=TIMEOUT_S).header.time == GENESIS_TIME + 500
 
 
-def test_a_new_template_replaces_a_hopeless_one(mine: Callable[[int], Mine]) -> None:
-    shop = mine(2)
-    shop.miner.start(template(HOPELESS_BITS), RECIPIENT)
-    wait_until(lambda: shop.miner.hashes > 10_000)
-    assert shop.miner.hash_rate() > 0
-    shop.miner.start(template(height=2), RECIPIENT)
-    coinbase = semantic.coinbase_of(shop.found.get(timeout=TIMEOUT_S))
+def test_new_template_replaces_the_current_search(mine: Callable[[int], MinerHarness]) -> None:
+    harness = mine(2)
+    harness.miner.start(template(HOPELESS_BITS), RECIPIENT)
+    wait_until(lambda: harness.miner.hashes > 10_000)
+    assert harness.miner.hash_rate() > 0
+    harness.miner.start(template(height=2), RECIPIENT)
+    coinbase = semantic.coinbase_of(harness.found.get(timeout=TIMEOUT_S))
     assert coinbase.height == 2
 
 
-def test_stopping_ends_the_search_and_starting_begins_it_again(mine: Callable[[int], Mine]) -> None:
-    shop = mine(2)
-    shop.miner.start(template(HOPELESS_BITS), RECIPIENT)
-    wait_until(lambda: shop.miner.hashes > 0)
-    shop.miner.stop()
-    assert shop.miner.template is None
-    assert shop.miner.hash_rate() == 0
-    shop.miner.start(template(), RECIPIENT)
-    assert shop.found.get(timeout=TIMEOUT_S)
+def test_miner_can_be_stopped_and_started_again(mine: Callable[[int], MinerHarness]) -> None:
+    harness = mine(2)
+    harness.miner.start(template(HOPELESS_BITS), RECIPIENT)
+    wait_until(lambda: harness.miner.hashes > 0)
+    harness.miner.stop()
+    assert harness.miner.template is None
+    assert harness.miner.hash_rate() == 0
+    harness.miner.start(template(), RECIPIENT)
+    assert harness.found.get(timeout=TIMEOUT_S)
 
 
 def test_threads_share_the_work_without_overlap(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Every search is written down: no header (nonce aside) is ever searched twice at one nonce."""
+    """Every search is recorded, and no header may be searched twice with the same nonce."""
     tried: list[tuple[bytes, int, int]] = []
 
     def search(
@@ -140,11 +140,11 @@ def test_threads_share_the_work_without_overlap(monkeypatch: pytest.MonkeyPatch)
 
     monkeypatch.setattr(threads_module, "native", SimpleNamespace(search_rolling=search, compiled=False))
     monkeypatch.setattr(threads_module, "NONCES", 20_000)  # so that threads run through many coinbases
-    shop, other = Mine(3), Mine(1)
-    for each in (shop, other):  # two nodes that mine to one key on one parent
+    harness, other = MinerHarness(3), MinerHarness(1)
+    for each in (harness, other):  # two nodes that mine to one key on one parent
         each.miner.start(template(HOPELESS_BITS), RECIPIENT)
     wait_until(lambda: len(tried) > 500)
-    for each in (shop, other):
+    for each in (harness, other):
         each.miner.close()
         assert each.failures.empty()
     spans: dict[bytes, list[tuple[int, int]]] = {}
@@ -158,7 +158,7 @@ def test_threads_share_the_work_without_overlap(monkeypatch: pytest.MonkeyPatch)
     assert max(end for _, _, end in tried) == 20_000
 
 
-def test_slices_grow_to_their_span_and_stay_within_the_nonces() -> None:
+def test_slice_size_adapts_to_its_duration_within_the_nonce_range() -> None:
     assert threads_module._next_slice(1 << 12, NS // 1000, 1 << 12) == 1 << 14
     assert threads_module._next_slice(1 << 20, NS // 4, 1 << 20) == 1 << 20
     assert threads_module._next_slice(1 << 20, NS, 1 << 20) == 1 << 18
@@ -166,16 +166,16 @@ def test_slices_grow_to_their_span_and_stay_within_the_nonces() -> None:
     assert threads_module._next_slice(10, NS, 1 << 20) == 1 << 20  # stopped early: nothing learnt
 
 
-def test_a_bug_on_a_mining_thread_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_exception_on_a_mining_thread_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     def broken(*_: Any) -> tuple[None, int]:
         raise ZeroDivisionError
 
     monkeypatch.setattr(threads_module, "native", SimpleNamespace(search_rolling=broken, compiled=False))
-    shop = Mine(1)
-    shop.miner.start(template(), RECIPIENT)
-    assert isinstance(shop.failures.get(timeout=TIMEOUT_S), ZeroDivisionError)
-    shop.miner.close()
+    harness = MinerHarness(1)
+    harness.miner.start(template(), RECIPIENT)
+    assert isinstance(harness.failures.get(timeout=TIMEOUT_S), ZeroDivisionError)
+    harness.miner.close()
 
 
-def test_searches_use_the_door_to_the_native_core() -> None:
+def test_mining_threads_use_the_native_module() -> None:
     assert threads_module.native is native

@@ -17,7 +17,7 @@ from pychain.wallet.keystore import KeystoreError
 from pychain.wallet.keystore.faucet import read_faucet_key
 
 
-def test_the_spec_of_a_closed_network(tmp_path: Path) -> None:
+def test_closed_network_spec_has_the_expected_defaults(tmp_path: Path) -> None:
     made = new_network("class-7b_of-chemistry", block_time_s=20, hash_rate=5e6)
     spec = Rulebook(parse_spec(made.spec_text)).spec
     (tmp_path / "faucet.key").write_bytes(made.faucet_file)
@@ -30,7 +30,7 @@ def test_the_spec_of_a_closed_network(tmp_path: Path) -> None:
     assert 20000 <= spec.p2p_port == spec.api_port - 1 <= 29998
 
 
-def test_an_open_network_has_no_free_transfers_and_a_measured_difficulty() -> None:
+def test_open_network_has_no_free_transfers_and_a_measured_difficulty() -> None:
     spec = parse_spec(new_network("42", port=4000, closed=False).spec_text)
     assert (spec.hrp, spec.p2p_port, spec.free_transfers, spec.max_pending_per_account) == ("net", 4000, None, None)
     assert work_from_bits(spec.genesis_bits) > 1000
@@ -51,7 +51,7 @@ def test_node_defaults_have_limits(line: str) -> None:
         parse_spec(text.replace("mine_load = 0.1", line))
 
 
-def test_the_error_for_a_damaged_faucet_key_does_not_quote_it(tmp_path: Path) -> None:
+def test_damaged_faucet_key_is_not_quoted_in_the_error(tmp_path: Path) -> None:
     (tmp_path / "faucet.key").write_text('{"format": "pychain-faucet-key", "version": 1, "5ec2e7": 1}')
     with pytest.raises(KeystoreError, match="damaged") as raised:
         read_faucet_key(tmp_path / "faucet.key")

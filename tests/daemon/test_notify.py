@@ -35,7 +35,7 @@ def lines(path: Path) -> list[str]:
     return path.read_text().split() if path.exists() else []
 
 
-def test_a_command_for_each_tip_and_each_transaction_of_the_watched_accounts(tmp_path: Path) -> None:
+def test_commands_run_for_each_tip_and_each_watched_transaction(tmp_path: Path) -> None:
     blocks, transactions = tmp_path / "blocks", tmp_path / "transactions"
     settings = {"blocknotify": f"echo %s >> '{blocks}'", "walletnotify": f"echo %s >> '{transactions}'"}
     with Daemon(tmp_path / "node", network="dev", watch=[PAYEE, MINER], **settings).wait_ready() as node:
@@ -52,26 +52,26 @@ def test_a_command_for_each_tip_and_each_transaction_of_the_watched_accounts(tmp
         assert node.stop() == 0
 
 
-def test_a_command_that_fails_is_told(tmp_path: Path) -> None:
+def test_failing_command_is_logged(tmp_path: Path) -> None:
     with Daemon(tmp_path / "node", network="dev", blocknotify="exit 3").wait_ready() as node:
         node.rpc("generatetoaddress", 1, MINER)
         node.until(lambda: "blocknotify: the command `exit 3` failed with exit code 3" in node.log)
         assert node.stop() == 0
 
 
-def test_commands_that_hang_hold_up_no_others(tmp_path: Path) -> None:
-    told = tmp_path / "told"
-    hanging = {"blocknotify": f"echo %s >> '{told}'; sleep 600", "notify_timeout_s": 1}
+def test_hanging_commands_do_not_block_others(tmp_path: Path) -> None:
+    output = tmp_path / "told"
+    hanging = {"blocknotify": f"echo %s >> '{output}'; sleep 600", "notify_timeout_s": 1}
     impatient = "from pychain.daemon import notify; notify.SLOW_S = 0.05"
     with Daemon(tmp_path / "node", impatient, network="dev", **hanging).wait_ready() as node:
         mined = node.rpc("generatetoaddress", 2 * MAX_RUNNING, MINER)
-        node.until(lambda: sorted(lines(told)) == sorted(mined))
+        node.until(lambda: sorted(lines(output)) == sorted(mined))
         node.until(lambda: node.log.count("timed out after 1 s") == len(mined))
         assert node.log.count("is still running after 0.05 s") == len(mined)
         assert node.stop() == 0
 
 
-def test_the_log_names_the_setting_of_a_command_that_hangs(tmp_path: Path) -> None:
+def test_log_names_the_setting_of_a_hanging_command(tmp_path: Path) -> None:
     hanging = {"blocknotify": "sleep 600", "walletnotify": "sleep 601", "watch": [MINER], "notify_timeout_s": 1}
     with Daemon(tmp_path / "node", network="dev", **hanging).wait_ready() as node:
         node.rpc("generatetoaddress", 1, MINER)
@@ -82,8 +82,10 @@ def test_the_log_names_the_setting_of_a_command_that_hangs(tmp_path: Path) -> No
 
 
 def commands(monkeypatch: pytest.MonkeyPatch, payments: Sequence[Transfer], *, behind: bool, age_s: int) -> list[str]:
-    """What is run for a block with these payments. behind: whether the node is syncing; age_s: that of its last block
-    when it started. The processes themselves are left out."""
+    """Returns the commands that are run for a block with these payments, without starting any process.
+
+    `behind` is True if the node is syncing. `age_s` is the age of its tip when it started.
+    """
     header = new_header(1, bytes(32), bytes(32), 1_700_000_000, 0x207FFFFF, 0)
     begun: list[str] = []
 
@@ -91,7 +93,7 @@ def commands(monkeypatch: pytest.MonkeyPatch, payments: Sequence[Transfer], *, b
         begun.append(command)
         return Mock(wait=AsyncMock(return_value=0))
 
-    async def tell() -> None:
+    async def run_notifier() -> None:
         tasks: list[asyncio.Task[None]] = []
         backend = Mock(spawn=lambda coroutine: tasks.append(asyncio.create_task(coroutine)))
         backend.queries.sync.return_value.behind = behind
@@ -100,13 +102,13 @@ def commands(monkeypatch: pytest.MonkeyPatch, payments: Sequence[Transfer], *, b
         backend.body = AsyncMock(return_value=new_block(header, payments).raw)
         backend.run_in_thread = AsyncMock(side_effect=lambda work: work())
         Notifier(backend, "block", "%s", [PAID], 3600)
-        (hear,) = backend.listen.call_args.args
-        hear(NewTip(header, 8, (), (header.hash,)))
+        (listener,) = backend.listen.call_args.args
+        listener(NewTip(header, 8, (), (header.hash,)))
         for task in tasks:  # each may begin others
             await task
 
     monkeypatch.setattr(notify, "start_command", begin)
-    asyncio.run(tell())
+    asyncio.run(run_notifier())
     return begun
 
 
@@ -114,23 +116,23 @@ def payments(count: int) -> list[Transfer]:
     return [new_transfer(transfer_body(bytes(32), number, PAID, 1, 0, b""), bytes(64)) for number in range(count)]
 
 
-def test_every_payment_of_a_full_block_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_payment_of_a_full_block_is_notified(monkeypatch: pytest.MonkeyPatch) -> None:
     paid = payments(3000)
     assert commands(monkeypatch, paid, behind=False, age_s=0) == ["block", *(hash_hex(each.txid) for each in paid)]
 
 
-def test_a_sync_tells_of_payments_only_after_a_pause(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_sync_notifies_payments_only_after_a_short_downtime(monkeypatch: pytest.MonkeyPatch) -> None:
     paid = payments(1)
     assert commands(monkeypatch, paid, behind=True, age_s=86_400) == [hash_hex(paid[0].txid)]
     assert commands(monkeypatch, paid, behind=True, age_s=86_400 * 365) == []
 
 
-def test_a_whole_wallet_can_be_watched() -> None:
+def test_whole_wallet_can_be_watched() -> None:
     settings = load_settings({"network": "dev", "walletnotify": "true", "watch": [PAYEE] * MAX_ACCOUNTS}, {})
     assert len(settings.watched) == MAX_ACCOUNTS
 
 
-def test_a_command_for_transactions_needs_accounts() -> None:
+def test_walletnotify_and_watch_require_each_other() -> None:
     for settings in ({"walletnotify": "true"}, {"watch": [PAYEE]}):
         with pytest.raises(ConfigError, match=r"walletnotify.*watch"):
             load_settings({"network": "dev", **settings}, {})

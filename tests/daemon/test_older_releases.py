@@ -1,4 +1,4 @@
-"""Nodes of earlier releases, run from this repository's history, beside a node of today."""
+"""Nodes of earlier releases, run from this repository's history, together with a current node."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def trees(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
 
 @pytest.fixture
 def start(trees: dict[str, Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
-    """Starts a node of a release, or of today, on a directory of this name."""
+    """Returns a function that starts a node of a release, or a current node, on a directory with the given name."""
     with ExitStack() as stack:
 
         def run(name: str, release: str | None = None, network: str = "dev", **flags: Any) -> Daemon:
@@ -61,7 +61,7 @@ def start(trees: dict[str, Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatc
 
 @pytest.mark.long
 @pytest.mark.parametrize("old_dials", [True, False])
-def test_the_first_release_hears_that_its_peer_is_newer(start: Start, old_dials: bool) -> None:
+def test_release_0_1_learns_that_its_peer_is_newer(start: Start, old_dials: bool) -> None:
     if old_dials:
         today = start("today")
         old = start("old", FIRST, connect=[today.p2p])
@@ -77,7 +77,7 @@ def test_the_first_release_hears_that_its_peer_is_newer(start: Start, old_dials:
 
 @pytest.mark.long
 @pytest.mark.parametrize("old_dials", [True, False])
-def test_the_second_release_is_a_peer(start: Start, old_dials: bool) -> None:
+def test_release_0_2_exchanges_blocks_with_the_current_version(start: Start, old_dials: bool) -> None:
     first = start("first", SECOND if not old_dials else None)
     second = start("second", SECOND if old_dials else None, connect=[first.p2p])
     key = "dpyc14lnfnq3sfzn9h8kxulzsy37mcfjnmu2y0s5z7g4nhqz2j499mcjs84tjsq"
@@ -90,7 +90,7 @@ def test_the_second_release_is_a_peer(start: Start, old_dials: bool) -> None:
 
 
 @pytest.mark.long
-def test_two_nodes_of_the_first_release_meet_again_after_an_upgrade(start: Start) -> None:
+def test_nodes_of_release_0_1_reconnect_after_an_upgrade(start: Start) -> None:
     before = [start("a", FIRST), start("b", FIRST)]
     ports = [int(node.p2p.rpartition(":")[2]) for node in before]
     before[0].rpc("addnode", before[1].p2p, "onetry")
@@ -102,7 +102,7 @@ def test_two_nodes_of_the_first_release_meet_again_after_an_upgrade(start: Start
 
 
 @pytest.mark.long
-def test_the_second_release_hears_of_new_rules_before_they_come(start: Start, tmp_path: Path) -> None:
+def test_release_0_2_is_warned_before_an_upgrade_activates(start: Start, tmp_path: Path) -> None:
     spec = tmp_path / "dev.toml"
     packaged = (ROOT / "pychain" / "chain" / "networks" / "dev.toml").read_text("utf-8")
     spec.write_text(f"{packaged}\n[upgrades]\nmax_block_bytes = {{ height = 500, value = 8000000 }}\n")

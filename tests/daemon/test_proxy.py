@@ -1,4 +1,6 @@
-"""Nodes behind a SOCKS5 proxy: all that they dial goes through it, by name; a strict double, and microsocks."""
+"""A node behind a SOCKS5 proxy dials everything through it, by name. The proxies are a strict test double and
+microsocks.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +31,7 @@ ONION = "pychainpychainpychainpychainpychainpychainpychainpychain.onion"
         ("socks5://me:a%40b%3Ac@proxy.example:1", Proxy("proxy.example", 1, "me", "a@b:c")),
     ],
 )
-def test_urls(url: str, proxy: Proxy) -> None:
+def test_proxy_urls_are_parsed(url: str, proxy: Proxy) -> None:
     assert Proxy.parse(url) == proxy
 
 
@@ -48,7 +50,7 @@ def test_urls(url: str, proxy: Proxy) -> None:
         f"socks5://user:{'secret' * 50}@h:1",
     ],
 )
-def test_what_is_no_proxy_says_so_without_the_password(url: str) -> None:
+def test_invalid_proxy_url_is_refused_without_showing_the_password(url: str) -> None:
     with pytest.raises(ConfigError, match="proxy: expected socks5://") as refused:
         load_settings({"proxy": url}, {})
     assert "secret" not in str(refused.value)
@@ -62,7 +64,7 @@ def test_onion_names_need_a_proxy(tmp_path: Path) -> None:
     assert load_settings({**flags, "proxy": "socks5://127.0.0.1:9050"}, {}).connect[0].address.is_onion
 
 
-def test_behind_a_proxy_a_node_listens_only_where_it_is_told_to(tmp_path: Path) -> None:
+def test_proxied_node_listens_only_on_configured_hosts(tmp_path: Path) -> None:
     flags = {"datadir": str(tmp_path), "proxy": "socks5://127.0.0.1:9050"}
     assert load_settings({"network": "main", **flags}, {}).listen == ()
     assert load_settings({"network": "dev", **flags}, {}).listen == ("127.0.0.1",)
@@ -86,7 +88,7 @@ def test_onion_services_are_dialled_by_name_and_with_the_login(tmp_path: Path) -
         assert proxy.faults == []
 
 
-def test_each_connection_has_a_login_of_its_own(tmp_path: Path) -> None:
+def test_each_connection_gets_its_own_proxy_login(tmp_path: Path) -> None:
     names = [ONION, "b" * 56 + ".onion"]
     with SocksServer({}, isolates=True) as proxy:
         connect = [f"{name}:8" for name in names]
@@ -97,8 +99,8 @@ def test_each_connection_has_a_login_of_its_own(tmp_path: Path) -> None:
     assert proxy.faults == []
 
 
-def test_a_seed_is_asked_through_the_proxy(tmp_path: Path) -> None:
-    """It is connected to by name, and then tells of others."""
+def test_seed_is_dialled_through_the_proxy(tmp_path: Path) -> None:
+    """The node connects to the seed by name, and can then ask it for addresses."""
     spec = tmp_path / "seeded.toml"
     spec.write_text(QUICK.toml() + '[node]\nseeds = ["seed.invalid:9"]\n')
     with Daemon(tmp_path / "seed", network=str(spec)).wait_ready() as seed:
@@ -113,7 +115,7 @@ def test_a_seed_is_asked_through_the_proxy(tmp_path: Path) -> None:
         assert proxy.faults == []
 
 
-def test_without_the_proxy_nothing_is_dialled(tmp_path: Path) -> None:
+def test_nothing_is_dialled_while_the_proxy_is_down(tmp_path: Path) -> None:
     """The address could be reached directly, and must not be."""
     with socket.create_server(("127.0.0.1", 0)) as taken, socket.create_server(("127.0.0.1", 0)) as target:
         closed = f"socks5://127.0.0.1:{taken.getsockname()[1]}"
@@ -127,7 +129,7 @@ def test_without_the_proxy_nothing_is_dialled(tmp_path: Path) -> None:
             target.accept()
 
 
-def test_a_node_without_proxy_refuses_onion_names(tmp_path: Path) -> None:
+def test_node_without_proxy_refuses_onion_names(tmp_path: Path) -> None:
     with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
         for command in ("add", "onetry"):
             with pytest.raises(RpcFailedError, match="only through a proxy"):
@@ -159,7 +161,7 @@ def microsocks(*arguments: str) -> Iterator[int]:
 @pytest.mark.foreign
 @pytest.mark.needs("microsocks")
 @pytest.mark.parametrize(("options", "login"), [(("-u", "zoe", "-P", "a:b@c"), "zoe:a%3Ab%40c@"), ((), "")])
-def test_another_author_s_proxy(tmp_path: Path, options: tuple[str, ...], login: str) -> None:
+def test_node_connects_through_microsocks(tmp_path: Path, options: tuple[str, ...], login: str) -> None:
     with (
         Daemon(tmp_path / "other", network="dev").wait_ready() as other,
         microsocks(*options) as port,

@@ -1,4 +1,4 @@
-"""Pruning: old files go, the newest blocks and the state stay, and a pruned node says so where something is gone."""
+"""Pruning removes old files and keeps the newest blocks and the state. A pruned node reports when data is gone."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def kept(store: LmdbStore, blocks: list[Block]) -> list[int]:
     return [height for height, block in enumerate(blocks) if store.body(block.hash) is not None]
 
 
-def test_the_oldest_files_go_until_the_rest_is_within_bounds(store: LmdbStore, tmp_path: Path) -> None:
+def test_oldest_files_are_removed_until_the_rest_fits(store: LmdbStore, tmp_path: Path) -> None:
     blocks = chain(60)
     fill(store, blocks)
     sizes = {path: path.stat().st_size for path in sorted((tmp_path / "blocks").iterdir())}
@@ -60,7 +60,7 @@ def test_the_oldest_files_go_until_the_rest_is_within_bounds(store: LmdbStore, t
     store.close()
 
 
-def test_what_is_not_deep_enough_stays_whatever_it_takes(store: LmdbStore) -> None:
+def test_recent_blocks_are_kept_despite_the_size_limit(store: LmdbStore) -> None:
     blocks = chain(60)
     fill(store, blocks)
     store.prune(below=30, keep_bytes=0)
@@ -74,7 +74,7 @@ def test_what_is_not_deep_enough_stays_whatever_it_takes(store: LmdbStore) -> No
     store.close()
 
 
-def test_a_block_that_was_written_again_stays(store: LmdbStore) -> None:
+def test_rewritten_block_survives_pruning_of_its_old_file(store: LmdbStore) -> None:
     """A damaged body is fetched again and is in a later file: its row no longer belongs to the old file."""
     blocks = chain(30)
     fill(store, blocks)
@@ -84,7 +84,7 @@ def test_a_block_that_was_written_again_stays(store: LmdbStore) -> None:
     store.close()
 
 
-def test_a_file_that_a_crash_left_behind_goes_next_time(store: LmdbStore, tmp_path: Path) -> None:
+def test_file_left_by_a_crash_is_removed_by_the_next_pruning(store: LmdbStore, tmp_path: Path) -> None:
     blocks = chain(30)
     fill(store, blocks)
     first = tmp_path / "blocks" / "blk00000.dat"
@@ -107,7 +107,7 @@ daemon.disk_limits = lambda options: engine.DiskLimits(64 << 20, 20_000)
 """Bounds that some hundred empty blocks exceed."""
 
 
-def test_a_pruned_node_follows_the_chain_and_says_what_is_gone(tmp_path: Path) -> None:
+def test_pruned_node_follows_the_chain_and_reports_pruned_data(tmp_path: Path) -> None:
     with Daemon(tmp_path / "node", SMALL, network="dev", prune_mb=1).wait_ready() as node:
         info = node.rpc("getblockchaininfo")
         assert (info["pruned"], info["pruneheight"]) == (True, 0)

@@ -1,4 +1,4 @@
-"""Settings: flag before environment before file before default, and one clear line for whatever is wrong."""
+"""Settings: a flag overrides the environment, which overrides the file and the default. Errors are one clear line."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def write_config(tmp_path: Path, text: str | bytes) -> Path:
 # --- precedence
 
 
-def test_each_layer_gives_way_to_the_one_before_it(tmp_path: Path) -> None:
+def test_flag_overrides_environment_which_overrides_the_file(tmp_path: Path) -> None:
     config = write_config(tmp_path, 'network = "race"\np2p_port = 1\napi_port = 1\nthreads = 1\n')
     environ = {"PYCHAIN_P2P_PORT": "2", "PYCHAIN_API_PORT": "2"}
     settings = load_settings({"p2p_port": 3, "api_port": None}, environ, config)
@@ -48,7 +48,7 @@ def test_each_layer_gives_way_to_the_one_before_it(tmp_path: Path) -> None:
     assert settings.options.log_level == "info"
 
 
-def test_the_config_file_is_found_by_flag_by_variable_and_in_the_data_directory(tmp_path: Path) -> None:
+def test_config_file_is_found_by_flag_variable_or_data_directory(tmp_path: Path) -> None:
     write_config(tmp_path, "threads = 7\n")
     elsewhere = tmp_path / "elsewhere.toml"
     elsewhere.write_text("threads = 8\n")
@@ -58,7 +58,7 @@ def test_the_config_file_is_found_by_flag_by_variable_and_in_the_data_directory(
     assert [each.options.threads for each in (by_directory, by_variable, by_flag)] == [7, 8, 8]
 
 
-def test_a_data_directory_may_name_its_network_and_no_other_directory(tmp_path: Path) -> None:
+def test_config_in_a_data_directory_cannot_override_that_directory(tmp_path: Path) -> None:
     write_config(tmp_path, 'network = "dev"\n')
     assert load_settings({}, {"PYCHAIN_DATADIR": str(tmp_path)}).spec.name == "dev"
     path = write_config(tmp_path, f'datadir = "{tmp_path / "other"}"\n')
@@ -66,7 +66,9 @@ def test_a_data_directory_may_name_its_network_and_no_other_directory(tmp_path: 
     assert load_settings({"datadir": str(tmp_path)}, {}).datadir == tmp_path
 
 
-def test_a_file_in_the_default_directory_cannot_lead_elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_config_in_the_default_directory_cannot_redirect_the_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(platformdirs, "user_data_path", lambda *_, **__: tmp_path)
     (tmp_path / "main").mkdir()
     (tmp_path / "main" / CONFIG_FILE).write_text('network = "race"\n')
@@ -78,7 +80,7 @@ def test_a_file_in_the_default_directory_cannot_lead_elsewhere(tmp_path: Path, m
 # --- values
 
 
-def test_defaults(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_defaults_depend_on_the_network(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(platformdirs, "user_data_path", lambda *_, **__: tmp_path)
     main, dev = load_settings({}, {}), load_settings({"network": "dev"}, {})
     assert main.datadir == tmp_path / "main"
@@ -88,7 +90,7 @@ def test_defaults(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert (main.mine_to, main.connect, main.options.api_host) == (None, (), "127.0.0.1")
 
 
-def test_text_of_the_environment_becomes_what_the_option_is(tmp_path: Path) -> None:
+def test_environment_text_is_converted_to_the_option_type(tmp_path: Path) -> None:
     environ = {
         "PYCHAIN_NETWORK": "dev",
         "PYCHAIN_DATADIR": str(tmp_path),
@@ -99,7 +101,7 @@ def test_text_of_the_environment_becomes_what_the_option_is(tmp_path: Path) -> N
         "PYCHAIN_MIN_RELAY_FEE": "5",
         "PYCHAIN_MAX_MEMPOOL_BYTES": "2000000",
         "PYCHAIN_P2P_PORT": "0",
-        "PYCHAIN_LISTEN": "",  # set to nothing is not set
+        "PYCHAIN_LISTEN": "",  # an empty variable counts as unset
     }
     settings = load_settings({}, environ)
     assert [str(each) for each in settings.connect] == [
@@ -115,17 +117,17 @@ def test_text_of_the_environment_becomes_what_the_option_is(tmp_path: Path) -> N
     assert settings.listen == LOOPBACK
 
 
-def test_a_list_in_a_variable_may_have_blanks() -> None:
+def test_list_variable_may_contain_blanks() -> None:
     settings = load_settings({}, {"PYCHAIN_API_ALLOWED_HOSTS": "a.example, b.example,"})
     assert settings.options.api_allowed_hosts == ["a.example", "b.example"]
 
 
-def test_a_line_of_bitcoin_conf_is_a_user() -> None:
+def test_rpcauth_line_of_bitcoin_conf_is_accepted_as_a_user() -> None:
     kept = f"ab${'0' * 64}"
     assert [*load_settings({"api_users": [f"rpcauth=zoe:{kept}", f" max:{kept}"]}, {}).api_users] == ["zoe", "max"]
 
 
-def test_a_file_may_name_others_beside_it(tmp_path: Path) -> None:
+def test_config_paths_are_relative_to_the_config_file(tmp_path: Path) -> None:
     (tmp_path / "office.toml").write_text(Network(name="office").toml())
     (tmp_path / "rules.py").write_text("")
     config = write_config(tmp_path, 'network = "office.toml"\nplugins = ["rules.py:RULE", "more.py"]\n')
@@ -133,16 +135,16 @@ def test_a_file_may_name_others_beside_it(tmp_path: Path) -> None:
     assert (settings.spec.name, settings.options.plugins) == ("office", [str(tmp_path / "rules.py:RULE"), "more.py"])
 
 
-def test_an_empty_list_of_hosts_is_no_listening(tmp_path: Path) -> None:
+def test_empty_listen_list_disables_listening(tmp_path: Path) -> None:
     assert load_settings({"datadir": str(tmp_path), "listen": []}, {}).listen == ()
 
 
-def test_a_peer_without_port_has_the_network_s(tmp_path: Path) -> None:
+def test_peer_without_a_port_gets_the_networks_port(tmp_path: Path) -> None:
     settings = load_settings({"datadir": str(tmp_path), "connect": [" 192.0.2.1\u200b"]}, {})
     assert [str(each) for each in settings.connect] == ["/ip4/192.0.2.1/tcp/30700"]
 
 
-def test_a_network_may_be_a_file(tmp_path: Path) -> None:
+def test_network_may_be_a_file(tmp_path: Path) -> None:
     path = tmp_path / "mine.toml"
     path.write_text(Network(name="mine").toml())
     assert load_spec(str(path)).name == "mine"
@@ -190,7 +192,7 @@ def test_mistyped_variables_are_named() -> None:
         ({"datadir": "a\0b"}, {}, "is not a path"),
     ],
 )
-def test_one_line_says_what_is_wrong_and_where(
+def test_invalid_setting_error_names_the_problem_and_its_source(
     flags: dict[str, object], environ: dict[str, str], line: str, tmp_path: Path
 ) -> None:
     with pytest.raises(ConfigError) as caught:
@@ -210,7 +212,7 @@ def test_one_line_says_what_is_wrong_and_where(
         (b"#" * (MAX_CONFIG_BYTES + 1), "is larger than"),
     ],
 )
-def test_a_bad_file_is_named(text: str | bytes, line: str, tmp_path: Path) -> None:
+def test_invalid_config_file_is_named_in_the_error(text: str | bytes, line: str, tmp_path: Path) -> None:
     path = write_config(tmp_path, text)
     with pytest.raises(ConfigError) as caught:
         load_settings({}, {}, path)
@@ -218,7 +220,7 @@ def test_a_bad_file_is_named(text: str | bytes, line: str, tmp_path: Path) -> No
     assert line in str(caught.value)
 
 
-def test_a_directory_in_the_place_of_the_file_is_one_line(tmp_path: Path) -> None:
+def test_directory_as_config_file_gives_a_clear_error(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="cannot read"):
         load_settings({}, {}, tmp_path)
 
@@ -246,7 +248,9 @@ def load_or_refuse(flags: dict[str, Any], environ: dict[str, str], config: Path 
 
 
 @given(flags=FLAGS, environ=ENVIRON)
-def test_any_values_give_settings_or_one_line(place: Path, flags: dict[str, Any], environ: dict[str, str]) -> None:
+def test_arbitrary_values_give_settings_or_a_one_line_error(
+    place: Path, flags: dict[str, Any], environ: dict[str, str]
+) -> None:
     load_or_refuse({"datadir": str(place), **flags}, environ, None)
 
 
@@ -265,14 +269,14 @@ live = false
 """
 
 
-def test_the_file_that_is_mutated_is_a_good_one(place: Path) -> None:
+def test_base_file_of_the_mutations_is_valid(place: Path) -> None:
     settings = load_settings({}, {}, write_config(place, GOOD_FILE))
     assert settings.options.log_format == "json"
     assert len(settings.connect) == 2
 
 
 @given(data=st.data())
-def test_a_mutated_file_gives_settings_or_one_line(place: Path, data: st.DataObject) -> None:
+def test_mutated_file_gives_settings_or_a_one_line_error(place: Path, data: st.DataObject) -> None:
     content = bytearray(GOOD_FILE.encode())
     for _ in range(data.draw(st.integers(1, 4))):
         at = data.draw(st.integers(0, len(content) - 1))
@@ -287,5 +291,5 @@ def test_a_mutated_file_gives_settings_or_one_line(place: Path, data: st.DataObj
 
 
 @given(content=st.binary(max_size=200))
-def test_random_bytes_for_a_file_give_settings_or_one_line(place: Path, content: bytes) -> None:
+def test_random_file_gives_settings_or_a_one_line_error(place: Path, content: bytes) -> None:
     load_or_refuse({}, {}, write_config(place, content))

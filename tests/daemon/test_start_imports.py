@@ -1,4 +1,4 @@
-"""What a start loads: nothing that only some nodes need, since every import is time until the node is ready."""
+"""A start imports nothing that only some nodes need, because every import delays the moment when the node is ready."""
 
 from __future__ import annotations
 
@@ -51,39 +51,41 @@ NOT_FOR_ALL = {
 }
 """Module -> its users."""
 
-TELL = """
+DUMP_MODULES = """
 import atexit, json, pathlib
 atexit.register(lambda: pathlib.Path({path!r}).write_text(json.dumps(list(sys.modules))))
 """
 
 
 def unwanted(modules: list[str], names: dict[str, str]) -> list[str]:
-    """Those of the modules that are named, or lie in a package that is."""
+    """Returns the modules that are in `names`, or in a package that is in `names`."""
     return [module for module in modules if any(module == name or module.startswith(f"{name}.") for name in names)]
 
 
-def test_a_node_loads_what_every_node_needs(tmp_path: Path) -> None:
+def test_default_node_imports_no_optional_modules(tmp_path: Path) -> None:
     listing = tmp_path / "modules.json"
-    with Daemon(tmp_path / "node", TELL.format(path=str(listing)), network="dev").wait_ready() as node:
+    with Daemon(tmp_path / "node", DUMP_MODULES.format(path=str(listing)), network="dev").wait_ready() as node:
         assert node.stop() == 0
     modules: list[str] = json.loads(listing.read_text())
     assert "pychain.daemon.daemon" in modules
     assert unwanted(modules, NOT_FOR_ALL) == []
 
 
-def test_a_node_that_serves_miners_loads_the_stratum_server(tmp_path: Path) -> None:
+def test_node_with_stratum_imports_the_stratum_server(tmp_path: Path) -> None:
     listing = tmp_path / "modules.json"
-    with Daemon(tmp_path / "node", TELL.format(path=str(listing)), network="dev", stratum_port=0).wait_ready() as node:
+    with Daemon(
+        tmp_path / "node", DUMP_MODULES.format(path=str(listing)), network="dev", stratum_port=0
+    ).wait_ready() as node:
         assert node.stop() == 0
     assert "pychain.daemon.stratum.server" in json.loads(listing.read_text())
 
 
-def test_commands_that_only_ask_a_node_load_no_event_loop_no_keys_and_no_chain_code(tmp_path: Path) -> None:
+def test_query_commands_import_no_event_loop_keys_or_chain_code(tmp_path: Path) -> None:
     listing = tmp_path / "modules.json"
     commands = [["getblockcount"], ["status"], ["mempool"], ["peers", "list"], ["chain", "info"], ["logs"]]
     with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
         calls = f"for words in {commands}: assert run([*words, '--datadir', {str(node.datadir)!r}]) == 0, words"
-        program = f"import sys\n{TELL.format(path=str(listing))}\nfrom pychain.cli.main import run\n{calls}"
+        program = f"import sys\n{DUMP_MODULES.format(path=str(listing))}\nfrom pychain.cli.main import run\n{calls}"
         subprocess.run([sys.executable, "-c", program], capture_output=True, check=True, timeout=60)
     libraries = ["asyncio", "ssl", "logging", "rich", "nacl", "lmdb", "difflib"]
     own = ["api.method", "chain.spec", "consensus", "daemon.settings", "ledger", "native", "node", "p2p", "wallet"]
@@ -91,7 +93,7 @@ def test_commands_that_only_ask_a_node_load_no_event_loop_no_keys_and_no_chain_c
     assert unwanted(json.loads(listing.read_text()), slow) == []
 
 
-def test_a_world_whose_api_is_not_asked_loads_none() -> None:
+def test_simulator_does_not_import_the_api_until_it_is_used() -> None:
     program = "import json, sys; import pychain.sim.world; print(json.dumps(list(sys.modules)))"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, check=True, timeout=60)
     found = unwanted(json.loads(done.stdout), {"pychain.api": "", "asyncio": "", "socket": ""})

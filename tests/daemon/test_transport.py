@@ -1,4 +1,4 @@
-"""The transport on real sockets: bytes cut anywhere, drains as they happen, ends that let the last words arrive."""
+"""The transport on real sockets: split streams, drain reports, and closes that let the last bytes arrive."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def reset(client: socket.socket) -> None:
     client.close()
 
 
-def test_bytes_come_in_order_and_whole_however_they_are_cut(run: Run[None]) -> None:
+def test_bytes_arrive_complete_and_in_order_however_they_are_split(run: Run[None]) -> None:
     async def scenario() -> None:
         async with listening() as (_, inbox, address):
             client = await connect(address)
@@ -87,7 +87,7 @@ def test_bytes_come_in_order_and_whole_however_they_are_cut(run: Run[None]) -> N
     run(scenario())
 
 
-def test_a_socket_that_refuses_options_is_still_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_socket_that_refuses_options_is_still_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """macOS refuses them after a reset. A node that never learned of the connection would not dial that peer again."""
 
     async def scenario() -> None:
@@ -101,7 +101,7 @@ def test_a_socket_that_refuses_options_is_still_reported(monkeypatch: pytest.Mon
     asyncio.run(asyncio.wait_for(scenario(), TIMEOUT_S))
 
 
-def test_two_transports_talk_both_ways_and_account_for_each_byte(run: Run[None]) -> None:
+def test_two_transports_exchange_data_and_count_every_byte(run: Run[None]) -> None:
     async def scenario() -> None:
         async with listening() as (alice, at_alice, address), listening() as (bob, at_bob, _):
             bob.dial(address)
@@ -141,7 +141,7 @@ def test_many_small_sends_arrive_in_order(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_a_slow_reader_is_seen_to_drain_step_by_step(run: Run[None]) -> None:
+def test_slow_reader_is_reported_to_drain_in_steps(run: Run[None]) -> None:
     async def scenario() -> None:
         async with listening() as (transport, inbox, address):
             client = await connect(address)
@@ -164,7 +164,7 @@ def test_a_slow_reader_is_seen_to_drain_step_by_step(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_what_was_sent_before_hanging_up_reaches_a_peer_who_floods_us(run: Run[None]) -> None:
+def test_goodbye_reaches_a_peer_that_floods_us(run: Run[None]) -> None:
     """Closing with unread bytes would send a reset, and the peer's kernel would throw our goodbye away."""
 
     async def scenario() -> None:
@@ -184,7 +184,7 @@ def test_what_was_sent_before_hanging_up_reaches_a_peer_who_floods_us(run: Run[N
     run(scenario())
 
 
-def test_nothing_is_reported_after_hanging_up_but_the_end(run: Run[None]) -> None:
+def test_only_the_close_is_reported_after_a_hang_up(run: Run[None]) -> None:
     async def scenario() -> None:
         async with listening() as (transport, inbox, address):
             client = await connect(address)
@@ -199,7 +199,7 @@ def test_nothing_is_reported_after_hanging_up_but_the_end(run: Run[None]) -> Non
     run(scenario())
 
 
-def test_a_flood_that_goes_on_after_hanging_up_is_cut_off(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_flood_that_goes_on_after_hanging_up_is_cut_off(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario() -> None:
         async with listening() as (transport, inbox, address):
             client = await connect(address)
@@ -215,7 +215,7 @@ def test_a_flood_that_goes_on_after_hanging_up_is_cut_off(run: Run[None], monkey
 
 
 @pytest.mark.parametrize("unsent", [0, 24 * MIB])
-def test_a_peer_who_never_closes_is_cut_off_after_the_grace(
+def test_peer_that_never_closes_is_dropped_after_the_grace_period(
     run: Run[None], monkeypatch: pytest.MonkeyPatch, unsent: int
 ) -> None:
     async def scenario() -> None:
@@ -231,7 +231,7 @@ def test_a_peer_who_never_closes_is_cut_off_after_the_grace(
     run(scenario())
 
 
-def test_a_peer_that_half_closes_and_does_not_read_is_cut_off(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_half_closed_peer_that_does_not_read_is_dropped(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario() -> None:
         async with listening() as (transport, inbox, address):
             client = await connect(address)
@@ -245,7 +245,7 @@ def test_a_peer_that_half_closes_and_does_not_read_is_cut_off(run: Run[None], mo
     run(scenario())
 
 
-def test_a_reset_is_told_in_plain_words(run: Run[None]) -> None:
+def test_connection_reset_is_reported_in_plain_words(run: Run[None]) -> None:
     async def scenario() -> None:
         async with listening() as (transport, inbox, address):
             client = await connect(address)
@@ -258,7 +258,7 @@ def test_a_reset_is_told_in_plain_words(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_hanging_up_on_a_peer_who_has_reset_still_ends(run: Run[None]) -> None:
+def test_hang_up_completes_after_the_peer_has_reset(run: Run[None]) -> None:
     async def scenario() -> None:
         async with listening() as (transport, inbox, address):
             client = await connect(address)
@@ -271,7 +271,7 @@ def test_hanging_up_on_a_peer_who_has_reset_still_ends(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_beyond_the_cap_inbound_connections_are_refused_and_ids_are_never_used_again(run: Run[None]) -> None:
+def test_inbound_limit_is_enforced_and_ids_are_not_reused(run: Run[None]) -> None:
     async def scenario() -> None:
         async with listening(max_inbound=2) as (transport, inbox, address):
             first, second = await connect(address), await connect(address)
@@ -291,8 +291,8 @@ def test_beyond_the_cap_inbound_connections_are_refused_and_ids_are_never_used_a
     run(scenario())
 
 
-def test_a_dial_can_come_from_the_port_that_listens(run: Run[None]) -> None:
-    """A second one to the same place cannot, and comes from another port."""
+def test_dial_can_use_the_listening_port_as_its_source(run: Run[None]) -> None:
+    """A second dial to the same address cannot, so it uses another port."""
 
     async def scenario() -> None:
         async with listening() as (transport, at_home, home), listening() as (_, elsewhere, address):
@@ -314,7 +314,7 @@ def test_a_dial_can_come_from_the_port_that_listens(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_inbound_connections_never_take_the_place_of_our_own_dials(run: Run[None]) -> None:
+def test_inbound_limit_does_not_block_outbound_dials(run: Run[None]) -> None:
     async def scenario() -> None:
         async with listening(max_inbound=1) as (transport, inbox, address), listening() as (_, _, elsewhere):
             client = await connect(address)
@@ -327,8 +327,10 @@ def test_inbound_connections_never_take_the_place_of_our_own_dials(run: Run[None
     run(scenario())
 
 
-def test_a_place_is_free_as_soon_as_a_connection_is_ending(run: Run[None]) -> None:
-    """Who is sent away and does not close takes no place, and only so many of them may linger."""
+def test_closing_connection_frees_its_inbound_slot_at_once(run: Run[None]) -> None:
+    """A peer that is disconnected but does not close uses no slot, and only a limited number of such peers may
+    linger.
+    """
 
     async def scenario() -> None:
         async with listening(max_inbound=1) as (transport, inbox, address):
@@ -347,7 +349,7 @@ def test_a_place_is_free_as_soon_as_a_connection_is_ending(run: Run[None]) -> No
     run(scenario())
 
 
-def test_a_dial_to_a_closed_port_fails_with_a_reason(run: Run[None]) -> None:
+def test_dial_to_a_closed_port_fails_with_a_reason(run: Run[None]) -> None:
     async def scenario() -> None:
         inbox = Inbox()
         transport = Transport(inbox.feed, 10)
@@ -361,7 +363,7 @@ def test_a_dial_to_a_closed_port_fails_with_a_reason(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_a_dial_that_is_not_answered_times_out(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dial_that_is_not_answered_times_out(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
     """A listener whose queue is full and never emptied leaves newcomers waiting."""
 
     async def scenario() -> None:
@@ -384,7 +386,7 @@ def test_a_dial_that_is_not_answered_times_out(run: Run[None], monkeypatch: pyte
     run(scenario())
 
 
-def test_dialling_a_name_and_resolving_it(run: Run[None]) -> None:
+def test_dns_names_can_be_dialled_and_resolved(run: Run[None]) -> None:
     async def scenario() -> None:
         from pychain.daemon.resolver import resolve
 
@@ -402,7 +404,7 @@ def test_dialling_a_name_and_resolving_it(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_while_the_node_is_behind_nothing_is_read(run: Run[None]) -> None:
+def test_reading_pauses_while_the_node_is_congested(run: Run[None]) -> None:
     async def scenario() -> None:
         async with listening() as (transport, inbox, address):
             client = await connect(address)
@@ -422,7 +424,7 @@ def test_while_the_node_is_behind_nothing_is_read(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_closing_ends_dials_and_connections_and_listens_no_more(run: Run[None]) -> None:
+def test_close_ends_connections_and_stops_listening(run: Run[None]) -> None:
     async def scenario() -> None:
         async with listening() as (transport, inbox, address):
             client = await connect(address)
@@ -454,7 +456,7 @@ def test_port_0_is_one_free_port_on_every_host() -> None:
         listener.close()
 
 
-def test_all_interfaces_include_ipv6_where_there_is_any() -> None:
+def test_wildcard_listeners_include_ipv6_if_available() -> None:
     listeners = bind_listeners(["0.0.0.0", "::"], 0)
     port = listeners[0].getsockname()[1]
     with socket.create_connection((LOOPBACK, port)):
@@ -466,7 +468,7 @@ def test_all_interfaces_include_ipv6_where_there_is_any() -> None:
         listener.close()
 
 
-def test_a_taken_port_is_one_clear_line() -> None:
+def test_port_in_use_gives_a_clear_error() -> None:
     with socket.create_server((LOOPBACK, 0)) as taken:
         port = taken.getsockname()[1]
         with pytest.raises(OSError, match=f"cannot listen on {LOOPBACK}:{port}: address already in use"):
@@ -474,7 +476,7 @@ def test_a_taken_port_is_one_clear_line() -> None:
 
 
 @pytest.mark.parametrize("host", ["192.0.2.1", "host.invalid", "2001:db8::1", "a" * 300])
-def test_a_host_that_is_not_ours_is_one_clear_line(host: str) -> None:
+def test_non_local_host_gives_a_clear_error(host: str) -> None:
     with pytest.raises(OSError, match="cannot listen on ") as caught:
         bind_listeners([host], 0)
     assert "\n" not in str(caught.value)

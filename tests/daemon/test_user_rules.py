@@ -21,7 +21,7 @@ def shell(capsys: pytest.CaptureFixture[str]) -> Shell:
     return Shell(capsys)
 
 
-def test_a_node_runs_under_a_user_s_rule(tmp_path: Path, shell: Shell) -> None:
+def test_node_mines_under_a_plugin_rule(tmp_path: Path, shell: Shell) -> None:
     network, rules = str(write_network(tmp_path)), str(write_rules(tmp_path))
     chain, datadir = str(tmp_path / "chain.dat"), str(tmp_path / "node")
     with Daemon(tmp_path / "node", network=network, plugins=[rules], mine=MINER).wait_ready() as node:
@@ -36,7 +36,7 @@ def test_a_node_runs_under_a_user_s_rule(tmp_path: Path, shell: Shell) -> None:
     assert f"retarget rule '{NAME}' is unknown" in refused
 
 
-def test_a_node_without_the_rule_says_how_to_load_it(tmp_path: Path, shell: Shell) -> None:
+def test_missing_rule_error_explains_how_to_load_it(tmp_path: Path, shell: Shell) -> None:
     network = str(write_network(tmp_path))
     words = ("node", "--network", network, "--datadir", str(tmp_path / "node"))
     line = shell.fails(2, *words)
@@ -49,14 +49,14 @@ def test_a_node_without_the_rule_says_how_to_load_it(tmp_path: Path, shell: Shel
     ("source", "line"),
     [("1 / 0", "1: ZeroDivisionError: division by zero"), ("x = (", "1: SyntaxError: '(' was never")],
 )
-def test_a_broken_file_is_one_line(tmp_path: Path, shell: Shell, source: str, line: str) -> None:
+def test_broken_plugin_file_gives_a_one_line_error(tmp_path: Path, shell: Shell, source: str, line: str) -> None:
     rules = tmp_path / "rules.py"
     rules.write_text(source)
     words = ("--network", str(write_network(tmp_path)), "--datadir", str(tmp_path / "node"), "--plugin", str(rules))
     assert shell.fails(2, "node", *words).startswith(f"pychain: {rules}:{line}")
 
 
-def test_files_come_from_all_places_that_settings_come_from(tmp_path: Path) -> None:
+def test_plugins_can_be_set_by_config_file_or_environment(tmp_path: Path) -> None:
     network, rules = str(write_network(tmp_path)), str(write_rules(tmp_path))
     (tmp_path / "node").mkdir()
     (tmp_path / "node" / "pychain.toml").write_text(f'plugins = ["{rules}:Steady"]\n')

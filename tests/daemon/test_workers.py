@@ -59,7 +59,7 @@ class FaultyStore(MemoryStore):
         return body
 
 
-class Shop:
+class WorkerHarness:
     """Workers, their store, and their results by thread."""
 
     def __init__(self, verifiers: int = 2) -> None:
@@ -95,16 +95,16 @@ class Shop:
         return self.inbox.inputs
 
 
-def test_blocks_are_verified_each_under_its_job(run: Run[None]) -> None:
+def test_block_results_are_returned_under_their_job_ids(run: Run[None]) -> None:
     async def scenario() -> None:
-        shop = Shop()
-        blocks = [shop.chain.extend() for _ in range(20)]
+        harness = WorkerHarness()
+        blocks = [harness.chain.extend() for _ in range(20)]
         for job, block in enumerate(blocks):
-            shop.workers.verify_blocks(VerifyBlocks(job, (block.raw,)))
+            harness.workers.verify_blocks(VerifyBlocks(job, (block.raw,)))
         broken = bytearray(blocks[0].raw)
         broken[36] ^= 1  # the merkle root, and with it the proof of work or the body
-        shop.workers.verify_blocks(VerifyBlocks(99, (bytes(broken), blocks[1].raw, b"no block")))
-        results = {event.job: event.results for event in await shop.results(21) if isinstance(event, BlocksVerified)}
+        harness.workers.verify_blocks(VerifyBlocks(99, (bytes(broken), blocks[1].raw, b"no block")))
+        results = {event.job: event.results for event in await harness.results(21) if isinstance(event, BlocksVerified)}
         assert [results[job] for job in range(20)] == [(block,) for block in blocks]
         changed, whole, none = results[99]
         assert isinstance(changed, RuleError)
@@ -112,30 +112,28 @@ def test_blocks_are_verified_each_under_its_job(run: Run[None]) -> None:
         assert whole == blocks[1]
         assert isinstance(none, RuleError)
         assert none.rule is Rule.BLOCK_ENCODING
-        await shop.workers.close()
+        await harness.workers.close()
 
     run(scenario())
 
 
 @pytest.mark.parametrize("copies", [1, 20])
-def test_each_transfer_has_its_verdict(run: Run[None], copies: int) -> None:
-    """A few at once, many beside the loop."""
+def test_each_transfer_gets_its_own_verification_result(run: Run[None], copies: int) -> None:
+    """A few transfers are verified inline, and many on a worker thread."""
 
     async def scenario() -> None:
-        shop = Shop()
+        harness = WorkerHarness()
         good = decode_transfer(signer("payer").transfer(NETWORK.genesis_hash, 0, bytes(32), 1))
         bad = decode_transfer(good.raw[:-40] + bytes((good.raw[-40] ^ 1,)) + good.raw[-39:])
-        shop.workers.verify_transfers(5, (good, bad, good) * copies)
-        assert bool(shop.inbox.inputs) == (copies == 1)
-        assert await shop.results(1) == [TransfersVerified(5, (True, False, True) * copies)]
-        await shop.workers.close()
+        harness.workers.verify_transfers(5, (good, bad, good) * copies)
+        assert bool(harness.inbox.inputs) == (copies == 1)
+        assert await harness.results(1) == [TransfersVerified(5, (True, False, True) * copies)]
+        await harness.workers.close()
 
     run(scenario())
 
 
-def test_a_signature_that_was_found_to_hold_is_not_checked_again_in_a_block(
-    run: Run[None], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_verified_signatures_are_cached_for_block_verification(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
     given: list[KnownTxids | None] = []
     check = workers_module.verify_block_signatures
 
@@ -148,58 +146,56 @@ def test_a_signature_that_was_found_to_hold_is_not_checked_again_in_a_block(
     monkeypatch.setattr(workers_module, "verify_block_signatures", counting)
 
     async def scenario() -> None:
-        shop = Shop()
+        harness = WorkerHarness()
         good = decode_transfer(signer("payer").transfer(NETWORK.genesis_hash, 0, bytes(32), 1))
         bad = decode_transfer(good.raw[:-40] + bytes((good.raw[-40] ^ 1,)) + good.raw[-39:])
-        shop.workers.verify_transfers(1, (good, bad))
-        shop.workers.verify_blocks(VerifyBlocks(2, (forge(NETWORK, "b", genesis(NETWORK), [good.raw]).raw,)))
-        await shop.results(2)
+        harness.workers.verify_transfers(1, (good, bad))
+        harness.workers.verify_blocks(VerifyBlocks(2, (forge(NETWORK, "b", genesis(NETWORK), [good.raw]).raw,)))
+        await harness.results(2)
         (known,) = given
         assert known is not None
         assert good.txid in known
         assert bad.txid not in known
-        await shop.workers.close()
+        await harness.workers.close()
 
     run(scenario())
 
 
-def test_blocks_are_read_raw_or_decoded_and_damage_is_a_missing_block(
-    run: Run[None], caplog: pytest.LogCaptureFixture
-) -> None:
+def test_block_reads_return_raw_decoded_or_missing_blocks(run: Run[None], caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
-        shop = Shop()
-        block = shop.chain.extend()
+        harness = WorkerHarness()
+        block = harness.chain.extend()
         damaged = DamagedBlockError(b"d" * 32, "its bytes are damaged")
-        shop.store.bodies = {block.hash: block.raw, b"t" * 32: block.raw[:-1], b"d" * 32: damaged}
-        shop.workers.read_blocks(ReadBlocks(0, (block.hash, b"d" * 32, b"m" * 32), decoded=False, most_bytes=2**20))
-        shop.workers.read_blocks(ReadBlocks(1, (block.hash, b"m" * 32, b"t" * 32), decoded=True, most_bytes=2**20))
-        heard = list(await shop.results(3))
-        results = {event.job: event.blocks for event in heard if isinstance(event, BlocksRead)}
-        assert BodyDamaged(b"d" * 32) in heard, "the node hears of it"
+        harness.store.bodies = {block.hash: block.raw, b"t" * 32: block.raw[:-1], b"d" * 32: damaged}
+        harness.workers.read_blocks(ReadBlocks(0, (block.hash, b"d" * 32, b"m" * 32), decoded=False, most_bytes=2**20))
+        harness.workers.read_blocks(ReadBlocks(1, (block.hash, b"m" * 32, b"t" * 32), decoded=True, most_bytes=2**20))
+        events = list(await harness.results(3))
+        results = {event.job: event.blocks for event in events if isinstance(event, BlocksRead)}
+        assert BodyDamaged(b"d" * 32) in events, "the node hears of it"
         assert results == {0: (block.raw, None, None), 1: (block, None, None)}
         assert isinstance(results[1][0], Block)
-        assert await shop.workers.body(block.hash) == block.raw
+        assert await harness.workers.body(block.hash) == block.raw
         with pytest.raises(DamagedBlockError):
-            await shop.workers.body(b"d" * 32)
-        assert await shop.results(4) == [*heard, BodyDamaged(b"d" * 32)]
-        await shop.workers.close()
+            await harness.workers.body(b"d" * 32)
+        assert await harness.results(4) == [*events, BodyDamaged(b"d" * 32)]
+        await harness.workers.close()
 
     run(scenario())
     assert "its bytes are damaged" in caplog.text
 
 
-def test_commits_are_done_in_order_on_one_thread(run: Run[None]) -> None:
+def test_commits_run_in_order_on_one_thread(run: Run[None]) -> None:
     async def scenario() -> None:
-        shop = Shop(verifiers=4)
+        harness = WorkerHarness(verifiers=4)
         order: list[tuple[bytes | None, str]] = []
-        shop.store.before = lambda batch: order.append((batch.tip, threading.current_thread().name))
+        harness.store.before = lambda batch: order.append((batch.tip, threading.current_thread().name))
         tips = [bytes((number,)) * 32 for number in range(50)]
         for job, tip in enumerate(tips):
-            shop.workers.commit(job, Batch(tip=tip))
-        assert await shop.results(50) == [CommitDone(job) for job in range(50)]
+            harness.workers.commit(job, Batch(tip=tip))
+        assert await harness.results(50) == [CommitDone(job) for job in range(50)]
         assert [tip for tip, _ in order] == tips
         assert len({name for _, name in order}) == 1
-        await shop.workers.close()
+        await harness.workers.close()
 
     run(scenario())
 
@@ -211,38 +207,38 @@ def test_commits_are_done_in_order_on_one_thread(run: Run[None]) -> None:
         (OSError(errno.ENOSPC, "No space left on device"), "No space left on device"),
     ],
 )
-def test_a_commit_that_the_disk_refuses_is_a_failed_commit(run: Run[None], error: OSError, reason: str) -> None:
+def test_disk_error_is_reported_as_commit_failed(run: Run[None], error: OSError, reason: str) -> None:
     async def scenario() -> None:
         def full(batch: Batch) -> None:
             raise error
 
-        shop = Shop()
-        shop.store.before = full
-        shop.workers.commit(3, Batch())
-        assert await shop.results(1) == [CommitFailed(3, reason)]
-        await shop.workers.close()
+        harness = WorkerHarness()
+        harness.store.before = full
+        harness.workers.commit(3, Batch())
+        assert await harness.results(1) == [CommitFailed(3, reason)]
+        await harness.workers.close()
 
     run(scenario())
 
 
-def test_a_bug_in_a_job_is_told_on_the_loop(run: Run[None]) -> None:
+def test_job_exception_is_reported_on_the_loop_thread(run: Run[None]) -> None:
     async def scenario() -> None:
         def broken(batch: Batch) -> None:
             raise ZeroDivisionError
 
-        shop = Shop()
-        shop.store.before = broken
-        shop.workers.commit(3, Batch())
-        await shop.failed.wait()
-        assert [type(error) for error in shop.failures] == [ZeroDivisionError]
-        assert shop.inbox.inputs == []
-        assert shop.threads == {threading.get_ident()}
-        await shop.workers.close()
+        harness = WorkerHarness()
+        harness.store.before = broken
+        harness.workers.commit(3, Batch())
+        await harness.failed.wait()
+        assert [type(error) for error in harness.failures] == [ZeroDivisionError]
+        assert harness.inbox.inputs == []
+        assert harness.threads == {threading.get_ident()}
+        await harness.workers.close()
 
     run(scenario())
 
 
-def test_closing_waits_for_the_commit_under_way_and_drops_those_behind_it(run: Run[None]) -> None:
+def test_close_finishes_the_running_commit_and_drops_queued_ones(run: Run[None]) -> None:
     async def scenario() -> None:
         under_way, go_on = threading.Event(), threading.Event()
         committed: list[bytes | None] = []
@@ -252,12 +248,12 @@ def test_closing_waits_for_the_commit_under_way_and_drops_those_behind_it(run: R
             assert go_on.wait(30)
             committed.append(batch.tip)
 
-        shop = Shop()
-        shop.store.before = slow
-        shop.workers.commit(1, Batch(tip=b"1" * 32))
-        shop.workers.commit(2, Batch(tip=b"2" * 32))
+        harness = WorkerHarness()
+        harness.store.before = slow
+        harness.workers.commit(1, Batch(tip=b"1" * 32))
+        harness.workers.commit(2, Batch(tip=b"2" * 32))
         await asyncio.to_thread(under_way.wait, 30)
-        closing = asyncio.get_running_loop().create_task(shop.workers.close())
+        closing = asyncio.get_running_loop().create_task(harness.workers.close())
         await asyncio.sleep(0.01)
         assert not closing.done()
         go_on.set()

@@ -83,7 +83,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
         pytest.param("native", "10 seconds of CPU time", marks=pytest.mark.long),
     ],
 )
-def test_a_call_that_cannot_finish_stalls_only_its_application(node: Daemon, how: str, reason: str) -> None:
+def test_call_that_cannot_finish_stalls_only_its_application(node: Daemon, how: str, reason: str) -> None:
     before = node.height
     txid = node.rpc("dev_callapp", "trouble", "act", {"how": how})
     first, *_ = mine(node, 3)
@@ -114,7 +114,7 @@ def test_a_call_that_cannot_finish_stalls_only_its_application(node: Daemon, how
         pytest.param("native", "2 seconds of CPU time", marks=pytest.mark.long),
     ],
 )
-def test_a_view_or_a_dry_run_never_stalls(node: Daemon, how: str, reason: str) -> None:
+def test_failing_view_or_dry_run_does_not_stall_the_application(node: Daemon, how: str, reason: str) -> None:
     with pytest.raises(RpcFailedError, match=reason):
         node.rpc("viewapp", "trouble", "show", {"how": how})
     with pytest.raises(RpcFailedError, match=reason):
@@ -123,7 +123,7 @@ def test_a_view_or_a_dry_run_never_stalls(node: Daemon, how: str, reason: str) -
     assert status(node)["error"] is None
 
 
-def test_the_child_has_a_fixed_hash_seed_and_prints_to_the_log(node: Daemon) -> None:
+def test_child_has_a_fixed_hash_seed_and_logs_its_output(node: Daemon) -> None:
     command = [sys.executable, "-S", "-c", "print(hash('announced'))"]
     expected = int(subprocess.check_output(command, env={**os.environ, "PYTHONHASHSEED": "0"}))
     assert node.rpc("viewapp", "trouble", "show", {"how": "announced"})["result"] == expected
@@ -139,9 +139,7 @@ def test_child_ignores_the_zone_and_the_locale_of_the_node(tmp_path: Path, monke
         assert node.rpc("viewapp", "sample", "show")["result"] == [EXPECTED, EXPECTED]
 
 
-def test_child_that_cannot_import_pychain_is_not_blamed_on_the_file(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_import_failure_of_the_child_is_not_blamed_on_the_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     python = tmp_path / "python"
     python.write_text(f'#!/bin/sh\nexec "{sys.executable}" -S "$@"\n')  # -S hides the installed packages
     python.chmod(0o755)
@@ -176,7 +174,7 @@ def test_concurrent_calls_of_one_key_are_all_sent(node: Daemon) -> None:
 
 
 @pytest.mark.wide
-def test_a_pruned_data_directory_is_refused(tmp_path: Path) -> None:
+def test_pruned_data_directory_is_refused(tmp_path: Path) -> None:
     with Daemon(tmp_path / "node", SMALL, network="dev", prune_mb=1).wait_ready() as node:
         for count in (200, 200, 1, 20):
             mine(node, count)
@@ -188,7 +186,7 @@ def test_a_pruned_data_directory_is_refused(tmp_path: Path) -> None:
 
 
 @with_proc
-def test_a_busy_child_ends_with_a_killed_node(tmp_path: Path) -> None:
+def test_busy_child_ends_with_a_killed_node(tmp_path: Path) -> None:
     with start(tmp_path / "node", TROUBLE) as node:
         node.rpc("dev_callapp", "trouble", "act", {"how": "busy"})
         node.rpc("dev_callapp", "trouble", "act", {"how": "native"})
@@ -201,7 +199,7 @@ def test_a_busy_child_ends_with_a_killed_node(tmp_path: Path) -> None:
 
 @with_proc
 @pytest.mark.parametrize("kills", [pytest.param(6, marks=pytest.mark.wide), pytest.param(50, marks=pytest.mark.long)])
-def test_the_tables_equal_a_replay_after_kills(tmp_path: Path, kills: int) -> None:
+def test_tables_equal_a_replay_after_random_kills(tmp_path: Path, kills: int) -> None:
     random, node = Random(kills), start(tmp_path / "node", TROUBLE)
     try:
         for _ in range(kills):
@@ -222,7 +220,7 @@ def test_the_tables_equal_a_replay_after_kills(tmp_path: Path, kills: int) -> No
         node.kill()
 
 
-def test_a_changed_file_rebuilds_the_tables(tmp_path: Path) -> None:
+def test_changed_file_rebuilds_the_tables(tmp_path: Path) -> None:
     file, source = tmp_path / "trouble.py", Path(TROUBLE).read_text()
     file.write_text(source)
 
@@ -251,7 +249,7 @@ def test_a_changed_file_rebuilds_the_tables(tmp_path: Path) -> None:
 
 
 @pytest.mark.wide
-def test_a_restart_keeps_the_cache_and_rebuilds_what_is_wrong(tmp_path: Path) -> None:
+def test_restart_keeps_a_valid_cache_and_rebuilds_an_invalid_one(tmp_path: Path) -> None:
     file, datadir = Path(shutil.copy(TROUBLE, tmp_path)), tmp_path / "node"
     with start(datadir, file) as node:
         node.rpc("dev_callapp", "trouble", "act", {"how": "counted"})
@@ -289,7 +287,7 @@ def test_a_restart_keeps_the_cache_and_rebuilds_what_is_wrong(tmp_path: Path) ->
         pytest.param(["devnet", "up", "--dir", "net", "--app", "broken.py"], "broken.py:2: ", marks=pytest.mark.wide),
     ],
 )
-def test_a_node_that_cannot_run_an_application_ends_with_one_line(
+def test_unusable_application_stops_the_node_with_one_error_line(
     tmp_path: Path, arguments: list[str], expected: str
 ) -> None:
     (tmp_path / "broken.py").write_text("import os\nos.nothing\n")

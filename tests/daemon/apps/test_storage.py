@@ -48,7 +48,7 @@ def contents(storage: Storage) -> list[object]:
 
 
 def fill(path: Path) -> MemoryStorage:
-    """Append and remove random blocks, and return a storage in memory that has had the same."""
+    """Append and remove random blocks. Returns a storage in memory to which the same was done."""
     random, model = Random(1), MemoryStorage()
     with closing(open_storage(path, GENESIS, FIRST)) as storage:
         for _ in range(60):
@@ -69,7 +69,7 @@ def test_receipt_of_release_0_4_has_no_traceback() -> None:
     assert msgpack.decode(msgpack.encode(stored), type=Receipt).traceback is None
 
 
-def test_it_keeps_whole_transactions_only(tmp_path: Path) -> None:
+def test_storage_keeps_only_complete_transactions(tmp_path: Path) -> None:
     model = fill(tmp_path / "app")
     storage = open_storage(tmp_path / "app", GENESIS, FIRST)
     with closing(storage), suppress(KeyError), storage.transaction():
@@ -139,7 +139,7 @@ def test_log_shrinks_after_a_large_block(tmp_path: Path) -> None:
         "PRAGMA user_version = 2",
     ],
 )
-def test_a_changed_record_discards_the_tables(tmp_path: Path, statement: str) -> None:
+def test_modified_record_discards_the_tables(tmp_path: Path, statement: str) -> None:
     fill(tmp_path / "app")
     with closing(sqlite3.connect(tmp_path / "app", isolation_level=None)) as database:
         database.execute(statement)
@@ -160,7 +160,7 @@ def test_damaged_bytes_never_change_what_is_read(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("obstacle", ["apps", "apps/app/file", "apps/app-wal/file", "apps/app-journal/file"])
-def test_a_file_and_a_directory_in_each_others_place_are_replaced(tmp_path: Path, obstacle: str) -> None:
+def test_paths_of_the_wrong_file_type_are_replaced(tmp_path: Path, obstacle: str) -> None:
     (tmp_path / obstacle).parent.mkdir(parents=True, exist_ok=True)
     (tmp_path / obstacle).write_text("damage")
     model = fill(tmp_path / "apps" / "app")

@@ -12,8 +12,13 @@ PCP_MAP = struct.Struct(">BBHI16s12sB3sHH16s")
 
 
 class Gateway(asyncio.DatagramProtocol):
-    """`old`: speaks NAT-PMP only. `deaf`: how many requests it does not answer at first. `result`: the code of its
-    answers, 0 for success. `shift`: how far the external port is from the one that was asked for."""
+    """A scripted PCP or NAT-PMP router.
+
+    `old`: it supports only NAT-PMP.
+    `deaf`: the number of initial requests that it ignores.
+    `result`: the result code of its answers, 0 for success.
+    `shift`: the offset of the mapped external port from the requested one.
+    """
 
     def __init__(
         self, *, old: bool = False, deaf: int = 0, result: int = 0, shift: int = 0, lifetime: int = 7200
@@ -25,7 +30,7 @@ class Gateway(asyncio.DatagramProtocol):
         self.changed = asyncio.Event()
 
     async def start(self) -> int:
-        """Its port."""
+        """Start listening. Returns the port."""
         loop = asyncio.get_running_loop()
         self.transport, _ = await loop.create_datagram_endpoint(lambda: self, local_addr=("127.0.0.1", 0))
         port: int = self.transport.get_extra_info("sockname")[1]

@@ -40,7 +40,7 @@ def test_multiaddrs_arrive_as_they_were_announced(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_all_interfaces_are_their_addresses_without_loopback() -> None:
+def test_wildcard_expands_to_interface_addresses_without_loopback() -> None:
     assert local_ipv4_hosts([LOOPBACK, "::1"]) == [LOOPBACK]
     assert LOOPBACK not in local_ipv4_hosts(["0.0.0.0", "::"])
     assert SERVICE == "_p2p._udp.local."

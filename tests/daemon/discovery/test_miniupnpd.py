@@ -1,4 +1,4 @@
-"""Ports mapped by miniupnpd, which many routers at home run: a node behind one becomes reachable for all."""
+"""Port mapping with miniupnpd, which many home routers run. A node behind such a router becomes reachable."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ table inet filter {
     chain postrouting { type nat hook postrouting priority srcnat; jump postrouting_miniupnpd; }
 }
 """
-"""What miniupnpd fills; without any mapping, as after a restart of the router."""
+"""The empty nftables chains that miniupnpd fills, as they are after a restart of the router."""
 SETTINGS = """
 ext_ifname=wan
 listening_ip=lan
@@ -48,7 +48,7 @@ def install(place: Path) -> None:
 
 @contextmanager
 def mapping(place: NatHost, directory: Path, pcp: str) -> Iterator[None]:
-    """The router of a place maps ports meanwhile. `pcp`: `no` for one that knows only UPnP."""
+    """Run miniupnpd on the router of `place`. `pcp` is `no` for a router that supports only UPnP."""
     program = command(installed("debian-miniupnpd", [Path(__file__)], install), "usr/sbin/miniupnpd")
     settings = directory / "miniupnpd.conf"
     settings.write_text(SETTINGS.format(pcp=pcp))
@@ -68,7 +68,7 @@ def mapping(place: NatHost, directory: Path, pcp: str) -> Iterator[None]:
 @pytest.mark.timeout(INSTALL_TIMEOUT_S)
 @pytest.mark.needs("ip", "nft", *NEEDS)
 @pytest.mark.parametrize("pcp", ["yes", "no"])
-def test_a_node_behind_a_router_is_reached_also_after_a_restart(tmp_path: Path, pcp: str) -> None:
+def test_mapped_node_is_reachable_and_notices_a_router_restart(tmp_path: Path, pcp: str) -> None:
     with internet() as net:
         home, caller = net.behind(), net.public()
         with NatNode(home, tmp_path, OFTEN, map_port=True) as node:

@@ -1,4 +1,4 @@
-"""Ports mapped at a scripted router, by PCP and by NAT-PMP: asked for again, renewed, refused, given back."""
+"""Port mapping by PCP and NAT-PMP at a scripted router: retries, renewal, refusal and release."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ OWN = 30700
 
 
 @pytest.mark.parametrize("old", [False, True])
-def test_a_port_is_mapped_and_given_back(run: Run[None], old: bool) -> None:
+def test_port_is_mapped_renewed_and_released(run: Run[None], old: bool) -> None:
     async def scenario() -> None:
         gateway = Gateway(old=old, deaf=1, shift=5)
         router = Router(OWN, "127.0.0.1", await gateway.start())
@@ -38,7 +38,7 @@ def test_a_port_is_mapped_and_given_back(run: Run[None], old: bool) -> None:
 
 
 @pytest.mark.parametrize("old", [False, True])
-def test_a_refusal_is_one_line(run: Run[None], old: bool) -> None:
+def test_router_refusal_raises_a_mapping_error(run: Run[None], old: bool) -> None:
     async def scenario() -> None:
         gateway = Gateway(old=old, result=2)
         with pytest.raises(MappingError, match="not authorised"):
@@ -48,7 +48,7 @@ def test_a_refusal_is_one_line(run: Run[None], old: bool) -> None:
     run(scenario())
 
 
-def test_a_router_without_the_service_is_one_line(run: Run[None]) -> None:
+def test_router_without_the_service_raises_a_mapping_error(run: Run[None]) -> None:
     async def scenario() -> None:
         gateway = Gateway()
         port = await gateway.start()
@@ -61,7 +61,7 @@ def test_a_router_without_the_service_is_one_line(run: Run[None]) -> None:
 
 
 class Unreachable:
-    """A way that never works."""
+    """A mapping protocol that always fails."""
 
     def __init__(self) -> None:
         self.asked = asyncio.Event()
@@ -71,13 +71,13 @@ class Unreachable:
         raise MappingError("there is no such router")
 
 
-def test_a_mapping_is_renewed_until_the_node_stops(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mapping_is_renewed_until_the_node_stops(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(forwarding_module, "RENEWAL_S", 0.0)
 
     async def scenario() -> None:
-        gateway, told = Gateway(lifetime=0, shift=1), []
-        ways = (Unreachable(), Router(OWN, "127.0.0.1", await gateway.start()))
-        forwarding = Forwarding(OWN, ways, lambda host, port: told.append((host, port)))
+        gateway, reported = Gateway(lifetime=0, shift=1), []
+        protocols = (Unreachable(), Router(OWN, "127.0.0.1", await gateway.start()))
+        forwarding = Forwarding(OWN, protocols, lambda host, port: reported.append((host, port)))
         forwarding.start()
         while len(gateway.requests) < 4:
             gateway.changed.clear()
@@ -85,18 +85,18 @@ def test_a_mapping_is_renewed_until_the_node_stops(run: Run[None], monkeypatch: 
         assert gateway.mapped == {OWN + 1: OWN}
         await forwarding.close()
         assert gateway.mapped == {}
-        assert told == [(HOST, OWN + 1)], "only what is new is told"
+        assert reported == [(HOST, OWN + 1)], "only what is new is told"
         gateway.transport.close()
 
     run(scenario())
 
 
-def test_a_restart_of_the_router_is_noticed(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
-    """It is silent for a while, has forgotten the mapping, and has another address then."""
+def test_router_restart_is_detected(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
+    """The router is silent for a while, and then has lost the mapping and has another address."""
     monkeypatch.setattr(forwarding_module, "RENEWAL_S", 0.0)
 
-    class Line:
-        """A router that answers as the list says, and then nothing new."""
+    class ScriptedRouter:
+        """A router that gives the listed answers and then fails."""
 
         def __init__(self) -> None:
             self.answers: list[str | None] = ["5.1.1.1", "5.1.1.1", None, "5.1.1.1", None, None, None, "5.2.2.2"]
@@ -113,17 +113,17 @@ def test_a_restart_of_the_router_is_noticed(run: Run[None], monkeypatch: pytest.
             return Mapping(host, external_port, lifetime_s)
 
     async def scenario() -> None:
-        line, told = Line(), []
-        forwarding = Forwarding(OWN, (line,), lambda host, port: told.append((host, port)))
+        line, reported = ScriptedRouter(), []
+        forwarding = Forwarding(OWN, (line,), lambda host, port: reported.append((host, port)))
         forwarding.start()
         await line.over.wait()
-        assert told == [("5.1.1.1", OWN), ("", OWN), ("5.2.2.2", OWN)]
+        assert reported == [("5.1.1.1", OWN), ("", OWN), ("5.2.2.2", OWN)]
         await forwarding.close()
 
     run(scenario())
 
 
-def test_without_any_router_the_log_says_so(run: Run[None], caplog: pytest.LogCaptureFixture) -> None:
+def test_missing_router_is_reported_in_the_log(run: Run[None], caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         last = Unreachable()
         forwarding = Forwarding(OWN, (Unreachable(), last), lambda host, port: None)
@@ -139,7 +139,7 @@ def test_without_any_router_the_log_says_so(run: Run[None], caplog: pytest.LogCa
 
 
 @given(st.binary(max_size=80))
-def test_any_answer_is_read_or_refused(data: bytes) -> None:
+def test_arbitrary_response_raises_only_documented_errors(data: bytes) -> None:
     reads: list[Any] = [
         lambda: pcp.decode_map_response(data, bytes(12), OWN),
         lambda: natpmp.decode_map_response(data, OWN),
@@ -152,7 +152,7 @@ def test_any_answer_is_read_or_refused(data: bytes) -> None:
             continue
 
 
-def test_the_default_route_s_router(tmp_path: Path) -> None:
+def test_default_router_is_read_from_the_routing_table(tmp_path: Path) -> None:
     routes = tmp_path / "route"
     routes.write_text(
         "Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT\n"

@@ -32,8 +32,12 @@ class RefusalError(Exception):
 
 
 class Igd(ThreadingHTTPServer):
-    """An Internet Gateway Device. `mapped`: external port -> the arguments of the request for it. `permanent`: it knows
-    no mappings that end by themselves. `conceals`: it does not tell what is mapped."""
+    """An Internet Gateway Device.
+
+    `mapped`: the arguments of the request for each external port.
+    `permanent`: it supports only mappings without a lease.
+    `conceals`: it does not report its mappings.
+    """
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), Handler)
@@ -104,7 +108,7 @@ def igd() -> Iterator[Igd]:
         thread.join()
 
 
-def test_a_port_is_mapped_and_given_back(run: Run[None], igd: Igd) -> None:
+def test_port_is_mapped_and_released(run: Run[None], igd: Igd) -> None:
     async def scenario() -> None:
         router = UpnpRouter(30700, f"http://127.0.0.1:{igd.server_port}/description.xml")
         assert await router.map(30701, 7200) == Mapping(HOST, 30701, 7200)
@@ -117,7 +121,7 @@ def test_a_port_is_mapped_and_given_back(run: Run[None], igd: Igd) -> None:
     run(scenario())
 
 
-def test_a_router_without_leases_is_asked_for_a_lasting_mapping(run: Run[None], igd: Igd) -> None:
+def test_router_without_leases_gets_a_permanent_mapping(run: Run[None], igd: Igd) -> None:
     async def scenario() -> None:
         igd.permanent = True
         router = UpnpRouter(30700, f"http://127.0.0.1:{igd.server_port}/description.xml")
@@ -131,7 +135,7 @@ def test_a_router_without_leases_is_asked_for_a_lasting_mapping(run: Run[None], 
 
 
 @pytest.mark.parametrize("conceals", [False, True])
-def test_a_second_node_gets_another_port(run: Run[None], igd: Igd, conceals: bool) -> None:
+def test_second_node_gets_another_port(run: Run[None], igd: Igd, conceals: bool) -> None:
     async def scenario() -> None:
         igd.conceals = conceals
         first, second = [
@@ -149,7 +153,7 @@ def test_a_second_node_gets_another_port(run: Run[None], igd: Igd, conceals: boo
     run(scenario())
 
 
-def test_without_a_router_there_is_one_line(run: Run[None], igd: Igd) -> None:
+def test_missing_router_raises_a_mapping_error(run: Run[None], igd: Igd) -> None:
     async def scenario() -> None:
         with pytest.raises(MappingError, match="no router maps the port by UPnP"):
             await UpnpRouter(30700, f"http://127.0.0.1:{igd.server_port}0/none.xml").map(30700, 7200)

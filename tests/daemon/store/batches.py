@@ -62,7 +62,9 @@ class Series:
         return block_under(decode_header(record.raw), record.height, ACCOUNTS[number % 7], self.transfers(number))
 
     def transfers(self, number: int) -> list[Transfer]:
-        """The first three of a block that leaves are also in the block that comes instead."""
+        """Returns the transfers of a block. A block that replaces another one also has the first three of that
+        block.
+        """
         draw = shake_128(b"transfers %d" % number).digest(4 * _TRANSFERS)
         own = [
             unsigned(_account(draw[4 * i : 4 * i + 2]), _account(draw[4 * i + 2 : 4 * i + 4]), number << 8 | i)
@@ -110,7 +112,7 @@ def counter(store: Store) -> int:
 
 
 def assert_same_after(store: WritableStore, model: WritableStore, series: Series, number: int) -> None:
-    """Both take one more batch, and agree on all data."""
+    """Commit one more batch to both stores, and assert that they agree on all data."""
     for each in (store, model):
         each.commit(series.batch(number))
         each.advance()

@@ -22,7 +22,7 @@ def named(*bodies: bytes) -> dict[bytes, bytes]:
     return {sha256(body).digest(): body for body in bodies}
 
 
-def test_a_record_is_magic_length_checksum_body(tmp_path: Path) -> None:
+def test_record_is_magic_length_checksum_and_body(tmp_path: Path) -> None:
     files = BlockFiles(tmp_path)
     appended = files.append(START, named(b"first", b"second body"))
     assert (tmp_path / "blk00000.dat").read_bytes() == b"".join(
@@ -54,7 +54,7 @@ def test_appended_bodies_are_read_back_from_any_number_of_files(
     )
 
 
-def test_a_body_larger_than_a_file_has_one_of_its_own(tmp_path: Path) -> None:
+def test_oversized_body_gets_its_own_file(tmp_path: Path) -> None:
     files = BlockFiles(tmp_path, roll_bytes=100)
     bodies = named(b"small", bytes(1_000), b"also small")
     appended = files.append(START, bodies)
@@ -62,7 +62,7 @@ def test_a_body_larger_than_a_file_has_one_of_its_own(tmp_path: Path) -> None:
     assert [files.read(block_hash, place) for block_hash, place in appended.locations.items()] == list(bodies.values())
 
 
-def test_an_append_overwrites_what_an_earlier_one_left_behind_the_end(tmp_path: Path) -> None:
+def test_append_overwrites_leftovers_beyond_the_end(tmp_path: Path) -> None:
     files = BlockFiles(tmp_path)
     kept = files.append(START, named(b"kept"))
     files.append(kept.end, named(bytes(500)))
@@ -70,7 +70,7 @@ def test_an_append_overwrites_what_an_earlier_one_left_behind_the_end(tmp_path: 
     assert files.read(block_hash, place) == b"in its place"
 
 
-def test_a_cut_removes_what_is_behind_the_end_and_nothing_else(tmp_path: Path) -> None:
+def test_truncate_removes_only_data_beyond_the_end(tmp_path: Path) -> None:
     files = BlockFiles(tmp_path, roll_bytes=100)
     kept = files.append(START, named(b"a" * 50, b"b" * 50))
     files.append(kept.end, named(b"c" * 20, b"d" * 50, b"e" * 50))
@@ -82,7 +82,7 @@ def test_a_cut_removes_what_is_behind_the_end_and_nothing_else(tmp_path: Path) -
         assert len(files.read(block_hash, place)) == 50
 
 
-def test_any_flipped_bit_is_found_and_named(tmp_path: Path) -> None:
+def test_flipped_bit_is_reported_with_block_and_offset(tmp_path: Path) -> None:
     files = BlockFiles(tmp_path)
     before = files.append(START, named(b"another"))
     ((block_hash, place),) = files.append(before.end, named(bytes(range(60)))).locations.items()
@@ -100,7 +100,7 @@ def test_any_flipped_bit_is_found_and_named(tmp_path: Path) -> None:
     assert "\n" not in line
 
 
-def test_any_missing_tail_is_found(tmp_path: Path) -> None:
+def test_truncated_record_is_detected(tmp_path: Path) -> None:
     files = BlockFiles(tmp_path)
     ((block_hash, place),) = files.append(START, named(b"some body")).locations.items()
     good = files.path(0).read_bytes()
@@ -110,7 +110,7 @@ def test_any_missing_tail_is_found(tmp_path: Path) -> None:
             files.read(block_hash, place)
 
 
-def test_a_missing_file_is_a_damaged_block(tmp_path: Path) -> None:
+def test_missing_file_is_reported_as_a_damaged_block(tmp_path: Path) -> None:
     files = BlockFiles(tmp_path)
     ((block_hash, place),) = files.append(START, named(b"body")).locations.items()
     files.path(0).unlink()
@@ -120,8 +120,10 @@ def test_a_missing_file_is_a_damaged_block(tmp_path: Path) -> None:
         files.read(block_hash, place)
 
 
-def test_another_whole_record_in_its_place_is_found(tmp_path: Path) -> None:
-    """A file restored from elsewhere, or overwritten after a cut: each record is valid, but not the one wanted."""
+def test_different_record_at_the_same_location_is_detected(tmp_path: Path) -> None:
+    """This happens when a file is restored from elsewhere or overwritten after a truncation. The record is valid, but
+    it is not the requested one.
+    """
     files = BlockFiles(tmp_path)
     first = files.append(START, named(b"body one"))
     files.append(START, named(b"body two"))
@@ -130,7 +132,7 @@ def test_another_whole_record_in_its_place_is_found(tmp_path: Path) -> None:
         files.read(block_hash, place)
 
 
-def test_a_directory_that_cannot_be_written_is_one_clear_line(tmp_path: Path) -> None:
+def test_unwritable_directory_gives_a_clear_error(tmp_path: Path) -> None:
     files = BlockFiles(tmp_path / "gone")
     with pytest.raises(StoreError, match=r"^cannot write blocks in .*gone: No such file or directory$"):
         files.append(START, named(b"body"))

@@ -1,4 +1,4 @@
-"""Crashes at any moment: the store is in the state after a commit, the last that returned or the one under way."""
+"""After a crash at any moment, the store holds either the last commit that returned or the commit in progress."""
 
 from __future__ import annotations
 
@@ -69,7 +69,9 @@ def garble(path: Path) -> None:
 
 @pytest.mark.parametrize("gap", GAPS)
 @pytest.mark.parametrize("lose_power", [leave, lose, zero, garble], ids=lambda harm: harm.__name__)
-def test_death_in_any_gap(tmp_path: Path, gap: str, lose_power: Callable[[Path], None]) -> None:
+def test_crash_at_any_point_of_a_commit_leaves_a_consistent_store(
+    tmp_path: Path, gap: str, lose_power: Callable[[Path], None]
+) -> None:
     """A body that was not synced at a power failure may be there completely, partly, as zeros or not at all."""
     last = 11
     grow_to(tmp_path, last, roll_bytes=1)
@@ -91,13 +93,13 @@ def test_death_in_any_gap(tmp_path: Path, gap: str, lose_power: Callable[[Path],
         store.close()
 
 
-def test_death_in_any_gap_of_a_sweep(tmp_path: Path) -> None:
+def test_crash_at_any_point_of_a_sweep_leaves_a_consistent_store(tmp_path: Path) -> None:
     """The journal is written to the tables step by step, however often a sweep was interrupted before."""
     assert findings("die_in_sweeps", tmp_path)["deaths"] > 30
 
 
-def test_bodies_are_durable_before_what_names_them(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The order of the system calls that a loss of power depends on."""
+def test_bodies_are_synced_before_the_index_commit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Recovery from a power failure depends on this order of system calls."""
     store, series = LmdbStore(tmp_path, GENESIS, roll_bytes=1), Series()
     calls: list[str] = []
 
@@ -118,7 +120,7 @@ def test_bodies_are_durable_before_what_names_them(tmp_path: Path, monkeypatch: 
     store.close()
 
 
-def test_a_damaged_newest_body_is_found_on_opening_and_repaired_by_storing_it_again(tmp_path: Path) -> None:
+def test_damaged_newest_body_is_detected_on_opening_and_repairable(tmp_path: Path) -> None:
     model = Model()
     grow_to(tmp_path, 20)
     (newest,) = model.series.batch(20).bodies
@@ -139,7 +141,7 @@ def test_a_damaged_newest_body_is_found_on_opening_and_repaired_by_storing_it_ag
     store.close()
 
 
-def test_lost_block_files_are_damage_and_not_the_end(tmp_path: Path) -> None:
+def test_deleted_block_file_is_reported_and_the_store_keeps_working(tmp_path: Path) -> None:
     """The newest block file was deleted: its bodies are reported as damaged, and the store keeps working."""
     model = Model()
     grow_to(tmp_path, 9, roll_bytes=1)
@@ -156,7 +158,7 @@ def test_lost_block_files_are_damage_and_not_the_end(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "rounds", [ROUNDS, pytest.param(LONG_ROUNDS, marks=(pytest.mark.long, pytest.mark.timeout(1_800)))]
 )
-def test_sigkill_at_random_moments(tmp_path: Path, rounds: int) -> None:
+def test_random_sigkill_loses_no_reported_commit(tmp_path: Path, rounds: int) -> None:
     """A process that commits continuously is killed; all reported commits are there, and the store is consistent."""
     seed = int(os.environ.get("PYCHAIN_SEED") or random.SystemRandom().getrandbits(32))
     print(f"PYCHAIN_SEED={seed}")

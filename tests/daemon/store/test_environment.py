@@ -40,7 +40,7 @@ def put(environment: Environment, database: lmdb._Database, key: bytes, value: b
     environment.write(lambda transaction: transaction.put(key, value, db=database))
 
 
-def test_pinned_stays_and_newest_follows(environment: Environment, database: lmdb._Database) -> None:
+def test_pinned_snapshot_changes_only_on_advance(environment: Environment, database: lmdb._Database) -> None:
     put(environment, database, b"k", b"old")
     environment.advance()
     put(environment, database, b"k", b"new")
@@ -50,7 +50,7 @@ def test_pinned_stays_and_newest_follows(environment: Environment, database: lmd
     assert environment.pinned.get(database, b"k") == b"new"
 
 
-def test_rows_come_in_order_from_a_start(environment: Environment, database: lmdb._Database) -> None:
+def test_rows_are_returned_in_order_from_a_start_key(environment: Environment, database: lmdb._Database) -> None:
     for key in (b"c", b"a", b"d", b"b"):
         put(environment, database, key, key.upper())
     environment.advance()
@@ -58,7 +58,7 @@ def test_rows_come_in_order_from_a_start(environment: Environment, database: lmd
     assert environment.pinned.rows(database, b"d\0", 2) == []
 
 
-def test_a_raised_exception_leaves_all_as_it_was(environment: Environment, database: lmdb._Database) -> None:
+def test_exception_rolls_back_the_write(environment: Environment, database: lmdb._Database) -> None:
     def fail(transaction: lmdb.Transaction[bytes]) -> None:
         transaction.put(b"k", b"v", db=database)
         raise ZeroDivisionError
@@ -70,13 +70,13 @@ def test_a_raised_exception_leaves_all_as_it_was(environment: Environment, datab
     assert environment.newest.get(database, b"k") == b"v"
 
 
-def test_a_map_grows_for_one_huge_write(environment: Environment, database: lmdb._Database) -> None:
+def test_map_grows_for_one_huge_write(environment: Environment, database: lmdb._Database) -> None:
     put(environment, database, b"k", bytes(9 * MIB))
     assert environment.newest.get(database, b"k") == bytes(9 * MIB)
     assert environment.map_bytes() == 16 * MIB
 
 
-def test_growth_does_not_move_a_snapshot_that_is_up_to_date(environment: Environment, database: lmdb._Database) -> None:
+def test_map_growth_keeps_the_pinned_snapshot(environment: Environment, database: lmdb._Database) -> None:
     put(environment, database, b"k", b"old")
     environment.advance()
 
@@ -89,14 +89,16 @@ def test_growth_does_not_move_a_snapshot_that_is_up_to_date(environment: Environ
     assert environment.pinned.get(database, b"k") == b"old"
 
 
-def test_the_disk_holds_what_is_used_and_not_the_map(tmp_path: Path) -> None:
+def test_file_size_follows_the_data_and_not_the_map(tmp_path: Path) -> None:
     environment = Environment(tmp_path, read_only=False, map_bytes=1 << 36)
     assert environment.map_bytes() == 1 << 36
     assert (tmp_path / "data.mdb").stat().st_size < MIB
     environment.close()
 
 
-def test_readers_in_threads_while_the_map_grows_under_them(environment: Environment, database: lmdb._Database) -> None:
+def test_reader_threads_see_consistent_snapshots_while_the_map_grows(
+    environment: Environment, database: lmdb._Database
+) -> None:
     """Each write changes both rows in one transaction; a snapshot shows both equal, and never older than before."""
     stop = threading.Event()
 
@@ -131,7 +133,7 @@ def test_readers_in_threads_while_the_map_grows_under_them(environment: Environm
     assert environment.map_bytes() >= 4 * MIB
 
 
-def test_reader_slots_are_given_back(environment: Environment, database: lmdb._Database) -> None:
+def test_reader_slots_are_released(environment: Environment, database: lmdb._Database) -> None:
     """LMDB has 126 of them."""
     for number in range(300):
         put(environment, database, b"k", b"%d" % number)
@@ -140,10 +142,10 @@ def test_reader_slots_are_given_back(environment: Environment, database: lmdb._D
         assert set(threads.map(lambda _: environment.newest.get(database, b"k"), range(400))) == {b"299"}
 
 
-def test_a_reader_that_was_killed_does_not_let_the_file_grow(
+def test_killed_reader_does_not_make_the_file_grow(
     tmp_path: Path, environment: Environment, database: lmdb._Database
 ) -> None:
-    """LMDB keeps all pages that a reader may still see, until somebody notices that it is gone."""
+    """LMDB keeps all pages that a reader may still see, until the stale reader is detected."""
     program = (
         "import os, signal, sys; from pathlib import Path; from pychain.daemon.store.environment import Environment; "
         "Environment(Path(sys.argv[1]), read_only=True, map_bytes=1 << 20); os.kill(os.getpid(), signal.SIGKILL)"
@@ -156,7 +158,7 @@ def test_a_reader_that_was_killed_does_not_let_the_file_grow(
     assert (tmp_path / "data.mdb").stat().st_size < 2 * MIB
 
 
-def test_what_is_no_database_is_damage_in_one_line(tmp_path: Path) -> None:
+def test_invalid_database_file_is_reported_as_damage(tmp_path: Path) -> None:
     (tmp_path / "data.mdb").write_bytes(b"not a database at all" * 1_000)
     with pytest.raises(DamagedStoreError, match=r"^the index in .* failed: [^\n]*$"):
         Environment(tmp_path, read_only=False, map_bytes=MIB)
@@ -171,7 +173,7 @@ def read_all(directory: Path, *, read_only: bool) -> list[tuple[bytes, bytes]]:
 
 
 @pytest.mark.parametrize("read_only", [False, True])
-def test_a_shortened_file_is_damage_too(tmp_path: Path, read_only: bool) -> None:
+def test_truncated_database_file_is_reported_as_damage(tmp_path: Path, read_only: bool) -> None:
     """Reading beyond the end of a file that is mapped would kill the process."""
     path = tmp_path / "data.mdb"
     whole = Environment(tmp_path, read_only=False, map_bytes=MIB)
@@ -186,8 +188,8 @@ def test_a_shortened_file_is_damage_too(tmp_path: Path, read_only: bool) -> None
             read_all(tmp_path, read_only=read_only)
 
 
-def test_pages_that_nobody_uses_may_be_missing(tmp_path: Path) -> None:
-    """LMDB does not write those at the end that one transaction has taken and given back."""
+def test_unused_trailing_pages_may_be_missing(tmp_path: Path) -> None:
+    """LMDB does not write pages at the end of the file that one transaction has both allocated and freed."""
     with lmdb.open(str(tmp_path), map_size=MIB, max_dbs=1) as plain:
         database = plain.open_db(b"db")
         for come, go in [((0, 200), (0, 0)), ((0, 0), (0, 100)), ((0, 0), (100, 150)), ((200, 600), (150, 599))]:
@@ -201,13 +203,13 @@ def test_pages_that_nobody_uses_may_be_missing(tmp_path: Path) -> None:
     assert (tmp_path / "data.mdb").stat().st_size > size
 
 
-def test_a_map_beyond_the_address_space_starts_small(tmp_path: Path) -> None:
+def test_map_larger_than_the_address_space_starts_small(tmp_path: Path) -> None:
     environment = Environment(tmp_path, read_only=False, map_bytes=1 << 64)
     assert environment.map_bytes() == SMALL_MAP_BYTES
     environment.close()
 
 
-def test_a_file_system_that_cannot_share_memory_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_file_system_without_shared_memory_gets_a_clear_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(path: str, **_options: object) -> None:
         raise lmdb.Error(f"{path}: Invalid argument")
 
@@ -216,7 +218,7 @@ def test_a_file_system_that_cannot_share_memory_is_named(tmp_path: Path, monkeyp
         Environment(tmp_path, read_only=False, map_bytes=MIB)
 
 
-def test_reads_after_the_end_are_a_store_error(tmp_path: Path) -> None:
+def test_read_after_close_raises_store_error(tmp_path: Path) -> None:
     environment = Environment(tmp_path, read_only=False, map_bytes=MIB)
     database = environment.write(lambda transaction: environment.open_database("db", transaction))
     environment.close()

@@ -1,4 +1,6 @@
-"""No room: a message of one line, the last commit stands, and a store reopened with more room keeps working."""
+"""A full disk gives a one-line error and keeps the last commit. The store works again when it is reopened with more
+room.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +27,7 @@ DISK_MIB = 7
         ("accounts", r"cannot write the index in .*/state: (File too large|No space left on device)"),
     ],
 )
-def test_a_file_at_its_size_limit(tmp_path: Path, what: str, line: str) -> None:
+def test_file_size_limit_fails_the_commit_and_keeps_the_store(tmp_path: Path, what: str, line: str) -> None:
     found = findings("fill", tmp_path, what)
     assert re.fullmatch(line, found["line"])
     assert found["refused"] == found["line"]
@@ -57,7 +59,7 @@ def small_disk(directory: Path) -> list[str]:
     pytest.skip("this system does not let users mount a tmpfs; the size limits above test the same path")
 
 
-def test_a_full_disk(tmp_path: Path) -> None:
+def test_full_disk_fails_the_commit_and_keeps_the_store(tmp_path: Path) -> None:
     found = findings("fill_and_go_on", tmp_path, before=small_disk(tmp_path))
     assert found["committed"] > 10
     assert re.fullmatch(r"cannot write (blocks|the index) in .*: No space left on device", found["line"])
@@ -65,7 +67,7 @@ def test_a_full_disk(tmp_path: Path) -> None:
 
 
 @pytest.mark.linux("/proc and an enforced RLIMIT_AS")
-def test_address_space_is_a_limit_like_any_other(tmp_path: Path) -> None:
+def test_exhausted_address_space_raises_store_full_error(tmp_path: Path) -> None:
     """If the first map is too large, a small one grows as far as possible; written data stays readable."""
     found = findings("little_address_space", tmp_path)
     assert found["first"] == SMALL_MAP_BYTES

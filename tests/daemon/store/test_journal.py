@@ -48,37 +48,37 @@ def test_rows_are_read_back(
         blocks += made
     layer = replay(keyed(rows, first))
     assert layer.accounts == accounts
-    assert layer.blocks == [members for members, _ in blocks]
+    assert layer.blocks == [block_accounts for block_accounts, _ in blocks]
     assert layer.end == (first + len(rows) if rows else 0)
     assert dict(struct.iter_unpack(">32sQ", layer.locations.rows())) == {
-        txids[at : at + 32]: pack_tx_number(members.number, at // 32)
-        for members, txids in blocks
+        txids[at : at + 32]: pack_tx_number(block_accounts.number, at // 32)
+        for block_accounts, txids in blocks
         for at in range(0, len(txids), 32)
     }
 
 
-def test_members_are_found_by_account() -> None:
-    members, _ = block(3, [(KEYS[1], KEYS[2]), (KEYS[2], KEYS[2]), (KEYS[3], KEYS[0])])
-    assert [members.positions(key) for key in KEYS[:5]] == [[3, 0], [1], [2, 1], [3], []]
+def test_block_accounts_give_the_positions_of_each_account() -> None:
+    block_accounts, _ = block(3, [(KEYS[1], KEYS[2]), (KEYS[2], KEYS[2]), (KEYS[3], KEYS[0])])
+    assert [block_accounts.positions(key) for key in KEYS[:5]] == [[3, 0], [1], [2, 1], [3], []]
 
 
-def test_touches_are_what_members_name() -> None:
-    members, _ = block(3, [(KEYS[1], KEYS[2]), (KEYS[2], KEYS[2]), (KEYS[3], KEYS[0])])
-    joined = members.history_records()
-    touches = {joined[at : at + 40] for at in range(0, len(joined), 40)}
-    assert len(joined) == 40 * len(touches)
-    named = {(key, position) for key in KEYS for position in members.positions(key)}
-    assert touches == {index_record(key, pack_tx_number(3, position)) for key, position in named}
+def test_history_records_match_the_account_positions() -> None:
+    block_accounts, _ = block(3, [(KEYS[1], KEYS[2]), (KEYS[2], KEYS[2]), (KEYS[3], KEYS[0])])
+    joined = block_accounts.history_records()
+    history = {joined[at : at + 40] for at in range(0, len(joined), 40)}
+    assert len(joined) == 40 * len(history)
+    named = {(key, position) for key in KEYS for position in block_accounts.positions(key)}
+    assert history == {index_record(key, pack_tx_number(3, position)) for key, position in named}
 
 
-def test_an_account_is_not_found_across_two_others() -> None:
-    members = BlockAccounts(0, KEYS[0] + KEYS[1], array("I", (0,)), array("I", (1,)))
-    assert members.positions((KEYS[0] + KEYS[1])[7:39]) == []
+def test_account_search_ignores_matches_across_two_keys() -> None:
+    block_accounts = BlockAccounts(0, KEYS[0] + KEYS[1], array("I", (0,)), array("I", (1,)))
+    assert block_accounts.positions((KEYS[0] + KEYS[1])[7:39]) == []
     joined = KEYS[0][16:] + KEYS[1][:16]
     assert BlockAccounts(0, KEYS[0] + KEYS[1] + joined, array("I", (2,)), array("I", (2,))).positions(joined) == [0]
 
 
-def test_long_changes_are_cut_into_rows() -> None:
+def test_large_changes_are_split_into_rows() -> None:
     accounts = {sha256(b"account %d" % number).digest(): Account(number, 0) for number in range(10_000)}
     blocks = [block(number, [(KEYS[1], KEYS[2])] * 400) for number in range(20)]
     rows = [*account_rows(accounts), *block_rows(blocks)]
@@ -87,13 +87,13 @@ def test_long_changes_are_cut_into_rows() -> None:
     assert max(map(len, rows)) < ROW_BYTES + longest
     layer = replay(keyed(rows))
     assert layer.accounts == accounts
-    assert [members.number for members in layer.blocks] == list(range(20))
+    assert [block_accounts.number for block_accounts in layer.blocks] == list(range(20))
 
 
 ROWS = keyed([*account_rows({KEYS[0]: Account(1, 2)}), *block_rows([block(0, [(KEYS[0], KEYS[1])])])], 7)
 
 
-def test_a_missing_row_is_damage() -> None:
+def test_missing_row_is_reported_as_damage() -> None:
     (first,), (second,) = ROWS[:1], keyed([ROWS[1][1]], 9)
     with pytest.raises(DamagedStoreError, match="found row 9 of the journal instead of row 8"):
         replay([first, second])
@@ -102,7 +102,7 @@ def test_a_missing_row_is_damage() -> None:
 
 
 @given(which=st.sampled_from(ROWS), bit=st.integers(0, 8 * min(len(row) for _, row in ROWS) - 1))
-def test_a_flipped_bit_is_damage(which: tuple[bytes, bytes], bit: int) -> None:
+def test_flipped_bit_is_reported_as_damage(which: tuple[bytes, bytes], bit: int) -> None:
     key, row = which[0], bytearray(which[1])
     row[bit // 8] ^= 1 << bit % 8
     with pytest.raises(DamagedStoreError, match="of the journal is damaged: its checksum"):
@@ -114,12 +114,12 @@ def test_a_flipped_bit_is_damage(which: tuple[bytes, bytes], bit: int) -> None:
         st.binary(max_size=80), st.builds(lambda kind, rest: bytes((kind,)) + rest, st.integers(1, 3), st.binary())
     )
 )
-def test_sealed_garbage_is_damage_or_harmless(content: bytes) -> None:
+def test_checksummed_garbage_raises_only_damaged_store_error(content: bytes) -> None:
     with suppress(DamagedStoreError):
         replay([(row_key(0), add_checksum(content))])
 
 
-def test_indexes_of_accounts_that_are_not_there_are_damage() -> None:
+def test_out_of_range_account_index_is_reported_as_damage() -> None:
     wrong = BlockAccounts(0, KEYS[0], array("I", (1,)), array("I", (0,)))
     with pytest.raises(DamagedStoreError, match="account index"):
         replay(keyed([*block_rows([(wrong, KEYS[5])])]))

@@ -60,11 +60,11 @@ def flip(key: bytes, row: bytes) -> bytes:
 # --- which directory
 
 
-def test_everything_in_it_is_for_the_owner_alone(written: Path) -> None:
+def test_store_files_are_private_to_their_owner(written: Path) -> None:
     assert all(path.stat().st_mode & 0o077 == 0 for path in written.rglob("*"))
 
 
-def test_another_chain_is_refused_with_both_names(written: Path) -> None:
+def test_other_chain_is_refused_with_both_genesis_hashes(written: Path) -> None:
     other = sha256(b"another genesis").digest()
     with pytest.raises(StoreRefusedError) as caught:
         LmdbStore(written, other)
@@ -73,21 +73,21 @@ def test_another_chain_is_refused_with_both_names(written: Path) -> None:
 
 
 @pytest.mark.parametrize(("row", "name"), [(struct.pack("<I", 1), "1"), (struct.pack("<I", 0), "0"), (b"?", "unknown")])
-def test_another_format_is_refused(written: Path, row: bytes, name: str) -> None:
+def test_unsupported_store_format_is_refused(written: Path, row: bytes, name: str) -> None:
     edit(written, "meta", lambda key, _: row, prefix=b"schema")
     for _ in range(2):  # refusing must not change it either
         with pytest.raises(StoreRefusedError, match=f"store format {name}; .* formats 4 to {SCHEMA}"):
             LmdbStore(written, GENESIS)
 
 
-def test_the_store_of_a_newer_version_is_refused_by_name(written: Path) -> None:
+def test_newer_store_format_is_refused_with_its_number(written: Path) -> None:
     edit(written, "meta", lambda key, _: struct.pack("<I", SCHEMA + 1), prefix=b"schema")
     for _ in range(2):
         with pytest.raises(StoreRefusedError, match=rf"written by a newer pychain \(format {SCHEMA + 1}\)"):
             LmdbStore(written, GENESIS)
 
 
-def test_block_files_that_lost_their_index_are_left_alone(written: Path) -> None:
+def test_block_files_without_an_index_are_refused_and_kept(written: Path) -> None:
     blocks = {path: path.read_bytes() for path in (written / "blocks").iterdir()}
     shutil.rmtree(written / "state")
     for _ in range(2):
@@ -97,7 +97,7 @@ def test_block_files_that_lost_their_index_are_left_alone(written: Path) -> None
 
 
 @pytest.mark.parametrize("made", [(), ("state",), ("state", "blocks")])
-def test_there_is_nothing_to_read_in_an_empty_directory(tmp_path: Path, made: tuple[str, ...]) -> None:
+def test_read_only_open_of_an_empty_directory_is_refused(tmp_path: Path, made: tuple[str, ...]) -> None:
     for name in made:
         (tmp_path / name).mkdir()
     with pytest.raises(StoreRefusedError, match="holds no store"):
@@ -106,7 +106,7 @@ def test_there_is_nothing_to_read_in_an_empty_directory(tmp_path: Path, made: tu
 
 
 @pytest.mark.parametrize("name", ["state", "blocks"])
-def test_what_stands_in_its_way_is_one_clear_line(tmp_path: Path, name: str) -> None:
+def test_file_in_place_of_a_directory_gives_a_clear_error(tmp_path: Path, name: str) -> None:
     (tmp_path / name).write_text("a file")
     with pytest.raises(StoreError) as caught:
         LmdbStore(tmp_path, GENESIS)
@@ -117,7 +117,7 @@ def test_what_stands_in_its_way_is_one_clear_line(tmp_path: Path, name: str) -> 
 
 
 @pytest.mark.parametrize("database", ["headers", "undo", "tables"])
-def test_a_flipped_bit_in_a_checked_row_is_damage(written: Path, database: str) -> None:
+def test_flipped_bit_in_a_checksummed_row_is_reported_as_damage(written: Path, database: str) -> None:
     series = Series()
     first_undo = min(series.record(number).hash for number in range(LAST + 1))
     edit(written, database, lambda key, row: bytes((row[0] ^ 1,)) + row[1:])
@@ -133,7 +133,7 @@ def test_a_flipped_bit_in_a_checked_row_is_damage(written: Path, database: str) 
 
 
 @pytest.mark.parametrize("database", ["accounts", "rewards", "bodies"])
-def test_a_row_of_another_size_is_damage(written: Path, database: str) -> None:
+def test_row_of_the_wrong_size_is_reported_as_damage(written: Path, database: str) -> None:
     key = b""
 
     def cut(row_key: bytes, row: bytes) -> bytes:
@@ -149,7 +149,7 @@ def test_a_row_of_another_size_is_damage(written: Path, database: str) -> None:
     store.close()
 
 
-def test_a_flipped_bit_in_the_journal_is_damage(tmp_path: Path) -> None:
+def test_flipped_bit_in_the_journal_is_reported_as_damage(tmp_path: Path) -> None:
     store = LmdbStore(tmp_path / "running", GENESIS)
     # This batch is too large to be deferred, so it goes to the journal's own table.
     store.commit(Batch(accounts={sha256(b"%d" % n).digest(): Account(1, 1) for n in range(1_000)}))
@@ -173,10 +173,12 @@ def test_index_row_of_another_size_is_reported_as_damage(written: Path, database
 # --- threads and processes
 
 
-def test_commits_in_a_thread_and_reads_in_others_while_the_map_grows(
+def test_concurrent_commits_and_reads_agree_while_the_map_grows(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The daemon's use: commits on a worker, reads and `advance` on the loop, bodies anywhere."""
+    """This is how the daemon uses the store: commits on a worker, reads and `advance` on the loop, and bodies on any
+    thread.
+    """
     monkeypatch.setattr("pychain.daemon.store.lmdb_store.QUIET_SWEEP_BYTES", 1)
     store, series, model, last = LmdbStore(tmp_path, GENESIS, map_bytes=MIB), Series(), MemoryStore(), 20
     batches = [series.batch(number) for number in range(last + 1)]
@@ -216,8 +218,8 @@ def test_commits_in_a_thread_and_reads_in_others_while_the_map_grows(
     store.close()
 
 
-def test_another_process_reads_while_this_one_writes(tmp_path: Path) -> None:
-    """Its map is smaller than what is written: it follows."""
+def test_second_process_can_read_while_the_store_is_written(tmp_path: Path) -> None:
+    """The reader's map is smaller than the written data, so it must grow."""
     store, series = LmdbStore(tmp_path, GENESIS, map_bytes=MIB), Series()
     store.commit(series.batch(0))
     with subprocess.Popen(
@@ -236,14 +238,14 @@ def test_another_process_reads_while_this_one_writes(tmp_path: Path) -> None:
     store.close()
 
 
-def test_a_commit_after_the_end_is_refused(tmp_path: Path) -> None:
+def test_commit_after_close_is_refused(tmp_path: Path) -> None:
     store = LmdbStore(tmp_path, GENESIS)
     store.close()
     with pytest.raises(StoreError, match="the store is closed"):
         store.commit(Batch(tip=bytes(32)))
 
 
-def test_what_was_not_swept_in_time_is_read_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unswept_journal_is_replayed_on_opening(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pychain.daemon.store.lmdb_store.CLOSE_S", 0)
     store, model, series = LmdbStore(tmp_path, GENESIS), MemoryStore(), Series()
     for number in range(LAST + 1):
@@ -257,7 +259,7 @@ def test_what_was_not_swept_in_time_is_read_again(tmp_path: Path, monkeypatch: p
     again.close()
 
 
-# --- the same as the store in memory, whatever happens
+# --- comparison with the store in memory
 
 KEYS = [bytes((number,)) * 32 for number in range(6)]
 keys = st.sampled_from(KEYS)
@@ -272,7 +274,7 @@ batches = st.builds(
     tables=st.dictionaries(st.sampled_from(["one", "two"]), st.binary(max_size=5_000)),
 )
 moves = st.tuples(st.integers(0, 3), st.lists(st.tuples(keys, keys), max_size=3))
-"""How many blocks leave, and transfers of those that join, one each."""
+"""The number of blocks to disconnect, and one transfer for each block to connect."""
 steps = st.lists(st.one_of(batches, moves, st.sampled_from(["advance", "sweep", "sweep on", "reopen"])), max_size=24)
 
 
@@ -297,7 +299,7 @@ class Chain:
 
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture], max_examples=examples(50))
 @given(steps=steps)
-def test_any_steps_read_as_in_memory(
+def test_lmdb_store_agrees_with_the_memory_store(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, steps: list[Batch | tuple[int, list[tuple[bytes, bytes]]] | str]
 ) -> None:
     shutil.rmtree(tmp_path)

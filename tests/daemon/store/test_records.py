@@ -57,12 +57,12 @@ def test_rows_are_read_back(balance: int, sequence: int, height: int, status: in
 
 
 @given(data=st.binary(max_size=200))
-def test_sealed_bytes_are_read_back(data: bytes) -> None:
+def test_checksummed_bytes_are_read_back(data: bytes) -> None:
     assert records.strip_checksum(records.add_checksum(data), "it") == data
 
 
 @given(data=st.binary(max_size=60), bit=st.integers(0, 8 * 64 - 1))
-def test_a_flipped_bit_of_sealed_bytes_is_found(data: bytes, bit: int) -> None:
+def test_flipped_bit_in_checksummed_bytes_is_detected(data: bytes, bit: int) -> None:
     sealed = bytearray(records.add_checksum(data))
     sealed[bit // 8 % len(sealed)] ^= 1 << bit % 8
     with pytest.raises(DamagedStoreError, match="the thing is damaged"):
@@ -97,12 +97,12 @@ DECODERS: list[Callable[[bytes], object]] = [
 
 
 @given(row=st.one_of(st.binary(max_size=130), st.binary(min_size=117, max_size=117)), which=st.sampled_from(DECODERS))
-def test_garbage_raises_the_documented_error_alone(row: bytes, which: Callable[[bytes], object]) -> None:
+def test_garbage_raises_only_damaged_store_error(row: bytes, which: Callable[[bytes], object]) -> None:
     with suppress(DamagedStoreError):
         which(row)
 
 
-def test_a_header_under_another_hash_is_damage() -> None:
+def test_header_with_a_wrong_hash_is_reported_as_damage() -> None:
     record = IndexRecord.of(HEADER, 3, Status.HEADER)
     ((key, row),) = records.index_rows([record])
     damaged = bytearray(row)
@@ -111,7 +111,7 @@ def test_a_header_under_another_hash_is_damage() -> None:
         records.decode_index([(key, bytes(damaged))])
 
 
-def test_an_unknown_status_is_damage() -> None:
+def test_unknown_status_is_reported_as_damage() -> None:
     record = IndexRecord.of(HEADER, 3, Status.HEADER)
     ((key, _),) = records.index_rows([record])
     with pytest.raises(DamagedStoreError):

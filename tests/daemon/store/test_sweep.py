@@ -16,16 +16,16 @@ def settled(cost_ns: int, sync_ns: int) -> int:
     return pace.rows
 
 
-def test_steps_take_as_long_as_they_should() -> None:
+def test_step_duration_converges_to_its_target() -> None:
     for cost_ns in (500, 2_000, 20_000):
         assert abs(settled(cost_ns, MS // 2) * cost_ns - STEP_NS) < STEP_NS // 4
 
 
-def test_where_syncing_is_slow_steps_are_longer() -> None:
+def test_slow_syncs_make_steps_longer() -> None:
     assert settled(2_000, 20 * MS) * 2_000 > SYNC_SHARE * 20 * MS * 3 // 4
 
 
-def test_steps_have_bounds() -> None:
+def test_step_size_stays_within_its_bounds() -> None:
     assert settled(10 * MS, MS) == MIN_ROWS
     assert settled(1, MS) == MAX_ROWS
     pace = Pace()

@@ -11,7 +11,7 @@ from pychain.daemon.store.transfer_log import FileLog
 from pychain.ledger.store import StoreError
 
 
-def test_segments_are_read_by_another_instance_without_a_close_and_can_be_discarded(tmp_path):
+def test_segments_are_readable_without_a_close_and_can_be_discarded(tmp_path):
     later = tmp_path / "own-transfers-v2.0.log"
     later.write_bytes(b"of a later version")
     log = FileLog(tmp_path)
@@ -38,6 +38,6 @@ def test_appends_are_synced_later_and_on_another_thread(tmp_path, monkeypatch):
     assert threading.get_ident() not in threads
 
 
-def test_a_failure_is_one_line_with_the_directory(tmp_path):
+def test_write_failure_names_the_directory(tmp_path):
     with pytest.raises(StoreError, match=r"cannot write the log of local transfers in .*gone"):
         FileLog(tmp_path / "gone").append(0, b"a")

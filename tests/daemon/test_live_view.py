@@ -1,4 +1,4 @@
-"""The live view's picture in the states that a short run in a terminal does not show."""
+"""The live view in states that a short run in a terminal does not reach."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ def shown(view: LiveView, columns: int = 120, rows: int = 40) -> str:
     return "\n".join(lines)
 
 
-def test_a_node_in_step() -> None:
+def test_synced_node_shows_its_chain_peers_and_mining() -> None:
     up = SimpleNamespace(hello=object(), inbound=True)
     coming = SimpleNamespace(hello=None, inbound=True)
     out = SimpleNamespace(hello=object(), inbound=False)
@@ -119,7 +119,7 @@ def test_warnings_are_shown() -> None:
     assert "! [bold]mind the gap" in shown(live(context(warnings=["[bold]mind the gap"])))
 
 
-def test_a_node_that_syncs_shows_how_far_it_is() -> None:
+def test_syncing_node_shows_its_progress() -> None:
     state = SyncState(headers=10_000, blocks=2_500, in_flight=8, verifying=4, behind=True, progress=0.25)
     text = shown(live(context(sync=state)))
     assert "syncing" in text
@@ -129,15 +129,15 @@ def test_a_node_that_syncs_shows_how_far_it_is() -> None:
 
 
 @pytest.mark.parametrize(("mining_to", "word"), [(None, "off"), (bytes(32), "waiting")])
-def test_mining_that_does_not_run_says_why(mining_to: bytes | None, word: str) -> None:
+def test_inactive_mining_shows_its_reason(mining_to: bytes | None, word: str) -> None:
     assert f"mining     {word}" in shown(live(context(mining_to=mining_to)))
 
 
-def test_random_intervals_are_told_as_such() -> None:
+def test_mining_interval_is_shown_as_an_average() -> None:
     assert "mining     a block every 5 s on average" in shown(live(context(mining_to=bytes(32)), interval_s=5))
 
 
-def test_branches_hang_beside_the_chain() -> None:
+def test_side_branches_are_drawn_beside_the_chain() -> None:
     """The next block, which is about to be the tip, is no branch."""
 
     def tip(height: int, length: int) -> Any:
@@ -149,7 +149,7 @@ def test_branches_hang_beside_the_chain() -> None:
     assert "1,235" not in text
 
 
-def test_places_and_funded_accounts_are_shown_where_there_is_room() -> None:
+def test_ports_and_dev_accounts_are_shown_if_there_is_room() -> None:
     view = live(context(spec=packaged_spec("dev"), stratum=SimpleNamespace(sessions=[1, 2])))
     tall, usual, small = shown(view, 120, 50), shown(view, 80, 24), shown(view, 40, 10)
     assert (tall.count("dev key"), usual.count("dev key"), small.count("dev key")) == (10, 1, 0)
@@ -157,7 +157,7 @@ def test_places_and_funded_accounts_are_shown_where_there_is_room() -> None:
     assert "height     1,234, 90 s old" in small
 
 
-def test_reorganisations_are_counted_and_recent_events_are_told_safely() -> None:
+def test_reorganisations_are_counted_and_event_text_is_escaped() -> None:
     hub = EventHub(LoopSignal)
     view = live(context(hub))
     hub.publish(NewTip(HEADER, 7, (b"a" * 32, b"b" * 32), (HEADER.hash,)))
@@ -170,7 +170,7 @@ def test_reorganisations_are_counted_and_recent_events_are_told_safely() -> None
     assert "mind the gap" in text
 
 
-def test_rates_have_units() -> None:
+def test_hash_rates_are_formatted_with_units() -> None:
     assert [format_hash_rate(rate) for rate in (0, 999, 1_500, 2_000_000, 3.21e9)] == [
         "0 H/s",
         "999 H/s",
@@ -181,7 +181,7 @@ def test_rates_have_units() -> None:
 
 
 @pytest.mark.parametrize("end", ["Ctrl-C", signal.SIGTERM])
-def test_a_terminal_is_restored_when_the_node_stops(tmp_path: Path, end: str | signal.Signals) -> None:
+def test_terminal_is_restored_when_the_node_stops(tmp_path: Path, end: str | signal.Signals) -> None:
     ports = ("--p2p-port", "0", "--api-port", "0")
     with Terminal("node", "--network", "dev", "--datadir", str(tmp_path / "node"), *ports) as terminal:
         terminal.wait_for("\x1b[?1049h")

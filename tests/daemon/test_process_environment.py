@@ -1,4 +1,4 @@
-"""What surrounds a node: the shell, terminal, log rotation and service manager that started it, and where it writes."""
+"""A node in its process environment: signals, the terminal, output streams, log rotation and the service manager."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ MINER = encode_address(packaged_spec("dev").hrp, dev_key(2).public_key)
 
 
 def shell(line: str) -> tuple[str, ...]:
-    """A command that starts another one as this line of a script does."""
+    """Returns a command prefix that starts another command through this shell line."""
     return "sh", "-c", line, "sh"
 
 
-def test_signals_that_a_node_was_started_to_ignore_do_not_end_it(tmp_path: Path) -> None:
+def test_inherited_ignored_signals_do_not_stop_the_node(tmp_path: Path) -> None:
     background = shell('trap "" INT HUP; exec "$@"')  # as `nohup` and the background jobs of scripts
     with Daemon(tmp_path / "node", inside=background, network="dev").wait_ready() as node:
         node.process.send_signal(signal.SIGINT)
@@ -40,7 +40,7 @@ def test_signals_that_a_node_was_started_to_ignore_do_not_end_it(tmp_path: Path)
         assert node.stop() == 0, "a second signal would have ended it at once"
 
 
-def test_a_node_that_hangs_ends_in_time(tmp_path: Path) -> None:
+def test_node_that_hangs_while_stopping_exits_after_a_timeout(tmp_path: Path) -> None:
     hanging = """
 from pychain.daemon import supervisor
 from pychain.daemon.store import LmdbStore
@@ -56,7 +56,7 @@ LmdbStore.close = lambda store: store._write_lock.acquire() and store._write_loc
         assert node.tip == mined
 
 
-def test_a_clock_that_is_set_back_pauses_mining_with_a_word(tmp_path: Path) -> None:
+def test_clock_set_back_pauses_mining_with_one_warning(tmp_path: Path) -> None:
     with Daemon(tmp_path / "node", network="dev", mine=MINER, mine_interval_s=0).wait_ready() as node:
         node.rpc("setmocktime", 2_000_000_000)
         node.until(lambda: node.rpc("getblockheader", node.tip)["mediantime"] > 1_999_000_000)
@@ -69,7 +69,7 @@ def test_a_clock_that_is_set_back_pauses_mining_with_a_word(tmp_path: Path) -> N
         assert node.stop() == 0
 
 
-def test_a_node_outlives_its_terminal(tmp_path: Path) -> None:
+def test_node_outlives_its_terminal(tmp_path: Path) -> None:
     datadir = tmp_path / "node"
     with Terminal("node", "--datadir", str(datadir), *OPTIONS) as terminal:
         terminal.wait_for("explorer")
@@ -81,7 +81,7 @@ def test_a_node_outlives_its_terminal(tmp_path: Path) -> None:
 
 
 def unread() -> tuple[int, int]:
-    """A pipe that takes no more, since nobody reads: both ends."""
+    """Returns both ends of a pipe that is full because nobody reads it."""
     read, write = os.pipe()
     os.set_blocking(write, False)
     with suppress(BlockingIOError):
@@ -104,7 +104,9 @@ def full() -> tuple[int]:
 
 
 @pytest.mark.parametrize("output", [unread, abandoned, pytest.param(full, marks=pytest.mark.linux("/dev/full"))])
-def test_a_node_needs_nobody_to_read_what_it_prints(tmp_path: Path, output: Callable[[], Sequence[int]]) -> None:
+def test_node_runs_when_its_output_is_blocked_closed_or_full(
+    tmp_path: Path, output: Callable[[], Sequence[int]]
+) -> None:
     stream, *others = output()
     datadir = tmp_path / "node"
     with DaemonProcess(datadir, [*NODE, "--datadir", datadir], stdout=stream, stderr=stream) as node:
@@ -113,23 +115,21 @@ def test_a_node_needs_nobody_to_read_what_it_prints(tmp_path: Path, output: Call
         os.close(each)
 
 
-def test_closed_streams_harm_neither_a_node_nor_its_files(tmp_path: Path) -> None:
+def test_node_runs_with_closed_standard_streams(tmp_path: Path) -> None:
     closed = shell('exec "$@" <&- >&- 2>&-')
     datadir = tmp_path / "node"
     with DaemonProcess(datadir, [*closed, *NODE, "--datadir", datadir]) as node:
         assert node.wait_ready().stop() == 0
 
 
-def test_a_service_manager_hears_of_start_and_end_and_rotates_the_log(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_service_manager_is_notified_and_can_rotate_the_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with TemporaryDirectory() as short, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         manager.bind(f"{short}/notify")
         manager.settimeout(TIMEOUT_S)
         monkeypatch.setenv(VARIABLE, f"{short}/notify")
         impatient = "from pychain.daemon import supervisor; supervisor.EXTEND_EVERY_S = 0.001"
-        told = tmp_path / "told"
-        with Daemon(tmp_path / "node", impatient, network="dev", blocknotify=f"env > {told}") as node:
+        env_file = tmp_path / "told"
+        with Daemon(tmp_path / "node", impatient, network="dev", blocknotify=f"env > {env_file}") as node:
             while (state := manager.recv(1024)) != b"READY=1":
                 assert state.startswith(b"EXTEND_TIMEOUT_USEC=")
             node.wait_ready()
@@ -139,8 +139,8 @@ def test_a_service_manager_hears_of_start_and_end_and_rotates_the_log(
             node.until(log.exists)
             node.rpc("generatetoaddress", 1, MINER)
             assert "new tip" in log.read_text()
-            node.until(lambda: told.exists() and "PATH=" in told.read_text())
-            assert VARIABLE not in told.read_text(), "the commands of a node do not speak for it"
+            node.until(lambda: env_file.exists() and "PATH=" in env_file.read_text())
+            assert VARIABLE not in env_file.read_text(), "the commands of a node do not speak for it"
             assert node.stop() == 0
             while not (state := manager.recv(1024)).startswith(b"STOPPING=1"):
                 assert state.startswith(b"EXTEND_TIMEOUT_USEC=")

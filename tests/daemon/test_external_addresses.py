@@ -1,4 +1,4 @@
-"""Where a daemon says that it is reached: as its operator says, and as its machine's addresses change."""
+"""The addresses that a daemon advertises: the configured ones, and those of the machine when they change."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from tests.conftest import Run
 from tests.daemon.process import Daemon
 
 
-def test_the_operator_names_the_address(tmp_path: Path) -> None:
+def test_configured_external_addresses_are_advertised(tmp_path: Path) -> None:
     named = ["203.0.113.9", "node.example:4000"]
     with Daemon(tmp_path / "node", network="dev", external=named).wait_ready() as node:
         port = int(node.p2p.rpartition(":")[2])
-        told = [(each["address"], each["port"]) for each in node.rpc("getnetworkinfo")["localaddresses"]]
-        assert told[1:] == [("203.0.113.9", port), ("node.example", 4000)]
+        advertised = [(each["address"], each["port"]) for each in node.rpc("getnetworkinfo")["localaddresses"]]
+        assert advertised[1:] == [("203.0.113.9", port), ("node.example", 4000)]
         assert f"peers connect to /dns/node.example/tcp/4000/p2p/{node.rpc('getnetworkinfo')['node_id']}" in node.log
 
 
@@ -30,7 +30,7 @@ def test_the_operator_names_the_address(tmp_path: Path) -> None:
     ("outward", "has_external", "expected"),
     [("192.168.1.5", False, ["192.168.1.5"]), (None, False, ["127.0.0.1"]), ("192.168.1.5", True, [])],
 )
-def test_a_wildcard_is_not_an_address_of_the_machine(
+def test_wildcard_is_never_reported_as_an_address(
     monkeypatch: pytest.MonkeyPatch, outward: str | None, has_external: bool, expected: list[str]
 ) -> None:
     monkeypatch.setattr(libp2p, "outward_host", lambda wildcard: outward)
@@ -39,7 +39,7 @@ def test_a_wildcard_is_not_an_address_of_the_machine(
     assert machine.addresses == tuple(NetAddress(host, 30700) for host in expected)
 
 
-def test_a_machine_with_other_addresses_says_so(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_change_of_the_machines_addresses_is_reported_once(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
     here, there = (NetAddress("192.168.1.5", 30700),), (NetAddress("10.9.9.9", 30700),)
     found = iter((here, here, there))
     monkeypatch.setattr(service, "ADDRESS_POLL_S", 0.0)
