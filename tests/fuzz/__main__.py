@@ -1,4 +1,4 @@
-"""Fuzz: `python -m tests.fuzz [NAME ...] [--runs N] [--seconds S]`. tests/fuzz/README.md says more."""
+"""Runs the fuzzers: `python -m tests.fuzz [NAME ...] [--runs N] [--seconds S]`. See tests/fuzz/README.md."""
 
 from __future__ import annotations
 
@@ -16,8 +16,10 @@ from tests.fuzz.harnesses import HARNESSES
 
 
 def program_of(name: str) -> Path:
-    """The program that fuzzes with a harness and takes libFuzzer's options: one file, since it starts itself again to
-    merge inputs."""
+    """Returns the program that fuzzes a harness and accepts libFuzzer's options.
+
+    It must be a single executable file, because libFuzzer starts it again to merge inputs.
+    """
     if HARNESSES[name].run is None:
         return fuzzer(name)
     program = BUILD / f"{name}.fuzzer"
@@ -28,7 +30,7 @@ def program_of(name: str) -> Path:
 
 
 def fuzz(name: str, runs: int, seconds: int) -> bool:
-    """Run a harness; False if it failed. What it found goes into the corpus in either case."""
+    """Fuzzes a harness, and returns False if it failed. New inputs are added to the corpus either way."""
     harness = HARNESSES[name]
     findings = BUILD / f"{name}.findings"
     findings.mkdir(parents=True, exist_ok=True)

@@ -1,6 +1,6 @@
 """The memos of an application's calls, which any sender chooses, and the spreadsheets that calls are read from.
 
-A harness takes any input and returns. Whatever it raises is a bug.
+A harness must return normally for any input. Any exception is a bug.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Builds the harnesses of the C core: as fuzzers with sanitizers, and as libraries beside the core in use."""
+"""Builds the harnesses of the C core, as fuzzers with sanitizers or as libraries for the installed core."""
 
 from __future__ import annotations
 
@@ -15,12 +15,13 @@ HARNESSES = Path(__file__).with_name("core")
 FLAGS = ("-std=c11", "-O2", "-g", "-Wall", "-Wextra", "-Wpedantic", "-Wshadow", "-Werror", "-pthread", f"-I{CSRC}")
 CHECKED = ("-fsanitize=fuzzer-no-link,address,undefined", "-fno-sanitize-recover=all")
 ARITHMETIC = ("-fsanitize=address", "-DPYCHAIN_CHECKED")
-"""For long straight code without branches: there coverage says nothing, and checks of each addition cost minutes to
-compile and most of the speed. tests/native runs that code under all sanitizers."""
+"""The flags for long code without branches. Coverage is useless there, and checking each addition would cost minutes of
+compilation and most of the speed. tests/native runs that code under all sanitizers.
+"""
 
 
 def fuzzer(name: str) -> Path:
-    """The fuzzer of a harness. Parts of the core are compiled again only after a change."""
+    """Builds the fuzzer of a harness, and returns its path. Only changed parts of the core are recompiled."""
     compiler = shutil.which("clang")
     if compiler is None:
         raise SystemExit("the harnesses of the C core need clang and its libFuzzer (Debian: clang, libclang-rt-14-dev)")
@@ -43,7 +44,7 @@ def fuzzer(name: str) -> Path:
 
 
 def library(name: str, folder: Path, compiler: str) -> Path:
-    """A harness alone, for a process that has loaded the core already."""
+    """Builds only the harness, as a library for a process that has already loaded the core."""
     target = folder / f"{name}.so"
     undefined = ("-undefined", "dynamic_lookup") if sys.platform == "darwin" else ()
     command = [compiler, *FLAGS, "-fPIC", "-shared", *undefined, str(HARNESSES / f"{name}.c"), "-o", str(target)]

@@ -1,4 +1,4 @@
-"""Whole inputs for the harnesses of the C core: a fuzzer finds its way from these much faster than from nothing."""
+"""Seed inputs for the harnesses of the C core. A fuzzer reaches deep code much faster from these than from nothing."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ A, B = (bytes([number]) * 32 for number in (1, 2))
 LATER = later(9, bytes(152))
 """The shortest transaction of a later version."""
 COLLIDING = b"".join(number.to_bytes(32, "little") for number in (4_143_942, 4_620_772))
-"""Two txids with one short id under the key 0, 1, 2, ..., 15; found by trying millions."""
+"""Two txids that have the same short id under the key 0, 1, 2, ..., 15. They were found by brute force."""
 
 
 def _transactions() -> list[Transaction]:
@@ -25,7 +25,7 @@ def _transactions() -> list[Transaction]:
 
 
 def transactions() -> Iterator[bytes]:
-    """A count, a start, and transactions from there on."""
+    """Yields inputs of a count, an offset, and the transactions at that offset."""
     raws = [transaction.raw for transaction in _transactions()]
     yield bytes((len(raws), 2)) + b"".join(raws)
     yield bytes((len(raws) - 1, 2)) + b"".join(raws[1:])
@@ -34,7 +34,7 @@ def transactions() -> Iterator[bytes]:
 
 
 def shared() -> Iterator[bytes]:
-    """Payments from shared accounts: one key, two of three, two ways with locks, and a secret."""
+    """Yields multisig transfers: one key, two of three keys, a path with a timelock, and a path with a hash lock."""
     secret = bytes(range(32))
     keys = tuple([bytes([number]) * 32 for number in range(3)])
     one, some = Way(1, keys[:1]), Way(2, keys)
@@ -52,7 +52,7 @@ def shared() -> Iterator[bytes]:
 
 
 def blocks() -> Iterator[bytes]:
-    """A count and the transactions of a block; once with the two last ones repeated, which leaves the root as it is."""
+    """Yields a count and a block's transactions. One input repeats the last two transactions."""
     raws = [transaction.raw for transaction in _transactions()]
     yield bytes((len(raws),)) + b"".join(raws)
     yield bytes((6,)) + b"".join(raws[:4] + raws[2:4])
@@ -61,13 +61,13 @@ def blocks() -> Iterator[bytes]:
 
 
 def accounts() -> Iterator[bytes]:
-    """Rows for both tables, enough that they grow; and two transfers of an account that can pay them."""
+    """Yields enough rows to make both tables grow, and two transfers from an account that can pay them."""
     yield b"".join(bytes((24 + 2 * (name % 4), 32 + name, 200, 0)) for name in range(16))
     yield bytes((12, 0, 200, 0, 1, 64, 5, 1, 1, 128, 190, 4))
 
 
 def short_ids() -> Iterator[bytes]:
-    """A key, choices of ids, and txids, one of which is there twice."""
+    """Yields inputs of a key, choices of ids, and txids. One input has a repeated txid."""
     txids = b"".join(transaction.txid for transaction in _transactions())
     key = bytes(range(16))
     yield key + bytes((3, 0, 0, 1, 0, 4, 0)) + txids
@@ -77,7 +77,7 @@ def short_ids() -> Iterator[bytes]:
 
 
 def signatures() -> Iterator[bytes]:
-    """Signed messages, all valid; and published edge cases among them."""
+    """Yields batches of valid signatures, and batches that include published edge cases."""
     records = []
     for number in range(9):
         key, message = SigningKey(bytes([number + 1]) * 32), bytes(3 * number)

@@ -1,4 +1,4 @@
-"""The inputs that fuzzing has found worth keeping: one text file for each harness, an input in hex on each line."""
+"""The fuzzers' corpora. Each harness has one text file, with one input in hex per line."""
 
 from __future__ import annotations
 
@@ -7,17 +7,17 @@ from pathlib import Path
 
 FOLDER = Path(__file__).with_name("corpora")
 MOST_BYTES = 24 * 1024
-"""Of the inputs of one harness: the repository keeps the shortest ones that together reach nearly all."""
+"""The size limit of one corpus. The repository keeps the shortest inputs, which together reach nearly all coverage."""
 
 
 def kept(name: str) -> list[bytes]:
-    """The inputs of a harness."""
+    """Returns the corpus of a harness."""
     path = FOLDER / f"{name}.hex"
     return [bytes.fromhex(line) for line in path.read_text("ascii").splitlines()] if path.exists() else []
 
 
 def keep(name: str, inputs: Iterable[bytes]) -> None:
-    """Replace the inputs of a harness by the shortest of these, of which there is at least one."""
+    """Replaces the corpus of a harness with the shortest of these inputs. There must be at least one."""
     chosen, size = [], 0
     for data in sorted(set(inputs), key=lambda data: (len(data), data)):
         size += len(data)
@@ -29,6 +29,6 @@ def keep(name: str, inputs: Iterable[bytes]) -> None:
 
 
 def add(name: str, data: bytes) -> None:
-    """Add an input that failed: until the fault is repaired, the ordinary tests fail with it."""
+    """Appends a failing input, so that the default test suite fails until the bug is fixed."""
     with (FOLDER / f"{name}.hex").open("a", encoding="ascii") as file:
         file.write(data.hex() + "\n")

@@ -17,12 +17,12 @@ from tests.fuzz import (
 
 
 class Harness(NamedTuple):
-    """`run` takes an input, and raises where it finds a bug; None for C. `examples` are inputs to begin with."""
+    """A harness and its seed inputs. `run` takes an input and raises if it finds a bug. It is None for a C harness."""
 
     run: Callable[[bytes], None] | None
     examples: Callable[[], Iterator[bytes]]
     longest: int = 2048
-    """Bytes of an input: longer ones cost time and reach no other code."""
+    """The maximum size of an input in bytes. Longer inputs cost time and reach no new code."""
 
 
 HARNESSES = {

@@ -1,4 +1,4 @@
-"""Bytes that a libp2p program sends: negotiations, frames of yamux, protobufs, gossipsub.
+"""Harnesses for bytes from a libp2p peer: protocol negotiation, yamux frames, protobufs and gossipsub.
 
 As in `peer_decoders`, whatever a harness raises is a bug.
 """
@@ -28,7 +28,7 @@ from tests.libp2p import pair
 from tests.libp2p.pair import ADDRESS
 
 _DIALLER: Final = 0x80
-"""This bit of the first byte says which end gets the rest."""
+"""This bit of the first byte selects the end that receives the remaining bytes."""
 _NAMES: Final = ("/one/1.0.0", "/two/1.0.0")
 _TOPIC: Final = "news"
 identity = cache(pair.identity)
@@ -38,20 +38,20 @@ identity = cache(pair.identity)
 
 
 def multistream(data: bytes) -> None:
-    """A negotiation ends the same however its bytes are cut, and only in a protocol that both sides speak."""
+    """A negotiation has the same result however its bytes are split, and selects only a supported protocol."""
     if not data:
         return
-    whole = _negotiated(data[0] & _DIALLER, [data[1:]])
-    assert _negotiated(data[0] & _DIALLER, pieces(data)) == whole
+    whole = _negotiate(data[0] & _DIALLER, [data[1:]])
+    assert _negotiate(data[0] & _DIALLER, pieces(data)) == whole
     assert whole[0] in (None, *_NAMES)
 
 
-def _negotiated(dials: int, came: list[bytes]) -> tuple[str | None, bytes, bytes, bool]:
-    """The protocol, what follows it, what is answered, and whether the other side broke the rules."""
+def _negotiate(dials: int, chunks: list[bytes]) -> tuple[str | None, bytes, bytes, bool]:
+    """Returns the chosen protocol, the bytes after it, our response, and whether the peer broke the protocol."""
     side: Proposer | Responder = Proposer(_NAMES) if dials else Responder(_NAMES)
     rest, answer = b"", side.output()
     try:
-        for piece in came:
+        for piece in chunks:
             rest += piece if side.chosen is not None else side.receive(piece)
             answer += side.output()
     except DecodeError:
@@ -71,25 +71,25 @@ def multistream_examples() -> Iterator[bytes]:
 
 
 def yamux(data: bytes) -> None:
-    """Frames cut anywhere bring the same bytes on the same streams, and no more than there is room for."""
+    """However the frames are split, each stream delivers the same bytes, and the limits hold."""
     if not data:
         return
     dials = bool(data[0] & _DIALLER)
-    assert _carried(dials, pieces(data)) == _carried(dials, [data[1:]])
+    assert _receive_frames(dials, pieces(data)) == _receive_frames(dials, [data[1:]])
 
 
-def _carried(dials: bool, came: list[bytes]) -> tuple[dict[int, bytes], Counter[type], bool]:
-    """The bytes of each stream, how often each other event came, and whether the other side broke the protocol."""
+def _receive_frames(dials: bool, chunks: list[bytes]) -> tuple[dict[int, bytes], Counter[type], bool]:
+    """Returns each stream's bytes, the counts of other events, and whether the peer broke the protocol."""
     session = Yamux(dials)
     for _ in range(2):
         session.send(session.open() or 0, b"ours")
     streams: dict[int, bytes] = {}
     others: Counter[type] = Counter()
-    for piece in came:
+    for piece in chunks:
         try:
             events = session.receive(piece)
         except DecodeError:
-            return {}, Counter(), True  # what came before it in the same piece is lost
+            return {}, Counter(), True  # earlier events of the same chunk are lost
         for event in events:
             if isinstance(event, Received):
                 streams[event.stream] = streams.get(event.stream, b"") + event.data
@@ -117,7 +117,7 @@ def yamux_examples() -> Iterator[bytes]:
 
 
 def protobufs(data: bytes) -> None:
-    """Each message that is understood is the same after it was encoded again."""
+    """A message that decodes is unchanged by encoding and decoding it again."""
     if not data:
         return
     read = _READERS[data[0] % len(_READERS)]
@@ -175,7 +175,7 @@ def _rpc() -> Rpc:
 
 
 def gossipsub(data: bytes) -> None:
-    """Whatever a peer sends, the router goes on, and asks and answers within its bounds."""
+    """Whatever a peer sends, the router keeps working, and its output stays within bounds."""
     router = Gossipsub(identity(1), Random(1))
     router.subscribe(_TOPIC, 0)
     names = [identity(number).peer_id for number in (2, 3)]

@@ -108,9 +108,9 @@ def member_reports(data: bytes) -> None:
     for sighting in table.sightings(_NOW).values():
         relayed = MemberReports((replace(sighting.report, age_s=_NOW.wall_s - sighting.seen_s),))
         assert decode(encode(relayed)) == relayed
-    twin = _attendance()
-    twin.load(table.dump())
-    assert twin.dump() == table.dump()
+    reloaded = _attendance()
+    reloaded.load(table.dump())
+    assert reloaded.dump() == table.dump()
 
 
 def _attendance(peer: Peer | None = None) -> Attendance:

@@ -1,6 +1,7 @@
-"""Bytes that a peer sends: the secure channel, frames, messages, compact blocks.
+"""Harnesses for bytes from a peer: the secure channel, frames, messages and compact blocks.
 
-A harness takes any input and returns; whatever it raises is a bug. Errors that a decoder promises are caught here.
+A harness must return normally for any input, so it catches the errors that a decoder documents. Any other exception is
+a bug.
 """
 
 from __future__ import annotations
@@ -29,13 +30,13 @@ from tests.p2p.wire_examples import EXAMPLES
 from tests.support.blocks import unsigned
 
 _DIALLER = 0x80
-"""This bit of a channel's first byte says which end gets the rest."""
+"""This bit of the first byte selects the end of the channel that receives the remaining bytes."""
 _PLAINTEXT = b"the first frame" * 20
 _FRAME_LIMIT = 300
 
 
 def pieces(data: bytes) -> list[bytes]:
-    """The bytes after the first one: three pieces of the size that it says, and the rest; 0 leaves them whole."""
+    """Splits the bytes after the first into three chunks and a rest. The first byte gives the chunk size."""
     size = data[0] & 0x7F
     ends = (1, 1 + size, 1 + 2 * size, 1 + 3 * size, len(data))
     return [data[start:end] for start, end in pairwise(ends) if data[start:end]]
@@ -50,30 +51,33 @@ def _identity(number: int) -> Identity:
 
 
 def _end(dialled: bool) -> Channel:
-    """One end, whose keys are always the same: so a recorded conversation is valid."""
+    """Returns one end of a channel. Its keys are fixed, so that a recorded conversation stays valid."""
     return channels(_identity(dialled))(dialled, SeededEntropy(dialled, "fuzz"))
 
 
 def channel(data: bytes) -> None:
-    """Either end gets bytes. Without keys, nothing but parts of the recorded conversation may come out of them, unless
-    they begin the plain form, which is only heard."""
+    """Feeds bytes to either end of a channel.
+
+    The fuzzer has no keys, so the only plaintext that may come out is a prefix of the recorded conversation. The
+    exception is a stream in the outdated unencrypted format, which is passed through.
+    """
     if not data:
         return
     dialled = bool(data[0] & _DIALLER)
-    end, came = _end(dialled), b""
+    end, received = _end(dialled), b""
     try:
         for piece in pieces(data):
-            came += end.receive(piece)
+            received += end.receive(piece)
             end.output()
     except ChannelError:
         pass
     is_plain = end.resolve().is_outdated
-    assert came == data[1:] if is_plain else _PLAINTEXT.startswith(came)
+    assert received == data[1:] if is_plain else _PLAINTEXT.startswith(received)
     assert end.remote in (None, _identity(not dialled).peer_id)
 
 
 def channel_examples() -> Iterator[bytes]:
-    """The bytes that each end gets in a whole conversation, in one piece and in small ones."""
+    """Yields the bytes that each end receives in a complete conversation, whole and in small chunks."""
     dialler, other = _end(True), _end(False)
     first = dialler.output()
     other.receive(first)
@@ -104,17 +108,17 @@ def _after_handshake() -> tuple[Channel, Channel]:
 
 
 def frames(data: bytes) -> None:
-    """A stream cut anywhere gives the same frames, up to the first bad length."""
+    """However a stream is split, it gives the same frames up to the first invalid length."""
     if not data:
         return
-    reader, came, failed = FrameReader(_FRAME_LIMIT), [], False
+    reader, received, failed = FrameReader(_FRAME_LIMIT), [], False
     for piece in pieces(data):
         try:
-            came += reader.feed(piece)
+            received += reader.feed(piece)
         except FrameError:
             failed = True
         assert reader.pending <= _FRAME_LIMIT + 4
-    assert (came, failed) == _frames_of(data[1:])
+    assert (received, failed) == _frames_of(data[1:])
 
 
 def _frames_of(stream: bytes) -> tuple[list[bytes], bool]:
@@ -141,7 +145,7 @@ def frame_examples() -> Iterator[bytes]:
 
 
 def any_message(data: bytes) -> None:
-    """A message that is understood is the same after it was encoded again."""
+    """A message that decodes is unchanged by encoding and decoding it again."""
     try:
         message = messages.decode(data)
     except MessageError:
@@ -182,7 +186,7 @@ def _block() -> Block:
 
 
 def compact(data: bytes) -> None:
-    """Whatever a compact block says, and however the rest is sent, a block comes out only with a body that fits."""
+    """Whatever a compact block contains, a reconstructed block always matches its header's merkle root."""
     known = _block()
     try:
         message = messages.decode(bytes((MessageType.COMPACT_BLOCK,)) + data[1:])
@@ -190,10 +194,10 @@ def compact(data: bytes) -> None:
         partial = PartialBlock(message)
     except DecodeError:
         return
-    at_hand = dict(zip(known.txid_list(), (transaction.raw for transaction in known.transactions), strict=True))
+    available = dict(zip(known.txid_list(), (transaction.raw for transaction in known.transactions), strict=True))
     for txid in known.txid_list()[: data[0] & 7]:
-        del at_hand[txid]
-    partial.fill(b"".join(at_hand), at_hand.get)
+        del available[txid]
+    partial.fill(b"".join(available), available.get)
     missing = partial.missing
     partial.complete([known.transactions[position % known.count].raw for position in missing])
     assert not partial.missing
@@ -204,5 +208,5 @@ def compact(data: bytes) -> None:
 
 
 def compact_examples() -> Iterator[bytes]:
-    for at_hand, unknown in ((0, ()), (3, ()), (1, (2, 5))):
-        yield bytes((at_hand,)) + messages.encode(compact_block(_block(), 7, unknown))[1:]
+    for available, unknown in ((0, ()), (3, ()), (1, (2, 5))):
+        yield bytes((available,)) + messages.encode(compact_block(_block(), 7, unknown))[1:]

@@ -1,5 +1,7 @@
-"""One harness in Python under atheris: `python -m tests.fuzz.python_fuzzer PROGRAM NAME`, then libFuzzer's own options.
-PROGRAM is the file that starts this, with which libFuzzer starts itself again."""
+"""Runs one Python harness under atheris: `python -m tests.fuzz.python_fuzzer PROGRAM NAME [LIBFUZZER OPTIONS]`.
+
+PROGRAM is the script that starts this module, which libFuzzer uses to start itself again.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Bytes on the streams of relays, of AutoNAT and of hole punching.
+"""Harnesses for the streams of relays, AutoNAT and hole punching.
 
 As in `peer_decoders`, whatever a harness raises is a bug.
 """
@@ -34,13 +34,13 @@ from tests.libp2p.pair import ADDRESS
 
 _NOW: Final = Now(1, 1_000_000)
 _STREAM: Final = 2
-"""One that the other side opened."""
+"""The id of a stream that the remote side opened."""
 _BACK: Final = b"\x07" * autonat_v2.NONCE_BYTES
 identity = cache(pair.identity)
 
 
 class _Recorder:
-    """A connection that keeps what is sent on it."""
+    """A fake connection that records what is sent on it."""
 
     def __init__(self) -> None:
         self.remote = identity(2).peer_id
@@ -54,10 +54,10 @@ class _Recorder:
         self.sent += data
 
     def consume(self, stream: int, count: int) -> None:
-        """Nobody waits for room."""
+        """Does nothing, because there is no flow control."""
 
     def charge(self, cost: int) -> None:
-        """Nor for a bill."""
+        """Does nothing, because costs are not counted."""
 
     def close(self, stream: int) -> None:
         self.ended = True
@@ -110,29 +110,29 @@ _ENDS: Final[tuple[tuple[str, Callable[[Connection], Callable[[Event], Any]]], .
     (autonat_v2.BACK, lambda connection: _autonat_v2(connection, False)),
     ("", lambda connection: _autonat_v2(connection, True)),
 )
-"""By the first byte: the protocol that the other side opened, or none where we did."""
+"""The ends under test, selected by the first byte. The protocol is empty if we opened the stream."""
 
 
 def relaying(data: bytes) -> None:
-    """What is answered does not depend on how the bytes are cut, and is bounded."""
+    """The response is bounded, and does not depend on how the bytes are split."""
     if len(data) < 2:
         return
-    whole = _answered(data[0], [data[2:]])
-    assert _answered(data[0], pieces(data[1:])) == whole
+    whole = _response(data[0], [data[2:]])
+    assert _response(data[0], pieces(data[1:])) == whole
     assert len(whole) <= 4096 + 2 * MAX_DIAL_DATA
 
 
-def _answered(kind: int, came: list[bytes]) -> bytes:
+def _response(kind: int, chunks: list[bytes]) -> bytes:
     protocol, make = _ENDS[kind % len(_ENDS)]
     recorder = _Recorder()
-    take = make(cast(Connection, recorder))
+    handle = make(cast(Connection, recorder))
     stream = _STREAM if protocol else 1
     if protocol:
-        take(StreamReady(stream, protocol, True))
-    for piece in came:
+        handle(StreamReady(stream, protocol, True))
+    for piece in chunks:
         if recorder.ended:
             break
-        take(Received(stream, piece))
+        handle(Received(stream, piece))
     return recorder.sent
 
 

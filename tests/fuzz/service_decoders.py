@@ -1,6 +1,7 @@
-"""Bytes from miners, browsers and disks: Stratum lines, HTTP heads, logins, chain files, saved tables.
+"""Harnesses for bytes from miners, browsers and disks: Stratum, HTTP, logins, chain files and saved tables.
 
-A harness takes any input and returns; whatever it raises is a bug. Errors that a decoder promises are caught here.
+A harness must return normally for any input, so it catches the errors that a decoder documents. Any other exception is
+a bug.
 """
 
 from __future__ import annotations
@@ -61,17 +62,17 @@ def _lines(data: bytes) -> Iterator[bytes]:
 
 
 @cache
-def _workbook() -> JobCache:
-    workbook = JobCache(SeededEntropy(1, "fuzz"))
-    workbook.set_template(template(transfers=2))
-    return workbook
+def _job_cache() -> JobCache:
+    jobs = JobCache(SeededEntropy(1, "fuzz"))
+    jobs.set_template(template(transfers=2))
+    return jobs
 
 
 def stratum_server(data: bytes) -> None:
-    """A miner says anything: every answer is one line, and the session goes on or ends."""
+    """Whatever a miner sends, every response is exactly one line."""
     if not data:
         return
-    session = Session(SPEC, _workbook(), Registry(NOW.mono_ns), "192.0.2.1:5", b"\x00\x00\x00\x07", NOW)
+    session = Session(SPEC, _job_cache(), Registry(NOW.mono_ns), "192.0.2.1:5", b"\x00\x00\x00\x07", NOW)
     for line in _lines(data):
         for effect in session.receive(line, NOW):
             assert not isinstance(effect, SendLine) or (effect.line.endswith(b"\n") and effect.line.count(b"\n") == 1)
@@ -93,7 +94,7 @@ def stratum_server_examples() -> Iterator[bytes]:
 
 
 def stratum_miner(data: bytes) -> None:
-    """A pool says anything to our miner."""
+    """Whatever a pool sends, every message from our miner is exactly one line."""
     if not data:
         return
     session = PoolSession("user", "x", "fuzz/1.0")
@@ -123,7 +124,7 @@ def stratum_miner_examples() -> Iterator[bytes]:
 
 
 class _Transport:
-    """The server's side of a socket that takes everything at once."""
+    """A fake transport on the server's side, which accepts all writes at once."""
 
     def __init__(self) -> None:
         self.sent: list[bytes] = []
@@ -177,7 +178,7 @@ def _router() -> Router:
 
 
 def http(data: bytes) -> None:
-    """Any bytes get answers, or a refusal and the close; never an internal error."""
+    """Any bytes get HTTP responses, or a refusal and a close. They never cause an internal error."""
     if not data:
         return
     owner, transport = _Owner(_router()), _Transport()
@@ -225,7 +226,7 @@ def http_examples() -> Iterator[bytes]:
 
 
 def chain_file(data: bytes) -> None:
-    """A file that is whole is written again as it was; its blocks are blocks, or refused."""
+    """A valid chain file round-trips, and each of its blocks decodes consistently or is refused."""
     genesis, blocks = bytes(range(32)), []
     try:
         for raw in read_chain(BytesIO(data), genesis, 2048):
@@ -268,7 +269,7 @@ class _Table(Protocol):
 
 
 def _small_tables() -> tuple[_Table, ...]:
-    """Addresses, bans and anchors, all empty."""
+    """Returns empty tables of addresses, bans and anchors."""
     wire = RecordingWire()
     return AddressManager(wire, Random(1), SECRET), Misbehaviour(wire), Anchors()
 
@@ -278,7 +279,7 @@ def _magic(content: bytes) -> bytes:
 
 
 class _Intake:
-    """Takes what was in the mempool."""
+    """A fake intake that decodes the saved mempool's transfers."""
 
     def load(self, raws: Iterable[bytes]) -> None:
         for raw in raws:
@@ -287,19 +288,19 @@ class _Intake:
 
 
 def tables(data: bytes) -> None:
-    """The first byte names a table, whose checksum is put right: a damaged disk is found by that, a forged one here."""
+    """Loads the table that the first byte selects. The checksum is corrected, so that the input reaches the parser."""
     if not data:
         return
     magics = [*(_magic(table.dump()) for table in _small_tables()), _MEMPOOL_MAGIC, _KEY_PAGE_MAGIC]
     magic, body = magics[data[0] % len(magics)], data[1:]
     content = magic + crc32(body).to_bytes(4, "big") + body
-    for table, twin in zip(_small_tables(), _small_tables(), strict=True):
+    for table, reloaded in zip(_small_tables(), _small_tables(), strict=True):
         try:
             table.load(content)
         except DecodeError:
             continue
-        twin.load(table.dump())
-        assert twin.dump() == table.dump()
+        reloaded.load(table.dump())
+        assert reloaded.dump() == table.dump()
     with suppress(DecodeError):
         PendingTable(cast(Any, _Intake())).load(content)
     keys, rows = IdempotencyKeys(), {"keys v1": _KEY_INDEX, "keys v1 caller 0": content}

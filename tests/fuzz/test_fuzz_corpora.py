@@ -1,4 +1,4 @@
-"""The corpora of the fuzzers, replayed against the ordinary build: whatever failed once never fails again."""
+"""Replays the fuzzers' corpora against the normal build, so that an input that failed once never fails again."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ for number, line in enumerate(sys.stdin, 1):
     harness.LLVMFuzzerTestOneInput(data, ctypes.c_size_t(len(data)))
 print(number)
 """
-"""In a process of its own: a harness in C ends it where it finds a bug."""
+"""The replay runs in its own process, because a C harness aborts when it finds a bug."""
 
 
 @pytest.mark.parametrize("name", [name for name, harness in HARNESSES.items() if harness.run is not None])
-def test_the_decoders(name: str) -> None:
+def test_python_harness_passes_its_corpus(name: str) -> None:
     run = HARNESSES[name].run
     assert run is not None
     for data in [b"", *HARNESSES[name].examples(), *corpora.kept(name)]:
@@ -43,7 +43,7 @@ def test_the_decoders(name: str) -> None:
 
 @pytest.mark.skipif(not native.compiled or COMPILER is None, reason="no C compiler, so there is no C core to check")
 @pytest.mark.parametrize("name", [name for name, harness in HARNESSES.items() if harness.run is None])
-def test_the_core(name: str, tmp_path: Path) -> None:
+def test_c_harness_passes_its_corpus(name: str, tmp_path: Path) -> None:
     assert COMPILER is not None
     core = importlib.import_module("pychain.native._core").__file__
     inputs = [*HARNESSES[name].examples(), *corpora.kept(name)]
@@ -60,7 +60,7 @@ def test_the_core(name: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", HARNESSES)
-def test_each_harness_has_a_small_corpus(name: str) -> None:
+def test_corpus_of_each_harness_is_small_and_not_empty(name: str) -> None:
     inputs = corpora.kept(name)
     assert inputs
     assert sum(map(len, inputs)) <= 2 * corpora.MOST_BYTES

@@ -1,8 +1,8 @@
-"""Conversations with other libp2p stacks, about everything that ours speaks with them.
+"""Scripted conversations with other libp2p stacks, which cover every protocol that we support.
 
-They are held with the real programs, and replayed from `records/`, which `python -m tests.libp2p` writes. A record has
-what the other side sent and said, turn by turn, and a digest of what we sent: that is what the other stack understood.
-Both ends of a turn follow from the record, since our keys, numbers and times are no accident.
+A conversation runs live against the real program, or is replayed from `records/`, which `python -m tests.libp2p`
+writes. For each turn, a record has the bytes that the other stack sent, the lines that it printed, and a digest of the
+bytes that we sent. A replay can check that digest, because our keys, random numbers and clock are deterministic.
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ from tests.libp2p.pair import ADDRESS, connection, identity
 T = TypeVar("T")
 
 DIALLER, LISTENER = 1, 4
-"""Numbers of our identities. They differ, since a stack may remember where it met a peer."""
+"""The numbers of our two identities. They differ, because a stack may remember a peer's address."""
 
 ECHO = "/echo/1.0.0"
 RECORDS = Path(__file__).parent / "records"
 SIZE = 1_000
-"""Of what is sent to be echoed, in a record."""
+"""The number of bytes that a recorded conversation echoes."""
 TURNS_PER_S = 10
 MAX_TURNS = 60 * TURNS_PER_S
 TOPIC = "news"
@@ -46,55 +46,55 @@ THEIRS, OURS = key_of(b"provided by them"), key_of(b"provided by us")
 
 
 class Turn(NamedTuple):
-    """What came over the connection, and the lines that the program printed."""
+    """The bytes that arrived on the connection, and the lines that the program printed."""
 
-    came: bytes
-    said: list[str]
+    received: bytes
+    printed: list[str]
 
 
-class Other(Protocol):
-    """The other side: a program, or the record of one."""
+class Remote(Protocol):
+    """The remote side, which is a running program or a record of one."""
 
-    def tell(self, *words: object) -> None:
-        """Give the program a command."""
+    def send_command(self, *words: object) -> None:
+        """Sends a command to the program."""
 
     def turn(self, sent: bytes) -> Turn:
-        """Send something, and wait a little for what comes."""
+        """Sends bytes, and waits briefly for the response."""
 
 
 class Live:
-    """A program and a socket to it. `record` grows by a line a turn."""
+    """A running program and a socket to it. Each turn appends a line to `record`."""
 
     def __init__(self, program: Foreign, stream: socket.socket) -> None:
         self._stream = stream
         self._program = program
-        self.tell = program.tell
+        self.send_command = program.send_command
         self.record: list[str] = []
 
     def turn(self, sent: bytes) -> Turn:
         self._stream.sendall(sent)
-        came = self._stream.recv(65536) if select([self._stream], [], [], 1 / TURNS_PER_S)[0] else b""
-        said = self._program.said()
-        self.record.append("|".join([digest(sent), came.hex(), *said]))
-        return Turn(came, said)
+        received = self._stream.recv(65536) if select([self._stream], [], [], 1 / TURNS_PER_S)[0] else b""
+        printed = self._program.drain_events()
+        self.record.append("|".join([digest(sent), received.hex(), *printed]))
+        return Turn(received, printed)
 
 
 class Recorded:
-    """A record in place of the program."""
+    """Replays a record instead of running the program."""
 
     def __init__(self, record: Iterable[str]) -> None:
         self._turns = iter(record)
 
-    def tell(self, *words: object) -> None:
+    def send_command(self, *words: object) -> None:
         pass
 
     def turn(self, sent: bytes) -> Turn:
-        expected, came, *said = next(self._turns).split("|")
+        expected, received, *printed = next(self._turns).split("|")
         assert digest(sent) == expected, (
-            "we send something else than what the other stack understood. If that is meant, `pytest -m foreign` says "
-            "whether it still does, and `python -m tests.libp2p` writes the records again"
+            "we sent other bytes than in the record. If that is intended, check with `pytest -m foreign` "
+            "that the other stacks still understand us, and rewrite the records with `python -m tests.libp2p`"
         )
-        return Turn(bytes.fromhex(came), said)
+        return Turn(bytes.fromhex(received), printed)
 
 
 def digest(sent: bytes) -> str:
@@ -102,12 +102,12 @@ def digest(sent: bytes) -> str:
 
 
 class Conversation:
-    """Our side: a connection, and what runs over it."""
+    """Our side of a conversation: a connection, and the protocols that run over it."""
 
-    def __init__(self, other: Other, *, dials: bool) -> None:
+    def __init__(self, other: Remote, *, dials: bool) -> None:
         number = DIALLER if dials else LISTENER
         us = identity(number)
-        self.tell = other.tell
+        self.send_command = other.send_command
         self._other = other
         self.connection = connection(number, dials, ECHO, DHT, *PROTOCOLS)
         self.gossip = Gossipsub(us, Random(1), lambda message: sha256(message.data).digest())
@@ -117,23 +117,23 @@ class Conversation:
         self._dht_link = KademliaLink(self.connection, self.dht, DHT, "", 0)
         self.now_ns = 0
         self._events: list[object] = []
-        self.said: list[str] = []
+        self.printed: list[str] = []
 
     def until(self, found: Callable[[], T | None]) -> T:
-        """Talk on until something is there."""
+        """Runs turns until `found` returns a true value, and returns that value."""
         for _ in range(MAX_TURNS):
             if it := found():
                 return it
             self._turn()
-        raise AssertionError(f"it never came; the last events: {self._events[-3:]} {self.said[-3:]}")
+        raise AssertionError(f"timed out; the last events: {self._events[-3:]} {self.printed[-3:]}")
 
     def next(self, *kinds: type[T]) -> T:
-        """The next event of these kinds; others before it are skipped."""
+        """Returns the next event of one of these types, and skips other events."""
         return self._first(self._events, lambda event: isinstance(event, kinds))
 
-    def hear(self, name: str) -> list[str]:
-        """The words of the program's next line of this name."""
-        return self._first(self.said, lambda line: line.startswith(f"{name} ") or line == name).split()[1:]
+    def expect_line(self, name: str) -> list[str]:
+        """Returns the arguments of the next line with this name that the program prints."""
+        return self._first(self.printed, lambda line: line.startswith(f"{name} ") or line == name).split()[1:]
 
     def _first(self, queue: list[T], wanted: Callable[[T], bool]) -> T:
         while True:
@@ -153,126 +153,126 @@ class Conversation:
             else:
                 self.dht.failed(question.number)
         self.relay.flush()
-        came, said = self._other.turn(self.connection.output())
-        self.said += said
-        for event in self.connection.receive(came):
-            self._take(event)
+        received, printed = self._other.turn(self.connection.output())
+        self.printed += printed
+        for event in self.connection.receive(received):
+            self._handle(event)
 
-    def _take(self, event: object) -> None:
+    def _handle(self, event: object) -> None:
         if (relayed := self.relay.take(event)) is not None:
             self._events += relayed
-        elif (heard := self._gossip_link.take(event, self.now_ns)) is not None:
-            for each in heard:
+        elif (gossip_events := self._gossip_link.take(event, self.now_ns)) is not None:
+            for each in gossip_events:
                 if isinstance(each, Arrived):
                     self.gossip.judge(each.identifier, Verdict.ACCEPT)
-            self._events += heard
+            self._events += gossip_events
         elif not self._dht_link.take(event, self.now_ns):
             self._events.append(event)
 
 
-def we_dial(talk: Conversation, size: int, relayed: str) -> None:
-    """Everything that we ask of others. relayed: a peer that is reached through this one, if it is a relay."""
-    about = talk.next(Identified).about
+def we_dial(conversation: Conversation, size: int, relayed: str) -> None:
+    """Runs the conversation in which we dial. If the remote is a relay, `relayed` is a peer behind it."""
+    about = conversation.next(Identified).about
     assert about.record is not None
     assert about.addresses
-    talk.connection.ping()
-    talk.next(PingAnswered)
-    echoes(talk, size)
-    gossips(talk)
+    conversation.connection.ping()
+    conversation.next(PingAnswered)
+    check_echo(conversation, size)
+    check_gossip(conversation)
     if DHT in about.protocols:
-        provides(talk)
+        check_dht(conversation)
     if HOP in about.protocols:
-        talk.relay.reserve()
-        talk.next(Reserved)
-        reaches(talk, PeerId(relayed))
+        conversation.relay.reserve()
+        conversation.next(Reserved)
+        check_relay(conversation, PeerId(relayed))
 
 
-def echoes(talk: Conversation, size: int) -> None:
-    stream = talk.connection.open(ECHO)
+def check_echo(conversation: Conversation, size: int) -> None:
+    stream = conversation.connection.open(ECHO)
     assert stream is not None
-    talk.connection.send(stream, bytes(size))
-    talk.connection.close(stream)
-    came = 0
-    while came < size:
-        data = talk.next(Received).data
+    conversation.connection.send(stream, bytes(size))
+    conversation.connection.close(stream)
+    received = 0
+    while received < size:
+        data = conversation.next(Received).data
         assert not any(data)
-        came += len(data)
-        talk.connection.consume(stream, len(data))
-    assert (came, talk.next(Ended).stream) == (size, stream)
+        received += len(data)
+        conversation.connection.consume(stream, len(data))
+    assert (received, conversation.next(Ended).stream) == (size, stream)
 
 
-def gossips(talk: Conversation) -> None:
-    talk.gossip.subscribe(TOPIC, talk.now_ns)
-    talk.tell("subscribe", TOPIC)
-    talk.until(lambda: talk.gossip.meshes.mesh(TOPIC))
-    talk.gossip.publish(TOPIC, b"from us", talk.now_ns)
-    assert talk.hear("message")[2] == b"from us".hex()
-    talk.tell("publish", TOPIC, b"from them".hex())
-    assert talk.next(Arrived).data == b"from them"
+def check_gossip(conversation: Conversation) -> None:
+    conversation.gossip.subscribe(TOPIC, conversation.now_ns)
+    conversation.send_command("subscribe", TOPIC)
+    conversation.until(lambda: conversation.gossip.meshes.mesh(TOPIC))
+    conversation.gossip.publish(TOPIC, b"from us", conversation.now_ns)
+    assert conversation.expect_line("message")[2] == b"from us".hex()
+    conversation.send_command("publish", TOPIC, b"from them".hex())
+    assert conversation.next(Arrived).data == b"from them"
 
 
-def provides(talk: Conversation) -> None:
-    """Each side finds what the other provides."""
-    them = talk.connection.remote
-    talk.tell("provide", THEIRS.hex())
-    talk.hear("provided")
-    (known,) = talk.until(lambda: talk.dht.providers(THEIRS, talk.now_ns))
+def check_dht(conversation: Conversation) -> None:
+    """Checks that each side finds the other's provider record in the DHT."""
+    them = conversation.connection.remote
+    conversation.send_command("provide", THEIRS.hex())
+    conversation.expect_line("provided")
+    (known,) = conversation.until(lambda: conversation.dht.providers(THEIRS, conversation.now_ns))
     assert known.peer == them
-    search = talk.dht.find_providers(THEIRS, talk.now_ns)
-    (found,) = talk.until(lambda: [each for each in talk.dht.results() if each.search == search])
+    search = conversation.dht.find_providers(THEIRS, conversation.now_ns)
+    (found,) = conversation.until(lambda: [each for each in conversation.dht.results() if each.search == search])
     assert [contact.peer for contact in found.contacts] == [them]
-    talk.dht.provide(OURS)
-    talk.tell("providers", OURS.hex())
-    assert identity(DIALLER).peer_id in talk.hear("providers")
+    conversation.dht.provide(OURS)
+    conversation.send_command("providers", OURS.hex())
+    assert identity(DIALLER).peer_id in conversation.expect_line("providers")
 
 
-def reaches(talk: Conversation, peer: PeerId) -> None:
-    """A ping through the relay."""
-    talk.relay.connect(peer)
-    begun = talk.next(Relayed)
+def check_relay(conversation: Conversation, peer: PeerId) -> None:
+    """Pings a peer through the relay."""
+    conversation.relay.connect(peer)
+    begun = conversation.next(Relayed)
     assert Connected(peer) in begun.events
     begun.circuit.connection.ping()
-    while PingAnswered() not in talk.next(Relayed).events:
+    while PingAnswered() not in conversation.next(Relayed).events:
         pass
 
 
-def they_dial(talk: Conversation, size: int) -> None:
-    """What others ask of us."""
-    assert talk.next(Identified).about.record is not None
-    talk.until(lambda: [line for line in talk.said if line.startswith("dialled")])
-    talk.tell("ping")
-    talk.hear("pong")
-    talk.tell("echo", size)
-    stream = talk.next(StreamReady)
+def they_dial(conversation: Conversation, size: int) -> None:
+    """Runs the conversation in which the other stack dials us."""
+    assert conversation.next(Identified).about.record is not None
+    conversation.until(lambda: [line for line in conversation.printed if line.startswith("dialled")])
+    conversation.send_command("ping")
+    conversation.expect_line("pong")
+    conversation.send_command("echo", size)
+    stream = conversation.next(StreamReady)
     assert stream.protocol == ECHO
-    while isinstance(event := talk.next(Received, Ended), Received):
-        talk.connection.send(stream.stream, event.data)
-        talk.connection.consume(stream.stream, len(event.data))
+    while isinstance(event := conversation.next(Received, Ended), Received):
+        conversation.connection.send(stream.stream, event.data)
+        conversation.connection.consume(stream.stream, len(event.data))
     assert event == Ended(stream.stream)
-    talk.connection.close(stream.stream)
-    assert talk.hear("echoed") == [str(size)]
+    conversation.connection.close(stream.stream)
+    assert conversation.expect_line("echoed") == [str(size)]
 
 
-def hold(stack: Stack, size: int = SIZE) -> dict[str, list[str]]:
-    """Hold both conversations with the real programs; gives their records."""
+def run_live(stack: Stack, size: int = SIZE) -> dict[str, list[str]]:
+    """Runs both conversations with the real programs, and returns their records."""
     with ExitStack() as open_things:
-        hold = open_things.enter_context
+        enter = open_things.enter_context
         relays = stack in DISCOVERING
-        program = hold(stack.start("relay") if relays else stack.start())
-        relayed = hold(stack.start(f"via={program.address}")).address.rpartition("/")[2] if relays else ""
+        program = enter(stack.start("relay") if relays else stack.start())
+        relayed = enter(stack.start(f"via={program.address}")).address.rpartition("/")[2] if relays else ""
         _, _, host, _, port, *_ = program.address.split("/")
-        dialled = Live(program, hold(socket.create_connection((host, int(port)))))
+        dialled = Live(program, enter(socket.create_connection((host, int(port)))))
         we_dial(Conversation(dialled, dials=True), size, relayed)
-        listener = hold(socket.create_server((host, 0)))
+        listener = enter(socket.create_server((host, 0)))
         us = identity(LISTENER).peer_id
-        program.tell("dial", f"/ip4/{host}/tcp/{listener.getsockname()[1]}/p2p/{us}")
-        dialling = Live(program, hold(listener.accept()[0]))
+        program.send_command("dial", f"/ip4/{host}/tcp/{listener.getsockname()[1]}/p2p/{us}")
+        dialling = Live(program, enter(listener.accept()[0]))
         they_dial(Conversation(dialling, dials=False), size)
     return {"dialled": [relayed, *dialled.record], "dialling": dialling.record}
 
 
 def replay(name: str) -> None:
-    """Have a recorded conversation again."""
+    """Replays a recorded conversation."""
     record = (RECORDS / name).read_text().splitlines()
     if name.endswith("dialled"):
         relayed, *record = record

@@ -1,7 +1,7 @@
-"""Other people's libp2p stacks as processes: each has a small program in `programs/`, and all obey the same commands.
+"""Runs third-party libp2p stacks as processes. Each has a small program in `programs/`, with the same commands.
 
-Their packages are pinned, and installed once into the user's cache: by the first test that needs them, or before by
-`python -m tests.libp2p`.
+Their packages are pinned. The first test that needs them installs them into the user's cache, and so does `python -m
+tests.libp2p`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from tests.support.programs import build_go, download, finished, installed
 
 PROGRAMS = Path(__file__).parent / "programs"
 TIMEOUT_S = 120.0
-"""Generous: test machines are busy."""
+"""The timeout is generous, because test machines may be busy."""
 
 
 class Foreign:
@@ -61,13 +61,13 @@ class Foreign:
             assert stream is not None
             stream.close()
 
-    def tell(self, *words: object) -> None:
-        """Give it a command."""
+    def send_command(self, *words: object) -> None:
+        """Sends a command to the program."""
         assert self._process.stdin is not None
         self._process.stdin.write(" ".join(map(str, words)) + "\n")
 
     def event(self, name: str) -> list[str]:
-        """The words of the next event of this name; others before it are skipped."""
+        """Waits for the next event with this name and returns its arguments. Other events are skipped."""
         while True:
             try:
                 line = self._lines.get(timeout=TIMEOUT_S)
@@ -79,8 +79,8 @@ class Foreign:
             if word == name:
                 return words
 
-    def said(self) -> list[str]:
-        """The events since the last call, as lines."""
+    def drain_events(self) -> list[str]:
+        """Returns the lines that the program has printed since the last call."""
         lines = []
         while not self._lines.empty():
             line = self._lines.get() or "failed: it ended"
@@ -88,8 +88,8 @@ class Foreign:
             lines.append(line.strip())
         return lines
 
-    def look(self, name: str) -> list[str] | None:
-        """The words of the next event of this name, None if it has not come yet; others before it are skipped."""
+    def poll_event(self, name: str) -> list[str] | None:
+        """Returns the arguments of the next event with this name, or None if none has arrived. Skips other events."""
         while not self._lines.empty():
             line = self._lines.get() or "failed: it ended"
             word, *words = line.split()
@@ -99,8 +99,8 @@ class Foreign:
         return None
 
     def ask(self, answer: str, *words: object) -> list[str]:
-        """Give it a command and wait for the answer."""
-        self.tell(*words)
+        """Sends a command, and waits for the event named `answer`."""
+        self.send_command(*words)
         return self.event(answer)
 
     def _read_events(self, stream: IO[str]) -> None:
@@ -115,8 +115,11 @@ class Foreign:
 
 @dataclass(frozen=True)
 class Stack:
-    """One implementation. needs: programs of its toolchain. sources: what is installed and built, under `programs/`.
-    install: do that in a directory. command: run it from there."""
+    """One libp2p implementation.
+
+    `needs` lists the programs of its toolchain, and `sources` its files under `programs/`. `install` builds it in a
+    directory, and `command` returns the command that runs it from there.
+    """
 
     name: str
     needs: tuple[str, ...]
@@ -125,35 +128,35 @@ class Stack:
     command: Callable[[Path], list[str]]
 
     def installed(self) -> Path:
-        """Its directory in the user's cache."""
+        """Installs the stack if necessary, and returns its directory in the user's cache."""
         return installed(self.name, [PROGRAMS / source for source in self.sources], self.install)
 
     def start(self, *options: str, inside: Sequence[str] = ()) -> Foreign:
-        """`inside`: a command that runs the program somewhere, such as in a network namespace."""
+        """Starts the program. `inside` is a command prefix, for example to run it in a network namespace."""
         return Foreign([*inside, *self.command(self.installed()), *options])
 
 
-def _install_js(place: Path) -> None:
-    shutil.copytree(PROGRAMS / "js", place, dirs_exist_ok=True)
-    download(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--loglevel=error"], place)
+def _install_js(folder: Path) -> None:
+    shutil.copytree(PROGRAMS / "js", folder, dirs_exist_ok=True)
+    download(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--loglevel=error"], folder)
 
 
-def _install_py(place: Path) -> None:
-    """The packages alone, so that the directory can be moved."""
-    wanted = ["--target", str(place / "packages"), "-r", "requirements.txt"]
+def _install_py(folder: Path) -> None:
+    """Installs only the packages and no virtual environment, so that the directory can be moved."""
+    wanted = ["--target", str(folder / "packages"), "-r", "requirements.txt"]
     download([sys.executable, "-m", "pip", "install", "-q", *wanted], PROGRAMS / "py")
 
 
-def _install_go(place: Path) -> None:
-    build_go(PROGRAMS / "go", place / "peer")
+def _install_go(folder: Path) -> None:
+    build_go(PROGRAMS / "go", folder / "peer")
 
 
-def _install_rust(place: Path) -> None:
-    """On one core, as it takes minutes of all of them."""
+def _install_rust(folder: Path) -> None:
+    """Builds on one core, because the build would otherwise occupy all cores for minutes."""
     download(["cargo", "fetch", "--quiet", "--locked"], PROGRAMS / "rust")
     with tempfile.TemporaryDirectory() as built:
         finished(["cargo", "build", "--quiet", "--locked", "--jobs", "1", "--target-dir", built], PROGRAMS / "rust")
-        shutil.copy(Path(built, "debug", "peer"), place)
+        shutil.copy(Path(built, "debug", "peer"), folder)
 
 
 JS = Stack(
@@ -161,36 +164,36 @@ JS = Stack(
     ("node", "npm"),
     ("js/package-lock.json", "js/peer.js"),
     _install_js,
-    lambda place: ["node", str(place / "peer.js")],
+    lambda folder: ["node", str(folder / "peer.js")],
 )
 PY = Stack(
     "py-libp2p",
     (),
     ("py/requirements.txt",),
     _install_py,
-    lambda place: ["env", f"PYTHONPATH={place / 'packages'}", sys.executable, "-S", str(PROGRAMS / "py" / "peer.py")],
+    lambda folder: ["env", f"PYTHONPATH={folder / 'packages'}", sys.executable, "-S", str(PROGRAMS / "py" / "peer.py")],
 )
 GO = Stack(
     "go-libp2p",
     ("go",),
     ("go/go.sum", "go/main.go"),
     _install_go,
-    lambda place: [str(place / "peer")],
+    lambda folder: [str(folder / "peer")],
 )
 RUST = Stack(
     "rust-libp2p",
     ("cargo",),
     ("rust/Cargo.lock", "rust/src/main.rs"),
     _install_rust,
-    lambda place: [str(place / "peer")],
+    lambda folder: [str(folder / "peer")],
 )
 STACKS = (JS, PY, GO)
 DISCOVERING = (JS, GO)
-"""The stacks that the DHT and multicast DNS are tried with; py-libp2p is for connections and gossip."""
+"""The stacks that the DHT and multicast DNS are tested with. py-libp2p is used only for connections and gossip."""
 
 
 def case(*stacks: Stack) -> ParameterSet:
-    """Stacks as the parameters of a test, which gets the marks that they need. Rust's takes minutes to build."""
+    """Returns the stacks as test parameters with their marks. Rust is `long`, because it takes minutes to build."""
     marker = pytest.mark.long if RUST in stacks else pytest.mark.foreign
     needs = pytest.mark.needs(*[program for stack in stacks for program in stack.needs])
     return pytest.param(*stacks, id="-".join([stack.name for stack in stacks]), marks=[marker, needs])

@@ -1,4 +1,4 @@
-"""Many gossipsub routers in one process, with links that take time."""
+"""Simulates many gossipsub routers in one process, over links with latency."""
 
 from __future__ import annotations
 
@@ -29,14 +29,14 @@ def by_data(message: Message) -> bytes:
 class Host:
     router: Gossipsub
     name: PeerId
-    heard: dict[bytes, int] = field(default_factory=dict)
-    """Messages and when they were judged."""
+    accepted: dict[bytes, int] = field(default_factory=dict)
+    """The time at which each message was accepted."""
     received: Counter[bytes] = field(default_factory=Counter)
-    """How often the data of each message came."""
+    """How many copies of each message arrived."""
 
 
 class GossipNetwork:
-    """Hosts that are all connected with each other. `verdict` judges messages, which takes `judging_ns`."""
+    """A fully connected network of hosts. `verdict` validates each message, which takes `judging_ns`."""
 
     def __init__(self, size: int, *, judging_ns: int = 0) -> None:
         self.now_ns = seconds(1)
@@ -91,13 +91,13 @@ class GossipNetwork:
     def judge(self, host: Host, arrived: Arrived) -> None:
         verdict = self.verdict(arrived)
         if verdict is Verdict.ACCEPT:
-            host.heard[arrived.data] = self.now_ns
+            host.accepted[arrived.data] = self.now_ns
         host.router.judge(arrived.identifier, verdict)
         self.flush(host)
 
     def publish(self, host: Host, data: bytes) -> None:
         host.router.publish(TOPIC, data, self.now_ns)
-        host.heard[data] = self.now_ns
+        host.accepted[data] = self.now_ns
         self.flush(host)
 
     def run(self, duration_s: float) -> None:
@@ -112,7 +112,7 @@ class GossipNetwork:
         return sum(len(host.router.meshes.mesh(TOPIC)) for host in self.hosts.values()) / len(self.hosts)
 
     def duplicates(self) -> float:
-        """Copies of each message that a host got beyond the first, on average."""
+        """Returns the average number of duplicate copies that a host received per message."""
         copies = sum(host.received.total() for host in self.hosts.values())
         firsts = sum(len(host.received) for host in self.hosts.values())
         return (copies - firsts) / firsts

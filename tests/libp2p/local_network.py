@@ -1,8 +1,8 @@
-"""A local network with nothing but a foreign libp2p program and ours, which find each other by multicast DNS.
+"""Runs a third-party libp2p program and ours on a local network, where they find each other by multicast DNS.
 
     python -m tests.libp2p.local_network STACK
 
-`test_local_network` starts it in a network namespace of its own, so that nothing leaves the machine.
+`test_local_network` starts this in its own network namespace, so that no packet leaves the machine.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Two ends of a connection in one process, and bytes carried between them."""
+"""Two ends of a connection in one process, with bytes passed between them in memory."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from pychain.libp2p.multiaddr import Multiaddr
 from pychain.sim.entropy import SeededEntropy
 
 ADDRESS = Multiaddr.parse("/ip4/127.0.0.1/tcp/9")
-"""Where our ends say that they listen. Nobody does: others reach them on the connection that there is."""
+"""The listen address that our test ends advertise. Nothing listens there, so peers use the existing connection."""
 
 
 def identity(number: int) -> Identity:
@@ -30,24 +30,27 @@ def connection(
 
 @dataclass
 class Pair:
-    """`one` dialled `other`; both speak the protocols. `cut` splits what is carried into pieces."""
+    """A connection that `one` dialled to `other`.
+
+    `cut` splits the bytes into chunks, and `events` records all events.
+    """
 
     one: Connection
     other: Connection
     cut: Callable[[bytes], list[bytes]] = lambda data: [data]
-    told: tuple[list[Event], list[Event]] = field(default_factory=lambda: ([], []))
+    events: tuple[list[Event], list[Event]] = field(default_factory=lambda: ([], []))
 
     @classmethod
-    def speaking(cls, *protocols: str, window: int = 256 * 1024) -> Pair:
+    def supporting(cls, *protocols: str, window: int = 256 * 1024) -> Pair:
         return cls(connection(1, True, *protocols, window=window), connection(2, False, *protocols, window=window))
 
     def carry(self) -> tuple[list[Event], list[Event]]:
-        """Carry bytes to and fro until nobody has any; returns the new events of each side."""
+        """Passes bytes both ways until neither end has output. Returns the new events of each end."""
         new: tuple[list[Event], list[Event]] = ([], [])
         while (first := self.one.output()) or (second := self.other.output()):
             receiver, events, data = (self.other, new[1], first) if first else (self.one, new[0], second)
             for piece in self.cut(data):
                 events += receiver.receive(piece)
-        self.told[0].extend(new[0])
-        self.told[1].extend(new[1])
+        self.events[0].extend(new[0])
+        self.events[1].extend(new[1])
         return new

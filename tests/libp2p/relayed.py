@@ -1,4 +1,4 @@
-"""A relay between two programs, in one process: three ends, two connections, and bytes carried among them."""
+"""A relay and its clients in one process, with bytes passed between them in memory."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ WALL_S = 1_000_000
 
 
 class Program:
-    """A program that is connected with the relay."""
+    """A client that is connected to the relay."""
 
     def __init__(self, relay: Relay, number: int, network: str = "") -> None:
         self.relay = relay
@@ -23,21 +23,21 @@ class Program:
         self.network = network
         self.pair = Pair(connection(number, True, STOP), connection(RELAY, False, HOP))
         self.shown = number
-        """Whose identity it proves on relayed connections."""
+        """The number of the identity that the client uses on relayed connections."""
         self.listens = ADDRESS
-        """Where it says there that it listens."""
+        """The listen address that the client advertises on relayed connections."""
         self.client = RelayClient(self.pair.one, self._end)
-        self.told: list[RelayEvent] = []
+        self.events: list[RelayEvent] = []
 
     def _end(self, dialled: bool) -> Connection:
         return connection(self.shown, dialled, PROTOCOL, address=self.listens)
 
-    def told_of(self, kind: type) -> list:  # type: ignore[type-arg]
-        return [each for each in self.told if isinstance(each, kind)]
+    def events_of(self, kind: type) -> list:  # type: ignore[type-arg]
+        return [each for each in self.events if isinstance(each, kind)]
 
 
 class Relay:
-    """A relay of ours and its clients."""
+    """Our relay server and its clients."""
 
     def __init__(self) -> None:
         self.server = RelayServer(identity(RELAY), (ADDRESS,))
@@ -56,7 +56,7 @@ class Relay:
         self.carry()
 
     def carry(self) -> None:
-        """Carry bytes until nobody has any."""
+        """Passes bytes until no end has output."""
         busy = True
         while busy:
             busy = False
@@ -64,7 +64,7 @@ class Relay:
                 ours, theirs = program.pair.carry()
                 busy = busy or bool(ours or theirs)
                 for event in ours:
-                    program.told += program.client.take(event) or ()
+                    program.events += program.client.take(event) or ()
                 for event in theirs:
                     self.server.take(program.pair.other, program.network, event, self.now)
                 program.client.flush()
@@ -77,5 +77,5 @@ class Relay:
 
 
 def ends(program: Program) -> list[Connection]:
-    """The program's ends of relayed connections."""
+    """Returns the program's ends of its relayed connections."""
     return [circuit.connection for circuit in program.client.circuits.values()]

@@ -1,4 +1,4 @@
-"""AutoNAT between two ends of ours, and a server of version 2 that is scripted."""
+"""Tests of AutoNAT between two of our ends, and of AutoNAT v2 against a scripted server."""
 
 from __future__ import annotations
 
@@ -19,40 +19,40 @@ DIALLED, FAILED = 200, 100
 @pytest.mark.parametrize(
     ("status", "reached"), [(Status.OK, True), (Status.DIAL_ERROR, False), (Status.DIAL_REFUSED, None)]
 )
-def test_a_question_is_answered(status: Status, reached: bool | None) -> None:
-    pair = Pair.speaking(PROTOCOL)
+def test_dial_request_gets_the_server_result(status: Status, reached: bool | None) -> None:
+    pair = Pair.supporting(PROTOCOL)
     pair.carry()
     asker, server = AutonatLink(pair.one), AutonatLink(pair.other)
     asker.ask(identity(1).peer_id, (ADDRESS,))
-    (asked,) = [told for event in pair.carry()[1] for told in server.take(event) or ()]
+    (asked,) = [result for event in pair.carry()[1] for result in server.take(event) or ()]
     assert isinstance(asked, DialAsked)
     assert asked.addresses == (ADDRESS,)
     server.answer(asked.stream, status, ADDRESS)
-    assert [told for event in pair.carry()[0] for told in asker.take(event) or ()] == [DialTried(reached)]
+    assert [result for event in pair.carry()[0] for result in asker.take(event) or ()] == [DialTried(reached)]
 
 
-def test_a_verdict_needs_several_answers_that_agree() -> None:
-    witnesses = ReachabilityVotes()
+def test_verdict_needs_several_agreeing_answers() -> None:
+    votes = ReachabilityVotes()
     answers = (False, False, True, False, False, False, False, True, True, True)
-    news = [witnesses.add("one", reached) for reached in answers]
-    assert news == [False, False, False, False, False, True, False, False, False, True]
-    assert witnesses.verdict is Reachability.PUBLIC
+    changes = [votes.add("one", reached) for reached in answers]
+    assert changes == [False, False, False, False, False, True, False, False, False, True]
+    assert votes.verdict is Reachability.PUBLIC
 
 
 @pytest.mark.parametrize(("servers", "needed"), [(2, 2), (4, 4), (9, 4)])
-def test_no_server_decides_alone_where_there_are_others(servers: int, needed: int) -> None:
-    witnesses = ReachabilityVotes()
+def test_single_server_cannot_decide_if_others_exist(servers: int, needed: int) -> None:
+    votes = ReachabilityVotes()
     for _ in range(9):
-        assert not witnesses.add("0", False, servers)
-    news = [witnesses.add(str(number), False, servers) for number in range(1, servers)]
-    assert news.index(True) + 2 == needed
+        assert not votes.add("0", False, servers)
+    changes = [votes.add(str(number), False, servers) for number in range(1, servers)]
+    assert changes.index(True) + 2 == needed
 
 
 class Server:
-    """The other end, which answers as it is told."""
+    """A scripted AutoNAT v2 server."""
 
     def __init__(self) -> None:
-        self.pair = Pair.speaking(REQUEST, BACK)
+        self.pair = Pair.supporting(REQUEST, BACK)
         self.pair.carry()
         self.backs = DialBacks()
         self.link = AutonatV2Link(self.pair.one, self.backs)
@@ -63,32 +63,32 @@ class Server:
         assert (request.blob(1), request.blob(2)) == (ADDRESS.encode(), NONCE)
 
     def dial_back(self, nonce: bytes) -> None:
-        """On the same connection, which is all the same to the program that asked."""
+        """Dials back on the same connection, which makes no difference to the client."""
         stream = self.pair.other.open(BACK)
         assert stream is not None
         self.pair.other.send(stream, add_length_prefix(varint(1 << 3 | 1) + nonce))
-        self.told()
+        self.results()
 
     def answer(self, status: int, dialled: int) -> list[DialTried]:
         response = number(1, status) + number(3, dialled)
         self.pair.other.send(self.stream, add_length_prefix(blob(2, response)))
-        return self.told()
+        return self.results()
 
     def want_data(self, count: int) -> int:
-        """Ask for data; how many bytes came."""
+        """Requests dial data, and returns the number of bytes received."""
         self.pair.other.send(self.stream, add_length_prefix(blob(3, number(2, count))))
-        self.told()
-        came = bytearray(b"".join([event.data for event in self.pair.carry()[1] if isinstance(event, Received)]))
+        self.results()
+        received = bytearray(b"".join([event.data for event in self.pair.carry()[1] if isinstance(event, Received)]))
         total = 0
-        while (message := pop_prefixed(came, 8192)) is not None:
+        while (message := pop_prefixed(received, 8192)) is not None:
             total += len(Fields(Fields(message).blob(4) or b"").blob(1) or b"")
         return total
 
-    def told(self) -> list[DialTried]:
-        return [told for event in self.pair.carry()[0] for told in self.link.take(event) or ()]
+    def results(self) -> list[DialTried]:
+        return [result for event in self.pair.carry()[0] for result in self.link.take(event) or ()]
 
 
-def test_only_a_number_that_came_back_proves_a_dial() -> None:
+def test_only_the_correct_nonce_proves_a_dial_back() -> None:
     liar, server = Server(), Server()
     liar.dial_back(bytes(NONCE_BYTES))
     server.dial_back(NONCE)
@@ -98,7 +98,7 @@ def test_only_a_number_that_came_back_proves_a_dial() -> None:
     assert Server().answer(REFUSED, 0) == [DialTried(None)]
 
 
-def test_a_server_gets_data_once_and_not_too_much() -> None:
+def test_dial_data_is_sent_once_and_limited() -> None:
     server = Server()
     assert server.want_data(30_000) >= 30_000
     assert server.want_data(1) == 0

@@ -1,4 +1,4 @@
-"""Whole connections: two sides that agree on keys, muxer and protocols, and bad ones."""
+"""Tests of whole connections: the negotiation of keys, muxer and protocols, and misbehaving peers."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ from tests.support.examples import examples
 CHAT = "/chat/1"
 
 
-def test_both_sides_know_each_other() -> None:
-    pair = Pair.speaking(CHAT)
+def test_handshake_identifies_both_sides() -> None:
+    pair = Pair.supporting(CHAT)
     ones, others = pair.carry()
     assert (ones[0], others[0]) == (Connected(identity(2).peer_id), Connected(identity(1).peer_id))
     assert (pair.one.about.agent, pair.other.about.agent) == ("test/2", "test/1")
@@ -31,13 +31,13 @@ def test_both_sides_know_each_other() -> None:
 
 @settings(max_examples=examples(20), deadline=None)
 @given(st.integers(1, 500), st.lists(st.binary(min_size=1, max_size=3000), min_size=1, max_size=5))
-def test_bytes_come_as_they_were_sent_however_the_stream_is_cut(size: int, pieces: list[bytes]) -> None:
-    pair = Pair.speaking(CHAT)
+def test_stream_data_is_intact_under_any_fragmentation(size: int, pieces: list[bytes]) -> None:
+    pair = Pair.supporting(CHAT)
     pair.cut = lambda data: [data[start : start + size] for start in range(0, len(data), size)]
     pair.carry()
     stream = pair.one.open(CHAT)
     assert stream is not None
-    for piece in pieces:  # lazily: before the other side has agreed
+    for piece in pieces:  # sent before the other side has accepted the protocol
         pair.one.send(stream, piece)
     pair.one.close(stream)
     ones, others = pair.carry()
@@ -50,15 +50,15 @@ def test_bytes_come_as_they_were_sent_however_the_stream_is_cut(size: int, piece
     assert pair.carry()[0] == [Received(stream, b"half-closed"), Ended(stream)]
 
 
-def test_the_first_protocol_that_both_speak_is_chosen() -> None:
+def test_negotiation_chooses_the_first_common_protocol() -> None:
     pair = Pair(connection(1, True), connection(2, False, "/chat/1", "/chat/2"))
     pair.carry()
     stream = pair.one.open("/chat/3", "/chat/2", "/chat/1")
     assert pair.carry()[0] == [StreamReady(stream, "/chat/2", False)]
 
 
-def test_a_protocol_that_nobody_speaks_is_refused() -> None:
-    pair = Pair.speaking()
+def test_unsupported_protocol_is_refused() -> None:
+    pair = Pair.supporting()
     pair.carry()
     stream = pair.one.open("/plaintext/2.0.0", "/secio/1.0.0")
     ones, others = pair.carry()
@@ -67,15 +67,15 @@ def test_a_protocol_that_nobody_speaks_is_refused() -> None:
 
 
 def test_pings_are_answered() -> None:
-    pair = Pair.speaking()
+    pair = Pair.supporting()
     pair.carry()
     pair.one.ping()
     pair.one.ping()
     assert pair.carry()[0] == [PingAnswered(), PingAnswered()]
 
 
-def test_news_are_pushed() -> None:
-    pair = Pair.speaking(CHAT)
+def test_identify_push_updates_the_peer() -> None:
+    pair = Pair.supporting(CHAT)
     pair.carry()
     pair.other.push(About(agent="renamed/2", protocols=("/other/1",)))
     (event,) = pair.carry()[0]
@@ -84,14 +84,14 @@ def test_news_are_pushed() -> None:
     assert pair.one.about == event.about
 
 
-def test_a_text_in_two_messages_is_read_whole(monkeypatch: pytest.MonkeyPatch) -> None:
-    """go-libp2p sends the record by itself where all is over 2 KiB. Here both come at once."""
+def test_identify_split_over_two_messages_is_merged(monkeypatch: pytest.MonkeyPatch) -> None:
+    """go-libp2p sends the peer record separately if identify exceeds 2 KiB. Here both messages arrive together."""
     record = add_length_prefix(blob(8, seal_record(identity(2), 7, [ADDRESS])))
     with monkeypatch.context() as patched:
         patched.setattr(
             "pychain.libp2p.connection.add_length_prefix", lambda message: add_length_prefix(message) + record
         )
-        pair = Pair.speaking(CHAT)
+        pair = Pair.supporting(CHAT)
         pair.other.observed = ADDRESS
         pair.carry()
     assert (pair.one.about.agent, pair.one.about.protocols) == ("test/2", (*SERVICES, CHAT))
@@ -99,8 +99,8 @@ def test_a_text_in_two_messages_is_read_whole(monkeypatch: pytest.MonkeyPatch) -
     assert pair.one.about.record.sequence == 7
 
 
-def test_an_older_record_does_not_replace_a_newer_one() -> None:
-    pair = Pair.speaking(CHAT)
+def test_older_peer_record_does_not_replace_a_newer_one() -> None:
+    pair = Pair.supporting(CHAT)
     pair.carry()
     for sequence, expected in ((5, 5), (7, 7), (6, 7), (8, 8)):
         pair.other.push(About(), seal_record(identity(2), sequence, [ADDRESS]))
@@ -111,14 +111,14 @@ def test_an_older_record_does_not_replace_a_newer_one() -> None:
         assert open_record(pair.one.about.envelope) == record
 
 
-def test_a_muxer_is_negotiated_with_a_side_that_names_none(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_muxer_is_negotiated_if_the_handshake_names_none(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pychain.libp2p.secured.append_muxers", lambda proof, muxers: proof)
-    pair = Pair.speaking(CHAT)
+    pair = Pair.supporting(CHAT)
     pair.carry()
     assert (pair.one.about.agent, pair.other.about.agent) == ("test/2", "test/1")
 
 
-def test_a_side_without_yamux_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_peer_without_yamux_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pychain.libp2p.upgrade.YAMUX", "/mplex/6.7.0")
     other = connection(2, False)
     monkeypatch.undo()
@@ -127,20 +127,20 @@ def test_a_side_without_yamux_is_refused(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 @pytest.mark.parametrize("offered", ["/plaintext/2.0.0", "/secio/1.0.0", "/tls/1.0.0"])
-def test_nothing_but_noise_secures_a_connection(offered: str) -> None:
+def test_security_protocols_other_than_noise_are_refused(offered: str) -> None:
     other = connection(2, False)
     assert other.receive(encode_line("/multistream/1.0.0") + encode_line(offered)) == []
     assert other.output() == encode_line("/multistream/1.0.0") + encode_line("na")
 
 
-def test_endless_proposals_end_a_connection() -> None:
+def test_too_many_proposals_end_the_connection() -> None:
     other = connection(2, False)
     with pytest.raises(DecodeError, match="32 protocols"):
         other.receive(encode_line("/multistream/1.0.0") + encode_line("/x") * 33)
 
 
-def test_streams_that_are_not_read_hold_the_sender_back() -> None:
-    pair = Pair.speaking(CHAT)
+def test_unread_stream_applies_backpressure() -> None:
+    pair = Pair.supporting(CHAT)
     pair.carry()
     stream = pair.one.open(CHAT)
     assert stream is not None
@@ -155,8 +155,8 @@ def test_streams_that_are_not_read_hold_the_sender_back() -> None:
     assert pair.one.unsent == 0
 
 
-def test_what_costs_work_is_counted() -> None:
-    pair = Pair.speaking(CHAT)
+def test_protocol_overhead_is_counted() -> None:
+    pair = Pair.supporting(CHAT)
     pair.carry()
     pair.other.take_overhead()
     for _ in range(50):
@@ -168,8 +168,8 @@ def test_what_costs_work_is_counted() -> None:
     assert pair.other.take_overhead() == 0
 
 
-def test_finished_streams_leave_nothing_behind() -> None:
-    pair = Pair.speaking(CHAT)
+def test_finished_streams_are_removed() -> None:
+    pair = Pair.supporting(CHAT)
     for _ in range(3 * limits.MAX_STREAMS):
         pair.carry()
         stream = pair.one.open(CHAT)
@@ -182,8 +182,8 @@ def test_finished_streams_leave_nothing_behind() -> None:
         assert not side._streams
 
 
-def test_a_silent_side_is_found_dead() -> None:
-    pair = Pair.speaking()
+def test_keep_alive_detects_a_silent_peer() -> None:
+    pair = Pair.supporting()
     pair.carry()
     one = pair.one
     assert one.poll(0)
@@ -203,9 +203,9 @@ def test_a_silent_side_is_found_dead() -> None:
 
 @settings(max_examples=examples(200), deadline=None)
 @given(st.data())
-def test_garbage_ends_a_connection_or_does_nothing(data: st.DataObject) -> None:
-    """Bytes inside the secured stream, where only the peer itself can put them."""
-    pair = Pair.speaking(CHAT)
+def test_garbage_is_ignored_or_ends_the_connection(data: st.DataObject) -> None:
+    """The garbage is inside the encrypted stream, where only the peer itself can put it."""
+    pair = Pair.supporting(CHAT)
     pair.carry()
     header = st.builds(
         lambda kind, flags, stream, length, body: (

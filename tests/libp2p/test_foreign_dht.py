@@ -25,8 +25,8 @@ ATTEMPTS, RETRY_S = 60, 0.5
 pytestmark = pytest.mark.timeout(INSTALL_TIMEOUT_S)
 
 
-async def asked(program: Foreign, answer: str, *words: object) -> list[str]:
-    """Give a program a command whose answer needs ours."""
+async def ask(program: Foreign, answer: str, *words: object) -> list[str]:
+    """Sends a command in a thread, because the program needs our host to respond meanwhile."""
     return await asyncio.to_thread(program.ask, answer, *words)
 
 
@@ -38,12 +38,12 @@ async def addresses_found(program: Foreign, peer: object) -> list[str]:
     """
     for _ in range(ATTEMPTS - 1):
         try:
-            return await asked(program, "found", "find", peer)
+            return await ask(program, "found", "find", peer)
         except AssertionError as error:
             if "not found" not in str(error).lower():
                 raise
         await asyncio.sleep(RETRY_S)
-    return await asked(program, "found", "find", peer)
+    return await ask(program, "found", "find", peer)
 
 
 @pytest.fixture(params=[case(stack) for stack in DISCOVERING])
@@ -54,34 +54,34 @@ def two(request: pytest.FixtureRequest) -> Iterator[tuple[Foreign, Foreign]]:
         yield one, other
 
 
-def test_peers_and_providers_are_found(two: tuple[Foreign, Foreign]) -> None:
+def test_peers_and_providers_are_found_in_both_directions(two: tuple[Foreign, Foreign]) -> None:
     one, other = two
-    where = Multiaddr.parse(other.address.partition("/p2p/")[0])
+    address = Multiaddr.parse(other.address.partition("/p2p/")[0])
 
     async def meet() -> None:
         async with Host() as host:
             dht = Dht(host, PROTOCOL)
             await host.listen()
             first, second = await host.connect(one.address), await host.connect(other.address)
-            assert str(where) in await addresses_found(one, second)  # they know us alone, and find each other
+            assert str(address) in await addresses_found(one, second)  # they know only us, and find each other
             dht.provide(OURS)
-            while host.peer_id not in await asked(one, "providers", "providers", key_of(OURS).hex()):
+            while host.peer_id not in await ask(one, "providers", "providers", key_of(OURS).hex()):
                 pass
-            await asked(one, "provided", "provide", key_of(THEIRS).hex())
-            while first not in await asked(other, "providers", "providers", key_of(THEIRS).hex()):
+            await ask(one, "provided", "provide", key_of(THEIRS).hex())
+            while first not in await ask(other, "providers", "providers", key_of(THEIRS).hex()):
                 pass
             assert first in [each.peer for each in await dht.find_providers(THEIRS)]
-        async with Host() as stranger:
-            dht = Dht(stranger, PROTOCOL)
-            await stranger.connect(one.address)
+        async with Host() as newcomer:
+            dht = Dht(newcomer, PROTOCOL)
+            await newcomer.connect(one.address)
             found = await async_wait_until(lambda: dht.find_peer(second))
-            assert [where in contact.addresses for contact in found] == [True]
+            assert [address in contact.addresses for contact in found] == [True]
 
     asyncio.run(meet())
 
 
 @pytest.mark.parametrize("stack", [case(GO)])
-def test_an_answer_with_thousands_of_providers_is_used(stack: Stack) -> None:
+def test_answer_with_thousands_of_providers_is_used(stack: Stack) -> None:
     async def search(program: Foreign) -> int:
         async with Host() as host:
             dht = Dht(host, PROTOCOL)

@@ -1,4 +1,4 @@
-"""The examples in other languages, run at a real node: they print a new block, and their transaction arrives."""
+"""Runs the JavaScript and Go examples against a real node. They must print a new block and submit a transaction."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ pytestmark = pytest.mark.timeout(INSTALL_TIMEOUT_S)
 
 
 def js_program(tmp_path: Path) -> list[str]:
-    """Its packages are those of the js-libp2p peer."""
+    """Returns the command of the JavaScript example, which reuses the packages of the js-libp2p test peer."""
     (tmp_path / "node_modules").symlink_to(stacks.JS.installed() / "node_modules")
     return ["node", str(shutil.copy(JS / "watch.js", tmp_path))]
 
 
 def go_program(tmp_path: Path) -> list[str]:
-    def build(place: Path) -> None:
-        build_go(GO, place / "watch")
+    def build(folder: Path) -> None:
+        build_go(GO, folder / "watch")
 
     return [str(installed("go-example", [GO / "go.sum", *GO.glob("*.go")], build) / "watch")]
 
@@ -42,7 +42,7 @@ def go_program(tmp_path: Path) -> list[str]:
         pytest.param(go_program, id="go", marks=pytest.mark.needs(*stacks.GO.needs)),
     ],
 )
-def test_it_prints_blocks_and_submits_a_transaction(program: Callable[[Path], list[str]], tmp_path: Path) -> None:
+def test_example_prints_blocks_and_submits_a_transaction(program: Callable[[Path], list[str]], tmp_path: Path) -> None:
     with ApiNode(tmp_path / "node") as node:
         assert node.process.ready is not None
         (address,) = node.process.ready["multiaddrs"]
@@ -50,18 +50,18 @@ def test_it_prints_blocks_and_submits_a_transaction(program: Callable[[Path], li
         with subprocess.Popen([*program(tmp_path), address, transaction], stdout=subprocess.PIPE, text=True) as process:
             try:
                 assert process.stdout is not None
-                told = process.stdout.readline
-                assert told() == f"joined /pychain/{node.call('getblockhash', 0)}\n"
-                assert told() == "submitted the transaction\n"
+                read_line = process.stdout.readline
+                assert read_line() == f"joined /pychain/{node.call('getblockhash', 0)}\n"
+                assert read_line() == "submitted the transaction\n"
                 node.process.until(lambda: node.call("getmempoolinfo")["size"] == 1)
                 (block_hash,) = node.generate(1)
-                assert told() == f"block {block_hash} with 1 kB\n"
+                assert read_line() == f"block {block_hash} with 1 kB\n"
             finally:
                 process.kill()
 
 
-def test_its_packages_are_those_that_the_tests_install() -> None:
-    """So that the js example is run with what its own lock file names."""
+def test_js_example_has_the_dependencies_that_the_tests_install() -> None:
+    """This ensures that the JavaScript example is tested with the versions that it declares."""
     ours = json.loads((JS / "package.json").read_text("utf-8"))["dependencies"]
     installed = json.loads((stacks.PROGRAMS / "js" / "package.json").read_text("utf-8"))["dependencies"]
     assert ours.items() <= installed.items()

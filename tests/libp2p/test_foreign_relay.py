@@ -1,4 +1,4 @@
-"""Circuit relay v2 with js-libp2p and go-libp2p: through their relays and ours, to them and to us."""
+"""Tests of circuit relay v2 with js-libp2p and go-libp2p, through their relays and through ours."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def program(stack: Stack, relay: Foreign) -> Iterator[Foreign]:
         yield program
 
 
-def test_a_program_reaches_a_node_through_its_relay(program: Foreign, relay: Foreign, tmp_path: Path) -> None:
+def test_foreign_peer_reaches_a_node_through_a_foreign_relay(program: Foreign, relay: Foreign, tmp_path: Path) -> None:
     with ApiNode(tmp_path / "node", relay=[relay.address]) as node:
         node.process.until(lambda: node.call("getnetworkinfo")["relayedaddresses"])
         (address,) = node.call("getnetworkinfo")["relayedaddresses"]
@@ -47,7 +47,7 @@ def test_a_program_reaches_a_node_through_its_relay(program: Foreign, relay: For
         program.ask("pong", "ping")
 
 
-def test_two_programs_meet_at_a_node(stack: Stack, program: Foreign, tmp_path: Path) -> None:
+def test_foreign_peers_connect_through_a_node_as_relay(stack: Stack, program: Foreign, tmp_path: Path) -> None:
     with ApiNode(tmp_path / "node", relay_server=True) as node:
         assert node.process.ready is not None
         (where,) = node.process.ready["multiaddrs"]

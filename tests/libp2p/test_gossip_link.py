@@ -1,4 +1,4 @@
-"""A connection's part in gossipsub, at the hands of a program that is faster than we are, or breaks the rules."""
+"""Tests of gossipsub on one connection, with a peer that sends early or breaks the rules."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ TOPIC = "news"
 
 
 class Listener:
-    """Our router at the other end of a program's connection."""
+    """Our router, at the listening end of a peer's connection."""
 
     def __init__(self) -> None:
-        self.pair = Pair.speaking(*PROTOCOLS)
+        self.pair = Pair.supporting(*PROTOCOLS)
         self.router = Gossipsub(identity(2), Random(1))
         self.router.subscribe(TOPIC, 0)
         self.link = GossipLink(self.pair.other, self.router, "host", outbound=False)
@@ -29,33 +29,33 @@ class Listener:
             for event in events:
                 self.link.take(event, 0)
 
-    def say(self, data: bytes) -> int:
-        """The program sends this on a new stream."""
+    def send_from_peer(self, data: bytes) -> int:
+        """Makes the peer send these bytes on a new stream."""
         stream = self.pair.one.open(PROTOCOLS[0])
         assert stream is not None
         self.pair.one.send(stream, data)
         return stream
 
 
-def test_a_program_may_speak_before_our_stream_stands() -> None:
+def test_peer_may_send_before_our_stream_is_open() -> None:
     listener = Listener()
     early = listener.pair.carry()[1]
-    listener.say(add_length_prefix(Rpc(subscriptions=[(TOPIC, True)]).encode()))
+    listener.send_from_peer(add_length_prefix(Rpc(subscriptions=[(TOPIC, True)]).encode()))
     for event in listener.pair.carry()[1] + early:
         listener.link.take(event, 0)
     listener.settle()
     assert listener.router.meshes.subscribers(TOPIC) == [identity(1).peer_id]
 
 
-def test_an_rpc_without_end_costs_its_stream_alone() -> None:
+def test_oversized_rpc_resets_only_its_stream() -> None:
     listener = Listener()
     listener.settle()
-    stream = listener.say(add_length_prefix(b"\xff") + varint(MAX_RPC + 1))
+    stream = listener.send_from_peer(add_length_prefix(b"\xff") + varint(MAX_RPC + 1))
     listener.settle()
     listener.pair.one.ping()
     listener.settle()
-    assert Reset(stream) in listener.pair.told[0]
-    assert PingAnswered() in listener.pair.told[0]
-    listener.say(add_length_prefix(Rpc(subscriptions=[(TOPIC, True)]).encode()))
+    assert Reset(stream) in listener.pair.events[0]
+    assert PingAnswered() in listener.pair.events[0]
+    listener.send_from_peer(add_length_prefix(Rpc(subscriptions=[(TOPIC, True)]).encode()))
     listener.settle()
     assert listener.router.meshes.subscribers(TOPIC) == [identity(1).peer_id]

@@ -1,4 +1,4 @@
-"""gossipsub: networks of routers in virtual time, and peers that flood, lie and cheat."""
+"""Tests of gossipsub: networks of routers in virtual time, and peers that flood or send invalid data."""
 
 from __future__ import annotations
 
@@ -25,31 +25,31 @@ from tests.libp2p.pair import identity
 from tests.support.examples import examples
 
 NOW = seconds(100)
-FRIEND = identity(1)
+PEER = identity(1)
 """A peer of the router under test."""
 
 
-def test_a_mesh_of_twenty_brings_every_message_to_all_with_few_duplicates() -> None:
+def test_mesh_of_twenty_delivers_every_message_with_few_duplicates() -> None:
     network = GossipNetwork(20)
     assert all(4 <= len(host.router.meshes.mesh(TOPIC)) <= 12 for host in network.hosts.values())
     for number, host in enumerate(network.hosts.values()):
         network.publish(host, f"message {number}".encode())
         network.run(0.3)
-    assert all(len(host.heard) == 20 for host in network.hosts.values())
+    assert all(len(host.accepted) == 20 for host in network.hosts.values())
     assert network.duplicates() <= network.mean_degree() - 2 + 1 / 20
 
 
-def test_large_messages_come_less_than_three_times_more_than_needed() -> None:
-    """4 KB, judged for 50 ms: meanwhile each host has told its mesh that it needs no other copy."""
+def test_large_messages_have_fewer_than_three_duplicates() -> None:
+    """A message of 4 KB takes 50 ms to validate. Meanwhile each host sends IDONTWANT to its mesh."""
     network = GossipNetwork(20, judging_ns=seconds(0.05))
     for number, host in enumerate(network.hosts.values()):
         network.publish(host, bytes([number]) * 4096)
         network.run(1)
-    assert all(len(host.heard) == 20 for host in network.hosts.values())
+    assert all(len(host.accepted) == 20 for host in network.hosts.values())
     assert network.duplicates() < 3
 
 
-def test_invalid_messages_are_not_passed_on_and_cost_their_sender_the_mesh() -> None:
+def test_invalid_messages_are_not_forwarded_and_their_sender_is_pruned() -> None:
     network = GossipNetwork(8)
     network.verdict = lambda arrived: Verdict.REJECT
     liar, *others = network.hosts.values()
@@ -57,23 +57,23 @@ def test_invalid_messages_are_not_passed_on_and_cost_their_sender_the_mesh() -> 
         network.publish(liar, f"lie {number}".encode())
         network.run(1)
     assert all(liar.name not in host.router.meshes.mesh(TOPIC) for host in others)
-    assert network.duplicates() == 0, "it came from the liar alone"
+    assert network.duplicates() == 0, "only the liar sent it"
 
 
-def router(*, signed: bool = True) -> Gossipsub:
-    """A router with one peer, which takes part in the topic."""
-    made = Gossipsub(identity(2) if signed else None, Random(1), by_data)
-    made.connected(FRIEND.peer_id, "192.0.2.1", PROTOCOLS[0], outbound=False)
-    made.subscribe(TOPIC, NOW)
-    made.receive(FRIEND.peer_id, Rpc(subscriptions=[(TOPIC, True)]).encode(), NOW)
-    made.output()
-    return made
+def new_router(*, signed: bool = True) -> Gossipsub:
+    """Returns a router with one peer that is subscribed to the topic."""
+    router = Gossipsub(identity(2) if signed else None, Random(1), by_data)
+    router.connected(PEER.peer_id, "192.0.2.1", PROTOCOLS[0], outbound=False)
+    router.subscribe(TOPIC, NOW)
+    router.receive(PEER.peer_id, Rpc(subscriptions=[(TOPIC, True)]).encode(), NOW)
+    router.output()
+    return router
 
 
-def said(made: Gossipsub) -> Rpc:
-    """What the router tells its friend, as one."""
+def sent_rpc(router: Gossipsub) -> Rpc:
+    """Returns all of the router's pending output, merged into one RPC."""
     whole = Rpc()
-    for _, data in made.output():
+    for _, data in router.output():
         position = 0
         while (found := read_varint(data, position)) is not None:
             position = found[1] + found[0]
@@ -83,65 +83,65 @@ def said(made: Gossipsub) -> Rpc:
     return whole
 
 
-def heard(made: Gossipsub, rpc: Rpc, now_ns: int = NOW) -> list[object]:
-    return list(made.receive(FRIEND.peer_id, rpc.encode(), now_ns))
+def receive(router: Gossipsub, rpc: Rpc, now_ns: int = NOW) -> list[object]:
+    return list(router.receive(PEER.peer_id, rpc.encode(), now_ns))
 
 
-def test_announced_messages_are_asked_for_and_served() -> None:
-    made = router()
-    heard(made, Rpc(have=[(TOPIC, [b"one", b"two"]), ("other", [b"three"])]))
-    assert sorted(said(made).want) == [b"one", b"two"]
-    made.publish(TOPIC, b"ours", NOW)
-    said(made)
+def test_announced_messages_are_requested_and_served() -> None:
+    router = new_router()
+    receive(router, Rpc(have=[(TOPIC, [b"one", b"two"]), ("other", [b"three"])]))
+    assert sorted(sent_rpc(router).want) == [b"one", b"two"]
+    router.publish(TOPIC, b"ours", NOW)
+    sent_rpc(router)
     identifier = by_data(new_message(TOPIC, b"ours"))
     for _ in range(5):
-        heard(made, Rpc(want=[identifier] * 5))
-    assert len(said(made).messages) == limits.MAX_IWANT_REPEATS
+        receive(router, Rpc(want=[identifier] * 5))
+    assert len(sent_rpc(router).messages) == limits.MAX_IWANT_REPEATS
 
 
-def test_promise_of_one_peer_does_not_keep_another_from_being_asked() -> None:
-    made, other = router(), identity(3).peer_id
-    made.connected(other, "192.0.2.2", PROTOCOLS[0], outbound=False)
+def test_announced_message_is_requested_from_a_second_peer_too() -> None:
+    router, other = new_router(), identity(3).peer_id
+    router.connected(other, "192.0.2.2", PROTOCOLS[0], outbound=False)
     announcement = Rpc(have=[(TOPIC, [b"one"])])
-    made.receive(other, announcement.encode(), NOW)
-    said(made)
-    heard(made, announcement)
-    assert said(made).want == [b"one"]
+    router.receive(other, announcement.encode(), NOW)
+    sent_rpc(router)
+    receive(router, announcement)
+    assert sent_rpc(router).want == [b"one"]
 
 
-def test_what_one_rpc_announces_of_many_topics_is_one_announcement() -> None:
-    made = router()
+def test_ihave_for_many_topics_in_one_rpc_counts_once() -> None:
+    router = new_router()
     topics = [f"topic {number}" for number in range(limits.MAX_IHAVE_MESSAGES + 2)]
     for topic in topics:
-        made.subscribe(topic, NOW)
-    heard(made, Rpc(have=[(topic, [topic.encode()]) for topic in topics]))
-    assert sorted(said(made).want) == sorted(topic.encode() for topic in topics)
+        router.subscribe(topic, NOW)
+    receive(router, Rpc(have=[(topic, [topic.encode()]) for topic in topics]))
+    assert sorted(sent_rpc(router).want) == sorted(topic.encode() for topic in topics)
 
 
 def test_time_in_the_mesh_begins_when_we_subscribe() -> None:
-    """Whoever subscribed first: the clock counts from the machine's start, days ago."""
-    made = Gossipsub(identity(2), Random(1))
-    made.connected(FRIEND.peer_id, "192.0.2.1", PROTOCOLS[0], outbound=True)
-    made.receive(FRIEND.peer_id, Rpc(subscriptions=[(TOPIC, True)]).encode(), NOW)
-    made.subscribe(TOPIC, NOW)
-    made.poll(NOW + seconds(1))
-    assert 0 < made.scores.score(FRIEND.peer_id) < 0.1
+    """This holds even if the peer subscribed first. The monotonic clock may have started days ago."""
+    router = Gossipsub(identity(2), Random(1))
+    router.connected(PEER.peer_id, "192.0.2.1", PROTOCOLS[0], outbound=True)
+    router.receive(PEER.peer_id, Rpc(subscriptions=[(TOPIC, True)]).encode(), NOW)
+    router.subscribe(TOPIC, NOW)
+    router.poll(NOW + seconds(1))
+    assert 0 < router.scores.score(PEER.peer_id) < 0.1
 
 
-def test_a_peer_that_has_a_message_does_not_get_it_for_three_heartbeats() -> None:
-    made = router()
+def test_idontwant_suppresses_a_message_for_three_heartbeats() -> None:
+    router = new_router()
     identifier = by_data(new_message(TOPIC, b"large"))
-    heard(made, Rpc(dont_want=[identifier]))
-    assert made.publish(TOPIC, b"large", NOW) == 0
+    receive(router, Rpc(dont_want=[identifier]))
+    assert router.publish(TOPIC, b"large", NOW) == 0
     for beat in range(4):
-        said(made)
-        heard(made, Rpc(want=[identifier]), NOW + seconds(beat))
-        assert len(said(made).messages) == (beat == 3)
-        made.poll(NOW + seconds(beat))
+        sent_rpc(router)
+        receive(router, Rpc(want=[identifier]), NOW + seconds(beat))
+        assert len(sent_rpc(router).messages) == (beat == 3)
+        router.poll(NOW + seconds(beat))
 
 
-def test_no_rpc_is_larger_than_others_take() -> None:
-    """Except for a single message: that is the application's."""
+def test_large_rpc_is_split_below_the_size_limit() -> None:
+    """Only a single large message may exceed the limit, because its size is up to the application."""
     ids = [number.to_bytes(limits.MAX_MESSAGE_ID, "big") for number in range(limits.MAX_IHAVE_IDS)]
     rpc = Rpc([(f"topic {number}", True) for number in range(5000)], have=[(TOPIC, ids)], want=ids, graft=[TOPIC])
     parts = [decode_rpc(each) for each in rpc.encode_split(limits.MAX_SENT_RPC)]
@@ -152,206 +152,206 @@ def test_no_rpc_is_larger_than_others_take() -> None:
     assert [each for part in parts for each in part.graft] == [TOPIC]
 
 
-def test_bogus_announcements_cost_score() -> None:
-    made = router()
+def test_bogus_announcements_lower_the_score() -> None:
+    router = new_router()
     now = NOW
     for beat in range(12):
-        heard(made, Rpc(have=[(TOPIC, [f"bogus {beat} {number}".encode()]) for number in range(5)]), now)
+        receive(router, Rpc(have=[(TOPIC, [f"bogus {beat} {number}".encode()]) for number in range(5)]), now)
         now += seconds(4)
-        made.poll(now)
-    assert made.scores.score(FRIEND.peer_id) < made.scores.weights.gossip
-    said(made)
-    heard(made, Rpc(have=[(TOPIC, [b"more"])]), now)
-    assert not said(made).want
+        router.poll(now)
+    assert router.scores.score(PEER.peer_id) < router.scores.weights.gossip
+    sent_rpc(router)
+    receive(router, Rpc(have=[(TOPIC, [b"more"])]), now)
+    assert not sent_rpc(router).want
 
 
-def test_a_flood_of_announcements_is_cut_off() -> None:
-    made = router()
+def test_flood_of_announcements_is_limited() -> None:
+    router = new_router()
     for number in range(30):
-        heard(made, Rpc(have=[(TOPIC, [f"{number} {each}".encode() for each in range(900)])]))
-    assert len(said(made).want) <= limits.MAX_IHAVE_IDS
+        receive(router, Rpc(have=[(TOPIC, [f"{number} {each}".encode() for each in range(900)])]))
+    assert len(sent_rpc(router).want) <= limits.MAX_IHAVE_IDS
 
 
-def test_a_graft_before_its_time_is_refused_and_held_against_the_peer() -> None:
-    made = router()
-    heard(made, Rpc(prune=[Prune(TOPIC, 60)]))
-    assert made.meshes.mesh(TOPIC) == []
-    made.connected(identity(3).peer_id, "192.0.2.3", PROTOCOLS[0], outbound=False)
-    made.receive(identity(3).peer_id, Rpc(subscriptions=[(TOPIC, True)]).encode(), NOW)
+def test_graft_during_backoff_is_refused_and_penalised() -> None:
+    router = new_router()
+    receive(router, Rpc(prune=[Prune(TOPIC, 60)]))
+    assert router.meshes.mesh(TOPIC) == []
+    router.connected(identity(3).peer_id, "192.0.2.3", PROTOCOLS[0], outbound=False)
+    router.receive(identity(3).peer_id, Rpc(subscriptions=[(TOPIC, True)]).encode(), NOW)
     for _ in range(20):
-        heard(made, Rpc(graft=[TOPIC]))
-    assert made.meshes.mesh(TOPIC) == [identity(3).peer_id]
-    refusals = said(made).prune
+        receive(router, Rpc(graft=[TOPIC]))
+    assert router.meshes.mesh(TOPIC) == [identity(3).peer_id]
+    refusals = sent_rpc(router).prune
     assert refusals
-    assert not any(prune.peers for prune in refusals), "nobody is named to whom does that"
-    assert made.scores.score(FRIEND.peer_id) < made.scores.weights.graylist
-    assert heard(made, Rpc(messages=[new_message(TOPIC, b"x", FRIEND, 1).raw])) == [], "nobody listens to it any more"
+    assert not any(prune.peers for prune in refusals), "such a peer gets no peer exchange"
+    assert router.scores.score(PEER.peer_id) < router.scores.weights.graylist
+    assert receive(router, Rpc(messages=[new_message(TOPIC, b"x", PEER, 1).raw])) == [], "its messages are ignored now"
 
 
-def test_a_subscriber_joins_a_small_mesh_at_once() -> None:
-    """Its first message may follow on the first that it hears: a sender without a mesh would keep it."""
-    made = Gossipsub(identity(2), Random(1), by_data)
-    made.subscribe(TOPIC, NOW)
-    made.connected(FRIEND.peer_id, "192.0.2.1", PROTOCOLS[0], outbound=False)
-    made.receive(FRIEND.peer_id, Rpc(subscriptions=[(TOPIC, True), ("unknown", True)]).encode(), NOW)
-    assert said(made).graft == [TOPIC]
+def test_subscriber_joins_a_small_mesh_at_once() -> None:
+    """The subscriber may publish as soon as it receives a message, and without a mesh it would not send it."""
+    router = Gossipsub(identity(2), Random(1), by_data)
+    router.subscribe(TOPIC, NOW)
+    router.connected(PEER.peer_id, "192.0.2.1", PROTOCOLS[0], outbound=False)
+    router.receive(PEER.peer_id, Rpc(subscriptions=[(TOPIC, True), ("unknown", True)]).encode(), NOW)
+    assert sent_rpc(router).graft == [TOPIC]
 
 
-def test_a_subscriber_hears_of_what_was_published_while_it_came() -> None:
-    made = router()
-    made.poll(NOW)
-    made.publish(TOPIC, b"news", NOW)
-    made.connected(identity(3).peer_id, "192.0.2.3", PROTOCOLS[0], outbound=False)
-    made.receive(
+def test_new_subscriber_gets_ihave_for_recent_messages_once() -> None:
+    router = new_router()
+    router.poll(NOW)
+    router.publish(TOPIC, b"news", NOW)
+    router.connected(identity(3).peer_id, "192.0.2.3", PROTOCOLS[0], outbound=False)
+    router.receive(
         identity(3).peer_id, Rpc(subscriptions=[(TOPIC, True), (TOPIC, False)] * 99 + [(TOPIC, True)]).encode(), NOW
     )
-    assert identity(3).peer_id in made.meshes.mesh(TOPIC)
-    assert not said(made).have
-    made.poll(NOW + seconds(1))
-    assert said(made).have == [(TOPIC, [by_data(new_message(TOPIC, b"news"))])]
-    made.poll(NOW + seconds(2))
-    assert not said(made).have, "once"
+    assert identity(3).peer_id in router.meshes.mesh(TOPIC)
+    assert not sent_rpc(router).have
+    router.poll(NOW + seconds(1))
+    assert sent_rpc(router).have == [(TOPIC, [by_data(new_message(TOPIC, b"news"))])]
+    router.poll(NOW + seconds(2))
+    assert not sent_rpc(router).have, "once"
 
 
-def test_a_peer_is_grafted_again_after_its_backoff() -> None:
-    made = router()
-    heard(made, Rpc(prune=[Prune(TOPIC, 60)]))
-    made.poll(NOW + BACKOFF_NS)
-    assert not said(made).graft
-    made.poll(NOW + BACKOFF_NS + seconds(3))
-    assert said(made).graft == [TOPIC]
+def test_peer_is_grafted_again_after_its_backoff() -> None:
+    router = new_router()
+    receive(router, Rpc(prune=[Prune(TOPIC, 60)]))
+    router.poll(NOW + BACKOFF_NS)
+    assert not sent_rpc(router).graft
+    router.poll(NOW + BACKOFF_NS + seconds(3))
+    assert sent_rpc(router).graft == [TOPIC]
 
 
-def test_we_keep_to_the_pause_that_we_asked_for_and_a_little_longer() -> None:
-    """The peer counts from when it heard of it."""
-    made = router()
-    made.unsubscribe(TOPIC, NOW)
-    assert [prune.backoff_s for prune in said(made).prune] == [LEAVING_BACKOFF_NS // seconds(1)]
-    made.subscribe(TOPIC, NOW)
+def test_router_waits_slightly_longer_than_its_own_backoff() -> None:
+    """The peer's backoff starts later, when it receives the PRUNE."""
+    router = new_router()
+    router.unsubscribe(TOPIC, NOW)
+    assert [prune.backoff_s for prune in sent_rpc(router).prune] == [LEAVING_BACKOFF_NS // seconds(1)]
+    router.subscribe(TOPIC, NOW)
     for late_s, expected in ((0.1, []), (2.1, [TOPIC])):
-        made.poll(NOW + LEAVING_BACKOFF_NS + seconds(late_s))
-        assert said(made).graft == expected
+        router.poll(NOW + LEAVING_BACKOFF_NS + seconds(late_s))
+        assert sent_rpc(router).graft == expected
 
 
-def test_a_message_must_be_signed_by_its_author() -> None:
-    made = router()
-    message = new_message(TOPIC, b"news", FRIEND, 7)
-    (arrived,) = heard(made, Rpc(messages=[message.raw]))
-    assert arrived == Arrived(by_data(message), TOPIC, b"news", FRIEND.peer_id)
+def test_message_must_be_signed_by_its_author() -> None:
+    router = new_router()
+    message = new_message(TOPIC, b"news", PEER, 7)
+    (arrived,) = receive(router, Rpc(messages=[message.raw]))
+    assert arrived == Arrived(by_data(message), TOPIC, b"news", PEER.peer_id)
     forged = message.raw.replace(b"news", b"lies")
-    assert heard(made, Rpc(messages=[forged, new_message(TOPIC, b"unsigned").raw])) == []
-    assert made.scores.score(FRIEND.peer_id) < 0
+    assert receive(router, Rpc(messages=[forged, new_message(TOPIC, b"unsigned").raw])) == []
+    assert router.scores.score(PEER.peer_id) < 0
 
 
 def signed(author: bytes, sign: Callable[[bytes], bytes], *parts: bytes, sequence: bytes = bytes(8)) -> bytes:
-    """A message by hand. parts: fields behind the usual ones, which the signature covers; the data first."""
+    """Builds a signed message by hand. `parts` are the data field and any unknown fields, all of which are signed."""
     data, *unknown = parts
     covered = blob(1, author) + data + blob(3, sequence) + blob(4, TOPIC.encode())
     signature = sign(b"libp2p-pubsub:" + covered + b"".join(unknown))
     return covered + blob(5, signature) + b"".join(unknown)
 
 
-def sign_for_everybody(message: bytes) -> bytes:
-    """A signature for the neutral point, whose secret is 0: any one that is right for a random number alone."""
+def sign_for_identity_point(message: bytes) -> bytes:
+    """Returns a signature that is valid on any message for the identity point, whose secret key is 0."""
     number = (7).to_bytes(32, "little")
     return crypto_scalarmult_ed25519_base_noclamp(number) + number
 
 
 WEAK = PublicKey(KeyType.ED25519, (1).to_bytes(32, "little")).multihash
-AUTHOR = FRIEND.public_key.multihash
+AUTHOR = PEER.public_key.multihash
 
 
 @pytest.mark.parametrize(
     ("raw", "data"),
     [
-        (signed(WEAK, sign_for_everybody, blob(2, b"x")), b"x"),
-        (signed(AUTHOR, FRIEND.sign, b""), b""),
-        (signed(AUTHOR, FRIEND.sign, blob(2, b"")), b""),
-        (signed(AUTHOR, FRIEND.sign, blob(2, b"x"), blob(9, b"new")), None),
-        (signed(AUTHOR, FRIEND.sign, blob(2, b"x"), sequence=bytes(4)), None),
+        (signed(WEAK, sign_for_identity_point, blob(2, b"x")), b"x"),
+        (signed(AUTHOR, PEER.sign, b""), b""),
+        (signed(AUTHOR, PEER.sign, blob(2, b"")), b""),
+        (signed(AUTHOR, PEER.sign, blob(2, b"x"), blob(9, b"new")), None),
+        (signed(AUTHOR, PEER.sign, blob(2, b"x"), sequence=bytes(4)), None),
     ],
     ids=["a key of small order", "no data", "empty data", "an unknown field", "a short number"],
 )
-def test_what_go_and_js_accept_goes_on_and_nobody_is_blamed_for_the_rest(raw: bytes, data: bytes | None) -> None:
-    made = router()
-    made.connected(identity(3).peer_id, "192.0.2.3", PROTOCOLS[0], outbound=False)
-    made.receive(identity(3).peer_id, Rpc(subscriptions=[(TOPIC, True)]).encode(), NOW)
-    said(made)
-    arrived = heard(made, Rpc(messages=[raw]))
+def test_unusual_messages_are_handled_like_go_and_js_without_penalty(raw: bytes, data: bytes | None) -> None:
+    router = new_router()
+    router.connected(identity(3).peer_id, "192.0.2.3", PROTOCOLS[0], outbound=False)
+    router.receive(identity(3).peer_id, Rpc(subscriptions=[(TOPIC, True)]).encode(), NOW)
+    sent_rpc(router)
+    arrived = receive(router, Rpc(messages=[raw]))
     assert [each.data for each in arrived if isinstance(each, Arrived)] == ([] if data is None else [data])
     for each in arrived:
         assert isinstance(each, Arrived)
-        made.judge(each.identifier, Verdict.ACCEPT)
-    assert said(made).messages == ([] if data is None else [raw])
-    assert made.scores.score(FRIEND.peer_id) >= 0
-    good = new_message(TOPIC, b"later", FRIEND, 9)
-    assert len(heard(made, Rpc(messages=[good.raw]))) == 1
+        router.judge(each.identifier, Verdict.ACCEPT)
+    assert sent_rpc(router).messages == ([] if data is None else [raw])
+    assert router.scores.score(PEER.peer_id) >= 0
+    good = new_message(TOPIC, b"later", PEER, 9)
+    assert len(receive(router, Rpc(messages=[good.raw]))) == 1
 
 
-def test_a_malformed_part_costs_the_others_nothing() -> None:
-    made = router()
+def test_malformed_part_does_not_affect_the_rest_of_an_rpc() -> None:
+    router = new_router()
     long = "x" * (limits.MAX_TOPIC + 1)
-    good = new_message(TOPIC, b"good", FRIEND, 9).raw
+    good = new_message(TOPIC, b"good", PEER, 9).raw
     subscriptions = [(long, True), ("", True), ("other", True)]
     odd = Rpc(subscriptions, [b"\xff", good], have=[(long, [b"1"]), (TOPIC, [bytes(999), b"2"])], graft=["", TOPIC])
-    assert len(heard(made, odd)) == 1
-    assert said(made).want == [b"2"]
-    assert made._peers[FRIEND.peer_id].topics == {TOPIC: None, "other": None}
-    assert made.scores.score(FRIEND.peer_id) >= 0
-    made.subscribe(long, NOW)
-    heard(made, Rpc(subscriptions=[(long, True)]))
-    assert made.meshes.subscribers(long) == [FRIEND.peer_id], "who listens to our own topics is known"
+    assert len(receive(router, odd)) == 1
+    assert sent_rpc(router).want == [b"2"]
+    assert router._peers[PEER.peer_id].topics == {TOPIC: None, "other": None}
+    assert router.scores.score(PEER.peer_id) >= 0
+    router.subscribe(long, NOW)
+    receive(router, Rpc(subscriptions=[(long, True)]))
+    assert router.meshes.subscribers(long) == [PEER.peer_id], "subscribers of our own topics are tracked"
 
 
-def test_where_nothing_is_signed_a_signature_is_refused() -> None:
-    made = router(signed=False)
-    assert heard(made, Rpc(messages=[new_message(TOPIC, b"signed", FRIEND, 7).raw])) == []
-    assert len(heard(made, Rpc(messages=[new_message(TOPIC, b"unsigned").raw]))) == 1
+def test_signed_message_is_refused_under_the_no_sign_policy() -> None:
+    router = new_router(signed=False)
+    assert receive(router, Rpc(messages=[new_message(TOPIC, b"signed", PEER, 7).raw])) == []
+    assert len(receive(router, Rpc(messages=[new_message(TOPIC, b"unsigned").raw]))) == 1
 
 
-def test_an_author_cannot_be_somebody_else() -> None:
-    message = new_message(TOPIC, b"news", FRIEND, 7)
+def test_forged_author_is_refused() -> None:
+    message = new_message(TOPIC, b"news", PEER, 7)
     other = peer_id_bytes(identity(5).peer_id)
     with pytest.raises(PubsubError, match="signature"):
         check_signature(decode_message(message.raw.replace(message.author, other)), signed=True)
 
 
-def test_a_congested_peer_gets_no_messages() -> None:
-    made = router()
-    made.congested(FRIEND.peer_id, True)
-    assert made.publish(TOPIC, b"one", NOW) == 0
-    made.congested(FRIEND.peer_id, False)
-    assert made.publish(TOPIC, b"two", NOW) == 1
+def test_congested_peer_gets_no_messages() -> None:
+    router = new_router()
+    router.congested(PEER.peer_id, True)
+    assert router.publish(TOPIC, b"one", NOW) == 0
+    router.congested(PEER.peer_id, False)
+    assert router.publish(TOPIC, b"two", NOW) == 1
 
 
-def test_only_a_trusted_peer_can_name_others() -> None:
-    made = router()
+def test_peer_exchange_is_accepted_only_from_high_scoring_peers() -> None:
+    router = new_router()
     other = identity(7)
     record = seal_record(other, 1, [Multiaddr.parse("/ip4/192.0.2.7/tcp/1")])
     forged = (peer_id_bytes(identity(8).peer_id), record)
     offer = Rpc(prune=[Prune(TOPIC, 60, ((peer_id_bytes(other.peer_id), record), forged))])
-    assert heard(made, offer) == []
-    made.scores.rate(FRIEND.peer_id, 100)
-    (offered,) = heard(made, offer)
+    assert receive(router, offer) == []
+    router.scores.rate(PEER.peer_id, 100)
+    (offered,) = receive(router, offer)
     assert isinstance(offered, PeersOffered)
     assert [each.peer_id for each in offered.records] == [other.peer_id]
 
 
 def test_pending_messages_are_bounded() -> None:
-    made = router(signed=False)
+    router = new_router(signed=False)
     large = 100_000
     for number in range(2 * limits.MAX_PENDING_BYTES // large):
-        heard(made, Rpc(messages=[new_message(TOPIC, number.to_bytes(4, "big") + bytes(large)).raw]))
-    assert made._pending_bytes <= limits.MAX_PENDING_BYTES
+        receive(router, Rpc(messages=[new_message(TOPIC, number.to_bytes(4, "big") + bytes(large)).raw]))
+    assert router._pending_bytes <= limits.MAX_PENDING_BYTES
 
 
 @settings(max_examples=examples(300), deadline=None)
 @given(st.lists(st.tuples(st.integers(0, 7), st.binary(max_size=30)), max_size=12), st.binary(max_size=60))
 def test_garbage_is_refused_or_ignored(parts: list[tuple[int, bytes]], tail: bytes) -> None:
-    made = router(signed=False)
+    router = new_router(signed=False)
     data = b"".join([bytes((number << 3 | 2, len(value))) + value for number, value in parts]) + tail
     try:
-        made.receive(FRIEND.peer_id, data, NOW)
+        router.receive(PEER.peer_id, data, NOW)
     except DecodeError:
         return
-    made.output()
+    router.output()

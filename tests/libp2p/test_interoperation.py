@@ -1,4 +1,4 @@
-"""The real js-libp2p, py-libp2p, go-libp2p and rust-libp2p as peers of a real node, and of each other through us."""
+"""Tests with js-libp2p, py-libp2p, go-libp2p and rust-libp2p as peers of a real node, and of each other through us."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ from pychain.node.libp2p.gossip_bridge import topics
 from pychain.p2p.libp2p_channel import PROTOCOL
 from pychain.wallet.keys import dev_key
 from tests.api.node import ApiNode
+from tests.libp2p.blackhole import BlackholeProxy
 from tests.libp2p.conversation import ECHO
 from tests.libp2p.foreign import GO, JS, RUST, STACKS, Foreign, Stack, case
-from tests.libp2p.line import Line
 from tests.support.programs import INSTALL_TIMEOUT_S
 from tests.support.puppet import hello
 from tests.support.waiting import async_wait_until, wait_until
@@ -45,7 +45,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiNode]:
         yield api_node
 
 
-def test_it_is_a_full_peer_of_a_node(node: ApiNode, foreign: Foreign) -> None:
+def test_foreign_stack_becomes_a_full_peer_of_a_node(node: ApiNode, foreign: Foreign) -> None:
     assert node.process.ready is not None
     (address,) = node.process.ready["multiaddrs"]
     foreign.ask("dialled", "dial", address)
@@ -58,67 +58,70 @@ def test_it_is_a_full_peer_of_a_node(node: ApiNode, foreign: Foreign) -> None:
 
 
 @pytest.mark.parametrize("stack", EVERY)
-def test_gossipsub_alone_brings_blocks_and_takes_transactions(node: ApiNode, stack: Stack) -> None:
+def test_gossipsub_peer_receives_blocks_and_submits_transactions(node: ApiNode, stack: Stack) -> None:
     assert node.process.ready is not None
     (address,) = node.process.ready["multiaddrs"]
     blocks, transactions = topics(packaged_spec("dev").genesis_hash)
     with stack.start() as program:
-        for topic in ("x" * 999, blocks, transactions):  # the first is of no interest to the node
+        for topic in ("x" * 999, blocks, transactions):  # the node ignores the first topic
             program.ask("subscribed", "subscribe", topic)
         program.ask("dialled", "dial", address)
         node.process.until(lambda: any(peer["state"] == "guest" for peer in node.call("getpeerinfo")))
         headers = []
 
-        def hears_a_new_block() -> bool:
-            """Blocks that come before the node knows of the subscription are not sent."""
+        def receives_a_new_block() -> bool:
+            """Mines a block and polls for a message. Blocks are not sent until the node has the subscription."""
             headers.append(node.call("getblockheader", *node.generate(1), False))
-            message = program.look("message")
+            message = program.poll_event("message")
             return message is not None and message[0] == blocks and message[2].startswith(tuple(headers))
 
-        node.process.until(hears_a_new_block)
+        node.process.until(receives_a_new_block)
         program.ask("published", "publish", transactions, node.transfer(dev_key(0), dev_key(1), 1000, 500))
         node.process.until(lambda: node.call("getmempoolinfo")["size"] == 1)
     node.generate(1)
 
 
-HEARS_S = 45
-"""Ends the wait for a block that was sent over a dead connection. One that is sent correctly takes milliseconds."""
+DELIVERY_TIMEOUT_S = 45
+"""The time limit for a block that may have been sent on a dead connection. Correct delivery takes milliseconds."""
 
 
 @pytest.mark.parametrize("stack", [case(JS), case(GO)])
-def test_a_program_that_comes_back_from_a_dead_line_hears_the_next_block(node: ApiNode, stack: Stack) -> None:
-    """Ten times. The node cannot know that the old connections are dead, and js-libp2p keeps its end of them, too."""
+def test_peer_that_reconnects_after_a_dead_link_gets_the_next_block(node: ApiNode, stack: Stack) -> None:
+    """The peer reconnects ten times.
+
+    The node cannot know that the old connections are dead, and js-libp2p keeps them too.
+    """
     assert node.process.ready is not None
     _, _, host, _, port, *rest = node.process.ready["multiaddrs"][0].split("/")
     blocks, _ = topics(packaged_spec("dev").genesis_hash)
-    lines: list[Line] = []
+    proxies: list[BlackholeProxy] = []
     with ExitStack() as opened, stack.start() as program:
         program.ask("subscribed", "subscribe", blocks)
 
         def has_received(header: str) -> bool:
-            return any(line.startswith(f"message {blocks}") and header in line for line in program.said())
+            return any(line.startswith(f"message {blocks}") and header in line for line in program.drain_events())
 
         for command in ("dial", *["again"] * 10):
-            for line in lines[-1:]:
-                line.dies()
-            lines.append(Line(int(port)))
-            opened.callback(lines[-1].close)
-            program.said()
-            program.tell(command, "/".join(["", "ip4", host, "tcp", str(lines[-1].port), *rest]))
+            for proxy in proxies[-1:]:
+                proxy.drop_traffic()
+            proxies.append(BlackholeProxy(int(port)))
+            opened.callback(proxies[-1].close)
+            program.drain_events()
+            program.send_command(command, "/".join(["", "ip4", host, "tcp", str(proxies[-1].port), *rest]))
             program.event("identified")
             (block,) = node.generate(1)
             header = node.call("getblockheader", block, False)
-            failure = f"the program received the next block {len(lines) - 1} times, but not this time"
-            wait_until(partial(has_received, header), failure, HEARS_S)
+            failure = f"the program received the next block {len(proxies) - 1} times, but not this time"
+            wait_until(partial(has_received, header), failure, DELIVERY_TIMEOUT_S)
 
 
-async def heard(program: Foreign) -> str:
-    """The data of the next message, while our host goes on."""
+async def next_message(program: Foreign) -> str:
+    """Returns the data of the program's next message, without blocking our host."""
     return (await asyncio.to_thread(program.event, "message"))[2]
 
 
 @pytest.mark.parametrize(("first", "second"), [case(*pair) for pair in (*combinations(STACKS, 2), (RUST, JS))])
-def test_gossip_goes_through_us_between_two_that_do_not_know_each_other(first: Stack, second: Stack) -> None:
+def test_gossip_is_forwarded_between_two_unconnected_stacks(first: Stack, second: Stack) -> None:
     async def relay(one: Foreign, other: Foreign) -> None:
         async with Host() as host:
             gossip = Gossip(host, lambda arrived: Verdict.ACCEPT, lambda message: sha256(message.data).digest())
@@ -127,11 +130,11 @@ def test_gossip_goes_through_us_between_two_that_do_not_know_each_other(first: S
                 await host.connect(program.address)
             await async_wait_until(lambda: len(gossip.router.meshes.mesh(TOPIC)) >= 2)
             gossip.publish(TOPIC, b"from us")
-            for program in (one, other):  # who has heard us knows that it is in our mesh, too
-                assert await heard(program) == b"from us".hex()
+            for program in (one, other):  # a peer that has received our message knows that it is in our mesh
+                assert await next_message(program) == b"from us".hex()
             for sender, receiver, text in ((one, other, b"to the other"), (other, one, b"and back")):
-                sender.tell("publish", TOPIC, text.hex())
-                assert await heard(receiver) == text.hex()
+                sender.send_command("publish", TOPIC, text.hex())
+                assert await next_message(receiver) == text.hex()
 
     with first.start() as one, second.start() as other:
         for program in (one, other):

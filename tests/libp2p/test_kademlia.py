@@ -1,4 +1,4 @@
-"""A DHT of many members in one process, and what a connection does for it."""
+"""Tests of the DHT: many members in one process, its tables, and its messages over a connection."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ class Network:
         self.members = {
             each.peer: Kademlia(each.peer, Random(number), each.addresses) for number, each in enumerate(self.contacts)
         }
-        for number, each in enumerate(self.contacts[1:], 1):  # all know one that was there before
+        for number, each in enumerate(self.contacts[1:], 1):  # each member starts with one earlier member
             self.meet(each, self.contacts[number // 2])
             self.run(self.members[each.peer])
 
@@ -56,7 +56,7 @@ class Network:
         self.members[other.peer].connected(one, serves=True)
 
     def run(self, member: Kademlia) -> list[Found]:
-        """Let a member ask until it has nothing to ask."""
+        """Delivers a member's requests and their responses until it has none left. Returns its results."""
         member.poll(self.now_ns)
         (ours,) = [each for each in self.contacts if self.members[each.peer] is member]
         while questions := member.output(self.now_ns):
@@ -83,25 +83,25 @@ def found(network: Network, member: Kademlia, search: int | None) -> tuple[Conta
     return results[search]
 
 
-def test_every_peer_is_found(network: Network) -> None:
+def test_find_peer_finds_any_member_in_few_requests(network: Network) -> None:
     for number in (0, 30, 149):
         member = network.members[network.contacts[number].peer]
         for wanted in network.contacts[10::60]:
             before = network.questions
             assert found(network, member, member.find_peer(wanted.peer)) == (wanted,)
             assert network.questions - before < 3 * BUCKET
-    stranger = contact(9999).peer
-    assert found(network, member, member.find_peer(stranger)) == ()
+    unknown = contact(9999).peer
+    assert found(network, member, member.find_peer(unknown)) == ()
 
 
-def test_providers_are_found_though_members_are_gone(network: Network) -> None:
+def test_providers_are_found_after_half_their_holders_fail(network: Network) -> None:
     for number in (3, 77):
         provider = network.members[network.contacts[number].peer]
         provider.provide(KEY)
         network.run(provider)
     holders = [each for each, member in network.members.items() if len(member.providers(KEY, network.now_ns)) == 2]
     closest = sorted(network.members, key=lambda peer: peer_position(peer) ^ key_position(KEY))[:BUCKET]
-    assert len(set(holders) & set(closest)) >= BUCKET - 2  # all but the providers themselves, if they are close
+    assert len(set(holders) & set(closest)) >= BUCKET - 2  # the two providers may be among the closest themselves
     network.dead = dict.fromkeys(holders[: len(holders) // 2])
     asking = network.members[network.contacts[120].peer]
     providers = found(network, asking, asking.find_providers(KEY, network.now_ns))
@@ -109,7 +109,7 @@ def test_providers_are_found_though_members_are_gone(network: Network) -> None:
     network.dead = {}
 
 
-def test_a_peer_that_does_not_answer_is_given_up(network: Network) -> None:
+def test_unresponsive_peer_is_dropped_after_a_timeout(network: Network) -> None:
     member = Kademlia(contact(500).peer, Random(1))
     member.connected(contact(1), serves=True)
     search = member.find_peer(contact(2).peer)
@@ -124,7 +124,7 @@ def test_a_peer_that_does_not_answer_is_given_up(network: Network) -> None:
     assert member.output(now_ns) == []
 
 
-def test_time_announces_again_and_refreshes() -> None:
+def test_poll_announces_keys_and_schedules_a_refresh() -> None:
     member = Kademlia(contact(500).peer, Random(1), contact(500).addresses)
     member.provide(KEY)
     assert member.deadline() is None
@@ -132,7 +132,7 @@ def test_time_announces_again_and_refreshes() -> None:
     assert member.deadline() == 0
     member.poll(seconds(1))
     kinds = [question.message.kind for question in member.output(seconds(1))]
-    assert kinds == [Kind.FIND_NODE] * 3  # ourselves, a random place, the key
+    assert kinds == [Kind.FIND_NODE] * 3  # our own id, a random id, and the key
     for number in range(1, 10):
         member.answered(number, DhtMessage(Kind.FIND_NODE))
     (announcement,) = member.output(seconds(1))
@@ -143,10 +143,10 @@ def test_time_announces_again_and_refreshes() -> None:
     assert member.providers(KEY, seconds(1)) == ()
 
 
-# --- what others make us remember
+# --- limits on the state that peers can create
 
 
-def test_nobody_is_displaced_from_a_bucket() -> None:
+def test_full_bucket_evicts_no_peer_and_limits_each_network() -> None:
     ours = contact(0).peer
     table = RoutingTable(ours)
     half = 1 << 255
@@ -175,23 +175,23 @@ def test_providers_are_bounded_and_expire() -> None:
     assert providers.get(key_of(b"\0\0\0\1"), 0) == (contact(1),)
 
 
-def test_nobody_provides_in_the_name_of_others_or_what_is_not_accepted() -> None:
+def test_provider_records_for_other_peers_or_unaccepted_keys_are_ignored() -> None:
     member = Kademlia(contact(0).peer, Random(1), accepts=lambda key: key == KEY)
-    told = (contact(1), contact(2))
+    claimed = (contact(1), contact(2))
     for key in (KEY, key_of(b"of another network")):
-        assert member.answer(contact(1).peer, "", DhtMessage(Kind.ADD_PROVIDER, key, providers=told), 0) is None
+        assert member.answer(contact(1).peer, "", DhtMessage(Kind.ADD_PROVIDER, key, providers=claimed), 0) is None
         asked = member.answer(contact(3).peer, "", DhtMessage(Kind.GET_PROVIDERS, key), 0)
         assert asked is not None
         assert asked.providers == ((contact(1),) if key == KEY else ())
 
 
 @pytest.mark.parametrize("message", [DhtMessage(Kind.PUT_VALUE, b"key"), DhtMessage(Kind.FIND_NODE)])
-def test_what_is_not_served(message: DhtMessage) -> None:
+def test_unsupported_and_keyless_requests_are_refused(message: DhtMessage) -> None:
     with pytest.raises(DhtError):
         Kademlia(contact(0).peer, Random(1)).answer(contact(1).peer, "", message, 0)
 
 
-def test_messages() -> None:
+def test_dht_messages_round_trip_within_limits() -> None:
     message = DhtMessage(Kind.GET_PROVIDERS, KEY, (contact(1), contact(2)), (contact(3),))
     assert DhtMessage.decode(message.encode()) == message
     crowd = DhtMessage(Kind.FIND_NODE, KEY, tuple(map(contact, range(limits.MAX_CONTACTS + 9))))
@@ -203,11 +203,11 @@ def test_messages() -> None:
 # --- over a connection
 
 
-class Joined:
+class LinkedMembers:
     """Two connected members, each with its link."""
 
     def __init__(self) -> None:
-        self.pair = Pair.speaking(PROTOCOL)
+        self.pair = Pair.supporting(PROTOCOL)
         ends = (self.pair.one, 1), (self.pair.other, 2)
         self.members = [Kademlia(identity(number).peer_id, Random(number)) for _, number in ends]
         self.links = [
@@ -219,7 +219,7 @@ class Joined:
         self.carry()
 
     def carry(self) -> None:
-        """Carry bytes, and questions to the connection that there is, until nothing happens."""
+        """Passes bytes and requests over the connection until nothing more happens."""
         while any(tuple(self._step())):
             pass
 
@@ -233,36 +233,36 @@ class Joined:
                 yield True
 
 
-def test_a_link_answers_and_asks() -> None:
-    joined = Joined()
-    one, other = joined.members
+def test_link_sends_and_answers_requests() -> None:
+    linked = LinkedMembers()
+    one, other = linked.members
     assert identity(2).peer_id in one.table
     search = one.find_peer(identity(2).peer_id)
     other.provide(KEY)
     providing = one.find_providers(KEY, 0)
-    joined.carry()
+    linked.carry()
     results = {result.search: result.contacts for result in one.results()}
     assert [each.peer for each in results[search or 0]] == [identity(2).peer_id]
-    assert results[providing or 0] == ()  # it told no address of its own
-    joined.links[0].closed()
+    assert results[providing or 0] == ()  # the provider has no address of its own
+    linked.links[0].closed()
     assert identity(2).peer_id in one.table
 
 
-def test_a_long_answer_is_used_and_ours_stay_short() -> None:
-    """go-libp2p sends up to 4 MiB: the contacts that we need stand at its beginning."""
-    joined = Joined()
-    member = joined.members[0]
+def test_long_answer_is_used_and_our_answers_stay_short() -> None:
+    """go-libp2p sends up to 4 MiB, and the contacts that we need are at the beginning."""
+    linked = LinkedMembers()
+    member = linked.members[0]
     search = member.find_providers(KEY, 0)
     (question,) = member.output(0)
-    joined.links[0].ask(question)
-    theirs = joined.pair.other
-    (ready, *_) = joined.pair.carry()[1]
+    linked.links[0].ask(question)
+    theirs = linked.pair.other
+    (ready, *_) = linked.pair.carry()[1]
     assert isinstance(ready, StreamReady)
     many = [contact(number) for number in range(9999)]
     answer = b"".join([DhtMessage(Kind.GET_PROVIDERS, providers=(each,)).encode() for each in many])
     assert len(answer) > 8 * limits.MAX_DHT_MESSAGE
     theirs.send(ready.stream, add_length_prefix(answer))
-    joined.carry()
+    linked.carry()
     (result,) = member.results()
     assert result.search == search
     assert [each.peer for each in result.contacts] == [each.peer for each in many[: limits.MAX_PROVIDERS]]
@@ -282,15 +282,15 @@ def test_a_long_answer_is_used_and_ours_stay_short() -> None:
     ],
     ids=["value", "garbage", "length", "flood"],
 )
-def test_a_bad_question_costs_the_stream_alone(sent: bytes) -> None:
-    joined = Joined()
-    end = joined.pair.one
+def test_bad_request_resets_only_its_stream(sent: bytes) -> None:
+    linked = LinkedMembers()
+    end = linked.pair.one
     stream = end.open(PROTOCOL)
     assert stream is not None
     end.send(stream, sent)
-    events = joined.pair.carry()[1]
+    events = linked.pair.carry()[1]
     for event in events:
-        joined.links[1].take(event, 0)
-    assert Reset(stream) in joined.pair.carry()[0]
+        linked.links[1].take(event, 0)
+    assert Reset(stream) in linked.pair.carry()[0]
     end.ping()
-    assert PingAnswered() in joined.pair.carry()[0]
+    assert PingAnswered() in linked.pair.carry()[0]

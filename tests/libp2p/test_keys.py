@@ -43,7 +43,7 @@ SECP256K1_PUBLIC = "08021221037777e994e452c21604f91de093ce415f5432f701dd8cd1a7a6
 ED25519_PUBLIC = "080112201ed1e8fae2c4a144b8be8fd4b47bf3d3b34b871c3cacf6010f0e42d474fce27e"
 
 
-def test_ecdsa() -> None:
+def test_ecdsa_key_matches_the_specification_vector() -> None:
     private = load_der_private_key(bytes.fromhex(ECDSA_PRIVATE), None)
     assert isinstance(private, ec.EllipticCurvePrivateKey)
     public = PublicKey.decode(bytes.fromhex(ECDSA_PUBLIC))
@@ -55,7 +55,7 @@ def test_ecdsa() -> None:
     assert public.peer_id.startswith("Qm")
 
 
-def test_secp256k1() -> None:
+def test_secp256k1_key_matches_the_specification_vector() -> None:
     private = ec.derive_private_key(int(SECP256K1_PRIVATE, 16), ec.SECP256K1())
     public = PublicKey.decode(bytes.fromhex(SECP256K1_PUBLIC))
     signature = private.sign(MESSAGE, ec.ECDSA(SHA256()))
@@ -65,13 +65,13 @@ def test_secp256k1() -> None:
     assert public.peer_id.startswith("16Uiu2HA")
 
 
-def test_ed25519() -> None:
+def test_ed25519_key_has_the_expected_peer_id() -> None:
     public = PublicKey.decode(bytes.fromhex(ED25519_PUBLIC))
     assert public.peer_id == "12D3KooWBtg3aaRMjxwedh83aGiUkwSxDwUZkzuJcfaqUmo7R3pq"
 
 
 @pytest.mark.parametrize(("bits", "accepted"), [(2048, True), (1024, False)])
-def test_rsa(bits: int, accepted: bool) -> None:
+def test_rsa_key_needs_at_least_2048_bits(bits: int, accepted: bool) -> None:
     private = rsa.generate_private_key(65537, bits)
     data = private.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     public = PublicKey.decode(PublicKey(KeyType.RSA, data).encode())
@@ -79,8 +79,8 @@ def test_rsa(bits: int, accepted: bool) -> None:
     assert public.peer_id.startswith("Qm")
 
 
-def test_an_identity_has_no_key_for_which_everybody_can_sign() -> None:
-    """The neutral point: its secret is 0. Other stacks accept such messages, and so does gossip."""
+def test_small_order_key_is_refused_for_identities() -> None:
+    """Anybody can sign for the identity point. Gossip accepts such messages, because other stacks do."""
     weak = PublicKey(KeyType.ED25519, (1).to_bytes(32, "little"))
     number = (7).to_bytes(32, "little")
     signature = crypto_scalarmult_ed25519_base_noclamp(number) + number
@@ -88,7 +88,7 @@ def test_an_identity_has_no_key_for_which_everybody_can_sign() -> None:
     assert weak.verifies(b"message", signature, strict=False)
 
 
-def test_a_key_of_one_kind_does_not_pass_for_another() -> None:
+def test_key_of_one_type_does_not_verify_as_another() -> None:
     public = PublicKey.decode(bytes.fromhex(ECDSA_PUBLIC))
     private = load_der_private_key(bytes.fromhex(ECDSA_PRIVATE), None)
     assert isinstance(private, ec.EllipticCurvePrivateKey)
@@ -98,13 +98,13 @@ def test_a_key_of_one_kind_does_not_pass_for_another() -> None:
 
 
 @pytest.mark.parametrize("key", ["", "0801", "08051200", "08011201ff", "1220" + "00" * 32, "080312ffff7f"])
-def test_bytes_that_are_no_key_are_refused(key: str) -> None:
+def test_invalid_key_bytes_are_refused(key: str) -> None:
     with pytest.raises(DecodeError):
         PublicKey.decode(bytes.fromhex(key))
 
 
-def test_both_forms_of_a_peer_id_are_read() -> None:
-    """The pair of the specification."""
+def test_peer_id_is_read_as_base58_and_as_cid() -> None:
+    """The two forms are the specification's example."""
     expected = "QmYyQSo1c1Ym7orWxLYvCrM2EmxFTANf8wXmmE7DWjhx5N"
     assert read_peer_id("bafzbeie5745rpv2m6tjyuugywy4d5ewrqgqqhfnf445he3omzpjbx5xqxe") == expected
     assert read_peer_id(expected) == expected
@@ -112,13 +112,13 @@ def test_both_forms_of_a_peer_id_are_read() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "x", "0OIl", "b", "bafz", "bafzb", "QmYyQSo1c1Ym7orWxLYvCrM2", "1" * 200, "zé"])
-def test_text_that_is_no_peer_id_is_refused(text: str) -> None:
+def test_invalid_peer_id_text_is_refused(text: str) -> None:
     with pytest.raises(DecodeError):
         read_peer_id(text)
 
 
 @given(st.binary(max_size=50))
-def test_base58_is_reversible(data: bytes) -> None:
+def test_base58_round_trips(data: bytes) -> None:
     assert from_base58(to_base58(data)) == data
 
 
@@ -140,7 +140,7 @@ ADDRESSES = {
 
 
 @pytest.mark.parametrize("text", ADDRESSES)
-def test_an_address_has_two_forms(text: str) -> None:
+def test_multiaddr_text_and_bytes_match_the_vectors(text: str) -> None:
     encoded = bytes.fromhex(ADDRESSES[text])
     assert Multiaddr.parse(text).encode() == encoded
     assert str(Multiaddr.decode(encoded)) == text
@@ -156,11 +156,11 @@ def test_an_address_has_two_forms(text: str) -> None:
         "/ip4/127.0.0.1/udp/1/quic-v1/webtransport/certhash/uEiAkH5a4DPGKUuOBjYw0CgwjvcJCJMD2K_1aluKR_tpevQ",
     ],
 )
-def test_other_addresses_come_back(text: str) -> None:
+def test_other_multiaddrs_round_trip(text: str) -> None:
     assert str(Multiaddr.decode(Multiaddr.parse(text).encode())) == text
 
 
-def test_an_address_names_a_peer() -> None:
+def test_multiaddr_carries_a_peer_id() -> None:
     address = Multiaddr.parse("/ip4/192.0.2.1/tcp/1")
     assert address.peer_id is None
     assert address.with_peer(identity(1).peer_id).peer_id == identity(1).peer_id
@@ -174,14 +174,14 @@ def test_an_address_names_a_peer() -> None:
         *("/dns4/", "/onion3/x:1", "/certhash/x", "/memory/x", "/ip4/1.2.3.4//tcp/1"),
     ],
 )
-def test_text_that_is_no_address_is_refused(text: str) -> None:
+def test_invalid_multiaddr_text_is_refused(text: str) -> None:
     with pytest.raises(MultiaddrError):
         Multiaddr.parse(text)
 
 
 @given(st.binary(max_size=80))
 @example(b"\x80" * 9 + b"\x02")  # a number of 65 bits
-def test_bytes_that_are_no_address_are_refused(data: bytes) -> None:
+def test_arbitrary_bytes_round_trip_or_raise_multiaddr_error(data: bytes) -> None:
     try:
         address = Multiaddr.decode(data)
     except MultiaddrError:
@@ -189,19 +189,19 @@ def test_bytes_that_are_no_address_are_refused(data: bytes) -> None:
     assert str(Multiaddr.decode(address.encode())) == str(address)
 
 
-def test_a_record_is_signed_by_whom_it_is_about() -> None:
+def test_peer_record_round_trips_and_detects_any_changed_byte() -> None:
     addresses = (Multiaddr.parse("/ip4/192.0.2.1/tcp/30700"), Multiaddr.parse("/dns4/node.example/tcp/1"))
     envelope = seal_record(identity(1), 7, addresses)
     record = open_record(envelope)
     assert (record.peer_id, record.sequence, record.addresses) == (identity(1).peer_id, 7, addresses)
-    for place in range(len(envelope)):
-        changed = envelope[:place] + bytes([envelope[place] ^ 1]) + envelope[place + 1 :]
+    for position in range(len(envelope)):
+        changed = envelope[:position] + bytes([envelope[position] ^ 1]) + envelope[position + 1 :]
         with pytest.raises(RecordError):
             open_record(changed)
 
 
-def test_records_of_other_kinds_do_not_spoil_what_a_peer_says() -> None:
-    """rust-libp2p has names of its own for the type of a record; newer ones may come."""
+def test_unknown_record_type_does_not_invalidate_identify() -> None:
+    """rust-libp2p uses its own names for the record's type, and other stacks may add new types."""
     ours, address = identity(1), Multiaddr.parse("/ip4/192.0.2.1/tcp/30700")
     payload = Fields(seal_record(ours, 7, (address,))).blob(3) or b""
     rusty = seal_envelope(ours, b"libp2p-routing-state", b"/libp2p/routing-state-record", payload)
@@ -212,7 +212,7 @@ def test_records_of_other_kinds_do_not_spoil_what_a_peer_says() -> None:
         assert (about.agent, about.record is not None) == ("it", has_record)
 
 
-def test_nobody_can_sign_a_record_about_another(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_record_signed_for_another_peer_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     forger = identity(1)
     forger.peer_id = identity(2).peer_id
     with pytest.raises(RecordError, match="another peer"):

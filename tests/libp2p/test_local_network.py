@@ -12,7 +12,7 @@ from tests.libp2p.foreign import DISCOVERING, Stack, case
 from tests.support.programs import INSTALL_TIMEOUT_S
 
 ALONE = ["unshare", "--net", "--map-root-user", "sh", "-ec"]
-"""In a network of its own, as far as the machine lets us make one."""
+"""Runs a command in its own network namespace, if the machine allows that."""
 MULTICAST = 'ip link set lo up multicast on; ip route add 224.0.0.0/4 dev lo; exec "$0" "$@"'
 
 pytestmark = pytest.mark.timeout(INSTALL_TIMEOUT_S)
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.timeout(INSTALL_TIMEOUT_S)
 
 @pytest.mark.needs("unshare", "ip")
 @pytest.mark.parametrize("stack", [case(stack) for stack in DISCOVERING])
-def test_they_and_we_find_each_other(stack: Stack) -> None:
+def test_mdns_discovery_works_in_both_directions(stack: Stack) -> None:
     if subprocess.run([*ALONE, MULTICAST, "true"], check=False).returncode != 0:
         pytest.skip("no network namespace can be made here")
     stack.installed()

@@ -1,4 +1,4 @@
-"""Circuit relay v2 between programs of ours, and every bound of the relay."""
+"""Tests of circuit relay v2 between our own clients, and of every limit of the relay."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from tests.libp2p.pair import ADDRESS, identity
 from tests.libp2p.relayed import RELAY, WALL_S, Program, Relay, ends
 
 
-def joined(relay: Relay) -> tuple[Program, Program]:
-    """A caller and whom it has reached."""
+def connect_through(relay: Relay) -> tuple[Program, Program]:
+    """Connects two clients through the relay. Returns the caller and the target."""
     caller, target = relay.add(1), relay.add(3)
     target.client.reserve()
     relay.carry()
@@ -26,10 +26,10 @@ def joined(relay: Relay) -> tuple[Program, Program]:
 
 
 def refusals(program: Program) -> list[str]:
-    return [each.reason for each in program.told_of(Refused)]
+    return [each.reason for each in program.events_of(Refused)]
 
 
-def test_messages_keep_their_fields() -> None:
+def test_hop_and_stop_messages_round_trip() -> None:
     peer, reservation = identity(1).peer_id, Reservation(7, (ADDRESS,), b"voucher")
     hop = HopMessage(HopKind.STATUS, Status.OK, peer, reservation, Limit(1, 2))
     assert HopMessage.decode(hop.encode()) == hop
@@ -37,33 +37,33 @@ def test_messages_keep_their_fields() -> None:
     assert StopMessage.decode(stop.encode()) == stop
 
 
-def test_a_peer_with_a_reservation_is_reached_through_the_relay() -> None:
+def test_peer_with_a_reservation_is_reached_through_the_relay() -> None:
     relay = Relay()
-    caller, target = joined(relay)
-    (reserved,) = target.told_of(Reserved)
+    caller, target = connect_through(relay)
+    (reserved,) = target.events_of(Reserved)
     assert reserved.reservation.expires_s == WALL_S + limits.RESERVATION_S
     assert reserved.reservation.addresses == (ADDRESS.with_peer(identity(RELAY).peer_id),)
     for program, other in ((caller, target), (target, caller)):
-        events = [event for each in program.told_of(Relayed) for event in each.events]
+        events = [event for each in program.events_of(Relayed) for event in each.events]
         assert Connected(identity(other.number).peer_id) in events
         assert any(isinstance(event, Identified) for event in events)
         (end,) = ends(program)
         end.ping()
         program.client.flush()
         relay.carry()
-        assert PingAnswered() in program.told_of(Relayed)[-1].events
+        assert PingAnswered() in program.events_of(Relayed)[-1].events
     relay.leave(caller)
-    assert len(target.told_of(Parted)) == 1
+    assert len(target.events_of(Parted)) == 1
     assert relay.server.circuits == 0
 
 
-def test_a_peer_is_reached_on_its_newest_connection_as_long_as_it_has_one() -> None:
+def test_relay_uses_the_newest_open_connection_of_a_peer() -> None:
     relay = Relay()
     caller, *connections = relay.add(1), relay.add(3), relay.add(3), relay.add(3)
     for program in connections:
         program.client.reserve()
     relay.carry()
-    assert [len(program.told_of(Reserved)) for program in connections] == [1, 1, 1]
+    assert [len(program.events_of(Reserved)) for program in connections] == [1, 1, 1]
     assert relay.server.reservations(relay.now) == 1
     while connections:
         caller.client.connect(identity(3).peer_id)
@@ -75,20 +75,20 @@ def test_a_peer_is_reached_on_its_newest_connection_as_long_as_it_has_one() -> N
     assert relay.server.reservations(relay.now) == 0
 
 
-def test_both_ends_agree_when_to_dial_each_other() -> None:
+def test_hole_punching_ends_agree_on_the_dial_time() -> None:
     relay = Relay()
-    caller, target = joined(relay)
+    caller, target = connect_through(relay)
     sides = {program: HolePuncher(ends(program)[0], (ADDRESS,)) for program in (caller, target)}
     for attempt in range(2):
         begun_ns = attempt * 1000
         sides[target].begin(begun_ns)
         punches: dict[Program, list[Punch]] = {caller: [], target: []}
         for program in sides:
-            program.told.clear()
+            program.events.clear()
         for now_ns in range(begun_ns + 100, begun_ns + 800, 100):  # each leg takes 100 ns
             for program, puncher in sides.items():
-                told, program.told = program.told_of(Relayed), []
-                for event in [event for each in told for event in each.events]:
+                relayed, program.events = program.events_of(Relayed), []
+                for event in [event for each in relayed for event in each.events]:
                     punch = puncher.take(event, now_ns)
                     punches[program] += [] if punch is None else [punch]
                 program.client.flush()
@@ -98,7 +98,7 @@ def test_both_ends_agree_when_to_dial_each_other() -> None:
         assert abs(first_ns - second_ns) <= 100
 
 
-def test_without_a_reservation_nobody_is_reached() -> None:
+def test_peer_without_a_current_reservation_is_not_reached() -> None:
     relay = Relay()
     caller, target = relay.add(1), relay.add(3)
     caller.client.connect(identity(3).peer_id)
@@ -111,8 +111,8 @@ def test_without_a_reservation_nobody_is_reached() -> None:
     assert refusals(caller) == ["the relay refused: no reservation"] * 2
 
 
-def test_a_relay_cannot_show_another_peer() -> None:
-    """It connects the caller with somebody else than asked for."""
+def test_relay_cannot_substitute_another_peer() -> None:
+    """The relay connects the caller to another peer than the one that it asked for."""
     relay = Relay()
     caller, target = relay.add(1), relay.add(3)
     target.client.reserve()
@@ -120,19 +120,19 @@ def test_a_relay_cannot_show_another_peer() -> None:
     target.shown = 5
     caller.client.connect(identity(3).peer_id)
     relay.carry()
-    assert not any(isinstance(event, Identified) for each in caller.told_of(Relayed) for event in each.events)
+    assert not any(isinstance(event, Identified) for each in caller.events_of(Relayed) for event in each.events)
     assert not caller.client.circuits
 
 
-def test_a_circuit_ends_after_its_time_and_after_its_bytes() -> None:
+def test_circuit_ends_at_its_time_limit_or_byte_limit() -> None:
     relay = Relay()
-    _, target = joined(relay)
+    _, target = connect_through(relay)
     relay.wait(limits.CIRCUIT_S - 1)
     assert relay.server.circuits == 1
     relay.wait(1)
-    assert (relay.server.circuits, len(target.told_of(Parted))) == (0, 1)
+    assert (relay.server.circuits, len(target.events_of(Parted))) == (0, 1)
 
-    caller, target = joined(relay := Relay())
+    caller, target = connect_through(relay := Relay())
     (end,) = ends(caller)
     for _ in range(limits.CIRCUIT_BYTES // limits.PING_BYTES):
         if not ends(caller):
@@ -141,10 +141,10 @@ def test_a_circuit_ends_after_its_time_and_after_its_bytes() -> None:
             end.ping()
         caller.client.flush()
         relay.carry()
-    assert (relay.server.circuits, len(target.told_of(Parted))) == (0, 1)
+    assert (relay.server.circuits, len(target.events_of(Parted))) == (0, 1)
 
 
-def test_reservations_and_circuits_are_bounded() -> None:
+def test_reservations_per_network_and_circuits_per_peer_are_limited() -> None:
     relay = Relay()
     crowd = [relay.add(10 + number, network="one") for number in range(limits.MAX_RESERVATIONS_OF_NETWORK + 1)]
     for program in crowd:
@@ -152,9 +152,9 @@ def test_reservations_and_circuits_are_bounded() -> None:
     relay.carry()
     assert refusals(crowd[-1]) == ["the relay refused: reservation refused"]
     assert relay.server.reservations(relay.now) == limits.MAX_RESERVATIONS_OF_NETWORK
-    crowd[0].client.reserve()  # it has one, which is renewed
+    crowd[0].client.reserve()  # this renews its existing reservation
     relay.carry()
-    assert len(crowd[0].told_of(Reserved)) == 2
+    assert len(crowd[0].events_of(Reserved)) == 2
     caller = relay.add(1)
     for program in crowd:
         caller.client.connect(identity(program.number).peer_id)
@@ -164,7 +164,7 @@ def test_reservations_and_circuits_are_bounded() -> None:
     assert relay.server.reservations(relay.now) == limits.MAX_RESERVATIONS_OF_NETWORK - 1
 
 
-def test_all_reservations_and_all_circuits_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_total_reservations_and_circuits_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MAX_RESERVATIONS", 2)
     monkeypatch.setattr(limits, "MAX_CIRCUITS", 1)
     relay = Relay()
@@ -172,7 +172,7 @@ def test_all_reservations_and_all_circuits_are_bounded(monkeypatch: pytest.Monke
     for program in programs:
         program.client.reserve()
         relay.carry()
-    assert [len(program.told_of(Reserved)) for program in programs] == [1, 1, 0]
+    assert [len(program.events_of(Reserved)) for program in programs] == [1, 1, 0]
     for _ in range(2):
         programs[2].client.connect(identity(1).peer_id)
         relay.carry()
@@ -184,17 +184,19 @@ def test_all_reservations_and_all_circuits_are_bounded(monkeypatch: pytest.Monke
     "sent",
     [b"\xff" * 16, add_length_prefix(b"\x08\x09"), add_length_prefix(b"\x08\x02"), add_length_prefix(bytes(5000))],
 )
-def test_what_is_no_request_is_refused(sent: bytes) -> None:
+def test_malformed_request_is_refused(sent: bytes) -> None:
     relay = Relay()
     program = relay.add(1)
     stream = program.pair.one.open(HOP) or 0
     program.pair.one.send(stream, sent)
     relay.carry()
-    (came,) = [event.data for event in program.pair.told[0] if isinstance(event, Received) and event.stream == stream]
-    assert HopMessage.decode(came[1:]).status in (Status.MALFORMED_MESSAGE, Status.UNEXPECTED_MESSAGE)
+    (received,) = [
+        event.data for event in program.pair.events[0] if isinstance(event, Received) and event.stream == stream
+    ]
+    assert HopMessage.decode(received[1:]).status in (Status.MALFORMED_MESSAGE, Status.UNEXPECTED_MESSAGE)
 
 
-def test_a_flood_of_requests_is_refused() -> None:
+def test_flood_of_requests_is_refused() -> None:
     relay = Relay()
     program = relay.add(1)
     for _ in range(limits.RELAY_RATE.burst + 1):
@@ -203,7 +205,7 @@ def test_a_flood_of_requests_is_refused() -> None:
     assert refusals(program) == ["the relay refused: resource limit exceeded"]
 
 
-def test_a_peer_that_did_not_reserve_is_not_reached_through_a_relay() -> None:
+def test_client_that_did_not_reserve_refuses_circuits() -> None:
     relay = Relay()
     caller, target = relay.add(1), relay.add(3)
     target.client.reserve()

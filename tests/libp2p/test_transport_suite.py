@@ -1,4 +1,4 @@
-"""The transport cases of libp2p's interoperability suite, as its runner starts them, with a stand-in for its Redis."""
+"""Runs the transport cases of libp2p's interoperability suite as its runner would, with a fake Redis."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ PROGRAM = PROGRAMS / "transport" / "main.py"
 RESULT = re.compile(r"latency:\n  handshake_plus_one_rtt: \d+\.\d+\n  ping_rtt: \d+\.\d+\n  unit: ms\n")
 
 
-class Lists(socketserver.ThreadingTCPServer):
-    """Redis as far as RPUSH and BLPOP: lists of texts."""
+class FakeRedis(socketserver.ThreadingTCPServer):
+    """A fake Redis that supports only RPUSH and BLPOP on lists of strings."""
 
     daemon_threads = True
 
@@ -31,7 +31,7 @@ class Lists(socketserver.ThreadingTCPServer):
 
 
 class Client(socketserver.StreamRequestHandler):
-    server: Lists
+    server: FakeRedis
 
     def handle(self) -> None:
         while head := self.rfile.readline():
@@ -55,7 +55,7 @@ class Client(socketserver.StreamRequestHandler):
 
 @pytest.fixture
 def redis() -> Iterator[str]:
-    with Lists() as server:
+    with FakeRedis() as server:
         thread = threading.Thread(target=server.serve_forever)
         thread.start()
         yield f"127.0.0.1:{server.server_address[1]}"
@@ -71,19 +71,19 @@ def start(redis: str, *, dials: bool, **changed: str) -> subprocess.Popen[str]:
     return subprocess.Popen([sys.executable, str(PROGRAM)], env=environment, stdout=pipe, stderr=pipe, text=True)
 
 
-def test_dial_and_ping(redis: str) -> None:
+def test_dialler_pings_the_listener_and_prints_the_latency(redis: str) -> None:
     with start(redis, dials=False) as listener, start(redis, dials=True) as dialler:
         try:
-            told, errors = dialler.communicate(timeout=TIMEOUT_S)
+            output, errors = dialler.communicate(timeout=TIMEOUT_S)
             assert dialler.returncode == 0, errors
-            assert RESULT.fullmatch(told)
+            assert RESULT.fullmatch(output)
             assert listener.poll() is None
         finally:
             listener.kill()
             dialler.kill()
 
 
-def test_what_is_not_spoken_fails(redis: str) -> None:
+def test_unsupported_muxer_fails(redis: str) -> None:
     with start(redis, dials=True, MUXER="mplex") as dialler:
         _, errors = dialler.communicate(timeout=TIMEOUT_S)
         assert dialler.returncode != 0

@@ -21,7 +21,7 @@ def frame(kind: int, flags: int, stream: int, length: int, data: bytes = b"") ->
     return pack(">BBHII", 0, kind, flags, stream, length) + data
 
 
-def test_the_frames_are_those_of_the_specification() -> None:
+def test_frames_match_the_specification() -> None:
     one = Yamux(dialled=True)
     stream = one.open()
     assert stream == 1
@@ -43,7 +43,7 @@ def test_pings_are_answered() -> None:
     assert one.receive(frame(PING, ACK, 0, 5)) == [Pong(5)]
 
 
-def test_a_larger_window_is_announced_on_both_sides() -> None:
+def test_larger_window_is_announced_on_both_sides() -> None:
     large = 1024 * 1024
     one, other = Yamux(True, large), Yamux(False, large)
     stream = one.open()
@@ -75,12 +75,12 @@ def test_a_larger_window_is_announced_on_both_sides() -> None:
         "long frame on a dropped stream",
     ),
 )
-def test_a_side_that_breaks_the_rules_is_refused(frames: bytes) -> None:
+def test_protocol_violations_are_refused(frames: bytes) -> None:
     with pytest.raises(YamuxError):
         Yamux(dialled=False).receive(frames)
 
 
-def test_a_flood_of_streams_is_reset() -> None:
+def test_streams_beyond_the_limit_are_reset() -> None:
     other = Yamux(dialled=False)
     for number in range(limits.MAX_STREAMS):
         other.receive(frame(WINDOW, SYN, 2 * number + 1, 0))
@@ -104,7 +104,7 @@ def test_unread_bytes_are_bounded_over_all_streams() -> None:
     assert len(reset) == limits.MAX_STREAMS - limits.MAX_UNREAD // limits.INITIAL_WINDOW
 
 
-def test_a_side_that_leaves_gets_no_new_streams() -> None:
+def test_go_away_prevents_new_streams() -> None:
     one, other = Yamux(True), Yamux(False)
     other.leave(GoAway.NORMAL)
     one.receive(other.output())
@@ -112,14 +112,14 @@ def test_a_side_that_leaves_gets_no_new_streams() -> None:
 
 
 class TwoSides(RuleBasedStateMachine):
-    """Any order of sends, ends, resets and deliveries: each stream brings a prefix of what was sent, in order."""
+    """In any order of sends, closes, resets and deliveries, each stream delivers a prefix of what was sent."""
 
     def __init__(self) -> None:
         super().__init__()
         self.sides = Yamux(True), Yamux(False)
         self.wires = [b"", b""]
         self.sent: tuple[dict[int, bytes], dict[int, bytes]] = ({}, {})
-        self.came: tuple[dict[int, bytes], dict[int, bytes]] = ({}, {})
+        self.arrived: tuple[dict[int, bytes], dict[int, bytes]] = ({}, {})
         self.reset: dict[int, None] = {}
         self.ended: tuple[dict[int, None], dict[int, None]] = ({}, {})
 
@@ -128,7 +128,7 @@ class TwoSides(RuleBasedStateMachine):
         stream = self.sides[side].open()
         if stream is not None:
             self.sent[0][stream] = self.sent[1][stream] = b""
-            self.came[0][stream] = self.came[1][stream] = b""
+            self.arrived[0][stream] = self.arrived[1][stream] = b""
 
     @rule(side=st.integers(0, 1), pick=st.integers(0, 9), size=st.integers(1, 200_000))
     def send(self, side: int, pick: int, size: int) -> None:
@@ -157,34 +157,34 @@ class TwoSides(RuleBasedStateMachine):
         self.wires[side] += self.sides[side].output()
         size = -(-len(self.wires[side]) * share // 100)
         data, self.wires[side] = self.wires[side][:size], self.wires[side][size:]
-        self.take(1 - side, self.sides[1 - side].receive(data))
+        self.handle(1 - side, self.sides[1 - side].receive(data))
 
-    def take(self, side: int, events: list[Event]) -> None:
+    def handle(self, side: int, events: list[Event]) -> None:
         for event in events:
             if isinstance(event, Received):
-                self.came[side][event.stream] += event.data
+                self.arrived[side][event.stream] += event.data
                 self.sides[side].consume(event.stream, len(event.data))
 
     def pick(self, side: int, pick: int) -> int | None:
-        """A stream that this side knows."""
+        """Returns one of the streams that this side knows."""
         known = [stream for stream in self.sent[0] if stream in self.sides[side]]
         return known[pick % len(known)] if known else None
 
     @invariant()
     def nothing_is_changed(self) -> None:
         for side in (0, 1):
-            for stream, came in self.came[1 - side].items():
-                assert self.sent[side][stream].startswith(came)
+            for stream, arrived in self.arrived[1 - side].items():
+                assert self.sent[side][stream].startswith(arrived)
 
     def teardown(self) -> None:
-        """With all delivered, all that was sent on streams that nobody reset has come."""
+        """After all frames are delivered, every stream that was not reset has delivered all its data."""
         while any(self.wires) or self.pending():
             self.deliver(0, 100)
             self.deliver(1, 100)
         for side in (0, 1):
             for stream, sent in self.sent[side].items():
                 if stream not in self.reset:
-                    assert self.came[1 - side][stream] == sent
+                    assert self.arrived[1 - side][stream] == sent
             assert self.sides[side].unread == 0
 
     def pending(self) -> bool:

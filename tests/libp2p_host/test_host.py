@@ -1,4 +1,4 @@
-"""The asyncio host: streams like asyncio's own, peers with several connections, dead lines, and its bounds."""
+"""Tests of the asyncio host: its streams, peers with several connections, dead links, and limits."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pychain.base.errors import DecodeError
 from pychain.libp2p.gossipsub import Arrived, Verdict
 from pychain.libp2p.limits import INITIAL_WINDOW
 from pychain.libp2p_host import Dht, Gossip, Host, host, link
-from tests.libp2p.line import Line
+from tests.libp2p.blackhole import BlackholeProxy
 from tests.libp2p.pair import identity
 from tests.support.waiting import async_wait_until
 
@@ -38,8 +38,8 @@ async def echo(reader: StreamReader, writer: StreamWriter) -> None:
         await writer.drain()
 
 
-async def asked(one: Host, peer: str, data: bytes) -> bytes:
-    """What comes back on a new stream."""
+async def echo_request(one: Host, peer: str, data: bytes) -> bytes:
+    """Sends data on a new echo stream, and returns the response."""
     reader, writer = await one.open(peer, ECHO)
     writer.write(data)
     writer.write_eof()
@@ -54,19 +54,19 @@ def port_of(address: str) -> int:
 
 
 @on_a_loop
-async def test_streams_lead_both_ways_whoever_has_dialled() -> None:
+async def test_streams_open_in_both_directions_on_one_connection() -> None:
     async with Host() as one, Host() as other:
         for each in (one, other):
             each.handle(ECHO, echo)
         data = bytes(range(256)) * (5 * INITIAL_WINDOW // 256)
-        assert await asked(one, await other.listen(), data) == data
-        assert await asked(other, one.peer_id, data) == data
+        assert await echo_request(one, await other.listen(), data) == data
+        assert await echo_request(other, one.peer_id, data) == data
         assert (one.peers, other.peers) == ((other.peer_id,), (one.peer_id,))
         assert 0 < await one.ping(other.peer_id) < 60
 
 
 @on_a_loop
-async def test_who_is_not_read_is_held_back() -> None:
+async def test_writer_is_blocked_while_the_reader_does_not_read() -> None:
     resume = asyncio.Event()
 
     async def late(reader: StreamReader, writer: StreamWriter) -> None:
@@ -87,7 +87,7 @@ async def test_who_is_not_read_is_held_back() -> None:
 
 
 @on_a_loop
-async def test_a_stream_that_breaks_is_not_taken_for_whole() -> None:
+async def test_aborted_stream_raises_instead_of_ending() -> None:
     async def half(reader: StreamReader, writer: StreamWriter) -> None:
         writer.write(b"half")
         await reader.readexactly(1)
@@ -103,33 +103,33 @@ async def test_a_stream_that_breaks_is_not_taken_for_whole() -> None:
 
 
 @on_a_loop
-async def test_a_protocol_may_come_later_and_an_unknown_one_is_refused() -> None:
+async def test_protocol_is_refused_until_it_has_a_handler() -> None:
     async with Host() as one, Host() as other:
         await one.connect(await other.listen())
         with pytest.raises(ConnectionRefusedError):
             await one.open(other.peer_id, ECHO)
         other.handle(ECHO, echo)
-        assert await asked(one, other.peer_id, b"now") == b"now"
+        assert await echo_request(one, other.peer_id, b"now") == b"now"
 
 
 @on_a_loop
-async def test_a_peer_behind_a_dead_line_is_dialled_again(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_peer_behind_a_dead_link_is_dialled_again(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(link, "TIMEOUT_S", 0.5)
     async with Host() as one, Host() as other:
         other.handle(ECHO, echo)
         address = await other.listen()
-        line = Line(port_of(address))
+        proxy = BlackholeProxy(port_of(address))
         try:
-            await one.connect(address.replace(f"/{port_of(address)}/", f"/{line.port}/"))
-            assert await asked(one, other.peer_id, b"before") == b"before"
-            line.dies()
-            assert await asked(one, other.peer_id, b"after") == b"after", "at the address that identify told"
+            await one.connect(address.replace(f"/{port_of(address)}/", f"/{proxy.port}/"))
+            assert await echo_request(one, other.peer_id, b"before") == b"before"
+            proxy.drop_traffic()
+            assert await echo_request(one, other.peer_id, b"after") == b"after", "at the address from identify"
         finally:
-            line.close()
+            proxy.close()
 
 
 @on_a_loop
-async def test_the_newest_connection_counts_and_an_older_one_goes_on() -> None:
+async def test_newest_connection_is_used_and_an_older_one_is_the_fallback() -> None:
     async with Host(identity(1)) as peer, Host(identity(2)) as one, Host(identity(2)) as again:
         for each in (one, again):
             each.handle(ECHO, echo)
@@ -138,13 +138,13 @@ async def test_the_newest_connection_counts_and_an_older_one_goes_on() -> None:
         await again.connect(address)
         await again.ping(peer.peer_id)
         assert len(peer._links[one.peer_id]) == 2
-        assert await asked(peer, one.peer_id, b"to the newest") == b"to the newest"
+        assert await echo_request(peer, one.peer_id, b"to the newest") == b"to the newest"
         await again.close()
-        assert await asked(peer, one.peer_id, b"to the older") == b"to the older"
+        assert await echo_request(peer, one.peer_id, b"to the older") == b"to the older"
 
 
 @on_a_loop
-async def test_a_peer_that_is_kept_is_dialled_whenever_it_is_back(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_kept_peer_is_redialled_whenever_it_returns(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(host, "FIRST_PAUSE_S", 0.05)
     async with Host() as one:
         where = "/ip4/127.0.0.1/tcp/0"
@@ -158,17 +158,17 @@ async def test_a_peer_that_is_kept_is_dialled_whenever_it_is_back(monkeypatch: p
 
 
 @on_a_loop
-async def test_others_can_open_so_many_connections() -> None:
+async def test_inbound_connections_are_limited() -> None:
     async with Host(max_connections=1) as full, Host() as first, Host() as second:
         address = await full.listen()
         await first.connect(address)
-        await second.connect(address)  # it learns of it next
+        await second.connect(address)  # the refusal arrives after `connect` returns
         await async_wait_until(lambda: not second.peers)
         assert full.peers == (first.peer_id,)
 
 
 @on_a_loop
-async def test_an_address_is_checked() -> None:
+async def test_connect_checks_the_address_and_the_peer_id() -> None:
     async with Host() as one, Host() as other:
         where = (await other.listen()).partition("/p2p/")[0]
         with pytest.raises(ConnectionError, match="answered"):
@@ -184,8 +184,8 @@ async def test_an_address_is_checked() -> None:
 # --- services
 
 
-async def line_of_three(first: Host, middle: Host, last: Host) -> None:
-    """The outer two do not know each other."""
+async def connect_in_chain(first: Host, middle: Host, last: Host) -> None:
+    """Connects three hosts in a chain, so that the outer two do not know each other."""
     for each in (first, middle, last):
         await each.listen()
     for outer in (first, last):
@@ -193,21 +193,21 @@ async def line_of_three(first: Host, middle: Host, last: Host) -> None:
 
 
 @on_a_loop
-async def test_gossip_goes_from_host_to_host() -> None:
+async def test_gossip_is_forwarded_from_host_to_host() -> None:
     async with Host() as first, Host() as middle, Host() as last:
-        heard: asyncio.Queue[bytes] = asyncio.Queue()
+        received: asyncio.Queue[bytes] = asyncio.Queue()
 
         def judge(arrived: Arrived) -> Verdict:
-            heard.put_nowait(arrived.data)
+            received.put_nowait(arrived.data)
             return Verdict.ACCEPT
 
         publisher, *others = Gossip(first, judge), Gossip(middle, judge), Gossip(last, judge)
-        await line_of_three(first, middle, last)
+        await connect_in_chain(first, middle, last)
         for gossip in (publisher, *others):
             gossip.subscribe("news")
         await async_wait_until(lambda: len(others[0].router.meshes.mesh("news")) == 2)
         assert publisher.publish("news", b"something") == 1
-        assert [await heard.get(), await heard.get()] == [b"something"] * 2
+        assert [await received.get(), await received.get()] == [b"something"] * 2
         others[1].unsubscribe("news")
         await async_wait_until(lambda: len(others[0].router.meshes.mesh("news")) == 1)
 
@@ -217,10 +217,10 @@ async def test_hosts_find_each_other_in_a_dht() -> None:
     async with Host() as first, Host() as middle, Host() as last:
         members = [Dht(each, "/test/kad/1.0.0") for each in (first, middle, last)]
         members[2].provide(b"a service")
-        await line_of_three(first, middle, last)
+        await connect_in_chain(first, middle, last)
         found = await async_wait_until(lambda: members[0].find_providers(b"a service"))
         (contact,) = found
         assert contact.peer == last.peer_id
         assert await members[0].find_peer(last.peer_id) == found
         last.handle(ECHO, echo)
-        assert await asked(first, f"{contact.addresses[0].with_peer(contact.peer)}", b"found") == b"found"
+        assert await echo_request(first, f"{contact.addresses[0].with_peer(contact.peer)}", b"found") == b"found"

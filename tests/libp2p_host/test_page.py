@@ -1,4 +1,4 @@
-"""The Python snippets of docs/libp2p.md, typed as they stand, among programs that are there."""
+"""Runs the Python snippets of docs/libp2p.md unchanged, against real peers."""
 
 from __future__ import annotations
 
@@ -41,8 +41,8 @@ PORT, ANY_PORT = "/tcp/4001", "/tcp/0"
 DHT = "/chat/kad/1.0.0"
 
 
-async def typed(snippet: str, **names: Any) -> dict[str, Any]:
-    """The names after a snippet was typed at a prompt that waits for coroutines."""
+async def run_snippet(snippet: str, **names: Any) -> dict[str, Any]:
+    """Runs a snippet with top-level `await` allowed, and returns its global names."""
     waiting = eval(compile(snippet, "docs/libp2p.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names)
     if waiting is not None:
         await waiting
@@ -50,12 +50,12 @@ async def typed(snippet: str, **names: Any) -> dict[str, Any]:
 
 
 @on_a_loop
-async def test_a_host_with_gossip_and_a_dht(capsys: pytest.CaptureFixture[str]) -> None:
-    """The second snippet goes on in the host of the first: what is published at once arrives, too."""
-    heard: list[bytes] = []
+async def test_host_snippet_works_with_gossip_and_a_dht(capsys: pytest.CaptureFixture[str]) -> None:
+    """The second snippet continues in the first snippet's host. A message that it publishes at once must arrive."""
+    received: list[bytes] = []
 
     def judge(arrived: Arrived) -> Verdict:
-        heard.append(arrived.data)
+        received.append(arrived.data)
         return Verdict.ACCEPT
 
     async with Host(agent="other/1") as other:
@@ -68,38 +68,40 @@ async def test_a_host_with_gossip_and_a_dht(capsys: pytest.CaptureFixture[str]) 
             'writer.write(b"hello")',
             "answer = await reader.readexactly(5)",
             MORE,
-            "while not heard: await sleep(0)",
+            "while not received: await sleep(0)",
         ]
         program = PROGRAM.replace(PORT, ANY_PORT) + indent("\n".join(lines), "    ")
-        names = await typed(program, peer=peer, judge=judge, Gossip=Gossip, Dht=Dht, heard=heard, sleep=asyncio.sleep)
+        names = await run_snippet(
+            program, peer=peer, judge=judge, Gossip=Gossip, Dht=Dht, received=received, sleep=asyncio.sleep
+        )
         assert names["answer"] == b"hello"
         assert {contact.peer for contact in names["contacts"]} == {other.peer_id, names["host"].peer_id}
-    assert heard == [b"something"]
+    assert received == [b"something"]
     assert capsys.readouterr().out.startswith("/ip4/127.0.0.1/tcp/")
 
 
 @on_a_loop
-async def test_a_connection_whose_bytes_are_carried() -> None:
+async def test_connection_snippet_identifies_a_peer_over_a_socket() -> None:
     async with Host(agent="other/1") as other:
-        place = (await other.listen()).split("/")
-        told: list[Any] = []
+        parts = (await other.listen()).split("/")
+        collected: list[Any] = []
 
         def talk() -> None:
-            snippet = CARRYING.replace("...", "told.append(event)")
-            with socket.create_connection((place[2], int(place[4])), timeout=30) as stream:
-                names = {"About": About, "Connection": Connection, "entropy": SystemEntropy(), "told": told}
+            snippet = CARRYING.replace("...", "collected.append(event)")
+            with socket.create_connection((parts[2], int(parts[4])), timeout=30) as stream:
+                names = {"About": About, "Connection": Connection, "entropy": SystemEntropy(), "collected": collected}
                 names |= {"identity": identity(1), "dialled": True, "socket": stream}
                 exec(snippet, names)
-                while not any(isinstance(event, Identified) for event in told):
+                while not any(isinstance(event, Identified) for event in collected):
                     exec(snippet.partition("\n")[2], names)
 
         await asyncio.to_thread(talk)
-        assert [event.about.agent for event in told if isinstance(event, Identified)] == ["other/1"]
+        assert [event.about.agent for event in collected if isinstance(event, Identified)] == ["other/1"]
 
 
-def test_a_router_without_io() -> None:
-    """The page's lines for each event bring what another router publishes to its subscribers."""
-    pair = Pair.speaking(*PROTOCOLS)
+def test_gossipsub_snippet_receives_a_message_without_io() -> None:
+    """The snippet's event loop must deliver what another router publishes."""
+    pair = Pair.supporting(*PROTOCOLS)
     other = Gossipsub(identity(1), Random(2))
     theirs = GossipLink(pair.one, other, "here", outbound=True)
     names: dict[str, Any] = {"Gossipsub": Gossipsub, "Random": Random, "Verdict": Verdict, "seed": 1, "now_ns": 0}
@@ -107,15 +109,15 @@ def test_a_router_without_io() -> None:
     beginning, loop, rest = ROUTER.partition("for event in")
     exec(beginning, names)
     names["link"] = GossipLink(pair.other, names["router"], "there", outbound=False)
-    heard: list[bytes] = []
-    each_event = loop + rest + "    heard.append(event.data)\n"
+    received: list[bytes] = []
+    each_event = loop + rest + "    received.append(event.data)\n"
 
     def carry() -> None:
         while any(events := pair.carry()):
             for event in events[0]:
                 theirs.take(event, 0)
             for event in events[1]:
-                exec(each_event, names | {"connection_event": event, "heard": heard})
+                exec(each_event, names | {"connection_event": event, "received": received})
             for router, link in ((other, theirs), (names["router"], names["link"])):
                 for _, data in router.output():
                     link.send(data)
@@ -125,12 +127,12 @@ def test_a_router_without_io() -> None:
     for _, data in other.output():
         theirs.send(data)
     carry()
-    assert heard == [b"something"]
+    assert received == [b"something"]
 
 
-def test_a_member_of_a_dht_without_io() -> None:
-    """The page's lines find a member."""
-    pair = Pair.speaking(DHT)
+def test_dht_snippet_finds_a_peer_without_io() -> None:
+    """The snippet searches for the peer at the other end of the connection."""
+    pair = Pair.supporting(DHT)
     sought = identity(2).peer_id
     theirs = KademliaLink(pair.other, Kademlia(sought, Random(2), (ADDRESS,)), DHT, "", 0)
     names: dict[str, Any] = {"Kademlia": Kademlia, "Random": Random, "seed": 1, "now_ns": 0, "addresses": (ADDRESS,)}
@@ -153,7 +155,7 @@ def test_a_member_of_a_dht_without_io() -> None:
     assert [contact.peer for found in names["found_all"] for contact in found.contacts] == [sought]
 
 
-def test_a_way_through_a_relay() -> None:
+def test_relay_snippet_connects_through_a_relay() -> None:
     relay = Relay()
     target, program = relay.add(3), relay.add(1)
     target.client.reserve()
@@ -163,6 +165,6 @@ def test_a_way_through_a_relay() -> None:
     exec(CLIENT, names)
     program.client = names["client"]
     relay.carry()
-    assert program.told_of(Reserved)
-    events = [event for each in program.told_of(Relayed) for event in each.events]
+    assert program.events_of(Reserved)
+    events = [event for each in program.events_of(Relayed) for event in each.events]
     assert Connected(identity(3).peer_id) in events

@@ -1,4 +1,4 @@
-"""Mining threads that rest."""
+"""Tests of limiting the CPU load of mining threads."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class HopelessJob:
         raise AssertionError("no hash is below 2")
 
 
-def test_a_thread_uses_no_more_than_its_share_of_a_core(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_thread_uses_no_more_than_its_share_of_a_core(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pychain.mining.threads.lower_priority", lambda: None)  # it would starve on a busy machine
     job, failures = HopelessJob(), list[BaseException]()
     threads = SearchThreads(1, failures.append)

@@ -1,4 +1,4 @@
-"""The client on real sockets: with a pool of Bitcoin jobs that checks each share itself, and with a node."""
+"""Tests of the pool miner on real sockets, against a node and against a Bitcoin pool that checks each share itself."""
 
 from __future__ import annotations
 
@@ -41,29 +41,29 @@ MINER = address(dev_key(5))
 
 
 @pytest.fixture(autouse=True)
-def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+def _short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pool_module, "FIRST_PAUSE_S", 0.1)
     monkeypatch.setattr(pool_module, "SOLVED_WAIT_S", 0.2)
 
 
 class Events:
-    """A miner's events, and a wait for the next of a kind."""
+    """Records a miner's events, and lets a test wait for them."""
 
     def __init__(self) -> None:
-        self.told: list[tuple[str, str, Fields]] = []
+        self.recorded: list[tuple[str, str, Fields]] = []
         self._changed = asyncio.Event()
 
-    def tell(self, event: str, text: str, fields: Fields) -> None:
-        self.told.append((event, text, fields))
+    def record(self, event: str, text: str, fields: Fields) -> None:
+        self.recorded.append((event, text, fields))
         self._changed.set()
 
     async def wait(self, event: str, count: int = 1) -> list[Fields]:
-        """The fields of the events of a kind, once there are `count` of them."""
+        """Waits for `count` events of a kind, and returns the fields of all such events."""
         async with asyncio.timeout(TIMEOUT_S):
-            while len(came := [fields for kind, _, fields in self.told if kind == event]) < count:
+            while len(received := [fields for kind, _, fields in self.recorded if kind == event]) < count:
                 self._changed.clear()
                 await self._changed.wait()
-        return came
+        return received
 
 
 def mining(
@@ -74,7 +74,7 @@ def mining(
     async def run() -> None:
         async with asyncio.timeout(TIMEOUT_S), pool:
             events = Events()
-            miner = PoolMiner(Server("127.0.0.1", pool.port, user), threads, events.tell)
+            miner = PoolMiner(Server("127.0.0.1", pool.port, user), threads, events.record)
             task = asyncio.create_task(miner.run(patient=False))
             try:
                 await check(miner, events)
@@ -87,7 +87,7 @@ def mining(
 
 
 @pytest.mark.parametrize("mask", [0x1FFFE000, 0x00002000, None], ids=["rolling", "one bit", "no configure"])
-def test_shares_of_bitcoin_jobs_hold_by_anothers_reckoning(mask: int | None) -> None:
+def test_shares_of_bitcoin_jobs_pass_an_independent_check(mask: int | None) -> None:
     pool = Pool(mask=mask)
 
     async def check(miner: PoolMiner, events: Events) -> None:
@@ -96,14 +96,14 @@ def test_shares_of_bitcoin_jobs_hold_by_anothers_reckoning(mask: int | None) -> 
         assert miner.tally.accepted >= 40
         assert miner.tally.rejected == 0
         versions = {(await pool.shares.get())[1] for _ in range(40)}
-        assert (len(versions) > 1) == bool(mask), "versions are rolled where that was agreed, and there alone"
+        assert (len(versions) > 1) == bool(mask), "versions are rolled where that was agreed, and only there"
         assert miner.hash_rate() > 0
         assert summary(miner, 5.0)["connected"] is True
 
     mining(pool, check, threads=2)
 
 
-def test_a_new_job_is_worked_on_at_once_and_old_shares_are_not_sent() -> None:
+def test_miner_switches_to_a_new_job_and_drops_old_shares() -> None:
     pool = Pool()
 
     async def check(miner: PoolMiner, events: Events) -> None:
@@ -119,24 +119,24 @@ def test_a_new_job_is_worked_on_at_once_and_old_shares_are_not_sent() -> None:
     mining(pool, check)
 
 
-def test_a_server_that_does_not_answer_gets_no_flood() -> None:
+def test_unresponsive_server_is_not_flooded() -> None:
     pool = Pool(difficulty=2.0**-30)
 
     async def check(miner: PoolMiner, events: Events) -> None:
         await events.wait("connected")
         pool.answers = False
         await pool.shares.get()
-        came = 0
+        received = 0
         with suppress(TimeoutError):
             while True:
                 await asyncio.wait_for(pool.shares.get(), 0.5)
-                came += 1
-        assert came < 2 * MAX_UNANSWERED + len(await events.wait("connected"))
+                received += 1
+        assert received < 2 * MAX_UNANSWERED + len(await events.wait("connected"))
 
     mining(pool, check, threads=2)
 
 
-def test_after_a_block_the_next_job_is_waited_for_but_not_for_ever() -> None:
+def test_miner_waits_briefly_for_a_new_job_after_a_block() -> None:
     """Every second hash is a block of this chain."""
     pool = Pool(difficulty=2.0**-31, bits=0x207FFFFF)
 
@@ -154,7 +154,7 @@ def test_after_a_block_the_next_job_is_waited_for_but_not_for_ever() -> None:
     mining(pool, check)
 
 
-def test_the_miner_comes_back_when_the_connection_is_lost() -> None:
+def test_miner_reconnects_after_a_lost_connection() -> None:
     pool = Pool()
 
     async def check(miner: PoolMiner, events: Events) -> None:
@@ -173,11 +173,11 @@ def test_the_miner_comes_back_when_the_connection_is_lost() -> None:
     mining(pool, check)
 
 
-def test_the_miner_outlives_the_server() -> None:
+def test_miner_reconnects_after_a_server_restart() -> None:
     async def run() -> None:
         events = Events()
         async with Pool() as pool:
-            miner = PoolMiner(Server("127.0.0.1", pool.port, "rig"), 1, events.tell)
+            miner = PoolMiner(Server("127.0.0.1", pool.port, "rig"), 1, events.record)
             task = asyncio.create_task(miner.run(patient=False))
             await events.wait("share")
         await events.wait("disconnected", 2)
@@ -193,23 +193,23 @@ def test_the_miner_outlives_the_server() -> None:
     asyncio.run(run())
 
 
-def test_a_user_who_is_refused_ends_it() -> None:
+def test_refused_user_stops_the_miner() -> None:
     async def run() -> None:
         async with Pool(users={"somebody"}) as pool:
             with pytest.raises(RefusedUserError, match="who is that"):
-                await PoolMiner(Server("127.0.0.1", pool.port, "nobody"), 1, Events().tell).run(patient=True)
+                await PoolMiner(Server("127.0.0.1", pool.port, "nobody"), 1, Events().record).run(patient=True)
 
     asyncio.run(run())
 
 
-def test_a_server_that_is_not_there() -> None:
+def test_unreachable_server_fails_or_is_retried_if_patient() -> None:
     async def run() -> None:
         async with Pool() as pool:
             free = pool.port
         events = Events()
         with pytest.raises(UnreachableServerError, match="refused"):
-            await PoolMiner(Server("127.0.0.1", free), 1, events.tell).run(patient=False)
-        task = asyncio.create_task(PoolMiner(Server("127.0.0.1", free), 1, events.tell).run(patient=True))
+            await PoolMiner(Server("127.0.0.1", free), 1, events.record).run(patient=False)
+        task = asyncio.create_task(PoolMiner(Server("127.0.0.1", free), 1, events.record).run(patient=True))
         await events.wait("disconnected")
         task.cancel()
         with suppress(asyncio.CancelledError):
@@ -218,7 +218,7 @@ def test_a_server_that_is_not_there() -> None:
     asyncio.run(run())
 
 
-def test_a_bug_on_a_search_thread_is_not_hidden(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_exception_on_a_search_thread_is_raised(monkeypatch: pytest.MonkeyPatch) -> None:
     def broken(self: object) -> None:
         raise ZeroDivisionError
 
@@ -227,12 +227,12 @@ def test_a_bug_on_a_search_thread_is_not_hidden(monkeypatch: pytest.MonkeyPatch)
     async def run() -> None:
         async with Pool() as pool:
             with pytest.raises(ZeroDivisionError):
-                await PoolMiner(Server("127.0.0.1", pool.port, "rig"), 1, Events().tell).run(patient=False)
+                await PoolMiner(Server("127.0.0.1", pool.port, "rig"), 1, Events().record).run(patient=False)
 
     asyncio.run(run())
 
 
-def test_only_so_many_reasons_are_told_apart() -> None:
+def test_distinct_rejection_reasons_are_limited() -> None:
     tally = Tally()
     for number in range(3 * MAX_REASONS):
         tally.reject(str(number))
@@ -240,7 +240,7 @@ def test_only_so_many_reasons_are_told_apart() -> None:
     assert len(tally.refusals) == MAX_REASONS + 1
 
 
-def test_the_live_view_shows_how_it_goes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_live_view_shows_the_server_rejections_and_escaped_events(monkeypatch: pytest.MonkeyPatch) -> None:
     pool = Pool()
     monkeypatch.setattr("pychain.system.terminal.screen.Screen.draw", lambda screen: None)
 
@@ -252,7 +252,7 @@ def test_the_live_view_shows_how_it_goes(monkeypatch: pytest.MonkeyPatch) -> Non
         await events.wait("share", 3)
         pool.excuse = "closed on Fridays"
         shares = len(await events.wait("share"))
-        await events.wait("share", shares + MAX_UNANSWERED)  # those on the way had been accepted
+        await events.wait("share", shares + MAX_UNANSWERED)  # shares already in flight were still accepted
         watching.cancel()
         shown = "\n".join(fit_sections(Console(width=120), reporter.sections(120, 24), 24))
         assert miner.server.host_port in shown
@@ -271,22 +271,22 @@ def test_the_live_view_shows_how_it_goes(monkeypatch: pytest.MonkeyPatch) -> Non
         ("stratum+tcp://a.b%40c:p%3Aq@[::1]:5", Server("::1", 5, "a.b@c", "p:q")),
     ],
 )
-def test_urls_of_servers(url: str, expected: Server) -> None:
+def test_server_urls_are_parsed(url: str, expected: Server) -> None:
     assert Server.parse(url) == expected
     assert Server.parse(expected.host_port).host == expected.host
     assert "p:q" not in repr(expected)
 
 
 @pytest.mark.parametrize("url", ["", "pool.example", "http://pool.example:80", "stratum+tcp://:5", "a:99999", "[::1:5"])
-def test_other_urls(url: str) -> None:
+def test_invalid_server_urls_are_refused(url: str) -> None:
     with pytest.raises(DecodeError):
         Server.parse(url)
 
 
-# --- the command, at a node
+# --- the `miner` command
 
 
-def test_the_command_mines_at_a_node_and_ends_cleanly(tmp_path: Path) -> None:
+def test_miner_command_mines_at_a_node_and_exits_cleanly(tmp_path: Path) -> None:
     with ApiNode(tmp_path / "node", stratum_port=0, mine_interval_s=0) as node:
         assert node.process.ready is not None
         pool = node.process.ready["stratum"]
@@ -299,12 +299,12 @@ def test_the_command_mines_at_a_node_and_ends_cleanly(tmp_path: Path) -> None:
         events = [json.loads(line) for line in out.splitlines()]
         assert (events[0]["event"], events[0]["user"]) == ("connected", f"{MINER}.rig")
         assert events[-1]["event"] == "end"
-        assert events[-1]["blocks"] >= 9  # the answer to the last one may have been on its way when it was told to end
+        assert events[-1]["blocks"] >= 9  # the last answer may be in flight when the signal arrives
         assert node.call("getaccount", MINER)["balance"] > 0
         [worker] = node.call("getstratuminfo")["workers"]
         assert worker["shares"]["blocks"] >= 9
 
-        command[4] = f"--datadir={node.process.datadir}"  # the URL is the node's own to tell
+        command[4] = f"--datadir={node.process.datadir}"  # the miner finds the URL in the node's data directory
         with subprocess.Popen(
             [*command, "--network", "dev", "--no-live"], stderr=subprocess.PIPE, text=True
         ) as process:
@@ -316,23 +316,23 @@ def test_the_command_mines_at_a_node_and_ends_cleanly(tmp_path: Path) -> None:
         assert "ended; on average" in err.splitlines()[-1]
 
 
-def test_the_command_s_failures_are_one_line_each(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_miner_command_reports_each_failure_in_one_line(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     shell = Shell(capsys)
-    said = shell.fails(3, "miner", "127.0.0.1:1", "--user", "x")
-    assert said == "pychain: cannot reach 127.0.0.1:1: connection refused\n"
+    error = shell.fails(3, "miner", "127.0.0.1:1", "--user", "x")
+    assert error == "pychain: cannot reach 127.0.0.1:1: connection refused\n"
     assert "--user" in shell.fails(2, "miner", "127.0.0.1:1")
     assert shell("miner", "http://127.0.0.1:1", "--user", "x").code == 2
     assert "no node runs" in shell.fails(3, "miner", "--user", "x", "--datadir", str(tmp_path / "nowhere"))
     with ApiNode(tmp_path / "no miners") as node:
-        words = ("--user", "x", "--network", "dev", "--datadir", str(node.process.datadir))
-        assert "serves no miners" in shell.fails(3, "miner", *words)
+        options = ("--user", "x", "--network", "dev", "--datadir", str(node.process.datadir))
+        assert "serves no miners" in shell.fails(3, "miner", *options)
     with ApiNode(tmp_path / "node", stratum_port=0) as node:
         assert node.process.ready is not None
         assert "ADDRESS" in shell.fails(1, "miner", node.process.ready["stratum"], "--user", "nobody")
 
 
-def test_a_pool_is_reached_through_a_proxy() -> None:
-    """The proxy resolves its name."""
+def test_pool_is_reached_through_a_proxy() -> None:
+    """The proxy resolves the pool's host name."""
     pool = Pool()
 
     async def run() -> None:
@@ -341,7 +341,7 @@ def test_a_pool_is_reached_through_a_proxy() -> None:
                 events = Events()
                 proxy = ProxyClient(Proxy.parse(socks.url))
                 task = asyncio.create_task(
-                    PoolMiner(Server("pool.invalid", 7, "rig"), 1, events.tell, proxy).run(patient=False)
+                    PoolMiner(Server("pool.invalid", 7, "rig"), 1, events.record, proxy).run(patient=False)
                 )
                 await events.wait("share")
                 task.cancel()
@@ -353,7 +353,7 @@ def test_a_pool_is_reached_through_a_proxy() -> None:
     asyncio.run(run())
 
 
-def test_a_proxy_that_is_not_there_is_named(capsys: pytest.CaptureFixture[str]) -> None:
+def test_error_names_an_unreachable_proxy(capsys: pytest.CaptureFixture[str]) -> None:
     result = Shell(capsys)("miner", "stratum+tcp://x@192.0.2.1:1", "--proxy", "socks5://127.0.0.1:1")
     assert result.code == 3
     assert "192.0.2.1:1: no connection to the proxy 127.0.0.1:1: connection refused\n" in result.err

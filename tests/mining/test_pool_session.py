@@ -1,4 +1,4 @@
-"""The miner's side of a connection without I/O: login, jobs, shares, and odd servers."""
+"""Tests of the miner's side of a connection without I/O: login, jobs, shares, and unusual servers."""
 
 from __future__ import annotations
 
@@ -31,94 +31,96 @@ from tests.support.examples import examples
 JOB = Job("1f", b"\x11" * 32, b"\x01" * 50, b"\x02" * 30, (b"\x03" * 32,), 0x20000000, 0x1D00FFFF, 1_700_000_000, True)
 
 
-class Dialogue:
-    """A session, and its last request."""
+class ScriptedPool:
+    """A scripted pool that is connected to a miner's session. `requests` records what the session sent."""
 
     def __init__(self, roll_versions: bool = True) -> None:
         self.session = PoolSession("rig", "x", "tests/1.0", roll_versions=roll_versions)
-        self.asked: list[dict[str, Any]] = []
-        self.heard(self.session.open())
+        self.requests: list[dict[str, Any]] = []
+        self.collect(self.session.open())
 
-    def heard(self, events: list[Event]) -> list[Event]:
-        self.asked += [json.loads(event.line) for event in events if isinstance(event, Send)]
+    def collect(self, events: list[Event]) -> list[Event]:
+        self.requests += [json.loads(event.line) for event in events if isinstance(event, Send)]
         return [event for event in events if not isinstance(event, Send)]
 
-    def told(self, method: str, *params: Any, call_id: int | None = None) -> list[Event]:
-        return self.heard(
+    def notify(self, method: str, *params: Any, call_id: int | None = None) -> list[Event]:
+        return self.collect(
             self.session.receive(json.dumps({"id": call_id, "method": method, "params": params}).encode())
         )
 
-    def answered(self, result: Any, error: Any = None) -> list[Event]:
+    def respond(self, result: Any, error: Any = None) -> list[Event]:
         """Answer the last request."""
-        message = {"id": self.asked[-1]["id"], "result": result, "error": error}
-        return self.heard(self.session.receive(json.dumps(message).encode()))
+        message = {"id": self.requests[-1]["id"], "result": result, "error": error}
+        return self.collect(self.session.receive(json.dumps(message).encode()))
 
-    def log_in(self, mask: str | None = None, size: int = 4) -> Dialogue:
+    def log_in(self, mask: str | None = None, size: int = 4) -> ScriptedPool:
         if mask is not None:
-            self.answered({"version-rolling": True, "version-rolling.mask": mask})
+            self.respond({"version-rolling": True, "version-rolling.mask": mask})
         elif self.session.state is ClientState.CONFIGURING:
-            self.answered(None, [-3, "Method not found", None])
-        self.answered([[["mining.notify", "s"]], "f000000f", size])
-        assert self.answered(True) == [LoggedIn()]
+            self.respond(None, [-3, "Method not found", None])
+        self.respond([[["mining.notify", "s"]], "f000000f", size])
+        assert self.respond(True) == [LoggedIn()]
         return self
 
     def work(self, job: Job = JOB) -> Assignment:
-        [event] = self.told("mining.notify", *job.params())
+        [event] = self.notify("mining.notify", *job.params())
         assert isinstance(event, NewWork)
         return event.assignment
 
 
-def test_the_way_in() -> None:
-    line = Dialogue()
-    assert (line.asked[-1]["method"], line.asked[-1]["params"][0]) == ("mining.configure", ["version-rolling"])
-    line.answered({"version-rolling": True, "version-rolling.mask": "1fffe000"})
-    assert (line.asked[-1]["method"], line.asked[-1]["params"]) == ("mining.subscribe", ["tests/1.0"])
-    line.answered([[["mining.notify", "s"]], "f000000f", 8])
-    assert (line.asked[-1]["method"], line.asked[-1]["params"]) == ("mining.authorize", ["rig", "x"])
-    line.answered(True)
-    assert line.session.state is ClientState.WORKING
-    assert len({ask["id"] for ask in line.asked}) == 3
+def test_login_configures_subscribes_and_authorizes_in_order() -> None:
+    pool = ScriptedPool()
+    assert (pool.requests[-1]["method"], pool.requests[-1]["params"][0]) == ("mining.configure", ["version-rolling"])
+    pool.respond({"version-rolling": True, "version-rolling.mask": "1fffe000"})
+    assert (pool.requests[-1]["method"], pool.requests[-1]["params"]) == ("mining.subscribe", ["tests/1.0"])
+    pool.respond([[["mining.notify", "s"]], "f000000f", 8])
+    assert (pool.requests[-1]["method"], pool.requests[-1]["params"]) == ("mining.authorize", ["rig", "x"])
+    pool.respond(True)
+    assert pool.session.state is ClientState.WORKING
+    assert len({ask["id"] for ask in pool.requests}) == 3
 
 
-def test_a_job_comes_with_all_that_a_search_needs() -> None:
-    line = Dialogue().log_in(mask="00ffe000", size=8)
-    line.told("mining.set_difficulty", 512)
-    work = line.work()
+def test_assignment_has_everything_that_a_search_needs() -> None:
+    pool = ScriptedPool().log_in(mask="00ffe000", size=8)
+    pool.notify("mining.set_difficulty", 512)
+    work = pool.work()
     assert work.job == JOB
     assert (work.extranonce1, work.extranonce2_bytes) == (bytes.fromhex("f000000f"), 8)
     assert (work.difficulty, work.version_mask) == (512, 0x00FFE000)
     assert work.block_target == target_from_bits(JOB.bits)
-    line.told("mining.set_extranonce", "aabb", 3)
-    assert line.told("mining.set_version_mask", "00004000") == [NewWork(replace(work, version_mask=0x4000))], "at once"
-    later = line.work()
+    pool.notify("mining.set_extranonce", "aabb", 3)
+    assert pool.notify("mining.set_version_mask", "00004000") == [NewWork(replace(work, version_mask=0x4000))], (
+        "at once"
+    )
+    later = pool.work()
     assert (later.extranonce1, later.extranonce2_bytes, later.version_mask) == (b"\xaa\xbb", 3, 0x4000)
 
 
-def test_a_block_is_a_share_whatever_the_server_says() -> None:
-    line = Dialogue().log_in()
-    line.told("mining.set_difficulty", 1024)
+def test_search_target_is_never_harder_than_a_block() -> None:
+    pool = ScriptedPool().log_in()
+    pool.notify("mining.set_difficulty", 1024)
     easy = Job("1", b"\x11" * 32, b"", b"", (), 1, bits_from_target(2**250), 5, False)
-    assert line.work(easy).target == target_from_bits(easy.bits)
-    line.told("mining.set_difficulty", 0.001)
-    assert line.work(JOB).target == search_target(0.001)
+    assert pool.work(easy).target == target_from_bits(easy.bits)
+    pool.notify("mining.set_difficulty", 0.001)
+    assert pool.work(JOB).target == search_target(0.001)
 
 
 @pytest.mark.parametrize("mask", [None, "1fffe000"])
-def test_a_share_is_written_as_servers_read_it(mask: str | None) -> None:
-    line = Dialogue().log_in(mask)
-    share = Share(line.work(), b"\x00\x00\x00\x07", 0x65A00000, 0xDEADBEEF, 0x20004000, False)
-    assert line.heard(line.session.submit(share)) == []
+def test_share_is_submitted_in_the_standard_format(mask: str | None) -> None:
+    pool = ScriptedPool().log_in(mask)
+    share = Share(pool.work(), b"\x00\x00\x00\x07", 0x65A00000, 0xDEADBEEF, 0x20004000, False)
+    assert pool.collect(pool.session.submit(share)) == []
     params = ["rig", "1f", "00000007", "65a00000", "deadbeef"]
-    assert (line.asked[-1]["method"], line.asked[-1]["params"]) == (
+    assert (pool.requests[-1]["method"], pool.requests[-1]["params"]) == (
         "mining.submit",
         params if mask is None else [*params, "00004000"],
     )
-    assert line.answered(True) == [ShareResult(share, None)]
-    assert line.answered(True) == [], "nobody asked for a second answer"
+    assert pool.respond(True) == [ShareResult(share, None)]
+    assert pool.respond(True) == [], "nobody asked for a second answer"
 
 
 @pytest.mark.parametrize(
-    ("result", "error", "words"),
+    ("result", "error", "reason"),
     [
         (None, [21, "Job not found", None], "Job not found (code 21)"),
         (False, [23, "low\ndifficulty", None], "low\\ndifficulty (code 23)"),
@@ -129,39 +131,39 @@ def test_a_share_is_written_as_servers_read_it(mask: str | None) -> None:
         (None, [], "[]"),
     ],
 )
-def test_refusals_are_understood_in_every_form(result: Any, error: Any, words: str) -> None:
-    line = Dialogue().log_in()
-    share = Share(line.work(), b"\x00\x00\x00\x07", 0x65A00000, 0xDEADBEEF, 0x20004000, False)
-    line.heard(line.session.submit(share))
-    assert line.answered(result, error) == [ShareResult(share, words)]
+def test_rejections_are_parsed_in_every_format(result: Any, error: Any, reason: str) -> None:
+    pool = ScriptedPool().log_in()
+    share = Share(pool.work(), b"\x00\x00\x00\x07", 0x65A00000, 0xDEADBEEF, 0x20004000, False)
+    pool.collect(pool.session.submit(share))
+    assert pool.respond(result, error) == [ShareResult(share, reason)]
 
 
-def test_a_user_who_is_not_wanted_need_not_come_again() -> None:
-    line = Dialogue(roll_versions=False)
-    line.answered([[], "f000000f", 4])
-    assert line.answered(False, [24, "who?", None]) == [Lost("the server refuses the user: who? (code 24)", final=True)]
+def test_refused_user_is_a_final_error() -> None:
+    pool = ScriptedPool(roll_versions=False)
+    pool.respond([[], "f000000f", 4])
+    assert pool.respond(False, [24, "who?", None]) == [Lost("the server refuses the user: who? (code 24)", final=True)]
 
 
-def test_other_things_that_servers_say() -> None:
-    line = Dialogue().log_in()
-    assert line.told("client.show_message", "hello\x1b[2J") == [ServerNotice("hello\\x1b[2J")]
-    [lost] = line.told("client.reconnect", "elsewhere.example", 3333, 0)
+def test_other_server_messages_are_handled() -> None:
+    pool = ScriptedPool().log_in()
+    assert pool.notify("client.show_message", "hello\x1b[2J") == [ServerNotice("hello\\x1b[2J")]
+    [lost] = pool.notify("client.reconnect", "elsewhere.example", 3333, 0)
     assert isinstance(lost, Lost)
     assert not lost.final
-    line.told("client.get_version", call_id=77)
-    assert (line.asked[-1]["id"], line.asked[-1]["result"]) == (77, "tests/1.0")
-    line.told("mining.ping", call_id=78)
-    assert line.asked[-1]["result"] == "pong"
-    assert line.told("mining.novelty", 1, 2) == []
+    pool.notify("client.get_version", call_id=77)
+    assert (pool.requests[-1]["id"], pool.requests[-1]["result"]) == (77, "tests/1.0")
+    pool.notify("mining.ping", call_id=78)
+    assert pool.requests[-1]["result"] == "pong"
+    assert pool.notify("mining.novelty", 1, 2) == []
 
 
-def test_work_may_come_before_the_user_is_authorized_but_not_before_the_subscription() -> None:
-    line = Dialogue(roll_versions=False)
-    [lost] = line.told("mining.notify", *JOB.params())
+def test_job_may_precede_authorization_but_not_subscription() -> None:
+    pool = ScriptedPool(roll_versions=False)
+    [lost] = pool.notify("mining.notify", *JOB.params())
     assert isinstance(lost, Lost)
-    line = Dialogue(roll_versions=False)
-    line.answered([[], "f000000f", 4])
-    assert line.work().extranonce1 == bytes.fromhex("f000000f")
+    pool = ScriptedPool(roll_versions=False)
+    pool.respond([[], "f000000f", 4])
+    assert pool.work().extranonce1 == bytes.fromhex("f000000f")
 
 
 @pytest.mark.parametrize(
@@ -177,9 +179,9 @@ def test_work_may_come_before_the_user_is_authorized_but_not_before_the_subscrip
         b'{"id":1,"result":{"version-rolling":true},"error":null}',
     ],
 )
-def test_what_cannot_be_understood_ends_the_connection(message: bytes) -> None:
-    line = Dialogue()
-    [lost] = line.heard(line.session.receive(message))
+def test_malformed_message_ends_the_connection(message: bytes) -> None:
+    pool = ScriptedPool()
+    [lost] = pool.collect(pool.session.receive(message))
     assert isinstance(lost, Lost)
     assert not lost.final
 
@@ -205,13 +207,13 @@ messages = calls | answers
 
 @settings(max_examples=examples(50), deadline=None)
 @given(st.lists(messages.map(json.dumps).map(str.encode) | st.binary(max_size=60), max_size=10), st.booleans())
-def test_whatever_a_server_says_becomes_events(lines: list[bytes], logged_in: bool) -> None:
-    line = Dialogue()
+def test_arbitrary_server_input_gives_only_events(lines: list[bytes], logged_in: bool) -> None:
+    pool = ScriptedPool()
     if logged_in:
-        line.log_in()
-        line.work()
+        pool.log_in()
+        pool.work()
     for each in lines:
-        for event in line.session.receive(each):
+        for event in pool.session.receive(each):
             assert isinstance(event, (Send, LoggedIn, NewWork, ShareResult, ServerNotice, Lost))
 
 

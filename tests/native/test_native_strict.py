@@ -1,6 +1,4 @@
-"""Tests of strict batch verification against libsodium on each kernel, including the cases that libsodium must
-decide.
-"""
+"""Tests of strict batch verification against libsodium on each kernel, including cases left to libsodium."""
 
 from __future__ import annotations
 

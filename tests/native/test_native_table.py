@@ -1,6 +1,4 @@
-"""Tests of tables and block columns: the C core and its Python reference against dictionaries, and against each
-other.
-"""
+"""Tests of tables and block columns: the C core and its Python reference against dictionaries and each other."""
 
 from __future__ import annotations
 

@@ -1,6 +1,4 @@
-"""Tests of bulk parsing: the C core against its Python reference, on valid blocks, corrupted blocks and random
-bytes.
-"""
+"""Tests of bulk parsing: the C core against its Python reference, on valid, corrupted and random bytes."""
 
 from __future__ import annotations
 

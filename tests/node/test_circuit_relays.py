@@ -279,7 +279,7 @@ def test_relayed_connection_carries_no_other_protocols() -> None:
     refused = [end.open(protocol) for protocol in (PEERS, GOSSIPSUB[0], DHT, HOP, STOP, AUTONAT)]
     rendezvous.caller.client.flush()
     rendezvous.carry()
-    events = [event for told in rendezvous.caller.told_of(Relayed) for event in told.events]
+    events = [event for each in rendezvous.caller.events_of(Relayed) for event in each.events]
     assert [event.stream for event in events if isinstance(event, Reset)] == refused
 
 
@@ -312,13 +312,13 @@ def test_hole_punching_dials_few_addresses_per_peer() -> None:
     rendezvous.reach()
     (end,) = relayed_world.ends(rendezvous.caller)
     puncher = HolePuncher(end, [Multiaddr.parse(f"/ip4/198.51.100.1/tcp/{port}") for port in (22, *range(4001, 4100))])
-    for event in [event for told in rendezvous.caller.told_of(Relayed) for event in told.events]:
+    for event in [event for each in rendezvous.caller.events_of(Relayed) for event in each.events]:
         puncher.take(event, 0)
     for _ in range(4):
-        rendezvous.caller.told.clear()
+        rendezvous.caller.events.clear()
         rendezvous.caller.client.flush()
         rendezvous.carry()
-        for event in [event for told in rendezvous.caller.told_of(Relayed) for event in told.events]:
+        for event in [event for each in rendezvous.caller.events_of(Relayed) for event in each.events]:
             puncher.take(event, 0)
     rendezvous.stage.wait(1)
     dials = [effect for effect in rendezvous.stage.effects if isinstance(effect, Dial) and effect.as_listener]

@@ -1,4 +1,4 @@
-"""Helper processes: no file of the working directory or of PYTHONPATH gets into them, and they end with their owner."""
+"""Child processes import nothing from the working directory or PYTHONPATH, and exit when their parent does."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ HOSTILE = ("msgspec", "json", "struct", "multiprocessing", "sitecustomize", "use
 
 
 @pytest.fixture
-def caught(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """A file to which hostile modules write their names; they are in the working directory and in PYTHONPATH."""
+def import_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    """Puts hostile modules into the working directory and PYTHONPATH, and yields the file in which they log imports."""
     log, trap = tmp_path / "caught", tmp_path / "trap"
     trap.mkdir()
     for name in HOSTILE:
@@ -43,17 +43,17 @@ def caught(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     assert log.read_text() == ""
 
 
-def test_the_agent_of_a_wallet_imports_no_stranger(caught: Path) -> None:
-    directory = caught.parent
+def test_wallet_agent_imports_no_hostile_module(import_log: Path) -> None:
+    directory = import_log.parent
     try:
         unlock(directory, "savings", [dev_key(0)], 60)
     finally:
         assert lock(directory, "savings")
 
 
-def test_a_node_imports_no_stranger(caught: Path) -> None:
+def test_node_imports_no_hostile_module(import_log: Path) -> None:
     async def run() -> None:
-        node = NodeProcess.start(caught.parent / "node", "dev", ["--p2p-port", "0", "--api-port", "0"])
+        node = NodeProcess.start(import_log.parent / "node", "dev", ["--p2p-port", "0", "--api-port", "0"])
         try:
             await node.ready()
         finally:
@@ -62,14 +62,14 @@ def test_a_node_imports_no_stranger(caught: Path) -> None:
     asyncio.run(run())
 
 
-def test_workers_import_no_stranger(caught: Path) -> None:
+def test_workers_import_no_hostile_module(import_log: Path) -> None:
     with isolated_workers(), ProcessPoolExecutor(1, get_context("spawn")) as pool:
-        assert pool.submit(os.getcwd).result(TIMEOUT_S) == str(caught.parent / "trap")
-    assert os.environ["PYTHONPATH"] == str(caught.parent / "trap")
+        assert pool.submit(os.getcwd).result(TIMEOUT_S) == str(import_log.parent / "trap")
+    assert os.environ["PYTHONPATH"] == str(import_log.parent / "trap")
     assert "PYTHONSAFEPATH" not in os.environ
 
 
-def test_a_process_with_secrets_gets_no_environment(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_process_with_secrets_gets_a_minimal_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LD_PRELOAD", "/tmp/evil.so")
     monkeypatch.setenv("LD_LIBRARY_PATH", "/tmp/evil")
     assert bare_environment() == {}
@@ -77,8 +77,8 @@ def test_a_process_with_secrets_gets_no_environment(monkeypatch: pytest.MonkeyPa
     assert bare_environment() == {"LD_LIBRARY_PATH": f"{sys.base_prefix}/lib"}, "without it some Pythons do not start"
 
 
-def test_a_package_of_one_user_is_found(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """After `pip install --user`, whose directory isolated mode leaves out."""
+def test_user_site_installation_is_found(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """Isolated mode ignores the directory of `pip install --user`, so other flags are needed."""
     monkeypatch.setattr(processes.site, "ENABLE_USER_SITE", True)
     monkeypatch.setattr(processes.site, "getusersitepackages", lambda: str(tmp_path))
     assert isolated_python("pychain")[1:] == ["-I", "-m", "pychain"]
@@ -91,10 +91,10 @@ def children_of(pid: int) -> list[int]:
 
 
 @pytest.mark.linux("the children of a process in /proc")
-def test_the_workers_of_a_sweep_end_when_it_is_killed() -> None:
-    words = ["sim", "sweep", "race", "--seeds", "1..100000", "--jobs", "2"]
-    with subprocess.Popen([sys.executable, "-m", "pychain", *words], stderr=subprocess.DEVNULL) as sweep:
-        wait_until(lambda: len(children_of(sweep.pid)) == 3)  # and multiprocessing's own
+def test_sweep_workers_exit_when_the_sweep_is_killed() -> None:
+    argv = ["sim", "sweep", "race", "--seeds", "1..100000", "--jobs", "2"]
+    with subprocess.Popen([sys.executable, "-m", "pychain", *argv], stderr=subprocess.DEVNULL) as sweep:
+        wait_until(lambda: len(children_of(sweep.pid)) == 3)  # two workers and multiprocessing's resource tracker
         workers = [identify(pid) for pid in children_of(sweep.pid)]
         sweep.kill()
     wait_until(lambda: not any(worker is not None and worker.is_running for worker in workers))

@@ -1,4 +1,4 @@
-"""A condition means what was typed, or is refused."""
+"""Tests of parsing multisig conditions. A text is read as the user meant it, or is refused."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def read(text: str, warn: Callable[[str], object] = lambda _: None) -> Condition
         ("a after 1970-01-02T01:00+01:00", [Way(1, (A,), int(Lock.TIME), 86_400)]),
     ],
 )
-def test_a_text_has_one_meaning(text: str, ways: list[Way]) -> None:
+def test_condition_text_parses_to_the_expected_paths(text: str, ways: list[Way]) -> None:
     assert read(text) == payable_condition(ways)
 
 
@@ -61,7 +61,7 @@ def test_a_text_has_one_meaning(text: str, ways: list[Way]) -> None:
         ("2 of a, b, c or d after block 9", ["2 of a, b, c, d after block 9", "(2 of a, b, c) or d after block 9"]),
     ],
 )
-def test_an_ambiguous_text_is_refused_with_both_readings(text: str, readings: list[str] | None) -> None:
+def test_ambiguous_text_is_refused_with_both_readings(text: str, readings: list[str] | None) -> None:
     with pytest.raises(WalletError, match="ambiguous") as refused:
         read(text)
     if readings is not None:
@@ -113,7 +113,7 @@ def test_or_binds_weakest_and_a_warning_shows_both_readings(text: str, readings:
     ],
     ids=lambda text: text[:30],
 )
-def test_an_invalid_text_is_refused(text: str, why: str) -> None:
+def test_invalid_text_is_refused(text: str, why: str) -> None:
     with pytest.raises(WalletError, match=why):
         read(text)
 
@@ -127,13 +127,13 @@ def ways(draw: st.DrawFn) -> Way:
 
 
 @given(st.lists(ways(), min_size=1, max_size=4))
-def test_a_printed_condition_reads_as_the_same(drawn: list[Way]) -> None:
+def test_printed_condition_parses_to_the_same_condition(drawn: list[Way]) -> None:
     condition = payable_condition(drawn)
     assert read(condition_text(condition, NAMES.__getitem__)) == condition
 
 
 @given(st.lists(st.sampled_from([*"abcd(),2", "or", "and", "of", "after block 9", '""', "with"]), max_size=14))
-def test_any_words_are_read_or_refused_in_one_line(words: list[str]) -> None:
+def test_arbitrary_words_are_refused_or_keep_every_member(words: list[str]) -> None:
     try:
         condition = read(" ".join(words))
     except WalletError:

@@ -13,18 +13,18 @@ CASES = [(seed, *row) for seed, rows in SLIP10.items() for row in rows]
 
 
 @pytest.mark.parametrize(("seed", "path", "chain_code", "private", "public"), CASES)
-def test_slip_0010(seed: str, path: str, chain_code: str, private: str, public: str) -> None:
+def test_derivation_matches_slip_0010_vectors(seed: str, path: str, chain_code: str, private: str, public: str) -> None:
     key = derive(bytes.fromhex(seed), path)
     assert key.chain_code.hex() == chain_code
     assert key.private_bytes.hex() == private
     assert key.private_key.public_key.hex() == public
 
 
-def test_the_vectors_are_all_there() -> None:
+def test_slip_0010_vector_file_is_complete() -> None:
     assert len(CASES) == 12
 
 
-def test_accounts_are_where_the_documentation_says() -> None:
+def test_accounts_use_the_documented_paths() -> None:
     assert COIN_TYPE == 7371107
     assert account_path(3) == "m/44'/7371107'/3'"
     seed = seed_of(BIP39[0][1])
@@ -51,24 +51,24 @@ def test_accounts_are_where_the_documentation_says() -> None:
         "m/1'\n",
     ],
 )
-def test_what_is_no_hardened_path_is_refused(path: str) -> None:
+def test_malformed_or_unhardened_path_is_refused(path: str) -> None:
     with pytest.raises(WalletError, match="derivation path"):
         parse_path(path)
 
 
-def test_a_path_without_end_is_refused() -> None:
+def test_path_over_255_steps_is_refused() -> None:
     assert len(parse_path("m" + "/0'" * 255)) == 255
     with pytest.raises(WalletError, match="at most 255 steps"):
         parse_path("m" + "/0'" * 256)
 
 
 @pytest.mark.parametrize("index", [-1, 2**31])
-def test_an_index_out_of_range_is_refused(index: int) -> None:
+def test_child_index_out_of_range_is_refused(index: int) -> None:
     with pytest.raises(WalletError, match="0 to 2147483647"):
         master_key(bytes(64)).child(index)
 
 
-def test_no_text_form_shows_a_secret() -> None:
+def test_repr_and_str_show_no_secret() -> None:
     key = master_key(bytes(64))
     for text in (repr(key), str(key), f"{key}", repr(key.private_key)):
         assert key.private_bytes.hex() not in text

@@ -1,4 +1,4 @@
-"""Transfers as files: round trips, one chain only, and signatures are checked."""
+"""Tests of transfer files: they round-trip, belong to one chain, and have their signatures checked."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ DRAFT = Draft(ALICE.public_key, 7, Payment(BOB.public_key, 5, 6, b"memo"))
     fee=st.integers(0, 2**63 - 1),
     memo=st.binary(max_size=512),
 )
-def test_what_is_written_is_read(sequence: int, amount: int, fee: int, memo: bytes) -> None:
+def test_draft_and_signed_transfer_round_trip(sequence: int, amount: int, fee: int, memo: bytes) -> None:
     draft = Draft(ALICE.public_key, sequence, Payment(BOB.public_key, amount, fee, memo))
     assert decode_draft(SPEC, encode_draft(SPEC, draft)) == draft
     signed = draft.with_signature(ALICE, SPEC.genesis_hash)
@@ -34,14 +34,14 @@ def test_what_is_written_is_read(sequence: int, amount: int, fee: int, memo: byt
     assert again.transfer(SPEC.genesis_hash) == sign_transfer(ALICE, SPEC.genesis_hash, sequence, draft.payment)
 
 
-def test_a_draft_is_signed_by_its_own_key_alone() -> None:
+def test_draft_can_be_signed_only_by_its_own_key() -> None:
     with pytest.raises(WalletError, match="not the key of the account"):
         DRAFT.with_signature(BOB, SPEC.genesis_hash)
     with pytest.raises(WalletError, match="not signed yet"):
         DRAFT.transfer(SPEC.genesis_hash)
 
 
-def test_a_signature_for_another_chain_does_not_hold() -> None:
+def test_signature_or_file_for_another_chain_is_refused() -> None:
     signed = DRAFT.with_signature(ALICE, bytes(32))
     with pytest.raises(WalletError, match="is not valid"):
         signed.transfer(SPEC.genesis_hash)
@@ -60,13 +60,13 @@ def test_garbage_is_refused_in_one_line(data: bytes) -> None:
 @pytest.mark.parametrize(
     ("data", "cause"), [(b" \n", "the file is empty"), (encode_draft(SPEC, DRAFT)[:90], "its end is")]
 )
-def test_a_cut_file_says_so(data: bytes, cause: str) -> None:
+def test_error_says_that_a_file_is_empty_or_truncated(data: bytes, cause: str) -> None:
     with pytest.raises(WalletError, match=cause):
         decode_draft(SPEC, data)
 
 
 @given(value=st.integers(0, 255), data=st.data())
-def test_a_changed_byte_changes_nothing_or_is_noticed(value: int, data: st.DataObject) -> None:
+def test_changed_byte_is_harmless_or_detected(value: int, data: st.DataObject) -> None:
     signed = DRAFT.with_signature(ALICE, SPEC.genesis_hash)
     mutated = bytearray(encode_draft(SPEC, signed))
     mutated[data.draw(st.integers(0, len(mutated) - 1))] = value
@@ -77,19 +77,19 @@ def test_a_changed_byte_changes_nothing_or_is_noticed(value: int, data: st.DataO
     assert transfer == signed.transfer(SPEC.genesis_hash)
 
 
-def test_a_recipient_that_would_lose_the_coins_is_refused() -> None:
-    spoilt = msgspec.json.decode(encode_draft(SPEC, DRAFT))
-    spoilt["recipient"] = spoilt["sender"]
-    decode_draft(SPEC, msgspec.json.encode(spoilt))
+def test_unsafe_recipient_is_refused() -> None:
+    edited = msgspec.json.decode(encode_draft(SPEC, DRAFT))
+    edited["recipient"] = edited["sender"]
+    decode_draft(SPEC, msgspec.json.encode(edited))
     from pychain.chain.address import encode_address
 
-    spoilt["recipient"] = encode_address(SPEC.hrp, bytes(32))
+    edited["recipient"] = encode_address(SPEC.hrp, bytes(32))
     with pytest.raises(WalletError, match="no safe public key"):
-        decode_draft(SPEC, msgspec.json.encode(spoilt))
+        decode_draft(SPEC, msgspec.json.encode(edited))
 
 
 @pytest.mark.parametrize(
     ("old", "rate", "wanted", "due"), [(0, 0, 0, 1), (1000, 1000, 0, 1155), (1000, 1000, 5000, 5000), (10, 0, 0, 11)]
 )
-def test_a_replacement_pays_for_its_own_relay(old: int, rate: int, wanted: int, due: int) -> None:
+def test_replacement_fee_pays_for_its_own_relay(old: int, rate: int, wanted: int, due: int) -> None:
     assert replacement_fee(old, 155, rate, wanted) == due

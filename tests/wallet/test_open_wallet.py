@@ -37,15 +37,15 @@ def signed(signer: Any) -> bytes:
     return sign_transfer(signer, bytes(32), 0, Payment(MAIN.public_key, 1)).raw
 
 
-def test_the_password_comes_from_the_argument_or_the_environment(
-    datadir: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_password_comes_from_the_argument_or_the_environment(datadir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert signed(open_wallet(datadir=str(datadir), password="secret")) == signed(MAIN)
     monkeypatch.setenv("PYCHAIN_PASSWORD", "secret\n")
     assert signed(open_wallet(datadir=datadir, account="spare")) == signed(SPARE)
 
 
-def test_an_agent_comes_between_them(datadir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_agent_is_used_after_the_argument_and_before_the_environment(
+    datadir: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     unlock(datadir / "wallets", "default", [MAIN], 300)
     try:
         monkeypatch.setenv("PYCHAIN_PASSWORD", "wrong")
@@ -71,6 +71,6 @@ def test_an_agent_comes_between_them(datadir: Path, monkeypatch: pytest.MonkeyPa
         ({"password": "\udc80"}, "password"),
     ],
 )
-def test_every_failure_is_a_wallet_error(datadir: Path, arguments: dict[str, Any], message: str) -> None:
+def test_open_wallet_fails_only_with_wallet_error(datadir: Path, arguments: dict[str, Any], message: str) -> None:
     with pytest.raises(WalletError, match=message):
         open_wallet(datadir=datadir, **arguments)

@@ -45,25 +45,25 @@ RFC_8032 = [  # section 7.1, tests 1 to 3
 
 
 @pytest.mark.parametrize("vector", RFC_8032)
-def test_the_published_vectors_of_rfc_8032_hold(vector: Vector) -> None:
+def test_signing_matches_rfc_8032_vectors(vector: Vector) -> None:
     key = PrivateKey(bytes.fromhex(vector.seed))
     assert key.public_key.hex() == vector.public_key
     assert key.sign(bytes.fromhex(vector.message)).hex() == vector.signature
     assert key.seed.hex() == vector.seed
 
 
-def test_the_dev_keys_are_those_that_the_dev_genesis_funds() -> None:
+def test_dev_keys_are_those_that_the_dev_genesis_funds() -> None:
     funded = [key for key, _ in packaged_spec("dev").allocations]
     assert [dev_key(i).public_key for i in range(DEV_KEY_COUNT)] == funded
 
 
 @pytest.mark.parametrize("index", [-1, DEV_KEY_COUNT])
-def test_there_are_no_other_dev_keys(index: int) -> None:
+def test_dev_key_index_out_of_range_is_refused(index: int) -> None:
     with pytest.raises(WalletError, match="dev keys 0 to 9"):
         dev_key(index)
 
 
-def test_a_generated_key_is_the_entropy_it_was_given() -> None:
+def test_generated_key_uses_the_given_entropy() -> None:
     class Fixed:
         def bytes(self, count: int) -> bytes:
             return bytes(range(count))
@@ -71,13 +71,13 @@ def test_a_generated_key_is_the_entropy_it_was_given() -> None:
     assert PrivateKey.generate(Fixed()).seed == bytes(range(32))
 
 
-def test_no_text_form_of_a_key_shows_its_seed() -> None:
+def test_repr_and_str_do_not_show_the_seed() -> None:
     key = dev_key(3)
     assert key.seed.hex() not in f"{key} {key!r} {[key]}"
     assert not hasattr(key, "__dict__")
 
 
 @pytest.mark.parametrize("length", [0, 31, 33, 64])
-def test_a_seed_of_another_length_is_refused(length: int) -> None:
+def test_seed_of_the_wrong_length_is_refused(length: int) -> None:
     with pytest.raises(PychainError, match=f"not {length}"):
         PrivateKey(bytes(length))

@@ -44,7 +44,7 @@ def test_keys_that_anybody_or_nobody_could_spend_from_are_refused(key: str) -> N
 
 
 @pytest.mark.parametrize("length", [0, 31, 33])
-def test_a_recipient_has_32_bytes(length: int) -> None:
+def test_recipient_must_have_32_bytes(length: int) -> None:
     with pytest.raises(WalletError, match=f"not {length}"):
         check_recipient(bytes(length))
 
@@ -55,7 +55,9 @@ def test_a_recipient_has_32_bytes(length: int) -> None:
     fee=st.integers(0, 2**63 - 1),
     memo=st.binary(max_size=MAX_MEMO_BYTES),
 )
-def test_a_signed_transfer_is_valid_and_says_what_was_asked(sequence: int, amount: int, fee: int, memo: bytes) -> None:
+def test_signed_transfer_is_valid_and_has_the_requested_fields(
+    sequence: int, amount: int, fee: int, memo: bytes
+) -> None:
     payment = Payment(BOB.public_key, amount, fee, memo)
     transfer = sign_transfer(ALICE, GENESIS, sequence, payment)
     assert parse_transfer(transfer.raw) == transfer
@@ -66,21 +68,21 @@ def test_a_signed_transfer_is_valid_and_says_what_was_asked(sequence: int, amoun
     assert native.verify_strict(transfer.sender, signed_message(GENESIS, transfer), transfer.signature)
 
 
-def test_a_signature_holds_on_its_own_chain_only() -> None:
+def test_signature_is_valid_only_on_its_own_chain() -> None:
     transfer = sign_transfer(ALICE, GENESIS, 0, Payment(BOB.public_key, 1))
     other = bytes(32)
     assert not native.verify_strict(transfer.sender, signed_message(other, transfer), transfer.signature)
 
 
 @given(position=st.integers(0, 154 + 4 - 64), bit=st.integers(0, 7))
-def test_no_byte_under_the_signature_can_change(position: int, bit: int) -> None:
+def test_signature_covers_every_byte_of_the_body(position: int, bit: int) -> None:
     transfer = sign_transfer(ALICE, GENESIS, 7, Payment(BOB.public_key, 1, 2, b"memo"))
     raw = bytearray(transfer.raw)
     raw[position] ^= 1 << bit
     try:
         changed = decode_transfer(bytes(raw))
     except DecodeError:
-        return  # the type or the memo's length was hit: it is no transfer any more
+        return  # the type or the memo's length changed, so it no longer decodes
     assert not native.verify(changed.sender, signed_message(GENESIS, changed), changed.signature)
 
 
@@ -93,38 +95,38 @@ def test_no_byte_under_the_signature_can_change(position: int, bit: int) -> None
         (1, 0, bytes(MAX_MEMO_BYTES + 1), "513 bytes"),
     ],
 )
-def test_a_payment_out_of_bounds_is_refused_in_one_line(amount: int, fee: int, memo: bytes, line: str) -> None:
+def test_payment_out_of_bounds_is_refused_in_one_line(amount: int, fee: int, memo: bytes, line: str) -> None:
     with pytest.raises(WalletError, match=line) as caught:
         Payment(BOB.public_key, amount, fee, memo)
     assert "\n" not in str(caught.value)
 
 
 @pytest.mark.parametrize("sequence", [-1, U64_MAX])
-def test_a_sequence_that_is_never_valid_is_refused(sequence: int) -> None:
+def test_sequence_that_is_never_valid_is_refused(sequence: int) -> None:
     with pytest.raises(WalletError, match="sequence"):
         sign_transfer(ALICE, GENESIS, sequence, Payment(BOB.public_key, 1))
 
 
 @given(size=st.integers(1, 10_000), rate=st.integers(0, 10**9))
-def test_the_fee_pays_the_rate_and_one_unit_less_would_not(size: int, rate: int) -> None:
+def test_fee_is_the_smallest_that_pays_the_rate(size: int, rate: int) -> None:
     fee = fee_for(size, rate)
     assert fee * 1000 >= size * rate
     assert fee == 0 or (fee - 1) * 1000 < size * rate
 
 
 @given(amount=st.integers(0, U64_MAX))
-def test_an_amount_reads_back_as_it_is_written(amount: int) -> None:
+def test_amounts_round_trip_through_text(amount: int) -> None:
     assert parse_coins(format_coins(amount)) == amount
 
 
 @pytest.mark.parametrize(("text", "amount"), [("1.5", 150_000_000), (".5", COIN // 2), ("0", 0), ("21", 21 * COIN)])
-def test_amounts_as_people_write_them(text: str, amount: int) -> None:
+def test_common_amount_spellings_are_parsed(text: str, amount: int) -> None:
     assert parse_coins(text) == amount
 
 
 @pytest.mark.parametrize(
     "text", ["", ".", "1.", "-1", "+1", "1e3", "0x10", "1.123456789", "\u0661", "nan", "1,5", "1 000", "9" * 5000]
 )
-def test_anything_else_is_no_amount(text: str) -> None:
+def test_invalid_amounts_are_refused(text: str) -> None:
     with pytest.raises(DecodeError, match="not an amount"):
         parse_coins(text)

@@ -1,4 +1,4 @@
-"""Published vectors, read from the files beside this one, which name their source."""
+"""Published vectors, read from the JSON files in this folder, which name their sources."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ _SLIP10 = json.loads(Path(__file__).with_name("slip10.json").read_text("utf-8"))
 
 BIP39_PASSPHRASE: str = _BIP39["passphrase"]
 BIP39: list[tuple[str, str, str]] = [tuple(row) for row in _BIP39["vectors"]]
-"""Entropy, words, seed."""
+"""Rows of entropy, recovery phrase and seed."""
 SLIP10: dict[str, list[tuple[str, str, str, str]]] = {
     seed: [tuple(row) for row in rows] for seed, rows in _SLIP10["vectors"].items()
 }

@@ -16,7 +16,7 @@ int LLVMFuzzerInitialize(int *argc, char ***argv)
     return 0;
 }
 
-/* Small numbers, and those just below 2^64. */
+/* Maps a byte to a small number, or to a number just below 2^64. */
 static uint64_t edge(uint8_t byte)
 {
     return byte < 224 ? byte : UINT64_MAX - (255u - byte);
@@ -31,7 +31,7 @@ static uint64_t field(const uint8_t *row, int which)
     return value;
 }
 
-/* Keys differ in one byte, each in another. */
+/* Builds an account's row. Each key has one nonzero byte, at a different position. */
 static void make_row(uint8_t *row, size_t name, uint64_t balance, uint64_t sequence)
 {
     memset(row, 0, KEY);
@@ -70,7 +70,7 @@ static void put(pychain_table *table, struct model *model, const uint8_t *step)
     free(rows);
 }
 
-/* All accounts, from the tables or else empty. */
+/* Reads all accounts from the tables. An account that no table has is empty. */
 static void read_all(uint8_t *rows, pychain_table **tables, struct model *models)
 {
     uint8_t keys[NAMES][KEY] = {{0}}, missing[NAMES][KEY], rest[NAMES][ROW], numbered[NAMES][PYCHAIN_TOUCH_BYTES];

@@ -1,5 +1,5 @@
-/* The body of a block, as a node reads one: offsets, ids, merkle root, and the records that its index keeps; on the
- * kernel in use, against the portable one. */
+/* Reads a block's body as a node does: offsets, txids, merkle root and index records. Compares the kernel in use with
+ * the portable kernel. */
 #include <string.h>
 
 #include "harness.h"
@@ -16,7 +16,7 @@ int LLVMFuzzerInitialize(int *argc, char ***argv)
     return 0;
 }
 
-/* The ids of the transactions and their merkle root; returns whether the tree is mutated. */
+/* Computes the txids and their merkle root. Returns whether the tree is mutated. */
 static int hashes(const char *kernel, uint8_t *ids, uint8_t root[HASH], const uint8_t *data, size_t size,
                   const uint32_t *offsets, size_t count)
 {
@@ -29,7 +29,7 @@ static int hashes(const char *kernel, uint8_t *ids, uint8_t root[HASH], const ui
     return mutated;
 }
 
-/* Sorted ids, cut into runs of equal first bytes. */
+/* Sorts the txids, and splits them into runs with equal first bytes. */
 static void check_records(const uint8_t *ids, size_t count)
 {
     const size_t counts[2] = {count / 2, count - count / 2};
@@ -48,7 +48,7 @@ static void check_records(const uint8_t *ids, size_t count)
     free(sorted);
 }
 
-/* The first byte says how many transactions the block claims. */
+/* The first byte is the number of transactions that the block claims. */
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     if (size < 1)

@@ -12,7 +12,7 @@
 int LLVMFuzzerInitialize(int *argc, char ***argv);
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-/* An assertion that no build leaves out. */
+/* An assertion that is active in every build. */
 #define CHECK(condition)                                                   \
     do {                                                                   \
         if (!(condition)) {                                                \
@@ -21,7 +21,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
         }                                                                  \
     } while (0)
 
-/* Memory of exactly this size, so that a sanitizer sees the first byte past its end. */
+/* Allocates exactly this size, so that a sanitizer detects any access past the end. */
 static inline void *room(size_t size)
 {
     void *const memory = malloc(size != 0 ? size : 1);

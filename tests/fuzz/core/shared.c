@@ -1,4 +1,4 @@
-/* A payment from a shared account, against a second reading of docs/consensus.md. */
+/* Compares the parser of multisig transfers with a second implementation of docs/consensus.md. */
 #include <string.h>
 
 #include "harness.h"
@@ -10,7 +10,7 @@ int LLVMFuzzerInitialize(int *argc, char ***argv)
     return 0;
 }
 
-/* What is left to read; `failed` once something was not there. */
+/* The bytes that are left to read. `failed` is set once a read goes past the end. */
 struct reader {
     const uint8_t *data;
     size_t at, size;
@@ -60,7 +60,8 @@ static struct way read_way(struct reader *reader)
     return way;
 }
 
-/* The fault that the bytes have; PYCHAIN_NO_FAULT also where only the preimage may be wrong. */
+/* Returns the expected error for these bytes. It does not check the preimage, so PYCHAIN_NO_FAULT allows a wrong
+ * one. */
 static int expected(pychain_shared *out, const uint8_t *data, size_t size, unsigned *has_hash)
 {
     struct reader reader = {data, 59, size, 0};

@@ -1,4 +1,4 @@
-/* The matcher of short ids, against its definition in a few loops. */
+/* Compares the matcher of short ids with a direct implementation of its definition. */
 #include <string.h>
 
 #include "harness.h"
@@ -27,8 +27,8 @@ static uint32_t expected_match(const uint8_t *id, const uint8_t *txid_ids, const
     return match;
 }
 
-/* 16 bytes of key, a count of ids, two bytes for each id, txids. An id is that of a txid, or nearly: hardly any other would
- * ever match. */
+/* An input is a key of 16 bytes, a count of ids, two bytes for each id, and txids. Each id is derived from a txid,
+ * exactly or with a small change, because a random id would almost never match. */
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     const size_t count = size > KEY ? data[KEY] % MOST : 0;

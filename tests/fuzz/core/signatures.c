@@ -1,4 +1,4 @@
-/* The batch verifier of signatures, against verification one by one, on every kernel. */
+/* Compares the batch verifier with single verification, on every kernel. */
 #include <string.h>
 
 #include "harness.h"
@@ -7,7 +7,7 @@ enum { KEY = 32, SIGNATURE = 64, MOST = 12 };
 /* A record: key, signature, the length of the message, message. */
 enum { MESSAGE_SIZE = KEY + SIGNATURE, RECORD = MESSAGE_SIZE + 1 };
 
-/* The weights must only be unknown to whoever signs; here nobody can aim at them. */
+/* A fixed seed is enough, because the fuzzer cannot craft signatures for its weights. */
 static const uint8_t SEED[32] = {1, 2, 3};
 
 int LLVMFuzzerInitialize(int *argc, char ***argv)
@@ -48,7 +48,7 @@ static void check_batch(const struct signed_messages *all, uint8_t valid[MOST])
                                                  all->offsets[i + 1] - all->offsets[i], all->signatures + i * SIGNATURE));
 }
 
-/* The stricter rule accepts nothing that the other one refuses, and refuses only that. */
+/* The strict rule must accept nothing that ZIP-215 refuses, and must refuse nothing else. */
 static void check_strict_batch(const struct signed_messages *all, const uint8_t valid[MOST])
 {
     uint8_t strict[MOST];
@@ -68,7 +68,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     for (size_t kernel = 0; pychain_ed25519_name(kernel) != NULL; kernel++) {
         CHECK(pychain_ed25519_use(pychain_ed25519_name(kernel)) == 0);
         check_batch(&all, valid);
-        if (size % 4 == 0) /* it takes as long as all the rest */
+        if (size % 4 == 0) /* this check takes as long as all the others */
             check_strict_batch(&all, valid);
     }
     return 0;

@@ -1,4 +1,5 @@
-/* Transactions back to back: their offsets and the fields of transfers, against a second reading of the format. */
+/* Compares the offsets of adjacent transactions and the fields of transfers with a second implementation of the
+ * format. */
 #include <string.h>
 
 #include "harness.h"
@@ -21,7 +22,7 @@ static uint64_t number(const uint8_t *data, int bytes)
     return value;
 }
 
-/* The bytes of the first transaction, 0 where there is none: as docs/consensus.md has it. */
+/* Returns the size of the first transaction as docs/consensus.md defines it, or 0 if there is none. */
 static size_t expected_size(const uint8_t *data, size_t size)
 {
     if (size >= 155 && data[0] == 1 && size >= 155 + number(data + 89, 2))
@@ -33,7 +34,8 @@ static size_t expected_size(const uint8_t *data, size_t size)
     return 0;
 }
 
-/* Whether a transaction is a transfer, or a sound payment from a shared account; another harness checks those. */
+/* Returns whether a transaction is a transfer or a well-formed multisig transfer. Another harness checks the multisig
+ * parser. */
 static int is_payment(const uint8_t *data, size_t start, size_t end)
 {
     pychain_shared shared;
@@ -88,7 +90,7 @@ static void check_types(const uint8_t *data, size_t size, const uint32_t *offset
     free(types);
 }
 
-/* The first byte says how many transactions are looked for, the second where they begin. */
+/* The first byte is the number of transactions to parse, and the second is their offset. */
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     if (size < 2)

@@ -1,4 +1,4 @@
-"""Turns and places: whatever one host does, another one's miner is served and stays."""
+"""Tests of round-robin service and connection slots. One host cannot starve or evict another host's only miner."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ hosts = st.sampled_from("abcd")
 
 
 @given(st.lists(hosts, max_size=60))
-def test_hosts_take_turns_and_everybody_is_served_once(waiting: list[str]) -> None:
+def test_round_robin_serves_hosts_fairly_and_each_item_once(waiting: list[str]) -> None:
     turns: RoundRobin[tuple[str, int]] = RoundRobin()
     for number, host in enumerate(waiting):
         turns.add(host, (host, number))
@@ -22,19 +22,19 @@ def test_hosts_take_turns_and_everybody_is_served_once(waiting: list[str]) -> No
     while turns:
         served.append(turns.next())
     assert sorted(served) == sorted((host, number) for number, host in enumerate(waiting))
-    for place, (host, _) in enumerate(served):
-        before = Counter(each for each, _ in served[:place])
-        waits = {each for each, _ in served[place:]}
+    for position, (host, _) in enumerate(served):
+        before = Counter(each for each, _ in served[:position])
+        waits = {each for each, _ in served[position:]}
         assert before[host] <= min(before[each] for each in waits) + 1, "nobody is a turn ahead of one who waits"
     with pytest.raises(KeyError):
         turns.next()
 
 
-def places(*members: tuple[str, str, EvictionRank]) -> ConnectionSlots[str]:
+def slots_with(*members: tuple[str, str, EvictionRank]) -> ConnectionSlots[str]:
     made: ConnectionSlots[str] = ConnectionSlots()
-    for host, member, standing in members:
+    for host, member, rank in members:
         made.add(host, member)
-        made.set_rank(host, member, standing)
+        made.set_rank(host, member, rank)
     return made
 
 
@@ -42,7 +42,7 @@ CONNECTED, LOGGED_IN, WORKING = EvictionRank
 
 
 @pytest.mark.parametrize(
-    ("members", "newcomer", "leaves"),
+    ("members", "newcomer", "victim"),
     [
         ([("a", "1", LOGGED_IN), ("a", "2", CONNECTED), ("a", "3", CONNECTED)], "a", "2"),
         ([("a", "1", WORKING), ("a", "2", LOGGED_IN), ("a", "3", LOGGED_IN)], "a", "2"),
@@ -54,25 +54,25 @@ CONNECTED, LOGGED_IN, WORKING = EvictionRank
         ([], "a", None),
     ],
 )
-def test_who_leaves_for_a_newcomer(
-    members: list[tuple[str, str, EvictionRank]], newcomer: str, leaves: str | None
+def test_eviction_chooses_the_expected_victim(
+    members: list[tuple[str, str, EvictionRank]], newcomer: str, victim: str | None
 ) -> None:
-    assert places(*members).choose_victim(newcomer) == leaves
+    assert slots_with(*members).choose_victim(newcomer) == victim
 
 
 @given(st.lists(hosts, max_size=200))
-def test_a_host_alone_always_gets_a_place(flood: list[str]) -> None:
-    """Ten places, others that come again and again and work, and one more host."""
-    open_places, taken = places(), 0
+def test_new_host_always_gets_a_slot(flood: list[str]) -> None:
+    """Other hosts keep filling ten slots with working miners, and then one more host connects."""
+    slots, taken = slots_with(), 0
     for number, host in enumerate(["a", "a", *flood]):
-        leaves = open_places.choose_victim(host) if taken == 10 else None
-        if taken == 10 and leaves is None:
+        victim = slots.choose_victim(host) if taken == 10 else None
+        if taken == 10 and victim is None:
             continue
-        if leaves is not None:
-            open_places.remove(leaves[0], leaves)
+        if victim is not None:
+            slots.remove(victim[0], victim)
             taken -= 1
-        open_places.add(host, f"{host}{number}")
-        open_places.set_rank(host, f"{host}{number}", EvictionRank.WORKING)
+        slots.add(host, f"{host}{number}")
+        slots.set_rank(host, f"{host}{number}", EvictionRank.WORKING)
         taken += 1
     if taken == 10:
-        assert open_places.choose_victim("stranger") is not None
+        assert slots.choose_victim("newcomer") is not None

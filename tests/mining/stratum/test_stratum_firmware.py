@@ -1,4 +1,4 @@
-"""Devices that people own, replayed: their firmware's own messages, byte for byte, in its order and with its habits.
+"""Emulates consumer mining devices, with their firmware's exact messages, order and quirks.
 
 Written from the sources of ESP-Miner 2.9 (Bitaxe) and NerdMiner_v2 1.8.3, sharing no code with the server.
 """
@@ -28,7 +28,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiNode]:
 
 
 class Device:
-    """What both devices do with a job. They begin each one at the same extra nonce and the same nonce."""
+    """The behaviour that both devices share. They start every job at the same extra nonce and the same nonce."""
 
     first_nonce: int
     extranonce2: str
@@ -54,7 +54,7 @@ class Device:
         return self.message_id
 
     def read(self) -> None:
-        """Handle the next line as the firmware does, which knows four kinds."""
+        """Handles the next line as the firmware does."""
         message = json.loads(self.lines.readline())
         match message:
             case {"method": "mining.notify", "params": params}:
@@ -72,7 +72,7 @@ class Device:
                 raise AssertionError(message)
 
     def find(self, work: Work, version: int) -> int:
-        """The first nonce of the job that is a share."""
+        """Returns the first nonce of the job that is a share."""
         header = work.header(self.extranonce1, bytes.fromhex(self.extranonce2), work.time, 0, version)[:76]
         for nonce in range(self.first_nonce, 2**32):
             if int.from_bytes(sha256d(header + struct.pack("<I", nonce)), "little") <= work.share_target:
@@ -84,7 +84,7 @@ class Device:
         raise NotImplementedError
 
     def mine(self, shares: int) -> None:
-        """Send a share of each new job; all must count."""
+        """Sends one share for each new job, and asserts that all are accepted."""
         worked: set[str] = set()
         while len(worked) < shares:
             while not self.jobs or self.jobs[-1].job_id in worked:
@@ -127,7 +127,7 @@ class Bitaxe(Device):
 
 
 class NerdMiner(Device):
-    """NerdMiner_v2: takes the first line as the answer to its subscription, and writes nonces without leading zeros."""
+    """NerdMiner_v2: assumes that the first line answers its subscription, and writes nonces without leading zeros."""
 
     first_nonce = 0x00A5_4E70
     extranonce2 = "1"
@@ -140,7 +140,7 @@ class NerdMiner(Device):
         self.keep_alive()
 
     def keep_alive(self) -> None:
-        """What it sends when it has found nothing for half a minute."""
+        """Sends the message that the device sends after half a minute without a share."""
         self.send(f'{{"id":{self.next_id()},"method":"mining.suggest_difficulty","params":[0.00015]}}\n')
 
     def submit(self, work: Work) -> int:
@@ -154,7 +154,7 @@ class NerdMiner(Device):
 
 @pytest.mark.wide
 @pytest.mark.parametrize("device", [Bitaxe, pytest.param(NerdMiner, marks=pytest.mark.wide)])
-def test_a_device_out_of_the_box_mines_blocks(node: ApiNode, device: type[Bitaxe | NerdMiner]) -> None:
+def test_device_with_default_settings_mines_blocks(node: ApiNode, device: type[Bitaxe | NerdMiner]) -> None:
     before = node.call("getblockcount")
     miner = device(node, f"{OWNER}.{device.__name__}")
     with miner.socket, miner.lines:
@@ -166,7 +166,7 @@ def test_a_device_out_of_the_box_mines_blocks(node: ApiNode, device: type[Bitaxe
     assert set(worker["shares"]["rejected"].values()) == {0}
 
 
-def test_a_small_miner_that_finds_nothing_stays(node: ApiNode) -> None:
+def test_slow_miner_that_sends_only_keep_alives_stays_connected(node: ApiNode) -> None:
     miner = NerdMiner(node, f"{OWNER}.idle")
     with miner.socket, miner.lines:
         miner.connect()
@@ -175,6 +175,6 @@ def test_a_small_miner_that_finds_nothing_stays(node: ApiNode) -> None:
         miner.mine(1)
 
 
-def test_a_name_fits_the_devices_settings() -> None:
+def test_user_name_fits_the_device_settings() -> None:
     """A NerdMiner keeps 80 characters of the user name."""
     assert len(f"{OWNER}.classroom-12") < 80

@@ -49,23 +49,23 @@ difficulties = st.floats(MIN_DIFFICULTY, MAX_DIFFICULTY)
 
 
 @given(st.lists(st.binary(max_size=40)), st.lists(st.integers(1, 50)))
-def test_lines_come_whole_however_the_stream_is_cut(lines: list[bytes], cuts: list[int]) -> None:
+def test_framer_returns_whole_lines_under_any_fragmentation(lines: list[bytes], cuts: list[int]) -> None:
     stream = b"".join(line.replace(b"\n", b" ") + b"\n" for line in lines)
-    framer, came = LineFramer(50), []
+    framer, received = LineFramer(50), []
     for cut in cuts:
-        came += framer.feed(stream[:cut])
+        received += framer.feed(stream[:cut])
         stream = stream[cut:]
-    came += framer.feed(stream)
-    assert came == [stripped for line in lines if (stripped := line.replace(b"\n", b" ").strip())]
+    received += framer.feed(stream)
+    assert received == [stripped for line in lines if (stripped := line.replace(b"\n", b" ").strip())]
 
 
 @pytest.mark.parametrize("data", [b"a" * 11, b"a" * 11 + b"\n", b"fine\n" + b"a" * 11, b"a" * 11 + b"\nfine\n"])
-def test_a_line_without_end_is_refused_before_it_grows(data: bytes) -> None:
+def test_overlong_line_is_refused(data: bytes) -> None:
     with pytest.raises(DecodeError):
         LineFramer(10).feed(data)
 
 
-def test_a_line_that_comes_in_drops_is_refused_when_it_is_too_long() -> None:
+def test_overlong_line_is_refused_when_sent_byte_by_byte() -> None:
     framer = LineFramer(10)
     for _ in range(10):
         assert framer.feed(b"a") == []
@@ -74,7 +74,7 @@ def test_a_line_that_comes_in_drops_is_refused_when_it_is_too_long() -> None:
 
 
 @given(st.binary() | st.text().map(str.encode) | st.just(b"[" * 4000) | st.just(b'{"id":' + b"[" * 4000))
-def test_a_line_is_a_message_or_a_decode_error(line: bytes) -> None:
+def test_line_decodes_to_a_message_or_raises_decode_error(line: bytes) -> None:
     try:
         message = decode_message(line)
     except DecodeError:
@@ -82,7 +82,7 @@ def test_a_line_is_a_message_or_a_decode_error(line: bytes) -> None:
     assert isinstance(message, (Call, Answer))
 
 
-def test_ids_are_echoed_as_they_came() -> None:
+def test_request_ids_are_echoed_verbatim() -> None:
     for written in (b"4", b'"four"', b"1e400", b"12345678901234567890123", b'{"a":[1]}', b"null"):
         message = decode_message(b'{"method":"m","params":[1],"id":' + written + b',"jsonrpc":"2.0"}')
         assert message == Call(written, "m", [1])
@@ -98,13 +98,13 @@ def test_ids_are_echoed_as_they_came() -> None:
 
 
 @given(difficulties)
-def test_searched_targets_are_always_accepted(difficulty: float) -> None:
+def test_search_target_never_exceeds_the_accepted_target(difficulty: float) -> None:
     searched, accepted = search_target(difficulty), accepted_target(difficulty)
     assert 0 < searched <= accepted <= MAX_TARGET
     assert accepted - searched <= accepted >> 15, "65535 / 65536"
 
 
-def test_well_known_difficulties() -> None:
+def test_known_difficulties_have_their_known_targets() -> None:
     assert search_target(1) == DIFFICULTY_1_TARGET
     assert accepted_target(1) == 2**224
     assert accepted_target(MIN_DIFFICULTY) == MAX_TARGET
@@ -113,20 +113,20 @@ def test_well_known_difficulties() -> None:
 
 
 @given(st.integers(1, MAX_TARGET))
-def test_the_network_s_difficulty_misses_no_block(target: int) -> None:
+def test_share_target_at_network_difficulty_misses_no_block(target: int) -> None:
     difficulty = difficulty_of(target)
     assert search_target(difficulty) >= target
     assert difficulty == pytest.approx(DIFFICULTY_1_TARGET / target)
 
 
-def test_valid_difficulties() -> None:
+def test_difficulty_must_be_a_number_in_range() -> None:
     assert all(is_difficulty(value) for value in (1, 0.001, 2**40, MIN_DIFFICULTY))
-    no_difficulties = (0, -1, True, "1", None, [1], float("nan"), float("inf"), 1e-30, 10**400)
-    assert not any(is_difficulty(value) for value in no_difficulties)
+    invalid = (0, -1, True, "1", None, [1], float("nan"), float("inf"), 1e-30, 10**400)
+    assert not any(is_difficulty(value) for value in invalid)
 
 
 @given(jobs)
-def test_a_job_is_read_as_it_was_written_here_and_independently(job: Job) -> None:
+def test_job_round_trips_and_matches_an_independent_parser(job: Job) -> None:
     params = json.loads(json.dumps(job.params()))
     assert Job.from_params(params) == job
     work = Work.told(params, 1.0)
@@ -141,17 +141,17 @@ json_values = st.recursive(
 
 
 @given(jobs, st.integers(0, 8), json_values)
-def test_a_job_with_anything_else_in_it_is_refused_or_right(job: Job, place: int, value: object) -> None:
+def test_job_with_an_arbitrary_field_round_trips_or_is_refused(job: Job, index: int, value: object) -> None:
     params = job.params()
-    params[place] = value
+    params[index] = value
     try:
-        told = Job.from_params(params)
+        parsed = Job.from_params(params)
     except DecodeError:
         return
-    assert Job.from_params(told.params()) == told
+    assert Job.from_params(parsed.params()) == parsed
 
 
 @given(hashes)
-def test_words_are_swapped_and_swapped_back(data: bytes) -> None:
+def test_swap_words_is_its_own_inverse(data: bytes) -> None:
     assert swap_words(swap_words(data)) == data
     assert swap_words(data)[:4] == data[:4][::-1]

@@ -26,14 +26,14 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiNode]:
 
 @pytest.fixture
 def pool(node: ApiNode) -> str:
-    """host:port of the server."""
+    """Returns the server's host:port."""
     assert node.process.ready is not None
     host_port: str = node.process.ready["stratum"]
     return host_port
 
 
 def at_tip(node: ApiNode, miner: Miner) -> Work:
-    """A job on the node's tip."""
+    """Waits for a job on the node's tip, and returns it."""
     tip = bytes.fromhex(node.call("getbestblockhash"))[::-1]
     work = miner.wait_work()
     while work.prev_hash != tip:
@@ -47,7 +47,7 @@ def info_of(node: ApiNode, user: str) -> dict[str, Any]:
     return shares
 
 
-def test_a_miner_from_the_public_protocol_mines_blocks_with_transfers(node: ApiNode, pool: str) -> None:
+def test_independent_miner_mines_blocks_with_transfers(node: ApiNode, pool: str) -> None:
     height = node.call("getblockcount")
     with Miner(pool, f"{ONE}.rig").log_in() as miner:
         at_tip(node, miner)
@@ -66,7 +66,7 @@ def test_a_miner_from_the_public_protocol_mines_blocks_with_transfers(node: ApiN
 
 
 @pytest.mark.wide
-def test_two_addresses_are_both_paid(node: ApiNode, pool: str) -> None:
+def test_miners_with_different_addresses_are_both_paid(node: ApiNode, pool: str) -> None:
     def paid(user: str) -> int:
         account = node.call("getaccount", user)
         return int(account["balance"] + account["immature"])
@@ -92,7 +92,7 @@ def test_versions_are_rolled_if_agreed(node: ApiNode, pool: str) -> None:
     assert node.call("getblockheader", node.call("getbestblockhash"))["version"] == 0x10000001
 
 
-def test_a_new_tip_brings_a_clean_job_and_makes_the_old_one_stale(node: ApiNode, pool: str) -> None:
+def test_new_tip_sends_a_clean_job_and_makes_old_shares_stale(node: ApiNode, pool: str) -> None:
     with Miner(pool, ONE).log_in() as miner:
         at_tip(node, miner)
         old = miner.client.search()
@@ -104,7 +104,7 @@ def test_a_new_tip_brings_a_clean_job_and_makes_the_old_one_stale(node: ApiNode,
     assert info_of(node, ONE)["rejected"]["stale"] == 1
 
 
-def test_a_user_without_an_address_of_this_network_gets_no_work(pool: str) -> None:
+def test_user_without_a_valid_address_gets_no_work(pool: str) -> None:
     with Miner(pool, "rpyc1qqqq.rig") as miner:
         with pytest.raises(StratumError, match="ADDRESS") as refused:
             miner.log_in()
@@ -115,8 +115,8 @@ def test_a_user_without_an_address_of_this_network_gets_no_work(pool: str) -> No
 
 
 @pytest.mark.parametrize(("crowd", "active"), [(60, 5), pytest.param(500, 20, marks=pytest.mark.wide)])
-def test_idle_connections_and_active_ones_are_held(node: ApiNode, pool: str, crowd: int, active: int) -> None:
-    """Half of the idle ones are logged in, the other half never send anything."""
+def test_server_holds_many_idle_and_active_connections(node: ApiNode, pool: str, crowd: int, active: int) -> None:
+    """Half of the idle miners are logged in, and the other half never send anything."""
     idle = [Miner(pool, f"{ONE}.idle{number}") for number in range(crowd)]
     for miner in idle[::2]:
         miner.log_in()
@@ -126,7 +126,7 @@ def test_idle_connections_and_active_ones_are_held(node: ApiNode, pool: str, cro
     def work(number: int) -> bytes:
         with Miner(pool, f"{OTHER}.busy{number}").log_in() as miner:
             start.wait()
-            return miner.mine_block()  # just one: each means a new job for all of the others
+            return miner.mine_block()  # only one, because each block means a new job for all other miners
 
     with ThreadPoolExecutor(active) as threads:
         found = list(threads.map(work, range(active)))
@@ -140,7 +140,7 @@ def test_idle_connections_and_active_ones_are_held(node: ApiNode, pool: str, cro
         miner.close()
 
 
-def test_garbage_ends_a_connection_and_nothing_else(node: ApiNode, pool: str) -> None:
+def test_garbage_closes_only_its_own_connection(node: ApiNode, pool: str) -> None:
     with Miner(pool) as miner:
         miner.send(b"this is no JSON\n" * 10)
         assert json.loads(miner.read_line())["method"] == "client.show_message"
@@ -154,7 +154,7 @@ def test_garbage_ends_a_connection_and_nothing_else(node: ApiNode, pool: str) ->
         at_tip(node, miner)
 
 
-def test_without_a_port_there_is_no_server(tmp_path: Path) -> None:
+def test_server_is_off_without_a_port(tmp_path: Path) -> None:
     with ApiNode(tmp_path / "node") as node:
         assert node.process.ready is not None
         assert node.process.ready["stratum"] is None
@@ -162,7 +162,7 @@ def test_without_a_port_there_is_no_server(tmp_path: Path) -> None:
         assert node.call("getstratuminfo")["workers"] == []
 
 
-def test_a_stopping_node_disconnects_its_miners(tmp_path: Path) -> None:
+def test_stopping_node_disconnects_its_miners(tmp_path: Path) -> None:
     with ApiNode(tmp_path / "node", stratum_port=0) as node:
         assert node.process.ready is not None
         with Miner(node.process.ready["stratum"], ONE).log_in() as miner:

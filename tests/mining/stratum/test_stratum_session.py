@@ -1,4 +1,4 @@
-"""One miner's connection without sockets: states, shares, jobs."""
+"""Tests of one miner's session without sockets: its states, shares and jobs."""
 
 from __future__ import annotations
 
@@ -42,9 +42,9 @@ from tests.support.stratum import Found, MinerClient, StratumError
 SPEC = spec_of(Network())
 MINER, OTHER = (encode_address(SPEC.hrp, dev_key(number).public_key) for number in (1, 2))
 HARD_BITS = bits_from_target(2**224)
-"""Difficulty 1: no test finds a block of it."""
+"""Difficulty 1, at which no test finds a block."""
 EASY = 2.0**-28
-"""A share of 16 hashes."""
+"""A difficulty at which a share takes 16 hashes on average."""
 BITCOIN_ADDRESS = "bc1qw508d6qejxtdg4y5r3zarvary0c5xw7kv8f3t4"
 NOW = Now(NS, GENESIS_TIME + 20)
 
@@ -67,20 +67,20 @@ def template(bits: int = HARD_BITS, parent: bytes = b"\x11" * 32, transfers: int
     )
 
 
-class Line:
-    """A session and the miner at the other end of its line."""
+class MinerHarness:
+    """A server session and the miner that is connected to it."""
 
-    def __init__(self, workbook: JobCache | None = None, extranonce1: bytes = b"\x00\x00\x00\x07") -> None:
-        self.workbook = workbook or JobCache(SeededEntropy(1, "stratum"))
+    def __init__(self, jobs: JobCache | None = None, extranonce1: bytes = b"\x00\x00\x00\x07") -> None:
+        self.jobs = jobs or JobCache(SeededEntropy(1, "stratum"))
         self.registry = Registry(NOW.mono_ns)
-        self.session = Session(SPEC, self.workbook, self.registry, "192.0.2.1:5", extranonce1, NOW)
+        self.session = Session(SPEC, self.jobs, self.registry, "192.0.2.1:5", extranonce1, NOW)
         self.client = MinerClient()
         self.solved: list[Solved] = []
         self.ended: list[str] = []
         self.now = NOW
 
-    def carry(self, effects: list[Effect]) -> list[dict[str, Any]]:
-        """The messages among effects."""
+    def perform(self, effects: list[Effect]) -> list[dict[str, Any]]:
+        """Performs the session's effects, and returns the messages that the miner received."""
         lines = []
         for effect in effects:
             if isinstance(effect, SendLine):
@@ -93,30 +93,30 @@ class Line:
         assert all(line.endswith(b"\n") and line.count(b"\n") == 1 for line in lines)
         return [self.client.take(line) for line in lines]
 
-    def say(self, line: bytes) -> list[dict[str, Any]]:
-        return self.carry(self.session.receive(line, self.now))
+    def send_line(self, line: bytes) -> list[dict[str, Any]]:
+        return self.perform(self.session.receive(line, self.now))
 
     def call(self, method: str, *params: Any) -> Any:
         call_id, line = self.client.request(method, *params)
-        [answer] = [message for message in self.say(line.strip()) if message["id"] == call_id]
+        [answer] = [message for message in self.send_line(line.strip()) if message["id"] == call_id]
         if answer["error"] is not None:
             raise StratumError(*answer["error"][:2])
         return answer["result"]
 
     def refuses(self, method: str, *params: Any) -> int:
-        """The code of an expected error."""
+        """Makes a call that must fail, and returns its error code."""
         with pytest.raises(StratumError) as refused:
             self.call(method, *params)
         return refused.value.code
 
-    def log_in(self, user: str = MINER, password: str = "x") -> Line:
+    def log_in(self, user: str = MINER, password: str = "x") -> MinerHarness:
         self.client.subscribed(self.call("mining.subscribe", "tests/1.0"))
         assert self.call("mining.authorize", user, password) is True
         return self
 
-    def renew(self, made: BlockTemplate) -> Line:
-        self.workbook.set_template(made)
-        self.carry(self.session.send_current_work(self.now))
+    def renew(self, made: BlockTemplate) -> MinerHarness:
+        self.jobs.set_template(made)
+        self.perform(self.session.send_current_work(self.now))
         return self
 
     def submit(self, found: Found, user: str = MINER) -> Any:
@@ -126,46 +126,46 @@ class Line:
         return self.refuses("mining.submit", user, *found.params)
 
 
-def ready(password: str = f"x,d={EASY}", made: BlockTemplate | None = None) -> Line:
-    line = Line()
-    line.workbook.set_template(made or template())
-    return line.log_in(password=password)
+def ready(password: str = f"x,d={EASY}", made: BlockTemplate | None = None) -> MinerHarness:
+    miner = MinerHarness()
+    miner.jobs.set_template(made or template())
+    return miner.log_in(password=password)
 
 
 # --- logging in
 
 
-def test_the_table_has_a_row_for_every_state_and_event() -> None:
+def test_transition_table_covers_every_state_and_event() -> None:
     assert set(TRANSITIONS) == set(WHY_NO_SHARE) == set(SessionState)
     assert all(set(row) == set(SessionEvent) for row in TRANSITIONS.values())
 
 
 @pytest.mark.parametrize("authorize_first", [False, True])
-def test_work_comes_after_both_steps_in_any_order(authorize_first: bool) -> None:
-    line = Line()
-    line.workbook.set_template(template())
+def test_work_is_sent_after_subscribe_and_authorize_in_any_order(authorize_first: bool) -> None:
+    miner = MinerHarness()
+    miner.jobs.set_template(template())
     share = ("mining.submit", MINER, "1", "00000000", "00000000", "00000000")
-    assert line.refuses(*share) == 25
+    assert miner.refuses(*share) == 25
     if authorize_first:
-        assert line.call("mining.authorize", MINER) is True
-        assert line.refuses(*share) == 25
-        assert line.client.told == []
-        line.client.subscribed(line.call("mining.subscribe"))
+        assert miner.call("mining.authorize", MINER) is True
+        assert miner.refuses(*share) == 25
+        assert miner.client.told == []
+        miner.client.subscribed(miner.call("mining.subscribe"))
     else:
-        line.client.subscribed(line.call("mining.subscribe"))
-        assert line.refuses(*share) == 24
-        assert line.client.told == []
-        assert line.call("mining.authorize", MINER) is True
-    assert [method for method, _ in line.client.told] == ["mining.set_difficulty", "mining.notify"]
-    assert line.refuses(*share) == 21, "no such job"
+        miner.client.subscribed(miner.call("mining.subscribe"))
+        assert miner.refuses(*share) == 24
+        assert miner.client.told == []
+        assert miner.call("mining.authorize", MINER) is True
+    assert [method for method, _ in miner.client.told] == ["mining.set_difficulty", "mining.notify"]
+    assert miner.refuses(*share) == 21, "no such job"
 
 
-def test_a_subscription_has_four_bytes_of_each_extra_nonce() -> None:
-    line = Line(extranonce1=b"\xde\xad\xbe\xef")
-    result = line.call("mining.subscribe", "cpuminer/2.5.1", "an old session")
+def test_subscription_has_four_bytes_of_each_extra_nonce() -> None:
+    miner = MinerHarness(extranonce1=b"\xde\xad\xbe\xef")
+    result = miner.call("mining.subscribe", "cpuminer/2.5.1", "an old session")
     assert result[1:] == ["deadbeef", 4]
-    assert line.session.agent == "cpuminer/2.5.1"
-    assert line.call("mining.extranonce.subscribe") is True
+    assert miner.session.agent == "cpuminer/2.5.1"
+    assert miner.call("mining.extranonce.subscribe") is True
 
 
 @pytest.mark.parametrize(
@@ -182,80 +182,82 @@ def test_a_subscription_has_four_bytes_of_each_extra_nonce() -> None:
         BITCOIN_ADDRESS,
     ],
 )
-def test_a_user_is_an_address_of_this_network(user: object) -> None:
-    line = Line()
-    assert line.refuses("mining.authorize", user) == 24
-    assert line.refuses("mining.authorize") == 24
-    assert line.registry.workers == []
+def test_user_must_be_an_address_of_this_network(user: object) -> None:
+    miner = MinerHarness()
+    assert miner.refuses("mining.authorize", user) == 24
+    assert miner.refuses("mining.authorize") == 24
+    assert miner.registry.workers == []
 
 
-def test_a_connection_can_have_several_workers_of_one_address() -> None:
-    line = ready()
-    assert line.call("mining.authorize", f"{MINER}.two") is True
-    assert line.refuses("mining.authorize", OTHER) == 24
-    line.submit(line.client.search())
-    line.submit(line.client.search(), user=f"{MINER}.two")
-    assert line.refuses_share(line.client.search(), user=f"{MINER}.three") == 24
-    assert {worker.user: worker.tally.accepted for worker in line.registry.workers} == {MINER: 1, f"{MINER}.two": 1}
+def test_connection_can_have_several_workers_of_one_address() -> None:
+    miner = ready()
+    assert miner.call("mining.authorize", f"{MINER}.two") is True
+    assert miner.refuses("mining.authorize", OTHER) == 24
+    miner.submit(miner.client.search())
+    miner.submit(miner.client.search(), user=f"{MINER}.two")
+    assert miner.refuses_share(miner.client.search(), user=f"{MINER}.three") == 24
+    assert {worker.user: worker.tally.accepted for worker in miner.registry.workers} == {MINER: 1, f"{MINER}.two": 1}
     for number in range(MAX_USERS_A_CONNECTION - 2):
-        line.call("mining.authorize", f"{MINER}.{number}")
-    assert line.refuses("mining.authorize", f"{MINER}.toomany") == 24
-    line.session.close()
-    assert {worker.connections for worker in line.registry.workers} == {0}
+        miner.call("mining.authorize", f"{MINER}.{number}")
+    assert miner.refuses("mining.authorize", f"{MINER}.toomany") == 24
+    miner.session.close()
+    assert {worker.connections for worker in miner.registry.workers} == {0}
 
 
-def test_a_farm_behind_one_connection_is_refused_only_where_the_server_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_extra_workers_are_refused_only_when_the_server_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pychain.mining.stratum.server.registry.MAX_WORKERS", 3)
-    line = ready()
-    assert [line.call("mining.authorize", f"{MINER}.{number}") for number in range(2)] == [True, True]
-    assert line.refuses("mining.authorize", f"{MINER}.2") == 24
-    other = Line(line.workbook)
-    other.registry = other.session._registry = line.registry
+    miner = ready()
+    assert [miner.call("mining.authorize", f"{MINER}.{number}") for number in range(2)] == [True, True]
+    assert miner.refuses("mining.authorize", f"{MINER}.2") == 24
+    other = MinerHarness(miner.jobs)
+    other.registry = other.session._registry = miner.registry
     other.log_in()
-    assert other.refuses("mining.authorize", f"{MINER}.3") == 24, "everybody has the first worker"
-    line.session.close()
+    assert other.refuses("mining.authorize", f"{MINER}.3") == 24, "only a connection's first worker is always admitted"
+    miner.session.close()
     assert other.call("mining.authorize", f"{MINER}.3") is True
 
 
-def test_spaces_around_a_user_name_mean_nothing() -> None:
-    line = Line()
-    line.workbook.set_template(template())
-    line.client.subscribed(line.call("mining.subscribe"))
-    assert line.call("mining.authorize", f" {MINER}.rig\n", f"x d={EASY}") is True
-    assert line.submit(line.client.search(), user=f"{MINER}.rig ") is True
-    assert [worker.user for worker in line.registry.workers] == [f"{MINER}.rig"]
+def test_whitespace_around_a_user_name_is_ignored() -> None:
+    miner = MinerHarness()
+    miner.jobs.set_template(template())
+    miner.client.subscribed(miner.call("mining.subscribe"))
+    assert miner.call("mining.authorize", f" {MINER}.rig\n", f"x d={EASY}") is True
+    assert miner.submit(miner.client.search(), user=f"{MINER}.rig ") is True
+    assert [worker.user for worker in miner.registry.workers] == [f"{MINER}.rig"]
 
 
 @pytest.mark.parametrize("agent", ["ckpool/0.9.9", "NiceHash/1.0.0", "stratum-proxy/0.8.1", "Stratum Proxy"])
-def test_a_proxy_gets_room_for_its_own_miners(agent: str) -> None:
-    line = Line()
-    line.workbook.set_template(template(bits=bits_from_target(2**252)))
-    assert line.call("mining.subscribe", "minerd/2.5.1")[2] == 4
-    line.call("mining.authorize", MINER, f"d={EASY}")
-    line.client.subscribed(line.call("mining.subscribe", agent))
-    assert line.client.extranonce2_size == 8
-    assert line.submit(line.client.search(target=2**252)) is True
-    [solved] = line.solved
+def test_proxy_gets_a_larger_extra_nonce(agent: str) -> None:
+    miner = MinerHarness()
+    miner.jobs.set_template(template(bits=bits_from_target(2**252)))
+    assert miner.call("mining.subscribe", "minerd/2.5.1")[2] == 4
+    miner.call("mining.authorize", MINER, f"d={EASY}")
+    miner.client.subscribed(miner.call("mining.subscribe", agent))
+    assert miner.client.extranonce2_size == 8
+    assert miner.submit(miner.client.search(target=2**252)) is True
+    [solved] = miner.solved
     check_block(SPEC, verify_block(SPEC, solved.block.raw))
 
 
-def test_a_connection_that_does_not_log_in_is_closed() -> None:
-    line = Line()
-    line.call("mining.subscribe")
-    assert line.carry(line.session.tick(Now(NS + LOGIN_TIMEOUT_NS - 1, 0))) == []
-    assert [message["method"] for message in line.carry(line.session.tick(Now(NS + LOGIN_TIMEOUT_NS, 0)))] == [
+def test_connection_without_login_times_out() -> None:
+    miner = MinerHarness()
+    miner.call("mining.subscribe")
+    assert miner.perform(miner.session.tick(Now(NS + LOGIN_TIMEOUT_NS - 1, 0))) == []
+    assert [message["method"] for message in miner.perform(miner.session.tick(Now(NS + LOGIN_TIMEOUT_NS, 0)))] == [
         "client.show_message"
     ]
-    assert len(line.ended) == 1
-    assert line.say(b'{"id":1,"method":"mining.subscribe","params":[]}') == [], "and not listened to any more"
+    assert len(miner.ended) == 1
+    assert miner.send_line(b'{"id":1,"method":"mining.subscribe","params":[]}') == [], (
+        "and further messages are ignored"
+    )
 
 
 # --- jobs
 
 
-def test_a_job_s_coinbase_is_ours_and_pays_the_user() -> None:
-    line = ready(made=template(transfers=3))
-    work = line.client.work
+def test_job_coinbase_is_valid_and_pays_the_user() -> None:
+    miner = ready(made=template(transfers=3))
+    work = miner.client.work
     assert work is not None
     assert len(work.branch) == 2
     coinbase = decode_transaction(work.coinbase(b"\x01\x02\x03\x04", b"\x05\x06\x07\x08"))
@@ -264,11 +266,11 @@ def test_a_job_s_coinbase_is_ours_and_pays_the_user() -> None:
     assert coinbase.extra[:8] == bytes([1, 2, 3, 4, 5, 6, 7, 8])
 
 
-def test_a_solution_is_a_complete_block_and_is_submitted_before_its_answer() -> None:
-    line = ready(made=template(bits=bits_from_target(2**250), transfers=5))
-    found = line.client.search(target=2**250)
-    assert line.submit(found) is True
-    [solved] = line.solved
+def test_solution_is_a_valid_block_submitted_before_its_answer() -> None:
+    miner = ready(made=template(bits=bits_from_target(2**250), transfers=5))
+    found = miner.client.search(target=2**250)
+    assert miner.submit(found) is True
+    [solved] = miner.solved
     assert solved.block.hash == found.hash
     assert json.loads(solved.answer)["result"] is True
     block = verify_block(SPEC, solved.block.raw)
@@ -276,157 +278,157 @@ def test_a_solution_is_a_complete_block_and_is_submitted_before_its_answer() -> 
     assert len(block.transactions) == 6
 
 
-def test_a_block_on_the_last_tip_is_submitted_though_its_share_is_stale() -> None:
-    """It may still win the race."""
-    line = ready(made=template(bits=bits_from_target(2**252)))
-    late, later = line.client.search(target=2**252), line.client.search(target=2**252)
-    line.renew(template(parent=b"\x22" * 32))
-    assert line.refuses_share(late) == 21
-    [solved] = line.solved
+def test_block_on_the_previous_tip_is_submitted_although_stale() -> None:
+    """The block may still win the race."""
+    miner = ready(made=template(bits=bits_from_target(2**252)))
+    late, later = miner.client.search(target=2**252), miner.client.search(target=2**252)
+    miner.renew(template(parent=b"\x22" * 32))
+    assert miner.refuses_share(late) == 21
+    [solved] = miner.solved
     assert (solved.block.hash, json.loads(solved.answer)["error"][0]) == (late.hash, 21)
-    assert line.refuses_share(later) == 21
-    assert len(line.solved) == 1, "a second one on that parent cannot win"
+    assert miner.refuses_share(later) == 21
+    assert len(miner.solved) == 1, "a second one on that parent cannot win"
 
 
-def test_of_blocks_on_one_parent_the_first_is_submitted_until_it_is_refused_or_undone() -> None:
-    line = ready(made=template(bits=bits_from_target(2**252)))
+def test_only_one_block_per_parent_is_submitted_unless_refused_or_reorganised() -> None:
+    miner = ready(made=template(bits=bits_from_target(2**252)))
 
     def found() -> int:
-        assert line.submit(line.client.search(target=2**252)) is True
-        return len(line.solved)
+        assert miner.submit(miner.client.search(target=2**252)) is True
+        return len(miner.solved)
 
     assert [found(), found()] == [1, 1]
-    line.workbook.cancel_reservation(line.solved[0].block.header.prev_hash)
+    miner.jobs.cancel_reservation(miner.solved[0].block.header.prev_hash)
     assert [found(), found()] == [2, 2]
-    line.renew(template(bits=bits_from_target(2**252), parent=b"\x22" * 32))
+    miner.renew(template(bits=bits_from_target(2**252), parent=b"\x22" * 32))
     assert found() == 3
-    line.renew(template(bits=bits_from_target(2**252)))
+    miner.renew(template(bits=bits_from_target(2**252)))
     assert found() == 4
 
 
-def test_a_share_that_is_not_a_block_is_only_counted() -> None:
-    line = ready()
-    found = line.client.search()
-    assert line.submit(found) is True
-    assert line.solved == []
-    assert line.registry.total.accepted == line.session.tally.accepted == 1
-    assert line.registry.total.last_share_s == NOW.wall_s
+def test_share_that_is_not_a_block_is_only_counted() -> None:
+    miner = ready()
+    found = miner.client.search()
+    assert miner.submit(found) is True
+    assert miner.solved == []
+    assert miner.registry.total.accepted == miner.session.tally.accepted == 1
+    assert miner.registry.total.last_share_s == NOW.wall_s
 
 
-def test_a_new_tip_cleans_the_table_and_a_fresh_template_does_not() -> None:
-    line = ready()
-    first = line.client.work
+def test_job_is_clean_after_a_new_tip_but_not_a_refresh() -> None:
+    miner = ready()
+    first = miner.client.work
     assert first is not None
     assert first.clean
-    kept = line.client.search()
-    line.renew(template(transfers=1))
-    second = line.client.work
+    kept = miner.client.search()
+    miner.renew(template(transfers=1))
+    second = miner.client.work
     assert second is not None
     assert not second.clean
     assert second.job_id != first.job_id
-    assert line.submit(kept) is True, "its parent is still the tip"
-    late = line.client.search()
-    line.renew(template(parent=b"\x22" * 32))
-    assert line.client.work is not None
-    assert line.client.work.clean
-    assert line.refuses_share(late) == 21
-    assert line.refuses_share(kept) == 22, "it came before, which says more"
+    assert miner.submit(kept) is True, "its parent is still the tip"
+    late = miner.client.search()
+    miner.renew(template(parent=b"\x22" * 32))
+    assert miner.client.work is not None
+    assert miner.client.work.clean
+    assert miner.refuses_share(late) == 21
+    assert miner.refuses_share(kept) == 22, "duplicate is the more specific error"
 
 
-def test_a_share_on_an_old_tip_is_stale_before_the_new_job_is_sent() -> None:
-    line = ready()
-    found = line.client.search()
-    line.workbook.set_template(template(parent=b"\x22" * 32))
-    assert line.refuses_share(found) == 21
-    line.workbook.set_template(None)
-    assert line.refuses_share(found) == 21
+def test_share_on_an_old_tip_is_stale_before_the_new_job() -> None:
+    miner = ready()
+    found = miner.client.search()
+    miner.jobs.set_template(template(parent=b"\x22" * 32))
+    assert miner.refuses_share(found) == 21
+    miner.jobs.set_template(None)
+    assert miner.refuses_share(found) == 21
 
 
-def test_jobs_are_dropped_in_order() -> None:
-    line = ready()
-    first = line.client.search()
+def test_oldest_job_is_dropped_first() -> None:
+    miner = ready()
+    first = miner.client.search()
     for _ in range(MAX_SENT_JOBS - 1):
-        line.renew(template())
-    assert line.submit(first) is True
-    line.renew(template())
-    assert line.refuses_share(first) == 21
-    ids = [params[0] for method, params in line.client.told if method == "mining.notify"]
+        miner.renew(template())
+    assert miner.submit(first) is True
+    miner.renew(template())
+    assert miner.refuses_share(first) == 21
+    ids = [params[0] for method, params in miner.client.told if method == "mining.notify"]
     assert len(set(ids)) == len(ids) == MAX_SENT_JOBS + 1
     assert all(int(job_id, 16) > 0 for job_id in ids)
 
 
-def test_two_connections_never_hash_the_same_header() -> None:
-    book = JobCache(SeededEntropy(1, "stratum"))
-    book.set_template(template())
+def test_connections_never_get_the_same_header() -> None:
+    cache = JobCache(SeededEntropy(1, "stratum"))
+    cache.set_template(template())
     headers = set()
     for number in range(1, 4):
-        line = Line(book, extranonce1=number.to_bytes(4, "big")).log_in()
-        work = line.client.work
+        miner = MinerHarness(cache, extranonce1=number.to_bytes(4, "big")).log_in()
+        work = miner.client.work
         assert work is not None
-        headers.add(work.header(line.client.extranonce1, bytes(4), work.time, 0, work.version))
-    book.set_template(template())  # the same template again
-    again = Line(book, extranonce1=(1).to_bytes(4, "big")).log_in()
+        headers.add(work.header(miner.client.extranonce1, bytes(4), work.time, 0, work.version))
+    cache.set_template(template())  # the same template again
+    again = MinerHarness(cache, extranonce1=(1).to_bytes(4, "big")).log_in()
     assert again.client.work is not None
     headers.add(again.client.work.header(again.client.extranonce1, bytes(4), again.client.work.time, 0, 1))
     assert len(headers) == 4
 
 
-def test_while_there_is_no_template_a_miner_waits() -> None:
-    line = Line().log_in()
-    assert line.client.work is None
-    line.renew(template())
-    assert line.client.work is not None
+def test_miner_gets_work_once_a_template_exists() -> None:
+    miner = MinerHarness().log_in()
+    assert miner.client.work is None
+    miner.renew(template())
+    assert miner.client.work is not None
 
 
 # --- shares
 
 
-def test_a_share_counts_once() -> None:
-    line = ready()
-    found = line.client.search()
-    assert line.submit(found) is True
-    assert line.refuses_share(found) == 22
-    assert line.registry.total.accepted == 1
+def test_duplicate_share_is_refused() -> None:
+    miner = ready()
+    found = miner.client.search()
+    assert miner.submit(found) is True
+    assert miner.refuses_share(found) == 22
+    assert miner.registry.total.accepted == 1
 
 
-def test_a_miner_that_starts_every_job_at_zero_never_repeats_a_share() -> None:
-    """Its job after a change of difficulty has other headers, though it is of the same template."""
-    line = ready(password="x")
+def test_difficulty_change_gives_a_job_with_new_headers() -> None:
+    """A miner that starts every job at nonce zero would otherwise repeat its shares."""
+    miner = ready(password="x")
     roots = set()
     for exponent in range(20, 25):
-        line.call("mining.suggest_difficulty", 2.0**-exponent)
-        work = line.client.work
+        miner.call("mining.suggest_difficulty", 2.0**-exponent)
+        work = miner.client.work
         assert work is not None
         assert not work.clean
-        roots.add(work.coinbase(line.client.extranonce1, bytes(4)))
+        roots.add(work.coinbase(miner.client.extranonce1, bytes(4)))
     assert len(roots) == 5
 
 
 @pytest.mark.parametrize("spelling", [str.upper, lambda text: text.lstrip("0") or "0"])
-def test_numbers_count_however_they_are_written(spelling: Callable[[str], str]) -> None:
-    line = ready()
-    job_id, extranonce2, time, nonce = line.client.search().params
-    assert line.call("mining.submit", MINER, job_id, extranonce2.upper(), spelling(time), spelling(nonce)) is True
-    assert line.refuses("mining.submit", MINER, job_id, extranonce2, time, nonce, "0") == 22
+def test_hex_numbers_are_accepted_in_any_case_and_padding(spelling: Callable[[str], str]) -> None:
+    miner = ready()
+    job_id, extranonce2, time, nonce = miner.client.search().params
+    assert miner.call("mining.submit", MINER, job_id, extranonce2.upper(), spelling(time), spelling(nonce)) is True
+    assert miner.refuses("mining.submit", MINER, job_id, extranonce2, time, nonce, "0") == 22
 
 
-def test_a_share_that_is_too_easy_does_not_count() -> None:
-    line = ready()
-    work = line.client.work
+def test_low_difficulty_share_is_refused() -> None:
+    miner = ready()
+    work = miner.client.work
     assert work is not None
-    found = line.client.search(target=2**256, above=int(2**224 / EASY))
-    assert [line.refuses_share(found), line.refuses_share(found)] == [23, 23]
+    found = miner.client.search(target=2**256, above=int(2**224 / EASY))
+    assert [miner.refuses_share(found), miner.refuses_share(found)] == [23, 23]
 
 
-def test_a_share_by_the_rounded_difficulty_1_counts() -> None:
-    """2^224 / d, and not 0xFFFF * 2^208 / d: some miners search for that."""
-    line = ready(password=f"d={2.0**-31}")
-    found = line.client.search(target=2**255, above=line.client.work.share_target if line.client.work else 0)
-    assert line.submit(found) is True
+def test_share_for_the_rounded_difficulty_1_target_is_accepted() -> None:
+    """Some miners search for the target 2^224 / d instead of 0xFFFF * 2^208 / d."""
+    miner = ready(password=f"d={2.0**-31}")
+    found = miner.client.search(target=2**255, above=miner.client.work.share_target if miner.client.work else 0)
+    assert miner.submit(found) is True
 
 
 @pytest.mark.parametrize(
-    ("place", "value"),
+    ("index", "value"),
     [
         (1, "zz"),
         (1, "000000"),
@@ -443,18 +445,18 @@ def test_a_share_by_the_rounded_difficulty_1_counts() -> None:
         (2, "ffffffff"),
     ],
 )
-def test_a_share_that_is_malformed_or_out_of_time_is_refused(place: int, value: object) -> None:
-    line = ready()
-    params: list[Any] = list(line.client.search().params)
-    params[place] = value
-    assert line.refuses("mining.submit", MINER, *params) == 20
-    assert line.refuses("mining.submit", MINER, *params[:3]) == 20
-    assert line.refuses("mining.submit", MINER, *params, "00000000", "00000000") == 20
+def test_malformed_or_mistimed_share_is_refused(index: int, value: object) -> None:
+    miner = ready()
+    params: list[Any] = list(miner.client.search().params)
+    params[index] = value
+    assert miner.refuses("mining.submit", MINER, *params) == 20
+    assert miner.refuses("mining.submit", MINER, *params[:3]) == 20
+    assert miner.refuses("mining.submit", MINER, *params, "00000000", "00000000") == 20
 
 
-def test_time_may_be_rolled_as_far_as_blocks_may_be_in_the_future() -> None:
-    line = ready()
-    work = line.client.work
+def test_time_may_be_rolled_within_the_consensus_limits() -> None:
+    miner = ready()
+    work = miner.client.work
     assert work is not None
     for time, code in [
         (NOW.wall_s + SPEC.max_future_s, None),
@@ -462,18 +464,18 @@ def test_time_may_be_rolled_as_far_as_blocks_may_be_in_the_future() -> None:
         (GENESIS_TIME + 1, None),
         (GENESIS_TIME, 20),
     ]:
-        line.client.work = replace(work, time=time)
-        found = line.client.search()
-        assert (line.refuses_share(found) if code else line.submit(found)) == (code or True)
+        miner.client.work = replace(work, time=time)
+        found = miner.client.search()
+        assert (miner.refuses_share(found) if code else miner.submit(found)) == (code or True)
 
 
 # --- versions (BIP 310)
 
 
 def test_versions_are_rolled_inside_the_agreed_mask() -> None:
-    line = Line()
-    line.workbook.set_template(template(bits=bits_from_target(2**252)))
-    granted = line.call(
+    miner = MinerHarness()
+    miner.jobs.set_template(template(bits=bits_from_target(2**252)))
+    granted = miner.call(
         "mining.configure",
         ["version-rolling", "subscribe-extranonce", "info", "a-novelty"],
         {"version-rolling.mask": "00fff000", "version-rolling.min-bit-count": 2},
@@ -485,173 +487,173 @@ def test_versions_are_rolled_inside_the_agreed_mask() -> None:
         "info": False,
         "a-novelty": False,
     }
-    line.log_in(password=f"d={EASY}")
-    line.client.mask = 0x00FFE000
-    assert line.submit(line.client.search(rolled=0x00A00000, target=2**252)) is True
-    assert line.solved[0].block.header.version == 0x00A00001
-    assert line.submit(line.client.search()) is True, "the sixth parameter may be missing"
-    assert line.refuses_share(line.client.search(rolled=0x01000000)) == 20
-    assert line.refuses_share(line.client.search(rolled=0x00000001)) == 20
+    miner.log_in(password=f"d={EASY}")
+    miner.client.mask = 0x00FFE000
+    assert miner.submit(miner.client.search(rolled=0x00A00000, target=2**252)) is True
+    assert miner.solved[0].block.header.version == 0x00A00001
+    assert miner.submit(miner.client.search()) is True, "the sixth parameter may be missing"
+    assert miner.refuses_share(miner.client.search(rolled=0x01000000)) == 20
+    assert miner.refuses_share(miner.client.search(rolled=0x00000001)) == 20
 
 
-def test_without_an_agreement_no_bit_may_be_rolled() -> None:
-    line = ready()
-    line.client.mask = 0x1FFFE000
-    assert line.refuses_share(line.client.search(rolled=0x2000)) == 20
+def test_version_rolling_is_refused_without_an_agreed_mask() -> None:
+    miner = ready()
+    miner.client.mask = 0x1FFFE000
+    assert miner.refuses_share(miner.client.search(rolled=0x2000)) == 20
     for mask in ("00000fff", "no mask", 5):
-        granted = line.call("mining.configure", ["version-rolling"], {"version-rolling.mask": mask})
+        granted = miner.call("mining.configure", ["version-rolling"], {"version-rolling.mask": mask})
         assert granted["version-rolling"] is False
-    assert line.call("mining.configure") == {}
-    assert line.call("mining.configure", "version-rolling", 5) == {}
+    assert miner.call("mining.configure") == {}
+    assert miner.call("mining.configure", "version-rolling", 5) == {}
 
 
 # --- difficulty
 
 
-def test_a_share_is_never_harder_than_a_block() -> None:
-    line = ready(password="x", made=template(bits=bits_from_target(2**239)))
-    work = line.client.work
+def test_share_is_never_harder_than_a_block() -> None:
+    miner = ready(password="x", made=template(bits=bits_from_target(2**239)))
+    work = miner.client.work
     assert work is not None
     assert work.difficulty < START_DIFFICULTY
     assert work.network_target <= work.share_target <= work.network_target * 1.001
-    line.renew(template(bits=bits_from_target(2**240)))
-    assert line.client.work is not None
-    assert line.client.work.difficulty == pytest.approx(work.difficulty / 2)
+    miner.renew(template(bits=bits_from_target(2**240)))
+    assert miner.client.work is not None
+    assert miner.client.work.difficulty == pytest.approx(work.difficulty / 2)
 
 
-def test_a_miner_need_not_send_every_hash_where_each_is_a_block() -> None:
-    line = ready(password="x", made=template(bits=0x207FFFFF))
-    assert line.client.difficulty == START_DIFFICULTY / BUSY_FACTOR
-    block = line.client.search(target=2**254, above=2**253)
-    assert line.submit(block) is True, "but a block counts"
-    assert [solved.block.hash for solved in line.solved] == [block.hash]
+def test_share_difficulty_has_a_floor_when_blocks_are_trivial() -> None:
+    miner = ready(password="x", made=template(bits=0x207FFFFF))
+    assert miner.client.difficulty == START_DIFFICULTY / BUSY_FACTOR
+    block = miner.client.search(target=2**254, above=2**253)
+    assert miner.submit(block) is True, "but a block counts"
+    assert [solved.block.hash for solved in miner.solved] == [block.hash]
 
 
 def test_difficulty_is_sent_before_its_job() -> None:
-    line = ready(password="x")
-    assert line.client.difficulty == START_DIFFICULTY
-    line.call("mining.suggest_difficulty", 2.0**-20)
-    assert [method for method, _ in line.client.told[-2:]] == ["mining.set_difficulty", "mining.notify"]
-    assert line.client.work is not None
-    assert (line.client.work.difficulty, line.client.work.clean) == (2.0**-20, False)
-    assert line.refuses("mining.suggest_difficulty", "hard") == 20
-    assert line.refuses("mining.suggest_difficulty") == 20
+    miner = ready(password="x")
+    assert miner.client.difficulty == START_DIFFICULTY
+    miner.call("mining.suggest_difficulty", 2.0**-20)
+    assert [method for method, _ in miner.client.told[-2:]] == ["mining.set_difficulty", "mining.notify"]
+    assert miner.client.work is not None
+    assert (miner.client.work.difficulty, miner.client.work.clean) == (2.0**-20, False)
+    assert miner.refuses("mining.suggest_difficulty", "hard") == 20
+    assert miner.refuses("mining.suggest_difficulty") == 20
 
 
-def test_a_share_counts_by_the_difficulty_of_its_job() -> None:
-    line = ready(password="x")
-    line.call("mining.suggest_difficulty", EASY)
-    easy = line.client.search()
-    line.call("mining.suggest_difficulty", 2.0**-14)
-    assert line.submit(easy) is True
-    hard = line.client.search(target=2**256, above=int(2**224 * 2.0**14))
-    assert line.refuses_share(hard) == 23
+def test_share_is_checked_against_the_difficulty_of_its_job() -> None:
+    miner = ready(password="x")
+    miner.call("mining.suggest_difficulty", EASY)
+    easy = miner.client.search()
+    miner.call("mining.suggest_difficulty", 2.0**-14)
+    assert miner.submit(easy) is True
+    hard = miner.client.search(target=2**256, above=int(2**224 * 2.0**14))
+    assert miner.refuses_share(hard) == 23
 
 
 def test_whole_difficulties_are_written_without_a_fraction() -> None:
-    line = Line()
-    line.workbook.set_template(template(bits=bits_from_target(2**180)))
-    line.log_in(password="d=1024")
-    assert line.client.told[0] == ("mining.set_difficulty", [1024])
-    assert isinstance(line.client.told[0][1][0], int)
+    miner = MinerHarness()
+    miner.jobs.set_template(template(bits=bits_from_target(2**180)))
+    miner.log_in(password="d=1024")
+    assert miner.client.told[0] == ("mining.set_difficulty", [1024])
+    assert isinstance(miner.client.told[0][1][0], int)
 
 
 @pytest.mark.parametrize("password", ["d=0.5", "D=0.5", "x,d=.5", "x d=0.5", "x; diff=0.5;y"])
-def test_a_password_may_choose_the_difficulty(password: str) -> None:
-    line = Line()
-    line.workbook.set_template(template(bits=bits_from_target(2**180)))
-    assert line.log_in(password=password).client.difficulty == 0.5
+def test_password_may_set_the_difficulty(password: str) -> None:
+    miner = MinerHarness()
+    miner.jobs.set_template(template(bits=bits_from_target(2**180)))
+    assert miner.log_in(password=password).client.difficulty == 0.5
 
 
 @pytest.mark.parametrize("password", ["x", "", "d=", "d=0", "d=nan", "d=-5", "x;e=5", "d=1e400", None, 5])
-def test_other_passwords_choose_no_difficulty(password: Any) -> None:
-    line = Line()
-    line.workbook.set_template(template(bits=bits_from_target(2**180)))
-    assert line.log_in(password=password).client.difficulty == START_DIFFICULTY
+def test_other_passwords_keep_the_default_difficulty(password: Any) -> None:
+    miner = MinerHarness()
+    miner.jobs.set_template(template(bits=bits_from_target(2**180)))
+    assert miner.log_in(password=password).client.difficulty == START_DIFFICULTY
 
 
-def test_a_demanded_minimum_is_kept() -> None:
-    line = Line()
-    line.workbook.set_template(template(bits=bits_from_target(2**180)))
-    granted = line.call("mining.configure", ["minimum-difficulty"], {"minimum-difficulty.value": 64})
+def test_configured_minimum_difficulty_is_applied() -> None:
+    miner = MinerHarness()
+    miner.jobs.set_template(template(bits=bits_from_target(2**180)))
+    granted = miner.call("mining.configure", ["minimum-difficulty"], {"minimum-difficulty.value": 64})
     assert granted == {"minimum-difficulty": True}
-    assert line.call("mining.configure", ["minimum-difficulty"], {"minimum-difficulty.value": -1}) == {
+    assert miner.call("mining.configure", ["minimum-difficulty"], {"minimum-difficulty.value": -1}) == {
         "minimum-difficulty": False
     }
-    assert line.log_in().client.difficulty == 64
-    assert line.call("mining.configure", ["minimum-difficulty"], {"minimum-difficulty.value": 0}) == {
+    assert miner.log_in().client.difficulty == 64
+    assert miner.call("mining.configure", ["minimum-difficulty"], {"minimum-difficulty.value": 0}) == {
         "minimum-difficulty": True
     }
-    line.call("mining.suggest_difficulty", 0.5)
-    assert line.client.difficulty == 0.5, "0 is for none"
+    miner.call("mining.suggest_difficulty", 0.5)
+    assert miner.client.difficulty == 0.5, "0 means no minimum"
 
 
-def test_a_miner_gets_what_it_has_set_also_where_blocks_are_easier() -> None:
+def test_requested_difficulty_applies_even_if_blocks_are_easier() -> None:
     easiest = template(bits=0x207FFFFF)
     assert ready(password="d=2048", made=easiest).client.difficulty == 2048
-    line = Line()
-    line.workbook.set_template(easiest)
-    line.call("mining.configure", ["minimum-difficulty"], {"minimum-difficulty.value": 2048})
-    assert line.log_in().client.difficulty == 2048
+    miner = MinerHarness()
+    miner.jobs.set_template(easiest)
+    miner.call("mining.configure", ["minimum-difficulty"], {"minimum-difficulty.value": 2048})
+    assert miner.log_in().client.difficulty == 2048
 
 
 def test_idle_miners_get_an_easier_job() -> None:
-    line = ready(password="x")
+    miner = ready(password="x")
     later = Now(NS + RETARGET_WINDOW_S * NS, NOW.wall_s + RETARGET_WINDOW_S)
-    before = line.client.work
-    line.carry(line.session.tick(later))
-    assert line.client.difficulty < START_DIFFICULTY
-    assert line.client.work is not before
+    before = miner.client.work
+    miner.perform(miner.session.tick(later))
+    assert miner.client.difficulty < START_DIFFICULTY
+    assert miner.client.work is not before
 
 
 # --- invalid input
 
 
-def test_some_garbage_is_tolerated() -> None:
-    line = ready()
+def test_garbage_is_tolerated_up_to_the_fault_limit() -> None:
+    miner = ready()
     for _ in range(MAX_FAULTS - 1):
-        assert line.say(b"GET / HTTP/1.1") == []
-    assert line.ended == []
-    line.say(b"{}}")
-    assert len(line.ended) == 1
-    assert line.session.receive(b'{"id":1,"method":"mining.subscribe","params":[]}', NOW) == []
+        assert miner.send_line(b"GET / HTTP/1.1") == []
+    assert miner.ended == []
+    miner.send_line(b"{}}")
+    assert len(miner.ended) == 1
+    assert miner.session.receive(b'{"id":1,"method":"mining.subscribe","params":[]}', NOW) == []
 
 
-def test_unknown_methods_are_answered_for_days() -> None:
+def test_unknown_methods_never_close_the_connection() -> None:
     """Some miners ask for the transactions of every job."""
-    line = ready()
+    miner = ready()
     for _ in range(10 * MAX_FAULTS):
-        assert line.refuses("mining.get_transactions", "1") == 20
-    assert line.submit(line.client.search()) is True
+        assert miner.refuses("mining.get_transactions", "1") == 20
+    assert miner.submit(miner.client.search()) is True
 
 
-def test_parameters_by_name_are_refused_in_words() -> None:
-    [answer] = Line().say(b'{"id":3,"method":"mining.subscribe","params":{"agent":"x"}}')
+def test_named_parameters_are_refused_with_a_reason() -> None:
+    [answer] = MinerHarness().send_line(b'{"id":3,"method":"mining.subscribe","params":{"agent":"x"}}')
     assert (answer["id"], answer["error"][:2]) == (3, [20, "the parameters must be a list"])
 
 
-def test_shares_that_could_never_count_end_the_connection() -> None:
-    line = ready()
-    easy = line.client.search(target=2**256, above=int(2**224 / EASY))
+def test_consecutive_invalid_shares_close_the_connection() -> None:
+    miner = ready()
+    easy = miner.client.search(target=2**256, above=int(2**224 / EASY))
     for _ in range(MAX_BAD_SHARES - 1):
-        assert line.refuses_share(easy) == 23
-    assert line.submit(line.client.search()) is True
+        assert miner.refuses_share(easy) == 23
+    assert miner.submit(miner.client.search()) is True
     for _ in range(2 * MAX_BAD_SHARES):
-        assert line.refuses("mining.submit", MINER, "0", "00000000", "00000000", "00000000") == 21
+        assert miner.refuses("mining.submit", MINER, "0", "00000000", "00000000", "00000000") == 21
     for _ in range(MAX_BAD_SHARES):
-        assert line.ended == []
-        assert line.refuses_share(easy) == 23
-    assert len(line.ended) == 1
+        assert miner.ended == []
+        assert miner.refuses_share(easy) == 23
+    assert len(miner.ended) == 1
 
 
-def test_notifications_are_served_and_not_answered() -> None:
-    line = Line()
-    line.workbook.set_template(template())
-    assert line.say(b'{"id":null,"method":"mining.subscribe","params":[]}') == []
-    assert line.say(b'{"method":"nothing"}') == []
-    assert line.say(b'{"id":5,"result":true,"error":null}') == []
-    told = line.say(json.dumps({"method": "mining.authorize", "params": [MINER]}).encode())
-    assert [message["method"] for message in told] == ["mining.set_difficulty", "mining.notify"]
+def test_notifications_are_handled_but_not_answered() -> None:
+    miner = MinerHarness()
+    miner.jobs.set_template(template())
+    assert miner.send_line(b'{"id":null,"method":"mining.subscribe","params":[]}') == []
+    assert miner.send_line(b'{"method":"nothing"}') == []
+    assert miner.send_line(b'{"id":5,"result":true,"error":null}') == []
+    messages = miner.send_line(json.dumps({"method": "mining.authorize", "params": [MINER]}).encode())
+    assert [message["method"] for message in messages] == ["mining.set_difficulty", "mining.notify"]
 
 
 json_values = st.recursive(
@@ -680,10 +682,10 @@ calls = st.builds(
 
 @settings(max_examples=examples(100), deadline=None)
 @given(st.lists(calls | st.binary(max_size=60), max_size=12), st.booleans())
-def test_for_any_input_every_answer_is_a_message_and_the_session_survives(lines: list[bytes], logged_in: bool) -> None:
-    line = ready() if logged_in else Line()
+def test_arbitrary_input_gets_only_well_formed_answers(lines: list[bytes], logged_in: bool) -> None:
+    miner = ready() if logged_in else MinerHarness()
     for each in lines:
-        for message in line.say(each):
+        for message in miner.send_line(each):
             assert "method" in message or set(message) == {"id", "result", "error"}
-    assert line.solved == []
-    assert line.registry.total.accepted == 0
+    assert miner.solved == []
+    assert miner.registry.total.accepted == 0

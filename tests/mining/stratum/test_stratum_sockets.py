@@ -1,4 +1,4 @@
-"""The server's sockets in one process with the test: supply of jobs, slots, rates, and a node that refuses."""
+"""Tests of the server on real sockets, in the test's process: jobs, slots, rate limits, and a node that refuses."""
 
 from __future__ import annotations
 
@@ -36,8 +36,8 @@ MINER = encode_address(SPEC.hrp, dev_key(1).public_key)
 EASY_BITS = 0x207FFFFF
 
 
-class Backing:
-    """The server's requests to a node: templates and blocks."""
+class FakeNode:
+    """A fake node behind the server, which serves templates and receives blocks."""
 
     def __init__(self, room: int = 100) -> None:
         self.made = template(bits=EASY_BITS)
@@ -109,11 +109,11 @@ class Client:
 
 
 @asynccontextmanager
-async def serving(backing: Backing) -> AsyncIterator[Callable[[], Coroutine[Any, Any, Client]]]:
+async def serving(node: FakeNode) -> AsyncIterator[Callable[[], Coroutine[Any, Any, Client]]]:
     """A server on a free port of loopback; yields a function that connects to it."""
     [listener] = bind_listeners(("127.0.0.1",), 0)
     host, port = listener.getsockname()
-    await backing.server.start(listener)
+    await node.server.start(listener)
     writers: list[asyncio.StreamWriter] = []
 
     async def connect() -> Client:
@@ -126,22 +126,22 @@ async def serving(backing: Backing) -> AsyncIterator[Callable[[], Coroutine[Any,
     finally:
         for writer in writers:
             writer.close()
-        await backing.server.close()
+        await node.server.close()
 
 
-def test_a_job_comes_with_every_tip_and_from_time_to_time(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_job_is_sent_for_each_tip_and_periodically(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
     async def check() -> None:
-        backing = Backing()
-        async with serving(backing) as connect:
+        node = FakeNode()
+        async with serving(node) as connect:
             miner = await (await connect()).log_in()
             first = await miner.work()
             assert first.clean
-            backing.move_tip(b"\x33" * 32)
+            node.move_tip(b"\x33" * 32)
             second = await miner.work(after=first)
             assert second.clean
             assert second.prev_hash == b"\x33" * 32
             monkeypatch.setattr(server_module, "REFRESH_S", 0.01)
-            backing.move_tip(b"\x44" * 32)  # from here on a template is urgent
+            node.move_tip(b"\x44" * 32)  # from here on, templates are refreshed quickly
             third = await miner.work(after=second)
             fourth = await miner.work(after=third)
             assert not fourth.clean
@@ -150,109 +150,111 @@ def test_a_job_comes_with_every_tip_and_from_time_to_time(run: Run[None], monkey
     run(check())
 
 
-def test_the_node_gets_no_requests_while_nobody_mines(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_node_gets_no_requests_while_nobody_mines(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server_module, "POLL_S", 0.001)
     monkeypatch.setattr(server_module, "REFRESH_S", 0.001)
 
     async def check() -> None:
-        backing = Backing()
-        async with serving(backing) as connect:
+        node = FakeNode()
+        async with serving(node) as connect:
             idle = await connect()
             await idle.call("mining.subscribe")
-            backing.move_tip(b"\x33" * 32)
+            node.move_tip(b"\x33" * 32)
             await asyncio.sleep(0.05)
-            assert backing.templates == 0
+            assert node.templates == 0
             miner = await (await connect()).log_in()
             await miner.work()
-            assert backing.templates > 0
+            assert node.templates > 0
 
     run(check())
 
 
 @pytest.mark.parametrize("ahead", [False, True], ids=["syncing", "the chain is ahead of the clock"])
-def test_no_work_is_sent_until_it_is_useful(run: Run[None], monkeypatch: pytest.MonkeyPatch, ahead: bool) -> None:
+def test_work_is_withheld_while_the_node_cannot_mine(
+    run: Run[None], monkeypatch: pytest.MonkeyPatch, ahead: bool
+) -> None:
     monkeypatch.setattr(server_module, "POLL_S", 0.01)
 
     async def check() -> None:
-        backing = Backing()
-        good = backing.made
-        backing.behind = not ahead
+        node = FakeNode()
+        good = node.made
+        node.behind = not ahead
         if ahead:
-            backing.refusal = Refused("time-too-new", "the clock is behind the chain")
-        async with serving(backing) as connect:
+            node.refusal = Refused("time-too-new", "the clock is behind the chain")
+        async with serving(node) as connect:
             miner = await (await connect()).log_in()
             await asyncio.sleep(0.05)
             assert await miner.call("mining.extranonce.subscribe") is True
             assert miner.client.work is None
-            backing.behind, backing.refusal = False, None
+            node.behind, node.refusal = False, None
             assert (await miner.work()).prev_hash == good.prev_hash
 
     run(check())
 
 
-def test_a_block_is_submitted_and_the_next_job_comes_before_its_answer(run: Run[None]) -> None:
+def test_block_is_submitted_and_the_next_job_precedes_its_answer(run: Run[None]) -> None:
     async def check() -> None:
-        backing = Backing()
-        async with serving(backing) as connect:
+        node = FakeNode()
+        async with serving(node) as connect:
             miner = await (await connect()).log_in()
             work = await miner.work()
             found = miner.client.search()
             call_id, line = miner.client.request("mining.submit", MINER, *found.params)
             miner.writer.write(line)
-            backing_moved = asyncio.get_running_loop().call_later(0.02, backing.move_tip, found.hash)
+            tip_timer = asyncio.get_running_loop().call_later(0.02, node.move_tip, found.hash)
             while (message := miner.client.take(await miner.reader.readuntil()))["id"] != call_id:
                 assert message["id"] is None
             assert message["result"] is True
             assert miner.client.work is not None
             assert miner.client.work.prev_hash == found.hash
-            assert [raw[:80] for raw in backing.submitted] == [
+            assert [raw[:80] for raw in node.submitted] == [
                 work.header(miner.client.extranonce1, bytes(4), work.time, int(found.params[3], 16), work.version)
             ]
-            assert backing.info().shares.blocks == 1
-            backing_moved.cancel()
+            assert node.info().shares.blocks == 1
+            tip_timer.cancel()
 
     run(check())
 
 
-def test_a_block_that_the_node_refuses_is_still_a_share(run: Run[None]) -> None:
+def test_block_that_the_node_refuses_is_still_a_share(run: Run[None]) -> None:
     async def check() -> None:
-        backing = Backing()
-        backing.verdict = "inconclusive"
-        async with serving(backing) as connect:
+        node = FakeNode()
+        node.verdict = "inconclusive"
+        async with serving(node) as connect:
             miner = await (await connect()).log_in()
             await miner.work()
             assert await miner.call("mining.submit", MINER, *miner.client.search().params) is True
-            info = backing.info()
+            info = node.info()
             assert (info.shares.accepted, info.shares.blocks) == (1, 0)
             [connection] = info.connections
             assert (connection.users, connection.ready, connection.shares.accepted) == ([MINER], True, 1)
             [worker] = info.workers
             assert worker.connections == 1
             assert worker.shares.hashespersec == info.shares.hashespersec > 0
-        assert [worker.connections for worker in backing.info().workers] == [0]
+        assert [worker.connections for worker in node.info().workers] == [0]
 
     run(check())
 
 
-def test_the_server_survives_a_stopped_node(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_server_survives_a_stopped_node(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server_module, "POLL_S", 0.01)
 
     async def check() -> None:
-        backing = Backing()
-        async with serving(backing) as connect:
+        node = FakeNode()
+        async with serving(node) as connect:
             miner = await (await connect()).log_in()
             await miner.work()
-            backing.ended = True
+            node.ended = True
             found = miner.client.search()
             miner.writer.write(miner.client.request("mining.submit", MINER, *found.params)[1])
-            backing.move_tip(b"\x33" * 32)
+            node.move_tip(b"\x33" * 32)
             await asyncio.sleep(0.05)
             assert await miner.call("mining.extranonce.subscribe") is True
 
     run(check())
 
 
-def test_a_flood_waits_loses_nothing_and_lets_others_through(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_flood_is_throttled_without_loss_and_others_are_served(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server_module, "LOOP_TIME", Rate(tokens=NS // 50, period_ns=NS, burst=1))
     hosts = itertools.count()
     monkeypatch.setattr(connection_module, "subscriber_network", lambda _: str(next(hosts)))  # as if on four machines
@@ -264,7 +266,7 @@ def test_a_flood_waits_loses_nothing_and_lets_others_through(run: Run[None], mon
             assert client.client.take(await client.reader.readuntil())["id"] == call_id
 
     async def check() -> None:
-        async with serving(Backing()) as connect:
+        async with serving(FakeNode()) as connect:
             honest = await connect()
             floods = [asyncio.create_task(flood(await connect())) for _ in range(3)]
             for _ in range(10):
@@ -275,7 +277,7 @@ def test_a_flood_waits_loses_nothing_and_lets_others_through(run: Run[None], mon
     run(check())
 
 
-def test_a_client_that_does_not_read_is_dropped(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_client_that_does_not_read_is_dropped(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server_module, "REFRESH_S", 0.0)
 
     def small_buffers(tcp: socket.socket) -> None:
@@ -284,29 +286,29 @@ def test_a_client_that_does_not_read_is_dropped(run: Run[None], monkeypatch: pyt
     monkeypatch.setattr(connection_module, "_set_options", small_buffers)
 
     async def check() -> None:
-        backing = Backing()
-        async with serving(backing) as connect:
+        node = FakeNode()
+        async with serving(node) as connect:
             reads = await (await connect()).log_in()
-            deaf = socket.socket()
-            deaf.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+            stalled = socket.socket()
+            stalled.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
             try:
-                deaf.connect(reads.writer.get_extra_info("peername"))
+                stalled.connect(reads.writer.get_extra_info("peername"))
                 client = MinerClient()
-                deaf.sendall(client.request("mining.subscribe")[1] + client.request("mining.authorize", MINER)[1])
-                while len(backing.info().connections) < 2:
+                stalled.sendall(client.request("mining.subscribe")[1] + client.request("mining.authorize", MINER)[1])
+                while len(node.info().connections) < 2:
                     await reads.work(after=reads.client.work)
-                while len(backing.info().connections) == 2:
+                while len(node.info().connections) == 2:
                     await reads.work(after=reads.client.work)
             finally:
-                deaf.close()
+                stalled.close()
 
     run(check())
 
 
-def test_when_all_places_are_taken_the_least_useful_connection_leaves(run: Run[None]) -> None:
+def test_full_server_evicts_the_least_useful_connection(run: Run[None]) -> None:
     async def check() -> None:
-        backing = Backing(room=3)
-        async with serving(backing) as connect:
+        node = FakeNode(room=3)
+        async with serving(node) as connect:
             silent = await connect()
             await silent.call("mining.extranonce.subscribe")
             idle, *works = [await (await connect()).log_in() for _ in range(3)]
@@ -319,14 +321,14 @@ def test_when_all_places_are_taken_the_least_useful_connection_leaves(run: Run[N
             await works[-1].work()
             assert await works[-1].call("mining.submit", MINER, *works[-1].client.search().params) is True
             assert await (await connect()).gone(), "all others work"
-            assert len(backing.info().connections) == 3
+            assert len(node.info().connections) == 3
 
     run(check())
 
 
-def test_a_greeting_in_tls_is_hung_up_on_at_once(run: Run[None]) -> None:
+def test_tls_client_hello_is_disconnected_at_once(run: Run[None]) -> None:
     async def check() -> None:
-        async with serving(Backing()) as connect:
+        async with serving(FakeNode()) as connect:
             tls = await connect()
             tls.writer.write(b"\x16\x03\x01\x02\x00\x01")
             assert await tls.reader.read() == b""
@@ -334,12 +336,12 @@ def test_a_greeting_in_tls_is_hung_up_on_at_once(run: Run[None]) -> None:
     run(check())
 
 
-def test_a_connection_without_login_is_closed_in_the_end(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_connection_without_login_is_closed_after_the_timeout(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server_module, "SWEEP_S", 0.01)
     monkeypatch.setattr("pychain.mining.stratum.server.session.LOGIN_TIMEOUT_NS", NS // 20)
 
     async def check() -> None:
-        async with serving(Backing()) as connect:
+        async with serving(FakeNode()) as connect:
             miner = await (await connect()).log_in()
             assert await (await connect()).gone()
             assert await miner.call("mining.extranonce.subscribe") is True

@@ -1,4 +1,4 @@
-"""The controller of difficulty, and the meter of hash rates: pure functions of shares and time."""
+"""Tests of the difficulty controller and the hash rate meter, which are pure functions of shares and time."""
 
 from __future__ import annotations
 
@@ -36,13 +36,15 @@ def mine(
     meter: ShareMeter | None = None,
     least: float = 0,
 ) -> int:
-    """Find shares at random, at a hash rate, for a time; returns their number. `least`: the device reports no easier
-    ones."""
+    """Simulates a miner with this hash rate, and returns its number of shares.
+
+    `least` is the lowest difficulty that the device reports.
+    """
     random, now, next_tick, shares = Random(seed), 0.0, TICK_S, 0
     while now < seconds:
         searched = max(vardiff.difficulty, least)
         now += -math.log(1 - random.unit()) * searched * HASHES_PER_DIFFICULTY / hash_rate
-        if now >= next_tick:  # a search has no memory: it can start again from here
+        if now >= next_tick:  # a search is memoryless, so it can restart here
             now, next_tick = next_tick, next_tick + TICK_S
             vardiff.tick(round(now * NS))
             continue
@@ -55,8 +57,8 @@ def mine(
 
 @settings(max_examples=examples(40), deadline=None)
 @given(st.floats(3.5, 14), st.integers(0, 2**32))
-def test_every_miner_from_a_script_to_a_rack_of_asics_comes_to_its_share_rate(exponent: float, seed: int) -> None:
-    """One in 1,500 is off at the end, after an unlucky window; the median of five miners is not."""
+def test_difficulty_converges_for_any_hash_rate(exponent: float, seed: int) -> None:
+    """One miner in 1,500 is off at the end because of an unlucky window, so the test uses the median of five."""
     hash_rate = 10**exponent
     vardiffs = [VarDiff(0) for _ in range(5)]
     shares = [mine(vardiff, hash_rate, 1200, seed + number) for number, vardiff in enumerate(vardiffs)]
@@ -66,7 +68,7 @@ def test_every_miner_from_a_script_to_a_rack_of_asics_comes_to_its_share_rate(ex
     assert all(math.log2(vardiff.difficulty).is_integer() for vardiff in vardiffs)
 
 
-def test_a_window_without_shares_lowers_the_difficulty_but_not_for_ever() -> None:
+def test_idle_windows_lower_the_difficulty_to_its_minimum() -> None:
     vardiff = VarDiff(0)
     before = vardiff.difficulty
     assert not vardiff.tick(RETARGET_WINDOW_S * NS - 1)
@@ -79,8 +81,8 @@ def test_a_window_without_shares_lowers_the_difficulty_but_not_for_ever() -> Non
 
 @pytest.mark.parametrize("hash_rate", [5e11, 1.2e12])
 @pytest.mark.parametrize("seed", range(5))
-def test_an_asic_that_reports_hard_shares_alone_is_matched_within_minutes(hash_rate: float, seed: int) -> None:
-    """A Bitaxe: its chip reports no hash below difficulty 256, one in two seconds."""
+def test_difficulty_converges_in_minutes_for_an_asic_with_a_floor(hash_rate: float, seed: int) -> None:
+    """A Bitaxe's chip reports no hash below difficulty 256, which is about one share in two seconds."""
     vardiff = VarDiff(0)
     mine(vardiff, hash_rate, 240, seed, least=256)
     ideal = hash_rate * SHARE_PERIOD_S / HASHES_PER_DIFFICULTY
@@ -88,7 +90,7 @@ def test_an_asic_that_reports_hard_shares_alone_is_matched_within_minutes(hash_r
 
 
 @given(st.lists(st.tuples(st.floats(2.0**-32, 2.0**64), st.integers(0, 200 * NS)), max_size=100))
-def test_no_step_is_larger_than_allowed(shares: list[tuple[float, int]]) -> None:
+def test_difficulty_steps_stay_within_their_limits(shares: list[tuple[float, int]]) -> None:
     vardiff, now = VarDiff(0), 0
     for difficulty, later in shares:
         now += later
@@ -99,14 +101,14 @@ def test_no_step_is_larger_than_allowed(shares: list[tuple[float, int]]) -> None
         assert min(MIN_AUTO_DIFFICULTY, before) <= vardiff.difficulty <= MAX_DIFFICULTY
 
 
-def test_shares_in_one_read_raise_it_at_once() -> None:
+def test_burst_of_shares_raises_the_difficulty_at_once() -> None:
     vardiff = VarDiff(0)
     changes = [vardiff.add_share(vardiff.difficulty, vardiff.difficulty, 5) for _ in range(RETARGET_SHARES)]
     assert changes == [False] * (RETARGET_SHARES - 1) + [True]
     assert vardiff.difficulty == START_DIFFICULTY * MAX_RETARGET_FACTOR
 
 
-def test_a_miner_s_requests() -> None:
+def test_suggested_fixed_and_minimum_difficulties_are_respected() -> None:
     suggested, fixed, floored = VarDiff(0), VarDiff(0), VarDiff(0)
     suggested.suggest(0.3, 0)
     assert suggested.difficulty == 0.3
@@ -126,21 +128,21 @@ def test_a_miner_s_requests() -> None:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_the_meter_is_near_the_truth(seed: int) -> None:
+def test_share_meter_approximates_the_true_hash_rate(seed: int) -> None:
     meter = ShareMeter(0)
     mine(VarDiff(0), 1e7, 1000, seed, meter)
     assert meter.rate(1000 * NS) == pytest.approx(1e7, rel=0.6)
     assert meter.rate(4000 * NS) < 1e3
 
 
-def test_a_young_meter_divides_by_its_age_and_an_empty_one_by_nothing() -> None:
+def test_new_meter_averages_over_its_age() -> None:
     meter = ShareMeter(0)
     assert meter.rate(0) == 0
     meter.add(1.0, NS)
     assert meter.rate(10 * NS) == pytest.approx(HASHES_PER_DIFFICULTY / 10, rel=0.03)
 
 
-def test_workers_disconnected_longest_are_dropped_first_and_connected_ones_never() -> None:
+def test_registry_evicts_the_longest_disconnected_workers_first() -> None:
     registry = Registry(0)
     stays = registry.log_in("stays", b"", 0)
     for number in range(2 * MAX_WORKERS):

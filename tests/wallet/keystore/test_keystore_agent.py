@@ -1,4 +1,4 @@
-"""The agent: it signs transfers of its accounts until its time is up, and reveals no key."""
+"""Tests of the signing agent. It signs transfers of its accounts until it times out, and never reveals a key."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ MESSAGE = signing_message(GENESIS, sign_transfer(KEY, GENESIS, 3, PAYMENT).raw[:
 
 @pytest.fixture
 def directory(tmp_path: Path) -> Iterator[Path]:
-    """A directory with a path too long for a socket's address. Its agents are ended."""
+    """Yields a directory whose path is too long for a socket address, and stops its agents afterwards."""
     long = tmp_path / ("x" * 100) / ("y" * 100)
     long.mkdir(parents=True)
     yield long
@@ -42,12 +42,12 @@ def agent(timeout_s: float = 60) -> Agent:
     return Agent({KEY.public_key: KEY}, timeout_s, lambda: None)
 
 
-def asked(server: Agent, request: Request) -> Answer:
+def ask(server: Agent, request: Request) -> Answer:
     return server.answer(msgspec.json.encode(request) + b"\n")
 
 
 def processes_of(directory: Path) -> list[Path]:
-    """Running agents of a directory, found by their command lines, which any user can see."""
+    """Returns a directory's running agents. It finds them by their command lines, which any user can see."""
     found = []
     for process in Path("/proc").glob("[0-9]*"):
         try:
@@ -59,7 +59,7 @@ def processes_of(directory: Path) -> list[Path]:
     return found
 
 
-def test_it_signs_what_the_key_itself_would(directory: Path) -> None:
+def test_agent_signs_exactly_like_the_key(directory: Path) -> None:
     before = time.time()
     until = unlock(directory, "savings", [KEY], 60)
     assert before + 58 < until <= time.time() + 61
@@ -77,7 +77,7 @@ def test_it_signs_what_the_key_itself_would(directory: Path) -> None:
 
 
 @pytest.mark.linux("the list of processes in /proc")
-def test_its_socket_is_for_its_owner_alone_and_no_secret_is_in_the_process_list(directory: Path) -> None:
+def test_agent_socket_is_private_and_its_process_shows_no_key(directory: Path) -> None:
     unlock(directory, "savings", [KEY], 60)
     assert stat.S_IMODE((directory / "savings.agent").stat().st_mode) == 0o600
     [process] = processes_of(directory)
@@ -86,14 +86,14 @@ def test_its_socket_is_for_its_owner_alone_and_no_secret_is_in_the_process_list(
 
 
 @pytest.mark.linux("the list of processes in /proc")
-def test_the_password_is_not_left_in_its_environment(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_agent_environment_has_no_password(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PYCHAIN_PASSWORD", "correct horse")
     unlock(directory, "savings", [KEY], 60)
     [process] = processes_of(directory)
     assert b"correct horse" not in (process / "environ").read_bytes()
 
 
-def test_unlocking_again_takes_the_place_of_the_first(directory: Path) -> None:
+def test_second_unlock_replaces_the_first_agent(directory: Path) -> None:
     unlock(directory, "savings", [KEY], 60)
     until = unlock(directory, "savings", [KEY, OTHER], 600)
     assert unlocked_until(directory, "savings") == until > time.time() + 500
@@ -101,7 +101,7 @@ def test_unlocking_again_takes_the_place_of_the_first(directory: Path) -> None:
 
 
 @pytest.mark.linux("the list of processes in /proc")
-def test_it_ends_by_itself(directory: Path) -> None:
+def test_agent_exits_after_its_timeout(directory: Path) -> None:
     unlock(directory, "savings", [KEY], 1)
     wait_until(lambda: not processes_of(directory))
     assert not (directory / "savings.agent").exists()
@@ -109,7 +109,7 @@ def test_it_ends_by_itself(directory: Path) -> None:
 
 
 @pytest.mark.linux("the list of processes in /proc")
-def test_what_a_dead_one_left_is_nothing(directory: Path) -> None:
+def test_stale_socket_of_a_killed_agent_is_ignored(directory: Path) -> None:
     unlock(directory, "savings", [KEY], 60)
     [process] = processes_of(directory)
     os.kill(int(process.name), 9)
@@ -120,42 +120,42 @@ def test_what_a_dead_one_left_is_nothing(directory: Path) -> None:
 
 
 @pytest.mark.parametrize("timeout_s", [0, -1, MAX_TIMEOUT_S + 1])
-def test_a_time_without_end_is_refused(directory: Path, timeout_s: int) -> None:
+def test_timeout_out_of_range_is_refused(directory: Path, timeout_s: int) -> None:
     with pytest.raises(KeystoreError, match="stays unlocked for 1 to"):
         unlock(directory, "savings", [KEY], timeout_s)
 
 
-# --- what it answers
+# --- requests
 
 
-def test_it_signs_transfers_of_its_own_accounts_alone() -> None:
+def test_agent_signs_only_transfers_of_its_own_accounts() -> None:
     server = agent()
     own = KEY.public_key.hex()
-    assert asked(server, Sign(own, MESSAGE.hex())).signature == KEY.sign(MESSAGE).hex()
+    assert ask(server, Sign(own, MESSAGE.hex())).signature == KEY.sign(MESSAGE).hex()
     for message in (
         b"",
         b"anything",
         MESSAGE[:-1],
         MESSAGE + b"\0",
         b"x" + MESSAGE[1:],  # another domain
-        signing_message(GENESIS, sign_transfer(OTHER, GENESIS, 3, PAYMENT).raw[:-64]),  # another's
+        signing_message(GENESIS, sign_transfer(OTHER, GENESIS, 3, PAYMENT).raw[:-64]),  # another account's transfer
     ):
-        answer = asked(server, Sign(own, message.hex()))
+        answer = ask(server, Sign(own, message.hex()))
         assert (answer.signature, answer.error) == ("", "only transfers of the account itself are signed")
-    assert "not among" in asked(server, Sign(OTHER.public_key.hex(), MESSAGE.hex())).error
+    assert "not among" in ask(server, Sign(OTHER.public_key.hex(), MESSAGE.hex())).error
 
 
-def test_after_its_time_and_after_locking_it_signs_no_more() -> None:
+def test_agent_stops_signing_after_its_timeout_or_a_lock() -> None:
     server = agent(timeout_s=0)
-    assert asked(server, Sign(KEY.public_key.hex(), MESSAGE.hex())).error == "the time is up"
+    assert ask(server, Sign(KEY.public_key.hex(), MESSAGE.hex())).error == "the time is up"
     server = agent()
-    assert asked(server, Status()).until > time.time()
-    assert asked(server, Lock()) == Answer()
-    assert asked(server, Sign(KEY.public_key.hex(), MESSAGE.hex())).error == "the time is up"
+    assert ask(server, Status()).until > time.time()
+    assert ask(server, Lock()) == Answer()
+    assert ask(server, Sign(KEY.public_key.hex(), MESSAGE.hex())).error == "the time is up"
 
 
 @given(line=st.binary(max_size=200) | st.sampled_from([b'{"ask":"sign"}', b'{"ask":"export"}', b"[" * 10_000]))
-def test_garbage_is_no_request(line: bytes) -> None:
+def test_garbage_request_gets_an_error(line: bytes) -> None:
     answer = agent().answer(line)
     assert answer == Answer(error="not a request")
     assert KEY.seed.hex() not in repr(answer)

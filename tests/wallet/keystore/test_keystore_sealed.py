@@ -1,4 +1,4 @@
-"""The wallet file: only the password opens it, and anything else is refused in one line."""
+"""Tests of the wallet file. Only the correct password opens it, and an invalid file is refused in one line."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ from pychain.wallet.mnemonic import seed_of
 from tests.wallet.vectors import BIP39
 
 CHEAP = KdfCost(argon2id.OPSLIMIT_MIN, argon2id.MEMLIMIT_MIN)
-"""libsodium's least cost: the tests are about the format."""
+"""The lowest cost that libsodium allows, because these tests are about the format."""
 PASSWORD = "correct horse"
 WORDS = BIP39[0][1]
 OPEN = (
@@ -46,11 +46,11 @@ OPEN = (
 WALLET = seal(OPEN, PASSWORD, CHEAP)
 FILE = encode(WALLET)
 VERSION_1 = Path(__file__).with_name("version1.json").read_bytes()
-"""A file as the first version of the program wrote it: dev keys 0 and 1 as `main` and `savings`, the same password."""
+"""A wallet file of format version 1, with dev keys 0 and 1 as `main` and `savings`, and with `PASSWORD`."""
 
 
 def parts() -> Any:
-    """The file as JSON, to be spoilt."""
+    """Returns the file as JSON, for a test to corrupt."""
     return msgspec.json.decode(FILE)
 
 
@@ -74,7 +74,7 @@ labels = st.text(st.characters(categories=["L", "N", "P"]), min_size=1, max_size
     ),
     password=st.text(min_size=1, max_size=40),
 )
-def test_what_is_sealed_comes_back_from_the_file(keys: dict[str, bytes], password: str) -> None:
+def test_sealed_wallet_round_trips_through_its_file(keys: dict[str, bytes], password: str) -> None:
     wallet = imported({label: PrivateKey(seed) for label, seed in keys.items()})
     again = decode(encode(seal(wallet, password, CHEAP)))
     assert again.accounts == wallet.accounts
@@ -82,7 +82,7 @@ def test_what_is_sealed_comes_back_from_the_file(keys: dict[str, bytes], passwor
     assert seeds(again.unlock(password)) == keys
 
 
-def test_all_kinds_of_accounts_come_back() -> None:
+def test_derived_imported_and_watched_accounts_round_trip() -> None:
     wallet = decode(FILE)
     assert [(each.label, each.kind, each.path) for each in wallet.accounts] == [
         ("main", "derived", "m/44'/7371107'/0'"),
@@ -102,13 +102,13 @@ def test_all_kinds_of_accounts_come_back() -> None:
     assert wallet.account_of(dev_key(2).public_key) is None
 
 
-def test_the_next_account_follows_the_last_derived_one() -> None:
+def test_next_account_follows_the_last_derived_account() -> None:
     assert OPEN.with_derived("third").accounts[-1].path == "m/44'/7371107'/2'"
     with pytest.raises(KeystoreError, match="has no mnemonic"):
         imported({"main": dev_key(0)}).with_derived("third")
 
 
-def test_no_label_and_no_key_is_there_twice() -> None:
+def test_duplicate_label_or_key_is_refused() -> None:
     with pytest.raises(KeystoreError, match="already has an account 'main'"):
         OPEN.with_derived("main")
     with pytest.raises(KeystoreError, match="already in the wallet, as 'from elsewhere'"):
@@ -117,18 +117,18 @@ def test_no_label_and_no_key_is_there_twice() -> None:
         OPEN.with_imported("twice", dev_key(1))
 
 
-def test_a_wallet_that_only_watches_has_no_box_and_needs_no_password() -> None:
+def test_watch_only_wallet_is_unencrypted_and_needs_no_password() -> None:
     wallet = seal(OpenWallet().with_watched("cold", dev_key(1).public_key), "", CHEAP)
     assert b"kdf" not in encode(wallet)
     assert decode(encode(wallet)).unlock("any").accounts == wallet.accounts
     assert wallet.unlock("any").keys() == {}
-    spoilt = msgspec.json.decode(encode(wallet))
-    del spoilt["accounts"][0]["watched"]
+    corrupted = msgspec.json.decode(encode(wallet))
+    del corrupted["accounts"][0]["watched"]
     with pytest.raises(KeystoreError, match="watch-only"):
-        decode(msgspec.json.encode(spoilt))
+        decode(msgspec.json.encode(corrupted))
 
 
-def test_a_file_of_the_first_version_still_opens() -> None:
+def test_version_1_file_still_opens() -> None:
     wallet = decode(VERSION_1)
     opened = wallet.unlock(PASSWORD)
     assert seeds(opened) == {"main": dev_key(0).seed, "savings": dev_key(1).seed}
@@ -144,24 +144,24 @@ def test_a_file_of_the_first_version_still_opens() -> None:
 @example("")
 @example(PASSWORD + " ")
 @example(PASSWORD.upper())
-def test_no_other_password_opens_it(password: str) -> None:
+def test_wrong_password_is_refused(password: str) -> None:
     if password != PASSWORD:
         with pytest.raises(WrongPasswordError, match=r"^wrong password$"):
             WALLET.unlock(password)
 
 
-def test_one_password_typed_on_two_systems_is_the_same() -> None:
+def test_password_is_unicode_normalised() -> None:
     wallet = seal(imported({"main": dev_key(0)}), "caf\u00e9", CHEAP)  # composed
     assert seeds(wallet.unlock("cafe\u0301")) == {"main": dev_key(0).seed}  # decomposed
 
 
-def test_a_password_from_the_environment_may_be_bytes_that_are_no_text() -> None:
+def test_password_may_contain_undecodable_bytes() -> None:
     password = b"\xff\xfe".decode("utf-8", "surrogateescape")
     wallet = seal(imported({"main": dev_key(0)}), password, CHEAP)
     assert seeds(wallet.unlock(password)) == {"main": dev_key(0).seed}
 
 
-def test_no_secret_is_in_the_file_and_two_sealings_share_nothing() -> None:
+def test_file_has_no_plain_secret_and_a_fresh_salt() -> None:
     again = seal(OPEN, PASSWORD, CHEAP)
     assert again.box is not None
     assert WALLET.box is not None
@@ -171,20 +171,20 @@ def test_no_secret_is_in_the_file_and_two_sealings_share_nothing() -> None:
         assert secret.encode() not in FILE
 
 
-def test_no_text_form_shows_a_secret() -> None:
+def test_repr_and_str_show_no_secret() -> None:
     for text in (repr(OPEN), str(OPEN), repr(WALLET)):
         for secret in (*(seed.hex() for seed in seeds(OPEN).values()), "TREZOR", "abandon"):
             assert secret not in text
 
 
-def test_a_seal_without_a_password_or_without_accounts_is_refused() -> None:
+def test_sealing_without_a_password_or_accounts_is_refused() -> None:
     with pytest.raises(KeystoreError, match="password is empty"):
         seal(OPEN, "", CHEAP)
     with pytest.raises(KeystoreError, match="at least one account"):
         seal(OpenWallet(), PASSWORD, CHEAP)
 
 
-def test_a_wallet_of_a_thousand_accounts_with_the_longest_labels_fits_its_file() -> None:
+def test_largest_wallet_fits_the_file_size_limit() -> None:
     keys = {f"{number:04}" + "\U0001f600" * 60: PrivateKey(number.to_bytes(32)) for number in range(MAX_ACCOUNTS)}
     accounts = tuple(AccountInfo(label, key.public_key) for label, key in keys.items())
     wallet = OpenWallet(accounts, imported=keys)
@@ -196,13 +196,13 @@ def test_a_wallet_of_a_thousand_accounts_with_the_longest_labels_fits_its_file()
 
 
 @pytest.mark.parametrize("label", ["", " main", "main ", "two\nlines", "\x1b[31m", "x" * 65, "\u202etxet"])
-def test_a_label_that_a_terminal_cannot_show_is_refused(label: str) -> None:
+def test_unprintable_label_is_refused(label: str) -> None:
     with pytest.raises(KeystoreError, match="printable"):
         imported({label: dev_key(0)})
-    spoilt = parts()
-    spoilt["accounts"][0]["label"] = label
+    corrupted = parts()
+    corrupted["accounts"][0]["label"] = label
     with pytest.raises(KeystoreError):
-        decode(msgspec.json.encode(spoilt))
+        decode(msgspec.json.encode(corrupted))
 
 
 @pytest.mark.parametrize(
@@ -229,38 +229,38 @@ def test_a_label_that_a_terminal_cannot_show_is_refused(label: str) -> None:
         (["surplus"], 1, "not a wallet file"),
     ],
 )
-def test_a_spoilt_file_is_refused_before_the_kdf_runs(
+def test_corrupted_file_is_refused_before_the_kdf_runs(
     path: list[str | int], value: object, line: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(argon2id, "kdf", lambda *_: pytest.fail("the KDF ran"))
-    spoilt = parts()
-    place = spoilt
+    corrupted = parts()
+    table = corrupted
     for step in path[:-1]:
-        place = place[step]
-    place[path[-1]] = value
+        table = table[step]
+    table[path[-1]] = value
     with pytest.raises(KeystoreError, match=line) as caught:
-        decode(msgspec.json.encode(spoilt))
+        decode(msgspec.json.encode(corrupted))
     assert "\n" not in str(caught.value)
 
 
-def test_the_costs_are_libsodium_s_recommendations() -> None:
-    """Asked in a process that starts cold, since tests/support/quick_keys.py lowers them in the others."""
+def test_kdf_costs_are_those_that_libsodium_recommends() -> None:
+    """The costs are read in a cold process, because tests/support/quick_keys.py lowers them in all others."""
     code = "import sys; sys.modules; from pychain.wallet.keystore.kdf import *; print(*COSTS.values(), DEFAULT_COST)"
     shown = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
     costs = [tuple(map(int, pair)) for pair in re.findall(r"operations=(\d+), memory=(\d+)", shown)]
     assert costs == [(2, 64 << 20), (3, 256 << 20), (4, 1 << 30), (3, 256 << 20)]
 
 
-def test_every_cost_that_can_be_chosen_is_one_that_is_read() -> None:
+def test_selectable_costs_are_within_the_reader_limits() -> None:
     for cost in COSTS.values():
         assert cost.operations <= MAX_OPERATIONS
         assert cost.memory <= MAX_MEMORY
 
 
 @pytest.mark.parametrize("tampering", ["key", "label", "order", "missing", "path", "watched", "no longer watched"])
-def test_a_changed_clear_part_is_noticed_on_unlocking(tampering: str) -> None:
-    spoilt = parts()
-    accounts = spoilt["accounts"]
+def test_tampered_plaintext_part_is_detected_on_unlock(tampering: str) -> None:
+    corrupted = parts()
+    accounts = corrupted["accounts"]
     if tampering == "key":
         accounts[0]["public_key"] = dev_key(7).public_key.hex()
     elif tampering == "label":
@@ -276,12 +276,12 @@ def test_a_changed_clear_part_is_noticed_on_unlocking(tampering: str) -> None:
     else:
         accounts.pop()
     with pytest.raises(KeystoreError, match="the file was changed"):
-        decode(msgspec.json.encode(spoilt)).unlock(PASSWORD)
+        decode(msgspec.json.encode(corrupted)).unlock(PASSWORD)
 
 
 @pytest.mark.parametrize("version", [1, 2])
 @pytest.mark.parametrize("content", [b"[1, 2]", b"{}", b'{"accounts": [], "seeds": {"x": 1}}', b"\xff"])
-def test_a_box_of_something_else_is_refused(content: bytes, version: int) -> None:
+def test_box_with_malformed_secrets_is_refused(content: bytes, version: int) -> None:
     assert WALLET.box is not None
     sealed = SecretBox(argon2id.kdf(32, PASSWORD.encode(), WALLET.box.salt, *CHEAP)).encrypt(content)
     other = SealedWallet(WALLET.accounts, Box(CHEAP, WALLET.box.salt, bytes(sealed), version))
@@ -289,14 +289,14 @@ def test_a_box_of_something_else_is_refused(content: bytes, version: int) -> Non
         other.unlock(PASSWORD)
 
 
-def test_secrets_that_do_not_give_the_accounts_are_noticed() -> None:
+def test_secrets_that_do_not_derive_the_accounts_are_detected() -> None:
     """Even a box written by hand with the right password cannot make accounts show keys that are not theirs."""
     wrong = replace(OPEN, passphrase="other")
     with pytest.raises(KeystoreError, match="the file was changed"):
         seal(wrong, PASSWORD, CHEAP).unlock(PASSWORD)
 
 
-def test_a_file_of_a_gigabyte_is_refused_by_its_size() -> None:
+def test_oversized_file_is_refused() -> None:
     with pytest.raises(KeystoreError, match="at most"):
         decode(b" " * (MAX_FILE_BYTES + 1))
 
@@ -305,20 +305,20 @@ def test_a_file_of_a_gigabyte_is_refused_by_its_size() -> None:
 @example(b"[" * 5000)
 @example(b'{"format": "\xff"}')
 @example(b'{"format":"pychain-wallet","version":1' + b"0" * 5000 + b"}")
-def test_garbage_is_refused_as_no_wallet(data: bytes) -> None:
+def test_garbage_file_is_refused(data: bytes) -> None:
     with pytest.raises(KeystoreError):
         decode(data)
 
 
 @given(file=st.sampled_from([FILE, VERSION_1]), value=st.integers(0, 255), data=st.data())
-def test_a_changed_byte_changes_nothing_or_is_noticed(file: bytes, value: int, data: st.DataObject) -> None:
+def test_changed_byte_is_harmless_or_detected(file: bytes, value: int, data: st.DataObject) -> None:
     before = decode(file)
     mutated = bytearray(file)
     mutated[data.draw(st.integers(0, len(file) - 1))] = value
     try:
         wallet = decode(bytes(mutated))
         if wallet.cost != CHEAP:
-            return  # a digit of the cost: unlocking would only be slower, and fail
+            return  # a digit of the cost changed, so unlocking would be slow and then fail
         opened = wallet.unlock(PASSWORD)
     except KeystoreError:
         return
@@ -326,11 +326,11 @@ def test_a_changed_byte_changes_nothing_or_is_noticed(file: bytes, value: int, d
 
 
 @given(cut=st.integers(0, len(FILE) - 2))
-def test_a_file_cut_short_is_refused(cut: int) -> None:
+def test_truncated_file_is_refused(cut: int) -> None:
     with pytest.raises(KeystoreError):
         decode(FILE[:cut])
 
 
-def test_an_account_that_is_not_there_is_named_with_those_that_are() -> None:
+def test_unknown_account_error_lists_the_existing_accounts() -> None:
     with pytest.raises(KeystoreError, match="no account 'spare'; it has main, savings"):
         WALLET.account("spare")

@@ -1,4 +1,4 @@
-// A go-libp2p peer that does what its standard input says, a command a line, and prints an event a line (README.md).
+// A go-libp2p peer that reads one command per line from standard input, and prints one event per line (README.md).
 package main
 
 import (
@@ -45,7 +45,7 @@ type program struct {
 	peer    peer.ID
 }
 
-func tell(words ...any) {
+func report(words ...any) {
 	fmt.Println(words...)
 }
 
@@ -63,7 +63,7 @@ func (p *program) topic(name string) (*pubsub.Topic, error) {
 	return topic, err
 }
 
-func (p *program) obey(name string, words []string) error {
+func (p *program) execute(name string, words []string) error {
 	switch name {
 	case "dial", "again":
 		if name == "again" {
@@ -77,12 +77,12 @@ func (p *program) obey(name string, words []string) error {
 			return err
 		}
 		p.peer = info.ID
-		tell("dialled", p.peer)
+		report("dialled", p.peer)
 	case "ping":
 		if result := <-ping.Ping(network.WithAllowLimitedConn(p.context, "ping"), p.host, p.peer); result.Error != nil {
 			return result.Error
 		}
-		tell("pong")
+		report("pong")
 	case "direct":
 		p.direct()
 	case "echo":
@@ -103,20 +103,20 @@ func (p *program) obey(name string, words []string) error {
 		if err := topic.Publish(p.context, data); err != nil {
 			return err
 		}
-		tell("published", len(topic.ListPeers()))
+		report("published", len(topic.ListPeers()))
 	case "find":
 		id, err := peer.Decode(words[0])
 		if err != nil {
 			return err
 		}
-		for p.dht.RoutingTable().Size() == 0 { // whom it meets it tries first
+		for p.dht.RoutingTable().Size() == 0 { // a new peer enters the routing table only after a probe
 			time.Sleep(10 * time.Millisecond)
 		}
 		found, err := p.dht.FindPeer(p.context, id)
 		if err != nil {
 			return err
 		}
-		tell("found", strings.Trim(fmt.Sprint(found.Addrs), "[]"))
+		report("found", strings.Trim(fmt.Sprint(found.Addrs), "[]"))
 	case "provide":
 		key, err := provided(words[0])
 		if err != nil {
@@ -125,7 +125,7 @@ func (p *program) obey(name string, words []string) error {
 		if err := p.dht.Provide(p.context, key, true); err != nil {
 			return err
 		}
-		tell("provided", words[0])
+		report("provided", words[0])
 	case "crowd":
 		key, err := hex.DecodeString(words[0])
 		if err != nil {
@@ -146,7 +146,7 @@ func (p *program) obey(name string, words []string) error {
 				return err
 			}
 		}
-		tell("crowd", size)
+		report("crowd", size)
 		return err
 	case "providers":
 		key, err := provided(words[0])
@@ -161,17 +161,17 @@ func (p *program) obey(name string, words []string) error {
 		for _, provider := range found {
 			ids = append(ids, provider.ID)
 		}
-		tell(ids...)
+		report(ids...)
 	}
 	return nil
 }
 
-// direct waits for a connection that leads through no relay.
+// direct waits for a connection that does not use a relay.
 func (p *program) direct() {
 	for {
 		for _, connection := range p.host.Network().ConnsToPeer(p.peer) {
 			if !connection.Stat().Limited {
-				tell("direct", connection.RemoteMultiaddr())
+				report("direct", connection.RemoteMultiaddr())
 				return
 			}
 		}
@@ -179,7 +179,7 @@ func (p *program) direct() {
 	}
 }
 
-// reserve has a relay accept connections for this program.
+// reserve asks a relay to accept connections for this program.
 func (p *program) reserve(address string) error {
 	info, err := peer.AddrInfoFromString(address)
 	if err != nil {
@@ -218,7 +218,7 @@ func (p *program) echo(size string) error {
 	if !bytes.Equal(came, data) {
 		return fmt.Errorf("something else came back")
 	}
-	tell("echoed", len(came))
+	report("echoed", len(came))
 	return nil
 }
 
@@ -242,7 +242,7 @@ func (p *program) exchange(name, sent, size string) error {
 	if _, err := io.ReadFull(stream, answer); err != nil {
 		return err
 	}
-	tell("exchanged", hex.EncodeToString(answer))
+	report("exchanged", hex.EncodeToString(answer))
 	return nil
 }
 
@@ -255,7 +255,7 @@ func (p *program) subscribe(name string) error {
 	if err != nil {
 		return err
 	}
-	tell("subscribed", name)
+	report("subscribed", name)
 	go func() {
 		for {
 			message, err := subscription.Next(p.context)
@@ -263,19 +263,19 @@ func (p *program) subscribe(name string) error {
 				return
 			}
 			if message.ReceivedFrom != p.host.ID() {
-				tell("message", name, message.GetFrom(), hex.EncodeToString(message.Data))
+				report("message", name, message.GetFrom(), hex.EncodeToString(message.Data))
 			}
 		}
 	}()
 	return nil
 }
 
-// HandlePeerFound tells of a peer of the local network.
+// HandlePeerFound reports a peer that was found on the local network.
 func (p *program) HandlePeerFound(found peer.AddrInfo) {
-	tell("met", found.ID)
+	report("met", found.ID)
 }
 
-// argument is the rest of the argument that begins so.
+// argument returns the rest of the command-line argument that starts with prefix.
 func argument(prefix, fallback string) string {
 	for _, word := range os.Args[1:] {
 		if rest, found := strings.CutPrefix(word, prefix); found {
@@ -319,7 +319,7 @@ func run() error {
 	}
 	go func() {
 		for each := range known.Out() {
-			tell("identified", each.(event.EvtPeerIdentificationCompleted).AgentVersion)
+			report("identified", each.(event.EvtPeerIdentificationCompleted).AgentVersion)
 		}
 	}()
 	table, err := dht.New(node, dht.Mode(dht.ModeServer), dht.ProtocolPrefix("/pychain"))
@@ -337,7 +337,7 @@ func run() error {
 			return err
 		}
 	}
-	tell("ready", fmt.Sprintf("%s/p2p/%s", node.Addrs()[0], node.ID()))
+	report("ready", fmt.Sprintf("%s/p2p/%s", node.Addrs()[0], node.ID()))
 	if slices.Contains(os.Args, "mdns") {
 		if err := mdns.NewMdnsService(node, "", p).Start(); err != nil {
 			return err
@@ -347,8 +347,8 @@ func run() error {
 	lines.Buffer(nil, 1<<24)
 	for lines.Scan() {
 		words := strings.Fields(lines.Text())
-		if err := p.obey(words[0], words[1:]); err != nil {
-			tell("failed", words[0], strings.ReplaceAll(err.Error(), "\n", " "))
+		if err := p.execute(words[0], words[1:]); err != nil {
+			report("failed", words[0], strings.ReplaceAll(err.Error(), "\n", " "))
 		}
 	}
 	return nil

@@ -1,4 +1,4 @@
-// A js-libp2p peer that does what its standard input says, a command a line, and prints an event a line (programs/README.md).
+// A js-libp2p peer that reads one command per line from standard input, and prints one event per line (README.md).
 
 import { createInterface } from 'node:readline'
 import { noise } from '@chainsafe/libp2p-noise'
@@ -16,7 +16,7 @@ import { createLibp2p } from 'libp2p'
 import { CID } from 'multiformats/cid'
 import { decode } from 'multiformats/hashes/digest'
 
-// Node.js 20 lacks it, and some of these packages use it.
+// A polyfill for Node.js 20, because some of these packages use Promise.withResolvers.
 Promise.withResolvers ??= function () {
   const found = {}
   found.promise = new Promise((resolve, reject) => Object.assign(found, { resolve, reject }))
@@ -26,7 +26,7 @@ Promise.withResolvers ??= function () {
 const ECHO = '/echo/1.0.0'
 const RAW = 0x55
 
-function tell (...words) {
+function report (...words) {
   console.log(words.join(' '))
 }
 
@@ -79,10 +79,10 @@ const node = await createLibp2p({
   }
 })
 await node.handle(ECHO, echo)
-node.addEventListener('peer:identify', ({ detail }) => tell('identified', detail.agentVersion))
-node.addEventListener('peer:discovery', ({ detail }) => tell('met', detail.id))
+node.addEventListener('peer:identify', ({ detail }) => report('identified', detail.agentVersion))
+node.addEventListener('peer:discovery', ({ detail }) => report('met', detail.id))
 node.services.pubsub.addEventListener('message', ({ detail }) => {
-  tell('message', detail.topic, detail.from ?? '-', Buffer.from(detail.data).toString('hex'))
+  report('message', detail.topic, detail.from ?? '-', Buffer.from(detail.data).toString('hex'))
 })
 
 let peer
@@ -90,11 +90,11 @@ const commands = {
   async dial (address) {
     const connection = await node.dial(multiaddr(address))
     peer = connection.remotePeer
-    tell('dialled', peer)
+    report('dialled', peer)
   },
   async again (address) {
     const connection = await node.dial(multiaddr(address), { force: true })
-    tell('dialled', connection.remotePeer)
+    report('dialled', connection.remotePeer)
   },
   async ping () {
     for (let done = false; !done;) {
@@ -106,54 +106,54 @@ const commands = {
         await new Promise((resolve) => setTimeout(resolve, 10))
       }
     }
-    tell('pong')
+    report('pong')
   },
   async direct () {
     let found
     while ((found = node.getConnections(peer).find(({ limits }) => limits == null)) == null) {
       await new Promise((resolve) => setTimeout(resolve, 10))
     }
-    tell('direct', found.remoteAddr)
+    report('direct', found.remoteAddr)
   },
   async echo (size) {
     const stream = await node.dialProtocol(peer, ECHO)
     const data = Buffer.alloc(Number(size), 7)
     const [, came] = await Promise.all([send(stream, data).then(() => stream.close()), read(stream, Infinity)])
-    tell('echoed', came.equals(data) ? came.length : 'something else')
+    report('echoed', came.equals(data) ? came.length : 'something else')
   },
   async exchange (protocol, hex, size) {
     const stream = await node.dialProtocol(peer, protocol)
     await send(stream, Buffer.from(hex, 'hex'))
-    tell('exchanged', (await read(stream, Number(size))).toString('hex'))
+    report('exchanged', (await read(stream, Number(size))).toString('hex'))
   },
   async subscribe (topic) {
     node.services.pubsub.subscribe(topic)
-    tell('subscribed', topic)
+    report('subscribed', topic)
   },
   async publish (topic, hex) {
     const { recipients } = await node.services.pubsub.publish(topic, Buffer.from(hex, 'hex'))
-    tell('published', recipients.length)
+    report('published', recipients.length)
   },
   async find (id) {
     const { multiaddrs } = await node.peerRouting.findPeer(peerIdFromString(id))
-    tell('found', ...multiaddrs)
+    report('found', ...multiaddrs)
   },
   async provide (hex) {
     await node.contentRouting.provide(cid(hex))
-    tell('provided', hex)
+    report('provided', hex)
   },
   async providers (hex) {
     const found = []
     for await (const provider of node.contentRouting.findProviders(cid(hex))) {
       found.push(provider.id)
     }
-    tell('providers', ...found)
+    report('providers', ...found)
   }
 }
 
-tell('ready', node.getMultiaddrs()[0])
+report('ready', node.getMultiaddrs()[0])
 for await (const line of createInterface({ input: process.stdin })) {
   const [name, ...words] = line.split(' ')
-  commands[name](...words).catch((error) => tell('failed', name, error.message.replaceAll('\n', ' ')))
+  commands[name](...words).catch((error) => report('failed', name, error.message.replaceAll('\n', ' ')))
 }
 process.exit(0)

@@ -1,4 +1,4 @@
-"""A py-libp2p peer that does what its standard input says, a command a line, and prints an event a line (README.md).
+"""A py-libp2p peer that reads one command per line from standard input, and prints one event per line (README.md).
 
 It runs in an environment of its own, with py-libp2p and trio.
 """
@@ -23,7 +23,7 @@ PING = TProtocol("/ipfs/ping/1.0.0")
 CHUNK = 16384
 
 
-def tell(*words: object) -> None:
+def report(*words: object) -> None:
     print(*words, flush=True)
 
 
@@ -37,10 +37,10 @@ async def echo(stream) -> None:
 
 
 async def read(stream, size: int) -> bytes:
-    came = b""
-    while len(came) < size and (data := await stream.read(CHUNK)):
-        came += data
-    return came
+    received = b""
+    while len(received) < size and (data := await stream.read(CHUNK)):
+        received += data
+    return received
 
 
 class Peer:
@@ -54,14 +54,14 @@ class Peer:
         info = info_from_p2p_addr(Multiaddr(address))
         await self.host.connect(info)
         self.peer = info.peer_id
-        tell("dialled", self.peer)
+        report("dialled", self.peer)
 
     async def ping(self) -> None:
         stream = await self.host.new_stream(self.peer, [PING])
         await stream.write(bytes(range(32)))
         assert await read(stream, 32) == bytes(range(32))
         await stream.close()
-        tell("pong")
+        report("pong")
 
     async def echo(self, size: str) -> None:
         stream = await self.host.new_stream(self.peer, [ECHO])
@@ -73,36 +73,36 @@ class Peer:
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(send)
-            came = await read(stream, len(data))
+            received = await read(stream, len(data))
         await stream.close()
-        tell("echoed", len(came) if came == data else "something else")
+        report("echoed", len(received) if received == data else "something else")
 
     async def exchange(self, protocol: str, sent: str, size: str) -> None:
         stream = await self.host.new_stream(self.peer, [TProtocol(protocol)])
         await stream.write(bytes.fromhex(sent))
-        tell("exchanged", (await read(stream, int(size))).hex())
+        report("exchanged", (await read(stream, int(size))).hex())
 
     async def subscribe(self, topic: str) -> None:
         subscription = await self.pubsub.subscribe(topic)
-        tell("subscribed", topic)
+        report("subscribed", topic)
 
         async def listen() -> None:
             while True:
                 message = await subscription.get()
                 if message.from_id != self.host.get_id().to_bytes():
-                    tell("message", topic, "-", message.data.hex())
+                    report("message", topic, "-", message.data.hex())
 
         self.nursery.start_soon(listen)
 
     async def publish(self, topic: str, data: str) -> None:
         await self.pubsub.publish(topic, bytes.fromhex(data))
-        tell("published", 1)
+        report("published", 1)
 
-    async def obey(self, name: str, words: list[str]) -> None:
+    async def execute(self, name: str, words: list[str]) -> None:
         try:
             await getattr(self, name)(*words)
-        except Exception as error:  # whatever it is, the test must hear of it
-            tell("failed", name, repr(error).replace("\n", " "))
+        except Exception as error:  # the test must see every kind of failure
+            report("failed", name, repr(error).replace("\n", " "))
 
 
 async def main() -> None:
@@ -118,10 +118,10 @@ async def main() -> None:
     ):
         await pubsub.wait_until_ready()
         peer = Peer(host, pubsub, nursery)
-        tell("ready", next(address for address in host.get_addrs() if "127.0.0.1" in str(address)))
+        report("ready", next(address for address in host.get_addrs() if "127.0.0.1" in str(address)))
         async for line in trio.wrap_file(sys.stdin):
             name, *words = line.split()
-            nursery.start_soon(peer.obey, name, words)
+            nursery.start_soon(peer.execute, name, words)
         nursery.cancel_scope.cancel()
 
 

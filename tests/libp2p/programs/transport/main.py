@@ -1,7 +1,8 @@
-"""The transport test of libp2p's interoperability suite: one end of a connection that is secured, and pinged.
+"""Our program for the transport test of libp2p's interoperability suite. It is one end of a connection that is pinged.
 
-https://github.com/libp2p/unified-testing/blob/master/docs/write-a-transport-test-app.md: the environment says which end
-this is; the listener's address goes through Redis, and the dialler prints what it measured as YAML.
+The protocol is in https://github.com/libp2p/unified-testing/blob/master/docs/write-a-transport-test-app.md. The
+environment selects the dialler or the listener. The listener's address is passed through Redis, and the dialler prints
+its measurements as YAML.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from typing import BinaryIO
 
 from pychain.libp2p_host import Host
 
-SPOKEN = {"TRANSPORT": "tcp", "SECURE_CHANNEL": "noise", "MUXER": "yamux"}
+SUPPORTED = {"TRANSPORT": "tcp", "SECURE_CHANNEL": "noise", "MUXER": "yamux"}
 
 
 class Redis:
@@ -52,7 +53,7 @@ class Redis:
 
 
 async def listen(redis: Redis, key: str, host: str) -> None:
-    """Serve until somebody ends this process."""
+    """Listens until the process is killed."""
     async with Host(agent="pychain") as node:
         address = await node.listen(f"/ip4/{host}/tcp/0")
         redis.push(key, address.replace("/0.0.0.0/", f"/{redis.our_host}/"))
@@ -73,9 +74,9 @@ async def dial(redis: Redis, key: str, timeout_s: float) -> None:
 
 
 def main() -> None:
-    for name, spoken in SPOKEN.items():
-        if os.environ.get(name) != spoken:
-            sys.exit(f"{name}={os.environ.get(name)} is not spoken, only {spoken}")
+    for name, supported in SUPPORTED.items():
+        if os.environ.get(name) != supported:
+            sys.exit(f"{name}={os.environ.get(name)} is not supported, only {supported}")
     timeout_s = float(os.environ.get("TEST_TIMEOUT_SECS", "180"))
     redis = Redis(os.environ.get("REDIS_ADDR", "transport-redis:6379"), timeout_s)
     key = f"{os.environ['TEST_KEY']}_listener_multiaddr"

@@ -1,4 +1,4 @@
-"""A line between a program and a listener that can die."""
+"""A TCP proxy that can silently drop all traffic, like a dead link."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from collections.abc import Callable
 from contextlib import suppress
 
 
-class Line:
-    """A line to a listener on loopback, which `dies` without a close: nobody at its ends is told."""
+class BlackholeProxy:
+    """Forwards one connection to a port on loopback. After `drop_traffic`, it discards data but closes nothing."""
 
     def __init__(self, port: int) -> None:
         self._target = port
@@ -19,7 +19,7 @@ class Line:
         self._is_dead = False
         self._start(self._accept)
 
-    def dies(self) -> None:
+    def drop_traffic(self) -> None:
         self._is_dead = True
 
     def close(self) -> None:
@@ -36,10 +36,10 @@ class Line:
             near, _ = self._listener.accept()
             far = socket.create_connection(("127.0.0.1", self._target))
             self._ends += near, far
-            self._start(self._carry, near, far)
-            self._start(self._carry, far, near)
+            self._start(self._forward, near, far)
+            self._start(self._forward, far, near)
 
-    def _carry(self, one: socket.socket, other: socket.socket) -> None:
+    def _forward(self, one: socket.socket, other: socket.socket) -> None:
         with suppress(OSError):
             while data := one.recv(65536):
                 if not self._is_dead:
