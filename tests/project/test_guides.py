@@ -218,7 +218,7 @@ PYTHON = {
     "docs/architecture.md": ("node/test_run_loop.py",),
     "docs/consensus.md": ("consensus/test_document.py",),
     "docs/extending.md": ("project/test_guides.py",),
-    "docs/libp2p.md": ("libp2p_host/test_page.py",),
+    "docs/libp2p.md": ("libp2p_host/test_document_snippets.py",),
     "docs/project.md": ("project/test_project.py",),
     "docs/stamps.md": ("project/test_guides.py",),
     "docs/testing.md": ("testing/test_page.py",),

@@ -27,7 +27,7 @@ HELPERS_AND_THEIR_SIGNALS = """
 import os
 from pathlib import Path
 from pychain import native
-from tests.native.test_native_helpers import verifies_correctly
+from tests.native.test_native_threads import verifies_correctly
 before = set(os.listdir("/proc/self/task"))
 assert verifies_correctly(4)
 for task in sorted(set(os.listdir("/proc/self/task")) - before):
