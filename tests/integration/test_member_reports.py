@@ -74,6 +74,22 @@ def test_member_without_reports_gets_a_row_from_its_hello(monkeypatch: pytest.Mo
         assert (found["online"], found["height"], found["rules_agree"]) == (True, 2, True)
 
 
+@pytest.mark.parametrize("sends_reports", [True, False])
+def test_peer_that_leaves_keeps_its_last_state(sends_reports: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    if not sends_reports:
+        monkeypatch.setattr(attendance.Attendance, "_send", lambda *arguments: None)
+    with network(2, closed=True, world="virtual", seed=1) as net:
+        net[0].mine(2)
+        net[1].clock(3600)
+        net.sleep(40)
+        before = row(net[0], net[1])
+        assert (before["height"], before["clock_agrees"], before["manifest_agrees"]) == (2, False, True)
+        net[1].kill()
+        net.sleep(120)
+        after = row(net[0], before["name"])
+        assert after == before | {"online": False, "last_seen": after["last_seen"]}
+
+
 def test_open_network_has_no_members_and_no_reports() -> None:
     with network(2, world="virtual", seed=1) as net:
         net.sleep(60)

@@ -183,8 +183,11 @@ class Attendance(Manager):
     def peer_closed(self, peer: Peer, now: Now) -> None:
         if peer.peer_id in self._connected:
             sighting = self._observe(peer, now)
-            del self._connected[peer.peer_id]
-            self._remember(replace(sighting, report=replace(sighting.report, online=False)))
+            # The other managers have forgotten the peer by now, so what they knew comes from the last round.
+            earlier = self._sightings.get(sighting.report.name, sighting).report
+            report = self._connected.pop(peer.peer_id) or earlier
+            report = replace(report, online=False, clock_offset_s=earlier.clock_offset_s)
+            self._remember(replace(sighting, report=report))
 
     def _on_reports(self, peer: Peer, message: MemberReports, now: Now) -> None:
         if peer.peer_id not in self._connected:
