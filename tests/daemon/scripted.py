@@ -59,12 +59,12 @@ class Inbox:
             await self._changed.wait()
 
     async def opened(self, count: int = 1) -> list[int]:
-        """The ids of the first `count` peers, once that many have opened."""
+        """Returns the ids of the first `count` peers, once that many have opened."""
         await self.until(lambda: len(self.of(PeerOpened)) >= count)
         return [event.peer for event in self.of(PeerOpened)][:count]
 
     async def closed(self, peer: int) -> str:
-        """The reason for which a peer's connection ended, once it has."""
+        """Returns the reason for which a peer's connection ended, once it has."""
         await self.until(lambda: any(event.peer == peer for event in self.of(PeerClosed)))
         reasons = [event.reason for event in self.of(PeerClosed) if event.peer == peer]
         assert len(reasons) == 1

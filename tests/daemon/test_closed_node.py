@@ -75,9 +75,9 @@ NOT_MEMBERS: dict[str, Any] = {
 @pytest.mark.parametrize("genesis", [GENESIS, bytes(32)], ids=["same genesis", "other genesis"])
 def test_non_member_receives_only_a_not_member_goodbye(node: Daemon, case: str, genesis: bytes) -> None:
     named = {} if NOT_MEMBERS[case] is None else {"member": NOT_MEMBERS[case]}
-    with WireClient(node.p2p, IDENTITY) as stranger:
-        stranger.send(puppet.hello(genesis, work=puppet.MOST_WORK, named=named))
-        (said,) = stranger.messages()
+    with WireClient(node.p2p, IDENTITY) as non_member:
+        non_member.send(puppet.hello(genesis, work=puppet.MOST_WORK, named=named))
+        (said,) = non_member.messages()
     assert (said.name, said.fields[0]) == ("goodbye", "not_member")
     assert not any(secret in said.fields[1] for secret in ("office", GENESIS[::-1].hex()[:8], "admin"))
     assert node.rpc("listbanned") == []
@@ -88,9 +88,9 @@ def test_reflected_proof_is_refused(node: Daemon) -> None:
         member.send(puppet.hello(GENESIS, named={"member": ANNA.member(PUBLIC)}))
         proof = member.receive().fields[9]["member"]
     assert proof[0] == "admin"
-    with WireClient(node.p2p) as stranger:
-        stranger.send(puppet.hello(GENESIS, named={"member": proof}))
-        assert [said.fields[0] for said in stranger.messages()] == ["not_member"]
+    with WireClient(node.p2p) as non_member:
+        non_member.send(puppet.hello(GENESIS, named={"member": proof}))
+        assert [said.fields[0] for said in non_member.messages()] == ["not_member"]
 
 
 def test_plaintext_and_libp2p_are_refused_despite_the_spec(node: Daemon) -> None:
@@ -194,12 +194,12 @@ def test_non_member_with_a_heavier_chain_cannot_move_the_tip(way: str, node: Dae
     assert node.ready is not None
     flags = {"network": str(tmp_path / "office.toml"), "plain": way == "plain"}
     flags |= {"bootstrap": node.ready["multiaddrs"]} if way == "libp2p" else {"connect": [node.p2p]}
-    with Daemon(tmp_path / "stranger", **flags).wait_ready() as stranger:
-        stranger.rpc("generatetoaddress", 20, encode_address(SPEC.hrp, bytes(range(32))))
-        node.until(lambda: "disconnected" in stranger.log)
-        refused = f"/tcp/{stranger.p2p.rpartition(':')[2]}/p2p/"
-        node.rpc("addnode", stranger.p2p, "onetry")
+    with Daemon(tmp_path / "stranger", **flags).wait_ready() as non_member:
+        non_member.rpc("generatetoaddress", 20, encode_address(SPEC.hrp, bytes(range(32))))
+        node.until(lambda: "disconnected" in non_member.log)
+        refused = f"/tcp/{non_member.p2p.rpartition(':')[2]}/p2p/"
+        node.rpc("addnode", non_member.p2p, "onetry")
         node.until(lambda: any(refused in line and "not_member" in line for line in node.log.splitlines()))
-        stranger.until(lambda: "not_member" in stranger.rpc("getnetworkinfo")["warnings"])
+        non_member.until(lambda: "not_member" in non_member.rpc("getnetworkinfo")["warnings"])
     assert [tip["height"] for tip in node.rpc("getchaintips")] == [0]
     assert node.rpc("getblockchaininfo")["headers"] == 0

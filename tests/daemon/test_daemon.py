@@ -49,7 +49,7 @@ def addresses(ready_address: str) -> tuple[str, int]:
 
 
 def announced(node: Daemon) -> list[tuple[int, str]]:
-    """Height and hash of each tip in the logs of the processes on this directory, complete lines only."""
+    """Returns the height and hash of each tip in the complete log lines of the processes on this directory."""
     return [(int(height), tip) for height, tip in re.findall(r"new tip at height (\d+).*: ([0-9a-f]{64})\n", node.log)]
 
 
@@ -116,7 +116,7 @@ def test_identity_and_chain_survive_a_restart(tmp_path: Path, quick: str) -> Non
 
 
 def refusal(node: Daemon) -> str:
-    """The output of a node that did not start: it must be exactly one line."""
+    """Returns the output of a node that did not start, and asserts that it is exactly one line."""
     assert node.wait() == 1
     (line,) = node.log.splitlines()
     return line
@@ -303,9 +303,9 @@ Mining.on_outcomes = broken
 
 def test_oversized_frame_gets_a_goodbye_and_a_close(tmp_path: Path) -> None:
     with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
-        with WireClient(node.p2p) as stranger:
-            stranger.send((2**32 - 1).to_bytes(4, "big") + random.Random(1).randbytes(10_000))
-            *_, last = stranger.messages()
+        with WireClient(node.p2p) as client:
+            client.send((2**32 - 1).to_bytes(4, "big") + random.Random(1).randbytes(10_000))
+            *_, last = client.messages()
         assert last.name == "goodbye"
         assert str(FRAME_LIMIT_BEFORE_HELLO) in last.fields[1]
         assert node.height == 0
@@ -323,18 +323,18 @@ def test_oversized_frame_gets_a_goodbye_and_a_close(tmp_path: Path) -> None:
 )
 def test_invalid_channel_greeting_gets_only_a_close(tmp_path: Path, greeting: bytes) -> None:
     with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
-        with socket.create_connection(addresses(node.p2p), timeout=TIMEOUT_S) as stranger:
-            stranger.sendall(greeting)
+        with socket.create_connection(addresses(node.p2p), timeout=TIMEOUT_S) as client:
+            client.sendall(greeting)
             with suppress(ConnectionResetError):
-                assert stranger.recv(4096) == b""
+                assert client.recv(4096) == b""
         assert node.stop() == 0
 
 
 def test_plaintext_hello_is_refused_with_the_reason(tmp_path: Path) -> None:
     with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
-        with socket.create_connection(addresses(node.p2p), timeout=TIMEOUT_S) as stranger:
-            stranger.sendall(hello(bytes.fromhex(node.tip)[::-1]))
-            assert b"speaks only encrypted" in stranger.recv(4096)
+        with socket.create_connection(addresses(node.p2p), timeout=TIMEOUT_S) as client:
+            client.sendall(hello(bytes.fromhex(node.tip)[::-1]))
+            assert b"speaks only encrypted" in client.recv(4096)
         assert node.stop() == 0
 
 
@@ -357,9 +357,9 @@ def test_network_spec_can_allow_plaintext(tmp_path: Path) -> None:
     path = tmp_path / "plain.toml"
     path.write_text(QUICK.toml() + "[node]\nplain = true\n")
     with Daemon(tmp_path / "node", network=str(path)).wait_ready() as node:
-        with socket.create_connection(addresses(node.p2p), timeout=TIMEOUT_S) as stranger:
-            stranger.sendall(hello(bytes.fromhex(node.tip)[::-1]))
-            (payload, *_) = FrameReader(2**20).feed(stranger.recv(4096))
+        with socket.create_connection(addresses(node.p2p), timeout=TIMEOUT_S) as client:
+            client.sendall(hello(bytes.fromhex(node.tip)[::-1]))
+            (payload, *_) = FrameReader(2**20).feed(client.recv(4096))
         assert isinstance(decode(payload), Hello)
         assert node.stop() == 0
 
@@ -369,10 +369,10 @@ def test_garbage_from_peers_does_not_harm_the_node(tmp_path: Path) -> None:
         garbage = random.Random(2)
         for number in range(50):
             try:
-                with WireClient(node.p2p) as stranger:
+                with WireClient(node.p2p) as client:
                     for _ in range(3):
                         data = garbage.randbytes(garbage.randint(1, 4096))
-                        stranger.send(frame(data)) if number % 2 else stranger.socket.sendall(data)
+                        client.send(frame(data)) if number % 2 else client.socket.sendall(data)
             except (ConnectionError, BrokenPipeError):
                 continue
         assert node.height == 0
@@ -403,7 +403,7 @@ def test_terminal_shows_the_live_view_and_logs_to_a_file(tmp_path: Path, quick: 
             if select.select([master], [], [], 0.1)[0]:
                 try:
                     shown += os.read(master, 65536)
-                except OSError:  # Linux's way to say that the other side is closed
+                except OSError:  # Linux reports in this way that the other side is closed
                     break
         assert process.wait(TIMEOUT_S) == 0
     finally:

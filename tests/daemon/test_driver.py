@@ -234,7 +234,7 @@ def test_requests_are_matched_with_their_replies(run: Run[None]) -> None:
 
 
 def answer_all(sizes: list[int], event: Input, now: Now) -> list[Effect]:
-    """A script that notes how many requests come as one input."""
+    """A node script that answers every request, and records how many requests each input has."""
     asked = event.asked if isinstance(event, AskedTogether) else (event,)
     sizes.append(len(asked))
     return [Reply(each.request_id, "done") for each in asked if isinstance(each, Asked)]

@@ -47,7 +47,7 @@ def wait_for_log(daemon: Daemon, pattern: str) -> str:
 
 
 def connects(source: nat.NatHost, host: str) -> bool:
-    """Whether a plain connection succeeds."""
+    """Returns True if a plain TCP connection succeeds."""
     attempt = f"import socket; socket.create_connection(({host!r}, {PORT}), 1)"
     return (
         subprocess.run([*source.inside, sys.executable, "-c", attempt], capture_output=True, check=False).returncode

@@ -19,14 +19,14 @@ BOOTSTRAP = ["/ip4/192.0.2.7/tcp/4001"]
 
 
 def network(tmp_path: Path) -> str:
-    """A chain spec that switches libp2p off."""
+    """Returns a chain spec that switches libp2p off."""
     path = tmp_path / "quick.toml"
     path.write_text(QUICK.toml() + "[node]\nlibp2p = false\n")
     return str(path)
 
 
 def greeted(daemon: Daemon) -> bytes:
-    """The answer to a libp2p dialler, empty where the connection is closed."""
+    """Returns the answer to a libp2p dialler, empty where the connection is closed."""
     host, _, port = daemon.p2p.rpartition(":")
     with socket.create_connection((host, int(port)), TIMEOUT_S) as stream:
         stream.sendall(encode_line(HEADER) + encode_line(NOISE))

@@ -35,7 +35,7 @@ class Pool:
 
 
 def context(hub: EventHub | None = None, **changes: Any) -> Any:
-    """The values of a node's API that the view reads, as a table."""
+    """Returns the values of a node's API that the view reads, as a table."""
     parts = {
         "tip": SimpleNamespace(height=1234, hash=HEADER.hash, header=HEADER),
         "sync": SyncState(headers=1234, blocks=1234, in_flight=0, verifying=0, behind=False, progress=1.0),

@@ -51,7 +51,7 @@ LmdbStore.close = lambda store: store._write_lock.acquire() and store._write_loc
         (mined,) = node.rpc("generatetoaddress", 1, MINER)
         assert node.stop() == 1
         log = (node.datadir / "node.log").read_text()
-        assert log.startswith("Timeout (0:00:01)!", log.index("Timeout")), "and then what each thread was doing"
+        assert log.startswith("Timeout (0:00:01)!", log.index("Timeout")), "the stacks of the threads follow"
     with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
         assert node.tip == mined
 
@@ -92,14 +92,14 @@ def unread() -> tuple[int, int]:
 
 
 def abandoned() -> tuple[int]:
-    """The end of a pipe whose reader is gone."""
+    """Returns the end of a pipe whose reader is gone."""
     read, write = os.pipe()
     os.close(read)
     return (write,)
 
 
 def full() -> tuple[int]:
-    """A disk without room."""
+    """Returns a descriptor that behaves like a full disk."""
     return (os.open("/dev/full", os.O_WRONLY),)
 
 
@@ -140,7 +140,7 @@ def test_service_manager_is_notified_and_can_rotate_the_log(tmp_path: Path, monk
             node.rpc("generatetoaddress", 1, MINER)
             assert "new tip" in log.read_text()
             node.until(lambda: env_file.exists() and "PATH=" in env_file.read_text())
-            assert VARIABLE not in env_file.read_text(), "the commands of a node do not speak for it"
+            assert VARIABLE not in env_file.read_text(), "notify commands must not inherit the socket"
             assert node.stop() == 0
             while not (state := manager.recv(1024)).startswith(b"STOPPING=1"):
                 assert state.startswith(b"EXTEND_TIMEOUT_USEC=")

@@ -115,7 +115,7 @@ def test_seed_is_dialled_through_the_proxy(tmp_path: Path) -> None:
         assert proxy.faults == []
 
 
-def test_nothing_is_dialled_while_the_proxy_is_down(tmp_path: Path) -> None:
+def test_node_dials_nothing_while_the_proxy_is_down(tmp_path: Path) -> None:
     """The address could be reached directly, and must not be."""
     with socket.create_server(("127.0.0.1", 0)) as taken, socket.create_server(("127.0.0.1", 0)) as target:
         closed = f"socks5://127.0.0.1:{taken.getsockname()[1]}"
@@ -138,7 +138,7 @@ def test_node_without_proxy_refuses_onion_names(tmp_path: Path) -> None:
 
 @contextmanager
 def microsocks(*arguments: str) -> Iterator[int]:
-    """The port of a microsocks process."""
+    """Run microsocks, and yield its port."""
     with socket.create_server(("127.0.0.1", 0)) as free:
         port: int = free.getsockname()[1]
     process = subprocess.Popen(

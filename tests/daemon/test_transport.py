@@ -29,7 +29,7 @@ NO_SUCH_OPTION = 9999
 
 @asynccontextmanager
 async def listening(max_inbound: int = 100) -> AsyncIterator[tuple[Transport, Inbox, Endpoint]]:
-    """A transport on a free port, its reports, and its address."""
+    """Yield a transport on a free port, the inbox of its reports, and its address."""
     inbox = Inbox()
     transport = Transport(inbox.feed, max_inbound)
     listeners = bind_listeners([LOOPBACK], 0)
@@ -42,7 +42,7 @@ async def listening(max_inbound: int = 100) -> AsyncIterator[tuple[Transport, In
 
 
 async def connect(address: Endpoint) -> socket.socket:
-    """A plain client socket, which reads and writes only when the test does."""
+    """Returns a plain client socket, which reads and writes only when the test does."""
     client = socket.socket()
     client.setblocking(False)
     try:

@@ -171,7 +171,7 @@ def test_block_reads_return_raw_decoded_or_missing_blocks(run: Run[None], caplog
         harness.workers.read_blocks(ReadBlocks(1, (block.hash, b"m" * 32, b"t" * 32), decoded=True, most_bytes=2**20))
         events = list(await harness.results(3))
         results = {event.job: event.blocks for event in events if isinstance(event, BlocksRead)}
-        assert BodyDamaged(b"d" * 32) in events, "the node hears of it"
+        assert BodyDamaged(b"d" * 32) in events, "the damage is reported to the node"
         assert results == {0: (block.raw, None, None), 1: (block, None, None)}
         assert isinstance(results[1][0], Block)
         assert await harness.workers.body(block.hash) == block.raw

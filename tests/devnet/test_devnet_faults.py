@@ -81,7 +81,7 @@ def test_partitioned_halves_fork_and_converge_after_healing(tmp_path: Path) -> N
         shorter, longer = await generate(devnet, 0, 2), await generate(devnet, 2, 3)
         await wait_for_tip(devnet, (0, 1), shorter)
         await wait_for_tip(devnet, (2, 3), longer)
-        assert [await peers(devnet, index) for index in range(4)] == [1, 1, 1, 1], "nobody went round it"
+        assert [await peers(devnet, index) for index in range(4)] == [1, 1, 1, 1], "no node bypassed the partition"
         assert await devnet.heal()
         await wait_for_tip(devnet, (0, 1, 2, 3), longer)
         for loser in (0, 1):
@@ -141,7 +141,7 @@ def test_killed_node_can_be_restarted_from_another_shell(tmp_path: Path) -> None
         await wait_for_peers(devnet, 1, 1)
 
     on_devnet(tmp_path, 2, test, "--mine-interval", "0.2")
-    assert not shells[0].nodes[1].process.is_running, "who started it can collect it"
+    assert not shells[0].nodes[1].process.is_running, "the restarted process has stopped with the devnet"
 
 
 def test_paused_node_catches_up_after_resuming(tmp_path: Path) -> None:
@@ -179,12 +179,12 @@ def test_killed_relay_is_replaced_with_the_same_links(tmp_path: Path) -> None:
         assert other._relay is not None
         relays.append(other._relay)
         after = {link.nodes: (link.port, link.cut) for link in await devnet.links()}
-        assert after == {link.nodes: (link.port, link.cut) for link in before}, "another one took its place"
+        assert after == {link.nodes: (link.port, link.cut) for link in before}, "a new relay has the same links"
         await devnet.heal()
         await wait_for_tip(devnet, (0, 1, 2), await generate(devnet, 1, 2))
 
     on_devnet(tmp_path, 3, test)
-    assert not relays[0].is_running, "though another shell had started it"
+    assert not relays[0].is_running, "the relay that another shell started has stopped too"
 
 
 def test_background_traffic_skips_a_killed_node_until_it_is_restarted(tmp_path: Path) -> None:

@@ -38,7 +38,7 @@ async def during_restart(devnet: Devnet, act: Callable[[], Coroutine[Any, Any, o
     elsewhere = Devnet.attach(devnet.plan.directory, SPEC)
     restarting = asyncio.create_task(elsewhere.restart(0))
     await async_wait_until(lambda: devnet.record.nodes[0].process != before)
-    assert elsewhere.nodes[0].process.read_ready_file() is None, "it is just starting"
+    assert elsewhere.nodes[0].process.read_ready_file() is None, "the new process is still starting"
     await act()
     await restarting
     await elsewhere.refresh()
@@ -152,7 +152,7 @@ def test_interrupted_start_leaves_no_process_running(tmp_path: Path, number: sig
         while len(running := running_nodes(tmp_path)) < 2:
             assert up.poll() is None
         up.send_signal(number)
-        _, said = up.communicate()
-    assert (up.returncode, said.strip()) == (1, "pychain: interrupted")
+        _, error_text = up.communicate()
+    assert (up.returncode, error_text.strip()) == (1, "pychain: interrupted")
     assert not any(process.is_running for process in running)
     assert not is_up(tmp_path)

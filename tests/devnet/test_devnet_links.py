@@ -42,9 +42,7 @@ def test_partition_cuts_exactly_the_links_between_groups(drawn: tuple[int, list[
     assert all(link.cut == (sides[link.one] != sides[link.other]) for link in after)
     assert all(link.lag_ms == 7 for link in after)
     assert {frozenset(group) for group in wiring.reachable(after, count)} == {frozenset(group) for group in groups}
-    assert wiring.partition(after, (tuple(range(count)),)) == full(count), (
-        "another partition takes the place of the first"
-    )
+    assert wiring.partition(after, (tuple(range(count)),)) == full(count), "a second partition replaces the first"
     assert not any(link.cut or link.lag_ms for link in wiring.heal(after))
 
 
@@ -217,7 +215,7 @@ def test_cut_link_resets_open_and_new_connections_until_restored() -> None:
             beyond = await listener.accepted.get()
             assert await beyond[0].readexactly(1) == b"y"
             await drop(again[1])
-            assert await is_closed(beyond), "who is gone at the one end is gone at the other"
+            assert await is_closed(beyond), "closing one end closes the other"
 
     run(test)
 

@@ -149,7 +149,7 @@ def test_unknown_network_starts_nothing(tmp_path: Path) -> None:
 def test_nodes_do_not_inherit_settings_from_the_environment(tmp_path: Path) -> None:
     environment = {**os.environ, "PYCHAIN_MINE": "nonsense", "PYCHAIN_API_PORT": "1"}
     up = devnet("up", "-n", "1", "--for", "0", "--no-mine", "--dir", str(tmp_path / "d"), env={**environment})
-    assert up.returncode == 2, "whoever starts them is told, though"
+    assert up.returncode == 2, "the command itself does read the environment"
     environment = {**os.environ, "PYCHAIN_THREADS": "7"}
     up = devnet("up", "-n", "1", "--no-mine", "--detach", "--dir", str(tmp_path / "devnet"), env=environment)
     try:

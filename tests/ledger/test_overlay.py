@@ -1,5 +1,5 @@
-"""The overlay against a plain dictionary model: reads through working changes, the batch under way and the store, in
-every interleaving of putting, sealing, settling and crashing.
+"""The overlay agrees with a dictionary model. Reads go through working changes, the batch in progress and the store, in
+every interleaving of writes, commits and crashes.
 """
 
 from __future__ import annotations
@@ -90,7 +90,7 @@ class OverlayMachine(RuleBasedStateMachine):
 
     @rule(size=st.integers(1, 5), again=st.booleans())
     def put_body(self, size: int, again: bool) -> None:
-        """A new body, or the last one once more."""
+        """Store a new body, or the last one again."""
         block_hash = next(reversed(self.now.bodies)) if again and self.now.bodies else self.new_hash()
         raw = self.now.bodies.get(block_hash, b"\x01" * size)
         self.now.bodies[block_hash] = raw
@@ -144,7 +144,9 @@ class OverlayMachine(RuleBasedStateMachine):
     @precondition(lambda self: len(self.now.chain) > 1)
     @rule(changes=changes, depth=st.integers(1, 3), data=st.data())
     def reorganise(self, changes: dict[bytes, Account], depth: int, data: st.DataObject) -> None:
-        """The competing blocks have some of the same transfers, at other places; or the same blocks return."""
+        """Reorganise to competing blocks with some of the same transfers at other positions, or back to the same
+        blocks.
+        """
         left = [self.disconnect_block(changes) for _ in range(min(depth, len(self.now.chain) - 1))]
         if data.draw(st.booleans()):
             for block in reversed(left):

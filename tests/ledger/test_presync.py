@@ -26,7 +26,7 @@ LATER = NETWORK.genesis_time + 10_000
 
 
 def chain(miner: bytes) -> list[Header]:
-    """Headers from block 1 on; another miner makes another chain."""
+    """Returns headers from block 1 on; another miner makes another chain."""
     builder = ChainBuilder(NETWORK)
     return [builder.extend(miner=miner).header for _ in range(LENGTH)]
 

@@ -18,7 +18,9 @@ KNOWN = Status.BODY | Status.VERIFIED
 
 
 def forked_tree(seed: int) -> BlockTree:
-    """A chain of 60 blocks and a dozen branches of it and of each other, some with bodies, one judged invalid."""
+    """Returns a chain of 60 blocks and a dozen branches of it and of each other, some with bodies, one judged
+    invalid.
+    """
     draw = random.Random(seed)
     tree = BlockTree(rulebook("most-work"))
     ends: list[Entry] = grow(tree, tree.genesis, [BITS[0]] * 60, bodies=True)

@@ -40,7 +40,7 @@ def pending(account: int, sequence: int, fee: int, memo: int = 0) -> Pending:
 
 
 def queues_of(rows: list[list[tuple[int, int]]]) -> list[Queue]:
-    """Queues from (fee, memo bytes) for each of their transfers."""
+    """Returns queues that are built from a pair of fee and memo length for each transfer."""
     return [
         tuple(pending(account, sequence, fee, memo) for sequence, (fee, memo) in enumerate(row))
         for account, row in enumerate(rows)
@@ -48,7 +48,7 @@ def queues_of(rows: list[list[tuple[int, int]]]) -> list[Queue]:
 
 
 def select(queues: list[Queue], room: int, budget: int = WHOLE) -> Selection:
-    """The selection for a block with `room` bytes for transfers, made in slices of `budget`."""
+    """Returns the selection for a block with `room` bytes for transfers, made in slices of `budget`."""
     selection = Selection(queues, FRAME + room)
     assert not selection.is_complete
     while not selection.advance(budget):
@@ -117,7 +117,7 @@ def test_chunks_are_the_best_paying_runs(row: list[tuple[int, int]], start: int)
 
 
 def best_fees(queues: list[Queue], count: int) -> int:
-    """The most that `count` transfers of equal size can pay, each account's from its first on."""
+    """Returns the most that `count` transfers of equal size can pay, each account's from its first on."""
     best = {0: 0}
     for queue in queues:
         prefixes = [0, *accumulate(each.transfer.fee for each in queue)]

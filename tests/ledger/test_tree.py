@@ -41,8 +41,8 @@ class CountedHeaders(PackedHeaders):
 
 @pytest.fixture(scope="module", params=["in the base", pytest.param("beyond the base", marks=pytest.mark.wide)])
 def long_tree(request: pytest.FixtureRequest) -> Iterator[BlockTree]:
-    """A chain of 66,000 blocks, and from some of its heights a branch that ends level with it. Two strays before
-    them keep them out of the base.
+    """A chain of 66,000 blocks with branches at some heights. In one variant, two stale blocks come first, which keeps
+    the chain out of the base.
     """
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(tree_module, "PackedHeaders", CountedHeaders)
@@ -192,7 +192,7 @@ def test_branch_of_equal_weight_never_moves_the_tip() -> None:
 
 
 def test_longest_and_most_work_rules_choose_different_tips() -> None:
-    """Three light blocks against two heavy ones."""
+    """Three light blocks compete with two heavy ones."""
     chosen = {}
     for name in ("longest", "most-work"):
         tree = BlockTree(rulebook(name))

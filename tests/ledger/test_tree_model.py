@@ -1,4 +1,4 @@
-"""Random trees against brute force: growing, invalidating, losing bodies, choosing, reorganising and restarting."""
+"""Random trees agree with a brute-force model while they grow, lose bodies, are invalidated, reorganise and restart."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ class TreeMachine(RuleBasedStateMachine):
         bodies=st.sampled_from(["in order", "backwards", "none"]),
     )
     def grow(self, pick: int, chain: list[int], bodies: str) -> None:
-        """A branch on any block: headers first, then its bodies, or not yet."""
+        """Add a branch to any block: its headers first, and then possibly its bodies."""
         block = self.model.blocks[pick % len(self.model.blocks)]
         branch = []
         for bits in chain:

@@ -28,12 +28,12 @@ def rulebook(fork_choice: str) -> Rulebook:
 
 
 def child_header(parent: Header, bits: int, nonce: int) -> Header:
-    """A header on a parent, made unique by the nonce. The tree does not check its proof of work."""
+    """Returns a header on a parent, made unique by the nonce. The tree does not check its proof of work."""
     return new_header(1, parent.hash, bytes(32), parent.time + 1, bits, nonce)
 
 
 def grow(tree: BlockTree, parent: Entry, chain: list[int], *, nonce: int = 0, bodies: bool = False) -> list[Entry]:
-    """A chain of headers on a parent; their bodies too if wanted."""
+    """Returns a chain of headers on a parent; their bodies too if wanted."""
     branch = []
     for bits in chain:
         parent = add(tree, child_header(parent.header, bits, nonce))

@@ -25,7 +25,7 @@ GENESIS = NETWORK.genesis_hash
 
 
 def a_node(*, external: tuple[NetAddress, ...] = ()) -> Stage:
-    """A node that knows only its address behind the router."""
+    """Returns a node that knows only its address behind the router."""
     whereabouts = AdvertisedAddresses(identity(1), (INNER,), 5)
     about = About(version=network_name(GENESIS), protocols=(PROTOCOL,))
     channel = channels(identity(1), libp2p=libp2p_channels(identity(1), about, whereabouts))

@@ -101,13 +101,13 @@ def test_reservation_is_renewed_and_ends_with_the_relay() -> None:
 def test_mutual_relays_do_not_exchange_address_updates_forever() -> None:
     """Each node is the other's relay, so each address update of one node could cause an update of the other."""
     world = World(RULEBOOK, seed=5)
-    places = {
+    endpoints = {
         number: Endpoint(world.address_of(name), identity(number).peer_id) for number, name in ((1, "a"), (2, "b"))
     }
     for number, name in ((1, "a"), (2, "b")):
         about = About(protocols=(*PROTOCOLS, HOP))
         foreign = libp2p_channels(identity(number), about)
-        libp2p = Libp2pConfig(identity(number), relays=(places[3 - number],), serves_relay=True)
+        libp2p = Libp2pConfig(identity(number), relays=(endpoints[3 - number],), serves_relay=True)
         channel = channels(identity(number), libp2p=foreign)
         world.add(name, config=NodeConfig(RULEBOOK, channel=channel, other_channel=foreign, libp2p=libp2p))
     world.start()
@@ -261,8 +261,8 @@ class Rendezvous:
         self.relay.carry()
         while (sent := self.end.output()) or self.wire.raw:
             self.wire.send(sent)
-            came, self.wire.raw = self.wire.raw, b""
-            for event in self.end.receive(came):
+            received, self.wire.raw = self.wire.raw, b""
+            for event in self.end.receive(received):
                 self.relay.server.take(self.end, "", event, self.relay.now)
             self.relay.carry()
 

@@ -31,7 +31,7 @@ def stage() -> Stage:
 
 
 def compact(block: Forged, prefilled: Sequence[int] = (0,)) -> tuple[object, ...]:
-    """The fields of a compact block, as docs/wire.md defines them."""
+    """Returns the fields of a compact block, as docs/wire.md defines them."""
     key = sha256(block.header + NONCE.to_bytes(8, "little")).digest()[:16]
     ids = [
         siphash(key, wire.sha256d(raw)).to_bytes(8, "little")[:6]
@@ -74,7 +74,7 @@ def test_missing_transactions_are_requested_from_the_sender(stage: Stage) -> Non
     peer.say("txs", TRANSFERS[3:7])
     push(peer, FULL, prefilled=(0, 12))
     assert peer.all("get_block_txs") == [[FULL.hash, [1, 2, 3, 8, 9, 10, 11]]]
-    assert peer.wanted(BLOCK) == [], "it is coming"
+    assert peer.wanted(BLOCK) == [], "the block is already being fetched"
     give_txs(peer, FULL)
     assert tip(stage) == FULL.hash
     assert points(stage, peer) == 0
@@ -183,7 +183,7 @@ def test_unknown_parent_costs_points_and_triggers_header_sync(stage: Stage) -> N
 
 
 def pushed(peer: Puppet) -> list[bytes]:
-    """Headers of the compact blocks that the node sent."""
+    """Returns the headers of the compact blocks that the node sent."""
     return [fields[0] for fields in peer.all("compact_block")]
 
 
@@ -272,7 +272,7 @@ def test_recent_block_is_served_in_compact_form_on_request(stage: Stage) -> None
     peer = stage.puppet()
     peer.say("want", COMPACT_BLOCK, [FULL.hash, ROOT.hash, bytes(32)])
     assert pushed(peer) == [FULL.header]
-    assert peer.all("block") == [[ROOT.raw]], "an old one comes whole"
+    assert peer.all("block") == [[ROOT.raw]], "an old block is served in full"
     assert peer.all("missing") == [[BLOCK, [bytes(32)]]]
 
 

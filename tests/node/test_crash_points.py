@@ -61,7 +61,7 @@ def pay(sender: Signer, sequence: int, recipient: Signer, amount: int) -> bytes:
 
 
 def competing_branches() -> list[Forged]:
-    """Two branches that overtake each other twice, with transfers that differ between them.
+    """Returns two branches that overtake each other twice, with transfers that differ between them.
 
     genesis -> a1 -> a2 -> a3 -> a4 -> a5*
             -> b1 -> b2 -> b3 -> b4
@@ -118,7 +118,9 @@ def test_crash_at_any_point_keeps_announced_blocks_and_balances() -> None:
 
 
 def check_restart(store: MemoryStore, announced: list[bytes], blocks: list[Forged]) -> None:
-    """A node restarted after the crash knows all it announced, has the right balances, and reaches the same tip."""
+    """Assert that a restarted node has every block that it announced, has the right balances, and reaches the same
+    tip.
+    """
     store.crash()
     node = LoneNode(Rulebook(spec_of(NETWORK)), CLOCK, store)
     queries = node.node.queries

@@ -73,7 +73,7 @@ def toy_channel_of(name: str) -> Callable[[bool, Entropy], Channel]:
 
 
 def pair(expected: str | None = None) -> tuple[World, Host, Host]:
-    """Two hosts with toy channels; `b` dials `a`, and may expect a name there."""
+    """Returns two hosts with toy channels; `b` dials `a`, and may expect a name there."""
     world = World(RULEBOOK, seed=3)
     a = world.add(
         "a", mine_to=dev_key(0).public_key, hash_rate=1, config=NodeConfig(RULEBOOK, channel=toy_channel_of("alice"))

@@ -55,7 +55,7 @@ def test_nodes_with_the_same_bootstrap_peer_find_each_other() -> None:
     assert identity(1).peer_id not in peers(world, "b"), "a bootstrap peer need not be a peer"
     others = [peer for peer in world.hosts["b"].node.queries.peers() if peer.hello is None]
     assert Role.GUEST in [peer.role for peer in others]
-    assert all(peer.is_guest for peer in others), "whoever dialled"
+    assert all(peer.is_guest for peer in others), "this holds whichever side dialled"
 
 
 def test_bootstrap_peer_is_redialled_after_its_restart() -> None:
@@ -126,7 +126,7 @@ def test_dht_clients_find_nodes_and_each_other() -> None:
         expected = [identity(5).peer_id] if key == listeners else []
         assert client.found(client.dht.find_providers(key, 0)) == expected
     stage.wait(CHANNEL_TIMEOUT_NS / seconds(1) + 1)
-    assert client.wire.closed is None, "who asks is a guest"
+    assert client.wire.closed is None, "a DHT client counts as a guest"
 
 
 def test_dht_client_of_another_network_is_refused() -> None:

@@ -1,4 +1,6 @@
-"""The node against the specification: random trees of valid and invalid blocks, invalidations, and a moving clock."""
+"""The node agrees with the specification on random trees of valid and invalid blocks, invalidations, and a moving
+clock.
+"""
 
 from __future__ import annotations
 

@@ -32,7 +32,7 @@ def tip(stage: Stage) -> bytes:
 
 
 def stage_without(*heights: int, record: bytes | None = None) -> Stage:
-    """A restarted node on MAIN whose undo records of some blocks are missing, or are `record`."""
+    """Returns a restarted node on MAIN whose undo records of some blocks are missing, or are `record`."""
     stage = Stage(NETWORK)
     stage.chain_puppet(MAIN).leave()
     undo = stage.store._visible_rows.undo
@@ -61,7 +61,7 @@ def test_heavier_branch_below_a_final_block_is_not_followed(lost: tuple[int, ...
     longer = grow(NETWORK, MAIN[-1], 4, "longer")
     stage.chain_puppet([*MAIN, *longer])
     assert tip(stage) == longer[-1].hash, "its own branch goes on"
-    assert stage.node.queries.warnings() == [], "and is the heaviest now"
+    assert stage.node.queries.warnings() == [], "the active branch is the heaviest now"
 
 
 def test_branch_above_the_final_block_is_followed() -> None:
@@ -166,7 +166,7 @@ def test_pruned_node_stays_on_its_lighter_branch_without_request_loops() -> None
     world.run_for(60)
     before = sum(pruned.node.queries.sent().messages.values())
     world.run_for(600)
-    assert sum(pruned.node.queries.sent().messages.values()) - before < 100, "it does not ask for the same for ever"
+    assert sum(pruned.node.queries.sent().messages.values()) - before < 100, "no request loop"
     assert pruned.node.queries.tip is own
     assert not pruned.node.queries.sync().behind
     pruned.api.call("generatetoaddress", 1, ADDRESS)

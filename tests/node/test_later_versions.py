@@ -104,7 +104,7 @@ def test_later_version_chain_is_tracked_but_not_followed(stage: Stage) -> None:
     assert len(stage.node.queries.warnings()) == 1, "theirs has more work"
     assert sum(isinstance(event, Notice) and event.level == "warning" for event in stage.events) == 1
     stage.chain_puppet([*TRUNK, ours, *grow(NETWORK, ours, 31, "ours")])
-    assert stage.node.queries.warnings() == [], "no more"
+    assert stage.node.queries.warnings() == [], "our chain has more work now"
 
 
 def test_headers_after_an_unknown_mark_are_not_penalised(stage: Stage) -> None:

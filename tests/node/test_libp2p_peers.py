@@ -93,19 +93,19 @@ class Libp2pClient:
         """Exchange bytes until neither side has any to send."""
         while (sent := self.connection.output()) or self.wire.raw:
             self.wire.send(sent)
-            came, self.wire.raw = self.wire.raw, b""
-            for event in self.connection.receive(came):
+            received, self.wire.raw = self.wire.raw, b""
+            for event in self.connection.receive(received):
                 self.on_event(event)
 
     def on_event(self, event: Event) -> None:
         """Handle an event of the connection."""
         self.events.append(event)
 
-    def join(self, **told: Any) -> int:
+    def join(self, **fields: Any) -> int:
         """Open the stream of the peer protocol and send hello on it."""
         stream = self.connection.open(PROTOCOL)
         assert stream is not None
-        self.connection.send(stream, hello(NETWORK.genesis_hash, nonce=77, **told))
+        self.connection.send(stream, hello(NETWORK.genesis_hash, nonce=77, **fields))
         self.exchange()
         return stream
 
@@ -119,8 +119,8 @@ def test_third_party_libp2p_client_becomes_a_full_peer() -> None:
     client = Libp2pClient(stage)
     stream = client.join()
     assert StreamReady(stream, PROTOCOL, False) in client.events
-    came = b"".join([event.data for event in client.events if isinstance(event, Received)])
-    first = next(FrameReader(4096).feed(came))
+    received = b"".join([event.data for event in client.events if isinstance(event, Received)])
+    first = next(FrameReader(4096).feed(received))
     assert isinstance(STANDARD.decode(first), Hello)
     (peer,) = stage.node.queries.peers()
     assert (peer.state, peer.identity) == (PeerState.READY, identity(3).peer_id)
@@ -157,8 +157,8 @@ def test_disconnected_libp2p_peer_receives_the_reason() -> None:
     stage.wait(CHANNEL_TIMEOUT_NS / 1e9 + 1)
     idle.exchange()
     assert (idle.connection.farewell, faulty.connection.farewell) == (GoAway.NORMAL, GoAway.PROTOCOL_ERROR)
-    came = b"".join([event.data for event in faulty.events if isinstance(event, Received)])
-    assert isinstance(STANDARD.decode(next(FrameReader(4096).feed(came))), Goodbye), "and in words before"
+    received = b"".join([event.data for event in faulty.events if isinstance(event, Received)])
+    assert isinstance(STANDARD.decode(next(FrameReader(4096).feed(received))), Goodbye), "a goodbye comes first"
     assert faulty.events[-1] == Ended(stream)
 
 

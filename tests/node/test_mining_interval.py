@@ -26,7 +26,7 @@ FAST = 200
 """Hashes a second: a hundred blocks, at the difficulty of the dev network."""
 
 
-def lone(
+def single_node(
     spec: ChainSpec = DEV, interval_s: float | None = None, *, mine: bool = True, seed: int = 1
 ) -> tuple[World, Host]:
     world = World(Rulebook(spec), seed)
@@ -55,14 +55,14 @@ def solve(host: Host, template: Answer, extra: int = 0) -> bytes:
     ("interval_s", "least", "most"), [(None, 90, 110), (1, 70, 130), (5, 8, 35), (0, 1_000, 20_000)]
 )
 def test_built_in_miner_keeps_the_interval(interval_s: float | None, least: int, most: int) -> None:
-    world, host = lone(interval_s=interval_s)
+    world, host = single_node(interval_s=interval_s)
     world.run_for(100 if interval_s != 0 else 20)
     assert least <= height(host) <= most
     assert host.api.call("getmininginfo")["interval"] == (1 if interval_s is None else interval_s or None)
 
 
 def test_retargeting_network_has_no_mining_interval() -> None:
-    _, host = lone(quick_spec())
+    _, host = single_node(quick_spec())
     assert host.api.call("getmininginfo")["interval"] is None
 
 
@@ -82,14 +82,14 @@ def test_several_miners_share_the_interval_and_rarely_fork() -> None:
 def test_paced_mining_is_reproducible_from_the_seed() -> None:
     tips = []
     for _ in range(2):
-        world, host = lone(seed=7)
+        world, host = single_node(seed=7)
         world.run_for(20)
         tips.append(host.node.queries.tip.hash)
     assert tips[0] == tips[1]
 
 
 def test_generated_blocks_are_not_paced() -> None:
-    world, host = lone(mine=False)
+    world, host = single_node(mine=False)
     before_ns = world.heap.now_ns
     assert len(host.api.call("generatetoaddress", 100, ADDRESS)) == 100
     assert world.heap.now_ns - before_ns < 10**9
@@ -102,7 +102,7 @@ def test_generated_blocks_are_not_paced() -> None:
 
 
 def test_external_miner_is_held_to_the_interval() -> None:
-    world, host = lone(mine=False)
+    world, host = single_node(mine=False)
     times = []
     for _ in range(20):
         template = host.api.call("getblocktemplate")
@@ -124,7 +124,7 @@ def ask(world: World, host: Host, request: GetTemplate | SubmitBlock) -> Answer:
 
 def test_blocks_submitted_without_getblocktemplate_are_not_paced() -> None:
     """This is how programs submit a chain of their own."""
-    world, host = lone(mine=False)
+    world, host = single_node(mine=False)
     before_ns = world.heap.now_ns
     for _ in range(20):
         assert host.api.call("submitblock", solve(host, ask(world, host, GetTemplate())).hex()) is None
@@ -132,7 +132,7 @@ def test_blocks_submitted_without_getblocktemplate_are_not_paced() -> None:
 
 
 def test_only_the_first_block_on_a_parent_is_held() -> None:
-    world, host = lone(mine=False)
+    world, host = single_node(mine=False)
     template = ask(world, host, GetTemplate())
     first, second = solve(host, template, 1), solve(host, template, 2)
     answers: dict[str, Answer] = {}
@@ -146,7 +146,7 @@ def test_only_the_first_block_on_a_parent_is_held() -> None:
 
 
 def test_held_block_is_released_when_the_tip_changes() -> None:
-    world, host = lone(mine=False)
+    world, host = single_node(mine=False)
     answers: list[Answer] = []
     host.ask(SubmitBlock(solve(host, ask(world, host, GetTemplate())), is_paced=True), answers.append)
     host.api.call("generatetoaddress", 1, ADDRESS)
@@ -156,7 +156,7 @@ def test_held_block_is_released_when_the_tip_changes() -> None:
 
 @pytest.mark.parametrize("end", ["stop", "invalid"])
 def test_held_block_is_always_answered(end: str) -> None:
-    world, host = lone(mine=False)
+    world, host = single_node(mine=False)
     raw = solve(host, ask(world, host, GetTemplate()))
     answers: list[Answer] = []
     host.ask(SubmitBlock(raw[:-1] if end == "invalid" else raw, is_paced=True), answers.append)

@@ -39,7 +39,7 @@ NEWER = "this node runs a newer version, /pychain:"
 
 
 def a_stage(**settings: object) -> Stage:
-    """A node that uses secure channels, as all nodes do outside of simulations."""
+    """Returns a node that uses secure channels, as all nodes do outside of simulations."""
     return Stage(
         NETWORK,
         config=lambda rulebook: NodeConfig(rulebook, channel=channels(identity(1)), **settings),  # type: ignore[arg-type]
@@ -93,12 +93,12 @@ def test_outbound_old_peer_gets_its_goodbye_on_a_second_connection() -> None:
     assert first.closed
     assert stage.effects.count(Dial(THERE)) == 2
     second = stage.connect(OldNode, THERE.address.host, inbound=False, ready=False)
-    assert second.raw == b"", "it speaks first"
+    assert second.raw == b"", "the old peer must send first"
     second.send(OLD_HELLO)
     assert [said.name for said in second.said] == ["goodbye"]
     assert second.farewell is not None
     assert second.farewell[1].startswith(NEWER)
-    assert stage.effects.count(Dial(THERE)) == 2, "and that was all"
+    assert stage.effects.count(Dial(THERE)) == 2, "no third dial follows at once"
     assert len(notices(stage)) == len(warnings(stage)) == 1
     assert "203.0.113.7:30700" in warnings(stage)[0]
     stage.wait(2)
@@ -178,10 +178,10 @@ def test_list_of_old_peers_is_bounded_and_expires() -> None:
 
 def test_incomplete_plaintext_greeting_times_out_after_ten_seconds() -> None:
     stage = a_stage()
-    stranger = stage.puppet(ready=False)
-    stranger.send(b"\0\0")
+    silent = stage.puppet(ready=False)
+    silent.send(b"\0\0")
     stage.wait(11)
-    assert stranger.closed
+    assert silent.closed
     assert [event.reason for event in stage.events if isinstance(event, PeerDown)] == ["timeout: no hello within 10 s"]
 
 

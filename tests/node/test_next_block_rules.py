@@ -54,7 +54,7 @@ class Multisig:
         return spend(SimpleNamespace(network=self.network), self.condition, 0, {0: ALICE, 1: BOB}, sequence)
 
     def peer(self):
-        """A peer with the same upgrades as the node."""
+        """Returns a peer with the same upgrades as the node."""
         peer = self.stage.puppet(ready=False)
         peer.greet(named=peer.all("hello")[0][9])
         return peer

@@ -209,7 +209,7 @@ def test_unrequested_block_without_more_work_is_dropped(stage: Stage) -> None:
     peer.say("block", competing.raw)
     assert stage.node.queries.raw_block(entry_of(stage, competing)) is None
     assert stage.store.body(competing.hash) is None
-    assert points(stage, peer) == 0, "its header was news"
+    assert points(stage, peer) == 0, "the header was new"
     peer.say("block", competing.raw)
     assert points(stage, peer) == 2
     assert stage.store.body(competing.hash) is None

@@ -196,7 +196,7 @@ PAUSE = 1024 * 1024
 
 
 def bulky_blocks(count: int) -> list[Forged]:
-    """Blocks of about 90 KB, filled with memos."""
+    """Returns blocks of about 90 KB, filled with memos."""
     blocks: list[Forged] = []
     sequence = 0
     for number in range(count):

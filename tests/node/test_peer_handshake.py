@@ -30,7 +30,7 @@ def stage() -> Stage:
 
 
 def own_nonce(peer: Puppet) -> int:
-    """The nonce in the node's hello."""
+    """Returns the nonce in the node's hello."""
     return int(peer.all("hello")[0][8])
 
 

@@ -1,4 +1,4 @@
-"""Headers from peers: each rule is checked before anything is stored, and breaking one is held against the sender."""
+"""Each header rule is checked before anything is stored, and a peer that breaks one is penalised."""
 
 from __future__ import annotations
 
@@ -156,7 +156,7 @@ def test_children_of_an_invalidated_block_are_refused_and_penalised(stage: Stage
     assert points(stage, peer) == 5
     assert not known(stage, more[1])
     assert peer.closed is None
-    assert "bad-prevblk" not in refusals(stage), "only the operator's word is against it"
+    assert "bad-prevblk" not in refusals(stage), "the block is invalid only by the operator's request"
     for _ in range(19):
         peer.announce(more[1])
     assert peer.farewell is not None
@@ -166,7 +166,7 @@ def test_children_of_an_invalidated_block_are_refused_and_penalised(stage: Stage
 
 
 def early(stage: Stage, ahead_s: int, name: str = "early", parent: Forged = TIP) -> Forged:
-    """A block whose time is this far past the latest that the node accepts."""
+    """Returns a block whose time is this far past the latest that the node accepts."""
     return forge(NETWORK, name, parent, time=stage.wall_s + NETWORK.max_future_s + ahead_s)
 
 
@@ -250,7 +250,7 @@ def test_silent_work_claim_delays_header_sync_by_one_second(stage: Stage) -> Non
 
 
 def mute_liars(stage: Stage, count: int) -> list[ChainPuppet]:
-    """Inbound peers that claim the most work and do not answer."""
+    """Returns inbound peers that claim the most work and do not answer."""
     liars = [stage.chain_puppet(ready=False) for _ in range(count)]
     for liar in liars:
         liar.silent = {"get_headers"}

@@ -22,7 +22,7 @@ def stage() -> Stage:
 
 
 def headers(peer: Puppet) -> list[bytes]:
-    """Headers that the node announced, in order."""
+    """Returns the headers that the node announced, in order."""
     return [raw for fields in peer.all("headers") for raw in fields[0]]
 
 

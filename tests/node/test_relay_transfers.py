@@ -32,7 +32,7 @@ def pay(sender: Signer, sequence: int, fee: int = 1000, amount: int = 1) -> byte
 
 
 def forged(raw: bytes) -> bytes:
-    """The same transfer with an invalid signature."""
+    """Returns the same transfer with an invalid signature."""
     return raw[:-64] + bytes(64)
 
 
@@ -46,7 +46,7 @@ def stage() -> Stage:
 
 
 def pool(stage: Stage) -> list[bytes]:
-    """Raw transfers in the mempool, in the order of their arrival."""
+    """Returns the raw transfers in the mempool, in the order of their arrival."""
     return [pending.transfer.raw for pending in stage.node.queries.mempool.entries()]
 
 
@@ -55,7 +55,7 @@ def points(stage: Stage, peer: Puppet) -> int:
 
 
 def announced_to(peer: Puppet) -> list[bytes]:
-    """Txids that the node announced to this peer, in order."""
+    """Returns the txids that the node announced to this peer, in order."""
     return [announced for fields in peer.all("inv") if fields[0] == TRANSACTION for announced in fields[1]]
 
 
@@ -171,7 +171,7 @@ def test_burst_is_handled_in_turns_and_its_excess_is_dropped(stage: Stage) -> No
 
 
 def verifications(stage: Stage) -> list[bytes]:
-    """Txids of the transfers whose signature checks are held back."""
+    """Returns the txids of the transfers whose signature checks are held back."""
     return [t.txid for effect in stage.held if isinstance(effect, VerifyTransfers) for t in effect.transfers]
 
 
@@ -390,11 +390,11 @@ def test_transfer_replaced_before_its_announcement_is_never_announced(stage: Sta
 def test_transfer_below_a_peers_fee_filter_is_not_announced(stage: Stage) -> None:
     picky, open_minded = stage.puppet(), stage.puppet()
     picky.say("fee_filter", 10_000)
-    cheap, dear = pay(ALICE, 0), pay(CAROL, 0, fee=10_000)
-    holder(stage).offer([cheap, dear])
+    cheap, expensive = pay(ALICE, 0), pay(CAROL, 0, fee=10_000)
+    holder(stage).offer([cheap, expensive])
     stage.wait(20)
-    assert announced_to(picky) == [txid(dear)]
-    assert sorted(announced_to(open_minded)) == sorted([txid(cheap), txid(dear)])
+    assert announced_to(picky) == [txid(expensive)]
+    assert sorted(announced_to(open_minded)) == sorted([txid(cheap), txid(expensive)])
 
 
 def test_fee_filter_sent_to_peers_is_the_relay_fee() -> None:

@@ -97,7 +97,7 @@ steps: st.SearchStrategy[Step] = st.one_of(
 
 
 def all_are_answered(stage: Stage) -> bool:
-    """The stage checks that none is answered twice."""
+    """Returns True if every request has an answer. The stage itself checks that none is answered twice."""
     return sorted(stage.answers) == stage.asked
 
 

@@ -24,7 +24,7 @@ TABLES = {"addresses": 2, "bans": 1, "anchors": 1, "own": 2, "mempool": 1}
 
 @contextmanager
 def newer_version() -> Iterator[None]:
-    """A version that has raised the format of every table, and reads those of this one too."""
+    """Act as a version that has raised the format of every table, and that also reads the present formats."""
 
     def raised(magic: bytes) -> bytes:
         return magic.replace(b"%d\n" % saved.version(magic), b"%d\n" % (saved.version(magic) + 1))
@@ -41,7 +41,7 @@ def newer_version() -> Iterator[None]:
 
 
 def run(store: MemoryStore, sender: Signer, banned: str) -> Stage:
-    """A node that pays, bans, and meets a peer that it dialled, then stops."""
+    """Run a node that pays, bans a host and connects to an outbound peer, and then stop it."""
     stage = Stage(NETWORK, store=store)
     stage.ask(SubmitTransfer(sender.transfer(NETWORK.genesis_hash, 0, BOB.key, 1, 1000)))
     stage.ask(Ban(banned, 3600))

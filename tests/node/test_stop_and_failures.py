@@ -168,7 +168,7 @@ def test_full_disk_during_a_stop_is_reported(stage: Stage) -> None:
 
 
 def reorganising(stage: Stage) -> Stage:
-    """A node that knows the better branch and waits for the bodies of its own chain."""
+    """Returns a node that knows the better branch and waits for the bodies of its own chain."""
     stage.chain_puppet(MAIN).leave()
     again = Stage(NETWORK, store=stage.store, held_back=(ReadBlocks,))
     again.chain_puppet([*MAIN[:4], *FORK])

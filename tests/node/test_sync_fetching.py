@@ -33,7 +33,7 @@ def height(stage: Stage) -> int:
 
 
 def mute(stage: Stage, chain: list[Forged], *, inbound: bool = True) -> ChainPuppet:
-    """A peer that serves headers but no blocks."""
+    """Returns a peer that serves headers but no blocks."""
     peer = stage.chain_puppet(chain, inbound=inbound, ready=False)
     peer.silent = {"want"}
     peer.greet()
@@ -41,7 +41,7 @@ def mute(stage: Stage, chain: list[Forged], *, inbound: bool = True) -> ChainPup
 
 
 def owed(peer: ChainPuppet) -> list[bytes]:
-    """Blocks in flight from a peer, in the order of the requests."""
+    """Returns the blocks in flight from a peer, in the order of the requests."""
     served = set(peer.served)
     return [block_hash for block_hash in peer.wanted(BLOCK) if block_hash not in served]
 
@@ -255,7 +255,7 @@ def test_peers_are_served_blocks_before_the_commit(stage: Stage) -> None:
     assert listener.take("headers") == [[[block.header for block in CHAIN[:10]]]]
     listener.say("want", puppet.BLOCK, [CHAIN[9].hash])
     assert listener.take("block") == [[CHAIN[9].raw]]
-    assert height(stage) == 0, "listeners of the node do: the tip that they see survives a crash"
+    assert height(stage) == 0, "the API shows only the durable tip"
     stage.release()
     assert height(stage) == 10
 
@@ -316,12 +316,12 @@ def test_blocks_from_the_disk_are_served_in_the_requested_order() -> None:
 
 def test_many_silent_peers_do_not_stop_a_sync(stage: Stage) -> None:
     """A hundred peers announce the chain and deliver none of it; one honest peer is enough."""
-    crowd = [mute(stage, CHAIN) for _ in range(100)]
+    silent_peers = [mute(stage, CHAIN) for _ in range(100)]
     honest = stage.chain_puppet(CHAIN)
     stage.wait(5 * TIMEOUT_S)
     assert tip(stage) == CHAIN[-1].hash
     assert len(honest.served) == len(CHAIN)
-    assert all(peer.closed for peer in crowd if len(peer.wanted(BLOCK)) > 1)
+    assert all(peer.closed for peer in silent_peers if len(peer.wanted(BLOCK)) > 1)
 
 
 def test_competing_branches_are_bounded_in_number(stage: Stage) -> None:

@@ -25,7 +25,7 @@ def height(stage: Stage) -> int:
 
 
 def paused(stage: Stage, count: int) -> ChainPuppet:
-    """A peer that serves this many blocks and then no more."""
+    """Returns a peer that serves this many blocks and then no more."""
     peer = stage.chain_puppet(CHAIN, ready=False)
     peer.silent = {"want"}
     peer.greet()

@@ -23,7 +23,7 @@ LENGTH = 3_000
 
 @cache
 def long_chain() -> tuple[list[Forged], Stage]:
-    """Three thousand blocks, and a node that has them."""
+    """Returns three thousand blocks, and a node that has them."""
     blocks = grow(NETWORK, genesis(NETWORK), LENGTH)
     stage = Stage(NETWORK)
     stage.chain_puppet(blocks).leave()
@@ -32,7 +32,7 @@ def long_chain() -> tuple[list[Forged], Stage]:
 
 
 def world_with(seed: int, holders: int) -> tuple[World, list[Host], Host]:
-    """Hosts that have the chain, and one that joins and knows their addresses."""
+    """Returns hosts that have the chain, and one that joins and knows their addresses."""
     rulebook = Rulebook(spec_of(NETWORK))
     world = World(rulebook, seed, start_wall_s=NETWORK.genesis_time + 1_000_000)
     names = [f"old {number}" for number in range(holders)]

@@ -44,7 +44,7 @@ def stage() -> Stage:
 
 
 def jobs(stage: Stage) -> list[int]:
-    """The sizes of the pending jobs."""
+    """Returns the sizes of the pending jobs."""
     return [len(effect.transfers) for effect in stage.held if isinstance(effect, VerifyTransfers)]
 
 
@@ -53,7 +53,7 @@ def pooled(stage: Stage) -> int:
 
 
 def deliver_together(stage: Stage, sent: list[tuple[Puppet, bytes]]) -> None:
-    """Transfers from several peers, in order of arrival, before the node has processed any."""
+    """Queue messages from several peers before the node processes any of them."""
     stage._inbox.extend(BytesReceived(puppet.peer, data) for puppet, data in sent)
     stage.run()
 

@@ -227,14 +227,14 @@ def test_empty_blocks_cause_at_most_one_replay_in_twenty_seconds(stage):
 def test_evicted_transfer_is_announced_again_when_it_returns():
     stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, mempool=MempoolLimits(max_bytes=155)))
     listener, peer, cheap = stage.puppet(), stage.puppet(), pay(ALICE, 0)
-    dear = BOB.transfer(NETWORK.genesis_hash, 0, BOB.key, 1, 5000)
-    for raw in (cheap, dear):
+    expensive = BOB.transfer(NETWORK.genesis_hash, 0, BOB.key, 1, 5000)
+    for raw in (cheap, expensive):
         peer.say("txs", [raw])
         stage.wait(5)
-    stage.ask(SubmitBlock(forge(NETWORK, "block", ROOT, [dear]).raw))
+    stage.ask(SubmitBlock(forge(NETWORK, "block", ROOT, [expensive]).raw))
     peer.say("txs", [cheap])
     stage.wait(5)
-    assert announced_to(listener) == [txid(cheap), txid(dear), txid(cheap)]
+    assert announced_to(listener) == [txid(cheap), txid(expensive), txid(cheap)]
 
 
 def test_transfer_refused_to_a_slow_reader_is_announced_again(stage):

@@ -40,7 +40,7 @@ BUDGET = 60_000
 
 
 def unsigned(count: int, first: int = 0) -> list[bytes]:
-    """Transfers of all senders in turn, each to a new account. Their signatures are never checked."""
+    """Returns transfers of all senders in turn, each to a new account. Their signatures are never checked."""
     raws = []
     for number in range(first, first + count):
         sender = SENDERS[number % len(SENDERS)]
@@ -62,7 +62,7 @@ class Trusting(Stage):
 
 @contextmanager
 def counted(stage: Stage) -> Iterator[list[int]]:
-    """The Python calls of each turn of the node meanwhile."""
+    """Count the Python calls of each turn of the node while the context is open."""
     turns: list[int] = []
     handle = stage.node.handle
 
@@ -222,9 +222,9 @@ def test_idle_peers_add_no_cost_to_a_turn() -> None:
     """Peers that have our chain and no pending requests cost nothing, neither in `poll` nor in `deadline`."""
     chain = grow(NETWORK, ROOT, 3)
 
-    def cost(crowd: int) -> int:
+    def cost(peer_count: int) -> int:
         stage = Stage(NETWORK)
-        for _ in range(crowd):
+        for _ in range(peer_count):
             stage.chain_puppet(chain)
         now = Now(stage.mono_ns, stage.wall_s)
         stage.node._parts.addresses.add(NetAddress("198.51.100.1", 8333), now)

@@ -84,7 +84,7 @@ def test_upgraded_node_disconnects_old_peers_just_before_activation() -> None:
     reason = "the rules of this network change at block 5, in 2 blocks: get its new chain spec, and update"
     assert old.farewell == ("other_rules", reason)
     back = stage.puppet(old.address.host)
-    assert back.farewell is None, "it is told once a day"
+    assert back.farewell is None, "a host gets this goodbye once a day"
     assert stage.node.queries.warnings() == ["peers that do not follow the new rules from block 5 on: 1"]
     assert stage.ask(SubmitBlock(TRUNK[-1].raw)) is None
     assert back.farewell is not None

@@ -25,17 +25,17 @@ M = TypeVar("M", bound=Fields)
 
 
 def at(seconds: float) -> Now:
-    """The time this many seconds after the start of a test."""
+    """Returns the time this many seconds after the start of a test."""
     return Now(int(seconds * NS), START_S + int(seconds))
 
 
 def digest(number: int) -> bytes:
-    """The hash of an object."""
+    """Returns the hash of an object."""
     return sha256(number.to_bytes(8, "big")).digest()
 
 
 def pending_with_rate(txid: bytes, rate: int) -> Pending:
-    """A mempool entry with this id and fee rate."""
+    """Returns a mempool entry with this id and fee rate."""
     return Pending(Transfer(_KILOBYTE, txid, b"", 0, 0, rate), 0)
 
 
@@ -84,15 +84,15 @@ class RecordingWire:
         self.dialled.append(endpoint)
 
     def sent_to(self, peer_id: int, kind: type[M]) -> list[M]:
-        """The messages of one class that a peer was sent."""
+        """Returns the messages of one class that a peer was sent."""
         return [message for receiver, message in self.sent if receiver == peer_id and isinstance(message, kind)]
 
     def ended(self) -> list[tuple[int, GoodbyeCode]]:
-        """The disconnected peers, and why."""
+        """Returns the disconnected peers, and why."""
         return [(peer_id, code) for peer_id, code, _ in self.hung_up]
 
     def take_sent(self) -> Sequence[tuple[int, Fields]]:
-        """The messages sent since the last call."""
+        """Returns the messages sent since the last call."""
         taken, self.sent = self.sent, []
         return taken
 

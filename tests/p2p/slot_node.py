@@ -17,7 +17,7 @@ SECRET = bytes(range(32))
 
 
 def public(number: int, port: int = 30700) -> NetAddress:
-    """An address in a separate network group."""
+    """Returns an address in a separate network group."""
     return NetAddress(f"{20 + number // 256}.{number % 256}.0.1", port)
 
 

@@ -68,11 +68,11 @@ def test_poisoning_from_eight_sources_is_limited_to_their_buckets() -> None:
 
 def test_repeated_addresses_do_not_change_the_table() -> None:
     table = make_table()
-    crowd = [poison(number) for number in range(1000)]
-    for address in crowd:
+    flood = [poison(number) for number in range(1000)]
+    for address in flood:
         add(table, address, "198.51.0.0/16")
     kept = {known.address for known in table.rows()}
-    for address in crowd:
+    for address in flood:
         assert not add(table, address, "198.51.0.0/16")
     assert {known.address for known in table.rows()} == kept
 

@@ -206,7 +206,7 @@ def test_stale_failing_and_local_addresses_are_not_sent() -> None:
 
 
 def relayed_by(wire: RecordingWire, manager: AddressManager, seconds: float) -> dict[int, list[NetAddress]]:
-    """The addresses that each peer has been sent by a time."""
+    """Returns the addresses that each peer has been sent by a time."""
     manager.poll(at(seconds))
     sent: dict[int, list[NetAddress]] = {}
     for peer_id, message in wire.sent:

@@ -35,9 +35,9 @@ def partial(txids: list[bytes], nonce: int) -> PartialBlock:
     st.randoms(use_true_random=False),
 )
 def test_fill_finds_every_transaction_that_is_in_the_pool(
-    places: list[int], absent: list[bytes], nonce: int, random: Random
+    indexes: list[int], absent: list[bytes], nonce: int, random: Random
 ) -> None:
-    txids = [POOL[place] for place in places] + absent
+    txids = [POOL[index] for index in indexes] + absent
     random.shuffle(txids)
     block = partial(txids, nonce)
     fetched: list[bytes] = []
@@ -47,7 +47,7 @@ def test_fill_finds_every_transaction_that_is_in_the_pool(
         return txid[::-1]
 
     assert block.fill(bytearray().join(POOL), fetch)
-    assert sorted(fetched) == sorted(POOL[place] for place in places)
+    assert sorted(fetched) == sorted(POOL[index] for index in indexes)
     assert block.missing == [position for position, txid in enumerate(txids) if txid in absent]
     block.complete([txid[::-1] for txid in absent])
 

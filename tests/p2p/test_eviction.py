@@ -19,7 +19,7 @@ def none_discouraged(peer: Peer) -> bool:
 
 
 def inbound_peers(count: int, host: str = "20.{}.0.1") -> list[Peer]:
-    """Peers of different groups, number 0 the oldest."""
+    """Returns peers of different groups, number 0 the oldest."""
     return [
         make_peer(number, host.format(number), inbound=True, now=at(number), hello=make_hello())
         for number in range(count)

@@ -44,7 +44,7 @@ def test_external_address_needs_three_network_groups() -> None:
     assert node.external.addresses == (NetAddress(HOME, 30700),)
     for each in peers:
         node.external.peer_closed(each, at(1))
-    assert node.external.addresses == (NetAddress(HOME, 30700),), "the line is lost, and may come back"
+    assert node.external.addresses == (NetAddress(HOME, 30700),), "the address is kept after the peers leave"
 
 
 def test_new_external_address_replaces_the_old_one() -> None:
@@ -74,7 +74,7 @@ def test_mapped_port_is_advertised_to_already_connected_peers() -> None:
     late = peer(4)
     node.external.peer_ready(late, at(2))
     node.receive_report(late)
-    assert not node.advertised_to(late), "hello has told it the port"
+    assert not node.advertised_to(late), "hello already carried the port"
 
 
 def test_port_mapping_behind_a_second_nat_gives_no_address() -> None:
@@ -116,7 +116,7 @@ def test_configured_address_overrides_reports_and_port_mappings() -> None:
         node.receive_report(each)
     node.external.on_port_mapped(NetAddress(HOME, 30701), 30701, at(1))
     assert node.external.addresses == (named,)
-    assert [node.advertised_to(each) for each in peers] == [[str(named)]] * 4, "they see another one"
+    assert [node.advertised_to(each) for each in peers] == [[str(named)]] * 4, "the peers observe another address"
 
 
 def test_node_behind_a_proxy_advertises_only_configured_addresses() -> None:

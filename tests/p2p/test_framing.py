@@ -16,7 +16,7 @@ payloads = st.lists(st.binary(min_size=1, max_size=100), max_size=8)
 
 
 def read(reader: FrameReader, pieces: list[bytes]) -> tuple[list[bytes], str | None]:
-    """All payloads up to the first error, and that error."""
+    """Returns all payloads up to the first error, and that error."""
     got: list[bytes] = []
     try:
         for piece in pieces:
@@ -27,21 +27,21 @@ def read(reader: FrameReader, pieces: list[bytes]) -> tuple[list[bytes], str | N
     return got, None
 
 
-def cut(stream: bytes, places: list[int]) -> list[bytes]:
-    edges = [0, *sorted(place % (len(stream) + 1) for place in places), len(stream)]
+def cut(stream: bytes, positions: list[int]) -> list[bytes]:
+    edges = [0, *sorted(position % (len(stream) + 1) for position in positions), len(stream)]
     return [stream[start:end] for start, end in pairwise(edges)]
 
 
 @given(payloads, st.lists(st.integers(0, 10_000), max_size=20))
-def test_stream_split_anywhere_yields_the_original_frames(sent: list[bytes], places: list[int]) -> None:
+def test_stream_split_anywhere_yields_the_original_frames(sent: list[bytes], positions: list[int]) -> None:
     stream = b"".join(map(frame, sent))
-    assert read(FrameReader(100), cut(stream, places)) == (sent, None)
+    assert read(FrameReader(100), cut(stream, positions)) == (sent, None)
 
 
 @given(st.binary(max_size=300), st.lists(st.integers(0, 10_000), max_size=20), st.integers(1, 80))
-def test_garbage_is_read_the_same_however_it_is_split(stream: bytes, places: list[int], limit: int) -> None:
+def test_garbage_is_read_the_same_however_it_is_split(stream: bytes, positions: list[int], limit: int) -> None:
     reader = FrameReader(limit)
-    assert read(reader, cut(stream, places)) == read(FrameReader(limit), [stream])
+    assert read(reader, cut(stream, positions)) == read(FrameReader(limit), [stream])
     assert reader.pending <= min(len(stream), limit + 4)
 
 

@@ -43,7 +43,7 @@ class Sync:
     """A `HeaderSync` with a recording wire, a chain view and its peers."""
 
     def __init__(self, *claims: int, best_work: int = 10) -> None:
-        """Outbound peers 1, 2, ... with the work that they claim."""
+        """Connect outbound peers 1, 2, ... that claim the given amounts of work."""
         self.wire = RecordingWire()
         self.view = View(best_work)
         self.sources: dict[int, Source] = {}
@@ -60,12 +60,12 @@ class Sync:
         return source
 
     def header(self, number: int, work: int) -> bytes:
-        """A known header of a chain with this much work."""
+        """Returns a known header of a chain with this much work."""
         self.view.works[digest(number)] = work
         return digest(number)
 
     def asked(self) -> list[tuple[int, tuple[bytes, ...]]]:
-        """The peers asked since the last call, with the locators."""
+        """Returns the peers asked since the last call, with the locators."""
         got = []
         for peer_id, message in self.wire.take_sent():
             assert isinstance(message, GetHeaders)
@@ -115,7 +115,7 @@ def test_impossible_event_raises_an_assertion_error(state: HeaderState, event: H
 
 
 def state(source: Source) -> HeaderState:
-    """Its state now, hidden from the type checker's narrowing."""
+    """Returns the source's present state, hidden from the type checker's narrowing."""
     return source.headers
 
 
@@ -135,7 +135,7 @@ def test_peer_with_a_pending_request_is_not_asked_again() -> None:
     for moment in range(3):
         sync.headers.ask(source, at(moment))
     assert source.headers is HeaderState.ASKED
-    assert source.headers_due_ns == at(TIMEOUT_S).mono_ns, "and has no more time for it"
+    assert source.headers_due_ns == at(TIMEOUT_S).mono_ns, "the timeout is not extended"
     assert len(sync.asked()) == 1
 
 
@@ -230,7 +230,7 @@ def test_checked_announcement_does_not_change_the_state(state: HeaderState) -> N
     source.headers = state
     sync.headers.on_checked(source, HeaderCheck(answered=False, last=sync.header(1, 30), count=1), at(0))
     assert source.headers is state
-    assert (source.best, source.claimed_weight) == (digest(1), 30), "but it has shown that it has them"
+    assert (source.best, source.claimed_weight) == (digest(1), 30), "the announced header still counts"
     assert sync.asked() == []
 
 
@@ -402,7 +402,7 @@ def test_peers_are_rescanned_only_after_a_change(change: str) -> None:
     source.best = sync.header(1, 10)
     assert sync.asks_best() == []
     source.claimed_weight = 90
-    assert sync.asks_best() == [], "nobody has said that it changed"
+    assert sync.asks_best() == [], "no rescan was triggered"
     if change == "our work":
         sync.view.best_work = 11
     else:

@@ -86,7 +86,7 @@ class Watched:
     def check(self) -> None:
         deadline = self.manager.deadline()
         if deadline is not None:
-            assert self.armed is not None, "it has a deadline that it told nobody"
+            assert self.armed is not None, "the manager has a deadline but did not ask to be woken"
             assert self.armed <= max(deadline, self.now.mono_ns), "what is overdue is due now"
 
     # --- peers
@@ -158,7 +158,7 @@ class WatchedRelay(Watched):
         self.relay.announce([digest(number)], self.now)
 
     def flood(self, number: int) -> None:
-        """Slightly more or less than fits in one message."""
+        """Announce slightly more or less than fits in one message."""
         self.relay.announce([digest(other) for other in range(990 + number)], self.now)
 
     def for_one_peer(self, number: int) -> None:
@@ -259,19 +259,19 @@ class WatchedSlots(Watched):
         return NetAddress(f"20.{number % 4}.0.1", 30700)
 
     def join(self, number: int) -> None:
-        """An inbound connection."""
-        self.take_in(NetAddress(self.address(number).host, 50_000 + self.opened), inbound=True)
+        """Open an inbound connection."""
+        self.open_connection(NetAddress(self.address(number).host, 50_000 + self.opened), inbound=True)
 
     def answered(self, number: int) -> None:
         """A dial of ours succeeds."""
         if self.wire.dialled:
-            self.take_in(self.wire.dialled.pop(number % len(self.wire.dialled)).address, inbound=False)
+            self.open_connection(self.wire.dialled.pop(number % len(self.wire.dialled)).address, inbound=False)
 
     def unanswered(self, number: int) -> None:
         if self.wire.dialled:
             self.slots.dial_failed(self.wire.dialled.pop(number % len(self.wire.dialled)).address, self.now)
 
-    def take_in(self, address: NetAddress, *, inbound: bool) -> None:
+    def open_connection(self, address: NetAddress, *, inbound: bool) -> None:
         self.opened += 1
         peer = make_peer(self.opened, address.host, address.port, inbound=inbound, now=self.now, wire=self.wire)
         self.slots.peer_opened(peer, self.now)

@@ -25,7 +25,7 @@ from tests.p2p.strategies import damaged
 
 
 class TimersMachine(RuleBasedStateMachine):
-    """Timers against a plain dict of times."""
+    """Compares the timers with a plain dict of times."""
 
     def __init__(self) -> None:
         super().__init__()

@@ -31,12 +31,12 @@ HASH = bytes(32)
 
 
 def payload(number: int, fields: object) -> bytes:
-    """A payload with any content, well-formed or not."""
+    """Returns a payload with any content, well-formed or not."""
     return bytes((number,)) + msgpack.encode(fields)
 
 
 def decodes(data: bytes) -> bool:
-    """Whether `data` decodes; only the documented error may be raised."""
+    """Returns True if `data` decodes, and asserts that only the documented error is raised."""
     try:
         return decode(data) is not None
     except MessageError as error:

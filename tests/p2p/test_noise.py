@@ -1,4 +1,4 @@
-"""The Noise handshake against published vectors and another implementation."""
+"""The Noise handshake, compared with published vectors and with another implementation."""
 
 from __future__ import annotations
 

@@ -35,7 +35,7 @@ def stream(*messages: Message) -> bytes:
 
 
 def receive_all(peer: Peer, data: bytes) -> list[Fields | None]:
-    """The messages in the peer's bytes, with each hello accepted as it comes."""
+    """Returns the messages in the peer's bytes, with each hello accepted as it comes."""
     got: list[Fields | None] = []
     for message in peer.receive(peer.unseal(data)):
         if isinstance(message, Hello):

@@ -53,12 +53,12 @@ def test_sealed_stream_is_restored_however_it_is_split(pieces: list[bytes], data
     dialler, other = ends()
     complete_handshake(dialler, other)
     stream = b"".join(other.seal(piece) for piece in pieces)
-    came = b""
+    received = b""
     while stream:
         size = data.draw(st.integers(1 + len(stream) // 8, len(stream)))  # a share, so that few cuts are enough
-        came += dialler.receive(stream[:size])
+        received += dialler.receive(stream[:size])
         stream = stream[size:]
-    assert came == b"".join(pieces)
+    assert received == b"".join(pieces)
 
 
 def test_last_handshake_message_may_arrive_with_the_first_frame() -> None:
@@ -134,7 +134,7 @@ def test_plaintext_is_used_where_it_is_allowed() -> None:
     assert isinstance(channels(identity(1), dials_plain=True)(True, entropy), PlainChannel)
     accepts = channels(identity(1), accepts_plain=True)
     other = accepts(False, entropy)
-    assert not other.established, "the other side speaks first"
+    assert not other.established, "the dialler sends first"
     assert other.receive(b"\0") == b""
     assert other.receive(b"\0\0\x05hello") == b"\0\0\0\x05hello"
     assert (other.established, other.remote, other.seal(b"x")) == (True, None, b"x")

@@ -208,7 +208,9 @@ def test_empty_table_has_no_deadline_until_an_address_arrives() -> None:
     node.slots.dial_failed(public(1), at(51))
     assert node.run(51, 52) == []
     node.addresses.add(public(2), at(52))
-    assert [address for _, address in node.run(52, 53)] == [public(2)], "not only at the next idle look"
+    assert [address for _, address in node.run(52, 53)] == [public(2)], (
+        "a new address is dialled before the next idle poll"
+    )
 
 
 def test_connect_only_dials_nothing_else() -> None:
@@ -258,7 +260,7 @@ def test_manual_self_connection_is_not_redialled() -> None:
 
 
 def fill(node: Node, count: int) -> list[Peer]:
-    """Inbound peers that delivered nothing, all in different groups."""
+    """Returns inbound peers that delivered nothing, all in different groups."""
     return [node.join(public(number), number, inbound=True) for number in range(count)]
 
 
@@ -368,7 +370,7 @@ def test_feelers_try_new_addresses_once_all_slots_are_filled() -> None:
 
 
 def dials_from(node: Node, moment: float) -> Iterator[tuple[float, NetAddress]]:
-    """The next dials, one by one, as each deadline comes."""
+    """Yield the next dials as each deadline comes."""
     while True:
         deadline = node.slots.deadline()
         assert deadline is not None

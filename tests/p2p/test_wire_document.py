@@ -1,4 +1,4 @@
-"""docs/wire.md against the code: its examples, tables and program are recomputed here."""
+"""docs/wire.md agrees with the code. Its examples, tables and program are recomputed here."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ DOCUMENT = (Path(__file__).parents[2] / "docs" / "wire.md").read_text(encoding="
 
 
 def section(title: str) -> str:
-    """The text under a heading, up to the next heading of its level or above."""
+    """Returns the text under a heading, up to the next heading of its level or above."""
     match = re.search(rf"^(#+) {re.escape(title)}\n", DOCUMENT, re.MULTILINE)
     assert match is not None, f"no section '{title}'"
     level = len(match[1])
@@ -30,7 +30,7 @@ def section(title: str) -> str:
 
 
 def rows(text: str, header: str) -> list[list[str]]:
-    """The cells of the table whose first line begins with `header`."""
+    """Returns the cells of the table whose first line begins with `header`."""
     lines = text.split("\n")
     start = next(number for number, line in enumerate(lines) if line.startswith(f"| {header} |"))
     table = []
@@ -42,7 +42,7 @@ def rows(text: str, header: str) -> list[list[str]]:
 
 
 def example(name: str) -> bytes:
-    """The bytes shown in a message's section, or those of another example with another type."""
+    """Returns the bytes shown in a message's section, or those of another example with another type."""
     alike = re.search(r"^The example for \[(\w+)\].* with type (..)", section(name), re.MULTILINE)
     if alike is not None:
         other = example(alike[1])
@@ -53,12 +53,12 @@ def example(name: str) -> bytes:
 
 
 def number(text: str) -> float:
-    """The number at the beginning of a cell."""
+    """Returns the number at the beginning of a cell."""
     return float(text.split()[0].replace(",", ""))
 
 
 def leaves(value: object) -> Iterator[object]:
-    """Plain values in the order they are encoded."""
+    """Yield the plain values in the order in which they are encoded."""
     if isinstance(value, msgspec.Struct):
         for name in value.__struct_fields__:
             yield from leaves(getattr(value, name))

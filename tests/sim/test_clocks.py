@@ -22,7 +22,7 @@ YEAR_S = 365 * 86_400
 FAR_AHEAD, FAR_BEHIND = 200 * YEAR_S, -100 * YEAR_S
 
 
-def lone(*, hash_rate: float = 0) -> tuple[World, Host]:
+def single_node(*, hash_rate: float = 0) -> tuple[World, Host]:
     world = World(Rulebook(quick_spec() if hash_rate else packaged_spec("dev")), 1)
     host = world.add("lone", mine_to=MINER if hash_rate else None, hash_rate=hash_rate)
     return world, host
@@ -34,7 +34,7 @@ def height(host: Host) -> int:
 
 @pytest.mark.parametrize("time", [-1, MAX_WALL_S + 1, MAX_WALL_S + 6, 2**63 - 1, 2**64, 10**30])
 def test_mock_time_outside_the_header_range_is_refused(time: int) -> None:
-    world, host = lone()
+    world, host = single_node()
     world.start()
     with pytest.raises(RpcError) as refused:
         host.api.call("setmocktime", time)
@@ -46,7 +46,7 @@ def test_mock_time_outside_the_header_range_is_refused(time: int) -> None:
 @pytest.mark.parametrize("time", [LAST_TIME - 1, LAST_TIME, LAST_TIME + 1, MAX_WALL_S - 1, MAX_WALL_S])
 def test_chain_grows_at_the_maximum_header_time(time: int) -> None:
     """As in Bitcoin, each block's time is above the median of the eleven before."""
-    world, host = lone()
+    world, host = single_node()
     world.start()
     host.api.call("setmocktime", time)
     assert len(host.api.call("generatetoaddress", 50, ADDRESS)) == 50
@@ -60,7 +60,7 @@ def test_chain_grows_at_the_maximum_header_time(time: int) -> None:
 
 @pytest.mark.parametrize("offset_s", [FAR_AHEAD, FAR_BEHIND])
 def test_wrong_clock_does_not_crash_a_node(offset_s: int) -> None:
-    world, host = lone(hash_rate=25)
+    world, host = single_node(hash_rate=25)
     peer = world.add("peer", ["lone"])
     host.clock_offset_s = offset_s
     world.start()
@@ -77,7 +77,7 @@ def test_wrong_clock_does_not_crash_a_node(offset_s: int) -> None:
 
 def test_mining_resumes_after_the_clock_is_corrected() -> None:
     """The block that was being mined has a time in the far future. It is refused, and another one is mined."""
-    world, host = lone(hash_rate=1)
+    world, host = single_node(hash_rate=1)
     host.clock_offset_s = 10 * YEAR_S
     world.start()
     world.run_for(1)
@@ -89,7 +89,7 @@ def test_mining_resumes_after_the_clock_is_corrected() -> None:
 
 
 def test_automining_resumes_after_the_clock_is_corrected() -> None:
-    world, host = lone()
+    world, host = single_node()
     world.start()
     host.api.call("generatetoaddress", 1, ADDRESS)
     for mode in (0.1, "transaction"):

@@ -30,7 +30,7 @@ def peers_of(host: Host) -> set[str]:
 
 
 def reached_from(start: str, links: dict[str, set[str]]) -> set[str]:
-    """The names that are connected to `start`, over links between the keys of `links`."""
+    """Returns the names that are connected to `start`, over links between the keys of `links`."""
     reached = {start}
     while further := {other for name in reached for other in links[name] if other in links} - reached:
         reached |= further

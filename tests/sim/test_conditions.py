@@ -232,7 +232,7 @@ def test_connections_share_the_bandwidth_of_their_host() -> None:
         wire.run()
         first, last = sorted(wire.arrived.values())
         assert last / NS == pytest.approx(2, rel=0.01)
-        assert first / NS == pytest.approx(2, rel=0.05), "they take turns"
+        assert first / NS == pytest.approx(2, rel=0.05), "the two connections share the bandwidth equally"
 
 
 def test_small_message_is_not_blocked_by_another_connection() -> None:

@@ -38,7 +38,7 @@ def is_settled(host: Host, hosts: Sequence[Host]) -> bool:
 
 
 def is_connected(hosts: Sequence[Host]) -> bool:
-    """Whether the graph of connections is connected."""
+    """Returns True if the graph of connections is connected."""
     by_ip = {host.address.host: host for host in hosts}
     reached: dict[str, None] = {}
     ahead = [hosts[0].address.host]
@@ -61,8 +61,8 @@ def mine_one(world: World, miner: Host, hosts: Sequence[Host]) -> None:
     assert world.agree()
 
 
-def crowd(seed: int) -> tuple[World, Host, list[Host]]:
-    """A seed host that knows no addresses, and others that know it."""
+def seeded_network(seed: int) -> tuple[World, Host, list[Host]]:
+    """Returns a seed host that knows no addresses, and others that know it."""
     world = World(Rulebook(quick_spec(retarget="fixed")), seed)
     first = world.add("n0", discover=True)
     return world, first, [world.add(f"n{i}", discover=True, seeds=["n0"]) for i in range(1, COUNT)]
@@ -70,7 +70,7 @@ def crowd(seed: int) -> tuple[World, Host, list[Host]]:
 
 @pytest.mark.parametrize("seed", seeds(3))
 def test_nodes_fill_outbound_slots_and_stay_connected_without_the_seed(seed: int) -> None:
-    world, first, others = crowd(seed)
+    world, first, others = seeded_network(seed)
     world.start()
     world.run_until(lambda: all(is_settled(host, [first, *others]) for host in others), 60)
     assert is_connected([first, *others])
@@ -86,7 +86,7 @@ def test_nodes_fill_outbound_slots_and_stay_connected_without_the_seed(seed: int
 @pytest.mark.parametrize("pause_s", [1, pytest.param(20, marks=pytest.mark.wide)])
 def test_early_nodes_discover_nodes_that_join_later(pause_s: int) -> None:
     """The seed answers the first host before the others are known, so it has to relay their addresses later."""
-    world, first, others = crowd(seed=4)
+    world, first, others = seeded_network(seed=4)
     for host in (first, *others):
         host.start()
         world.run_for(pause_s)
@@ -99,7 +99,7 @@ def test_early_nodes_discover_nodes_that_join_later(pause_s: int) -> None:
 
 
 def named(seed: int, count: int = 4) -> tuple[World, list[Host]]:
-    """Hosts that find each other by the name in their chain spec. None of them runs yet."""
+    """Returns hosts that find each other by the name in their chain spec. None of them runs yet."""
     spec = quick_spec(seeds=(f"{SEED_NAME}:30700", "unknown.test:30700"))
     world = World(Rulebook(spec), seed)
     world.name(SEED_NAME, ["n0"])
@@ -122,7 +122,7 @@ def test_seed_may_be_an_ip_address() -> None:
 
 
 def test_restarted_node_dials_known_addresses_without_the_seed() -> None:
-    world, first, others = crowd(seed=2)
+    world, first, others = seeded_network(seed=2)
     world.start()
     world.run_for(90)  # the table of addresses is saved each minute
     first.stop()
@@ -165,7 +165,7 @@ def test_node_falls_back_to_seeds_when_known_addresses_are_dead() -> None:
 @pytest.mark.wide
 def test_partition_heals_through_discovery_alone() -> None:
     """Each half has replaced its peers in the other half long before the partition ends."""
-    world, first, others = crowd(seed=6)
+    world, first, others = seeded_network(seed=6)
     hosts = [first, *others]
     world.start()
     world.run_until(lambda: all(is_settled(host, hosts) for host in others), 60)

@@ -35,7 +35,7 @@ LOSSLESS = replace(FAULTS, damage_s=0, tear_s=0)
 
 
 def announced(host: Host) -> bytes | None:
-    """The tip that the host published last."""
+    """Returns the tip that the host published last."""
     tips = [event.header.hash for event in host.events if isinstance(event, NewTip)]
     return tips[-1] if tips else None
 
@@ -50,7 +50,7 @@ def assert_keeps_tip(host: Host, tip: bytes | None) -> None:
 
 
 def chain(host: Host) -> list[bytes]:
-    """The hashes of a host's blocks above genesis."""
+    """Returns the hashes of a host's blocks above genesis."""
     entries = [host.node.queries.at(height) for height in range(1, host_height(host) + 1)]
     return [entry.hash for entry in entries if entry is not None]
 
@@ -86,7 +86,7 @@ def test_full_disk_stops_the_node_on_its_durable_tip() -> None:
     assert follower.fault is None
     assert_keeps_tip(follower, tip)
     world.run_until(lambda: not follower.is_running, 300)
-    assert "no space left" in (follower.fault or ""), "it is full still"
+    assert "no space left" in (follower.fault or ""), "the disk is still full"
     assert follower.store.tip() == tip
     follower.disk.free()
     follower.start()

@@ -32,7 +32,7 @@ SYBIL_ADDRESSES: set[str] = set()
 
 
 def chosen(victim: Host) -> set[str]:
-    """The hosts that the victim dialled."""
+    """Returns the hosts that the victim dialled."""
     return {peer.address.host for peer in victim.node.queries.peers() if not peer.inbound}
 
 

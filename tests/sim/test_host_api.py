@@ -21,8 +21,8 @@ from tests.support.networks import line_world, quick_spec
 ADDRESS = encode_address("dpyc", dev_key(9).public_key)
 
 
-def lone(seed: int = 1) -> tuple[World, Host]:
-    """A host without peers that does not mine."""
+def single_node(seed: int = 1) -> tuple[World, Host]:
+    """Returns a host without peers that does not mine."""
     world = World(Rulebook(quick_spec()), seed)
     host = world.add("lone")
     world.start()
@@ -39,7 +39,7 @@ def mine(host: Host, count: int) -> list[str]:
 
 
 def test_immediate_calls_take_no_virtual_time() -> None:
-    world, host = lone()
+    world, host = single_node()
     world.run_for(3)
     assert host.api.call("getblockcount") == 0
     assert host.api.call("getblockhash", height=0) == world.rulebook.spec.genesis_hash[::-1].hex()
@@ -61,7 +61,7 @@ def host_tip(host: Host) -> str:
 
 
 def test_method_errors_reach_the_caller() -> None:
-    _, host = lone()
+    _, host = single_node()
     with pytest.raises(RpcError, match="out of range") as caught:
         host.api.call("getblockhash", 7)
     assert caught.value.code == Code.INVALID_PARAMETER
@@ -70,7 +70,7 @@ def test_method_errors_reach_the_caller() -> None:
 
 
 def test_blocking_call_can_be_started_and_collected_later() -> None:
-    world, host = lone()
+    world, host = single_node()
     pending = host.api.begin("waitforblockheight", 2)
     world.run_for(100)
     mine(host, 1)
@@ -83,13 +83,13 @@ def test_blocking_call_can_be_started_and_collected_later() -> None:
 
 
 def test_wait_times_out_in_virtual_time() -> None:
-    world, host = lone()
+    world, host = single_node()
     assert host.api.call("waitfornewblock", 250_000)["height"] == 0
     assert world.heap.now_ns == 250 * NS
 
 
 def test_unanswered_call_raises_an_error_that_names_the_seed() -> None:
-    world, host = lone(seed=77)
+    world, host = single_node(seed=77)
     host.api.limit_s = 50
     with pytest.raises(UnansweredError, match=r"seed 77: no answer to waitfornewblock to lone: .* than 50 s"):
         host.api.call("waitfornewblock")
@@ -97,7 +97,7 @@ def test_unanswered_call_raises_an_error_that_names_the_seed() -> None:
 
 
 def test_call_fails_at_once_when_no_events_remain() -> None:
-    world, host = lone(seed=78)
+    world, host = single_node(seed=78)
     pending = host.api.begin("waitfornewblock")
     host._tick_ns = NEVER
     for planned in (world.heap._present, world.heap._spans):
@@ -108,7 +108,7 @@ def test_call_fails_at_once_when_no_events_remain() -> None:
 
 
 def test_cancelled_call_stops_its_work() -> None:
-    world, host = lone()
+    world, host = single_node()
     pending = host.api.begin("generatetoaddress", 1000, ADDRESS)
     world.run_until(lambda: host.node.queries.tip.height >= 3, limit_s=60)
     pending.cancel()
@@ -120,7 +120,7 @@ def test_cancelled_call_stops_its_work() -> None:
 
 def test_api_works_inside_a_running_asyncio_loop() -> None:
     async def inside() -> int:
-        _, host = lone()
+        _, host = single_node()
         mine(host, 2)
         with host.api.events("tip", timeout_s=1) as events:
             mine(host, 1)
@@ -148,7 +148,7 @@ def test_api_results_are_reproducible_from_the_seed() -> None:
 
 
 def test_resources_return_a_status_and_json() -> None:
-    _, host = lone()
+    _, host = single_node()
     (first,) = mine(host, 1)
     status, block = host.api.get(f"/block/{first}?limit=1")
     assert (status, block["height"], block["tx"][0]["recipient"]) == (200, 1, ADDRESS)
@@ -167,7 +167,7 @@ def test_resources_return_a_status_and_json() -> None:
     ],
 )
 def test_pages_schemas_and_metrics_are_served(path: str, content_type: str) -> None:
-    _, host = lone()
+    _, host = single_node()
     reply = host.api.request("GET", path)
     assert reply.status == 200
     assert reply.headers["content-type"].partition(";")[0] == content_type.partition(";")[0]
@@ -176,7 +176,7 @@ def test_pages_schemas_and_metrics_are_served(path: str, content_type: str) -> N
 
 
 def test_invalid_requests_get_the_same_status_as_from_a_daemon() -> None:
-    world, host = lone()
+    world, host = single_node()
     assert host.api.request("GET", "/nothing").status == 404
     assert host.api.request("DELETE", "/rpc").status == 405
     assert host.api.request("POST", "/rpc", b"{}", {"Origin": "http://page.example"}).status == 415
@@ -189,7 +189,7 @@ def test_invalid_requests_get_the_same_status_as_from_a_daemon() -> None:
 
 
 def test_matching_etag_returns_not_modified() -> None:
-    _, host = lone()
+    _, host = single_node()
     for path in ("/api/v1/tips", "/"):
         tag = host.api.request("GET", path).headers["etag"]
         assert host.api.request("GET", path, headers={"If-None-Match": tag}).status == 304
@@ -222,7 +222,7 @@ def metrics(host: Host) -> dict[str, float]:
 
 
 def test_event_stream_is_ordered_and_ends_at_its_timeout() -> None:
-    world, host = lone()
+    world, host = single_node()
     with host.api.events(timeout_s=30) as events:
         mine(host, 2)
         assert [(event.kind, event.data["height"]) for event in events] == [("tip", 1), ("tip", 2)]
@@ -248,7 +248,7 @@ def test_listener_can_filter_events_and_resume_by_id() -> None:
 
 
 def test_event_stream_ends_when_the_host_crashes() -> None:
-    world, host = lone()
+    world, host = single_node()
     events = host.api.events(timeout_s=10_000)
     mine(host, 1)
     world.run_for(1)
@@ -258,7 +258,7 @@ def test_event_stream_ends_when_the_host_crashes() -> None:
 
 def test_closed_event_stream_leaves_no_timers() -> None:
     """Keep-alives are sent only to listeners, so they do not keep the world running when there are none."""
-    world, host = lone()
+    world, host = single_node()
     host.api.call("getblockcount")
     world.run_for(100)
     planned = len(world.heap)
@@ -291,7 +291,7 @@ def test_machine_information_describes_the_simulated_host() -> None:
 
 
 def test_mock_time_lasts_until_a_restart() -> None:
-    world, host = lone()
+    world, host = single_node()
     host.api.call("setmocktime", world.start_wall_s + 1000)
     mine(host, 1)
     assert host.node.queries.tip.header.time == world.start_wall_s + 1000
@@ -302,7 +302,7 @@ def test_mock_time_lasts_until_a_restart() -> None:
 
 
 def test_snapshots_automining_and_checks_run_as_in_a_daemon() -> None:
-    world, host = lone()
+    world, host = single_node()
     mine(host, 2)
     snapshot = host.api.call("dev_snapshot")
     assert host.api.call("dev_automine", 5)["mode"] == "interval"
@@ -320,7 +320,7 @@ def test_snapshots_automining_and_checks_run_as_in_a_daemon() -> None:
 
 
 def test_crash_aborts_calls_and_restart_answers_again() -> None:
-    world, host = lone()
+    world, host = single_node()
     mine(host, 3)
     snapshot = host.api.call("dev_snapshot")
     pending = [host.api.begin(method, *params) for method, params in WAITING]
@@ -345,7 +345,7 @@ WAITING: list[tuple[str, tuple[Any, ...]]] = [
 
 
 def test_clean_stop_fails_waiting_calls() -> None:
-    world, host = lone()
+    world, host = single_node()
     pending = host.api.begin("waitfornewblock")
     assert host.api.call("stop") == "pychain stopping"
     with pytest.raises(RpcError, match="stopping"):
@@ -361,7 +361,7 @@ def test_clean_stop_fails_waiting_calls() -> None:
 
 @pytest.mark.parametrize("method", ["getblocktemplate", "generatetoaddress"])
 def test_calls_that_need_the_node_fail_while_it_stops(method: str) -> None:
-    _, host = lone()
+    _, host = single_node()
     pending = host.api.begin(method, *([1, ADDRESS] if method == "generatetoaddress" else []))
     host.stop()
     with pytest.raises(RpcError, match="the node is stopping") as caught:
@@ -370,7 +370,7 @@ def test_calls_that_need_the_node_fail_while_it_stops(method: str) -> None:
 
 
 def test_automining_does_not_survive_a_restart() -> None:
-    world, host = lone()
+    world, host = single_node()
     host.api.call("dev_automine", 1)
     world.run_for(2)
     host.stop()
@@ -383,7 +383,7 @@ def test_automining_does_not_survive_a_restart() -> None:
 
 
 def test_api_object_is_the_same_after_a_restart() -> None:
-    _, host = lone()
+    _, host = single_node()
     api = host.api
     assert isinstance(api, HostApi)
     host.crash()
@@ -412,7 +412,7 @@ def test_damaged_block_gives_an_error_until_it_is_refetched() -> None:
 
 
 def test_verifychain_detects_a_damaged_block() -> None:
-    world, host = lone()
+    world, host = single_node()
     blocks = mine(host, 3)
     assert host.api.call("verifychain", 0, 0) is True
     host.disk.damage(bytes.fromhex(blocks[0])[::-1])
@@ -424,7 +424,7 @@ def test_verifychain_detects_a_damaged_block() -> None:
 
 
 def test_full_disk_stops_the_node_and_fails_the_call() -> None:
-    _, host = lone()
+    _, host = single_node()
     mine(host, 1)
     host.disk.fill()
     with pytest.raises(RpcError, match="the node is stopping"):

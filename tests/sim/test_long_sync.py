@@ -1,4 +1,4 @@
-"""A node that joins late syncs over several header messages, and stores none before their work is shown."""
+"""A node that joins late syncs over several header messages, and stores none before the chain's work is proven."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.networks import quick_spec
 
 
 @pytest.mark.wide
-def test_a_late_node_catches_up_from_two_peers() -> None:
+def test_late_node_catches_up_from_two_peers() -> None:
     world = World(Rulebook(quick_spec(retarget="fixed", genesis_bits=0x207FFFFF)), seed=5)
     miner = world.add("miner", mine_to=dev_signer(0).key, hash_rate=8)
     mirror = world.add("mirror", ["miner"])

@@ -51,7 +51,7 @@ def wait_until_all_sent(world: World, host: Host) -> None:
 
 
 def coinbase(host: Host, at: int) -> tuple[bytes, bytes]:
-    """The recipient of a block of the active chain, and its coinbase's extra."""
+    """Returns the recipient of a block of the active chain, and its coinbase's extra."""
     entry = host.node.queries.at(at)
     assert entry is not None
     raw = host.store.body(entry.hash)
@@ -403,7 +403,9 @@ def test_participants_with_neutral_settings_earn_the_honest_revenue(
 
 
 def trio(participant: Participant, spacing_s: int = 2) -> tuple[World, Host, Host, Host]:
-    """A line of three hosts: a miner, the driven host, and a node that receives everything through that host."""
+    """Returns a line of three hosts: a miner, the driven host, and a node that receives everything through that
+    host.
+    """
     world = World(Rulebook(quick_spec(retarget="fixed", spacing_s=spacing_s)), 1)
     miner = world.add("miner", mine_to=dev_key(1).public_key, hash_rate=HASH_RATE)
     driven = world.add("m", ["miner"], participant=participant)

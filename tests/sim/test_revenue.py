@@ -17,7 +17,7 @@ def test_selfish_mining_revenue_matches_equation_8(alpha: float, gamma: float) -
 
 
 def catalan(x: float) -> float:
-    """The generating function of the Catalan numbers."""
+    """Returns the generating function of the Catalan numbers."""
     return (1 - sqrt(1 - 4 * x)) / (2 * x)
 
 

@@ -54,7 +54,7 @@ class Gateway(asyncio.DatagramProtocol):
         version, opcode, reserved, lifetime, client, nonce, protocol, zeros, own, wanted, _ = PCP_MAP.unpack(data)
         assert (version, opcode, reserved, protocol, zeros) == (2, 1, 0, 6, bytes(3))
         assert client == bytes(10) + b"\xff\xff" + ip_address("127.0.0.1").packed
-        external = self._take(own, wanted, lifetime)
+        external = self._update_mapping(own, wanted, lifetime)
         head = struct.pack(">BBBBII12x", 2, 0x81, 0, self.result, self.lifetime if lifetime else 0, 77)
         return head + struct.pack(
             ">12sB3xHH16s", nonce, 6, own, external, bytes(10) + b"\xff\xff" + ip_address(HOST).packed
@@ -67,10 +67,10 @@ class Gateway(asyncio.DatagramProtocol):
         version, opcode, reserved, own, wanted, lifetime = struct.unpack(">BBHHHI", data)
         assert (version, opcode, reserved) == (0, 2, 0)
         assert lifetime or not wanted
-        external = self._take(own, wanted, lifetime)
+        external = self._update_mapping(own, wanted, lifetime)
         return struct.pack(">BBHIHHI", 0, 0x82, self.result, 77, own, external, self.lifetime if lifetime else 0)
 
-    def _take(self, own: int, wanted: int, lifetime: int) -> int:
+    def _update_mapping(self, own: int, wanted: int, lifetime: int) -> int:
         if self.result:
             return wanted
         if not lifetime:

@@ -36,7 +36,7 @@ uuid=00000000-0000-0000-0000-000000000001
 allow 1024-65535 0.0.0.0/0 1024-65535
 """
 OFTEN = "from pychain.daemon.discovery import forwarding; forwarding.RENEWAL_S = 1.0"
-"""So that the test need not wait a minute."""
+"""A prelude that renews the mapping every second, so that the test need not wait a minute."""
 
 
 PACKAGES = "miniupnpd-nftables", "libc6", "libmnl0", "libnftnl11"

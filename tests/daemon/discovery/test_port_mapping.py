@@ -85,7 +85,7 @@ def test_mapping_is_renewed_until_the_node_stops(run: Run[None], monkeypatch: py
         assert gateway.mapped == {OWN + 1: OWN}
         await forwarding.close()
         assert gateway.mapped == {}
-        assert reported == [(HOST, OWN + 1)], "only what is new is told"
+        assert reported == [(HOST, OWN + 1)], "only changes are reported"
         gateway.transport.close()
 
     run(scenario())

@@ -45,7 +45,7 @@ class Igd(ThreadingHTTPServer):
         self.permanent = self.conceals = False
 
     def act(self, action: str, arguments: dict[str, str]) -> str:
-        """The arguments of the answer."""
+        """Returns the arguments of the answer."""
         match action:
             case "GetStatusInfo":
                 return "<NewConnectionStatus>Connected</NewConnectionStatus><NewUptime>9</NewUptime>"

@@ -52,12 +52,12 @@ class Series:
         return next(number for number, header in enumerate(self.headers) if header.hash == block_hash)
 
     def body(self, number: int) -> bytes:
-        """The header and 0 to 20,000 pseudorandom bytes."""
+        """Returns the header and 0 to 20,000 pseudorandom bytes."""
         draw = shake_128(b"body %d" % number)
         return self.record(number).raw + draw.digest(int.from_bytes(draw.digest(4), "little") % 20_000)
 
     def block(self, number: int) -> Block:
-        """The block that connects as `number`; not the one stored as its body."""
+        """Returns the block that connects as `number`; not the one stored as its body."""
         record = self.record(number)
         return block_under(decode_header(record.raw), record.height, ACCOUNTS[number % 7], self.transfers(number))
 
@@ -106,7 +106,7 @@ def _forks(number: int) -> bool:
 
 
 def counter(store: Store) -> int:
-    """The number of the last batch that the store shows, -1 before the first."""
+    """Returns the number of the last batch that the store shows, -1 before the first."""
     table = store.table(COUNTER)
     return -1 if table is None else int(table)
 

@@ -50,7 +50,7 @@ def run(name: str, *arguments: object, before: Sequence[str] = ()) -> subprocess
 
 
 def findings(name: str, *arguments: object, before: Sequence[str] = ()) -> dict[str, Any]:
-    """The findings of a child that must succeed."""
+    """Returns the findings of a child that must succeed."""
     done = run(name, *arguments, before=before)
     assert done.returncode == 0, done.stderr
     result: dict[str, Any] = json.loads(done.stdout)

@@ -35,7 +35,7 @@ class Model:
         self.store = MemoryStore()
 
     def at(self, number: int) -> MemoryStore:
-        """The model as batch `number` leaves it; it only moves forward."""
+        """Returns the model as batch `number` leaves it; it only moves forward."""
         for following in range(counter(self.store) + 1, number + 1):
             self.store.commit(self.series.batch(following))
             self.store.advance()

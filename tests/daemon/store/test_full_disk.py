@@ -47,7 +47,9 @@ def test_file_size_limit_fails_the_commit_and_keeps_the_store(tmp_path: Path, wh
 
 
 def small_disk(directory: Path) -> list[str]:
-    """The start of a command that runs with its own small file system on `directory`, which ends with the process."""
+    """Returns the start of a command that runs with its own small file system on `directory`, which ends with the
+    process.
+    """
     mount = f'mount -t tmpfs -o size={DISK_MIB}m tmpfs \'{directory}\' && exec "$0" "$@"'
     for unshare in (["unshare", "--mount"], ["unshare", "--mount", "--map-root-user"]):
         command = [*unshare, "sh", "-c", mount]

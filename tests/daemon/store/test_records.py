@@ -1,4 +1,4 @@
-"""Rows: their documented bytes, and that damaged ones raise DamagedStoreError alone."""
+"""Rows have their documented bytes, and a damaged row raises only DamagedStoreError."""
 
 from __future__ import annotations
 

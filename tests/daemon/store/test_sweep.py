@@ -8,7 +8,7 @@ MS = 1_000_000
 
 
 def settled(cost_ns: int, sync_ns: int) -> int:
-    """The rows per step if a row costs `cost_ns`, and each step a sync."""
+    """Returns the rows per step if a row costs `cost_ns`, and each step a sync."""
     pace = Pace()
     for _ in range(200):
         pace.record_step(MIN_ROWS // 4, MIN_ROWS // 4 * cost_ns + sync_ns)  # now and then one has little to write

@@ -18,14 +18,14 @@ MAX_PENDING = 64
 
 @lru_cache(maxsize=256)
 def key(number: int) -> bytes:
-    """The public key of an account; the mempool does not check its signatures."""
+    """Returns the public key of an account; the mempool does not check its signatures."""
     return sha256(b"account %d" % number).digest()
 
 
 def transfer(
     sender: bytes, sequence: int, fee: int, *, amount: int = 1, memo: int = 0, to: bytes = key(0), mark: int = 0
 ) -> Transfer:
-    """A transfer whose signature is empty except for a mark, which makes equal ones different."""
+    """Returns a transfer whose signature is empty except for a mark, which makes equal ones different."""
     body = transfer_body(sender, sequence, to, amount, fee, b"m" * memo)
     return new_transfer(body, mark.to_bytes(SIGNATURE_BYTES, "little"))
 
@@ -103,7 +103,7 @@ class PoolModel:
         return sum(len(transfer.raw) for queue in self.content().values() for transfer in queue)
 
     def judge(self, new: Transfer) -> str:
-        """The code with which a transfer is rejected, empty if it is accepted."""
+        """Returns the code with which a transfer is rejected, empty if it is accepted."""
         account = self.chain.account(new.sender)
         queue = [transfer for transfer, _ in self.queues.get(new.sender, [])]
         relay_cost = -(-self.relay_fee * len(new.raw) // 1000)
@@ -133,7 +133,9 @@ class PoolModel:
         return ""
 
     def victims(self, excess: int, exempt: bytes | None = None) -> dict[Transfer, int]:
-        """The transfers to evict to free `excess` bytes, with their rates: always the cheapest end of a queue."""
+        """Returns the transfers to evict to free `excess` bytes, with their rates: always the cheapest end of a
+        queue.
+        """
         queues = {sender: queue[:] for sender, queue in self.content().items() if sender != exempt}
         victims = {}
         while excess > 0 and any(queues.values()):

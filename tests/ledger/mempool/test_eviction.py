@@ -1,4 +1,4 @@
-"""The heap of queue ends against sorting, under random changes of the queues."""
+"""The heap of queue ends agrees with sorting, under random changes of the queues."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class Queues:
             self.ends.forget(sender)
 
     def cheapest(self, excess: int, exempt: bytes | None) -> list[Victim]:
-        """By the model, which sorts."""
+        """Returns the victims that the reference model chooses by sorting."""
         model = PoolModel(Chain({}), 0, 0, 0)
         model.queues = {sender: [(each.transfer, 0) for each in queue.items] for sender, queue in self.table.items()}
         return [Victim(Pending(each, 0), rate) for each, rate in model.victims(excess, exempt).items()]

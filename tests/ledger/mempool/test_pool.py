@@ -31,7 +31,7 @@ def pending(pool: Mempool, sender: bytes) -> list[Transfer]:
 
 
 def changes(pool: Mempool) -> dict[bytes, Policy | None]:
-    """The transfers that left or returned, in any order: txid -> why."""
+    """Returns the transfers that left or returned, in any order: txid -> why."""
     return {change.transfer.txid: change.why for change in pool.pop_changes()}
 
 
@@ -457,7 +457,7 @@ def test_indexes_are_complete_whenever_they_were_built(count: int) -> None:
     transfers = [transfer(sender, 0, 10_000 - number, to=B) for number, sender in enumerate(senders)]
     for each in transfers:
         admit(pool, each)
-    dear = transfer(A, 0, 20_000, to=B)
-    admit(pool, dear)
+    expensive = transfer(A, 0, 20_000, to=B)
+    admit(pool, expensive)
     assert dropped(pool) == [(transfers[-1], Policy.FULL)]
-    assert [each.transfer for each in pool.paying(B, count + 1)] == [dear, *reversed(transfers[:-1])]
+    assert [each.transfer for each in pool.paying(B, count + 1)] == [expensive, *reversed(transfers[:-1])]

@@ -18,8 +18,8 @@ from tests.support.operations import operations_of
 A, B, POOR = key(1), key(2), key(4)
 
 
-def crowd(accounts: int, each: int, max_bytes: int = 10**9) -> tuple[Mempool, Chain, list[bytes]]:
-    """A pool of many accounts with `each` pending transfers, their fees rising from account to account."""
+def filled_pool(accounts: int, each: int, max_bytes: int = 10**9) -> tuple[Mempool, Chain, list[bytes]]:
+    """Returns a pool of many accounts with `each` pending transfers, their fees rising from account to account."""
     keys = [key(number) for number in range(1_000, 1_000 + accounts)]
     chain = Chain(dict.fromkeys([*keys, A, B], RICH))
     pool = Mempool(MempoolLimits(max_bytes, 0), chain)
@@ -32,16 +32,16 @@ def crowd(accounts: int, each: int, max_bytes: int = 10**9) -> tuple[Mempool, Ch
 def test_admission_costs_the_same_in_a_large_pool(full: bool) -> None:
     """Check and add, with an eviction where the pool is full: operations do not grow with the pool."""
 
-    def dearest(accounts: int) -> int:
-        pool, _, _ = crowd(accounts, 2, 2 * accounts * TRANSFER_BYTES if full else 10**9)
+    def highest_cost(accounts: int) -> int:
+        pool, _, _ = filled_pool(accounts, 2, 2 * accounts * TRANSFER_BYTES if full else 10**9)
         news = [transfer(A, place, 9_999) for place in range(40)]
         return max(operations_of(partial(admit, pool, new)) for new in news)
 
-    assert dearest(2_000) <= dearest(50) + 40
+    assert highest_cost(2_000) <= highest_cost(50) + 40
 
 
 def test_refusals_in_a_full_pool_leave_no_trace() -> None:
-    pool, _, _ = crowd(50, 2)
+    pool, _, _ = filled_pool(50, 2)
     pool.limits = MempoolLimits(pool.bytes, 0)
     judge = partial(refusal, pool, transfer(A, 0, 120, memo=MEMO))
     costs = [operations_of(judge) for _ in range(500)]
@@ -49,7 +49,7 @@ def test_refusals_in_a_full_pool_leave_no_trace() -> None:
 
 
 def test_rebuild_reads_only_touched_accounts() -> None:
-    pool, chain, keys = crowd(500, 3)
+    pool, chain, keys = filled_pool(500, 3)
     chain.connect([transfer(sender, 0, 100 + number) for number, sender in enumerate(keys[:7])])
     for touched, looked_at in (([*keys[:7], A, POOR], 7), ([A, POOR], 0), (keys, 500)):
         pool.rebase(touched, [], [], 0)
@@ -59,7 +59,7 @@ def test_rebuild_reads_only_touched_accounts() -> None:
 
 
 def test_rebuild_keeps_to_its_budget() -> None:
-    pool, chain, keys = crowd(300, 4)
+    pool, chain, keys = filled_pool(300, 4)
     connect(pool, chain, *[transfer(sender, 0, 100 + number) for number, sender in enumerate(keys)])
     slices = []
     while not pool.is_up_to_date:

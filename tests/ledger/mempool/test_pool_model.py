@@ -1,4 +1,4 @@
-"""The mempool against lists: admission, replacement, eviction, expiry, and chains that move under it."""
+"""The mempool agrees with a model of lists on admission, replacement, eviction, expiry and tip changes."""
 
 from __future__ import annotations
 
@@ -35,7 +35,9 @@ amounts = st.sampled_from([0, 1, 1, 1_000, 20_000])
 memos = st.sampled_from([0, 0, 45, 512])
 places = st.none() | st.integers(-1, 4) | st.just(MAX_PENDING)
 Offer = tuple[bytes, int, int, int, int | None]
-"""Sender, fee (above that of the one it would replace), amount, memo bytes, place in the queue (None: at its end)."""
+"""Sender, fee (above that of the transfer it would replace), amount, memo bytes, and position in the queue (None for
+its end).
+"""
 offers = st.tuples(senders, fees, amounts, memos, places)
 
 
@@ -94,7 +96,7 @@ class MempoolMachine(RuleBasedStateMachine):
 
     @rule(pick=st.integers(0, 1000))
     def offer_again(self, pick: int) -> None:
-        """Something that was offered before: pending, mined, refused or dropped."""
+        """Offer a transfer again that is pending, mined, refused or dropped."""
         if self.known:
             self.offer(list(self.known.values())[pick % len(self.known)])
 
@@ -109,7 +111,7 @@ class MempoolMachine(RuleBasedStateMachine):
             assert self.pool.bytes <= self.pool.limits.max_bytes
 
     def verdict(self, new: Transfer) -> str:
-        """The code with which the pool rejects a transfer, empty if it accepts it."""
+        """Returns the code with which the pool rejects a transfer, empty if it accepts it."""
         try:
             self.pool.check(new)
         except PolicyError as error:
@@ -118,7 +120,7 @@ class MempoolMachine(RuleBasedStateMachine):
 
     @rule(sender=senders, fee=fees, amount=amounts)
     def only_check(self, sender: bytes, fee: int, amount: int) -> None:
-        """A transfer for the end of a queue, whose signature takes time."""
+        """Check a transfer for the end of a queue without adding it, as if its signature were still being verified."""
         end = self.chain.account(sender).sequence + len(self.model.queues.get(sender, []))
         new = self.make(sender, end, fee, amount, 0)
         if not self.verdict(new):
@@ -155,8 +157,8 @@ class MempoolMachine(RuleBasedStateMachine):
         self.move(depth, branch)
 
     def block_of(self, takes: list[tuple[bytes, int]], competing: list[bytes]) -> list[Transfer]:
-        """Transfers for a block: first new ones, then the heads of some queues. The chain leaves out those that are
-        invalid when applied.
+        """Returns transfers for a block: first new ones, then the heads of some queues. The chain leaves out those that
+        are invalid when applied.
         """
         unseen = [self.make(sender, self.chain.account(sender).sequence, 0, 2_900, 0) for sender in competing]
         heads = [tx for sender, count in takes for tx, _ in self.model.queues.get(sender, [])[:count]]

@@ -20,12 +20,12 @@ TIMEOUT_NS = 5 * NS
 
 
 def a_peer(peer_id: int) -> Peer:
-    """Inbound below 100, outbound above."""
+    """Returns a peer that is inbound if its id is below 100, and outbound otherwise."""
     return make_peer(peer_id, inbound=peer_id < 100, hello=make_hello())
 
 
 def setup(outbound: int = 0, inbound: int = 3) -> tuple[RecordingWire, RequestTracker]:
-    """A tracker with inbound peers 1, 2, ... and outbound peers 101, 102, ..."""
+    """Returns a tracker with inbound peers 1, 2, ... and outbound peers 101, 102, ..."""
     wire = RecordingWire()
     tracker = RequestTracker(wire, Random(1), TIMEOUT_NS)
     for peer_id in range(1, inbound + 1):
@@ -36,7 +36,7 @@ def setup(outbound: int = 0, inbound: int = 3) -> tuple[RecordingWire, RequestTr
 
 
 def asked(wire: RecordingWire) -> list[tuple[int, list[bytes]]]:
-    """The requests since the last call."""
+    """Returns the requests since the last call."""
     return [(peer_id, list(want.hashes)) for peer_id, want in wire.take_sent() if isinstance(want, Want)]
 
 
@@ -176,7 +176,7 @@ def test_liar_cannot_keep_its_rank_without_delivering(trick: str) -> None:
 
 
 def asked_last(wire: RecordingWire, number: int) -> int:
-    """The last peer asked for an object."""
+    """Returns the last peer asked for an object."""
     return [peer_id for peer_id, want in wire.sent if isinstance(want, Want) and digest(number) in want.hashes][-1]
 
 
@@ -305,13 +305,13 @@ class Tracker(RuleBasedStateMachine):
     def teardown(self) -> None:
         self.patch.undo()
 
-    def take_wants(self) -> None:
+    def check_wants(self) -> None:
         for peer_id, want in self.wire.take_sent():
             assert isinstance(want, Want)
             for object_hash in want.hashes:
                 number = NUMBERS[object_hash]
                 assert number not in self.pending, "asked of two at once"
-                assert peer_id in self.could[number], "asked of one who never announced it, or failed before"
+                assert peer_id in self.could[number], "asked of a peer that never announced it, or has failed"
                 assert peer_id in self.present
                 self.pending[number] = (peer_id, self.now.mono_ns + TIMEOUT_NS)
 
@@ -342,7 +342,7 @@ class Tracker(RuleBasedStateMachine):
                 tracked.add(number)
                 self.could.setdefault(number, {})[peer_id] = None
         self.tracker.on_announced(peer_id, map(digest, numbers), self.now)
-        self.take_wants()
+        self.check_wants()
 
     @rule(numbers=st.lists(st.integers(0, OBJECTS - 1), max_size=4))
     def deliver(self, numbers: list[int]) -> None:
@@ -350,14 +350,14 @@ class Tracker(RuleBasedStateMachine):
             for model in (self.could, self.failed, self.pending):
                 model.pop(number, None)
         self.tracker.on_received(map(digest, numbers), self.now)
-        self.take_wants()
+        self.check_wants()
 
     @rule(peer_id=st.sampled_from(PEERS), number=st.integers(0, OBJECTS - 1))
     def lack(self, peer_id: int, number: int) -> None:
         if peer_id in self.could.get(number, {}):
             self.fail(number, peer_id)
         self.tracker.on_missing(peer_id, [digest(number)], self.now)
-        self.take_wants()
+        self.check_wants()
 
     @rule(peer_id=st.sampled_from(PEERS))
     def leave(self, peer_id: int) -> None:
@@ -365,7 +365,7 @@ class Tracker(RuleBasedStateMachine):
         for number in [number for number, peers in self.could.items() if peer_id in peers]:
             self.drop(number, peer_id)
         self.tracker.peer_closed(a_peer(peer_id), self.now)
-        self.take_wants()
+        self.check_wants()
 
     @rule(step_ns=st.integers(0, 6 * NS))
     def wait(self, step_ns: int) -> None:
@@ -374,7 +374,7 @@ class Tracker(RuleBasedStateMachine):
             if until_ns <= self.now.mono_ns:
                 self.fail(number, peer_id)
         self.tracker.poll(self.now)
-        self.take_wants()
+        self.check_wants()
 
     @invariant()
     def agrees(self) -> None:
@@ -387,7 +387,7 @@ class Tracker(RuleBasedStateMachine):
         assert all(self.tracker.in_flight(peer_id) == load for peer_id, load in loads.items())
         for number, peers in self.could.items():
             if number not in self.pending:
-                assert all(loads[peer_id] >= 2 for peer_id in peers), "somebody half idle could have been asked"
+                assert all(loads[peer_id] >= 2 for peer_id in peers), "a peer with free capacity could have been asked"
 
 
 NUMBERS = {digest(number): number for number in range(Tracker.OBJECTS)}
