@@ -23,9 +23,9 @@ from pychain.cli.payments import DEFAULT_MAX_FEE, fetch_funded_account
 from pychain.client import Client, ClientError, InvalidPaymentError
 from pychain.client.answers import Answers
 from pychain.client.confirmations import fetch_status
-from pychain.client.orders import ChainIdentity, Order, Sender, Terms, check_key
+from pychain.client.orders import UNPROTECTED_KEY, ChainIdentity, Order, Sender, Terms, check_key, lookup_call
 from pychain.client.outages import OUTAGE_WAIT_S, ChainState, OutageWait
-from pychain.client.payments import Habits, Payer, earlier_transfer, lookup_call
+from pychain.client.payments import Habits, Payer, earlier_transfer
 from pychain.client.waiting import BlockingScheduler
 from pychain.system.files import write_whole
 from pychain.wallet.keys import Signer
@@ -93,7 +93,7 @@ class Outgoing:
         hrp, payment = self.context.spec.hrp, self.payment
         parties = encode_address(hrp, self.sender), encode_address(hrp, payment.recipient)
         calls = [lookup_call(self.key, *parties, None if self.is_all else payment.amount, payment.memo)]
-        found = earlier_transfer(self.key, Answers(calls, await node.batch(calls)))
+        found = earlier_transfer(Answers(calls, await node.batch(calls)))
         if found is None:
             return None
         note("This payment was sent before under the same key, so nothing was sent now.")
@@ -186,7 +186,7 @@ def new_payer(context: Context, node: Client, *, any_fee: bool, is_patient: bool
 
 def _warn_of_doubt(error: ClientError, *, has_fixed_sequence: bool) -> None:
     """Name each transfer that the node may have in spite of an error, and say how to go on without paying twice."""
-    if has_fixed_sequence or error.idempotency_key is None:
+    if has_fixed_sequence or error.idempotency_key is None or error.idempotency_key == UNPROTECTED_KEY:
         advice = "check `pychain wallet history` before you repeat it"
     else:
         advice = f"to pay exactly once, repeat the command with --idempotency-key {shell_path(error.idempotency_key)}"

@@ -4,8 +4,8 @@ After an answer was lost, the same bytes are sent again under the same idempoten
 answers a known key with the first txid. So its refusal proves that no earlier attempt was accepted, and the payment may
 be signed again. A request that arrives late does no harm either, because it has the same key.
 
-Without keys, as on nodes before 0.5, a refusal proves nothing. A transfer in doubt then counts as delivered if the node
-has its txid, and is never signed again.
+A refusal proves nothing if the node has no keys, as before 0.5, or may have forgotten an automatic key. A transfer in
+doubt then counts as delivered if the node has its txid, and is never signed again.
 """
 
 from __future__ import annotations
@@ -30,12 +30,14 @@ from pychain.client.errors import (
     UnreachableError,
     is_transient,
 )
+from pychain.client.orders import lookup_call
 from pychain.client.results import Account
 from pychain.client.waiting import Caller, Deadline
 
 NO_ROOM = ("too-many-pending", "mempool-full")
 WAS_DROPPED = "txn-dropped"
 _ALREADY_KNOWN = "txn-already-known"
+_KEY_FORGOTTEN = "idempotency-key-forgotten"
 _SEQUENCE_TAKEN = ("sequence-pending", "bad-tx-sequence-used", _ALREADY_KNOWN)
 _SEQUENCE_TAKEN_BEFORE_0_4 = ("txn-already-in-mempool", "insufficient-fee", "conflict")
 
@@ -85,6 +87,8 @@ class Delivery:
         """The txid of each payment that the node has accepted, in order."""
         self._in_doubt: dict[int, dict[str, Transfer]] = {}
         """For each later payment, by its position, the transfers that were sent without an answer, by txid."""
+        self.has_used_keys = True
+        """Whether every transfer in doubt was sent under a key."""
 
     async def deliver(self, submission: Submission, hrp: str) -> RefusedError | None:
         """Send transfers in order, until the node has accepted all of them or refused one.
@@ -104,8 +108,8 @@ class Delivery:
                     continue
                 if not isinstance(error, RefusedError):
                     raise
-                refused = submission.transfers[len(self.txids) - first]
-                if not await self._recover(refused, error, hrp, submission):
+                rest = submission.after(len(self.txids) - first)
+                if not await self._recover(error, hrp, rest):
                     return error
         return None
 
@@ -131,6 +135,7 @@ class Delivery:
 
     def _doubt(self, submission: Submission) -> None:
         """Record that the node may have the transfers of a submission."""
+        self.has_used_keys &= bool(submission.keys)
         for position, transfer in enumerate(submission.transfers, len(self.txids)):
             self._in_doubt.setdefault(position, {})[hash_hex(transfer.txid)] = transfer
 
@@ -164,11 +169,12 @@ class Delivery:
         if sent.error is not None:
             raise RefusedError(sent.error.code, sent.error.message)
 
-    async def _recover(self, transfer: Transfer, refusal: RefusedError, hrp: str, submission: Submission) -> bool:
-        """Handle the refusal of the next transfer. Returns False if the payment may be signed again.
+    async def _recover(self, refusal: RefusedError, hrp: str, submission: Submission) -> bool:
+        """Handle the refusal of a submission's first transfer. Returns False if the payment may be signed again.
 
         Returns True if the transfer has arrived earlier, or is worth another attempt. Raises the refusal otherwise.
         """
+        transfer = submission.transfers[0]
         txid, in_doubt = hash_hex(transfer.txid), self._in_doubt.get(len(self.txids), {})
         if txid not in in_doubt:
             return False
@@ -177,9 +183,10 @@ class Delivery:
             if refusal.reason == _ALREADY_KNOWN or (submission.may_replace and refusal.code == ALREADY_MINED):
                 self.accept(txid)
                 return True
-            if is_sequence_taken(refusal) or refusal.reason == WAS_DROPPED:
-                del in_doubt[txid]  # if the node has this txid, it is another call's
-            return False
+            if not await self._may_be_forgotten(submission, hrp):
+                if is_sequence_taken(refusal) or refusal.reason == WAS_DROPPED:
+                    del in_doubt[txid]  # if the node has this txid, it is another call's
+                return False
         # The account is read first, because the node may still be checking the signature of the earlier attempt.
         account = await self._deadline.call("getaccount", encode_address(hrp, transfer.sender), result=Account)
         if refusal.code == ALREADY_MINED or await locate(self._deadline, txid) is not None:
@@ -189,6 +196,21 @@ class Delivery:
         if (is_undecided or refusal.reason in NO_ROOM) and await self._deadline.pause():
             return True
         raise refusal
+
+    async def _may_be_forgotten(self, submission: Submission, hrp: str) -> bool:
+        """Returns True if the node may have forgotten a submission's first key, for example while the program slept."""
+        if not submission.is_automatic:
+            return False
+        transfer = submission.transfers[0]
+        parties = encode_address(hrp, transfer.sender), encode_address(hrp, transfer.recipient)
+        lookup = lookup_call(submission.keys[0], *parties, transfer.amount, transfer.memo)
+        try:
+            await self._deadline.call(lookup.method, *lookup.params, result=object)
+        except RefusedError as error:
+            if error.reason != _KEY_FORGOTTEN:
+                raise
+            return True
+        return False
 
 
 def is_sequence_taken(refusal: RefusedError) -> bool:

@@ -13,11 +13,13 @@ from pychain.base.errors import DecodeError
 from pychain.chain.address import decode_address
 from pychain.chain.signing import Signer, sign_body
 from pychain.chain.transaction import MAX_MEMO_BYTES, Transfer, transfer_body
+from pychain.client.answers import Call
 from pychain.client.errors import InvalidPaymentError
 
 MAX_KEY_CHARACTERS = 255
-AUTOMATIC_KEY_S = 3_600
-"""How long a node keeps a key that the client has chosen."""
+UNPROTECTED_KEY = f"pychain-0-{0:032x}"
+"""The key in the error of a call whose node may have its transfer, but has no keys. It is too old for any node, so a
+repeated call is refused even if the node was upgraded in between."""
 _AUTOMATIC_KEY = re.compile(r"pychain-([0-9]{1,12})-[0-9a-f]{32}")
 
 
@@ -86,10 +88,14 @@ def is_automatic_key(key: str) -> bool:
     return _AUTOMATIC_KEY.fullmatch(key) is not None
 
 
-def is_outdated_key(key: str) -> bool:
-    """Returns True for an automatic key that is so old that a node need not have it any more."""
+def lookup_call(key: str, sender: str, recipient: str, amount: int | None, memo: bytes) -> Call:
+    """Returns the call that finds the transfer of an idempotency key. An `amount` of None matches any amount.
+
+    The node refuses the call if the key is automatic and may have been forgotten.
+    """
     automatic = _AUTOMATIC_KEY.fullmatch(key)
-    return automatic is not None and time.time() - int(automatic[1]) > AUTOMATIC_KEY_S
+    age_s = None if automatic is None else max(0, int(time.time()) - int(automatic[1]))
+    return Call("getkeyedtransfer", [key, sender, recipient, amount, memo.hex(), age_s])
 
 
 def check_key(key: object) -> str:

@@ -21,8 +21,17 @@ from pychain.chain.signing import Signer, fee_for
 from pychain.chain.transaction import TRANSFER_BYTES, Transfer
 from pychain.client.answers import Answers, Call
 from pychain.client.delivery import NO_ROOM, WAS_DROPPED, Delivery, Submission, is_sequence_taken
-from pychain.client.errors import METHOD_NOT_FOUND, ClientError, InvalidPaymentError, RefusedError
-from pychain.client.orders import ChainIdentity, Sender, Terms, check_order, is_outdated_key, new_automatic_key
+from pychain.client.errors import METHOD_NOT_FOUND, ClientError, RefusedError
+from pychain.client.orders import (
+    UNPROTECTED_KEY,
+    ChainIdentity,
+    Sender,
+    Terms,
+    check_order,
+    is_automatic_key,
+    lookup_call,
+    new_automatic_key,
+)
 from pychain.client.orders import Order as Order
 from pychain.client.outages import ChainState, OutageWait
 from pychain.client.results import Account, ChainSpec, FeeEstimate, MempoolInfo
@@ -113,17 +122,33 @@ class Payer:
         what was sent and what may have been sent.
         """
         delivery = Delivery(self.node, deadline)
-        is_automatic = not self.habits.trusts_node
-        keys = [order.key or (new_automatic_key() if is_automatic else "") for order in orders]
+        keys = _Keys(orders, chooses=not self.habits.trusts_node)
         try:
             chain = await self.identity(deadline)
             await _Sending(self, chain, sender, orders, keys, deadline, delivery).run(dry_run)
         except ClientError as error:
             explained = delivery.explain(error)
-            if len(keys) == 1:
-                explained.idempotency_key = keys[0] or None
+            if len(orders) == 1:
+                explained.idempotency_key = keys.between(0, 1)[0] or None
+                if explained.idempotency_key and explained.uncertain_txids and not delivery.has_used_keys:
+                    explained.idempotency_key = UNPROTECTED_KEY
             raise explained from None
         return delivery.txids
+
+
+class _Keys:
+    """The idempotency key of each order of a call. An automatic one is chosen late, because its age counts."""
+
+    def __init__(self, orders: Sequence[Order], *, chooses: bool) -> None:
+        """Without `chooses`, the key of an order that has none is empty."""
+        self._orders, self._chooses = orders, chooses
+        self._keys: list[str] = []
+
+    def between(self, start: int, end: int) -> list[str]:
+        """Returns the keys of the orders from `start` to before `end`."""
+        for order in self._orders[len(self._keys) : end]:
+            self._keys.append(order.key or (new_automatic_key() if self._chooses else ""))
+        return self._keys[start:end]
 
 
 class _Sending:
@@ -135,7 +160,7 @@ class _Sending:
         chain: ChainIdentity,
         sender: Sender,
         orders: Sequence[Order],
-        keys: Sequence[str],
+        keys: _Keys,
         deadline: Deadline,
         delivery: Delivery,
     ) -> None:
@@ -165,7 +190,7 @@ class _Sending:
         orders = self._orders[done : done + BATCH]
         calls = self._reads(orders, dry_run)
         answers = await self._deadline.call_all(calls)
-        if "getkeyedtransfer" in answers and (earlier := earlier_transfer(self._keys[0], answers)) is not None:
+        if "getkeyedtransfer" in answers and (earlier := earlier_transfer(answers)) is not None:
             self._delivery.accept(earlier.txid)
             return False
         state: ChainState | None = None if self._habits.trusts_node else answers.get("getblockchaininfo", ChainState)
@@ -180,8 +205,8 @@ class _Sending:
         has_keys = first.key is not None or (state is not None and state.has_keys)
         submission = Submission(
             transfers,
-            self._keys[done : done + len(transfers)] if has_keys else (),
-            is_automatic=first.key is None,
+            self._keys.between(done, done + len(transfers)) if has_keys else (),
+            is_automatic=first.key is None or is_automatic_key(first.key),
             may_replace=first.sequence is not None,
             refuses_dropped=self._refuses_dropped,
             any_fee=self._habits.any_fee,
@@ -270,12 +295,7 @@ class _Sending:
         raise refusal
 
 
-def lookup_call(key: str, sender: str, recipient: str, amount: int | None, memo: bytes) -> Call:
-    """Returns the call that finds the transfer of an idempotency key. An `amount` of None matches any amount."""
-    return Call("getkeyedtransfer", [key, sender, recipient, amount, memo.hex()])
-
-
-def earlier_transfer(key: str, answers: Answers) -> KeyedTransfer | None:
+def earlier_transfer(answers: Answers) -> KeyedTransfer | None:
     """Returns the result of `lookup_call`. Raises ClientError if the node cannot know whether the key was used."""
     try:
         earlier: KeyedTransfer | None = answers.get("getkeyedtransfer", KeyedTransfer | None)
@@ -283,9 +303,6 @@ def earlier_transfer(key: str, answers: Answers) -> KeyedTransfer | None:
         if error.code != METHOD_NOT_FOUND:
             raise
         raise RefusedError(error.code, "idempotency keys need a node of version 0.5, so nothing was sent") from None
-    if earlier is None and is_outdated_key(key):
-        advice = "look up the txids of the first call's error, and pay with a new key if the node does not have them"
-        raise InvalidPaymentError(f"the automatic key {key} is over an hour old and may be forgotten; {advice}")
     return earlier
 
 

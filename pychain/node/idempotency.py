@@ -26,6 +26,8 @@ MAX_WEB_KEYS_PER_SENDER: Final = 1_000
 """A sender's further keys are not kept, so that one browser cannot displace the keys of all others."""
 _EXPIRED_PER_KEY: Final = 100
 """How many expired keys each new key removes at most, which bounds the work of a turn."""
+_LOOKUP_DELAY_S: Final = 20
+"""A key's age may have grown by this much since the client has measured it."""
 
 _DIGEST_BYTES: Final = 16
 _RECORD: Final = struct.Struct(">B16s8s16s32sQQQq")
@@ -124,6 +126,12 @@ class IdempotencyKeys:
         if pool is KeyPool.WEB and self._web_counts[_owner_of(sender)] >= MAX_WEB_KEYS_PER_SENDER:
             return True
         return pool is not KeyPool.CALLER and len(self.queues[pool].records) >= MAX_AUTOMATIC_KEYS
+
+    def may_have_forgotten(self, age_s: int, wall_s: int) -> bool:
+        """Returns True if an automatic key that was first sent `age_s` seconds ago may have been forgotten since."""
+        records = self.queues[KeyPool.AUTOMATIC].records
+        is_full = len(records) >= MAX_AUTOMATIC_KEYS
+        return age_s > AUTOMATIC_KEY_S or (is_full and _unpack(records[0]).time >= wall_s - age_s - _LOOKUP_DELAY_S)
 
     def add(self, record: bytes) -> None:
         """Keep a new key if its pool has room for it, and forget the keys that have expired by its time."""

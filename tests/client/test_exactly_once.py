@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pickle
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -20,7 +21,6 @@ from pychain.client import (
     ClientError,
     CursorError,
     DroppedError,
-    InvalidPaymentError,
     RefusedError,
     UnreachableError,
 )
@@ -155,6 +155,57 @@ def test_transfer_whose_key_found_no_room_is_not_signed_again(node: Node, monkey
     assert mined_total(node) == 501
 
 
+@pytest.mark.parametrize("is_mined", [False, True])
+def test_program_that_sleeps_until_its_key_has_expired_pays_once(
+    node: Node, monkeypatch: pytest.MonkeyPatch, is_mined: bool
+) -> None:
+    def sleep_after(submit: Callable[[], Any]) -> None:
+        submit()
+        node.mine(is_mined + 0)
+        node.call("dev_shiftclock", 7_200)
+        later_s = time.time() + 7_200
+        monkeypatch.setattr(time, "time", lambda: later_s)
+        lose_answer(lambda: Program(node).pay(1))
+
+    Program(node, sleep_after).pay()
+    assert mined_total(node) == 501
+
+
+def test_replaced_transfer_whose_key_found_no_room_is_not_signed_again(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(idempotency, "MAX_AUTOMATIC_KEYS", 1)
+    program = Program(node, lambda submit: lose_answer(lambda: (submit(), Program(node).pay(fee=5_000, sequence=0))))
+    with pytest.raises(RefusedError) as caught:
+        program.pay(fee=7)
+    assert (len(caught.value.uncertain_txids), mined_total(node)) == (1, 500)
+
+
+def test_repeated_call_whose_key_found_no_room_is_refused(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(idempotency, "MAX_AUTOMATIC_KEYS", 1)
+    with pytest.raises(UnreachableError) as lost:
+        Program(node, lose_answer).pay(timeout_s=0)
+    Program(node).pay(1)
+    with pytest.raises(RefusedError, match="idempotency-key-forgotten"):
+        Program(node).pay(key=lost.value.idempotency_key)
+    assert mined_total(node) == 501
+
+
+def test_repeated_call_is_refused_if_the_node_had_no_keys_at_the_first(node: Node) -> None:
+    with pytest.raises(UnreachableError) as lost:
+        ProgramOnOldNode(node, lose_answer).pay(timeout_s=0)
+    with pytest.raises(RefusedError, match="idempotency-key-forgotten"):
+        Program(node).pay(key=lost.value.idempotency_key)
+    assert mined_total(node) == 500
+
+
+def test_repeated_call_with_an_automatic_key_needs_no_room(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(idempotency.IdempotencyKeys, "has_room", lambda *_: False)
+    with pytest.raises(UnreachableError) as lost:
+        Program(node, lose_request_while(lambda: None)).pay(timeout_s=0)
+    assert [Program(node).pay(key=lost.value.idempotency_key)] == node.call("getrawmempool")
+
+
 def test_error_has_the_transfer_and_the_key_that_completes_the_call(node: Node) -> None:
     with pytest.raises(UnreachableError) as caught:
         Program(node, lose_answer).pay(timeout_s=0)
@@ -176,7 +227,7 @@ def test_error_of_a_list_names_every_transfer_that_the_node_may_have(node: Node)
 
 
 def test_automatic_key_that_may_be_forgotten_is_refused(node: Node) -> None:
-    with pytest.raises(InvalidPaymentError, match="over an hour old"):
+    with pytest.raises(RefusedError, match="idempotency-key-forgotten"):
         Program(node).pay(key=f"pychain-1000-{'0' * 32}")
 
 
@@ -229,6 +280,16 @@ def test_new_payment_never_gets_the_txid_of_a_dropped_one(node: Node) -> None:
         node.call("droptransaction", txids[-1])
     assert len(set(txids)) == 3
     assert Program(node).pay(fee=7, sequence=0) == txids[0]
+
+
+def test_new_payment_never_gets_the_txid_of_a_key_whose_drop_is_forgotten(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pychain.ledger.mempool.local.MAX_DROPPED", 0)
+    first = Program(node).pay(fee=7, key="order-17")
+    node.call("droptransaction", first)
+    assert node.call("gettransferstatus", first)["status"] != "pending"
+    assert Program(node).pay(fee=7, key="order-18") != first
 
 
 def test_chosen_sequence_replaces_a_pending_payment_and_is_never_changed(node: Node) -> None:

@@ -266,7 +266,7 @@ async def sendnewtransactions(
 @group.method(
     errors={
         Code.INVALID_ADDRESS_OR_KEY: "an address is invalid",
-        Code.VERIFY_REJECTED: "the key belongs to another payment",
+        Code.VERIFY_REJECTED: "the key belongs to another payment, or may have been forgotten",
     },
     example=("order-17", "dpyc1...", "dpyc1...", 500),
 )
@@ -277,17 +277,23 @@ async def getkeyedtransfer(
     recipient: Address,
     amount: Amount | None = None,
     memo: Hex = "",
+    age_s: Annotated[int, Meta(ge=0)] | None = None,
 ) -> KeyedTransferView | None:
     """Returns the transfer that the node accepted under an idempotency key, or null if it knows no such key.
 
     The other parameters describe the payment. If it is not the key's, the error is that of `sendnewtransaction`.
     Without `amount`, any amount matches. Call this before you check the balance, which the first payment has lowered.
+
+    For an automatic key, `age_s` is the number of seconds since it was first sent. If the node may have forgotten a key
+    of that age, the error is `idempotency-key-forgotten`, so null proves that the key is unused.
     """
     parties = key_of(context, sender), key_of(context, recipient)
     key = IdempotencyKey.of(idempotency_key, KeyPool.CALLER, parties[0])
     await context.keyed_calls.wait_for([key])
     found = context.keyed_calls.find(key, *parties, amount, from_hex(memo, "memo"))
     if found is None:
+        if age_s is not None:
+            context.keyed_calls.require_unused(age_s)
         return None
     txid = hash_hex(found.txid)
     return KeyedTransferView(txid=txid, amount=found.amount, fee=found.fee, sequence=found.sequence, time=found.time)

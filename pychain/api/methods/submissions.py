@@ -151,13 +151,21 @@ def _find_or_reserve(context: Context, prepared: Prepared) -> str | None:
         found = context.keyed_calls.find(key, transfer.sender, transfer.recipient, transfer.amount, transfer.memo)
         if found is not None:
             return hash_hex(found.txid)
-    if prepared.refuses_dropped and context.queries.dropped(txid := native.sha256d(transfer.raw)):
+    if prepared.refuses_dropped and _was_dropped(context, txid := native.sha256d(transfer.raw)):
         advice = "Use another fee for a new payment, or give the sequence to send that one again"
         text = f"this node has dropped the identical transfer {hash_hex(txid)}. {advice}"
         raise RpcError(Code.VERIFY_REJECTED, f"{WAS_DROPPED}: {text}")
     if key is not None:
         context.keyed_calls.reserve(key)
     return None
+
+
+def _was_dropped(context: Context, txid: bytes) -> bool:
+    """Returns True if this node has accepted a transfer and then dropped it. Its key may outlast the record of that."""
+    queries = context.queries
+    if queries.dropped(txid):
+        return True
+    return queries.idempotency_keys.has_txid(txid) and not (txid in queries.pending or queries.transaction(txid))
 
 
 def _split_at_repeats(transfers: Sequence[Prepared]) -> Iterator[list[Prepared]]:

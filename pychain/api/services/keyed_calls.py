@@ -16,6 +16,7 @@ from pychain.ledger.idempotency_key import IdempotencyKey, KeyPool
 from pychain.node.idempotency import KeyedTransfer, parties_digest
 
 MISMATCH = "idempotency-key-mismatch"
+FORGOTTEN = "idempotency-key-forgotten"
 TOO_MANY = "too-many-idempotency-keys"
 
 
@@ -47,6 +48,13 @@ class KeyedCalls:
             other = f"the transfer {hash_hex(found.txid)}, which has another sender, recipient, amount or memo"
             raise RpcError(Code.VERIFY_REJECTED, f"{MISMATCH}: this key belongs to {other}. Use a new key")
         return found
+
+    def require_unused(self, age_s: int) -> None:
+        """Raise RpcError unless an unknown automatic key of this age has certainly not been used."""
+        if self._keys.may_have_forgotten(age_s, self._backend.clock.now().wall_s):
+            text = "the node cannot know whether this automatic key was used, so nothing was sent"
+            advice = "Look up the txids of the first call's error, and pay with a new key if the node has none of them"
+            raise RpcError(Code.VERIFY_REJECTED, f"{FORGOTTEN}: {text}. {advice}")
 
     def reserve(self, key: IdempotencyKey) -> None:
         """Mark a new key as in use until `release`. Raises RpcError if the node has no room for it."""
