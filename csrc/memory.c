@@ -1,5 +1,5 @@
 /* Returns freed memory to the operating system. */
-#include <stdlib.h> /* says whether this is glibc */
+#include <stdlib.h> /* defines __GLIBC__ on glibc */
 
 #ifdef __GLIBC__
 #include <malloc.h>

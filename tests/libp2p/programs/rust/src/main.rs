@@ -1,4 +1,4 @@
-// A rust-libp2p peer that does what its standard input says, a command a line, and prints an event a line (README.md).
+// A rust-libp2p peer that reads one command per line from standard input, and prints one event per line (README.md).
 
 use std::error::Error;
 use std::time::Duration;
@@ -27,7 +27,7 @@ struct Program {
 }
 
 /// Ends a task: its failure is an event.
-fn tell(command: &str, result: Result<String, Box<dyn Error + Send + Sync>>) {
+fn report(command: &str, result: Result<String, Box<dyn Error + Send + Sync>>) {
     match result {
         Ok(event) => println!("{event}"),
         Err(error) => println!("failed {command} {}", error.to_string().replace('\n', " ")),
@@ -76,12 +76,12 @@ impl Program {
             "ping" => self.pinging = true, // the next regular one
             "echo" => {
                 let (peer, size) = (self.peer.ok_or("no peer")?, words[0].parse()?);
-                tokio::spawn(async move { tell("echo", echo(control, peer, size).await) });
+                tokio::spawn(async move { report("echo", echo(control, peer, size).await) });
             }
             "exchange" => {
                 let (peer, protocol) = (self.peer.ok_or("no peer")?, words[0].to_string());
                 let (sent, size) = (hex::decode(words[1])?, words[2].parse()?);
-                tokio::spawn(async move { tell("exchange", exchange(control, peer, protocol, sent, size).await) });
+                tokio::spawn(async move { report("exchange", exchange(control, peer, protocol, sent, size).await) });
             }
             "subscribe" => {
                 self.swarm.behaviour_mut().pubsub.subscribe(&IdentTopic::new(words[0]))?;
@@ -105,7 +105,7 @@ impl Program {
                 self.peer = Some(peer_id);
                 println!("dialled {peer_id}");
             }
-            SwarmEvent::OutgoingConnectionError { error, .. } => tell("dial", Err(Box::new(error))),
+            SwarmEvent::OutgoingConnectionError { error, .. } => report("dial", Err(Box::new(error))),
             SwarmEvent::Behaviour(BehaviourEvent::Ping(ping::Event { result: Ok(_), peer, .. })) => {
                 if self.pinging && self.peer == Some(peer) {
                     self.pinging = false;
@@ -159,7 +159,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
                 let Some(line) = line? else { return Ok(()) };
                 let words: Vec<&str> = line.split(' ').collect();
                 if let Err(error) = program.obey(words[0], &words[1..]) {
-                    tell(words[0], Err(error));
+                    report(words[0], Err(error));
                 }
             }
             event = program.swarm.select_next_some() => program.on_event(event),
