@@ -24,6 +24,10 @@ if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN or "PYTEST_XDIST_WORKER" in
     signal.signal(signal.SIGHUP, lambda *_: None)  # under `nohup` tests go on, and pass nothing on
 
 
+TEST_TIMEOUT_S = 300
+"""The time after which a test counts as hanging, unless it has a limit of its own."""
+
+
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--cold", action="store_true", help="start each process with an interpreter of its own")
     parser.addoption("--thorough", action="store_true", help="draw four times as many examples of each property")
@@ -37,9 +41,13 @@ def pytest_configure(config: pytest.Config) -> None:
         config.add_cleanup(warm.end)
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Tests of the whole project come first: mypy and the guides take so long that a worker would end with them while
-    the others had nothing left to do."""
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    # The limit is not in pyproject.toml, because users run their own tests in a clone without pytest-timeout.
+    if config.getoption("timeout") is None:
+        for item in items:
+            if item.get_closest_marker("timeout") is None:
+                item.add_marker(pytest.mark.timeout(TEST_TIMEOUT_S))
+    # The tests of the whole project come first. They are slow, so one worker would otherwise end last.
     items.sort(key=lambda item: item.path.parent.name != "tests")
 
 

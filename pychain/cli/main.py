@@ -43,7 +43,7 @@ _SECTIONS = {
     },
     "Development and mining": {
         "mine": "mine blocks on a development network",
-        "faucet": "get coins on a development network",
+        "faucet": "get coins on a development or private network",
         "console": "open a Python prompt connected to the node",
         "rpc": "call any method of the node's API",
         "rpc-auth": "create credentials for the node's API",

@@ -47,7 +47,7 @@ RUN_HERE = {
     "docs/mining.md",
     "docs/operations/README.md",
     "docs/private-network.md",
-    "docs/project.md",
+    "docs/install.md",
     "docs/simulation.md",
     "docs/stamps.md",
     "docs/testing.md",
@@ -142,7 +142,7 @@ BY_HAND = {
             ". .venv/bin/activate",
         ],
     },
-    "docs/project.md": {
+    "docs/install.md": {
         "installations: test_project.py has them": [
             "python3 -m venv .venv",
             ". .venv/bin/activate",
@@ -153,6 +153,10 @@ BY_HAND = {
         ],
     },
     "docs/private-network.md": {
+        "a second machine: test_cli_restore.py runs the same commands": [
+            "pychain network restore backup/network.key --host 192.0.2.7",
+            "pychain node --network office",
+        ],
         "three machines: test_private_network_page.py has them": [
             "pychain network create office",
             "pychain wallet create --network office",
@@ -219,7 +223,7 @@ PYTHON = {
     "docs/consensus.md": ("consensus/test_document.py",),
     "docs/extending.md": ("project/test_guides.py",),
     "docs/libp2p.md": ("libp2p_host/test_document_snippets.py",),
-    "docs/project.md": ("project/test_project.py",),
+    "docs/install.md": ("project/test_project.py",),
     "docs/stamps.md": ("project/test_guides.py",),
     "docs/testing.md": ("testing/test_page.py",),
     "docs/wire.md": ("p2p/test_wire_document.py", "daemon/test_daemon.py"),
@@ -259,11 +263,10 @@ def test_no_block_of_commands_is_overlooked(name: str, tmp_path: Path) -> None:
     assert Guide(page, tmp_path).blocks + blocks_by_hand(page) == shell_blocks(page)
 
 
-def test_the_readme_lists_every_page() -> None:
-    listed = {
-        (ROOT / link).resolve() for link in re.findall(r"\]\(([^)#:]+)\)", (ROOT / "README.md").read_text("utf-8"))
-    }
-    assert set(DOCS.rglob("*.md")) <= listed
+def test_index_lists_every_page() -> None:
+    index = DOCS / "README.md"
+    listed = {(DOCS / link).resolve() for link in re.findall(r"\]\(([^)#:]+)\)", index.read_text("utf-8"))}
+    assert set(DOCS.rglob("*.md")) <= listed | {index}
 
 
 TYPED = {

@@ -1,4 +1,4 @@
-"""Projects elsewhere depend on pychain as docs/project.md says: in a clean environment, by what their files name."""
+"""Projects elsewhere depend on pychain as docs/install.md says: in a clean environment, by what their files name."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ import pytest
 pytestmark = [pytest.mark.wide, pytest.mark.timeout(900)]
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs" / "project.md").read_text("utf-8")
+PAGE = (ROOT / "docs" / "install.md").read_text("utf-8")
 PATIENCE_S = 800
 
 
