@@ -84,7 +84,7 @@ class ServerProcess(Protocol):
     started_ns: the monotonic time at which the node started.
     stratum: the Stratum server, or None if it is off.
     meters: histograms of how long the node's work takes.
-    warnings: problems found at startup that the operator should fix, one line each.
+    warnings: problems of the process or its host that the operator should fix, one line each.
     """
 
     @property

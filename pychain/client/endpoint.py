@@ -5,10 +5,8 @@ from __future__ import annotations
 import base64
 import os
 import re
-import socket
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
-from ipaddress import ip_address
 from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import quote, unquote, urlsplit
@@ -18,6 +16,7 @@ import msgspec
 from pychain import __version__
 from pychain.base.errors import ConfigError, DecodeError
 from pychain.client.errors import ClientError, NotConnectedError, UnreachableError
+from pychain.system.sockets import is_own_address
 
 READY_FILE = "ready.json"
 COOKIE_FILE = ".cookie"
@@ -156,25 +155,12 @@ def _local_endpoint(datadir: Path, url: str, login: str | None) -> Endpoint:
     except (UnicodeDecodeError, DecodeError) as error:
         raise ClientError(f"{datadir / READY_FILE} is not what a node writes: {error}") from None
     # Only a node before version 0.5 names another address than loopback.
-    if not _is_own_address(endpoint.host):
+    if not is_own_address(endpoint.host):
         raise NotConnectedError(
             f"the node in {datadir} listens on {endpoint.host}, which is not an address of this machine now, so its "
             "password is not sent there. Stop the node with Ctrl-C or `kill`, and start it again"
         )
     return endpoint
-
-
-def _is_own_address(host: str) -> bool:
-    """Returns True if `host` is an IP address of this machine, or `localhost`."""
-    try:
-        address = ip_address(host)
-        if not address.is_loopback:
-            family, kind, _, _, where = socket.getaddrinfo(host, 0, type=socket.SOCK_DGRAM)[0]
-            with socket.socket(family, kind) as probe:
-                probe.bind(where)
-    except (OSError, ValueError):
-        return host == "localhost"
-    return True
 
 
 def endpoint_finder(

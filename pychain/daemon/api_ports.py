@@ -19,6 +19,7 @@ from pychain.daemon.libp2p import wildcard_to_loopback
 from pychain.daemon.listeners import bind_listeners, reachable_host
 from pychain.daemon.settings import LOOPBACK, Settings
 from pychain.p2p.netaddress import NetAddress
+from pychain.system.sockets import is_own_address
 
 if TYPE_CHECKING:
     from pychain.daemon.tls import Certificate
@@ -52,7 +53,16 @@ class ApiPorts:
     @property
     def has_changing_address(self) -> bool:
         """True if the URLs for other machines depend on the machine's present address."""
-        return ip_address(self.plain[0].getsockname()[0]).is_unspecified
+        return not ip_address(self.plain[0].getsockname()[0]).is_loopback
+
+    def warnings(self) -> list[str]:
+        """Returns a warning if `api_host` is an address that this machine has lost."""
+        bound = self.plain[0].getsockname()[0]
+        text = (
+            f"this machine no longer has the address {bound}, so other machines cannot reach the API and the explorer. "
+            "Restart the node with its new address in --api-host, or with 0.0.0.0 for all addresses"
+        )
+        return [text] if _is_lost(bound) else []
 
     @property
     def local_url(self) -> str:
@@ -95,7 +105,14 @@ def _remote_address(listener: socket.socket) -> NetAddress | None:
     """Returns the address at which other machines reach a listening socket, or None if they cannot."""
     bound, port = listener.getsockname()[:2]
     host = reachable_host(bound) if ip_address(bound).is_unspecified else bound
-    return None if host is None or ip_address(host).is_loopback else NetAddress.observed(host, port)
+    return None if host is None or ip_address(host).is_loopback or _is_lost(host) else NetAddress.observed(host, port)
+
+
+def _is_lost(host: str) -> bool:
+    """Returns True if the machine no longer has the address of a socket. The socket itself stays open."""
+    # The address of a link-local IPv6 socket lacks its interface here, so it cannot be checked.
+    address = ip_address(host)
+    return not (address.version == 6 and address.is_link_local) and not is_own_address(host)
 
 
 def _remote_url(scheme: str, listener: socket.socket) -> str | None:

@@ -72,11 +72,16 @@ class DaemonProcess(Struct, frozen=True):
     meters: Meters
     transport: Transport
     stop: Callable[[], None]
-    warnings: tuple[str, ...]
+    start_warnings: tuple[str, ...]
+    port_warnings: Callable[[], list[str]]
     prune_height: Callable[[], int | None]
     block_file_bytes: Callable[[], int]
     prune: Callable[[int], Coroutine[Any, Any, None]]
     invited: Callable[[], list[str]]
+
+    @property
+    def warnings(self) -> tuple[str, ...]:
+        return (*self.start_warnings, *self.port_warnings())
 
     @property
     def addresses(self) -> tuple[NetAddress, ...]:

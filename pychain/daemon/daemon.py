@@ -98,7 +98,7 @@ COOKIE_BYTES = 32
 RESERVED_DESCRIPTORS = 256
 """File descriptors reserved for the store, the log, the API, the event loop and outbound connections."""
 ADDRESS_CHECK_S = 2.0
-"""How often a node that serves its API on all interfaces checks whether its URL for other machines has changed."""
+"""How often a node that serves its API to other machines checks whether its URL for them has changed."""
 _NO_THREAD = "can't start new thread"
 """The message of Python's RuntimeError when the system's thread limit is reached."""
 
@@ -290,7 +290,8 @@ class Daemon:
             meters=meters,
             transport=self._transport,
             stop=self._stop_wanted.set,
-            warnings=warnings,
+            start_warnings=warnings,
+            port_warnings=self._api_ports.warnings,
             invited=lambda: _invited(directory.path),
             prune_height=prune_height_getter(engine),
             block_file_bytes=BlockFiles(directory.path / "blocks").total_bytes,
@@ -372,6 +373,8 @@ class Daemon:
             if (present := self._api_ports.add_to(ready)) != ready:
                 ready = present
                 _log.info("explorer from other machines: %s", ready.api_tls_remote or ready.api_remote or "no address")
+                for line in self._api_ports.warnings():
+                    _log.warning("%s", line)
                 self._directory.write_ready_file(ready)
 
     async def _load_apps(self) -> AppService | None:

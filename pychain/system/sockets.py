@@ -1,9 +1,10 @@
-"""Options of connected sockets."""
+"""Options of connected sockets, and the addresses that this machine can bind."""
 
 from __future__ import annotations
 
 import socket
 from contextlib import suppress
+from ipaddress import ip_address
 
 
 def set_option(connected: socket.socket, level: int, option: int, value: int | bytes) -> None:
@@ -19,3 +20,16 @@ def set_option(connected: socket.socket, level: int, option: int, value: int | b
 def disable_delay(connected: socket.socket) -> None:
     """Send small writes at once (TCP_NODELAY)."""
     set_option(connected, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+
+
+def is_own_address(host: str) -> bool:
+    """Returns True if `host` is an IP address of this machine, or `localhost`."""
+    try:
+        address = ip_address(host)
+        if not address.is_loopback:
+            family, kind, _, _, where = socket.getaddrinfo(host, 0, type=socket.SOCK_DGRAM)[0]
+            with socket.socket(family, kind) as probe:
+                probe.bind(where)
+    except (OSError, ValueError):
+        return host == "localhost"
+    return True

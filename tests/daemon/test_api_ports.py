@@ -65,8 +65,12 @@ def change_address(root: Path) -> None:
         (root / "ready.json").write_text(json.dumps({"api": ready["api_remote"]}))
         assert endpoint_of(root).host == OLD
         ip(f"addr del {OLD}/24 dev lan", f"addr add {NEW}/24 dev lan")
-        assert one.height == 0
+        assert f"no longer has the address {OLD}" in one.rpc("getblockchaininfo")["warnings"]
+        one.until(lambda: (one.ready or {})["api_remote"] is None and "no longer has the address" in one.log)
         everywhere.until(lambda: (everywhere.ready or {})["api_tls_remote"] == f"https://{NEW}:5001/")
+        ip(f"addr add {OLD}/24 dev lan")
+        one.until(lambda: one.ready == ready)
+        assert "address" not in one.rpc("getblockchaininfo")["warnings"]
         assert (one.stop(), everywhere.stop()) == (0, 0)
 
 
