@@ -132,8 +132,7 @@ class Parts:
             max_blocks_only=config.max_blocks_only,
             feelers=config.defences.feelers,
         )
-        hang_up = peers.hang_up if self.roster is None else self.roster.hang_up_after_exchange
-        self.adoption = UpgradeSignalling(self.ledger, peers, hang_up)
+        self.adoption = UpgradeSignalling(self.ledger, peers, self.roster)
         self.ping = PingManager(peers, self._entropy, random, seconds(config.ping_interval_s))
         self.clocks = PeerClocks(peers, spec.max_future_s, self.ping.ping_all)
         self.fees = FeeFilterManager(peers)

@@ -10,8 +10,7 @@ peer returns with our rules, or a day after the peer was last seen.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Annotated, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
 
@@ -27,6 +26,9 @@ from pychain.p2p.messages import MEMBER_VALUE, GoodbyeCode, Hello
 from pychain.p2p.peer import Peer
 from pychain.p2p.peers import Peers
 from pychain.p2p.timers import Timers
+
+if TYPE_CHECKING:
+    from pychain.p2p.membership.roster import Roster
 
 NAME: Final = "upgrades"
 """The name of the list of upgrades in hello."""
@@ -44,6 +46,7 @@ REMEMBERED_NS: Final = 86_400 * NS
 """How long a peer with other rules is remembered after its connection has ended."""
 MAX_REMEMBERED: Final = 1_000
 """The most peers that are remembered after they have left, and the most hosts that are remembered for a goodbye."""
+RESTART_ADVICE: Final = "Restart the nodes that started before the last `pychain network publish`"
 
 _Digest = Annotated[bytes, msgspec.Meta(min_length=HASH_BYTES, max_length=HASH_BYTES)]
 _Lines = Annotated[list[tuple[int, _Digest]], msgspec.Meta(max_length=MAX_UPGRADES)]
@@ -92,6 +95,7 @@ class _DivergentPeer(msgspec.Struct, frozen=True):
     identity: object
     host: str
     listen_port: int
+    member: str | None
 
     def is_same_node(self, peer: Peer) -> bool:
         """Whether a new peer is this node again: it has the same key, or else the same address."""
@@ -107,9 +111,10 @@ class _DivergentPeer(msgspec.Struct, frozen=True):
 class UpgradeSignalling(Manager):
     """Compares each peer's upgrades with ours, warns about differences, and disconnects peers at a hard fork."""
 
-    def __init__(self, ledger: Ledger, peers: Peers, hang_up: Callable[[int, GoodbyeCode, str], None]) -> None:
-        """`hang_up` disconnects a peer. On a closed network it first lets the two nodes exchange their manifests."""
-        self._hang_up = hang_up
+    def __init__(self, ledger: Ledger, peers: Peers, roster: Roster | None) -> None:
+        """`roster` is None on an open network."""
+        self._roster = roster
+        self._hang_up = peers.hang_up if roster is None else roster.hang_up_after_exchange
         self._tree = ledger.tree
         self._rules = ledger.stored_rules
         self._outbox = ledger.outbox
@@ -135,7 +140,7 @@ class UpgradeSignalling(Manager):
         difference = self._compare(peer.hello)
         if difference is not None:
             self._connected[peer.peer_id] = _DivergentPeer(
-                difference, peer.identity, peer.address.host, peer.hello.listen_port
+                difference, peer.identity, peer.address.host, peer.hello.listen_port, peer.member
             )
         self._enforce_upgrades(now)
 
@@ -238,7 +243,9 @@ class UpgradeSignalling(Manager):
         if not (self._connected or self._gone):
             return []
         near = self._tree.tip.height + NOTICE_BLOCKS
-        differences = [other.difference for other in (*self._connected.values(), *self._gone.values())]
+        revoked = frozenset() if self._roster is None else self._roster.manifest.revoked
+        others = (*self._connected.values(), *self._gone.values())
+        differences = [other.difference for other in others if other.member not in revoked]
         # The heights at which peers have an upgrade that we lack (ahead), lack ours (behind), or both (conflicting).
         ahead: list[int] = []
         behind: list[int] = []
@@ -246,17 +253,18 @@ class UpgradeSignalling(Manager):
         for each in differences:
             if each.height is not None and each.height <= near:
                 (conflicting if each.we_add and each.they_add else behind if each.we_add else ahead).append(each.height)
+        # The nodes of a closed network get the spec by themselves.
+        is_open = self._roster is None
         lines = []
         if ahead:
             new = f"peers have new rules from block {min(ahead)} on, which this node lacks"
-            lines.append(f"{new}: get the network's new chain spec")
+            lines.append(f"{new}: get the network's new chain spec" if is_open else f"{new}. {RESTART_ADVICE}")
         if behind:
             lines.append(f"peers that do not follow the new rules from block {min(behind)} on: {len(behind)}")
         if conflicting:
             count = f"peers with other rules than this node from block {min(conflicting)} on: {len(conflicting)}"
-            lines.append(
-                f"{count}. Compare [upgrades] in their chain spec with yours, and get the network's newest one"
-            )
+            compare = "Compare [upgrades] in their chain spec with yours, and get the network's newest one"
+            lines.append(f"{count}. {compare if is_open else RESTART_ADVICE}")
         return [*lines, *self._warn_of_old_versions(differences, near)]
 
     def _warn_of_old_versions(self, differences: list[_Difference], near: int) -> list[str]:
