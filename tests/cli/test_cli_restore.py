@@ -124,6 +124,7 @@ def test_restore_refuses_other_files_and_directories(shell: Shell, lost: Daemon)
         "backup/network.key --manifest office.toml",
     ):
         shell.fails(2, "network", "restore", *words.split(), "--datadir", "new")
+    assert "not a network key" in shell.fails(2, "network", "restore", "backup/faucet.key")
     shell.fails(1, "network", "restore", "backup/network.key", "--host", lost.p2p, "--datadir", "other")
     assert not Path("new").exists()
 
@@ -186,6 +187,20 @@ def test_revocation_crosses_a_hard_fork(shell: Shell, tmp_path: Path) -> None:
             admin.rpc("addnode", anna.p2p, "onetry")
             admin.until(lambda: "other_rules" in admin.log)
             assert read_manifest(anna.datadir).revoked == {"carl"}
+
+
+@pytest.mark.wide
+def test_warning_about_other_rules_advises_a_restart_and_omits_revoked_members(shell: Shell, tmp_path: Path) -> None:
+    shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
+    Path("new.toml").write_text(UPGRADED.format(100, 2_000_000))
+    with Daemon(tmp_path / "a").wait_ready() as admin:
+        assert shell("network", "publish", "new.toml", "--datadir", "a").code == 0
+        shell.ok("network", "join", invite(shell, "a", admin.p2p), "--datadir", "anna")
+        with Daemon(tmp_path / "anna").wait_ready():
+            admin.until(lambda: "peers have new rules" in admin.rpc("getnetworkinfo")["warnings"])
+            assert "get the network's" not in admin.rpc("getnetworkinfo")["warnings"]
+        assert shell("network", "revoke", "anna", "--datadir", "a").code == 0
+        assert "peers have new rules" not in admin.rpc("getnetworkinfo")["warnings"]
 
 
 @pytest.mark.wide

@@ -78,7 +78,9 @@ def _read_backup(path: Path) -> KeyFile:
     try:
         return read_key_file(path)
     except DamagedFileError as error:
-        raise ConfigError(f"{path} {error.problem}. KEY_FILE must be an unchanged copy of {NETWORK_KEY_FILE}") from None
+        problem = "is not a network key, or is damaged" if path.is_file() and path.name != NETWORK_KEY_FILE else None
+        advice = f"KEY_FILE must be an unchanged copy of {NETWORK_KEY_FILE}"
+        raise ConfigError(f"{path} {problem or error.problem}. {advice}") from None
 
 
 def _read_copy(backup: KeyFile, path: Path) -> ManifestSet:
