@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import click
+from msgspec import Struct
 
 from pychain.base.errors import PychainError
 from pychain.base.text import shell_path
@@ -31,6 +32,9 @@ from pychain.system.files import write_whole
 from pychain.wallet.keys import Signer
 from pychain.wallet.keystore import AccountInfo
 from pychain.wallet.payment import Payment, sign_transfer
+
+SILENT_S = 5
+"""A peer counts as gone if a ping is unanswered for longer. After a cable is pulled, connections last a minute."""
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 
@@ -161,15 +165,25 @@ class Outgoing:
         return Sent(txid, sequences[txid], payment)
 
 
+class _Link(Struct):
+    """An entry of `getpeerinfo`. `version` is None until the handshake is complete."""
+
+    version: int | None = None
+    pingwait: float = 0.0
+
+
 async def warn_if_not_relayed(node: Client) -> None:
-    """After a transfer was accepted, warn if the node has no peer to relay it to. A node that runs alone needs none."""
+    """After a transfer was accepted, warn if the node has no peer that answers. A node that runs alone needs none."""
     # The transfer is sent, so a failure here must not make the command fail.
     with suppress(ClientError):
-        state = await node.call("getblockchaininfo", result=ChainState)
-        if isinstance(state.peer_outage, str) and not await node.call("getconnectioncount", result=int):
+        peers = [each for each in await node.call("getpeerinfo", result=list[_Link]) if each.version is not None]
+        if any(each.pingwait <= SILENT_S for each in peers):
+            return
+        if peers or isinstance((await node.call("getblockchaininfo", result=ChainState)).peer_outage, str):
+            cause = "the node's peers do not answer" if peers else "the node has no peer"
             warn(
-                "no peer has received the transfer, because the node has no peer. The node keeps it, and passes it on "
-                "at its next connection, so do not send it again"
+                f"no peer has received the transfer, because {cause}. The node keeps it, and passes it on at its next "
+                "connection, so do not send it again"
             )
 
 

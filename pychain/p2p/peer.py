@@ -81,11 +81,15 @@ def name_peer(peer_id: int, member: str | None) -> str:
 
 
 class RoundTrip(Struct):
-    """Measured ping times in nanoseconds, None before the first pong."""
+    """Measured ping times in nanoseconds, None before the first pong.
+
+    pending_since_ns: when the ping that is still unanswered was sent, in monotonic ns, or None.
+    """
 
     last_ns: int | None = None
     least_ns: int | None = None
     smoothed_ns: int | None = None
+    pending_since_ns: int | None = None
 
     def add_sample(self, rtt_ns: int) -> None:
         """Record a round-trip time. The smoothed value gives it a weight of one eighth, as TCP does (RFC 6298)."""

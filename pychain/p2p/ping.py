@@ -23,7 +23,6 @@ class _PingState(Struct):
     allowance: TokenBucket
     nonce: int | None = None
     """The nonce of the pending ping."""
-    sent_ns: int = 0
     received_bytes: int = 0
     """The bytes received from the peer as of the last check or pong."""
     skipped: int = 0
@@ -93,7 +92,10 @@ class PingManager(Manager):
         state.nonce = None
         state.received_bytes = peer.received.bytes
         self._pending.pop(peer.peer_id, None)
-        peer.round_trip.add_sample(now.mono_ns - state.sent_ns)
+        trip = peer.round_trip
+        assert trip.pending_since_ns is not None
+        trip.add_sample(now.mono_ns - trip.pending_since_ns)
+        trip.pending_since_ns = None
 
     def poll(self, now: Now) -> None:
         """Disconnect peers whose pong is overdue, and ping peers that have been silent since the last check."""
@@ -125,7 +127,7 @@ class PingManager(Manager):
             return
         peer_id = state.peer.peer_id
         state.nonce = int.from_bytes(self._entropy.bytes(8), "big")
-        state.sent_ns = now.mono_ns
+        state.peer.round_trip.pending_since_ns = now.mono_ns
         state.skipped = 0
         self._pending[peer_id] = due_ns = now.mono_ns + PING_TIMEOUT_NS
         self.wake(due_ns)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import select
+import signal
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,6 +14,7 @@ import pytest
 from pychain.base.errors import ConfigError, PychainError
 from pychain.chain.address import encode_address
 from pychain.chain.spec import packaged_spec, packaged_text
+from pychain.cli import sending
 from pychain.cli.main import run
 from pychain.daemon.closed import files
 from pychain.wallet.keys import dev_key
@@ -66,6 +68,25 @@ def test_member_with_a_wrong_clock_is_named_and_knows_it(
     paid = shell("faucet", PAYEE)
     assert paid.code == 0
     assert "no peer has received the transfer" in paid.err
+
+
+@pytest.mark.wide
+def test_sending_warns_if_the_only_peer_has_stopped_answering(
+    shell: Shell, admin: Daemon, capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sending, "SILENT_S", 0)
+    invitation = shell.ok("network", "invite", "dora", "--host", admin.p2p).out.strip()
+    Shell(capsys, "--datadir", str(tmp_path / "dora")).ok("network", "join", invitation)
+    with Daemon(tmp_path / "dora").wait_ready() as dora:
+        dora.until(lambda: any("pingtime" in peer for peer in dora.rpc("getpeerinfo")))
+        dora.process.send_signal(signal.SIGSTOP)
+        try:
+            admin.rpc("ping")
+            paid = shell("faucet", PAYEE)
+        finally:
+            dora.process.send_signal(signal.SIGCONT)
+        assert (paid.code, "no peer has received the transfer" in paid.err) == (0, True)
+        admin.until(lambda: "pingwait" not in admin.rpc("getpeerinfo")[0])
 
 
 def test_pasted_mail_leaves_nothing_for_the_shell(shell: Shell, admin: Daemon, tmp_path: Path) -> None:

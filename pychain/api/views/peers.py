@@ -46,6 +46,7 @@ class PeerView(Struct, kw_only=True):
     misbehaviour: Annotated[int, Meta(ge=0, description="the ban score. At 100 the peer is disconnected")]
     pingtime: Seconds | UnsetType = UNSET
     minping: Seconds | UnsetType = UNSET
+    pingwait: Annotated[float, Meta(ge=0, description="the seconds for which a ping is unanswered")] | UnsetType = UNSET
     version: int | UnsetType = UNSET
     subver: str | UnsetType = UNSET
     services: str | UnsetType = UNSET
@@ -114,6 +115,8 @@ def peer_view(peer: Peer, queries: Queries, now: Now) -> PeerView:
     if trip.last_ns is not None and trip.least_ns is not None:
         view.pingtime = trip.last_ns / NS
         view.minping = trip.least_ns / NS
+    if trip.pending_since_ns is not None:
+        view.pingwait = max(0, now.mono_ns - trip.pending_since_ns) / NS
     if peer.hello is not None:
         view.version = peer.hello.protocol
         view.subver = printable(peer.hello.agent)
