@@ -272,8 +272,7 @@ class Daemon:
         )
         for damage in engine.store.damaged:
             _log.warning("%s", damage)
-        self._engine = engine
-        self._driver = engine.driver
+        self._engine, self._driver = engine, engine.driver
         self._miner = Miner(settings.options.threads, engine.clock, self._on_block_mined, self._on_miner_failure)
         self._watchdog = LoopWatchdog(self._loop, meters.lag.observe)
         self._apps: AppService | None = None
