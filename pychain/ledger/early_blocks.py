@@ -27,8 +27,8 @@ class EarlyBlocks:
 
     def __init__(self, max_future_s: int) -> None:
         self._max_future_s = max_future_s
-        self._blocks: dict[bytes, EarlyBlock] = {}
-        """The blocks that are too far ahead of our clock, by hash."""
+        self._blocks: dict[bytes, dict[int | None, EarlyBlock]] = {}
+        """The blocks by hash, and then by sender. Each sender is kept, because only some may deliver the body."""
 
     def __len__(self) -> int:
         return len(self._blocks)
@@ -39,19 +39,29 @@ class EarlyBlocks:
             return False
         if early.header.hash not in self._blocks and len(self._blocks) >= MAX_EARLY_BLOCKS:
             return False
-        known = self._blocks.get(early.header.hash)
+        copies = self._blocks.setdefault(early.header.hash, {})
+        known = copies.get(early.peer)
         # A header that arrives again must not replace an entry that also has the block's body.
         if known is None or known.raw is None:
-            self._blocks[early.header.hash] = early
+            copies[early.peer] = early
         return True
 
+    def forget_peer(self, peer: int) -> None:
+        """Forget a disconnected peer as a sender. A header that nobody else has sent is kept."""
+        for copies in self._blocks.values():
+            if len(copies) > 1:
+                copies.pop(peer, None)
+
     def due(self, wall_s: int) -> list[EarlyBlock]:
-        """Remove and return the blocks whose time has come, earliest first."""
-        ready = [early for early in self._blocks.values() if early.header.time <= wall_s + self._max_future_s]
+        """Remove and return the blocks whose time has come, earliest first, and once for each sender."""
+        ready = [early for early in self._copies() if early.header.time <= wall_s + self._max_future_s]
         for early in ready:
-            del self._blocks[early.header.hash]
+            self._blocks.pop(early.header.hash, None)
         return sorted(ready, key=lambda early: early.header.time)
 
     def next_wall_s(self) -> int | None:
         """Returns the wall-clock second at which the first block becomes acceptable, or None if there is no block."""
-        return min((early.header.time - self._max_future_s for early in self._blocks.values()), default=None)
+        return min((early.header.time - self._max_future_s for early in self._copies()), default=None)
+
+    def _copies(self) -> list[EarlyBlock]:
+        return [early for copies in self._blocks.values() for early in copies.values()]

@@ -94,6 +94,7 @@ class HeaderIntake:
         self._short = deque(headers for headers in self._short if headers.peer != peer)
         self._queue = deque(headers for headers in self._queue if headers.peer != peer)
         self._queued.pop(peer, None)
+        self._early.forget_peer(peer)
         self._end_presync(peer)
 
     def restart(self) -> None:

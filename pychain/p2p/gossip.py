@@ -186,7 +186,7 @@ class Gossip(Manager):
             return
         if not (entry.invalid or self._ledger.bodies.is_stored_or_verifying(entry)):
             # In a sync, most blocks are asked of one peer only, and the comparison is left to the worker thread.
-            if not asked or self._sync.is_contested(entry.hash):
+            if not asked or self._sync.is_contested(entry.hash, peer):
                 try:
                     block = parse_block(self._tree.rulebook.spec, raw, entry.height)
                     check_body(block)

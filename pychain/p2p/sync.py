@@ -180,9 +180,10 @@ class SyncManager(Manager):
         source = self._peers.get(peer_id)
         return source is not None and (block_hash in source.in_flight or block_hash in source.late)
 
-    def is_contested(self, block_hash: bytes) -> bool:
-        """Whether several peers may deliver a block, because it is new or more than one peer was asked for it."""
-        return not self._view.is_behind() or len(self._asked.get(block_hash, ())) != 1 or block_hash in self._timed_out
+    def is_contested(self, block_hash: bytes, peer_id: int) -> bool:
+        """Whether peers other than this one may deliver a block, because it is new or they were asked for it."""
+        is_only_source = self._asked.get(block_hash) == [self._peers.get(peer_id)]
+        return not (is_only_source and self._view.is_behind()) or block_hash in self._timed_out
 
     def may_rebuild(self, block_hash: bytes, peer_id: int) -> bool:
         """Whether a peer's compact form of a block is worth rebuilding. It is not if an earlier one was of no use."""

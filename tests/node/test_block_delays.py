@@ -9,8 +9,9 @@ import pytest
 from pychain.base.time import NS
 from pychain.node.effects import VerifyBlocks
 from pychain.p2p import limits
+from pychain.testing.chainspec.forge import genesis
 from tests.node.test_compact_blocks import FULL, NETWORK, TRANSFERS, give_txs, push, tip
-from tests.support.puppet import BLOCK, COMPACT_BLOCK, Puppet, Stage
+from tests.support.puppet import BLOCK, COMPACT_BLOCK, Puppet, Stage, grow
 
 RETRY_S = limits.tip_patience_ns(NETWORK.spacing_s) / NS
 TIMEOUT_S = limits.block_timeout_ns(NETWORK.spacing_s) / NS
@@ -123,6 +124,25 @@ def test_wrong_block_does_not_hide_a_copy_that_arrives_before_its_verification(s
     honest.say("block", FULL.raw)
     stage.release()
     assert tip(stage) == FULL.hash
+
+
+def test_late_wrong_block_in_a_sync_does_not_hide_the_copy_of_another_peer(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.p2p.sync.MAX_FULL_ONLY", 1)  # as if many more requests had timed out
+    stage, blocks = Stage(NETWORK), grow(NETWORK, genesis(NETWORK), 20)
+    liar = stage.chain_puppet(blocks, ready=False)
+    liar.silent = {"want"}
+    liar.greet()
+    stage.wait(TIMEOUT_S - 1)
+    honest = stage.chain_puppet(blocks, ready=False)
+    honest.silent = {"want"}
+    honest.greet()
+    stage.wait(2)
+    assert blocks[0].hash in honest.wanted(BLOCK) + honest.wanted(COMPACT_BLOCK)
+    stage.held_back = (VerifyBlocks,)
+    liar.say("block", blocks[0].raw[:-1])
+    honest.serve(blocks[0].hash)
+    stage.release()
+    assert tip(stage) == blocks[0].hash
 
 
 def test_timeout_of_one_peer_leaves_the_request_to_another_open(stage: Stage) -> None:

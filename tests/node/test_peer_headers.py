@@ -184,6 +184,18 @@ def test_future_block_is_held_and_accepted_at_its_time(stage: Stage) -> None:
     assert refusals(stage) == []
 
 
+@pytest.mark.parametrize("is_first", [False, True])
+def test_future_block_is_not_delayed_by_another_peer_that_announces_it_and_leaves(stage: Stage, is_first: bool) -> None:
+    block = early(stage, 30)
+    honest, other = stage.chain_puppet([*TRUNK, block], ready=False), stage.puppet()
+    honest.greet(work=0)
+    for peer in (other, honest) if is_first else (honest, other):
+        peer.announce(block)
+    other.leave()
+    stage.wait(31)
+    assert tip(stage) == block.hash
+
+
 def test_child_of_a_future_block_is_fetched_after_it(stage: Stage) -> None:
     block = early(stage, 30)
     following = forge(NETWORK, "following", block, time=stage.wall_s)
