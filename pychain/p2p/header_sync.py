@@ -173,7 +173,8 @@ class HeaderSync:
             if source.best is None and result.last is None and source.claimed_weight:
                 self._infer_best(source)
             self._lower_claim(source)
-        if ask_again and source.headers is HeaderState.IDLE:
+            source.is_outdated = False
+        if (ask_again or source.is_outdated) and source.headers is HeaderState.IDLE:
             self.ask(source, now)
 
     def _credit_progress(self, result: HeaderCheck, now: Now) -> None:

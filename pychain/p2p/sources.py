@@ -40,6 +40,7 @@ class Source:
         "headers_allowance",
         "headers_due_ns",
         "in_flight",
+        "is_outdated",
         "lacks",
         "late",
         "other",
@@ -52,6 +53,8 @@ class Source:
         self.peer = peer
         self.claimed_weight = claimed_weight
         """The chain weight that the peer claims. It is lowered to the proved weight if the peer fails to deliver."""
+        self.is_outdated = False
+        """Whether this node has slept since it learned the peer's chain. The connection may be dead."""
         self.best: bytes | None = None
         """The hash of the heaviest valid header that the peer has sent."""
         self.other: bytes | None = None

@@ -73,6 +73,7 @@ class SyncManager(Manager):
         self._headers = HeaderSync(wire, view, self._peers, self._busy)
         self._targets = Targets(view, self._peers, self._timeout_ns)
         self.outage = PeerOutage(view, self._peers.values())
+        view.transfers.expiry.on_wake = self._on_wake
         self._hashes_allowed = TokenBucket(limits.WANT_BLOCKS_PACE, 0)
         self._rounds_allowed = TokenBucket(limits.WANT_MESSAGES_PACE, 0)
         self._allowed_ns: int | None = None
@@ -111,6 +112,15 @@ class SyncManager(Manager):
             for block_hash in list(gone.in_flight):
                 self._cancel_request(block_hash, gone)
             self.replan()
+
+    def _on_wake(self, now: Now) -> bool:
+        """Compare chains with all peers again, because this node has slept. Returns False if it runs alone."""
+        for source in self._peers.values():
+            source.is_outdated = True
+            self._headers.ask(source, now)
+        self.outage.update(now)
+        self.schedule_requests()
+        return self.outage.name is not None
 
     def schedule_requests(self) -> None:
         """Schedule a poll at the end of this turn, which sends the header and block requests that are needed."""

@@ -313,6 +313,38 @@ def test_expiry_after_a_start_waits_for_the_end_of_the_sync(seconds_per_block):
     assert chain.reported() == [(overlooked, "expired")]
 
 
+def woken_after_four_days(is_monotonic_clock_stopped, *raws):
+    """Returns a node that has slept, and whose only peer has stopped answering in the meantime."""
+    chain = Chain()
+    chain.stage.chain_puppet().silent = {"get_headers"}
+    chain.stage.wait(61)
+    chain.submit(*raws)
+    if is_monotonic_clock_stopped:
+        chain.stage.wall_s += 96 * HOURS
+    else:
+        chain.stage.move_clock(chain.stage.wall_s + 96 * HOURS)
+    chain.stage.wait(61)
+    return chain
+
+
+@pytest.mark.parametrize("is_monotonic_clock_stopped", [False, True])
+def test_expiry_after_a_sleep_waits_until_the_node_has_caught_up(is_monotonic_clock_stopped):
+    overlooked = pay(OTHER, 0)
+    chain = woken_after_four_days(is_monotonic_clock_stopped, FUNDING, overlooked)
+    assert chain.queries.peer_outage() is not None
+    chain.stage.chain_puppet([forge(NETWORK, "mined meanwhile", ROOT, [FUNDING])])
+    chain.stage.wait(1)
+    assert (chain.reported(), chain.queries.peer_outage()) == ([(overlooked, "expired")], None)
+
+
+def test_expiry_after_a_sleep_waits_ten_minutes_for_a_peer():
+    chain = woken_after_four_days(False, FUNDING)
+    chain.stage.wait(530)
+    assert chain.pool() == [FUNDING]
+    chain.stage.wait(10)
+    assert chain.reason(FUNDING) == "expired"
+
+
 @pytest.mark.parametrize("origin", ["the API", "a peer"])
 def test_dropped_transfer_does_not_return_from_the_saved_mempool(origin):
     chain, raws = Chain(), [pay(COLD, sequence) for sequence in range(3)]

@@ -1,10 +1,12 @@
 """Expiry: drops the transfers that were not mined in time.
 
-A transfer that was loaded from the disk may have been mined while the node was down. To report it as expired would
-invite a second payment, so after such a start nothing expires until the node knows the network's chain.
+A transfer may have been mined while the node was down, or while its machine slept. To report it as expired would invite
+a second payment, so afterwards nothing expires until the node knows the network's chain.
 """
 
 from __future__ import annotations
+
+from collections.abc import Callable
 
 from pychain.base.deadlines import Deadlines
 from pychain.base.time import NS, Now
@@ -15,7 +17,9 @@ from pychain.ledger.tree import BlockTree
 
 INTERVAL_NS = 60 * NS
 GRACE_NS = 600 * NS
-"""A node that finds no peer for this long after its start trusts its own chain."""
+"""A node that finds no peer for this long after its start or a sleep trusts its own chain."""
+SLEEP_S = 600
+"""A node has slept if the wall clock has advanced by this much between two checks."""
 EXPIRED_PER_TURN = 1_000
 """The number of accounts that are checked for expired transfers, or transfers that expire, in one turn."""
 
@@ -36,7 +40,11 @@ class Expiry:
         self._is_suspended = False
         self._has_caught_up = False
         self._grace_end_ns: int | None = None
-        """When a suspension ends without a peer. It is set at the first poll, in the turn of the start."""
+        """When a suspension ends without a peer. It is set at the first poll, in the turn of the start or the wake."""
+        self._checked_s: int | None = None
+        """The wall second of the last check, or None if that check has left no transfers."""
+        self.on_wake: Callable[[Now], bool] = lambda now: False
+        """Called after a sleep. Returns True if `on_caught_up` will follow, because the node has or expects peers."""
 
     def schedule(self) -> None:
         """Start the timer, because there may be transfers now."""
@@ -65,17 +73,30 @@ class Expiry:
 
     def poll(self, now: Now) -> None:
         """Drop a bounded number of expired transfers."""
-        if self._is_suspended and now.mono_ns >= self._next_ns:
-            self._is_suspended = not self._may_resume(now)
-            if self._is_suspended:
-                self._next_ns = now.mono_ns + INTERVAL_NS
         if now.mono_ns >= self._next_ns:
-            is_done = self._mempool.expire(now.wall_s, EXPIRED_PER_TURN)
-            self._changes.report(now.wall_s)
-            # If expired transfers remain, the deadline stays in the past, so the next turn continues at once.
-            if is_done and self._held.expire(now.wall_s):
+            if self._has_slept(now) and self.on_wake(now):
+                self._is_suspended, self._has_caught_up, self._grace_end_ns = True, False, None
+            self._is_suspended = self._is_suspended and not self._may_resume(now)
+            is_done = self._is_suspended or self._expire_some(now)
+            has_transfers = bool(len(self._mempool) or self._held)
+            self._checked_s = now.wall_s if has_transfers else None
+            # The deadline stays in the past if expired transfers remain, so that the next turn continues at once. It
+            # also does if there are no transfers, so that the next transfer is checked at once, before any sleep.
+            if is_done and (has_transfers or self._is_suspended):
                 self._next_ns = now.mono_ns + INTERVAL_NS
         self._changes.report(now.wall_s)
 
+    def _has_slept(self, now: Now) -> bool:
+        """Whether the last check was long ago. On a development network that means that a test has set the clock."""
+        is_late = self._checked_s is not None and now.wall_s - self._checked_s > SLEEP_S
+        return is_late and not self._tree.rulebook.spec.dev
+
+    def _expire_some(self, now: Now) -> bool:
+        """Drop the expired transfers of one turn. Returns True if no expired transfers remain."""
+        is_done = self._mempool.expire(now.wall_s, EXPIRED_PER_TURN)
+        self._changes.report(now.wall_s)
+        return is_done and self._held.expire(now.wall_s)
+
     def deadline(self) -> int | None:
-        return self._next_ns if len(self._mempool) or self._held else None
+        # One more check follows the last transfer, so that an idle time is not taken for a sleep.
+        return self._next_ns if len(self._mempool) or self._held or self._checked_s is not None else None
