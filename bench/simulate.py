@@ -1,7 +1,7 @@
 """Simulate: CPU time and memory of many nodes, with or without transfers.
 
     python bench/simulate.py [--nodes N] [--degree N] [--discover | --topology FILE] [--rate R] [--trickle F]
-                             [--seconds S] [--rounds N] [--against CHECKOUT] [--no-pings] [--spies KIND]
+                             [--seconds S] [--rounds N] [--against CHECKOUT] [--no-pings] [--spies KIND] [--seed N]
 
 Nodes find a block a minute and ping each other as by default, or not at all with --no-pings, as `pings=0` has it;
 --rate is the number of transfers a second. Each node dials half of --degree others: drawn at random, found by itself
@@ -14,7 +14,8 @@ printed.
 With transfers, it also prints their mean delay from the first node to each other. --spies adds spies, who name as a
 transfer's origin the node from which they get it first, and prints how often they are right. `listening` spies connect
 to every node twice, once with a fast link and once without, and relay nothing. `colluding` spies are a tenth of the
-ordinary nodes. The times of such a run include the spies' work.
+ordinary nodes. Their result depends on who has dialled them, so average it over several values of --seed. The times of
+such a run include the spies' work.
 """
 
 from __future__ import annotations
@@ -100,7 +101,7 @@ def build(arguments: argparse.Namespace, spies: Spies) -> World:
 
     nodes = arguments.nodes
     rulebook = Rulebook(replace(spec_of(SPACING_S), dev=False))  # so transfers wait as long as they do among strangers
-    world = World(rulebook, seed=1)
+    world = World(rulebook, seed=arguments.seed)
     world.keeps_alive = arguments.pings  # older checkouts always ping
     share = GENESIS_WORK / SPACING_S / nodes
     if arguments.discover:
@@ -180,6 +181,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--against", type=Path)
     parser.add_argument("--no-pings", dest="pings", action="store_false")
     parser.add_argument("--spies", choices=("listening", "colluding"))
+    parser.add_argument("--seed", type=int, default=1)
     parser.add_argument(ONE_ROUND, action="store_true", help=argparse.SUPPRESS)
     return parser.parse_args()
 
