@@ -1,9 +1,11 @@
-"""The CPU time of syncs and imports, and the instructions of short commands, compared with an earlier commit.
+"""The CPU time of syncs and imports, and the instructions of short commands.
 
-    python bench/against.py PYTHON [--only empty full commands] [--rounds N] [--blocks N] [--transfers N]
+    python bench/against.py [PYTHON] [--only empty full commands] [--transports plain libp2p] [--rounds N] [--blocks N]
+                            [--transfers N]
 
-PYTHON is the interpreter of the other installation. Each side makes its own data directories from the same chain files.
-The CPU time of a sync runs from the connection until both nodes have stopped. `commands` needs valgrind.
+PYTHON is the interpreter of another installation to compare with. Each side makes its own data directories from the
+same chain files. --transports adds sides that sync without encryption or over libp2p. The CPU time of a sync runs from
+the connection until both nodes have stopped. `commands` needs valgrind.
 """
 
 from __future__ import annotations
@@ -14,36 +16,31 @@ import shutil
 import subprocess
 import sys
 import tempfile
-import time
 from pathlib import Path
 
 import chains
-from core import Pychain, running
-from daemons import TIMEOUT_S, cache_bytecode, wait_for_exit
+from chain_sides import OverLibp2p, Pychain, Unencrypted, sync
+from daemons import cache_bytecode, wait_for_exit
 from processes import cpu_seconds, peak_resident_bytes
 from rounds import Results, compare
 
 POLL_S = 0.1
+"""The tip is polled rarely, because each call adds to the CPU time that is measured."""
+TRANSPORTS = {"plain": Unencrypted, "libp2p": OverLibp2p}
 COMMANDS = ("getblockcount", "status")
 
 
 def measure_import(side: Pychain, fresh: Path) -> Results:
-    process = subprocess.Popen([*side.command(fresh), *side.loading()], stdout=subprocess.DEVNULL)
+    process = subprocess.Popen(side.import_command(fresh), stdout=subprocess.DEVNULL)
     spent = wait_for_exit(process)
     assert process.returncode == 0, f"{process.args} failed"
     return {"import, CPU s": spent}
 
 
 def measure_sync(side: Pychain, fresh: Path) -> Results:
-    with running(side, side.made / "whole") as source, running(side, fresh) as node:
-        tip = source.call("getbestblockhash")
+    with side.run_node(side.source) as source, side.run_node(fresh) as node:
         source_before, node_before = cpu_seconds(source.process.pid), cpu_seconds(node.process.pid)
-        begin = time.monotonic()
-        node.call("addnode", f"127.0.0.1:{source.p2p}", "onetry")
-        while node.call("getbestblockhash") != tip:
-            assert time.monotonic() - begin < TIMEOUT_S, "the sync does not end"
-            time.sleep(POLL_S)
-        took = time.monotonic() - begin
+        took, _ = sync(node, source, POLL_S)
         peak = peak_resident_bytes(node.process.pid)
         node_spent, source_spent = node.stop() - node_before, source.stop() - source_before
     return {
@@ -58,7 +55,7 @@ def measure_sync(side: Pychain, fresh: Path) -> Results:
 def count_instructions(side: Pychain, fresh: Path) -> Results:
     """Count the instructions of commands that call a node on a packaged network, with valgrind's cachegrind."""
     results = {}
-    with running(side, fresh):
+    with side.run_node(fresh):
         for name in COMMANDS:
             command = [*side.command(fresh), name]
             subprocess.run(command, check=True, stdout=subprocess.DEVNULL)  # compiles the modules
@@ -69,13 +66,14 @@ def count_instructions(side: Pychain, fresh: Path) -> Results:
     return results
 
 
-def prepare(programs: dict[str, str], place: Path, shape: chains.Shape) -> list[Pychain]:
-    """Make one chain, and return a side for each program that has imported it."""
-    chains.write(place / "files", shape)
-    sides = [Pychain(name, program, place) for name, program in programs.items()]
+def prepare(programs: dict[str, str], transports: list[str], directory: Path, shape: chains.Shape) -> list[Pychain]:
+    """Write one chain. Returns a side for each program and each transport, which has imported that chain."""
+    chains.write(directory / "files", shape)
+    sides = [Pychain(name, program, directory) for name, program in programs.items()]
+    sides += [TRANSPORTS[name](name, sys.executable, directory) for name in transports]
     for side in sides:
-        shutil.copytree(place / "files", side.made)
-        side.load(side.made / "whole")
+        shutil.copytree(directory / "files", side.directory)
+        side.import_chain(side.source)
     return sides
 
 
@@ -88,26 +86,29 @@ def compare_syncs(sides: list[Pychain], rounds: int) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("python")
+    parser.add_argument("python", nargs="?")
     parts = ["empty", "full", "commands"]
     parser.add_argument("--only", nargs="+", choices=parts, default=parts)
+    parser.add_argument("--transports", nargs="+", choices=TRANSPORTS, default=[])
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--blocks", type=int, default=30_000, help="the length of the chain of empty blocks")
     parser.add_argument("--transfers", type=int, default=200_000, help="the transfers in the chain of full blocks")
     arguments = parser.parse_args()
-    programs = {"earlier": arguments.python, "pychain": sys.executable}
+    programs = ({"earlier": arguments.python} if arguments.python else {}) | {"pychain": sys.executable}
     with tempfile.TemporaryDirectory() as temporary:
         directory = Path(temporary)
         cache_bytecode(directory / "bytecode")
         if "empty" in arguments.only:
             print(f"# {arguments.blocks:,} empty blocks", flush=True)
-            sides = prepare(programs, directory / "empty", chains.Shape(0, 0, empty=arguments.blocks))
+            sides = prepare(
+                programs, arguments.transports, directory / "empty", chains.Shape(0, 0, empty=arguments.blocks)
+            )
             compare_syncs(sides, arguments.rounds)
         if "full" in arguments.only:
             shape = chains.Shape(transfers=arguments.transfers)
-            print(f"# {shape.accounts + shape.transfers:,} transfers in blocks of {shape.a_block:,}", flush=True)
-            sides = prepare(programs, directory / "full", shape)
-            compare(sides, measure_import, arguments.rounds)
+            print(f"# {shape.accounts + shape.transfers:,} transfers in blocks of {shape.per_block:,}", flush=True)
+            sides = prepare(programs, arguments.transports, directory / "full", shape)
+            compare(sides[: len(programs)], measure_import, arguments.rounds)
             compare_syncs(sides, arguments.rounds)
         if "commands" in arguments.only:
             sides = [Pychain(name, program, directory, network="dev") for name, program in programs.items()]

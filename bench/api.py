@@ -2,11 +2,11 @@
 
     python bench/api.py [--rounds N] [--seconds S] [--listeners N] [--only calls|events]
 
-The node is a real daemon in a separate process. Calls are `getblockcount` with a password, made by `wrk` (Debian's
-package) over 16 connections. In the same run, alternating, the same `wrk` calls a bare responder on uvloop that writes
-one answer for whatever it reads: the limit of loop, sockets and wrk on this machine under its present load.
-Listeners are connections of this process to /api/v1/events; the time runs from the moment at which a solved block is
-submitted to the moment at which the last of them has read the new tip, commit included.
+`calls` sends `getblockcount` with a password from `wrk` (Debian's package) over 16 connections. In alternating rounds
+wrk also calls a bare uvloop server that sends a fixed response, which shows the limit of this machine.
+
+`events` opens connections to /api/v1/events. Its time runs from the submission of a solved block until the last
+listener has read the new tip, so it includes the commit.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from typing import NamedTuple, cast
 from urllib.parse import urlsplit
 
 import uvloop
+from daemons import Daemon, run_node
 from processes import cpu_seconds
 
 from pychain.chain.spec import packaged_spec
 from pychain.daemon.rlimit import raise_descriptor_limit
 from pychain.devnet.keys import node_address
-from pychain.devnet.network import Devnet, DevnetNode, Plan
 
 CONNECTIONS = 16
 CALL = '{"jsonrpc":"2.0","id":1,"method":"getblockcount"}'
@@ -38,9 +38,9 @@ ANSWER = (
     b"HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 35\r\n\r\n"
     b'{"jsonrpc":"2.0","result":1,"id":1}'
 )
-CONNECTING = 200
-"""Listeners that come at a time."""
-PATIENCE_S = 60.0
+CONNECTING_AT_ONCE = 200
+"""The number of listeners that connect at the same time."""
+TIMEOUT_S = 60.0
 
 
 class Load(NamedTuple):
@@ -54,20 +54,20 @@ class Load(NamedTuple):
 
 
 def wrk(script: Path, url: str, seconds: float, pid: int) -> Load:
-    """Call a server as fast as it answers."""
+    """Call the server with process id `pid` as fast as it answers, for `seconds`."""
     before = cpu_seconds(pid)
     command = ["wrk", "-t1", f"-c{CONNECTIONS}", f"-d{seconds:g}s", f"-s{script}", url]
-    said = subprocess.run(command, check=True, capture_output=True, text=True).stdout
+    output = subprocess.run(command, check=True, capture_output=True, text=True).stdout
     used = cpu_seconds(pid) - before
-    requests, rate = re.search(r"(\d+) requests in", said), re.search(r"Requests/sec:\s*([\d.]+)", said)
+    requests, rate = re.search(r"(\d+) requests in", output), re.search(r"Requests/sec:\s*([\d.]+)", output)
     assert requests is not None
     assert rate is not None
-    assert "Non-2xx" not in said, said
+    assert "Non-2xx" not in output, output
     return Load(float(rate[1]), used / int(requests[1]) * 1e6)
 
 
-def lua(directory: Path, authorization: str, body: str = CALL) -> Path:
-    """The request of wrk."""
+def write_wrk_script(directory: Path, authorization: str, body: str = CALL) -> Path:
+    """Write the Lua script that defines wrk's request, and return its path."""
     script = directory / "call.lua"
     script.write_text(
         f"wrk.method = 'POST'\nwrk.body = '{body}'\nwrk.headers['Content-Type'] = 'application/json'\n"
@@ -77,7 +77,7 @@ def lua(directory: Path, authorization: str, body: str = CALL) -> Path:
 
 
 class Responder(asyncio.Protocol):
-    """Answers whatever it reads."""
+    """A server that answers every read with `ANSWER`."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
@@ -93,8 +93,8 @@ async def respond() -> None:
     await server.serve_forever()
 
 
-def measure_calls(node: DevnetNode, directory: Path, rounds: int, seconds: float) -> None:
-    script = lua(directory, node.process.endpoint().authorization)
+def measure_calls(node: Daemon, directory: Path, rounds: int, seconds: float) -> None:
+    script = write_wrk_script(directory, node.login)
     bare = subprocess.Popen([sys.executable, __file__, "--respond"], stdout=subprocess.PIPE, text=True)
     try:
         assert bare.stdout is not None
@@ -104,7 +104,7 @@ def measure_calls(node: DevnetNode, directory: Path, rounds: int, seconds: float
             measured.append(
                 (
                     wrk(script, url, seconds, bare.pid),
-                    wrk(script, f"{node.api}/rpc", seconds, node.process.identity.pid),
+                    wrk(script, f"{node.url}/rpc", seconds, node.process.pid),
                 )
             )
     finally:
@@ -125,16 +125,16 @@ def median(loads: list[Load]) -> Load:
 
 
 class Listener(asyncio.Protocol):
-    """Reads a stream of events. `opened` is done when it stands, `heard` with the time at which the tip had come."""
+    """Reads an event stream. `opened` is done once it is open, and `received` gets the arrival time of the tip."""
 
     def __init__(self) -> None:
         self.opened: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self.heard: asyncio.Future[float] = asyncio.get_running_loop().create_future()
+        self.received: asyncio.Future[float] = asyncio.get_running_loop().create_future()
         self._wanted = b""
         self._tail = b""
 
-    def wait_for(self, block_hash: bytes) -> None:
-        self.heard = asyncio.get_running_loop().create_future()
+    def expect(self, block_hash: bytes) -> None:
+        self.received = asyncio.get_running_loop().create_future()
         self._wanted = block_hash
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -145,15 +145,15 @@ class Listener(asyncio.Protocol):
         self._tail = (self._tail + data)[-4096:]
         if not self.opened.done() and b"\n\n" in self._tail:
             self.opened.set_result(None)
-        if self._wanted and self._wanted in self._tail and not self.heard.done():
-            self.heard.set_result(time.perf_counter())
+        if self._wanted and self._wanted in self._tail and not self.received.done():
+            self.received.set_result(time.perf_counter())
 
 
 async def listen(url: str, count: int) -> list[Listener]:
     loop, where = asyncio.get_running_loop(), urlsplit(url)
     listeners: list[Listener] = []
-    for first in range(0, count, CONNECTING):
-        some = min(CONNECTING, count - first)
+    for first in range(0, count, CONNECTING_AT_ONCE):
+        some = min(CONNECTING_AT_ONCE, count - first)
         opened = await asyncio.gather(
             *(loop.create_connection(Listener, where.hostname, where.port) for _ in range(some))
         )
@@ -162,46 +162,40 @@ async def listen(url: str, count: int) -> list[Listener]:
     return listeners
 
 
-async def measure_events(node: DevnetNode, rounds: int, count: int) -> None:
+async def measure_events(node: Daemon, rounds: int, count: int) -> None:
     address = node_address(packaged_spec("dev"), 0)
-    listeners = await listen(node.api, count)
+    listeners = await listen(node.url, count)
     took = []
     for _ in range(rounds):
-        made = await node.client.call("generateblock", address, [], False)
+        block = node.call("generateblock", address, [], False)
         for listener in listeners:
-            listener.wait_for(made["hash"].encode())
+            listener.expect(block["hash"].encode())
         begin = time.perf_counter()
-        assert await node.client.call("submitblock", made["hex"]) is None
-        async with asyncio.timeout(PATIENCE_S):
-            await asyncio.gather(*(listener.heard for listener in listeners))
-        took.append(max(listener.heard.result() for listener in listeners) - begin)
+        assert await asyncio.to_thread(node.call, "submitblock", block["hex"]) is None
+        async with asyncio.timeout(TIMEOUT_S):
+            await asyncio.gather(*(listener.received for listener in listeners))
+        took.append(max(listener.received.result() for listener in listeners) - begin)
     for listener in listeners:
         listener.transport.abort()
     print(f"a new tip to {count:,} listeners, {rounds} rounds:")
     print(f"  the last has it after {statistics.median(took):.3f} s (median; {min(took):.3f} to {max(took):.3f})")
-    print(f"  callbacks that held the node's loop for more than 20 ms: {await late_turns(node)}")
+    print(f"  callbacks that held the node's loop for more than 20 ms: {count_late_turns(node)}")
 
 
-async def late_turns(node: DevnetNode) -> int:
-    """How often the node's loop was late, since its start."""
-    text = await asyncio.to_thread(subprocess.check_output, ["curl", "-s", f"{node.api}/metrics"], text=True)
+def count_late_turns(node: Daemon) -> int:
+    """Returns how often the node's event loop has been over 20 ms late since its start."""
+    text = node.request("/metrics").decode()
     counts = {bound: float(count) for bound, count in re.findall(r'loop_lag_seconds_bucket{le="(.+?)"} (\S+)', text)}
     return round(counts["+Inf"] - counts["0.02"])
 
 
-async def measure(arguments: argparse.Namespace) -> None:
+def measure(arguments: argparse.Namespace) -> None:
     raise_descriptor_limit()
-    with tempfile.TemporaryDirectory() as directory:
-        devnet = Devnet(Plan(Path(directory) / "net", "dev", packaged_spec("dev"), 1))
-        await devnet.start()
-        try:
-            node = devnet.nodes[0]
-            if arguments.only != "events":
-                await asyncio.to_thread(measure_calls, node, Path(directory), arguments.rounds, arguments.seconds)
-            if arguments.only != "calls":
-                await measure_events(node, arguments.rounds, arguments.listeners)
-        finally:
-            await devnet.stop()
+    with tempfile.TemporaryDirectory() as directory, run_node(Path(directory), "dev") as node:
+        if arguments.only != "events":
+            measure_calls(node, Path(directory), arguments.rounds, arguments.seconds)
+        if arguments.only != "calls":
+            uvloop.run(measure_events(node, arguments.rounds, arguments.listeners))
 
 
 def main() -> None:
@@ -215,8 +209,8 @@ def main() -> None:
     if arguments.respond:
         uvloop.run(respond())
         return
-    print(f"load found {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores")
-    uvloop.run(measure(arguments))
+    print(f"load {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores")
+    measure(arguments)
 
 
 if __name__ == "__main__":

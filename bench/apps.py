@@ -5,10 +5,10 @@
 The replay executes blocks of votes in an application's child process, as a node does. Its time is that of the child and
 of the process that feeds it. The script decodes the same memos, and writes the same two rows for each vote to SQLite,
 with the same settings and one transaction for each block. The view reads one row of a real node. It and `getblockcount`
-are called in turns by `wrk` (Debian's package) over 16 connections.
+are called alternately by `wrk` (Debian's package) over 16 connections.
 
-Receipts are read one by one from a block of 10,000 calls. Their time is that of the node and its child. `--against`
-names the command of another installation, whose node has the same block and is measured in turns.
+Receipts are read one by one from a block of 10,000 calls. Their time is that of the node and its child. --against
+names the `pychain` command in another virtual environment, whose node gets the same block.
 """
 
 from __future__ import annotations
@@ -21,12 +21,13 @@ import statistics
 import tempfile
 import time
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from hashlib import sha256
 from pathlib import Path
 
 import uvloop
-from api import CALL, lua, wrk
+from api import CALL, write_wrk_script, wrk
+from daemons import run_node
 from processes import exact_cpu_seconds
 
 from pychain.api.apps.jobs import Connect, Found, RunView
@@ -36,19 +37,18 @@ from pychain.chain.address import encode_address
 from pychain.chain.block import decode_block
 from pychain.chain.spec import packaged_spec
 from pychain.chain.transaction import SIGNATURE_BYTES, Transfer, new_coinbase, new_transfer, transfer_body
+from pychain.client import BlockingClient, endpoint_of
 from pychain.daemon.apps.host import ChildHost
 from pychain.daemon.apps.lists import read_versions
 from pychain.devnet.keys import node_address
-from pychain.devnet.network import Devnet, Plan
-from pychain.devnet.programs import detect_features
 from pychain.wallet import dev_key
 
 BALLOT = Path(__file__).parents[1] / "tests" / "apps" / "files" / "ballot.py"
 DEV = packaged_spec("dev")
 OPTIONS = ("soup", "rice", "salad")
-CALLS_IN_A_BLOCK = 2_000
-CALLS_IN_A_LARGE_BLOCK = 10_000
-RECEIPTS_IN_A_ROUND = 500
+CALLS_PER_BLOCK = 2_000
+CALLS_PER_LARGE_BLOCK = 10_000
+RECEIPTS_PER_ROUND = 500
 OPEN = {"poll": "lunch", "options": OPTIONS}
 
 
@@ -59,7 +59,7 @@ def call(sender: bytes, action: str, **arguments: object) -> Transfer:
 
 
 def in_blocks(calls: list[Transfer]) -> list[list[Transfer]]:
-    return [calls[start : start + CALLS_IN_A_BLOCK] for start in range(0, len(calls), CALLS_IN_A_BLOCK)]
+    return [calls[start : start + CALLS_PER_BLOCK] for start in range(0, len(calls), CALLS_PER_BLOCK)]
 
 
 def raw_blocks(contents: list[list[Transfer]]) -> Iterator[bytes]:
@@ -94,7 +94,7 @@ async def replay(directory: Path, admissions: list[bytes], votes: list[bytes]) -
     return used_s, json.loads(found.json)["result"]
 
 
-def script(directory: Path, votes: list[list[Transfer]]) -> tuple[float, dict[str, int]]:
+def run_script(directory: Path, votes: list[list[Transfer]]) -> tuple[float, dict[str, int]]:
     """Returns the CPU seconds in which a plain script stores the votes, and the poll's result."""
     blocks = [[(encode_address(DEV.hrp, each.sender), each.memo) for each in block] for block in votes]
     with closing(sqlite3.connect(directory / "script.sqlite")) as database:
@@ -118,7 +118,7 @@ def script(directory: Path, votes: list[list[Transfer]]) -> tuple[float, dict[st
         return time.process_time() - began_s, dict(database.execute("SELECT option, count FROM counts"))
 
 
-def spread(values: list[float], form: str) -> str:
+def median_and_range(values: list[float], form: str) -> str:
     return f"{statistics.median(values):{form}} ({min(values):{form}} to {max(values):{form}})"
 
 
@@ -131,76 +131,63 @@ async def measure_replay(count: int, rounds: int) -> None:
     for _ in range(rounds):
         with tempfile.TemporaryDirectory() as directory:
             ours_s, result = await replay(Path(directory), raws[: len(admissions)], raws[len(admissions) :])
-            script_s, expected = script(Path(directory), votes)
+            script_s, expected = run_script(Path(directory), votes)
         assert result == expected
         measured.append((ours_s, script_s))
     print(f"CPU microseconds for each of {count:,} votes, median and range of {rounds} rounds:")
-    print(f"  replay  {spread([ours / count * 1e6 for ours, _ in measured], '.1f')}")
-    print(f"  script  {spread([theirs / count * 1e6 for _, theirs in measured], '.1f')}")
-    print(f"  ratio   {spread([ours / theirs for ours, theirs in measured], '.2f')}, the goal is at most 3")
+    print(f"  replay  {median_and_range([ours / count * 1e6 for ours, _ in measured], '.1f')}")
+    print(f"  script  {median_and_range([theirs / count * 1e6 for _, theirs in measured], '.1f')}")
+    print(f"  ratio   {median_and_range([ours / theirs for ours, theirs in measured], '.2f')}, the goal is at most 3")
 
 
-async def measure_view(rounds: int, seconds: float) -> None:
+def measure_view(rounds: int, seconds: float) -> None:
     view = {"jsonrpc": "2.0", "id": 1, "method": "viewapp", "params": ["ballot", "result", {"poll": "lunch"}]}
-    with tempfile.TemporaryDirectory() as name:
-        directory = Path(name)
-        devnet = Devnet(Plan(directory / "net", "dev", DEV, 1, options=("--app", str(BALLOT))))
-        await devnet.start()
-        try:
-            node, voter = devnet.nodes[0], node_address(DEV, 0)
-            calls = {
-                "open": OPEN,
-                "admit": {"poll": "lunch", "voter": voter},
-                "vote": {"poll": "lunch", "option": "soup"},
-            }
-            for action, arguments in calls.items():
-                await node.client.call("dev_callapp", "ballot", action, arguments, result=str)
-            await node.client.call("generatetoaddress", 1, voter, result=list[str])
-            assert (await node.client.call("viewapp", *view["params"], result=dict))["result"] == {"soup": 1}
+    with tempfile.TemporaryDirectory() as directory, run_node(Path(directory), "dev", f"--app={BALLOT}") as node:
+        voter = node_address(DEV, 0)
+        calls = {"open": OPEN, "admit": {"poll": "lunch", "voter": voter}, "vote": {"poll": "lunch", "option": "soup"}}
+        for action, arguments in calls.items():
+            node.call("dev_callapp", "ballot", action, arguments)
+        node.call("generatetoaddress", 1, voter)
+        assert node.call("viewapp", *view["params"])["result"] == {"soup": 1}
 
-            def rate(body: str) -> float:
-                request = lua(directory, node.process.endpoint().authorization, body)
-                return wrk(request, f"{node.api}/rpc", seconds, node.process.identity.pid).rate
+        def rate(body: str) -> float:
+            script = write_wrk_script(Path(directory), node.login, body)
+            return wrk(script, f"{node.url}/rpc", seconds, node.process.pid).rate
 
-            measured = [(rate(json.dumps(view)), rate(CALL)) for _ in range(rounds)]
-        finally:
-            await devnet.stop()
+        measured = [(rate(json.dumps(view)), rate(CALL)) for _ in range(rounds)]
     print(f"requests per second, median and range of {rounds} rounds:")
-    print(f"  view           {spread([views for views, _ in measured], ',.0f')}")
-    print(f"  getblockcount  {spread([counts for _, counts in measured], ',.0f')}")
-    print(f"  ratio          {spread([views / counts for views, counts in measured], '.3f')}, the goal is at least 0.1")
+    print(f"  view           {median_and_range([views for views, _ in measured], ',.0f')}")
+    print(f"  getblockcount  {median_and_range([counts for _, counts in measured], ',.0f')}")
+    ratios = [views / counts for views, counts in measured]
+    print(f"  ratio          {median_and_range(ratios, '.3f')}, the goal is at least 0.1")
 
 
-async def measure_receipt(rounds: int, against: str | None) -> None:
-    with tempfile.TemporaryDirectory() as name:
-        programs = {} if against is None else {1: detect_features(against, "dev")}
-        devnet = Devnet(
-            Plan(Path(name), "dev", DEV, 1 + len(programs), options=("--app", str(BALLOT)), programs=programs)
-        )
-        await devnet.start()
-        try:
-            client = devnet.nodes[0].client
-            calls = [("open", {"poll": str(number), "options": OPTIONS}) for number in range(CALLS_IN_A_LARGE_BLOCK)]
-            txids = await client.app("ballot").send_many(dev_key(0), calls)
-            await client.call("generatetoaddress", 1, node_address(DEV, 0), result=list[str])
-            for node in devnet.nodes:
-                assert (await node.client.app("ballot").wait(txids[-1])).height == 1
-            times: list[list[float]] = [[] for _ in devnet.nodes]
-            for _ in range(rounds):
-                for node, measured in zip(devnet.nodes, times, strict=True):
-                    began_s = cpu_with_children(node.process.identity.pid)
-                    for txid in txids[:: len(txids) // RECEIPTS_IN_A_ROUND]:
-                        await node.client.call("getappreceipt", "ballot", txid, result=object)
-                    measured.append(
-                        (cpu_with_children(node.process.identity.pid) - began_s) / RECEIPTS_IN_A_ROUND * 1e6
-                    )
-        finally:
-            await devnet.stop()
+def measure_receipt(rounds: int, against: str | None) -> None:
+    with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
+        nodes = [stack.enter_context(run_node(Path(directory, "this"), "dev", f"--app={BALLOT}"))]
+        if against is not None:
+            python = str(Path(against).with_name("python"))
+            options = (f"--app={BALLOT}", f"--connect=127.0.0.1:{nodes[0].p2p}")
+            nodes.append(stack.enter_context(run_node(Path(directory, "other"), "dev", *options, python=python)))
+        clients = [stack.enter_context(BlockingClient(endpoint_of(node.datadir))) for node in nodes]
+        calls = [("open", {"poll": str(number), "options": OPTIONS}) for number in range(CALLS_PER_LARGE_BLOCK)]
+        txids = clients[0].app("ballot").send_many(dev_key(0), calls)
+        nodes[0].call("generatetoaddress", 1, node_address(DEV, 0))
+        for node, client in zip(nodes, clients, strict=True):
+            node.call("waitforblockheight", 1)
+            assert client.app("ballot").wait(txids[-1]).height == 1
+        times: list[list[float]] = [[] for _ in nodes]
+        for _ in range(rounds):
+            for node, measured in zip(nodes, times, strict=True):
+                began_s = cpu_with_children(node.process.pid)
+                for txid in txids[:: len(txids) // RECEIPTS_PER_ROUND]:
+                    node.call("getappreceipt", "ballot", txid)
+                measured.append((cpu_with_children(node.process.pid) - began_s) / RECEIPTS_PER_ROUND * 1e6)
     print(f"CPU microseconds for a receipt in a block of {len(txids):,} calls, median and range of {rounds} rounds:")
-    print(f"  this   {spread(times[0], ',.0f')}")
+    print(f"  this   {median_and_range(times[0], ',.0f')}")
     if against is not None:
-        print(f"  other  {spread(times[1], ',.0f')}")
-        print(f"  ratio  {spread([ours / theirs for ours, theirs in zip(*times, strict=True)], '.2f')}")
+        print(f"  other  {median_and_range(times[1], ',.0f')}")
+        print(f"  ratio  {median_and_range([ours / theirs for ours, theirs in zip(*times, strict=True)], '.2f')}")
 
 
 def main() -> None:
@@ -211,13 +198,13 @@ def main() -> None:
     parser.add_argument("--only", choices=["replay", "view", "receipt"])
     parser.add_argument("--against", metavar="PYCHAIN", help="the command of another installation, for receipts")
     arguments = parser.parse_args()
-    print(f"load found {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores")
+    print(f"load {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores")
     if arguments.only in (None, "replay"):
         uvloop.run(measure_replay(arguments.votes, arguments.rounds))
     if arguments.only in (None, "view"):
-        uvloop.run(measure_view(arguments.rounds, arguments.seconds))
+        measure_view(arguments.rounds, arguments.seconds)
     if arguments.only in (None, "receipt"):
-        uvloop.run(measure_receipt(arguments.rounds, arguments.against))
+        measure_receipt(arguments.rounds, arguments.against)
 
 
 if __name__ == "__main__":

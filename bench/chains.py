@@ -1,8 +1,8 @@
-"""Chains to measure with: a network of many funded accounts, and files of its blocks full of transfers.
+"""Generates chains for benchmarks: a network with many funded accounts, and blocks full of transfers.
 
-    python bench/chains.py DIRECTORY [--accounts N] [--transfers N] [--a-block N] [--empty N]
+    python bench/chains.py DIRECTORY [--accounts N] [--transfers N] [--per-block N] [--empty N]
 
-writes DIRECTORY/network.toml and DIRECTORY/chain.dat. Keys follow from numbers, so every run makes the same chain.
+writes DIRECTORY/network.toml and DIRECTORY/chain.dat. Keys are derived from numbers, so every run gives the same chain.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ from pychain.chain.transaction import new_coinbase, signing_message, transfer_bo
 from pychain.consensus.subsidy import subsidy
 from pychain.daemon.chain_file import write_chain
 
-if not native.compiled:  # every program that measures a chain comes through here
-    print(f"These figures are not a node's: {native.fallback_reason}.", file=sys.stderr)
+if not native.compiled:  # every benchmark that uses a chain imports this module
+    print(f"These results are of the slow Python fallback: {native.fallback_reason}.", file=sys.stderr)
 
 BITS = 0x207FFFFF
-"""The easiest target: mining is not measured."""
+"""The easiest target, because mining is not measured."""
 BALANCE = 10**12
 FEE = 1_000
-"""Well over what relaying the longest transfer here costs."""
+"""This is well above the minimum relay fee of the longest transfer here."""
 
 
 class Account:
@@ -50,21 +50,24 @@ class Account:
 
 @dataclass(frozen=True)
 class Shape:
-    """The plan of a chain: funded accounts, transfers among them, transfers per block, and empty blocks on top."""
+    """The size of a chain: funded accounts, transfers among them, transfers per block, and empty blocks at its end."""
 
     accounts: int = 10_000
     transfers: int = 200_000
-    a_block: int = 2_000
+    per_block: int = 2_000
     empty: int = 0
 
 
 def accounts(count: int) -> list[Account]:
-    """This many, the same in every run; none is the treasurer, `Account(0)`."""
+    """Returns the same `count` accounts in every run. The treasurer, `Account(0)`, is not among them."""
     return [Account(1 + number) for number in range(count)]
 
 
 def network(allocations: Iterable[tuple[bytes, int]], *, spacing_s: int = 60, dev: bool = True) -> str:
-    """The spec of a network whose blocks hold some 20,000 transfers; up to 10,000 keys own so much from the first."""
+    """Returns a chain spec whose blocks hold about 20,000 transfers.
+
+    allocations: up to 10,000 pairs of a key and its balance in the genesis block.
+    """
     owned = ",".join([f'{{key="{key.hex()}",amount={amount}}}' for key, amount in allocations])
     return f"""name = "bench"
 hrp = "bench"
@@ -95,7 +98,7 @@ dev = {str(dev).lower()}
 
 
 class Chain:
-    """Valid blocks, each on the one before."""
+    """Builds a chain of valid blocks."""
 
     def __init__(self, spec: ChainSpec) -> None:
         self.spec = spec
@@ -103,7 +106,7 @@ class Chain:
         self.height = 0
 
     def extend(self, transfers: list[bytes]) -> bytes:
-        """The next block, raw, with these transfers."""
+        """Mine the next block with these transfers, and return its bytes."""
         self.height += 1
         amount = subsidy(self.spec, self.height) + FEE * len(transfers)
         coinbase = new_coinbase(self.height, bytes(31) + b"\1", amount, bytes(32))
@@ -117,7 +120,7 @@ class Chain:
 
 
 def transfers(genesis_hash: bytes, payers: list[Account], each: int) -> Iterator[bytes]:
-    """`each` of every account: all of their next sequence, then all of the one after it."""
+    """Yields `each` transfers of every payer: the first of each payer, then the second of each, and so on."""
     for sequence in range(each):
         for index, payer in enumerate(payers):
             recipient = payers[(index + 7 * sequence + 1) % len(payers)]
@@ -125,14 +128,13 @@ def transfers(genesis_hash: bytes, payers: list[Account], each: int) -> Iterator
 
 
 def blocks(chain: Chain, treasurer: Account, payers: list[Account], shape: Shape) -> Iterator[bytes]:
-    """Blocks that give every account its balance, then some full of transfers from each account in turn to another,
-    then empty ones."""
+    """Yields the blocks that fund the payers, then blocks of transfers among the payers, then empty blocks."""
     genesis_hash = chain.spec.genesis_hash
-    for first in range(0, len(payers), shape.a_block):
-        some = payers[first : first + shape.a_block]
+    for first in range(0, len(payers), shape.per_block):
+        some = payers[first : first + shape.per_block]
         yield chain.extend([treasurer.pay(genesis_hash, payer.key, BALANCE) for payer in some])
-    for first in range(0, shape.transfers, shape.a_block):
-        numbers = range(first, min(first + shape.a_block, shape.transfers))
+    for first in range(0, shape.transfers, shape.per_block):
+        numbers = range(first, min(first + shape.per_block, shape.transfers))
         pairs = [(payers[number % len(payers)], payers[(7 * number + 1) % len(payers)]) for number in numbers]
         yield chain.extend([payer.pay(genesis_hash, recipient.key) for payer, recipient in pairs])
     for _ in range(shape.empty):
@@ -140,7 +142,7 @@ def blocks(chain: Chain, treasurer: Account, payers: list[Account], shape: Shape
 
 
 def write(directory: Path, shape: Shape) -> ChainSpec:
-    """Make the two files; returns the spec."""
+    """Write `network.toml` and `chain.dat` into `directory`. Returns the spec."""
     treasurer, payers = Account(0), accounts(shape.accounts)
     directory.mkdir(parents=True, exist_ok=True)
     toml = network([(treasurer.key, 10**17)])
@@ -152,7 +154,7 @@ def write(directory: Path, shape: Shape) -> ChainSpec:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description="Make a chain to measure with.")
+    parser = argparse.ArgumentParser(description="Write a chain for benchmarks.")
     parser.add_argument("directory", type=Path)
     for field in fields(Shape):
         parser.add_argument(f"--{field.name.replace('_', '-')}", type=int, default=field.default)

@@ -1,4 +1,4 @@
-"""Node processes for benchmarks that compare programs: pychain of any commit, Bitcoin Core and CometBFT.
+"""Starts, calls and stops the nodes of all benchmarks: pychain of any commit, Bitcoin Core and CometBFT.
 
 Nothing here uses pychain's client, so that every side is started, called and measured by the same code.
 """
@@ -10,15 +10,22 @@ import json
 import os
 import socket
 import subprocess
-import time
-from collections.abc import Sequence
-from contextlib import closing, suppress
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager, suppress
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))  # for the launcher and the polling loop of the tests
+
+from tests.daemon.process import DaemonProcess
+from tests.support.waiting import async_wait_until as async_wait_until
+from tests.support.waiting import wait_until as wait_until
+
 TIMEOUT_S = 300
-POLL_S = 0.05
+PROBE_S = 0.005
+"""The pause between two checks in a wait that is measured."""
 
 
 class CallError(Exception):
@@ -51,7 +58,7 @@ class Daemon:
     process: subprocess.Popen[bytes]
 
     def __init__(self, datadir: Path) -> None:
-        datadir.mkdir(exist_ok=True)
+        datadir.mkdir(mode=0o700, exist_ok=True)
         self.datadir = datadir
         self.log = datadir / "output.txt"
         self.login = ""
@@ -60,43 +67,60 @@ class Daemon:
         self._connection = HTTPConnection("127.0.0.1", self.api, timeout=TIMEOUT_S)
         self._is_running = False
 
-    def start(self, command: Sequence[str]) -> None:
+    def start(self, command: Sequence[str], variables: Mapping[str, str] | None = None) -> None:
+        """Run `command`, with `variables` added to this process's environment."""
         for reserved in self._reserved:
             reserved.close()
-        with self.log.open("wb") as log:
-            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        self.log.unlink(missing_ok=True)
+        with self.log.open("ab") as log:
+            environment = {**os.environ, **(variables or {})}
+            self.process = DaemonProcess(self.datadir, command, self.log, stdout=log, env=environment).process
         self._is_running = True
 
     def wait_until_ready(self, cookie: str | None, method: str = "getblockcount") -> None:
         """Wait until the node answers `method`. `cookie` is the file with its credentials, below its directory."""
-        deadline = time.monotonic() + TIMEOUT_S
-        while self.process.poll() is None and time.monotonic() < deadline:
+
+        def describe_failure() -> str:
+            return f"{self.process.args} did not start:\n{self.log.read_text()[-2000:]}"
+
+        def answers() -> bool:
+            if self.process.poll() is not None:
+                raise SystemExit(describe_failure())
             with suppress(OSError, CallError, ValueError), closing(self._connection):
                 if cookie is not None:
                     self.login = "Basic " + base64.b64encode((self.datadir / cookie).read_bytes().strip()).decode()
                 self.call(method)
-                return
-            time.sleep(POLL_S)
-        raise SystemExit(f"{self.process.args} did not start:\n{self.log.read_text()[-2000:]}")
+                return True
+            return False
+
+        wait_until(answers, describe_failure, TIMEOUT_S, PROBE_S)
+
+    @property
+    def url(self) -> str:
+        return f"http://127.0.0.1:{self.api}"
 
     def call(self, method: str, *params: object) -> Any:
         """Returns the result of a JSON-RPC call. Raises CallError if the node refuses it."""
-        request = encode_call(method, *params).encode()
-        try:
-            answer = self._post(request)
-        except ConnectionError:  # servers close idle connections
-            self._connection.close()
-            answer = self._post(request)
+        answer = json.loads(self.request("/", encode_call(method, *params).encode()))
         if answer.get("error"):
             raise CallError(f"{method}: {answer['error']}")
         return answer["result"]
 
-    def _post(self, body: bytes) -> Any:
-        self._connection.request("POST", "/", body, {"Authorization": self.login, "Content-Type": "application/json"})
-        return json.load(self._connection.getresponse())
+    def request(self, path: str, body: bytes | None = None) -> bytes:
+        """POST `body` to `path`, or GET `path` if there is no body. Returns the body of the response."""
+        try:
+            return self._request_once(path, body)
+        except ConnectionError:  # servers close idle connections
+            self._connection.close()
+            return self._request_once(path, body)
+
+    def _request_once(self, path: str, body: bytes | None) -> bytes:
+        headers = {"Authorization": self.login, "Content-Type": "application/json"}
+        self._connection.request("GET" if body is None else "POST", path, body, headers)
+        return self._connection.getresponse().read()
 
     def stop(self) -> float:
-        """Stop the node. Returns the CPU seconds of its whole life, which include the work that it had put off."""
+        """Stop the node. Returns the CPU seconds of its whole life, which include deferred work."""
         self._connection.close()
         self.process.terminate()
         return wait_for_exit(self.process)
@@ -105,3 +129,28 @@ class Daemon:
         """Stop the node if it still runs."""
         if self._is_running and self.process.poll() is None:
             self.stop()
+
+
+def pychain_command(python: str, network: str | Path, datadir: Path) -> list[str]:
+    """Returns the start of a command of the pychain that is installed for the interpreter `python`."""
+    return [python, "-Pm", "pychain", f"--network={network}", f"--datadir={datadir}"]
+
+
+def node_arguments(node: Daemon) -> list[str]:
+    """Returns the arguments of a pychain node that uses the reserved ports and does not look for peers."""
+    return ["node", "--connect-only", "--listen=127.0.0.1", f"--p2p-port={node.p2p}", f"--api-port={node.api}"]
+
+
+@contextmanager
+def run_node(
+    datadir: Path,
+    network: str | Path,
+    *options: str,
+    python: str = sys.executable,
+    variables: Mapping[str, str] | None = None,
+) -> Iterator[Daemon]:
+    """Run a pychain node for the duration of a `with` block, which begins when its API answers."""
+    with closing(Daemon(datadir)) as node:
+        node.start([*pychain_command(python, network, datadir), *node_arguments(node), *options], variables)
+        node.wait_until_ready(".cookie")
+        yield node

@@ -2,8 +2,8 @@
 
 Run: python bench/kernels.py [--json]
 
-One core, thread CPU time, the best of several repeats, all ratios from the same run. The core itself measures the limit
-that this CPU sets; docs/kernels.md explains it.
+Each result is the CPU time of one thread in the fastest of several repeats. The C core measures the limit
+of this CPU, as docs/kernels.md explains.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from pychain.native import reference
 HEADER = bytes(range(80))
 NO_TARGET = 0
 REPEATS = 7
-THREAD_REPEATS = 25  # a neighbour on either core spoils a repeat
+THREAD_REPEATS = 25  # another process on either core spoils a repeat
 SHORT_CALLS = 2_000
 LEAVES = os.urandom(32 * 10_000)
 TRANSFERS = os.urandom(155 * 10_000)
@@ -36,7 +36,7 @@ HEADERS = os.urandom(80 * 2_000)
 
 
 def shortest(call: Callable[[], object], repeats: int = REPEATS) -> float:
-    """Thread seconds of the fastest of a few calls."""
+    """Returns the CPU seconds of the fastest of `repeats` calls."""
     best = float("inf")
     for _ in range(repeats):
         begin = time.thread_time()
@@ -46,7 +46,7 @@ def shortest(call: Callable[[], object], repeats: int = REPEATS) -> float:
 
 
 def hashlib_loop(count: int = 100_000) -> float:
-    """Seconds per nonce in the obvious loop."""
+    """Returns the CPU seconds per nonce of a simple Python loop over hashlib."""
     h76, target = HEADER[:76], NO_TARGET
 
     def loop() -> None:
@@ -59,7 +59,7 @@ def hashlib_loop(count: int = 100_000) -> float:
 
 
 def search_seconds(versions: int, count: int) -> float:
-    """Thread seconds of a hash in a search under so many versions."""
+    """Returns the CPU seconds per hash of a search that tries `versions` header versions for each nonce."""
     if versions == 1:
         return shortest(lambda: native.search(HEADER, NO_TARGET, 0, count)) / count
     nonces = count // versions
@@ -67,7 +67,7 @@ def search_seconds(versions: int, count: int) -> float:
 
 
 def threads_gain(count: int) -> float:
-    """Nonces per second of two threads over those of one, by wall time; it needs two idle cores."""
+    """Returns the hash rate of two threads divided by that of one. It uses wall time, so it needs two idle cores."""
 
     def wall(threads: int) -> float:
         work = [threading.Thread(target=native.search, args=(HEADER, NO_TARGET, 0, count)) for _ in range(threads)]
@@ -83,7 +83,7 @@ def threads_gain(count: int) -> float:
 
 
 def call_seconds() -> float:
-    """Thread seconds of the shortest search: one nonce."""
+    """Returns the CPU seconds of a search of one nonce, which is the overhead of a call."""
 
     def short() -> None:
         for _ in range(SHORT_CALLS):
@@ -93,14 +93,14 @@ def call_seconds() -> float:
 
 
 BULK: dict[str, Callable[[ModuleType], object]] = {
-    "merkle": lambda door: door.merkle_root(LEAVES),
-    "txids": lambda door: door.sha256d_many(TRANSFERS, TRANSFER_OFFSETS),
-    "headers": lambda door: door.sha256d_records(HEADERS, 80),
+    "merkle": lambda module: module.merkle_root(LEAVES),
+    "txids": lambda module: module.sha256d_many(TRANSFERS, TRANSFER_OFFSETS),
+    "headers": lambda module: module.sha256d_records(HEADERS, 80),
 }
 
 
 def measure_kernel(name: str, loop: float, bulk: dict[str, float]) -> dict[str, Any]:
-    """One row: search in MH/s, as a multiple of the loop and as a share of the bound; bulk hashing against hashlib."""
+    """Returns a kernel's row: its hash rate, that rate relative to hashlib and to the bound, and its bulk speed-ups."""
     native.use(name)
     count = 2**19 if name == "sha256:portable" else 2**22
     seconds = {versions: search_seconds(versions, count) for versions in (1, native.MAX_VERSIONS)}
@@ -119,7 +119,7 @@ def measure_kernel(name: str, loop: float, bulk: dict[str, float]) -> dict[str, 
 
 
 def report(result: dict[str, Any]) -> None:
-    """The result as two tables."""
+    """Print the result as a table."""
     many = native.MAX_VERSIONS
     print(f"{result['cpu']}, {result['compiler']}, load {result['load']:.2f}")
     print(f"hashlib loop {result['loop_mhs']:.3f} MH/s\n")
@@ -155,7 +155,10 @@ def main() -> None:
         "loop_mhs": 1e-6 / loop,
         "rows": rows,
     }
-    print(json.dumps(result)) if as_json else report(result)
+    if as_json:
+        print(json.dumps(result))
+    else:
+        report(result)
 
 
 if __name__ == "__main__":

@@ -2,8 +2,8 @@
 
     python bench/kernels_against.py CHECKOUT [--kernels NAME,...] [--windows N]
 
-Each checkout hashes in a process of its own, in turns of 20 ms, and the fastest call of each counts: a shared machine
-changes its speed within seconds, so one long run of each would compare the phases of the machine.
+Each checkout hashes in a process of its own, in alternating turns of 20 ms, and its fastest call counts. The turns
+are short because a shared machine changes its speed within seconds.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from pychain import native
 
 HERE = Path(__file__).parent.parent
 TURN_S = 0.020
-HASHES = 2**14  # of a call: a few milliseconds at most, so that a turn has several
+HASHES = 2**14  # per call, which takes a few milliseconds at most, so that a turn has several calls
 ANSWER = "--answer"
 VERSIONS = range(native.MAX_VERSIONS)
 JOBS: dict[str, Callable[[], object]] = {
@@ -34,8 +34,8 @@ JOBS: dict[str, Callable[[], object]] = {
 }
 
 
-def answer() -> None:
-    """For each line with a kernel and a job: the thread seconds of its fastest call in one turn."""
+def serve_turns() -> None:
+    """Read a kernel and a job from each input line, and print the CPU seconds of the fastest call in one turn."""
     for line in sys.stdin:
         kernel, job = json.loads(line)
         native.use(kernel)
@@ -54,7 +54,7 @@ def start(checkout: Path) -> subprocess.Popen[str]:
     return subprocess.Popen([sys.executable, __file__, ANSWER], env=environment, **pipes)
 
 
-def ask(process: subprocess.Popen[str], kernel: str, job: str) -> float:
+def run_turn(process: subprocess.Popen[str], kernel: str, job: str) -> float:
     questions: IO[str] | None = process.stdin
     answers: IO[str] | None = process.stdout
     assert questions is not None
@@ -65,7 +65,7 @@ def ask(process: subprocess.Popen[str], kernel: str, job: str) -> float:
 
 def main() -> None:
     if sys.argv[1:] == [ANSWER]:
-        answer()
+        serve_turns()
         return
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("checkout", type=Path)
@@ -79,11 +79,11 @@ def main() -> None:
     for kernel in options.kernels.split(","):
         ratios = []
         for job in JOBS:
-            turns = [(ask(here, kernel, job), ask(other, kernel, job)) for _ in range(options.windows)]
+            turns = [(run_turn(here, kernel, job), run_turn(other, kernel, job)) for _ in range(options.windows)]
             ratios.append(min(theirs for _, theirs in turns) / min(ours for ours, _ in turns))
         print(f"{kernel:<22}" + "".join(f"{ratio:>13.3f}" for ratio in ratios), flush=True)
     for process in (here, other):
-        process.communicate()  # the end of its questions
+        process.communicate()  # closing its input ends it
 
 
 if __name__ == "__main__":

@@ -5,7 +5,7 @@
 There are three loads. `single` and `batch` send as fast as the node answers, one call or --batch calls in a request.
 `steady` sends --rate single calls a second. The fourth node makes a block a second. All nodes are on loopback.
 
-CPU time runs from the first call until the nodes have stopped, so that work which is put off counts. Ratios refer to
+CPU time runs from the first call until the nodes have stopped, so that deferred work counts. Ratios refer to
 the pychain of --against if it is given, and otherwise to this one. If this pychain loses a transfer, the program fails.
 If another side does, its round is repeated.
 """
@@ -18,13 +18,13 @@ import re
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from daemons import TIMEOUT_S, CallError, Daemon, cache_bytecode, encode_call
+from daemons import CallError, Daemon, cache_bytecode, encode_call, wait_until
 from live_sides import ACCOUNTS, CometBft, Core, Pychain, Side
 from processes import cpu_seconds, peak_resident_bytes
 from rounds import Results, compare
@@ -99,14 +99,6 @@ class Line:
                 reasons = re.findall("disconnected: (.*)", "".join(node.log.read_text() for node in self.nodes))
                 summary = f"{self.side.name} confirmed {self.confirmed} of {count} transfers"
                 raise LostTransfersError("; ".join([summary, *reasons[:3]]))
-
-
-def wait_until(condition: Callable[[], bool], failure: str) -> None:
-    deadline = time.monotonic() + TIMEOUT_S
-    while not condition():
-        if time.monotonic() > deadline:
-            raise SystemExit(failure)
-        time.sleep(POLL_S)
 
 
 def encode_requests(node: Daemon, calls: Sequence[str], batch: int) -> list[bytes]:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import chains
 import regtest
-from daemons import Daemon
+from daemons import Daemon, node_arguments, pychain_command
 
 from pychain.chain import encode_address, parse_hash_hex
 
@@ -77,9 +77,8 @@ class Pychain(Side):
 
     def command(self, node: Daemon, peer: Daemon | None) -> list[str]:
         return [
-            *(self.program, "-Pm", "pychain", "node"),
-            *(f"--network={node.datadir.with_name('network.toml')}", f"--datadir={node.datadir}"),
-            *("--connect-only", "--listen=127.0.0.1", f"--p2p-port={node.p2p}", f"--api-port={node.api}"),
+            *pychain_command(self.program, node.datadir.with_name("network.toml"), node.datadir),
+            *node_arguments(node),
             *([f"--connect=127.0.0.1:{peer.p2p}"] if peer else []),
         ]
 

@@ -1,16 +1,15 @@
-"""Miners at a node: which shares of installed mining programs count, and how fast each program searches.
+"""Mining programs on a Stratum server: their hash rates, and how many of their shares the node accepts.
 
     python bench/miners.py [--seconds S] [--networks NAME,...] [--miners NAME,...]
 
 This project's miner, and each of minerd (cpuminer), cpuminer (cpuminer-opt) and bfgminer that is found on PATH, mines
 on one thread for a fresh node of each network. Install them as their own documentation says. The node counts the
-shares; the hash rate is the program's own last figure.
+shares; the hash rate is the last one that the program printed.
 """
 
 from __future__ import annotations
 
 import argparse
-import asyncio
 import os
 import re
 import shutil
@@ -22,11 +21,11 @@ import time
 from pathlib import Path
 from typing import Any
 
+from daemons import run_node
 from processes import cpu_seconds
 
 from pychain.chain.address import encode_address
 from pychain.chain.spec import packaged_spec
-from pychain.client import Client, endpoint_of
 from pychain.wallet.keys import dev_key
 
 PYCHAIN = (sys.executable, "-m", "pychain")
@@ -49,25 +48,10 @@ MINERS = {
         "x",
     ),
 }
-"""Program -> its command line."""
-READY_TIMEOUT_S = 60.0
+"""The command line of each miner."""
 STOP_TIMEOUT_S = 20.0
 RATE = re.compile(r"([\d.]+)\s*([kMG]?)(?:H|h|hash(?:es)?)/s")
 FACTORS = {"": 1e-6, "k": 1e-3, "M": 1.0, "G": 1e3}
-
-
-def start_node(directory: Path, network: str) -> subprocess.Popen[bytes]:
-    """A node with a Stratum server, once it is ready."""
-    options = ("--network", network, "--datadir", str(directory), "--listen", "127.0.0.1", "--no-live")
-    ports = ("--p2p-port", "0", "--api-port", "0", "--stratum-port", "0")
-    node = subprocess.Popen([*PYCHAIN, "node", *options, *ports], stderr=subprocess.DEVNULL)
-    deadline = time.monotonic() + READY_TIMEOUT_S
-    while not (directory / "ready.json").exists():
-        if node.poll() is not None or time.monotonic() > deadline:
-            node.kill()
-            raise SystemExit(f"the node of '{network}' did not start")
-        time.sleep(0.05)
-    return node
 
 
 def stop(process: subprocess.Popen[Any]) -> None:
@@ -79,36 +63,23 @@ def stop(process: subprocess.Popen[Any]) -> None:
         process.wait()
 
 
-def call(directory: Path, method: str) -> Any:
-    async def ask() -> Any:
-        async with Client(endpoint_of(directory)) as node:
-            return await node.call(method)
-
-    return asyncio.run(ask())
-
-
 def measure(name: str, network: str, seconds: float) -> dict[str, Any]:
-    """The shares and blocks of one miner, and its hash rate."""
+    """Run one miner for `seconds`. Returns its hash rate, its use of cores, and the node's counts of its shares."""
     user = encode_address(packaged_spec(network).hrp, dev_key(0).public_key) + ".bench"
-    with tempfile.TemporaryDirectory() as place:
-        directory = Path(place) / "node"
-        node = start_node(directory, network)
-        try:
-            pool = call(directory, "getstratuminfo")["listening"]
-            command = [word.format(pool=pool, user=user) for word in MINERS[name]]
-            with (Path(place) / "log").open("w+b") as log:
-                miner = subprocess.Popen(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
-                time.sleep(seconds)
-                cpu_s = cpu_seconds(miner.pid) if miner.poll() is None else 0.0
-                [worker] = call(directory, "getstratuminfo")["workers"] or [None]
-                stop(miner)
-                log.seek(0)
-                said = log.read().decode("utf-8", "replace")
-        finally:
-            stop(node)
+    with tempfile.TemporaryDirectory() as directory, run_node(Path(directory), network, "--stratum-port=0") as node:
+        pool = node.call("getstratuminfo")["listening"]
+        command = [word.format(pool=pool, user=user) for word in MINERS[name]]
+        with Path(directory, "miner.txt").open("w+b") as log:
+            miner = subprocess.Popen(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
+            time.sleep(seconds)
+            cpu_s = cpu_seconds(miner.pid) if miner.poll() is None else 0.0
+            [worker] = node.call("getstratuminfo")["workers"] or [None]
+            stop(miner)
+            log.seek(0)
+            output = log.read().decode("utf-8", "replace")
     if worker is None:
-        raise SystemExit(f"{name} did not log in:\n{said[-2000:]}")
-    rates = RATE.findall(said)
+        raise SystemExit(f"{name} did not log in:\n{output[-2000:]}")
+    rates = RATE.findall(output)
     return {
         "mhs": float(rates[-1][0]) * FACTORS[rates[-1][1]] if rates else 0.0,
         "cores": cpu_s / seconds,
@@ -118,7 +89,7 @@ def measure(name: str, network: str, seconds: float) -> dict[str, Any]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--seconds", type=float, default=60.0, help="of each miner on each network (60)")
+    parser.add_argument("--seconds", type=float, default=60.0, help="the duration of each miner on each network (60)")
     parser.add_argument("--networks", default="dev,race,test", help="separated by commas (dev,race,test)")
     parser.add_argument("--miners", default=",".join(MINERS), help="separated by commas (all that are installed)")
     options = parser.parse_args()
@@ -131,8 +102,8 @@ def main() -> None:
         for network in options.networks.split(","):
             row = measure(name, network, options.seconds)
             refused = ", ".join(f"{count} {why}" for why, count in row["rejected"].items() if count) or "none"
-            figures = f"{row['mhs']:>8.2f}{row['cores']:>7.2f}{row['accepted']:>10}{row['blocks']:>8}"
-            print(f"{name:<10}{network:<9}{figures}  {refused}", flush=True)
+            columns = f"{row['mhs']:>8.2f}{row['cores']:>7.2f}{row['accepted']:>10}{row['blocks']:>8}"
+            print(f"{name:<10}{network:<9}{columns}  {refused}", flush=True)
 
 
 if __name__ == "__main__":

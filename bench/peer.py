@@ -1,33 +1,55 @@
-"""A peer of a real node, for benchmarks that speak the protocol: the channel, the hello, pongs, and frames."""
+"""A peer that fills the mempool of a real node over the peer protocol."""
 
 from __future__ import annotations
 
 import asyncio
 import os
 import time
+from collections import deque
 from typing import cast
 
 from nacl.signing import SigningKey
 
+from pychain import native
 from pychain.chain.spec import ChainSpec
 from pychain.libp2p.identity import Identity
 from pychain.p2p.framing import FrameReader, frame
 from pychain.p2p.limits import PROTOCOL_VERSION, frame_limit
-from pychain.p2p.messages import Fields, Goodbye, GoodbyeCode, Hello, Ping, Pong, decode, encode
+from pychain.p2p.messages import (
+    Fields,
+    Goodbye,
+    GoodbyeCode,
+    Hello,
+    Inv,
+    Kind,
+    Ping,
+    Pong,
+    Want,
+    batched_transactions,
+    decode,
+    encode,
+)
 from pychain.p2p.secure_channel import channels
 from pychain.system.entropy import SystemEntropy
 
+ANNOUNCED = 500
+"""The number of transfers in one announcement."""
+MAX_OUTSTANDING = 4_000
+"""The limit on transfers that were announced but not requested yet. A node forgets those beyond 5,000."""
 
-class BenchPeer(asyncio.Protocol):
-    """Subclasses override `on_message`."""
 
-    def __init__(self, spec: ChainSpec) -> None:
+class TransferSender(asyncio.Protocol):
+    """Announces the transfers `raws`, and sends them on request. Call `announce` once `is_ready` is set."""
+
+    def __init__(self, spec: ChainSpec, raws: list[bytes]) -> None:
+        self._by_id = {native.sha256d(raw): raw for raw in raws}
+        self._to_announce = deque(self._by_id)
+        self._outstanding = 0
         self._genesis = spec.genesis_hash
         self._reader = FrameReader(frame_limit(spec.max_block_bytes))
         identity = Identity(SigningKey.generate(), os.urandom(32))
         self._channel = channels(identity)(True, SystemEntropy())
         self._transport: asyncio.Transport | None = None
-        self.closed = asyncio.get_running_loop().create_future()
         self.is_ready = asyncio.Event()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -51,19 +73,23 @@ class BenchPeer(asyncio.Protocol):
                     pass
                 case Goodbye(code, text):
                     raise SystemExit(f"the node disconnected: {code}: {text}")
-                case Fields() as message:
-                    self.on_message(message)
+                case Want(Kind.TRANSACTION, txids):
+                    for answer in batched_transactions([self._by_id[txid] for txid in txids]):
+                        self.send(answer)
+                    self._outstanding -= len(txids)
+                    self.announce()
 
-    def on_message(self, message: Fields) -> None:
-        """Any message that the protocol itself does not need."""
+    def announce(self) -> None:
+        """Announce as many transfers as the node can remember."""
+        while self._to_announce and self._outstanding <= MAX_OUTSTANDING - ANNOUNCED:
+            count = min(ANNOUNCED, len(self._to_announce))
+            self._outstanding += count
+            self.send(Inv(Kind.TRANSACTION, tuple(self._to_announce.popleft() for _ in range(count))))
 
     def send(self, message: Fields) -> None:
         assert self._transport is not None
         if not self._transport.is_closing():
             self._transport.write(self._channel.seal(frame(encode(message))))
-
-    def connection_lost(self, error: Exception | None) -> None:
-        self.closed.set_result(error)
 
     def close(self) -> None:
         assert self._transport is not None

@@ -1,4 +1,4 @@
-"""The CPU time of a process, from Linux: on a busy machine a better measure than wall time."""
+"""Reads the CPU time and memory of a process from Linux's /proc."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ from pathlib import Path
 
 
 def cpu_seconds(pid: int) -> float:
-    """User and system time of a process, all threads."""
+    """Returns the user and system time of all threads of a process, in steps of a clock tick."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def exact_cpu_seconds(pid: int) -> float:
-    """The time that the living threads of a process have run, to the nanosecond."""
+    """Returns the CPU time of the threads that have not exited, to the nanosecond."""
     return sum(int(file.read_text().split()[0]) for file in Path(f"/proc/{pid}/task").glob("*/schedstat")) / 1e9
 
 

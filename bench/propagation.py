@@ -3,11 +3,11 @@
     python bench/propagation.py [--transfers N] [--pending N] [--lag MS] [--bandwidth BYTES] [--rounds N]
                                 [--against CHECKOUT]
 
-The nodes are real daemons on loopback. The time runs from the submission at the first to the new durable tip of the
-last. Each round has two blocks: one whose transfers are in every mempool, and one whose transfers are in none.
-`--pending` puts so many other transfers into every mempool before. `--lag` and `--bandwidth` slow all links, in bytes a
-second and direction, through the relay of a devnet. `--against` is another checkout of this repository,
-its core built in place; its nodes take their rounds in turn with those of this one.
+The time runs from the submission at the first node until the last node has the block as its durable tip. Each round
+has two blocks: one whose transfers are in every mempool, and one whose transfers are in none.
+
+--pending first puts this many other transfers into every mempool. --lag and --bandwidth slow each direction of every
+link, using a devnet's relay. --against names another checkout with its C core built, which runs in alternating rounds.
 """
 
 from __future__ import annotations
@@ -15,11 +15,8 @@ from __future__ import annotations
 import argparse
 import asyncio
 import os
-import subprocess
-import sys
 import tempfile
 import time
-from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
@@ -27,26 +24,23 @@ from statistics import median
 from typing import NamedTuple
 
 from chains import BALANCE, Account, Chain, accounts, network
-from mempool import Material, Sender
+from daemons import async_wait_until, run_node
+from peer import TransferSender
 
-from pychain import native
 from pychain.chain.spec import ChainSpec, parse_spec
 from pychain.client import Client, endpoint_of
 from pychain.devnet.control import RelayProcess, set_links
 from pychain.devnet.links import IDEAL, Link, Quality
-from pychain.devnet.processes import READY_FILE
 
 NODES = 4
 HERE = Path(__file__).resolve().parent.parent
-POLL_S = 0.02
-TIMEOUT_S = 120
 FILL_TIMEOUT_S = 900
 """Each transfer is checked by all nodes, which share this machine's cores."""
-PENDING_EACH = 50
+PENDING_PER_ACCOUNT = 50
 
 
 class Measured(NamedTuple):
-    """One block: seconds until the last node has it, its bytes, and the bytes on each link, in both directions."""
+    """The seconds until the last node had a block, its size, and the bytes on each link in both directions."""
 
     took: float
     size: int
@@ -64,58 +58,41 @@ class Line:
         self._network.write_text(toml, encoding="utf-8")
         self.chain = Chain(parse_spec(toml))
         self.clients: list[Client] = []
-        self.p2p: list[str] = []
-        """Where each one listens."""
-        self._processes: list[subprocess.Popen[bytes]] = []
+        self.p2p_ports: list[int] = []
 
     async def start(self, stack: AsyncExitStack) -> None:
-        stack.callback(self._end)
         if self._quality != IDEAL:
             relay = RelayProcess.start(self._directory)
             stack.push_async_callback(relay.stop)
             await relay.ready(self._directory)
         for number in range(NODES):
             datadir = self._directory / f"node{number}"
-            self._spawn(datadir)
-            await until(partial(asyncio.to_thread, (datadir / READY_FILE).exists))
+            node = stack.enter_context(run_node(datadir, self._network, variables={"PYTHONPATH": str(self.checkout)}))
             self.clients.append(await stack.enter_async_context(Client(endpoint_of(datadir))))
-            address = (await self.clients[-1].call("getnetworkinfo"))["localaddresses"][0]
-            self.p2p.append(address if isinstance(address, str) else f"{address['address']}:{address['port']}")
+            self.p2p_ports.append(node.p2p)
 
     async def connect(self) -> None:
         """Connect each node to the one before."""
         for number, client in enumerate(self.clients[1:]):
-            address = self.p2p[number]
+            address = f"127.0.0.1:{self.p2p_ports[number]}"
             if self._quality != IDEAL:
                 link = Link(number, number + 1, address).with_quality(self._quality, self._quality)
                 address = (await set_links(self._directory, [link]))[-1].dialled
             await client.call("addnode", address, "add")
-            await until(partial(_has_peer, client))
+            await async_wait_until(partial(_has_peer, client), "the nodes did not connect")
 
-    def _spawn(self, datadir: Path) -> None:
-        command = [sys.executable, "-m", "pychain", "node", "--network", str(self._network), "--datadir", str(datadir)]
-        command += ["--listen", "127.0.0.1", "--no-live", "--p2p-port", "0", "--api-port", "0", "--connect-only"]
-        with datadir.with_suffix(".log").open("wb") as log:
-            self._processes.append(subprocess.Popen(command, cwd=self.checkout, stdout=log, stderr=log))
-
-    def _end(self) -> None:
-        for process in self._processes:
-            process.terminate()
-        for process in self._processes:
-            process.wait()
-
-    async def know(self, raws: list[bytes], others: int) -> None:
-        """Put transfers into every mempool, which has `others` already."""
+    async def broadcast(self, raws: list[bytes], others: int) -> None:
+        """Send transfers to the first node, and wait until every mempool has them in addition to `others` transfers."""
         for raw in raws:
             await self.clients[0].call("sendrawtransaction", raw.hex())
-        await self.pooled(others + len(raws))
+        await self.wait_for_mempools(others + len(raws))
 
-    async def pooled(self, count: int) -> None:
+    async def wait_for_mempools(self, count: int) -> None:
         for client in self.clients:
-            await until(partial(_has_pending, client, count), FILL_TIMEOUT_S)
+            await async_wait_until(partial(_has_pending, client, count), "the mempools did not fill", FILL_TIMEOUT_S)
         await asyncio.sleep(1)
 
-    async def spread(self, raws: list[bytes]) -> Measured:
+    async def propagate(self, raws: list[bytes]) -> Measured:
         """Submit a block of these transfers at the first node, and wait for the last."""
         block = self.chain.extend(raws)
         before = await self._traffic()
@@ -130,20 +107,12 @@ class Line:
         return Measured(took, len(block), [now - then for now, then in zip(await self._traffic(), before, strict=True)])
 
     async def _traffic(self) -> list[int]:
-        """Bytes on the link of each node to the one before it."""
+        """Returns the bytes that each node has exchanged with the node before it."""
         links = []
         for client in self.clients[1:]:
             (peer,) = [peer for peer in await client.call("getpeerinfo") if not peer["inbound"]]
             links.append(peer["bytessent"] + peer["bytesrecv"])
         return links
-
-
-async def until(is_met: Callable[[], Awaitable[bool]], timeout_s: float = TIMEOUT_S) -> None:
-    for _ in range(int(timeout_s / POLL_S)):
-        if await is_met():
-            return
-        await asyncio.sleep(POLL_S)
-    raise TimeoutError("the nodes take too long")
 
 
 async def _has_peer(client: Client) -> bool:
@@ -154,26 +123,27 @@ async def _has_pending(client: Client, count: int) -> bool:
     return bool((await client.call("getmempoolinfo"))["size"] >= count)
 
 
-async def fill(line: Line, spec: ChainSpec, payers: list[Account]) -> int:
-    """Put the transfers that stay pending into every mempool. The nodes are not connected yet: each gets them from a
-    peer of its own, which announces no more than the node remembers."""
-    raws = [payer.pay(spec.genesis_hash, payers[0].key) for _ in range(PENDING_EACH) for payer in payers]
-    made = Material(spec, Path(), raws, [native.sha256d(raw) for raw in raws])
+async def fill_mempools(line: Line, spec: ChainSpec, payers: list[Account]) -> int:
+    """Fill every mempool with transfers that stay pending. Returns their number.
+
+    The nodes are not connected yet, so each gets the transfers from a peer in this process.
+    """
+    raws = [payer.pay(spec.genesis_hash, payers[0].key) for _ in range(PENDING_PER_ACCOUNT) for payer in payers]
     senders = []
-    for address in line.p2p:
-        host, _, port = address.rpartition(":")
-        _, sender = await asyncio.get_running_loop().create_connection(lambda: Sender(made), host, int(port))
+    for port in line.p2p_ports:
+        loop = asyncio.get_running_loop()
+        _, sender = await loop.create_connection(lambda: TransferSender(spec, raws), "127.0.0.1", port)
         await sender.is_ready.wait()
         sender.announce()
         senders.append(sender)
-    await line.pooled(len(raws))
+    await line.wait_for_mempools(len(raws))
     for sender in senders:
         sender.close()
     return len(raws)
 
 
 async def measure(checkouts: list[Path], transfers: int, pending: int, rounds: int, quality: Quality) -> None:
-    payers, others = accounts(transfers), accounts(transfers + pending // PENDING_EACH)[transfers:]
+    payers, others = accounts(transfers), accounts(transfers + pending // PENDING_PER_ACCOUNT)[transfers:]
     toml = network([(payer.key, BALANCE) for payer in (*payers, *others)])
     async with AsyncExitStack() as stack:
         lines = []
@@ -182,20 +152,20 @@ async def measure(checkouts: list[Path], transfers: int, pending: int, rounds: i
             lines.append(Line(checkout, directory, toml, quality))
             await lines[-1].start(stack)
         spec = lines[0].chain.spec
-        there = 0
+        filled = 0
         for line in lines:
-            there = await fill(line, spec, others) if others else 0
+            filled = await fill_mempools(line, spec, others) if others else 0
             await line.connect()
-        figures: dict[tuple[str, str], list[Measured]] = {}
+        results: dict[tuple[str, str], list[Measured]] = {}
         for number in range(rounds + 1):
             known, unknown = ([payer.pay(spec.genesis_hash, payers[0].key) for payer in payers] for _ in range(2))
             for line in lines:
-                await line.know(known, there)
+                await line.broadcast(known, filled)
                 for case, raws in (("in every mempool", known), ("in no mempool", unknown)):
-                    measured = await line.spread(raws)
-                    if number:  # the first one finds out which peers push blocks
-                        figures.setdefault((line.checkout.name, case), []).append(measured)
-    for (name, case), rows in figures.items():
+                    measured = await line.propagate(raws)
+                    if number:  # the first round lets the nodes choose which peers push blocks
+                        results.setdefault((line.checkout.name, case), []).append(measured)
+    for (name, case), rows in results.items():
         times = sorted(row.took * 1000 for row in rows)
         worst = max(max(row.links) / row.size for row in rows)
         print(
@@ -214,7 +184,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=9)
     parser.add_argument("--against", type=Path)
     options = parser.parse_args()
-    print(f"load found {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores")
+    print(f"load {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores")
     checkouts = [HERE] if options.against is None else [HERE, options.against.resolve()]
     quality = Quality(lag_ms=options.lag, bandwidth=options.bandwidth)
     asyncio.run(measure(checkouts, options.transfers, options.pending, options.rounds, quality))

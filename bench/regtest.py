@@ -1,4 +1,4 @@
-"""The work of `chains`, for Bitcoin Core: regtest blocks of transfers with one P2WPKH input and one output each."""
+"""Generates regtest chains for Bitcoin Core, whose transfers have one P2WPKH input and one output each."""
 
 from __future__ import annotations
 
@@ -23,22 +23,22 @@ SUBSIDY = 50 * 10**8
 VERSION, FINAL, NO_LOCK, SIGHASH_ALL = (struct.pack("<I", each) for each in (2, 2**32 - 1, 0, 1))
 
 Transaction = tuple[bytes, bytes]
-"""Its id, and its bytes with the witness."""
+"""A txid, and the serialised transaction with its witness."""
 
 
-def sized(data: bytes) -> bytes:
+def with_length(data: bytes) -> bytes:
     return compact_size(len(data)) + data
 
 
 def transaction(outpoint: bytes, script: bytes, outputs: list[bytes], witness: list[bytes]) -> Transaction:
-    """One with a single input (BIP 144)."""
-    middle = b"".join((b"\1", outpoint, sized(script), FINAL, compact_size(len(outputs)), *outputs))
-    stack = compact_size(len(witness)) + b"".join(map(sized, witness))
+    """Returns a transaction with a single input, serialised as in BIP 144."""
+    middle = b"".join((b"\1", outpoint, with_length(script), FINAL, compact_size(len(outputs)), *outputs))
+    stack = compact_size(len(witness)) + b"".join(map(with_length, witness))
     return sha256d(VERSION + middle + NO_LOCK), VERSION + b"\0\1" + middle + stack + NO_LOCK
 
 
 class Holder:
-    """A key with one coin, which it pays to itself again and again: Core's work does not depend on the recipient."""
+    """A key with one coin, which it pays to itself repeatedly, because Core's work does not depend on the recipient."""
 
     def __init__(self, number: int, value: int) -> None:
         from coincurve import PrivateKey  # not needed by benchmarks that run without Core
@@ -50,11 +50,13 @@ class Holder:
         self.outpoint = b""
 
     def output(self) -> bytes:
-        return struct.pack("<Q", self._value) + sized(b"\0" + sized(self._hash))
+        return struct.pack("<Q", self._value) + with_length(b"\0" + with_length(self._hash))
 
     def pay(self) -> Transaction:
-        """Signed as BIP 143 says."""
-        spent = self.outpoint + sized(b"\x76\xa9" + sized(self._hash) + b"\x88\xac") + self.output()[:8] + FINAL
+        """Returns a transaction that spends the coin, signed as in BIP 143."""
+        spent = (
+            self.outpoint + with_length(b"\x76\xa9" + with_length(self._hash) + b"\x88\xac") + self.output()[:8] + FINAL
+        )
         self._value -= FEE
         signed = (VERSION, sha256d(self.outpoint), sha256d(FINAL), spent, sha256d(self.output()), NO_LOCK, SIGHASH_ALL)
         signature = self._secret.sign(b"".join(signed), hasher=sha256d) + SIGHASH_ALL[:1]
@@ -64,15 +66,19 @@ class Holder:
 
 
 def blocks(holders: list[Holder], shape: Shape) -> Iterator[bytes]:
-    """A block that gives each holder its coin, empty ones until these can be spent, and as many full ones as `shape`
-    has. They end now: a node whose tip is a day old serves no blocks."""
-    last = MATURITY + (shape.accounts + shape.transfers) // shape.a_block
+    """Yields a block that funds the holders, empty blocks until their coins mature, and the full blocks of `shape`.
+
+    The last timestamp is the current time, because a node whose tip is a day old serves no blocks.
+    """
+    last = MATURITY + (shape.accounts + shape.transfers) // shape.per_block
     tip, payers, begin = GENESIS, cycle(holders), int(time.time()) - last
     for height in range(1, last + 1):
-        paid = [holder.pay() for holder in islice(payers, shape.a_block if height > MATURITY else 0)]
+        paid = [holder.pay() for holder in islice(payers, shape.per_block if height > MATURITY else 0)]
         witnesses = merkle_root(bytes(32) + b"".join([sha256d(raw) for _, raw in paid]))
-        commitment = bytes(8) + sized(b"\x6a" + sized(bytes.fromhex("aa21a9ed") + sha256d(witnesses + bytes(32))))
-        number = sized(height.to_bytes(height.bit_length() // 8 + 1, "little"))  # BIP 34
+        commitment = bytes(8) + with_length(
+            b"\x6a" + with_length(bytes.fromhex("aa21a9ed") + sha256d(witnesses + bytes(32)))
+        )
+        number = with_length(height.to_bytes(height.bit_length() // 8 + 1, "little"))  # BIP 34
         script = (number if height > 16 else bytes((0x50 + height,))) + b"\0"
         funded = holders if height == 1 else []
         coinbase = transaction(bytes(32) + FINAL, script, [*map(Holder.output, funded), commitment], [bytes(32)])
@@ -86,7 +92,7 @@ def blocks(holders: list[Holder], shape: Shape) -> Iterator[bytes]:
 
 
 def write(directory: Path, shape: Shape, further: int) -> list[bytes]:
-    """Make DIRECTORY/chain.dat for `-loadblock`. Returns `further` transfers of each holder, valid on its tip."""
+    """Write `chain.dat` for `-loadblock`. Returns `further` transfers of each holder, valid on its tip."""
     holders = [Holder(number, SUBSIDY // shape.accounts) for number in range(shape.accounts)]
     with (directory / "chain.dat").open("wb") as out:
         write_chain(out, MAGIC, blocks(holders, shape))

@@ -1,4 +1,4 @@
-"""Comparing programs in alternating rounds, so that a change in the machine's load meets them all."""
+"""Compares programs in alternating rounds, so that a change in the machine's load affects them all."""
 
 from __future__ import annotations
 

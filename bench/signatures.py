@@ -17,7 +17,6 @@ import os
 import statistics
 import subprocess
 import tempfile
-import threading
 import time
 from array import array
 from collections.abc import Callable
@@ -30,10 +29,9 @@ from nacl.bindings import crypto_sign, crypto_sign_seed_keypair
 
 from pychain import native
 
-MESSAGE_BYTES = 142  # what a transfer without a memo signs
+MESSAGE_BYTES = 142  # the signed message of a transfer without a memo
 BLOCK = 2_000
 ROUNDS = 9
-BLOCKS = 2  # that each thread of S2 verifies
 FEW = 200  # signatures checked one at a time for one measurement
 SIZES = (1, 8, 64, 256, 1_000, BLOCK)
 KEYS = [crypto_sign_seed_keypair(i.to_bytes(32, "little")) for i in range(BLOCK)]
@@ -44,7 +42,7 @@ DOMAIN = b"what a chain's signatures cover first"
 
 
 def signed_transfer(public: bytes, secret: bytes) -> bytes:
-    """A transfer without a memo, as docs/consensus.md has it."""
+    """Returns a signed transfer without a memo, encoded as in docs/consensus.md."""
     body = pack("<B32sQ32sQQH", 1, public, 0, PUBLIC[0], 1, 1, 0)
     return body + crypto_sign(DOMAIN + body, secret)[:64]
 
@@ -66,7 +64,7 @@ long loop(const byte *keys, const byte *messages, const byte *signatures, long s
 
 
 def sodium_loop(directory: Path) -> Callable[[int], None]:
-    """libsodium over this many signatures, in a loop in C."""
+    """Compile a C loop over libsodium. Returns a function that verifies a given number of signatures with it."""
     found = ctypes.util.find_library("sodium")
     if found is None:
         raise SystemExit("libsodium's shared library is not installed")
@@ -84,31 +82,8 @@ def sodium_loop(directory: Path) -> Callable[[int], None]:
     return run
 
 
-class Sodium:
-    """The same loop on all cores: S2, the unit for whole nodes."""
-
-    def __init__(self, directory: Path) -> None:
-        self._loop = sodium_loop(directory)
-        self._cores = len(os.sched_getaffinity(0))
-
-    def rate(self) -> float:
-        """Verifications a second on all cores together."""
-
-        def work() -> None:
-            for _ in range(BLOCKS):
-                self._loop(BLOCK)
-
-        threads = [threading.Thread(target=work) for _ in range(self._cores)]
-        begin = time.perf_counter()
-        for thread in threads:
-            thread.start()
-        for thread in threads:
-            thread.join()
-        return self._cores * BLOCKS * BLOCK / (time.perf_counter() - begin)
-
-
 def openssl_loop() -> Callable[[int], None] | None:
-    """OpenSSL through `cryptography`, if installed; its keys are loaded once."""
+    """Returns a function that verifies signatures with OpenSSL and preloaded keys, or None without `cryptography`."""
     try:
         from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
     except ImportError:
@@ -132,7 +107,7 @@ def singles(count: int) -> None:
 
 
 def seconds(call: Callable[[], object], clock: Callable[[], float] = time.thread_time, repeats: int = 1) -> float:
-    """Seconds of a call."""
+    """Returns the mean seconds of `repeats` calls."""
     begin = clock()
     for _ in range(repeats):
         call()
@@ -140,7 +115,7 @@ def seconds(call: Callable[[], object], clock: Callable[[], float] = time.thread
 
 
 def ratio(call: Callable[[], object], size: int, baseline: Callable[[], object], baseline_size: int) -> float:
-    """How many times faster a signature is than in the baseline: the median over rounds that alternate the two."""
+    """Returns the speed-up per signature of `call` over `baseline`, as the median of alternating rounds."""
     repeats = max(1, 300 // size)
     found = []
     for _ in range(ROUNDS):
@@ -149,21 +124,21 @@ def ratio(call: Callable[[], object], size: int, baseline: Callable[[], object],
     return statistics.median(found)
 
 
-def spoiled(bad: int) -> list[bytes]:
-    """The signatures with one in `bad` damaged in S."""
+def corrupt_signatures(bad: int) -> list[bytes]:
+    """Returns the signatures, of which one in every `bad` has a flipped bit in its scalar S."""
     return [
         signature[:40] + bytes([signature[40] ^ 1]) + signature[41:] if i % bad == bad // 2 else signature
         for i, signature in enumerate(SIGNATURES)
     ]
 
 
-def block(threads: int) -> None:
-    """The signatures of a block's transfers, read in place."""
+def verify_block(threads: int) -> None:
+    """Verify the signatures of a block's transfers without copying them."""
     assert native.verify_transfers(TRANSFERS, EDGES[:-1], EDGES[1:], DOMAIN, None, threads) == b"\1" * BLOCK
 
 
 def threads_gain(call: Callable[[int], object]) -> float:
-    """Two threads over one, by the clock."""
+    """Returns the speed-up of two threads over one, by wall time."""
     fastest = {1: float("inf"), 2: float("inf")}
     for _ in range(8 * ROUNDS):
         for threads, so_far in fastest.items():
@@ -172,7 +147,7 @@ def threads_gain(call: Callable[[int], object]) -> float:
 
 
 def measure_kernel(name: str, sodium: Callable[[int], None]) -> dict[str, Any]:
-    """One row: times libsodium by signatures in a call, what bad ones cost against none, what a second thread gains."""
+    """Returns a kernel's speed-up over libsodium by batch size, the cost of bad signatures, and the gain of threads."""
     native.use(name)
     baseline, many = partial(sodium, FEW), 1_000
     row: dict[str, Any] = {"name": name, "1": ratio(partial(singles, FEW), FEW, baseline, FEW)}
@@ -180,16 +155,16 @@ def measure_kernel(name: str, sodium: Callable[[int], None]) -> dict[str, Any]:
         assert all(batch(size))
         row[str(size)] = ratio(partial(batch, size), size, baseline, FEW)
     for label, bad in (("one_bad", many), ("all_bad", 1)):
-        trial = spoiled(bad)
+        trial = corrupt_signatures(bad)
         assert batch(many, trial).count(False) == many // bad
         row[label] = 1 / ratio(partial(batch, many, trial), many, partial(batch, many), many)
-    row["threads_gain"] = threads_gain(block)
+    row["threads_gain"] = threads_gain(verify_block)
     row["threads_gain_lists"] = threads_gain(lambda threads: batch(BLOCK, threads=threads))
     return row
 
 
 def report(result: dict[str, Any]) -> None:
-    """The result as two tables."""
+    """Print the result as a table."""
     print(f"{result['cpu']}, {result['compiler']}, load {result['load']:.2f}")
     print(f"libsodium {result['libsodium_us']:.1f} us a signature", end="")
     print(f", OpenSSL {result['openssl_us']:.1f} us\n" if result["openssl_us"] else "\n")
@@ -223,7 +198,10 @@ def main() -> None:
             "openssl_us": 1e6 * min(seconds(lambda: openssl(FEW)) for _ in range(ROUNDS)) / FEW if openssl else None,
             "rows": rows,
         }
-    print(json.dumps(result)) if as_json else report(result)
+    if as_json:
+        print(json.dumps(result))
+    else:
+        report(result)
 
 
 if __name__ == "__main__":

@@ -1,10 +1,10 @@
-"""Start: how soon a node on a chain of 100,000 blocks is ready, and how much memory it uses at rest.
+"""The start of a node with 100,000 blocks: the time until its API answers, and its memory.
 
-    python bench/start.py [--blocks N] [--rounds N] [--idle S] [--datadir DIR]
+    python bench/start.py [--blocks N] [--rounds N] [--idle S] [--datadir DIR] [--against PYTHON]
 
-The chain is made of valid blocks without transfers, on the rules of `dev`, and written straight into a store; with
---datadir it is kept there for the next run. Every round is a process of its own, `pychain node`, timed from its start
-to the moment at which `ready.json` stands in the data directory; its memory is read then, and again after it has idled.
+The chain has valid empty blocks of the network `dev`, and is written directly into a store. --datadir keeps it for the
+next run. Each round starts a new `pychain node`, and reads its memory when it is ready and again after it has idled.
+--against also measures another installation, which must be able to read this version's store.
 """
 
 from __future__ import annotations
@@ -13,7 +13,6 @@ import argparse
 import itertools
 import os
 import statistics
-import subprocess
 import sys
 import tempfile
 import time
@@ -21,6 +20,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from daemons import cache_bytecode, run_node
 from processes import cpu_seconds
 
 from pychain import native
@@ -34,15 +34,13 @@ from pychain.ledger.template import BlockTemplate
 from pychain.wallet.keys import dev_key
 
 NETWORK = "dev"
-BLOCKS_A_COMMIT = 2_000
+BLOCKS_PER_COMMIT = 2_000
 SEARCH_NONCES = 1 << 20
-POLL_S = 0.001
-READY_TIMEOUT_S = 60.0
-LINES = ("VmRSS", "VmHWM", "RssAnon", "RssFile", "Pss", "Pss_Anon")
+MEMORY_FIELDS = ("VmRSS", "VmHWM", "RssAnon", "RssFile", "Pss", "Pss_Anon")
 
 
 class State:
-    """Accounts as the chain being made leaves them."""
+    """The accounts after the blocks that have been written so far."""
 
     def __init__(self, spec: ChainSpec) -> None:
         self.accounts: dict[bytes, Account] = genesis_accounts(spec)
@@ -52,7 +50,7 @@ class State:
 
 
 class Round(NamedTuple):
-    """Seconds until a node was ready, and its CPU seconds; its memory then and after idling, name -> KiB."""
+    """The wall and CPU seconds until a node was ready, and its memory in KiB at that time and after idling."""
 
     ready_s: float
     cpu_s: float
@@ -68,7 +66,7 @@ def mine(template: BlockTemplate, recipient: bytes) -> Block:
 
 
 def blocks_of(spec: ChainSpec, count: int) -> Iterator[Block]:
-    """The blocks after genesis, a spacing apart."""
+    """Yields `count` empty blocks after genesis, one second apart."""
     assert spec.retarget == "fixed"
     recipient, prev_hash, start = dev_key(0).public_key, spec.genesis_hash, max(spec.genesis_time, spec.start_time)
     for height in range(1, count + 1):
@@ -81,7 +79,7 @@ def blocks_of(spec: ChainSpec, count: int) -> Iterator[Block]:
 
 
 def write_chain(directory: Path, count: int) -> None:
-    """A store as a node would have left it after `count` blocks."""
+    """Write the store that a node would have after connecting `count` empty blocks."""
     spec = packaged_spec(NETWORK)
     store, state = LmdbStore(directory, spec.genesis_hash), State(spec)
     status = Status.BODY | Status.VERIFIED | Status.CONNECTED
@@ -99,7 +97,7 @@ def write_chain(directory: Path, count: int) -> None:
         )
     )
     numbered = enumerate(blocks_of(spec, count), 1)
-    while gathered := list(itertools.islice(numbered, BLOCKS_A_COMMIT)):
+    while gathered := list(itertools.islice(numbered, BLOCKS_PER_COMMIT)):
         changes: dict[bytes, Account] = {}
         undo = {}
         first = len(rewards)
@@ -126,63 +124,38 @@ def write_chain(directory: Path, count: int) -> None:
 
 
 def memory_of(pid: int) -> dict[str, int]:
-    """KiB by the kernel's names: what is resident, of it anonymous and of files, and the process' fair share."""
+    """Returns the `MEMORY_FIELDS` of a process in KiB, as Linux reports them."""
     memory = {}
     for name in ("status", "smaps_rollup"):
         for line in Path(f"/proc/{pid}/{name}").read_text().splitlines():
             key, _, value = line.partition(":")
-            if key in LINES:
+            if key in MEMORY_FIELDS:
                 memory[key] = int(value.split()[0])
     return memory
 
 
-def run_node(directory: Path, idle_s: float, bytecode: Path, python: str = sys.executable) -> Round:
-    """One node's life on the chain: start, ready, rest, end. Compiled modules are kept in `bytecode`, as an installed
-    package has them.
-    """
-    environment = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
-    environment["PYTHONPYCACHEPREFIX"] = str(bytecode)
-    ready = directory / "ready.json"
-    command = [python, "-Pm", "pychain", "node", "--network", NETWORK, "--datadir", str(directory)]
-    command += ["--p2p-port", "0", "--api-port", "0", "--listen", "127.0.0.1", "--log-level", "warning"]
+def measure_start(directory: Path, idle_s: float, python: str) -> Round:
+    """Start a node, let it idle for `idle_s`, and stop it."""
     begin = time.perf_counter()
-    process = subprocess.Popen(command, env=environment)
-    try:
-        while not ready.exists():
-            took = time.perf_counter() - begin
-            if process.poll() is not None or took > READY_TIMEOUT_S:
-                raise RuntimeError("the node did not come up")
-            time.sleep(POLL_S)
-        took = time.perf_counter() - begin
-        cpu, at_ready = cpu_seconds(process.pid), memory_of(process.pid)
+    with run_node(directory, NETWORK, "--log-level=warning", python=python) as node:
+        took, pid = time.perf_counter() - begin, node.process.pid
+        cpu, at_ready = cpu_seconds(pid), memory_of(pid)
         time.sleep(idle_s)
-        return Round(took, cpu, at_ready, memory_of(process.pid))
-    finally:
-        process.terminate()
-        process.wait()
-
-
-def measure(directory: Path, blocks: int, rounds: int, idle_s: float) -> list[Round]:
-    if not (directory / "state").exists():
-        begin = time.perf_counter()
-        write_chain(directory, blocks)
-        print(f"made {blocks:,} blocks in {time.perf_counter() - begin:.1f} s", file=sys.stderr)
-    with tempfile.TemporaryDirectory() as temporary:
-        bytecode = Path(temporary)
-        run_node(directory, 0, bytecode)  # the first one compiles, and reads the disk
-        return [run_node(directory, idle_s, bytecode) for _ in range(rounds)]
+        return Round(took, cpu, at_ready, memory_of(pid))
 
 
 def report(blocks: int, rounds: list[Round], idle_s: float, load: float) -> None:
     ready = [one.ready_s for one in rounds]
-    print(f"{blocks:,} blocks, {len(rounds)} rounds, load found {load:.1f} on {os.cpu_count()} cores")
+    print(f"{blocks:,} blocks, {len(rounds)} rounds, load {load:.1f} on {os.cpu_count()} cores")
     print(f"ready after {statistics.median(ready):.3f} s (median; {min(ready):.3f} to {max(ready):.3f})")
-    print(f"of them on a core {statistics.median(one.cpu_s for one in rounds):.2f} s")
+    print(f"CPU time until then {statistics.median(one.cpu_s for one in rounds):.2f} s")
     for when, memories in (
         ("when ready", [one.at_ready for one in rounds]),
         (f"after {idle_s:.0f} s", [one.at_rest for one in rounds]),
     ):
-        parts = [f"{name} {statistics.median(memory[name] for memory in memories) / 1024:.1f}" for name in LINES]
+        parts = [
+            f"{name} {statistics.median(memory[name] for memory in memories) / 1024:.1f}" for name in MEMORY_FIELDS
+        ]
         print(f"{when}, MiB: " + ", ".join(parts))
 
 
@@ -190,14 +163,27 @@ def main() -> None:
     parser = argparse.ArgumentParser(description="How soon a node on a long chain is ready, and its memory.")
     parser.add_argument("--blocks", type=int, default=100_000)
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--idle", type=float, default=10.0, metavar="S", help="seconds before the second look (10)")
+    parser.add_argument(
+        "--idle", type=float, default=10.0, metavar="S", help="seconds before the memory is read again (10)"
+    )
     parser.add_argument("--datadir", type=Path, metavar="DIR", help="keep the chain here for the next run")
+    parser.add_argument("--against", metavar="PYTHON", help="the interpreter of another installation")
     arguments = parser.parse_args()
     load = os.getloadavg()[0]
     with tempfile.TemporaryDirectory() as temporary:
         directory = arguments.datadir or Path(temporary) / "node"
-        rounds = measure(directory, arguments.blocks, arguments.rounds, arguments.idle)
-    report(arguments.blocks, rounds, arguments.idle, load)
+        cache_bytecode(Path(temporary) / "bytecode")
+        if not (directory / "state").exists():
+            write_chain(directory, arguments.blocks)
+        rounds: dict[str, list[Round]] = {python: [] for python in (sys.executable, arguments.against) if python}
+        for python in rounds:
+            measure_start(directory, 0, python)  # an unmeasured start compiles the modules and fills the page cache
+        for _ in range(arguments.rounds):
+            for python, measured in rounds.items():
+                measured.append(measure_start(directory, arguments.idle, python))
+    for python, measured in rounds.items():
+        print(f"# {python}")
+        report(arguments.blocks, measured, arguments.idle, load)
 
 
 if __name__ == "__main__":

@@ -21,7 +21,7 @@ from functools import partial
 from pathlib import Path
 
 import chains
-from core import Pychain, running
+from chain_sides import Pychain
 from daemons import cache_bytecode
 from rounds import Results, compare
 
@@ -89,18 +89,18 @@ def measure_import(files: Path, side: Pychain, fresh: Path) -> Results:
     }
 
 
-def compare_idle_nodes(programs: dict[str, str], place: Path, blocks: int) -> None:
+def compare_idle_nodes(programs: dict[str, str], directory: Path, blocks: int) -> None:
     """Run one node of each program at the same time, because this measurement needs wall time and hardly any CPU."""
-    spec = chains.write(place, chains.Shape(0, 0, empty=IDLE_HEIGHT))
+    spec = chains.write(directory, chains.Shape(0, 0, empty=IDLE_HEIGHT))
     miner = encode_address(spec.hrp, chains.Account(1).key)
-    sides = [Pychain(name, program, place, str(place / "network.toml")) for name, program in programs.items()]
+    sides = [Pychain(name, program, directory, str(directory / "network.toml")) for name, program in programs.items()]
     with ExitStack() as stack:
         nodes = []
         for side in sides:
-            side.made.mkdir()
-            command = [*side.command(side.made), "chain", "import", str(place / "chain.dat")]
+            side.directory.mkdir()
+            command = [*side.command(side.directory), "chain", "import", str(directory / "chain.dat")]
             subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
-            nodes.append(stack.enter_context(running(side, side.made)))
+            nodes.append(stack.enter_context(side.run_node(side.directory)))
 
         def counters() -> list[tuple[int, ...]]:
             return [(*written_bytes(node.process.pid), directory_bytes(node.datadir)) for node in nodes]
@@ -130,18 +130,20 @@ def main() -> None:
     arguments = parser.parse_args()
     programs = ({"earlier": arguments.against} if arguments.against else {}) | {"pychain": sys.executable}
     with tempfile.TemporaryDirectory() as temporary:
-        place = Path(temporary)
-        cache_bytecode(place / "bytecode")
+        directory = Path(temporary)
+        cache_bytecode(directory / "bytecode")
         if "import" in arguments.only:
             print(f"# {arguments.transfers:,} transfers to new accounts, in {RUNS} runs", flush=True)
-            files = arguments.keep or place / "import"
+            files = arguments.keep or directory / "import"
             if not (files / "network.toml").exists():
                 write_import_files(files, arguments.transfers)
-            sides = [Pychain(name, program, place, str(files / "network.toml")) for name, program in programs.items()]
+            sides = [
+                Pychain(name, program, directory, str(files / "network.toml")) for name, program in programs.items()
+            ]
             compare(sides, partial(measure_import, files), arguments.rounds)
         if "idle" in arguments.only:
             print(f"# {arguments.blocks:,} empty blocks from height {IDLE_HEIGHT:,} on", flush=True)
-            compare_idle_nodes(programs, place / "idle", arguments.blocks)
+            compare_idle_nodes(programs, directory / "idle", arguments.blocks)
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
-"""Headers: decoding a message of them, judging them and adding them to the tree, presync, and loading a long index.
+"""Headers: decoding a message, validating it and adding it to the tree, presync, and loading a long index.
 
-Each is timed for a whole message (`MAX_HEADERS`), the index for `INDEXED`; divide for the cost of one.
+The times are for a whole message of `MAX_HEADERS` headers, or for an index of `INDEXED` headers.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ from pychain.sim.entropy import SeededEntropy
 
 RULES = ("fixed", "asert", "lwma", "bitcoin")
 BEFORE = 300
-"""Headers that the tree has already: the windows of all rules but `bitcoin` are full."""
+"""The number of headers already in the tree. They fill the window of every retarget rule except `bitcoin`."""
 INDEXED = 100_000
 SLICE = 4096
 BITS = 0x2000FFFF
-"""Some 256 hashes a header, far enough from the limit that the rules can move them."""
+"""About 256 hashes per header, which is far enough from the limit that the retarget rules can move the target."""
 
 
 def spec_of(rule: str) -> ChainSpec:
@@ -41,7 +41,7 @@ def spec_of(rule: str) -> ChainSpec:
 
 
 def chain_of(spec: ChainSpec, count: int) -> list[Header]:
-    """Valid headers after genesis at trivial difficulty, their times a spacing apart give or take."""
+    """Returns valid headers after genesis, at trivial difficulty and on average one spacing apart."""
     tree, random = BlockTree(Rulebook(spec)), Random(7)
     entry, time, headers = tree.genesis, max(spec.genesis_time, spec.start_time), []
     for height in range(1, count + 1):
@@ -56,7 +56,7 @@ def chain_of(spec: ChainSpec, count: int) -> list[Header]:
 
 
 class Chain:
-    """The headers of one rule, and what knows the first `BEFORE` of them."""
+    """Headers under one retarget rule. `intake` returns a header intake that has the first `BEFORE` of them."""
 
     def __init__(self, rule: str) -> None:
         self.spec = spec_of(rule)
@@ -80,22 +80,22 @@ def test_decode(benchmark: BenchmarkFixture, chain: Chain) -> None:
     assert benchmark(decode_headers, raws) == chain.message
 
 
-def test_judge(benchmark: BenchmarkFixture, chain: Chain) -> None:
+def test_validate(benchmark: BenchmarkFixture, chain: Chain) -> None:
     def set_up() -> tuple[tuple[HeaderIntake, HeaderList], dict[str, object]]:
         intake, headers = chain.intake(), HeaderList(None, chain.message)
         intake.submit(headers)
         return (intake, headers), {}
 
-    def judge(intake: HeaderIntake, headers: HeaderList) -> None:
+    def validate(intake: HeaderIntake, headers: HeaderList) -> None:
         while headers.checked < MAX_HEADERS:
             assert headers.error is None
             intake.work(chain.now)
 
-    benchmark.pedantic(judge, setup=set_up, rounds=10)
+    benchmark.pedantic(validate, setup=set_up, rounds=10)
 
 
 def test_presync(benchmark: BenchmarkFixture, chain: Chain) -> None:
-    """Both passes; judging is not counted."""
+    """Times both passes of presync, without the validation that follows."""
     start = BlockTree(Rulebook(chain.spec)).genesis
     headers = [*chain.before, *chain.message][:MAX_HEADERS]
 

@@ -1,4 +1,4 @@
-"""The nonce search, kernel by kernel, beside the loop over hashlib: seconds for a fixed number of nonces."""
+"""The time to search a fixed number of nonces, with each kernel and with hashlib."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pychain import native
 from pychain.native import reference
 
 HEADER = bytes(range(80))
-NONCES = 2**18  # enough to hide the call, and a tenth of a second on the slowest kernel
+NONCES = 2**18  # enough to hide the overhead of a call; the slowest kernel takes 0.1 s
 REFERENCE_NONCES = 2**12
 KERNELS = [name for name in native.kernels() if name.startswith("sha256:")]
 

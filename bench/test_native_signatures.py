@@ -9,7 +9,7 @@ from pytest_benchmark.fixture import BenchmarkFixture
 from pychain import native
 from pychain.native import reference
 
-MESSAGE = bytes(142)  # what a transfer without a memo signs
+MESSAGE = bytes(142)  # the signed message of a transfer without a memo
 PUBLIC_KEY, SECRET_KEY = crypto_sign_seed_keypair(bytes(range(32)))
 SIGNATURE = crypto_sign(MESSAGE, SECRET_KEY)[:64]
 KERNELS = [name for name in native.kernels() if name.startswith("ed25519:")]
@@ -33,7 +33,7 @@ def test_verify_by_the_oracle(benchmark: BenchmarkFixture) -> None:
 @pytest.mark.parametrize("size", [64, 2_000])
 @pytest.mark.parametrize("kernel", KERNELS)
 def test_verify_batch(benchmark: BenchmarkFixture, kernel: str, size: int) -> None:
-    """As many keys as signatures, on one thread."""
+    """Each signature has its own key, and one thread verifies the batch."""
     benchmark.group = f"{size} signatures"
     pairs = [crypto_sign_seed_keypair(i.to_bytes(32, "little")) for i in range(size)]
     keys, messages = [public for public, _ in pairs], [MESSAGE] * size

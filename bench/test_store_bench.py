@@ -1,8 +1,7 @@
-"""The store's costs: a commit of one full block among few and many accounts, reads, opening. Run: `pytest
-bench/test_store_bench.py`.
+"""The store's times: committing a full block with few and with many accounts, reading, and opening.
 
-Commits are durable, so they are the disk's figures as much as the code's; compare them with a run on the same directory
-(`--basetemp`) of the same machine.
+Commits are durable, so the results depend on the disk as much as on the code. Compare only runs on the same machine and
+in the same directory (`--basetemp`).
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ def account_key(number: int) -> bytes:
 
 
 def fill_accounts(store: LmdbStore, count: int) -> None:
-    """`count` accounts, in sorted batches, as a real state would have them."""
+    """Store `count` accounts in sorted batches, as a real state would have them."""
     keys = sorted(account_key(number) for number in range(count))
     for start in range(0, count, FILL_STEP):
         store.commit(Batch(accounts=dict.fromkeys(keys[start : start + FILL_STEP], Account(1_000, 1))))
@@ -141,7 +140,7 @@ def test_read_a_body_of_2000(benchmark: BenchmarkFixture, store: LmdbStore) -> N
 
 @pytest.fixture(scope="module")
 def long_chain(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The directory of a store that knows `HEADERS` headers."""
+    """The directory of a store that has `HEADERS` headers."""
     directory = tmp_path_factory.mktemp("long")
     store = LmdbStore(directory, GENESIS)
     headers = header_chain(HEADERS)

@@ -1,8 +1,8 @@
-"""The test kit: what a test pays for its nodes, in both runtimes.
+"""The time that a test spends on its nodes, in the real and the virtual runtime of the test kit.
 
     python bench/testkit.py [--rounds N]
 
-Medians of wall time: two real nodes in a pooled session (given back clean and connected again), their first start, a
+Medians of wall time: the first start of two real nodes, their reuse from the pool (reset and connected again), a
 virtual network of four, and a virtual hour of blocks every 60 s over four nodes. Then 100 snapshots and reverts of four
 real nodes, with their memory, descriptors and tips before and after. The machine's load is printed as well.
 """
@@ -23,7 +23,7 @@ CYCLES = 100
 
 
 def timed(action: Callable[[], object]) -> float:
-    """Seconds of wall time."""
+    """Returns the wall time of `action` in seconds."""
     begin = time.perf_counter()
     action()
     return time.perf_counter() - begin
@@ -33,25 +33,25 @@ def show(what: str, seconds: float) -> None:
     print(f"{what:<52} {seconds * 1000:8.1f} ms", flush=True)
 
 
-def real(session: Session, rounds: int) -> None:
+def measure_real_nodes(session: Session, rounds: int) -> None:
     begin = time.perf_counter()
     net = session.network(2)
     show("first start of two real nodes", time.perf_counter() - begin)
 
-    def again() -> None:
+    def reuse() -> None:
         nonlocal net
         net.close()
         net = session.network(2)
 
-    show("two real nodes, given back and connected again", statistics.median(timed(again) for _ in range(rounds)))
+    show("two real nodes, reused from the pool", statistics.median(timed(reuse) for _ in range(rounds)))
     net.close()
 
 
-def virtual(session: Session, rounds: int) -> None:
+def measure_virtual_nodes(session: Session, rounds: int) -> None:
     def make(seed: int) -> Network:
         return session.network(4, world="virtual", seed=seed)
 
-    make(0)  # loads what is needed
+    make(0)  # an unmeasured network imports the modules
     show("a virtual network of four", statistics.median(timed(lambda: make(1)) for _ in range(rounds)))
 
     def hour() -> None:
@@ -64,8 +64,8 @@ def virtual(session: Session, rounds: int) -> None:
     show("a virtual hour of blocks every 60 s over four nodes", statistics.median(timed(hour) for _ in range(3)))
 
 
-def cycles(session: Session) -> None:
-    """Snapshots and reverts, and what they leave."""
+def measure_reverts(session: Session) -> None:
+    """Time snapshots and reverts, and show whether they leak memory, file descriptors or chain tips."""
     net = session.network(4)
     processes = [node.process.identity.pid for node in net._runtime._devnet.nodes]  # type: ignore[attr-defined]
 
@@ -95,9 +95,9 @@ def main() -> None:
     print(f"load {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores")
     session = Session()
     try:
-        virtual(session, rounds)
-        real(session, rounds)
-        cycles(session)
+        measure_virtual_nodes(session, rounds)
+        measure_real_nodes(session, rounds)
+        measure_reverts(session)
     finally:
         session.close()
 

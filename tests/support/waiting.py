@@ -1,4 +1,4 @@
-"""The polling loop of all tests, for threads and for coroutines."""
+"""The polling loop of all tests and benchmarks, for threads and for coroutines."""
 
 from __future__ import annotations
 
@@ -23,26 +23,33 @@ Failure = str | Callable[[], str]
 class _Schedule:
     """The pauses of one wait. They grow, because each check may cost a node a call."""
 
-    def __init__(self, failure: Failure, timeout_s: float) -> None:
+    def __init__(self, failure: Failure, timeout_s: float, longest_pause_s: float = _LONGEST_PAUSE_S) -> None:
         self._failure = failure
         self._timeout_s = timeout_s
         self._deadline = time.monotonic() + timeout_s
         self._pause_s = _FIRST_PAUSE_S
+        self._longest_pause_s = longest_pause_s
 
     def next_pause_s(self) -> float:
         """Returns the pause before the next check. Raises AssertionError if the time is up."""
         if time.monotonic() > self._deadline:
             message = self._failure() if callable(self._failure) else self._failure
             raise AssertionError(f"timed out after {self._timeout_s:g} s: {message}")
-        self._pause_s = min(_PAUSE_GROWTH * self._pause_s, _LONGEST_PAUSE_S)
+        self._pause_s = min(_PAUSE_GROWTH * self._pause_s, self._longest_pause_s)
         return self._pause_s
 
 
 def wait_until(
-    condition: Callable[[], T | None], failure: Failure = "the condition is false", timeout_s: float = TIMEOUT_S
+    condition: Callable[[], T | None],
+    failure: Failure = "the condition is false",
+    timeout_s: float = TIMEOUT_S,
+    longest_pause_s: float = _LONGEST_PAUSE_S,
 ) -> T:
-    """Call `condition` until its result is true, and return that result. Raises AssertionError on timeout."""
-    schedule = _Schedule(failure, timeout_s)
+    """Call `condition` until its result is true, and return that result. Raises AssertionError on timeout.
+
+    A benchmark that measures the wait lowers `longest_pause_s`, which limits the error of its result.
+    """
+    schedule = _Schedule(failure, timeout_s, longest_pause_s)
     while not (result := condition()):
         time.sleep(schedule.next_pause_s())
     return result
