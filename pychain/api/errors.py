@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from enum import IntEnum
 from types import MappingProxyType
 
+from pychain.base import errors
 from pychain.base.errors import PychainError
 from pychain.node.requests import Answer, Refused
 
@@ -20,10 +21,10 @@ class Code(IntEnum):
     """The body is not JSON."""
     INVALID_REQUEST = -32600
     """The body is JSON, but not a JSON-RPC request."""
-    METHOD_NOT_FOUND = -32601
-    INVALID_PARAMS = -32602
+    METHOD_NOT_FOUND = errors.METHOD_NOT_FOUND
+    INVALID_PARAMS = errors.INVALID_PARAMS
     """Required parameters are missing, or there are too many parameters."""
-    INTERNAL_ERROR = -32603
+    INTERNAL_ERROR = errors.INTERNAL_ERROR
     """The node has a bug. Its log has the traceback."""
 
     MISC_ERROR = -1

@@ -17,6 +17,7 @@ import msgspec
 from pychain.api.errors import Code, ForbiddenError, RpcError, to_rpc_error
 from pychain.api.http.message import JSON, NO_SNIFF, Caller, Response
 from pychain.api.http.message import Request as HttpRequest
+from pychain.api.legacy_commands import OPERATOR_0_2, add_include_pending
 from pychain.api.meters import CallMeter
 from pychain.api.method import Batching, Method
 from pychain.api.runtime import Clock
@@ -46,8 +47,6 @@ version 28. So their batches get 1.x responses.
 """
 OPERATOR = b"x-pychain-operator"
 """The header that pychain's own commands send. Its value is their version."""
-OPERATOR_0_2 = b"1"
-"""The value that the commands of version 0.2 sent in the `OPERATOR` header."""
 _SLICE_NS = NS // 200
 """After 5 ms of work on a batch, the server yields to other tasks."""
 
@@ -153,7 +152,7 @@ class JsonRpc:
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
             return self._serve_batch(http)
         if http.headers.get(OPERATOR) == OPERATOR_0_2:
-            _add_include_pending(request)
+            add_include_pending(request.method, request.params)
         outcome = self._start_call(request, http.caller)
         return _respond(request, outcome) if isinstance(outcome, _CallResult) else self._finish(request, outcome)
 
@@ -163,7 +162,7 @@ class JsonRpc:
 
     async def _serve_batch(self, http: HttpRequest) -> Response:
         """Serve a body that is not a single request object. Executes a batch in order, and rejects anything else."""
-        wants_error = http.headers.get(b"user-agent", b"").startswith(BITCOINRPC_USER_AGENT)
+        needs_version_1 = http.headers.get(b"user-agent", b"").startswith(BITCOINRPC_USER_AGENT)
         try:
             document = _body_decoder.decode(http.body)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
@@ -182,7 +181,7 @@ class JsonRpc:
         answers: list[bytes] = []
         room = MAX_BATCH_ANSWER_BYTES
         turn_ends_ns = self._mono_ns() + _SLICE_NS
-        for run in self._split_into_runs([_to_request(part, wants_error) for part in document]):
+        for run in self._split_into_runs([_to_request(part, needs_version_1) for part in document]):
             if room <= 0:
                 refused = RpcError(Code.MISC_ERROR, "not executed: earlier answers reached the batch's size limit")
             if run is None:
@@ -316,27 +315,18 @@ class JsonRpc:
         return method
 
 
-def _to_request(part: Any, wants_error: bool) -> _Request | None:
+def _to_request(part: Any, needs_version_1: bool) -> _Request | None:
     """Convert an element of a batch to a request. Returns None if it is not an object.
 
-    wants_error: whether the client needs 1.x responses, which always have the member `error`.
+    needs_version_1: whether the client needs JSON-RPC 1.x responses, which always have the member `error`.
     """
     try:
         request = msgspec.convert(part, _Request)
     except msgspec.ValidationError:
         return None
-    if wants_error:
+    if needs_version_1:
         request.jsonrpc = None
     return request
-
-
-def _add_include_pending(request: _Request) -> None:
-    """Add `include_pending` to a `getaccounthistory` call from the commands of version 0.2.
-
-    Their `wallet history` expects pending payments without asking, and users who miss a payment might pay twice.
-    """
-    if request.method == "getaccounthistory" and isinstance(request.params, list) and len(request.params) == 3:
-        request.params.append(True)
 
 
 async def _await_cancellable(result: Awaitable[Any], caller: Caller) -> Any:

@@ -5,12 +5,11 @@ from __future__ import annotations
 import dataclasses
 import inspect
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, ClassVar, Literal, NewType, NoReturn, TypeVar, dataclass_transform, overload
+from typing import TYPE_CHECKING, Any, ClassVar, Literal, NoReturn, TypeVar, dataclass_transform, overload
 
 import msgspec
 
-Address = NewType("Address", str)
-"""A lower-case address of this network. At run time it is a plain `str`."""
+from pychain.chain.address import Address as Address
 
 ROLE = "__pychain_role__"
 """The attribute in which a decorator records its own name on a method."""

@@ -21,7 +21,6 @@ NAME_PATTERN = "[a-z][a-z0-9_]{0,31}"
 """The names of applications, tables, actions and views."""
 NAME_RULE = "use at most 32 lower-case letters, digits and underscores, beginning with a letter"
 
-_CALLED = re.compile(rf"app:({NAME_PATTERN})\.".encode())
 _NOT_JSON = (msgspec.DecodeError, UnicodeError, RecursionError)
 """No declared type is nested deeply enough for a RecursionError, so such input is wrong on every machine."""
 
@@ -39,12 +38,6 @@ def call_prefix(app: str) -> bytes:
 def is_call(transfer: Transfer, prefix: bytes) -> bool:
     """Returns True if a transfer is a call, well-formed or not, of the application with this `call_prefix`."""
     return not transfer.amount and transfer.memo.startswith(prefix) and transfer.recipient == transfer.sender
-
-
-def called_app(transfer: Transfer) -> str | None:
-    """Returns the name of the application that a transfer calls, or None if it is not a call."""
-    found = _CALLED.match(transfer.memo)
-    return found[1].decode() if found and is_call(transfer, found[0]) else None
 
 
 def encode_call(app: str, action: str, arguments: Mapping[str, object]) -> bytes:

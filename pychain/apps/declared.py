@@ -9,7 +9,6 @@ from enum import Enum
 from types import NoneType, SimpleNamespace, UnionType
 from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
 
-from pychain.apps.addresses import Addresses
 from pychain.apps.authoring import Address, Record, Transaction
 from pychain.apps.table import Table
 from pychain.apps.values import (
@@ -24,6 +23,7 @@ from pychain.apps.values import (
     TupleType,
     ValueType,
 )
+from pychain.chain.address_tables import Addresses
 
 Place = tuple[str, ...]
 """A declaration in the file: the name of a class, then that of a member, then that of a parameter."""

@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from inspect import Parameter
 from typing import Any, ClassVar, Final, NamedTuple, get_args, get_origin
 
-from pychain.apps.addresses import Addresses
 from pychain.apps.authoring import ROLE, Application, Record, Transaction
 from pychain.apps.calls import NAME_RULE, is_name
 from pychain.apps.declared import DeclarationError, Place, TypeReader
@@ -17,6 +16,7 @@ from pychain.apps.faults import Faults
 from pychain.apps.keys import KeyFormat
 from pychain.apps.table import Table
 from pychain.apps.values import Fields, MismatchError, Schema, ValueType, quote
+from pychain.chain.address_tables import Addresses
 
 _POSITIONAL = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
 _NAMED = (Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from pychain.apps.addresses import Addresses
 from pychain.apps.authoring import Record
 from pychain.apps.values import (
     AddressType,
@@ -16,6 +15,7 @@ from pychain.apps.values import (
     TupleType,
     ValueType,
 )
+from pychain.chain.address_tables import Addresses
 
 _SCALARS: dict[str, ValueType] = {"string": StrType(), "integer": IntType(), "boolean": BoolType()}
 

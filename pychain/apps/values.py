@@ -15,10 +15,10 @@ from typing import Any
 
 import msgspec
 
-from pychain.apps.addresses import SYMBOLS, Addresses
 from pychain.apps.authoring import Record
 from pychain.base.text import did_you_mean
 from pychain.chain.address import CHARSET
+from pychain.chain.address_tables import SYMBOLS, Addresses
 
 Schema = dict[str, Any]
 

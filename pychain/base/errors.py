@@ -8,6 +8,11 @@ from __future__ import annotations
 
 from pychain.base.text import printable
 
+# The codes of JSON-RPC 2.0 that both the server and its clients use.
+METHOD_NOT_FOUND = -32601
+INVALID_PARAMS = -32602
+INTERNAL_ERROR = -32603
+
 
 class PychainError(Exception):
     """The base class of errors caused by bad input. `str(error)` is a one-line message.

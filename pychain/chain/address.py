@@ -10,10 +10,14 @@ from collections.abc import Iterable, Mapping
 from functools import reduce
 from operator import xor
 from types import MappingProxyType
+from typing import NewType
 
 from pychain.base.errors import DecodeError
 from pychain.base.input import describe_character
 from pychain.chain.transaction import KEY_BYTES
+
+Address = NewType("Address", str)
+"""A lower-case address of this network. At run time it is a plain `str`."""
 
 CHARSET = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
 _VALUES = {character: value for value, character in enumerate(CHARSET)}

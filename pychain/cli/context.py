@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from pychain import __version__
-from pychain.base.errors import ConfigError
+from pychain.base.errors import INVALID_PARAMS, METHOD_NOT_FOUND, ConfigError
 from pychain.base.networks import PACKAGED_NETWORKS
 
 if TYPE_CHECKING:
@@ -183,7 +183,7 @@ class Context:
             raise UnknownFormError(self.outdated_node_warning() or str(error)) from None
         except RefusedError as error:
             # An unknown method or parameter may mean that the node was not restarted after an upgrade.
-            outdated = self.outdated_node_warning() if error.code in _UNKNOWN_CALLS else None
+            outdated = self.outdated_node_warning() if error.code in (METHOD_NOT_FOUND, INVALID_PARAMS) else None
             raise (
                 error if outdated is None else RefusedError(error.code, f"{outdated}. The node's error: {error}")
             ) from None
@@ -250,8 +250,6 @@ def _suggest_networks(names: list[str]) -> str:
     return "on " + " and ".join(f"'{name}'" for name in names) + f"; add --network {names[0]}"
 
 
-_UNKNOWN_CALLS = {-32601, -32602}
-"""JSON-RPC's codes for unknown methods and parameters."""
 _PROBE_TIMEOUT_S = 3.0
 """Timeout for the call that probes a node which seems to have exited."""
 _NODE_OPTIONS = {"network", "datadir", "config"}

@@ -41,7 +41,7 @@ def recorder_for(recording: Recording | None) -> Callable[[World], None]:
                 SimulationRecorder,
             )  # imported late, since few commands need it
 
-            SimulationRecorder(world, recording)
+            SimulationRecorder(world, recording).start()
 
     return watch
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from pychain.base.errors import INTERNAL_ERROR as INTERNAL_ERROR
+from pychain.base.errors import METHOD_NOT_FOUND as METHOD_NOT_FOUND
 from pychain.base.errors import PychainError
 
 if TYPE_CHECKING:
@@ -15,8 +17,6 @@ NOT_FOUND = -5
 INVALID_PARAMETER = -8
 NOT_READY = -10
 ALREADY_MINED = -27
-METHOD_NOT_FOUND = -32601
-INTERNAL_ERROR = -32603
 
 _STOPPING = ("stopping", "the node is stopping", "the node has stopped", "the node stopped before it answered")
 """The reasons with which a node fails calls while it shuts down. They have no error code of their own."""

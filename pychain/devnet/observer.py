@@ -154,7 +154,9 @@ class Observer:
             if tip in lacking and client is not None:
                 with suppress(ClientError):
                     await self._branches.fetch_branch(client, tip)
-        return "fork" if lacking else "behind" if others else "agree"
+        if lacking:
+            return "fork"
+        return "behind" if others else "agree"
 
     async def _poll_node(self, index: int) -> NodeState | None:
         """Query one node and count a reorganisation if it had one. Returns None if the node does not answer."""

@@ -359,16 +359,3 @@ def parties(transaction: Transaction) -> tuple[bytes, ...]:
     if not isinstance(transaction, Transfer) or transaction.sender == transaction.recipient:
         return (transaction.recipient,)
     return transaction.sender, transaction.recipient
-
-
-def positions_by_account(block: Block) -> dict[bytes, list[int]]:
-    """Returns, for each account that a block involves, the positions of its transactions in the block, in order."""
-    by_account_index: list[list[int]] = [[] for _ in block.accounts]
-    for position, (sender, recipient, _, _, _) in enumerate(block.moves, 1):
-        by_account_index[sender].append(position)
-        if recipient != sender:
-            by_account_index[recipient].append(position)
-    positions = dict(zip(block.accounts, by_account_index, strict=True))
-    # The coinbase is at position 0, so it goes to the front of its recipient's list.
-    positions.setdefault(block.transaction(0).recipient, []).insert(0, 0)
-    return positions

@@ -277,7 +277,7 @@ class Node:
         address, guests = failed.endpoint.address, self._parts.guests
         if self._parts.relays is not None and self._parts.relays.punching.pop_callback(address):
             return
-        if self._parts.network_warnings.pop_goodbye_dial(address):
+        if self._parts.network_warnings.legacy_peers.pop_goodbye_dial(address):
             return
         self._parts.network_warnings.on_dial_failed(address, failed.reason)
         (guests if guests.is_dialling(address) else self._parts.slots).dial_failed(address, now)

@@ -3,9 +3,6 @@ version, or the node has no peer. It also collects the warnings about clocks, bl
 reorganisations.
 
 The API may show warnings to strangers, so those of a closed network name no member and no address. The log does.
-
-Versions before 0.2 have no secure channel. Whichever side dialled, they get a goodbye in plaintext, so that their
-operators see the reason too.
 """
 
 from __future__ import annotations
@@ -24,21 +21,13 @@ from pychain.ledger.tree import Entry
 from pychain.p2p.clocks import PeerClocks
 from pychain.p2p.deep_reorganisations import DeepReorganisations
 from pychain.p2p.future_blocks import FutureBlocks
+from pychain.p2p.legacy_peers import LegacyPeers
 from pychain.p2p.manager import Manager
-from pychain.p2p.messages import GoodbyeCode, Hello, printable
 from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.peer import Peer
 from pychain.p2p.peers import Peers
-from pychain.p2p.states import Role
-from pychain.p2p.timers import Timers
 from pychain.p2p.upgrade_signalling import UpgradeSignalling
 
-MAX_OLDER: Final = 16
-"""The most hosts with old versions that are remembered. A few suffice for a warning, and anyone can fake more."""
-SHOWN_AGENT: Final = 40
-"""The most characters of a peer's user agent that a warning shows."""
-OLDER_NS: Final = seconds(3600)
-"""A host with an old version is forgotten after this long without contact. Such nodes redial twice a minute."""
 ALONE_NS: Final = seconds(60)
 """How long a node is without peers before it warns. After a start, the first peers take seconds to connect."""
 BRIEF_NS: Final = seconds(2)
@@ -66,13 +55,6 @@ def _needs_update_warning(first: Entry) -> str:
     )
 
 
-class _OldPeer(Struct, frozen=True):
-    """The address and user agent of a peer with an old version."""
-
-    where: str
-    agent: str
-
-
 class _Interruption(Struct, frozen=True):
     """The time at which a node that was alone got a peer, with its next check and its warning until then."""
 
@@ -82,7 +64,7 @@ class _Interruption(Struct, frozen=True):
 
 
 class NetworkWarnings(Manager):
-    """Keeps the warnings and logs each one once. Also redials peers with old versions to send them a goodbye."""
+    """Keeps the warnings and logs each one once."""
 
     def __init__(
         self,
@@ -117,11 +99,7 @@ class NetworkWarnings(Manager):
         """The latest dial that failed since this node had a peer, as text for the log."""
         self._warned_block: Entry | None = None
         """The first block that needs a newer pychain version, as of the last such warning."""
-        self._older: dict[str, _OldPeer] = {}
-        """The peers with old versions, by host."""
-        self._expiry: Timers[str] = Timers()
-        self._goodbye_dials: dict[NetAddress, None] = {}
-        """The addresses that are being dialled only to deliver a goodbye."""
+        self.legacy_peers = LegacyPeers(ledger, peers, self.wake)
         self._alone_ns: int | None = None
         """When to check whether this node is alone, or None while it has peers."""
         self._alone_warning: str | None = None
@@ -132,8 +110,7 @@ class NetworkWarnings(Manager):
         lines = (
             [] if self._tree.first_needing_newer is None else [_needs_update_warning(self._tree.first_needing_newer)]
         )
-        if self._older:
-            lines.append(self._old_peers_warning())
+        lines += self.legacy_peers.warnings()
         lines += self._upgrade_signalling.warnings()
         lines += self._clocks.warnings()
         lines += self._future_blocks.warnings(self._now)
@@ -168,36 +145,6 @@ class NetworkWarnings(Manager):
             self._warned_block = beyond
             self._outbox.publish(Notice("warning", _needs_update_warning(beyond)))
 
-    # --- older peers
-
-    def on_hello_refused(self, peer: Peer, hello: Hello, now: Now) -> None:
-        """Remember and warn about a peer whose hello was refused, if the reason was its old version."""
-        if not _is_older(peer):
-            return
-        host = peer.address.host
-        if host not in self._older:
-            if len(self._older) >= MAX_OLDER:
-                self._forget(next(iter(self._older)))
-            where = host if peer.inbound else peer.address.host_port
-            self._older[host] = _OldPeer(where, printable(hello.agent, SHOWN_AGENT))
-            self._outbox.publish(Notice("warning", self._old_peers_warning()))
-        self._expiry.set(host, now.mono_ns + OLDER_NS)
-        self.wake(now.mono_ns + OLDER_NS)
-
-    def _old_peers_warning(self) -> str:
-        """Returns the warning that lists the peers with old versions."""
-        named = ", ".join([f"{older.where} ({older.agent})" for older in self._older.values()])
-        return f"peers run an older version, which cannot connect to this one: {named}. Update them"
-
-    def pop_goodbye_dial(self, address: NetAddress) -> bool:
-        """Returns True if `address` was dialled only to deliver a goodbye, and forgets that dial."""
-        # The values are None, so the result is None only if the address was in the table.
-        return self._goodbye_dials.pop(address, address) is None
-
-    def _forget(self, host: str) -> None:
-        self._older.pop(host, None)
-        self._expiry.cancel(host)
-
     # --- peers
 
     def start(self, now: Now) -> None:
@@ -206,7 +153,7 @@ class NetworkWarnings(Manager):
         self._schedule_check(now)
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
-        self._forget(peer.address.host)  # the host has upgraded
+        self.legacy_peers.peer_ready(peer)
         assert peer.hello is not None
         # `pychain network join` has no chain yet, and leaves at once.
         self._has_had_peer |= peer.member is None or any(peer.hello.tip_work)
@@ -218,15 +165,9 @@ class NetworkWarnings(Manager):
         self._failed_dial = f" (the last dial, to {address.host_port}, failed: {reason})"
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
-        """Redial an outbound peer with an old version to deliver a goodbye.
-
-        If no peer is left, start the timer for the warning about being alone.
-        """
+        """If no peer is left, start the timer for the warning about being alone."""
         self._future_blocks.forget_peer(peer.peer_id)
-        if peer.is_outdated and _is_older(peer) and not peer.inbound and peer.role is not Role.GUEST:
-            # It could not read our encrypted handshake, so connect once more in plaintext.
-            self._goodbye_dials[peer.address] = None
-            self._peers.dial(peer.endpoint)
+        self.legacy_peers.peer_closed(peer)
         if self._alone_ns is not None or any(other.hello is not None for other in self._peers.all()):
             return
         interrupted = self._interrupted
@@ -242,8 +183,7 @@ class NetworkWarnings(Manager):
 
     def poll(self, now: Now) -> None:
         """Forget old-version peers that have not returned, and warn if this node is alone."""
-        for host in self._expiry.due(now.mono_ns):
-            del self._older[host]
+        self.legacy_peers.poll(now)
         if self._alone_ns is not None and now.mono_ns >= self._alone_ns:
             self._schedule_check(now)
             before, self._alone_warning = self._alone_warning, self._choose_alone_warning(now)
@@ -258,9 +198,4 @@ class NetworkWarnings(Manager):
         return NO_PEER if has_addresses else None
 
     def deadline(self) -> int | None:
-        return earliest(self._expiry.deadline(), self._alone_ns)
-
-
-def _is_older(peer: Peer) -> bool:
-    """Whether a peer of this network was refused only for its version."""
-    return peer.goodbye_sent is not None and peer.goodbye_sent.code == GoodbyeCode.OLD_PROTOCOL
+        return earliest(self.legacy_peers.deadline(), self._alone_ns)

@@ -89,7 +89,7 @@ class PeerProtocol:
         called_back: the peer counts as inbound, but we dialled it because it could not dial us.
         """
         make = self._channel_selector.first if inbound else self._channel_selector.channel_for(endpoint.address)
-        is_farewell = not inbound and self._network_warnings.pop_goodbye_dial(endpoint.address)
+        is_farewell = not inbound and self._network_warnings.legacy_peers.pop_goodbye_dial(endpoint.address)
         # The listener runs a version without encryption, so it can only read our goodbye in plaintext.
         if is_farewell:
             make = outdated_channel
@@ -200,7 +200,7 @@ class PeerProtocol:
         If it is accepted and the peer gets a slot, notify all managers and publish `PeerUp`.
         """
         if not self._handshake.on_hello(peer, hello, now):
-            self._network_warnings.on_hello_refused(peer, hello, now)
+            self._network_warnings.legacy_peers.on_hello_refused(peer, hello, now)
             return
         if not self._slots.admit(peer, now):
             return

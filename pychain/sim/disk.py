@@ -135,7 +135,12 @@ class Disk:
         """Make the disk full for `duration_s`. A later call extends that time."""
         self.fill()
         until_ns = self._full_until_ns = self._heap.now_ns + seconds(duration_s)
-        self._heap.at(until_ns, lambda: self.free() if until_ns == self._full_until_ns else None)
+
+        def free_unless_extended() -> None:
+            if until_ns == self._full_until_ns:
+                self.free()
+
+        self._heap.at(until_ns, free_unless_extended)
 
     def _slow_for(self, duration_s: float) -> None:
         self._slow_until_ns = self._heap.now_ns + seconds(duration_s)

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import inspect
 import traceback
 from collections.abc import Callable, Iterable, Mapping
-from functools import partial
 from typing import Any, NamedTuple
 
 from msgspec import Struct
@@ -19,6 +17,7 @@ from pychain.sim.checkers import DISTANCE_S
 from pychain.sim.chronicle import Figures, Progress
 from pychain.sim.events import Mark, Trace
 from pychain.sim.host import Host
+from pychain.sim.legacy_progress import adapt_progress
 from pychain.sim.scenario import Parameters, Scenario
 from pychain.sim.stage import Stage
 from pychain.sim.world import World
@@ -79,8 +78,7 @@ def play(
     distance_s: the virtual time between two runs of the invariant checkers, or 0 to run them after every event.
     tell: the progress callback of version 0.1, which does not get the event count.
     """
-    if tell is not None or not _accepts_events(progress):
-        progress = partial(_call_old_progress, tell or progress)
+    progress = adapt_progress(progress, tell)
     if not 0 <= seed <= MAX_SEED:
         raise ConfigError(f"seed {seed} is not in 0 to 2^63 - 1")
     plugins = tuple(plugins)
@@ -114,22 +112,6 @@ def play(
         ),
         trace.marks,
     )
-
-
-def _accepts_events(progress: Progress) -> bool:
-    """Whether a callback accepts four arguments. Programs for version 0.1 pass one with three in its position."""
-    try:
-        inspect.signature(progress).bind(0, 0, 0, 0)
-    except TypeError:
-        return False
-    except ValueError:  # some built-in functions have no signature
-        pass
-    return True
-
-
-def _call_old_progress(tell: Callable[..., None], now_ns: int, events: int, height: int, goal: int) -> None:
-    """Call a progress callback of version 0.1, which takes no event count."""
-    tell(now_ns, height, goal)
 
 
 def values(parameters: Parameters) -> dict[str, Value]:

@@ -119,7 +119,7 @@ class ControlSite:
         listener = socket.create_server(("127.0.0.1", port))
         self.port = listener.getsockname()[1]
         urls = {host: node.url for host, node in zip(self.runtime.simulation.hosts, self._net, strict=True)}
-        SimulationRecorder(self.runtime.simulation, self._recording, urls)
+        SimulationRecorder(self.runtime.simulation, self._recording, urls).start()
         await self._server.start(listener)
         if self._speed:
             self._ticking = asyncio.create_task(self._tick())

@@ -385,7 +385,7 @@ def run(
             from pychain.testing.netview.simulated import SimulationRecorder
 
             assert net.simulation is not None
-            SimulationRecorder(net.simulation, recording)
+            SimulationRecorder(net.simulation, recording).start()
         return Run(schedule, net, chosen, progress=progress).play()
 
 

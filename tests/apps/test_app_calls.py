@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from pychain.apps import Record
-from pychain.apps.calls import called_app, encode_call, parse_arguments
+from pychain.apps.calls import encode_call, parse_arguments
 from pychain.apps.errors import ArgumentError, BadCallError
-from tests.apps.chain import BOB, Chain
+from tests.apps.chain import Chain
 
 
 class Point(Record):
@@ -28,12 +28,6 @@ def test_a_call_is_canonical_json() -> None:
 def test_what_cannot_be_a_call_is_refused(value: Any) -> None:
     with pytest.raises(BadCallError, match=r"^bad-call: "):
         encode_call("a", "b", {"p": value})
-
-
-def test_the_called_application() -> None:
-    chain = Chain("depot")
-    transfers = chain.transfer(b"app:a_1.?"), chain.transfer(b"app:a.b {}", to=BOB), chain.transfer(b"app:A.b {}")
-    assert [called_app(each) for each in transfers] == ["a_1", None, None]
 
 
 def test_texts_are_taken_as_they_are_and_other_values_as_json() -> None:

@@ -13,8 +13,9 @@ from pychain.node.events import Notice, PeerDown
 from pychain.node.inputs import DialFailed
 from pychain.node.requests import AddPeer, Ban, GetTemplate
 from pychain.p2p.endpoint import Endpoint
+from pychain.p2p.legacy_peers import MAX_OLDER
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.network_warnings import MAX_OLDER, MINES_ALONE, NO_PEER
+from pychain.p2p.network_warnings import MINES_ALONE, NO_PEER
 from pychain.p2p.secure_channel import channels
 from pychain.testing.chainspec.forge import MINER
 from pychain.testing.chainspec.network import Network

@@ -31,7 +31,7 @@ from pychain.chain.hashes import HASH_BYTES, split_hashes
 from pychain.chain.transaction import KEY_BYTES
 from pychain.consensus.accounts import accounts_to_rows
 from pychain.consensus.state import Account
-from pychain.daemon.store.members import BlockAccounts
+from pychain.daemon.store.block_accounts import BlockAccounts
 from pychain.daemon.store.memtable import Layer
 from pychain.daemon.store.records import add_checksum, from_little_endian, little_endian, strip_checksum
 from pychain.ledger.store import DamagedStoreError
@@ -70,10 +70,16 @@ def block_rows(blocks: Iterable[tuple[BlockAccounts, bytes]]) -> Iterator[bytes]
     A block is never split, so a row can exceed `ROW_BYTES`.
     """
     parts, size = [bytes((_BLOCKS,))], 0
-    for members, txids in blocks:
-        head = _BLOCK.pack(members.number, len(txids) // HASH_BYTES, len(members.keys) // KEY_BYTES)
-        parts += (head, txids, members.keys, little_endian(members.senders), little_endian(members.recipients))
-        size += len(head) + len(txids) + members.size
+    for block_accounts, txids in blocks:
+        head = _BLOCK.pack(block_accounts.number, len(txids) // HASH_BYTES, len(block_accounts.keys) // KEY_BYTES)
+        parts += (
+            head,
+            txids,
+            block_accounts.keys,
+            little_endian(block_accounts.senders),
+            little_endian(block_accounts.recipients),
+        )
+        size += len(head) + len(txids) + block_accounts.size
         if size >= ROW_BYTES:
             yield add_checksum(b"".join(parts))
             # The next row starts with the same kind byte.

@@ -22,7 +22,7 @@ from threading import Lock
 
 from pychain import native
 from pychain.consensus.accounts import AccountTable
-from pychain.daemon.store.members import BlockAccounts
+from pychain.daemon.store.block_accounts import BlockAccounts
 from pychain.daemon.store.records import LOCATION_RECORD_BYTES
 
 ACCOUNT_BYTES = 240
@@ -58,7 +58,7 @@ class Layer:
         """Add connected blocks. `txids` has one item per block, with that block's txids concatenated."""
         self.locations.put(b"".join(map(BlockAccounts.location_records, blocks, txids)))
         self.blocks += blocks
-        self._block_size += sum([members.size for members in blocks])
+        self._block_size += sum([block_accounts.size for block_accounts in blocks])
 
     def merge(self, newer: Layer) -> None:
         """Merge the next newer layer into this one."""
@@ -106,10 +106,10 @@ class Memtable:
         """Yield the connected blocks of the visible layers, newest first."""
         below = None
         for layer in self.layers:
-            for members in reversed(layer.blocks):
-                if below is None or members.number < below:  # during a merge, a block is in two layers
-                    below = members.number
-                    yield members
+            for block_accounts in reversed(layer.blocks):
+                if below is None or block_accounts.number < below:  # during a merge, a block is in two layers
+                    below = block_accounts.number
+                    yield block_accounts
 
     # --- called by the thread that commits
 

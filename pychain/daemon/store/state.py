@@ -178,13 +178,13 @@ class State:
         """Yield an account's transaction numbers below `before`, newest first: from the memtable, and then from the
         table.
         """
-        for members in self.memtable.blocks():
-            if members.number <= before >> 32:
-                first = pack_tx_number(members.number, 0)
-                tx_numbers = (first + position for position in members.positions(key))
+        for block_accounts in self.memtable.blocks():
+            if block_accounts.number <= before >> 32:
+                first = pack_tx_number(block_accounts.number, 0)
+                tx_numbers = (first + position for position in block_accounts.positions(key))
                 yield from (tx_number for tx_number in tx_numbers if tx_number < before)
             # A sweep may already have written this block to the table. Lowering the bound avoids duplicates.
-            before = min(before, pack_tx_number(members.number, 0))
+            before = min(before, pack_tx_number(block_accounts.number, 0))
         while page := self.indexes.history.newest(key, before, _HISTORY_PAGE):
             yield from page
             if len(page) < _HISTORY_PAGE:

@@ -23,10 +23,10 @@ from struct import Struct
 import lmdb
 
 from pychain.chain.transaction import KEY_BYTES
+from pychain.daemon.store.block_accounts import BlockAccounts
 from pychain.daemon.store.deferred import Rows
 from pychain.daemon.store.environment import Environment
 from pychain.daemon.store.journal import row_key
-from pychain.daemon.store.members import BlockAccounts
 from pychain.daemon.store.memtable import Layer
 from pychain.daemon.store.records import DELETED_ACCOUNT, LOCATION_RECORD_BYTES
 from pychain.daemon.store.runs import Indexes
@@ -94,8 +94,8 @@ def _collect_history_records(blocks: Iterable[BlockAccounts]) -> Iterator[bytes]
     """Yield the history records (account key, transaction number) of the blocks, in pieces that each take one step."""
     parts: list[bytes] = []
     size = 0
-    for members in blocks:
-        parts.append(members.history_records())
+    for block_accounts in blocks:
+        parts.append(block_accounts.history_records())
         size += len(parts[-1])
         if size >= _HISTORY_BYTES_PER_STEP:
             yield b"".join(parts)

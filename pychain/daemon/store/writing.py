@@ -20,11 +20,11 @@ from typing import NamedTuple, TypeVar
 
 import lmdb
 
+from pychain.daemon.store.block_accounts import collect_block_accounts
 from pychain.daemon.store.block_files import AppendResult
 from pychain.daemon.store.deferred import Rows
 from pychain.daemon.store.environment import Environment
 from pychain.daemon.store.journal import account_rows, block_rows, row_key
-from pychain.daemon.store.members import collect_block_accounts
 from pychain.daemon.store.memtable import Layer
 from pychain.daemon.store.records import (
     add_checksum,
@@ -70,10 +70,10 @@ def prepare_changes(batch: Batch, counters: Counters) -> JournalChanges:
     layer = Layer()
     layer.accounts.update(batch.accounts)
     blocks = list(batch.connected.values())
-    members = [collect_block_accounts(number, block) for number, block in enumerate(blocks, counters.connection)]
+    block_accounts = [collect_block_accounts(number, block) for number, block in enumerate(blocks, counters.connection)]
     txids = [block.txids for block in blocks]
-    layer.connect(members, txids)
-    contents = [*account_rows(batch.accounts), *block_rows(zip(members, txids, strict=True))]
+    layer.connect(block_accounts, txids)
+    contents = [*account_rows(batch.accounts), *block_rows(zip(block_accounts, txids, strict=True))]
     rows = [(row_key(number), content) for number, content in enumerate(contents, counters.row)]
     layer.end = counters.row + len(rows)
     return JournalChanges(rows, layer, Counters(counters.connection + len(blocks), layer.end))

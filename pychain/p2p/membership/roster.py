@@ -23,7 +23,8 @@ from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.handshake import LocalHello
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.membership.certificates import Credentials, MemberProof
-from pychain.p2p.membership.exchange import Exchange, SerialExchange, decode_ids, encode_ids
+from pychain.p2p.membership.exchange import Exchange, decode_ids, encode_ids
+from pychain.p2p.membership.legacy_exchange import SerialExchange
 from pychain.p2p.membership.manifest import ManifestError, VerifiedManifest, verify_manifest
 from pychain.p2p.membership.manifest_set import CONFLICT, ManifestSet
 from pychain.p2p.messages import Fields, GoodbyeCode, Manifest

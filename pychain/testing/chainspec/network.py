@@ -54,7 +54,9 @@ class Network(specification.Network):
             if "retarget" in upgrade:
                 tables.setdefault("retarget", []).append({**height, **upgrade["retarget"]})
             elif "shared_accounts" in upgrade:
-                tables["shared_accounts_mark" if "shared_accounts" in tables else "shared_accounts"] = upgrade["height"]
+                # The first such upgrade activates shared accounts. A second one is their optional mark.
+                is_mark = "shared_accounts" in tables
+                tables["shared_accounts_mark" if is_mark else "shared_accounts"] = upgrade["height"]
             else:
                 tables.setdefault("max_block_bytes", []).append({**height, "value": upgrade["max_block_bytes"]})
         return {"upgrades": tables} if tables else {}

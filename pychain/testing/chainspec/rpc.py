@@ -12,12 +12,12 @@ from http.client import HTTPConnection, HTTPException
 from typing import Any
 from urllib.parse import urlsplit
 
+from pychain.base.errors import METHOD_NOT_FOUND
 from pychain.chain.address import encode_address
 from pychain.testing.chainspec.driver import ACCEPTED, UnsupportedError, Verdict, pending, rejected
 from pychain.testing.chainspec.wire import display_hash, sha256d
 
 TIMEOUT_S = 60.0
-METHOD_NOT_FOUND = -32601
 KEPT = (None, "inconclusive")
 KNOWN = ("duplicate", "duplicate-inconclusive")
 TOO_EARLY = ("time-too-new", "prev-blk-not-found")

@@ -58,7 +58,7 @@ def record(
     recording = Recording(scenario.name)
 
     def watch(world: World) -> None:
-        SimulationRecorder(world, recording)
+        SimulationRecorder(world, recording).start()
 
     return play(scenario, seed, given, watch=watch).report, recording
 
@@ -75,10 +75,10 @@ class _InFlight:
 
 
 class SimulationRecorder:
-    """Records a simulation from the moment it is created. Times are those of the simulation's clock."""
+    """Records a simulation, from the call of `start` on. Times are those of the simulation's clock."""
 
     def __init__(self, world: World, recording: Recording, urls: Mapping[str, str] = MappingProxyType({})) -> None:
-        """Start recording. `urls` maps the names of served hosts to the URLs of their explorers."""
+        """`urls` maps the names of served hosts to the URLs of their explorers."""
         self._world = world
         self._urls = urls
         self._recording = recording
@@ -98,9 +98,8 @@ class SimulationRecorder:
         """The (block hash, node number) pairs for which the node has already received or mined the block."""
         self._bytes = 0
         self._sampled_ns = -SAMPLE_NS
-        self._begin()
 
-    def _begin(self) -> None:
+    def start(self) -> None:
         """Record the current tips and connections, and subscribe to the simulation's events and traffic."""
         world = self._world
         self._sample()

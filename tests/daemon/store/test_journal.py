@@ -12,8 +12,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pychain.consensus.state import Account
+from pychain.daemon.store.block_accounts import BlockAccounts, collect_block_accounts
 from pychain.daemon.store.journal import ROW_BYTES, account_rows, block_rows, replay, row_key
-from pychain.daemon.store.members import BlockAccounts, collect_block_accounts
 from pychain.daemon.store.records import add_checksum, index_record, pack_tx_number
 from pychain.ledger.store import DamagedStoreError
 from tests.support.blocks import plain_block, unsigned

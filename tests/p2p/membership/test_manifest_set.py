@@ -13,7 +13,7 @@ import pytest
 from pychain.chain.spec import packaged_text, parse_spec
 from pychain.daemon.closed.files import manifest_file, read_manifest, write_files
 from pychain.p2p.membership.certificates import NetworkKey
-from pychain.p2p.membership.exchange import SerialExchange
+from pychain.p2p.membership.legacy_exchange import SerialExchange
 from pychain.p2p.membership.manifest import ManifestError, VerifiedManifest, sign_manifest
 from pychain.p2p.membership.manifest_set import MAX_MANIFESTS, ManifestSet
 from pychain.p2p.membership.merging import decide, merge_upgrades

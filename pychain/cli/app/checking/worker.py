@@ -29,13 +29,17 @@ _MAX_MEMORY_BYTES = 2 * 2**30
 
 
 class Job(NamedTuple):
-    """What a worker does: it explores with `seed` if `record` is None, and otherwise replays the record."""
+    """What a worker does: it explores with `seed`, or replays the `record` of an earlier exploration."""
 
     file: AppFile
     constants: Constants
     seed: int
     record: list[Executed] | None = None
     reloads: bool = False
+
+    @property
+    def is_replay(self) -> bool:
+        return self.record is not None
 
 
 class Loaded(NamedTuple):
@@ -52,7 +56,7 @@ Report = Loaded | Step | Executed | Problem | Reached | DataFile | ConfigError |
 def main() -> None:
     """Runs the job on standard input."""
     job: Job = pickle.load(sys.stdin.buffer)
-    if job.record is not None:
+    if job.is_replay:
         os.environ.clear()  # Python has needed a few variables to start
     output = _prepare_process()
 

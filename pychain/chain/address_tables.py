@@ -1,8 +1,9 @@
-"""Encodes and checks the addresses of one network, about ten times as fast as `pychain.chain.address`.
+"""Encodes and checks many addresses of one network, with tables that are derived from `encode_address`.
 
-Every call needs its sender's address, and computing the checksum symbol by symbol would cost more than the rest of the
-call. Bech32m is linear over GF(2): each bit of the key flips a fixed set of bits in the address's 5-bit symbols,
-checksum included. So an address is the XOR of the zero key's address and one table entry for each byte of the key.
+The tables are about ten times as fast. An application needs them, because every call needs its sender's address.
+
+Bech32m is linear over GF(2): each bit of the key flips a fixed set of bits in the address's 5-bit symbols, checksum
+included. So an address is the XOR of the zero key's address and one table entry for each byte of the key.
 """
 
 from __future__ import annotations
@@ -12,9 +13,8 @@ from functools import cache, reduce
 from operator import getitem, xor
 from typing import cast
 
-from pychain.apps.authoring import Address
 from pychain.base.errors import DecodeError
-from pychain.chain.address import CHARSET, decode_address, encode_address
+from pychain.chain.address import CHARSET, Address, decode_address, encode_address
 from pychain.chain.transaction import KEY_BYTES
 
 SYMBOLS = 58
@@ -103,7 +103,7 @@ class Addresses:
             return False
 
     def explain(self, text: str) -> str:
-        """Says what is wrong with a text that is not a valid address."""
+        """Returns what is wrong with a text that is not a valid address."""
         try:
             decode_address(self.hrp, text)
         except DecodeError as error:
