@@ -25,11 +25,11 @@ def test_a_transfer_appears_and_is_confirmed(node: ApiNode, browser: Browser) ->
     with same_document(browser):
         txid = node.call("sendrawtransaction", node.transfer(dev_key(0), dev_key(1), 150_000_000, 1_000))
         row = f"#latest-transfers li[data-key='{txid}']"
-        browser.until(lambda: browser.texts(f"{row} .badge") == ["waiting"])
+        browser.until(lambda: browser.texts(f"{row} .badge") == ["pending"])
         assert browser.texts(f"{row} .amount") == ["1.5"]
         height = node.call("getblockcount") + 1
         node.generate(1)
-        browser.until(lambda: browser.texts(f"{row} .badge") == [f"in {height}"])
+        browser.until(lambda: browser.texts(f"{row} .badge") == [f"block {height}"])
 
 
 def test_a_reorganisation_redraws_the_tree(node: ApiNode, browser: Browser) -> None:
@@ -77,10 +77,10 @@ def test_the_mempool_fills_and_empties(node: ApiNode, browser: Browser) -> None:
 
 def test_an_account_follows_its_transfers(node: ApiNode, browser: Browser) -> None:
     browser.open(f"/account/{address(dev_key(5))}")
-    browser.says("none waiting")
+    browser.says("none pending")
     with same_document(browser):
         txid = node.call("sendrawtransaction", node.transfer(dev_key(5), dev_key(6), 250_000_000))
-        browser.says("1 transfer waiting")
+        browser.says("1 transfer pending")
         node.generate(1)
         browser.until(lambda: browser.texts(f"tr[data-key='{txid}'] td.amount") == ["\u22122.5"])
 

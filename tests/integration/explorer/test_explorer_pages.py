@@ -112,14 +112,14 @@ def test_an_account_has_a_code_and_a_rank(node: ApiNode, browser: Browser) -> No
 def test_a_recipient_sees_what_is_on_its_way(node: ApiNode, browser: Browser) -> None:
     payee = address(dev_key(8))
     browser.visit(f"/account/{payee.upper()}")
-    browser.says("nothing waits")
+    browser.says("nothing pending")
     with same_document(browser):
         txid = node.call("sendrawtransaction", node.transfer(dev_key(7), dev_key(8), 150_000_000))
-        browser.says("waiting to be mined")
+        browser.says("not mined yet")
         assert "1.5" in browser.texts(".tile .value")
-        assert browser.texts(f"tr[data-key='{txid}'] td[data-label=Block]") == ["waiting"]
+        assert browser.texts(f"tr[data-key='{txid}'] td[data-label=Block]") == ["pending"]
         node.generate(1)
-        browser.says("nothing waits")
+        browser.says("nothing pending")
 
 
 def test_a_tap_shows_a_whole_hash(node: ApiNode, browser: Browser) -> None:

@@ -74,13 +74,16 @@ export function duration(value) {
   return value > 0 && value < 10 && total !== value ? `${short.format(value)} s` : `${total} s`;
 }
 
+/** A time that is less than this far in the future counts as now, because clocks differ. */
+const AHEAD_S = 120;
+
 /** How long ago a Unix time was: "12 s ago". */
 export function ago(time, now = Date.now() / 1000) {
   const elapsed = Math.floor(now - time);
-  if (Math.abs(elapsed) < 1) return "just now";
+  if (elapsed < 1 && elapsed > -AHEAD_S) return "just now";
   const [size, name] = SPANS.find(([each]) => Math.abs(elapsed) >= each) ?? [1, "s"];
   const count = `${Math.floor(Math.abs(elapsed) / size)} ${name}`;
-  return elapsed > 0 ? `${count} ago` : `in ${count}`;
+  return elapsed > 0 ? `${count} ago` : `${count} ahead of your clock`;
 }
 
 /** A Unix time in the reader's own zone. */

@@ -17,7 +17,7 @@ const COLUMNS = [
   { title: "From or to", kind: "short", cell: (tx) => (tx.counterparty && accountLink(tx.counterparty)) },
   MEMO_COLUMN,
   { title: "Amount", kind: "number amount", cell: (tx) => amount(tx) },
-  { title: "Block", kind: "number", cell: (tx) => (tx.height === null ? badge("waiting", "warn") : heightLink(tx.height, tx.blockhash)) },
+  { title: "Block", kind: "number", cell: (tx) => (tx.height === null ? badge("pending", "warn") : heightLink(tx.height, tx.blockhash)) },
   { title: "Time", kind: "number when", cell: (tx) => since(tx.time) },
 ];
 
@@ -71,10 +71,10 @@ export function balanceTiles(state, { isBrief = false } = {}) {
   const held = BigInt(state.balance) - BigInt(state.available);
   return tiles(
     tile("Balance", sum(state.balance), "coins"),
-    tile("Available", sum(state.available), held ? `${coins(held)} in waiting transfers` : "all of it"),
-    tile("Incoming", sum(state.incoming), state.incoming_is_partial ? "at least; too many transfers to add up" : state.incoming ? "waiting to be mined" : "nothing waits"),
+    tile("Available", sum(state.available), held ? `${coins(held)} in pending transfers` : "all of it"),
+    tile("Incoming", sum(state.incoming), state.incoming_is_partial ? "at least; too many transfers to add up" : state.incoming ? "not mined yet" : "nothing pending"),
     !isBrief && tile("Immature", sum(state.immature), "rewards that are not credited yet"),
-    !isBrief && tile("Next sequence (nonce)", number(state.pending_sequence), state.pending ? `${count(state.pending, "transfer")} waiting` : "none waiting"),
+    !isBrief && tile("Next sequence (nonce)", number(state.pending_sequence), state.pending ? `${count(state.pending, "transfer")} pending` : "none pending"),
   );
 }
 

@@ -22,14 +22,14 @@ export function mempool(page) {
   const offset = Number(page.parameters.get("offset") ?? 0);
   const refresh = page.refresher(async () => {
     const pool = await page.get("mempool", { offset, limit: LIMIT });
-    page.show("Mempool", heading("Mempool", h("p", { class: "sub" }, "Transfers waiting to be mined")), figures(pool), content(pool, offset));
+    page.show("Mempool", heading("Mempool", h("p", { class: "sub" }, "Pending transfers, which are not mined yet")), figures(pool), content(pool, offset));
   }, 1_000);
   page.on("tx tip", refresh);
 }
 
 function figures(pool) {
   return tiles(
-    tile("Waiting", count(pool.size, "transfer")),
+    tile("Pending", count(pool.size, "transfer")),
     tile("Size", bytes(pool.bytes), `${percent(pool.usage / pool.maxmempool)} of ${bytes(pool.maxmempool)}`),
     tile("Fees", sum(pool.total_fee), "coins for the miners"),
     tile("Minimum fee rate", quantity(pool.minrelaytxfee), "base units per kB"),
@@ -38,7 +38,7 @@ function figures(pool) {
 
 function content(pool, offset) {
   if (!pool.size) {
-    return card("Nothing is waiting", null, empty("The mempool is empty.", ["Send a transfer: ", h("code", null, "pychain wallet send ADDRESS 1.5")]));
+    return card("No pending transfers", null, empty("The mempool is empty.", ["Send a transfer: ", h("code", null, "pychain wallet send ADDRESS 1.5")]));
   }
   const at = (start) => (start > 0 ? `#/mempool?offset=${start}` : "#/mempool");
   const end = offset + pool.transactions.length;
@@ -48,7 +48,7 @@ function content(pool, offset) {
     card(
       "Highest fee rate first",
       h("span", { class: "quiet" }, pool.transactions.length ? `${number(offset + 1)} to ${number(end)} of ${number(pool.size)}` : `${number(pool.size)} in all`),
-      table("Waiting transfers", COLUMNS, pool.transactions, (tx) => tx.txid),
+      table("Pending transfers", COLUMNS, pool.transactions, (tx) => tx.txid),
     ),
     pager(offset > 0 ? at(Math.max(0, offset - LIMIT)) : null, end < pool.size && end > offset ? at(end) : null, ["Previous", "Next"]),
   ];
@@ -80,5 +80,5 @@ function bands(list) {
       h("span", { class: "much" }, `${number(band.count)}`, h("span", { class: "quiet" }, ` · ${bytes(band.bytes)}`)),
     ),
   );
-  return h("ol", { class: "bands", "aria-label": "Waiting transfers by fee rate" }, rows);
+  return h("ol", { class: "bands", "aria-label": "Pending transfers by fee rate" }, rows);
 }

@@ -133,5 +133,5 @@ function transactions({ transfers, complete, pruned }) {
 }
 
 function chainStatus({ blockhash, blockheight }) {
-  return blockhash ? h("a", { class: "badge good", href: `#/block/${blockhash}` }, `in ${number(blockheight)}`) : badge("waiting", "warn");
+  return blockhash ? h("a", { class: "badge good", href: `#/block/${blockhash}` }, `block ${number(blockheight)}`) : badge("pending", "warn");
 }

@@ -19,7 +19,7 @@ const REASONS = {
 export function transaction(page) {
   const refresh = page.refresher(async () => {
     const tx = await page.get(`tx/${page.name}`, { include_dropped: true });
-    const pending = tx.confirmations === 0 ? await waiting(page, tx.txid) : null;
+    const pending = tx.confirmations === 0 ? await readMempoolEntry(page, tx.txid) : null;
     const status = pending && (await page.get("status"));
     const call = decodeCall(tx);
     const isRunHere = call && (await appNames()).includes(call.app);
@@ -41,7 +41,7 @@ export function transaction(page) {
 }
 
 /** Returns the transfer's mempool entry, or null if it has been mined meanwhile. */
-async function waiting(page, txid) {
+async function readMempoolEntry(page, txid) {
   try {
     return await page.get(`mempool/${txid}`);
   } catch (error) {
@@ -58,7 +58,7 @@ function expectation({ projectedblock: block, seconds }) {
 
 function chainStatus({ confirmations }) {
   if (confirmations < 0) return badge("not in the chain", "bad");
-  return confirmations > 0 ? badge(count(confirmations, "confirmation"), "good") : badge("waiting in the mempool", "warn");
+  return confirmations > 0 ? badge(count(confirmations, "confirmation"), "good") : badge("pending", "warn");
 }
 
 function dropped(tx) {
