@@ -193,13 +193,19 @@ def losing(how: str, node: ApiNode) -> Fate:
             forward()
         if how == "mined meanwhile":
             node.generate(1)
-        pages = {"gateway error": Reply(502, {}, b"Bad Gateway"), "login page": Reply(200, {}, b"<html>")}
+        pages = {
+            "gateway error": Reply(502, {}, b"Bad Gateway"),
+            "login page": Reply(200, {}, b"<html>"),
+            "tunnel offline": Reply(404, {"content-type": "text/html"}, b"<html>"),
+        }
         return pages.get(how, how)
 
     return fate
 
 
-@pytest.mark.parametrize("how", ["cut", "drop", "never forwarded", "mined meanwhile", "gateway error", "login page"])
+@pytest.mark.parametrize(
+    "how", ["cut", "drop", "never forwarded", "mined meanwhile", "gateway error", "login page", "tunnel offline"]
+)
 def test_payment_whose_answer_is_lost_is_mined_once(
     page: Browser, proxy: LossyProxy, node: ApiNode, payee: str, how: str
 ) -> None:
@@ -249,6 +255,36 @@ def test_payment_without_any_answer_ends_with_its_txid(
     assert (sent(node, error["txid"]).amount, mined_balance(node, payee)) == (1, 1)
 
 
+@pytest.mark.parametrize("sleeps_in_attempt", [1, 2], ids=["after the loss", "while it repeats"])
+def test_payment_is_not_made_twice_by_a_phone_that_slept_until_its_key_expired(
+    page: Browser, tmp_path: Path, payee: str, sleeps_in_attempt: int
+) -> None:
+    script = """
+        const node = await connect({ key: await devKey(0) }), realFetch = fetch, now = Date.now;
+        let attempts = 0;
+        window.fetch = (url, options) => {
+          // `performance.now` and the timers stand still while a phone sleeps.
+          if (options.body && ++attempts === args[1]) Date.now = () => now() + 7_200_000;
+          return realFetch(url, options);
+        };
+        return failure(node.pay(args[0], 1));
+    """
+    with ApiNode(tmp_path / "node", web_dir=empty_site(tmp_path / "site")) as node, lossy_proxy(node.base) as proxy:
+
+        def accept_and_forget_the_key(forward: Callable[[], Reply]) -> str:
+            forward()
+            node.generate(1)
+            node.call("dev_shiftclock", 7_200)
+            proxy.node.call("sendnewtransaction", hex=node.transfer(dev_key(1), dev_key(2), 1), idempotency_key="1")
+            return "drop"
+
+        proxy.fates = [accept_and_forget_the_key]
+        page.driver.get(f"{proxy.base}/site/")
+        error = run(page, script, payee, sleeps_in_attempt)
+        assert mined_balance(node, payee) == 1
+        assert (sent(node, error["txid"]).amount, len(proxy.submissions)) == (1, sleeps_in_attempt)
+
+
 def test_payment_waits_while_the_node_is_behind(page: Browser, payee: str) -> None:
     script = """
         const node = await connect({ key: await devKey(6) }), realFetch = fetch, asked = [];
@@ -263,10 +299,14 @@ def test_payment_waits_while_the_node_is_behind(page: Browser, payee: str) -> No
     assert run(page, script, payee) == [*["status"] * 4, "account", "send"]
 
 
-def test_payment_equal_to_a_dropped_one_gets_another_txid(page: Browser, node: ApiNode, payee: str) -> None:
+@pytest.mark.parametrize("lost_answers", [0, 1])
+def test_payment_equal_to_a_dropped_one_gets_another_txid(
+    page: Browser, proxy: LossyProxy, node: ApiNode, payee: str, lost_answers: int
+) -> None:
     script = "return (await connect({ key: await devKey(7) })).pay(args[0], 1)"
     dropped = run(page, script, payee)
     node.call("droptransaction", dropped)
+    proxy.fates = [losing("drop", node)] * lost_answers
     assert run(page, script, payee) != dropped
     assert mined_balance(node, payee) == 1
 

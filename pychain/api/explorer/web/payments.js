@@ -2,10 +2,11 @@
  * Sending transfers, so that each payment is made exactly once.
  *
  * Equal payments from two tabs have the same bytes, so the bytes cannot identify a payment. A random idempotency key
- * does, and the node accepts at most one transfer for each key. Two rules follow:
+ * does, and the node accepts at most one transfer for each key. Three rules follow:
  *
  * - After a lost answer, only the same bytes and key are sent again.
  * - A payment is signed again only after the node has answered that it does not have this key's transfer.
+ * - Neither happens after the deadline, because the node forgets a key after an hour, and a phone may sleep for longer.
  */
 
 import { concat, fromHex, littleEndian, randomBytes, sha256, toHex, utf8 } from "./bytes.js";
@@ -66,7 +67,7 @@ export class Payer {
         // An earlier, equal payment was dropped. Another fee gives this one a txid of its own.
         if (error.reason === DROPPED) extraFee += 1n;
         // A gap is worth one more attempt, because a reorganisation may have lowered the sequence just now.
-        const mayPass = isSequenceTaken(error) || [...NO_ROOM, DROPPED].includes(error.reason) || (error.reason === SEQUENCE_GAP && gaps++ === 0);
+        const mayPass = needsNewSignature(error) || NO_ROOM.includes(error.reason) || (error.reason === SEQUENCE_GAP && gaps++ === 0);
         if (!mayPass || error.txid !== null || !(await deadline.pause())) throw error;
       }
       status = await this.#waitForSync(await deadline.repeat(() => this.#session.get("status")), deadline);
@@ -104,10 +105,10 @@ export class Payer {
       } catch (error) {
         // The node has these bytes but no key for them, for example because it got them back from a peer.
         if (isInDoubt && error.reason === ALREADY_KNOWN) return txid;
-        if (isSequenceTaken(error)) throw error;
+        if (needsNewSignature(error) && !(isInDoubt && deadline.isOver)) throw error;
         isInDoubt ||= error.isTransient && error.status !== 429;
         const isWorthRepeating = error.isTransient || (isInDoubt && [...NO_ROOM, "bad-login"].includes(error.reason));
-        if (isWorthRepeating && (await deadline.pause())) continue;
+        if (isWorthRepeating && (await deadline.pause()) && !deadline.isOver) continue;
         if (!isInDoubt) throw error;
         const advice = `the node may have the transfer ${txid}, so look it up before you pay again`;
         throw new NodeError(error.code ?? null, `${error.message}; ${advice}`, { status: error.status, txid });
@@ -116,7 +117,7 @@ export class Payer {
   }
 }
 
-/** Returns true if the node has answered that another caller's transfer has the sequence. */
-function isSequenceTaken(error) {
-  return error.code === ALREADY_MINED || SEQUENCE_TAKEN.includes(error.reason);
+/** Returns true if the node has answered that another caller's transfer has the sequence, or had the same bytes. */
+function needsNewSignature(error) {
+  return error.code === ALREADY_MINED || [...SEQUENCE_TAKEN, DROPPED].includes(error.reason);
 }

@@ -8,6 +8,7 @@ import { canonicalJson } from "./json.js";
 
 const ROOT = new URL("../", import.meta.url);
 const LOGIN_DOMAIN = utf8("pychain/login/v1");
+const PLAIN_TEXT = "text/plain; charset=utf-8";
 /** A read of an application may wait ten seconds for its turn. */
 const TIMEOUT_MS = 30_000;
 export const WAIT_S = 60;
@@ -17,18 +18,28 @@ const LONGEST_PAUSE_MS = 1_000;
 /** The time left for an operation that repeats its requests. */
 export class Deadline {
   #endMs;
+  #wallEndMs;
   #pauseMs = FIRST_PAUSE_MS;
 
   constructor(seconds = WAIT_S) {
     this.#endMs = performance.now() + 1_000 * seconds;
+    this.#wallEndMs = Date.now() + 1_000 * seconds;
+  }
+
+  /** The time left by the faster clock. One stops while a phone sleeps, and the other can be set back. */
+  get #leftMs() {
+    return Math.min(this.#endMs - performance.now(), this.#wallEndMs - Date.now());
+  }
+
+  get isOver() {
+    return !(this.#leftMs > 0);
   }
 
   /** Waits before the next attempt, and returns true. Returns false if the time is over. */
   async pause() {
-    const leftMs = this.#endMs - performance.now();
-    if (!(leftMs > 0)) return false;
+    if (this.isOver) return false;
     // The random part keeps tabs that have collided once from colliding again.
-    await new Promise((resolve) => setTimeout(resolve, Math.min(leftMs, this.#pauseMs * (0.5 + Math.random() / 2))));
+    await new Promise((resolve) => setTimeout(resolve, Math.min(this.#leftMs, this.#pauseMs * (0.5 + Math.random() / 2))));
     this.#pauseMs = Math.min(LONGEST_PAUSE_MS, 1.5 * this.#pauseMs);
     return true;
   }
@@ -119,7 +130,7 @@ export class Session {
     } catch {
       throw unreachable();
     }
-    throw errorOf(response.status, text);
+    throw errorOf(response, text);
   }
 }
 
@@ -132,12 +143,13 @@ async function readJson(response) {
 }
 
 /** Returns the NodeError for a response whose status is not a success. */
-function errorOf(status, text) {
+function errorOf({ status, headers }, text) {
   try {
     return refusal(JSON.parse(text), status);
   } catch {
     // The node's own refusals before a handler are plain text. A proxy's error says nothing about the node.
-    return status < 500 && status !== 408 ? new NodeError(MISC_ERROR, text.trim(), { status }) : unreachable(status);
+    const isFromNode = status < 500 && status !== 408 && headers.get("content-type") === PLAIN_TEXT;
+    return isFromNode ? new NodeError(MISC_ERROR, text.trim(), { status }) : unreachable(status);
   }
 }
 
