@@ -14,9 +14,11 @@ from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import coins, print_result
 from pychain.cli.payments import FeeChoice, require_same_chain
 from pychain.cli.recipients import complete_recipients, parse_recipient
-from pychain.cli.sending import Outgoing, Sent, key_option, warn_if_not_relayed
+from pychain.cli.sending import RETRY_S, Outgoing, Sent, key_option, warn_if_not_relayed
 from pychain.client import Client
-from pychain.client.waiting import WAIT_S
+from pychain.client.orders import new_automatic_key
+from pychain.client.outages import ChainState
+from pychain.client.waiting import WAIT_S, BlockingScheduler, Deadline
 from pychain.wallet.errors import WalletError
 from pychain.wallet.keys import PrivateKey
 from pychain.wallet.keystore.faucet import FAUCET_FILE, read_faucet_key
@@ -57,17 +59,23 @@ def command(context: Context, recipient: str, amount: int, key: str | None) -> N
         paid = outgoing.find_earlier() or context.query_node(lambda node: _pay(node, outgoing, signer))
         sent = {"txid": paid.txid, "mined": False}
     else:
-        params = [encode_address(context.spec.hrp, to), amount, *([] if key is None else [key])]
-        sent = context.query_node(lambda node: _fund(node, params))
+        sent = context.query_node(lambda node: _fund(node, encode_address(context.spec.hrp, to), amount, key))
     summary = f"sent {coins(amount)} coins" + ("" if sent["mined"] else ", which the next block will confirm")
     print_result(
         context, {"txid": sent["txid"], "amount": amount, "mined": sent["mined"]}, f"{summary}: {sent['txid']}"
     )
 
 
-async def _fund(node: Client, params: list[Any]) -> Any:
-    """Pay from a development network's funded key."""
-    sent = await node.call("dev_fund", *params, timeout_s=None)
+async def _fund(node: Client, address: str, amount: int, key: str | None) -> Any:
+    """Pay from a development network's funded key, and repeat the call under its key after a lost answer."""
+    deadline = Deadline(node, BlockingScheduler(), RETRY_S, needs_running_node=True)
+    if (await deadline.call("getblockchaininfo", result=ChainState)).has_keys:
+        keyed = key or new_automatic_key(), key is None
+        sent = await deadline.call("dev_fund", address, amount, *keyed, result=object, timeout_s=WAIT_S)
+    elif key is None:
+        sent = await node.call("dev_fund", address, amount, timeout_s=None)
+    else:
+        raise WalletError("idempotency keys need a node of version 0.5, so nothing was sent")
     await warn_if_not_relayed(node)
     return sent
 

@@ -37,6 +37,8 @@ SILENT_S = 5
 """A peer counts as gone if a ping is unanswered for longer. After a cable is pulled, connections last a minute."""
 
 Command = TypeVar("Command", bound=Callable[..., Any])
+Sign = Callable[[int, Payment], Transfer]
+"""Returns the signed transfer for a sequence and a payment."""
 
 RETRY_S = 15.0
 """How long a command tries again after a lost answer, or while programs keep taking the account's next sequence."""
@@ -106,11 +108,11 @@ class Outgoing:
             warn(f"the transfer {found.txid} {status.describe()}")
         return Sent(found.txid, found.sequence, replace(payment, amount=found.amount, fee=found.fee))
 
-    def signed_by(self, signer: Signer) -> Callable[[int], Transfer]:
-        """Returns the function that signs the payment for a sequence, with the account's only key."""
-        return lambda sequence: sign_transfer(signer, self.context.spec.genesis_hash, sequence, self.payment)
+    def signed_by(self, signer: Signer) -> Sign:
+        """Returns the function that signs with the account's only key."""
+        return partial(sign_transfer, signer, self.context.spec.genesis_hash)
 
-    def send_funded(self, account: AccountInfo, sign: Callable[[int], Transfer]) -> Sent:
+    def send_funded(self, account: AccountInfo, sign: Sign) -> Sent:
         """Send the payment from an account of a wallet. Raises WalletError if the account cannot afford it."""
 
         async def send(node: Client) -> Sent:
@@ -125,28 +127,32 @@ class Outgoing:
     async def send(
         self,
         node: Client,
-        sign: Callable[[int], Transfer],
+        sign: Sign,
         *,
         sequence: int | None = None,
         patience_s: float | None = None,
     ) -> Sent:
         """Send the payment, whose fee the caller has checked.
 
-        sign: returns the transfer for a sequence. It is called again if another payer takes that sequence first.
+        sign: is called again if another payer takes the sequence first. With a key, it is also called again with one
+            base unit more of fee if the transfer equals a dropped one, whose txid may belong to another key.
         sequence: the sequence that the user has chosen. Only then can the payment replace a pending one.
         patience_s: how long to wait for room in the mempool or for a sync. By default, either is an error at once.
         """
         spec, payment = self.context.spec, self.payment
-        sequences: dict[str, int] = {}
+        signed: dict[str, Sent] = {}
 
         def sign_terms(terms: Terms) -> Transfer:
-            transfer = sign(terms.sequence)
-            sequences[hash_hex(transfer.txid)] = terms.sequence
+            final = replace(payment, fee=terms.fee)
+            transfer = sign(terms.sequence, final)
+            signed[hash_hex(transfer.txid)] = Sent(hash_hex(transfer.txid), terms.sequence, final)
             return transfer
 
         # `any_fee` is set only above the node's default limit, because older nodes do not know the argument.
         is_high = payment.fee * 1000 > DEFAULT_MAX_FEE * payment.size
-        payer = new_payer(self.context, node, any_fee=is_high, is_patient=patience_s is not None)
+        payer = new_payer(
+            self.context, node, any_fee=is_high, is_patient=patience_s is not None, keeps_fee=self.key is None
+        )
         to = encode_address(spec.hrp, payment.recipient)
         order = Order(to, payment.amount, payment.memo, payment.fee, sequence, self.key)
         deadline = payer.start(RETRY_S if patience_s is None else patience_s)
@@ -156,13 +162,13 @@ class Outgoing:
             _warn_of_doubt(error, has_fixed_sequence=sequence is not None)
             raise
         except KeyboardInterrupt:
-            for txid in list(sequences)[-1:]:
+            for txid in list(signed)[-1:]:
                 warn(f"the node may have the payment {txid}; check `pychain wallet history` before you repeat it")
             raise
-        if txid not in sequences and (earlier := await self._find_earlier(node)) is not None:
+        if txid not in signed and (earlier := await self._find_earlier(node)) is not None:
             return earlier  # a concurrent command with the same key was faster
         await warn_if_not_relayed(node)
-        return Sent(txid, sequences[txid], payment)
+        return signed[txid]
 
 
 class _Link(Struct):
@@ -187,12 +193,12 @@ async def warn_if_not_relayed(node: Client) -> None:
             )
 
 
-def new_payer(context: Context, node: Client, *, any_fee: bool, is_patient: bool) -> Payer:
-    """Returns the payer of a command. It never raises a fee, because the user has confirmed it. See `Habits`."""
+def new_payer(context: Context, node: Client, *, any_fee: bool, is_patient: bool, keeps_fee: bool = True) -> Payer:
+    """Returns the payer of a command. By default it keeps the fee that the user has confirmed. See `Habits`."""
     return Payer(
         node,
         BlockingScheduler(),
-        Habits(any_fee=any_fee, is_patient=is_patient, keeps_fee=True),
+        Habits(any_fee=any_fee, is_patient=is_patient, keeps_fee=keeps_fee),
         identity=ChainIdentity(context.spec.hrp, context.spec.genesis_hash),
         outages=OutageWait(time.monotonic, partial(_grant_wait_s, context.datadir / OUTAGE_FILE)),
     )

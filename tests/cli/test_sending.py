@@ -59,12 +59,17 @@ def run(alice: Member, capsys: pytest.CaptureFixture[str]) -> Iterator[Run]:
         yield lambda *words: Shell(capsys, *alice.options)(*map(str, words), "--json")
 
 
-def on_submission(monkeypatch: pytest.MonkeyPatch, before: Callable[[], object], after: Callable[[], object]) -> None:
-    """Runs two functions around each `sendnewtransaction` of a command."""
+def on_submission(
+    monkeypatch: pytest.MonkeyPatch,
+    before: Callable[[], object],
+    after: Callable[[], object],
+    name: str = "sendnewtransaction",
+) -> None:
+    """Runs two functions around each call of the method `name` by a command."""
     call = LooplessClient.call
 
     async def wrapped(self: LooplessClient, method: str, *params: Any, **options: Any) -> Any:
-        if method != "sendnewtransaction" or not self.endpoint.operator:
+        if method != name or not self.endpoint.operator:
             return await call(self, method, *params, **options)
         before()
         try:
@@ -125,6 +130,29 @@ def test_repeated_command_sends_nothing(run: Run, node: Daemon, command: tuple[o
     height, second = node.height, run(*command, "--idempotency-key", command[0])
     assert (first.code, second.code, second.json["txid"]) == (0, 0, first.json["txid"])
     assert (node.rpc("getrawmempool"), node.height) == ([], height)
+
+
+def test_send_with_a_key_never_gets_the_txid_of_a_dropped_payment(alice: Member, node: Daemon) -> None:
+    first = alice.json("send", PAYEE, 1, "--idempotency-key", "order-17")
+    node.rpc("droptransaction", first["txid"])
+    second = alice.json("send", PAYEE, 1, "--idempotency-key", "order-18")
+    assert (node.rpc("getrawmempool").count(first["txid"]), second["fee"]) == (0, first["fee"] + 1)
+
+
+def test_development_faucet_pays_once_after_a_lost_answer(
+    run: Run, node: Daemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    faults = [UnreachableError("closed")]
+
+    def lose_first_answer() -> None:
+        if faults:
+            raise faults.pop()
+
+    on_submission(monkeypatch, lambda: None, lose_first_answer, "dev_fund")
+    mine(node)
+    before = node.rpc("getaccount", PAYEE)["balance"]
+    assert (run("faucet", PAYEE, 1).code, faults) == (0, [])
+    assert node.rpc("getaccount", PAYEE)["balance"] - before == 10**8
 
 
 def test_repeated_stamp_writes_the_proof_of_the_first_transfer(run: Run, node: Daemon) -> None:

@@ -202,7 +202,11 @@ def _parse_mode(mode: AutomineMode) -> Literal["off", "transaction"] | float:
     example=("dpyc1...", 100 * COIN),
 )
 async def dev_fund(
-    context: Context, address: Address, amount: Amount = 100 * COIN, idempotency_key: KeyText | None = None
+    context: Context,
+    address: Address,
+    amount: Amount = 100 * COIN,
+    idempotency_key: KeyText | None = None,
+    automatic_key: bool = False,
 ) -> Funding:
     """Pays `amount` to an address from the richest pre-funded development key.
 
@@ -210,6 +214,7 @@ async def dev_fund(
     `sendnewtransaction`.
     """
     recipient, queries = payable_key(context, address), context.queries
+    pool = KeyPool.AUTOMATIC if automatic_key else KeyPool.CALLER
     while True:
         signer = await _choose_funder(context, idempotency_key)
         # The fee depends on the transfer's size, so a draft without a fee is measured first.
@@ -218,7 +223,7 @@ async def dev_fund(
         sequence = queries.pending.next_sequence(signer.public_key)
         raw = sign_transfer(signer, queries.spec.genesis_hash, sequence, payment).raw
         try:
-            txid = await submit_one(context, prepare(raw, None, is_new=True, key=idempotency_key))
+            txid = await submit_one(context, prepare(raw, None, is_new=True, key=idempotency_key, pool=pool))
             break
         except RpcError as error:
             reason = error.message.partition(":")[0]

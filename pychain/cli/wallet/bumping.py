@@ -92,7 +92,7 @@ def bump(
         # Check again under the lock, because the original may have been mined or replaced during the prompts.
         await _require_replaceable(node, context, sender, txid, old, new)
         transfer = new.transfer(context.spec.genesis_hash)
-        return await Outgoing(context, new.sender, new.payment).send(node, lambda _: transfer, sequence=new.sequence)
+        return await Outgoing(context, new.sender, new.payment).send(node, lambda *_: transfer, sequence=new.sequence)
 
     if new.is_signed:
         show_sent(context, sender.public_key, query_with_sequence_lock(context, new.sender, send), replaces=txid)

@@ -220,9 +220,9 @@ class SendRequest:
         confirm("Send this payment?", facts, yes=self.yes, doubts=doubts)
         signer = signer_for(context, self.name, sender, self.password_file)
 
-        def sign(sequence: int) -> Transfer:
-            self._record_sweep(Draft(sender.public_key, sequence, payment))
-            return sign_transfer(signer, context.spec.genesis_hash, sequence, payment)
+        def sign(sequence: int, final: Payment) -> Transfer:
+            self._record_sweep(Draft(sender.public_key, sequence, final))
+            return sign_transfer(signer, context.spec.genesis_hash, sequence, final)
 
         return self.outgoing(payment).send_funded(sender, sign)
 
@@ -267,9 +267,9 @@ class SendRequest:
         confirm_draft(context, "Sign this payment?", draft, doubts, yes=yes, typed=self.typed, available=available)
         signers = signers_of(context, self.name, members, self.password_file)
 
-        def sign(sequence: int) -> Transfer:
+        def sign(sequence: int, payment: Payment) -> Transfer:
             # The sequence is chosen under the account's lock, and may differ from the one in the confirmed draft.
-            final = replace(draft, sequence=sequence)
+            final = replace(draft, sequence=sequence, payment=payment)
             for doubt in double_signing_warnings(context, final):
                 warn(doubt)
             self._record_sweep(final)

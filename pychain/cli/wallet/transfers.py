@@ -187,7 +187,7 @@ async def _submit(outgoing: Outgoing, draft: Draft, known: PendingPayment | None
         for doubt in _replacement_warnings(draft, pending):
             warn(doubt)
     try:
-        return await outgoing.send(node, lambda _: transfer, sequence=draft.sequence)
+        return await outgoing.send(node, lambda *_: transfer, sequence=draft.sequence)
     except RefusedError as error:
         if pending is None or "idempotency-key" in error.reason:
             raise
