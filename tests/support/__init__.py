@@ -1,3 +1,1 @@
-"""What the tests share: an encoder written from docs/consensus.md alone, keys, networks, forged blocks, and the
-reference chain that faster ones are compared with.
-"""
+"""Code that the tests share: chain builders, scripted peers, simulated networks, and helpers for processes."""

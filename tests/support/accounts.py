@@ -1,4 +1,4 @@
-"""Accounts in a dictionary: the minimum that the package's state transition reads."""
+"""Account states in a dictionary, which is all that the state transition needs."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pychain.consensus.state import ABSENT, Account
 
 
 class Accounts:
-    """A state: the accounts that are not absent."""
+    """The states of all accounts that are not absent."""
 
     def __init__(self, accounts: dict[bytes, Account]) -> None:
         self.held = accounts

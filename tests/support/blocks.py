@@ -1,4 +1,4 @@
-"""Blocks for tests that only read them: real transactions, empty signatures, any header."""
+"""Blocks for tests that do not validate them. They have real transactions, empty signatures and any header."""
 
 from __future__ import annotations
 
@@ -10,15 +10,18 @@ from pychain.chain.transaction import SIGNATURE_BYTES, Transfer, new_coinbase, n
 
 
 def unsigned(sender: bytes, recipient: bytes, sequence: int) -> Transfer:
-    """An unsigned transfer of one unit."""
+    """Returns an unsigned transfer of one unit."""
     return new_transfer(transfer_body(sender, sequence, recipient, 1, 0, b""), bytes(SIGNATURE_BYTES))
 
 
 def block_under(header: Header, height: int, miner: bytes, transfers: Sequence[Transfer] = ()) -> Block:
-    """A block of these transfers and a coinbase that pays `miner`; the extra is the header's hash, so txids differ."""
+    """Returns a block with these transfers.
+
+    Its coinbase pays `miner` and has the header's hash, so its txid is unique.
+    """
     return new_block(header, (new_coinbase(height, miner, 5, header.hash), *transfers))
 
 
 def plain_block(number: int, miner: bytes, transfers: Sequence[Transfer] = ()) -> Block:
-    """A block that differs from others by its number."""
+    """Returns a block with an arbitrary header. Each `number` gives another hash."""
     return block_under(new_header(1, bytes(32), bytes(32), number, 0x207FFFFF, 0), number, miner, transfers)

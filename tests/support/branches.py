@@ -9,12 +9,12 @@ from pychain.consensus.branch import read_last_times
 
 
 def bare_header(time: int, bits: int) -> Header:
-    """A header with a time and bits, and nothing else to it."""
+    """Returns a header that has only a time and bits."""
     return Header(b"", b"", 1, b"", b"", time, bits, 0)
 
 
 class SparseBranch:
-    """A branch of which only some headers are known: a rule that reads any other fails."""
+    """A branch with only some of its headers, so that a rule fails if it reads any other."""
 
     def __init__(self, headers: Mapping[int, Header]) -> None:
         self._headers = headers
@@ -32,7 +32,7 @@ class SparseBranch:
 
 
 def timed_branch(times: Sequence[int], bits: int | Sequence[int]) -> SparseBranch:
-    """A branch from genesis up with these times, and one bits for all or one each."""
+    """Returns a branch from genesis with these times. `bits` is one value for all headers, or one for each."""
     all_bits = [bits] * len(times) if isinstance(bits, int) else bits
     headers = [bare_header(time, each) for time, each in zip(times, all_bits, strict=True)]
     return SparseBranch(dict(enumerate(headers)))

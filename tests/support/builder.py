@@ -1,4 +1,4 @@
-"""Valid chains for the tests of higher packages: forged as the project's own blocks, under any retarget rule."""
+"""Builds valid chains of `Block` objects under any retarget rule, for the tests of the packages above consensus."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from pychain.testing.chainspec.network import Network
 
 
 def spec_of(network: Network) -> ChainSpec:
-    """The project's spec of a test network, read from its TOML."""
+    """Returns the `ChainSpec` of a test network."""
     return parse_spec(network.toml())
 
 
 class HeaderBranch:
-    """A list of headers, genesis first, as the rules see a branch."""
+    """Presents a list of headers, with genesis first, as a branch for the consensus rules."""
 
     def __init__(self, headers: list[Header]) -> None:
         self._headers = headers
@@ -38,7 +38,7 @@ class HeaderBranch:
 
 
 class ChainBuilder:
-    """Grows valid branches on a network's genesis; every block remembers its own branch."""
+    """Builds valid branches from a network's genesis block."""
 
     def __init__(self, network: Network) -> None:
         self.network = network
@@ -48,7 +48,7 @@ class ChainBuilder:
         self._forged: dict[bytes, Forged] = {root.hash: root}
         self._headers: dict[bytes, list[Header]] = {root.hash: [decode_header(root.header)]}
         self.tip: bytes = root.hash
-        """Hash of the block made last."""
+        """The hash of the most recently built block."""
 
     def extend(
         self,
@@ -58,7 +58,7 @@ class ChainBuilder:
         time: int | None = None,
         miner: bytes = MINER,
     ) -> Block:
-        """A new valid block on the block with hash `on` (the last one made where it is None)."""
+        """Returns a new valid block. Its parent has the hash `on`, or by default is the most recently built block."""
         parent = self._forged[self.tip if on is None else on]
         branch = self._headers[parent.hash]
         bits = self.rulebook.next_bits(HeaderBranch(branch))
@@ -70,7 +70,7 @@ class ChainBuilder:
         return decode_block(forged.raw)
 
     def chain(self, length: int, on: bytes | None = None) -> list[Block]:
-        """`length` empty blocks, one on the other."""
+        """Returns a chain of `length` empty blocks."""
         blocks = []
         for _ in range(length):
             blocks.append(self.extend(on))

@@ -1,5 +1,7 @@
-"""Quick collection of thousands of tests. Each test module is compiled once in a run: where two processes collect the
-same tests, they would both do it, at the same time, and pytest's rewriting of assertions takes longer than many a test.
+"""Speeds up the collection of thousands of tests.
+
+pytest's rewriting of assertions takes longer than many tests do. So each test module is compiled once per run, and not
+once by each worker.
 """
 
 from __future__ import annotations
@@ -17,8 +19,10 @@ TESTS = Path(__file__).resolve().parents[1]
 
 
 def keep_bytecode(config: pytest.Config) -> None:
-    """Where Python is told to write no bytecode (PYTHONDONTWRITEBYTECODE), ours is written all the same, and deleted
-    when the run ends; otherwise each process that a test starts would compile the whole package again."""
+    """Write bytecode even if PYTHONDONTWRITEBYTECODE is set, and in that case delete it when the run ends.
+
+    Otherwise each process that a test starts would compile the whole package again.
+    """
     if sys.dont_write_bytecode:
         sys.dont_write_bytecode = False
         os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
@@ -27,12 +31,12 @@ def keep_bytecode(config: pytest.Config) -> None:
 
 
 def begin() -> None:
-    """Nothing that is collected becomes garbage, so none is looked for until `end`."""
+    """Pause the garbage collector until `end`, because collecting tests creates almost no garbage."""
     gc.disable()
 
 
 def end() -> None:
-    """From here on garbage is looked for, but not among the tests themselves."""
+    """Resume the garbage collector, and exclude the collected tests from its scans."""
     gc.freeze()
     gc.enable()
 
@@ -44,7 +48,7 @@ def _delete() -> None:
 
 
 def share_work(config: pytest.Config) -> None:
-    """The last of several workers begins at the end of the modules that all of them are about to import."""
+    """Let the last worker compile the second half of the test modules, while the other workers compile the first."""
     worker = getattr(config, "workerinput", None)
     is_whole = [Path(config.rootpath, argument) for argument in config.args] == [TESTS]
     if worker and is_whole and worker["workerid"] == f"gw{worker['workercount'] - 1}" != "gw0":

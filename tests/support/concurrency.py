@@ -1,4 +1,4 @@
-"""Slow work that mostly waits, done for several tests of a module at the same time."""
+"""Runs the slow work of several tests of a module concurrently, for work that mostly waits."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ AT_ONCE = 4
 
 
 def selected_values(request: pytest.FixtureRequest, parameter: str) -> list[Any]:
-    """The values of a parameter in the selected tests of the module that makes the request."""
+    """Returns the values that `parameter` has in the selected tests of the requesting module."""
     ours = [item for item in request.session.items if item.path == request.path and hasattr(item, "callspec")]
     return list(dict.fromkeys(item.callspec.params[parameter] for item in ours if parameter in item.callspec.params))
 
 
 @contextmanager
 def run_concurrently(keys: Iterable[K], work: Callable[[K], T]) -> Iterator[Callable[[K], T]]:
-    """Do the work for all keys; gives a function that waits for the result of one."""
+    """Start `work` for all keys in threads. Yields a function that waits for the result of one key."""
     with ThreadPoolExecutor(AT_ONCE) as threads:
         results = {key: threads.submit(work, key) for key in keys}
         yield lambda key: results[key].result()

@@ -20,7 +20,7 @@ main()
 
 
 class DaskCluster:
-    """Started with its first worker. `close` it at the end."""
+    """A cluster that starts without workers. Call `add_worker` to add one, and `close` at the end."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -54,7 +54,7 @@ class DaskCluster:
             )
 
     def kill_worker(self) -> None:
-        """Kill the one that was started last."""
+        """Kill the most recently started worker."""
         _kill(self._workers.pop())
 
     def kill_scheduler(self) -> None:

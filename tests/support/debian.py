@@ -1,4 +1,4 @@
-"""Programs out of Debian's packages, unpacked into a directory of their own: nothing is installed."""
+"""Unpacks Debian packages into a directory, so that tests can run their programs without installing them."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ Signed-By: /usr/share/keyrings/debian-archive-keyring.gpg
 
 
 def unpack(place: Path, suite: str, *packages: str) -> None:
-    """Unpack packages of one release, without those that they depend on."""
+    """Unpack packages of the Debian release `suite`, without their dependencies."""
     with tempfile.TemporaryDirectory() as name:
         apt = Path(name)
         (apt / "lists" / "partial").mkdir(parents=True)
@@ -37,6 +37,6 @@ def unpack(place: Path, suite: str, *packages: str) -> None:
 
 
 def command(place: Path, program: str) -> list[str]:
-    """A command that runs an unpacked program with the libraries beside it, for which it was built."""
+    """Returns a command that runs an unpacked program with the unpacked libraries, for which it was built."""
     loader = next(place.glob("usr/lib/*/ld-linux*"))
     return [str(loader), "--library-path", str(loader.parent), str(place / program)]

@@ -1,4 +1,4 @@
-"""The node and the specification side by side: whatever is put to one is put to the other, and they must agree."""
+"""Differential testing: gives each input to the node and to the reference implementation, which must agree."""
 
 from __future__ import annotations
 
@@ -8,15 +8,19 @@ from tests.support.node_driver import NodeDriver
 
 
 class DifferentialDriver:
-    """A `ChainDriver` that answers as the specification does. AssertionError where the node answers otherwise, or where
-    its tip or any account is another.
+    """A `ChainDriver` that returns the reference's results.
+
+    Raises AssertionError if the node has another result, another tip or another account state.
     """
 
     def __init__(self, spec_toml: str, wall_s: int) -> None:
         self.reference = ReferenceChain(spec_toml, wall_s)
         self.node = NodeDriver(spec_toml, wall_s)
         self._waiting: list[bytes] = []
-        """Raw blocks that the specification keeps until they can be judged, and the node wants to be offered again."""
+        """Raw blocks that cannot be validated yet.
+
+        The reference keeps them, but the node needs them submitted again.
+        """
         self._compare()
 
     def submit(self, raw: bytes) -> Verdict:
@@ -56,7 +60,7 @@ class DifferentialDriver:
         self._compare()
 
     def _offer_waiting(self) -> None:
-        """To the node, until nothing more comes of it."""
+        """Submit the pending blocks to the node again, until none of them makes progress."""
         before = None
         while self._waiting != before:
             before = self._waiting

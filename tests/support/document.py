@@ -1,4 +1,4 @@
-"""Reading docs/*.md: sections, tables, hex blocks and code, for the tests that recompute what a document says."""
+"""Reads the sections, tables and code blocks of docs/*.md, for the tests that recompute what a page states."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class Document:
         self.text = (DOCS / name).read_text(encoding="utf-8")
 
     def section(self, title: str) -> str:
-        """The text under a heading, up to the next heading of its level or above."""
+        """Returns the text under a heading, up to the next heading of the same or a higher level."""
         heading = re.search(rf"^(#+) {re.escape(title)}\n", self.text, re.MULTILINE)
         assert heading is not None, f"no section '{title}'"
         rest = self.text[heading.end() :]
@@ -23,7 +23,7 @@ class Document:
         return rest[: following.start() if following else None]
 
     def rows(self, title: str, *first_columns: str) -> list[list[str]]:
-        """The cells of the table in a section whose header begins with these columns, back ticks taken off."""
+        """Returns the cells, without backticks, of the section's table whose header begins with these columns."""
         lines = self.section(title).split("\n")
         head = "| " + " | ".join(first_columns) + " |"
         start = next(number for number, line in enumerate(lines) if line.startswith(head))
@@ -35,13 +35,16 @@ class Document:
         return table
 
     def block(self, title: str, language: str) -> str:
-        """The first fenced block of a language in a section."""
+        """Returns the section's first fenced block in `language`."""
         block = re.search(rf"^```{language}\n(.*?)^```", self.section(title), re.MULTILINE | re.DOTALL)
         assert block is not None, f"no {language} block in section '{title}'"
         return block[1]
 
     def hex_lines(self, title: str) -> list[tuple[bytes, str]]:
-        """(bytes, comment) of each commented run in a section's hex block: lines without a comment continue."""
+        """Returns the (bytes, comment) pairs of a section's hex block.
+
+        A line without a comment extends the previous pair.
+        """
         runs: list[tuple[bytes, str]] = []
         for line in self.block(title, "hex").splitlines():
             digits, _, comment = line.partition(";")
@@ -52,5 +55,5 @@ class Document:
         return runs
 
     def hex_bytes(self, title: str) -> bytes:
-        """All bytes of a section's hex block."""
+        """Returns all bytes of a section's hex block."""
         return b"".join(data for data, _ in self.hex_lines(title))

@@ -1,5 +1,7 @@
-"""How many examples a property draws: a quarter in the ordinary run, whose seeds are new each time, and all of them
-with pytest's option `--thorough`."""
+"""Sets how many examples a property test draws.
+
+An ordinary run draws a quarter of them, with new seeds each time. pytest's option `--thorough` draws all.
+"""
 
 from __future__ import annotations
 
@@ -9,22 +11,22 @@ import pytest
 from hypothesis import settings
 
 _ALL = 100
-"""Hypothesis' own number, and the measure of the others."""
+"""Hypothesis' default number of examples, to which the other numbers are relative."""
 _QUICK = 25
 _LEAST = 10
 
 
 def choose(*, thorough: bool) -> None:
-    """Settings of all properties. Machines differ in speed, so no test may fail for how long an example takes."""
+    """Configure Hypothesis for all tests. Examples have no deadline, because machines differ in speed."""
     settings.register_profile("pychain", deadline=None, print_blob=True, max_examples=_ALL if thorough else _QUICK)
     settings.load_profile("pychain")
 
 
 def examples(count: int) -> int:
-    """The number for a property that needs more or fewer than others: its `count` is that of a thorough run."""
+    """Returns the number of examples for this run, for a property that draws `count` in a thorough run."""
     return max(min(count, _LEAST), count * settings.default.max_examples // _ALL)
 
 
 def seeds(count: int, quick: int = 1) -> list[Any]:
-    """Seeds of a story that is played again and again: the ordinary run plays `quick` of them."""
+    """Returns `count` seeds as pytest parameters. All but the first `quick` are marked `wide`."""
     return [pytest.param(seed, marks=[] if seed < quick else pytest.mark.wide) for seed in range(count)]

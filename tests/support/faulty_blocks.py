@@ -1,6 +1,6 @@
-"""Blocks with at most one fault, drawn at random on any block, for comparing chains.
+"""Hypothesis strategies for blocks with at most one fault, for differential tests.
 
-A block is made from its parent's bytes alone, so whether the parent is valid makes no difference here.
+A block is built from its parent's bytes only, so the parent may be invalid.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ FUNDS = 1000
 HARDER_BITS = 0x201FFFFF
 
 Fault = Callable[["Grown", "World", list[bytes]], dict[str, Any]]
-"""(parent, world, transfers) -> arguments of `forge` that make the fault."""
+"""Takes the parent, the world and the transfers, and returns the arguments of `forge` that cause the fault."""
 
 
 class World:
-    """A network, to forge on and as specified, and the initial time of the clock."""
+    """A network, the reference's reading of its spec, and the initial time of the clock."""
 
     def __init__(self, network: Network, clock: int) -> None:
         self.network = network
@@ -38,10 +38,12 @@ class World:
 
 
 class Grown:
-    """A forged block on its branch.
+    """A forged block and the state of its branch.
 
-    headers: the branch's, this block's the last. sequences: how many transfers each signer has on the branch. raw: the
-    bytes to submit, which may be another body than the block's. about: for who reads a failure.
+    headers: the headers of the branch, ending with this block's.
+    sequences: the number of transfers of each signer on the branch.
+    raw: the bytes to submit, which may have another body than the block.
+    about: a description for failure messages.
     """
 
     def __init__(
@@ -63,7 +65,7 @@ def root(network: Network) -> Grown:
 
 
 def _transfers_of(draw: st.DrawFn, network: Network, sequences: dict[bytes, int]) -> list[bytes]:
-    """Signed transfers in their sequence; whether they are covered is left to chance."""
+    """Draw signed transfers with correct sequences. Their senders may lack the funds."""
     raws = []
     for _ in range(draw(st.integers(0, 2))):
         sender, recipient = draw(st.sampled_from(PEOPLE[:2])), draw(st.sampled_from(PEOPLE))
@@ -79,7 +81,7 @@ def _pay(network: Network, sequence: int, amount: int, fee: int = 0, memo: bytes
 
 
 def _with_transfer(make: Callable[[Network, int], bytes]) -> Fault:
-    """A fault of one more transfer, whose sender's next sequence `make` is told."""
+    """Returns a fault that appends one transfer. `make` builds it from the network and the sender's next sequence."""
 
     def fault(parent: Grown, world: World, transfers: list[bytes]) -> dict[str, Any]:
         key = PEOPLE[0].key
@@ -137,7 +139,7 @@ FAULTS: dict[str, Fault] = {
     "a sequence again": _with_transfer(lambda network, sequence: _pay(network, max(0, sequence - 1), 1)),
     "bad-tx-balance": _with_transfer(lambda network, sequence: _pay(network, sequence, 2**63)),
 }
-"""The rule that each breaks, or its description."""
+"""The faults, by the code of the rule that they break or by a description."""
 
 BODIES: dict[str, Callable[[Forged], bytes]] = {
     "its own": lambda block: block.raw,
@@ -147,7 +149,7 @@ BODIES: dict[str, Callable[[Forged], bytes]] = {
     "mutated": lambda block: block.with_body([*block.transactions, block.transactions[-1]]),
     "empty": lambda block: block.with_body([]),
 }
-"""The bytes that are sent as the block."""
+"""The ways to encode a block for submission."""
 
 
 def _other_bits(due: int) -> int:
@@ -156,7 +158,10 @@ def _other_bits(due: int) -> int:
 
 @st.composite
 def grown(draw: st.DrawFn, world: World, parents: Sequence[Grown], number: int) -> Grown:
-    """A block on one of the last blocks, most often on the very last: mostly valid, and mostly sent as it is."""
+    """Draw a block on one of the last `parents`.
+
+    Most blocks extend the very last one, are valid, and are sent intact.
+    """
     parent = draw(st.sampled_from([*parents[-4:], parents[-1], parents[-1]]))
     fault = draw(st.sampled_from(["none"] * 3 * len(FAULTS) + sorted(FAULTS)))
     sequences = dict(parent.sequences)

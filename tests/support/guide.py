@@ -1,15 +1,16 @@
-"""Guides as tests: the shell blocks of a page are typed from top to bottom, as by a reader who knows only the page.
+"""Runs a guide as a test, by typing its shell blocks from top to bottom like a reader who knows only that page.
 
-The reader sits in a clone whose environment is installed and not active, with an empty home and no variable of ours.
-All blocks go into one terminal, whose standard input is empty, and the first command that fails ends the test. A block
-fenced as `sh background` is typed into a terminal of its own: its last command is a node, which keeps running, and the
-page goes on when it is ready. Blocks fenced as `sh by-hand` need what no test has, and those under a comment
-`<!-- ... command -->` are run by others; test_guides.py names every command of them.
+The commands run in a clone whose virtual environment is installed but not active, with an empty home directory and no
+`PYCHAIN_` variables. All blocks share one shell with empty standard input, and the first failed command ends the test.
 
-A `text` block after a typed block must match what that block printed, on standard output and standard error together.
-output.py has the rules of the comparison.
+A block fenced as `sh background` gets its own shell. Its last command is a node, and the page continues when that node
+is ready. Blocks fenced as `sh by-hand` cannot run in a test, and other tests run the blocks under a comment `<!-- ...
+command -->`. test_guides.py lists all commands of these two kinds.
 
-Nodes listen on free ports here. Where a page names the ports of the network `dev`, the first node's are meant.
+A `text` block after a typed block must match that block's standard output and standard error, by the rules in
+output.py.
+
+Nodes listen on free ports. Where a page names the ports of the network `dev`, the first node's ports are substituted.
 """
 
 from __future__ import annotations
@@ -32,14 +33,14 @@ from tests.support.output import read_blocks
 from tests.support.waiting import wait_until
 
 PATIENCE_S = 500.0
-"""Generous: a page is dozens of processes, and test machines are busy."""
+"""This is generous, because a page starts dozens of processes and the machine may be busy."""
 _BY_HAND = re.compile(r"^(?:```sh by-hand|<!-- \w+ command -->\n```sh)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _FREE_PORTS = "--p2p-port 0 --api-port 0"
 _SHOWN_PEER, _SHOWN_API = "127.0.0.1:33700", "http://127.0.0.1:33701"
 
 
 def commands_by_hand(page: Path) -> list[str]:
-    """The commands of a page that this does not run."""
+    """Returns the commands of a page that `Guide` does not run."""
     return [
         line
         for block in _BY_HAND.findall(page.read_text("utf-8"))
@@ -49,12 +50,12 @@ def commands_by_hand(page: Path) -> list[str]:
 
 
 def blocks_by_hand(page: Path) -> int:
-    """How many blocks those are."""
+    """Returns the number of a page's blocks that `Guide` does not run."""
     return len(_BY_HAND.findall(page.read_text("utf-8")))
 
 
 def shell_blocks(page: Path) -> int:
-    """How many blocks of shell commands a page shows, of every kind."""
+    """Returns the number of a page's shell blocks of all kinds."""
     return len(re.findall(r"^```(?:sh|bash|console|shell)\b", page.read_text("utf-8"), re.MULTILINE))
 
 
@@ -78,7 +79,7 @@ class Guide:
 
     @property
     def blocks(self) -> int:
-        """How many blocks `type` types."""
+        """The number of blocks that `type` runs."""
         return len(self._blocks)
 
     def type(self) -> str:
@@ -120,8 +121,10 @@ class Guide:
         return done.stdout
 
     def install(self) -> None:
-        """Make what `pip install` leaves in a clone: the command, and a script that puts it on the path. No thread may
-        start a process meanwhile: a file that is open for writing cannot be run."""
+        """Create what `pip install` leaves in a clone: the command, and the script that activates the environment.
+
+        No other thread may start a process meanwhile, because a file that is open for writing cannot be executed.
+        """
         commands = self._clone / ".venv" / "bin"
         commands.mkdir(parents=True)
         (self._clone / "home").mkdir()
@@ -132,7 +135,7 @@ class Guide:
         (commands / "activate").write_text(f"export PATH={shlex.quote(str(commands))}:$PATH\n")
 
     def _start(self, text: str) -> subprocess.Popen[bytes]:
-        """A node, once it is ready."""
+        """Run a background block, and return its process when the node is ready."""
         earlier = set(self._clone.rglob("ready.json"))
         node = subprocess.Popen(
             ["bash", "-c", f"{self._here(text).rstrip()} {_FREE_PORTS}"],
@@ -154,7 +157,7 @@ class Guide:
         return node
 
     def _here(self, text: str) -> str:
-        """A page's commands with the ports of its first node."""
+        """Returns `text` with the ports of the page replaced by those of the first node."""
         for shown, actual in self._ports.items():
             text = text.replace(shown, actual)
         return text

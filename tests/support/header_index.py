@@ -1,4 +1,4 @@
-"""A store's header index, header by header."""
+"""Converts between the packed header index of a store and lists of headers."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from pychain.ledger.store import IndexRecord, IndexSlice, Status, Store
 
 
 def known(store: Store) -> list[tuple[Header, Status]]:
-    """Every header with its status, in the order in which the store gives them."""
+    """Returns every header of a store with its status, in the store's order."""
     return [pair for part in store.index() for pair in unpacked(part)]
 
 
 def unpacked(part: IndexSlice) -> list[tuple[Header, Status]]:
-    """A slice's headers, hashed afresh."""
+    """Returns the headers and statuses of a slice, after checking its hashes."""
     count = len(part.statuses)
     assert len(part.raw) == HEADER_BYTES * count
     headers = [decode_header(part.raw[HEADER_BYTES * at : HEADER_BYTES * (at + 1)]) for at in range(count)]
@@ -23,7 +23,7 @@ def unpacked(part: IndexSlice) -> list[tuple[Header, Status]]:
 
 
 def packed(records: Iterable[IndexRecord]) -> IndexSlice:
-    """Records as a store gives them: by height and hash."""
+    """Returns the records as a store would return them, sorted by height and hash."""
     ordered = sorted(records)
     return IndexSlice(
         b"".join([record.raw for record in ordered]),

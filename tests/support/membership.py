@@ -1,4 +1,4 @@
-"""The bytes of closed networks, written from docs/wire.md with another Ed25519 library and none of our code."""
+"""Encodes the certificates and manifests of closed networks from docs/wire.md, independently of pychain's code."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class Card(NamedTuple):
         return f"pychain:{self.name}@{address}/{code}"
 
     def member(self, identity_key: bytes, serial: int = 0) -> list[object]:
-        """The value `member` of hello."""
+        """Returns the value `member` of `hello`."""
         seed = member_seed(self.secret)
         proof = sign(seed, b"pychain/membership/v1" + self.genesis + identity_key)
         return [self.name, public(seed), self.certificate, proof, serial]
@@ -58,7 +58,7 @@ class Card(NamedTuple):
 def manifest(
     network_seed: bytes, genesis: bytes, serial: int, spec: str, revoked: Sequence[str] = (), *further: object
 ) -> tuple[bytes, bytes]:
-    """The body and the signature of a manifest."""
+    """Returns the body and the signature of a manifest."""
     body = msgspec.msgpack.encode([serial, spec, revoked, *further])
     return body, sign(network_seed, b"pychain/manifest/v1" + genesis + body)
 

@@ -1,4 +1,4 @@
-"""How much a call allocates at its peak: what decoders promise to keep in proportion to their input."""
+"""Measures the peak memory of a call, to check that decoders use memory in proportion to their input."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 
 def peak_of(call: Callable[[], object]) -> int:
-    """Bytes that Python allocated at most while `call` ran, above what it had before."""
+    """Returns the peak number of bytes that Python allocated during `call`, above the level before it."""
     tracemalloc.start()
     try:
         before = tracemalloc.get_traced_memory()[0]

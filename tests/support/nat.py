@@ -1,7 +1,7 @@
-"""A small Internet in network namespaces: public hosts, and others behind routers that translate addresses.
+"""A small Internet in network namespaces, with public hosts and hosts behind NAT routers.
 
-The routers are the kernel's own (nftables): those at home let in only what answers a packet from inside, and drop the
-rest without a word. Nothing leads out of the namespaces, so whatever a host sends there stays there.
+The routers use the kernel's nftables. A home router admits only replies to outgoing packets, and drops the rest
+silently. No route leads out of the namespaces.
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ table ip gone {
     chain out { type filter hook postrouting priority srcnat + 10; ip saddr OLD drop; }
 }
 """
-"""What the kernel translates for a connection stays as it was when that began."""
+"""Drops the packets of an old address, because the kernel keeps the translations of existing connections."""
 _NUMBERS = count()
-"""Several Internets may stand at once."""
+"""Numbers the Internets of this process, because several may exist at once."""
 
 
 class Router(Enum):
-    """Kinds of routers, as nftables' chains. INNER is the host behind it."""
+    """The kinds of routers, as nftables chains. INNER stands for the address of the host behind the router."""
 
     HOME = """
         chain out { type nat hook postrouting priority srcnat; oifname "wan" masquerade; }
@@ -44,18 +44,18 @@ class Router(Enum):
     SYMMETRIC = """
         chain out { type nat hook postrouting priority srcnat; oifname "wan" masquerade fully-random; }
         chain in { type filter hook input priority filter; iifname "wan" drop; }"""
-    """Each connection has another port outside."""
+    """A symmetric NAT, which gives each connection another external port."""
     CLOUD = """
         chain out { type nat hook postrouting priority srcnat; oifname "wan" masquerade; }
         chain in { type nat hook prerouting priority dstnat; iifname "wan" dnat to INNER; }"""
-    """1:1: what comes to the outer address goes to the host, which does not know that address."""
+    """A 1:1 NAT, which forwards all traffic for the external address to a host that does not know this address."""
 
 
 class NatHost:
-    """A host in a namespace of its own. `address`: its own; `outer`: the one that others see."""
+    """A host in its own namespace. `address` is its own address, and `outer` is the address that others see."""
 
     def __init__(self, name: str, address: str, outer: str, link: tuple[str, str], router: str = "") -> None:
-        """`link`: the namespace and the device at the other end of its line. `router`: the namespace of its router."""
+        """`link` is the namespace and device at the other end of its link. `router` is the namespace of its router."""
         self.name = name
         self.address = address
         self.outer = outer
@@ -65,7 +65,7 @@ class NatHost:
 
     @property
     def inside(self) -> list[str]:
-        """The beginning of a command that runs there."""
+        """The start of a command that runs on this host."""
         return ["ip", "netns", "exec", self.name]
 
     @cached_property
@@ -73,17 +73,17 @@ class NatHost:
         return ThreadPoolExecutor(1, initializer=_enter, initargs=(self.name,))
 
     def call(self, function: Callable[..., T], *arguments: object) -> T:
-        """Call a function in a thread of this process that is there: its sockets are, too."""
+        """Call a function in a thread that has entered the host's namespace, so that its sockets belong to the host."""
         return self._thread.submit(function, *arguments).result()
 
     def close(self) -> None:
         if "_thread" in self.__dict__:
             self._thread.shutdown()
 
-    # --- what happens to lines
+    # --- link failures
 
     def cut(self) -> None:
-        """All packets are lost from now on, and nobody is told."""
+        """Drop all packets of this host silently, until `restore`."""
         namespace, device = self._link
         _run("ip", "-n", namespace, "link", "set", device, "nomaster")
 
@@ -92,7 +92,7 @@ class NatHost:
         _run("ip", "-n", namespace, "link", "set", device, "master", "bridge")
 
     def move(self, outer: str) -> None:
-        """The router gets another address, as each night at some providers. The old one is dead."""
+        """Give the router another external address, as some providers do every night. The old address stops working."""
         _run("ip", "netns", "exec", self.router, "nft", "-f", "-", text=_GONE.replace("OLD", self.outer))
         _run("ip", "-n", self.router, "address", "delete", f"{self.outer}/8", "dev", "wan")
         _address(self.router, "wan", outer, 8)
@@ -100,8 +100,10 @@ class NatHost:
 
 
 class Internet:
-    """Its hosts lie in network groups of their own. Those with an IPv4 address look public, since libp2p programs take
-    no notice of others."""
+    """Creates hosts, each in its own network group.
+
+    IPv4 addresses look public, because libp2p programs ignore others.
+    """
 
     def __init__(self, stack: ExitStack) -> None:
         self._stack = stack
@@ -112,10 +114,10 @@ class Internet:
         _run("ip", "-n", self._hub, "link", "set", "bridge", "up")
 
     def public(self, *, ipv4: bool = True) -> NatHost:
-        """A host without a router, with an IPv6 address too, or with that alone."""
+        """Returns a new host without a router. It has an IPv6 address, and an IPv4 address if `ipv4` is set."""
         number = next(self._hosts)
         name = self._add(f"public{number}")
-        device = self._line(number, name, "eth0")
+        device = self._add_link(number, name, "eth0")
         address = ipv6 = f"2001:db8:{number}::1"
         _address(name, "eth0", ipv6, 32)
         if ipv4:
@@ -128,10 +130,10 @@ class Internet:
         return place
 
     def behind(self, kind: Router = Router.HOME) -> NatHost:
-        """A host behind a router."""
+        """Returns a new host behind its own router."""
         number = next(self._hosts)
         router, name = self._add(f"router{number}"), self._add(f"home{number}")
-        device = self._line(number, router, "wan")
+        device = self._add_link(number, router, "wan")
         _run("ip", "-n", router, "link", "add", "lan", "type", "veth", "peer", "name", "eth0", "netns", name)
         outer, inner, gateway = f"5.{9 + number}.0.1", f"10.0.{number}.2", f"10.0.{number}.1"
         _address(router, "wan", outer, 8)
@@ -148,8 +150,8 @@ class Internet:
         self._stack.callback(place.close)
         return place
 
-    def _line(self, number: int, namespace: str, device: str) -> str:
-        """A line from the hub to a device; returns its end at the hub."""
+    def _add_link(self, number: int, namespace: str, device: str) -> str:
+        """Link a device to the hub. Returns the name of the link's device at the hub."""
         end = f"to{number}"
         _run("ip", "-n", self._hub, "link", "add", end, "type", "veth", "peer", "name", device, "netns", namespace)
         _run("ip", "-n", self._hub, "link", "set", end, "master", "bridge", "up")
@@ -165,7 +167,7 @@ class Internet:
 
 @contextmanager
 def internet() -> Iterator[Internet]:
-    """An Internet without hosts. The test is skipped where nobody may make one."""
+    """Yields an Internet without hosts. Skips the test unless it runs as root."""
     if os.geteuid() != 0:
         pytest.skip("routers between networks were not tested: only root can make them")
     with ExitStack() as stack:
@@ -173,7 +175,7 @@ def internet() -> Iterator[Internet]:
 
 
 def _address(namespace: str, device: str, address: str, prefix: int) -> None:
-    options = ["nodad"] if ":" in address else []  # else it is of no use for the first second
+    options = ["nodad"] if ":" in address else []  # otherwise the address is unusable for the first second
     _run("ip", "-n", namespace, "address", "add", f"{address}/{prefix}", "dev", device, *options)
     _run("ip", "-n", namespace, "link", "set", device, "up")
 

@@ -1,4 +1,4 @@
-"""Nodes at the places of a small Internet (`nat`), and what they say of themselves and their peers."""
+"""Nodes that run on the hosts of `nat.py`."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from tests.support.waiting import TIMEOUT_S, wait_until
 
 
 class NatNode:
-    """A node at a place."""
+    """A node in the network namespace of a `NatHost`."""
 
     def __init__(self, place: NatHost, directory: Path, prelude: str = "", **flags: Any) -> None:
-        """`prelude`, `flags`: as those of `Daemon`."""
+        """`prelude` and `flags` are passed to `Daemon`."""
         self.place = place
         flags = {"network": "dev", "listen": ["0.0.0.0", "::"], "p2p_port": PORT} | flags
         self.daemon = Daemon(directory / place.name, prelude, place.inside, **flags)
@@ -36,7 +36,7 @@ class NatNode:
 
     @property
     def multiaddr(self) -> str:
-        """Where others reach it, with its peer id."""
+        """The node's external address, with its peer id."""
         return f"/ip4/{self.place.outer}/tcp/{PORT}/p2p/{self.rpc('getnetworkinfo')['node_id']}"
 
     @property
@@ -46,7 +46,7 @@ class NatNode:
 
     @property
     def advertised(self) -> set[str]:
-        """Where it says that it is reached."""
+        """The addresses that the node advertises."""
         return {each["address"] for each in self.rpc("getnetworkinfo")["localaddresses"]}
 
     @property
@@ -60,7 +60,7 @@ class NatNode:
 
 
 def start_nodes(stack: ExitStack, *nodes: NatNode) -> tuple[NatNode, ...]:
-    """The nodes, once they are ready; they end with the stack."""
+    """Wait until the nodes are ready, and return them. They are killed when `stack` closes."""
     for node in nodes:
         stack.enter_context(node.daemon)
     for node in nodes:

@@ -16,11 +16,11 @@ from pychain.sim.world import World
 from pychain.testing.chainspec.keys import dev_signer
 
 HASH_RATE = 25
-"""Hashes a second of virtual time and host; with the bits below, five hosts find a block in about two seconds."""
+"""The hashes per virtual second of each host. With the bits below, five hosts find a block in about two seconds."""
 
 
 def quick_spec(**changes: object) -> ChainSpec:
-    """The dev network with a difficulty that retargets, so that work differs between branches."""
+    """Returns the dev network with retargeting, so that the work of branches differs."""
     settings: dict[str, object] = {
         "retarget": "asert",
         "half_life_s": 600,
@@ -33,7 +33,7 @@ def quick_spec(**changes: object) -> ChainSpec:
 
 
 def line_world(seed: int, count: int, spec: ChainSpec | None = None) -> tuple[World, list[Host]]:
-    """Hosts in a line, each knowing its neighbours alone, all mining to keys of their own."""
+    """Returns a world and its hosts in a line. Each host knows only its neighbours, and mines to its own key."""
     world = World(Rulebook(spec or quick_spec()), seed)
     names = [f"n{i}" for i in range(count)]
     hosts = [
@@ -44,7 +44,7 @@ def line_world(seed: int, count: int, spec: ChainSpec | None = None) -> tuple[Wo
 
 
 class Payer:
-    """Sends small payments of one funded key through one host, a sequence after the other."""
+    """Sends small payments from one funded key through one host, with consecutive sequences."""
 
     def __init__(self, world: World, host: Host, index: int) -> None:
         self._world = world
@@ -68,7 +68,7 @@ class Payer:
             self._host.ask(SubmitTransfer(raw))
 
     def pay_every(self, period_s: float, until_s: float) -> None:
-        """Plan payments at regular times."""
+        """Schedule a payment every `period_s` until `until_s`."""
         at = period_s
         while at < until_s:
             self._world.heap.after(int(at * 1e9), self.pay)
@@ -76,8 +76,11 @@ class Payer:
 
 
 def end_mining(world: World, hosts: list[Host]) -> None:
-    """The network comes to rest on one tip: all but the first miner stop, it stops after one more block. Two chains of
-    equal work would otherwise stand side by side for ever, each first seen by some."""
+    """Stop mining so that all hosts agree on one tip.
+
+    The first miner stops one block after the others. Otherwise two chains with equal work could persist, because each
+    node keeps the one that it saw first.
+    """
     last, *others = [host for host in hosts if host.hash_rate]
     for host in others:
         host.ask(SetMining(None))
@@ -93,11 +96,10 @@ def host_height(host: Host) -> int:
 
 
 def audit(host: Host) -> None:
-    """The books of a host are in order."""
+    """Assert that a host's accounts are consistent, as in `audit_books`."""
     audit_books(host.node.queries, host.store)
 
 
 def audit_books(queries: Queries, store: MemoryStore) -> None:
-    """All balances and what is immature add up to what was issued, exactly, and a replay of the chain from genesis
-    gives the same accounts."""
+    """Assert that balances and immature rewards add up to the supply, and that a replay gives the same accounts."""
     assert list(audit_accounts(queries, store)) == []

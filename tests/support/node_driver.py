@@ -1,4 +1,4 @@
-"""A lone real node whose effects are carried out at once: the smallest runtime, and a `ChainDriver` over it."""
+"""The smallest runtime, which executes one node's effects immediately, and a `ChainDriver` that uses it."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ NS = 1_000_000_000
 
 
 class LoneNode:
-    """A node on a memory store. Jobs are done inline; other effects are kept in `effects`."""
+    """A node on a memory store. Jobs are executed inline, and other effects are appended to `effects`."""
 
     def __init__(
         self, rulebook: Rulebook, wall_s: int, store: MemoryStore | None = None, config: NodeConfig | None = None
@@ -81,13 +81,13 @@ class LoneNode:
                 self._carry(effect)
 
     def ask(self, request: Request) -> Answer:
-        """The answer to a request; AssertionError if there is none."""
+        """Returns the node's answer to a request. Raises KeyError if the node does not answer at once."""
         self._requests += 1
         self.feed(Asked(self._requests, request))
         return self.answers.pop(self._requests)
 
     def move_clock(self, wall_s: int) -> None:
-        """Both clocks move: the wall clock to `wall_s`, the monotonic one by at least as much."""
+        """Set the wall clock to `wall_s`, and advance the monotonic clock by at least as much."""
         self.mono_ns += max(1, wall_s - self.wall_s) * NS
         self.wall_s = wall_s
         self.feed(Tick())
@@ -122,7 +122,7 @@ class LoneNode:
 
 
 class NodeDriver:
-    """The executable chain specification's view of a `LoneNode`."""
+    """A `ChainDriver` that lets the conformance suite test a `LoneNode`."""
 
     def __init__(self, spec_toml: str, wall_s: int) -> None:
         self._lone = LoneNode(Rulebook(parse_spec(spec_toml)), wall_s)
@@ -140,7 +140,7 @@ class NodeDriver:
         if answer in (
             "duplicate",
             "duplicate-inconclusive",
-        ):  # known by its hash; what these bytes are is another matter
+        ):  # the node knows the hash, but these bytes may still be invalid
             (result,) = verify_blocks(self._lone.rulebook.spec, [raw])
             return rejected(result.rule.code) if isinstance(result, RuleError) else ACCEPTED
         if answer in (None, "inconclusive"):
@@ -163,7 +163,7 @@ class NodeDriver:
         return account.balance, account.sequence
 
     def accounts(self) -> dict[bytes, tuple[int, int]]:
-        """All accounts that are not absent, as `account` tells each."""
+        """Returns the balance and sequence of every account that is not absent."""
         return {key: self.account(key) for key in self._lone.store._visible_rows.accounts}
 
     def set_clock(self, wall_s: int) -> None:

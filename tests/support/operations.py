@@ -1,4 +1,4 @@
-"""How much work a call does, counted and not timed: every call that it makes in turn, of Python and of C functions."""
+"""Measures the work of a call by counting the Python and C functions that it calls, which does not depend on load."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from types import FrameType
 
 
 def operations_of(call: Callable[[], object]) -> int:
-    """Calls made while `call` runs."""
+    """Returns the number of function calls during `call`."""
     count = 0
 
     def observe(frame: FrameType, event: str, arg: object) -> None:

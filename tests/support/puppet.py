@@ -1,7 +1,7 @@
-"""A node on a stage with scripted peers (`pychain.testing.puppet`), which send any bytes.
+"""Connects one node to scripted peers (`pychain.testing.puppet`), which can send any bytes.
 
-The stage carries the bytes between them, keeps virtual time, and can hold back results for the node: verified blocks,
-finished commits, bodies from the disk.
+A `Stage` delivers the bytes and keeps virtual time. It can also delay the node's jobs, such as verifying blocks,
+committing, and reading bodies from the disk.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ MOST_WORK = 2**256 - 1
 
 
 def grow(network: Network, parent: Forged, count: int, name: str = "main") -> list[Forged]:
-    """A chain of `count` empty blocks; the name makes the branch unique."""
+    """Returns a chain of `count` empty blocks on `parent`. Each `name` gives another branch."""
     blocks: list[Forged] = []
     for number in range(count):
         blocks.append(forge(network, f"{name} {number}", blocks[-1] if blocks else parent))
@@ -61,7 +61,7 @@ class Puppet(plain.Puppet):
         self.address = address
         self.inbound = inbound
         self.reads = True
-        """Whether it takes the node's bytes off the wire; what it does not take stays in `unread`."""
+        """Whether the peer reads what the node sends. Otherwise the bytes are counted in `unread`."""
         self.unread = 0
 
     def send(self, data: bytes) -> None:
@@ -73,12 +73,12 @@ class Puppet(plain.Puppet):
         self.stage.closed(self, "reset by peer")
 
     def read(self) -> None:
-        """Take what waits off the wire, and go on reading."""
+        """Read all unread bytes, and keep reading from now on."""
         self.reads = True
         self.drain(self.unread)
 
     def drain(self, count: int) -> None:
-        """Take so many bytes off the wire."""
+        """Read `count` of the unread bytes."""
         self.unread -= count
         if count and self.closed is None:
             self.stage.deliver(BytesDrained(self.peer, count))
@@ -92,14 +92,14 @@ class Puppet(plain.Puppet):
 
 
 class ChainPuppet(plain.ChainPuppet, Puppet):
-    """One that serves a chain."""
+    """A scripted peer on a stage that serves a chain."""
 
 
 class Stage(LoneNode):
-    """A lone node with puppets around it.
+    """One node and its scripted peers.
 
-    held_back: kinds of effects that are not carried out but kept in `held`, until `release`. asked: ids of the requests
-    that were put by `ask_later`.
+    held_back: the types of effects that are kept in `held` until `release`, instead of being executed.
+    asked: the ids of the requests that `ask_later` has made.
     """
 
     def __init__(
@@ -111,7 +111,7 @@ class Stage(LoneNode):
         config: Callable[[Rulebook], NodeConfig] = NodeConfig,
         held_back: tuple[type[Effect], ...] = (),
     ) -> None:
-        """The clock stands a million seconds after the network's genesis unless `wall_s` says otherwise."""
+        """The clock starts at `wall_s`, or by default a million seconds after the genesis block."""
         self.network = network
         self.frame_limit = max(network.max_block_bytes, 262_144) + 65_536
         self.puppets: dict[int, Puppet] = {}
@@ -131,13 +131,13 @@ class Stage(LoneNode):
     # --- peers
 
     def puppet(self, host: str | None = None, *, inbound: bool = True, ready: bool = True) -> Puppet:
-        """A new connection with a scripted peer; `ready`: the handshake is complete."""
+        """Connect a scripted peer. With `ready`, it completes the handshake."""
         return self.connect(Puppet, host, inbound=inbound, ready=ready)
 
     def chain_puppet(
         self, blocks: Sequence[Forged] = (), host: str | None = None, *, inbound: bool = True, ready: bool = True
     ) -> ChainPuppet:
-        """A new connection with a peer that serves this chain."""
+        """Connect a peer that serves `blocks`."""
         puppet = self.connect(ChainPuppet, host, inbound=inbound, ready=False)
         puppet.follow(blocks)
         if ready:
@@ -145,7 +145,7 @@ class Stage(LoneNode):
         return puppet
 
     def connect(self, kind: type[_P], host: str | None = None, *, inbound: bool = True, ready: bool = True) -> _P:
-        """A new connection with a peer of some kind."""
+        """Connect a peer of the class `kind`."""
         peer = next(self._ids)
         address = NetAddress(host or f"203.0.{peer // 256}.{peer % 256}", 40000 + peer % 20000 if inbound else 30700)
         puppet = kind(self, peer, address, inbound)
@@ -156,7 +156,7 @@ class Stage(LoneNode):
         return puppet
 
     def closed(self, puppet: Puppet, reason: str) -> None:
-        """A connection is gone."""
+        """Report to the node that a puppet's connection has closed."""
         if puppet.closed is None:
             puppet.closed = reason
             self.deliver(PeerClosed(puppet.peer, reason))
@@ -164,7 +164,7 @@ class Stage(LoneNode):
     # --- the loop
 
     def deliver(self, incoming: Input) -> None:
-        """An input for the node: at once, or after what it is just doing."""
+        """Give the node an input. If it is handling another input, the new one is queued."""
         self._inbox.append(incoming)
         if not self._running:
             self.run()
@@ -181,7 +181,7 @@ class Stage(LoneNode):
 
     @contextmanager
     def together(self) -> Iterator[None]:
-        """What puppets say in this context arrives at the same time."""
+        """Queue what puppets send inside the `with` block, so that it all arrives at the same time."""
         self._running = True
         yield
         self.run()
@@ -194,7 +194,7 @@ class Stage(LoneNode):
         return self._requests
 
     def watch(self, after_each: Callable[[], None]) -> None:
-        """Look at the node after each input that it handled from now on."""
+        """Call `after_each` after every input that the node handles from now on."""
         handle = self.node.handle
 
         def watched(incoming: Input, now: Now) -> list[Effect]:
@@ -205,7 +205,7 @@ class Stage(LoneNode):
         self.node.handle = watched  # type: ignore[method-assign]
 
     def wait(self, seconds: float) -> None:
-        """Let time pass, from deadline to deadline."""
+        """Advance virtual time, and tick the node at each of its deadlines."""
         until = self.mono_ns + round(seconds * NS)
         while (deadline := self.node.deadline()) is not None and deadline <= until:
             self._set_clock(max(deadline, self.mono_ns))
@@ -218,7 +218,7 @@ class Stage(LoneNode):
         self.mono_ns = mono_ns
 
     def release(self, *kinds: type[Effect], newest_first: bool = False) -> None:
-        """Carry out what was held back of these kinds (of all, for none), and hold them back no more."""
+        """Execute the held effects of these types, by default of all types, and stop holding such effects."""
         kinds = kinds or self.held_back
         self.held_back = tuple(kind for kind in self.held_back if kind not in kinds)
         ready = [effect for effect in self.held if isinstance(effect, kinds)]
@@ -228,7 +228,7 @@ class Stage(LoneNode):
         self.run()
 
     def step(self) -> None:
-        """Carry out the oldest effect that was held back; those that follow from it are held back again."""
+        """Execute the oldest held effect. The effects that follow from it are held again."""
         oldest = self.held.pop(0)
         super()._carry(oldest)
         self.run()

@@ -1,4 +1,4 @@
-"""Passwords open wallets in milliseconds in tests: a key derived at the usual cost takes a second of CPU time."""
+"""Lowers the cost of key derivation in tests, from a second of CPU time per wallet to milliseconds."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from nacl.pwhash import argon2id
 
 
 def lower_costs() -> None:
-    """Before the package reads what libsodium recommends."""
+    """Lower libsodium's recommended costs. This must happen before the keystore is imported and reads them."""
     assert "pychain.wallet.keystore" not in sys.modules, "the package has read the costs already"
     argon2id.MEMLIMIT_INTERACTIVE = argon2id.MEMLIMIT_MIN
     argon2id.MEMLIMIT_MODERATE = 2 * argon2id.MEMLIMIT_MIN

@@ -1,4 +1,4 @@
-"""Which rule a check breaks, as a value."""
+"""Turns a RuleError into a value that tests can compare."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pychain.consensus.rules import Rule, RuleError
 
 
 def broken_rule(check: Callable[[], object]) -> Rule | None:
-    """The rule of the RuleError that `check` raises; None where it raises nothing. Any other error passes through."""
+    """Returns the rule of the RuleError that `check` raises, or None if it raises nothing."""
     try:
         check()
     except RuleError as error:

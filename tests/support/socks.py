@@ -1,5 +1,7 @@
-"""A strict SOCKS5 server from the protocol's own text (RFC 1928, RFC 1929): it records what it was asked for, and knows
-its names from a table alone."""
+"""A strict SOCKS5 server, written from RFC 1928 and RFC 1929.
+
+It records requests, and resolves names only from a table.
+"""
 
 from __future__ import annotations
 
@@ -19,17 +21,21 @@ _HOST_UNREACHABLE: Final = 4
 
 @dataclass
 class SocksServer:
-    """Listens on a free port of loopback while it is entered. `places`: host and port asked for -> where that is.
-    `login`: user and password that it demands. `isolates`: it takes any login that is offered, as Tor does."""
+    """Listens on a free loopback port inside a `with` block.
+
+    places: maps each requested host and port to the address to connect to.
+    login: the user and password that it requires.
+    isolates: whether it accepts any login, as Tor does.
+    """
 
     places: Mapping[tuple[str, int], tuple[str, int]]
     login: tuple[str, str] | None = None
     isolates: bool = False
     logins: list[tuple[str, str]] = field(default_factory=list)
     asked: list[tuple[str, int]] = field(default_factory=list)
-    """Names and addresses as they came; an address is in brackets."""
+    """The requested names and addresses, in order. An address is in brackets."""
     faults: list[str] = field(default_factory=list)
-    """Clients' offences against the protocol, and wrong logins."""
+    """The protocol violations and wrong logins of clients."""
 
     def __enter__(self) -> SocksServer:
         self._listener = socket.create_server(("127.0.0.1", 0))

@@ -77,7 +77,7 @@ transactions = transfers | coinbases
 
 @st.composite
 def mutants(draw: st.DrawFn, originals: st.SearchStrategy[bytes]) -> bytes:
-    """Bytes that were once well-formed: some altered, cut out, doubled, put in, or the end lost."""
+    """Draw well-formed bytes and damage them, by changing, removing, repeating or inserting bytes, or by truncating."""
     data = bytearray(draw(originals))
     for _ in range(draw(st.integers(1, 4))):
         at = draw(st.integers(0, len(data)))

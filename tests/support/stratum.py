@@ -20,7 +20,7 @@ DIFFICULTY_1 = 0xFFFF << 208
 
 
 class StratumError(Exception):
-    """An answer with an error."""
+    """The server answered with an error."""
 
     def __init__(self, code: int, text: str) -> None:
         super().__init__(f"{code}: {text}")
@@ -74,7 +74,7 @@ class Work:
 
     @property
     def share_target(self) -> int:
-        """As minerd computes it, from 0xFFFF * 2^208."""
+        """The share target, computed from 0xFFFF * 2^208 as minerd does."""
         return min(int(DIFFICULTY_1 / self.difficulty), 2**256 - 1)
 
     def coinbase(self, extranonce1: bytes, extranonce2: bytes) -> bytes:
@@ -111,15 +111,15 @@ class MinerClient:
         self.mask = 0
         self.work: Work | None = None
         self.told: list[tuple[str, list[Any]]] = []
-        """Notifications, in order."""
+        """The notifications received, in order."""
 
     def request(self, method: str, *params: Any) -> tuple[int, bytes]:
-        """A call's id and line."""
+        """Returns the id of a new call, and the line to send."""
         call_id = next(self._ids)
         return call_id, json.dumps({"id": call_id, "method": method, "params": params}).encode() + b"\n"
 
     def take(self, line: bytes) -> dict[str, Any]:
-        """Take a line from the server: record a notification, and return the message."""
+        """Handle a line from the server: record it if it is a notification, and return the message."""
         message: dict[str, Any] = json.loads(line)
         if "method" in message:
             assert message["id"] is None
@@ -136,9 +136,10 @@ class MinerClient:
         self.extranonce1 = bytes.fromhex(extranonce1)
 
     def search(self, target: int | None = None, above: int = -1, rolled: int | None = None) -> Found:
-        """A hash for the current work that is at most `target` (by default the share's), and more than `above`.
+        """Search the current job for a hash that is above `above` and at most `target`, by default the share target.
 
-        `rolled`: version bits to mine with, inside the mask."""
+        rolled: the version bits to mine with, which must be inside the mask.
+        """
         work = self.work
         assert work is not None
         limit = work.share_target if target is None else target
@@ -154,7 +155,7 @@ class MinerClient:
 
 
 class Miner:
-    """A miner on a socket. As a context manager it hangs up at the end."""
+    """A miner on a socket. As a context manager, it disconnects at the end."""
 
     def __init__(self, host_port: str, user: str = "", password: str = "x") -> None:
         host, _, port = host_port.rpartition(":")
@@ -178,7 +179,7 @@ class Miner:
         self._socket.sendall(data)
 
     def read_line(self) -> bytes:
-        """The next line; ConnectionError if the server hung up."""
+        """Returns the next message. Raises ConnectionError if the server has disconnected."""
         while not self._lines:
             data = self._socket.recv(65536)
             if not data:
@@ -188,7 +189,7 @@ class Miner:
         return self._lines.popleft()
 
     def call(self, method: str, *params: Any) -> Any:
-        """The result of a call; StratumError if it is rejected."""
+        """Returns the result of a call. Raises StratumError if the server rejects it."""
         call_id, line = self.client.request(method, *params)
         self.send(line)
         return self.answer(call_id)
@@ -213,7 +214,7 @@ class Miner:
         return self
 
     def wait_work(self, after: Work | None = None) -> Work:
-        """The current job, once there is one that is not `after`."""
+        """Wait until there is a job other than `after`, and return it."""
         while self.client.work is None or self.client.work is after:
             self.client.take(self.read_line())
         return self.client.work
@@ -239,5 +240,5 @@ class Miner:
 
 
 def iter_bits(mask: int) -> Any:
-    """The single bits of a mask, highest first."""
+    """Yields each set bit of a mask, highest first."""
     return (1 << bit for bit in reversed(range(32)) if mask >> bit & 1)

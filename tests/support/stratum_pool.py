@@ -1,4 +1,4 @@
-"""A pool of plain Bitcoin jobs, from the public protocol alone: what `pychain miner` meets elsewhere."""
+"""A Stratum pool with plain Bitcoin jobs, written from the public protocol, for testing `pychain miner`."""
 
 from __future__ import annotations
 
@@ -15,10 +15,13 @@ BRANCH = [sha256d(bytes([number])) for number in range(3)]
 
 
 class Pool:
-    """Accepts miners on loopback, hands out jobs, and reckons each share by itself.
+    """Accepts miners on loopback, sends them jobs, and validates each share independently.
 
-    difficulty: of the shares; bits: of the chain; mask: version bits it lets miners roll, None where it knows no
-    `mining.configure` at all and hangs up on it; users: who may mine, None for anybody."""
+    difficulty: the share difficulty.
+    bits: the chain's target.
+    mask: the version bits that miners may roll. With None, the pool disconnects a miner that sends `mining.configure`.
+    users: the users that may mine, or None for all.
+    """
 
     def __init__(
         self,
@@ -36,7 +39,7 @@ class Pool:
         self.excuse: str | None = None
         """If set, the reason for which every share is refused."""
         self.shares: asyncio.Queue[tuple[bytes, int]] = asyncio.Queue()
-        """Hash and version of each good share."""
+        """The hash and version of each accepted share."""
         self.refused: list[str] = []
         self._jobs: dict[str, Work] = {}
         self._seen: set[bytes] = set()
@@ -56,13 +59,13 @@ class Pool:
         await self._server.wait_closed()
 
     def hang_up(self) -> None:
-        """On everybody."""
+        """Disconnect all miners."""
         for writer in self._writers:
             writer.close()
         self._writers.clear()
 
     def notify(self, prev_hash: bytes, clean: bool = True, writer: asyncio.StreamWriter | None = None) -> None:
-        """A new job for one, or for all."""
+        """Send a new job to one miner, or to all."""
         params = [
             f"{len(self._jobs) + 1:x}",
             b"".join(prev_hash[i : i + 4][::-1] for i in range(0, 32, 4)).hex(),
@@ -80,7 +83,7 @@ class Pool:
             self.say(each, {"id": None, "method": "mining.notify", "params": params})
 
     def tell(self, method: str, *params: Any) -> None:
-        """Notify everybody of something."""
+        """Send a notification to all miners."""
         for writer in self._writers:
             self.say(writer, {"id": None, "method": method, "params": params})
 

@@ -1,4 +1,4 @@
-"""The syntax of source files."""
+"""Parses source files for the tests that check the project's code."""
 
 from __future__ import annotations
 
@@ -11,5 +11,5 @@ OLDEST_PYTHON = (3, 11)
 
 @cache
 def tree_of(path: Path) -> ast.Module:
-    """A file's, parsed once for all tests."""
+    """Returns the syntax tree of a file, which is parsed once for all tests."""
     return ast.parse(path.read_text("utf-8"), feature_version=OLDEST_PYTHON)

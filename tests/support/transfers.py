@@ -1,4 +1,4 @@
-"""The package's checks of a single transfer."""
+"""Runs pychain's stateless checks on a single transfer."""
 
 from __future__ import annotations
 
@@ -11,8 +11,10 @@ from pychain.consensus.structure import parse_transfer, reject_if_inactive
 
 
 def check_transfer(spec: ChainSpec, raw: bytes, height: int = 1) -> None:
-    """Levels 1 and 2, the signatures under ZIP-215; RuleError where one of their rules is broken. height: of the next
-    block."""
+    """Check a transfer's structure, bounds and signatures (ZIP-215) for a block at `height`.
+
+    Raises RuleError if it breaks a rule.
+    """
     try:
         read: Transfer | RuleError = parse_transfer(raw)
     except RuleError as error:

@@ -9,14 +9,14 @@ from pychain.ledger.tree import BlockTree, Entry
 
 
 def add(tree: BlockTree, header: Header) -> Entry:
-    """Insert a header whose parent is known and which every header rule has passed."""
+    """Insert a header whose parent is in the tree, without validating it."""
     parent = tree.headers.find(header.prev_hash)
     assert parent is not None
     return tree.entry(tree.grow(header, parent), header)
 
 
 def entries(tree: BlockTree) -> Iterator[Entry]:
-    """Every entry, parents before children."""
+    """Returns every entry, with parents before their children."""
     return map(tree.entry, range(len(tree.headers)))
 
 

@@ -1,4 +1,4 @@
-"""Undo records, written by other code than the one that writes them in a node."""
+"""Encodes undo records independently of the node's code."""
 
 from __future__ import annotations
 
@@ -7,6 +7,6 @@ from pychain.consensus.state import Undo
 
 
 def encode_undo(undo: Undo) -> bytes:
-    """CompactSize count, then 32 key | u64 balance | u64 sequence each."""
+    """Returns a CompactSize count, followed by each account's 32-byte key, u64 balance and u64 sequence."""
     rows = [key + u64(account.balance) + u64(account.sequence) for key, account in undo]
     return compact_size(len(rows)) + b"".join(rows)

@@ -1,4 +1,4 @@
-"""Files as users write them: a retarget rule and a fork choice, and a network that names the rule."""
+"""Writes plug-in files as a user would: a retarget rule, a fork-choice rule, and a chain spec that names the former."""
 
 from __future__ import annotations
 
@@ -35,14 +35,14 @@ LATER_BITS = f"{EASY_BITS - 0x400000:08x}"
 
 
 def write_rules(folder: Path) -> Path:
-    """The file with the rules."""
+    """Write the file with the rules, and return its path."""
     path = folder / "rules.py"
     path.write_text(SOURCE)
     return path
 
 
 def write_network(folder: Path) -> Path:
-    """The chain spec of a network under the rule."""
+    """Write the chain spec of a network with the retarget rule, and return its path."""
     path = folder / "steady.toml"
     path.write_text(NETWORK.toml())
     return path

@@ -1,9 +1,10 @@
-"""Processes of this project start warm in tests: forked from one that has imported the package, for a small part of the
-CPU time that an interpreter and its imports take. They are real processes, with the id, parent, streams, session and
-arguments that a cold start gives them; only their code is there already.
+"""Starts pychain's processes in tests by forking a server that has already imported the package.
 
-`install` puts it under `subprocess.Popen`, so no test and no part of the product knows of it; `command` is for shell
-scripts. Whatever is not plainly one of our programs starts as ever, and with pytest's option `--cold` everything does.
+Such a warm start takes a fraction of the CPU time of a new interpreter and its imports. The result is a real process,
+with the same parent, streams, session and arguments as after a cold start.
+
+`install` replaces `subprocess.Popen`, so neither tests nor the product need to know about it. Shell scripts use
+`command`. Other programs start cold, and with pytest's option `--cold` all programs do.
 """
 
 from __future__ import annotations
@@ -28,40 +29,40 @@ MAX_DESCRIPTORS: Final = 64
 _SERVER: Final = Path(__file__).with_name("warm_server.py")
 _COMMAND: Final = Path(__file__).with_name("warm_command.py")
 _PADDING: Final = "." * 4096
-"""Room for the words that a process shows; longer ones are cut there, and nowhere else."""
+"""Reserves room for the command line that `ps` shows. A longer command line is truncated only there."""
 _FLAGS: Final = {"-I", "-E", "-P", "-u", "-B"}
 """Options of the interpreter with which a process can start warm."""
-_MINDED: Final = ("PYTHON", "LC_", "LANG", "PYCHAIN_KERNEL", "TZ", "LD_", "MALLOC")
-"""An interpreter or an import reads these variables: where they differ, only a cold start will do."""
+_STARTUP_VARIABLES: Final = ("PYTHON", "LC_", "LANG", "PYCHAIN_KERNEL", "TZ", "LD_", "MALLOC")
+"""The prefixes of variables that are read at startup. A process with other values than the server's must start cold."""
 _STARTS_OTHERS: Final = {"devnet", "unlock", "-c"}
-"""Words of processes that start some of our programs themselves."""
+"""Arguments that indicate that a process starts further pychain processes."""
 _SUBREAPER: Final = 36
 """PR_SET_CHILD_SUBREAPER of <linux/prctl.h>."""
 ColdPopen: Final = subprocess.Popen
 
 
 class _Server:
-    """The process that forks for this one."""
+    """The connection to the server that forks processes for this one."""
 
     def __init__(self, askers: socket.socket, address: str = "", life: socket.socket | None = None) -> None:
-        """`address`: where it waits for shell scripts, as long as `life` is open."""
+        """`address` is where the server accepts shell scripts' requests, as long as the socket `life` is open."""
         self.address = address
         self._life = life
         self._askers = askers
         self._lock = threading.Lock()
         self._prctl = ctypes.CDLL(None).prctl
         self._owner = os.getpid()
-        self._environment = _minded(os.environ)
+        self._environment = _startup_variables(os.environ)
 
     def close(self) -> None:
-        """End it, and with it the processes that stand in for scripts."""
+        """Stop the server, and the processes that it has started for shell scripts."""
         self._askers.close()
         if self._life is not None:
             self._life.close()
 
     @classmethod
     def start(cls) -> _Server:
-        """A new one, which takes some seconds to load everything."""
+        """Start a server, which needs a few seconds for its imports."""
         askers, its = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         life, its_end = socket.socketpair()
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -82,11 +83,11 @@ class _Server:
         return cls(askers, address, life)
 
     def can_start(self, environment: dict[str, str]) -> bool:
-        """Whether it has what such a process would read at its start."""
-        return self._owner == os.getpid() and _minded(environment) == self._environment
+        """Whether the server was started with the same startup variables as `environment` has."""
+        return self._owner == os.getpid() and _startup_variables(environment) == self._environment
 
     def fork(self, job: dict[str, Any], descriptors: list[int]) -> int:
-        """Start a process; gives its id. It is a child of this process."""
+        """Start a process as a child of this process, and return its id."""
         with self._lock:
             self._prctl(_SUBREAPER, 1, 0, 0, 0)
             try:
@@ -97,7 +98,7 @@ class _Server:
 
 
 class _Starts:
-    """How this process starts others."""
+    """Whether this process starts others warm, and through which server."""
 
     def __init__(self) -> None:
         self.are_warm = False
@@ -125,12 +126,12 @@ class _Starts:
 _STARTS: Final = _Starts()
 
 
-def _minded(environment: Any) -> dict[str, str]:
-    return {name: value for name, value in environment.items() if name.startswith(_MINDED)}
+def _startup_variables(environment: Any) -> dict[str, str]:
+    return {name: value for name, value in environment.items() if name.startswith(_STARTUP_VARIABLES)}
 
 
 class WarmPopen(subprocess.Popen[Any]):
-    """`subprocess.Popen`, which has forked what it can."""
+    """A `subprocess.Popen` that starts pychain's programs warm where possible."""
 
     def _execute_child(self, *given: Any) -> None:
         names = list(inspect.signature(ColdPopen._execute_child).parameters)[1:]  # type: ignore[attr-defined]
@@ -174,12 +175,12 @@ class WarmPopen(subprocess.Popen[Any]):
 
 
 def take_terminal() -> None:
-    """In a new process and session: make its standard input the terminal that it is controlled from."""
+    """Make standard input the controlling terminal. This is a `preexec_fn` for a process in a new session."""
     fcntl.ioctl(0, termios.TIOCSCTTY, 0)
 
 
 def is_open(descriptor: int) -> bool:
-    """Whether this process has such a descriptor."""
+    """Whether `descriptor` is open in this process."""
     try:
         os.fstat(descriptor)
     except OSError:
@@ -188,7 +189,7 @@ def is_open(descriptor: int) -> bool:
 
 
 def _program(words: list[str]) -> list[str]:
-    """`-m` or `-c` with what follows, if the words start one of our programs; otherwise nothing."""
+    """Returns the arguments from `-m` or `-c` on if the command runs pychain, and an empty list otherwise."""
     if words[:1] != [sys.executable]:
         return []
     start = next((place for place, word in enumerate(words[1:], 1) if word not in _FLAGS), len(words))
@@ -201,19 +202,19 @@ def _program(words: list[str]) -> list[str]:
 
 
 def command(*words: str) -> str:
-    """A line of shell that starts one of our programs, with the script's arguments behind these."""
+    """Returns a shell line that runs Python with `words`, followed by the script's arguments."""
     cold = [sys.executable, *words]
     warm = [sys.executable, "-I", "-S", str(_COMMAND), _STARTS.server.address, *cold] if _STARTS.are_warm else cold
     return f'exec {shlex.join(warm)} "$@"'
 
 
 def install(askers: socket.socket | None = None) -> None:
-    """From here on, this process starts our programs warm. `askers`: the connection with a server that runs already."""
+    """Start pychain's programs warm from now on. `askers` is the connection to a server, if one already runs."""
     if sys.platform == "linux":
         _STARTS.use(None if askers is None else _Server(askers))
         subprocess.Popen = WarmPopen  # type: ignore[misc]
 
 
 def end() -> None:
-    """End what this process has started for it."""
+    """Stop the server, and restore `subprocess.Popen`."""
     _STARTS.end()

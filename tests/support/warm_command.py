@@ -1,6 +1,9 @@
-"""Stands in for one of our processes in a shell script: has `warm_server.py` fork it on this one's streams, passes
-signals on, and ends as it ends. Arguments: the server's address, then the command. It imports next to nothing, since
-scripts start it dozens of times."""
+"""Acts as a proxy for a warm pychain process in a shell script.
+
+It asks `warm_server.py` to fork the process with this one's streams, forwards signals, and exits with the same status.
+Its arguments are the server's address and the command. It imports almost nothing, because scripts start it dozens of
+times.
+"""
 
 import _socket
 import os

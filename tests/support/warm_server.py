@@ -1,8 +1,8 @@
-"""The process behind `tests.support.warm`: it has the package's modules loaded, and forks whenever a test, or something
-that a test started, would start an interpreter. What it forks leaves `serve` with its job, and from there on is an
-ordinary `python -m` or `python -c`.
+"""The server of `tests.support.warm`. It imports the package once, and forks for each requested process.
 
-Its last argument is padding: the place where a process writes the words that the system shows of it.
+A forked process returns from `serve` with its job, and then behaves like `python -m` or `python -c`.
+
+The server's last argument is padding, over which a forked process writes its own command line.
 """
 
 from __future__ import annotations
@@ -45,13 +45,13 @@ LOADED: Final = (
     "pychain.testing.plugin",
 )
 ADOPTION_S: Final = 30.0
-"""An asker that was killed never adopts the new process."""
+"""A forked process exits after this long without being adopted, because its requester may have been killed."""
 _ABOVE: Final = 100
-"""Descriptors wait above this number until the low ones are free for them."""
+"""Received descriptors are first moved above this number, so that the low numbers are free for them."""
 
 
 def serve(askers: socket.socket) -> dict[str, Any]:
-    """Fork for each request, and answer with the process id; returns in the new processes alone, with their job."""
+    """Fork for each request, and answer with the process id. Returns only in a forked process, with its job."""
     while True:
         try:
             content, descriptors, _, _ = socket.recv_fds(askers, warm.MAX_REQUEST, warm.MAX_DESCRIPTORS)
@@ -63,7 +63,7 @@ def serve(askers: socket.socket) -> dict[str, Any]:
         answer, told = os.pipe()
         between = os.fork()
         if between == 0:
-            # The process between ends at once, so the new one becomes a child of the asker, which adopts orphans.
+            # The intermediate process exits at once, so the requester adopts the new one as a subreaper.
             new = os.fork()
             if new:
                 os.write(told, str(new).encode())
@@ -84,8 +84,10 @@ def serve(askers: socket.socket) -> dict[str, Any]:
 
 
 def serve_commands(listener: socket.socket, owner: socket.socket) -> dict[str, Any]:
-    """The same for `warm_command.py`, which stands in for a process in shell scripts: one connection each, and the
-    answer is how the process ended. A process whose stand-in is killed is killed too."""
+    """Like `serve`, for `warm_command.py`. Each request has its own connection, which also gets the exit status.
+
+    If the proxy is killed, its process is killed too.
+    """
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     while True:
         if owner in select.select([listener, owner], [], [])[0]:
@@ -113,8 +115,10 @@ def serve_commands(listener: socket.socket, owner: socket.socket) -> dict[str, A
 
 
 def begin(job: dict[str, Any], descriptors: list[int]) -> dict[str, Any]:
-    """Become what the asker described: descriptors, directory, environment, session. A process that starts others gets
-    a server of its own, which must be forked now, before there are threads."""
+    """Apply the job's descriptors, directory, environment and session to this process.
+
+    A process that starts others gets its own server, which must be forked now, before there are threads.
+    """
     waiting = [fcntl.fcntl(descriptor, fcntl.F_DUPFD_CLOEXEC, _ABOVE) for descriptor in descriptors]
     os.closerange(0, _ABOVE)
     for descriptor, number in zip(waiting, job["numbers"], strict=True):
@@ -147,7 +151,7 @@ def begin(job: dict[str, Any], descriptors: list[int]) -> dict[str, Any]:
 
 
 def _renew_streams(*, unbuffered: bool) -> None:
-    """Standard streams as an interpreter makes them at its start."""
+    """Create the standard streams again, as a new interpreter would."""
     for number, name in enumerate(("stdin", "stdout", "stderr")):
         old = getattr(sys, f"__{name}__")
         stream = None
@@ -168,7 +172,7 @@ def _renew_streams(*, unbuffered: bool) -> None:
 
 
 def show(words: list[str]) -> None:
-    """Write a command over this process's arguments, for `ps` and whoever looks for secrets there."""
+    """Overwrite this process's command line, for `ps` and for tests that look for secrets in it."""
     fields = Path("/proc/self/stat").read_text("utf-8").rpartition(")")[2].split()
     start, end = int(fields[45]), int(fields[46])
     text = b"\0".join(map(os.fsencode, words))[: end - start - 1]
@@ -177,7 +181,7 @@ def show(words: list[str]) -> None:
 
 
 def run(job: dict[str, Any]) -> None:
-    """The interpreter's own work: a module or a text as the main program."""
+    """Run the job's module or code as the main program."""
     kind, code, *arguments = job["program"]
     sys.orig_argv = job["words"]
     if not job["is_isolated"]:

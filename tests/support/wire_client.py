@@ -1,4 +1,4 @@
-"""A stranger on a real connection: a program written from docs/wire.md, with other people's Noise and Ed25519."""
+"""A test client for a node's peer port, written from docs/wire.md with third-party Noise and Ed25519 libraries."""
 
 from __future__ import annotations
 
@@ -16,17 +16,20 @@ from noise.connection import Keypair, NoiseConnection
 from tests.support.puppet import NAMES, ReceivedMessage, message
 
 TIMEOUT_S = 60.0
-"""More than a busy machine needs for one answer."""
-_MOST = 65_535 - 16
-"""Plaintext in one Noise message."""
+"""The limit for one answer, which only catches hangs."""
+_MAX_PLAINTEXT_BYTES = 65_535 - 16
+"""The most bytes of plaintext in one Noise message."""
 
 
 class WireClient:
-    """A connection to a node at `host:port`, with its secure channel. As a context manager it is closed at the end."""
+    """An encrypted connection to a node at `host:port`. As a context manager, it is closed at the end."""
 
     def __init__(self, address: str, key: SigningKey | None = None, source: str | None = None) -> None:
-        """`key`: its identity. `source`: the local address to come from. Raises `ConnectionError` where the node closes
-        the connection before the channel stands."""
+        """Connect and complete the handshake. Raises ConnectionError if the node closes the connection before that.
+
+        key: the client's identity.
+        source: the local address to connect from.
+        """
         host, _, port = address.rpartition(":")
         self.socket = socket.create_connection((host, int(port)), TIMEOUT_S, None if source is None else (source, 0))
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -55,7 +58,7 @@ class WireClient:
         self.socket.sendall(len(noise_message).to_bytes(2, "big") + bytes(noise_message))
 
     def _read(self) -> bytes:
-        """The next Noise message. Raises `ConnectionError` at the end of the stream."""
+        """Returns the next Noise message. Raises ConnectionError at the end of the stream."""
         while True:
             end = 2 + int.from_bytes(self._incoming[:2], "big")
             if len(self._incoming) >= max(end, 2):
@@ -69,12 +72,12 @@ class WireClient:
     # --- the stream of frames
 
     def send(self, data: bytes) -> None:
-        """Put bytes on the stream, whatever they are."""
-        for start in range(0, len(data), _MOST):
-            self.socket.sendall(self.sealed(data[start : start + _MOST]))
+        """Encrypt and send any bytes. They need not be a valid frame."""
+        for start in range(0, len(data), _MAX_PLAINTEXT_BYTES):
+            self.socket.sendall(self.sealed(data[start : start + _MAX_PLAINTEXT_BYTES]))
 
     def sealed(self, data: bytes) -> bytes:
-        """The next Noise message, as it goes on the wire."""
+        """Returns `data` as the next encrypted Noise message, with its length prefix."""
         sealed = bytes(self._noise.encrypt(data))
         return len(sealed).to_bytes(2, "big") + sealed
 
@@ -82,8 +85,7 @@ class WireClient:
         self.send(message(name, *fields))
 
     def receive(self) -> ReceivedMessage:
-        """The next message of the node. Raises `ConnectionError` at the end of the stream, `TimeoutError` where none
-        comes."""
+        """Returns the node's next message. Raises ConnectionError at the end of the stream, or TimeoutError."""
         while True:
             end = 4 + int.from_bytes(self._stream[:4], "big")
             if 4 < end <= len(self._stream):
@@ -95,24 +97,24 @@ class WireClient:
         return bytes(self._noise.decrypt(self._read()))
 
     def until(self, name: str) -> ReceivedMessage:
-        """The next message of this kind; pings on the way there are answered."""
-        return next(said for said in self.messages() if said.name == name)
+        """Returns the next message of type `name`. Skips other messages, and answers pings."""
+        return next(received for received in self.messages() if received.name == name)
 
     def messages(self) -> Iterator[ReceivedMessage]:
-        """All messages until the node closes the connection; pings are answered."""
+        """Yields all messages until the node closes the connection, and answers pings."""
         while True:
             try:
-                said = self.receive()
+                received = self.receive()
             except ConnectionError:
                 return
-            if said.name == "ping":
-                with suppress(ConnectionError):  # what it said before it closed can still be heard
-                    self.say("pong", *said.fields)
-            yield said
+            if received.name == "ping":
+                with suppress(ConnectionError):  # messages that the node sent before closing can still be read
+                    self.say("pong", *received.fields)
+            yield received
 
 
 def proof(key: SigningKey, static: bytes) -> bytes:
-    """libp2p's handshake payload: the protobuf of the identity key and of its signature of the static key."""
+    """Returns libp2p's handshake payload: a protobuf with the identity key and its signature of the static key."""
     public = X25519PrivateKey.from_private_bytes(static).public_key().public_bytes_raw()
     signature = key.sign(b"noise-libp2p-static-key:" + public).signature
     return b"\x0a\x24\x08\x01\x12\x20" + key.verify_key.encode() + b"\x12\x40" + signature
