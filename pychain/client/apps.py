@@ -323,8 +323,9 @@ def app_over(
 async def describe_app(node: Caller, name: str) -> Any:
     """Returns the result of `getapp`, with the schemas that apply to the node's next block."""
     details: Any = await node.call("getapp", name, result=object)
-    if details["state"] != "ready" and len(details.get("versions", ())) > 1:
-        # During a rebuild, the schemas are those of an old version. A read waits for the tip, or says why it cannot.
+    if details["state"] != "ready" and (details.get("published") or len(details.get("versions", ())) > 1):
+        # The schemas are those of an old version during a rebuild, and empty if a published version has not loaded.
+        # A read waits for the tip, or says why it cannot.
         await node.call("listappreceipts", name, None, 1, result=object)
         details = await node.call("getapp", name, result=object)
     return details

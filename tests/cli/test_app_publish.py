@@ -249,6 +249,21 @@ def test_version_that_does_not_load_stalls_only_that_node(office: Office, monkey
         assert state(anna)["state"] == ("stalled" if fault else "ready")
 
 
+@pytest.mark.wide
+def test_first_version_that_no_longer_loads_stalls_at_block_0(office: Office) -> None:
+    data = Path("data").absolute()
+    data.touch()
+    office.publish(f"open({str(data)!r})\n{FIRST}")
+    mine(office.admin, {"item": "a"}, blocks=2)
+    state(office.admin)
+    office.admin.kill()
+    data.unlink()
+    node = office.start("admin", connect=[])
+    assert "is stalled" in office.shell().fails(1, "app", "table", "registry", "items")
+    node.until(lambda: state(node)["height"] == 0)
+    assert "--height 1 --rewrite" in state(node)["error"]
+
+
 @pytest.mark.parametrize(("closed", "flags"), [(False, ()), (True, ("--prune-mb", "100"))])
 def test_setting_needs_a_closed_network_without_pruning(
     capsys: pytest.CaptureFixture[str], tmp_path: Path, closed: bool, flags: tuple[str, ...]

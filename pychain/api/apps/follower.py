@@ -236,7 +236,7 @@ class Follower:
         if self._stall is not None and not self._is_active(self._stall.blockhash):
             self._stall = None
         last_height = self.host.description.last_height
-        if last_height == 0:
+        if last_height == 0 and not self.host.is_open:  # loading keeps ending the worker
             await self._wait_while_stalled()
         elif not self.host.is_open:
             await self._open()
