@@ -1,15 +1,17 @@
-"""Simulate: CPU time and memory of many nodes, with or without transfers.
+"""The CPU time and memory of many simulated nodes, with or without transfers.
 
     python bench/simulate.py [--nodes N] [--degree N] [--discover | --topology FILE] [--rate R] [--trickle F]
                              [--seconds S] [--rounds N] [--against CHECKOUT] [--no-pings] [--spies KIND] [--seed N]
 
-Nodes find a block a minute and ping each other as by default, or not at all with --no-pings, as `pings=0` has it;
---rate is the number of transfers a second. Each node dials half of --degree others: drawn at random, found by itself
-with --discover, or as FILE says, which has a row `dialler,dialled` for each link and is made where it does not exist.
-With --discover, --trickle is a factor on the delays of transactions: 10 makes them Bitcoin Core's, 2 and 5 seconds. The
-first minute, in which they connect, does not count. Every round is a process of its own. With --against, the rounds
-alternate with those of another checkout of this repository, with its core built, and the ratio of the medians is
-printed.
+The network mines a block a minute. --rate is the number of transfers a second, and --no-pings turns off pings. The
+first minute, in which the nodes connect, is not measured.
+
+Each node dials --degree / 2 random others. With --discover it finds them itself. --topology reads the links from FILE,
+which has a row `dialler,dialled` for each link, or writes FILE if it does not exist. With --discover, --trickle
+multiplies the relay delays of transfers, and 10 gives Bitcoin Core's delays of 2 and 5 seconds.
+
+Each round is a new process. --against names another checkout with its C core built. It runs in alternating rounds, and
+the ratio of the medians is printed.
 
 With transfers, it also prints their mean delay from the first node to each other. --spies adds spies, who name as a
 transfer's origin the node from which they get it first, and prints how often they are right. `listening` spies connect
@@ -46,13 +48,13 @@ SPACING_S = 60
 SETTLING_S = 60
 """Virtual seconds for finding peers."""
 SEEDS = 8
-"""Nodes that a node knows of when it starts, as from a DNS seed."""
+"""The number of addresses that a node has at its start, as if from a DNS seed."""
 HERE = Path(__file__).parent.parent
 ONE_ROUND = "--one-round"
 
 
 def links(nodes: int, degree: int, file: Path | None) -> list[list[int]]:
-    """For each node, those that it dials."""
+    """Returns for each node the numbers of the nodes that it dials."""
     if file is not None and file.exists():
         dialled: list[list[int]] = [[] for _ in range(nodes)]
         for row in file.read_text().split():
@@ -66,8 +68,8 @@ def links(nodes: int, degree: int, file: Path | None) -> list[list[int]]:
     return dialled
 
 
-class Spread:
-    """Watches where each transfer begins, and how long it takes to reach the other nodes."""
+class TransferDelays:
+    """Records where each transfer begins, and how long it takes to reach the other nodes."""
 
     def __init__(self, world: World) -> None:
         from pychain.node.events import TransferAccepted
@@ -93,14 +95,14 @@ class Spread:
 
 
 def build(arguments: argparse.Namespace, spies: Spies) -> World:
-    """The world, with its hosts."""
+    """Returns the simulated network, which has not been started."""
     from pychain.consensus.rulebook import Rulebook
     from pychain.node.config import NodeConfig
     from pychain.sim.stage import GENESIS_WORK, reward_key, spec_of
     from pychain.sim.world import World
 
     nodes = arguments.nodes
-    rulebook = Rulebook(replace(spec_of(SPACING_S), dev=False))  # so transfers wait as long as they do among strangers
+    rulebook = Rulebook(replace(spec_of(SPACING_S), dev=False))  # so transfers wait as long as on a public network
     world = World(rulebook, seed=arguments.seed)
     world.keeps_alive = arguments.pings  # older checkouts always ping
     share = GENESIS_WORK / SPACING_S / nodes
@@ -119,7 +121,7 @@ def build(arguments: argparse.Namespace, spies: Spies) -> World:
 
 
 def simulate(arguments: argparse.Namespace) -> dict[str, Any]:
-    """One round: CPU seconds, peak memory, blocks, events of the trace and messages sent."""
+    """Run one round. Returns its CPU seconds, peak memory, height, trace events and messages sent."""
     from spies import Spies
 
     from pychain.base.entropy import Random
@@ -128,7 +130,7 @@ def simulate(arguments: argparse.Namespace) -> dict[str, Any]:
 
     spies = Spies(arguments.spies)
     world = build(arguments, spies)
-    hosts, spread = list(world.hosts.values()), Spread(world)
+    hosts, arrivals = list(world.hosts.values()), TransferDelays(world)
     world.start()
     world.run_for(SETTLING_S)
     spies.connect_listeners(world)
@@ -144,15 +146,15 @@ def simulate(arguments: argparse.Namespace) -> dict[str, Any]:
         "memory_mb": resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024,
         "height": max(each.tip.height for each in queries),
         "degree": sum(len(list(each.peers())) for each in queries) / len(queries),
-        "delay_ms": statistics.fmean(spread.delays_ns) / 1e6 if spread.delays_ns else None,
-        "guessed": spies.share_guessed(spread.origins),
+        "delay_ms": statistics.fmean(arrivals.delays_ns) / 1e6 if arrivals.delays_ns else None,
+        "guessed": spies.share_guessed(arrivals.origins),
         "events": world.trace.events - events,
         "messages": {kind: count - before.get(kind, 0) for kind, count in _sent(world)},
     }
 
 
 def _sent(world: World) -> Iterator[tuple[int, int]]:
-    """The messages of all nodes by type."""
+    """Yields each message type, and how many such messages all nodes have sent."""
     sent: dict[int, int] = {}
     for host in world.hosts.values():
         for kind, count in host.node.queries.sent().messages.items():
@@ -161,7 +163,7 @@ def _sent(world: World) -> Iterator[tuple[int, int]]:
 
 
 def one_round(checkout: Path) -> dict[str, Any]:
-    """A round of a checkout, in a process of its own, with the arguments of this one."""
+    """Run one round with the pychain of `checkout`, in a new process with this program's arguments."""
     environment = {**os.environ, "PYTHONPATH": str(checkout)}
     command = [sys.executable, __file__, ONE_ROUND, *sys.argv[1:]]
     done = subprocess.run(command, env=environment, stdout=subprocess.PIPE, text=True, check=True)
