@@ -48,14 +48,14 @@ from pychain.ledger.overlay import AccountLayer, Overlay
 from pychain.ledger.store import DamagedStoreError
 from pychain.ledger.tree import BlockTree, Entry
 
-WORK_A_TURN = 4_096
+WORK_PER_TURN = 4_096
 """The work budget of one turn, in accounts read or restored.
 
 It takes under a millisecond from memory, and a few from the store.
 """
 BLOCK_WORK = 32
-"""The fixed cost of a block, in the units of `WORK_A_TURN`."""
-TRANSFERS_AN_ACCOUNT = 4
+"""The fixed cost of a block, in the units of `WORK_PER_TURN`."""
+TRANSFERS_PER_ACCOUNT = 4
 """Applying this many transfers costs as much as reading one account."""
 MAX_UNCOMMITTED_TRANSACTIONS = 50_000
 MAX_UNCOMMITTED_BYTES = 64 * 1024 * 1024
@@ -157,9 +157,9 @@ class Activation:
         )
 
     def work(self) -> None:
-        """Move the tip towards the best candidate, doing about `WORK_A_TURN` of work at most."""
+        """Move the tip towards the best candidate, doing about `WORK_PER_TURN` of work at most."""
         self._waiting = False
-        budget = WORK_A_TURN
+        budget = WORK_PER_TURN
         while budget > 0 and not self._waiting and not self.is_held_up:
             if self._transition is None:
                 target = self._tree.best_candidate()
@@ -240,7 +240,7 @@ class Activation:
                 return self._connect_empty(transition, budget)
             # A large block may take several turns, and the tip cannot move while it is half applied. So move the tip to
             # the blocks before it first.
-            if transition.extends_by_whole_blocks and 2 * block.count > WORK_A_TURN:
+            if transition.extends_by_whole_blocks and 2 * block.count > WORK_PER_TURN:
                 self._finish(transition)
                 return BLOCK_WORK
             return self._connect_full(transition, block)
@@ -268,11 +268,11 @@ class Activation:
         connection = transition.connection
         before = connection.work_done
         # Use a full slice, however little budget is left, because the tip cannot move while a block is half applied.
-        if connection.advance(WORK_A_TURN):
+        if connection.advance(WORK_PER_TURN):
             transition.layer.changes.table.put(connection.rows)
             transition.add(block, connection.undo_record)
             transition.connection = transition.connecting = None
-        return BLOCK_WORK + connection.work_done - before + block.count // TRANSFERS_AN_ACCOUNT
+        return BLOCK_WORK + connection.work_done - before + block.count // TRANSFERS_PER_ACCOUNT
 
     def _connect_empty(self, transition: _Transition, budget: int) -> int:
         """Connect consecutive blocks that have only a coinbase, within the budget. Returns the cost."""
@@ -346,7 +346,7 @@ class Activation:
 
 # A reorganisation as data: what to disconnect, what to connect, in order.
 
-EXTENSION_STEP = WORK_A_TURN // BLOCK_WORK
+EXTENSION_STEP = WORK_PER_TURN // BLOCK_WORK
 """The most blocks in a plan that only extends the chain. One turn can connect this many empty blocks."""
 
 

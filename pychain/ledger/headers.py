@@ -39,9 +39,9 @@ from pychain.ledger.outcomes import HeaderList, Outcomes
 from pychain.ledger.packed import INVALID_BRANCH, NEWER_BRANCH
 from pychain.ledger.tree import BlockTree
 
-HEADERS_A_TURN = 100
+HEADERS_PER_TURN = 100
 """Headers checked per turn. They take about 2 ms, or 15 ms with a retarget rule that reads a window for each header."""
-MAX_QUEUED_A_PEER = 4_000
+MAX_QUEUED_PER_PEER = 4_000
 """The most headers queued for one peer. A full answer takes half of this, and the rest is for announcements."""
 SHORT_LIST = 8
 """Lists of up to this many headers on a known block are checked first, so that a new tip does not wait behind a sync.
@@ -73,7 +73,7 @@ class HeaderIntake:
         """Queue a list of headers. Returns False, and drops the list, if its peer has too many headers queued."""
         if headers.peer is not None:
             queued = self._queued.get(headers.peer, 0) + len(headers.headers)
-            if queued > MAX_QUEUED_A_PEER:
+            if queued > MAX_QUEUED_PER_PEER:
                 return False
             self._queued[headers.peer] = queued
         if len(headers.headers) <= SHORT_LIST and self._tree.get(headers.headers[0].prev_hash) is not None:
@@ -109,13 +109,13 @@ class HeaderIntake:
         return bool(self._short or self._queue)
 
     def work(self, now: Now) -> None:
-        """Do one turn: retry early headers that are due, check up to `HEADERS_A_TURN` headers."""
+        """Do one turn: retry early headers that are due, check up to `HEADERS_PER_TURN` headers."""
         if not (self._short or self._queue or self._early):
             return
         for early in self._early.due(now.wall_s) if self._early else ():
             raws = () if early.raw is None else (early.raw,)
             self.submit(HeaderList(early.peer, (early.header,), raws=raws, is_retry=True))
-        budget = HEADERS_A_TURN
+        budget = HEADERS_PER_TURN
         while (queue := self._short or self._queue) and budget > 0:
             current = queue[0]
             end = min(len(current.headers), current.checked + budget)
@@ -314,7 +314,7 @@ class HeaderIntake:
         """
         presync.process_headers(headers.headers[headers.checked : end])
         headers.checked = end
-        self._accept_all(headers, presync.pop_ready_headers(HEADERS_A_TURN), wall_s)
+        self._accept_all(headers, presync.pop_ready_headers(HEADERS_PER_TURN), wall_s)
         # `_accept_all` has counted the released headers, which are not positions in this list.
         headers.checked = end
         if end < len(headers.headers) or presync.ready:

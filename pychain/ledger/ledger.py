@@ -181,7 +181,7 @@ class Ledger:
         self.bodies.flush()
         if moving:
             self.activation.work()
-            self.stored_rules.on_outcomes(self.outcomes, now)
+            self.stored_rules.legacy.on_outcomes(self.outcomes, now)
         if self.transfers.has_work:
             self.transfers.work(now, self.activation.idle, self.commits.idle)
 

@@ -32,7 +32,7 @@ REFRESH_NS = 2 * NS
 LATE_S = 60
 """A warning is logged if mining must wait longer than this for the clock. Fast dev chains often wait for seconds."""
 WAITS_FOR_PEER = "mining is paused until a peer is connected; use --mine-alone to mine without peers"
-TRANSFERS_A_TURN = 2_500
+TRANSFERS_PER_TURN = 2_500
 """Transfers considered for a template in one turn, a few ms of Python."""
 
 
@@ -142,7 +142,7 @@ class Mining:
         if self._selection is None or is_outdated:
             self._selection = self._new_selection(self._mempool.queues())
             self._selected = (tip, revision)
-        return self._selection if self._selection.advance(TRANSFERS_A_TURN) else None
+        return self._selection if self._selection.advance(TRANSFERS_PER_TURN) else None
 
     def _new_selection(self, queues: Iterable[Queue]) -> Selection:
         """Start selecting transfers from these queues, within the size limit of the next block."""

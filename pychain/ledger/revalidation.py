@@ -19,8 +19,6 @@ from typing import Final
 import msgspec
 
 from pychain.base.errors import ConfigError
-from pychain.base.formats import NewerFormatError
-from pychain.base.time import Now
 from pychain.chain.block import Block, decode_block
 from pychain.chain.hashes import hash_hex
 from pychain.chain.transaction import SHARED_TYPE
@@ -29,36 +27,17 @@ from pychain.consensus.contextual import check_header_in_context
 from pychain.consensus.rules import RuleError
 from pychain.consensus.upgrades import rules_at
 from pychain.ledger.entry import Entry, EntryBranch
-from pychain.ledger.outcomes import Outcomes
+from pychain.ledger.legacy_rules import LegacyRules
 from pychain.ledger.overlay import Overlay
 from pychain.ledger.store import DamagedBlockError, Status, Store
 from pychain.ledger.tree import BlockTree
+from pychain.ledger.upgrade_record import TABLE, decode_record, describe_block_range
 
-TABLE: Final = "upgrades"
-_VERSION = 1
 _SYNC_AGAIN: Final = "Sync it again, in an empty data directory"
 
 
 class MissingUpgradeError(ConfigError):
     """The spec lacks an upgrade that the active chain has followed."""
-
-
-class _Record(msgspec.Struct, array_like=True):
-    """The stored table. Version 0.3 wrote the first two fields, and ignores the others. Blocks are named by hash."""
-
-    version: int = _VERSION
-    lines: list[tuple[int, bytes]] = []
-    """`Upgrades.validation_digests` of the spec under which the stored blocks were validated."""
-    refused: list[bytes] = []
-    """Blocks that were stored as valid and that this spec refuses."""
-    invalidated: list[bytes] = []
-    """Blocks that the operator has invalidated."""
-    cut: list[bytes] = []
-    """Blocks at the optional mark that 0.3 refused, and that stay invalid because restoring them would move the tip."""
-    unmarked: bytes | None = None
-    """The active block at the optional mark, if it lacks the mark."""
-    first_shared: bytes | None = None
-    """The first active block with a payment from a shared account. It is tracked only under an optional mark."""
 
 
 class StoredRules:
@@ -75,8 +54,9 @@ class StoredRules:
         self._spec = tree.rulebook.spec
         self._upgrades = self._spec.upgrades
         stored = store.table(TABLE)
-        self._record = _decode(stored)
+        self._record = decode_record(stored)
         self._saved = stored or msgspec.msgpack.encode(self._record)
+        self.legacy = LegacyRules(tree, self._record, self._save)
         is_of_0_3 = self._saved != msgspec.msgpack.encode(self._record)
         before = [UpgradeDigest(*line) for line in self._record.lines]
         if before != list(self._upgrades.validation_digests):
@@ -88,7 +68,7 @@ class StoredRules:
             self._refuse_headers(self._upgrades.retargets[-1].height)
         self._record_unmarked(before)
         self._disconnected = self._describe_disconnected()
-        self._cut = self._review_branches_cut_by_0_3()
+        self._cut = self.legacy.review_cut_branches(self._marked_invalid(self._record.cut))
         self._save()
 
     def warnings(self) -> list[str]:
@@ -111,36 +91,6 @@ class StoredRules:
         for refused in self._entries(self._record.refused):
             self._tree.invalidate(refused)
         self._save()
-
-    # --- what older versions can follow
-
-    def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
-        """Record the newly connected blocks that versions 0.2 or 0.3 reject, on a network with an optional mark."""
-        if not outcomes.tips or self._upgrades.shared_accounts_mark is None:
-            return
-        record = self._record
-        noted = record.unmarked, record.first_shared
-        for block in [block for change in outcomes.tips for block in change.connected]:
-            assert block.coinbase is not None
-            if block.coinbase.height == self._upgrades.optional_mark:
-                record.unmarked = None if block.is_marked else block.hash
-            if SHARED_TYPE in block.types and self._active_height(record.first_shared) is None:
-                record.first_shared = block.hash
-        if noted != (record.unmarked, record.first_shared):
-            self._save()
-
-    @property
-    def first_shared_height(self) -> int | None:
-        """The height of the first payment from a shared account, on a network with an optional mark.
-
-        None if no such payment is recorded on the active chain.
-        """
-        return self._active_height(self._record.first_shared)
-
-    @property
-    def is_unmarked(self) -> bool:
-        """Whether the active chain has passed the optional mark with a block that lacks it."""
-        return self._active_height(self._record.unmarked) is not None
 
     def _record_unmarked(self, before: Sequence[UpgradeDigest]) -> None:
         """Record whether the active block at the height of the optional upgrade mark lacks that mark.
@@ -336,32 +286,12 @@ class StoredRules:
         described = [each for each in self._upgrades.described() if each["height"] == upgrade]
         keys = ", ".join([key for each in described for key in each if key != "height"])
         text = (
-            f"the chain spec has disconnected {_describe_block_range(height, tip.height)}, "
+            f"the chain spec has disconnected {describe_block_range(height, tip.height)}, "
             f"because block {height} does not follow "
             f"its upgrade at block {upgrade} ({keys}). If that line of [upgrades] is a mistake, stop mining and "
             "restart with the right spec, which restores the blocks"
         )
         return [text]
-
-    def _review_branches_cut_by_0_3(self) -> list[tuple[Entry, str]]:
-        """Returns a warning for each branch that 0.3 disconnected for a missing mark that is optional now.
-
-        Such a branch becomes valid again if it is too light to move the tip.
-        """
-        tree, warnings = self._tree, []
-        for entry in self._marked_invalid(self._record.cut):
-            last = max([leaf for leaf in tree.leaves() if leaf.descends_from(entry)], key=tree.weight)
-            text = (
-                f"pychain 0.3 disconnected {_describe_block_range(entry.height, last.height)}, "
-                f"because block {entry.height} had no "
-                "mark. The mark is optional now, but this node keeps its tip, because other blocks were mined since"
-            )
-            if tree.outweighs_tip(last):
-                text += f". To restore the earlier blocks, run `pychain rpc reconsiderblock {hash_hex(entry.hash)}`"
-            elif entry.hash not in self._record.refused and entry.hash not in self._record.invalidated:
-                tree.clear_invalid([entry])
-            warnings.append((entry, text))
-        return warnings
 
     # --- reading and writing
 
@@ -369,11 +299,6 @@ class StoredRules:
         """Returns the valid block of the active chain at a height, or None if the chain is shorter."""
         tip = self._tree.valid_tip
         return None if height is None or height > tip.height else tip.ancestor(height)
-
-    def _active_height(self, block_hash: bytes | None) -> int | None:
-        """Returns the height of a block if it is on the active chain, or None."""
-        entry = None if block_hash is None else self._tree.get(block_hash)
-        return entry.height if entry is not None and self._tree.tip.descends_from(entry) else None
 
     def _block(self, entry: Entry) -> Block | None:
         """Returns a stored block, or None if it was never stored, is pruned or is damaged."""
@@ -407,27 +332,9 @@ def _has_upgrade_mark(block: Block, digest: bytes) -> bool:
     return block.is_marked and block.coinbase is not None and block.coinbase.extra.startswith(digest)
 
 
-def _describe_block_range(first: int, last: int) -> str:
-    """Describe a range of block heights for a message."""
-    return f"1 block (block {first})" if first == last else f"{last - first + 1} blocks ({first} to {last})"
-
-
 def _how_to_go_back(entry: Entry) -> str:
     """Returns the instructions for undoing an upgrade that took effect at this block."""
     return (
         "If the upgrade was a mistake, start the node with the spec that has it and without mining, run `pychain rpc "
         f"invalidateblock {hash_hex(entry.hash)}`, and then restart it with this spec"
     )
-
-
-def _decode(content: bytes | None) -> _Record:
-    """Returns the stored table. Versions before 0.3 knew no upgrades and wrote none."""
-    if content is None:
-        return _Record()
-    try:
-        record = msgspec.msgpack.decode(content, type=_Record)
-    except msgspec.MsgspecError as error:
-        raise OSError(f"the table '{TABLE}' is damaged: {error}") from None
-    if record.version > _VERSION:
-        raise ConfigError(f"the table '{TABLE}': {NewerFormatError('a table', record.version)}")
-    return record

@@ -41,7 +41,7 @@ _SHA256 = "sha256:"
 _uncleared = ffi.new_allocator(should_clear_after_alloc=False)
 """Allocates uninitialised memory for results. Clearing 300 KB would add a tenth to the time of a merkle root."""
 _TEXT_SIZE = 256  # room for the processor's name (48) or all feature names
-_HITS_A_CALL = 4096  # nonces that one call of the core may return
+_HITS_PER_CALL = 4096  # nonces that one call of the core may return
 
 if lib.pychain_init() == 0:
     raise ImportError("no kernel of the compiled core passes its self-test")
@@ -245,10 +245,10 @@ def search_all(
     nonces: list[int] = []
     done = 0
     while True:
-        hits, tried = _scan(header, None, target, start + done, count - done, stop, room=_HITS_A_CALL)
+        hits, tried = _scan(header, None, target, start + done, count - done, stop, room=_HITS_PER_CALL)
         nonces += [nonce for nonce, _ in hits]
         done += tried
-        if len(hits) < _HITS_A_CALL:
+        if len(hits) < _HITS_PER_CALL:
             return nonces, done
 
 

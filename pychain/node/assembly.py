@@ -39,7 +39,7 @@ from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.external import ExternalAddress
 from pychain.p2p.gossip import Gossip
 from pychain.p2p.handshake import LIBP2P_SERVICE, Handshake, LocalHello
-from pychain.p2p.libp2p_peers import Guests
+from pychain.p2p.libp2p_peers import Libp2pPeers
 from pychain.p2p.manager import Manager, Surroundings
 from pychain.p2p.messages import Codec
 from pychain.p2p.misbehaviour import Misbehaviour
@@ -109,7 +109,7 @@ class Parts:
         )
         libp2p = config.libp2p
         self.relays: Relays | None = None
-        self.guests = Guests(peers, () if libp2p is None else libp2p.bootstrap + libp2p.relays)
+        self.libp2p_peers = Libp2pPeers(peers, () if libp2p is None else libp2p.bootstrap + libp2p.relays)
         services = 0 if config.libp2p is None else LIBP2P_SERVICE
         # Behind a proxy no port is advertised, because peers would combine it with the proxy's address.
         ours = LocalHello(spec.genesis_hash, config.agent, 0 if config.proxied else config.listen_port, services)
@@ -132,7 +132,7 @@ class Parts:
             max_blocks_only=config.max_blocks_only,
             feelers=config.defences.feelers,
         )
-        self.adoption = UpgradeSignalling(self.ledger, peers, self.roster)
+        self.upgrade_signalling = UpgradeSignalling(self.ledger, peers, self.roster)
         self.ping = PingManager(peers, self._entropy, random, seconds(config.ping_interval_s))
         self.clocks = PeerClocks(peers, spec.max_future_s, self.ping.ping_all)
         self.fees = FeeFilterManager(peers)
@@ -211,7 +211,7 @@ class Parts:
         self.network_warnings = NetworkWarnings(
             self.ledger,
             self.peers,
-            self.adoption,
+            self.upgrade_signalling,
             self.clocks,
             ask_headers=self.sync.ask_headers,
             mines=self._is_mining_wanted,
@@ -231,22 +231,22 @@ class Parts:
         """Create the libp2p managers for address advertising, the DHT, relays and AutoNAT, and return them."""
         genesis_hash = self._config.rulebook.spec.genesis_hash
         keys = [key_of(name.encode()) for name in provided_names(genesis_hash)]
-        peers, guests, outbox, entropy = self.peers, self.guests, self.outbox, self._entropy
+        peers, libp2p_peers, outbox, entropy = self.peers, self.libp2p_peers, self.outbox, self._entropy
         whereabouts = config.whereabouts or AdvertisedAddresses(config.identity, config.addresses)
         self.announcer = announcer = Announcer(whereabouts, self.external, peers)
         dht = Kademlia(config.identity.peer_id, self._random(), whereabouts.all, keys.__contains__)
         announcer.listeners.append(dht.moved)
-        self.relays = relays = Relays(config, self._config.agent, peers, guests, announcer, outbox, entropy)
+        self.relays = relays = Relays(config, self._config.agent, peers, libp2p_peers, announcer, outbox, entropy)
 
         def on_verdict(reached: bool, now: Now) -> None:
             relays.need_relay(not reached)
             self.external.set_reachable(reached, now)
 
-        probe = ReachabilityProbe(config, self.handshake.ours, peers, guests, outbox, entropy, on_verdict)
+        probe = ReachabilityProbe(config, self.handshake.ours, peers, libp2p_peers, outbox, entropy, on_verdict)
         self.external.on_reachability_reset = probe.reset_verdict
         managers: list[Manager] = [
             announcer,
-            DhtMember(dht, genesis_hash, guests, peers, self.addresses, announcer, asks=bool(config.bootstrap)),
+            DhtMember(dht, genesis_hash, libp2p_peers, peers, self.addresses, announcer, asks=bool(config.bootstrap)),
             relays,
             probe,
         ]
@@ -256,7 +256,7 @@ class Parts:
 
             server = RelayServer(config.identity, whereabouts.direct)
             announcer.listeners.append(lambda addresses: server.moved(whereabouts.direct))
-            managers.append(RelayService(server, peers, guests))
+            managers.append(RelayService(server, peers, libp2p_peers))
         return managers
 
     def _make_bridge(self, config: Libp2pConfig) -> GossipBridge:
@@ -267,7 +267,7 @@ class Parts:
             self.compact,
             self.sync,
             self.peers,
-            self.guests,
+            self.libp2p_peers,
             self._random(),
         )
 
@@ -323,7 +323,7 @@ class Parts:
             self.transfer_gossip,
             self.clocks,
             self.network_warnings,
-            self.adoption,
+            self.upgrade_signalling,
             *others,
         ]
         if not config.mine_alone:
@@ -342,7 +342,7 @@ class Parts:
         self.bridge: GossipBridge | None = None
         if config.libp2p is not None:
             self.bridge = self._make_bridge(config.libp2p)
-            managers += [self.guests, self.bridge, *self._make_dht(config.libp2p)]
+            managers += [self.libp2p_peers, self.bridge, *self._make_dht(config.libp2p)]
         private = {number: message for manager in others for number, message in manager.messages.items()}
         peers.codec = Codec(private) if private else config.codec
         for manager in managers:
@@ -352,7 +352,7 @@ class Parts:
             ChannelSelector(config.channel, config.other_channel, self._entropy),
             peers,
             self.misbehaviour,
-            self.guests,
+            self.libp2p_peers,
             self.handshake,
             self.slots,
             self.network_warnings,

@@ -186,7 +186,7 @@ class Node:
             if outcomes.tips:
                 self._update_hello()
             parts.network_warnings.on_outcomes(outcomes, now)
-            parts.adoption.on_outcomes(outcomes, now)
+            parts.upgrade_signalling.on_outcomes(outcomes, now)
             parts.gossip.on_outcomes(outcomes, now)
             parts.transfer_gossip.on_outcomes(outcomes, now)
             if parts.bridge is not None:
@@ -274,13 +274,13 @@ class Node:
 
     def _on_dial_failed(self, failed: DialFailed, now: Now) -> None:
         """Report a failed dial to the part that made it, unless the dial was a callback or only to send a goodbye."""
-        address, guests = failed.endpoint.address, self._parts.guests
+        address, libp2p_peers = failed.endpoint.address, self._parts.libp2p_peers
         if self._parts.relays is not None and self._parts.relays.punching.pop_callback(address):
             return
         if self._parts.network_warnings.legacy_peers.pop_goodbye_dial(address):
             return
         self._parts.network_warnings.on_dial_failed(address, failed.reason)
-        (guests if guests.is_dialling(address) else self._parts.slots).dial_failed(address, now)
+        (libp2p_peers if libp2p_peers.is_dialling(address) else self._parts.slots).dial_failed(address, now)
 
     def _on_asked(self, asked: Asked, now: Now) -> None:
         """Dispatch an API request, or refuse it if the node is stopping."""

@@ -23,7 +23,7 @@ SAVE_INTERVAL_NS = 60 * NS
 """A crash loses at most this period's bans and transfers from peers. A clean stop loses nothing."""
 ADDRESSES_INTERVAL_NS = 15 * 60 * NS
 """Addresses are saved less often (as in Core), because there are many and slightly older ones serve as well."""
-MAX_POOL_BYTES_A_TURN = 4 * 1024 * 1024
+MAX_POOL_BYTES_PER_TURN = 4 * 1024 * 1024
 """A larger mempool is saved only at a clean stop (as Core does always), since saving it takes too long for a turn."""
 
 _LOCAL = "own"
@@ -143,9 +143,9 @@ class Tables:
             if is_full:
                 self._next_full_save_ns = now.mono_ns + ADDRESSES_INTERVAL_NS
             self._save(self._tables if is_full else self._frequently_saved)
-            if self._ledger.mempool.bytes <= MAX_POOL_BYTES_A_TURN:
+            if self._ledger.mempool.bytes <= MAX_POOL_BYTES_PER_TURN:
                 self._save(self._pool)
-            if self._ledger.transfers.local.unmined_bytes <= MAX_POOL_BYTES_A_TURN:
+            if self._ledger.transfers.local.unmined_bytes <= MAX_POOL_BYTES_PER_TURN:
                 self._save_local()
 
     def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:

@@ -41,7 +41,7 @@ LIVENESS_CHECK_NS: Final = seconds(10)
 """The time between two liveness checks of the guests."""
 
 
-class Guests(Manager):
+class Libp2pPeers(Manager):
     """Manages the slots of guests, dials the configured ones, and disconnects those that are dead."""
 
     def __init__(self, peers: Peers, named: tuple[Endpoint, ...]) -> None:

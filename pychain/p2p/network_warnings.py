@@ -70,7 +70,7 @@ class NetworkWarnings(Manager):
         self,
         ledger: Ledger,
         peers: Peers,
-        adoption: UpgradeSignalling,
+        upgrade_signalling: UpgradeSignalling,
         clocks: PeerClocks,
         *,
         ask_headers: Callable[[int, Now], None],
@@ -92,7 +92,7 @@ class NetworkWarnings(Manager):
         self._now = Now(0, 0)
         """The time of the latest tick or block, because queries do not pass a time."""
         self._has_addresses = has_addresses
-        self._upgrade_signalling = adoption
+        self._upgrade_signalling = upgrade_signalling
         self._mines = mines
         self._has_had_peer = False
         self._failed_dial = ""

@@ -29,7 +29,7 @@ from pychain.p2p.channel import ChannelError, ChannelFactory, outdated_channel
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.handshake import Handshake
 from pychain.p2p.libp2p_channel import Libp2pChannel
-from pychain.p2p.libp2p_peers import Guests
+from pychain.p2p.libp2p_peers import Libp2pPeers
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import Fields, Goodbye, GoodbyeCode, Hello, printable
 from pychain.p2p.misbehaviour import Misbehaviour, Offence
@@ -50,7 +50,7 @@ class PeerProtocol:
         dialects: ChannelSelector,
         peers: Peers,
         misbehaviour: Misbehaviour,
-        guests: Guests,
+        libp2p_peers: Libp2pPeers,
         handshake: Handshake,
         slots: SlotManager,
         network_warnings: NetworkWarnings,
@@ -64,7 +64,7 @@ class PeerProtocol:
         self._peers = peers
         self._by_id = peers.by_id
         self._misbehaviour = misbehaviour
-        self._guests = guests
+        self._libp2p_peers = libp2p_peers
         self._handshake = handshake
         self._slots = slots
         self._network_warnings = network_warnings
@@ -94,7 +94,7 @@ class PeerProtocol:
         if is_farewell:
             make = outdated_channel
         # Guests and call-backs always use libp2p, which is the second kind of channel if there are two.
-        elif called_back or (not inbound and self._guests.is_dialling(endpoint.address)):
+        elif called_back or (not inbound and self._libp2p_peers.is_dialling(endpoint.address)):
             make = self._channel_selector.second or make
         channel = make(called_back or not inbound, self._channel_selector.entropy)
         if called_back and isinstance(channel, Libp2pChannel):
@@ -103,7 +103,7 @@ class PeerProtocol:
         peer = self._peers.add_peer(peer_id, endpoint, inbound, channel, now)
         if is_farewell:
             peer.role = Role.GUEST
-        self._guests.peer_opened(peer, now)
+        self._libp2p_peers.peer_opened(peer, now)
         self._slots.half_open.peer_opened(peer)
         self._handshake.peer_opened(peer, now)
         self._advance_channel(peer, now)

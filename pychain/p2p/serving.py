@@ -48,7 +48,7 @@ MAX_READS = 4
 """The most pending disk reads for all peers. Each holds at most one block of the maximum size, plus small ones."""
 MAX_QUEUED_BLOCKS = 2 * limits.MAX_INV
 """Blocks queued per peer; further requests are answered with `missing`."""
-BLOCKS_A_TURN = 128
+BLOCKS_PER_TURN = 128
 """The most blocks sent to one peer in one turn.
 
 Small ones take about a millisecond, and large ones hit the pause first.
@@ -205,7 +205,7 @@ class Serving(Manager):
         # Nothing may overtake a pending read, because its result is matched to the front of the queue.
         if not queue or peer_id in self._reading:
             return
-        for _ in range(BLOCKS_A_TURN):
+        for _ in range(BLOCKS_PER_TURN):
             self._send_missing(peer_id, queue)
             if not queue or not peer.is_open or self._peers.is_paused(peer):
                 return

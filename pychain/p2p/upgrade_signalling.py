@@ -116,7 +116,7 @@ class UpgradeSignalling(Manager):
         self._roster = roster
         self._hang_up = peers.hang_up if roster is None else roster.hang_up_after_exchange
         self._tree = ledger.tree
-        self._rules = ledger.stored_rules
+        self._legacy_rules = ledger.stored_rules.legacy
         self._outbox = ledger.outbox
         self._peers = peers
         self._upgrades = ledger.tree.rulebook.spec.upgrades
@@ -265,33 +265,6 @@ class UpgradeSignalling(Manager):
             count = f"peers with other rules than this node from block {min(conflicting)} on: {len(conflicting)}"
             compare = "Compare [upgrades] in their chain spec with yours, and get the network's newest one"
             lines.append(f"{count}. {compare if is_open else RESTART_ADVICE}")
-        return [*lines, *self._warn_of_old_versions(differences, near)]
-
-    def _warn_of_old_versions(self, differences: list[_Difference], near: int) -> list[str]:
-        """Returns the warnings about peers of 0.2 and 0.3 on a network with `shared_accounts_mark`.
-
-        differences: how each connected or remembered peer differs from us.
-        near: the highest block height that is close enough for a warning.
-        """
-        mark, shared = self._upgrades.shared_accounts_mark, self._rules.first_shared_height
-        if mark is None:
-            return []
-        # Each value below is (height, reason) for the first block that old peers reject, or None. `strict` is for
-        # version 0.3, and `older` for 0.2 and before.
-        payment = None if shared is None else (shared, "has a payment from a shared account")
-        early = payment if shared is not None and shared < mark else None
-        strict: tuple[int, str] | None
-        if self._rules.is_unmarked:
-            strict, older = early or (mark, "lacks the mark that they demand"), payment
-        else:
-            strict, older = early, early or ((mark, "gets a mark that they do not know") if mark <= near else None)
-        counts = (
-            ("0.3", strict, sum([each.is_strict for each in differences])),
-            ("0.2 or older", older, sum([each.lacks_mark and each.is_silent for each in differences])),
-        )
-        return [
-            f"peers with the rules of pychain {version} cannot follow this chain from block {stop[0]} on, which "
-            f"{stop[1]}: {count}. Update them"
-            for version, stop, count in counts
-            if stop is not None and count
-        ]
+        of_0_3 = sum([each.is_strict for each in differences])
+        of_0_2 = sum([each.lacks_mark and each.is_silent for each in differences])
+        return [*lines, *self._legacy_rules.peer_warnings(of_0_3, of_0_2, near)]

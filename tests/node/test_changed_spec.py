@@ -8,9 +8,9 @@ import pytest
 from pychain.base.errors import ConfigError
 from pychain.chain.hashes import hash_hex
 from pychain.chain.header import decode_header
-from pychain.ledger.revalidation import TABLE
 from pychain.ledger.store import Batch
 from pychain.ledger.template import BlockTemplate
+from pychain.ledger.upgrade_record import TABLE
 from pychain.node.effects import Commit, ReadBlocks
 from pychain.node.events import BlockRefused
 from pychain.node.inputs import Stop

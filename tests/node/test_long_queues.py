@@ -28,7 +28,7 @@ from tests.support.puppet import Stage, spec_of
 PAYER, SHOP = signer("payer"), signer("shop")
 NETWORK = Network(allocations=((PAYER.key, 10**9),), max_block_bytes=4_000_000)
 ROOT = genesis(NETWORK)
-MOST_A_TURN = 1_500
+MOST_PER_TURN = 1_500
 """No turn may report more transfers than this. The queues below are longer."""
 EXPIRY_S = 600
 SHORTER, LONGEST = 2_200, 10_000
@@ -62,7 +62,7 @@ def start(previous: Stage | None = None) -> Stage:
 
     def bounded(incoming, now):
         effects = handle(incoming, now)
-        assert len(effects) <= MOST_A_TURN
+        assert len(effects) <= MOST_PER_TURN
         return effects
 
     stage.node.handle = bounded

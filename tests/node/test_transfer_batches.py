@@ -25,7 +25,7 @@ NETWORK = Network(allocations=tuple((payer.key, 10**9) for payer in (*PAYERS, CA
 ROOT = genesis(NETWORK)
 BATCH = 256
 MOST_UNCHECKED = 4 * BATCH
-AT_A_TURN = 256
+PER_TURN = 256
 
 
 def pay(sender: Signer, sequence: int, fee: int = 1000) -> bytes:
@@ -115,7 +115,7 @@ def test_job_size_and_unchecked_transfers_are_bounded(stage: Stage, raws: list[b
     other.send(message("txs", raws[1000:2000]))
     assert len(jobs(stage)) == 2
     intake = stage.node._parts.ledger.transfers
-    assert MOST_UNCHECKED <= len(intake.raws_in_transit()) < MOST_UNCHECKED + AT_A_TURN
+    assert MOST_UNCHECKED <= len(intake.raws_in_transit()) < MOST_UNCHECKED + PER_TURN
     assert intake._arrived.count(other.peer) > 0
     deadline = stage.node.deadline()
     assert deadline is None or deadline > stage.mono_ns
@@ -173,8 +173,8 @@ def test_turn_handles_a_bounded_number_of_transfers(stage: Stage, raws: list[byt
         [(puppet, message("txs", raws[at : at + 700])) for at, puppet in zip((0, 700, 1400), puppets, strict=True)],
     )
     grown = [after - before for before, after in pairwise(waiting)]
-    assert max(grown) == AT_A_TURN
-    assert waiting[-1] > 2 * AT_A_TURN
+    assert max(grown) == PER_TURN
+    assert waiting[-1] > 2 * PER_TURN
 
 
 # --- the queue of arrivals
@@ -211,7 +211,7 @@ def test_light_sender_waits_at_most_one_round() -> None:
     for peer in range(1, 9):
         arrivals.put([b"flood"] * 1000, peer)
     arrivals.put([b"news"], 99)
-    order = [peer for peer, _ in drained(arrivals, AT_A_TURN)]
+    order = [peer for peer, _ in drained(arrivals, PER_TURN)]
     assert order.index(99) <= 8
 
 

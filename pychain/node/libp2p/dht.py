@@ -28,7 +28,7 @@ from pychain.p2p.addresses import AddressManager
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.handshake import LIBP2P_SERVICE
 from pychain.p2p.libp2p_channel import Libp2pChannel
-from pychain.p2p.libp2p_peers import Guests, dialable_addresses, network_of, scope_filter
+from pychain.p2p.libp2p_peers import Libp2pPeers, dialable_addresses, network_of, scope_filter
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import GoodbyeCode
 from pychain.p2p.netaddress import NetAddress
@@ -65,7 +65,7 @@ class DhtMember(Manager):
         self,
         dht: Kademlia,
         genesis_hash: bytes,
-        guests: Guests,
+        libp2p_peers: Libp2pPeers,
         peers: Peers,
         addresses: AddressManager,
         announcer: Announcer,
@@ -76,7 +76,7 @@ class DhtMember(Manager):
         self._dht = dht
         self._network = network_name(genesis_hash)
         self._network_key = key_of(self._network.encode())
-        self._guests = guests
+        self._libp2p_peers = libp2p_peers
         self._peers = peers
         self._addresses = addresses
         self._announcer = announcer
@@ -129,7 +129,7 @@ class DhtMember(Manager):
         link = self._links[peer.peer_id][1]
         took_part = [link.take(event, now.mono_ns) for event in events]
         if any(took_part):
-            self._guests.admit(peer, now)
+            self._libp2p_peers.admit(peer, now)
         # These queries were waiting for this peer to be dialled.
         for question in self._waiting.pop(peer.identity, ()):
             link.ask(question)
@@ -188,7 +188,7 @@ class DhtMember(Manager):
 
     def _dial(self, contact: Contact) -> bool:
         """Start dialling a contact at the first address that can be dialled. Returns False if there is none."""
-        return any(self._guests.dial(Endpoint(address, contact.peer)) for address in _dialable(contact))
+        return any(self._libp2p_peers.dial(Endpoint(address, contact.peer)) for address in _dialable(contact))
 
     def _add_found_nodes(self, nodes: tuple[Contact, ...], now: Now) -> None:
         """Add the addresses of nodes that a search has found to the address manager."""

@@ -29,7 +29,7 @@ from pychain.libp2p.gossipsub import Arrived, Gossipsub, Verdict
 from pychain.libp2p.pubsub import Message
 from pychain.p2p.compact import CompactBlocks, PartialBlock, compact_block
 from pychain.p2p.libp2p_channel import Libp2pChannel
-from pychain.p2p.libp2p_peers import Guests
+from pychain.p2p.libp2p_peers import Libp2pPeers
 from pychain.p2p.limits import MAX_TX_BYTES
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import STANDARD, CompactBlock, GoodbyeCode
@@ -87,7 +87,7 @@ class GossipBridge(Manager):
         compact: CompactBlocks,
         sync: SyncManager,
         peers: Peers,
-        guests: Guests,
+        libp2p_peers: Libp2pPeers,
         random: Random,
     ) -> None:
         self._router = router
@@ -96,7 +96,7 @@ class GossipBridge(Manager):
         self._compact = compact
         self._sync = sync
         self._peers = peers
-        self._guests = guests
+        self._libp2p_peers = libp2p_peers
         self._random = random
         self._blocks, self._txs = topics(ledger.tree.rulebook.spec.genesis_hash)
         self._links: dict[int, _Linked] = {}
@@ -128,7 +128,7 @@ class GossipBridge(Manager):
         if link.is_joined:
             link.relieve()
             self.wake(self._router.deadline() or now.mono_ns)
-            self._guests.admit(peer, now)
+            self._libp2p_peers.admit(peer, now)
             self._flush()
 
     def peer_closed(self, peer: Peer, now: Now) -> None:

@@ -25,7 +25,7 @@ from pychain.node.events import Notice
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.handshake import LocalHello
 from pychain.p2p.libp2p_channel import Libp2pChannel
-from pychain.p2p.libp2p_peers import Guests, dialable_addresses
+from pychain.p2p.libp2p_peers import Libp2pPeers, dialable_addresses
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import GoodbyeCode
 from pychain.p2p.netaddress import NetAddress
@@ -73,7 +73,7 @@ class ReachabilityProbe(Manager):
         config: Libp2pConfig,
         ours: LocalHello,
         peers: Peers,
-        guests: Guests,
+        libp2p_peers: Libp2pPeers,
         outbox: Outbox,
         entropy: Entropy,
         on_verdict: Callable[[bool, Now], None],
@@ -86,7 +86,7 @@ class ReachabilityProbe(Manager):
         self._config = config
         self._ours = ours
         self._peers = peers
-        self._guests = guests
+        self._libp2p_peers = libp2p_peers
         self._outbox = outbox
         self._entropy = entropy
         self._on_verdict = on_verdict
@@ -98,7 +98,7 @@ class ReachabilityProbe(Manager):
         self._networks: dict[str, TokenBucket] = {}
         """The rate limit on dial-backs, by network group."""
         self.votes = ReachabilityVotes()
-        guests.on_failure = self._on_failure
+        libp2p_peers.on_failure = self._on_failure
 
     # --- connections
 
@@ -191,7 +191,7 @@ class ReachabilityProbe(Manager):
     def _on_dial_back_request(self, server: _Server, asked: DialAsked, now: Now) -> None:
         """Handle a peer's dial-back request: dial its addresses, or refuse."""
         peer = server.peer
-        self._guests.admit(peer, now)
+        self._libp2p_peers.admit(peer, now)
         # Only the requester's own host is dialled, so that nobody can use this node to connect to third parties.
         addresses = [each for each in dialable_addresses(asked.addresses) if each.host == peer.address.host]
         if not addresses or not self._allow_request(peer, now):
@@ -199,7 +199,7 @@ class ReachabilityProbe(Manager):
             return
         dial_back = _DialBack(server, asked.stream, {})
         for address in addresses[:MAX_DIALLED_BACK]:
-            if address not in self._dial_backs_by_address and self._guests.dial(Endpoint(address, peer.identity)):
+            if address not in self._dial_backs_by_address and self._libp2p_peers.dial(Endpoint(address, peer.identity)):
                 dial_back.pending_addresses[address] = None
                 self._dial_backs_by_address[address] = dial_back
         if not dial_back.pending_addresses:

@@ -6,7 +6,7 @@ from pychain.base.time import Now
 from pychain.libp2p.connection import Event
 from pychain.libp2p.relay_server import RelayServer
 from pychain.p2p.libp2p_channel import Libp2pChannel
-from pychain.p2p.libp2p_peers import Guests, network_of
+from pychain.p2p.libp2p_peers import Libp2pPeers, network_of
 from pychain.p2p.manager import Manager
 from pychain.p2p.peer import Peer
 from pychain.p2p.peers import Peers
@@ -15,10 +15,10 @@ from pychain.p2p.peers import Peers
 class RelayService(Manager):
     """Connects a `RelayServer` to the node's connections."""
 
-    def __init__(self, server: RelayServer, peers: Peers, guests: Guests) -> None:
+    def __init__(self, server: RelayServer, peers: Peers, libp2p_peers: Libp2pPeers) -> None:
         self._server = server
         self._peers = peers
-        self._guests = guests
+        self._libp2p_peers = libp2p_peers
 
     def channel_spoke(self, peer: Peer, channel: Libp2pChannel, events: list[Event], now: Now) -> None:
         """Pass a connection's libp2p events to the relay server, and send what it produces."""
@@ -26,7 +26,7 @@ class RelayService(Manager):
             return
         took_part = [self._server.take(channel.connection, network_of(peer), event, now) for event in events]
         if any(took_part):
-            self._guests.admit(peer, now)
+            self._libp2p_peers.admit(peer, now)
             self._flush()
 
     def peer_closed(self, peer: Peer, now: Now) -> None:

@@ -30,7 +30,7 @@ from pychain.node.events import Notice
 from pychain.node.libp2p.announcer import Announcer
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint
 from pychain.p2p.libp2p_channel import Libp2pChannel
-from pychain.p2p.libp2p_peers import Guests, dialable_addresses, scope_filter
+from pychain.p2p.libp2p_peers import Libp2pPeers, dialable_addresses, scope_filter
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import printable
 from pychain.p2p.netaddress import NetAddress
@@ -69,7 +69,7 @@ class Relays(Manager):
         config: Libp2pConfig,
         agent: str,
         peers: Peers,
-        guests: Guests,
+        libp2p_peers: Libp2pPeers,
         announcer: Announcer,
         outbox: Outbox,
         entropy: Entropy,
@@ -77,7 +77,7 @@ class Relays(Manager):
         self._config = config
         self._agent = agent
         self._peers = peers
-        self._guests = guests
+        self._libp2p_peers = libp2p_peers
         self._announcer = announcer
         self._outbox = outbox
         self._entropy = entropy
@@ -149,7 +149,7 @@ class Relays(Manager):
             if relay.peer.identity == endpoint.peer_id:
                 self._connect(relay, name)
                 return
-        self._guests.dial(endpoint, from_listener=True)
+        self._libp2p_peers.dial(endpoint, from_listener=True)
 
     def _connect(self, relay: _Relay, target: PeerId) -> None:
         """Ask a relay for a circuit to `target`, unless there is one already."""

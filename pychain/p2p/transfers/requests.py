@@ -41,7 +41,7 @@ from pychain.p2p.peer import Peer
 from pychain.p2p.timers import Timers
 from pychain.p2p.wire import Wire
 
-_MAX_OVERDUE_A_TURN = 250
+_MAX_OVERDUE_PER_TURN = 250
 """The most timed-out transactions that one turn handles, plus the rest of the last request.
 
 They take a few milliseconds even if each has a hundred other announcers.
@@ -249,11 +249,11 @@ class RequestTracker(Manager):
     def poll(self, now: Now) -> None:
         """Request timed-out transactions from their next announcers, and resume throttled peers.
 
-        One call handles about `_MAX_OVERDUE_A_TURN` transactions at most.
+        One call handles about `_MAX_OVERDUE_PER_TURN` transactions at most.
         """
         unasked: list[bytes] = []
         freed: dict[int, None] = {}
-        while self._requests and self._requests[0].until_ns <= now.mono_ns and len(unasked) < _MAX_OVERDUE_A_TURN:
+        while self._requests and self._requests[0].until_ns <= now.mono_ns and len(unasked) < _MAX_OVERDUE_PER_TURN:
             request = self._requests.popleft()
             # Every transaction of this request has arrived or was given up, so the peer is not slow.
             if request.left == 0:
