@@ -81,6 +81,14 @@ def test_integers_keep_all_64_bits(node: ApiNode, browser: Browser) -> None:
     browser.says(f"score={LARGEST}")
 
 
+def test_failed_call_shows_its_traceback(node: ApiNode, browser: Browser) -> None:
+    txid = node.call("dev_callapp", "guestbook", "rate", {"dataset": "low", "score": -LARGEST - 1, "negate": True})
+    node.generate(1)
+    (frame,) = node.call("getappreceipt", "guestbook", txid)["traceback"]
+    browser.open(f"/tx/{txid}")
+    browser.until(lambda: facts(browser).get("Traceback") == frame)
+
+
 def test_hostile_texts_are_text_on_every_page(node: ApiNode, browser: Browser) -> None:
     texts = [*HOSTILE, "abc\u202edef", "w" * 200]
     done = [sign(node, text, text) for text in texts]

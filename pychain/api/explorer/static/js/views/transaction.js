@@ -94,6 +94,7 @@ function callCard(tx, call, isRunHere, receipt) {
       call.action !== null && ["Arguments", values.length ? values : quiet("none")],
       receipt && ["Status", receipt.error ? quiet(`unknown: ${visible(receipt.error.message)}`) : statusBadge(receipt.status)],
       outcome && [receipt.reason === null ? "Result" : "Reason", outcome],
+      receipt?.traceback && ["Traceback", receipt.traceback.map((frame) => h("span", { class: "memo" }, visible(frame)))],
     ]),
   );
 }
