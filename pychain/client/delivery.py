@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 import msgspec
@@ -140,8 +141,8 @@ class Delivery:
             self._in_doubt.setdefault(position, {})[hash_hex(transfer.txid)] = transfer
 
     async def _submit_one(self, submission: Submission) -> None:
-        params = [submission.transfers[0].raw.hex(), *_fee_limit(submission)]
         if not submission.may_replace:
+            params = [submission.transfers[0].raw.hex(), *_fee_limit(submission)]
             keyed = [*submission.keys, submission.is_automatic, submission.refuses_dropped] if submission.keys else []
             try:
                 self.accept(await self._call_for_txid("sendnewtransaction", *params, *keyed))
@@ -149,8 +150,13 @@ class Delivery:
             except RefusedError as error:
                 if error.code != METHOD_NOT_FOUND:  # which nodes before 0.4 answer
                     raise
-        keyed = [None, *submission.keys, submission.is_automatic] if submission.keys else []
-        self.accept(await self._call_for_txid("sendrawtransaction", *params, *keyed))
+        self.accept(await self._send_raw(submission))
+
+    async def _send_raw(self, submission: Submission) -> str:
+        """Submit the first transfer with `sendrawtransaction`, which also accepts one that is pending."""
+        params = [submission.transfers[0].raw.hex(), *_fee_limit(submission)]
+        keyed = [None, submission.keys[0], submission.is_automatic] if submission.keys else []
+        return await self._call_for_txid("sendrawtransaction", *params, *keyed)
 
     async def _call_for_txid(self, method: str, *params: object) -> str:
         answer = await self._node.call(method, *params, result=str, timeout_s=self._deadline.attempt_s)
@@ -179,6 +185,10 @@ class Delivery:
         if txid not in in_doubt:
             return False
         if submission.keys:
+            if refusal.reason == _ALREADY_KNOWN:
+                # Unless the transfer is mined, this stores it under the key, so that no other call takes it as its own.
+                with suppress(ClientError):
+                    await self._send_raw(submission)
             # With a chosen sequence, a mined transfer with these bytes is this payment, whoever has sent it.
             if refusal.reason == _ALREADY_KNOWN or (submission.may_replace and refusal.code == ALREADY_MINED):
                 self.accept(txid)

@@ -149,6 +149,17 @@ def test_transfer_that_reached_another_node_is_not_signed_again() -> None:
         assert [program.pay()] == net[1].call("getrawmempool")
 
 
+def test_transfer_that_came_back_from_a_peer_is_recorded_under_the_key() -> None:
+    with network(2, world="virtual") as net:
+        same = net[0].wallet(0).sign(net[0].wallet("shop"), 500, fee=7)
+        program = Program(net[1], lose_request_while(lambda: (net[0].call("sendrawtransaction", same), net.sleep(30))))
+        txid = program.pay(fee=7, key="order-17")
+        net[1].kill()
+        net[1].restart()
+        assert net[1].call("gettransferstatus", txid)["status"] == "pending"
+        assert Program(net[1]).pay(fee=7, key="order-17") == txid
+
+
 def test_transfer_whose_key_found_no_room_is_not_signed_again(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(idempotency, "MAX_AUTOMATIC_KEYS", 1)
     Program(node, lambda submit: lose_answer(lambda: (submit(), Program(node).pay(1)))).pay()
