@@ -18,6 +18,7 @@ from pychain.daemon.closed.files import manifest_file, read_manifest, read_netwo
 from pychain.p2p.membership.joining import OldMemberError
 from pychain.p2p.membership.manifest import sign_manifest
 from pychain.p2p.membership.manifest_set import ManifestSet
+from pychain.p2p.membership.signing import Change, sign_change
 from pychain.wallet.keys import dev_key
 from tests.cli.run import Shell
 from tests.daemon.process import Daemon
@@ -171,6 +172,53 @@ def test_resolve_merges_what_an_old_backup_has_published(shell: Shell, tmp_path:
         assert (merged, merged.has_conflict, [*merged.accounts]) == (read_manifest(admin.datadir), False, ["carl"])
         assert [each.height for each in parse_spec(merged.spec_text).upgrades.adopted] == [100, 200]
         assert [path.read_text() for path in Path("backup").glob("set-aside/*/*")] == [UPGRADED.format(200, 2_000_200)]
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("resolver", ["a", "backup"])
+def test_resolve_keeps_the_upgrade_that_the_members_have_followed(shell: Shell, tmp_path: Path, resolver: str) -> None:
+    shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
+    shutil.copytree("a", "backup")
+    # The other copy signs first, or has a slow clock.
+    for datadir, wall_s, height in (("backup", 0, 200), ("a", 2**32, 3)):
+        directory, change = Path(datadir), Change(spec_text=UPGRADED.format(height, 2_000_000 + height))
+        signed = sign_change(read_network_key(directory), read_manifest(directory), wall_s, change)
+        write_files(directory, manifest_file(ManifestSet((signed,))))
+    with Daemon(tmp_path / "a").wait_ready() as first:
+        first.rpc("generatetoaddress", 4, ADDRESS)
+        shell.ok("network", "join", invite(shell, "a", first.p2p), "--datadir", "anna")
+        with Daemon(tmp_path / "anna").wait_ready() as anna, Daemon(tmp_path / "backup").wait_ready() as second:
+            anna.until(lambda: anna.rpc("getblockcount") == 4)
+            second.rpc("addnode", anna.p2p, "onetry")
+            second.until(lambda: "other_rules" in second.log)
+            first.until(lambda: "network resolve" in first.rpc("getnetworkinfo")["warnings"])
+            assert shell("network", "resolve", "--datadir", resolver).code == 0
+    assert [each.height for each in parse_spec(read_manifest(Path(resolver)).spec_text).upgrades.adopted] == [3, 200]
+
+
+@pytest.mark.wide
+def test_administrator_that_is_behind_cannot_withdraw_an_active_upgrade(shell: Shell, tmp_path: Path) -> None:
+    shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
+    Path("new.toml").write_text(UPGRADED.format(3, 2_000_000))
+    with Daemon(tmp_path / "a").wait_ready() as admin:
+        assert shell("network", "publish", "new.toml", "--datadir", "a").code == 0
+        shell.ok("network", "join", invite(shell, "a", admin.p2p), "--datadir", "anna")
+        with Daemon(tmp_path / "anna", connect_only=True).wait_ready() as anna:
+            anna.rpc("generatetoaddress", 4, ADDRESS)
+            admin.rpc("addnode", anna.p2p, "onetry")
+            admin.until(lambda: "other_rules" in admin.log)
+        assert "anna" in shell.fails(1, "network", "publish", "office.toml", "--datadir", "a")
+        assert shell("network", "publish", "new.toml", "--datadir", "a").code == 0
+
+
+@pytest.mark.wide
+def test_revoke_accepts_a_member_that_another_copy_has_invited(shell: Shell, tmp_path: Path) -> None:
+    shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
+    shutil.copytree("a", "backup")
+    with Daemon(tmp_path / "a").wait_ready() as admin:
+        shell.ok("network", "join", invite(shell, "backup", admin.p2p), "--datadir", "anna")
+        revoked = shell("network", "revoke", "anna", "--datadir", "a", "--json")
+    assert (revoked.code, revoked.json["revoked"], "spelling" in revoked.err) == (0, ["anna"], False)
 
 
 @pytest.mark.wide

@@ -14,6 +14,7 @@ from pychain.chain.upgrades import first_differing_height
 from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.network.administration import administer, members_argument
+from pychain.cli.network.member_chains import seen_members, stranded_members
 from pychain.cli.network.show import report
 from pychain.cli.output import warn
 from pychain.daemon.closed.files import has_original_key
@@ -36,8 +37,15 @@ def revoke(context: Context, members: tuple[str, ...]) -> None:
     """
     with administer(context, during_conflict=True) as admin:
         unknown = [name for name in members if name not in admin.invited and name not in admin.manifest.accounts]
+        if unknown:
+            # Another copy of this directory may have invited them.
+            seen = {member.name for member in seen_members(context)}
+            unknown = [name for name in unknown if name not in seen]
         if unknown and has_original_key(context.datadir):
-            raise PychainError(f"'{unknown[0]}' was never invited; `pychain network show` lists the members")
+            raise PychainError(
+                f"'{unknown[0]}' was never invited; `pychain network show` lists the members. If another copy of this "
+                "directory has invited that name, invite it here too, and then revoke it"
+            )
         reach = admin.send(sign_revocation(admin.key, admin.manifest, int(time.time()), members))
     for name in unknown:
         warn(
@@ -71,6 +79,7 @@ def publish(context: Context, file: Path) -> None:
         with prefix_errors(file):
             context.settings.check_spec(spec)
         _refuse_changed_upgrades(context, file, spec)
+        _refuse_stranding_members(context, file, text, admin.manifest.spec_text)
         reach = admin.submit(Change(spec_text=text))
     lines = [f"Published {file}. Each node uses it from its next start, this one too.", reach.sentence]
     # The file may be an edit of an old copy, so the administrator must see what it removes.
@@ -91,4 +100,19 @@ def _refuse_changed_upgrades(context: Context, file: Path, spec: ChainSpec) -> N
         raise PychainError(
             f"{file} changes the upgrades at height {height}, and the chain is at height {tip}. Keep the active "
             "upgrades as they are, and give a new one a height that leaves all members time to restart"
+        )
+
+
+def _refuse_stranding_members(context: Context, file: Path, new_text: str, published_text: str) -> None:
+    """Raise PychainError if the new spec contradicts the chains of more members than the published one does.
+
+    A comparison is needed, because a member that has missed an upgrade contradicts every spec that keeps it.
+    """
+    stranded = stranded_members(seen_members(context), (new_text, published_text))
+    if len(stranded[new_text]) > len(stranded[published_text]):
+        name = next(name for name in stranded[new_text] if name not in stranded[published_text])
+        raise PychainError(
+            f"{file} changes the upgrades at a height that the member '{name}' has passed; `pychain network members` "
+            "shows the heights. Keep the active upgrades as they are, and give a new one a height that leaves all "
+            "members time to restart"
         )

@@ -13,6 +13,7 @@ from pychain.chain.address import encode_address
 from pychain.chain.spec import parse_spec
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.network.administration import Administration, administer
+from pychain.cli.network.member_chains import SeenMember, seen_members, stranded_members
 from pychain.cli.network.show import report
 from pychain.cli.output import warn
 from pychain.p2p.membership.manifest import VerifiedManifest
@@ -35,7 +36,7 @@ def resolve(context: Context, unpublish: tuple[str, ...]) -> None:
     """Merge conflicting manifests, after an outdated copy of the administrator's directory has signed one.
 
     All revocations, accounts, applications and upgrades stay. Where two copies have changed the same thing, the value
-    that most connected members had first stays, and the other one is saved in the data directory. The node must run.
+    that most members use stays, and the other one is saved in the data directory. The node must run.
 
     \b
         pychain network resolve --network office
@@ -47,11 +48,9 @@ def resolve(context: Context, unpublish: tuple[str, ...]) -> None:
             return
         if unknown := [name for name in unpublish if name not in manifest.apps]:
             raise ConfigError(f"--unpublish: no application '{unknown[0]}' is published")
-        members = context.query_node(lambda node: node.call("getmembers"))["members"]
-        # This node's own chain may be far behind, because members disconnect it at an upgrade that it lacks.
-        height = max(1, *(member["height"] or 0 for member in members))
-        is_split = any(member["rules_agree"] is False and not member["online"] for member in members)
-        decided, overruled = decide(manifest, _rank(admin, is_split), height)
+        members = seen_members(context)
+        height = max([1, *(member.height or 0 for member in members)])
+        decided, overruled = decide(manifest, _rank(admin, members), height)
         notes = [_set_aside(context, part, loser) for part, loser in overruled]
         try:
             signed = admin.sign(Change(decided=decided, apps=dict.fromkeys(unpublish, ())))
@@ -65,13 +64,16 @@ def resolve(context: Context, unpublish: tuple[str, ...]) -> None:
     report(context, context.datadir, context.spec, "\n".join(lines), reach.members)
 
 
-def _rank(admin: Administration, is_split: bool) -> list[VerifiedManifest]:
-    """Sort the manifests by how many connected members had them first, and then the earliest first.
+def _rank(admin: Administration, members: list[SeenMember]) -> list[VerifiedManifest]:
+    """Sort the manifests, the best first.
 
-    is_split: whether members with other rules are away. Those that are connected are then no fair sample.
+    The members' chains count most, because those members that have disconnected this node at an upgrade cannot vote.
+    Next comes how many connected members had a manifest first. The serial comes last, because a clock may be wrong.
     """
-    firsts = Counter(peer.manifests[0] for peer in admin.connected_members() if peer.manifests and not is_split)
-    return sorted(admin.manifest.all, key=lambda each: (-firsts[each.id.hex()], each.serial))
+    manifests = admin.manifest.all
+    stranded = stranded_members(members, [each.spec_text for each in manifests])
+    firsts = Counter(peer.manifests[0] for peer in admin.connected_members() if peer.manifests)
+    return sorted(manifests, key=lambda each: (len(stranded[each.spec_text]), -firsts[each.id.hex()], each.serial))
 
 
 def _set_aside(context: Context, part: str, manifest: VerifiedManifest) -> str:

@@ -20,6 +20,7 @@ from msgspec import Meta, Raw, Struct, msgpack
 from msgspec.structs import replace
 
 from pychain.base.time import MAX_WALL_S, NS, Now, earliest, seconds
+from pychain.chain.upgrades import UpgradeDigest
 from pychain.p2p import app_digests, saved, upgrade_signalling
 from pychain.p2p.clocks import PeerClocks
 from pychain.p2p.handshake import LocalHello
@@ -279,6 +280,11 @@ def _as_of(sighting: Sighting, now: Now) -> Sighting:
     """Returns a remembered sighting as it counts now: not from the future, and online only if it is recent."""
     is_online = sighting.report.online and 0 <= now.wall_s - sighting.seen_s <= ONLINE_S
     return Sighting(replace(sighting.report, online=is_online), min(sighting.seen_s, now.wall_s), sighting.via)
+
+
+def digest_of_schedule(schedule: tuple[UpgradeDigest, ...]) -> bytes:
+    """Returns the `rules_digest` in the report of a member that runs with these upgrades."""
+    return _rules_digest({upgrade_signalling.NAME: Raw(msgpack.encode(schedule))} if schedule else {})
 
 
 def _rules_digest(named: Mapping[str, Raw]) -> bytes:
