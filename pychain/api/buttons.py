@@ -42,12 +42,12 @@ class Buttons:
         self._key = ""
 
     def routes(self) -> Iterator[RouteDef]:
-        """Yield the routes for the explorer's buttons: one issues the anti-CSRF key, and the other accepts calls."""
+        """Yields the routes for the explorer's buttons: one issues the anti-CSRF key, and the other accepts calls."""
         yield RouteDef("GET", "/dev/key", self._serve_key)
         yield RouteDef("POST", "/dev/rpc", self._serve_call, body_limit=MAX_BODY_BYTES)
 
     def _serve_key(self, request: Request) -> Response:
-        """Return the key to a same-origin request from a local browser, and 403 to any other request."""
+        """Returns the key to a same-origin request from a local browser, and 403 to any other request."""
         # A browser marks a request as same-origin only if our own page made it, and a page cannot forge that mark.
         is_local = not request.remote and LOCAL_HOST.fullmatch(request.headers.get(b"host", b""))
         if not is_local or request.headers.get(b"sec-fetch-site") != b"same-origin":

@@ -76,7 +76,7 @@ def out_of_range(message: str) -> RpcError:
 
 
 def raise_if_refused(answer: Answer, codes: Mapping[str, Code] = MappingProxyType({})) -> None:
-    """Raise RpcError if the node's answer is `Refused`.
+    """Raises RpcError if the node's answer is `Refused`.
 
     codes: maps the node's refusal codes to API codes. Any other refusal, such as during shutdown, is MISC_ERROR.
     """

@@ -34,7 +34,7 @@ class Distribution:
         return sum(self._counts)
 
     def cumulative(self) -> Iterator[tuple[int | None, int]]:
-        """Yield each upper bound with the number of values up to it. The last bound is None, for infinity."""
+        """Yields each upper bound with the number of values up to it. The last bound is None, for infinity."""
         below = 0
         for bound, count in zip((*self._bounds, None), self._counts, strict=True):
             below += count

@@ -40,7 +40,7 @@ FILES = (EXPLORER, Files("pychain.api", "docs", "/docs/"))
 
 
 def routes(context: Context, counters: Counters) -> Iterator[RouteDef]:
-    """Yield all routes except the static `FILES`. `counters` are the HTTP server's counters, for the metrics."""
+    """Yields all routes except the static `FILES`. `counters` are the HTTP server's counters, for the metrics."""
     yield from _rpc(context)
     yield from _rest(context)
     if context.spec.dev:
@@ -61,7 +61,7 @@ def _openapi(context: Context) -> dict[str, Any]:
 
 
 def _rpc(context: Context) -> Iterator[RouteDef]:
-    """Yield the two JSON-RPC routes: `/rpc`, and `/` for Bitcoin Core's clients."""
+    """Yields the two JSON-RPC routes: `/rpc`, and `/` for Bitcoin Core's clients."""
     methods = method_table(GROUPS, dev=context.spec.dev)
     # `submitblock` must accept the largest block in hex, with some room for the JSON around it.
     block_hex_bytes = 2 * context.spec.largest_block_bytes
@@ -76,7 +76,7 @@ def _rpc(context: Context) -> Iterator[RouteDef]:
 
 
 def _rest(context: Context) -> Iterator[RouteDef]:
-    """Yield one route for each path prefix of the REST resources."""
+    """Yields one route for each path prefix of the REST resources."""
     rest = Rest(context, context.calls, context.clock)
     for prefix, endpoints in _group_by_prefix(RESOURCES).items():
         below = any(endpoint.path_parameters for endpoint in endpoints)

@@ -74,7 +74,7 @@ class Reader:
         return value
 
     def finish(self) -> None:
-        """Raise DecodeError if any bytes are left unread."""
+        """Raises DecodeError if any bytes are left unread."""
         if self.remaining:
             raise DecodeError(f"{self.remaining} trailing bytes after offset {self._position}")
 

@@ -23,7 +23,7 @@ class Timed(Protocol):
         ...
 
     def deadline(self) -> int | None:
-        """Return the monotonic time in ns of the next needed poll, or None. It is read after each poll."""
+        """Returns the monotonic time in ns of the next needed poll, or None. It is read after each poll."""
         ...
 
 

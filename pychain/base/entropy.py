@@ -31,7 +31,7 @@ class Entropy(Protocol):
     """A source of bytes for keys, peer-visible nonces, salts and batch weights."""
 
     def bytes(self, count: int) -> bytes:
-        """Return `count` fresh random bytes."""
+        """Returns `count` fresh random bytes."""
         ...
 
 
@@ -62,7 +62,7 @@ class Random:
         return self._buffer
 
     def waits(self, count: int) -> list[int]:
-        """Return `count` exponentially distributed integers with mean 2^`WAIT_BITS`.
+        """Returns `count` exponentially distributed integers with mean 2^`WAIT_BITS`.
 
         The results equal those of `count` calls of `exponential`, but are computed much faster.
         """
@@ -72,7 +72,7 @@ class Random:
         return waits
 
     def below(self, bound: int) -> int:
-        """Return a uniform integer in [0, bound), for a bound from 1 to 2^64. Rejection sampling avoids bias."""
+        """Returns a uniform integer in [0, bound), for a bound from 1 to 2^64. Rejection sampling avoids bias."""
         while True:
             value = self.u64()
             # Only the last few values may be above the largest multiple of the bound, which costs a division to find.
@@ -84,7 +84,7 @@ class Random:
         return (self.u64() >> 11) / (1 << 53)
 
     def shuffled(self, items: Sequence[T]) -> list[T]:
-        """Return a new list with the items in uniformly random order (Fisher-Yates)."""
+        """Returns a new list with the items in uniformly random order (Fisher-Yates)."""
         order = list(items)
         for last in range(len(order) - 1, 0, -1):
             other = self.below(last + 1)
@@ -93,7 +93,7 @@ class Random:
 
 
 def jitter_duration(random: Random, span_ns: int) -> int:
-    """Return a uniformly random duration between 0.5 and 1.5 times `span_ns`."""
+    """Returns a uniformly random duration between 0.5 and 1.5 times `span_ns`."""
     return span_ns // 2 + random.below(span_ns + 1)
 
 

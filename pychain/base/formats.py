@@ -63,7 +63,7 @@ def decode_document(data: bytes, name: str, what: str, *versions: type[T]) -> T:
 
 
 def refuse_repeated_keys(data: bytes, what: str) -> None:
-    """Raise DecodeError if a JSON object has a duplicate key. `what` describes the file in the message.
+    """Raises DecodeError if a JSON object has a duplicate key. `what` describes the file in the message.
 
     Duplicates are dangerous because parsers use the last value while people read the first.
     """

@@ -6,7 +6,7 @@ from ipaddress import ip_address, ip_network
 
 
 def subscriber_network(host: str) -> str:
-    """Return the key for per-host limits: an IPv4 address itself, or the /64 network of an IPv6 address.
+    """Returns the key for per-host limits: an IPv4 address itself, or the /64 network of an IPv6 address.
 
     An IPv6 subscriber usually controls a whole /64, and could otherwise evade limits by changing addresses.
     """

@@ -84,7 +84,7 @@ def parse_toml(text: str) -> dict[str, Any]:
 
 
 def _refuse_deep_keys(text: str) -> None:
-    """Raise DecodeError if a dotted TOML key has too many parts, because tomllib needs quadratic memory for them."""
+    """Raises DecodeError if a dotted TOML key has too many parts, because tomllib needs quadratic memory for them."""
     # Dots in strings and comments do not count. Their line breaks are kept, so that line numbers stay right.
     bare = _STRING.sub(lambda found: "s" + "\n" * found[0].count("\n"), text)
     if deep := _DEEP_KEY.search(bare):
@@ -93,7 +93,7 @@ def _refuse_deep_keys(text: str) -> None:
 
 
 def _diagnose_line(line: str) -> str | None:
-    """Return advice on the likely mistake in a TOML line whose strings and comment are removed, or None."""
+    """Returns advice on the likely mistake in a TOML line whose strings and comment are removed, or None."""
     for each in line:
         if not each.isascii():
             is_letter = each.isalpha() and strip_invisible(each) == each
@@ -121,7 +121,7 @@ def simplify_error(error: str) -> str:
 
 
 def explain_value_error(error: Exception, annotation: Any) -> str:
-    """Return the message of a msgspec validation error, with advice on valid choices or on writing a number.
+    """Returns the message of a msgspec validation error, with advice on valid choices or on writing a number.
 
     annotation: the type that the value should have had. If it is a `Literal`, its choices are listed.
     """

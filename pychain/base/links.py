@@ -12,7 +12,7 @@ PACKET_BYTES = 1_460
 
 
 def link_delay_ns(size: int, lag_ns: int, jitter_ns: int, loss: float, below: Callable[[int], int]) -> int:
-    """Return a random delay for `size` bytes on a link: latency, plus jitter, plus TCP retransmissions.
+    """Returns a random delay for `size` bytes on a link: latency, plus jitter, plus TCP retransmissions.
 
     lag_ns: the fixed one-way latency.
     jitter_ns: the upper bound of a uniformly random extra delay.

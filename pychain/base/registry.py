@@ -63,7 +63,7 @@ class Plugin(Struct, frozen=True):
 
 
 def name_of(value: object) -> str:
-    """Return the `name` attribute of a plug-in's value. Raises ConfigError if it is missing or invalid."""
+    """Returns the `name` attribute of a plug-in's value. Raises ConfigError if it is missing or invalid."""
     name = getattr(value, "name", None)
     if not isinstance(name, str) or len(name) > MAX_NAME or re.match(NAME_PATTERN, name) is None:
         raise ConfigError(
@@ -123,7 +123,10 @@ class Registry(Generic[T]):
         self._of_function = of_function
 
     def named(self, name: str, plugins: Iterable[Plugin] = ()) -> T:
-        """Return the component with this name. Raises ConfigError if it is unknown, or if any name is defined twice."""
+        """Returns the component with this name.
+
+        Raises ConfigError if it is unknown, or if any name is defined twice.
+        """
         given = tuple(plugins)
         if not given and name in self.built_in:
             return self.built_in[name]  # the common case, which skips the slow scan of entry points
@@ -136,7 +139,7 @@ class Registry(Generic[T]):
         return table[name]()
 
     def names(self, plugins: Iterable[Plugin] = ()) -> list[str]:
-        """Return all names: built-in ones, then `plugins`, then installed packages.
+        """Returns all names: built-in ones, then `plugins`, then installed packages.
 
         Raises ConfigError for a duplicate.
         """
@@ -147,13 +150,13 @@ class Registry(Generic[T]):
         return {name: find() for name, find in self._loaders(tuple(plugins)).items()}
 
     def holds(self, value: object) -> bool:
-        """Return True if a value belongs in this registry: a concrete subclass of its base, or an allowed instance."""
+        """Returns True if a value belongs in this registry: a concrete subclass of its base, or an allowed instance."""
         if inspect.isclass(value):
             return issubclass(value, self._base) and value is not self._base and not inspect.isabstract(value)
         return isinstance(value, self._base) and not self._of_classes
 
     def made(self, value: Any) -> T:
-        """Return the component for a plug-in's value. A class is instantiated unless the registry holds classes."""
+        """Returns the component for a plug-in's value. A class is instantiated unless the registry holds classes."""
         as_it_is = self._of_classes or not inspect.isclass(value)
         made: T = value if as_it_is else value()
         return made
@@ -174,7 +177,7 @@ class Registry(Generic[T]):
         return table
 
     def _plugins_by_name(self, plugins: tuple[Plugin, ...]) -> dict[str, Plugin]:
-        """Return the plug-ins that belong in this registry, by name. Raises ConfigError for a duplicate name."""
+        """Returns the plug-ins that belong in this registry, by name. Raises ConfigError for a duplicate name."""
         given: dict[str, Plugin] = {}
         for plugin in plugins:
             if self.holds(plugin.value):
@@ -185,7 +188,7 @@ class Registry(Generic[T]):
         return given
 
     def _entry_points(self) -> dict[str, EntryPoint]:
-        """Return the entry points of installed packages, by name. Raises ConfigError for a duplicate name."""
+        """Returns the entry points of installed packages, by name. Raises ConfigError for a duplicate name."""
         from importlib.metadata import entry_points
 
         points: dict[str, EntryPoint] = {}
@@ -221,10 +224,10 @@ def _describe_origin(plugin: Plugin) -> str:
 
 
 def _qualified_name(value: object) -> str:
-    """Return `module.qualname` of a class or function, or of an object's class, for error messages."""
+    """Returns `module.qualname` of a class or function, or of an object's class, for error messages."""
     return f"{_class_or_function(value).__module__}.{_class_or_function(value).__qualname__}"
 
 
 def _class_or_function(value: Any) -> Any:
-    """Return a class or function unchanged, and the class of any other object."""
+    """Returns a class or function unchanged, and the class of any other object."""
     return value if inspect.isclass(value) or inspect.isroutine(value) else type(value)

@@ -17,7 +17,7 @@ MAX_NAME = 64
 
 
 def is_safe_line(text: str) -> bool:
-    """Return True if a text is a single line without terminal control codes.
+    """Returns True if a text is a single line without terminal control codes.
 
     Unlike `str.isprintable`, this allows Unicode spaces and joiners, which many languages need.
     """
@@ -67,14 +67,14 @@ def file_stem(name: str) -> str:
 
 
 def closest_names(word: str, known: Iterable[str]) -> list[str]:
-    """Return a list with the known name most similar to `word`, or an empty list if none is close."""
+    """Returns a list with the known name most similar to `word`, or an empty list if none is close."""
     from difflib import get_close_matches  # imported late, because only typos need it
 
     return get_close_matches(word.lower()[:MAX_NAME], known, 1)
 
 
 def did_you_mean(word: str, known: Iterable[str]) -> str:
-    """Return a suggestion to append to an error, such as " (did you mean 'getblock'?)", or "" if no name is close."""
+    """Returns a suggestion to append to an error, such as " (did you mean 'getblock'?)", or "" if no name is close."""
     return "".join(f" (did you mean '{name}'?)" for name in closest_names(word, known))
 
 

@@ -34,7 +34,7 @@ def parse_coins(text: str) -> int:
 
 
 def _advice(number: str) -> str:
-    """Return advice on how to correct an invalid amount."""
+    """Returns advice on how to correct an invalid amount."""
     if "," in number:
         return "write a point before the decimals, and no commas"
     if number.startswith("-"):

@@ -38,12 +38,12 @@ PACKAGED_PREFIXES: Mapping[str, str] = MappingProxyType({"pyc": "main", "tpyc": 
 
 
 def encode_address(hrp: str, public_key: bytes) -> str:
-    """Return the bech32m address of a 32-byte public key. `hrp` is the network's address prefix."""
+    """Returns the bech32m address of a 32-byte public key. `hrp` is the network's address prefix."""
     return bech32m_encode(hrp, _convert_bits(public_key, 8, 5, pad=True))
 
 
 def decode_address(hrp: str, address: str) -> bytes:
-    """Return the 32-byte public key in an address. `hrp` is the network's address prefix.
+    """Returns the 32-byte public key in an address. `hrp` is the network's address prefix.
 
     Raises DecodeError if the address is malformed, mistyped or belongs to another network.
     """
@@ -78,7 +78,7 @@ def _describe_foreign(text: str) -> str:
 
 
 def key_prefix(hrp: str, beginning: str) -> bytes:
-    """Return the leading key bytes that a partial address determines.
+    """Returns the leading key bytes that a partial address determines.
 
     Raises DecodeError if no address of this network can begin with that text.
     """
@@ -125,7 +125,7 @@ def bech32m_decode(text: str) -> tuple[str, list[int]]:
 
 
 def _locate_typo(difference: int, length: int) -> int | None:
-    """Return the index of the single mistyped symbol that explains a checksum error, or None if no single one does.
+    """Returns the index of the single mistyped symbol that explains a checksum error, or None if no single one does.
 
     difference: the computed checksum XOR the valid one.
     length: the number of symbols to consider, counted from the end.

@@ -52,7 +52,7 @@ class Columns(NamedTuple):
     keys: bytes
 
     def move(self, number: int) -> Move:
-        """Return (sender index, recipient index, sequence, amount, fee) of the transfer with this 0-based number."""
+        """Returns (sender index, recipient index, sequence, amount, fee) of the transfer with this 0-based number."""
         return _MOVE.unpack_from(self.transfers, number * _MOVE.size)
 
     def parties(self) -> tuple[array[int], array[int]]:
@@ -163,7 +163,7 @@ class Block:
         return build_transaction(raw, self.txids[HASH_BYTES * position : HASH_BYTES * (position + 1)])
 
     def txid_list(self) -> list[bytes]:
-        """Return the transaction ids as a list, in block order."""
+        """Returns the transaction ids as a list, in block order."""
         return split_hashes(self.txids)
 
     # --- effects of the transactions after the coinbase (these raise ValueError if one is not a transfer)
@@ -264,7 +264,7 @@ def decode_empty_blocks(raws: Sequence[bytes], headers: Sequence[Header]) -> dic
 
 
 def _is_coinbase_only(raw: bytes) -> bool:
-    """Return True if a raw block consists of exactly a header and one coinbase."""
+    """Returns True if a raw block consists of exactly a header and one coinbase."""
     has_one = raw.startswith(_ONLY_A_COINBASE, HEADER_BYTES)
     return has_one and _FIRST + MIN_TRANSACTION_BYTES <= len(raw) == coinbase_end(raw, _FIRST)
 
@@ -274,7 +274,7 @@ def _empty_block(raw: bytes, header: Header, txid: bytes) -> Block:
 
 
 def read_coinbase_height(raw: bytes) -> int:
-    """Return the height in a raw block's coinbase, without validating the block. `HEAD_BYTES` of it are enough."""
+    """Returns the height in a raw block's coinbase, without validating the block. `HEAD_BYTES` of it are enough."""
     reader = Reader(raw, HEADER_BYTES)
     # Skip the transaction count and the coinbase's type byte.
     reader.compact_size()

@@ -130,14 +130,14 @@ def shared_transfer_body(
 
 
 def shared_transfer_bytes(condition: Condition, way: int) -> int:
-    """Return the size in bytes of a signed transfer without a memo that uses the spending path with index `way`."""
+    """Returns the size in bytes of a signed transfer without a memo that uses the spending path with index `way`."""
     chosen = condition.ways[way]
     witness = _SIGNERS_BYTES + SIGNATURE_BYTES * chosen.needed + len(chosen.digest)
     return HEAD.size + len(condition.raw) + 1 + witness
 
 
 def read_spending_path(body: bytes) -> Way:
-    """Return the spending path that a `shared_transfer_body` uses. Raises DecodeError if the body is malformed."""
+    """Returns the spending path that a `shared_transfer_body` uses. Raises DecodeError if the body is malformed."""
     try:
         # The last field of the head is the memo's length, and the condition follows the memo.
         ways, _, end = read_ways(body, HEAD.size + HEAD.unpack_from(body)[-1])

@@ -16,7 +16,7 @@ def split_hashes(joined: bytes) -> list[bytes]:
 
 
 def find_hash_index(joined: bytes, wanted: bytes) -> int:
-    """Return the index of a 32-byte hash or key among concatenated ones, or -1 if it is absent."""
+    """Returns the index of a 32-byte hash or key among concatenated ones, or -1 if it is absent."""
     at = joined.find(wanted)
     while at > 0 and at % HASH_BYTES:  # a match that straddles two hashes does not count
         at = joined.find(wanted, at + 1)
@@ -41,7 +41,7 @@ def search_hashes(
 
 
 def hash_hex(block_or_tx_hash: bytes) -> str:
-    """Return a hash as hex in display order, which is byte-reversed as in Bitcoin."""
+    """Returns a hash as hex in display order, which is byte-reversed as in Bitcoin."""
     return block_or_tx_hash[::-1].hex()
 
 

@@ -58,7 +58,7 @@ def strip_parent_hashes(raws: bytes) -> bytes:
 
 
 def parent_hashes(raws: bytes) -> bytes:
-    """Return the concatenated parent hashes of concatenated headers."""
+    """Returns the concatenated parent hashes of concatenated headers."""
     return native.record_fields(raws, HEADER_BYTES, (PREV_HASH.start, PREV_HASH.stop))
 
 

@@ -8,7 +8,7 @@ from pychain import native
 
 
 def fold_branch(leaf: bytes, branch: Iterable[bytes]) -> bytes:
-    """Return the merkle root, given the hash of the leftmost leaf and its sibling hashes from the bottom up."""
+    """Returns the merkle root, given the hash of the leftmost leaf and its sibling hashes from the bottom up."""
     node = leaf
     for sibling in branch:
         node = native.sha256d(node + sibling)

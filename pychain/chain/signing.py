@@ -16,12 +16,12 @@ class Signer(Protocol):
         ...
 
     def sign(self, message: bytes, /) -> bytes:
-        """Return the 64-byte Ed25519 signature of `message`."""
+        """Returns the 64-byte Ed25519 signature of `message`."""
         ...
 
 
 def fee_for(size: int, rate: int) -> int:
-    """Return the fee in base units for a transfer of `size` bytes at `rate` base units per 1,000 bytes, rounded up."""
+    """Returns the fee in base units for a transfer of `size` bytes at `rate` base units per 1,000 bytes, rounded up."""
     return -(-size * rate // 1000)
 
 

@@ -235,7 +235,7 @@ class ChainSpec:
     """The default relay fee in base units per 1,000 bytes. None if the spec does not say."""
 
     def __post_init__(self) -> None:
-        """Raise ConfigError if the values are out of range or contradict each other."""
+        """Raises ConfigError if the values are out of range or contradict each other."""
         if not 0 < self.pow_limit < 2**256:
             raise ConfigError(f"chain spec '{self.name}': pow_limit must be 1 to 2^256 - 1, not {self.pow_limit}")
         _check_bits(f"chain spec '{self.name}': genesis", self.genesis_bits, self.pow_limit)
@@ -310,7 +310,7 @@ class ChainSpec:
         )
 
     def under(self, new: NewRetarget, bits: int) -> ChainSpec:
-        """Return the spec that a retarget rule sees after an upgrade has activated it.
+        """Returns the spec that a retarget rule sees after an upgrade has activated it.
 
         bits: the bits of the block before the activation, which become `genesis_bits` unless `new` sets its own.
 
@@ -348,7 +348,7 @@ def genesis_block(canonical_spec: bytes, time: int, bits: int) -> Block:
 
 
 def _check_bits(table: str, bits: int, pow_limit: int) -> None:
-    """Raise ConfigError unless `bits` canonically encode a target within `pow_limit`. `table` prefixes the message."""
+    """Raises ConfigError unless `bits` canonically encode a target within `pow_limit`. `table` prefixes the message."""
     try:
         target = target_from_bits(bits)
     except DecodeError as error:
@@ -433,7 +433,7 @@ def _explain_invalid(document: dict[str, Any], error: str) -> str:
 def _find_missing_fields(
     table: object, schema: type[_Table], prefix: str = "", entry: int = 0
 ) -> Iterator[tuple[str, int]]:
-    """Yield (path, entry) for each required field that a TOML table, or a table nested in it, lacks.
+    """Yields (path, entry) for each required field that a TOML table, or a table nested in it, lacks.
 
     entry: the table's position in its list, counted from 1, or 0 if it is not in a list.
     """
@@ -475,7 +475,7 @@ def _parse_allocations(file: _SpecFile) -> tuple[tuple[bytes, int], ...]:
 
 
 def _parse_upgrades(file: _SpecFile) -> Upgrades:
-    """Return the file's upgrades sorted by height. Raises ConfigError if they conflict or are too many.
+    """Returns the file's upgrades sorted by height. Raises ConfigError if they conflict or are too many.
 
     Development networks have shared accounts from block 1, unless the file sets another height.
     """
@@ -510,7 +510,7 @@ def _parse_upgrades(file: _SpecFile) -> Upgrades:
 
 
 def packaged_spec(name: str) -> ChainSpec:
-    """Return the spec of a built-in network: main, test, race or dev. Raises ConfigError for any other name."""
+    """Returns the spec of a built-in network: main, test, race or dev. Raises ConfigError for any other name."""
     if name not in PACKAGED_NETWORKS:
         raise ConfigError(
             f"network '{name}' is unknown; there are {', '.join(PACKAGED_NETWORKS)}, or a file's path"
@@ -520,7 +520,7 @@ def packaged_spec(name: str) -> ChainSpec:
 
 
 def packaged_text(name: str) -> str:
-    """Return the TOML text of the spec of a network in `PACKAGED_NETWORKS`."""
+    """Returns the TOML text of the spec of a network in `PACKAGED_NETWORKS`."""
     data = get_data("pychain.chain", f"networks/{name}.toml")
     assert data is not None
     return data.decode()

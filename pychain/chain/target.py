@@ -52,5 +52,5 @@ def work_from_target(target: int) -> int:
 
 @lru_cache(maxsize=_CACHE_SIZE)
 def work_from_bits(bits: int) -> int:
-    """Return the expected number of hashes needed to meet compact `bits`. Raises DecodeError if they are invalid."""
+    """Returns the expected number of hashes needed to meet compact `bits`. Raises DecodeError if they are invalid."""
     return work_from_target(target_from_bits(bits))

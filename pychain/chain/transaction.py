@@ -165,24 +165,24 @@ def transfer_body(sender: bytes, sequence: int, recipient: bytes, amount: int, f
 
 
 def signing_message(genesis_hash: bytes, body: bytes) -> bytes:
-    """Return the message to sign for a `transfer_body`. The genesis hash in it prevents replay on other chains."""
+    """Returns the message to sign for a `transfer_body`. The genesis hash in it prevents replay on other chains."""
     return _SIGNING_DOMAIN + genesis_hash + body
 
 
 def signed_message(genesis_hash: bytes, transfer: Transfer) -> bytes:
-    """Return the message that the signatures of a finished transfer cover, for verifying them."""
+    """Returns the message that the signatures of a finished transfer cover, for verifying them."""
     if isinstance(transfer, SharedTransfer):
         return shared_signing_message(genesis_hash, transfer.raw[: transfer.parts.body])
     return signing_message(genesis_hash, transfer.raw[:-SIGNATURE_BYTES])
 
 
 def shared_signing_message(genesis_hash: bytes, body: bytes) -> bytes:
-    """Return the message to sign for a `shared_transfer_body`. It has its own domain prefix."""
+    """Returns the message to sign for a `shared_transfer_body`. It has its own domain prefix."""
     return _SHARED_DOMAIN + genesis_hash + body
 
 
 def signatures_of(transfer: Transfer) -> list[tuple[bytes, bytes]]:
-    """Return the (public key, signature) pairs of a transfer."""
+    """Returns the (public key, signature) pairs of a transfer."""
     if isinstance(transfer, SharedTransfer):
         return signed_parts(transfer.raw, transfer.parts)
     return [(transfer.sender, transfer.signature)]
@@ -210,7 +210,7 @@ def new_coinbase(height: int, recipient: bytes, amount: int, extra: bytes) -> Co
 
 
 def transaction_ids(raws: Sequence[bytes]) -> list[bytes]:
-    """Return the txids of raw transactions, hashed in one batch."""
+    """Returns the txids of raw transactions, hashed in one batch."""
     if len(raws) == 1:
         return [native.sha256d(raws[0])]
     offsets = array("I", accumulate(map(len, raws), initial=0))
@@ -249,7 +249,7 @@ def decode_transaction(raw: bytes, txid: bytes | None = None) -> Transaction:
 
 
 def transaction_end(data: bytes, start: int) -> int:
-    """Return the end offset of the transaction at `start`, reading only its type and length field.
+    """Returns the end offset of the transaction at `start`, reading only its type and length field.
 
     Raises DecodeError if the transaction is truncated or below the minimum size of its type.
     """
@@ -275,7 +275,7 @@ def transaction_end(data: bytes, start: int) -> int:
 
 
 def coinbase_end(data: bytes, start: int) -> int:
-    """Return the end offset of the coinbase at `start`. If it is truncated, the result is beyond the end of `data`."""
+    """Returns the end offset of the coinbase at `start`. If it is truncated, the result is beyond the end of `data`."""
     length_at = start + COINBASE_BYTES - 1
     return length_at + 1 + (data[length_at] if length_at < len(data) else 0)
 

@@ -48,7 +48,7 @@ class Upgrade:
     shared_accounts: bool = False
 
     def described(self) -> dict[str, Any]:
-        """Return the fields that the upgrade mark commits to, including defaults."""
+        """Returns the fields that the upgrade mark commits to, including defaults."""
         if self.shared_accounts:
             return {"height": self.height, "shared_accounts": True}
         if self.retarget is None:
@@ -159,7 +159,7 @@ NO_UPGRADES = Upgrades()
 
 
 def first_differing_height(ours: Iterable[UpgradeDigest], theirs: Iterable[UpgradeDigest]) -> int | None:
-    """Return the lowest height at which two upgrade schedules differ, or None if they are equal.
+    """Returns the lowest height at which two upgrade schedules differ, or None if they are equal.
 
     ours, theirs: the two schedules, each as the (height, digest) pairs of `Upgrades.adopted`.
     """

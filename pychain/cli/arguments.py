@@ -120,13 +120,13 @@ def to_block(ctx: click.Context, parameter: click.Parameter, value: str) -> int 
 
 
 def check_directory(option: str, path: Path) -> None:
-    """Raise UsageError if the parent directory of the output file `path` does not exist."""
+    """Raises UsageError if the parent directory of the output file `path` does not exist."""
     if not path.absolute().parent.is_dir():
         raise click.UsageError(f"{option} {path}: there is no such directory")
 
 
 def check_plot_path(option: str, path: Path, endings: Container[str]) -> None:
-    """Raise UsageError if a plot cannot be saved at `path`, because of its extension or a missing directory."""
+    """Raises UsageError if a plot cannot be saved at `path`, because of its extension or a missing directory."""
     if path.suffix.removeprefix(".") not in endings:
         raise click.UsageError(f"{option} {path}: the file name must end in .png, .svg or .pdf")
     check_directory(option, path)

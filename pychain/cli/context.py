@@ -117,7 +117,7 @@ class Context:
             self.location = locate("dev")._replace(is_chosen=datadir is not None)
 
     def require_dev(self, what: str, instead: str) -> None:
-        """Raise ConfigError unless this is a development network.
+        """Raises ConfigError unless this is a development network.
 
         If the user named no network, data directory or configuration file, this first selects the network `dev`.
 
@@ -189,7 +189,7 @@ class Context:
             ) from None
 
     async def _require_node(self, node: Client) -> None:
-        """Raise UnreachableError if the node has died and left its endpoint file behind.
+        """Raises UnreachableError if the node has died and left its endpoint file behind.
 
         Another program may have its port now. The node counts as running if it holds the data directory's lock, or if
         it answers a probe, even with an error.

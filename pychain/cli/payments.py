@@ -87,7 +87,7 @@ class FeeChoice:
         return replace(self, fee=0) if self.fee is None and is_free(await node.mempool_info()) else self
 
     def check(self, payment: Payment) -> None:
-        """Raise WalletError if the payment's fee is above the limit. This applies to estimated fees too."""
+        """Raises WalletError if the payment's fee is above the limit. This applies to estimated fees too."""
         most = max(DEFAULT_MAX_FEE, payment.amount // DEFAULT_MAX_SHARE) if self.most is None else self.most
         if payment.fee > most:
             fee = format_coins(payment.fee)
@@ -97,7 +97,7 @@ class FeeChoice:
 
 
 async def require_same_chain(node: Client, spec: ChainSpec) -> None:
-    """Raise WalletError if the node is on another chain, or is still in its initial sync."""
+    """Raises WalletError if the node is on another chain, or is still in its initial sync."""
     info = await node.chain_info()
     if info.genesis != hash_hex(spec.genesis_hash):
         raise WalletError(f"the node is on the chain of genesis {info.genesis}, not on '{spec.name}'")
@@ -136,7 +136,7 @@ def query_if_running(context: Context, question: Callable[[Client], Awaitable[T]
 
 
 async def require_funds(node: Client, sender: AccountInfo, account: Account, cost: int) -> None:
-    """Raise WalletError if the account cannot spend `cost`.
+    """Raises WalletError if the account cannot spend `cost`.
 
     An empty account can send a transfer that costs nothing only if the node has `free_transfers`.
     """
@@ -155,7 +155,7 @@ async def require_funds(node: Client, sender: AccountInfo, account: Account, cos
 def require_key(
     account: AccountInfo, advice: str = "write the payment with --offline, and sign it where the key is"
 ) -> None:
-    """Raise WalletError unless the account has one key, which is in the wallet. `advice` ends the message."""
+    """Raises WalletError unless the account has one key, which is in the wallet. `advice` ends the message."""
     if account.watched:
         kind = "a multisig account" if account.condition else "watch-only"
         raise WalletError(f"account '{account.label}' is {kind}; {advice}")

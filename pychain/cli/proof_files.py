@@ -82,7 +82,7 @@ def replace_proof(subject: Subject, proof: Proof) -> None:
 
 
 def require_own_headers(spec: ChainSpec, subjects: Sequence[Subject]) -> None:
-    """Raise StampError if a shared headers file belongs to another network with the same name."""
+    """Raises StampError if a shared headers file belongs to another network with the same name."""
     for file in dict.fromkeys(headers_file(spec, subject.proof_file) for subject in subjects):
         with suppress(FileNotFoundError), file.open("rb") as opened:
             first = opened.read(HEADER_BYTES)

@@ -203,7 +203,7 @@ def _try_candidates(wallet: SealedWallet, text: str) -> tuple[OpenWallet, str]:
 
 
 def _require_terminal(otherwise: str) -> None:
-    """Raise ConfigError with the message `otherwise` if standard input is not a terminal."""
+    """Raises ConfigError with the message `otherwise` if standard input is not a terminal."""
     if not is_terminal():
         raise ConfigError(otherwise)
 

@@ -70,7 +70,10 @@ def command(context: Context, file: str, proof_file: str | None, offline: bool) 
 
 
 def _require_network(context: Context, proof: Proof) -> None:
-    """Raise StampError if the proof is for another network. The user, not the proof, chooses which network to trust."""
+    """Raises StampError if the proof is for another network.
+
+    The user, not the proof, chooses which network to trust.
+    """
     if proof.genesis_hash == context.spec.genesis_hash:
         return
     names = [name for name in PACKAGED_NETWORKS if packaged_spec(name).genesis_hash == proof.genesis_hash]

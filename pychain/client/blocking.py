@@ -86,11 +86,11 @@ class BlockingClient:
         return run_without_loop(self._client.call(method, *params, result=result, timeout_s=timeout_s))
 
     def follow(self, cursor: str | None = None, *, timeout_s: float | None = None) -> Iterator[BlockEvent]:
-        """Yield each block that leaves or joins the active chain after `cursor`. See `Client.follow`."""
+        """Yields each block that leaves or joins the active chain after `cursor`. See `Client.follow`."""
         return _iterate(self._client.follow(cursor, timeout_s=timeout_s))
 
     def events(self, *kinds: str, reconnect_s: float = RECONNECT_S) -> Iterator[Event]:
-        """Yield the node's future events of the given kinds, or all events. See `Client.events`."""
+        """Yields the node's future events of the given kinds, or all events. See `Client.events`."""
         return _iterate(self._client.events(*kinds, reconnect_s=reconnect_s))
 
     def app(self, name: str, *, dry_run: bool = True) -> AppClient:
@@ -127,7 +127,7 @@ class BlockingClient:
 
 
 def _iterate(items: AsyncIterator[T]) -> Iterator[T]:
-    """Yield the items of an async generator that never suspends, and close it when the caller stops early."""
+    """Yields the items of an async generator that never suspends, and closes it when the caller stops early."""
 
     async def step() -> T | None:
         return await anext(items, None)

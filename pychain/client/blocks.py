@@ -91,7 +91,7 @@ async def fetch_block(node: Caller, hrp: str, block_hash: str) -> BlockInfo:
 
 
 async def follow_chain(deadline: Deadline, payer: Payer, cursor: str | None) -> AsyncIterator[BlockEvent]:
-    """Yield the events that lead from `cursor` to the node's tip, and then wait for more. See `Client.follow`.
+    """Yields the events that lead from `cursor` to the node's tip, and then waits for more. See `Client.follow`.
 
     Each step depends only on the cursor and on the node's chain at that moment. Nothing is read ahead, so a
     reorganisation or a restart between two steps needs no special care.

@@ -331,7 +331,7 @@ class Client:
         return await fetch_block(self, (await self._payer.identity()).hrp, height_or_hash)
 
     def follow(self, cursor: str | None = None, *, timeout_s: float | None = None) -> AsyncIterator[BlockEvent]:
-        """Yield each block that leaves or joins the active chain after `cursor`, also across restarts of the node.
+        """Yields each block that leaves or joins the active chain after `cursor`, also across restarts of the node.
 
         Processed blocks that have left the chain come first, newest first, with the kind `disconnected`. New blocks
         follow, oldest first, with the kind `connected`.
@@ -357,7 +357,7 @@ class Client:
     # --- events
 
     def events(self, *kinds: str, reconnect_s: float = RECONNECT_S) -> AsyncIterator[Event]:
-        """Yield the node's future events of the given kinds, or all events if no kind is given.
+        """Yields the node's future events of the given kinds, or all events if no kind is given.
 
         If the connection ends, the events continue on a new one. If some were missed, as after a restart of the node,
         an event of the kind `reset` comes first, whatever kinds were asked for.

@@ -136,7 +136,7 @@ class Connection:
         return event
 
     def _check_login(self, status: int) -> None:
-        """Raise UnauthorizedError for status 401. Other errors are left to the caller, who can read their bodies."""
+        """Raises UnauthorizedError for status 401. Other errors are left to the caller, who can read their bodies."""
         if status == HTTPStatus.UNAUTHORIZED:
             raise UnauthorizedError(f"the node at {self._endpoint.host_port} refuses this user and password")
 

@@ -90,7 +90,7 @@ class Subscription:
 async def follow_events(
     subscribe: Callable[[str | None], Awaitable[Subscription]], deadline: Deadline
 ) -> AsyncIterator[Event]:
-    """Yield events, and subscribe again whenever the connection ends. See `Client.events`.
+    """Yields events, and subscribes again whenever the connection ends. See `Client.events`.
 
     subscribe: starts a subscription that continues after an event id.
     deadline: limits the time until a new connection works.

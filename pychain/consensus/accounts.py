@@ -32,7 +32,7 @@ class AccountReader(Protocol):
     """A source of accounts."""
 
     def account(self, key: bytes) -> Account:
-        """Return the account of a 32-byte public key, or `ABSENT` if it does not exist."""
+        """Returns the account of a 32-byte public key, or `ABSENT` if it does not exist."""
         ...
 
 
@@ -43,7 +43,7 @@ class BulkAccountReader(AccountReader, Protocol):
     """
 
     def accounts(self, keys: Sequence[bytes]) -> list[Account]:
-        """Return the account of each key, in order. This is cheaper than calling `account` for each."""
+        """Returns the account of each key, in order. This is cheaper than calling `account` for each."""
         ...
 
 
@@ -82,7 +82,7 @@ class AccountTable(Mapping[bytes, Account]):
         self.table = native.Table(ROW.size, rows)
 
     def find(self, key: bytes) -> Account | None:
-        """Return the account of a key, or None if the table has no row for it."""
+        """Returns the account of a key, or None if the table has no row for it."""
         row = self.table.get(key)
         return None if row is None else Account(*_VALUES.unpack(row))
 
@@ -91,7 +91,7 @@ class AccountTable(Mapping[bytes, Account]):
         self.table.put(accounts_to_rows(accounts) if isinstance(accounts, Mapping) else encode_rows(accounts))
 
     def items(self) -> ItemsView[bytes, Account]:
-        """Return a snapshot of all (key, account) pairs, which later writes do not affect."""
+        """Returns a snapshot of all (key, account) pairs, which later writes do not affect."""
         return dict(decode_rows(self.table.rows())).items()
 
     def __getitem__(self, key: bytes) -> Account:
@@ -114,5 +114,5 @@ class AccountTable(Mapping[bytes, Account]):
 
 
 def accounts_to_rows(accounts: Mapping[bytes, Account]) -> bytes:
-    """Return a mapping of accounts as concatenated rows. An `AccountTable` needs no re-encoding."""
+    """Returns a mapping of accounts as concatenated rows. An `AccountTable` needs no re-encoding."""
     return accounts.table.rows() if type(accounts) is AccountTable else encode_rows(accounts.items())

@@ -20,7 +20,7 @@ class Branch(Protocol):
         ...
 
     def header(self, height: int) -> Header:
-        """Return the header at a height from 0 to `self.height`."""
+        """Returns the header at a height from 0 to `self.height`."""
         ...
 
     @property
@@ -30,12 +30,12 @@ class Branch(Protocol):
 
 
 def read_last_times(branch: Branch) -> list[int]:
-    """Return the timestamps of the last 11 headers, oldest first. This is a generic `Branch.last_times`."""
+    """Returns the timestamps of the last 11 headers, oldest first. This is a generic `Branch.last_times`."""
     first = max(0, branch.height - MEDIAN_TIME_SPAN + 1)
     return [branch.header(height).time for height in range(first, branch.height + 1)]
 
 
 def median_time_past(branch: Branch) -> int:
-    """Return the median timestamp of the branch's last 11 headers, or of all headers if there are fewer."""
+    """Returns the median timestamp of the branch's last 11 headers, or of all headers if there are fewer."""
     times = sorted(branch.last_times)
     return times[len(times) // 2]

@@ -33,7 +33,7 @@ def check_header_in_context(rulebook: Rulebook, header: Header, branch: Branch) 
 
 
 def check_not_too_new(rulebook: Rulebook, header: Header, wall_s: int) -> None:
-    """Raise RuleError if the header's time is more than `max_future_s` ahead of the local clock, `wall_s`.
+    """Raises RuleError if the header's time is more than `max_future_s` ahead of the local clock, `wall_s`.
 
     The failure is temporary, so the caller should retry later.
     """
@@ -43,7 +43,7 @@ def check_not_too_new(rulebook: Rulebook, header: Header, wall_s: int) -> None:
 
 
 def check_locks(locks: tuple[int, int], branch: Branch) -> None:
-    """Raise RuleError if a timelock has not expired for a block on top of `branch`.
+    """Raises RuleError if a timelock has not expired for a block on top of `branch`.
 
     locks: (height, time), from `Block.locks` or `SharedTransfer.locks`. 0 means no lock.
     """
@@ -57,13 +57,13 @@ def check_locks(locks: tuple[int, int], branch: Branch) -> None:
 
 
 def least_time(rulebook: Rulebook, branch: Branch) -> int:
-    """Return the earliest valid timestamp for a block on top of `branch`."""
+    """Returns the earliest valid timestamp for a block on top of `branch`."""
     least = max(median_time_past(branch) + 1, rulebook.least_time(branch))
     return max(least, rulebook.spec.start_time) if branch.height == 0 else least
 
 
 def template_time(rulebook: Rulebook, branch: Branch, wall_s: int) -> int:
-    """Return the timestamp for a block mined now on `branch`.
+    """Returns the timestamp for a block mined now on `branch`.
 
     This is the clock `wall_s`, capped at `LAST_TIME` and then raised to the earliest valid timestamp if necessary.
     """
@@ -71,7 +71,7 @@ def template_time(rulebook: Rulebook, branch: Branch, wall_s: int) -> int:
 
 
 def latest_time(rulebook: Rulebook, branch: Branch, wall_s: int) -> int:
-    """Return the latest timestamp that a miner may now give a block on top of `branch`.
+    """Returns the latest timestamp that a miner may now give a block on top of `branch`.
 
     The result is below `template_time` if no block can be valid yet, or ever.
     """

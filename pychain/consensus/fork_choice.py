@@ -26,13 +26,13 @@ class ForkChoiceRule(ABC):
 
     @abstractmethod
     def weight(self, spec: ChainSpec, chain_work: int, height: int) -> int:
-        """Return the weight of a chain with this total work and height. Nodes follow the heaviest chain.
+        """Returns the weight of a chain with this total work and height. Nodes follow the heaviest chain.
 
         A child must weigh more than its parent, or nodes would not follow a growing chain.
         """
 
     def check(self, spec: ChainSpec) -> None:
-        """Raise ConfigError if the rule cannot work with this spec. The parameters' minimums are already checked."""
+        """Raises ConfigError if the rule cannot work with this spec. The parameters' minimums are already checked."""
         return
 
 

@@ -54,28 +54,30 @@ class RetargetRule(ABC):
 
     @abstractmethod
     def next_bits(self, spec: ChainSpec, branch: Branch) -> int:
-        """Return the compact target that the next header on `branch` must have.
+        """Returns the compact target that the next header on `branch` must have.
 
         The target must be between 1 and `spec.pow_limit`, and canonically encoded (use `bits_from_target`). Every node
         must get the same result, so use only the spec, the branch and integer arithmetic.
         """
 
     def least_time(self, spec: ChainSpec, branch: Branch) -> int:
-        """Return the earliest timestamp that this rule allows for the next header, or 0 if it sets no limit.
+        """Returns the earliest timestamp that this rule allows for the next header, or 0 if it sets no limit.
 
         The median-time-past rule applies in addition. Like `next_bits`, this must be deterministic.
         """
         return 0
 
     def check(self, spec: ChainSpec) -> None:
-        """Raise ConfigError if the rule cannot work with this spec. The parameters' minimums are already checked."""
+        """Raises ConfigError if the rule cannot work with this spec. The parameters' minimums are already checked."""
         return
 
 
 def asert_target(
     anchor_target: int, time_delta: int, height_delta: int, spacing_s: int, half_life_s: int, pow_limit: int
 ) -> int:
-    """Return the next target under aserti3-2d. The target doubles for each half-life that the chain is behind schedule.
+    """Returns the next target under aserti3-2d.
+
+    The target doubles for each half-life that the chain is behind schedule.
 
     time_delta: seconds from the anchor block's parent to the tip.
     height_delta: the tip's height minus the anchor's height.
@@ -182,7 +184,7 @@ class Bip54(Bitcoin):
 
 
 def _bitcoin_window(spec: ChainSpec) -> int:
-    """Return the number of blocks between two difficulty adjustments."""
+    """Returns the number of blocks between two difficulty adjustments."""
     return spec.retarget_params.get("window", BITCOIN_WINDOW)
 
 

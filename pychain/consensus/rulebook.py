@@ -39,7 +39,7 @@ class _Period(NamedTuple):
     start: int
 
     def visible_branch(self, branch: Branch) -> Branch:
-        """Return the part of `branch` that this period's rule may see."""
+        """Returns the part of `branch` that this period's rule may see."""
         return _BranchSuffix(branch, self.start) if self.start else branch
 
 
@@ -94,17 +94,17 @@ class Rulebook:
             raise ConfigError(f"chain spec '{spec.name}': allocations and subsidies add up to over 2^63 - 1")
 
     def next_bits(self, branch: Branch) -> int:
-        """Return the bits that a header on top of `branch` must have."""
+        """Returns the bits that a header on top of `branch` must have."""
         period = self._active_period(branch)
         return period.rule.next_bits(period.spec, period.visible_branch(branch))
 
     def least_time(self, branch: Branch) -> int:
-        """Return the retarget rule's earliest timestamp for a header on top of `branch`, or 0 if it sets no limit."""
+        """Returns the retarget rule's earliest timestamp for a header on top of `branch`, or 0 if it sets no limit."""
         period = self._active_period(branch)
         return period.rule.least_time(period.spec, period.visible_branch(branch))
 
     def _active_period(self, branch: Branch) -> _Period:
-        """Return the retarget period that applies to the next header on `branch`."""
+        """Returns the retarget period that applies to the next header on `branch`."""
         # The upgrades are sorted latest first, so the first active one applies.
         for later in self._upgrades:
             if later.height <= branch.height + 1:
@@ -121,7 +121,7 @@ class Rulebook:
         return self._retarget
 
     def weight(self, chain_work: int, height: int) -> int:
-        """Return the fork-choice weight of a chain with this total work and height. The heaviest chain wins."""
+        """Returns the fork-choice weight of a chain with this total work and height. The heaviest chain wins."""
         return self._weight(self.spec, chain_work, height)
 
 
@@ -134,7 +134,7 @@ def _retarget_rule(spec: ChainSpec, plugins: Sequence[Plugin]) -> RetargetRule:
 
 
 def _check_parameters(kind: str, rule: str, known: Mapping[str, int], given: Mapping[str, int]) -> None:
-    """Raise ConfigError if a given parameter is unknown to the rule or below its minimum value in `known`."""
+    """Raises ConfigError if a given parameter is unknown to the rule or below its minimum value in `known`."""
     if known is ANY_PARAMETERS:
         return
     for name, value in given.items():

@@ -54,7 +54,7 @@ ReadTransfer = tuple[bytes, Transfer | RuleError]
 
 
 def check_proof_of_work(spec: ChainSpec, header: Header) -> None:
-    """Raise RuleError unless the bits encode a valid target within `pow_limit` and the header's hash meets it."""
+    """Raises RuleError unless the bits encode a valid target within `pow_limit` and the header's hash meets it."""
     try:
         target = target_from_bits(header.bits)
     except DecodeError as error:
@@ -66,7 +66,7 @@ def check_proof_of_work(spec: ChainSpec, header: Header) -> None:
 
 
 def check_body(block: Block) -> None:
-    """Raise RuleError unless the transactions match the header's merkle root and the tree is not mutated."""
+    """Raises RuleError unless the transactions match the header's merkle root and the tree is not mutated."""
     if not block.count:
         raise RuleError(Rule.MERKLE_ROOT, "no transactions")
     # The root of a single transaction is its txid.
@@ -79,7 +79,7 @@ def check_body(block: Block) -> None:
 
 
 def check_bounds(transfer: Transfer) -> None:
-    """Raise RuleError if the transfer's sequence is 2^64 - 1, or if amount + fee overflows 64 bits."""
+    """Raises RuleError if the transfer's sequence is 2^64 - 1, or if amount + fee overflows 64 bits."""
     _check_bounds(transfer.sequence, transfer.amount, transfer.fee)
 
 
@@ -109,7 +109,7 @@ def _check_bounds(sequence: int, amount: int, fee: int) -> None:
 
 
 def coinbase_of(block: Block) -> Coinbase:
-    """Return the block's coinbase. Raises RuleError if the first transaction is not a coinbase."""
+    """Returns the block's coinbase. Raises RuleError if the first transaction is not a coinbase."""
     if block.coinbase is None:
         raise RuleError(Rule.COINBASE_MISSING)
     return block.coinbase
@@ -145,14 +145,14 @@ def check_transactions(spec: ChainSpec, block: Block, height: int) -> None:
 
 
 def _check_memos(block: Block) -> None:
-    """Raise RuleError for the first single-key transfer whose memo is too long."""
+    """Raises RuleError for the first single-key transfer whose memo is too long."""
     for kind, start, end in zip(block.types, block.offsets, block.offsets[1:], strict=False):
         if kind == TRANSFER_TYPE and end - start > TRANSFER_BYTES + MAX_MEMO_BYTES:
             raise memo_length_error(end - start - TRANSFER_BYTES)
 
 
 def _check_shared(block: Block) -> None:
-    """Raise RuleError unless each shared-account transfer has a valid memo, condition and witness."""
+    """Raises RuleError unless each shared-account transfer has a valid memo, condition and witness."""
     # Computing the locks parses all of these transfers in C. Only after a failure are they parsed one by one, to find
     # the violated rule.
     try:
@@ -231,7 +231,7 @@ def check_strict_signatures(spec: ChainSpec, transfers: Sequence[Transfer], thre
 
 
 def _unverified_positions(block: Block, known: KnownTxids | None) -> Sequence[int]:
-    """Return the positions of the block's transfers whose txids are not in `known`."""
+    """Returns the positions of the block's transfers whose txids are not in `known`."""
     if not known:
         return range(1, block.count)
     txids = block.txid_list()

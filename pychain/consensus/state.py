@@ -45,13 +45,13 @@ def reward_of(coinbase: Coinbase) -> Reward:
 
 
 def maturing_height(spec: ChainSpec, height: int) -> int | None:
-    """Return the height whose coinbase is credited when block `height` connects, or None if no coinbase matures."""
+    """Returns the height whose coinbase is credited when block `height` connects, or None if no coinbase matures."""
     matures = height - spec.maturity
     return matures if matures >= 1 else None
 
 
 def genesis_accounts(spec: ChainSpec) -> dict[bytes, Account]:
-    """Return the accounts at height 0, which are the spec's non-zero allocations."""
+    """Returns the accounts at height 0, which are the spec's non-zero allocations."""
     return {key: Account(amount, 0) for key, amount in spec.allocations if amount}
 
 
@@ -127,7 +127,7 @@ class BlockConnection:
         return True
 
     def _transfer_error(self, rows: bytes, applied: int) -> RuleError:
-        """Return the error (wrong sequence or insufficient balance) for the transfer after the `applied` valid ones."""
+        """Returns the error (wrong sequence or low balance) for the transfer after the `applied` valid ones."""
         sender, _, sequence, amount, fee = self._columns.move(applied)
         _, balance, due = ROW.unpack_from(rows, ROW.size * sender)
         if sequence != due:
@@ -171,7 +171,7 @@ class EmptyBlocks:
 
 
 def _checked_coinbase(block: Block, height: int) -> Coinbase:
-    """Return the block's coinbase. Raises RuleError if it is missing or has another height."""
+    """Returns the block's coinbase. Raises RuleError if it is missing or has another height."""
     coinbase = coinbase_of(block)
     if coinbase.height != height:
         raise RuleError(Rule.COINBASE_HEIGHT, f"it names {coinbase.height}, the block is at {height}")
@@ -179,14 +179,14 @@ def _checked_coinbase(block: Block, height: int) -> Coinbase:
 
 
 def _check_coinbase_amount(spec: ChainSpec, coinbase: Coinbase, fees: int) -> None:
-    """Raise RuleError unless the coinbase claims exactly the subsidy plus the fees."""
+    """Raises RuleError unless the coinbase claims exactly the subsidy plus the fees."""
     due = subsidy(spec, coinbase.height) + fees
     if coinbase.amount != due:
         raise RuleError(Rule.COINBASE_AMOUNT, f"it claims {coinbase.amount} where {due} is due")
 
 
 def _reward_to_credit(spec: ChainSpec, coinbase: Coinbase, matured: Reward | None) -> Reward | None:
-    """Return the reward that matures in this block, or None if there is none or its amount is 0."""
+    """Returns the reward that matures in this block, or None if there is none or its amount is 0."""
     reward = reward_of(coinbase) if spec.maturity == 0 else matured
     return reward if reward is not None and reward.amount else None
 
@@ -197,7 +197,7 @@ def decode_undo(data: bytes) -> Undo:
 
 
 def read_undo_rows(data: bytes) -> bytes:
-    """Return the packed account rows of an undo record. Raises DecodeError if it is corrupt."""
+    """Returns the packed account rows of an undo record. Raises DecodeError if it is corrupt."""
     reader = Reader(data)
     count = reader.compact_size()
     if count * ROW.size != reader.remaining:

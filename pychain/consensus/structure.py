@@ -70,7 +70,7 @@ def parse_block(spec: ChainSpec, raw: bytes, height: int | None = None) -> Block
 
 
 def find_unknown_rule(rules: HeightRules, block: Block) -> str | None:
-    """Return the reason why a block needs a newer pychain version (an unknown transaction type or upgrade mark), or
+    """Returns the reason why a block needs a newer pychain version (an unknown transaction type or upgrade mark), or
     None.
 
     No other rule about its contents applies to such a block, because a newer pychain version may have changed any of
@@ -87,7 +87,7 @@ def find_unknown_rule(rules: HeightRules, block: Block) -> str | None:
 
 
 def check_mark(spec: ChainSpec, coinbase: Coinbase, height: int) -> None:
-    """Raise RuleError if an upgrade activates at this height and the coinbase lacks its mark.
+    """Raises RuleError if an upgrade activates at this height and the coinbase lacks its mark.
 
     Such a block comes from a miner who has not upgraded.
     """
@@ -156,7 +156,7 @@ def reject_if_inactive(spec: ChainSpec, height: int, read: Transfer | RuleError)
 
 
 def check_sizes(transaction: Transaction) -> None:
-    """Raise RuleError if a coinbase's extra or a transfer's memo has an invalid length.
+    """Raises RuleError if a coinbase's extra or a transfer's memo has an invalid length.
 
     In a block, call this after checking the merkle root, because only the real body can make the block invalid.
     """

@@ -18,7 +18,7 @@ def subsidy(spec: ChainSpec, height: int) -> int:
 
 
 def supply_at(spec: ChainSpec, height: int) -> int:
-    """Return the supply after block `height`: the allocations plus all subsidies, including immature ones."""
+    """Returns the supply after block `height`: the allocations plus all subsidies, including immature ones."""
     total = sum(amount for _, amount in spec.allocations)
     if spec.halving_interval == 0:
         return total

@@ -11,7 +11,7 @@ from pychain.chain.upgrades import HeightRules as HeightRules
 
 
 def rules_at(spec: ChainSpec, height: int) -> HeightRules:
-    """Return the rules that apply to the block at a height, after all upgrades up to that height."""
+    """Returns the rules that apply to the block at a height, after all upgrades up to that height."""
     # `spec.rules` lists the highest range first, so the first match is the latest upgrade.
     for since, rules in spec.rules:
         if since <= height:

@@ -166,5 +166,5 @@ class DaemonBackend:
 
 
 def prune_height_getter(engine: Engine) -> Callable[[], int | None]:
-    """Return a function that reports the prune height: None if pruning is off and nothing was ever pruned."""
+    """Returns a function that reports the prune height: None if pruning is off and nothing was ever pruned."""
     return lambda: engine.store.pruned_below or (0 if engine.prunes else None)

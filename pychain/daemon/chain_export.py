@@ -53,7 +53,7 @@ def open_chain(settings: Settings, report: Callable[[int, int], None]) -> Iterat
 
 
 def _read_blocks(store: LmdbStore, chain: Queries, tip: int, report: Callable[[int, int], None]) -> Iterator[bytes]:
-    """Yield the raw blocks from height 1 to `tip`, reporting progress. Raises ExportFailedError if one is missing."""
+    """Yields the raw blocks from height 1 to `tip`, reporting progress. Raises ExportFailedError if one is missing."""
     for height in range(1, tip + 1):
         entry = chain.at(height)
         assert entry is not None

@@ -31,7 +31,7 @@ class ChainFileError(PychainError):
 
 
 def magic_of(genesis_hash: bytes) -> bytes:
-    """Return the four bytes that start each record in a chain file of this network."""
+    """Returns the four bytes that start each record in a chain file of this network."""
     return genesis_hash[:4]
 
 
@@ -46,7 +46,7 @@ def write_chain(out: BinaryIO, genesis_hash: bytes, blocks: Iterable[bytes]) -> 
 
 
 def read_chain(source: BinaryIO, genesis_hash: bytes, max_block_bytes: int) -> Iterator[bytes]:
-    """Yield the raw blocks of a chain file. An empty file is valid, and stands for a chain with only its genesis.
+    """Yields the raw blocks of a chain file. An empty file is valid, and stands for a chain with only its genesis.
 
     Raises ChainFileError on reaching a record that is damaged, truncated or of another network.
     """

@@ -188,7 +188,7 @@ class _Chunks:
         self._blocks = blocks
 
     def __iter__(self) -> Iterator[tuple[tuple[bytes, ...], bool]]:
-        """Yield each chunk, with True if its first block is a child of the block before it in the file."""
+        """Yields each chunk, with True if its first block is a child of the block before it in the file."""
         chunk: list[bytes] = []
         size, last_hash, is_continuation = 0, b"", False
         for raw in self._read():
@@ -204,7 +204,7 @@ class _Chunks:
             yield tuple(chunk), is_continuation
 
     def _read(self) -> Iterator[bytes]:
-        """Yield the file's blocks. A ChainFileError ends them and is stored in `fault`."""
+        """Yields the file's blocks. A ChainFileError ends them and is stored in `fault`."""
         try:
             yield from self._blocks
         except ChainFileError as error:

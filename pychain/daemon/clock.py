@@ -26,12 +26,12 @@ class Clock:
         return Now(time.monotonic_ns(), self.wall_s(), self._mocked_s is not None)
 
     def wall_s(self) -> int:
-        """Return the node's wall time in Unix seconds: the mock time if set, else the system's plus `offset_s`."""
+        """Returns the node's wall time in Unix seconds: the mock time if set, else the system's plus `offset_s`."""
         mocked = self._mocked_s
         return wall_time(time.time_ns() // NS + self.offset_s if mocked is None else mocked)
 
     def unix_ms(self) -> int:
-        """Return the system's Unix time in milliseconds, ignoring the mock time and the offset."""
+        """Returns the system's Unix time in milliseconds, ignoring the mock time and the offset."""
         return time.time_ns() // MS
 
     @property

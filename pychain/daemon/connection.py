@@ -47,7 +47,7 @@ class Owner(Protocol):
         ...
 
     def should_pause_reading(self, connection: Connection) -> bool:
-        """Return True if the connection must pause reading. The owner later calls its `resume_reading`."""
+        """Returns True if the connection must pause reading. The owner later calls its `resume_reading`."""
         ...
 
     def on_closing(self, connection: Connection) -> None:
@@ -223,7 +223,7 @@ class Connection(asyncio.BufferedProtocol):
 
 
 def describe_network_error(error: BaseException) -> str:
-    """Return a short description of a network error, such as "connection refused"."""
+    """Returns a short description of a network error, such as "connection refused"."""
     if isinstance(error, TimeoutError) and not error.errno:
         return "timed out"
     # Resolver errors have negative numbers, which `os.strerror` does not know. They use their own text below.
@@ -235,6 +235,6 @@ def describe_network_error(error: BaseException) -> str:
 
 
 def _remote_endpoint(transport: asyncio.Transport) -> Endpoint | None:
-    """Return the remote address of a socket, or None if the peer has already disconnected."""
+    """Returns the remote address of a socket, or None if the peer has already disconnected."""
     name = transport.get_extra_info("peername")
     return Endpoint(NetAddress.observed(name[0], name[1])) if name else None

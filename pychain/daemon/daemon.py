@@ -131,7 +131,7 @@ def run(settings: Settings) -> str | None:
 
 
 def check_membership(settings: Settings) -> None:
-    """Raise PychainError if the node would run a closed network as an open one, or lacks its files."""
+    """Raises PychainError if the node would run a closed network as an open one, or lacks its files."""
     file, name = settings.spec_file, settings.options.network
     if is_closed(settings.datadir):
         from pychain.daemon.closed_start import check_start  # imported late, as open networks do not need it
@@ -146,7 +146,7 @@ def check_membership(settings: Settings) -> None:
 
 
 def _require_core(settings: Settings) -> None:
-    """Raise ConfigError if the C core is missing, unless this is a development network or `allow_slow` is set."""
+    """Raises ConfigError if the C core is missing, unless this is a development network or `allow_slow` is set."""
     if native.fallback_reason is None or settings.spec.dev or settings.options.allow_slow:
         return
     raise ConfigError(
@@ -510,7 +510,7 @@ class Daemon:
         task.add_done_callback(self._lookups.pop)
 
     def _ready_info(self) -> Ready:
-        """Return the contents of `ready.json`."""
+        """Returns the contents of `ready.json`."""
         machine = self.context.process
         listening = dialable_addresses(self._bound)
         external = self._engine.node.config.external
@@ -529,7 +529,7 @@ class Daemon:
 
 
 def _warnings(settings: Settings, directory: DataDirectory) -> tuple[str, ...]:
-    """Return warnings for the operator about a missing C core, an unsafe data directory or a closed network."""
+    """Returns warnings for the operator about a missing C core, an unsafe data directory or a closed network."""
     lines = [*([] if native.fallback_reason is None else [native.fallback_reason]), *directory.warnings()]
     if is_closed(settings.datadir):
         from pychain.daemon.closed_start import start_warnings
@@ -539,14 +539,14 @@ def _warnings(settings: Settings, directory: DataDirectory) -> tuple[str, ...]:
 
 
 def _invited(datadir: Path) -> list[str]:
-    """Return the names that were invited from a closed network's directory. `invite` may add some at any time."""
+    """Returns the names that were invited from a closed network's directory. `invite` may add some at any time."""
     from pychain.daemon.closed.files import read_invited
 
     return read_invited(datadir)
 
 
 def _membership(settings: Settings, identity: Identity) -> Membership | None:
-    """Return the node's membership in a closed network, or None on an open network."""
+    """Returns the node's membership in a closed network, or None on an open network."""
     if not is_closed(settings.datadir):
         return None
     from pychain.daemon.closed_start import load_membership

@@ -116,7 +116,7 @@ class DataDirectory:
         os.close(self._lock)
 
     def warnings(self) -> list[str]:
-        """Return warnings if other users can modify the directory (and so fake the chain), or it is a network drive."""
+        """Returns warnings if other users can modify the directory (and fake the chain), or it is a network drive."""
         status = self.path.stat()
         lines = []
         if status.st_mode & _WRITABLE_BY_OTHERS:
@@ -160,7 +160,7 @@ def back_up_spec(datadir: Path, new_text: str) -> None:
 
 
 def _has_spec(datadir: Path, text: str) -> bool:
-    """Return True if the directory's `spec.toml` is readable and has this text."""
+    """Returns True if the directory's `spec.toml` is readable and has this text."""
     try:
         return read_text(datadir / SPEC_FILE, MAX_SPEC_BYTES) == text
     except ConfigError:
@@ -168,7 +168,7 @@ def _has_spec(datadir: Path, text: str) -> bool:
 
 
 def is_in_use(path: Path) -> bool:
-    """Return True if a process holds the lock of the data directory at `path`."""
+    """Returns True if a process holds the lock of the data directory at `path`."""
     try:
         descriptor = os.open(path / _LOCK, os.O_RDONLY | os.O_NOFOLLOW)
     except OSError:
@@ -184,7 +184,7 @@ def is_in_use(path: Path) -> bool:
 
 
 def _file_system_type(device: int) -> str | None:
-    """Return the file system type of a device number, such as "ext4", or None if it is unknown."""
+    """Returns the file system type of a device number, such as "ext4", or None if it is unknown."""
     number = f"{os.major(device)}:{os.minor(device)}"
     try:
         rows = [line.split() for line in _MOUNTS.read_text("utf-8", "replace").splitlines()]

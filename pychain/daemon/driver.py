@@ -50,7 +50,7 @@ class StateMachine(Protocol):
         ...
 
     def deadline(self) -> int | None:
-        """Return the monotonic time in nanoseconds at which the node needs its next `Tick`, or None."""
+        """Returns the monotonic time in nanoseconds at which the node needs its next `Tick`, or None."""
         ...
 
 

@@ -17,7 +17,7 @@ from pychain.wallet.keys import DEV_KEY_COUNT, dev_key
 
 
 def startup_lines(ready: Ready, datadir: Path) -> Iterator[str]:
-    """Yield the startup log lines, which list the node's addresses, data directory and log file."""
+    """Yields the startup log lines, which list the node's addresses, data directory and log file."""
     yield f"node {ready.node_id} on '{ready.network}' is ready ({native.kernel})"
     yield f"explorer and API: {ready.api}/"
     if ready.api_remote is not None:
@@ -36,7 +36,7 @@ def startup_lines(ready: Ready, datadir: Path) -> Iterator[str]:
 
 
 def funded_accounts(spec: ChainSpec) -> list[tuple[int, str, int]]:
-    """Return (key number, address, balance in base units) for each dev key that the genesis block funds."""
+    """Returns (key number, address, balance in base units) for each dev key that the genesis block funds."""
     if not spec.dev:
         return []
     funded = dict(spec.allocations)
@@ -45,7 +45,7 @@ def funded_accounts(spec: ChainSpec) -> list[tuple[int, str, int]]:
 
 
 def banner(settings: Settings) -> Iterator[str]:
-    """Yield a table of the funded dev accounts with usage hints, or nothing if there are no such accounts."""
+    """Yields a table of the funded dev accounts with usage hints, or nothing if there are no such accounts."""
     accounts = funded_accounts(settings.spec)
     if not accounts:
         return

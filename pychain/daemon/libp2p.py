@@ -44,7 +44,7 @@ def libp2p_config(settings: Settings, bound: tuple[NetAddress, ...], identity: I
 
 
 def libp2p_channel(config: Libp2pConfig, genesis_hash: bytes) -> ChannelFactory:
-    """Return the factory for libp2p connections, with the agent and protocols that identify advertises."""
+    """Returns the factory for libp2p connections, with the agent and protocols that identify advertises."""
     protocols = (PROTOCOL, *GOSSIPSUB, DHT, STOP, AUTONAT, DIAL_BACK, *([HOP] if config.serves_relay else []))
     version = network_name(genesis_hash)
     ours = About(agent=f"pychain/{__version__}", version=version, protocols=protocols)
@@ -52,7 +52,7 @@ def libp2p_channel(config: Libp2pConfig, genesis_hash: bytes) -> ChannelFactory:
 
 
 def dialable_addresses(bound: tuple[NetAddress, ...]) -> tuple[NetAddress, ...]:
-    """Return `local_addresses(bound)`, or loopback addresses if this machine has no route to other hosts."""
+    """Returns `local_addresses(bound)`, or loopback addresses if this machine has no route to other hosts."""
     return local_addresses(bound) or tuple(map(wildcard_to_loopback, bound))
 
 
@@ -63,7 +63,7 @@ def wildcard_to_loopback(address: NetAddress) -> NetAddress:
 
 
 def local_addresses(bound: tuple[NetAddress, ...]) -> tuple[NetAddress, ...]:
-    """Return the bound addresses, with each wildcard replaced by this machine's outgoing IP address.
+    """Returns the bound addresses, with each wildcard replaced by this machine's outgoing IP address.
 
     A wildcard is dropped if its address family has no route.
     """

@@ -40,7 +40,7 @@ def bind_listeners(hosts: Sequence[str], port: int) -> list[socket.socket]:
 
 
 def reachable_host(every: str) -> str | None:
-    """Return an IP address at which other machines reach this one, or None if it has none.
+    """Returns an IP address at which other machines reach this one, or None if it has none.
 
     Unlike `outward_host`, this also finds an IPv4 address in a network without a router, such as laptops on a switch.
 
@@ -51,7 +51,7 @@ def reachable_host(every: str) -> str | None:
 
 
 def _interface_hosts() -> Iterator[str]:
-    """Yield the IPv4 address of each network interface that has a link, except loopback."""
+    """Yields the IPv4 address of each network interface that has a link, except loopback."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         for _, name in socket.if_nameindex():
             request = struct.pack("40s", os.fsencode(name))
@@ -65,7 +65,7 @@ def _interface_hosts() -> Iterator[str]:
 
 
 def outward_host(every: str) -> str | None:
-    """Return the source IP address that this machine uses to reach other hosts, or None if it has no route.
+    """Returns the source IP address that this machine uses to reach other hosts, or None if it has no route.
 
     every: the wildcard of the address family, `0.0.0.0` or `::`.
     """
@@ -98,7 +98,7 @@ def _bind_each(hosts: Sequence[str], port: int) -> list[socket.socket]:
 
 
 def _bind(host: str, port: int) -> socket.socket:
-    """Return a non-blocking listening socket. Raises OSError with a message for the operator."""
+    """Returns a non-blocking listening socket. Raises OSError with a message for the operator."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     try:
         listener = socket.create_server((host, port), family=family, backlog=BACKLOG)
@@ -113,7 +113,7 @@ def _bind(host: str, port: int) -> socket.socket:
 
 
 def _has_ipv6() -> bool:
-    """Return True if a socket can be bound to the IPv6 loopback address."""
+    """Returns True if a socket can be bound to the IPv6 loopback address."""
     if not socket.has_ipv6:
         return False
     try:

@@ -122,7 +122,7 @@ class LiveView:
         ]
 
     def _address_rows(self) -> list[Fact]:
-        """Return the dashboard rows with the explorer, Stratum and P2P addresses and the log file."""
+        """Returns the dashboard rows with the explorer, Stratum and P2P addresses and the log file."""
         machine = self._context.process
         places: list[Fact] = [("explorer", self._ready.api)]
         if self._ready.api_remote is not None:
@@ -137,7 +137,7 @@ class LiveView:
         return [*places, ("log", str(self._log))]
 
     def _chain_rows(self) -> list[Fact]:
-        """Return the dashboard rows with the height, the tip and the sync progress."""
+        """Returns the dashboard rows with the height, the tip and the sync progress."""
         queries = self._context.queries
         tip = queries.tip
         age = max(0, self._context.clock.now().wall_s - tip.header.time)
@@ -168,7 +168,7 @@ class LiveView:
         )
 
     def _activity_rows(self) -> list[Fact]:
-        """Return the dashboard rows about mining, peers, the mempool and reorganisations."""
+        """Returns the dashboard rows about mining, peers, the mempool and reorganisations."""
         mempool = self._context.queries.mempool
         peers = [peer for peer in self._context.queries.peers() if peer.hello is not None]
         inbound = sum(peer.inbound for peer in peers)
@@ -200,7 +200,7 @@ class LiveView:
 
 
 def _branch_row(top: int, length: int, block: Block, label: str) -> Row:
-    """Return the fork tree row of a branch that has `length` blocks and ends at height `top`."""
+    """Returns the fork tree row of a branch that has `length` blocks and ends at height `top`."""
     drawn = min(length, MAX_DRAWN_BLOCKS)
     return Row(top - drawn + 1, [block] * drawn, label)
 

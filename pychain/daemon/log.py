@@ -147,7 +147,7 @@ def reopen_log() -> None:
 
 
 def _is_at(stream: TextIO, path: str) -> bool:
-    """Return True if `path` still names the file that `stream` has open."""
+    """Returns True if `path` still names the file that `stream` has open."""
     try:
         return os.path.samestat(os.fstat(stream.fileno()), os.lstat(path))
     except FileNotFoundError:
@@ -161,7 +161,7 @@ def log_event(event: Event) -> None:
 
 
 def describe(event: Event) -> tuple[int, str, Fields]:
-    """Return the log level, the message and the JSON fields for an event. Hashes are in display order."""
+    """Returns the log level, the message and the JSON fields for an event. Hashes are in display order."""
     match event:
         case NewTip():
             return _describe_tip(event)
@@ -194,7 +194,7 @@ def _with_member(fields: Fields, member: str | None) -> Fields:
 
 
 def _describe_tip(event: NewTip) -> tuple[int, str, Fields]:
-    """Return the log level, the message and the JSON fields for a new tip or reorganisation."""
+    """Returns the log level, the message and the JSON fields for a new tip or reorganisation."""
     tip = hash_hex(event.header.hash)
     fields: Fields = {
         "hash": tip,

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 
 def loop_factory() -> Callable[[], asyncio.AbstractEventLoop] | None:
-    """Return uvloop's event loop factory, or None (meaning asyncio's default) if uvloop is not installed."""
+    """Returns uvloop's event loop factory, or None (meaning asyncio's default) if uvloop is not installed."""
     try:
         import uvloop
     except ImportError:

@@ -83,7 +83,7 @@ class _TemplateJob:
         self._lock = threading.Lock()
 
     def work(self) -> _CoinbaseWork:
-        """Return a new unit of work, with a coinbase that has the next extranonce."""
+        """Returns a new unit of work, with a coinbase that has the next extranonce."""
         return _CoinbaseWork(self, self._recipient, self._salt + u64(next(self._numbers)))
 
     def solved(self, block: Block) -> None:
@@ -105,7 +105,7 @@ class _CoinbaseWork:
         self._time = 0
 
     def header(self) -> bytes:
-        """Return the header prefix to hash, with its timestamp updated to now."""
+        """Returns the header prefix to hash, with its timestamp updated to now."""
         template = self._job.template
         self._time = template.time_at(self._job.clock.wall_s())
         return template.header_prefix(self._coinbase, self._time)

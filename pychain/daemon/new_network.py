@@ -128,7 +128,7 @@ def new_network(
 
 
 def measure_hash_rate() -> float:
-    """Return the hashes per second of CPU time that one mining thread computes on this machine.
+    """Returns the hashes per second of CPU time that one mining thread computes on this machine.
 
     It counts CPU time and not elapsed time, because a busy machine would otherwise get too easy a first difficulty.
     """

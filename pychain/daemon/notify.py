@@ -125,7 +125,7 @@ class Notifier:
         self._is_reading = False
 
     def _watched_txids(self, raw: bytes) -> list[bytes]:
-        """Return the txids in a raw block that involve a watched account."""
+        """Returns the txids in a raw block that involve a watched account."""
         transactions = decode_block(raw).transactions
         return [each.txid for each in transactions if not self._watched.isdisjoint(_involved_accounts(each))]
 
@@ -192,7 +192,7 @@ async def _start_process(command: _Command) -> Process:
 
 
 def _involved_accounts(transaction: Transaction) -> tuple[bytes, ...]:
-    """Return the public keys that a transaction involves: the sender, if it has one, and the recipient."""
+    """Returns the public keys that a transaction involves: the sender, if it has one, and the recipient."""
     if isinstance(transaction, Transfer):
         return transaction.sender, transaction.recipient
     return (transaction.recipient,)

@@ -13,7 +13,7 @@ from pychain.p2p.netaddress import NetAddress
 
 
 def socket_on_listen_port(listeners: Iterable[socket.socket], target: NetAddress) -> socket.socket | None:
-    """Return an unconnected socket for dialling `target`, bound to a listener's port. None if that is not possible."""
+    """Returns an unconnected socket for dialling `target`, bound to a listener's port. None if that is not possible."""
     family = socket.AF_INET if target.ip is None or target.ip.version == 4 else socket.AF_INET6
     for listener in listeners:
         host, port = listener.getsockname()[:2]

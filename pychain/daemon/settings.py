@@ -331,7 +331,7 @@ class Settings:
         return self.spec.libp2p and self.options.libp2p and not is_closed(self.datadir)
 
     def check_spec(self, spec: ChainSpec) -> None:
-        """Raise ConfigError if a node could not start with `spec`, because of an unknown rule or an invalid seed."""
+        """Raises ConfigError if a node could not start with `spec`, because of an unknown rule or an invalid seed."""
         _parse_seeds(spec, has_proxy=True)
         replace(self, spec=spec).load_rulebook()
 
@@ -374,7 +374,7 @@ def load_settings(
 
 
 def load_proxy(datadir: str | None, config: str | None, environ: Mapping[str, str] = os.environ) -> Proxy | None:
-    """Return the setting `proxy` without looking for a network, for a command that connects before it has one.
+    """Returns the setting `proxy` without looking for a network, for a command that connects before it has one.
 
     Returns None if no proxy is set.
     """
@@ -387,7 +387,7 @@ def load_proxy(datadir: str | None, config: str | None, environ: Mapping[str, st
 
 
 def unknown_variables(environ: Mapping[str, str] = os.environ) -> list[str]:
-    """Return the PYCHAIN_ environment variables that are not known, and so are probably typos."""
+    """Returns the PYCHAIN_ environment variables that are not known, and so are probably typos."""
     known = OTHER_VARIABLES.union(_variable_name(name) for name in _TYPES)
     return sorted(name for name in environ if name.startswith(ENVIRONMENT_PREFIX) and name not in known)
 
@@ -451,7 +451,7 @@ def resolve(options: Options, location: Location | None = None) -> Settings:
 
 
 def _check_features(options: Options, spec: ChainSpec) -> None:
-    """Raise ConfigError if a feature is enabled that the network does not allow, or that is configured wrongly."""
+    """Raises ConfigError if a feature is enabled that the network does not allow, or that is configured wrongly."""
     if options.mine_interval_s and not spec.dev:
         raise ConfigError(
             f"mine_interval_s is only for dev networks, and '{spec.name}' is not one; "
@@ -482,19 +482,19 @@ def _parse_seeds(spec: ChainSpec, *, has_proxy: bool) -> tuple[NetAddress, ...]:
 
 
 def _refuse_onion_peers(direct: Iterable[Endpoint], relayed: Iterable[RelayedEndpoint]) -> None:
-    """Raise ConfigError if a manual peer or its relay has an onion address, which needs a proxy."""
+    """Raises ConfigError if a manual peer or its relay has an onion address, which needs a proxy."""
     if any(each.address.is_onion for each in (*direct, *[peer.relay for peer in relayed])):
         raise ConfigError(f"connect: {NO_PROXY}")
 
 
 def _check_libp2p(options: Options, spec: ChainSpec, *, has_relayed_peers: bool) -> None:
-    """Raise ConfigError if an option needs libp2p, but the options or the chain spec disable it."""
+    """Raises ConfigError if an option needs libp2p, but the options or the chain spec disable it."""
     if not (spec.libp2p and options.libp2p):
         refuse_libp2p_options(options, has_relayed_peers, "libp2p is switched off")
 
 
 def refuse_libp2p_options(options: Options, has_relayed_peers: bool, reason: str) -> None:
-    """Raise ConfigError, with the option's name and `reason`, if an option is set that needs libp2p."""
+    """Raises ConfigError, with the option's name and `reason`, if an option is set that needs libp2p."""
     needs_libp2p = {
         "bootstrap": options.bootstrap,
         "relay": options.relay,
@@ -507,7 +507,7 @@ def refuse_libp2p_options(options: Options, has_relayed_peers: bool, reason: str
 
 
 def _listen_hosts(options: Options, spec: ChainSpec) -> tuple[str, ...]:
-    """Return the hosts on which to accept peers. Raises ConfigError if there are none but an option needs one."""
+    """Returns the hosts on which to accept peers. Raises ConfigError if there are none but an option needs one."""
     hosts: tuple[str, ...]
     if options.listen is not None:
         hosts = tuple(options.listen)
@@ -522,7 +522,7 @@ def _listen_hosts(options: Options, spec: ChainSpec) -> tuple[str, ...]:
 
 
 def _mines_alone(options: Options, datadir: Path) -> bool:
-    """Return whether the node mines without peers.
+    """Returns whether the node mines without peers.
 
     By default a member of a closed network does not, because a laptop that mined at home all night would undo the
     network's latest blocks in the morning. The administrator's node does, so that a new network can start.
@@ -533,14 +533,14 @@ def _mines_alone(options: Options, datadir: Path) -> bool:
 
 
 def _check_allowed_hosts(hosts: Iterable[str]) -> None:
-    """Raise ConfigError if one entry of `api_allowed_hosts` lists several hosts, because it would never match."""
+    """Raises ConfigError if one entry of `api_allowed_hosts` lists several hosts, because it would never match."""
     for host in hosts:
         if len(host.replace(",", " ").replace(";", " ").split()) > 1:
             raise ConfigError(f'api_allowed_hosts: \'{host}\' is not one host; list them separately, as in ["a", "b"]')
 
 
 def _mempool_limits(options: Options, spec: ChainSpec, datadir: Path) -> MempoolLimits:
-    """Return the mempool's limits: the network's defaults, with the operator's size limit and minimum fee rate."""
+    """Returns the mempool's limits: the network's defaults, with the operator's size limit and minimum fee rate."""
     limits = network_limits(spec, is_closed=is_closed(datadir), runs_apps=options.runs_apps)
     relay_fee = limits.relay_fee if options.min_relay_fee is None else options.min_relay_fee
     return msgspec.structs.replace(
@@ -552,7 +552,7 @@ def _mempool_limits(options: Options, spec: ChainSpec, datadir: Path) -> Mempool
 
 
 def _check_faults(faults: str, spec: ChainSpec) -> None:
-    """Raise ConfigError if `api_faults` is malformed, or this is not a dev network."""
+    """Raises ConfigError if `api_faults` is malformed, or this is not a dev network."""
     from pychain.api.dev.faults import parse_misbehaviour  # imported late, because few nodes need it
 
     if not spec.dev:
@@ -564,7 +564,7 @@ def _check_faults(faults: str, spec: ChainSpec) -> None:
 
 
 def _check_origins(origins: Iterable[str], spec: ChainSpec) -> None:
-    """Raise ConfigError if an entry of `api_allowed_origins` is malformed, or this is not a dev network."""
+    """Raises ConfigError if an entry of `api_allowed_origins` is malformed, or this is not a dev network."""
     from pychain.api.http.origins import parse_origin
 
     if not spec.dev:
@@ -613,7 +613,7 @@ def _from_flags(flags: Mapping[str, object]) -> dict[str, Any]:
 
 
 def _from_environment(environ: Mapping[str, str]) -> dict[str, Any]:
-    """Return the options that are set in non-empty environment variables, converted to their types."""
+    """Returns the options that are set in non-empty environment variables, converted to their types."""
     values = {}
     for name in _TYPES:
         variable = _variable_name(name)
@@ -664,7 +664,7 @@ def _convert(name: str, value: object, label: str, *, strict: bool) -> Any:
 
 
 def _variable_name(name: str) -> str:
-    """Return the name of the environment variable for an option."""
+    """Returns the name of the environment variable for an option."""
     return ENVIRONMENT_PREFIX + name.upper()
 
 

@@ -49,7 +49,7 @@ class _File(NamedTuple):
 
 
 def check_site(directory: Path) -> None:
-    """Raise ConfigError unless the directory has an `index.html`."""
+    """Raises ConfigError unless the directory has an `index.html`."""
     if not os.path.isfile(directory / INDEX):
         problem = f"has no {INDEX}" if os.path.isdir(directory) else "is not a directory"
         raise ConfigError(f"web_dir: {directory} {problem}")
@@ -63,7 +63,7 @@ class SiteFiles:
         self._reported: dict[str, None] = {}
 
     def routes(self) -> Iterator[RouteDef]:
-        """Yield the site's routes, which are public."""
+        """Yields the site's routes, which are public."""
         yield RouteDef("GET", PREFIX, self._serve, below=True, audience=Audience.PUBLIC)
         # Without an exact route, the router would ignore the slash and choose the redirect.
         yield RouteDef("GET", PREFIX, self._serve, audience=Audience.PUBLIC)

@@ -172,7 +172,7 @@ class Transport:
         return peer
 
     def should_pause_reading(self, connection: Connection) -> bool:
-        """Return True if the connection must pause reading, and if so remember to resume it after the congestion."""
+        """Returns True if the connection must pause reading, and if so remember to resume it after the congestion."""
         if self._congested:
             self._paused.append(connection)
         return self._congested

@@ -73,7 +73,7 @@ READERS = 2
 
 
 def default_verifiers() -> int:
-    """Return the default number of verification threads: one per core, leaving one core for the event loop."""
+    """Returns the default number of verification threads: one per core, leaving one core for the event loop."""
     return max(1, usable_cpus() - 1)
 
 

@@ -88,7 +88,7 @@ def import_devnet(file: Path, directory: Path) -> Record:
 
 
 def _store_files(directory: Path, record: Record) -> Iterator[Path]:
-    """Yield the files of every node's block store and state database."""
+    """Yields the files of every node's block store and state database."""
     for node in record.nodes:
         for store in STORES:
             yield from sorted(path for path in (directory / node.directory / store).glob("*") if path.is_file())

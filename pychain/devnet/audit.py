@@ -80,7 +80,7 @@ async def audit(devnet: Devnet) -> int:
 
 
 async def _read_balances(client: Client, addresses: Sequence[str]) -> tuple[int, int]:
-    """Return the node's height and the total balance of `addresses`, including immature rewards.
+    """Returns the node's height and the total balance of `addresses`, including immature rewards.
 
     Retries if the tip changes meanwhile.
     """
@@ -93,7 +93,7 @@ async def _read_balances(client: Client, addresses: Sequence[str]) -> tuple[int,
 
 
 def _common_tip(snapshot: NetworkSnapshot, expected: Sequence[int]) -> str | None:
-    """Return the tip that all answering nodes share, or None if they disagree or an `expected` node did not answer."""
+    """Returns the tip that all answering nodes share, or None if they disagree or an `expected` node did not answer."""
     silent = set(expected) - {node.index for node in snapshot.alive}
     return snapshot.tips[0][0] if snapshot.standing == "agree" and snapshot.tips and not silent else None
 

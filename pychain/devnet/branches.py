@@ -63,7 +63,7 @@ class Branches:
             self._parents[each] = block.previousblockhash
 
     def chain(self, tip: str) -> tuple[MinedBlock, ...]:
-        """Return up to RECENT_BLOCKS cached blocks that end at `tip`, in ascending height, and evict all lower
+        """Returns up to RECENT_BLOCKS cached blocks that end at `tip`, in ascending height, and evicts all lower
         blocks.
         """
         found = self._up_to(tip, {})[-RECENT_BLOCKS:]
@@ -73,7 +73,7 @@ class Branches:
         return tuple(found)
 
     def competing(self, chain: Sequence[MinedBlock], tips: Sequence[tuple[str, tuple[int, ...]]]) -> tuple[Branch, ...]:
-        """Return the cached branches that are not part of `chain`, highest tip first.
+        """Returns the cached branches that are not part of `chain`, highest tip first.
 
         `tips` pairs each tip's hash with the nodes on it.
         """
@@ -95,7 +95,7 @@ class Branches:
         return tuple(branches)
 
     def _up_to(self, tip: str, known: dict[str, None]) -> list[MinedBlock]:
-        """Return the cached blocks that end at `tip`, in ascending height, starting after the nearest ancestor in
+        """Returns the cached blocks that end at `tip`, in ascending height, starting after the nearest ancestor in
         `known`.
         """
         blocks = []

@@ -55,7 +55,7 @@ class RelayProcess(Process):
 
 
 def find_relay(directory: Path, identity: Identity | None) -> RelayProcess | None:
-    """Return the relay process with this identity, or None if it is not running."""
+    """Returns the relay process with this identity, or None if it is not running."""
     relay = None if identity is None else RelayProcess(identity, Log(directory / RELAY_LOG))
     return relay if relay is not None and relay.is_running else None
 

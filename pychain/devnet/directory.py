@@ -17,7 +17,7 @@ from pychain.devnet.stores import remove_stores
 
 
 def running_nodes(directory: Path) -> list[NodeProcess]:
-    """Return the processes of the running nodes of the devnet in `directory`."""
+    """Returns the processes of the running nodes of the devnet in `directory`."""
     record = read_record(directory)
     found = [
         NodeProcess(node.process, directory / node.directory, node.log_start)
@@ -28,7 +28,7 @@ def running_nodes(directory: Path) -> list[NodeProcess]:
 
 
 def is_up(directory: Path) -> bool:
-    """Return True if the relay or any node is running.
+    """Returns True if the relay or any node is running.
 
     A devnet whose nodes were all killed is still up, because they can be restarted.
     """
@@ -71,7 +71,7 @@ async def _stop_all(directory: Path) -> int:
 
 
 def as_stopped(record: Record) -> Record:
-    """Return `record` as it is after a shutdown, without processes, links or owner."""
+    """Returns `record` as it is after a shutdown, without processes, links or owner."""
     nodes = [NodeRecord(node.directory) for node in record.nodes]
     return msgspec.structs.replace(record, nodes=nodes, relay=None, links=[], owner=None, ending=False)
 

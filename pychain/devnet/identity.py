@@ -41,7 +41,7 @@ class Identity(Struct, frozen=True):
 
 
 def identify(pid: int) -> Identity | None:
-    """Return the identity of the process with id `pid`, or None if it does not exist or is a zombie."""
+    """Returns the identity of the process with id `pid`, or None if it does not exist or is a zombie."""
     found = _read_state(pid)
     return None if found is None else Identity(pid, found.started)
 
@@ -60,7 +60,7 @@ _PAUSED = "Tt"
 
 
 def _read_state(pid: int) -> _ProcessState | None:
-    """Return the state and start time of a process, or None if it does not exist or has exited."""
+    """Returns the state and start time of a process, or None if it does not exist or has exited."""
     found = _read_state_linux(pid) if sys.platform == "linux" else _read_state_posix(pid)
     return None if found is None or found.state in _ENDED else found
 

@@ -13,7 +13,7 @@ from pychain.wallet.keys import DEV_KEY_COUNT, PrivateKey, dev_key
 
 
 def node_key(index: int) -> PrivateKey:
-    """Return the private key of node `index`: the funded development key of that number, or a derived key for higher
+    """Returns the private key of node `index`: the funded development key of that number, or a derived key for higher
     indexes.
     """
     if index < DEV_KEY_COUNT:
@@ -22,5 +22,5 @@ def node_key(index: int) -> PrivateKey:
 
 
 def node_address(spec: ChainSpec, index: int) -> str:
-    """Return the address that receives the block rewards of devnet node `index` on the network `spec`."""
+    """Returns the address that receives the block rewards of devnet node `index` on the network `spec`."""
     return encode_address(spec.hrp, node_key(index).public_key)

@@ -68,12 +68,12 @@ class Link(msgspec.Struct, frozen=True):
     reverse: Quality | None = None
 
     def towards(self, index: int) -> Quality:
-        """Return the quality of the direction in which node `index` receives."""
+        """Returns the quality of the direction in which node `index` receives."""
         both = Quality(self.lag_ms, self.jitter_ms, self.loss, self.bandwidth)
         return both if index == self.other or self.reverse is None else self.reverse
 
     def with_quality(self, to_one: Quality, to_other: Quality) -> Link:
-        """Return a copy of the link with the given quality towards each of its nodes."""
+        """Returns a copy of the link with the given quality towards each of its nodes."""
         return msgspec.structs.replace(
             self, **msgspec.structs.asdict(to_other), reverse=None if to_one == to_other else to_one
         )
@@ -89,7 +89,7 @@ class Link(msgspec.Struct, frozen=True):
 
 
 def complete_groups(groups: Iterable[Iterable[int]], count: int) -> Groups:
-    """Return the groups of a partition of `count` nodes, adding one group for the nodes that are not named.
+    """Returns the groups of a partition of `count` nodes, adding one group for the nodes that are not named.
 
     Raises WrongNodesError if a node does not exist or is in two groups.
     """
@@ -109,25 +109,25 @@ def complete_groups(groups: Iterable[Iterable[int]], count: int) -> Groups:
 
 
 def check_index(index: int, count: int) -> None:
-    """Raise WrongNodesError if a network of `count` nodes has no node `index`."""
+    """Raises WrongNodesError if a network of `count` nodes has no node `index`."""
     if not 0 <= index < count:
         there = f"there are node0 to node{count - 1}" if count > 1 else "the only node is node0"
         raise WrongNodesError(f"there is no node{index}: {there}")
 
 
 def partition(links: Iterable[Link], groups: Groups) -> list[Link]:
-    """Return the links with those between groups cut and all others restored."""
+    """Returns the links with those between groups cut and all others restored."""
     side = {index: number for number, group in enumerate(groups) for index in group}
     return [msgspec.structs.replace(link, cut=side[link.one] != side[link.other]) for link in links]
 
 
 def heal(links: Iterable[Link]) -> list[Link]:
-    """Return the links with all cuts, lag, loss and bandwidth limits removed."""
+    """Returns the links with all cuts, lag, loss and bandwidth limits removed."""
     return [msgspec.structs.replace(link, cut=False).with_quality(IDEAL, IDEAL) for link in links]
 
 
 def shape(links: Sequence[Link], quality: Quality, pairs: Iterable[tuple[int, int]] | None = None) -> list[Link]:
-    """Return the links with `quality` set for each (sender, receiver) in `pairs`, or everywhere if `pairs` is None.
+    """Returns the links with `quality` set for each (sender, receiver) in `pairs`, or everywhere if `pairs` is None.
 
     Raises DevnetError if a pair has no link, and WrongNodesError if the quality is out of range.
     """
@@ -145,7 +145,7 @@ def shape(links: Sequence[Link], quality: Quality, pairs: Iterable[tuple[int, in
 
 
 def check_quality(quality: Quality) -> None:
-    """Raise WrongNodesError if the lag, jitter, loss or bandwidth is out of range."""
+    """Raises WrongNodesError if the lag, jitter, loss or bandwidth is out of range."""
     if not (0 <= quality.lag_ms <= MAX_LAG_MS and 0 <= quality.jitter_ms <= MAX_LAG_MS):
         given = f"{quality.lag_ms:g} and {quality.jitter_ms:g}"
         raise WrongNodesError(f"lag and jitter must be 0 to {MAX_LAG_MS:,.0f} ms, not {given}")
@@ -156,7 +156,7 @@ def check_quality(quality: Quality) -> None:
 
 
 def find(links: Iterable[Link], one: int, other: int) -> Link:
-    """Return the link between two nodes, given in either order. Raises DevnetError if they have no link."""
+    """Returns the link between two nodes, given in either order. Raises DevnetError if they have no link."""
     for link in links:
         if set(link.nodes) == {one, other}:
             return link
@@ -164,7 +164,7 @@ def find(links: Iterable[Link], one: int, other: int) -> Link:
 
 
 def reachable(links: Iterable[Link], count: int) -> Groups:
-    """Return the connected components: the groups of nodes that reach each other over uncut links, directly or
+    """Returns the connected components: the groups of nodes that reach each other over uncut links, directly or
     indirectly.
     """
     # Each node starts with its own label. An uncut link merges two groups under the lower label.
@@ -177,7 +177,7 @@ def reachable(links: Iterable[Link], count: int) -> Groups:
 
 
 def describe(links: Sequence[Link], count: int) -> list[str]:
-    """Return lines of text that describe the cut and slowed links. The list is empty if all links are healthy."""
+    """Returns lines of text that describe the cut and slowed links. The list is empty if all links are healthy."""
     lines = []
     groups = reachable(links, count)
     cut = [link for link in links if link.cut]

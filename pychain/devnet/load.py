@@ -49,7 +49,7 @@ class Latency(msgspec.Struct, frozen=True):
 
     @classmethod
     def of(cls, seconds: Sequence[float]) -> Latency | None:
-        """Return the percentiles of durations given in seconds, or None if there are no durations."""
+        """Returns the percentiles of durations given in seconds, or None if there are no durations."""
         if not seconds:
             return None
         ranked = sorted(seconds)
@@ -103,7 +103,7 @@ class _Payer:
         return account.available >= AMOUNT + fee
 
     def sign_next(self) -> bytes:
-        """Return the next raw transfer and advance the sequence number. Call `sync` first, and after any failure."""
+        """Returns the next raw transfer and advances the sequence number. Call `sync` first, and after any failure."""
         transfer = sign_transfer(self._key, self._genesis_hash, self._sequence, self._payment)
         self._sequence += 1
         return transfer.raw
@@ -271,7 +271,7 @@ class _LoadSender:
                 await asyncio.sleep(POLL_S)
 
     async def is_mining(self) -> bool:
-        """Return True if the node has a mining address. Its `mining` flag would be false between two blocks."""
+        """Returns True if the node has a mining address. Its `mining` flag would be false between two blocks."""
         try:
             return (await self._client.mining_info()).miningaddress is not None
         except ClientError:

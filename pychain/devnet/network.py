@@ -107,7 +107,7 @@ class Devnet:
 
     @classmethod
     def attach(cls, directory: Path, spec: ChainSpec) -> Devnet:
-        """Return a handle on the devnet that is running in `directory`, whichever process started it.
+        """Returns a handle on the devnet that is running in `directory`, whichever process started it.
 
         Raises DevnetError if there is no devnet or if it was stopped.
         """
@@ -246,7 +246,7 @@ class Devnet:
     # --- links
 
     async def links(self) -> list[Link]:
-        """Return the current settings of all links. Raises DevnetError if the relay does not answer."""
+        """Returns the current settings of all links. Raises DevnetError if the relay does not answer."""
         return await set_links(self.plan.directory)
 
     async def link(self, one: int, other: int) -> None:
@@ -376,12 +376,12 @@ class Devnet:
     # --- the parts
 
     def _node(self, index: int) -> DevnetNode:
-        """Return node `index`. Raises WrongNodesError if it does not exist."""
+        """Returns node `index`. Raises WrongNodesError if it does not exist."""
         wiring.check_index(index, self.plan.count)
         return self.nodes[index]
 
     def _running_node(self, index: int) -> DevnetNode:
-        """Return node `index`, which may be paused. Raises DevnetError if its process has exited."""
+        """Returns node `index`, which may be paused. Raises DevnetError if its process has exited."""
         node = self._node(index)
         if not node.process.is_running:
             raise DevnetError(f"node{index} does not run; `restart` starts it")
@@ -420,7 +420,7 @@ class Devnet:
 
     @contextmanager
     def _open_parent_pipe(self) -> Iterator[int]:
-        """Yield the descriptor for a child's standard input: the pipe that closes when the devnet's owner exits, or
+        """Yields the descriptor for a child's standard input: the pipe that closes when the devnet's owner exits, or
         DETACHED if there is no such pipe.
         """
         try:
@@ -434,7 +434,7 @@ class Devnet:
             os.close(pipe)
 
     def _find_relay(self) -> RelayProcess | None:
-        """Return the running relay, or None.
+        """Returns the running relay, or None.
 
         It consults the record, because another shell may have started a new relay.
         """

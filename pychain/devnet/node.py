@@ -40,7 +40,7 @@ class DevnetNode:
         return self.record.stratum
 
     def addresses(self) -> str:
-        """Return one line for display with the node's name, API URL and Stratum address."""
+        """Returns one line for display with the node's name, API URL and Stratum address."""
         return f"node{self.index}  explorer and API {self.api}  Stratum {self.stratum}"
 
     @property
@@ -57,7 +57,7 @@ class DevnetNode:
         return process.is_running and process.read_ready_file() is not None and not process.identity.is_paused
 
     def absence(self) -> str | None:
-        """Return a sentence that says why the node is paused or not running, or None if it is running."""
+        """Returns a sentence that says why the node is paused or not running, or None if it is running."""
         if self.process.identity.is_paused:
             return f"node{self.index} is paused"
         if self.process.is_running:

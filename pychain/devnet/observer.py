@@ -133,7 +133,7 @@ class Observer:
         )
 
     async def _compare(self, tips: Sequence[tuple[str, tuple[int, ...]]]) -> Standing:
-        """Return whether the nodes agree, lag behind or have forked, and fetch the blocks of all competing branches.
+        """Returns whether the nodes agree, lag behind or have forked, and fetches the blocks of all competing branches.
 
         tips: each tip's hash with the indexes of the nodes on it, most work first.
         """
@@ -235,12 +235,12 @@ def _convert_answers(answers: Sequence[object]) -> tuple[ChainInfo, MiningInfo, 
 
 
 def _max_height(alive: Sequence[NodeState]) -> int:
-    """Return the greatest height among the nodes, or 0 if there are none."""
+    """Returns the greatest height among the nodes, or 0 if there are none."""
     return max((node.height for node in alive), default=0)
 
 
 async def _not_on_chain(leader: Client, hashes: Sequence[str]) -> list[str]:
-    """Return the `hashes` that are not on the leader's active chain, or all of them if the leader does not answer."""
+    """Returns the `hashes` that are not on the leader's active chain, or all of them if the leader does not answer."""
     try:
         answers = await leader.batch([Call("getblockheader", [each]) for each in hashes], timeout_s=POLL_TIMEOUT_S)
     except ClientError:

@@ -25,7 +25,7 @@ class Ports:
         """The sockets that reserve each node's ports, by node index."""
 
     def of(self, node: int) -> list[str]:
-        """Return a node's three ports, reserving them on first use.
+        """Returns a node's three ports, reserving them on first use.
 
         Outside Linux each is "0", so the node chooses free ports.
         """
@@ -49,7 +49,7 @@ class Ports:
 
 
 def _reserve_port() -> socket.socket:
-    """Return a socket that is bound to a free loopback port and does not listen."""
+    """Returns a socket that is bound to a free loopback port and does not listen."""
     holder = socket.socket()
     holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     holder.bind(("127.0.0.1", 0))

@@ -61,15 +61,15 @@ class Log(NamedTuple):
 
     @classmethod
     def next(cls, path: Path) -> Log:
-        """Return the log for a process that is about to start and will append to `path`."""
+        """Returns the log for a process that is about to start and will append to `path`."""
         return cls(path, path.stat().st_size if path.exists() else 0)
 
     def last_line(self) -> str:
-        """Return the last non-empty line that the process printed, or an empty string."""
+        """Returns the last non-empty line that the process printed, or an empty string."""
         return next(iter(self.last_lines(1)), "")
 
     def last_lines(self, count: int) -> list[str]:
-        """Return up to `count` of the last non-empty lines that the process printed, from the last 4 KiB of the
+        """Returns up to `count` of the last non-empty lines that the process printed, from the last 4 KiB of the
         file.
         """
         try:
@@ -98,7 +98,7 @@ class Process:
         return self.identity.is_running if self._child is None else self._child.poll() is None
 
     def describe_exit(self) -> str:
-        """Return the last line that the process printed, and the signal that killed it if that is known, for an error
+        """Returns the last line that the process printed, and the signal that killed it if that is known, for an error
         message.
         """
         last_line = self.log.last_line()
@@ -186,7 +186,7 @@ class NodeProcess(Process):
         return cls(identity, datadir, log.start, child)
 
     def read_ready_file(self) -> Ready | None:
-        """Return the addresses from the node's `ready.json`, or None if this process has not written the file yet."""
+        """Returns the addresses from the node's `ready.json`, or None if this process has not written the file yet."""
         try:
             ready = msgspec.json.decode((self.datadir / READY_FILE).read_bytes(), type=Ready)
         except (FileNotFoundError, msgspec.MsgspecError):
@@ -210,11 +210,11 @@ class NodeProcess(Process):
         raise DevnetError(f"{self.datadir.name} was not ready within {timeout_s:g} s: {self.describe_exit()}")
 
     def client(self) -> Client:
-        """Return a new client for the node's API."""
+        """Returns a new client for the node's API."""
         return Client(self.endpoint())
 
     def endpoint(self) -> Endpoint:
-        """Return the node's API address and login, marked as the operator's so that injected API faults do not
+        """Returns the node's API address and login, marked as the operator's so that injected API faults do not
         apply.
         """
         return replace(endpoint_of(self.datadir), operator=True)
@@ -231,7 +231,7 @@ def start_python(
 
 
 def _stop_on_eof_option(pipe: int | None) -> list[str]:
-    """Return the command-line option that makes a child exit when `pipe` closes, or no option if it is detached."""
+    """Returns the command-line option that makes a child exit when `pipe` closes, or no option if it is detached."""
     return [] if pipe == DETACHED else [STOP_ON_EOF]
 
 

@@ -51,7 +51,7 @@ class Program(msgspec.Struct, frozen=True):
         return STOP_ON_EOF not in self.lacks
 
     def options(self, options: Iterable[str]) -> list[str]:
-        """Return `options` without those that this installation does not support."""
+        """Returns `options` without those that this installation does not support."""
         return [option for option in options if option not in self.lacks]
 
 

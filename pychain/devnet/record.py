@@ -89,7 +89,7 @@ class Record(msgspec.Struct, frozen=True):
     ending: bool = False
 
     def with_node(self, index: int, **changes: Any) -> Record:
-        """Return a copy of the record with fields of node `index` changed."""
+        """Returns a copy of the record with fields of node `index` changed."""
         nodes = list(self.nodes)
         nodes[index] = msgspec.structs.replace(nodes[index], **changes)
         return msgspec.structs.replace(self, nodes=nodes)

@@ -105,7 +105,7 @@ class Session:
             await self._devnet.stop()
 
     def _client(self, index: int) -> Client | None:
-        """Return the API client of node `index`, or None if the node is stopped or paused."""
+        """Returns the API client of node `index`, or None if the node is stopped or paused."""
         node = self._devnet.nodes[index]
         return node.client if node.is_awake else None
 
@@ -132,7 +132,7 @@ class Session:
                     await paying
 
     async def _current_faults(self) -> list[str]:
-        """Return a line for each current fault, including those injected from other shells.
+        """Returns a line for each current fault, including those injected from other shells.
 
         Raises DevnetError if another shell has stopped the devnet.
         """

@@ -55,7 +55,7 @@ async def collect_status(devnet: Devnet, links: Sequence[Link]) -> list[NodeStat
 
 
 async def _node_status(node: DevnetNode, links: Sequence[Link]) -> NodeStatus:
-    """Return the status of one node. Its height, tip and peer count are None if it does not answer."""
+    """Returns the status of one node. Its height, tip and peer count are None if it does not answer."""
     answer = await _query(node) if node.is_awake else None
     chain, network = answer if answer is not None else (None, None)
     return NodeStatus(
@@ -79,7 +79,7 @@ async def _node_status(node: DevnetNode, links: Sequence[Link]) -> NodeStatus:
 
 
 def _state(node: DevnetNode) -> State:
-    """Return the state of a node that did not answer, judged by its process and its record."""
+    """Returns the state of a node that did not answer, judged by its process and its record."""
     if node.process.identity.is_paused:
         return "paused"
     if node.process.is_running:
@@ -88,7 +88,7 @@ def _state(node: DevnetNode) -> State:
 
 
 async def _query(node: DevnetNode) -> tuple[ChainInfo, Connections] | None:
-    """Return the node's chain and network information, or None if it does not answer."""
+    """Returns the node's chain and network information, or None if it does not answer."""
     try:
         calls = (Call("getblockchaininfo"), Call("getnetworkinfo"))
         chain, network = await node.client.batch(calls, timeout_s=ANSWER_TIMEOUT_S)

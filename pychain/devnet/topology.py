@@ -17,7 +17,7 @@ NAMES = "mesh, line, ring, star, apart, random:K"
 
 
 def random_links(count: int, degree: int, seed: int) -> Links:
-    """Return the links of a random connected graph with about `degree` links per node: a random spanning tree plus
+    """Returns the links of a random connected graph with about `degree` links per node: a random spanning tree plus
     random links.
     """
     random = Random(seed)
@@ -30,7 +30,7 @@ def random_links(count: int, degree: int, seed: int) -> Links:
 
 
 def named_links(topology: str, count: int, seed: int = 0) -> Links:
-    """Return the links of the named topology for `count` nodes. Raises ValueError if the name is not in NAMES."""
+    """Returns the links of the named topology for `count` nodes. Raises ValueError if the name is not in NAMES."""
     name, _, degree = topology.partition(":")
     if name == "random" and degree.isdecimal() and int(degree):
         return random_links(count, int(degree), seed)
@@ -42,7 +42,7 @@ def named_links(topology: str, count: int, seed: int = 0) -> Links:
 
 
 def links_of(topology: Topology, count: int, seed: int) -> Links:
-    """Return the links of a topology given by name or as pairs.
+    """Returns the links of a topology given by name or as pairs.
 
     Raises ValueError if the name or a node index is invalid, or if a node would exceed its limit of manual peers.
     """
@@ -60,5 +60,5 @@ def links_of(topology: Topology, count: int, seed: int) -> Links:
 
 
 def _sorted(pairs: Iterable[tuple[int, int]]) -> Links:
-    """Return the pairs sorted, without duplicates, and with the lower index first in each."""
+    """Returns the pairs sorted, without duplicates, and with the lower index first in each."""
     return tuple(sorted({(min(pair), max(pair)) for pair in pairs}))

@@ -72,7 +72,7 @@ class DevnetView:
     # --- for a terminal
 
     def sections(self, moment: Moment, columns: int, rows: int) -> list[Section]:
-        """Return the sections of the live view for a terminal of this size."""
+        """Returns the sections of the live view for a terminal of this size."""
         left = moment.remaining_s
         end = "Ctrl-C stops all nodes" if left is None else f"{max(0, left):.0f} s to go"
         return [
@@ -140,7 +140,7 @@ class DevnetView:
         return draw_fork_tree(chain, branches, columns, most)
 
     def _blocks(self, blocks: Sequence[MinedBlock]) -> list[Block]:
-        """Return the character and colour of each block's miner."""
+        """Returns the character and colour of each block's miner."""
         return [
             UNKNOWN_MINER if index is None else Block(MINER_CHARACTERS[index], _colour(index))
             for index in (self._miners.get(block.miner) for block in blocks)
@@ -157,7 +157,7 @@ class DevnetView:
     # --- for a pipe
 
     def line(self, moment: Moment) -> str:
-        """Return the network's state as one line, preceded by a line for each new message."""
+        """Returns the network's state as one line, preceded by a line for each new message."""
         snapshot, clock = moment.snapshot, _clock(moment.elapsed_s)
         leader = snapshot.leader
         parts = [clock, describe_agreement(snapshot), *moment.faults]
@@ -190,7 +190,7 @@ def _colour(index: int) -> str:
 
 
 def _cells(node: NodeState) -> dict[str, Text]:
-    """Return a node's table cells by column name."""
+    """Returns a node's table cells by column name."""
     reorganisations = f"{node.reorganisations:,}" + (f", deepest {node.deepest}" if node.deepest > 1 else "")
     return {
         "height": Text(f"{node.height:,}"),

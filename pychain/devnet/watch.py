@@ -105,7 +105,7 @@ class Watch:
 
 
 def _json_fields(moment: Moment) -> dict[str, object]:
-    """Return the JSON fields of one frame. The blocks are left out, because programs can get them from the API."""
+    """Returns the JSON fields of one frame. The blocks are left out, because programs can get them from the API."""
     snapshot = moment.snapshot
     return {
         "elapsed_s": round(moment.elapsed_s, 1),

@@ -163,7 +163,7 @@ class Overlay:
         return self._tip is not None
 
     def seal(self) -> Batch:
-        """Return the working changes as a batch to commit, and start a new set. Reads still see the sealed batch."""
+        """Returns the working changes as a batch to commit, and starts a new set. Reads still see the sealed batch."""
         self._committing = Batch(
             self._bodies,
             tuple(self._index.values()),

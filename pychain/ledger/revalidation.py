@@ -129,7 +129,7 @@ class StoredRules:
         self._record.lines = [(height, digest) for height, digest in upgrades.validation_digests]
 
     def _require_not_passed(self, line: UpgradeDigest, before: Sequence[UpgradeDigest]) -> None:
-        """Raise MissingUpgradeError if the active chain has followed an upgrade that the spec no longer has."""
+        """Raises MissingUpgradeError if the active chain has followed an upgrade that the spec no longer has."""
         entry = self._active_at(line.height)
         # An upgrade at block 1 has no mark, so any chain that has a block 1 has followed it.
         if entry is not None and (line.height == 1 or self._has_mark(entry, before, line.digest)):
@@ -139,7 +139,7 @@ class StoredRules:
             )
 
     def _require_no_shared_payment(self) -> None:
-        """Raise ConfigError if a shared account has paid below the height from which the spec now allows that."""
+        """Raises ConfigError if a shared account has paid below the height from which the spec now allows that."""
         since, tip = self._upgrades.shared_accounts, self._tree.valid_tip
         allowed = "has no shared accounts" if since is None else f"lets shared accounts pay only from block {since} on"
         for height in range(1, tip.height + 1 if since is None else min(since, tip.height + 1)):

@@ -143,7 +143,7 @@ class Connection:
         return None if muxer is None else muxer.farewell
 
     def take_overhead(self) -> int:
-        """Return and reset the count of control work that the peer has caused, such as new streams and pings."""
+        """Returns and resets the count of control work that the peer has caused, such as new streams and pings."""
         muxer = self._upgrade.muxer
         if muxer is None:
             return 0
@@ -158,7 +158,7 @@ class Connection:
     # --- what the application does
 
     def output(self) -> bytes:
-        """Return and clear the bytes to write to the socket. Call this after all other calls."""
+        """Returns and clears the bytes to write to the socket. Call this after all other calls."""
         return self._upgrade.output()
 
     def open(self, *protocols: str) -> int | None:
@@ -325,7 +325,7 @@ class Connection:
         return rest
 
     def _has_too_many_service_streams(self) -> bool:
-        """Return True if the peer has more identify and ping streams open than allowed."""
+        """Returns True if the peer has more identify and ping streams open than allowed."""
         served = [stream for stream in self._streams.values() if stream.is_inbound and stream.protocol in SERVICES]
         return len(served) > limits.MAX_SERVICE_STREAMS
 

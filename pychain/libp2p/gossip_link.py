@@ -128,7 +128,7 @@ class GossipLink:
         )
 
     def _newest_record(self) -> bytes:
-        """Return the newest signed peer record that the peer has sent on any connection."""
+        """Returns the newest signed peer record that the peer has sent on any connection."""
         every = [link._connection.about for link in self._links]
         return max(every, key=lambda about: -1 if about.record is None else about.record.sequence).envelope
 

@@ -88,7 +88,7 @@ Event: TypeAlias = Arrived | PeersOffered
 
 
 def by_author(message: Message) -> bytes:
-    """Return the default message id, which is the author followed by the sequence number."""
+    """Returns the default message id, which is the author followed by the sequence number."""
     return message.author + message.sequence
 
 
@@ -198,7 +198,7 @@ class Gossipsub:
             self._peers[peer].is_full = is_full
 
     def output(self) -> list[tuple[PeerId, bytes]]:
-        """Return and clear the (peer, bytes) pairs to send."""
+        """Returns and clears the (peer, bytes) pairs to send."""
         taken = []
         for name in self._peers_with_output:
             peer = self._peers[name]
@@ -377,7 +377,7 @@ class Gossipsub:
         return Arrived(identifier, message.topic, message.data, sender)
 
     def _is_queue_full(self, size: int) -> bool:
-        """Return True if the validation queue has no room for another message of `size` bytes."""
+        """Returns True if the validation queue has no room for another message of `size` bytes."""
         return len(self._pending) >= limits.MAX_PENDING or self._pending_bytes + size > limits.MAX_PENDING_BYTES
 
     def _on_ihave(self, sender: PeerId, have: list[tuple[str, list[bytes]]], now_ns: int) -> None:
@@ -459,7 +459,7 @@ class Gossipsub:
                 self._pending_control(name).prune.append(Prune(topic, backoff_ns // NS, peers))
 
     def _pending_control(self, name: PeerId) -> Rpc:
-        """Return the pending control RPC for a peer, creating it if necessary, and mark the peer as having output."""
+        """Returns the pending control RPC for a peer, creating it if necessary, and marks the peer as having output."""
         peer = self._peers[name]
         self._peers_with_output[name] = None
         if peer.control is None:
@@ -468,7 +468,7 @@ class Gossipsub:
 
 
 def _checked_records(prune: Prune) -> tuple[PeerRecord, ...]:
-    """Return the peer records in a PRUNE that are validly signed by the peers they name."""
+    """Returns the peer records in a PRUNE that are validly signed by the peers they name."""
     records = []
     for peer, envelope in prune.peers[: limits.MAX_EXCHANGED_PEERS]:
         try:

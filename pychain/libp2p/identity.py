@@ -45,7 +45,7 @@ class Identity:
         """The Noise handshake payload: our public key, and its signature over our static key."""
 
     def sign(self, message: bytes) -> bytes:
-        """Return the 64-byte Ed25519 signature of a message."""
+        """Returns the 64-byte Ed25519 signature of a message."""
         return self._key.sign(message).signature
 
 

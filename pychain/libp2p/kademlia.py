@@ -67,7 +67,7 @@ class _PendingRequest(NamedTuple):
 
 
 def key_of(data: bytes) -> bytes:
-    """Return the DHT key for some content or name, which is its SHA-256 multihash."""
+    """Returns the DHT key for some content or name, which is its SHA-256 multihash."""
     return _SHA256 + sha256(data).digest()
 
 
@@ -137,7 +137,7 @@ class Kademlia:
     # --- questions of others
 
     def answer(self, sender: PeerId, network: str, message: DhtMessage, now_ns: int) -> DhtMessage | None:
-        """Return the response to a peer's request, or None for ADD_PROVIDER. Raises DhtError if it is unsupported."""
+        """Returns the response to a peer's request, or None for ADD_PROVIDER. Raises DhtError if it is unsupported."""
         match message.kind:
             case Kind.PING:
                 return message
@@ -165,12 +165,12 @@ class Kademlia:
             self._providers.add(key, contact, network, now_ns)
 
     def providers(self, key: bytes, now_ns: int) -> tuple[Contact, ...]:
-        """Return the locally known providers of a key, including ourselves."""
+        """Returns the locally known providers of a key, including ourselves."""
         ours = (Contact(self.ours, self.addresses),) if key in self._provided else ()
         return ours + self._providers.get(key, now_ns)
 
     def _local_contact(self, key: bytes) -> list[Contact]:
-        """Return the contact for this binary peer id if it is ours or a connected peer's, otherwise an empty list.
+        """Returns the contact for this binary peer id if it is ours or a connected peer's, otherwise an empty list.
 
         This also finds DHT clients, which are not in the routing table.
         """
@@ -293,7 +293,7 @@ class Kademlia:
         return output
 
     def results(self) -> list[Found]:
-        """Return and clear the results of finished searches."""
+        """Returns and clears the results of finished searches."""
         found, self._found = self._found, []
         return found
 

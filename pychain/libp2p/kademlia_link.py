@@ -139,7 +139,7 @@ class KademliaLink:
             self._end_stream(stream)
 
     def _filter_outgoing(self, message: DhtMessage) -> DhtMessage:
-        """Return a message with only the addresses that are meaningful to both sides, dropping contacts left without
+        """Returns a message with only the addresses that are meaningful to both sides, dropping contacts left without
         any.
         """
         return structs.replace(

@@ -75,7 +75,7 @@ class PublicKey(Struct, frozen=True):
         return cls(KeyType(kind), data)
 
     def encode(self) -> bytes:
-        """Return the canonical protobuf encoding, from which the peer id is derived."""
+        """Returns the canonical protobuf encoding, from which the peer id is derived."""
         return number(_TYPE, self.kind) + blob(_DATA, self.data)
 
     @property
@@ -91,7 +91,7 @@ class PublicKey(Struct, frozen=True):
         return PeerId(to_base58(self.multihash))
 
     def verifies(self, message: bytes, signature: bytes, *, strict: bool = True) -> bool:
-        """Return True if `signature` is this key's valid signature of `message`.
+        """Returns True if `signature` is this key's valid signature of `message`.
 
         strict: for Ed25519, use only libsodium's rules, which reject small-order keys because anyone can sign for them.
             If False, also accept what OpenSSL and Go accept.
@@ -116,7 +116,7 @@ class PublicKey(Struct, frozen=True):
 
 
 def author_key(multihash: bytes, encoded: bytes) -> PublicKey:
-    """Return the public key for a binary peer id, from `encoded` or, if that is empty, from the id itself.
+    """Returns the public key for a binary peer id, from `encoded` or, if that is empty, from the id itself.
 
     Raises DecodeError if the key is malformed or does not match the id.
     """

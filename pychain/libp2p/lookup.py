@@ -58,7 +58,7 @@ class Lookup:
                 del self._candidates[candidate.contact.peer]
 
     def next(self) -> Contact | None:
-        """Return the closest unqueried peer and mark it as queried, or None if no request should be sent now."""
+        """Returns the closest unqueried peer and marks it as queried, or None if no request should be sent now."""
         waiting = sum([candidate.state is _State.ASKED for candidate in self._candidates.values()])
         if waiting >= CONCURRENCY or self._asked >= MAX_ASKED:
             return None

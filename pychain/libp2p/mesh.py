@@ -109,7 +109,7 @@ class Meshes:
         return list(self._meshes)
 
     def published_topics(self) -> list[str]:
-        """Return the topics that we have joined or have recently published to."""
+        """Returns the topics that we have joined or have recently published to."""
         return [*self._meshes, *self._fanout]
 
     def is_joined(self, topic: str) -> bool:
@@ -119,7 +119,7 @@ class Meshes:
         return list(self._meshes.get(topic, ()))
 
     def publish_targets(self, topic: str, now_ns: int) -> list[PeerId]:
-        """Return the peers to send our own message to: the topic's mesh, or its fanout if we have not joined it."""
+        """Returns the peers to send our own message to: the topic's mesh, or its fanout if we have not joined it."""
         if topic in self._meshes:
             return self.mesh(topic)
         known, _ = self._fanout.get(topic, ({}, 0))
@@ -141,7 +141,7 @@ class Meshes:
         return self._random.shuffled(good)[:MAX_EXCHANGED_PEERS]
 
     def pop_changes(self) -> list[Change]:
-        """Return and clear the pending grafts and prunes."""
+        """Returns and clears the pending grafts and prunes."""
         changes, self._changes = self._changes, []
         return changes
 
@@ -231,7 +231,7 @@ class Meshes:
                 self._graft(topic, peer, now_ns)
 
     def _may_graft(self, topic: str, peer: PeerId, now_ns: int, above: float = 0.0) -> bool:
-        """Return True if a peer is outside the mesh, is not in backoff, and has a score of at least `above`."""
+        """Returns True if a peer is outside the mesh, is not in backoff, and has a score of at least `above`."""
         is_waiting = now_ns < self._backoffs.get((topic, peer), -SLACK_NS) + SLACK_NS
         return peer not in self._meshes[topic] and not is_waiting and self._scores.score(peer) >= above
 

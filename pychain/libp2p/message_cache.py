@@ -68,7 +68,7 @@ class MessageCache:
         return self._messages.get(identifier)
 
     def recent(self, topic: str) -> list[bytes]:
-        """Return the ids of a topic's messages from the last `GOSSIPED` heartbeats."""
+        """Returns the ids of a topic's messages from the last `GOSSIPED` heartbeats."""
         windows = list(self._windows)[:GOSSIPED]
         return [each for window in windows for each in window if self._messages[each].topic == topic]
 

@@ -165,7 +165,7 @@ class Multiaddr(Struct, frozen=True):
         return PeerId(value) if name == "p2p" else None
 
     def with_peer(self, peer: PeerId) -> Multiaddr:
-        """Return the address with `/p2p/PEER` appended."""
+        """Returns the address with `/p2p/PEER` appended."""
         return Multiaddr((*self.parts, ("p2p", peer)))
 
     def __str__(self) -> str:
@@ -184,7 +184,7 @@ def _encode_value(protocol: _Protocol, text: str) -> bytes:
 
 
 def _decode_parts(data: bytes) -> Iterator[tuple[str, str]]:
-    """Yield the (protocol name, value as text) pairs of a binary multiaddr. Raises MultiaddrError."""
+    """Yields the (protocol name, value as text) pairs of a binary multiaddr. Raises MultiaddrError."""
     position = 0
     for _ in range(MAX_PARTS):
         if position == len(data):
@@ -208,7 +208,7 @@ def _decode_parts(data: bytes) -> Iterator[tuple[str, str]]:
 
 
 def _read_varint(data: bytes, position: int) -> tuple[int, int]:
-    """Return the varint at `position` and its end offset. Raises MultiaddrError if it is malformed or truncated."""
+    """Returns the varint at `position` and its end offset. Raises MultiaddrError if it is malformed or truncated."""
     try:
         found = read_varint(data, position)
     except ProtobufError as error:

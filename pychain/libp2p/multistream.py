@@ -81,7 +81,7 @@ class Proposer:
         self.chosen: str | None = None
 
     def output(self) -> bytes:
-        """Return and clear the bytes to send."""
+        """Returns and clears the bytes to send."""
         output, self._output = self._output, b""
         return output
 
@@ -120,7 +120,7 @@ class Responder:
         self.chosen: str | None = None
 
     def output(self) -> bytes:
-        """Return and clear the bytes to send."""
+        """Returns and clears the bytes to send."""
         output, self._output = self._output, b""
         return output
 

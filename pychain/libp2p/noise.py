@@ -104,7 +104,7 @@ class Handshake:
         return self._remote.get("s")
 
     def write(self, payload: bytes = b"") -> bytes:
-        """Return our next handshake message, carrying `payload`."""
+        """Returns our next handshake message, carrying `payload`."""
         assert self.writes_next
         message = b""
         for token in self._next_tokens():
@@ -138,7 +138,7 @@ class Handshake:
         return self._open(message)
 
     def ciphers(self) -> tuple[Cipher, Cipher]:
-        """Return the (sending, receiving) ciphers of a finished handshake."""
+        """Returns the (sending, receiving) ciphers of a finished handshake."""
         assert self.is_done
         first, second = (Cipher(key) for key in self._derive(b""))
         return (first, second) if self._dialled else (second, first)

@@ -48,7 +48,7 @@ _CHECKS: Final[Mapping[str, Check]] = MappingProxyType(
 
 
 def verify_with_openssl(kind: str, data: bytes, message: bytes, signature: bytes) -> bool:
-    """Return True if `signature` is valid for `message` under the public key `data`, whose type is named by `kind`."""
+    """Returns True if `signature` is valid for `message` under the public key `data`, whose type is named by `kind`."""
     try:
         _CHECKS[kind](data, message, signature)
     except (InvalidSignature, UnsupportedAlgorithm, ValueError, TypeError):

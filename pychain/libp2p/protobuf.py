@@ -95,7 +95,7 @@ def pop_prefixed(incoming: bytearray, most: int) -> bytes | None:
 
 
 def fields(message: bytes, most: int = MAX_FIELDS) -> Iterator[tuple[int, int | bytes]]:
-    """Yield (field number, value) for each field of a message. Varints are ints, and all other values are bytes.
+    """Yields (field number, value) for each field of a message. Varints are ints, and all other values are bytes.
 
     Raises ProtobufError if the message is malformed or has more than `most` fields.
     """
@@ -152,22 +152,25 @@ class Fields:
         return [value for value in self._values.get(field, ()) if isinstance(value, bytes)]
 
     def blob(self, field: int) -> bytes | None:
-        """Return the value of a bytes field, or None. If it is repeated, the last value wins, as protobuf specifies."""
+        """Returns the value of a bytes field, or None.
+
+        If it is repeated, the last value wins, as protobuf specifies.
+        """
         values = self.blobs(field)
         return values[-1] if values else None
 
     def number(self, field: int) -> int | None:
-        """Return the last value of a varint field, or None if it is absent."""
+        """Returns the last value of a varint field, or None if it is absent."""
         values = [value for value in self._values.get(field, ()) if isinstance(value, int)]
         return values[-1] if values else None
 
     def texts(self, field: int) -> list[str]:
-        """Return all values of a string field. Invalid UTF-8 is replaced."""
+        """Returns all values of a string field. Invalid UTF-8 is replaced."""
         return [value.decode(errors="replace") for value in self.blobs(field)]
 
 
 def _varint_at(message: bytes, position: int) -> tuple[int, int]:
-    """Return the varint at `position` and its end offset. Raises ProtobufError if it is malformed or truncated."""
+    """Returns the varint at `position` and its end offset. Raises ProtobufError if it is malformed or truncated."""
     if position < len(message) and message[position] < _SMALL:
         return message[position], position + 1
     found = read_varint(message, position)

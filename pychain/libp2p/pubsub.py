@@ -110,7 +110,7 @@ class Rpc(Struct):
         return [_encode_parts(parts) for parts in rpcs]
 
     def _parts(self) -> Iterator[tuple[int, bytes]]:
-        """Yield (RPC field number, encoded value) for each part that can be sent in an RPC of its own."""
+        """Yields (RPC field number, encoded value) for each part that can be sent in an RPC of its own."""
         for topic, joins in self.subscriptions:
             yield _SUBSCRIPTION, number(1, int(joins)) + blob(2, topic.encode())
         for message in self.messages:
@@ -261,7 +261,7 @@ def _encode_ids(name: int, ids: Iterable[bytes]) -> bytes:
 
 
 def _valid_ids(ids: list[bytes]) -> list[bytes]:
-    """Return the message ids that are within `MAX_MESSAGE_ID`. Longer ones would only waste memory."""
+    """Returns the message ids that are within `MAX_MESSAGE_ID`. Longer ones would only waste memory."""
     return [each for each in ids if len(each) <= MAX_MESSAGE_ID]
 
 

@@ -55,7 +55,7 @@ def seal_envelope(identity: Identity, domain: bytes, payload_type: bytes, payloa
 
 
 def seal_record(identity: Identity, sequence: int, addresses: Iterable[Multiaddr]) -> bytes:
-    """Return our peer record with these addresses, as a signed envelope."""
+    """Returns our peer record with these addresses, as a signed envelope."""
     payload = blob(_PEER, peer_id_bytes(identity.peer_id)) + number(_SEQUENCE, sequence)
     payload += b"".join([blob(_ADDRESSES, blob(_ADDRESS, address.encode())) for address in addresses])
     return seal_envelope(identity, DOMAIN, PAYLOAD_TYPE, payload)
@@ -99,5 +99,5 @@ def decode_multiaddrs(addresses: Iterable[bytes]) -> tuple[Multiaddr, ...]:
 
 
 def _signing_message(domain: bytes, payload_type: bytes, payload: bytes) -> bytes:
-    """Return the bytes that an envelope's signature covers: the three parts, each prefixed with its length."""
+    """Returns the bytes that an envelope's signature covers: the three parts, each prefixed with its length."""
     return b"".join([varint(len(part)) + part for part in (domain, payload_type, payload)])

@@ -146,7 +146,7 @@ class StopMessage(Struct, frozen=True):
 
 
 def sign_voucher(identity: Identity, peer: PeerId, expires_s: int) -> bytes:
-    """Return the relay's signed voucher for a peer's reservation until `expires_s`."""
+    """Returns the relay's signed voucher for a peer's reservation until `expires_s`."""
     payload = blob(1, peer_id_bytes(identity.peer_id)) + blob(2, peer_id_bytes(peer)) + number(3, expires_s)
     return seal_envelope(identity, _VOUCHER_DOMAIN, _VOUCHER_TYPE, payload)
 

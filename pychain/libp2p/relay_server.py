@@ -103,7 +103,7 @@ class RelayServer:
         return len(self._circuits)
 
     def reservations(self, now: Now) -> int:
-        """Return the number of unexpired reservations."""
+        """Returns the number of unexpired reservations."""
         return sum(client.expires_s > now.wall_s for client in self._clients.values())
 
     def has_reserved(self, peer: PeerId, now: Now) -> bool:
@@ -111,7 +111,7 @@ class RelayServer:
         return client is not None and client.expires_s > now.wall_s
 
     def take_touched(self) -> list[PeerId]:
-        """Return and clear the list of peers whose connections have new output to send."""
+        """Returns and clears the list of peers whose connections have new output to send."""
         touched, self._touched = list(self._touched), {}
         return touched
 

@@ -24,12 +24,12 @@ _BITS: Final = 256
 
 
 def key_position(key: bytes) -> int:
-    """Return a key's position in the DHT's key space, which is its SHA-256 as an integer."""
+    """Returns a key's position in the DHT's key space, which is its SHA-256 as an integer."""
     return int.from_bytes(sha256(key).digest(), "big")
 
 
 def peer_position(peer: PeerId) -> int:
-    """Return a peer's position in the DHT's key space."""
+    """Returns a peer's position in the DHT's key space."""
     return key_position(peer_id_bytes(peer))
 
 
@@ -78,7 +78,7 @@ class RoutingTable:
         self._bucket_of(peer_position(peer)).pop(peer, None)
 
     def closest(self, target: int, count: int = BUCKET) -> list[Contact]:
-        """Return up to `count` peers closest to a key space position, closest first."""
+        """Returns up to `count` peers closest to a key space position, closest first."""
         every = [known for bucket in self._buckets.values() for known in bucket.values()]
         return [known.contact for known in sorted(every, key=lambda known: known.key_space_position ^ target)[:count]]
 
@@ -86,5 +86,5 @@ class RoutingTable:
         return self._buckets.get(self._bucket_index(where), {})
 
     def _bucket_index(self, where: int) -> int:
-        """Return the bucket index of a position, which is the number of leading bits that it shares with ours."""
+        """Returns the bucket index of a position, which is the number of leading bits that it shares with ours."""
         return _BITS - (where ^ self._ours).bit_length()

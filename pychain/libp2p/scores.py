@@ -200,7 +200,7 @@ class Scores:
                     stats.is_active = now_ns - stats.grafted_ns >= weights.activation_ns
 
     def score(self, peer: PeerId) -> float:
-        """Return a peer's score, or 0 if the peer is unknown."""
+        """Returns a peer's score, or 0 if the peer is unknown."""
         known = self._peers.get(peer)
         if known is None:
             return 0.0
@@ -227,7 +227,7 @@ class Scores:
         )
 
     def _deficit(self, stats: _Topic) -> float:
-        """Return how many deliveries a mesh peer is short of the expected number, or 0 before its activation time."""
+        """Returns how many deliveries a mesh peer is short of the expected number, or 0 before its activation time."""
         return max(self.weights.topics.expected - stats.delivered, 0.0) if stats.is_active else 0.0
 
     def _stats(self, peer: PeerId, topic: str) -> _Topic | None:

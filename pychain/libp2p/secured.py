@@ -49,7 +49,7 @@ class SecuredStream:
         return self._seal is not None
 
     def output(self) -> bytes:
-        """Return and clear the handshake bytes to send."""
+        """Returns and clears the handshake bytes to send."""
         output = bytes(self._output)
         self._output.clear()
         return output

@@ -25,7 +25,7 @@ YAMUX: Final = "/yamux/1.0.0"
 
 
 def start_negotiation(dialled: bool, *protocols: str) -> Proposer | Responder:
-    """Return our side of a multistream-select negotiation: the proposer if we dialled, otherwise the responder."""
+    """Returns our side of a multistream-select negotiation: the proposer if we dialled, otherwise the responder."""
     return Proposer(protocols) if dialled else Responder(protocols)
 
 
@@ -61,7 +61,7 @@ class Upgrade:
         return self._secured.remote
 
     def output(self) -> bytes:
-        """Return and clear the bytes to write to the socket, including encrypted yamux frames."""
+        """Returns and clears the bytes to write to the socket, including encrypted yamux frames."""
         if self.muxer is not None:
             frames = self.muxer.output()
             if frames:

@@ -148,7 +148,7 @@ class Yamux:
     # --- what the application does
 
     def output(self) -> bytes:
-        """Return and clear the encoded frames to send."""
+        """Returns and clears the encoded frames to send."""
         output = b"".join(self._output)
         self._output.clear()
         return output

@@ -229,12 +229,12 @@ class Host:
         return name, (address,)
 
     async def _get_link(self, peer: str) -> Link:
-        """Return a connection to the peer with this id or multiaddr, dialling it if necessary."""
+        """Returns a connection to the peer with this id or multiaddr, dialling it if necessary."""
         name, addresses = self._parse_peer(peer)
         return await (self._dial(addresses[0], None) if name is None else self.reach(name, *addresses))
 
     async def reach(self, peer: PeerId, *addresses: Multiaddr) -> Link:
-        """Return the newest open connection to a peer, or dial it at `addresses` and then at its known addresses.
+        """Returns the newest open connection to a peer, or dials it at `addresses` and then at its known addresses.
 
         Raises ConnectionError if all attempts fail.
         """
@@ -345,7 +345,7 @@ def _is_dialable(address: Multiaddr) -> bool:
 
 
 def _host_and_port(address: Multiaddr) -> tuple[str, int]:
-    """Return the host and port of a TCP multiaddr. Raises MultiaddrError for any other kind."""
+    """Returns the host and port of a TCP multiaddr. Raises MultiaddrError for any other kind."""
     if not _is_dialable(address):
         raise MultiaddrError(f"{address} is not a TCP address, such as /ip4/127.0.0.1/tcp/4001")
     (_, host), (_, port) = address.parts

@@ -189,7 +189,7 @@ class Link(asyncio.Protocol):
         self._timer = asyncio.get_running_loop().call_later((due_ns - now_ns) / NS, self._on_timer)
 
     def _is_opening(self, number: int) -> bool:
-        """Return True if an `open` call is still waiting for this stream's negotiation."""
+        """Returns True if an `open` call is still waiting for this stream's negotiation."""
         return number in self._opening and not self._opening[number].done()
 
     def _on_event(self, event: Event) -> None:

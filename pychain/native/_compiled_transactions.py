@@ -135,7 +135,7 @@ def verify_transfers(
 
 
 def _check(answer: int) -> None:
-    """Raise the error for a result code of the core. A code of 0 or more is the index of a malformed transfer."""
+    """Raises the error for a result code of the core. A code of 0 or more is the index of a malformed transfer."""
     if answer == lib.PYCHAIN_NO_MEMORY:
         raise MemoryError("no memory to read the transfers")
     if answer >= 0:

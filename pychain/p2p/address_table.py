@@ -186,7 +186,7 @@ class AddressTable:
     # --- drawing
 
     def draw(self, *, tried: bool) -> Iterator[AddressInfo]:
-        """Yield the tried or the new addresses in random order, without repeats, taking one from each bucket in
+        """Yields the tried or the new addresses in random order, without repeats, taking one from each bucket in
         turn.
         """
         buckets = self._tried if tried else self._new

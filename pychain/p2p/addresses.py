@@ -310,7 +310,7 @@ class AddressRelay:
                 waiting.append(AddressEntry(str(address), last_seen, services))
 
     def _choose_recipients(self, address: NetAddress, source: Peer) -> Iterator[Peer]:
-        """Yield up to two random peers that could reach `address`, other than `source` and the address's owner."""
+        """Yields up to two random peers that could reach `address`, other than `source` and the address's owner."""
         left, count = list(self._peers.values()), 0
         while left and count < limits.ADDRESS_RELAY_PEERS:
             peer = left.pop(self._random.below(len(left)))

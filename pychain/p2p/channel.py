@@ -99,7 +99,7 @@ class Channel(Protocol):
         ...
 
     def pop_overhead(self) -> int:
-        """Return and reset the count of control messages that the remote side has sent, for rate limiting."""
+        """Returns and resets the count of control messages that the remote side has sent, for rate limiting."""
         ...
 
 

@@ -39,7 +39,7 @@ class FrameReader:
         return len(self._head) + len(self._body)
 
     def feed(self, data: bytes | bytearray | memoryview) -> Iterator[bytes]:
-        """Yield the payloads that `data` completes, in order.
+        """Yields the payloads that `data` completes, in order.
 
         The iterator must be exhausted before the next call. It is lazy, so that a limit set after one frame (the hello)
         applies to the next frame in the same read. Raises `FrameError` at a bad length, after all frames before it;

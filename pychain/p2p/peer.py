@@ -304,7 +304,10 @@ class Peer:
         return self._read_messages(plaintext)
 
     def _read_messages(self, plaintext: bytes) -> Iterator[Fields | None]:
-        """Yield the messages that `plaintext` completes, using the frame reader. Stops when the connection is ended."""
+        """Yields the messages that `plaintext` completes, using the frame reader.
+
+        Stops when the connection is ended.
+        """
         for payload in self._reader.feed(plaintext):
             if not self.is_open:
                 return

@@ -153,7 +153,7 @@ class Source:
         return next(iter(self.in_flight.values())) + timeout_ns if self.in_flight else None
 
     def expire_overdue(self, mono_ns: int, timeout_ns: int) -> list[bytes]:
-        """Return the overdue blocks, mark them as late, and halve the quota.
+        """Returns the overdue blocks, marks them as late, and halves the quota.
 
         The caller removes them from `in_flight`.
         """

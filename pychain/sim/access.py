@@ -98,7 +98,7 @@ class AccessLinks:
         self.network.new_stream = lambda source, target: SharedStream(self, source, target)
 
     def links_of(self, host: str) -> tuple[Uplink, Downlink]:
-        """Return the uplink and the downlink of a host, creating them on first use."""
+        """Returns the uplink and the downlink of a host, creating them on first use."""
         links = self._links.get(host)
         if links is None:
             up, down = self._bandwidth(host)
@@ -132,7 +132,7 @@ class SharedStream(Stream):
             self._uplink.enqueue(self)
 
     def next_size(self) -> int | None:
-        """Return the size of the next piece. During a partition, hold the stream and return None."""
+        """Returns the size of the next piece. During a partition, hold the stream and return None."""
         if self._network.is_cut(*self._ends):
             self._network.hold(self)
             return None
@@ -180,5 +180,5 @@ def stall_ns(random: Random, loss: float, size: int, round_trip_ns: int) -> int:
 
 
 def lossy_bytes_per_s(loss: float, round_trip_ns: int) -> int:
-    """Return the maximum TCP throughput at this loss rate and round-trip time, by the Mathis formula."""
+    """Returns the maximum TCP throughput at this loss rate and round-trip time, by the Mathis formula."""
     return max(1, int(PACKET_BYTES * MATHIS / sqrt(loss) * NS / max(1, round_trip_ns)))

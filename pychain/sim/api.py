@@ -208,7 +208,7 @@ class HostApi:
         return self._running_server()
 
     def _running_server(self) -> Server:
-        """Return the server of the running node, and create it if this is its first use after a start."""
+        """Returns the server of the running node, and creates it if this is its first use after a start."""
         if self._server is None:
             # Each start of the node gets its own random stream, so a new server does not repeat the old one's values.
             self._lives += 1
@@ -320,7 +320,7 @@ class EventSource:
 
 @cache
 def _explorer_routes() -> tuple[RouteDef, ...]:
-    """Return the routes of the explorer's static files, which are loaded once for all hosts."""
+    """Returns the routes of the explorer's static files, which are loaded once for all hosts."""
     return tuple(load_files(FILES, files))
 
 
@@ -331,7 +331,7 @@ def _operator_request(method: str, path: str, body: bytes, headers: Mapping[str,
 
 
 def _traced_parts(request: Request) -> tuple[bytes, ...]:
-    """Return the parts of a request that are recorded in the trace."""
+    """Returns the parts of a request that are recorded in the trace."""
     return request.method, request.target, request.body
 
 
@@ -341,7 +341,7 @@ def _to_reply(request: Request, response: Response) -> Reply:
 
 
 def _rpc_result(response: Response) -> Any:
-    """Return the result in a JSON-RPC response. Raises RpcError if it contains an error."""
+    """Returns the result in a JSON-RPC response. Raises RpcError if it contains an error."""
     answer = msgspec.json.decode(response.body)
     if "error" in answer:
         raise RpcError(Code(answer["error"]["code"]), answer["error"]["message"])

@@ -44,7 +44,7 @@ class HostClock:
         return self._timers.now_ns
 
     def unix_ms(self) -> int:
-        """Return the machine's Unix time in milliseconds. It ignores a mocked time."""
+        """Returns the machine's Unix time in milliseconds. It ignores a mocked time."""
         return self._host.machine_s * 1000 + self._timers.now_ns % NS // MS
 
 
@@ -92,21 +92,21 @@ class HostMachine:
         self._timers = timers
 
     def invited(self) -> tuple[str, ...]:
-        """Return no names, because a simulated node has no data directory."""
+        """Returns no names, because a simulated node has no data directory."""
         return ()
 
     def prune_height(self) -> int | None:
         return self._host.store.pruned_below or None
 
     def block_file_bytes(self) -> int:
-        """Return 0, because a simulated node keeps its blocks in memory."""
+        """Returns 0, because a simulated node keeps its blocks in memory."""
         return 0
 
     async def prune(self, below: int, /) -> None:
         self._host.store.prune(below, 0)
 
     def process_metrics(self) -> Iterable[Metric]:
-        """Return no metrics, because the process belongs to the simulation and not to this node."""
+        """Returns no metrics, because the process belongs to the simulation and not to this node."""
         return ()
 
     def stop(self) -> None:

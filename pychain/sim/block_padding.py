@@ -57,7 +57,7 @@ class BlockPadding:
         """The extra bytes of a transaction, by its type."""
 
     def pad_frames(self, data: bytes, source: Host, target: Host) -> tuple[bytes, int]:
-        """Return the bytes to send in place of these frames, and the number of padding bytes to send before them.
+        """Returns the bytes to send in place of these frames, and the number of padding bytes to send before them.
 
         The bytes are unchanged except in two cases. A compact block loses its coinbase if `target` is to lack
         transactions, and a first request for a new full block becomes a request for the compact block.
@@ -76,7 +76,7 @@ class BlockPadding:
         return data, padding
 
     def _is_first_request_for_next_block(self, want: Want, host: Host) -> bool:
-        """Return True if `want` is a host's first request for one full block whose parent it has, and remember it.
+        """Returns True if `want` is a host's first request for one full block whose parent it has, and remembers it.
 
         Always returns False for a participant's host, whose requests are not rewritten.
         """
@@ -98,7 +98,7 @@ class BlockPadding:
 
 
 def _without_coinbase(message: CompactBlock) -> CompactBlock:
-    """Return a compact block whose coinbase is replaced by a short id, so that the receiver has to request it."""
+    """Returns a compact block whose coinbase is replaced by a short id, so that the receiver has to request it."""
     (first, *others), key = message.prefilled, sip_key(message.header, message.nonce)
     short_id = native.short_ids(key, transaction_ids([first.raw])[0])
     return msgspec.structs.replace(message, short_ids=short_id + message.short_ids, prefilled=tuple(others))

@@ -96,7 +96,7 @@ class Chronicle:
         self.delays_ns.append(self._heap.now_ns - self._found_ns[block_hash])
 
     def chain(self, host: Host) -> list[bytes]:
-        """Return the block hashes of a host's active chain, from height 1 to the tip."""
+        """Returns the block hashes of a host's active chain, from height 1 to the tip."""
         entries = [host.node.queries.at(height) for height in range(1, host.node.queries.tip.height + 1)]
         return [entry.hash for entry in entries if entry is not None]
 
@@ -122,12 +122,12 @@ class Chronicle:
 
 
 def ratio(part: float, whole: float) -> float:
-    """Return `part / whole` rounded to six decimals, or 0 if `whole` is 0."""
+    """Returns `part / whole` rounded to six decimals, or 0 if `whole` is 0."""
     return round(part / whole, 6) if whole else 0.0
 
 
 def percentile_ms(in_order: Sequence[int], percent: int) -> float:
-    """Return the nearest-rank percentile of sorted durations, converted from ns to ms. Returns 0 for no durations."""
+    """Returns the nearest-rank percentile of sorted durations, converted from ns to ms. Returns 0 for no durations."""
     if not in_order:
         return 0.0
     return in_order[max(0, -(-len(in_order) * percent // 100) - 1)] / MS

@@ -203,5 +203,5 @@ def _repeat(world: World, period_ns: int, action: Callable[[], None]) -> None:
 
 
 def _host_random(seed: int, what: str, host: str) -> Random:
-    """Return a random generator for one property of one host, independent of all other random choices in the run."""
+    """Returns a random generator for one property of one host, independent of all other random choices in the run."""
     return Random(int.from_bytes(native.sha256d(f"{seed}/{what}/{host}".encode())[:8], "big"))

@@ -52,7 +52,7 @@ class Future(Generic[T]):
             self._then.append(action)
 
     def result(self) -> T:
-        """Return the result of a finished future, or raise its exception."""
+        """Returns the result of a finished future, or raises its exception."""
         assert self.done
         if self._error is not None:
             raise self._error
@@ -118,7 +118,7 @@ class Timers:
         self._heap.after(delay_ns, action)
 
     def sleep(self, span_s: float) -> Future[None]:
-        """Return a future that is done after `span_s` of virtual time."""
+        """Returns a future that is done after `span_s` of virtual time."""
         over: Future[None] = Future()
         self.later(seconds(span_s), lambda: over.resolve(None))
         return over
@@ -142,7 +142,7 @@ class Signal:
         self._is_set = False
 
     def wait(self, timeout_s: float | None = None) -> Future[bool]:
-        """Return a future that is True once the flag is set, or False if the timeout expires first."""
+        """Returns a future that is True once the flag is set, or False if the timeout expires first."""
         future: Future[bool] = Future()
         if self._is_set:
             future.resolve(True)

@@ -22,7 +22,7 @@ class Directory:
         """The addresses that each DNS name resolves to."""
 
     def address_of(self, host: str) -> NetAddress:
-        """Return a host's unique public IPv4 address, assigning it on first use.
+        """Returns a host's unique public IPv4 address, assigning it on first use.
 
         The address is a hash of the name, so hosts are spread over network groups, and adding a host changes no other
         address. On a collision, the later host draws again.
@@ -40,7 +40,7 @@ class Directory:
         return self.address_of(host)
 
     def _draws(self, host: str) -> Iterator[NetAddress]:
-        """Yield an endless sequence of public addresses that are derived from the host's name."""
+        """Yields an endless sequence of public addresses that are derived from the host's name."""
         for draw in count():
             digest = native.sha256d(f"{host}/{draw}".encode())
             address = NetAddress(".".join(map(str, digest[:4])), self._port)
@@ -53,7 +53,7 @@ class Directory:
         self._names[NetAddress(name, self._port).host] = addresses
 
     def resolve(self, name: str, port: int) -> tuple[NetAddress, ...] | None:
-        """Return the addresses of a DNS name or IP literal: () for an unknown name, and None for a timeout."""
+        """Returns the addresses of a DNS name or IP literal: () for an unknown name, and None for a timeout."""
         asked = NetAddress(name, port)
         if asked.ip is not None:
             return (asked,)

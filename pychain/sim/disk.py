@@ -67,7 +67,7 @@ class Disk:
         """Identifies the current schedule, so that pending faults of a replaced schedule are ignored."""
 
     def takes_ns(self, duration_ns: int) -> int:
-        """Return how long an operation takes now, given its normal duration."""
+        """Returns how long an operation takes now, given its normal duration."""
         return duration_ns * SLOW_FACTOR if self._heap.now_ns < self._slow_until_ns else duration_ns
 
     # --- on demand

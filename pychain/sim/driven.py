@@ -130,7 +130,7 @@ class DrivenHost(Host):
             self.after(0, lambda: self._start_mining(offered) if offered is self._offered else None)
 
     def work_on(self, parent: Entry, recipient: bytes, transfers: tuple[Transfer, ...] = ()) -> Work:
-        """Return mining work for a block on top of `parent`, which need not be the tip.
+        """Returns mining work for a block on top of `parent`, which need not be the tip.
 
         The transfers must be valid there.
         """

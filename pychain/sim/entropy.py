@@ -20,7 +20,7 @@ class SeededEntropy:
         self._pool = b""
 
     def bytes(self, count: int) -> bytes:
-        """Return the next `count` bytes of the sequence."""
+        """Returns the next `count` bytes of the sequence."""
         while len(self._pool) < count:
             self._pool += shake_128(self._key + self._counter.to_bytes(8, "little")).digest(POOL_BYTES)
             self._counter += 1

@@ -56,7 +56,7 @@ class EventHeap:
         """A min-heap of the keys of `_later`."""
 
     def __len__(self) -> int:
-        """Return the number of scheduled actions."""
+        """Returns the number of scheduled actions."""
         return len(self._present) + sum(map(len, self._later.values()))
 
     @property

@@ -96,7 +96,7 @@ _TICK: Final = Tick()
 
 
 def _event_details(event: Event) -> object:
-    """Return what the trace records of a published event: the txid of an accepted transfer, or else the whole event."""
+    """Returns what the trace records of a published event: the txid of an accepted transfer, or the whole event."""
     return event.transfer.txid if type(event) is TransferAccepted else event
 
 
@@ -149,11 +149,11 @@ class WallClock:
         self.offset_s, self.mocked_s, self.until_ns = offset_s, mocked_s, 0
 
     def machine_s(self, now_ns: int) -> int:
-        """Return the machine's Unix time at a virtual time, ignoring `mocked_s`."""
+        """Returns the machine's Unix time at a virtual time, ignoring `mocked_s`."""
         return self._start_s() + now_ns // NS + self.offset_s
 
     def read(self, now_ns: int) -> int:
-        """Return the node's Unix time at a virtual time, and cache it until the next full second."""
+        """Returns the node's Unix time at a virtual time, and caches it until the next full second."""
         wall_s = self.machine_s(now_ns) if self.mocked_s is None else self.mocked_s
         self.wall_s = wall_s if 0 <= wall_s <= MAX_WALL_S else wall_time(wall_s)
         self.until_ns = now_ns - now_ns % NS + NS
@@ -553,7 +553,7 @@ class Host:
         self.later(duration_ns, lambda: self.feed(BlocksRead(effect.job, blocks)))
 
     def _read_block(self, block_hash: bytes, decoded: bool) -> Block | bytes | None:
-        """Return a stored block, decoded or raw. Returns None if it is missing or corrupt."""
+        """Returns a stored block, decoded or raw. Returns None if it is missing or corrupt."""
         try:
             raw = self.body(block_hash)
         except DamagedBlockError:

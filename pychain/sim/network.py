@@ -155,7 +155,7 @@ class Network:
         self.new_stream: Callable[[str, str], Stream] = partial(Stream, self)
 
     def link_between(self, source: str, target: str) -> LinkModel:
-        """Return the link from `source` to `target`: its override if there is one, and otherwise the default."""
+        """Returns the link from `source` to `target`: its override if there is one, and otherwise the default."""
         if self.links and (source, target) in self.links:
             return self.links[source, target]
         return self.link if self.usual_link is None else self.usual_link(source, target)
@@ -173,7 +173,7 @@ class Network:
         self.links.clear()
 
     def can_dial(self, source: str, target: str) -> bool:
-        """Return True if `target` is neither behind a NAT nor partitioned from `source`."""
+        """Returns True if `target` is neither behind a NAT nor partitioned from `source`."""
         return target not in self.hidden and not self.is_cut(source, target)
 
     def is_cut(self, one: str, other: str) -> bool:

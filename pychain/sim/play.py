@@ -115,7 +115,7 @@ def play(
 
 
 def values(parameters: Parameters) -> dict[str, Value]:
-    """Return the values of parameters as a dictionary by name."""
+    """Returns the values of parameters as a dictionary by name."""
     return {name: getattr(parameters, name) for name in parameters.names()}
 
 

@@ -97,7 +97,7 @@ def describe_divergence(record: Record, again: Record) -> str | None:
 
 
 def find_divergent_events(marks: Sequence[Mark], others: Sequence[Mark]) -> range | None:
-    """Return a range of event numbers (from 1) that contains the first difference between two runs.
+    """Returns a range of event numbers (from 1) that contains the first difference between two runs.
 
     `marks` and `others` are the checkpoints of the runs. Returns None if the runs are identical.
     """
@@ -109,7 +109,7 @@ def find_divergent_events(marks: Sequence[Mark], others: Sequence[Mark]) -> rang
 
 
 def _find_divergence(marks: Sequence[Mark], others: Sequence[Mark]) -> tuple[Mark, Mark | None]:
-    """Return the last checkpoint on which two runs agree, and the first on which they differ (None if none does)."""
+    """Returns the last checkpoint on which two runs agree, and the first on which they differ (None if none does)."""
     known = {mark.events: mark for mark in others}
     agreed = Mark(events=0, virtual_ns=0, digest="")
     for mark in marks:
@@ -124,7 +124,7 @@ def _find_divergence(marks: Sequence[Mark], others: Sequence[Mark]) -> tuple[Mar
 
 
 def _comparable_digest(mark: Mark, reference: Mark) -> str:
-    """Return a checkpoint's digest, cut to the length of another's, because only the final one has a full digest."""
+    """Returns a checkpoint's digest, cut to the length of another's, because only the final one has a full digest."""
     return mark.digest[: len(reference.digest)]
 
 

@@ -123,7 +123,7 @@ class Geography:
         """The links that hosts have used, by mean round trip and variant."""
 
     def link(self, source: str, target: str) -> LinkModel:
-        """Return the link between two hosts. It is the same in both directions."""
+        """Returns the link between two hosts. It is the same in both directions."""
         (source_region, source_byte), (target_region, target_byte) = self._locate(source), self._locate(target)
         # XOR is symmetric, so both directions get the same variant.
         kind = self.regions.round_trip_ms[source_region][target_region], (source_byte ^ target_byte) % VARIANTS
@@ -133,11 +133,11 @@ class Geography:
         return link
 
     def region(self, host: str) -> str:
-        """Return the name of a host's region."""
+        """Returns the name of a host's region."""
         return self.regions.names[self._locate(host)[0]]
 
     def bandwidth(self, host: str) -> tuple[int, int]:
-        """Return a host's upload and download bandwidth in bytes per second."""
+        """Returns a host's upload and download bandwidth in bytes per second."""
         region = self._locate(host)[0]
         return (
             int(self.regions.up_mbit[region] * MBIT_BYTES),
@@ -145,7 +145,7 @@ class Geography:
         )
 
     def _locate(self, host: str) -> tuple[int, int]:
-        """Return a host's region index and its variant byte, deriving both from its name on first use."""
+        """Returns a host's region index and its variant byte, deriving both from its name on first use."""
         location = self._locations.get(host)
         if location is None:
             drawn = native.sha256d(self._salt + host.encode())
@@ -163,6 +163,6 @@ class Geography:
 
 
 def _link_variant(round_trip_ms: float, variant: int) -> LinkModel:
-    """Return a link whose one-way delay is 0.5 to 1.5 times half the round trip, depending on `variant`."""
+    """Returns a link whose one-way delay is 0.5 to 1.5 times half the round trip, depending on `variant`."""
     one_way_ns = int(round_trip_ms * MS) // 2 * (2 * variant + 1 + VARIANTS) // (2 * VARIANTS)
     return LinkModel(latency_ns=one_way_ns // JITTER, lag_ns=one_way_ns - one_way_ns // JITTER)

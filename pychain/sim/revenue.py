@@ -43,7 +43,7 @@ class Outcome(NamedTuple):
 
 
 def outcomes(state: State, action: Action, alpha: float, gamma: float) -> list[Outcome]:
-    """Return the possible results of taking an action in a state and then waiting for the next block.
+    """Returns the possible results of taking an action in a state and then waiting for the next block.
 
     alpha: the attacker's share of the hash rate.
     gamma: the share of the honest hash rate that mines on the attacker's branch in a tie.
@@ -74,7 +74,7 @@ def outcomes(state: State, action: Action, alpha: float, gamma: float) -> list[O
 
 
 def allowed_actions(state: State) -> list[Action]:
-    """Return the actions that the attacker may take in a state."""
+    """Returns the actions that the attacker may take in a state."""
     own, public, fork = state
     last = [Action.OVERRIDE] if own > public else [Action.ADOPT]
     if max(own, public) >= MAX_BRANCH:
@@ -83,7 +83,7 @@ def allowed_actions(state: State) -> list[Action]:
 
 
 def revenue(strategy: Strategy, alpha: float, gamma: float) -> float:
-    """Return the fraction of the chain's blocks that a withholding strategy wins in the long run.
+    """Returns the fraction of the chain's blocks that a withholding strategy wins in the long run.
 
     alpha: the attacker's share of the hash rate.
     gamma: the share of the honest hash rate that mines on the attacker's branch in a tie.
@@ -99,7 +99,7 @@ def revenue(strategy: Strategy, alpha: float, gamma: float) -> float:
 
 
 def best_strategy(alpha: float, gamma: float) -> tuple[Strategy, float]:
-    """Return the optimal withholding strategy and its long-run share of the chain's blocks.
+    """Returns the optimal withholding strategy and its long-run share of the chain's blocks.
 
     alpha: the attacker's share of the hash rate.
     gamma: the share of the honest hash rate that mines on the attacker's branch in a tie.
@@ -152,7 +152,7 @@ class _Race:
         )
 
     def solve(self, own: float, honest: float) -> float:
-        """Return the expected value of a race under the best actions, computed by value iteration.
+        """Returns the expected value of a race under the best actions, computed by value iteration.
 
         own, honest: the reward for each finalized block of the attacker and of the honest miners.
         """
@@ -171,7 +171,7 @@ class _Race:
         return values[self._numbers[START]]
 
     def best(self, own: float, honest: float) -> Strategy:
-        """Return the strategy that takes the best action in each state. Call `solve` with the same rewards first."""
+        """Returns the strategy that takes the best action in each state. Call `solve` with the same rewards first."""
         values = self._values
 
         def value(move: _Move) -> float:
@@ -180,7 +180,7 @@ class _Race:
         best = {state: max(self._moves[at], key=value).action for state, at in self._numbers.items()}
 
         def choose(own: int, public: int, fork: Fork) -> Action:
-            """Return the best action. In a state outside the model, end the race."""
+            """Returns the best action. In a state outside the model, end the race."""
             return best.get((own, public, fork), Action.OVERRIDE if own > public else Action.ADOPT)
 
         return choose

@@ -49,7 +49,7 @@ class Parameters(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     @classmethod
     def names(cls) -> list[str]:
-        """Return the parameter names: first those of the class itself, then the inherited ones."""
+        """Returns the parameter names: first those of the class itself, then the inherited ones."""
         return list(dict.fromkeys([name for each in cls.__mro__ for name in get_annotations(each)]))
 
 
@@ -128,7 +128,7 @@ class Scenario(Generic[P]):
         return parameters
 
     def registries(self) -> dict[str, Registry[Any]]:
-        """Return the registry of each parameter whose value names a registry entry, such as a topology."""
+        """Returns the registry of each parameter whose value names a registry entry, such as a topology."""
         notes = {field.name: _notes(field.type) for field in msgspec.structs.fields(self.parameters)}
         return {
             name: note.extra[_REGISTRY]
@@ -138,12 +138,12 @@ class Scenario(Generic[P]):
         }
 
     def described(self) -> list[Parameter]:
-        """Return the name, default and description of each parameter."""
+        """Returns the name, default and description of each parameter."""
         return describe_parameters(self.parameters)
 
 
 def describe_parameters(parameters: type[Parameters]) -> list[Parameter]:
-    """Return the name, default and description of each field of a parameter class."""
+    """Returns the name, default and description of each field of a parameter class."""
     fields = {field.name: field for field in msgspec.structs.fields(parameters)}
     return [
         Parameter(name=name, default=fields[name].default, description=_description(fields[name].type))
@@ -156,5 +156,5 @@ def _description(annotated: Any) -> str:
 
 
 def _notes(annotated: Any) -> list[Meta]:
-    """Return the `Meta` annotations of an `Annotated` type."""
+    """Returns the `Meta` annotations of an `Annotated` type."""
     return [note for note in get_args(annotated) if isinstance(note, Meta)]

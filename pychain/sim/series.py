@@ -106,7 +106,7 @@ class SeriesRecorder:
     # --- the result
 
     def series(self) -> Series:
-        """Return the time series recorded so far."""
+        """Returns the time series recorded so far."""
         chain = self._chain()
         chronicles = [watcher for watcher in self._world.watchers if isinstance(watcher, Chronicle)]
         delays_ns = sorted([delay_ns for chronicle in chronicles for delay_ns in chronicle.delays_ns])
@@ -131,7 +131,7 @@ class SeriesRecorder:
         )
 
     def _chain(self) -> dict[bytes, None]:
-        """Return the set of block hashes on the longest chain that any node has as its active chain.
+        """Returns the set of block hashes on the longest chain that any node has as its active chain.
 
         It has only blocks that were mined during the run, newest first.
         """

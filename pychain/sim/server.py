@@ -72,7 +72,7 @@ class Server:
         return None
 
     def stream(self, request: Request) -> EventStream | Response:
-        """Return the unconnected event stream for a request, or the error response if the request is refused."""
+        """Returns the unconnected event stream for a request, or the error response if the request is refused."""
         outcome = self._begin(request)
         if isinstance(outcome, EventStream):
             return outcome

@@ -34,7 +34,7 @@ class SharedResults:
         """The ids of the transfers whose signatures are valid."""
 
     def verified_block(self, raw: bytes, height: int, spec: ChainSpec) -> Block | RuleError:
-        """Return the decoded block, or the rule that it breaks, from a cached call of `semantic.verify_blocks`."""
+        """Returns the decoded block, or the rule that it breaks, from a cached call of `semantic.verify_blocks`."""
         key = raw, spec.upgrades.validation_digests
         result = self._blocks.get(key)
         if result is None:
@@ -44,7 +44,7 @@ class SharedResults:
         return result
 
     def is_signed(self, transfer: Transfer) -> bool:
-        """Return True if a transfer passes the strict signature check. Valid results are cached."""
+        """Returns True if a transfer passes the strict signature check. Valid results are cached."""
         if transfer.txid in self.verified:
             return True
         (is_valid,) = check_strict_signatures(self._spec, (transfer,))
@@ -54,7 +54,7 @@ class SharedResults:
 
 
 def _shared_reader() -> TransferReader:
-    """Return a version of `read_transfers` that caches its results, so that hosts also share the decoded objects."""
+    """Returns a version of `read_transfers` that caches its results, so that hosts also share the decoded objects."""
     known: dict[bytes, ReadTransfer] = {}
 
     def read(raws: Sequence[bytes]) -> Sequence[ReadTransfer]:

@@ -45,7 +45,7 @@ def spec_of(
     half_life_s: int = HALF_LIFE_S,
     fork_choice: str = "most-work",
 ) -> ChainSpec:
-    """Return a chain spec for simulations: the `dev` network with its ten funded keys, and these consensus rules.
+    """Returns a chain spec for simulations: the `dev` network with its ten funded keys, and these consensus rules.
 
     spacing_s: the target block interval.
     retarget, params: the name of the difficulty adjustment rule, and its parameters.
@@ -66,7 +66,7 @@ def spec_of(
 
 
 def reward_key(index: int) -> bytes:
-    """Return the public key that receives the block rewards of the miner with this index."""
+    """Returns the public key that receives the block rewards of the miner with this index."""
     return dev_key(index % DEV_KEY_COUNT).public_key
 
 
@@ -203,7 +203,7 @@ class Stage:
         self.until(lambda: one_tip(hosts), TRAVEL_S)
 
     def _weight(self, host: Host) -> int:
-        """Return the fork-choice weight of a host's tip."""
+        """Returns the fork-choice weight of a host's tip."""
         tip = host.node.queries.tip
         return self.world.rulebook.weight(tip.work, tip.height)
 
@@ -228,7 +228,7 @@ class Stage:
 
 
 def one_tip(hosts: Sequence[Host]) -> bool:
-    """Return True if all hosts have the same committed tip."""
+    """Returns True if all hosts have the same committed tip."""
     tip = hosts[0].node.queries.tip.hash
     return all(host.node.queries.tip.hash == tip for host in hosts)
 

@@ -53,7 +53,7 @@ class Bitcoin(Topology):
     name = "bitcoin"
 
     def links(self, count: int, random: Random) -> list[list[int]]:
-        """Return random links. Each node except the first dials a lower index, which keeps the graph connected."""
+        """Returns random links. Each node except the first dials a lower index, which keeps the graph connected."""
         rows = [{random.below(node): None} if node else {} for node in range(count)]
         for node, row in enumerate(rows):
             for _ in range(_outbound(random) - len(row)):

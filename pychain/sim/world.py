@@ -268,7 +268,7 @@ class World:
         return guest
 
     def address_of(self, name: str) -> NetAddress:
-        """Return the network address of a host name. The host does not have to be added yet."""
+        """Returns the network address of a host name. The host does not have to be added yet."""
         return self._directory.address_of(name)
 
     def name(self, name: str, hosts: Iterable[str] | None) -> None:
@@ -324,15 +324,15 @@ class World:
     # --- observing
 
     def tips(self) -> list[bytes]:
-        """Return the hash of the committed chain tip of each running host."""
+        """Returns the hash of the committed chain tip of each running host."""
         return [host.node.queries.tip.hash for host in self.hosts.values() if host.is_running]
 
     def connected(self) -> list[tuple[Host, Host]]:
-        """Return (host, peer host) for each open connection end, so each connection appears in both directions."""
+        """Returns (host, peer host) for each open connection end, so each connection appears in both directions."""
         return [(connection.host, connection.other) for connection in self._connections.values()]
 
     def agree(self) -> bool:
-        """Return True if all running hosts have the same committed chain tip."""
+        """Returns True if all running hosts have the same committed chain tip."""
         tips = self.tips()
         return all(tip == tips[0] for tip in tips)
 
@@ -402,7 +402,7 @@ class World:
         return rewritten
 
     def other_end(self, host: Host, peer: int) -> str:
-        """Return the name of the host at the other end of the connection end `peer`.
+        """Returns the name of the host at the other end of the connection end `peer`.
 
         Raises KeyError if it is closed.
         """
@@ -474,5 +474,5 @@ class World:
 
 
 def _ephemeral_port(connection: int) -> int:
-    """Return the source port of an outbound connection, from the ephemeral range of RFC 6335."""
+    """Returns the source port of an outbound connection, from the ephemeral range of RFC 6335."""
     return FIRST_EPHEMERAL_PORT + connection % (65536 - FIRST_EPHEMERAL_PORT)

@@ -22,7 +22,7 @@ from pychain.stamps.errors import StampError
 
 
 def branch_of(txids: Sequence[bytes], index: int) -> tuple[bytes, ...]:
-    """Return the merkle branch of the transaction at `index`: its sibling hashes from the leaf up to the root."""
+    """Returns the merkle branch of the transaction at `index`: its sibling hashes from the leaf up to the root."""
     branch = []
     level = list(txids)
     while len(level) > 1:
@@ -38,7 +38,7 @@ def branch_of(txids: Sequence[bytes], index: int) -> tuple[bytes, ...]:
 
 
 def fold_branch(txid: bytes, index: int, branch: Sequence[bytes]) -> bytes:
-    """Return the merkle root for a txid, its index in the block and its branch.
+    """Returns the merkle root for a txid, its index in the block and its branch.
 
     Raises StampError for an impossible index.
     """
@@ -54,7 +54,7 @@ def fold_branch(txid: bytes, index: int, branch: Sequence[bytes]) -> bytes:
 
 
 def max_depth(spec: ChainSpec) -> int:
-    """Return the greatest merkle tree depth that a block of this network can have."""
+    """Returns the greatest merkle tree depth that a block of this network can have."""
     # The fullest block has a header, a count of at least one byte, a coinbase, and only the smallest transfers.
     transfers = (spec.largest_block_bytes - HEADER_BYTES - 1 - MIN_TRANSACTION_BYTES) // TRANSFER_BYTES
     # With the coinbase the tree has `transfers + 1` leaves, so this is the logarithm of that number, rounded up.

@@ -32,7 +32,7 @@ class Stamped:
 
 
 def expected_stamp(proof: Proof) -> Stamp:
-    """Return the stamp that the transfer's memo must hold: the proof's digest, or the root that its path leads to."""
+    """Returns the stamp that the transfer's memo must hold: the proof's digest, or the root that its path leads to."""
     if proof.path is None:
         return Stamp(Kind.FILE, proof.digest)
     return Stamp(Kind.TREE, fold_path(proof.digest, proof.path))

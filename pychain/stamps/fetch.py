@@ -75,7 +75,7 @@ def size_with_headers(proofs: int, height: int) -> int:
 
 
 def headers_file(spec: ChainSpec, proof_file: Path) -> Path:
-    """Return the path of the headers file that all proofs in a directory share."""
+    """Returns the path of the headers file that all proofs in a directory share."""
     return proof_file.with_name(f"{spec.name}.headers")
 
 

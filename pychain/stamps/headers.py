@@ -60,7 +60,7 @@ class _Chain:
         self._recent.append(header)
 
     def header(self, height: int) -> Header:
-        """Return the header at `height`. A header that is no longer among the recent ones is decoded again."""
+        """Returns the header at `height`. A header that is no longer among the recent ones is decoded again."""
         back = self.height - height
         if back < len(self._recent):
             return self._recent[-1 - back]
@@ -113,7 +113,7 @@ def verify_header_chain(
 
 
 def _check_header(rulebook: Rulebook, chain: _Chain, header: Header, wall_s: int) -> None:
-    """Raise StampError unless `header` validly extends `chain`."""
+    """Raises StampError unless `header` validly extends `chain`."""
     height = chain.height + 1
     if header.prev_hash != chain.tip.hash:
         before = "the network's genesis" if height == 1 else f"header {height - 1}"

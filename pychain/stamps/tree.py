@@ -36,12 +36,12 @@ class Step(NamedTuple):
 
 
 def leaf_hash(digest: bytes) -> bytes:
-    """Return the leaf hash of a file's digest."""
+    """Returns the leaf hash of a file's digest."""
     return sha256(LEAF + digest).digest()
 
 
 def node_hash(left: bytes, right: bytes) -> bytes:
-    """Return the hash of the inner node with these two children."""
+    """Returns the hash of the inner node with these two children."""
     return sha256(NODE + left + right).digest()
 
 
@@ -54,7 +54,7 @@ def root_and_paths(digests: Sequence[bytes]) -> tuple[bytes, list[tuple[Step, ..
 
 
 def fold_path(digest: bytes, path: Sequence[Step]) -> bytes:
-    """Return the tree root that a file's digest and its path hash to."""
+    """Returns the tree root that a file's digest and its path hash to."""
     node = leaf_hash(digest)
     for step in path:
         node = node_hash(step.sibling, node) if step.side is Side.LEFT else node_hash(node, step.sibling)
@@ -62,7 +62,7 @@ def fold_path(digest: bytes, path: Sequence[Step]) -> bytes:
 
 
 def _build_subtree(leaves: Sequence[bytes], paths: Sequence[list[Step]], start: int, end: int) -> bytes:
-    """Return the hash of the subtree over `leaves[start:end]`, and append its steps to those leaves' `paths`."""
+    """Returns the hash of the subtree over `leaves[start:end]`, and appends its steps to those leaves' `paths`."""
     if end - start == 1:
         return leaves[start]
     # RFC 9162 gives the left subtree the largest power of two that is less than the number of leaves.

@@ -12,13 +12,13 @@ CGROUP = Path("/sys/fs/cgroup")
 
 
 def usable_cpus(cgroup: Path = CGROUP) -> int:
-    """Return the number of CPUs that this process may use, respecting a container's quota (`docker run --cpus`)."""
+    """Returns the number of CPUs that this process may use, respecting a container's quota (`docker run --cpus`)."""
     allowed = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
     return min(allowed, _read_quota(cgroup) or allowed)
 
 
 def _read_quota(cgroup: Path) -> int | None:
-    """Return the cgroup's quota in CPUs, rounded up, or None if it has none (written as `max` or -1)."""
+    """Returns the cgroup's quota in CPUs, rounded up, or None if it has none (written as `max` or -1)."""
     for names in (["cpu.max"], ["cpu/cpu.cfs_quota_us", "cpu/cpu.cfs_period_us"]):  # cgroup v2, then v1
         with suppress(OSError, ValueError):
             quota, period = (int(word) for name in names for word in (cgroup / name).read_text("ascii").split())

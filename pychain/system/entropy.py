@@ -9,5 +9,5 @@ class SystemEntropy:
     """Cryptographically secure randomness from the operating system. Pass it wherever an `Entropy` is needed."""
 
     def bytes(self, count: int) -> bytes:
-        """Return `count` random bytes from `os.urandom`."""
+        """Returns `count` random bytes from `os.urandom`."""
         return os.urandom(count)

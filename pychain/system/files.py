@@ -161,7 +161,7 @@ def open_internal(path: Path, flags: int) -> int:
 
 
 def is_standard_output(path: Path) -> bool:
-    """Return True if `path` is `-` or refers to the same file as standard output."""
+    """Returns True if `path` is `-` or refers to the same file as standard output."""
     if path == STANDARD:
         return True
     with suppress(OSError):
@@ -221,7 +221,7 @@ def _explain_errors(opened: Path, path: Path, outcome: str = "") -> Iterator[Non
 
 
 def _named_descriptor(path: Path, *, standard: int) -> int | None:
-    """Return the open file descriptor that a path such as `/dev/fd/3` names, following symlinks, or None.
+    """Returns the open file descriptor that a path such as `/dev/fd/3` names, following symlinks, or None.
 
     `-` stands for the descriptor `standard`. Callers duplicate the descriptor, because reopening it by its path would
     fail for a socket and would rewind a file.
@@ -239,7 +239,7 @@ def _named_descriptor(path: Path, *, standard: int) -> int | None:
 
 
 def _stat_or_none(path: Path) -> os.stat_result | None:
-    """Return the `stat` result of a path, or None if it does not exist."""
+    """Returns the `stat` result of a path, or None if it does not exist."""
     try:
         return path.stat()
     except FileNotFoundError:
@@ -255,7 +255,7 @@ def _keep_owner(descriptor: int, path: Path) -> None:
 
 
 def _is_at(descriptor: int, path: Path) -> bool:
-    """Return True if `path` still names the file that `descriptor` has open."""
+    """Returns True if `path` still names the file that `descriptor` has open."""
     with suppress(FileNotFoundError):
         return os.path.samestat(os.fstat(descriptor), path.lstat())
     return False

@@ -83,7 +83,7 @@ def locate(
 
 
 def chosen_datadir(datadir: str | None, config: str | None, environ: Mapping[str, str] = os.environ) -> str | None:
-    """Return the setting `datadir` without looking for a network, for commands that set up a new one.
+    """Returns the setting `datadir` without looking for a network, for commands that set up a new one.
 
     Returns None if it is not set.
     """
@@ -120,12 +120,12 @@ def find_network(network: str | None = None, datadir: str | None = None) -> Loca
 
 
 def is_spec_path(network: str) -> bool:
-    """Return True if a value of the setting `network` is the path of a chain spec, and not a name."""
+    """Returns True if a value of the setting `network` is the path of a chain spec, and not a name."""
     return "/" in network or network.endswith(".toml")
 
 
 def data_directory(datadir: str | None, name: str) -> Path:
-    """Return the absolute path of `datadir`, or if that is None, of the default directory of the network `name`."""
+    """Returns the absolute path of `datadir`, or if that is None, of the default directory of the network `name`."""
     if datadir is None:
         return user_directory(APP_NAME, "--datadir") / name
     try:
@@ -135,7 +135,7 @@ def data_directory(datadir: str | None, name: str) -> Path:
 
 
 def known_networks() -> list[str]:
-    """Return the names that select a network: the packaged ones, then those with a spec in their default directory."""
+    """Returns the names that select a network: the packaged ones, then those with a spec in their default directory."""
     try:
         names = sorted(file.parent.name for file in user_directory(APP_NAME, "--datadir").glob(f"*/{SPEC_FILE}"))
     except (ConfigError, OSError):
@@ -144,7 +144,7 @@ def known_networks() -> list[str]:
 
 
 def other_networks(location: Location, has_it: Callable[[Path], bool]) -> list[str]:
-    """Return the user's other networks whose data directory passes `has_it`, for an error about a missing --network.
+    """Returns the user's other networks whose data directory passes `has_it`, for an error about a missing --network.
 
     The list is empty if the user chose `location`, because the option was then not forgotten.
     """
@@ -177,7 +177,7 @@ def resolve_relative_path(config: Path, named: str) -> str:
 
 
 def _selection_from(environ: Mapping[str, str], **given: str | os.PathLike[str] | None) -> dict[str, str]:
-    """Return those of the settings in `given` that have a value there, or else in their environment variable."""
+    """Returns those of the settings in `given` that have a value there, or else in their environment variable."""
     selection = {}
     for name, value in given.items():
         if value == "":
@@ -188,7 +188,7 @@ def _selection_from(environ: Mapping[str, str], **given: str | os.PathLike[str] 
 
 
 def _selection_in(config: Path, *, required: bool) -> dict[str, str]:
-    """Return the settings `network` and `datadir`, as far as a configuration file has them."""
+    """Returns the settings `network` and `datadir`, as far as a configuration file has them."""
     table = read_config(config, required=required)
     selection: dict[str, Any] = {name: table[name] for name in ("network", "datadir") if name in table}
     for name, value in selection.items():
@@ -200,7 +200,7 @@ def _selection_in(config: Path, *, required: bool) -> dict[str, str]:
 
 
 def _kept_network(datadir: Path) -> Location | None:
-    """Return the network of a data directory's `spec.toml`, or None if there is no such file."""
+    """Returns the network of a data directory's `spec.toml`, or None if there is no such file."""
     file = datadir / SPEC_FILE
     if not os.path.isfile(file):
         return None
@@ -209,7 +209,7 @@ def _kept_network(datadir: Path) -> Location | None:
 
 
 def _read_spec(file: Path) -> tuple[str, str]:
-    """Return the network's name and the text of a spec file. Raises ConfigError if it is unreadable or has no name."""
+    """Returns the network's name and the text of a spec file. Raises ConfigError if it is unreadable or has no name."""
     text = read_text(file, MAX_SPEC_BYTES)
     try:
         name = parse_toml(text).get("name")

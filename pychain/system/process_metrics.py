@@ -16,13 +16,13 @@ PS_TIMEOUT_S = 1.0
 
 
 def collect() -> list[Metric]:
-    """Return the standard Prometheus metrics of this process and its Python version."""
+    """Returns the standard Prometheus metrics of this process and its Python version."""
     process = [*ProcessCollector(registry=None).collect()] or collect_without_proc()
     return [*process, *PlatformCollector(registry=None).collect()]
 
 
 def collect_without_proc() -> Iterator[Metric]:
-    """Yield CPU, descriptor and memory metrics on a system without /proc, such as macOS."""
+    """Yields CPU, descriptor and memory metrics on a system without /proc, such as macOS."""
     yield CounterMetricFamily("process_cpu_seconds_total", "User and system CPU time in seconds.", time.process_time())
     most, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     yield GaugeMetricFamily("process_max_fds", "Maximum number of open file descriptors.", most)

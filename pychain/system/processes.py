@@ -26,7 +26,7 @@ _WRITE_ENDS: set[int] = set()
 
 
 def isolated_python(module: str) -> list[str]:
-    """Return the command line that runs a module in a new, isolated Python process.
+    """Returns the command line that runs a module in a new, isolated Python process.
 
     Isolated mode ignores the working directory and variables such as PYTHONPATH, so that no stray or malicious file is
     imported.
@@ -36,7 +36,7 @@ def isolated_python(module: str) -> list[str]:
 
 
 def bare_environment() -> dict[str, str]:
-    """Return an environment for a process that holds secrets. It is empty, unless Python needs LD_LIBRARY_PATH."""
+    """Returns an environment for a process that holds secrets. It is empty, unless Python needs LD_LIBRARY_PATH."""
     libraries = f"{sys.base_prefix}/lib"
     found = libraries in os.environ.get("LD_LIBRARY_PATH", "").split(":")
     return {"LD_LIBRARY_PATH": libraries} if found else {}
@@ -69,7 +69,7 @@ def isolated_workers() -> Iterator[None]:
 
 @cache
 def parent_pipe() -> int:
-    """Return the read end of a pipe that closes when this process exits. Use it as a helper's standard input."""
+    """Returns the read end of a pipe that closes when this process exits. Use it as a helper's standard input."""
     read_end, write_end = os.pipe()
     _WRITE_ENDS.add(write_end)
     return read_end
@@ -130,5 +130,5 @@ def stop_on_eof(descriptor: int = 0, clean_up: Callable[[], None] = lambda: None
 
 
 def _is_in_user_site() -> bool:
-    """Return True if pychain is installed in the user's site directory, which isolated mode does not search."""
+    """Returns True if pychain is installed in the user's site directory, which isolated mode does not search."""
     return bool(site.ENABLE_USER_SITE) and any(Path(site.getusersitepackages()).glob("*pychain*"))

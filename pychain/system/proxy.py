@@ -64,7 +64,7 @@ class ProxyClient:
         self._is_unreachable = False
 
     async def connect(self, host: str, port: int) -> socket.socket:
-        """Return a socket that is connected to `host` through the proxy. The proxy resolves host names.
+        """Returns a socket that is connected to `host` through the proxy. The proxy resolves host names.
 
         Raises OSError if the proxy is unreachable or refuses.
         """

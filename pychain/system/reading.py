@@ -15,7 +15,7 @@ class NoFileError(ConfigError):
 
 
 def user_directory(name: str, option: str) -> Path:
-    """Return the current user's data directory for the application `name`.
+    """Returns the current user's data directory for the application `name`.
 
     Raises ConfigError, suggesting the flag `option`, if the user has no home directory.
     """

@@ -11,7 +11,7 @@ CPU_DRIVERS = frozenset({"coretemp", "k10temp", "zenpower", "cpu_thermal", "soc_
 
 
 def cpu_temperature(hwmon: Path = HWMON) -> float | None:
-    """Return the highest CPU temperature in degrees Celsius, or None if there is no sensor, as in most VMs."""
+    """Returns the highest CPU temperature in degrees Celsius, or None if there is no sensor, as in most VMs."""
     found = []
     for name in hwmon.glob("*/name"):
         with suppress(OSError, ValueError):  # sensors come and go, and may refuse to be read

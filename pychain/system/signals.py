@@ -16,7 +16,7 @@ ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 def unignored_signals(numbers: Iterable[signal.Signals] = ENDING) -> list[signal.Signals]:
-    """Return the signals among `numbers` that are not currently ignored.
+    """Returns the signals among `numbers` that are not currently ignored.
 
     SIGTERM is always included, because service managers and `stop_on_eof` rely on it.
     """

@@ -32,7 +32,7 @@ def reserve_standard_descriptors() -> None:
 
 
 def is_terminal(stream: TextIO | None) -> bool:
-    """Return True if a standard stream is a terminal. None stands for a closed stream."""
+    """Returns True if a standard stream is a terminal. None stands for a closed stream."""
     return stream is not None and stream.isatty()
 
 

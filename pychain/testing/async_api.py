@@ -89,7 +89,7 @@ class AsyncProxy:
         self._plain = plain
 
     def __getattr__(self, name: str) -> Any:
-        """Return an attribute of the wrapped object, in awaitable form if using it may block."""
+        """Returns an attribute of the wrapped object, in awaitable form if using it may block."""
         waiting, plain = self._worker, self._plain
         # Inspect the class, because reading a property from the instance would already make the blocking call.
         if isinstance(getattr(type(plain), name, None), property) and name not in NON_BLOCKING:

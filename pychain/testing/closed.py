@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 
 def member_name(index: int) -> str:
-    """Return the member name of the node with this index."""
+    """Returns the member name of the node with this index."""
     return f"node{index}" if index else ADMIN
 
 
@@ -52,7 +52,7 @@ class Administrator:
     # --- making members
 
     def configure(self, config: NodeConfig, index: int) -> NodeConfig:
-        """Return the settings of a simulated node as a member. It gets the secure channel, because proofs need one."""
+        """Returns the settings of a simulated node as a member. It gets the secure channel, because proofs need one."""
         entropy = SeededEntropy(self._seed, f"identity {index}")
         identity = Identity(SigningKey(entropy.bytes(ED25519_BYTES)), entropy.bytes(KEY_BYTES))
         credentials = self.key.certify(self._spec.genesis_hash, member_name(index))
@@ -75,7 +75,7 @@ class Administrator:
         self.manifest = self.manifest.with_manifest(new)
 
     def is_enforced(self, nodes: Sequence[Node], index: int) -> bool:
-        """Return True if the nodes that node 0 can reach have the newest manifest, and no connection to node `index`.
+        """Returns True if the nodes that node 0 can reach have the newest manifest, and no connection to node `index`.
 
         nodes: the running nodes on node 0's side of any partition.
         """

@@ -69,7 +69,7 @@ class Consumer:
             return None
 
     def _find_mistakes(self, found: Iterable[tuple[str, Any, Any]]) -> list[Mistake]:
-        """Return a `Mistake` for each (subject, program's value, node's value) in `found` whose values differ."""
+        """Returns a `Mistake` for each (subject, program's value, node's value) in `found` whose values differ."""
         now_s = self._node.now_s
         # The wrong value is part of the key, so a program that lags but keeps updating starts again at 0 seconds.
         wrong = {

@@ -138,7 +138,7 @@ class ControlSite:
             await asyncio.to_thread(self._move, self._speed * TICK_S)
 
     def _post(self, name: str, shape: type[Any], act: Callable[[Any], object]) -> RouteDef:
-        """Return the route `POST /world/<name>`, which needs the login and calls `act` with the body decoded as
+        """Returns the route `POST /world/<name>`, which needs the login and calls `act` with the body decoded as
         `shape`.
         """
         return RouteDef(
@@ -146,7 +146,7 @@ class ControlSite:
         )
 
     def _action_handler(self, shape: type[Any], act: Callable[[Any], object]) -> Handler:
-        """Return a handler that decodes the JSON body as `shape`, passes it to `act` in a thread, and responds with the
+        """Returns a handler that decodes the JSON body as `shape`, passes it to `act` in a thread, and returns the
         network's state.
 
         Invalid requests get status 400.
@@ -183,7 +183,7 @@ class ControlSite:
         return Response(HTTPStatus.OK, msgspec.json.encode(await asyncio.to_thread(self.state)), (JSON,))
 
     def state(self) -> dict[str, Any]:
-        """Return the virtual time, the seed, the digest, and each node's URL and tip, as `GET /world` shows them."""
+        """Returns the virtual time, the seed, the digest, and each node's URL and tip, as `GET /world` shows them."""
         nodes = []
         for node in self._net:
             tip = node.tip if node.is_awake else None

@@ -13,7 +13,7 @@ Obstacle = tuple[int, str, str]
 
 
 def impossible_steps(schedule: Schedule, links: Links, *, is_endless: bool) -> Iterator[Obstacle]:
-    """Yield an obstacle for each step that can never happen. The schedule's values must already be validated.
+    """Yields an obstacle for each step that can never happen. The schedule's values must already be validated.
 
     is_endless: the run ends only at a `stop` step, as in a served simulation.
     """
@@ -28,7 +28,7 @@ def impossible_steps(schedule: Schedule, links: Links, *, is_endless: bool) -> I
 
 
 def _steps_after_the_end(schedule: Schedule) -> Iterator[Obstacle]:
-    """Yield an obstacle for each step that is due after the time or height at which the run stops."""
+    """Yields an obstacle for each step that is due after the time or height at which the run stops."""
     last_s = end_s(schedule)
     has_stop = any(step.stop for step in schedule.at)
     last_height = min([step.height for step in schedule.at if step.stop and step.height is not None], default=None)
@@ -42,7 +42,7 @@ def _steps_after_the_end(schedule: Schedule) -> Iterator[Obstacle]:
 
 
 def _invalid_partitions(schedule: Schedule) -> Iterator[Obstacle]:
-    """Yield an obstacle for each partition with overlapping groups, and one if no partition cuts any link."""
+    """Yields an obstacle for each partition with overlapping groups, and one if no partition cuts any link."""
     whole, has_cut = [], False
     for number, step in enumerate(schedule.at):
         if step.partition is None:
@@ -62,7 +62,7 @@ def _invalid_partitions(schedule: Schedule) -> Iterator[Obstacle]:
 
 
 def _lag_obstacle(lag: Lag, linked: dict[tuple[int, int], None], topology: str) -> str | None:
-    """Return why `lag` does not match the network's links, or None if it does."""
+    """Returns why `lag` does not match the network's links, or None if it does."""
     if lag.between is None:
         return None if linked else "this network has no links"
     one, other = sorted(lag.between)
@@ -76,7 +76,7 @@ def _lag_obstacle(lag: Lag, linked: dict[tuple[int, int], None], topology: str) 
 
 
 def _steps_on_killed_nodes(schedule: Schedule) -> Iterator[Obstacle]:
-    """Yield an obstacle for each step that resumes, pauses or reorganises on a node that is certainly killed by
+    """Yields an obstacle for each step that resumes, pauses or reorganises on a node that is certainly killed by
     then.
     """
     # Only steps with a `time` have a known order. A node that any other step restarts may be running at any moment, so

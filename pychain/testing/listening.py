@@ -65,7 +65,7 @@ def listen(endpoint: Endpoint, kinds: Sequence[str], timeout_s: float) -> Iterat
 
 
 def _events(subscription: Subscription) -> Iterator[Event]:
-    """Yield events until the stream is idle or the node has ended it."""
+    """Yields events until the stream is idle or the node has ended it."""
     with suppress(UnreachableError):
         while True:
             yield run_without_loop(subscription.read())

@@ -318,7 +318,7 @@ class Network:
     # --- checks and load
 
     def supply_is_exact(self) -> bool:
-        """Return True if, on every running node, the balances add up to the issued supply, and nodes with the same tip
+        """Returns True if, on every running node, the balances add up to the issued supply, and nodes with the same tip
         have the same state hash.
 
         Nodes of version 0.2.0 are skipped because they have no `getstatehash`.
@@ -359,11 +359,11 @@ class Network:
         Path(path).write_text(self._repr_html_(), "utf-8")
 
     def _repr_html_(self) -> str:
-        """Return the fork tree as SVG, which notebooks display."""
+        """Returns the fork tree as SVG, which notebooks display."""
         return render_svg(collect_tree(self.awake))
 
     def describe(self, log_lines: int = 3) -> str:
-        """Return a text with each node's tip, peer count and last `log_lines` log lines, for a test's failure
+        """Returns a text with each node's tip, peer count and last `log_lines` log lines, for a test's failure
         message.
         """
         lines = [f"world: {self.world}" + (f", seed {self.seed}" if self.world == "virtual" else "")]
@@ -400,7 +400,7 @@ class Network:
 
 
 def _read_state_hash(node: Node) -> dict[str, Any] | None:
-    """Return the node's `getstatehash` result, or None if the node is too old to have that method."""
+    """Returns the node's `getstatehash` result, or None if the node is too old to have that method."""
     try:
         state: dict[str, Any] = node.call("getstatehash")
     except RpcError as error:

@@ -112,7 +112,7 @@ class Node:
         return node_address(self.spec, DEV_KEY_COUNT + self.index)
 
     def wallet(self, index: int | str = 0) -> Wallet:
-        """Return a wallet that sends and queries through this node.
+        """Returns a wallet that sends and queries through this node.
 
         Wallets 0 to 9 are funded in the genesis block of `dev`. Any other number or name gives an account that starts
         empty. The same `index` always gives the same key.
@@ -120,7 +120,7 @@ class Node:
         return Wallet(self, index)
 
     def shared(self, needed: int | Sequence[Way], members: Sequence[Wallet]) -> SharedWallet:
-        """Return a wallet for a multisig (shared) account: `node.shared(2, [alice, bob, carol])`.
+        """Returns a wallet for a multisig (shared) account: `node.shared(2, [alice, bob, carol])`.
 
         needed: the number of members that must sign, or a list of spending paths (`Way`).
         members: the wallets that can sign for the account.
@@ -129,7 +129,7 @@ class Node:
         return SharedWallet(self, payable_condition(ways), members)
 
     def app(self, name: str, dry_run: bool = True) -> AppClient:
-        """Return the client of an application that the network was given in `apps`. Its signers are `wallet`s.
+        """Returns the client of an application that the network was given in `apps`. Its signers are `wallet`s.
 
         dry_run: whether `send` first checks a call, and raises CallError instead of sending one that would not succeed.
         """

@@ -170,7 +170,7 @@ def pychain_node(pychain_network: Callable[..., Network]) -> Node:
 
 
 def world_of(item: pytest.Item) -> Literal["real", "virtual"]:
-    """Return the world that a test runs in, from its marker, the command line or the environment, in that order.
+    """Returns the world that a test runs in, from its marker, the command line or the environment, in that order.
 
     The default is `real`.
     """
@@ -185,7 +185,7 @@ def world_of(item: pytest.Item) -> Literal["real", "virtual"]:
 
 
 def _marker_argument(item: pytest.Item, name: str) -> Any:
-    """Return argument `name` of the test's closest `pychain` marker that sets it, or None.
+    """Returns argument `name` of the test's closest `pychain` marker that sets it, or None.
 
     Raises UsageError if a marker has an unknown argument.
     """
@@ -216,6 +216,6 @@ def pytest_runtest_makereport(
 
 
 def _shared_networks(item: pytest.Item) -> list[Network]:
-    """Return the shared networks that the test received, whole or as a single node, through its fixtures."""
+    """Returns the shared networks that the test received, whole or as a single node, through its fixtures."""
     given = {id(each) for each in getattr(item, "funcargs", {}).values()}
     return [net for net in item.config.stash.get(NETWORKS, []) if not given.isdisjoint(map(id, (net, *net)))]

@@ -97,7 +97,7 @@ def hello(
 
 
 def chain_work(blocks: Iterable[Raw]) -> int:
-    """Return the total proof of work of the blocks, computed from the compact target (`bits`) in each header."""
+    """Returns the total proof of work of the blocks, computed from the compact target (`bits`) in each header."""
     bits = [int.from_bytes(block.raw[72:76], "little") for block in blocks]
     # The top byte of `bits` is the target's length in bytes, and the low 23 bits are its leading digits. A block's work
     # is 2**256 / (target + 1).
@@ -105,7 +105,7 @@ def chain_work(blocks: Iterable[Raw]) -> int:
 
 
 def _hash(block: Raw) -> bytes:
-    """Return the block's hash, the double SHA-256 of its header."""
+    """Returns the block's hash, the double SHA-256 of its header."""
     return sha256(sha256(block.raw[:HEADER_BYTES]).digest()).digest()
 
 
@@ -199,17 +199,17 @@ class Puppet:
         """Handle a message from the node. It does nothing here, and subclasses override it to respond."""
 
     def take(self, name: str) -> list[list[Any]]:
-        """Return the fields of each unread message of type `name`, and mark these messages as read."""
+        """Returns the fields of each unread message of type `name`, and marks these messages as read."""
         everything = self.all(name)
         start, self._taken[name] = self._taken.get(name, 0), len(everything)
         return everything[start:]
 
     def all(self, name: str) -> list[list[Any]]:
-        """Return the fields of every message of type `name` received so far, whether read or not."""
+        """Returns the fields of every message of type `name` received so far, whether read or not."""
         return [said.fields for said in self.said if said.name == name]
 
     def wanted(self, kind: int) -> list[bytes]:
-        """Return the hashes that the node has requested so far, in order.
+        """Returns the hashes that the node has requested so far, in order.
 
         `kind` is TRANSACTION, BLOCK or COMPACT_BLOCK.
         """
@@ -271,7 +271,7 @@ class ChainPuppet(Puppet):
                 self.serve(block_hash)
 
     def _after(self, locator: Sequence[bytes]) -> list[Any]:
-        """Return the blocks after the first locator hash that is on this peer's chain, or after genesis if none is."""
+        """Returns the blocks after the first locator hash that is on this peer's chain, or after genesis if none is."""
         fork = next((self._heights[block_hash] for block_hash in locator if block_hash in self._heights), 0)
         return self.chain[fork + 1 :]
 

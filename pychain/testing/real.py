@@ -68,7 +68,7 @@ class RealNetwork(Runtime):
         return self._devnet.nodes[node].api.rstrip("/")
 
     def login(self, node: int) -> str:
-        """Return the `user:password` from the node's cookie file."""
+        """Returns the `user:password` from the node's cookie file."""
         endpoint = self._devnet.nodes[node].client.endpoint
         return f"{endpoint.user}:{endpoint.password}"
 

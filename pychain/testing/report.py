@@ -133,7 +133,7 @@ def compare(real: Sequence[Report], virtual: Sequence[Report]) -> list[Differenc
 
 
 def _metric_range(reports: Sequence[Report], figure: str) -> Range:
-    """Return the minimum and maximum of the report field named `figure`. A list counts by its length."""
+    """Returns the minimum and maximum of the report field named `figure`. A list counts by its length."""
     values = [getattr(report, figure) for report in reports]
     numbers = [float(len(value)) if isinstance(value, list) else float(value) for value in values]
     return Range(min(numbers), max(numbers))

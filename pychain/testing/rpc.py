@@ -46,7 +46,7 @@ class Rpc:
         return "<the JSON-RPC methods of a node: docs/api.md>"
 
     def bind(self, method: Method) -> Callable[..., Any]:
-        """Return a function that calls `method` on the node and converts the result to its declared type.
+        """Returns a function that calls `method` on the node and converts the result to its declared type.
 
         It accepts positional and named parameters.
         """
@@ -67,7 +67,7 @@ class Rpc:
 
 @cache
 def _methods() -> dict[str, Method]:
-    """Return all API methods by name, including those of development networks."""
+    """Returns all API methods by name, including those of development networks."""
     from pychain.api.method import method_table  # imported late: the methods are a third of all imports
     from pychain.api.methods.control import GROUPS
 

@@ -190,7 +190,7 @@ class Run:
             self._schedule_at(self._now_s + TAIL_S, self._stop_if_stalled)
 
     def _missed_steps(self) -> list[str]:
-        """Return a failure message for each step that never happened.
+        """Returns a failure message for each step that never happened.
 
         A step with only `time` and `stop` is a time limit, so it need not be reached.
         """
@@ -418,7 +418,7 @@ class Run:
         return waiting
 
     def _aborted_report(self) -> Report:
-        """Return the report of a run whose end state cannot be checked. It makes no calls to the nodes."""
+        """Returns the report of a run whose end state cannot be checked. It makes no calls to the nodes."""
         return Report(
             world=self._net.world,
             seed=self._seed,
@@ -481,7 +481,7 @@ class Run:
 
 
 def reorg_depth(node: Node, block_hash: str) -> int:
-    """Return the depth of the reorganisation that removed the former tip `block_hash`, or 0 if it is still on the
+    """Returns the depth of the reorganisation that removed the former tip `block_hash`, or 0 if it is still on the
     node's active chain.
     """
     depth = 0
@@ -492,7 +492,7 @@ def reorg_depth(node: Node, block_hash: str) -> int:
 
 
 def _is_stale(node: Node, block_hash: str) -> bool:
-    """Return True if the block is not on the node's active chain, or is unknown to the node."""
+    """Returns True if the block is not on the node's active chain, or is unknown to the node."""
     try:
         return bool(node.call("getblockheader", block_hash)["confirmations"] < 0)
     except RpcError:

@@ -75,15 +75,15 @@ class Runtime(ABC):
 
     @abstractmethod
     def tip(self, node: int) -> Tip:
-        """Return the height and hash of a node's tip."""
+        """Returns the height and hash of a node's tip."""
 
     @abstractmethod
     def url(self, node: int) -> str:
-        """Return the base URL of a node's API, without a path."""
+        """Returns the base URL of a node's API, without a path."""
 
     @abstractmethod
     def login(self, node: int) -> str:
-        """Return the `user:password` for a node's API."""
+        """Returns the `user:password` for a node's API."""
 
     @abstractmethod
     def events(self, node: int, kinds: Sequence[str], timeout_s: float) -> AbstractContextManager[Iterator[Event]]:
@@ -101,14 +101,14 @@ class Runtime(ABC):
 
     @abstractmethod
     def log(self, node: int, lines: int) -> list[str]:
-        """Return the last `lines` lines of a node's log."""
+        """Returns the last `lines` lines of a node's log."""
 
     @abstractmethod
     def is_awake(self, node: int) -> bool:
-        """Return True if a node is running and not paused."""
+        """Returns True if a node is running and not paused."""
 
     def check_awake(self, node: int) -> None:
-        """Raise UnansweredError if a node is stopped or paused."""
+        """Raises UnansweredError if a node is stopped or paused."""
         if not self.is_awake(node):
             raise UnansweredError(f"node {node} does not run, or is paused")
 
@@ -118,7 +118,7 @@ class Runtime(ABC):
 
     @abstractmethod
     def now_s(self) -> float:
-        """Return the time of a monotonic clock, real or virtual, in seconds."""
+        """Returns the time of a monotonic clock, real or virtual, in seconds."""
 
     @abstractmethod
     def sleep(self, seconds: float) -> None:

@@ -90,7 +90,7 @@ def parse_schedule(text: str, *runtimes: World, plugins: Sequence[Plugin] = (), 
 
 
 def check_world(schedule: Schedule, world: World, plugins: Sequence[Plugin] = (), text: str = "") -> None:
-    """Raise ConfigError if a node's `strategy` or `program` is unavailable in `world`.
+    """Raises ConfigError if a node's `strategy` or `program` is unavailable in `world`.
 
     `text` is the TOML source, for line numbers.
     """
@@ -110,7 +110,7 @@ def check_world(schedule: Schedule, world: World, plugins: Sequence[Plugin] = ()
 
 
 def check_schedule(schedule: Schedule, text: str = "", *, is_endless: bool = False) -> None:
-    """Raise ConfigError if a schedule breaks a rule that its types cannot express, or has a step that cannot happen.
+    """Raises ConfigError if a schedule breaks a rule that its types cannot express, or has a step that cannot happen.
 
     text: the TOML source, for line numbers.
     is_endless: only a `stop` step ends the run, as in a served simulation.
@@ -135,7 +135,7 @@ def planned_links(schedule: Schedule, seed: int) -> Links:
 
 
 def _check_values(schedule: Schedule, text: str) -> None:
-    """Raise ConfigError if a duration, node index, node setting, step trigger or lag is invalid."""
+    """Raises ConfigError if a duration, node index, node setting, step trigger or lag is invalid."""
     _check_duration(text, ".blocks", schedule.blocks, MIN_PERIOD_S)
     _check_duration(text, ".expect.converged_within", schedule.expect.converged_within)
     planned = [plan.node for plan in schedule.node]
@@ -175,7 +175,7 @@ def quality_of(lag: Lag) -> Quality:
 
 
 def _named_nodes(step: Step) -> list[tuple[str, Sequence[int]]]:
-    """Return each key of a step that can name nodes, with the node indexes that it names."""
+    """Returns each key of a step that can name nodes, with the node indexes that it names."""
     lag, reorg = step.lag, step.reorg
     return [
         *((name, getattr(step, name)) for name in ("resume", "restart", "kill", "pause")),
@@ -186,7 +186,7 @@ def _named_nodes(step: Step) -> list[tuple[str, Sequence[int]]]:
 
 
 def _check_duration(text: str, key_path: str, duration: Duration, least_s: float = 0) -> None:
-    """Raise ConfigError for `key_path` if `duration` is malformed, below `least_s`, or longer than a year."""
+    """Raises ConfigError for `key_path` if `duration` is malformed, below `least_s`, or longer than a year."""
     try:
         seconds = parse_duration(duration)
     except ConfigError as error:
@@ -198,7 +198,7 @@ def _check_duration(text: str, key_path: str, duration: Duration, least_s: float
 
 
 def _error_at(text: str, key_path: str, what: str) -> ConfigError:
-    """Return a ConfigError with the message `what`, prefixed by a key path such as `.at[2].lag.ms` and its line in the
+    """Returns a ConfigError with the message `what`, prefixed by a key path such as `.at[2].lag.ms` and its line in the
     TOML `text`.
     """
     keys = key_path.strip(".")
@@ -207,7 +207,7 @@ def _error_at(text: str, key_path: str, what: str) -> ConfigError:
 
 
 def _find_line(text: str, key_path: str) -> int:
-    """Return the number of the line in the TOML `text` that best matches a key path such as `.at[2].lag.ms`."""
+    """Returns the number of the line in the TOML `text` that best matches a key path such as `.at[2].lag.ms`."""
     lines = text.split("\n")
     # The TOML parser keeps no positions. Find the table by counting its headers, then search onwards for each key. A
     # key that is not found leaves the line of its parent.

@@ -79,7 +79,7 @@ class Session:
         apps: Sequence[AppSource] = (),
         closed: bool = False,
     ) -> Network:
-        """Return a network of `count` connected nodes whose chain has only the genesis block.
+        """Returns a network of `count` connected nodes whose chain has only the genesis block.
 
         spec: the name of a network, or the path of a chain spec. Without `dev = true`, a development copy is run.
         participants: the strategies of simulated nodes, by node index.
@@ -115,7 +115,7 @@ class Session:
         )
 
     def _dev_spec(self, spec: str) -> tuple[str, ChainSpec]:
-        """Return the name or path of a development network with its rules: `spec` itself, or else a copy of it."""
+        """Returns the name or path of a development network with its rules: `spec` itself, or else a copy of it."""
         if spec not in PACKAGED_NETWORKS and os.path.exists(spec):
             spec = os.path.abspath(spec)  # a test may change the working directory
         if spec not in self._dev_specs:
@@ -130,7 +130,7 @@ class Session:
         return self._dev_specs[spec]
 
     def _copy_apps(self, apps: Sequence[AppSource], hrp: str) -> list[str]:
-        """Return the absolute path of each application. For a pair, that is a copy with the given constants."""
+        """Returns the absolute path of each application. For a pair, that is a copy with the given constants."""
         if isinstance(apps, (str, os.PathLike)):
             raise ValueError(f"apps must be a list of files: apps=[{os.fspath(apps)!r}]")
         paths = []
@@ -147,7 +147,7 @@ class Session:
         return paths
 
     def _own_directory(self) -> Path:
-        """Return the session's temporary directory, which is created on first use."""
+        """Returns the session's temporary directory, which is created on first use."""
         if self._directory is None:
             self._directory = _new_directory()
         return self._directory
@@ -251,7 +251,7 @@ def _new_directory() -> Path:
 
 
 def _with_programs(plan: Plan, programs: Mapping[int, str]) -> Plan:
-    """Return `plan` with some nodes run by other installations.
+    """Returns `plan` with some nodes run by other installations.
 
     If any of them lacks encryption, all nodes use plaintext.
     """
@@ -267,7 +267,7 @@ def _with_programs(plan: Plan, programs: Mapping[int, str]) -> Plan:
 
 
 def _process_exists(pid: int) -> bool:
-    """Return True if a process with this id exists, even one of another user."""
+    """Returns True if a process with this id exists, even one of another user."""
     try:
         # Signal 0 only checks that the process exists. Nothing is sent.
         os.kill(pid, 0)
@@ -390,7 +390,7 @@ def run(
 
 
 def planned_network(schedule: Schedule, world: World, seed: int, plugins: Sequence[Plugin] = ()) -> NetworkContext:
-    """Return a context manager that starts the network for a schedule.
+    """Returns a context manager that starts the network for a schedule.
 
     Raises ConfigError if the schedule cannot run in `world`.
     """

@@ -65,7 +65,7 @@ class Failing:
 
 
 def shrink(schedule: Schedule, fails: Fails) -> Schedule:
-    """Return the smallest schedule found for which `fails` is still true. It may have a different seed.
+    """Returns the smallest schedule found for which `fails` is still true. It may have a different seed.
 
     If the given schedule heals its partitions, every candidate must too, because a network that stays partitioned fails
     without any bug. Raises ConfigError if the given schedule does not fail.
@@ -91,7 +91,7 @@ def shrink(schedule: Schedule, fails: Fails) -> Schedule:
 
 
 def _heals(schedule: Schedule) -> bool:
-    """Return True if the network is certainly not partitioned at the end.
+    """Returns True if the network is certainly not partitioned at the end.
 
     That requires a `heal` after the last timed partition, and no partition in a step with `height` or `every`.
     """
@@ -102,7 +102,7 @@ def _heals(schedule: Schedule) -> bool:
 
 
 def as_test(schedule: Schedule, why: str) -> str:
-    """Return the source of a pytest file that runs the schedule, with `why` as its docstring."""
+    """Returns the source of a pytest file that runs the schedule, with `why` as its docstring."""
     return TEST.format(why=why, schedule=as_toml(schedule))
 
 
@@ -154,7 +154,7 @@ def _simplify(schedule: Schedule, fails: Fails) -> Schedule:
 
 
 def _without_node(schedule: Schedule, gone: int) -> Schedule | None:
-    """Return the schedule without node `gone`, with the higher nodes renumbered.
+    """Returns the schedule without node `gone`, with the higher nodes renumbered.
 
     Returns None if it is the only node.
     """
@@ -170,7 +170,7 @@ def _without_node(schedule: Schedule, gone: int) -> Schedule | None:
 
 
 def _step_without(step: Step, gone: int, left: int) -> Step:
-    """Return the step without references to node `gone`, with the higher nodes renumbered.
+    """Returns the step without references to node `gone`, with the higher nodes renumbered.
 
     `left` is the new node count.
     """

@@ -197,7 +197,7 @@ class VirtualNetwork(Runtime):
         return Tip(tip.height, hash_hex(tip.hash))
 
     def url(self, node: int) -> str:
-        """Return the base URL of a node's API. The first call starts its HTTP server on a real port."""
+        """Returns the base URL of a node's API. The first call starts its HTTP server on a real port."""
         return f"http://127.0.0.1:{self._site(node).port}"
 
     def login(self, node: int) -> str:
@@ -213,7 +213,7 @@ class VirtualNetwork(Runtime):
         return self._lock.run(self.simulation.trace.hexdigest)
 
     def _site(self, node: int, port: int = 0) -> HostSite:
-        """Return a node's HTTP server, starting it on `port` if it is not running yet."""
+        """Returns a node's HTTP server, starting it on `port` if it is not running yet."""
         if self._loop is None:
             self._loop = LoopThread()
         site = self._sites.get(node)
@@ -247,7 +247,7 @@ class VirtualNetwork(Runtime):
         return SimulatedConnection(self.simulation, self._lock, self._hosts[node], hear)
 
     def log(self, node: int, lines: int) -> list[str]:
-        """Return the node's last published events as log lines, each with its virtual time."""
+        """Returns the node's last published events as log lines, each with its virtual time."""
         events_seen = list(self._logs[self._hosts[node].name])[-lines:]
         return [f"{now_ns / NS:10.3f} s  {describe(event)[1]}" for now_ns, event in events_seen]
 
@@ -372,5 +372,5 @@ def _name(index: int) -> str:
 
 
 def _is_connected(host: Host, degree: int) -> bool:
-    """Return True if the host has received `hello` from at least `degree` peers."""
+    """Returns True if the host has received `hello` from at least `degree` peers."""
     return sum(peer.hello is not None for peer in host.node.queries.peers()) >= degree

@@ -54,11 +54,11 @@ class Wallet:
         return self._key.public_key
 
     def signed(self, draft: Draft) -> Draft:
-        """Return `draft`, a payment from a multisig account, with this wallet's signature added."""
+        """Returns `draft`, a payment from a multisig account, with this wallet's signature added."""
         return draft.with_signature(self._key, self._node.spec.genesis_hash)
 
     def balance(self) -> int:
-        """Return the confirmed balance in base units. Transfers in the mempool are not counted."""
+        """Returns the confirmed balance in base units. Transfers in the mempool are not counted."""
         return int(self._node.call("getaccount", self.address)["balance"])
 
     def send(
@@ -164,7 +164,7 @@ class SharedWallet(Wallet):
         self.address = encode_address(node.spec.hrp, condition.account)
 
     def by(self, *signers: Wallet, way: int = 1, secret: bytes = b"") -> SharedWallet:
-        """Return a wallet for the same account whose payments are signed by `signers`.
+        """Returns a wallet for the same account whose payments are signed by `signers`.
 
         way: the spending path to use, counted from 1.
         secret: the preimage, if that path has a hash lock.
@@ -195,7 +195,7 @@ class SharedWallet(Wallet):
 
 
 def _key_of(name: int | str) -> PrivateKey:
-    """Return the funded development key for an index below DEV_KEYS, and otherwise a key derived from the name."""
+    """Returns the funded development key for an index below DEV_KEYS, and otherwise a key derived from the name."""
     if isinstance(name, int) and name < DEV_KEY_COUNT:
         return dev_key(name)
     return PrivateKey(sha256(b"pychain/test/" + str(name).encode()).digest())

@@ -89,7 +89,7 @@ def _try_send(node: Node, raw: str) -> None:
 
 
 def _is_mined(node: Node, txid: str) -> bool:
-    """Return True if the transaction is on the node's active chain."""
+    """Returns True if the transaction is on the node's active chain."""
     try:
         # True selects the verbose result, which has `confirmations`.
         return int(node.call("getrawtransaction", txid, True).get("confirmations", 0)) > 0

@@ -81,7 +81,7 @@ def parse_path(path: str) -> tuple[int, ...]:
 
 
 def account_path(index: int) -> str:
-    """Return the derivation path of the account with this index."""
+    """Returns the derivation path of the account with this index."""
     return f"m/{PURPOSE}'/{COIN_TYPE}'/{index}'"
 
 

@@ -45,7 +45,7 @@ class PrivateKey:
         return bytes(self._signing_key)
 
     def sign(self, message: bytes) -> bytes:
-        """Return the 64-byte Ed25519 signature of `message`."""
+        """Returns the 64-byte Ed25519 signature of `message`."""
         return self._signing_key.sign(message).signature
 
     def __repr__(self) -> str:
@@ -53,7 +53,7 @@ class PrivateKey:
 
 
 def dev_key(index: int) -> PrivateKey:
-    """Return one of the ten well-known keys (0 to 9) that the `dev` network funds.
+    """Returns one of the ten well-known keys (0 to 9) that the `dev` network funds.
 
     Its seed is sha256("pychain/dev/" + index), so everyone knows it. Never use it for coins of value. Raises
     WalletError for any other index.

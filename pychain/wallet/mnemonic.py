@@ -76,7 +76,7 @@ def parse_mnemonic(text: str) -> str:
 
 
 def _has_other_readings(text: str, words: list[str], is_mnemonic: Callable[[list[str]], bool]) -> bool:
-    """Return True if the text is also valid when read down its columns, or if each row is a phrase by itself.
+    """Returns True if the text is also valid when read down its columns, or if each row is a phrase by itself.
 
     This matters because 1 in 16 wrong orders of twelve words has a valid checksum, and would open another wallet.
     """
@@ -92,7 +92,7 @@ def _has_other_readings(text: str, words: list[str], is_mnemonic: Callable[[list
 
 
 def _order_words(parts: Sequence[str]) -> list[str]:
-    """Return the words from a list of words and numbers, in the order of the phrase.
+    """Returns the words from a list of words and numbers, in the order of the phrase.
 
     If every word has a number, the words are sorted by it. Otherwise the numbers are taken as row labels. Raises
     WalletError if the numbering has gaps or is out of order.
@@ -112,7 +112,7 @@ def _order_words(parts: Sequence[str]) -> list[str]:
 
 
 def seed_of(mnemonic: str, passphrase: str = "") -> bytes:
-    """Return the 64-byte BIP 39 seed of a recovery phrase (PBKDF2-HMAC-SHA512, 2,048 rounds).
+    """Returns the 64-byte BIP 39 seed of a recovery phrase (PBKDF2-HMAC-SHA512, 2,048 rounds).
 
     The phrase is not validated, so pass it through `parse_mnemonic` first. Each passphrase gives a different wallet.
     """

@@ -59,7 +59,7 @@ class Payment:
 
 
 def check_recipient(public_key: bytes) -> None:
-    """Raise WalletError unless the key is a canonical point of large order.
+    """Raises WalletError unless the key is a canonical point of large order.
 
     Coins paid to any other key could be spent by anyone, or by no one.
     """
@@ -70,13 +70,13 @@ def check_recipient(public_key: bytes) -> None:
 
 
 def check_sequence(sequence: int) -> None:
-    """Raise WalletError if a sequence number (the account's nonce) is out of range."""
+    """Raises WalletError if a sequence number (the account's nonce) is out of range."""
     if not 0 <= sequence < U64_MAX:
         raise WalletError(f"sequence {sequence} is not in 0 to {U64_MAX - 1}")
 
 
 def replacement_fee(old_fee: int, size: int, relay_rate: int, wanted: int = 0) -> int:
-    """Return the lowest fee, but at least `wanted`, with which a transfer of `size` bytes can replace a pending one.
+    """Returns the lowest fee, but at least `wanted`, with which a transfer of `size` bytes can replace a pending one.
 
     The replacement must pay the old fee plus its own relay fee, and always more than the old fee.
     """
@@ -97,7 +97,7 @@ def sign_transfer(key: Signer, genesis_hash: bytes, sequence: int, payment: Paym
 
 
 def is_transfer_message(message: bytes, signer: bytes) -> bool:
-    """Return True if `message` is the signing message of a transfer that the public key `signer` may sign.
+    """Returns True if `message` is the signing message of a transfer that the public key `signer` may sign.
 
     That is a transfer from its own account, or from a multisig path that includes it, on any chain.
     """

@@ -209,7 +209,7 @@ class Follower:
         self._requeue_unserved()
 
     def _requeue_unserved(self) -> None:
-        """Return the reads that the worker has not served to the front of the queue, unless their time is over."""
+        """Returns the reads that the worker has not served to the front of the queue, unless their time is over."""
         unserved, self._serving = [read for read in self._serving if read.result is None], []
         for read in reversed(unserved):
             if read.is_late:

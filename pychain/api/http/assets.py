@@ -118,6 +118,6 @@ def load_assets(directory: ResourcePath, at: str) -> Iterator[RouteDef]:
 
 
 def load_files(every: Iterable[Files], find: Callable[[str], ResourcePath]) -> Iterator[RouteDef]:
-    """Yield the routes for a site's static files. `find` returns the directory of a package, given its name."""
+    """Yields the routes for a site's static files. `find` returns the directory of a package, given its name."""
     for each in every:
         yield from load_assets(find(each.package) / each.folder, each.at)

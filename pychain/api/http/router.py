@@ -203,7 +203,7 @@ _READ_ONLY = problem_response(HTTPStatus.FORBIDDEN, Code.MISC_ERROR, "this API u
 
 
 async def _answer_late(response: Response, request: Request) -> Response:
-    """Return `response` after a delay that slows down password guessing."""
+    """Returns `response` after a delay that slows down password guessing."""
     await asyncio.sleep(FAILED_LOGIN_DELAY_S)
     return response
 

@@ -30,7 +30,7 @@ MAX_WORKERS_SHOWN = 100
 
 
 def families(context: Context, counters: Counters, *, names_workers: bool = True) -> Iterator[Metric]:
-    """Yield all metric families of the node, with their current values.
+    """Yields all metric families of the node, with their current values.
 
     names_workers: False to leave out the series of Stratum workers, whose names often say who mines.
     """
@@ -47,7 +47,7 @@ def families(context: Context, counters: Counters, *, names_workers: bool = True
 
 
 def _chain(context: Context) -> Iterator[Metric]:
-    """Yield the metrics for the build, the tip, sync progress and reorganisations."""
+    """Yields the metrics for the build, the tip, sync progress and reorganisations."""
     queries, events = context.queries, context.events
     tip, sync = queries.tip, queries.sync()
     about = {
@@ -79,7 +79,7 @@ def _chain(context: Context) -> Iterator[Metric]:
 
 
 def _peers(context: Context) -> Iterator[Metric]:
-    """Yield the metrics for peer connections, traffic and bans."""
+    """Yields the metrics for peer connections, traffic and bans."""
     queries = context.queries
     peers = GaugeMetricFamily("pychain_peers", "Peers whose handshake is complete.", labels=["direction"])
     ready = [peer for peer in queries.peers() if peer.hello is not None]
@@ -105,7 +105,7 @@ def _peers(context: Context) -> Iterator[Metric]:
 
 
 def _mempool(context: Context) -> Iterator[Metric]:
-    """Yield the metrics for the mempool."""
+    """Yields the metrics for the mempool."""
     mempool, events = context.queries.mempool, context.events
     yield _gauge("pychain_mempool_transfers", "Transfers in the mempool.", len(mempool))
     yield _gauge("pychain_mempool_bytes", "Total size of the transfers in the mempool.", mempool.bytes)
@@ -120,7 +120,7 @@ def _mempool(context: Context) -> Iterator[Metric]:
 
 
 def _work(context: Context) -> Iterator[Metric]:
-    """Yield the histograms for verification, commits, turns and event loop lag."""
+    """Yields the histograms for verification, commits, turns and event loop lag."""
     meters = context.process.meters
     checks = HistogramMetricFamily("pychain_verify_seconds", "Verification jobs on threads.", labels=["kind"])
     _add_histogram(checks, ["blocks"], meters.block_checks, NS)
@@ -137,7 +137,7 @@ def _work(context: Context) -> Iterator[Metric]:
 
 
 def _mining(context: Context) -> Iterator[Metric]:
-    """Yield the metrics for the built-in miner and the network's hash rate."""
+    """Yields the metrics for the built-in miner and the network's hash rate."""
     miner = context.process.miner
     yield _gauge("pychain_mining_threads", "Threads that mine.", miner.threads if miner.template is not None else 0)
     yield _gauge("pychain_mining_hashes_per_second", "This node's hash rate.", miner.hash_rate())
@@ -147,7 +147,7 @@ def _mining(context: Context) -> Iterator[Metric]:
 
 
 def _stratum(server: Stratum) -> Iterator[Metric]:
-    """Yield the metrics for the Stratum server as a whole."""
+    """Yields the metrics for the Stratum server as a whole."""
     total = server.registry.total
     yield _gauge("pychain_stratum_connections", "Connections of miners.", len(server.sessions))
     shares = CounterMetricFamily("pychain_stratum_shares", "Shares by result.", labels=["result"])
@@ -159,7 +159,7 @@ def _stratum(server: Stratum) -> Iterator[Metric]:
 
 
 def _stratum_workers(server: Stratum, now_ns: int) -> Iterator[Metric]:
-    """Yield the metrics for the fastest Stratum workers."""
+    """Yields the metrics for the fastest Stratum workers."""
     rates = GaugeMetricFamily(
         "pychain_stratum_worker_hashes_per_second", "Hash rate of each worker, from its shares.", labels=["worker"]
     )
@@ -176,7 +176,7 @@ def _stratum_workers(server: Stratum, now_ns: int) -> Iterator[Metric]:
 
 
 def _api(context: Context, counters: Counters) -> Iterator[Metric]:
-    """Yield the metrics for API calls, HTTP connections and event listeners."""
+    """Yields the metrics for API calls, HTTP connections and event listeners."""
     calls = context.calls
     durations = HistogramMetricFamily(
         "pychain_api_request_seconds", "API calls and reads until the answer was ready.", labels=["method"]

@@ -37,14 +37,14 @@ def meaning(annotation: Any) -> str:
 
 
 def rows(annotation: Any) -> Iterator[Row]:
-    """Yield a row for the result as a whole, and then a row for each nested field."""
+    """Yields a row for the result as a whole, and then a row for each nested field."""
     info = inspect.type_info(annotation)
     yield Row("", _text(info), _meaning(info))
     yield from dict.fromkeys(_fields(info, ""))  # fields that two kinds of object share are listed once
 
 
 def _fields(info: Info, path: str) -> Iterator[Row]:
-    """Yield a row for each field nested in a type, with `path` as the prefix of its path."""
+    """Yields a row for each field nested in a type, with `path` as the prefix of its path."""
     info = _strip_metadata(info)
     if isinstance(info, inspect.UnionType):
         for option in info.types:

@@ -26,7 +26,7 @@ EXCEEDED = "max-fee-exceeded"
 
 
 def check_fee_rate(transfer: Transfer, limit: MaxFeeRate) -> None:
-    """Raise RpcError if the transfer's fee rate exceeds `limit`, or if the limit is invalid."""
+    """Raises RpcError if the transfer's fee rate exceeds `limit`, or if the limit is invalid."""
     highest = _base_units(limit)
     rate = fee_rate(transfer)
     if highest and rate > highest:

@@ -50,7 +50,7 @@ class KeyedCalls:
         return found
 
     def require_unused(self, age_s: int) -> None:
-        """Raise RpcError unless an unknown automatic key of this age has certainly not been used."""
+        """Raises RpcError unless an unknown automatic key of this age has certainly not been used."""
         if self._keys.may_have_forgotten(age_s, self._backend.clock.now().wall_s):
             text = "the node cannot know whether this automatic key was used, so nothing was sent"
             advice = "Look up the txids of the first call's error, and pay with a new key if the node has none of them"

@@ -159,7 +159,7 @@ class ChainCheck:
         self._require_same_tip()
 
     def _require_same_tip(self) -> None:
-        """Raise TipChangedError if the tip has moved, because our in-memory changes apply only to the old tip's
+        """Raises TipChangedError if the tip has moved, because our in-memory changes apply only to the old tip's
         state.
         """
         if self._backend.queries.tip is not self._tip:

@@ -72,7 +72,7 @@ async def testappcall(
 
 
 def _check_sender(context: Context, key: bytes) -> None:
-    """Raise RpcError if the network is closed, and the key is not a named account."""
+    """Raises RpcError if the network is closed, and the key is not a named account."""
     if context.queries.member is not None and context.queries.name_of(key) is None:
         raise unknown_sender(context, key)
 

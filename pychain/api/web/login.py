@@ -80,7 +80,7 @@ class Logins:
         """The newest challenge and the one before it. Either may have expired."""
 
     def routes(self) -> Iterator[RouteDef]:
-        """Yield the routes that issue a challenge and accept its signature."""
+        """Yields the routes that issue a challenge and accept its signature."""
         yield RouteDef("GET", PATH, self._serve_challenge, audience=Audience.PUBLIC, secure=True)
         yield RouteDef("POST", PATH, self._log_in, body_limit=MAX_BODY_BYTES, audience=Audience.PUBLIC, secure=True)
 

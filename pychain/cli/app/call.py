@@ -145,7 +145,7 @@ def call(
 
 
 def refuse_wallet_options(dev_number: int | None) -> None:
-    """Raise UsageError if both --dev-key and a wallet's account were given."""
+    """Raises UsageError if both --dev-key and a wallet's account were given."""
     if dev_number is not None:
         refuse_unused("with --dev-key", "name", "label")
         warn_unused("with --dev-key", "password_file")
@@ -172,7 +172,7 @@ def choose_account(
 async def _dry_run(
     node: Client, context: Context, sender: bytes, app: str, action: str, arguments: dict[str, object]
 ) -> None:
-    """Raise CallError if the call would be refused or fail, and ConfigError if an argument has the wrong type."""
+    """Raises CallError if the call would be refused or fail, and ConfigError if an argument has the wrong type."""
     from pychain.client.apps import Receipt, raise_if_unsuccessful
 
     address = encode_address(context.spec.hrp, sender)

@@ -59,7 +59,7 @@ def format_factor(factor: float) -> str:
 
 
 def conclusions(rows: Sequence[Row]) -> Iterator[str]:
-    """Yield a sentence for each suite that compares the kernel in use with the fallback. Mining comes last."""
+    """Yields a sentence for each suite that compares the kernel in use with the fallback. Mining comes last."""
     if not native.compiled:
         yield "The C core is not built, so pychain runs on the fallback. Reinstall it with a C compiler."
         return

@@ -168,7 +168,7 @@ def name_account(context: Context, name: str, address: str) -> None:
 
 
 def _check_unused(admin: Administration, names: tuple[str, ...]) -> None:
-    """Raise PychainError if any of the names is revoked or has an account."""
+    """Raises PychainError if any of the names is revoked or has an account."""
     revoked = [name for name in names if name in admin.manifest.revoked]
     taken = [name for name in names if name in admin.manifest.accounts]
     problems = [

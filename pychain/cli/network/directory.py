@@ -40,7 +40,7 @@ def has_chain(datadir: Path) -> bool:
 
 
 def require_same_chain(datadir: Path, genesis: bytes) -> None:
-    """Raise PychainError if the directory has a spec, a manifest or a chain whose genesis hash is not `genesis`."""
+    """Raises PychainError if the directory has a spec, a manifest or a chain whose genesis hash is not `genesis`."""
     # The manifest of a closed directory overrides `spec.toml`, which may be damaged.
     geneses = {each.genesis for each in stored_networks(datadir)} or _genesis_of_spec(datadir)
     if geneses - {genesis}:
@@ -82,7 +82,7 @@ def _genesis_of_spec(datadir: Path) -> set[bytes]:
 
 
 def require_no_node(datadir: Path) -> None:
-    """Raise PychainError if a node runs in the directory."""
+    """Raises PychainError if a node runs in the directory."""
     if is_in_use(datadir):
         raise PychainError(f"a node runs in {datadir}; stop it first with `pychain stop --datadir {datadir}`")
 

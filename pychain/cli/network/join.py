@@ -96,7 +96,7 @@ def _explain_published(datadir: Path) -> list[str]:
 
 
 def _check_directory(datadir: Path, network: NetworkId, replace: bool) -> None:
-    """Raise PychainError if the directory has another chain or network key, or is the administrator's already."""
+    """Raises PychainError if the directory has another chain or network key, or is the administrator's already."""
     require_same_chain(datadir, network.genesis)
     if _own_key(datadir, network) is not None and _is_complete(datadir):
         raise PychainError(f"{datadir} holds this network's secret key, so its node is a member already")

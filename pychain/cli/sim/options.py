@@ -54,7 +54,7 @@ def run_options(command: Command) -> Command:
 
 
 def check_plot(path: Path) -> None:
-    """Raise UsageError if a plot cannot be written to `path`. Call it before the runs, which may take minutes."""
+    """Raises UsageError if a plot cannot be written to `path`. Call it before the runs, which may take minutes."""
     try:
         import pychain.cli.sim.plot  # noqa: F401
         from pychain.cli.picture import formats

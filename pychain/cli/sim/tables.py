@@ -28,7 +28,7 @@ _FORMULA = ("=", "+", "-", "@", "\t", "\r")
 
 
 def check_table(option: str, path: Path) -> None:
-    """Raise UsageError if a table cannot be written to `path`. Call it before the runs, which may take minutes."""
+    """Raises UsageError if a table cannot be written to `path`. Call it before the runs, which may take minutes."""
     check_directory(option, path)
     if path.suffix not in ENDINGS:
         raise click.UsageError(f"{option} {path}: the file name must end in {' or '.join(ENDINGS)}")

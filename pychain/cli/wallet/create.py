@@ -178,7 +178,7 @@ def watch(context: Context, label: str, address: str, name: str, password_file: 
 
 
 def refuse_existing(keystore: Keystore, name: str) -> None:
-    """Raise an error if the wallet name is invalid or taken. Call it before a secret is requested or shown."""
+    """Raises an error if the wallet name is invalid or taken. Call it before a secret is requested or shown."""
     keystore.path(name)
     if name in keystore.names():
         raise WalletError(f"wallet '{name}' already exists")

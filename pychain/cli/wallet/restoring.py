@@ -226,7 +226,7 @@ def _read_backup(word: str) -> bytes | None:
 
 
 def _refuse_split_phrase(mnemonic: str, password: str) -> None:
-    """Raise ConfigError if the password is really the rest of the recovery phrase.
+    """Raises ConfigError if the password is really the rest of the recovery phrase.
 
     The first lines of a phrase can be a valid phrase by themselves, and the next line is then read as the password.
     """

@@ -107,7 +107,7 @@ def check_body(block: Block) -> None:
 
 
 def check_version(network: Network, block: Block, height: int) -> None:
-    """Raise BrokenRuleError if the block has an unknown upgrade mark or transaction type.
+    """Raises BrokenRuleError if the block has an unknown upgrade mark or transaction type.
 
     A newer pychain version may change any rule that is checked after this one.
     """
@@ -119,7 +119,7 @@ def check_version(network: Network, block: Block, height: int) -> None:
 
 
 def is_marked(network: Network, coinbase: Coinbase, height: int) -> bool:
-    """Return True if the coinbase carries the mark of the upgrade at this height."""
+    """Returns True if the coinbase carries the mark of the upgrade at this height."""
     mark = network.rules_at(height).mark
     return bool(mark) and coinbase.marks_new_rules and coinbase.extra.startswith(mark)
 

@@ -38,7 +38,7 @@ class Node:
     failure: str | None = None
 
     def branch(self) -> list[Node]:
-        """Return the entries from genesis to this one."""
+        """Returns the entries from genesis to this one."""
         nodes = [self]
         while (parent := nodes[-1].parent) is not None:
             nodes.append(parent)
@@ -184,7 +184,7 @@ class Chain:
                 return
 
     def _fork_choice_key(self, node: Node) -> tuple[int, int]:
-        """Return the fork-choice sort key: greater weight wins, then earlier arrival."""
+        """Returns the fork-choice sort key: greater weight wins, then earlier arrival."""
         assert node.arrival is not None
         weight = {"most-work": node.work, "longest": len(node.branch())}[self.network.fork_choice]
         return weight, -node.arrival

@@ -12,7 +12,7 @@ def sha256d(data: bytes) -> bytes:
 
 
 def merkle_levels(leaves: Sequence[bytes]) -> list[list[bytes]]:
-    """Return the levels of the merkle tree, from the leaves (at least one) to the root.
+    """Returns the levels of the merkle tree, from the leaves (at least one) to the root.
 
     An odd last node is hashed with itself, but appears only once in the result.
     """
@@ -29,6 +29,6 @@ def merkle_root(leaves: Sequence[bytes]) -> bytes:
 
 
 def is_mutated(leaves: Sequence[bytes]) -> bool:
-    """Return True if two siblings in the merkle tree are equal (CVE-2012-2459), not counting odd-level padding."""
+    """Returns True if two siblings in the merkle tree are equal (CVE-2012-2459), not counting odd-level padding."""
     levels = merkle_levels(leaves)
     return any(nodes[i] == nodes[i + 1] for nodes in levels for i in range(0, len(nodes) - 1, 2))

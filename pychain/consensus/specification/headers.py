@@ -52,7 +52,7 @@ def bits_of(target: int) -> int:
 
 
 def work_of(bits: int) -> int:
-    """Return the expected number of hashes needed to meet the target that `bits` encode."""
+    """Returns the expected number of hashes needed to meet the target that `bits` encode."""
     return 2**256 // (target_of(bits) + 1)
 
 

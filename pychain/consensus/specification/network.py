@@ -75,7 +75,7 @@ class Network:
         )
 
     def needs_mark(self, height: int) -> bool:
-        """Return True if a rule changes at this height, so that the block is invalid without the upgrade mark."""
+        """Returns True if a rule changes at this height, so that the block is invalid without the upgrade mark."""
         here = [upgrade for upgrade in self.upgrades if upgrade["height"] == height]
         has_shared = 2 in self.rules_at(height - 1).transaction_types
         return height > 1 and any("shared_accounts" not in upgrade or not has_shared for upgrade in here)
@@ -122,7 +122,7 @@ def _json(value: Any) -> bytes:
 
 
 def _read_upgrades(file: dict[str, Any]) -> tuple[dict[str, Any], ...]:
-    """Return the `[upgrades]` table of a parsed spec file as one entry per change, sorted by height."""
+    """Returns the `[upgrades]` table of a parsed spec file as one entry per change, sorted by height."""
     found = []
     for name in ("max_block_bytes", "retarget"):
         given = file.get("upgrades", {}).get(name, [])
@@ -143,7 +143,7 @@ def _read_upgrades(file: dict[str, Any]) -> tuple[dict[str, Any], ...]:
 
 
 def _account(allocation: dict[str, Any]) -> bytes:
-    """Return the 32-byte account of an allocation, which gives either a hex `key` or a bech32m `address`."""
+    """Returns the 32-byte account of an allocation, which gives either a hex `key` or a bech32m `address`."""
     if "key" in allocation:
         return bytes.fromhex(allocation["key"])
     # An address ends in 52 data symbols of 5 bits, followed by 6 checksum symbols.

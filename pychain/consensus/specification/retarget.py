@@ -13,7 +13,7 @@ Branch = Sequence[Header]
 
 
 def next_bits(network: Network, branch: Branch) -> int:
-    """Return the bits that the next header on `branch` must have. Block 1 has the bits of genesis under every rule."""
+    """Returns the bits that the next header on `branch` must have. Block 1 has the bits of genesis under every rule."""
     network, branch = view_for_active_rule(network, branch)
     if len(branch) == 1:
         return network.genesis_bits
@@ -21,7 +21,7 @@ def next_bits(network: Network, branch: Branch) -> int:
 
 
 def view_for_active_rule(network: Network, branch: Branch) -> tuple[Network, Branch]:
-    """Return the network and the branch as the active retarget rule sees them.
+    """Returns the network and the branch as the active retarget rule sees them.
 
     A rule that an upgrade activated sees the block before its activation as genesis. It starts from that block's bits,
     unless the upgrade sets other bits.
@@ -55,7 +55,7 @@ def fixed(network: Network, branch: Branch) -> int:
 
 
 def asert(network: Network, branch: Branch) -> int:
-    """Return the next bits under aserti3-2d: the target doubles for each half-life of lag since block 1."""
+    """Returns the next bits under aserti3-2d: the target doubles for each half-life of lag since block 1."""
     parent, anchor = branch[-1], branch[1]
     time_delta = parent.time - (anchor.time - network.spacing_s)
     height_delta = len(branch) - 2
@@ -76,7 +76,7 @@ def truncating_division(dividend: int, divisor: int) -> int:
 
 
 def bitcoin(network: Network, branch: Branch) -> int:
-    """Return the next bits under Bitcoin's rule: each window's duration scales the target by at most a factor of 4."""
+    """Returns the next bits under Bitcoin's rule: each window's duration scales the target by at most a factor of 4."""
     window = network.retarget_params.get("window", 2016)
     parent = branch[-1]
     if len(branch) % window != 0:
@@ -87,7 +87,7 @@ def bitcoin(network: Network, branch: Branch) -> int:
 
 
 def lwma(network: Network, branch: Branch) -> int:
-    """Return the next bits under LWMA-1: the window's mean target, scaled by its linearly weighted solve times."""
+    """Returns the next bits under LWMA-1: the window's mean target, scaled by its linearly weighted solve times."""
     window = network.retarget_params.get("window", 60)
     if len(branch) <= window + 1:
         return network.genesis_bits
@@ -101,7 +101,7 @@ def lwma(network: Network, branch: Branch) -> int:
 
 
 def least_time(network: Network, branch: Branch) -> int:
-    """Return the earliest timestamp that BIP 54 allows for the next header, or 0 if no limit applies."""
+    """Returns the earliest timestamp that BIP 54 allows for the next header, or 0 if no limit applies."""
     network, branch = view_for_active_rule(network, branch)
     if network.retarget != "bip54":
         return 0

@@ -61,6 +61,6 @@ class BrokenRuleError(Exception):
 
 
 def require(holds: bool, code: str) -> None:
-    """Raise BrokenRuleError with this code unless `holds` is true."""
+    """Raises BrokenRuleError with this code unless `holds` is true."""
     if not holds:
         raise BrokenRuleError(code)

@@ -46,7 +46,7 @@ class State(NamedTuple):
 
 
 def genesis_state(network: Network) -> State:
-    """Return the state at height 0, which holds the allocations. The genesis coinbase is never credited."""
+    """Returns the state at height 0, which holds the allocations. The genesis coinbase is never credited."""
     return State(0, {key: Account(amount, 0) for key, amount in network.allocations if amount}, ())
 
 
@@ -59,7 +59,10 @@ def subsidy(network: Network, height: int) -> int:
 
 
 def apply_block(network: Network, state: State, block: Block) -> State:
-    """Return the state after a block that has passed levels 1 and 2. Raises BrokenRuleError if it cannot be applied."""
+    """Returns the state after a block that has passed levels 1 and 2.
+
+    Raises BrokenRuleError if it cannot be applied.
+    """
     height = state.height + 1
     require(block.coinbase.height == height, "bad-cb-height")
 
@@ -88,7 +91,7 @@ def _credit(accounts: dict[bytes, Account], key: bytes, amount: int) -> None:
 
 
 def total(state: State) -> int:
-    """Return the sum of all balances and immature rewards."""
+    """Returns the sum of all balances and immature rewards."""
     return sum(account.balance for account in state.accounts.values()) + sum(reward.amount for reward in state.rewards)
 
 

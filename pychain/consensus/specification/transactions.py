@@ -194,7 +194,7 @@ def check_bounds(transfer: Payment) -> None:
 
 
 def signing_message(genesis_hash: bytes, body: bytes) -> bytes:
-    """Return the message that a sender signs. The genesis hash in it prevents replay on other chains."""
+    """Returns the message that a sender signs. The genesis hash in it prevents replay on other chains."""
     return b"pychain/transfer/v1" + genesis_hash + body
 
 
@@ -204,7 +204,7 @@ def shared_signing_message(genesis_hash: bytes, body: bytes) -> bytes:
 
 
 def signatures_of(network: Network, transfer: Payment) -> list[tuple[bytes, bytes, bytes]]:
-    """Return (key, message, signature) for each signature of a transfer."""
+    """Returns (key, message, signature) for each signature of a transfer."""
     if isinstance(transfer, Transfer):
         return [(transfer.sender, signing_message(network.genesis_hash, transfer.body), transfer.signature)]
     message = shared_signing_message(network.genesis_hash, transfer.body)

@@ -15,7 +15,7 @@ from pychain.daemon.apps.lists import VersionList, read_versions
 
 
 def check_distinct(named: Iterable[tuple[str, str]]) -> None:
-    """Raise ConfigError if two of these (application name, path) pairs have the same name."""
+    """Raises ConfigError if two of these (application name, path) pairs have the same name."""
     paths: dict[str, str] = {}
     for name, path in named:
         if name in paths:

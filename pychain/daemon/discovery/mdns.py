@@ -39,7 +39,7 @@ _MAX_ENTRY_BYTES: Final = 255
 
 
 def local_ipv4_hosts(listening: Sequence[str]) -> list[str]:
-    """Return the IPv4 hosts among `listening`, expanding 0.0.0.0 to every non-loopback address of this machine."""
+    """Returns the IPv4 hosts among `listening`, expanding 0.0.0.0 to every non-loopback address of this machine."""
     hosts = [host for host in listening if ":" not in host]
     if EVERY_HOST not in hosts:
         return hosts
@@ -111,7 +111,7 @@ def _encode_txt(multiaddrs: Sequence[str]) -> bytes:
 
 
 def _decode_txt(text: bytes) -> Iterator[str]:
-    """Yield the multiaddrs in the data of a TXT record."""
+    """Yields the multiaddrs in the data of a TXT record."""
     at = 0
     while at < len(text):
         # Each entry is a length byte, followed by that many bytes of text.

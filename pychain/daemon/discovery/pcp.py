@@ -65,6 +65,6 @@ def decode_map_response(data: bytes, nonce: bytes, port: int) -> Mapping:
 
 
 def _in_16_bytes(host: str) -> bytes:
-    """Return an IP address as 16 bytes, using the IPv4-mapped form for IPv4."""
+    """Returns an IP address as 16 bytes, using the IPv4-mapped form for IPv4."""
     address = ip_address(host)
     return (IPv6Address(f"::ffff:{address}") if address.version == 4 else address).packed

@@ -27,7 +27,7 @@ T = TypeVar("T")
 
 
 def default_router(routes: Path = ROUTES) -> str:
-    """Return the IPv4 address of the default gateway. Raises MappingError if there is none, or this is not Linux."""
+    """Returns the IPv4 address of the default gateway. Raises MappingError if there is none, or this is not Linux."""
     try:
         # The first line of the table holds the column titles.
         rows = [line.split() for line in routes.read_text("ascii").splitlines()[1:]]

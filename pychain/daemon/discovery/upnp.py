@@ -87,7 +87,7 @@ class UpnpRouter:
         self._router.addportmapping(*arguments, 0)
 
     def _discover(self) -> Any:
-        """Return a miniupnpc client for the router.
+        """Returns a miniupnpc client for the router.
 
         Raises MappingError if miniupnpc is missing or no router answers.
         """

@@ -38,21 +38,21 @@ class BlockAccounts(Struct, frozen=True, gc=False):
         return len(self.keys) + 8 * len(self.senders)
 
     def positions(self, key: bytes) -> list[int]:
-        """Return the positions in the block of the transactions that an account sent or received, last first."""
+        """Returns the positions in the block of the transactions that an account sent or received, last first."""
         index = find_hash_index(self.keys, key)
         if index < 0:
             return []
         return sorted({*_positions(self.senders, index), *_positions(self.recipients, index)}, reverse=True)
 
     def location_records(self, txids: bytes) -> bytes:
-        """Return a (txid, transaction number) record for each of the block's concatenated `txids`, also
+        """Returns a (txid, transaction number) record for each of the block's concatenated `txids`, also
         concatenated.
         """
         first = pack_tx_number(self.number, 0)
         return txids + first.to_bytes(8, "big") if len(self.senders) == 1 else native.numbered(txids, first)
 
     def history_records(self) -> bytes:
-        """Return the block's history records, concatenated: an (account key, transaction number) for each sender and
+        """Returns the block's history records, concatenated: an (account key, transaction number) for each sender and
         recipient.
         """
         first = pack_tx_number(self.number, 0)
@@ -63,7 +63,7 @@ class BlockAccounts(Struct, frozen=True, gc=False):
 
 
 def _positions(indexes: array[int], wanted: int) -> list[int]:
-    """Return every position at which `wanted` occurs in `indexes`."""
+    """Returns every position at which `wanted` occurs in `indexes`."""
     found: list[int] = []
     try:
         while True:

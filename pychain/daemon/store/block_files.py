@@ -73,16 +73,16 @@ class BlockFiles:
         return self._directory / _name(file)
 
     def exist(self) -> bool:
-        """Return True if there is at least one block file."""
+        """Returns True if there is at least one block file."""
         return any(self._directory.glob("blk*.dat"))
 
     def numbers(self) -> list[int]:
-        """Return the numbers of the existing files in ascending order."""
+        """Returns the numbers of the existing files in ascending order."""
         stems = [path.stem.removeprefix("blk") for path in self._directory.glob("blk*.dat")]
         return sorted([int(stem) for stem in stems if stem.isdecimal()])
 
     def total_bytes(self) -> int:
-        """Return the total size of the block files."""
+        """Returns the total size of the block files."""
         total = 0
         for number in self.numbers():
             with suppress(FileNotFoundError):  # another thread has just pruned it
@@ -97,7 +97,7 @@ class BlockFiles:
         return size
 
     def body_prefixes(self, number: int, size: int) -> Iterator[bytes]:
-        """Yield the first `size` bytes of each body in a file. Stops at the first record with a wrong magic."""
+        """Yields the first `size` bytes of each body in a file. Stops at the first record with a wrong magic."""
         with self.path(number).open("rb") as file:
             while len(head := file.read(_RECORD.size)) == _RECORD.size:
                 magic, length, _ = _RECORD.unpack(head)

@@ -77,7 +77,7 @@ class Snapshot:
         """The deferred rows that the transaction sees. None unless the store's tables are open."""
 
     def get(self, database: lmdb._Database, key: bytes) -> bytes | None:
-        """Return the value of `key`, or None if it is missing."""
+        """Returns the value of `key`, or None if it is missing."""
         try:
             with self.lock:
                 value = self._deferred_rows(database).get(key)
@@ -86,7 +86,7 @@ class Snapshot:
             raise to_store_error(error, self._directory) from error
 
     def get_many(self, database: lmdb._Database, keys: Sequence[bytes]) -> list[bytes | None]:
-        """Return the value of each key, with None for a missing one, from a table whose rows are never deferred."""
+        """Returns the value of each key, with None for a missing one, from a table whose rows are never deferred."""
         try:
             with self.lock:
                 return [self._transaction.get(key, db=database) for key in keys]
@@ -94,7 +94,7 @@ class Snapshot:
             raise to_store_error(error, self._directory) from error
 
     def rows(self, database: lmdb._Database, start: bytes, limit: int) -> list[tuple[bytes, bytes]]:
-        """Return up to `limit` rows (key, value) in ascending order, starting at the key `start`."""
+        """Returns up to `limit` rows (key, value) in ascending order, starting at the key `start`."""
         with self.cursor(database) as cursor:
             rows = list(islice(cursor, limit)) if cursor.set_range(start) else []
             deferred = {key: value for key, value in self._deferred_rows(database).items() if key >= start}
@@ -112,7 +112,7 @@ class Snapshot:
             raise to_store_error(error, self._directory) from error
 
     def count(self, database: lmdb._Database) -> int:
-        """Return the number of rows in a table whose rows are never deferred."""
+        """Returns the number of rows in a table whose rows are never deferred."""
         with self.cursor(database):
             return self._transaction.stat(database)["entries"]
 
@@ -287,7 +287,7 @@ class Environment:
         self._move_map(self.map_bytes())
 
     def read_concurrently(self, database: lmdb._Database, keys: Sequence[bytes]) -> list[bytes | None]:
-        """Return the newest value of each key, with None for a missing one.
+        """Returns the newest value of each key, with None for a missing one.
 
         This uses a transaction of its own, so readers of the snapshots are not blocked while it waits for the disk.
         """
@@ -340,7 +340,7 @@ class Environment:
 
 
 def _can_map(count: int) -> bool:
-    """Return True if `count` more bytes can be mapped.
+    """Returns True if `count` more bytes can be mapped.
 
     Check this first, because a failed remap leaves LMDB unusable.
     """
@@ -368,7 +368,7 @@ def to_store_error(error: lmdb.Error, directory: Path) -> StoreError:
 
 
 def _is_out_of_space(directory: Path) -> bool:
-    """Return True if the disk is nearly full, or a file in `directory` is near the process's file size limit."""
+    """Returns True if the disk is nearly full, or a file in `directory` is near the process's file size limit."""
     disk = os.statvfs(directory)
     limit, _ = resource.getrlimit(resource.RLIMIT_FSIZE)
     largest = max((path.stat().st_size for path in directory.iterdir()), default=0)

@@ -168,11 +168,11 @@ class LmdbStore:
     # --- reads of the pinned snapshot
 
     def tip(self) -> bytes | None:
-        """Return the hash of the committed tip, or None if nothing has been committed."""
+        """Returns the hash of the committed tip, or None if nothing has been committed."""
         return self._environment.pinned.get(self._databases.meta, TIP)
 
     def index(self) -> Iterator[IndexSlice]:
-        """Yield all stored headers in slices, ordered by height. An `advance` meanwhile affects the later slices."""
+        """Yields all stored headers in slices, ordered by height. An `advance` meanwhile affects the later slices."""
         start = b"\0"
         while rows := self._environment.pinned.rows(self._databases.headers, start, _INDEX_SLICE):
             yield decode_index(rows)
@@ -180,14 +180,14 @@ class LmdbStore:
             start = rows[-1][0] + b"\0"
 
     def account(self, key: bytes) -> Account:
-        """Return the account with this public key, or `ABSENT` if there is none."""
+        """Returns the account with this public key, or `ABSENT` if there is none."""
         return self._state.account(key)
 
     def accounts(self, keys: Sequence[bytes]) -> list[Account]:
         return decode_accounts(self.account_rows(b"".join(keys)))
 
     def account_rows(self, keys: bytes) -> bytes:
-        """Return the packed rows (key, balance, sequence) for concatenated public keys."""
+        """Returns the packed rows (key, balance, sequence) for concatenated public keys."""
         return self._state.account_rows(keys)
 
     def scan_accounts(self, prefix: bytes = b"") -> Iterator[Mapping[bytes, Account]]:
@@ -195,27 +195,27 @@ class LmdbStore:
         return self._state.scan(prefix)
 
     def undo(self, block_hash: bytes) -> bytes | None:
-        """Return the undo record of a block, or None if none is stored."""
+        """Returns the undo record of a block, or None if none is stored."""
         row = self._environment.pinned.get(self._databases.undo, block_hash)
         return None if row is None else strip_checksum(row, "an undo record")
 
     def reward(self, block_hash: bytes) -> Reward | None:
-        """Return the recipient and amount of a block's reward, or None if none is stored."""
+        """Returns the recipient and amount of a block's reward, or None if none is stored."""
         row = self._environment.pinned.get(self._databases.rewards, block_hash)
         return None if row is None else decode_reward(row)
 
     def transaction(self, txid: bytes) -> TransactionPlace | None:
-        """Return the block hash and position of a transaction, or None if it is not in the active chain."""
+        """Returns the block hash and position of a transaction, or None if it is not in the active chain."""
         return self._state.transaction(txid)
 
     def history(self, key: bytes, limit: int, before: bytes | None = None) -> list[TransactionPlace]:
-        """Return the locations of up to `limit` transactions of account `key`, newest first, older than the txid
+        """Returns the locations of up to `limit` transactions of account `key`, newest first, older than the txid
         `before`.
         """
         return self._state.history(key, limit, before)
 
     def table(self, name: str) -> bytes | None:
-        """Return the bytes that the node saved under `name`, such as its address table, or None."""
+        """Returns the bytes that the node saved under `name`, such as its address table, or None."""
         row = self._environment.pinned.get(self._databases.tables, name.encode())
         return None if row is None else strip_checksum(row, f"table '{name}'")
 
@@ -236,7 +236,7 @@ class LmdbStore:
         return pruned_below(self._files, self._environment.newest, self._databases)
 
     def body(self, block_hash: bytes) -> bytes | None:
-        """Return a raw block, or None if it is not stored. Raises DamagedBlockError if it cannot be read intact."""
+        """Returns a raw block, or None if it is not stored. Raises DamagedBlockError if it cannot be read intact."""
         row = self._environment.newest.get(self._databases.bodies, block_hash)
         return None if row is None else self._files.read(block_hash, decode_body_location(row))
 
@@ -359,7 +359,7 @@ class LmdbStore:
     # --- helpers for opening
 
     def _journal_rows(self) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the journal's rows (key, value) in order."""
+        """Yields the journal's rows (key, value) in order."""
         start = b"\0"
         while rows := self._environment.pinned.rows(self._databases.journal, start, _JOURNAL_SLICE):
             yield from rows
@@ -367,7 +367,7 @@ class LmdbStore:
             start = rows[-1][0] + b"\0"
 
     def _stored_end(self) -> tuple[Position, list[bytes]]:
-        """Return the committed end of the block files, and the hashes of the bodies written last."""
+        """Returns the committed end of the block files, and the hashes of the bodies written last."""
         row = self._environment.pinned.get(self._databases.meta, END)
         return (START, []) if row is None else decode_end(row)
 

@@ -103,7 +103,7 @@ class Memtable:
         self.layers = (recovered,)
 
     def blocks(self) -> Iterator[BlockAccounts]:
-        """Yield the connected blocks of the visible layers, newest first."""
+        """Yields the connected blocks of the visible layers, newest first."""
         below = None
         for layer in self.layers:
             for block_accounts in reversed(layer.blocks):

@@ -54,7 +54,7 @@ def prune(
 
 
 def pruned_below(files: BlockFiles, newest: Snapshot, databases: Databases) -> int:
-    """Return the height below which bodies may have been pruned, or 0 if nothing was pruned."""
+    """Returns the height below which bodies may have been pruned, or 0 if nothing was pruned."""
     recorded = newest.get(databases.meta, PRUNED)
     if recorded is not None:
         return decode_number_key(recorded)
@@ -64,7 +64,7 @@ def pruned_below(files: BlockFiles, newest: Snapshot, databases: Databases) -> i
 
 
 def _blocks_in_file(files: BlockFiles, number: int) -> Iterator[_StoredBlock]:
-    """Yield the hash and height of each block in a file, skipping blocks that cannot be decoded."""
+    """Yields the hash and height of each block in a file, skipping blocks that cannot be decoded."""
     for head in files.body_prefixes(number, HEAD_BYTES):
         try:
             yield _StoredBlock(native.sha256d(head[:HEADER_BYTES]), read_coinbase_height(head))

@@ -125,7 +125,7 @@ def decode_number_key(key: bytes) -> int:
 
 
 def pack_tx_number(number: int, position: int) -> int:
-    """Return a *transaction number*: the connection `number` of a transaction's block in the high 32 bits, and its
+    """Returns a *transaction number*: the connection `number` of a transaction's block in the high 32 bits, and its
     `position` in the block in the low 32 bits.
 
     Transaction numbers increase along the chain.
@@ -165,7 +165,7 @@ def decode_end(row: bytes) -> tuple[Position, list[bytes]]:
 
 
 def add_checksum(data: bytes) -> bytes:
-    """Return `data` prefixed with its CRC-32."""
+    """Returns `data` prefixed with its CRC-32."""
     return _CRC.pack(zlib.crc32(data)) + data
 
 
@@ -178,7 +178,7 @@ def strip_checksum(row: bytes, what: str) -> bytes:
 
 
 def little_endian(values: array[int]) -> bytes:
-    """Return an array of integers as little-endian bytes."""
+    """Returns an array of integers as little-endian bytes."""
     if sys.byteorder == "big":
         values = values[:]
         values.byteswap()

@@ -52,7 +52,7 @@ class RunIndex:
         self._run_numbers = count(1 + max((_RUN_ID.unpack(run)[1] for run in self._runs()), default=0))
 
     def newest(self, key: bytes, before: int, limit: int) -> list[int]:
-        """Return the highest `limit` transaction numbers of `key` that are below `before`, in descending order."""
+        """Returns the highest `limit` transaction numbers of `key` that are below `before`, in descending order."""
         found: set[int] = set()
         # All runs are read in one snapshot, because a merge moves records between them.
         with self._environment.newest.cursor(self._database) as cursor:
@@ -64,7 +64,7 @@ class RunIndex:
         transaction.drop(self._database, delete=False)
 
     def new_run(self, records: int) -> bytes:
-        """Return the id for a new run of about this many records."""
+        """Returns the id for a new run of about this many records."""
         level, capacity = 0, MERGED_RUNS * CHUNK_BYTES
         while records * LOCATION_RECORD_BYTES >= capacity:
             level, capacity = level + 1, capacity * MERGED_RUNS
@@ -94,7 +94,7 @@ class RunIndex:
             return list(_run_ids(cursor))
 
     def _lowest_full_level(self) -> list[bytes]:
-        """Return the ids of the runs of the lowest level that has at least `MERGED_RUNS`, or an empty list."""
+        """Returns the ids of the runs of the lowest level that has at least `MERGED_RUNS`, or an empty list."""
         levels = (list(runs) for _, runs in groupby(self._runs(), key=lambda run: run[0]))
         return next((runs for runs in levels if len(runs) >= MERGED_RUNS), [])
 
@@ -138,7 +138,7 @@ class Indexes(NamedTuple):
 
 
 def _run_ids(cursor: lmdb.Cursor[bytes]) -> Iterator[bytes]:
-    """Yield the id of each run in ascending order. The caller may move the cursor in between."""
+    """Yields the id of each run in ascending order. The caller may move the cursor in between."""
     is_found = cursor.first()
     while is_found:
         key = cursor.key()
@@ -150,7 +150,7 @@ def _run_ids(cursor: lmdb.Cursor[bytes]) -> Iterator[bytes]:
 
 
 def _newest_in_run(cursor: lmdb.Cursor[bytes], run: bytes, key: bytes, before: int, limit: int) -> set[int]:
-    """Return the highest `limit` transaction numbers of `key` below `before` in one run."""
+    """Returns the highest `limit` transaction numbers of `key` below `before` in one run."""
     found: set[int] = set()
     end = index_record(key, before)
     # Begin with the first chunk that reaches `end`. If the run has none, begin with the run's last chunk.
@@ -171,13 +171,13 @@ def _newest_in_run(cursor: lmdb.Cursor[bytes], run: bytes, key: bytes, before: i
 
 
 def _first_chunks(cursor: lmdb.Cursor[bytes], run: bytes, limit: int) -> list[tuple[bytes, bytes]]:
-    """Return the first `limit` rows (key, chunk) of a run."""
+    """Returns the first `limit` rows (key, chunk) of a run."""
     rows = islice(cursor, limit) if cursor.set_range(run) else ()
     return [(key, _checked(chunk)) for key, chunk in rows if key.startswith(run)]
 
 
 def _offset_after(chunk: bytes, record: bytes) -> int:
-    """Return the offset in a chunk of the first record that is above `record`."""
+    """Returns the offset in a chunk of the first record that is above `record`."""
     return LOCATION_RECORD_BYTES * bisect_right(_offsets(chunk), record, key=partial(_record_at, chunk))
 
 
@@ -190,7 +190,7 @@ def _record_at(chunk: bytes, offset: int) -> bytes:
 
 
 def _checked(chunk: bytes) -> bytes:
-    """Return a chunk. Raises DamagedStoreError unless it consists of whole records."""
+    """Returns a chunk. Raises DamagedStoreError unless it consists of whole records."""
     if not chunk or len(chunk) % LOCATION_RECORD_BYTES:
         raise DamagedStoreError(f"the transaction index is damaged: a row has {len(chunk)} bytes")
     return chunk

@@ -119,7 +119,7 @@ def find_databases(environment: Environment, directory: Path, genesis_hash: byte
 
 
 def check_genesis(directory: Path, genesis_hash: bytes) -> None:
-    """Raise StoreRefusedError if a stopped node's store has another chain or format. No file is changed."""
+    """Raises StoreRefusedError if a stopped node's store has another chain or format. No file is changed."""
     with closing(Environment(directory / "state", read_only=True, map_bytes=SMALL_MAP_BYTES, locks=False)) as opened:
         find_databases(opened, directory, genesis_hash)
 
@@ -135,7 +135,7 @@ def mark_current_format(transaction: lmdb.Transaction[bytes], databases: Databas
 def _check_compatible(
     directory: Path, version: bytes | None, stored_genesis: bytes | None, genesis_hash: bytes
 ) -> None:
-    """Raise StoreRefusedError unless the stored format version is supported and the genesis hash is ours."""
+    """Raises StoreRefusedError unless the stored format version is supported and the genesis hash is ours."""
     number = _VERSION.unpack(version)[0] if version and len(version) == _VERSION.size else None
     if number not in (*OLD_SCHEMAS, SCHEMA):
         if number is not None and number > SCHEMA:

@@ -73,7 +73,7 @@ class State:
         return self._indexes
 
     def account(self, key: bytes) -> Account:
-        """Return the account with this public key, or `ABSENT` if there is none."""
+        """Returns the account with this public key, or `ABSENT` if there is none."""
         for layer in self.memtable.layers:
             if layer.accounts.table.count and (account := layer.accounts.find(key)) is not None:
                 return account
@@ -84,7 +84,10 @@ class State:
         return ABSENT if row is None else decode_account(row)
 
     def account_rows(self, keys: bytes) -> bytes:
-        """Return the packed rows (key, balance, sequence) for concatenated keys. Caches the accounts read from disk."""
+        """Returns the packed rows (key, balance, sequence) for concatenated keys.
+
+        Caches the accounts read from disk.
+        """
         return self._look_up_accounts(keys, self._environment.newest.get_many)
 
     def scan(self, prefix: bytes) -> Iterator[Mapping[bytes, Account]]:
@@ -113,12 +116,12 @@ class State:
             self._look_up_accounts(joined[start : start + _PREFETCHED], self._environment.read_concurrently)
 
     def transaction(self, txid: bytes) -> TransactionPlace | None:
-        """Return the block and position of a transaction, or None if it is not in the active chain."""
+        """Returns the block and position of a transaction, or None if it is not in the active chain."""
         tx_number = self._find_tx_number(txid)
         return None if tx_number is None else next(self._connected_locations((tx_number,)), None)
 
     def history(self, key: bytes, limit: int, before: bytes | None) -> list[TransactionPlace]:
-        """Return the locations of up to `limit` transactions of an account, newest first.
+        """Returns the locations of up to `limit` transactions of an account, newest first.
 
         before: a txid. Only older transactions are returned, and none if it is not in the active chain.
         """
@@ -163,7 +166,7 @@ class State:
         return look_up(keys, [accounts.table for accounts in in_memory], stored)
 
     def _find_tx_number(self, txid: bytes) -> int | None:
-        """Return the latest transaction number of a txid, even if its block was disconnected since.
+        """Returns the latest transaction number of a txid, even if its block was disconnected since.
 
         None if it is unknown.
         """
@@ -175,7 +178,7 @@ class State:
         return next(iter(self.indexes.transactions.newest(txid, MAX_TX_NUMBER, limit=1)), None)
 
     def _history_tx_numbers(self, key: bytes, before: int) -> Iterator[int]:
-        """Yield an account's transaction numbers below `before`, newest first: from the memtable, and then from the
+        """Yields an account's transaction numbers below `before`, newest first: from the memtable, and then from the
         table.
         """
         for block_accounts in self.memtable.blocks():
@@ -202,7 +205,7 @@ class State:
                 yield TransactionPlace(block_hash, position)
 
     def _block_of(self, number: int) -> bytes | None:
-        """Return the hash of the block with this connection number, or None if the block was disconnected."""
+        """Returns the hash of the block with this connection number, or None if the block was disconnected."""
         return self._environment.pinned.get(self._databases.connections, number_key(number))
 
 

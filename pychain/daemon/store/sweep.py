@@ -91,7 +91,7 @@ def sweep(environment: Environment, databases: Databases, indexes: Indexes, laye
 
 
 def _collect_history_records(blocks: Iterable[BlockAccounts]) -> Iterator[bytes]:
-    """Yield the history records (account key, transaction number) of the blocks, in pieces that each take one step."""
+    """Yields the history records (account key, transaction number) of the blocks, in pieces that each take one step."""
     parts: list[bytes] = []
     size = 0
     for block_accounts in blocks:
@@ -104,7 +104,7 @@ def _collect_history_records(blocks: Iterable[BlockAccounts]) -> Iterator[bytes]
 
 
 def _sorted_chunks(table: Table, pace: Pace) -> Iterator[Rows]:
-    """Yield the (key, value) rows of an in-memory table in key order, `pace.rows` at a time."""
+    """Yields the (key, value) rows of an in-memory table in key order, `pace.rows` at a time."""
     size = table.size
     data = sort_records([table.rows()], size)
     row = Struct(f"{KEY_BYTES}s{size - KEY_BYTES}s")

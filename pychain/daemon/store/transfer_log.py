@@ -36,7 +36,7 @@ class FileLog:
         self._timer: threading.Timer | None = None
 
     def segments(self) -> dict[int, bytes]:
-        """Return the contents of all segments by number. Raises StoreError if one cannot be read."""
+        """Returns the contents of all segments by number. Raises StoreError if one cannot be read."""
         try:
             return {number: self._path(number).read_bytes() for number in self._numbers()}
         except OSError as error:
@@ -98,7 +98,7 @@ class FileLog:
         return self._directory / _NAME.format(segment)
 
     def _numbers(self) -> list[int]:
-        """Return the numbers of the existing segment files in ascending order."""
+        """Returns the numbers of the existing segment files in ascending order."""
         matches = map(_NAME_PATTERN.fullmatch, os.listdir(self._directory))
         return sorted([int(match[1]) for match in matches if match])
 

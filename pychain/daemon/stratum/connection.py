@@ -105,7 +105,7 @@ class MinerConnection(asyncio.BufferedProtocol):
             self._owner.wait_turn(self)
 
     def eof_received(self) -> bool:
-        """Return False, so that asyncio closes the socket when the miner has closed its side."""
+        """Returns False, so that asyncio closes the socket when the miner has closed its side."""
         return False
 
     def connection_lost(self, exc: Exception | None) -> None:

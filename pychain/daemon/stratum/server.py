@@ -153,7 +153,7 @@ class StratumServer:
         _log.debug("stratum: %s disconnected: %s", session.peer, reason)
 
     def _make_free_slot(self, host: str) -> bool:
-        """Return True if there is a slot for a connection from `host`, after evicting another connection if needed.
+        """Returns True if there is a slot for a connection from `host`, after evicting another connection if needed.
 
         Returns False if all slots are taken and no connection may be evicted.
         """

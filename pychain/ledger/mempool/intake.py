@@ -270,7 +270,7 @@ class TransferIntake:
             self._held.check_submission(transfer)
 
     def _check_submission(self, submission: Submission, transfer: Transfer, *, is_final: bool) -> None:
-        """Raise PolicyError if a condition that the submitter has set is not met.
+        """Raises PolicyError if a condition that the submitter has set is not met.
 
         is_final: whether the transfer is about to enter the mempool, so that its predecessor must have been decided.
         """

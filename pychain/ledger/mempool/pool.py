@@ -352,7 +352,7 @@ class Mempool:
         replaced: Transfer | None,
         coming: Unverified | None,
     ) -> None:
-        """Raise PolicyError if the transfer leaves a sequence gap, or the balance does not cover all pending costs.
+        """Raises PolicyError if the transfer leaves a sequence gap, or the balance does not cover all pending costs.
 
         replaced: the transfer in the queue that has the same sequence, if there is one.
         """
@@ -377,7 +377,7 @@ class Mempool:
             raise PolicyError(Policy.UNFUNDED, f"all that is pending costs {total}, the account has {account.balance}")
 
     def check_replacement(self, old: Transfer, new: Transfer) -> None:
-        """Raise PolicyError unless `new` pays enough to replace `old`, which has the same sender and sequence."""
+        """Raises PolicyError unless `new` pays enough to replace `old`, which has the same sender and sequence."""
         # As in BIP 125, a replacement pays for its own relay on top of the old fee.
         due = old.fee + relay_cost(self.limits, len(new.raw))
         if new.fee < due:
@@ -389,7 +389,7 @@ class Mempool:
             )
 
     def _check_room(self, transfer: Transfer, excess: int) -> None:
-        """Raise PolicyError unless `excess` bytes can be freed by evicting only transfers with a lower fee rate."""
+        """Raises PolicyError unless `excess` bytes can be freed by evicting only transfers with a lower fee rate."""
         # The sender's own queue is exempt, because evicting from it could leave a gap before the new transfer.
         victims = self._ends.cheapest(excess, exempt=transfer.sender)
         rate = fee_rate(transfer)

@@ -105,7 +105,7 @@ class TipFollower:
         return [txid for block in connected for txid in block.txid_list()]
 
     def _return_disconnected(self, wall_s: int) -> None:
-        """Return some transfers of disconnected blocks to the mempool, and drop those whose sequence is now used."""
+        """Returns some transfers of disconnected blocks to the mempool, and drops those whose sequence is now used."""
         returned, lost = self._disconnected.pop_transfers(REBUILT_PER_TURN, self._accounts)
         # A dropped local transfer must not return, because its sender may have paid in another way since.
         self._mempool.rebase((), [each for each in returned if not self._held.is_dropped(each.txid)], (), wall_s)

@@ -178,7 +178,7 @@ class PoolSession:
         return self._drain()
 
     def _drain(self) -> list[Event]:
-        """Return the queued events and empty the queue."""
+        """Returns the queued events and empty the queue."""
         events, self._events = self._events, []
         return events
 

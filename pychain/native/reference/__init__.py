@@ -100,7 +100,7 @@ def kernel_in_use() -> str:
 
 
 def use(name: str) -> None:
-    """Raise `KernelError` unless `name` is the only kernel."""
+    """Raises `KernelError` unless `name` is the only kernel."""
     if name != kernel:
         raise unavailable_kernel_error(name, kernels())
 

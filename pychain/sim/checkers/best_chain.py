@@ -63,7 +63,7 @@ class BestChainChecker:
                     self._offers[link] = offer
 
     def _best_offer(self, oracle: Oracle, link: Link, tip: JudgedBlock) -> _Offer | None:
-        """Return the peer's best block by the node's rules, with a deadline, if it is heavier than the node's `tip`.
+        """Returns the peer's best block by the node's rules, with a deadline, if it is heavier than the node's `tip`.
 
         Otherwise, or if the peer is down, paused or driven by a participant, return None.
         """
@@ -85,7 +85,7 @@ class BestChainChecker:
         self._case.report(Violation("best-chain", link.host.name, text, self._case.now_ns, describe_block(offer.block)))
 
     def _oracle_of(self, host: Host) -> Oracle:
-        """Return the oracle for a host's consensus rules, creating it on first use."""
+        """Returns the oracle for a host's consensus rules, creating it on first use."""
         for rulebook, oracle in self._oracles:
             if rulebook is host.rulebook:
                 return oracle
@@ -113,5 +113,5 @@ class BestChainChecker:
 
 
 def _is_ordinary(host: Host) -> bool:
-    """Return True if a host is running, is not paused, and has no participant."""
+    """Returns True if a host is running, is not paused, and has no participant."""
     return host.is_running and not host.is_paused and getattr(host, "participant", None) is None

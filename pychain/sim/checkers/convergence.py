@@ -12,18 +12,18 @@ from pychain.sim.host import Host
 
 
 def check(hosts: Sequence[Host]) -> list[str]:
-    """Return a message for each violation of: all hosts are running, agree on the tip, and have correct balances."""
+    """Returns a message for each violation of: all hosts are running, agree on the tip, and have correct balances."""
     running = [host for host in hosts if host.is_running]
     return [*check_running(hosts), *convergence(running), *check_supply(running)]
 
 
 def check_running(hosts: Sequence[Host]) -> list[str]:
-    """Return a message for each host that is not running."""
+    """Returns a message for each host that is not running."""
     return [f"{host.name} does not run: {host.fault or 'stopped'}" for host in hosts if not host.is_running]
 
 
 def convergence(hosts: Sequence[Host]) -> list[str]:
-    """Return a message if the hosts have different tips, and otherwise an empty list."""
+    """Returns a message if the hosts have different tips, and otherwise an empty list."""
     tips: dict[bytes, list[str]] = {}
     for host in hosts:
         tips.setdefault(host.node.queries.tip.hash, []).append(host.name)
@@ -34,7 +34,7 @@ def convergence(hosts: Sequence[Host]) -> list[str]:
 
 
 def check_supply(hosts: Sequence[Host]) -> list[str]:
-    """Return a message for each host whose chain is invalid, or whose accounts do not match its chain or the supply."""
+    """Returns a message per host whose chain is invalid, or whose accounts do not match its chain or the supply."""
     oracle = Oracle(hosts[0].node.queries.rulebook) if hosts else None
     return [f"{host.name}: {line}" for host in hosts for line in audit_accounts(host.node.queries, host.store, oracle)]
 

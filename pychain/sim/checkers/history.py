@@ -62,20 +62,20 @@ class History:
         self._indexed_blocks = len(blocks)
 
     def blocks_with(self, transfer: Payment) -> list[JudgedBlock]:
-        """Return the valid blocks, on any branch, that contain a transfer."""
+        """Returns the valid blocks, on any branch, that contain a transfer."""
         return self._blocks.get(transfer.txid, [])
 
     def up_to(self, transfer: Payment) -> list[Payment]:
-        """Return a transfer and all known transfers of its sender with lower sequences."""
+        """Returns a transfer and all known transfers of its sender with lower sequences."""
         slots = [self._by_slot.get((transfer.sender, sequence), []) for sequence in range(transfer.sequence)]
         return [transfer, *[each for in_slot in slots for each in in_slot]]
 
     def conflicting_transfers(self, transfer: Payment) -> list[Payment]:
-        """Return the transfers that conflict with this one, because they have the same sender and sequence."""
+        """Returns the transfers that conflict with this one, because they have the same sender and sequence."""
         return [each for each in self._by_slot[slot_of(transfer)] if each.txid != transfer.txid]
 
     def funding(self, transfer: Payment) -> list[Payment]:
-        """Return the transfers that a transfer may depend on for its funds.
+        """Returns the transfers that a transfer may depend on for its funds.
 
         These are all payments to its sender, or none if the genesis allocation covers this and all earlier transfers.
         """
@@ -86,7 +86,7 @@ class History:
         return self._by_recipient.get(transfer.sender, []) if spent > allocated else []
 
     def ancestry(self, transfer: Payment) -> Iterator[Payment]:
-        """Yield a transfer and, recursively, all transfers that fund it."""
+        """Yields a transfer and, recursively, all transfers that fund it."""
         waiting, seen = [transfer], {transfer.txid: None}
         while waiting:
             yield (each := waiting.pop())
@@ -95,7 +95,7 @@ class History:
             waiting += new
 
     def is_contested(self, transfer: Payment) -> bool:
-        """Return True if a transfer, or an earlier one of its sender, has a conflicting transfer."""
+        """Returns True if a transfer, or an earlier one of its sender, has a conflicting transfer."""
         # The default for a sender without conflicts is a sequence after this transfer's, which gives False.
         return self._contested.get(transfer.sender, transfer.sequence + 1) <= transfer.sequence
 
@@ -132,7 +132,7 @@ class ChainView:
         return self.mined.get(slot_of(transfer)) == transfer.txid
 
     def conflicts_with(self, transfer: Payment) -> bool:
-        """Return True if the chain has a different transfer with the same sender and sequence."""
+        """Returns True if the chain has a different transfer with the same sender and sequence."""
         return self.mined.get(slot_of(transfer), transfer.txid) != transfer.txid
 
 

@@ -73,7 +73,7 @@ class Links:
                 self._case.report_violation("honest-peer-accused", host, text)
 
     def links_of(self, host: Host) -> Iterator[Link]:
-        """Yield the open links of a host, ignoring those from before its last start."""
+        """Yields the open links of a host, ignoring those from before its last start."""
         for link in self._links.get(host.name, {}).values():
             if link.life_ns == host.started_ns:
                 yield link
@@ -122,16 +122,16 @@ class Links:
                     self._case.report_violation("not-connected", host, text)
 
     def _is_undisturbed(self, host: Host, since_ns: int) -> bool:
-        """Return True if a host has been running since before `since_ns`, without a fault or a cut link since then."""
+        """Returns True if a host has been running since before `since_ns`, without a fault or a cut link since then."""
         was_cut = any(host.name in ends and at_ns >= since_ns for ends, at_ns in self._cut_ns.items())
         return 0 < host.started_ns + 1 <= since_ns and self._disturbed_ns.get(host.name, -1) < since_ns and not was_cut
 
     def was_behind(self, host: Host, since_ns: int) -> bool:
-        """Return True if a host may have been syncing or reorganising at any time since `since_ns`."""
+        """Returns True if a host may have been syncing or reorganising at any time since `since_ns`."""
         return self._caught_up_ns.get(host.name, -1) >= since_ns
 
     def is_undisturbed(self, link: Link, since_ns: int) -> bool:
-        """Return True if a link has been open since `since_ns`, and no fault has affected it or its hosts since."""
+        """Returns True if a link has been open since `since_ns`, and no fault has affected it or its hosts since."""
         one, other = link.host, link.other
         return (
             link.since_ns <= since_ns

@@ -23,7 +23,7 @@ SHARED = (type, ModuleType, FunctionType, BuiltinFunctionType)
 
 
 def deep_size(root: object, without: tuple[object, ...] = ()) -> int:
-    """Return the size in bytes of all objects reachable from `root`, excluding code and the objects in `without`."""
+    """Returns the size in bytes of all objects reachable from `root`, excluding code and the objects in `without`."""
     seen = {id(each) for each in without}
     waiting, size = [root], 0
     while waiting:
@@ -44,12 +44,12 @@ class MemoryChecker:
         """By host name, the node's start time and its size without the mempool when the idle period began."""
 
     def _node_bytes(self, host: Host) -> int:
-        """Return the size of a host's node in bytes, without its store and the objects that all hosts share."""
+        """Returns the size of a host's node in bytes, without its store and the objects that all hosts share."""
         rulebook = self._case.scene.rulebook
         return deep_size(host.node, without=(host.store, rulebook, rulebook.spec, host.node.config.codec))
 
     def _bytes_without_mempool(self, host: Host) -> int:
-        """Return the size of a node without its mempool, which rebroadcast transfers can grow even while idle."""
+        """Returns the size of a node without its mempool, which rebroadcast transfers can grow even while idle."""
         return self._node_bytes(host) - PER_PENDING_TRANSFER * len(host.node.queries.mempool)
 
     def begin_idle(self, hosts: Iterable[Host]) -> None:

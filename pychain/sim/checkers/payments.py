@@ -69,7 +69,7 @@ class _NodePayments(Struct, eq=False):
 
 
 def _status(queries: Queries, txid: bytes) -> str:
-    """Return a transfer's status as text, from the same sources as `gettransferstatus`."""
+    """Returns a transfer's status as text, from the same sources as `gettransferstatus`."""
     if (location := queries.transaction(txid)) is not None:
         return f"mined in {short_hash(location.block_hash)}"
     if txid in queries.pending:
@@ -253,7 +253,7 @@ class PaymentChecker:
             self._report("false-obstacle", host, transfer, "waits for an earlier transfer, though none is missing")
 
     def _is_next_in_queue(self, tracked: _NodePayments, transfer: Payment) -> bool:
-        """Return True if a transfer has the sequence that follows its sender's transfers in the chain and mempool."""
+        """Returns True if a transfer has the sequence that follows its sender's transfers in the chain and mempool."""
         mined = self._case.oracle.state(tracked.chain.tip).account(transfer.sender).sequence
         return transfer.sequence == mined + len(tracked.host.node.queries.mempool.queue(transfer.sender))
 
@@ -273,7 +273,7 @@ class PaymentChecker:
     # --- reasons
 
     def _is_true_reason(self, tracked: _NodePayments, accepted: _Accepted, reason: str) -> bool:
-        """Return True if the history of the run supports a node's reason for dropping a transfer.
+        """Returns True if the history of the run supports a node's reason for dropping a transfer.
 
         A reason that holds for an earlier transfer of the same sender counts too, because later transfers depend on it.
         """
@@ -308,7 +308,7 @@ class PaymentChecker:
     # --- at the end
 
     def waiting_transfers(self, hosts: Iterable[Host]) -> list[tuple[Host, Payment]]:
-        """Return (host, transfer) for each accepted transfer that its node has neither mined nor dropped.
+        """Returns (host, transfer) for each accepted transfer that its node has neither mined nor dropped.
 
         Transfers that wait for a predecessor or for funds through no fault of the node are left out.
         """
@@ -320,14 +320,14 @@ class PaymentChecker:
         return found
 
     def _has_excuse_for_waiting(self, tracked: _NodePayments, accepted: _Accepted) -> bool:
-        """Return True if the node reports a sequence gap or missing funds for a transfer, and is not to blame."""
+        """Returns True if the node reports a sequence gap or missing funds for a transfer, and is not to blame."""
         obstacle = tracked.host.node.queries.pending.obstacle(accepted.transfer.txid)
         if obstacle == GAP:
             return self._has_lost_predecessor(tracked, accepted.transfer)
         return obstacle == UNFUNDED and self._has_lost_funding(tracked, accepted)
 
     def _has_lost_predecessor(self, tracked: _NodePayments, transfer: Payment) -> bool:
-        """Return True if a transfer waits behind a sequence gap that a conflict has caused.
+        """Returns True if a transfer waits behind a sequence gap that a conflict has caused.
 
         That is so if the node dropped the sender's first unmined transfer in favour of a rival, and the rival is not in
         the chain either.
@@ -340,7 +340,7 @@ class PaymentChecker:
         return bool(reasons) and all(reason in ("replaced", "conflict") for reason in reasons)
 
     def _has_lost_funding(self, tracked: _NodePayments, accepted: _Accepted) -> bool:
-        """Return True if a transfer has lost its funding in a way that its node cannot be expected to notice.
+        """Returns True if a transfer has lost its funding in a way that its node cannot be expected to notice.
 
         A node need not notice that another node has dropped the funding, a conflict while it was down, or a conflict of
         the funding's funding.
@@ -357,7 +357,7 @@ class PaymentChecker:
         return any(history.is_contested(each) or self._is_dropped(each) for each in sources)
 
     def _is_dropped(self, transfer: Payment) -> bool:
-        """Return True if any node that accepted a transfer has reported it as dropped."""
+        """Returns True if any node that accepted a transfer has reported it as dropped."""
         accepted = [tracked.unmined.get(transfer.txid) for tracked in self._nodes.values()]
         return any(each is not None and each.reason is not None for each in accepted)
 

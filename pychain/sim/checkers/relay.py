@@ -124,7 +124,7 @@ class RelayChecker:
                 self._case.report_violation("transfer-relay", other, f"{text} for {late_s:.1f} s")
 
     def _should_have_received(self, link: Link, since_ns: int) -> bool:
-        """Return True if the peer is honest, and the link is fast, lossless and undisturbed since `since_ns`."""
+        """Returns True if the peer is honest, and the link is fast, lossless and undisturbed since `since_ns`."""
         network, ends = self._case.scene.network, (link.host.name, link.other.name)
         usual_ns = network.link.latency_ns + network.link.lag_ns
         directions = (network.link_between(*ends), network.link_between(*reversed(ends)))  # announcements and requests
@@ -133,5 +133,5 @@ class RelayChecker:
 
 
 def _relays_transfers(link: Link) -> bool:
-    """Return True if a link relays transfers, and False for a blocks-only connection."""
+    """Returns True if a link relays transfers, and False for a blocks-only connection."""
     return all(peer.role.relays for peer in link.host.node.queries.peers() if peer.peer_id == link.peer)

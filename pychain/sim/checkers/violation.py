@@ -53,7 +53,7 @@ class WorldView(Protocol):
     bulk: BlockPadding | None
 
     def other_end(self, host: Host, peer: int) -> str:
-        """Return the name of the host at the other end of an open connection."""
+        """Returns the name of the host at the other end of an open connection."""
         ...
 
 
@@ -75,7 +75,7 @@ class CheckContext(Struct):
 
 
 def is_honest(host: Host) -> bool:
-    """Return True if a host has no participant and uses the world's consensus rules.
+    """Returns True if a host has no participant and uses the world's consensus rules.
 
     A host that has not adopted an upgrade counts as dishonest, because the oracle has other rules.
     """

@@ -8,7 +8,7 @@ from pychain.p2p.messages import Block, CompactBlock, Fields, GetHeaders, Header
 
 
 def announced_block(message: Fields) -> bytes | None:
-    """Return the hash of the last block that a message announces or contains, or None if it has no block."""
+    """Returns the hash of the last block that a message announces or contains, or None if it has no block."""
     match message:
         case Headers(headers=(*_, last)):
             return native.sha256d(last)
@@ -38,7 +38,7 @@ class PeerRequests:
             self._blocks.update(dict.fromkeys([(peer, block_hash) for block_hash in message.hashes]))
 
     def match_response(self, peer: str, message: Fields) -> bool:
-        """Return True if an outgoing message answers a request of the peer, and then forget that request."""
+        """Returns True if an outgoing message answers a request of the peer, and then forgets that request."""
         if isinstance(message, Headers):
             due = self._headers.get(peer, 0)
             self._headers[peer] = max(0, due - 1)

@@ -44,7 +44,7 @@ class Strategist(Withholding):
         return True
 
     def announcement(self, peer: str, message: Headers | Inv | CompactBlock) -> Fields | None:
-        """Return None, which suppresses every announcement of the node. Only `release` publishes blocks."""
+        """Returns None, which suppresses every announcement of the node. Only `release` publishes blocks."""
         return None
 
     def public_grew(self, entry: Entry) -> None:
@@ -111,7 +111,7 @@ class StubbornMiner(Strategist):
 
 
 def ancestor(entry: Entry, height: int) -> Entry:
-    """Return the ancestor of `entry` at a height."""
+    """Returns the ancestor of `entry` at a height."""
     while entry.height > height:
         assert entry.parent is not None, "only genesis has no parent"
         entry = entry.parent
@@ -119,7 +119,7 @@ def ancestor(entry: Entry, height: int) -> Entry:
 
 
 def common_ancestor(one: Entry, other: Entry) -> Entry:
-    """Return the last common ancestor of two blocks."""
+    """Returns the last common ancestor of two blocks."""
     height = min(one.height, other.height)
     one, other = ancestor(one, height), ancestor(other, height)
     while one.hash != other.hash:

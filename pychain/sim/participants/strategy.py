@@ -45,7 +45,7 @@ def selfish(own: int, public: int, fork: Fork) -> Action:
 
 
 def stubborn(lead: bool = False, equal_fork: bool = False, trail: int = 0) -> Strategy:
-    """Return a stubborn-mining strategy. With the defaults it is selfish mining.
+    """Returns a stubborn-mining strategy. With the defaults it is selfish mining.
 
     See Nayak, Kumar, Miller and Shi, "Stubborn Mining: Generalizing Selfish Mining and Combining with an Eclipse
     Attack" (EuroS&P 2016).

@@ -42,7 +42,7 @@ class Sybil(Participant):
             self.host.after(ADVERTISE_S, self._advertise_allies)
 
     def _addresses(self) -> Addrs:
-        """Return an address message with the next batch of allies, marked as recently seen."""
+        """Returns an address message with the next batch of allies, marked as recently seen."""
         first = self._next
         self._next = (first + MAX_RELAYED_ADDRS) % max(1, len(self._allies))
         chosen = self._allies[first : first + MAX_RELAYED_ADDRS]

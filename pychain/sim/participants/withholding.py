@@ -35,7 +35,7 @@ class Withholding(Participant):
             self.host.after(for_s, lambda: self.host.once_here(block_hash, self.release))
 
     def is_hidden(self, block_hash: bytes, peer: str | None = None) -> bool:
-        """Return True if a block is hidden from `peer`.
+        """Returns True if a block is hidden from `peer`.
 
         Without `peer`, return True unless it was released to all peers.
         """
@@ -68,7 +68,7 @@ class Withholding(Participant):
                 at = at.parent
 
     def _may_become_child(self, block_hash: bytes, tip: Entry) -> bool:
-        """Return True if a hidden block is a child of `tip`, or is so new that the node has not indexed it yet."""
+        """Returns True if a hidden block is a child of `tip`, or is so new that the node has not indexed it yet."""
         entry = self.host.node.queries.entry(block_hash)
         return entry is None or entry.parent is tip
 
@@ -103,7 +103,7 @@ class Withholding(Participant):
         return message
 
     def announcement(self, peer: str, message: Headers | Inv | CompactBlock) -> Fields | None:
-        """Return the block announcement to send to a peer, without hidden blocks. Returns None if nothing is left."""
+        """Returns the block announcement to send to a peer, without hidden blocks. Returns None if nothing is left."""
         # `outgoing` has already dropped compact blocks that are hidden.
         if isinstance(message, CompactBlock):
             return message
@@ -114,12 +114,12 @@ class Withholding(Participant):
         return Inv(Kind.BLOCK, shown) if shown else None
 
     def answer(self, peer: str, message: Headers) -> Headers:
-        """Return the response to a peer's `GetHeaders` without the headers hidden from that peer. It may be empty."""
+        """Returns the response to a peer's `GetHeaders` without the headers hidden from that peer. It may be empty."""
         shown = tuple(raw for raw in message.headers if not self.is_hidden(native.sha256d(raw), peer))
         return message if len(shown) == len(message.headers) else Headers(shown)
 
     def _without_hidden(self, peer: str, hello: Hello) -> Hello:
-        """Return a copy of a `Hello` that names the highest block that is not hidden from the peer."""
+        """Returns a copy of a `Hello` that names the highest block that is not hidden from the peer."""
         entry: Entry | None = self.host.node.queries.tip
         while entry is not None and self.is_hidden(entry.hash, peer):
             entry = entry.parent

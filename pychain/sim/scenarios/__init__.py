@@ -54,5 +54,5 @@ SCENARIOS: Registry[Scenario[Any]] = Registry(
 
 
 def scenario_named(name: str) -> Scenario[Any]:
-    """Return the scenario with this name. This is the name that `SCENARIOS.named` had in version 0.1."""
+    """Returns the scenario with this name. This is the name that `SCENARIOS.named` had in version 0.1."""
     return SCENARIOS.named(name)

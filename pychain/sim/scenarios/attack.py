@@ -63,7 +63,7 @@ class WithShare(Protocol):
 
 
 def attacker_control_variate(setting: WithShare) -> tuple[str, float]:
-    """Return the control variate for `Scenario.luck`: the metric `found_share` and its expected value, alpha."""
+    """Returns the control variate for `Scenario.luck`: the metric `found_share` and its expected value, alpha."""
     return "found_share", setting.alpha
 
 

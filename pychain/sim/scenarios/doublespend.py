@@ -49,7 +49,7 @@ class DoublespendFigures(AttackFigures, kw_only=True):
 
 
 def expected_success(alpha: float, confirmations: int, give_up: int) -> float:
-    """Return the theoretical probability that a double spend succeeds, if the attacker has pre-mined one block.
+    """Returns the theoretical probability that a double spend succeeds, if the attacker has pre-mined one block.
 
     While the merchant waits for `confirmations` blocks, the number of blocks that the attacker finds has a negative
     binomial distribution (Rosenfeld, equation 1). After that, the lead is a random walk that ends one block ahead or

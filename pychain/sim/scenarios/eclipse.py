@@ -107,7 +107,7 @@ def play(stage: Stage, eclipse: Eclipse) -> EclipseFigures:
 
 
 def hostile_share(victim: Host, hostile: dict[str, None]) -> float:
-    """Return the fraction of a node's outbound peers whose IP addresses are in `hostile`."""
+    """Returns the fraction of a node's outbound peers whose IP addresses are in `hostile`."""
     chosen = [peer.address.host in hostile for peer in victim.node.queries.peers() if not peer.inbound]
     return ratio(sum(chosen), len(chosen))
 

@@ -67,7 +67,7 @@ class _Host:
 
 
 def _message_id(message: Message) -> bytes:
-    """Return the id of a message, which is the hash of its data."""
+    """Returns the id of a message, which is the hash of its data."""
     return sha256(message.data).digest()
 
 

@@ -94,13 +94,13 @@ def play(stage: Stage, hashrate: Hashrate) -> HashrateFigures:
 
 
 def blocks_until_near(headers: Sequence[Header], right: float) -> int:
-    """Return the number of headers before the first whose work is within `NEAR` of the ideal work `right`."""
+    """Returns the number of headers before the first whose work is within `NEAR` of the ideal work `right`."""
     far = [abs(work_from_bits(header.bits) / right - 1) > NEAR for header in headers]
     return far.index(False) if False in far else len(far)
 
 
 def mean_interval_s(headers: Sequence[Header]) -> float:
-    """Return the mean block interval according to the headers' timestamps."""
+    """Returns the mean block interval according to the headers' timestamps."""
     return ratio(headers[-1].time - headers[0].time, len(headers) - 1)
 
 

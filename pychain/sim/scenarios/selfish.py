@@ -14,7 +14,7 @@ from pychain.sim.stage import Stage
 
 
 def expected_revenue(alpha: float, gamma: float) -> float:
-    """Return a selfish miner's theoretical share of the chain's blocks (Eyal and Sirer, equation 8).
+    """Returns a selfish miner's theoretical share of the chain's blocks (Eyal and Sirer, equation 8).
 
     alpha: its share of the hash rate.
     gamma: the share of the honest hash rate that mines on its branch in a tie.

@@ -105,7 +105,7 @@ def play(stage: Stage, upgrade: UpgradeParameters) -> UpgradeFigures:
 
 
 def _all_reached(hosts: Sequence[Host], height: int) -> bool:
-    """Return True if all hosts have reached a height."""
+    """Returns True if all hosts have reached a height."""
     return min([host.node.queries.tip.height for host in hosts]) >= height
 
 

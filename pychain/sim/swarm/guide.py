@@ -34,7 +34,7 @@ class Guide:
         """Each feature, and the number of runs that had it."""
 
     def next(self) -> Configuration:
-        """Return a fresh random configuration, or a mutation of one in the corpus."""
+        """Returns a fresh random configuration, or a mutation of one in the corpus."""
         fresh = Configuration(self._random.below(MAX_SEED))
         if not self._corpus or self._random.below(2):
             return fresh

@@ -40,12 +40,12 @@ Script = Iterator[Callable[[], object]]
 
 
 def account_key(name: str, index: int) -> PrivateKey:
-    """Return the deterministic key of a test account."""
+    """Returns the deterministic key of a test account."""
     return PrivateKey(sha256(f"swarm/{name}/{index}".encode()).digest())
 
 
 def rich_keys(count: int) -> list[PrivateKey]:
-    """Return the keys of the accounts that genesis funds for the payers."""
+    """Returns the keys of the accounts that genesis funds for the payers."""
     return [account_key("rich", index) for index in range(count)]
 
 
@@ -122,7 +122,7 @@ class Payers:
         return self.hosts[self._random.below(len(self.hosts))]
 
     def _payment(self, recipient: bytes = SHOP, amount: int = 1_000, memo: bytes = b"") -> Payment:
-        """Return a payment with a random fee rate between `FEE_RATE` and twice that."""
+        """Returns a payment with a random fee rate between `FEE_RATE` and twice that."""
         size = Payment(recipient, amount, 0, memo).size
         return Payment(recipient, amount, fee_for(size, FEE_RATE + self._random.below(FEE_RATE)), memo)
 

@@ -51,7 +51,7 @@ def choose(scenario: str, grid: Mapping[str, Sequence[str]], references: Sequenc
 
 
 def _name(word: str, registry: Registry[Any], plugins: list[Plugin]) -> str:
-    """Return the registered name for a command-line word. A file reference is loaded and appended to `plugins`."""
+    """Returns the registered name for a command-line word. A file reference is loaded and appended to `plugins`."""
     if not is_reference(word):
         return word
     plugin = load_one(word, registry)

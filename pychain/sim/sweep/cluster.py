@@ -44,7 +44,7 @@ class _RunCancelledError(BaseException):
 
 
 def check_scheduler(scheduler: str) -> None:
-    """Raise ConfigError if `scheduler` is not a valid scheduler address, or if Dask is not installed."""
+    """Raises ConfigError if `scheduler` is not a valid scheduler address, or if Dask is not installed."""
     if re.fullmatch(r"(tcp|tls)://[^/\s]+:\d+", scheduler) is None:
         raise ConfigError(f"--scheduler needs tcp://HOST:PORT, not '{scheduler}'")
     try:
@@ -124,7 +124,7 @@ def _wait_for_worker(client: Client) -> bool:
 
 
 def _check_workers(client: Client, scheduler: str) -> None:
-    """Raise RunFailedError if the cluster has no workers, or if a worker has different code than this process."""
+    """Raises RunFailedError if the cluster has no workers, or if a worker has different code than this process."""
     if not _wait_for_worker(client):
         raise RunFailedError(f"the Dask cluster at {scheduler} has no workers")
     mine = own_code()

@@ -40,7 +40,7 @@ def choose_against(
 
 
 def widest_margin(result: Sweep, figure: str) -> float:
-    """Return the widest confidence margin of a metric over the rows, or over their differences in a paired comparison.
+    """Returns the widest confidence margin of a metric over the rows, or over their differences in a paired comparison.
 
     Returns infinity if a row has too few runs for a margin.
     """

@@ -19,7 +19,7 @@ class RunFailedError(PychainError):
 
 
 def repeat_command(report: Report, scenario: Scenario[Any]) -> str:
-    """Return the shell command that repeats a run, with its plug-in files and non-default parameters."""
+    """Returns the shell command that repeats a run, with its plug-in files and non-default parameters."""
     defaults = values(scenario.parameters())
     changed = [f"{name}={value}" for name, value in report.parameters.items() if value != defaults[name]]
     words = ["pychain", "sim", "run", report.scenario, "--seed", str(report.seed)]
@@ -28,7 +28,7 @@ def repeat_command(report: Report, scenario: Scenario[Any]) -> str:
 
 
 def as_json(report: Report, scenario: Scenario[Any]) -> dict[str, object]:
-    """Return a report as a dictionary for JSON, with the source digest and the command that repeats the run."""
+    """Returns a report as a dictionary for JSON, with the source digest and the command that repeats the run."""
     return {**asdict(report), "sources": own_code().digest, "command": repeat_command(report, scenario)}
 
 

@@ -23,7 +23,7 @@ class Code(Struct, frozen=True):
 
 @cache
 def own_code() -> Code:
-    """Return the version of this process's pychain, and a digest of its Python source files."""
+    """Returns the version of this process's pychain, and a digest of its Python source files."""
     folder = Path(pychain.__file__).parent
     digest = hashlib.sha256()
     for path in sorted(folder.rglob("*.py")):

@@ -62,7 +62,7 @@ class Row(Struct, kw_only=True, omit_defaults=True):
     difference: dict[str, Measure] = {}
 
     def most_precise(self, name: str) -> Measure | None:
-        """Return the most precise statistic of a metric: its paired difference, else adjusted, else plain.
+        """Returns the most precise statistic of a metric: its paired difference, else adjusted, else plain.
 
         Returns None if the metric was not measured.
         """
@@ -120,13 +120,13 @@ def groups(runs: Sequence[T], seeds: range) -> Iterator[Sequence[T]]:
 
 
 def measure(values: Sequence[float], known_margin: float | None = None) -> Measure:
-    """Return the statistics of one metric's values. `known_margin` replaces the computed confidence margin."""
+    """Returns the statistics of one metric's values. `known_margin` replaces the computed confidence margin."""
     half = margin(values) if known_margin is None else known_margin
     return Measure(statistics.fmean(values), half, statistics.median(values), min(values), max(values))
 
 
 def margin(values: Sequence[float]) -> float | None:
-    """Return the half-width of the 95% confidence interval of the mean (Student's t), or None for one value."""
+    """Returns the half-width of the 95% confidence interval of the mean (Student's t), or None for one value."""
     freedom = len(values) - 1
     if freedom < 1:
         return None
@@ -134,14 +134,14 @@ def margin(values: Sequence[float]) -> float | None:
 
 
 def _student(freedom: int) -> float:
-    """Return the 97.5th percentile of Student's t distribution with these degrees of freedom."""
+    """Returns the 97.5th percentile of Student's t distribution with these degrees of freedom."""
     return STUDENT_T[freedom - 1] if freedom <= len(STUDENT_T) else NORMAL_T + 2.4 / freedom
 
 
 def _adjust_headline(
     scenario: Scenario[Any], plugins: Sequence[Plugin], reports: Sequence[Report]
 ) -> dict[str, Measure]:
-    """Return the first headline metric corrected by the scenario's control variate, if that is possible."""
+    """Returns the first headline metric corrected by the scenario's control variate, if that is possible."""
     ended = [asdict(report.figures) for report in reports if report.figures is not None]
     if scenario.luck is None or len(ended) < MIN_ADJUSTED:
         return {}
@@ -152,7 +152,7 @@ def _adjust_headline(
 
 
 def apply_control_variate(values: Sequence[float], lucks: Sequence[float], expected: float) -> Measure:
-    """Return the statistics of `values` corrected by the control variate `lucks`, whose true mean is `expected`.
+    """Returns the statistics of `values` corrected by the control variate `lucks`, whose true mean is `expected`.
 
     The corrected mean is the value of the least-squares line at `expected`.
     """
@@ -166,7 +166,7 @@ def apply_control_variate(values: Sequence[float], lucks: Sequence[float], expec
 
 
 def _differences(reports: Sequence[Report], references: Sequence[Report]) -> dict[str, Measure]:
-    """Return the statistics of each metric's difference from the reference run with the same seed."""
+    """Returns the statistics of each metric's difference from the reference run with the same seed."""
     pairs = [
         (asdict(one.figures), asdict(other.figures))
         for one, other in zip(reports, references, strict=True)
@@ -176,7 +176,7 @@ def _differences(reports: Sequence[Report], references: Sequence[Report]) -> dic
 
 
 def _measures(reports: Sequence[Report]) -> Iterator[tuple[str, Measure]]:
-    """Yield the name and statistics of each metric, skipping aborted runs."""
+    """Yields the name and statistics of each metric, skipping aborted runs."""
     columns: dict[str, list[float]] = {}
     for report in reports:
         if report.figures is not None:

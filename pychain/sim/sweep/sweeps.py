@@ -68,7 +68,7 @@ def parse_grid(settings: tuple[str, ...], shorthands: Mapping[str, object]) -> d
 
 
 def cells_of(choice: Choice, seeds: range, detailed: bool = False) -> list[Cell]:
-    """Return a cell for each combination of parameter values and each seed. Raises ConfigError above `MAX_RUNS`."""
+    """Returns a cell for each combination of parameter values and each seed. Raises ConfigError above `MAX_RUNS`."""
     scenario, grid, plugins = choice
     count = len(seeds) * math.prod([len(several) for several in grid.values()])
     if count > MAX_RUNS:

@@ -40,7 +40,7 @@ class UserFile:
     end: int
 
     def failure(self, name: str, error: BaseException) -> ConfigError:
-        """Return a ConfigError with the file and line for an exception that was raised while using `name`."""
+        """Returns a ConfigError with the file and line for an exception that was raised while using `name`."""
         return to_config_error(self.module, self.path, error, self.lines.get(name, self.end))
 
 
@@ -126,7 +126,7 @@ def to_config_error(module: ModuleType, path: str, error: BaseException, otherwi
 
 
 def _defined_names(statements: list[ast.stmt]) -> Iterator[tuple[str, int]]:
-    """Yield (name, line) for each public name that the statements define, including inside `if`, `try` and `with`."""
+    """Yields (name, line) for each public name that the statements define, including inside `if`, `try` and `with`."""
     for statement in statements:
         names: list[str] = []
         match statement:

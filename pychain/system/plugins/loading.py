@@ -14,7 +14,7 @@ _ENDING = ".py"
 
 
 def is_reference(text: str) -> bool:
-    """Return True if `text` names a plug-in file (`FILE.py`, `FILE.py:NAME` or `FILE.csv`) and not a registered
+    """Returns True if `text` names a plug-in file (`FILE.py`, `FILE.py:NAME` or `FILE.csv`) and not a registered
     name.
     """
     return _is_python_file(text) or is_table(text) or _is_python_file(text.rpartition(":")[0])
@@ -99,7 +99,7 @@ def _is_python_file(path: str) -> bool:
 
 
 def _make_plugin(file: UserFile, attribute: str, registry: Registry[Any]) -> Plugin:
-    """Return the plug-in that a file defines as `attribute`.
+    """Returns the plug-in that a file defines as `attribute`.
 
     Raises ConfigError if it cannot be instantiated or has no valid name.
     """

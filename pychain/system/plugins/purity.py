@@ -64,7 +64,7 @@ _TIME_ARGUMENT = {"asctime": 0, "ctime": 0, "gmtime": 0, "localtime": 0, "strfti
 
 
 def builtins_of_plugins(guards: Guards = _PLUGIN_GUARDS) -> dict[str, Any]:
-    """Return the builtins for a plug-in module, with an `__import__` that blocks non-deterministic functions."""
+    """Returns the builtins for a plug-in module, with an `__import__` that blocks non-deterministic functions."""
     return {**vars(builtins), "__import__": partial(_import, guards)}
 
 
@@ -79,7 +79,7 @@ def _import(
 
 
 def _blocked_function(what: str, why: str) -> Callable[..., NoReturn]:
-    """Return a function that raises ImpureError, naming the calling line, when it is called."""
+    """Returns a function that raises ImpureError, naming the calling line, when it is called."""
 
     def refused(*_: object, **__: object) -> NoReturn:
         frame = sys._getframe(1)
@@ -92,20 +92,20 @@ def _blocked_function(what: str, why: str) -> Callable[..., NoReturn]:
 
 
 def _restrict_module(name: str, guards: Guards) -> ModuleType:
-    """Return a copy of a module in which the names listed in `_IMPURE` are blocked."""
+    """Returns a copy of a module in which the names listed in `_IMPURE` are blocked."""
     refused = {each: _blocked_function(f"{name}.{each}", guards.explain(kind)) for each, kind in _IMPURE[name].items()}
     return _copy_module(importlib.import_module(name), refused)
 
 
 def _copy_module(module: ModuleType, changed: dict[str, Any]) -> ModuleType:
-    """Return a shallow copy of a module, with the `changed` attributes replaced."""
+    """Returns a shallow copy of a module, with the `changed` attributes replaced."""
     copy = ModuleType(module.__name__, module.__doc__)
     copy.__dict__.update({**vars(module), **changed})
     return copy
 
 
 def _pure_random(guards: Guards) -> ModuleType:
-    """Return a copy of `random` in which only explicitly seeded generators work."""
+    """Returns a copy of `random` in which only explicitly seeded generators work."""
     why = guards.explain("randomness")
 
     class Random(random.Random):
@@ -121,7 +121,7 @@ def _pure_random(guards: Guards) -> ModuleType:
 
 
 def _pure_datetime(guards: Guards) -> ModuleType:
-    """Return a copy of `datetime` in which the functions that read the clock are blocked."""
+    """Returns a copy of `datetime` in which the functions that read the clock are blocked."""
     why = guards.explain("clock")
 
     class Moment(datetime.datetime):
@@ -134,7 +134,7 @@ def _pure_datetime(guards: Guards) -> ModuleType:
 
 
 def _pure_time(guards: Guards) -> ModuleType:
-    """Return a copy of `time` in which the clocks are blocked."""
+    """Returns a copy of `time` in which the clocks are blocked."""
     module = _restrict_module("time", guards)
     if not guards.allows_timing:
         why = guards.explain("clock")

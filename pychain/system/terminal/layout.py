@@ -25,7 +25,7 @@ class Section(NamedTuple):
 
 
 def title(left: str, right: str, columns: int) -> Section:
-    """Return a title line with `left` in bold, and `right` at the right edge if there is room."""
+    """Returns a title line with `left` in bold, and `right` at the right edge if there is room."""
     room = columns - len(right) - 2
     if room < len(left):
         return Section(0, Text(left, style="bold"))

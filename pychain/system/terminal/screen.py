@@ -106,7 +106,7 @@ class Screen:
         self._send(enter + b"\x1b[H" + text + b"\x1b[K\x1b[J")
 
     def _size(self) -> tuple[int, int]:
-        """Return the terminal's (columns, rows), with a fallback if it reports none."""
+        """Returns the terminal's (columns, rows), with a fallback if it reports none."""
         try:
             columns, rows = os.get_terminal_size(self._shell)
         except OSError:  # it was closed
@@ -116,7 +116,7 @@ class Screen:
         return max(columns, MIN_COLUMNS), max(rows, MIN_ROWS)
 
     def _is_foreground(self) -> bool:
-        """Return True unless this process is a background job of its terminal."""
+        """Returns True unless this process is a background job of its terminal."""
         try:
             return os.tcgetpgrp(self._shell) == os.getpgrp()
         except OSError:  # the terminal is not the one that controls this process
@@ -179,7 +179,7 @@ class Screen:
 
 
 def _reopen_nonblocking(terminal: int) -> int:
-    """Return a new, non-blocking descriptor for a terminal. Falls back to a blocking duplicate.
+    """Returns a new, non-blocking descriptor for a terminal. Falls back to a blocking duplicate.
 
     The terminal is reopened because setting O_NONBLOCK on the inherited descriptor would affect the shell too.
     """

@@ -48,7 +48,7 @@ def spend(
     memo: bytes = b"",
     bits: int | None = None,
 ) -> bytes:
-    """Return a raw payment from a multisig account to Carol.
+    """Returns a raw payment from a multisig account to Carol.
 
     way: the index of the spending path in `condition`, from 0.
     signers: maps the index of each key in the spending path to the signer that signs for it.

@@ -52,7 +52,7 @@ SMALL_ORDER = [
 
 
 def _is_point(y: int) -> bool:
-    """Return True if y belongs to a curve point: x^2 = (y^2 - 1) / (d y^2 + 1) has a root modulo p (RFC 8032, 5.1)."""
+    """Returns True if y belongs to a curve point: x^2 = (y^2 - 1) / (d y^2 + 1) has a root modulo p (RFC 8032, 5.1)."""
     d = -121665 * pow(121666, -1, _P)
     square = (y * y - 1) * pow(d * y * y + 1, -1, _P) % _P
     return pow(square, (_P - 1) // 2, _P) in (0, 1)
@@ -79,7 +79,7 @@ RFC_8032_KEYS = (
 
 
 def _resigned(transfer: bytes, signature: bytes) -> bytes:
-    """Return the raw transfer with its signature replaced."""
+    """Returns the raw transfer with its signature replaced."""
     return transfer[:-64] + signature
 
 
@@ -176,7 +176,7 @@ def small_order_keys_sign_anything(story: Story) -> None:
 
 
 def _unsigned(key: bytes, sequence: int, r: bytes, s: int) -> bytes:
-    """Return a raw transfer of amount 0 from `key` whose signature is the given R and S."""
+    """Returns a raw transfer of amount 0 from `key` whose signature is the given R and S."""
     return wire.transfer_body(key, sequence=sequence, recipient=BOB.key, amount=0, fee=0) + r + s.to_bytes(32, "little")
 
 
@@ -198,7 +198,7 @@ def mixed_order_key(story: Story) -> None:
 
 
 def _signed_for_mixed_key(story: Story, key: bytes, scalar: bytes, sequence: int) -> bytes:
-    """Return a transfer from `key`, signed with only the key's large-order part: R = [r]B, S = r + k * scalar."""
+    """Returns a transfer from `key`, signed with only the key's large-order part: R = [r]B, S = r + k * scalar."""
     body = wire.transfer_body(key, sequence=sequence, recipient=BOB.key, amount=0, fee=0)
     message = wire.signing_message(story.network.genesis_hash, body)
     r = bindings.crypto_core_ed25519_scalar_reduce(sha512(b"r" + message).digest())

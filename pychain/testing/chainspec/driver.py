@@ -62,11 +62,11 @@ class ChainDriver(Protocol):
         ...
 
     def tip(self) -> bytes:
-        """Return the hash of the active tip."""
+        """Returns the hash of the active tip."""
         ...
 
     def account(self, key: bytes) -> tuple[int, int] | None:
-        """Return the account's (balance, next sequence) at the tip, or None if the chain does not report it."""
+        """Returns the account's (balance, next sequence) at the tip, or None if the chain does not report it."""
         ...
 
     def set_clock(self, wall_s: int) -> None:

@@ -36,12 +36,12 @@ class Forged:
         return wire.sha256d(self.header)
 
     def with_body(self, transactions: Sequence[bytes]) -> bytes:
-        """Return a raw block with this block's header and different transactions."""
+        """Returns a raw block with this block's header and different transactions."""
         return wire.block(self.header, transactions)
 
 
 def genesis(network: Network) -> Forged:
-    """Return the network's genesis block as a `Forged`."""
+    """Returns the network's genesis block as a `Forged`."""
     raw = network.genesis
     # A raw block is an 80-byte header, a one-byte transaction count, and here the coinbase.
     return Forged("genesis", raw[:80], (raw[81:],), 0, network.genesis_time, network.genesis_bits)
@@ -90,7 +90,7 @@ def forge(
 
 
 def with_upgrade_mark(network: Network, height: int, extra: bytes) -> bytes:
-    """Return the coinbase's `extra` data, prefixed with the upgrade mark if the block at `height` needs one."""
+    """Returns the coinbase's `extra` data, prefixed with the upgrade mark if the block at `height` needs one."""
     mark = network.rules_at(height).mark
     # A marked coinbase is padded to one byte over the old limit, so that nodes without the upgrade reject the block.
     return mark + extra.rjust(MAX_EXTRA_BYTES + 1 - len(mark), b"\0") if mark else extra

@@ -25,18 +25,18 @@ class Signer:
     def transfer(
         self, genesis_hash: bytes, sequence: int, recipient: bytes, amount: int, fee: int = 0, memo: bytes = b""
     ) -> bytes:
-        """Return a raw signed transfer from this account."""
+        """Returns a raw signed transfer from this account."""
         body = wire.transfer_body(self.key, sequence, recipient, amount, fee, memo)
         return body + self.sign(wire.signing_message(genesis_hash, body))
 
 
 @lru_cache(maxsize=256)
 def signer(name: str) -> Signer:
-    """Return the signer derived from `name`, which is the same in every run."""
+    """Returns the signer derived from `name`, which is the same in every run."""
     return Signer(sha256(b"pychain/tests/" + name.encode()).digest())
 
 
 @lru_cache(maxsize=16)
 def dev_signer(index: int) -> Signer:
-    """Return the signer for funded key `index` (0 to 9) of the packaged network `dev`."""
+    """Returns the signer for funded key `index` (0 to 9) of the packaged network `dev`."""
     return Signer(sha256(b"pychain/dev/" + str(index).encode()).digest())

@@ -39,15 +39,15 @@ class Network(specification.Network):
     name: str = "story"
 
     def subsidy(self, height: int) -> int:
-        """Return the block subsidy at `height` in base units."""
+        """Returns the block subsidy at `height` in base units."""
         return subsidy(self, height)
 
     def toml(self) -> str:
-        """Return the network as the text of a chain spec file."""
+        """Returns the network as the text of a chain spec file."""
         return toml_text({"name": self.name, **_file_tables(self.committed()), **self._upgrades_table()})
 
     def _upgrades_table(self) -> dict[str, Any]:
-        """Return the `[upgrades]` table of the chain spec file, or an empty dictionary if there are no upgrades."""
+        """Returns the `[upgrades]` table of the chain spec file, or an empty dictionary if there are no upgrades."""
         tables: dict[str, Any] = {}
         for upgrade in self.upgrades:
             height = {"height": upgrade["height"]}

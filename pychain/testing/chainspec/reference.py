@@ -43,11 +43,11 @@ class ReferenceChain:
     # --- beyond a driver
 
     def accounts(self) -> dict[bytes, tuple[int, int]]:
-        """Return the (balance, next sequence) of every account that exists at the tip, by public key."""
+        """Returns the (balance, next sequence) of every account that exists at the tip, by public key."""
         return {key: (account.balance, account.sequence) for key, account in self.state().accounts.items()}
 
     def state(self) -> State:
-        """Return the accounts and block rewards at the tip."""
+        """Returns the accounts and block rewards at the tip."""
         return self.specification.state()
 
 

@@ -96,15 +96,15 @@ class RpcChain:
         return verdict
 
     def submit_transaction(self, raw: bytes) -> Verdict | None:
-        """Return None without asking the node, because a node would check the sender's funds too."""
+        """Returns None without asking the node, because a node would check the sender's funds too."""
         return None
 
     def tip(self) -> bytes:
-        """Return the hash of the node's tip. JSON-RPC shows hashes with their bytes reversed."""
+        """Returns the hash of the node's tip. JSON-RPC shows hashes with their bytes reversed."""
         return bytes.fromhex(self.call("getbestblockhash"))[::-1]
 
     def account(self, key: bytes) -> tuple[int, int] | None:
-        """Return the account's (balance, next sequence), or None if the node answers `getaccount` with an error."""
+        """Returns the account's (balance, next sequence), or None if the node answers `getaccount` with an error."""
         try:
             account = self.call("getaccount", encode_address(self._hrp, key))
         except RefusedError:

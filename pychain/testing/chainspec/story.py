@@ -64,7 +64,7 @@ class Story:
     def pay(
         self, sender: Signer, sequence: int, recipient: Signer | bytes, amount: int, fee: int = 0, memo: bytes = b""
     ) -> bytes:
-        """Return a raw transfer that `sender` has signed for this story's network. It is not submitted.
+        """Returns a raw transfer that `sender` has signed for this story's network. It is not submitted.
 
         sequence: the sender's nonce, which is 0 for its first transfer.
         amount, fee: in base units.
@@ -163,11 +163,11 @@ class Story:
         return any(early in step.allowed or step.text.startswith(CLOCK_SHOWS) for step in self.steps)
 
     def name_of(self, block_hash: bytes) -> str:
-        """Return the block's name in this story, or its hash in hex if it has none."""
+        """Returns the block's name in this story, or its hash in hex if it has none."""
         return self._names.get(block_hash, block_hash[::-1].hex())
 
     def codes(self) -> set[str]:
-        """Return the rule codes that the story expects in steps that allow only one answer."""
+        """Returns the rule codes that the story expects in steps that allow only one answer."""
         verdicts = [step.allowed[0] for step in self.steps if len(step.allowed) == 1]
         return {verdict.code for verdict in verdicts if isinstance(verdict, Verdict) and verdict.code}
 

@@ -20,7 +20,7 @@ from pychain.consensus.specification.transactions import signing_message as sign
 
 
 def display_hash(digest: bytes) -> str:
-    """Return a hash in display order: its bytes reversed, in hex."""
+    """Returns a hash in display order: its bytes reversed, in hex."""
     return digest[::-1].hex()
 
 
@@ -43,7 +43,7 @@ def condition(*ways: Way, salt: int = 0) -> bytes:
 
 
 def shared_account(raw_condition: bytes) -> bytes:
-    """Return the 32-byte account id of a serialised spending condition."""
+    """Returns the 32-byte account id of a serialised spending condition."""
     return sha256d(b"pychain/condition/v1" + raw_condition)
 
 
@@ -79,17 +79,17 @@ def block(raw_header: bytes, transactions: Sequence[bytes]) -> bytes:
 
 
 def root_of(transactions: Sequence[bytes]) -> bytes:
-    """Return the merkle root of the txids of raw transactions."""
+    """Returns the merkle root of the txids of raw transactions."""
     return merkle_root([sha256d(transaction) for transaction in transactions])
 
 
 def meets_target(raw_header: bytes, target: int) -> bool:
-    """Return True if the header's hash is at most `target`."""
+    """Returns True if the header's hash is at most `target`."""
     return int.from_bytes(sha256d(raw_header), "little") <= target
 
 
 def solve(version: int, prev_hash: bytes, root: bytes, time: int, bits: int, *, wanted: bool = True) -> bytes:
-    """Return the header with the first nonce that meets the target of `bits`, or the first that misses it if `wanted`
+    """Returns the header with the first nonce that meets the target of `bits`, or the first that misses it if `wanted`
     is False.
     """
     target = target_of(bits)

@@ -21,7 +21,7 @@ _ICON = re.compile(r'href="([^"]+\.svg)" type="image/svg\+xml"')
 
 
 def document(recording: bytes) -> bytes:
-    """Return the page as one HTML file with everything inlined. `recording` is the JSON from `Recording.since(0)`."""
+    """Returns the page as one HTML file with everything inlined. `recording` is the JSON from `Recording.since(0)`."""
     page = _PRELOAD.sub("", _text(PAGE))
     page = page.replace("<head>", f'<head>\n    <meta http-equiv="content-security-policy" content="{POLICY}">', 1)
     page = _ICON.sub(lambda found: f'href="{_data_url(found[1])}" type="image/svg+xml"', page)
@@ -33,7 +33,7 @@ def document(recording: bytes) -> bytes:
 
 
 def _inline_module(path: str, done: dict[str, str]) -> list[str]:
-    """Return the JavaScript module at `path` and its imports as inline code, dependencies first.
+    """Returns the JavaScript module at `path` and its imports as inline code, dependencies first.
 
     Each module becomes a function call that returns its exports. `done` maps the modules already inlined to their
     variable names.
@@ -63,7 +63,7 @@ def _text(path: str) -> str:
 
 
 def _data_url(path: str) -> str:
-    """Return the SVG file at `path` as a data URL."""
+    """Returns the SVG file at `path` as a data URL."""
     return f"data:image/svg+xml;base64,{base64.b64encode(_read(path)).decode()}"
 
 

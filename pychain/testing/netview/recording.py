@@ -142,11 +142,11 @@ class Recording:
             self._compact()
 
     def knows(self, block_hash: str) -> bool:
-        """Return True if the block has been recorded."""
+        """Returns True if the block has been recorded."""
         return block_hash in self._blocks
 
     def block(self, at_s: float, block_hash: str, height: int, parent: str, finder: int | None = None) -> int:
-        """Return a block's number in the recording. A new block is recorded first, with the given details."""
+        """Returns a block's number in the recording. A new block is recorded first, with the given details."""
         number = self._blocks.get(block_hash)
         if number is None:
             number = self._blocks[block_hash] = len(self._blocks)
@@ -154,7 +154,7 @@ class Recording:
         return number
 
     def since(self, count: int) -> bytes:
-        """Return the events after the first `count` as JSON.
+        """Returns the events after the first `count` as JSON.
 
         Returns all retained events if `count` is out of range or was compacted.
         """
@@ -163,7 +163,7 @@ class Recording:
         return msgspec.json.encode(_Update(self.title, self.live, self.now_s, self.count, whole or count == 0, fresh))
 
     def rows(self, kind: str) -> list[dict[str, Any]]:
-        """Return the events of one kind (`tip`, `block`, `hop`, `link`, `state` or `bytes`) as dictionaries, in order.
+        """Returns the events of one kind (`tip`, `block`, `hop`, `link`, `state` or `bytes`) as dictionaries, in order.
 
         Node numbers are replaced by names, and a block's number by its `height`.
         """
@@ -178,14 +178,14 @@ class Recording:
         return found
 
     def frame(self, kind: str) -> Any:
-        """Return `rows(kind)` as a pandas or polars data frame. Raises ConfigError if neither library is installed."""
+        """Returns `rows(kind)` as a pandas or polars data frame. Raises ConfigError if neither library is installed."""
         for library in ("pandas", "polars"):
             if find_spec(library) is not None:
                 return import_module(library).DataFrame(self.rows(kind))
         raise ConfigError("a data frame needs pandas or polars; `rows` gives plain rows")
 
     def _repr_html_(self) -> str:
-        """Return the network view in an iframe, which notebooks display."""
+        """Returns the network view in an iframe, which notebooks display."""
         from pychain.testing.netview.document import document  # only notebooks need it
 
         page = escape(document(self.since(0)).decode())

@@ -192,7 +192,7 @@ class SimulationRecorder:
         self._recording.add(TipChanged(self._now_s, self._node_number(host), number, left))
 
     def _record_block(self, header: Header, host: Host, finder: int | None = None) -> int:
-        """Return a block's number in the recording, adding the block if it is new.
+        """Returns a block's number in the recording, adding the block if it is new.
 
         Its height comes from its parent in `host`'s block tree.
         """
@@ -201,7 +201,7 @@ class SimulationRecorder:
         return self._recording.block(self._now_s, hash_hex(header.hash), height, hash_hex(header.prev_hash), finder)
 
     def _node_number(self, host: Host) -> int:
-        """Return a host's number in the recording.
+        """Returns a host's number in the recording.
 
         New hosts are recorded in the order in which they were added to the world.
         """
@@ -252,7 +252,7 @@ class SimulationRecorder:
 
 
 def _headers(payload: bytes) -> list[Header]:
-    """Return the block headers in a `headers`, `compact_block` or `block` message, and an empty list for any other
+    """Returns the block headers in a `headers`, `compact_block` or `block` message, and an empty list for any other
     message.
     """
     message = messages.decode(payload)

@@ -22,7 +22,7 @@ FILE = "network.html"
 
 
 def routes(recording: Recording) -> Iterator[RouteDef]:
-    """Yield the routes that serve the network view of `recording` at the root of a site."""
+    """Yields the routes that serve the network view of `recording` at the root of a site."""
 
     def news(request: Request) -> Response:
         """Respond with the events that follow the first `after` (a query parameter). An invalid value counts as 0."""

@@ -156,7 +156,7 @@ def _resolve_future(answer: asyncio.Future[Response], pending: Pending[Response]
 
 
 def _rpc_method(request: Request) -> str:
-    """Return the method name of a JSON-RPC request, or an empty string for any other request."""
+    """Returns the method name of a JSON-RPC request, or an empty string for any other request."""
     try:
         return msgspec.json.decode(request.body, type=_Call).method if request.body else ""
     except msgspec.MsgspecError:

@@ -63,7 +63,7 @@ class OpenWallet:
         return self.mnemonic is not None or bool(self.imported)
 
     def keys(self) -> dict[str, PrivateKey]:
-        """Return the private keys of the derived and imported accounts, by label."""
+        """Returns the private keys of the derived and imported accounts, by label."""
         seed = b"" if self.mnemonic is None else seed_of(self.mnemonic, self.passphrase)
         derived = {each.label: derive(seed, each.path).private_key for each in self.accounts if each.path is not None}
         return derived | dict(self.imported)
@@ -76,12 +76,12 @@ class OpenWallet:
         return max((parse_path(each.path)[-1] + 1 for each in self.accounts if each.path is not None), default=0)
 
     def with_derived(self, label: str) -> OpenWallet:
-        """Return a wallet with one more account, derived from the recovery phrase at `next_index`."""
+        """Returns a wallet with one more account, derived from the recovery phrase at `next_index`."""
         path = account_path(self.next_index)
         return self._with_account(AccountInfo(label, derive(self._seed(), path).private_key.public_key, path))
 
     def with_derived_up_to(self, count: int) -> OpenWallet:
-        """Return a wallet with the derived accounts from `next_index` to `count - 1` added, labelled `account-N`.
+        """Returns a wallet with the derived accounts from `next_index` to `count - 1` added, labelled `account-N`.
 
         Keys that the wallet already has are skipped, and so is everything beyond `MAX_ACCOUNTS`.
         """
@@ -98,22 +98,22 @@ class OpenWallet:
         return replace(self, accounts=tuple(accounts))
 
     def _seed(self) -> bytes:
-        """Return the BIP 39 seed. Raises KeystoreError if the wallet has no recovery phrase."""
+        """Returns the BIP 39 seed. Raises KeystoreError if the wallet has no recovery phrase."""
         if self.mnemonic is None:
             raise KeystoreError("the wallet has no mnemonic to derive another account from; import a key instead")
         return seed_of(self.mnemonic, self.passphrase)
 
     def with_imported(self, label: str, key: PrivateKey) -> OpenWallet:
-        """Return a wallet with one more account, which uses an imported key."""
+        """Returns a wallet with one more account, which uses an imported key."""
         wallet = self._with_account(AccountInfo(label, key.public_key))
         return replace(wallet, imported={**self.imported, label: key})
 
     def with_watched(self, label: str, public_key: bytes) -> OpenWallet:
-        """Return a wallet with one more watch-only account."""
+        """Returns a wallet with one more watch-only account."""
         return self._with_account(AccountInfo(label, public_key, watched=True))
 
     def with_shared(self, label: str, condition: Condition, *, agreed: bool) -> OpenWallet:
-        """Return a wallet with a multisig account added.
+        """Returns a wallet with a multisig account added.
 
         If the wallet already has an account with this address, that account keeps its label and gets the condition.
 
@@ -128,7 +128,7 @@ class OpenWallet:
         return replace(self, accounts=tuple(known if each is existing else each for each in self.accounts))
 
     def _with_account(self, account: AccountInfo) -> OpenWallet:
-        """Return a wallet with `account` appended.
+        """Returns a wallet with `account` appended.
 
         Raises KeystoreError for a duplicate, a bad label or a full wallet.
         """
@@ -143,7 +143,7 @@ class OpenWallet:
         return replace(self, accounts=(*self.accounts, account))
 
     def check(self, clear: Sequence[AccountInfo]) -> None:
-        """Raise KeystoreError unless `clear`, the file's unencrypted account list, matches this wallet and its keys."""
+        """Raises KeystoreError unless `clear`, the file's unencrypted account list, matches this wallet's keys."""
         keys = self.keys()
         shown = {each.label: each.public_key for each in self.accounts if not each.watched}
         if tuple(clear) != self.accounts or shown != {label: key.public_key for label, key in keys.items()}:
@@ -164,6 +164,6 @@ def free_label(stem: str, taken: Container[str], first: int = 1) -> str:
 
 
 def check_label(label: str) -> None:
-    """Raise KeystoreError unless `label` is one short printable line without leading or trailing spaces."""
+    """Raises KeystoreError unless `label` is one short printable line without leading or trailing spaces."""
     if not is_safe_line(label) or label != label.strip() or not 1 <= len(label) <= MAX_LABEL_CHARACTERS:
         raise KeystoreError(f"a label must have 1 to {MAX_LABEL_CHARACTERS} printable characters, and no outer spaces")

@@ -67,7 +67,7 @@ class Answer(msgspec.Struct, omit_defaults=True):
 
 
 def socket_name(wallet: str) -> str:
-    """Return the file name of a wallet's agent socket."""
+    """Returns the file name of a wallet's agent socket."""
     return f"{wallet}.agent"
 
 
@@ -133,7 +133,7 @@ class Agent:
         return Answer(self._until, key.sign(message).hex())
 
     def _seconds_left(self) -> float:
-        """Return the seconds until the agent must exit, which is 0 or less once it is locked or has timed out."""
+        """Returns the seconds until the agent must exit, which is 0 or less once it is locked or has timed out."""
         # The wall clock is checked too, because the monotonic clock may stand still while the machine sleeps.
         if self._locked or time.time() >= self._until:
             return 0.0

@@ -41,7 +41,7 @@ class Contacts:
         self.path = datadir / FILE
 
     def load(self) -> dict[str, str]:
-        """Return all addresses by name, in the order in which they were added. Raises KeystoreError for a bad file."""
+        """Returns all addresses by name, in the order in which they were added. Raises KeystoreError for a bad file."""
         try:
             with self.path.open("rb") as file:
                 data = file.read(MAX_FILE_BYTES + 1)
@@ -89,5 +89,5 @@ class Contacts:
 
 
 def _matching_names(name: str, contacts: Iterable[str]) -> list[str]:
-    """Return the contact names that equal `name` after both are normalised by `normalise_name`."""
+    """Returns the contact names that equal `name` after both are normalised by `normalise_name`."""
     return [other for other in contacts if normalise_name(other) == normalise_name(name)]

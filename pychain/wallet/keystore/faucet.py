@@ -28,7 +28,7 @@ class _FaucetFile(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def encode_faucet_key(key: PrivateKey) -> bytes:
-    """Return the contents of `faucet.key` for a key."""
+    """Returns the contents of `faucet.key` for a key."""
     return encode_document(_FaucetFile(_FORMAT, 1, key.seed.hex()))
 
 

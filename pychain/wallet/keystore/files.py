@@ -33,7 +33,7 @@ class Keystore:
         self._find_elsewhere = find_elsewhere
 
     def names(self) -> list[str]:
-        """Return the sorted names of all wallets."""
+        """Returns the sorted names of all wallets."""
         if not self.directory.is_dir():
             return []
         stems = (path.stem for path in self.directory.glob(f"*{_SUFFIX}"))
@@ -45,12 +45,12 @@ class Keystore:
         return wallet
 
     def copy(self, name: str) -> bytes:
-        """Return the bytes of a wallet's file as a backup, which `restore` accepts."""
+        """Returns the bytes of a wallet's file as a backup, which `restore` accepts."""
         data, _wallet = self._read(name)
         return data
 
     def _read(self, name: str) -> tuple[bytes, SealedWallet]:
-        """Return a wallet file's bytes and its decoded form. Raises KeystoreError if it is missing or malformed."""
+        """Returns a wallet file's bytes and its decoded form. Raises KeystoreError if it is missing or malformed."""
         path = self.path(name)
         try:
             with path.open("rb") as file:
@@ -113,7 +113,7 @@ class Keystore:
         return exclusive_lock(self.directory / f"account-{public_key.hex()}.lock", "this account")
 
     def path(self, name: str) -> Path:
-        """Return the file path for a wallet name, whether or not it exists.
+        """Returns the file path for a wallet name, whether or not it exists.
 
         Raises KeystoreError for an invalid name.
         """

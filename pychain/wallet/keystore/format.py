@@ -128,7 +128,7 @@ def decode(data: bytes) -> SealedWallet:
 
 
 def _box_of_file(file: _AnyVersion) -> Box | None:
-    """Return the encrypted box of a file of any version, or None for a watch-only wallet."""
+    """Returns the encrypted box of a file of any version, or None for a watch-only wallet."""
     if isinstance(file, _Version1):
         return _box(file.kdf, file.box, version=1)
     return None if file.box is None else _box(file.box.kdf, file.box.sealed, _BOX_VERSION)
@@ -139,7 +139,7 @@ def _box(kdf: _Kdf, sealed: str, version: int) -> Box:
 
 
 def _check_accounts(accounts: Sequence[AccountInfo]) -> None:
-    """Raise an error if an account's label, derivation path or condition is invalid, or if a label is used twice."""
+    """Raises an error if an account's label, derivation path or condition is invalid, or if a label is used twice."""
     for account in accounts:
         check_label(account.label)
         if account.path is not None:

@@ -88,7 +88,7 @@ class SealedWallet:
         return DEFAULT_COST if self.box is None else self.box.cost
 
     def account(self, label: str | None) -> AccountInfo:
-        """Return the account with this label. Raises KeystoreError if there is none.
+        """Returns the account with this label. Raises KeystoreError if there is none.
 
         With None, returns the default account: `main` if it exists, and otherwise the first.
         """
@@ -103,7 +103,7 @@ class SealedWallet:
         raise KeystoreError(f"the wallet has no account '{label}'; it has {labels}")
 
     def account_of(self, public_key: bytes) -> AccountInfo | None:
-        """Return the account with this public key, or None if the wallet does not have it."""
+        """Returns the account with this public key, or None if the wallet does not have it."""
         return next((account for account in self.accounts if account.public_key == public_key), None)
 
     def unlock(self, password: str) -> OpenWallet:

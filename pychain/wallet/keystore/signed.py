@@ -37,7 +37,7 @@ class SignedPayments:
         self._path = datadir / FILE
 
     def has_conflict(self, account: bytes, sequence: int, digest: bytes) -> bool:
-        """Return True if a payment other than `digest` was signed for this account and sequence."""
+        """Returns True if a payment other than `digest` was signed for this account and sequence."""
         return self._load().get(_record_key(account, sequence), digest.hex()) != digest.hex()
 
     def add(self, account: bytes, sequence: int, digest: bytes) -> None:
@@ -52,7 +52,7 @@ class SignedPayments:
                 out.write(encode_document(_File("pychain-signed", 1, kept)))
 
     def _load(self) -> dict[str, str]:
-        """Return the recorded digests by "account/sequence". Raises KeystoreError if the file is malformed."""
+        """Returns the recorded digests by "account/sequence". Raises KeystoreError if the file is malformed."""
         try:
             with self._path.open("rb") as file:
                 data = file.read(MAX_FILE_BYTES)

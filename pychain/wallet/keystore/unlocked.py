@@ -53,7 +53,7 @@ class AgentKey:
 
 
 def unlocked_until(directory: Path, name: str, public_key: bytes = b"") -> int | None:
-    """Return the Unix time at which the wallet's agent will exit.
+    """Returns the Unix time at which the wallet's agent will exit.
 
     Returns None if no agent is running, or if `public_key` is given and the agent does not hold it.
     """

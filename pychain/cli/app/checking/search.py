@@ -131,7 +131,7 @@ class Search:
         return False
 
     def _on_load_error(self, job: Job, error: ConfigError) -> None:
-        """Raise the error of a first load. A replay differs only in its environment, so its error is a problem."""
+        """Raises the error of a first load. A replay differs only in its environment, so its error is a problem."""
         if not job.is_replay:
             raise error
         self._add(Problem("nondeterministic", None, f"{error}; the file must load without environment variables too"))

@@ -177,7 +177,7 @@ class Session:
         self._ended = True
 
     def _drain(self) -> list[Effect]:
-        """Return the queued effects and empty the queue."""
+        """Returns the queued effects and empty the queue."""
         effects, self._effects = self._effects, []
         return effects
 
