@@ -13,6 +13,7 @@ import pytest
 from pychain.devnet.stores import release_semaphores
 from tests.support import collecting, examples, miner_priority, quick_keys, warm
 from tests.support.programs import need, need_linux
+from tests.support.waiting import TIMEOUT_S
 
 quick_keys.lower_costs()
 miner_priority.install()
@@ -70,8 +71,6 @@ except ImportError:
     pass
 else:
     LOOPS["uvloop"] = uvloop.new_event_loop
-
-TIMEOUT_S = 60.0
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -35,7 +35,7 @@ from pychain.system.files import sync_directory
 FORMAT_VERSION: Final = 1
 """Stored as SQLite's `user_version`. Raise it when the schema changes so that older tables cannot be read."""
 RULES_VERSION: Final = 2
-"""Raises it when the same files and blocks can give other rows or receipts than before."""
+"""Increase it when the same files and blocks can give other rows or receipts than before."""
 MAX_LOG_BYTES: Final = 8_000_000
 """A larger write-ahead log is cut back, because it would otherwise keep the size of the largest transaction."""
 CACHE_KB: Final = 32_000
