@@ -7,12 +7,13 @@ Those formats keep the two indexes in B-trees:
 | transactions | 32 txid | u64 transaction number, big-endian |
 | history | 32 public key; u64 transaction number, big-endian | the account's following transaction numbers |
 
-Each table is copied into one sorted run. A last transaction drops both tables and raises the format version. Until then
-the store is a complete store of its old format, so an interrupted migration loses nothing, and starts again.
+Each table is copied into one sorted run. A last transaction empties both tables and raises the format version. Until
+then the store is a complete store of its old format, so an interrupted migration loses nothing, and starts again.
 """
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 
 import lmdb
@@ -21,8 +22,10 @@ from pychain.chain.transaction import KEY_BYTES
 from pychain.daemon.store.environment import Environment
 from pychain.daemon.store.records import LOCATION_RECORD_BYTES
 from pychain.daemon.store.runs import Indexes, RunIndex
-from pychain.daemon.store.schema import Databases, mark_current_format
+from pychain.daemon.store.schema import OLD_INDEX_NAMES, SCHEMA, Databases, mark_current_format
 from pychain.ledger.store import DamagedStoreError
+
+_log = logging.getLogger(__name__)
 
 STEP_ROWS = 16_384
 """The old rows that one transaction copies. They usually become less than a megabyte, and at most 84 MB."""
@@ -37,14 +40,16 @@ def migrate(environment: Environment, databases: Databases, indexes: Indexes) ->
         # An interrupted migration may have left records, and the old release may have used the store since.
         for index in indexes:
             index.clear(transaction)
-        return [environment.open_database(name, transaction) for name in ("transactions", "history")]
+        return [environment.open_database(name, transaction) for name in OLD_INDEX_NAMES]
 
     def finish(transaction: lmdb.Transaction[bytes]) -> None:
-        transaction.drop(transactions, delete=True)
-        transaction.drop(history, delete=True)
+        transaction.drop(transactions, delete=False)
+        transaction.drop(history, delete=False)
         mark_current_format(transaction, databases)
 
     transactions, history = environment.write(begin)
+    count = f"{environment.newest.count(transactions):,}"
+    _log.info("converting the store to format %d, with %s transactions; an interruption loses nothing", SCHEMA, count)
     _copy_table(environment, transactions, indexes.transactions, lambda txid, tx_number: txid + tx_number)
     _copy_table(environment, history, indexes.history, _history_records)
     environment.write(finish)

@@ -60,6 +60,10 @@ class Databases(Struct, frozen=True):
 
 _INDEX_NAMES = ("transaction_runs", "history_runs")
 _DEFERRED = "deferred"
+OLD_INDEX_NAMES = ("transactions", "history")
+"""The indexes of the old formats. They are kept empty, because without them a reader of version 0.4 reports that there
+is no store, and not that its format is newer.
+"""
 
 
 def open_databases(
@@ -91,6 +95,8 @@ def open_databases(
         elif version == _VERSION.pack(_OLD_CLOSED_SCHEMA) or transaction.get(_CLOSED, db=databases.meta):
             lost = "belongs to a closed network, but its certificate and manifest are missing"
             raise StoreRefusedError(f"{directory} {lost}. {REPAIR_ADVICE}")
+        for name in OLD_INDEX_NAMES:
+            environment.open_database(name, transaction)
         indexes = [environment.open_database(name, transaction) for name in _INDEX_NAMES]
         return databases, indexes, environment.open_database(_DEFERRED, transaction)
 

@@ -2,6 +2,7 @@
 
 import itertools
 import shutil
+from contextlib import closing
 
 import lmdb
 import pytest
@@ -92,3 +93,35 @@ def test_reading_an_old_store_does_not_migrate_it(tmp_path):
         store.transaction(bytes(32))
     store.close()
     assert read_old_tables(tmp_path / "node") == tables
+
+
+def test_migration_survives_a_full_map_in_each_transaction(tmp_path, monkeypatch, caplog):
+    Stored(RELEASES[0], tmp_path)
+    tables = read_old_tables(tmp_path / "node")
+    transact = Environment._transact
+
+    def transact_twice(environment, apply):
+        attempts = itertools.count()
+
+        def apply_and_fill_the_map(transaction):
+            result = apply(transaction)
+            if next(attempts) == 0:
+                raise lmdb.MapFullError
+            return result
+
+        return transact(environment, apply_and_fill_the_map)
+
+    monkeypatch.setattr(Environment, "_transact", transact_twice)
+    genesis = parse_spec((tmp_path / "office.toml").read_text()).genesis_hash
+    with caplog.at_level("INFO"), closing(LmdbStore(tmp_path / "node", genesis, map_bytes=1 << 20)) as store:
+        assert_indexes_equal(store, tables)
+    assert "converting the store" in caplog.text
+
+
+def test_old_releases_find_their_tables_and_so_report_the_newer_format(tmp_path):
+    Stored(RELEASES[0], tmp_path)
+    genesis = parse_spec((tmp_path / "office.toml").read_text()).genesis_hash
+    for directory in (tmp_path / "node", tmp_path / "new"):
+        LmdbStore(directory, genesis).close()
+        tables = read_old_tables(directory)
+        assert (tables["transactions"], tables["history"]) == ({}, {})
