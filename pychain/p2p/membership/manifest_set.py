@@ -251,7 +251,8 @@ def _keeps_upgrades(new_text: str, old_text: str) -> bool:
         return True
     unmatched = list(new)
     for upgrade in old:
-        kept = [each for each in unmatched if each.keys() == upgrade.keys() and each["height"] >= upgrade["height"]]
+        same = [each for each in unmatched if each == upgrade | {"height": each["height"]}]
+        kept = [each for each in same if each["height"] >= upgrade["height"]]
         if not kept:
             return False
         unmatched.remove(kept[0])

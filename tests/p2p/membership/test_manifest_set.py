@@ -227,3 +227,10 @@ def test_merged_spec_gets_only_new_upgrades_that_are_still_to_come() -> None:
     other = f'{upgraded(100)}retarget = {{ height = 200, rule = "asert", params = {{}} }}\n'
     merged = parse_spec(merge_upgrades(kept, other, chain_height=99))
     assert (merged.genesis_hash, [each.height for each in merged.upgrades.adopted]) == (GENESIS, [100, 200, 300])
+
+
+def test_outdated_revocation_by_0_4_does_not_undo_a_corrected_upgrade() -> None:
+    backup = publish_as_0_4(FIRST, 2000, upgraded(100))
+    corrected = publish_as_0_4(backup, 2001, upgraded(100, 3_000_000))
+    node = held(corrected, revoke_as_0_4(backup, 3000, "dora"))
+    assert (node.spec_text, node.revoked, node.has_conflict) == (corrected.spec_text, {"dora"}, True)
