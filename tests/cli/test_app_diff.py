@@ -136,7 +136,7 @@ def test_node_keeps_the_previous_files_until_their_results_are_back(
     with start(SECOND) as node:
         assert (state(node)["previous"], state(node)["history_changed"]) == (str(previous), False)
         assert str(previous) in node.rpc("getblockchaininfo")["warnings"]
-        assert str(previous) in shell("app", "list").err
+        assert f"`pychain app diff {previous} --datadir {datadir}`" in shell("app", "list").err
         assert "1 call was refused and would be done" in shell("app", "diff", str(previous)).out
     with start(None) as node:
         assert (state(node)["digest"], state(node)["previous"], previous.exists()) == (digest, None, True)

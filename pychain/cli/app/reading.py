@@ -72,21 +72,21 @@ def list_apps(context: Context) -> None:
                 click.echo(
                     f"{app['name']}: version {version['file_sha256'][:8]} applies from block {version['height']}."
                 )
-        warn_about(app)
+        warn_about(context, app)
 
 
-def warn_about(app: dict[str, Any]) -> None:
+def warn_about(context: Context, app: dict[str, Any]) -> None:
     """Print a warning for each problem in an application's state."""
     from pychain.api.views.applications import explain_differing, explain_previous
 
-    if app["error"]:
-        warn(f"{app['name']}: {app['error']}")
-    if app["history_changed"]:
-        warn(f"{app['name']}: old blocks have other results than before its file, Python or pychain changed")
-    if app.get("previous"):
-        warn(f"{app['name']}: {explain_previous(app['previous'])}")
-    if app["peers_differing"]:
-        warn(f"{app['name']}: {explain_differing(app['peers_differing'])}")
+    problems = (
+        app["error"],
+        app["history_changed"] and "old blocks have other results than before its file, Python or pychain changed",
+        app.get("previous") and explain_previous(app["previous"]),
+        app["peers_differing"] and explain_differing(app["peers_differing"]),
+    )
+    for problem in filter(None, problems):
+        warn(context.add_options_to_hints(f"{app['name']}: {problem}"))
 
 
 @click.command("view")

@@ -38,7 +38,7 @@ def show(context: Context, app: str) -> None:
     for heading, lines in _describe_declarations(details).items():
         if lines:
             click.echo("\n".join([f"\n{heading}", *[escape_controls(f"  {line}".rstrip()) for line in lines]]))
-    warn_about(details)
+    warn_about(context, details)
 
 
 def _describe_declarations(details: dict[str, Any]) -> dict[str, list[str]]:
