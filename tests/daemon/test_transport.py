@@ -19,8 +19,9 @@ from pychain.daemon.transport import Transport
 from pychain.node.inputs import BytesDrained, BytesReceived, DialFailed, PeerClosed, PeerOpened
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.netaddress import NetAddress
-from tests.conftest import TIMEOUT_S, Run
+from tests.conftest import Run
 from tests.daemon.scripted import Inbox
+from tests.support.waiting import TIMEOUT_S
 
 LOOPBACK = "127.0.0.1"
 MIB = 1024 * 1024

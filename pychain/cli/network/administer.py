@@ -90,7 +90,7 @@ def publish(context: Context, file: Path) -> None:
 
 
 def _refuse_changed_upgrades(context: Context, file: Path, spec: ChainSpec) -> None:
-    """Raise PychainError if `spec` has other rules than the running node for a block that exists already."""
+    """Raises PychainError if `spec` has other rules than the running node for a block that exists already."""
     tip = context.query_node(lambda node: node.call("getblockcount", result=int))
     # The manifest may hold a spec that awaits a restart. The chain was built under `spec.toml`.
     running = parse_spec(read_text(context.datadir / SPEC_FILE, MAX_SPEC_BYTES))
@@ -104,7 +104,7 @@ def _refuse_changed_upgrades(context: Context, file: Path, spec: ChainSpec) -> N
 
 
 def _refuse_stranding_members(context: Context, file: Path, new_text: str, published_text: str) -> None:
-    """Raise PychainError if the new spec contradicts the chains of more members than the published one does.
+    """Raises PychainError if the new spec contradicts the chains of more members than the published one does.
 
     A comparison is needed, because a member that has missed an upgrade contradicts every spec that keeps it.
     """
