@@ -70,7 +70,7 @@ class ApiServer:
             router.mount(load_files(FILES, _package_directory))
         else:
             router.mount(logins.routes())
-            router.mount(_browser_routes(web, context, ports))
+            router.mount(_browser_routes(settings, context, ports))
             router.mount(_public_views(web, context, api))
 
     async def start(self) -> None:
@@ -105,14 +105,19 @@ def _create_logins(settings: Settings, context: Context) -> Logins | None:
         return None
     from pychain.api.web.login import Logins  # imported late, so that other nodes start faster
 
-    if not settings.options.api_open_reads and context.queries.member is None:
+    if _needs_password(settings, context):
         _log.warning(
             "browsers need an API password, because reads are not open and an open network has no named accounts"
         )
     return Logins(context, open_reads=settings.options.api_open_reads)
 
 
-def _browser_routes(web: WebSettings, context: Context, ports: ApiPorts) -> Iterator[RouteDef]:
+def _needs_password(settings: Settings, context: Context) -> bool:
+    """Returns True if no key allows reading. Anyone can make a key, so only a named one may replace the password."""
+    return not settings.options.api_open_reads and context.queries.member is None
+
+
+def _browser_routes(settings: Settings, context: Context, ports: ApiPorts) -> Iterator[RouteDef]:
     """Yield the route for calls, and all static files. The files are public, because a browser logs in from them."""
     from pychain.api.web.calls import calls_route
     from pychain.daemon.site_files import SiteFiles
@@ -123,12 +128,13 @@ def _browser_routes(web: WebSettings, context: Context, ports: ApiPorts) -> Iter
     # The attribute makes the explorer load the client, and gives it the port for a link to its secure address.
     port = ports.tls[0].getsockname()[1] if ports.tls else ""
     page = (_package_directory(EXPLORER.package) / EXPLORER.folder / INDEX).read_bytes()
-    index = Asset(INDEX, page.replace(b'<html lang="en"', f'<html lang="en" data-web="{port}"'.encode(), 1))
+    marks = f'data-web="{port}"' + (" data-needs-password" if _needs_password(settings, context) else "")
+    index = Asset(INDEX, page.replace(b'<html lang="en"', f'<html lang="en" {marks}'.encode(), 1))
     words = Asset("words.txt", (_package_directory("mnemonic") / "wordlist" / "english.txt").read_bytes())
     for path, asset in (("/", index), (f"/{INDEX}", index), (f"{CLIENT.at}words.txt", words)):
         yield RouteDef("GET", path, asset.serve, audience=Audience.PUBLIC)
-    if web.site is not None:
-        yield from SiteFiles(web.site).routes()
+    if settings.web.site is not None:
+        yield from SiteFiles(settings.web.site).routes()
 
 
 def _public_views(web: WebSettings, context: Context, api: list[RouteDef]) -> Iterator[RouteDef]:

@@ -3,11 +3,13 @@
 import { access } from "./api.js";
 
 const PASSWORD_CHOICE = "pychain.password";
-const { web } = document.documentElement.dataset;
+const { web, needsPassword } = document.documentElement.dataset;
 
 /** Dispatches `change` when the key, or the way to log in, has changed. */
 class Identity extends EventTarget {
   isOn = web !== undefined;
+  /** True if no key allows reading, because reads are not open and the network has no named accounts. */
+  needsPassword = needsPassword !== undefined;
   /** The client's modules, as one object. */
   client = null;
   phrase = null;

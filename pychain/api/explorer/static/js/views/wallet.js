@@ -11,7 +11,7 @@ import { findObstacle, sentence } from "./key.js";
 
 /** Seconds between reads, because a new name has no event. */
 const POLL_S = 5;
-const LOCKED = "This node shows its chain only to named accounts and to API users.";
+const LOCKED = `This node shows its chain only to ${identity.needsPassword ? "" : "named accounts and to "}API users.`;
 
 export function wallet(page) {
   /** The page that needed a login, if one has led here. */
@@ -84,7 +84,7 @@ function withoutKey() {
 async function withKey(page, node, status) {
   const { address } = node;
   const temporary = identity.isTemporary && notice("temporary", "This browser refuses to store the key, so the key lasts only until you close or reload this page. Keep your link or recovery phrase.");
-  if (status === null) return [temporary, unnamedCard(address), keyCard(address)];
+  if (status === null) return [temporary, explainLocked(node), keyCard(address)];
   const [account] = await Promise.all([page.get(`account/${address}`), status.closed && loadNames()]);
   const mayPay = !status.closed || nameOf(address) !== null;
   // The site is another page, which a key that is not stored does not reach.
@@ -98,6 +98,13 @@ async function withKey(page, node, status) {
     mayPay && paymentCard(node),
     keyCard(address),
   ];
+}
+
+/** Returns the card that says why a key may not read, or null if the card for the password says so. */
+function explainLocked({ name, address }) {
+  if (identity.needsPassword) return null;
+  if (name === null) return unnamedCard(address);
+  return notice("cookies", "The node has accepted your key, but this browser does not keep the login. Allow cookies for this address, and open your link again.");
 }
 
 function unnamedCard(address) {
