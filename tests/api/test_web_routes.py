@@ -13,6 +13,7 @@ from mnemonic import Mnemonic
 from pychain.api.http.guard import credential
 from pychain.api.names import METHODS
 from pychain.api.read_only import READING_METHODS
+from pychain.cli.main import run
 from pychain.client import BlockingClient, RefusedError
 from pychain.wallet.keys import dev_key
 from tests.api.node import ApiNode, address
@@ -157,6 +158,20 @@ def test_revoked_key_cannot_read_send_or_log_in_and_its_stream_ends(office: Offi
     assert carl.get("/api/v1/status").status == 401
     assert carl.call("sendnewtransaction", transfer(CARL, 1)).status == 401
     assert refusal(carl.log_in(CARL)) == (403, -26, "unknown-sender")
+
+
+@pytest.mark.wide
+def test_revoked_key_stays_out_after_the_network_gets_a_new_key(tmp_path: Path) -> None:
+    with Office(tmp_path / "node") as node:
+        node.name(anna=ANNA, carl=CARL)
+        node.revoke("carl")
+    assert run(["network", "close", "--new-key", "--datadir", str(tmp_path / "node")]) == 0
+    with Office(tmp_path / "node", web=True, api_open_reads=False) as node:
+        visitor = Visitor(node.base)
+        assert refusal(visitor.log_in(CARL)) == (403, -26, "unknown-sender")
+        assert visitor.get("/api/v1/status").status == 401
+        assert visitor.log_in(ANNA).status == 200
+        assert refusal(visitor.call("sendnewtransaction", transfer(CARL, 0))) == (200, -26, "unknown-sender")
 
 
 # --- sending

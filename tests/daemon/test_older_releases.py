@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import os
 import subprocess
 import tarfile
 from collections.abc import Callable
@@ -12,10 +13,12 @@ from typing import Any
 
 import pytest
 
-from tests.daemon.process import Daemon
+from pychain.wallet.keys import dev_key
+from tests.api.visitor import ADMIN, Office, Visitor, transfer
+from tests.daemon.process import Daemon, DaemonProcess, daemon_command
 
 ROOT = Path(__file__).parents[2]
-COMMITS = {"0.1": "4330133", "0.2": "f4a4d80"}
+COMMITS = {"0.1": "4330133", "0.2": "f4a4d80", "0.4": "566d809b"}
 """The commit of each release that these tests check out."""
 FIRST, SECOND = "0.1", "0.2"
 PRELUDE = """
@@ -26,7 +29,7 @@ del settings["allow_slow"]  # which the first release does not know, and none ne
 sys.argv[1] = json.dumps(settings)
 """
 
-Start = Callable[..., Daemon]
+Start = Callable[..., DaemonProcess]
 
 
 @pytest.fixture(scope="module")
@@ -45,16 +48,18 @@ def trees(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
 
 
 @pytest.fixture
-def start(trees: dict[str, Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
+def start(trees: dict[str, Path], tmp_path: Path) -> Any:
     """Returns a function that starts a node of a release, or a current node, on a directory with the given name."""
     with ExitStack() as stack:
 
-        def run(name: str, release: str | None = None, network: str = "dev", **flags: Any) -> Daemon:
-            with monkeypatch.context() as patch:
-                if release:
-                    patch.setenv("PYTHONPATH", str(trees[release]))
-                daemon = Daemon(tmp_path / name, PRELUDE if release else "", network=network, **flags)
-            return stack.enter_context(daemon).wait_ready()
+        def run(name: str, release: str | None = None, network: str = "dev", **flags: Any) -> DaemonProcess:
+            datadir = tmp_path / name
+            if release is None:
+                return stack.enter_context(Daemon(datadir, network=network, **flags)).wait_ready()
+            # Only an environment that differs from this process's prevents a warm start with today's code.
+            environment = {**os.environ, "PYTHONPATH": str(trees[release])}
+            command = daemon_command(datadir, PRELUDE, network=network, **flags)
+            return stack.enter_context(DaemonProcess(datadir, command, env=environment)).wait_ready()
 
         yield run
 
@@ -110,3 +115,25 @@ def test_release_0_2_is_warned_before_an_upgrade_activates(start: Start, tmp_pat
     old = start("old", SECOND, connect=[today.p2p])
     old.until(lambda: "the rules of this network change at block 500, in 500 blocks: get its new chain spec" in old.log)
     assert today.rpc("getblockcount") == 0
+
+
+@pytest.mark.wide
+def test_named_account_works_at_a_member_behind_a_node_of_release_0_4(start: Start, tmp_path: Path) -> None:
+    key = dev_key(1)
+    for index, name in enumerate(["old", "member"], 1):
+        ADMIN.write_directory(tmp_path / name, index)
+    old = start("old", "0.4", network=str(tmp_path / "old" / "spec.toml"))
+    assert "/pychain:0.4." in old.rpc("getnetworkinfo")["subversion"]
+    only_old: dict[str, Any] = {"connect": [old.p2p], "connect_only": True}
+    with (
+        Office(tmp_path / "admin", **only_old) as admin,
+        Office(tmp_path / "member", web=True, api_open_reads=False, **only_old) as member,
+    ):
+        visitor = Visitor(member.base)
+        admin.name(anna=key)
+        member.process.until(lambda: visitor.log_in(key).status == 200)
+        txid = visitor.call("sendnewtransaction", transfer(key, 0)).json["result"]
+        admin.process.until(lambda: txid in admin.call("getrawmempool"))
+        assert (admin.call("getconnectioncount"), member.call("getconnectioncount")) == (1, 1)
+        admin.revoke("anna")
+        member.process.until(lambda: visitor.get("/api/v1/status").status == 401)

@@ -45,6 +45,7 @@ PROGRAMS = {
     "ps": ("Debian's procps", "what replaces /proc on macOS"),
     "setpriv": ("Debian's util-linux", "clients of event streams"),
     "unshare": ("Debian's util-linux", _NAMESPACES),
+    "zbarimg": ("Debian's zbar-tools", "scanning the cards of links"),
 }
 """What brings each, and what is not tested without it."""
 

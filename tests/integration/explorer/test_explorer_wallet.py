@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from pychain.api.http.guard import credential
+from tests.api.node import ApiNode
 from tests.api.visitor import BALLOT, Office
 from tests.cli.run import Shell
 from tests.integration.explorer.browser import DESKTOP, SMALL_PHONE, Browser
@@ -27,6 +28,7 @@ from tests.integration.explorer.phone import (
     type_into,
     wait_for_route,
 )
+from tests.support.programs import finished
 
 FLAGS = {
     "apps": [BALLOT],
@@ -53,7 +55,7 @@ def shell(node: Office, capsys: pytest.CaptureFixture[str]) -> Shell:
 
 @pytest.fixture
 def phone(chromium: Browser, node: Office) -> Iterator[Browser]:
-    """Fails if a page has asked another host, or has had an uncaught error."""
+    """Fails if a page has asked another host, or has had an uncaught error. A password dialog blocks the page."""
     chromium.base = secure_base(node, next(HOSTS))
     chromium.view(STORY_PHONE)
     chromium.forget()
@@ -120,6 +122,17 @@ def test_thirty_keys_vote_at_once(phone: Browser, node: Office, shell: Shell) ->
     run(phone, script, *[link["link"] for link in links])
     node.generate(1)
     phone.until(lambda: phone.texts("main dt, main dd")[:2] == ["zoo", "30"])
+
+
+@pytest.mark.needs("zbarimg")
+def test_qr_codes_of_the_sheet_decode_to_the_links(chromium: Browser, shell: Shell, tmp_path: Path) -> None:
+    sheet, picture = tmp_path / "cards.html", tmp_path / "cards.png"
+    made = shell("network", "link", "card1", "card2", "--url", "https://node.test:1", "--sheet", str(sheet), "--json")
+    chromium.view(DESKTOP)
+    chromium.driver.get(sheet.as_uri())
+    chromium.screenshot(picture, DESKTOP)
+    scanned = finished(["zbarimg", "--quiet", "--raw", "--nodbus", str(picture)], tmp_path)
+    assert sorted(scanned.split()) == sorted(each["link"] for each in made.json["links"])
 
 
 def test_payment_needs_a_confirmation_with_recipient_amount_and_fee(phone: Browser, node: Office, shell: Shell) -> None:
@@ -262,6 +275,23 @@ def test_browser_with_a_defect_gets_its_message(phone: Browser, shell: Shell, de
     phone.says(message)
     assert stored_key(phone) is None
     assert (link["address"] in phone.text) == (message == "refuses to store")
+
+
+def test_named_key_whose_browser_refuses_the_cookie_is_told_so(phone: Browser, shell: Shell) -> None:
+    (link,) = make_links(shell, phone.base, "no-cookies")
+    phone.pass_warning(f"{phone.base}/#/wallet")
+    phone.says("This browser has no key")
+    phone.js("const send = fetch; window.fetch = (url, options) => send(url, { ...options, credentials: 'omit' })")
+    phone.driver.get(link["link"])
+    phone.until(lambda: phone.find(".warning") or "no name" in phone.text)
+    assert ("Allow cookies" in phone.text, "no name" in phone.text) == (True, False)
+
+
+def test_open_network_without_open_reads_asks_for_a_password_and_not_for_a_name(phone: Browser, tmp_path: Path) -> None:
+    with ApiNode(tmp_path / "node", web=True, api_open_reads=False) as node:
+        phone.driver.get(f"{node.base}/#/key/{'0' * 32}")
+        phone.says("Forget this key")
+        assert ("only to API users" in phone.text, "pychain network name" in phone.text) == (True, False)
 
 
 def test_page_updates_after_a_restart_and_reloads_without_a_warning(
