@@ -1,4 +1,4 @@
-"""Every test has a home of its own and no settings in its environment."""
+"""Fixtures of the command-line tests. Every test has its own home directory and no PYCHAIN_ variables."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.daemon.process import Daemon
 
 @pytest.fixture(autouse=True)
 def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """The user's directories, empty."""
+    """An empty home directory."""
     for name in [name for name in os.environ if name.startswith("PYCHAIN_")]:
         monkeypatch.delenv(name)
     monkeypatch.setenv("HOME", str(tmp_path / "home"))
@@ -40,7 +40,7 @@ def online(capsys: pytest.CaptureFixture[str], node: Daemon, monkeypatch: pytest
 
 @pytest.fixture
 def offline(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Shell:
-    """A shell on a data directory without a node, in a directory of its own."""
+    """A shell on a data directory without a node, with a temporary working directory."""
     monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
     monkeypatch.chdir(tmp_path)
     return Shell(capsys, "--network", "dev", "--datadir", str(tmp_path / "cold"))

@@ -1,4 +1,4 @@
-"""People who share a node, and have a data directory and a folder for their files each."""
+"""Wallet users who share a node. Each has a separate data directory and working directory."""
 
 from __future__ import annotations
 

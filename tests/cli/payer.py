@@ -28,7 +28,7 @@ def fund(node: Daemon, address: str, coins: int) -> None:
 
 
 def funded(shell: Shell, node: Daemon, name: str, coins: int = 10) -> str:
-    """A new wallet that has some coins; its address."""
+    """Creates a wallet, funds it, and returns its address."""
     made: str = shell.ok("wallet", "create", name, "--kdf", "interactive", "--json").json["address"]
     fund(node, made, coins)
     return made

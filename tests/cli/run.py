@@ -23,7 +23,7 @@ class Result(NamedTuple):
 
 
 class Shell:
-    """Runs command lines with some options on each."""
+    """Runs command lines, and appends the same options to each."""
 
     def __init__(self, capsys: pytest.CaptureFixture[str], *options: str) -> None:
         self._capsys = capsys
@@ -35,13 +35,13 @@ class Shell:
         return Result(code, *self._capsys.readouterr())
 
     def ok(self, *words: str) -> Result:
-        """Run a command line that must succeed."""
+        """Runs a command line that must succeed."""
         result = self(*words)
         assert (result.code, result.err) == (0, ""), result.err
         return result
 
     def fails(self, code: int, *words: str) -> str:
-        """Run a command line that must fail with this code; returns its line on standard error."""
+        """Runs a command line that must fail with `code`. Returns the one line of standard error."""
         result = self(*words)
         assert result.code == code, result
         assert "Traceback" not in result.err

@@ -1,4 +1,4 @@
-"""A command on its own terminal, read and typed at as a person would."""
+"""Runs a command on a pseudo-terminal, so that a test can read its output and type input."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ PYCHAIN = (sys.executable, "-m", "pychain")
 
 
 class Terminal:
-    """`pychain`, or another program, with these words. As a context manager it is gone at the end."""
+    """Runs `pychain`, or another program, with these arguments. Leaving the context kills the process."""
 
     def __init__(self, *words: str, program: Sequence[str] = PYCHAIN) -> None:
         self.seen = ""
@@ -54,30 +54,31 @@ class Terminal:
         self._process.wait()
 
     def wait_for(self, text: str) -> str:
-        """Read on until `text` has come; gives everything since the last time, up to its end."""
+        """Reads until `text` appears. Returns the output since the previous match, including `text`."""
         while (found := self.seen.find(text, self._read)) < 0:
             assert self._more(), f"{text!r} did not come:\n{self.seen}"
         since, self._read = self.seen[self._read : found + len(text)], found + len(text)
         return since
 
     def number(self, after: str = "") -> int:
-        """The number that comes next, behind `after`."""
+        """Returns the first number in the output after the text `after`."""
         self.wait_for(after)
         while not (found := re.compile(r"(\d+)\D").match(self.seen, self._read)):
             assert self._more(), self.seen
         return int(found[1])
 
     def type(self, text: str) -> None:
-        """A line."""
+        """Types a line and presses Enter."""
         self.press(f"{text}\n")
 
     def press(self, keys: str) -> None:
-        """Keys; control characters are those of Ctrl with a letter."""
+        """Sends keys. A control character stands for Ctrl with a letter."""
         os.write(self._terminal, keys.encode())
 
     def interrupt(self) -> int:
-        """Press Ctrl-C at a prompt; the exit code. It is pressed again if nothing happens: Python misses one that comes
-        just before it begins to wait for keys."""
+        """Presses Ctrl-C at a prompt, and returns the exit code. It presses again if nothing happens, because Python
+        misses a Ctrl-C that arrives just before it waits for input.
+        """
         give_up = time.monotonic() + PATIENCE_S
         while time.monotonic() < give_up:
             self.press("\x03")
@@ -87,7 +88,7 @@ class Terminal:
         raise AssertionError(f"it goes on:\n{self.seen}")
 
     def resize(self, columns: int, rows: int) -> None:
-        """Give the window another size."""
+        """Changes the size of the terminal."""
         fcntl.ioctl(self._terminal, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))
 
     def send(self, number: signal.Signals) -> None:
@@ -100,23 +101,23 @@ class Terminal:
         self._terminal = os.open(os.devnull, os.O_RDWR)
 
     def wait(self) -> int:
-        """Wait for the end without reading; the exit code."""
+        """Waits for the process to exit without reading its output. Returns the exit code."""
         return self._process.wait(PATIENCE_S)
 
     def end(self) -> int:
-        """Read to the end; the exit code."""
+        """Reads all remaining output, and returns the exit code."""
         while self._more():
             pass
         return self._process.wait()
 
     def _more(self) -> bool:
-        """Read what comes next; False when there is nothing more."""
+        """Reads the next chunk of output. Returns False at the end of the output."""
         deadline = time.monotonic() + PATIENCE_S
         while not select.select([self._terminal], [], [], 1.0)[0]:
             assert time.monotonic() < deadline, f"nothing more came:\n{self.seen}"
         try:
             chunk = os.read(self._terminal, 4096)
-        except OSError:  # the other end is gone
+        except OSError:  # the process has closed the terminal
             return False
         self.seen += chunk.decode(errors="replace").replace("\r\n", "\n")
         return bool(chunk)

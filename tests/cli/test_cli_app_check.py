@@ -59,7 +59,7 @@ def kinds(report: dict[str, Any]) -> set[tuple[str, str | None]]:
     return {(problem["kind"], problem["action"]) for problem in report["problems"]}
 
 
-def test_each_planted_mistake_is_blamed_on_its_action(offline: Shell) -> None:
+def test_check_blames_each_planted_mistake_on_its_action(offline: Shell) -> None:
     names = "counter", "set_order", "environment"
     report = check(offline, planted(*names, "innocent"))
     assert kinds(report) == {("nondeterministic", name) for name in names}
@@ -69,12 +69,12 @@ def test_each_planted_mistake_is_blamed_on_its_action(offline: Shell) -> None:
 
 @pytest.mark.wide
 @pytest.mark.parametrize("name", PLANTED)
-def test_each_planted_mistake_is_found_alone(offline: Shell, name: str) -> None:
+def test_check_finds_each_planted_mistake_in_isolation(offline: Shell, name: str) -> None:
     assert kinds(check(offline, planted(name), TOP, "--seed", "7")) == {("nondeterministic", name)}
 
 
 @pytest.mark.parametrize("name", ["ballot", pytest.param("shop", marks=pytest.mark.wide)])
-def test_nothing_is_found_in_a_correct_application(offline: Shell, name: str) -> None:
+def test_check_finds_no_problem_in_a_correct_application(offline: Shell, name: str) -> None:
     report = json.loads(offline.ok("app", "check", str(FILES / f"{name}.py"), "--json").out)
     assert (report["ok"], report["problems"], report["warnings"]) == (True, [], [])
     assert list(report["actions"]) == {"ballot": ["open", "admit", "vote"], "shop": []}[name]
@@ -82,7 +82,7 @@ def test_nothing_is_found_in_a_correct_application(offline: Shell, name: str) ->
 
 
 @pytest.mark.wide
-def test_exceptions_are_listed_but_pass(offline: Shell) -> None:
+def test_check_lists_exceptions_but_passes(offline: Shell) -> None:
     """The exception is behind constants of the file, and the address has another network's prefix."""
     body = f"""
     @on_payment
@@ -150,19 +150,19 @@ def test_check_warns_of_unreached_code_and_of_data_files(offline: Shell) -> None
         ("with contextlib.suppress(Exception): time.time()", "nondeterministic"),
     ],
 )
-def test_code_that_would_stall_a_node(offline: Shell, statement: str, kind: str) -> None:
+def test_check_reports_code_that_would_stall_a_node(offline: Shell, statement: str, kind: str) -> None:
     report = check(offline, f"@action\ndef act(self, tx):\n    {statement}")
     assert (report["ok"], kinds(report)) == (False, {(kind, "act")})
 
 
-def test_a_file_that_needs_the_environment_to_load(offline: Shell) -> None:
+def test_check_reports_an_environment_read_at_load_time(offline: Shell) -> None:
     assert kinds(check(offline, "", "HOME = os.environ['HOME']")) == {("nondeterministic", None)}
 
 
 @pytest.mark.parametrize(
     "line", ["rows: Table[str, list[int]]", "def f(:", pytest.param("while True: os.getpid()", marks=pytest.mark.wide)]
 )
-def test_a_file_that_does_not_load(offline: Shell, line: str) -> None:
+def test_check_names_the_line_of_a_load_error(offline: Shell, line: str) -> None:
     file = sample(f"{line}  # here")
     Path("sample.py").write_bytes(file.content)
     assert f" sample.py:{marked_line(file)}: " in offline.fails(2, "app", "check", "sample.py")
@@ -201,13 +201,13 @@ def test_new_prints_the_steps_that_work_in_this_installation(
 
 
 @pytest.mark.parametrize("name", ["Shop", "my-app", "../up", "", "a" * 33, "json", "test", "pychain", "pytest"])
-def test_new_refuses_a_name(offline: Shell, name: str, tmp_path: Path) -> None:
+def test_new_refuses_an_unusable_name(offline: Shell, name: str, tmp_path: Path) -> None:
     assert f"'{name}'" in offline.fails(2, "app", "new", name)
     assert not list(tmp_path.iterdir())
 
 
 @pytest.mark.wide
-def test_the_new_application_passes_the_check_and_its_tests(offline: Shell) -> None:
+def test_new_application_passes_the_check_and_its_tests(offline: Shell) -> None:
     offline.ok("app", "new", "my_registry")
     assert json.loads(offline.ok("app", "check", "my_registry/my_registry.py", "--json").out)["problems"] == []
     for world in ("real", "virtual"):

@@ -30,7 +30,7 @@ def kernels(prefix: str) -> list[str]:
 
 
 @pytest.mark.wide
-def test_the_report_has_its_documented_shape(shell: Shell, tmp_path: Path) -> None:
+def test_report_has_its_documented_fields_and_rows(shell: Shell, tmp_path: Path) -> None:
     before, picture = native.kernel, tmp_path / "all.svg"
     report = shell.ok("bench", "--json", "--plot", str(picture)).json
     assert native.kernel == before
@@ -77,7 +77,7 @@ def test_suites_can_be_chosen(shell: Shell) -> None:
     assert all(row["benchmark"].startswith(("hashing", "merkle")) for row in rows)
 
 
-def test_the_table_names_the_machine_and_every_row(shell: Shell) -> None:
+def test_table_names_the_cpu_and_every_row(shell: Shell) -> None:
     shown = shell.ok("bench", "mining").out
     assert native.cpu().name in shown
     in_c = [f"C core, {name}" for name in kernels("sha256:")]
@@ -86,7 +86,7 @@ def test_the_table_names_the_machine_and_every_row(shell: Shell) -> None:
     assert max(map(len, shown.splitlines())) <= 100
 
 
-def test_the_closing_sentences_compare_the_kernel_in_use_with_the_real_fallback(
+def test_conclusions_compare_the_active_kernel_with_the_fallback(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def row(benchmark: str, name: str, unit: str, rate: float) -> Row:
@@ -105,7 +105,7 @@ def test_the_closing_sentences_compare_the_kernel_in_use_with_the_real_fallback(
     ]
 
 
-def test_progress_is_shown_on_terminals_alone(shell: Shell) -> None:
+def test_progress_is_shown_only_on_a_terminal(shell: Shell) -> None:
     assert shell.ok("bench", "mining").err == ""
     with Terminal("bench", "mining", "--seconds", "0.005") as terminal:
         terminal.wait_for("mining: hashlib")
@@ -121,9 +121,7 @@ def test_progress_is_shown_on_terminals_alone(shell: Shell) -> None:
         ("nowhere/rates.png", "no such directory"),
     ],
 )
-def test_what_cannot_be_drawn_is_said_before_anything_is_measured(
-    shell: Shell, tmp_path: Path, path: str, complaint: str
-) -> None:
+def test_invalid_plot_path_is_refused_before_measuring(shell: Shell, tmp_path: Path, path: str, complaint: str) -> None:
     pictures = tmp_path / "pictures"
     pictures.mkdir()
     result = shell("bench", "--plot", str(pictures / path))
@@ -133,7 +131,7 @@ def test_what_cannot_be_drawn_is_said_before_anything_is_measured(
     assert list(pictures.iterdir()) == []
 
 
-def test_a_plot_without_matplotlib_says_what_to_install(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_plot_without_matplotlib_names_the_extra_to_install(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delitem(sys.modules, "pychain.cli.bench.plot", raising=False)
     monkeypatch.setitem(sys.modules, "matplotlib.figure", None)
     result = shell("bench", "--plot", "rates.png")
@@ -141,7 +139,7 @@ def test_a_plot_without_matplotlib_says_what_to_install(shell: Shell, monkeypatc
     assert "pip install 'pychain-node[plot]'" in result.err
 
 
-def test_a_rate_counts_whole_calls_however_long_they_take() -> None:
+def test_rate_counts_whole_calls_however_long_they_take() -> None:
     """Each call is one of 1,000 units and takes all the available time."""
     calls: list[int] = []
 
@@ -156,13 +154,13 @@ def test_a_rate_counts_whole_calls_however_long_they_take() -> None:
     assert 0 < rate.least <= rate.median <= rate.most <= 1000 / 0.002
 
 
-def test_python_sha256_is_sha256() -> None:
+def test_python_sha256_matches_hashlib() -> None:
     for size in (*range(130), 1000):
         message = bytes(i % 251 for i in range(size))
         assert python_sha256.sha256(message) == hashlib.sha256(message).digest()
 
 
-def test_short_numbers() -> None:
+def test_format_si_rounds_to_three_digits_with_a_prefix() -> None:
     known = {
         1: "1.00",
         0.00345: "0.00345",

@@ -1,4 +1,4 @@
-"""Chains as files: exported while a node runs, imported into another directory, refused with one line if bad."""
+"""`pychain chain export` and `pychain chain import`, with good and damaged files."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ MINER = encode_address(SPEC.hrp, dev_key(9).public_key)
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
-    """A node with thirty blocks, transfers in them."""
+    """A node with thirty blocks of one transfer each."""
     with Daemon(tmp_path_factory.mktemp("files") / "node", network="dev").wait_ready() as daemon:
         for sequence in range(30):
             payment = Payment(dev_key(1).public_key, 150_000_000, 1000, b"")
@@ -42,8 +42,8 @@ def shell(capsys: pytest.CaptureFixture[str]) -> Shell:
 @pytest.fixture
 def exported(shell: Shell, node: Daemon, tmp_path: Path) -> Path:
     file = tmp_path / "chain.dat"
-    said = shell.ok("chain", "export", str(file), "--datadir", str(node.datadir), "--json").json
-    assert said == {"height": 30, "bytes": file.stat().st_size, "file": str(file)}
+    report = shell.ok("chain", "export", str(file), "--datadir", str(node.datadir), "--json").json
+    assert report == {"height": 30, "bytes": file.stat().st_size, "file": str(file)}
     return file
 
 
@@ -55,7 +55,7 @@ def state_in(directory: Path) -> tuple[bytes | None, list[tuple[int, int]]]:
         store.close()
 
 
-def test_the_export_of_a_chain_without_blocks_is_imported(shell: Shell, exported: Path, tmp_path: Path) -> None:
+def test_empty_chain_can_be_exported_and_imported(shell: Shell, exported: Path, tmp_path: Path) -> None:
     empty, new, full = tmp_path / "empty.dat", str(tmp_path / "new"), str(tmp_path / "full")
     empty.touch()
     assert shell.ok("chain", "import", str(empty), "--datadir", new, "--json").json == {"height": 0, "best": True}
@@ -64,9 +64,7 @@ def test_the_export_of_a_chain_without_blocks_is_imported(shell: Shell, exported
     assert shell.ok("chain", "import", str(empty), "--datadir", full).out == "the chain ends at height 30 now\n"
 
 
-def test_a_chain_moves_from_one_directory_to_another(
-    shell: Shell, node: Daemon, exported: Path, tmp_path: Path
-) -> None:
+def test_import_reproduces_the_exported_chain_state(shell: Shell, node: Daemon, exported: Path, tmp_path: Path) -> None:
     copy = tmp_path / "copy"
     assert shell.ok("chain", "import", str(exported), "--datadir", str(copy)).out == "the chain ends at height 30 now\n"
     assert state_in(copy) == state_in(node.datadir)
@@ -85,7 +83,7 @@ def test_a_chain_moves_from_one_directory_to_another(
     ],
     ids=["cut", "without its last byte", "with zeros behind"],
 )
-def test_the_good_blocks_of_a_damaged_file_are_imported(
+def test_import_keeps_the_good_blocks_of_a_damaged_file(
     shell: Shell, exported: Path, tmp_path: Path, damage: Callable[[bytes], bytes], fault: str, height: int
 ) -> None:
     copy, bad = tmp_path / "copy", tmp_path / "bad.dat"
@@ -102,8 +100,8 @@ def test_import_accepts_a_file_that_has_the_chain_twice(shell: Shell, exported: 
     assert shell.ok("chain", "import", str(twice), "--datadir", copy, "--json").json == {"height": 30, "best": True}
 
 
-def test_a_chain_goes_through_pipes(node: Daemon, tmp_path: Path) -> None:
-    """Nothing but the chain is on standard output, and none of the two knows how long it is."""
+def test_export_can_be_piped_into_import(node: Daemon, tmp_path: Path) -> None:
+    """Standard output contains only the chain, and neither command needs to know its length."""
     pychain = [sys.executable, "-m", "pychain", "--network", "dev", "--datadir"]
     command = [*pychain, str(node.datadir), "chain", "export", "/dev/stdout"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as export:
@@ -115,12 +113,10 @@ def test_a_chain_goes_through_pipes(node: Daemon, tmp_path: Path) -> None:
     assert state_in(tmp_path / "copy") == state_in(node.datadir)
 
 
-def test_a_block_that_breaks_a_rule_is_named_and_what_came_before_it_stays(
-    shell: Shell, exported: Path, tmp_path: Path
-) -> None:
+def test_import_names_an_invalid_block_and_keeps_earlier_blocks(shell: Shell, exported: Path, tmp_path: Path) -> None:
     copy, bad = tmp_path / "copy", tmp_path / "bad.dat"
     changed = bytearray(exported.read_bytes())
-    changed[-10] ^= 1  # within the last transfer's signature: its block has another merkle root now
+    changed[-10] ^= 1  # This changes the last transfer's signature, and so the block's merkle root.
     bad.write_bytes(changed)
     line = shell.fails(1, "chain", "import", str(bad), "--datadir", str(copy))
     assert "the block after height 29 is refused" in line
@@ -131,7 +127,7 @@ def test_a_block_that_breaks_a_rule_is_named_and_what_came_before_it_stays(
     }
 
 
-def test_a_directory_in_use_and_one_without_a_chain_are_refused(
+def test_locked_or_missing_data_directory_is_refused(
     shell: Shell, node: Daemon, exported: Path, tmp_path: Path
 ) -> None:
     assert "another node" in shell.fails(1, "chain", "import", str(exported), "--datadir", str(node.datadir))

@@ -1,4 +1,4 @@
-"""How command lines fail: one clear line, the documented exit code, and the same for programs as JSON."""
+"""A failed command prints one clear line, or a JSON error, and exits with the documented code."""
 
 from __future__ import annotations
 
@@ -44,13 +44,13 @@ MISTAKES: list[tuple[list[str], str]] = [
 
 
 @pytest.mark.parametrize(("words", "line"), MISTAKES)
-def test_wrong_usage_is_exit_code_2(shell: Shell, words: list[str], line: str) -> None:
+def test_usage_error_exits_with_2(shell: Shell, words: list[str], line: str) -> None:
     assert line in shell.fails(2, *words)
 
 
 @pytest.mark.parametrize(("words", "line"), MISTAKES)
-def test_programs_get_errors_as_json(shell: Shell, words: list[str], line: str) -> None:
-    """Wherever the option stands, and also if the line was not understood."""
+def test_json_flag_turns_errors_into_json(shell: Shell, words: list[str], line: str) -> None:
+    """The flag works in any position, even if the command line cannot be parsed."""
     for line_of_words in (["--json", *words], [*words, "--json"]):
         result = shell(*line_of_words)
         assert (result.code, result.out) == (2, "")
@@ -60,7 +60,7 @@ def test_programs_get_errors_as_json(shell: Shell, words: list[str], line: str) 
 
 
 @pytest.mark.parametrize("words", [[], ["chain"]])
-def test_without_a_command_there_is_help(shell: Shell, words: list[str]) -> None:
+def test_missing_command_prints_the_help(shell: Shell, words: list[str]) -> None:
     result = shell(*words)
     assert (result.code, result.out) == (2, "")
     assert result.err.startswith(f"Usage: {' '.join(['pychain', *words])}")
@@ -88,7 +88,7 @@ def test_mistyped_names_get_a_suggestion(shell: Shell, words: list[str], meant: 
 
 
 @pytest.mark.parametrize("words", [["chain", "info"], ["peers", "list"], ["mempool"], ["rpc", "uptime"], ["status"]])
-def test_without_a_node_it_is_exit_code_3(shell: Shell, words: list[str], tmp_path: Path) -> None:
+def test_missing_node_exits_with_3(shell: Shell, words: list[str], tmp_path: Path) -> None:
     assert "no node runs in" in shell.fails(3, *words)
     place = ["--network", "dev", "--datadir", str(tmp_path / "my node")]
     advice = f"`pychain node --network dev --datadir '{tmp_path / 'my node'}'` starts one"
@@ -97,7 +97,7 @@ def test_without_a_node_it_is_exit_code_3(shell: Shell, words: list[str], tmp_pa
     assert (error["code"], advice in error["message"]) == (3, True)
 
 
-def test_a_silent_program_on_the_port_of_a_killed_node_is_no_node(
+def test_silent_listener_on_a_stale_port_counts_as_no_node(
     shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("pychain.cli.context._PROBE_TIMEOUT_S", 0.1)
@@ -121,7 +121,7 @@ def test_a_silent_program_on_the_port_of_a_killed_node_is_no_node(
         ["stamp", "\udcff"],
     ],
 )
-def test_bytes_that_are_no_text_are_one_line(tmp_path: Path, words: list[str]) -> None:
+def test_non_utf8_argument_gives_a_one_line_error(tmp_path: Path, words: list[str]) -> None:
     result = subprocess.run(
         [sys.executable, "-m", "pychain", *map(os.fsencode, words)],
         capture_output=True,

@@ -1,4 +1,4 @@
-"""The command itself: help, exit codes, one line for each mistake, and options wherever they stand."""
+"""The top-level command: help, exit codes, common options, shell completion and interruption."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def shell(capsys: pytest.CaptureFixture[str]) -> Shell:
 
 
 def all_commands() -> list[tuple[str, ...]]:
-    """The words of every command."""
+    """Returns the path of every command, as a tuple of words."""
     found: list[tuple[str, ...]] = []
 
     def walk(command: click.Command, words: tuple[str, ...]) -> None:
@@ -54,37 +54,37 @@ def leaf(words: tuple[str, ...]) -> click.Command:
     return command
 
 
-def test_the_page_is_written_from_the_help() -> None:
+def test_commands_page_matches_the_help_texts() -> None:
     path = Path(__file__).parent.parent.parent / "docs" / "commands.md"
-    written = path.read_text("utf-8").split()  # how lines are broken is for the installed click to say
+    written = path.read_text("utf-8").split()  # line breaks depend on the version of click
     assert written == page().split(), "rewrite it: python -m pychain.cli > docs/commands.md"
 
 
-def test_the_page_of_settings_is_written_from_the_options() -> None:
+def test_settings_page_matches_the_options() -> None:
     written = (Path(__file__).parent.parent.parent / "docs" / "settings.md").read_text("utf-8")
     assert written == settings_page.page(), "rewrite it: python -m pychain.cli settings > docs/settings.md"
 
 
 @pytest.mark.parametrize("words", all_commands(), ids=" ".join)
-def test_every_command_helps(shell: Shell, words: tuple[str, ...]) -> None:
+def test_every_command_prints_its_help(shell: Shell, words: tuple[str, ...]) -> None:
     result = shell.ok(*words, "--help")
     assert result.out.startswith("Usage: pychain")
     assert "Traceback" not in result.out
 
 
 @pytest.mark.parametrize("words", [words for words in all_commands() if not isinstance(leaf(words), click.Group)])
-def test_every_command_takes_the_common_options(words: tuple[str, ...]) -> None:
+def test_every_command_accepts_the_common_options(words: tuple[str, ...]) -> None:
     options = {option for parameter in leaf(words).params for option in parameter.opts}
     assert {"--network", "--datadir", "--config", "--json"} <= options
 
 
 @pytest.mark.parametrize("words", [words for words in all_commands() if words], ids=" ".join)
-def test_help_teaches_by_example(words: tuple[str, ...]) -> None:
+def test_every_help_text_has_an_example(words: tuple[str, ...]) -> None:
     line = " ".join(["pychain", *words])
     assert re.search(rf"(^|: ) *{re.escape(line)}\b", leaf(words).help or "", re.MULTILINE)
 
 
-def test_the_version(shell: Shell) -> None:
+def test_version_flag_prints_the_version(shell: Shell) -> None:
     assert shell.ok("--version").out == f"pychain {__version__}\n"
 
 
@@ -97,13 +97,13 @@ def test_the_version(shell: Shell) -> None:
         (["--network", ""], "--network"),
     ],
 )
-def test_a_wrong_setting_is_exit_code_2(shell: Shell, options: list[str], line: str) -> None:
+def test_invalid_setting_exits_with_2(shell: Shell, options: list[str], line: str) -> None:
     assert line in shell.fails(2, "chain", "info", *options)
     assert line in shell.fails(2, *options, "chain", "info")
 
 
-def test_the_home_directory_may_follow_an_equals_sign(shell: Shell, home: Path) -> None:
-    """Shells leave the `~` there."""
+def test_tilde_is_expanded_after_an_equals_sign(shell: Shell, home: Path) -> None:
+    """Shells do not expand `~` in this position."""
     home.mkdir()
     (home / "pychain.toml").write_text('network = "dev"\n')
     Keystore(home / "wallets").create("default", "", OpenWallet().with_watched("rent", dev_key(1).public_key))
@@ -114,24 +114,24 @@ def test_the_home_directory_may_follow_an_equals_sign(shell: Shell, home: Path) 
     assert (home / "draft").is_file()
 
 
-def test_of_an_option_that_stands_twice_the_right_one_holds(shell: Shell, tmp_path: Path) -> None:
+def test_repeated_option_uses_its_last_value(shell: Shell, tmp_path: Path) -> None:
     assert "unknown" not in shell.fails(3, "--network", "nowhere", "chain", "info", "--network", "dev")
     line = shell.fails(3, "--datadir", str(tmp_path / "one"), "chain", "info", "--datadir", str(tmp_path / "two"))
     assert str(tmp_path / "two") in line
 
 
-def test_settings_come_from_the_environment_too(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_settings_are_read_from_the_environment(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PYCHAIN_DATADIR", str(tmp_path / "chosen"))
     assert str(tmp_path / "chosen") in shell.fails(3, "chain", "info")
 
 
-def test_text_from_outside_cannot_steer_the_terminal(shell: Shell) -> None:
+def test_errors_escape_terminal_control_characters(shell: Shell) -> None:
     line = shell.fails(2, "--network", "\x1b[31mred\nnext", "chain", "info")
     assert "\\x1b[31mred\\nnext" in line
 
 
 @pytest.mark.parametrize("name", ["bash", "zsh", "fish"])
-def test_completion_scripts(shell: Shell, name: str) -> None:
+def test_completion_prints_a_script_for_each_shell(shell: Shell, name: str) -> None:
     assert "_PYCHAIN_COMPLETE" in shell.ok("completion", name).out
 
 
@@ -147,12 +147,12 @@ def python(*arguments: str, stdin: str = "", **environment: str) -> subprocess.C
     )
 
 
-def test_as_a_module_it_is_the_same_command() -> None:
+def test_python_m_pychain_runs_the_same_command() -> None:
     assert python("--version").stdout == f"pychain {__version__}\n"
     assert python("chain", "info").returncode == 3
 
 
-def test_completion_completes() -> None:
+def test_command_names_are_completed() -> None:
     result = python(_PYCHAIN_COMPLETE="bash_complete", COMP_WORDS="pychain wal", COMP_CWORD="1")
     assert "plain,wallet" in result.stdout
 
@@ -194,13 +194,13 @@ def test_wallets_and_their_accounts_are_completed(tmp_path: Path, completed: Cal
         ("pychain sim run nothing --set bl", []),
     ],
 )
-def test_what_the_project_names_is_completed(
+def test_methods_networks_and_scenarios_are_completed(
     completed: Callable[[str], list[str]], line: str, expected: list[str]
 ) -> None:
     assert completed(line) == expected
 
 
-def test_a_reader_that_has_enough_is_no_error() -> None:
+def test_closed_output_pipe_causes_no_traceback() -> None:
     read, write = os.pipe()
     os.close(read)
     with os.fdopen(write, "w") as closed:
@@ -215,7 +215,9 @@ def test_a_reader_that_has_enough_is_no_error() -> None:
     assert "Traceback" not in result.stderr
 
 
-def test_an_interrupted_command_says_so(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_interrupted_command_reports_the_interruption(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     def interrupt(*_: object) -> None:
         raise KeyboardInterrupt
 
@@ -224,7 +226,7 @@ def test_an_interrupted_command_says_so(monkeypatch: pytest.MonkeyPatch, capsys:
     assert capsys.readouterr().err.strip() == "pychain: interrupted"
 
 
-def test_ctrl_c_while_modules_load_says_nothing() -> None:
+def test_ctrl_c_during_imports_prints_nothing() -> None:
     program = """
 import os, signal, sys
 from pychain.cli import begin
@@ -239,7 +241,7 @@ class Interrupts:
 sys.meta_path.insert(0, Interrupts())
 begin()
 """
-    cold = {**os.environ, "PYTHONDONTWRITEBYTECODE": "1"}  # others start with all modules loaded
+    cold = {**os.environ, "PYTHONDONTWRITEBYTECODE": "1"}  # without the warm start, which preloads all modules
     done = subprocess.run(
         [sys.executable, "-c", program, "--help"], env=cold, capture_output=True, text=True, check=False
     )

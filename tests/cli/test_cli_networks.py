@@ -38,7 +38,7 @@ def office(tmp_path: Path) -> Iterator[Daemon]:
         yield node
 
 
-def test_a_network_is_known_by_its_name_and_by_its_directory(shell: Shell, office: Daemon, tmp_path: Path) -> None:
+def test_network_is_found_by_name_and_by_data_directory(shell: Shell, office: Daemon, tmp_path: Path) -> None:
     assert (office.datadir / "spec.toml").read_text() == (tmp_path / "office.toml").read_text()
     assert shell.ok("status", "--network", "office", "--json").json["network"] == "office"
     assert json.loads(shell.ok("getmininginfo", "--network", "office").out)["load"] == 0.1
@@ -63,7 +63,7 @@ def test_a_network_is_known_by_its_name_and_by_its_directory(shell: Shell, offic
     assert (office.datadir / "spec.toml").read_text() == (tmp_path / "office.toml").read_text()
 
 
-def test_the_faucet_pays_a_class_without_waiting_for_a_block(shell: Shell, office: Daemon) -> None:
+def test_faucet_pays_many_recipients_without_waiting_for_a_block(shell: Shell, office: Daemon) -> None:
     pupils = [encode_address("officenet", dev_key(number).public_key) for number in range(10)]
     paid = [shell.ok("faucet", each, "2.5", "--network", "office", "--json").json for each in pupils * 3]
     assert {(each["amount"], each["mined"]) for each in paid} == {(250_000_000, False)}
@@ -79,7 +79,7 @@ def test_the_faucet_pays_a_class_without_waiting_for_a_block(shell: Shell, offic
 
 
 @pytest.mark.wide
-def test_faucets_that_run_at_the_same_time_each_pay(office: Daemon) -> None:
+def test_concurrent_faucet_commands_all_pay(office: Daemon) -> None:
     pupil = encode_address("officenet", dev_key(0).public_key)
     command = [sys.executable, "-m", "pychain", "faucet", pupil, "--network", "office"]
     running = [subprocess.Popen(command, stdout=subprocess.DEVNULL) for _ in range(12)]
@@ -87,7 +87,7 @@ def test_faucets_that_run_at_the_same_time_each_pay(office: Daemon) -> None:
     assert office.rpc("getaccount", pupil)["incoming"] == 12 * 100 * 10**8
 
 
-def test_an_allocation_is_the_oldest_entry_of_a_history(online: Shell, node: Daemon) -> None:
+def test_genesis_allocation_is_the_oldest_history_entry(online: Shell, node: Daemon) -> None:
     online("wallet", "create", "funded", "--kdf", "interactive")
     online("wallet", "import", "seven", "--dev-key", "7", "--wallet", "funded")
     address = encode_address("dpyc", dev_key(7).public_key)
@@ -105,7 +105,7 @@ def test_an_allocation_is_the_oldest_entry_of_a_history(online: Shell, node: Dae
     assert page(1, allocation["txid"], False, True) == []
 
 
-def test_blocks_that_come_too_fast_are_reported(shell: Shell, office: Daemon) -> None:
+def test_status_warns_when_blocks_come_too_fast(shell: Shell, office: Daemon) -> None:
     miner = encode_address("officenet", dev_key(0).public_key)
     office.rpc("generatetoaddress", 99, miner, 10**9)
     assert "too fast" not in office.rpc("getblockchaininfo")["warnings"]
@@ -113,7 +113,7 @@ def test_blocks_that_come_too_fast_are_reported(shell: Shell, office: Daemon) ->
     assert "pychain network create" in shell.ok("status", "--network", "office").out
 
 
-def test_only_a_member_without_the_network_key_needs_a_peer_to_mine(shell: Shell) -> None:
+def test_mine_alone_is_the_default_only_with_the_network_key(shell: Shell) -> None:
     datadir = Path(shell.ok("network", "create", "lab", "--json").json["datadir"])
     assert load_settings({"network": "lab"}).mine_alone
     (datadir / "network.key").unlink()

@@ -42,12 +42,12 @@ def shell(capsys: pytest.CaptureFixture[str], node: Daemon) -> Shell:
     return Shell(capsys, "--network", "dev", "--datadir", str(node.datadir))
 
 
-def test_the_chain_at_a_glance(shell: Shell, node: Daemon) -> None:
+def test_chain_info_shows_the_tip(shell: Shell, node: Daemon) -> None:
     assert node.tip in shell.ok("chain", "info").out
     assert shell.ok("chain", "info", "--json").json == node.rpc("getblockchaininfo")
 
 
-def test_a_block_by_height_and_by_hash(shell: Shell, node: Daemon) -> None:
+def test_chain_block_accepts_a_height_hash_or_alias(shell: Shell, node: Daemon) -> None:
     block_hash = node.rpc("getblockhash", 3)
     shown = shell.ok("chain", "block", "3").out
     assert shown == shell.ok("chain", "block", block_hash).out
@@ -63,7 +63,7 @@ def test_a_block_by_height_and_by_hash(shell: Shell, node: Daemon) -> None:
     assert "Block not found" in shell.fails(1, "chain", "block", "00" * 32)
 
 
-def test_a_transaction(shell: Shell, node: Daemon) -> None:
+def test_chain_tx_shows_transfers_and_coinbases(shell: Shell, node: Daemon) -> None:
     [txid] = node.rpc("getrawmempool")
     assert "1.5 coins" in shell.ok("chain", "tx", txid).out
     assert "00ff" in shell.ok("chain", "tx", txid).out, "a memo that is no text is shown in hex"
@@ -74,16 +74,16 @@ def test_a_transaction(shell: Shell, node: Daemon) -> None:
     assert "No such mempool or blockchain transaction" in shell.fails(1, "chain", "tx", "00" * 32)
 
 
-def test_the_mempool(shell: Shell, node: Daemon) -> None:
+def test_mempool_lists_pending_transfers(shell: Shell, node: Daemon) -> None:
     [txid] = node.rpc("getrawmempool")
     assert txid in shell.ok("mempool").out
     assert txid not in shell.ok("mempool", "--limit", "0").out
-    told = shell.ok("mempool", "--json").json
-    assert told["info"]["size"] == 1
-    assert told["transactions"][txid]["fee"] == 1000
+    report = shell.ok("mempool", "--json").json
+    assert report["info"]["size"] == 1
+    assert report["transactions"][txid]["fee"] == 1000
 
 
-def test_only_the_shown_part_of_a_mempool_is_fetched() -> None:
+def test_mempool_fetches_only_the_rows_it_shows() -> None:
     entries = [PagedEntry(1, 1, 1, 1, "", number, txid=str(number)) for number in range(1200)]
     node = Mock(spec=Client)
     node.mempool_page = AsyncMock(
@@ -94,14 +94,14 @@ def test_only_the_shown_part_of_a_mempool_is_fetched() -> None:
     assert asyncio.run(fetch_top_transfers(node, 5000)).transactions == entries
 
 
-def test_branches_and_their_check(shell: Shell, node: Daemon) -> None:
+def test_chain_tips_and_verify_report_the_chain(shell: Shell, node: Daemon) -> None:
     assert node.tip in shell.ok("chain", "tips").out
     assert shell.ok("chain", "tips", "--json").json == node.rpc("getchaintips")
     assert shell.ok("chain", "verify", "--level", "4", "--blocks", "0").out == "valid\n"
     assert shell.ok("chain", "verify", "--json").json == {"valid": True}
 
 
-def test_peers(shell: Shell, node: Daemon, tmp_path: Path) -> None:
+def test_peers_can_be_added_and_listed(shell: Shell, node: Daemon, tmp_path: Path) -> None:
     assert "No connections" in shell.ok("peers", "list").out
     with Daemon(tmp_path / "other", network="dev").wait_ready() as other:
         assert "is being dialled" in shell.ok("peers", "add", other.p2p).out
@@ -114,7 +114,7 @@ def test_peers(shell: Shell, node: Daemon, tmp_path: Path) -> None:
     assert shell.ok("peers", "add", "127.0.0.1:1", "--once", "--json").json == {"added": "127.0.0.1:1"}
 
 
-def test_bans(shell: Shell, node: Daemon) -> None:
+def test_bans_can_be_added_listed_and_lifted(shell: Shell, node: Daemon) -> None:
     assert "No bans." in shell.ok("peers", "ban").out
     assert shell.ok("peers", "ban", "203.0.113.0/24", "--json").json == {"banned": "203.0.113.0/24", "hours": 24}
     assert "banned for 2 h" in shell.ok("peers", "ban", "192.0.2.7", "--hours", "2").out
@@ -137,12 +137,12 @@ def test_bans(shell: Shell, node: Daemon) -> None:
         (["getblockheader", hash_hex(SPEC.genesis_hash), "false"], SPEC.genesis.header.raw.hex()),
     ],
 )
-def test_any_call_can_be_made(shell: Shell, words: list[str], expected: str) -> None:
+def test_rpc_accepts_positional_and_named_arguments(shell: Shell, words: list[str], expected: str) -> None:
     assert shell.ok("rpc", *words).out.strip() == expected
     assert shell.ok("rpc", *words, "--json").json == expected
 
 
-def test_results_of_calls_are_printed_by_their_kind(shell: Shell) -> None:
+def test_rpc_formats_a_result_by_its_type(shell: Shell) -> None:
     assert shell.ok("rpc", "getblockcount").out == "10\n"
     assert shell.ok("rpc", "getmempoolinfo").json["size"] == 1
     assert shell.ok("rpc", "setmining", "null").out == ""
@@ -150,18 +150,18 @@ def test_results_of_calls_are_printed_by_their_kind(shell: Shell) -> None:
     assert "getblock blockhash" in shell.ok("rpc", "help", "getblock").out
 
 
-def test_calls_that_fail_say_why(shell: Shell) -> None:
+def test_rpc_reports_why_a_call_failed(shell: Shell) -> None:
     assert "'nothing' is unknown" in shell.fails(1, "rpc", "nothing")
     assert "Expected `int`, got `str`" in shell.fails(1, "rpc", "getblockhash", "zero")
     assert shell("rpc", "--named", "getblockhash", "0").code == 2
 
 
 @pytest.mark.parametrize("words", [["validateaddress", "123"], ["--named", "validateaddress", "address=true"]])
-def test_a_number_is_a_text_where_a_text_is_expected(shell: Shell, words: list[str]) -> None:
+def test_rpc_passes_literals_as_strings_to_string_parameters(shell: Shell, words: list[str]) -> None:
     assert shell.ok("rpc", *words).json["isvalid"] is False
 
 
-def test_arguments_may_come_from_standard_input(node: Daemon) -> None:
+def test_rpc_reads_arguments_from_standard_input(node: Daemon) -> None:
     result = subprocess.run(
         [sys.executable, "-m", "pychain", "rpc", "--stdin", "getblockhash", "--datadir", str(node.datadir)],
         input="0\n",
@@ -173,7 +173,7 @@ def test_arguments_may_come_from_standard_input(node: Daemon) -> None:
     assert (result.stdout.strip(), result.returncode) == (hash_hex(SPEC.genesis_hash), 0)
 
 
-# --- the node's own command
+# --- pychain node
 
 
 def start_node(datadir: Path, *words: str, log: Path | None = None) -> DaemonProcess:
@@ -182,7 +182,7 @@ def start_node(datadir: Path, *words: str, log: Path | None = None) -> DaemonPro
     return DaemonProcess(datadir, [sys.executable, "-m", "pychain", "node", *options, *words], log)
 
 
-def test_a_node_runs_until_it_is_interrupted(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_node_runs_until_it_is_interrupted(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with start_node(tmp_path / "node", "--mine", "--mine-interval", "0.05") as node:
         node.wait_ready()
         shell = Shell(capsys, "--network", "dev", "--datadir", str(node.datadir))
@@ -192,7 +192,7 @@ def test_a_node_runs_until_it_is_interrupted(tmp_path: Path, capsys: pytest.Capt
     assert "Traceback" not in node.log
 
 
-def test_a_node_mines_to_ones_own_wallet(
+def test_node_mines_to_the_default_wallet(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PYCHAIN_PASSWORD", "secret")
@@ -209,13 +209,13 @@ def test_a_node_mines_to_ones_own_wallet(
         assert account["balance"] >= SPEC.initial_subsidy
 
 
-def test_mining_needs_somebody_to_mine_for(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+def test_mining_needs_a_wallet_or_a_valid_address(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     shell = Shell(capsys, "--network", "race", "--datadir", str(tmp_path / "node"))
     assert "`pychain wallet create --network race --datadir" in shell.fails(2, "node", "--mine")
     assert "mine: " in shell.fails(2, "node", "--mine", MINER), "an address of another network"
 
 
-def test_a_second_node_on_one_directory_and_a_taken_port_are_one_line_each(
+def test_locked_directory_or_used_port_gives_one_error_line(
     node: Daemon, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with start_node(node.datadir, log=tmp_path / "second.log") as second:

@@ -1,4 +1,4 @@
-"""Commands of today and a node of version 0.1 that was not restarted since the upgrade."""
+"""Current commands against a node of version 0.1 that has not been restarted since the upgrade."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ TOO_MANY = {"code": -32602, "message": "too many parameters: getaccounthistory a
 
 
 class OldNode(BaseHTTPRequestHandler):
-    """Answers calls and batches."""
+    """Answers calls and batches with the recorded responses of version 0.1."""
 
     protocol_version = "HTTP/1.1"
 
@@ -44,7 +44,7 @@ class OldNode(BaseHTTPRequestHandler):
         return {"id": request["id"], "result": ANSWERS[str(request["method"])]}
 
     def log_message(self, *_: object) -> None:
-        """Nothing."""
+        """Suppresses the request log."""
 
 
 @pytest.fixture
@@ -67,25 +67,25 @@ def shell(capsys: pytest.CaptureFixture[str], datadir: Path) -> Shell:
     return shell
 
 
-def test_the_status_says_that_the_node_is_to_be_restarted(shell: Shell) -> None:
+def test_status_advises_restarting_the_old_node(shell: Shell) -> None:
     status = shell.ok("status", "--json").json
     assert status["peers"] == {"out": 2, "in": 1}
     assert "restart the node" in status["warnings"]
     assert "restart the node" in shell.ok("status").out
 
 
-def test_the_doctor_says_so(shell: Shell) -> None:
+def test_doctor_reports_the_version_mismatch(shell: Shell) -> None:
     findings = {finding["check"]: finding["ok"] for finding in shell("doctor", "--json").json}
     assert (findings["node"], findings["version"]) == (True, False)
 
 
-def test_no_pending_payment_is_left_out_in_silence(shell: Shell) -> None:
-    """Whoever misses a payment pays again."""
+def test_history_and_balance_fail_rather_than_omit_pending_payments(shell: Shell) -> None:
+    """A user who does not see a pending payment would pay again."""
     for command in ("history", "balance"):
         assert "restart the node" in shell.fails(1, "wallet", command)
 
 
-def test_a_devnet_shows_its_nodes(datadir: Path) -> None:
+def test_devnet_observer_counts_the_peers_of_an_old_node(datadir: Path) -> None:
     async def run() -> None:
         async with Client(endpoint_of(datadir)) as client:
             (node,) = (await Observer(1, lambda index: client).poll()).nodes

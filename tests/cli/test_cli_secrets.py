@@ -1,4 +1,4 @@
-"""Secrets stay where they belong: nothing prints, logs or writes one unasked."""
+"""No command prints, logs or writes a secret unless the user asks for it."""
 
 from __future__ import annotations
 
@@ -42,13 +42,13 @@ ARGUMENTS = {
     "shell": "bash",
     "server": "127.0.0.1:1",
 }
-"""What a command needs, by the name of the argument; the name of a file otherwise."""
+"""Valid values of required arguments, by name. Every other argument gets a file name."""
 
 
-def test_no_secret_is_shown_unasked(
+def test_wallet_commands_leak_no_secret_to_output_logs_or_files(
     capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Every command of a wallet, including failures, with a node that logs everything."""
+    """This runs every wallet command, including failing ones, against a node that logs at debug level."""
     monkeypatch.chdir(tmp_path)
     (tmp_path / "wrong").write_text("battery staple")
     datadir = tmp_path / "node"
@@ -97,10 +97,10 @@ def test_no_secret_is_shown_unasked(
             assert not [secret for secret in secrets if secret.encode() in content], path
 
 
-def test_no_refusal_repeats_a_secret(
+def test_error_messages_never_repeat_a_secret(
     capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Given to any command as a word too many, in place of a file's name, and in files that cannot be read."""
+    """Every command gets a secret as an extra argument, as a file name, and inside unreadable files."""
     monkeypatch.chdir(tmp_path)
     shell = Shell(capsys, "--network", "dev", "--datadir", str(tmp_path))
     cheap = KdfCost(argon2id.OPSLIMIT_MIN, argon2id.MEMLIMIT_MIN)

@@ -1,4 +1,4 @@
-"""The simulator's commands: runs, records, sweeps, failures, and the same digest wherever a seed is run."""
+"""The simulator's commands: runs, traces, sweeps, failures, and reproducible digests."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def shell(capsys: pytest.CaptureFixture[str]) -> Shell:
 
 
 def done(result: Result) -> Result:
-    """A run that went well; how fast is on standard error."""
+    """Asserts that a run succeeded and reported its speed on standard error."""
     assert result.code == 0, result.err
     assert result.err.count("\n") == 1
     assert "events/s" in result.err
@@ -50,7 +50,7 @@ class Fragile(Parameters, frozen=True, kw_only=True):
 
 
 def fail_above(stage: Stage, fragile: Fragile) -> Figures:
-    """A race that does not hold from some seed on, and breaks off from the next."""
+    """A race that fails from the seed `limit` on, and also raises for higher seeds."""
     figures = play_race(stage, Race(nodes=fragile.nodes, blocks=2, transfers=0))
     if stage.seed >= fragile.limit:
         stage.fail("too high a seed")
@@ -63,7 +63,7 @@ FRAGILE = Scenario("fragile", "fails", Fragile, fail_above, ("height",))
 
 @pytest.fixture
 def fragile(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A scenario that a package has installed."""
+    """Installs the scenario `fragile` as an entry point."""
 
     def entry_points(group: str) -> list[EntryPoint]:
         return [EntryPoint("fragile", f"{__name__}:FRAGILE", group)] if group == SCENARIOS.group else []
@@ -71,7 +71,7 @@ def fragile(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("importlib.metadata.entry_points", entry_points)
 
 
-def test_the_list_names_every_scenario_and_parameter(shell: Shell) -> None:
+def test_list_names_every_scenario_and_parameter(shell: Shell) -> None:
     listed = shell.ok("sim", "list", "--json").json
     assert [each["name"] for each in listed] == list(SCENARIOS.built_in)
     shown = shell.ok("sim", "list").out
@@ -82,7 +82,7 @@ def test_the_list_names_every_scenario_and_parameter(shell: Shell) -> None:
             assert parameter["description"] in shown
 
 
-def test_a_run_reports_its_figures(shell: Shell) -> None:
+def test_run_reports_its_metrics(shell: Shell) -> None:
     report = done(shell("sim", "run", "race", "--seed", "7", *SMALL, "--json")).json
     assert report["scenario"] == "race"
     assert report["seed"] == 7
@@ -94,22 +94,22 @@ def test_a_run_reports_its_figures(shell: Shell) -> None:
     assert "all passed" in shown
 
 
-def test_the_command_that_is_told_repeats_the_run(shell: Shell) -> None:
+def test_reported_command_reproduces_the_run(shell: Shell) -> None:
     report = done(shell("sim", "run", "race", "--seed", "7", *SMALL, "--json")).json
     words = shlex.split(report["command"])
     assert words[0] == "pychain"
     assert done(shell(*words[1:], "--json")).json == report
 
 
-def test_a_record_is_replayed(shell: Shell, tmp_path: Path) -> None:
+def test_replay_of_a_trace_is_identical(shell: Shell, tmp_path: Path) -> None:
     trace = tmp_path / "race.trace"
     report = done(shell("sim", "run", "race", *SMALL, "--trace", str(trace), "--json")).json
     assert done(shell("sim", "replay", str(trace))).out == "identical\n"
-    told = done(shell("sim", "replay", str(trace), "--json")).json
-    assert told == {"identical": True, "difference": None, "digest": report["digest"]}
+    output = done(shell("sim", "replay", str(trace), "--json")).json
+    assert output == {"identical": True, "difference": None, "digest": report["digest"]}
 
 
-def test_a_replay_that_differs_says_when(shell: Shell, tmp_path: Path) -> None:
+def test_diverging_replay_reports_the_virtual_time(shell: Shell, tmp_path: Path) -> None:
     trace = tmp_path / "race.trace"
     done(shell("sim", "run", "race", *SMALL, "--trace", str(trace)))
     lines = trace.read_text("utf-8").splitlines()
@@ -124,14 +124,14 @@ def test_a_replay_that_differs_says_when(shell: Shell, tmp_path: Path) -> None:
     assert error == {"code": 1, "message": f"the run diverged {result.json['difference']}"}
 
 
-def test_a_file_that_is_no_record(shell: Shell, tmp_path: Path) -> None:
+def test_replay_refuses_a_file_that_is_not_a_trace(shell: Shell, tmp_path: Path) -> None:
     other = tmp_path / "other"
     other.write_text("hello\n")
     assert "not a record of a run" in shell.fails(1, "sim", "replay", str(other))
 
 
 @pytest.mark.usefixtures("fragile")
-def test_a_failing_run_names_its_seed_and_command(shell: Shell) -> None:
+def test_failing_run_names_its_seed_and_command(shell: Shell) -> None:
     result = shell("sim", "run", "fragile", "--seed", "5", "--nodes", "3")
     assert result.code == 1
     assert "1 failed" in result.out
@@ -141,7 +141,7 @@ def test_a_failing_run_names_its_seed_and_command(shell: Shell) -> None:
 
 
 @pytest.mark.usefixtures("fragile")
-def test_a_run_that_breaks_off_is_a_failure_too(shell: Shell) -> None:
+def test_exception_in_a_scenario_fails_the_run(shell: Shell) -> None:
     result = shell("sim", "run", "fragile", "--seed", "6", "--json")
     assert result.code == 1
     assert result.json["figures"] is None
@@ -152,7 +152,7 @@ def test_a_run_that_breaks_off_is_a_failure_too(shell: Shell) -> None:
 
 
 @pytest.mark.usefixtures("fragile")
-def test_a_sweep_lists_its_failures(shell: Shell, tmp_path: Path) -> None:
+def test_sweep_lists_its_failures(shell: Shell, tmp_path: Path) -> None:
     table = tmp_path / "runs.csv"
     words = ("sim", "sweep", "fragile", "--seeds", "3..6", "--nodes", "1,2", "--jobs", "1", "--csv", str(table))
     result = shell(*words)
@@ -161,9 +161,9 @@ def test_a_sweep_lists_its_failures(shell: Shell, tmp_path: Path) -> None:
     for command in commands:
         assert command in result.out
     assert result.err.splitlines()[-1] == f"pychain: 4 of 8 runs failed; the first: {commands[0]}"
-    told = shell(*words, "--json").json
-    assert [failure["command"] for failure in told["failures"]] == commands
-    assert [(row["parameters"], row["runs"], row["failed"]) for row in told["rows"]] == [
+    output = shell(*words, "--json").json
+    assert [failure["command"] for failure in output["failures"]] == commands
+    assert [(row["parameters"], row["runs"], row["failed"]) for row in output["rows"]] == [
         ({"nodes": 1}, 4, 2),
         ({"nodes": 2}, 4, 2),
     ]
@@ -178,7 +178,7 @@ def test_a_sweep_lists_its_failures(shell: Shell, tmp_path: Path) -> None:
     assert rows[3]["height"] == ""
 
 
-def test_a_sweep_has_medians_and_spreads(shell: Shell, tmp_path: Path) -> None:
+def test_sweep_reports_medians_and_ranges(shell: Shell, tmp_path: Path) -> None:
     table, picture = tmp_path / "runs.csv", tmp_path / "runs.svg"
     options = ("--set", "blocks=4,8", "--nodes", "2,3", "--csv", str(table), "--plot", str(picture))
     sweep = done(shell("sim", "sweep", "race", "--seeds", "1..3", "--jobs", "1", *options, "--json")).json
@@ -195,14 +195,14 @@ def test_a_sweep_has_medians_and_spreads(shell: Shell, tmp_path: Path) -> None:
     assert "<svg" in picture.read_text("utf-8")
 
 
-def test_one_seed_is_one_run_under_any_hash_seed_and_in_any_process(shell: Shell, tmp_path: Path) -> None:
-    """Also across the processes of a sweep."""
+def test_digest_is_independent_of_hash_seed_and_process(shell: Shell, tmp_path: Path) -> None:
+    """This includes the worker processes of a sweep."""
     digests = set()
     for hash_seed in ("1", "2"):
         words = [sys.executable, "-m", "pychain", "sim", "run", "churn", "--seed", "3", *SMALL, "--json"]
         environment = {**os.environ, "PYTHONHASHSEED": hash_seed}
-        told = subprocess.run(words, env=environment, capture_output=True, check=True, timeout=120).stdout
-        digests.add(json.loads(told)["digest"])
+        output = subprocess.run(words, env=environment, capture_output=True, check=True, timeout=120).stdout
+        digests.add(json.loads(output)["digest"])
     table = tmp_path / "runs.csv"
     done(shell("sim", "sweep", "churn", "--seeds", "2..3", *SMALL, "--jobs", "2", "--csv", str(table)))
     with table.open(newline="") as file:
@@ -233,7 +233,7 @@ def test_one_seed_is_one_run_under_any_hash_seed_and_in_any_process(shell: Shell
         (("sweep", "race", "--seeds", "1", "--plot", "x.txt"), "the file name must end in"),
     ],
 )
-def test_wrong_usage(shell: Shell, words: tuple[str, ...], complaint: str) -> None:
+def test_usage_error_exits_with_2(shell: Shell, words: tuple[str, ...], complaint: str) -> None:
     result = shell("sim", *words)
     assert result.code == 2
     assert result.out == ""
@@ -241,7 +241,7 @@ def test_wrong_usage(shell: Shell, words: tuple[str, ...], complaint: str) -> No
     assert "Traceback" not in result.err
 
 
-def test_a_plot_without_matplotlib_says_what_to_install(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_plot_without_matplotlib_names_the_extra_to_install(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delitem(sys.modules, "pychain.cli.sim.plot", raising=False)
     monkeypatch.setitem(sys.modules, "matplotlib.figure", None)
     result = shell("sim", "sweep", "race", "--seeds", "1", "--plot", "x.png")
@@ -268,8 +268,8 @@ def test_ctrl_c_ends_a_sweep_with_its_processes() -> None:
         assert "Traceback" not in terminal.seen
 
 
-def test_the_processes_of_a_sweep_end_with_it() -> None:
-    """Also when it is killed, and can tell them nothing."""
+def test_workers_exit_when_the_sweep_is_killed() -> None:
+    """A killed sweep cannot notify its workers."""
     words = ("-m", "pychain", "sim", "sweep", "race", "--seeds", "1..500", "--set", "blocks=100000", "--jobs", "2")
     with subprocess.Popen([sys.executable, *words], stderr=subprocess.DEVNULL) as sweep:
         try:
@@ -282,19 +282,19 @@ def test_the_processes_of_a_sweep_end_with_it() -> None:
     assert not left
 
 
-def fall(cell: Cell) -> Report:
-    """A run whose process is killed."""
+def kill_own_process(cell: Cell) -> Report:
+    """Kills the worker process that runs this cell."""
     os.kill(os.getpid(), signal.SIGKILL)
     raise AssertionError(cell)
 
 
-def test_a_worker_that_is_killed_is_told(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sweeps, "run_cell", fall)
+def test_sweep_reports_a_killed_worker(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sweeps, "run_cell", kill_own_process)
     assert "a worker process was killed" in shell.fails(1, "sim", "sweep", "race", "--seeds", "1..2", "--jobs", "2")
 
 
-def test_scenarios_complete_in_the_shell() -> None:
+def test_scenario_names_are_completed() -> None:
     asked = {"_PYCHAIN_COMPLETE": "bash_complete", "COMP_WORDS": "pychain sim run ch", "COMP_CWORD": "3"}
     words = [sys.executable, "-m", "pychain"]
-    told = subprocess.run(words, env={**os.environ, **asked}, capture_output=True, text=True, check=True, timeout=60)
-    assert told.stdout == "plain,churn\n"
+    output = subprocess.run(words, env={**os.environ, **asked}, capture_output=True, text=True, check=True, timeout=60)
+    assert output.stdout == "plain,churn\n"

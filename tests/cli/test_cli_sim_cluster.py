@@ -1,4 +1,4 @@
-"""Sweeps on a Dask cluster of two processes: the table of one core, whatever happens to a worker."""
+"""Sweeps on a Dask cluster of two workers give the same table as a local sweep, even if a worker dies."""
 
 from __future__ import annotations
 
@@ -67,16 +67,16 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DaskCluster]:
         started.close()
 
 
-def test_a_cluster_gives_the_table_of_one_core(
+def test_cluster_sweep_gives_the_same_table_as_one_process(
     shell: Shell, cluster: DaskCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Also with a user's scenario, whose file only this machine has, and when a worker dies with runs in it."""
+    """The scenario's file exists only on this machine, and a worker dies in the middle of its runs."""
     monkeypatch.chdir(tmp_path)
     Path("star.py").write_text(STAR)
     words = ("sim", *SWEEP, "--set", "topology=star-v1", "--plugin", "./star.py")
     assert shell(*words, "--jobs", "1", "--table", "one.csv").code == 0
     with Terminal(*words, "--scheduler", cluster.address, "--table", "many.csv") as terminal:
-        while not terminal.number("run "):  # a fast cluster has several done before the next line
+        while not terminal.number("run "):  # a fast cluster finishes several runs between two lines
             pass
         cluster.kill_worker()
         terminal.wait_for("double")
@@ -104,7 +104,9 @@ def test_ctrl_c_ends_the_runs_on_the_cluster(cluster: DaskCluster) -> None:
     from distributed import Client
 
     def running(dask_worker: Worker) -> int:
-        """On a worker, which cannot import this module: how many runs it is still at, wanted or not."""
+        """Returns the number of runs that a worker is executing, including cancelled ones. The worker cannot import
+        this module.
+        """
         return dask_worker.state.executing_count
 
     words = ("sim", "sweep", "race", "--seeds", "1..9", "--set", "blocks=100000", "--scheduler", cluster.address)
@@ -118,7 +120,9 @@ def test_ctrl_c_ends_the_runs_on_the_cluster(cluster: DaskCluster) -> None:
         wait_until(lambda: not any(client.run(running).values()))
 
 
-def test_a_cluster_that_is_not_there(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unreachable_or_empty_cluster_is_reported(
+    shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     from pychain.sim.sweep import cluster as cluster_module
 
     with socket.socket() as closed, monkeypatch.context() as patch:
@@ -146,7 +150,7 @@ def test_a_cluster_that_is_not_there(shell: Shell, tmp_path: Path, monkeypatch: 
     ],
     ids=["worker", "scheduler"],
 )
-def test_a_sweep_fails_when_it_loses_its_cluster(
+def test_sweep_fails_when_it_loses_its_cluster(
     tmp_path: Path, lose: Callable[[DaskCluster], None], expected: str
 ) -> None:
     from distributed import Client

@@ -66,8 +66,8 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def test_a_rule_from_a_file(shell: Shell) -> None:
-    """From the command line and from Python; all ways to name it are one run."""
+def test_rule_is_loaded_from_a_file(shell: Shell) -> None:
+    """Every way to name the rule, on the command line or in Python, gives the same run."""
     reports = [
         shell("sim", "run", "race", *SMALL, *words, "--json").json
         for words in (
@@ -86,7 +86,7 @@ def test_a_rule_from_a_file(shell: Shell) -> None:
     assert report.digest != shell("sim", "run", "race", *SMALL, "--json").json["digest"]
 
 
-def test_both_rules_from_one_file(shell: Shell) -> None:
+def test_one_file_supplies_retarget_and_fork_choice_rules(shell: Shell) -> None:
     report = shell("sim", "run", "race", *SMALL, "--retarget", "rules.py", "--fork-choice", "rules.py", "--json").json
     assert (report["failures"], report["parameters"]["fork_choice"]) == ([], "sprinter-v1")
     assert [(each["kind"], each["name"]) for each in report["plugins"]] == [
@@ -95,7 +95,7 @@ def test_both_rules_from_one_file(shell: Shell) -> None:
     ]
 
 
-def test_a_scenario_from_a_file(shell: Shell) -> None:
+def test_scenario_is_loaded_from_a_file(shell: Shell) -> None:
     result = shell("sim", "run", "./duel.py:DUEL", "--set", "rule=rules.py")
     assert result.code == 0, result.err
     assert "scenario          duel from ./duel.py:DUEL" in result.out
@@ -104,7 +104,7 @@ def test_a_scenario_from_a_file(shell: Shell) -> None:
     assert "race: " in shell.ok("sim", "list", "--plugin", "duel.py").out
 
 
-def test_the_command_that_is_told_repeats_the_run(shell: Shell) -> None:
+def test_reported_command_reproduces_a_run_with_plugins(shell: Shell) -> None:
     report = shell("sim", "run", "./duel.py", "--set", "rule=rules.py", "--seed", "4", "--json").json
     words = shlex.split(report["command"])
     files = ["--plugin", "./duel.py:DUEL", "--plugin", "rules.py:Steady"]
@@ -113,7 +113,7 @@ def test_the_command_that_is_told_repeats_the_run(shell: Shell) -> None:
 
 
 @pytest.mark.wide
-def test_a_sweep_loads_files_in_its_workers(shell: Shell) -> None:
+def test_sweep_loads_plugin_files_in_its_workers(shell: Shell) -> None:
     words = ("sim", "sweep", "./duel.py:DUEL", "--seeds", "1..2", "--set", "rule=fixed,rules.py", "--json")
     alone, together = (shell(*words, "--jobs", jobs).json for jobs in ("1", "2"))
     assert alone == together
@@ -123,14 +123,14 @@ def test_a_sweep_loads_files_in_its_workers(shell: Shell) -> None:
 
 @pytest.fixture
 def trace(shell: Shell) -> str:
-    """A record of a run with both files."""
+    """Records a run that uses both files, and returns the path of the trace."""
     result = shell("sim", "run", "duel.py", "--set", "rule=rules.py:Steady", "--trace", "duel.trace")
     assert result.code == 0, result.err
     return "duel.trace"
 
 
-def test_a_participant_from_a_file(shell: Shell, folder: Path) -> None:
-    """In a run, a replay and a sweep; one that says nothing of blocks earns nothing."""
+def test_participant_is_loaded_from_a_file(shell: Shell, folder: Path) -> None:
+    """It works in a run, a replay and a sweep. This participant never announces blocks, so it earns nothing."""
     (folder / "mute.py").write_text(PARTICIPANT)
     words = ("attack", "--participant", "./mute.py:Mute", "--set", "blocks=20", "--set", "alpha=0.4")
     report = shell("sim", "run", *words, "--trace", "mute.trace", "--json").json
@@ -143,13 +143,13 @@ def test_a_participant_from_a_file(shell: Shell, folder: Path) -> None:
     assert "participant 'honest' of ./mute.py:Mute has a built-in one's name" in shell.fails(2, "sim", "run", *words)
 
 
-def test_a_participant_that_fails_is_a_failed_run(shell: Shell, folder: Path) -> None:
+def test_exception_in_a_participant_fails_the_run(shell: Shell, folder: Path) -> None:
     (folder / "mute.py").write_text(PARTICIPANT.replace("return None if", "return 1 / 0 if"))
     result = shell("sim", "run", "attack", "--participant", "mute.py", "--json")
     assert (result.code, result.json["failures"]) == (1, ["attacker: ZeroDivisionError in mute.py:9: division by zero"])
 
 
-def test_a_record_names_what_came_from_files(trace: str) -> None:
+def test_trace_names_its_plugin_files(trace: str) -> None:
     head = json.loads(Path(trace).read_text().splitlines()[0])
     assert (head["scenario"], head["parameters"]["rule"]) == ("duel", NAME)
     assert [(each["name"], each["file"], len(each["digest"])) for each in head["plugins"]] == [
@@ -158,11 +158,11 @@ def test_a_record_names_what_came_from_files(trace: str) -> None:
     ]
 
 
-def test_a_replay_loads_the_same_files(shell: Shell, trace: str) -> None:
+def test_replay_loads_the_recorded_plugin_files(shell: Shell, trace: str) -> None:
     assert shell("sim", "replay", trace).out == "identical\n"
 
 
-def test_a_replay_refuses_another_file_unless_it_is_given(shell: Shell, trace: str) -> None:
+def test_replay_refuses_a_changed_plugin_unless_it_is_named(shell: Shell, trace: str) -> None:
     rules = Path("rules.py")
     rules.write_text(rules.read_text() + "\n# the same rule\n")
     hint = f"give retarget rule '{NAME}' with --plugin FILE.py\n"
@@ -198,7 +198,7 @@ def test_a_replay_refuses_another_file_unless_it_is_given(shell: Shell, trace: s
         ),
     ],
 )
-def test_what_is_wrong_with_a_file_is_one_line(
+def test_invalid_plugin_file_gives_one_error_line(
     shell: Shell, folder: Path, words: tuple[str, ...], complaint: str
 ) -> None:
     rules = (folder / "rules.py").read_text()
@@ -216,7 +216,7 @@ def test_what_is_wrong_with_a_file_is_one_line(
         ("    return None", "the scenario returned None, no figures"),
     ],
 )
-def test_a_scenario_that_fails_is_a_failed_run(shell: Shell, folder: Path, play: str, failure: str) -> None:
+def test_faulty_scenario_fails_the_run(shell: Shell, folder: Path, play: str, failure: str) -> None:
     lines = SCENARIO.splitlines()
     lines[19] = play
     (folder / "bad.py").write_text("\n".join(lines))
@@ -258,7 +258,7 @@ class Impure(Participant):
         ),
     ],
 )
-def test_a_participant_that_uses_the_machines_chance_or_time_fails_with_its_line(
+def test_participant_using_system_randomness_or_time_fails_with_its_line(
     shell: Shell, folder: Path, imports: str, delay: str, complaint: str
 ) -> None:
     (folder / "impure.py").write_text(IMPURE.format(imports=imports, delay=delay))
@@ -278,7 +278,7 @@ def test_a_participant_that_uses_the_machines_chance_or_time_fails_with_its_line
         ("import os.path", "len(os.path.join('a', 'b')) + len(os.sep)"),
     ],
 )
-def test_what_depends_on_the_run_alone_is_allowed(shell: Shell, folder: Path, imports: str, delay: str) -> None:
+def test_participant_may_use_deterministic_library_calls(shell: Shell, folder: Path, imports: str, delay: str) -> None:
     (folder / "pure.py").write_text(IMPURE.format(imports=imports, delay=delay))
     words = ("sim", "run", "attack", "--participant", "./pure.py", "--set", "blocks=10", "--json")
     assert shell(*words).json["failures"] == []

@@ -1,4 +1,4 @@
-"""Sweeps that say more with fewer runs: values compared seed by seed, luck taken out, and no more seeds than needed."""
+"""Variance reduction in sweeps: paired comparisons, control variates, and stopping at a target precision."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytes
 
 
 def test_values_are_compared_seed_by_seed(shell: Shell) -> None:
-    """Each difference is that of two runs which anybody can repeat."""
+    """Each difference comes from two runs that can be repeated separately."""
     words = ("--seeds", "3..5", "--set", "participant=honest,block-withholder", "--against", "participant=honest")
     reference, other = shell(*ATTACK, *words, "--json").json["rows"]
     assert (reference["parameters"], other["parameters"]) == (
@@ -59,7 +59,7 @@ def test_values_are_compared_seed_by_seed(shell: Shell) -> None:
     assert "difference" in table[0]
 
 
-def test_without_further_values_the_usual_one_is_compared(shell: Shell) -> None:
+def test_against_compares_with_the_default_value(shell: Shell) -> None:
     rows = shell(*ATTACK, "--seeds", "1..2", "--against", "participant=honest", "--json").json["rows"]
     assert [row["parameters"]["participant"] for row in rows] == ["honest", "selfish"]
     assert "is the default value" in shell.fails(2, *ATTACK, "--seeds", "1..2", "--against", "participant=selfish")
@@ -67,7 +67,7 @@ def test_without_further_values_the_usual_one_is_compared(shell: Shell) -> None:
     assert "no parameter 'colour'" in shell.fails(2, *ATTACK, "--seeds", "1..2", "--against", "colour=red")
 
 
-def test_a_sweep_ends_when_its_figure_is_known_well_enough(shell: Shell) -> None:
+def test_until_stops_the_sweep_at_the_target_precision(shell: Shell) -> None:
     words = ("--participant", "honest", "--json")
     plenty = shell(*ATTACK, "--seeds", "1..50", "--until", "0.9", *words)
     assert plenty.json["seeds"] == [1, FIRST_SEEDS]
@@ -78,12 +78,12 @@ def test_a_sweep_ends_when_its_figure_is_known_well_enough(shell: Shell) -> None
 
 
 @pytest.mark.parametrize(("margin", "seeds"), [(0.01, 10), (0.009, 10), (0.015, 25), (0.0101, 12), (1, 40)])
-def test_the_next_round_follows_from_the_last(margin: float, seeds: int) -> None:
+def test_seeds_needed_follows_from_the_current_margin(margin: float, seeds: int) -> None:
     assert seeds_needed(10, margin, 0.01) == seeds
 
 
-def test_intervals_without_luck_cover_the_value_as_often_as_they_say() -> None:
-    """For figures that follow luck in part, and where luck itself was off."""
+def test_control_variate_intervals_have_their_stated_coverage() -> None:
+    """The metric depends partly on luck, and the luck of a sample differs from its expected value."""
     random = Random(1)
 
     def noise() -> float:
@@ -99,9 +99,7 @@ def test_intervals_without_luck_cover_the_value_as_often_as_they_say() -> None:
 
 
 @pytest.mark.parametrize(("wait", "is_repeatable"), [("min(waits)", True), ("next(iter(waits))", False)])
-def test_a_sweep_with_a_plug_in_that_depends_on_the_order_of_a_set_is_refused(
-    shell: Shell, wait: str, is_repeatable: bool
-) -> None:
+def test_sweep_refuses_a_plugin_that_depends_on_set_order(shell: Shell, wait: str, is_repeatable: bool) -> None:
     Path("sets.py").write_text(SETS.replace("WAIT", wait))
     result = shell(*ATTACK, "--seeds", "1..2", "--participant", "./sets.py")
     assert (result.code == 0) is is_repeatable

@@ -1,4 +1,4 @@
-"""The simulator's results in files: tables as CSV and Parquet, plots, and what repeats them; and data as parameters."""
+"""The simulator's output files (CSV, Parquet and plots), and CSV files as parameters."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def lines(path: str) -> list[dict[str, str]]:
         return list(csv.DictReader(file))
 
 
-def test_parquet_has_what_csv_has(shell: Shell) -> None:
+def test_parquet_and_csv_tables_are_equal(shell: Shell) -> None:
     for table in ("runs.csv", "runs.parquet"):
         assert shell("sim", "sweep", "race", "--seeds", "1..3", "--jobs", "1", *SMALL, "--table", table).code == 0
     written = parquet.read_table("runs.parquet").to_pylist()
@@ -49,8 +49,8 @@ def test_parquet_has_what_csv_has(shell: Shell) -> None:
     assert written[1]["digest"] == again["digest"]
 
 
-def test_names_of_files_stay_text(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Neither a spreadsheet nor a terminal carries them out."""
+def test_file_names_are_escaped_in_tables_and_progress_bars(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A file name must not run as a spreadsheet formula or as a terminal escape sequence."""
     Path("=net.csv").write_text("dials,dialled\n1,0\n2,0\n")
     words = ("sim", "run", "race", "--seed", "1", *SMALL, "--set", "topology==net.csv", "--table", "blocks.csv")
     assert shell(*words).code == 0
@@ -67,7 +67,7 @@ def test_names_of_files_stay_text(shell: Shell, monkeypatch: pytest.MonkeyPatch)
     assert "\x1b]0;" not in screen.getvalue()
 
 
-def test_a_run_has_a_table_of_its_blocks(shell: Shell) -> None:
+def test_run_writes_a_table_of_its_blocks(shell: Shell) -> None:
     words = ("sim", "run", "race", "--seed", "3", "--set", "blocks=25", "--set", "delay=900", "--set", "transfers=0")
     report = shell(*words, "--table", "blocks.csv", "--json").json
     blocks = lines("blocks.csv")
@@ -79,7 +79,7 @@ def test_a_run_has_a_table_of_its_blocks(shell: Shell) -> None:
     assert all(child["parent"] == parent["hash"] for parent, child in pairwise(chain))
 
 
-def test_series_agree_with_the_figures() -> None:
+def test_recorded_series_agree_with_the_metrics() -> None:
     recorders: list[SeriesRecorder] = []
 
     def watch(world: World) -> None:
@@ -96,7 +96,7 @@ def test_series_agree_with_the_figures() -> None:
     assert len(series.traffic) * series.span_s == pytest.approx(report.virtual_s, abs=2 * series.span_s)
 
 
-def test_a_plot_shows_every_panel_and_says_how_it_was_made(shell: Shell) -> None:
+def test_plot_shows_every_panel_and_its_parameters(shell: Shell) -> None:
     panels = ("stale_rate", *SERIES_PANELS)
     words = ("sim", "sweep", "race", "--seeds", "1..2", "--jobs", "1", *SMALL, "--set", "delay=100,900")
     result = shell(*words, "--plot", "runs.svg", "--panels", ",".join(panels))
@@ -109,8 +109,8 @@ def test_a_plot_shows_every_panel_and_says_how_it_was_made(shell: Shell) -> None
     assert b"pychain " + __version__.encode() in Path("run.png").read_bytes()
 
 
-def test_confidence_intervals_cover_the_mean_as_often_as_they_say() -> None:
-    """Of samples of sums of uniform numbers, which are all but normal."""
+def test_confidence_intervals_have_their_stated_coverage() -> None:
+    """The samples are sums of uniform numbers, which are nearly normal."""
     random = Random(1)
     for size in (3, 40):
         covered = 0
@@ -134,7 +134,7 @@ def test_confidence_intervals_cover_the_mean_as_often_as_they_say() -> None:
         (("--set", "topology=./rates.csv"), "the first line has to be 'dials,dialled' (topology)"),
     ],
 )
-def test_wrong_usage(shell: Shell, words: tuple[str, ...], complaint: str) -> None:
+def test_invalid_output_or_data_option_exits_with_2(shell: Shell, words: tuple[str, ...], complaint: str) -> None:
     Path("words.csv").write_text("dials,dialled\n1,0\none,two\n")
     Path("rates.csv").write_text("second,factor\n1,2\n")
     for command in (("run", "race"), ("sweep", "race", "--seeds", "1")):
@@ -142,8 +142,8 @@ def test_wrong_usage(shell: Shell, words: tuple[str, ...], complaint: str) -> No
 
 
 @pytest.mark.wide
-def test_data_are_parameters_and_replayed(shell: Shell) -> None:
-    """A network and the hash rate's course from files, which a record names, and whose change a replay notices."""
+def test_csv_parameters_are_recorded_and_checked_on_replay(shell: Shell) -> None:
+    """The topology and the hash rates come from files. The trace names both, and a replay detects a changed file."""
     Path("net.csv").write_text("dials,dialled\n1,0\n2,0\n")
     Path("rates.csv").write_text("second,factor\n5,0.5\n")
     given = ("--set", "topology=./net.csv", "--set", "hash_rates=./rates.csv")

@@ -1,4 +1,4 @@
-"""`pychain sim swarm`: what a hunt prints, and the command that repeats a failure."""
+"""`pychain sim swarm`: its report, and the command that reproduces a failure."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ def shell(capsys: pytest.CaptureFixture[str]) -> Shell:
     return Shell(capsys)
 
 
-def test_a_hunt_counts_what_it_has_come_to(shell: Shell) -> None:
+def test_swarm_reports_its_runs_and_features(shell: Shell) -> None:
     result = shell("sim", "swarm", "--runs", "2", "--seed", "3", "--json")
     assert result.code == 0
     assert (result.json["runs"], result.json["failures"]) == (2, {})
     assert len(result.json["features"]) > 2
 
 
-def test_a_failure_comes_with_the_command_that_repeats_it(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_swarm_prints_the_command_that_reproduces_a_failure(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(RelayManager, "announce_blocks", lambda *_: None)
     result = shell("sim", "swarm", "--runs", "2")
     assert result.code == 1

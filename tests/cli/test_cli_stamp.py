@@ -1,4 +1,4 @@
-"""Stamping files through a real node, and checking the proofs with it and without."""
+"""Stamping files through a real node, and verifying the proofs online and offline."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ MINER = encode_address(SPEC.hrp, dev_key(9).public_key)
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
-    """A node whose wallet `default` has coins."""
+    """A dev node with three blocks."""
     with Daemon(tmp_path_factory.mktemp("stamps") / "node", network="dev").wait_ready() as daemon:
         daemon.rpc("generatetoaddress", 3, MINER)
         yield daemon
@@ -39,7 +39,7 @@ def shell(capsys: pytest.CaptureFixture[str], node: Daemon, tmp_path: Path, monk
     online = Shell(capsys, "--network", "dev", "--datadir", str(node.datadir))
     if not online.ok("wallet", "list", "--json").json:
         own = online.ok("wallet", "create", "--kdf", "interactive", "--json").json["address"]
-        node.rpc("generatetoaddress", 2, own)  # who has nothing cannot send, whatever the fee
+        node.rpc("generatetoaddress", 2, own)  # an empty account cannot send, even without a fee
         mine(node)
     return online
 
@@ -55,37 +55,39 @@ def mine(node: Daemon, count: int = 1) -> None:
 
 
 def stamped(shell: Shell, node: Daemon, *names: str) -> str:
-    """Stamp files and write their proofs; the txid."""
+    """Stamps the files, writes their proofs, and returns the txid."""
     txid: str = shell.ok("stamp", *names, "--no-wait", "--json").json["txid"]
     mine(node)
     shell.ok("stamp", *names, "--txid", txid)
     return txid
 
 
-def test_one_file_is_stamped_and_checked(shell: Shell, elsewhere: Shell, node: Daemon, tmp_path: Path) -> None:
+def test_stamp_of_one_file_verifies_online_and_offline(
+    shell: Shell, elsewhere: Shell, node: Daemon, tmp_path: Path
+) -> None:
     (tmp_path / "contract.pdf").write_bytes(b"we agree")
     digest = hashlib.sha256(b"we agree").hexdigest()
     txid = stamped(shell, node, "contract.pdf")
     mine(node, 4)
     assert node.rpc("getrawtransaction", txid, True)["memo"] == b"pychain/stamp/v1".hex() + "00" + digest
-    told = shell.ok("verify", "contract.pdf", "contract.pdf.proof", "--json").json
-    assert (told["sha256"], told["txid"], told["confirmations"], told["offline"]) == (digest, txid, 5, False)
-    assert told["sender"] == shell.ok("wallet", "address").out.strip()
-    header = node.rpc("getblockheader", told["blockhash"])
-    assert (told["height"], told["time"], told["mediantime"]) == (
+    report = shell.ok("verify", "contract.pdf", "contract.pdf.proof", "--json").json
+    assert (report["sha256"], report["txid"], report["confirmations"], report["offline"]) == (digest, txid, 5, False)
+    assert report["sender"] == shell.ok("wallet", "address").out.strip()
+    header = node.rpc("getblockheader", report["blockhash"])
+    assert (report["height"], report["time"], report["mediantime"]) == (
         header["height"],
         header["time"],
         header["mediantime"],
     )
-    assert int(told["work_on_top"], 16) == 5 * 2
+    assert int(report["work_on_top"], 16) == 5 * 2
     alone = elsewhere.ok("verify", "contract.pdf", "--offline", "--json").json
-    assert alone == told | {"offline": True, "confirmations": 1, "work_on_top": f"{2:064x}"}
+    assert alone == report | {"offline": True, "confirmations": 1, "work_on_top": f"{2:064x}"}
     shown = elsewhere.ok("verify", "contract.pdf", "--offline").out
-    assert told["sender"] in shown
+    assert report["sender"] in shown
     assert "less than a second" in shown
 
 
-def test_a_newer_proof_has_more_on_top(shell: Shell, elsewhere: Shell, node: Daemon, tmp_path: Path) -> None:
+def test_rewritten_proof_has_more_confirmations(shell: Shell, elsewhere: Shell, node: Daemon, tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"1")
     txid = stamped(shell, node, "file")
     assert (tmp_path / "file.proof").stat().st_mode == (tmp_path / "file").stat().st_mode, "it is made to be shared"
@@ -95,7 +97,7 @@ def test_a_newer_proof_has_more_on_top(shell: Shell, elsewhere: Shell, node: Dae
     assert elsewhere.ok("verify", "file", "--offline", "--json").json["confirmations"] == 3
 
 
-def test_many_files_are_one_transfer_and_a_proof_each(
+def test_many_files_share_one_transfer_with_a_proof_each(
     shell: Shell, elsewhere: Shell, node: Daemon, tmp_path: Path
 ) -> None:
     names = [f"photo {number}.jpg" for number in range(5)]
@@ -134,9 +136,7 @@ def test_proofs_that_would_be_too_large_share_their_headers(
     assert shell.ok("verify", "one", "--json").json["txid"] == txid
 
 
-def test_a_proof_is_self_contained_on_a_long_chain(
-    shell: Shell, elsewhere: Shell, node: Daemon, tmp_path: Path
-) -> None:
+def test_proof_is_self_contained_on_a_long_chain(shell: Shell, elsewhere: Shell, node: Daemon, tmp_path: Path) -> None:
     names = [f"f{number}.txt" for number in range(50)]
     for name in names:
         Path(name).write_text(name)
@@ -166,7 +166,7 @@ def test_flags_choose_where_the_headers_are(shell: Shell, node: Daemon, monkeypa
     assert (unsent.code, "will share the file dev.headers" in unsent.err) == (1, True), "it is said before sending"
 
 
-def test_stamping_a_folder_again_loses_no_date(shell: Shell, node: Daemon) -> None:
+def test_restamping_a_folder_keeps_the_earlier_proofs(shell: Shell, node: Daemon) -> None:
     for name in ("same", "changed"):
         Path(name).write_text(name)
     first = stamped(shell, node, "same", "changed")
@@ -186,7 +186,7 @@ def test_stamping_a_folder_again_loses_no_date(shell: Shell, node: Daemon) -> No
     assert not list(Path().glob("*.proof.proof"))
 
 
-def test_a_proof_whose_block_left_the_chain_is_replaced(shell: Shell, node: Daemon) -> None:
+def test_proof_is_replaced_after_its_block_is_reorganised_away(shell: Shell, node: Daemon) -> None:
     Path("file").write_text("moved")
     txid = stamped(shell, node, "file")
     node.rpc("dev_reorg", 1, 1, [txid])
@@ -203,32 +203,30 @@ def test_any_file_name_can_be_shown(shell: Shell, node: Daemon, name: str) -> No
     assert shell.ok(*again, "--json").json["proofs"][0]["file"] == shell.ok("verify", name, "--json").json["file"]
 
 
-def test_it_waits_for_the_block(shell: Shell, node: Daemon, tmp_path: Path) -> None:
-    """As a separate process, while the node mines; it prints the command to continue with if the wait is too long."""
+def test_stamp_waits_for_the_requested_confirmations(shell: Shell, node: Daemon, tmp_path: Path) -> None:
+    """The command runs in another process while the node mines. It first prints how to resume an interrupted wait."""
     (tmp_path / "file").write_bytes(b"patience")
     words = ["stamp", "file", "--confirmations", "2", "--network", "dev", "--datadir", str(node.datadir), "--json"]
     with subprocess.Popen(
         [sys.executable, "-m", "pychain", *words], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
     ) as process:
         assert process.stderr is not None
-        said = process.stderr.readline()
-        txid = said.split("--txid ")[1].strip()
-        assert said == f"Sent. Waiting for the block; if this ends early: pychain stamp file --txid {txid}\n"
+        notice = process.stderr.readline()
+        txid = notice.split("--txid ")[1].strip()
+        assert notice == f"Sent. Waiting for the block; if this ends early: pychain stamp file --txid {txid}\n"
         assert not (tmp_path / "file.proof").exists()
         mine(node)
         mine(node)
         out, err = process.communicate(timeout=120)
     assert (process.returncode, err) == (0, "")
-    told = json.loads(out)
-    assert (told["txid"], told["kind"]) == (txid, "file")
-    assert told["digest"] == hashlib.sha256(b"patience").hexdigest()
-    assert told["proofs"] == [{"file": "file", "proof": "file.proof"}]
+    report = json.loads(out)
+    assert (report["txid"], report["kind"]) == (txid, "file")
+    assert report["digest"] == hashlib.sha256(b"patience").hexdigest()
+    assert report["proofs"] == [{"file": "file", "proof": "file.proof"}]
     assert shell.ok("verify", "file", "--json").json["confirmations"] >= 2
 
 
-def test_a_small_proof_is_checked_against_a_node_alone(
-    shell: Shell, elsewhere: Shell, node: Daemon, tmp_path: Path
-) -> None:
+def test_proof_without_headers_needs_a_node(shell: Shell, elsewhere: Shell, node: Daemon, tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"small")
     txid = shell.ok("stamp", "file", "--no-wait", "--json").json["txid"]
     mine(node)
@@ -238,20 +236,20 @@ def test_a_small_proof_is_checked_against_a_node_alone(
     assert "carries no headers" in elsewhere.fails(1, "verify", "file", "--offline")
 
 
-def test_a_block_that_left_the_chain_proves_nothing(shell: Shell, node: Daemon, tmp_path: Path) -> None:
+def test_verify_refuses_a_block_outside_the_best_chain(shell: Shell, node: Daemon, tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"reorganised")
     stamped(shell, node, "file")
     block = node.tip
     node.rpc("invalidateblock", block)
     try:
         assert f"block {block} is not in the node's chain" in shell.fails(1, "verify", "file")
-        shell.ok("verify", "file", "--offline")  # by itself it cannot know of a heavier chain
+        shell.ok("verify", "file", "--offline")  # an offline check cannot know of a heavier chain
     finally:
         node.rpc("reconsiderblock", block)
     shell.ok("verify", "file")
 
 
-def test_a_proof_of_another_network_says_so(
+def test_verify_names_the_network_of_a_foreign_proof(
     capsys: pytest.CaptureFixture[str], shell: Shell, node: Daemon, tmp_path: Path
 ) -> None:
     (tmp_path / "file").write_bytes(b"where")
@@ -278,7 +276,7 @@ def test_a_proof_of_another_network_says_so(
         (["stamp", "file", "--confirmations", "0"], 2, "not in the range"),
     ],
 )
-def test_what_does_not_work_is_said_in_one_line(
+def test_stamp_and_verify_errors_name_their_cause(
     shell: Shell, tmp_path: Path, words: list[str], code: int, line: str
 ) -> None:
     (tmp_path / "file").write_bytes(b"any")
@@ -288,14 +286,14 @@ def test_what_does_not_work_is_said_in_one_line(
     assert "Traceback" not in result.err
 
 
-def test_without_a_node_it_is_exit_code_3(shell: Shell, elsewhere: Shell, node: Daemon, tmp_path: Path) -> None:
+def test_missing_node_exits_with_3(shell: Shell, elsewhere: Shell, node: Daemon, tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"alone")
     stamped(shell, node, "file")
     assert "no node runs" in elsewhere.fails(3, "verify", "file")
     assert "no node runs" in elsewhere.fails(3, "stamp", "file", "--txid", "00" * 32, "--force")
 
 
-def test_somebody_elses_payment_is_no_stamp(shell: Shell, node: Daemon, tmp_path: Path) -> None:
+def test_ordinary_payment_is_not_accepted_as_a_stamp(shell: Shell, node: Daemon, tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"not stamped")
     account = node.rpc("getaccount", encode_address(SPEC.hrp, dev_key(3).public_key))
     payment = Payment(decode_address(SPEC.hrp, MINER), 1, 0, b"invoice")

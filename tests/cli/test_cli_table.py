@@ -1,4 +1,4 @@
-"""Tables and lists of facts: whole in a pipe, never wider than the screen."""
+"""Tables and key-value lists are complete in a pipe, and fit the width of a terminal."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ def lines(width: int | None) -> list[str]:
     return [click.unstyle(line) for line in table_lines(TABLE, width)]
 
 
-def test_in_a_pipe_a_row_is_a_line_however_long() -> None:
+def test_piped_row_stays_on_one_line() -> None:
     heading, first, second = lines(None)
     assert heading.split() == ["coins", "txid", "agent", "since", "memo"]
     assert first.split() == ["12.5", TXID, "pychain:1.0/", "2026-11-20", "12:00"]
     assert second.startswith(f"    1  {TXID}  ")
 
 
-def test_columns_make_room_in_their_order() -> None:
+def test_narrow_table_shortens_then_moves_then_drops_columns() -> None:
     assert shorten(TXID, 19) in lines(100)[1]
     assert lines(100)[2].endswith("second floor"), "shorter ids are enough"
     assert lines(70)[3].split() == ["memo", *TABLE[4].cells[1].split()], "the note is below its row"
@@ -40,13 +40,13 @@ def test_columns_make_room_in_their_order() -> None:
 
 
 @pytest.mark.parametrize("width", range(24, 200, 4))
-def test_no_line_is_wider_than_the_screen_or_ends_in_blanks(width: int) -> None:
+def test_lines_fit_the_width_and_have_no_trailing_spaces(width: int) -> None:
     for line in lines(width):
         assert cell_len(line) <= width
         assert line == line.rstrip()
 
 
-def test_long_values_go_on_below_their_beginning() -> None:
+def test_long_values_wrap_with_a_hanging_indent() -> None:
     assert next(facts_lines([("txid", TXID), ("a", "b")], None)).endswith(TXID)
     shown = [click.unstyle(line) for line in facts_lines([("txid", TXID), ("", ""), ("a", "b")], 46)]
     assert shown == [f"txid  {TXID[:40]}", f"      {TXID[40:]}", "", "a     b"]
@@ -61,10 +61,10 @@ def test_long_values_go_on_below_their_beginning() -> None:
         ("部屋部屋", 5, ["部屋", "部屋"]),
     ],
 )
-def test_texts_are_broken_between_words(text: str, width: int, expected: list[str]) -> None:
+def test_wrap_breaks_between_words(text: str, width: int, expected: list[str]) -> None:
     assert wrap(text, width) == expected
 
 
-def test_a_short_id_has_both_ends_of_the_whole_one() -> None:
+def test_shortened_id_keeps_both_ends() -> None:
     assert shorten(TXID, 13) == "5f1c00…009d2e"
     assert shorten(TXID, 64) == TXID

@@ -1,4 +1,4 @@
-"""The wallet's commands that need no node: making wallets, their accounts and secrets."""
+"""Wallet commands that need no node: creating wallets, and managing their accounts and secrets."""
 
 from __future__ import annotations
 
@@ -33,11 +33,11 @@ def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytes
 
 
 def address_at(index: int, words: str = WORDS, passphrase: str = "") -> str:
-    """The address that a wallet's account of that number must have."""
+    """Returns the expected address of the account with this index."""
     return encode_address(SPEC.hrp, account_key(seed_of(words, passphrase), index).public_key)
 
 
-def test_wallets_are_made_listed_and_told(shell: Shell, tmp_path: Path) -> None:
+def test_created_wallets_and_accounts_are_listed(shell: Shell, tmp_path: Path) -> None:
     assert "No wallets yet" in shell.ok("wallet", "list").out
     made = shell.ok("wallet", "create", *CHEAP, "--json").json
     assert (made["wallet"], made["account"], made["path"]) == ("default", "main", "m/44'/7371107'/0'")
@@ -59,7 +59,7 @@ def test_wallets_are_made_listed_and_told(shell: Shell, tmp_path: Path) -> None:
     assert other["address"] in shell.ok("wallet", "list").out
 
 
-def test_an_unreadable_wallet_does_not_hide_the_others(shell: Shell, tmp_path: Path) -> None:
+def test_unreadable_wallet_does_not_hide_the_others(shell: Shell, tmp_path: Path) -> None:
     shell.ok("wallet", "create", *CHEAP)
     (tmp_path / "node" / "wallets" / "a.json").write_text('{"format": "pychain-wallet", "version": 4}')
     for words in (["--json"], []):
@@ -70,7 +70,7 @@ def test_an_unreadable_wallet_does_not_hide_the_others(shell: Shell, tmp_path: P
     assert shell("wallet", "list").out == ""
 
 
-def test_the_mnemonic_is_shown_once_and_brings_the_wallet_back(shell: Shell, tmp_path: Path) -> None:
+def test_mnemonic_is_shown_once_and_restores_the_wallet(shell: Shell, tmp_path: Path) -> None:
     shown = shell.ok("wallet", "create", *CHEAP).out
     [words] = [line.removeprefix("mnemonic").strip() for line in shown.splitlines() if line.startswith("mnemonic")]
     parse_mnemonic(words)
@@ -85,7 +85,7 @@ def test_the_mnemonic_is_shown_once_and_brings_the_wallet_back(shell: Shell, tmp
     assert words not in shell.ok("wallet", "list").out
 
 
-def test_a_passphrase_makes_it_another_wallet(shell: Shell, tmp_path: Path) -> None:
+def test_passphrase_derives_a_different_wallet(shell: Shell, tmp_path: Path) -> None:
     (tmp_path / "words.txt").write_text(WORDS)
     (tmp_path / "passphrase.txt").write_text("TREZOR\n")
     words = ["restore", "--mnemonic-file", str(tmp_path / "words.txt"), *CHEAP]
@@ -108,7 +108,7 @@ def test_a_passphrase_makes_it_another_wallet(shell: Shell, tmp_path: Path) -> N
         ("", "is empty"),
     ],
 )
-def test_wrong_words_are_refused_without_repeating_them(shell: Shell, tmp_path: Path, typed: str, line: str) -> None:
+def test_invalid_mnemonic_is_refused_without_being_echoed(shell: Shell, tmp_path: Path, typed: str, line: str) -> None:
     (tmp_path / "words.txt").write_text(typed)
     result = shell("wallet", "restore", "--mnemonic-file", str(tmp_path / "words.txt"), *CHEAP)
     assert result.code in (1, 2)
@@ -117,7 +117,7 @@ def test_wrong_words_are_refused_without_repeating_them(shell: Shell, tmp_path: 
     assert "No wallets yet" in shell.ok("wallet", "list").out
 
 
-def test_keys_come_and_go(shell: Shell, tmp_path: Path) -> None:
+def test_keys_can_be_imported_and_exported(shell: Shell, tmp_path: Path) -> None:
     shell.ok("wallet", "create", *CHEAP)
     faucet = shell.ok("wallet", "import", "faucet", "--dev-key", "3", "--json").json
     assert faucet == {
@@ -140,14 +140,14 @@ def test_keys_come_and_go(shell: Shell, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["zz" * 32, "00" * 31, "00 " * 33])
-def test_what_is_no_key_is_refused_without_repeating_it(shell: Shell, tmp_path: Path, text: str) -> None:
+def test_invalid_private_key_is_refused_without_being_echoed(shell: Shell, tmp_path: Path, text: str) -> None:
     shell.ok("wallet", "create", *CHEAP)
     (tmp_path / "key").write_text(text)
     line = shell.fails(1, "wallet", "import", "key", "--key-file", str(tmp_path / "key"))
     assert line == "pychain: a private key is 64 hex digits\n"
 
 
-def test_an_account_can_be_watched_without_its_key(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_account_can_be_watched_without_its_key(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     cold, other = (encode_address(SPEC.hrp, dev_key(number).public_key) for number in (4, 5))
     monkeypatch.delenv("PYCHAIN_PASSWORD")  # a watch-only wallet has none
     made = shell.ok("wallet", "watch", "cold", cold, "--wallet", "watched", "--json").json
@@ -168,7 +168,7 @@ def test_an_account_can_be_watched_without_its_key(shell: Shell, monkeypatch: py
     ] * 2
 
 
-def test_the_password_can_be_changed(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_password_can_be_changed(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     shell.ok("wallet", "create", *CHEAP)
     new = tmp_path / "new.txt"
     assert "a new password is needed" in shell.fails(2, "wallet", "password")
@@ -180,7 +180,9 @@ def test_the_password_can_be_changed(shell: Shell, tmp_path: Path, monkeypatch: 
     shell.ok("wallet", "export")
 
 
-def test_a_wallet_is_unlocked_for_a_while(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unlocked_wallet_signs_without_a_password(
+    shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     shell.ok("wallet", "create", *CHEAP)
     assert shell.ok("wallet", "lock").out == "Wallet 'default' was not unlocked.\n"
     try:
@@ -208,23 +210,25 @@ def test_a_wallet_is_unlocked_for_a_while(shell: Shell, tmp_path: Path, monkeypa
         (["wallet", "create", "a/b"], "'a/b' is not a wallet name"),
     ],
 )
-def test_what_is_not_there_is_said_in_one_line(shell: Shell, words: list[str], line: str) -> None:
+def test_missing_wallet_or_invalid_name_gives_one_error_line(shell: Shell, words: list[str], line: str) -> None:
     assert line in shell.fails(1, *words)
 
 
-def test_a_wallet_is_not_made_twice_and_no_password_is_asked_for(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_create_refuses_an_existing_wallet_before_asking_for_a_password(
+    shell: Shell, monkeypatch: pytest.MonkeyPatch
+) -> None:
     shell.ok("wallet", "create", "--kdf", "interactive")
     monkeypatch.delenv("PYCHAIN_PASSWORD")
     assert "already exists" in shell.fails(1, "wallet", "create")
 
 
-def test_a_wrong_password_is_one_line_and_exit_code_1(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wrong_password_gives_one_line_and_exit_code_1(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     shell.ok("wallet", "create", "--kdf", "interactive")
     monkeypatch.setenv("PYCHAIN_PASSWORD", "battery staple")
     assert shell.fails(1, "wallet", "address", "--new", "rent") == "pychain: wrong password\n"
 
 
-def test_a_password_comes_from_a_file(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_password_is_read_from_a_file(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("PYCHAIN_PASSWORD")
     secret = tmp_path / "secret"
     secret.write_text("from a file\nsecond line\n")
@@ -236,12 +240,12 @@ def test_a_password_comes_from_a_file(shell: Shell, tmp_path: Path, monkeypatch:
     assert "No such file" in shell.fails(1, "wallet", "address", "--new", "more", "--password-file", "missing")
 
 
-def test_without_a_terminal_a_password_must_be_given(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_password_must_be_supplied_when_there_is_no_terminal(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("PYCHAIN_PASSWORD")
     assert "a password is needed" in shell.fails(2, "wallet", "create", "--kdf", "interactive")
 
 
-def test_on_standard_input_a_password_may_be_piped(tmp_path: Path) -> None:
+def test_password_is_read_from_standard_input(tmp_path: Path) -> None:
     words = ["wallet", "create", "--kdf", "interactive", "--password-file", "-", "--network", "dev"]
     result = subprocess.run(
         [sys.executable, "-m", "pychain", *words, "--datadir", str(tmp_path / "node")],
@@ -254,7 +258,7 @@ def test_on_standard_input_a_password_may_be_piped(tmp_path: Path) -> None:
     assert (result.returncode, result.stderr) == (0, "")
 
 
-def test_on_a_terminal_a_new_wallet_is_made_when_its_words_are_written_down(tmp_path: Path) -> None:
+def test_create_on_a_terminal_confirms_the_recovery_phrase(tmp_path: Path) -> None:
     words = ["wallet", "create", *CHEAP, "--network", "test", "--datadir", str(tmp_path / "node")]
     with Terminal(*words) as terminal:
         for prompt in ("Password of the new wallet: ", "Repeat for confirmation: "):
@@ -267,10 +271,11 @@ def test_on_a_terminal_a_new_wallet_is_made_when_its_words_are_written_down(tmp_
         terminal.type(mnemonic[terminal.number("To confirm, word ") - 1])
         assert terminal.end() == 0, terminal.seen
     assert "typed" not in terminal.seen, "passwords are not shown"
-    assert address_at(0, " ".join(mnemonic)).removeprefix(SPEC.hrp)[:52] in terminal.seen  # behind it is a checksum
+    # the checksum differs by network
+    assert address_at(0, " ".join(mnemonic)).removeprefix(SPEC.hrp)[:52] in terminal.seen
 
 
-def test_words_for_play_money_are_not_asked_back(tmp_path: Path) -> None:
+def test_create_on_dev_skips_the_phrase_confirmation(tmp_path: Path) -> None:
     words = ["wallet", "create", *CHEAP, "--network", "dev", "--datadir", str(tmp_path / "node")]
     (tmp_path / "password").write_text("secret")
     with Terminal(*words, "--password-file", str(tmp_path / "password")) as terminal:
@@ -278,7 +283,7 @@ def test_words_for_play_money_are_not_asked_back(tmp_path: Path) -> None:
     assert "mnemonic" in terminal.seen
 
 
-def test_a_mistyped_word_is_asked_for_again_and_ctrl_c_makes_no_wallet(tmp_path: Path) -> None:
+def test_phrase_confirmation_retries_and_ctrl_c_creates_no_wallet(tmp_path: Path) -> None:
     words = ["wallet", "create", *CHEAP, "--network", "test", "--datadir", str(tmp_path / "node")]
     (tmp_path / "password").write_text("secret")
     with Terminal(*words, "--password-file", str(tmp_path / "password")) as terminal:
@@ -291,7 +296,7 @@ def test_a_mistyped_word_is_asked_for_again_and_ctrl_c_makes_no_wallet(tmp_path:
     assert not (tmp_path / "node" / "wallets" / "default.json").exists()
 
 
-def test_a_mnemonic_is_typed_until_it_is_right(tmp_path: Path) -> None:
+def test_restore_prompts_again_after_a_mistyped_mnemonic(tmp_path: Path) -> None:
     (tmp_path / "password").write_text("secret")
     words = ("wallet", "restore", *CHEAP, "--network", "dev", "--datadir", str(tmp_path / "node"))
     with Terminal(*words, "--password-file", str(tmp_path / "password")) as terminal:
@@ -304,7 +309,7 @@ def test_a_mnemonic_is_typed_until_it_is_right(tmp_path: Path) -> None:
     assert address_at(0) in terminal.seen
 
 
-def test_a_mistyped_password_may_be_typed_again(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_password_prompt_allows_three_attempts(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     shell.ok("wallet", "create", *CHEAP)
     monkeypatch.delenv("PYCHAIN_PASSWORD")
     words = ("wallet", "export", "--network", "dev", "--datadir", str(tmp_path / "node"))
@@ -317,7 +322,7 @@ def test_a_mistyped_password_may_be_typed_again(shell: Shell, tmp_path: Path, mo
         assert "Wrong password; try again." in terminal.seen
 
 
-def test_a_wallet_is_copied_and_brought_back(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_backup_file_restores_the_wallet(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     shell.ok("wallet", "create", *CHEAP)
     shell.ok("wallet", "import", "old", "--dev-key", "3")
@@ -338,7 +343,7 @@ def test_a_wallet_is_copied_and_brought_back(shell: Shell, tmp_path: Path, monke
     assert "there is no wallet 'nobody'" in shell.fails(1, "wallet", "backup", "--wallet", "nobody")
 
 
-def test_colours_are_for_terminals_alone(shell: Shell, tmp_path: Path) -> None:
+def test_colours_are_used_only_on_a_terminal(shell: Shell, tmp_path: Path) -> None:
     shell.ok("wallet", "create", *CHEAP)
     words = ["wallet", "list", "--network", "dev", "--datadir", str(tmp_path / "node")]
     assert "\x1b" not in shell.ok("wallet", "list").out
@@ -350,7 +355,7 @@ def test_colours_are_for_terminals_alone(shell: Shell, tmp_path: Path) -> None:
     assert len(piped.stdout.splitlines()) == 2, "and a row is a line"
 
 
-def test_no_secret_is_taken_from_the_command_line(shell: Shell) -> None:
+def test_secrets_cannot_be_passed_on_the_command_line(shell: Shell) -> None:
     """Everyone on the machine can read command lines, so there is no option or argument for a secret's text."""
     for name in ("create", "restore", "import", "export", "password", "unlock", "send"):
         text = shell.ok("wallet", name, "--help").out
@@ -358,27 +363,27 @@ def test_no_secret_is_taken_from_the_command_line(shell: Shell) -> None:
             assert option not in text
 
 
-def test_the_first_imported_key_makes_the_wallet(shell: Shell) -> None:
-    """As a node on a dev network advises; and it is the account that commands use."""
+def test_first_imported_key_creates_the_wallet(shell: Shell) -> None:
+    """A dev node suggests this command. The imported account becomes the default account."""
     address = encode_address(SPEC.hrp, dev_key(0).public_key)
     assert shell.ok("wallet", "import", "funded", "--dev-key", "0", "--json").json["address"] == address
     assert shell.ok("wallet", "address").out == address + "\n"
     assert "no wallet 'savngs'" in shell("wallet", "import", "more", "--dev-key", "1", "--wallet", "savngs").err
 
 
-def test_a_key_that_everybody_knows_is_no_account_of_main(shell: Shell, tmp_path: Path) -> None:
+def test_dev_key_cannot_be_imported_on_main(shell: Shell, tmp_path: Path) -> None:
     shell.ok("wallet", "create", *CHEAP)
     own = Shell(shell._capsys, "--network", "main", "--datadir", str(tmp_path / "node"))
     assert "everybody knows" in own.fails(2, "wallet", "import", "faucet", "--dev-key", "5")
 
 
-def test_an_imported_key_gets_the_default_wallet_whatever_others_there_are(shell: Shell) -> None:
+def test_import_creates_the_default_wallet_even_if_others_exist(shell: Shell) -> None:
     shell.ok("wallet", "create", "savings", *CHEAP)
     shell.ok("wallet", "import", "faucet", "--dev-key", "0")
     assert [each["wallet"] for each in shell.ok("wallet", "list", "--json").json] == ["default", "savings"]
 
 
-def test_a_script_may_restore_the_same_wallet_again_and_no_other(shell: Shell, tmp_path: Path) -> None:
+def test_restore_is_idempotent_but_never_replaces_another_wallet(shell: Shell, tmp_path: Path) -> None:
     for name, words in (("same", WORDS), ("other", " ".join(["abandon"] * 11 + ["about"]))):
         (tmp_path / name).write_text(words)
     restore = ("wallet", "restore", *CHEAP, "--mnemonic-file")

@@ -30,7 +30,7 @@ def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytes
     return Shell(capsys)
 
 
-def test_an_address_in_full_width_letters_is_read_from_people() -> None:
+def test_pasted_address_in_full_width_letters_is_read() -> None:
     assert decode_address("dpyc", clean_pasted(WIDE)) == KEY
 
 
@@ -42,7 +42,7 @@ def test_an_address_in_full_width_letters_is_read_from_people() -> None:
         (ADDRESS + "\u200b", "U+200B (zero width space)"),
     ],
 )
-def test_a_foreign_character_in_an_address_is_named(text: str, says: str) -> None:
+def test_address_error_names_a_foreign_character(text: str, says: str) -> None:
     with pytest.raises(DecodeError, match=re.escape(says)):
         decode_address("dpyc", text)
 
@@ -63,12 +63,12 @@ def test_a_foreign_character_in_an_address_is_named(text: str, says: str) -> Non
     ],
     ids=range(10),
 )
-def test_the_cause_of_wrong_toml_is_named(text: str, says: str) -> None:
+def test_toml_error_names_its_cause(text: str, says: str) -> None:
     with pytest.raises(DecodeError, match=re.escape(says)):
         parse_toml(text)
 
 
-def test_dots_in_strings_and_comments_are_no_key() -> None:
+def test_dots_in_strings_and_comments_are_not_key_parts() -> None:
     dots = "a." * 50
     text = f'a = "\\"{dots}" # {dots}\nb = """\n"{dots}\n"""\nc = \'{dots}\'\nd = [{"1.5, " * 50}]'
     assert parse_toml(text) == tomllib.loads(text)
@@ -97,7 +97,7 @@ def test_too_many_seeds_are_refused(seeds: str, shell: Shell) -> None:
 
 
 @pytest.mark.parametrize(("second", "is_reached"), [(1, True), (90_000, False)])
-def test_a_trace_that_is_not_reached_is_reported(second: int, is_reached: bool, shell: Shell) -> None:
+def test_unreached_hash_rate_trace_is_reported(second: int, is_reached: bool, shell: Shell) -> None:
     Path("rates.csv").write_text(f"second,factor\n0,1\n{second},2\n")
     done = shell("sim", "run", "race", "--nodes", "2", "--set", "blocks=2", "--set", "hash_rates=rates.csv")
     assert (done.code, "no step of hash-rate trace 'rates' was reached" in done.err) == (0, not is_reached)

@@ -1,5 +1,4 @@
-"""Files that people write mean the same however an editor or a spreadsheet has saved them, or one line names the file,
-the line and the remedy."""
+"""A user's file is read the same however it was saved, or the error names the file, the line and the remedy."""
 
 from __future__ import annotations
 
@@ -39,14 +38,14 @@ NAMES = {
     "file.proof": "headers from genesis on",
     "backup.json": "rent",
 }
-"""A part of what each file says."""
+"""A text that must appear in the result of reading each file."""
 
-GUISES: dict[str, Callable[[bytes], bytes]] = {
+HARMLESS_VARIANTS: dict[str, Callable[[bytes], bytes]] = {
     "byte order mark": lambda text: b"\xef\xbb\xbf" + text,
     "line ends of Windows": lambda text: text.replace(b"\n", b"\r\n"),
     "blanks at the ends": lambda text: text.replace(b"\n", b"  \n") + b"\n  \n",
 }
-WRONG: dict[str, tuple[Callable[[bytes], bytes], str]] = {
+REFUSED_VARIANTS: dict[str, tuple[Callable[[bytes], bytes], str]] = {
     "UTF-16": (lambda text: text.decode().encode("utf-16"), "this is UTF-16 text: save it as UTF-8"),
     "UTF-16 without a mark": (lambda text: text.decode().encode("utf-16-le"), "this is UTF-16 text: save it as UTF-8"),
     "Latin-1": (lambda text: text + "# Zürich".encode("latin-1"), "is not UTF-8 text, but probably Latin-1: save it"),
@@ -63,7 +62,7 @@ def chain() -> StampedChain:
 def readers(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, chain: StampedChain, tmp_path: Path
 ) -> dict[str, Callable[[], object]]:
-    """What each file means, by its name in this directory, where they are."""
+    """Writes the files into the working directory, and returns a reader for each file name."""
     monkeypatch.chdir(tmp_path)
     shell = Shell(capsys, "--datadir", "cold")
     (tmp_path / "pychain.toml").write_text('network = "dev"\nthreads = 3\n')
@@ -99,7 +98,7 @@ def readers(
 
 
 @pytest.mark.parametrize("text", ["second;factor\r\n0;1\r\n9;0,5\r\n", "second\tfactor\n0\t1\n9\t0,5\n"])
-def test_a_table_may_be_of_a_country_with_decimal_commas(text: str, tmp_path: Path) -> None:
+def test_csv_with_decimal_commas_is_read(text: str, tmp_path: Path) -> None:
     for name, content in (("hashes.csv", "second,factor\n0,1\n9,0.5\n"), ("theirs.csv", text)):
         (tmp_path / name).write_text(content, newline="")
     own, theirs = (load_plugins([str(tmp_path / name)], *REGISTRIES)[0].value for name in ("hashes.csv", "theirs.csv"))
@@ -107,21 +106,21 @@ def test_a_table_may_be_of_a_country_with_decimal_commas(text: str, tmp_path: Pa
 
 
 @pytest.mark.parametrize("name", [*NAMES])
-def test_it_means_the_same(name: str, readers: dict[str, Callable[[], object]]) -> None:
+def test_saved_variant_is_read_the_same_or_refused_clearly(name: str, readers: dict[str, Callable[[], object]]) -> None:
     path, read = Path(name), readers[name]
-    plain, meant = path.read_bytes(), read()
-    assert NAMES[name] in str(meant)
-    for guise, saved in GUISES.items():
+    plain, expected = path.read_bytes(), read()
+    assert NAMES[name] in str(expected)
+    for variant, saved in HARMLESS_VARIANTS.items():
         path.write_bytes(saved(plain))
-        assert read() == meant, guise
-    for guise, (saved, line) in WRONG.items():
+        assert read() == expected, variant
+    for variant, (saved, line) in REFUSED_VARIANTS.items():
         path.write_bytes(saved(plain))
-        if guise == "a title" and name.endswith(".csv"):  # as spreadsheets have
-            assert read() == meant
+        if variant == "a title" and name.endswith(".csv"):  # spreadsheets often have a title row
+            assert read() == expected
             continue
         try:
-            said = str(read())
+            message = str(read())
         except PychainError as error:
-            said = str(error)
-        assert name in said, guise
-        assert line in said, guise
+            message = str(error)
+        assert name in message, variant
+        assert line in message, variant

@@ -1,4 +1,4 @@
-"""Accounts that several people hold, by the commands of three people with nothing in common but files."""
+"""Multisig accounts, used by three people who exchange only files."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def addresses(
     return found
 
 
-def test_three_people_pay_together(
+def test_two_of_three_account_pays_with_two_signatures(
     online: Shell, node: Daemon, others: dict[str, Shell], addresses: dict[str, str], tmp_path: Path
 ) -> None:
     own = ("--wallet", tmp_path.name)
@@ -72,7 +72,7 @@ def test_three_people_pay_together(
     assert again.json["sequence"] == 1
 
 
-def test_a_second_payment_with_one_sequence_is_noticed(
+def test_sign_warns_of_a_second_payment_with_the_same_sequence(
     online: Shell, node: Daemon, others: dict[str, Shell], addresses: dict[str, str], tmp_path: Path
 ) -> None:
     own = ("--wallet", tmp_path.name)
@@ -84,7 +84,9 @@ def test_a_second_payment_with_one_sequence_is_noticed(
     assert "another payment with sequence 0" in others["bob"]("wallet", "sign", "2.json", "--yes").err
 
 
-def test_ways_with_locks_and_secrets(online: Shell, node: Daemon, addresses: dict[str, str], tmp_path: Path) -> None:
+def test_send_explains_blocked_spending_paths_and_accepts_a_preimage(
+    online: Shell, node: Daemon, addresses: dict[str, str], tmp_path: Path
+) -> None:
     own = ("--wallet", tmp_path.name)
     alice, bob = addresses["alice"], addresses["bob"]
     text = f"({alice} with {sha256(SECRET).hexdigest()}) or ({alice} after block 5000) or {bob}"
@@ -97,8 +99,8 @@ def test_ways_with_locks_and_secrets(online: Shell, node: Daemon, addresses: dic
     assert node.rpc("getrawtransaction", sent.strip(), True)["shared"]["secret"] == SECRET.hex()
 
 
-def test_a_shared_account_pays_without_a_node(offline: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whoever knows the sequence and the fee needs none, as with other accounts."""
+def test_shared_account_pays_without_a_node(offline: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """As with other accounts, no node is needed if the sequence and the fee are given."""
     monkeypatch.chdir(tmp_path)
     own = offline.ok("wallet", "create", *CHEAP, "--json").json["address"]
     offline.ok("wallet", "shared", "create", "vault", own, "--json")
@@ -109,7 +111,7 @@ def test_a_shared_account_pays_without_a_node(offline: Shell, tmp_path: Path, mo
     assert json.loads(Path("vault-7.json").read_text())["sequence"] == 7
 
 
-def test_a_published_condition_is_found_by_the_words(
+def test_published_account_is_restored_from_the_recovery_phrase(
     online: Shell, node: Daemon, addresses: dict[str, str], tmp_path: Path
 ) -> None:
     own = ("--wallet", tmp_path.name)

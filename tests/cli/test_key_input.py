@@ -1,4 +1,4 @@
-"""What people type and save for a key: it is that key in every ordinary layout, or refused, and never another one."""
+"""Pasted or saved keys and recovery phrases are read correctly or refused. They are never read as another key."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ SPEC = packaged_spec("dev")
 CHEAP = ("--kdf", "interactive")
 
 
-def twofold() -> list[str]:
-    """24 words whose first 12 are a mnemonic too, as those of one in sixteen are."""
+def phrase_with_valid_prefix() -> list[str]:
+    """Returns a 24-word phrase whose first 12 words are a valid phrase too, which holds for one phrase in 16."""
     for number in range(1000):
         words = mnemonic_of(sha256(b"words %d" % number).digest()).split()
         try:
@@ -46,12 +46,12 @@ def twofold() -> list[str]:
     raise AssertionError
 
 
-WORDS = twofold()
+WORDS = phrase_with_valid_prefix()
 ADDRESS = encode_address(SPEC.hrp, account_key(seed_of(" ".join(WORDS)), 0).public_key)
 
 
 def numbered(draw: st.DrawFn, words: list[str]) -> str:
-    """Words with their numbers, in one or more columns that are read from the top."""
+    """Returns numbered words in one or more columns, each of which reads from top to bottom."""
     columns = draw(st.sampled_from([1, 2, 3]))
     sign = draw(st.sampled_from([" ", ". ", ") ", ": ", "\t"]))
     cells = [f"{number:2}{sign}{word}" for number, word in enumerate(words, 1)]
@@ -61,7 +61,7 @@ def numbered(draw: st.DrawFn, words: list[str]) -> str:
 
 @st.composite
 def layouts(draw: st.DrawFn, words: list[str]) -> str:
-    """A mnemonic as it stands in somebody's notes."""
+    """Generates the layouts in which people write down a recovery phrase."""
     spelled = [word[:4] for word in words] if draw(st.booleans()) else words
     spelled = [draw(st.sampled_from([str, str.upper, str.title]))(word) for word in spelled]
     kind = draw(st.sampled_from(["rows", "numbered", "across", "numbered rows", "printed", "json"]))
@@ -95,14 +95,14 @@ entropies = st.sampled_from(WORD_COUNTS).flatmap(
 
 @settings(max_examples=examples(400))
 @given(entropy=entropies, data=st.data())
-def test_a_mnemonic_is_the_same_in_every_layout(entropy: bytes, data: st.DataObject) -> None:
+def test_mnemonic_is_read_correctly_in_every_layout(entropy: bytes, data: st.DataObject) -> None:
     words = mnemonic_of(entropy)
     text = data.draw(layouts(words.split()))
     try:
         read = mnemonic_kind(has_passphrase=False).parse(text)
     except PychainError as error:
         read = str(error)
-    assert read == words or "can be read as other mnemonics too" in read  # seldom, by chance
+    assert read == words or "can be read as other mnemonics too" in read  # rarely, a layout is ambiguous
 
 
 @settings(max_examples=examples(400))
@@ -111,8 +111,8 @@ def test_a_mnemonic_is_the_same_in_every_layout(entropy: bytes, data: st.DataObj
     columns=st.sampled_from([2, 3, 4, 6]),
     between=st.sampled_from(["  ", "\t"]),
 )
-def test_columns_without_numbers_are_never_another_wallet(entropy: bytes, columns: int, between: str) -> None:
-    """By rows one order in 16 has a right checksum."""
+def test_unnumbered_columns_are_refused_as_ambiguous(entropy: bytes, columns: int, between: str) -> None:
+    """Read by rows, one such layout in 16 would have a valid checksum."""
     words = mnemonic_of(entropy).split()
     rows = len(words) // columns
     by_rows = [word for row in range(rows) for word in words[row::rows]]
@@ -121,8 +121,8 @@ def test_columns_without_numbers_are_never_another_wallet(entropy: bytes, column
         parse_mnemonic("\n".join(between.join(words[row::rows]) for row in range(rows)))
 
 
-def test_two_mnemonics_are_not_one() -> None:
-    """These are one pair of 256 with the checksum of 24 words."""
+def test_two_mnemonics_on_separate_lines_are_not_joined() -> None:
+    """Joined, these two phrases have a valid 24-word checksum, as one pair in 256 does."""
     first, second = (mnemonic_of(sha256(b"%d" % number).digest()[:16]) for number in (528, 529))
     assert parse_mnemonic(f"{first} {second}")
     with pytest.raises(PychainError, match="the one that you mean"):
@@ -131,8 +131,8 @@ def test_two_mnemonics_are_not_one() -> None:
 
 @settings(max_examples=examples(400))
 @given(key=st.binary(min_size=32, max_size=32), data=st.data())
-def test_an_address_is_the_same_however_it_is_pasted(key: bytes, data: st.DataObject) -> None:
-    """Or refused, if a character is missing, doubled or another."""
+def test_pasted_address_decodes_to_the_same_key(key: bytes, data: st.DataObject) -> None:
+    """An address with a missing, doubled or changed character is refused."""
     address = encode_address(SPEC.hrp, key)
     at = data.draw(st.integers(1, len(address) - 1))
     head, tail = address[:at], address[at:]
@@ -149,7 +149,7 @@ def test_an_address_is_the_same_however_it_is_pasted(key: bytes, data: st.DataOb
 
 
 @given(entropy=st.binary(min_size=32, max_size=32), data=st.data())
-def test_a_part_of_a_numbered_mnemonic_is_refused(entropy: bytes, data: st.DataObject) -> None:
+def test_partial_numbered_mnemonic_is_refused(entropy: bytes, data: st.DataObject) -> None:
     cells = [f"{number}. {word}" for number, word in enumerate(mnemonic_of(entropy).split(), 1)]
     first = data.draw(st.integers(1, 12))
     with pytest.raises(PychainError, match="gaps"):
@@ -157,7 +157,7 @@ def test_a_part_of_a_numbered_mnemonic_is_refused(entropy: bytes, data: st.DataO
 
 
 @given(seed=st.binary(min_size=32, max_size=32), group=st.sampled_from([2, 4, 8, 16, 32, 64]), data=st.data())
-def test_a_private_key_is_the_same_in_every_layout(seed: bytes, group: int, data: st.DataObject) -> None:
+def test_private_key_is_read_correctly_in_every_layout(seed: bytes, group: int, data: st.DataObject) -> None:
     digits = seed.hex()
     text = data.draw(st.sampled_from([" ", "\n", "\r\n", ":", "\t"])).join(
         digits[at : at + group] for at in range(0, 64, group)
@@ -183,8 +183,8 @@ def restore(tmp_path: Path, text: str, *more: str) -> subprocess.CompletedProces
     )
 
 
-def test_rows_on_standard_input_are_read_whole(tmp_path: Path) -> None:
-    """Before the password, which has the last line."""
+def test_restore_reads_a_multiline_phrase_from_standard_input(tmp_path: Path) -> None:
+    """The last line is the password."""
     rows = f"{' '.join(WORDS[:12])}\n{' '.join(WORDS[12:])}\n"
     done = restore(tmp_path, f"{rows}secret\n", "--password-file", "-")
     assert ADDRESS in done.stdout, done.stderr
@@ -193,21 +193,21 @@ def test_rows_on_standard_input_are_read_whole(tmp_path: Path) -> None:
     assert WORDS[12] not in refused.stderr
 
 
-def test_rows_are_pasted_or_typed_one_after_the_other(tmp_path: Path) -> None:
+def test_restore_accepts_rows_pasted_or_typed_in_turn(tmp_path: Path) -> None:
     (tmp_path / "password").write_text("secret")
     words = ("wallet", "restore", *CHEAP, "--network", "dev", "--password-file", str(tmp_path / "password"))
     with Terminal(*words, "pasted", "--datadir", str(tmp_path / "node")) as terminal:
         terminal.wait_for("Recovery phrase: ")
-        terminal.press(f"{' '.join(WORDS[:12])}\n{' '.join(WORDS[12:])}")  # the last row has no end yet
+        terminal.press(f"{' '.join(WORDS[:12])}\n{' '.join(WORDS[12:])}")  # the last row has no newline yet
         terminal.wait_for(WORDS[-1])
         terminal.press("\n")
         assert terminal.end() == 0
     assert ADDRESS in terminal.seen
     with Terminal(*words, "typed", "--datadir", str(tmp_path / "node")) as terminal:
-        for start, said in ((0, "words, not 8. Try again."), (8, "Try again."), (16, ADDRESS)):
+        for start, expected in ((0, "words, not 8. Try again."), (8, "Try again."), (16, ADDRESS)):
             terminal.wait_for("Recovery phrase: ")
             terminal.type(" ".join(WORDS[start : start + 8]))
-            terminal.wait_for(said)
+            terminal.wait_for(expected)
 
 
 def save(tmp_path: Path, content: bytes) -> str:
@@ -217,17 +217,19 @@ def save(tmp_path: Path, content: bytes) -> str:
 
 
 @pytest.mark.parametrize("form", ["{}", "\ufeff{}\r\n", "\n{}\nanother line"])
-def test_a_passphrase_has_no_marks(tmp_path: Path, form: str) -> None:
+def test_passphrase_file_ignores_bom_and_line_ends(tmp_path: Path, form: str) -> None:
     assert get_passphrase(save(tmp_path, form.format("Z\u00fcrich").encode())) == "Z\u00fcrich"
 
 
-def test_a_blank_of_a_passphrase_counts_and_is_told(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_trailing_space_in_a_passphrase_is_kept_with_a_warning(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert get_passphrase(save(tmp_path, b"Zurich \n")) == "Zurich "
     assert "has a blank" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("coding", ["latin-1", "utf-16"])
-def test_another_encoding_is_named_and_the_secret_is_not(tmp_path: Path, coding: str) -> None:
+def test_encoding_error_does_not_show_the_secret(tmp_path: Path, coding: str) -> None:
     file = save(tmp_path, "geheim f\u00fcr Z\u00fcrich".encode(coding))
     for read in (
         get_passphrase,
@@ -248,10 +250,10 @@ def test_another_encoding_is_named_and_the_secret_is_not(tmp_path: Path, coding:
     form=st.sampled_from(["NFC", "NFD"]),
     data=st.data(),
 )
-def test_the_command_restores_and_opens_the_same_wallet(
+def test_restore_and_export_accept_secrets_however_they_were_saved(
     entropy: bytes, phrase: str, before: str, after: str, form: str, data: st.DataObject
 ) -> None:
-    """With the passphrase, and then the password, as another editor saves them."""
+    """The passphrase and the password are saved with different line ends, byte order marks and normal forms."""
     words = mnemonic_of(entropy)
     saved = f"{before}{unicodedata.normalize(form, phrase)}{after}"
     with TemporaryDirectory() as folder:
@@ -282,7 +284,7 @@ def test_the_command_restores_and_opens_the_same_wallet(
         assert run_on("export", "--password-file", "blanks")["mnemonic"] == words
 
 
-def test_blanks_are_no_password(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+def test_blank_password_is_refused(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     file = save(tmp_path, b"  \n")
     for code, *words in ((2, "rpc-auth", "zoe"), (1, "wallet", "import", "x", "--dev-key", "1", "--network", "dev")):
         assert "is empty" in Shell(capsys, "--datadir", str(tmp_path)).fails(
@@ -290,8 +292,8 @@ def test_blanks_are_no_password(capsys: pytest.CaptureFixture[str], tmp_path: Pa
         )
 
 
-def test_a_password_of_earlier_versions_still_opens(tmp_path: Path) -> None:
-    """They took marks, blanks and other encodings for a part of it."""
+def test_password_saved_by_earlier_versions_still_opens_the_wallet(tmp_path: Path) -> None:
+    """Earlier versions treated byte order marks, spaces and non-UTF-8 bytes as part of the password."""
     from pychain.cli.secret import decrypt_wallet
     from pychain.wallet.keys import dev_key
     from pychain.wallet.keystore import COSTS, OpenWallet
@@ -303,7 +305,7 @@ def test_a_password_of_earlier_versions_still_opens(tmp_path: Path) -> None:
         assert decrypt_wallet(wallet, save(tmp_path, content))[1] == before
 
 
-def test_a_restored_wallet_tells_how_to_find_further_accounts(
+def test_restore_explains_how_to_derive_further_accounts(
     capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PYCHAIN_PASSWORD", "secret")

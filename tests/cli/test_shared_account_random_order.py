@@ -155,7 +155,7 @@ class Team:
         self.sent[result.json["txid"]] = result.json
 
     def empty_the_account(self) -> None:
-        """The members sign copies of one payment at the same time, and the signatures are enough to take all coins."""
+        """Empties the account, to show that signatures on separate copies of one payment can be merged."""
         first = self.members[0]
         self.create(first)
         first.json("send", first.address, "all", "--account", "pot", "--offline", "--output", "last.json")
@@ -168,7 +168,7 @@ class Team:
 
 
 @pytest.mark.parametrize("seed", [*range(3), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(3, 60))])
-def test_nothing_is_lost_in_any_order(
+def test_random_member_actions_lose_no_signature_or_payment(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, node: Daemon, tmp_path: Path, seed: int
 ) -> None:
     monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)

@@ -73,7 +73,7 @@ def refused(shell: Shell, code: int, *words: str) -> str:
 # --- without a node
 
 
-def test_create_and_show(shell: Shell, home: Path) -> None:
+def test_create_writes_the_keys_and_show_reports_the_network(shell: Shell, home: Path) -> None:
     made = shell.ok("network", "create", "lab", "--port", "23456", "--json").json
     datadir = Path(made["datadir"])
     assert datadir.is_relative_to(home)
@@ -104,7 +104,7 @@ def test_create_and_show(shell: Shell, home: Path) -> None:
     assert not Path("other").exists()
 
 
-def test_an_open_network_has_no_members(shell: Shell) -> None:
+def test_open_network_has_no_members(shell: Shell) -> None:
     made = shell.ok("network", "create", "lab", "--open", "--datadir", "lab", "--json").json
     assert [made[name] for name in ("closed", "member", "network_key", "serial")] == [False, None, None, None]
     assert shell.ok("network", "show", "--network", "test", "--json").json["spec"] is None
@@ -134,7 +134,7 @@ def test_an_open_network_has_no_members(shell: Shell) -> None:
         "join --invitation-file office.toml",
     ],
 )
-def test_invalid_arguments(shell: Shell, words: str) -> None:
+def test_invalid_arguments_exit_with_2_and_change_no_file(shell: Shell, words: str) -> None:
     refused(shell, 2, *words.split())
 
 
@@ -152,12 +152,12 @@ def test_invite_repeats_its_codes_and_revoke_needs_a_node(shell: Shell) -> None:
     refused(shell, 3, "publish", "office.toml", "--datadir", "a")
 
 
-def test_the_error_for_other_text_shows_the_form_of_an_invitation(shell: Shell) -> None:
+def test_join_error_shows_the_format_of_an_invitation(shell: Shell) -> None:
     assert "pychain:NAME@HOST:PORT/CODE" in refused(shell, 2, "join", "nonsense")
 
 
 @pytest.mark.parametrize("line_break", [" ", "\r\n", "\n> "])
-def test_no_error_shows_the_further_lines_of_a_wrapped_invitation(shell: Shell, line_break: str) -> None:
+def test_errors_hide_every_line_of_a_wrapped_invitation(shell: Shell, line_break: str) -> None:
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
     lines = textwrap.wrap(invite(shell, "a", "anna", "127.0.0.1:9"), 72)
     for words in (["network"], ["network", "publish"], ["network", "join", "--host"], ["node", "--network"]):
@@ -165,7 +165,7 @@ def test_no_error_shows_the_further_lines_of_a_wrapped_invitation(shell: Shell, 
         assert not [line for line in lines[1:] if line[:16] in error]
 
 
-def test_no_error_shows_an_invitation(shell: Shell) -> None:
+def test_errors_never_show_an_invitation_code(shell: Shell) -> None:
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
     text = invite(shell, "a", "anna", "127.0.0.1:9")
     code = text.partition("/")[2]
@@ -204,7 +204,7 @@ def test_no_error_shows_an_invitation(shell: Shell) -> None:
         "--network test",
     ],
 )
-def test_settings_that_would_open_a_closed_node(shell: Shell, flags: str) -> None:
+def test_closed_node_refuses_settings_that_would_open_it(shell: Shell, flags: str) -> None:
     Path("office.toml").write_text(TEXT.replace("[node]", "[node]\nplain = true"))
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
     assert "closed network" in shell.fails(2, "node", "--datadir", "a", *LOCAL, *flags.split())
@@ -212,7 +212,7 @@ def test_settings_that_would_open_a_closed_node(shell: Shell, flags: str) -> Non
 
 @pytest.mark.parametrize("name", ["member.key", "manifest.json", "network.key"])
 @pytest.mark.parametrize("damage", ["missing", "empty", "changed", "foreign"])
-def test_a_damaged_file_gets_one_line_and_a_new_key_repairs_it(shell: Shell, name: str, damage: str) -> None:
+def test_damaged_membership_file_is_reported_and_new_key_repairs_it(shell: Shell, name: str, damage: str) -> None:
     for datadir in ("a", "other"):
         shell.ok("network", "close", "--network", "./office.toml", "--datadir", datadir)
     path = Path("a", name)
@@ -239,7 +239,7 @@ def test_a_damaged_file_gets_one_line_and_a_new_key_repairs_it(shell: Shell, nam
 
 
 @pytest.mark.parametrize("name", ["member.key", "manifest.json", "network.key", "invited.json"])
-def test_a_file_of_a_newer_version_is_refused_and_kept(shell: Shell, name: str) -> None:
+def test_file_of_a_newer_version_is_refused_and_kept(shell: Shell, name: str) -> None:
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
     path = Path("a", name)
     path.write_text(json.dumps(json.loads(path.read_text()) | {"version": 2}))
@@ -254,7 +254,7 @@ def test_close_refuses_a_directory_with_another_network(shell: Shell) -> None:
         refused(shell, 1, "create", "office", "--datadir", datadir)
 
 
-def test_other_machines_get_the_api_and_stratum_only_on_request(shell: Shell) -> None:
+def test_closed_node_may_expose_api_and_stratum_explicitly(shell: Shell) -> None:
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
     flags = {"datadir": "a", "api_host": "0.0.0.0", "stratum_host": "0.0.0.0", "stratum_port": 0}
     check_start(load_settings(flags, {"PYCHAIN_API_OPEN_READS": "true"}))
@@ -263,7 +263,7 @@ def test_other_machines_get_the_api_and_stratum_only_on_request(shell: Shell) ->
     assert ["Stratum" in line for line in start_warnings(settings)] == [True]
 
 
-def test_a_failed_write_changes_no_file(tmp_path: Path) -> None:
+def test_failed_write_changes_no_file(tmp_path: Path) -> None:
     (tmp_path / "first").write_bytes(b"old")
     (tmp_path / "last.part").mkdir()
     with pytest.raises(OSError, match="last"):
@@ -281,7 +281,7 @@ def test_join_gives_up_when_no_node_answers(shell: Shell, monkeypatch: pytest.Mo
 # --- with the administrator's node
 
 
-def test_join_and_revoke(shell: Shell, admin: Daemon, home: Path) -> None:
+def test_member_joins_and_is_locked_out_after_revocation(shell: Shell, admin: Daemon, home: Path) -> None:
     text, here = invite(shell, admin.datadir, "anna"), ("--datadir", str(admin.datadir))
     assert text.startswith(f"pychain:anna@{admin.p2p}/")
     Path("anna.txt").write_text(f"{text[:70]}\r\n{text[70:].upper()}\n", "utf-8-sig")
@@ -312,7 +312,7 @@ def test_join_and_revoke(shell: Shell, admin: Daemon, home: Path) -> None:
     assert text[-100:] not in admin.log + anna.log
 
 
-def test_join_refuses_a_directory_that_does_not_fit(shell: Shell, admin: Daemon) -> None:
+def test_join_refuses_a_conflicting_data_directory(shell: Shell, admin: Daemon) -> None:
     text = invite(shell, admin.datadir, "dora")
     shell.ok("network", "create", "lab", "--open", "--datadir", "lab")
     assert "genesis" in refused(shell, 1, "join", text, "--datadir", "lab", "--replace")
@@ -355,7 +355,7 @@ def test_join_refuses_a_packaged_name_and_an_open_node(shell: Shell, tmp_path: P
 
 
 @pytest.mark.wide
-def test_a_published_spec_is_used_from_the_next_start(shell: Shell, tmp_path: Path) -> None:
+def test_published_spec_applies_from_the_next_start(shell: Shell, tmp_path: Path) -> None:
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
 
     def publish(text: str) -> tuple[str, ...]:
@@ -393,7 +393,9 @@ def test_a_published_spec_is_used_from_the_next_start(shell: Shell, tmp_path: Pa
 
 @pytest.mark.long
 @pytest.mark.skipif("RELEASED_PYCHAIN" not in os.environ, reason="RELEASED_PYCHAIN does not name pychain 0.3")
-def test_a_chain_of_the_last_release_is_closed(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_close_keeps_the_chain_of_an_earlier_release(
+    shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
     old = [os.environ["RELEASED_PYCHAIN"], "--network", "./office.toml", "--datadir"]
 

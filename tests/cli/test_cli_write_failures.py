@@ -1,4 +1,4 @@
-"""What a command says about a change is what is on the disk, whichever step of writing fails or is interrupted."""
+"""A command's report agrees with the disk, whichever step of a write fails or is interrupted."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class Case:
     """A command, the file that it changes, and whether that file has the change."""
 
     def __init__(self, words: str, file: str, is_made: Callable[[Path, Result], bool], failed: str = "") -> None:
-        """`failed`: what a failure says first."""
+        """`failed` is the beginning of the error message."""
         self.words = words.split()
         self.file = file
         self.is_made = is_made
@@ -41,7 +41,7 @@ class Case:
 
 
 def _opens(label: str, password: str = PASSWORD) -> Callable[[Path, Result], bool]:
-    """A wallet with this account, as the command shows it."""
+    """Returns a check that the wallet opens, has this account, and has the recovery phrase that was printed."""
 
     def check(path: Path, result: Result) -> bool:
         secrets = Keystore(path.parent).load(path.stem).unlock(password)
@@ -87,7 +87,7 @@ def prepared(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_a_change_that_happened_is_told_and_no_other(
+def test_command_reports_success_exactly_if_the_file_changed(
     name: str,
     prepared: Path,
     tmp_path: Path,
@@ -96,7 +96,7 @@ def test_a_change_that_happened_is_told_and_no_other(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     case = CASES[name]
-    if "terminal" in name:  # where the words are shown first, unless they are for play money
+    if "terminal" in name:  # a terminal shows the phrase first, except on dev networks
         monkeypatch.setattr(offline, "_options", ("--network", "test", *offline._options[2:]))
         monkeypatch.setattr("sys.stdin", SimpleNamespace(isatty=lambda: True))
         monkeypatch.setattr(create, "_confirm_phrase_backup", lambda _mnemonic: None)
@@ -140,8 +140,8 @@ def test_a_change_that_happened_is_told_and_no_other(
                 assert file.read_bytes() != before, about
 
 
-def test_a_wallet_on_a_full_disk(tmp_path: Path) -> None:
-    """A real one. Then there is room for the wallet, but its words go where nobody sees them."""
+def test_create_reports_a_full_disk_and_an_unwritable_output(tmp_path: Path) -> None:
+    """The disk is really full at first. Then the wallet fits, but its recovery phrase is printed to /dev/full."""
     create = f"{shlex.quote(sys.executable)} -m pychain wallet create --kdf interactive --datadir ."
     script = f"""
         cd "$0" && cat /dev/zero > fill 2> /dev/null; {create}; echo "exit $?"; ls wallets 2> /dev/null

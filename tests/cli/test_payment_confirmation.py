@@ -1,4 +1,4 @@
-"""What keeps a person from paying the wrong one, or too much: questions, limits, names, and what is seen meanwhile."""
+"""Safeguards against a wrong payment: the confirmation prompt, the fee limit, warnings and contact names."""
 
 from __future__ import annotations
 
@@ -12,9 +12,7 @@ from tests.cli.terminal import Terminal
 from tests.daemon.process import Daemon
 
 
-def test_a_person_is_asked_before_anything_is_sent(
-    online: Shell, node: Daemon, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_send_asks_for_confirmation_on_a_terminal(online: Shell, node: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
     own = funded(online, node, "asked")
     monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
     words = ("wallet", "send", "--wallet", "asked", "--network", "dev", "--datadir", str(node.datadir))
@@ -42,7 +40,7 @@ def test_a_person_is_asked_before_anything_is_sent(
     mine(node)
 
 
-def test_a_fee_has_a_limit(online: Shell, node: Daemon) -> None:
+def test_fee_above_the_limit_needs_max_fee(online: Shell, node: Daemon) -> None:
     funded(online, node, "thrifty")
     pay = ("wallet", "send", PAYEE, "--wallet", "thrifty")
     line = "a fee of 0.11 coins is above the limit of 0.1; --max-fee 0.11 allows it"
@@ -55,7 +53,7 @@ def test_a_fee_has_a_limit(online: Shell, node: Daemon) -> None:
     mine(node)
 
 
-def test_all_is_everything_less_the_fee(online: Shell, node: Daemon) -> None:
+def test_send_all_pays_the_balance_minus_the_fee(online: Shell, node: Daemon) -> None:
     own = funded(online, node, "leaving")
     sent = online.ok("wallet", "send", PAYEE, "all", "--wallet", "leaving", "--json").json
     assert sent["amount"] + sent["fee"] == 10 * 10**8
@@ -64,14 +62,14 @@ def test_all_is_everything_less_the_fee(online: Shell, node: Daemon) -> None:
     mine(node)
 
 
-def test_odd_payments_are_sent_with_a_warning(online: Shell, node: Daemon) -> None:
+def test_zero_amount_is_sent_with_a_warning(online: Shell, node: Daemon) -> None:
     funded(online, node, "odd")
     result = online("wallet", "send", PAYEE, "0", "--wallet", "odd")
     assert (result.code, result.err) == (0, "warning: the amount is zero, so only the fee is spent\n")
     mine(node)
 
 
-def test_a_recipient_sees_a_payment_before_it_is_mined(online: Shell, node: Daemon) -> None:
+def test_recipient_sees_a_payment_before_it_is_mined(online: Shell, node: Daemon) -> None:
     funded(online, node, "sender")
     theirs = online.ok("wallet", "create", "receiver", "--kdf", "interactive", "--json").json["address"]
     txid = online.ok("wallet", "send", theirs, "3", "--wallet", "sender", "--memo", "soon").out.strip()
@@ -128,7 +126,7 @@ def test_contacts_and_own_accounts_are_paid_by_name(online: Shell, node: Daemon)
         (["remove", "nobody"], 1, "there is no contact 'nobody'"),
     ],
 )
-def test_a_name_that_could_mislead_is_refused(offline: Shell, words: list[str], code: int, line: str) -> None:
+def test_misleading_or_invalid_contact_is_refused(offline: Shell, words: list[str], code: int, line: str) -> None:
     offline.ok("wallet", "watch", "main", PAYEE, "--wallet", "watched")
     offline.ok("wallet", "contacts", "add", "taken", PAYEE)
     result = offline("wallet", "contacts", *words)

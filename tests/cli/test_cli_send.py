@@ -1,4 +1,4 @@
-"""Paying through a real node: sequences, fees, replacements, and transfers that are signed without one."""
+"""Payments through a real node: sequences, fees, replacements, offline signing and history."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.cli.run import Shell
 from tests.daemon.process import Daemon
 
 
-def test_paying_moves_coins_and_leaves_a_memo(online: Shell, node: Daemon) -> None:
+def test_send_moves_coins_and_records_the_memo(online: Shell, node: Daemon) -> None:
     payer = funded(online, node, "payer")
     payee = encode_address(SPEC.hrp, PrivateKey(b"p" * 32).public_key)
     txid = online.ok("wallet", "send", payee, "2.5", "--wallet", "payer", "--memo", "invoice 17").out.strip()
@@ -35,7 +35,7 @@ def test_paying_moves_coins_and_leaves_a_memo(online: Shell, node: Daemon) -> No
     assert (mined["memo"], mined["fee"], mined["confirmations"]) == (b"invoice 17".hex(), 165, 1)
 
 
-def test_payments_follow_each_other_without_waiting_for_blocks(online: Shell, node: Daemon) -> None:
+def test_consecutive_payments_get_consecutive_sequences(online: Shell, node: Daemon) -> None:
     funded(online, node, "steady")
     payee = encode_address(SPEC.hrp, dev_key(7).public_key)
     sent = [online.ok("wallet", "send", payee, "1", "--wallet", "steady", "--json").json for _ in range(3)]
@@ -59,12 +59,12 @@ def test_payments_follow_each_other_without_waiting_for_blocks(online: Shell, no
     assert node.rpc("getrawtransaction", dear.json["txid"], True)["memo"] == "00ff"
 
 
-def test_what_an_account_does_not_have_it_cannot_pay(
+def test_send_refuses_more_than_the_available_balance(
     online: Shell, node: Daemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     funded(online, node, "poor", coins=1)
     payee = encode_address(SPEC.hrp, dev_key(7).public_key)
-    monkeypatch.delenv("PYCHAIN_PASSWORD")  # it is not even asked for
+    monkeypatch.delenv("PYCHAIN_PASSWORD")  # the refusal comes before the password prompt
     line = online.fails(1, "wallet", "send", payee, "1.5", "--wallet", "poor")
     assert "1.50000155 coins are needed, account 'main' has 1 available" in line
     assert "has 1 available" in online.fails(1, "wallet", "send", payee, "1", "--wallet", "poor"), "and the fee"
@@ -85,9 +85,7 @@ def test_what_an_account_does_not_have_it_cannot_pay(
         (["{payee}", "1", "--account", "spare"], 1, "has no account 'spare'; it has main"),
     ],
 )
-def test_a_payment_that_makes_no_sense_is_refused(
-    online: Shell, node: Daemon, words: list[str], code: int, line: str
-) -> None:
+def test_invalid_payment_is_refused(online: Shell, node: Daemon, words: list[str], code: int, line: str) -> None:
     if "strict" not in online.ok("wallet", "list").out:
         funded(online, node, "strict")
     places = {
@@ -100,10 +98,10 @@ def test_a_payment_that_makes_no_sense_is_refused(
     assert "Traceback" not in result.err
 
 
-def test_a_node_on_another_chain_gets_no_signature(
+def test_send_refuses_a_node_on_another_chain(
     capsys: pytest.CaptureFixture[str], node: Daemon, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The rules at hand are not those of the node in the data directory."""
+    """The selected spec differs from the spec of the node in the data directory."""
     monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
     other = tmp_path / "other.toml"
     text = (Path(__file__).parent.parent.parent / "pychain" / "chain" / "networks" / "dev.toml").read_text()
@@ -116,7 +114,7 @@ def test_a_node_on_another_chain_gets_no_signature(
     )
 
 
-def test_two_processes_never_choose_one_sequence(online: Shell, node: Daemon) -> None:
+def test_concurrent_sends_never_reuse_a_sequence(online: Shell, node: Daemon) -> None:
     """Sending from one wallet in several processes at once: every payment is accepted."""
     funded(online, node, "shared")
     payee = encode_address(SPEC.hrp, dev_key(7).public_key)
@@ -130,9 +128,8 @@ def test_two_processes_never_choose_one_sequence(online: Shell, node: Daemon) ->
     assert len({out for out, _ in results}) == 4
 
 
-def test_one_account_in_two_wallets_has_one_row_of_sequences(online: Shell, node: Daemon, tmp_path: Path) -> None:
-    """The lock belongs to the account, not to the wallet: two wallets of one mnemonic never choose the same
-    sequence."""
+def test_wallets_with_the_same_account_never_reuse_a_sequence(online: Shell, node: Daemon, tmp_path: Path) -> None:
+    """The lock belongs to the account and not to the wallet, so it also covers two wallets with one recovery phrase."""
     made = online.ok("wallet", "create", "first", "--kdf", "interactive", "--json").json
     (tmp_path / "words").write_text(made["mnemonic"])
     online.ok("wallet", "restore", "second", "--kdf", "interactive", "--mnemonic-file", str(tmp_path / "words"))
@@ -150,7 +147,7 @@ def test_one_account_in_two_wallets_has_one_row_of_sequences(online: Shell, node
 # --- fees
 
 
-def test_by_default_a_payment_offers_what_the_node_suggests(online: Shell, node: Daemon) -> None:
+def test_default_fee_follows_the_node_estimate(online: Shell, node: Daemon) -> None:
     funded(online, node, "default-fee")
     rate = node.rpc("estimatesmartfee", 3)["feerate"]
     assert rate >= 1000
@@ -158,7 +155,7 @@ def test_by_default_a_payment_offers_what_the_node_suggests(online: Shell, node:
     assert sent["fee"] == -(-155 * rate // 1000)
 
 
-def test_a_waiting_payment_can_be_bumped(online: Shell, node: Daemon) -> None:
+def test_bump_replaces_a_pending_payment(online: Shell, node: Daemon) -> None:
     mine(node)
     funded(online, node, "hasty")
     words = ("wallet", "send", PAYEE, "1", "--wallet", "hasty", "--memo", "urgent", "--fee", "0.00001", "--json")
@@ -183,7 +180,7 @@ def test_a_waiting_payment_can_be_bumped(online: Shell, node: Daemon) -> None:
     assert "is mined already" in online.fails(1, "wallet", "bump", more["txid"], "--wallet", "hasty")
 
 
-def test_what_cannot_be_bumped_is_said(online: Shell, node: Daemon) -> None:
+def test_bump_refuses_a_foreign_or_unknown_transfer(online: Shell, node: Daemon) -> None:
     funded(online, node, "mine")
     funded(online, node, "theirs")
     theirs = online.ok("wallet", "send", PAYEE, "1", "--wallet", "theirs").out.strip()
@@ -195,7 +192,7 @@ def test_what_cannot_be_bumped_is_said(online: Shell, node: Daemon) -> None:
 # --- without a node
 
 
-def test_a_payment_is_signed_with_no_node_at_all_and_sent_from_elsewhere(
+def test_payment_signed_offline_is_broadcast_from_another_machine(
     online: Shell, offline: Shell, node: Daemon, tmp_path: Path
 ) -> None:
     cold = offline.ok("wallet", "create", "--kdf", "interactive", "--json").json["address"]
@@ -221,7 +218,7 @@ def test_a_payment_is_signed_with_no_node_at_all_and_sent_from_elsewhere(
     assert json.loads(printed)["sequence"] == 1
 
 
-def test_a_watched_account_pays_through_a_file_that_is_signed_elsewhere(
+def test_watch_only_account_pays_through_a_file_signed_offline(
     online: Shell, offline: Shell, node: Daemon, tmp_path: Path
 ) -> None:
     cold = offline.ok("wallet", "create", "--kdf", "interactive", "--json").json["address"]
@@ -244,14 +241,14 @@ def test_a_watched_account_pays_through_a_file_that_is_signed_elsewhere(
 
 
 def other_wallet(shell: Shell, file: Path) -> str:
-    """The error of a wallet that cannot sign the file."""
+    """Changes the file's sender to an account outside the wallet, and returns the error of `wallet sign`."""
     document = json.loads(file.read_text())
     other = file.with_name("other.json")
     other.write_text(json.dumps({**document, "sender": PAYEE}))
     return shell.fails(1, "wallet", "sign", str(other), "--yes")
 
 
-def test_nothing_is_signed_unasked(offline: Shell, tmp_path: Path) -> None:
+def test_sign_needs_a_confirmation(offline: Shell, tmp_path: Path) -> None:
     offline.ok("wallet", "create", "--kdf", "interactive")
     offline.ok("wallet", "send", PAYEE, "1", "--offline", "--sequence", "0", "--fee", "0")
     before = Path("transfer-0.json").read_bytes()
@@ -278,7 +275,7 @@ def test_nothing_is_signed_unasked(offline: Shell, tmp_path: Path) -> None:
         ({"version": 3}, "a transfer file written by a newer pychain (format 3)"),
     ],
 )
-def test_a_changed_file_is_not_sent(
+def test_broadcast_refuses_a_modified_transfer_file(
     online: Shell, node: Daemon, tmp_path: Path, change: dict[str, object], line: str
 ) -> None:
     key = dev_key(1)
@@ -288,7 +285,7 @@ def test_a_changed_file_is_not_sent(
     assert line in online.fails(1, "wallet", "broadcast", str(changed))
 
 
-def test_a_wrong_use_of_the_offline_options_is_said(offline: Shell) -> None:
+def test_offline_options_need_the_offline_flag(offline: Shell) -> None:
     offline.ok("wallet", "create", "--kdf", "interactive")
     for words in (["--sequence", "1"], ["--output", "x"]):
         result = offline("wallet", "send", PAYEE, "1", *words)
@@ -299,15 +296,15 @@ def test_a_wrong_use_of_the_offline_options_is_said(offline: Shell) -> None:
 # --- history
 
 
-def test_history_tells_what_came_and_went_and_what_waits(online: Shell, node: Daemon) -> None:
+def test_history_lists_received_sent_and_pending_transfers(online: Shell, node: Daemon) -> None:
     own = funded(online, node, "past")
     faucet = encode_address(SPEC.hrp, dev_key(0).public_key)
     assert "10" in online.ok("wallet", "history", "--wallet", "past").out
     sent = online.ok("wallet", "send", PAYEE, "2.5", "--wallet", "past", "--memo", "rent", "--json").json
     to_itself = online("wallet", "send", own, "1", "--wallet", "past").out.strip()
-    waiting, first, received = reversed_back = online.ok("wallet", "history", "--wallet", "past", "--json").json
-    assert len(reversed_back) == 3
-    assert (waiting["txid"], waiting["direction"], waiting["confirmations"]) == (to_itself, "self", 0)
+    pending, first, received = entries = online.ok("wallet", "history", "--wallet", "past", "--json").json
+    assert len(entries) == 3
+    assert (pending["txid"], pending["direction"], pending["confirmations"]) == (to_itself, "self", 0)
     assert first == {
         "txid": sent["txid"],
         "height": None,
@@ -340,7 +337,7 @@ def test_history_tells_what_came_and_went_and_what_waits(online: Shell, node: Da
     assert online.ok("wallet", "history", "--wallet", "past", "--limit", "1", "--json").json == rows[:1]
 
 
-def test_an_account_without_a_past_has_no_history(online: Shell, node: Daemon) -> None:
+def test_new_account_has_an_empty_history(online: Shell, node: Daemon) -> None:
     online.ok("wallet", "create", "fresh", "--kdf", "interactive")
     assert online.ok("wallet", "history", "--wallet", "fresh").out == "Nothing yet.\n"
     assert online.ok("wallet", "history", "--wallet", "fresh", "--json").json == []

@@ -44,7 +44,7 @@ def shared(node: Daemon, owner: Member, needed: int, *others: Member, name: str 
 # --- the chain
 
 
-def test_a_chain_without_shared_accounts_gets_no_coins_into_one(person: People, tmp_path: Path) -> None:
+def test_chain_without_shared_accounts_refuses_payments_to_them(person: People, tmp_path: Path) -> None:
     (tmp_path / "office.toml").write_text(DEV_SPEC.replace("dev = true", ""))
     alice, bob = person("alice"), person("bob", network=str(tmp_path / "office.toml"))
     assert "shared_accounts = HEIGHT" in bob.refused("shared", "create", "pot", "main", MINER)
@@ -58,7 +58,7 @@ def test_a_chain_without_shared_accounts_gets_no_coins_into_one(person: People, 
     assert "[upgrades]" in bob.refused("send", "pot", 1, *OFFLINE, "--wallet", "watching")
 
 
-def test_a_later_activation_is_named_until_it_comes(person: People, tmp_path: Path) -> None:
+def test_warning_names_the_activation_height_until_it_is_reached(person: People, tmp_path: Path) -> None:
     spec = tmp_path / "office.toml"
     spec.write_text(
         f"{DEV_SPEC}\n[upgrades]\nshared_accounts = 4\nmax_block_bytes = {{ height = 9, value = 500000 }}\n"
@@ -82,7 +82,7 @@ def test_a_later_activation_is_named_until_it_comes(person: People, tmp_path: Pa
     [("2020-01-01", "already passed"), ("block 1", "already passed"), ("2105-01-01", "years ahead"),
      ("block 1800000000", "years ahead"), ("block 5000", "")],
 )  # fmt: skip
-def test_an_odd_timelock_gets_a_warning(person: People, lock: str, warning: str) -> None:
+def test_past_or_distant_timelock_gets_a_warning(person: People, lock: str, warning: str) -> None:
     made = person("alice")("shared", "create", "pot", "--if", f"main or ({MINER} after {lock})", "--json")
     assert (made.code, warning in made.err, bool(made.err)) == (0, True, bool(warning))
 
@@ -90,7 +90,7 @@ def test_an_odd_timelock_gets_a_warning(person: People, lock: str, warning: str)
 # --- options and names
 
 
-def test_no_option_is_ignored(person: People, node: Daemon) -> None:
+def test_conflicting_or_ineffective_options_are_reported(person: People, node: Daemon) -> None:
     alice = person("alice")
     assert "--of cannot be used with --if" in alice.refused("shared", "create", "pot", "--of", 2, "--if", "main")
     assert "--of 3 is more than the 2 members" in alice.refused("shared", "create", "pot", "--of", 3, "main", MINER)
@@ -106,7 +106,7 @@ def test_no_option_is_ignored(person: People, node: Daemon) -> None:
     assert "does not match" in alice.refused(*pay)
 
 
-def test_a_private_key_is_no_member(person: People) -> None:
+def test_private_key_is_refused_as_a_member(person: People) -> None:
     alice = person("alice")
     alice.json("import", "old", "--dev-key", 3)
     refusal = alice.refused("shared", "create", "pot", "main", dev_key(3).seed.hex())
@@ -114,7 +114,7 @@ def test_a_private_key_is_no_member(person: People) -> None:
     assert dev_key(3).seed.hex() not in refusal
 
 
-def test_a_second_name_says_which_name_the_account_has(person: People) -> None:
+def test_duplicate_shared_account_reports_its_existing_name(person: People) -> None:
     alice = person("alice")
     first = alice.json("shared", "create", "rent", "main", MINER)
     second = alice("shared", "create", "holiday", MINER, "main", "--json")
@@ -122,7 +122,7 @@ def test_a_second_name_says_which_name_the_account_has(person: People) -> None:
 
 
 @pytest.mark.parametrize("name", ["../up", "R&D $(date)/ops", "-rf", "."])
-def test_a_name_becomes_neither_a_path_nor_a_command(person: People, tmp_path: Path, name: str) -> None:
+def test_account_name_cannot_inject_a_path_or_command(person: People, tmp_path: Path, name: str) -> None:
     alice = person("alice")
     alice.json("shared", "create", "pot", "main", MINER, "--output", "theirs.json")
     bob = person("bob")
@@ -138,7 +138,7 @@ def test_a_name_becomes_neither_a_path_nor_a_command(person: People, tmp_path: P
     assert alice.json("sign", bob.folder / words[3], "--yes")["signed by"] == "main"
 
 
-def test_a_failed_create_changes_no_wallet(person: People) -> None:
+def test_failed_create_changes_no_wallet(person: People) -> None:
     alice = person("alice")
     alice.refused("shared", "create", "pot", "main", MINER, "--output", "missing/pot.json")
     assert "no coins" in alice.refused("shared", "create", "pot", "main", MINER, "--publish")
@@ -173,7 +173,7 @@ def test_parallel_payments_of_a_shared_account_are_all_made(person: People, node
     assert sorted(json.loads(out)["sequence"] for out, _ in outputs) == [0, 1, 2, 3]
 
 
-def test_a_file_that_would_replace_a_payment_says_so(person: People, node: Daemon) -> None:
+def test_transfer_file_warns_when_it_would_replace_a_payment(person: People, node: Daemon) -> None:
     alice = person("alice")
     fund(node, alice.address, 10)
     for name, fee in (("low", "0.00001"), ("high", "0.001")):
@@ -189,7 +189,7 @@ def test_a_file_that_would_replace_a_payment_says_so(person: People, node: Daemo
 
 
 @pytest.mark.parametrize("account", ["main", "pot"])
-def test_bump_lowers_only_an_amount_that_was_all(person: People, node: Daemon, account: str) -> None:
+def test_bump_lowers_the_amount_only_of_a_send_all(person: People, node: Daemon, account: str) -> None:
     alice = person("alice")
     shared(node, alice, 1)
     fund(node, alice.address, 10)
@@ -208,7 +208,7 @@ def test_bump_lowers_only_an_amount_that_was_all(person: People, node: Daemon, a
 # --- copies and files
 
 
-def test_a_watch_only_wallet_drafts_and_merges_the_copies(person: People, node: Daemon) -> None:
+def test_watch_only_wallet_drafts_and_merges_signed_copies(person: People, node: Daemon) -> None:
     bob, carol, dave, clerk = person("bob"), person("carol"), person("dave"), person("clerk", has_keys=False)
     shared(node, bob, 2, carol, dave)
     clerk.json("watch", "bob", bob.address)
@@ -225,7 +225,7 @@ def test_a_watch_only_wallet_drafts_and_merges_the_copies(person: People, node: 
     assert clerk.json("sign", "c", "--output", "b")["signed"] is True
 
 
-def test_collected_signatures_are_replaced_only_once_they_are_sent(person: People, node: Daemon) -> None:
+def test_collected_signatures_are_overwritten_only_after_broadcast(person: People, node: Daemon) -> None:
     alice, bob = person("alice"), person("bob")
     shared(node, alice, 2, bob)
     draft = ("send", PAYEE, "--account", "pot", "--fee", "0.001", "--output", "pay.json")
@@ -239,7 +239,7 @@ def test_collected_signatures_are_replaced_only_once_they_are_sent(person: Peopl
     assert alice.json(*draft, 3)["sequence"] == 1
 
 
-def test_no_output_replaces_what_cannot_be_made_again(person: People) -> None:
+def test_output_never_overwrites_an_irreplaceable_file(person: People) -> None:
     alice, bob = person("alice"), person("bob")
     alice.json("shared", "create", "pot", "main", bob.address)
     alice.json("shared", "create", "other", "main")
@@ -259,7 +259,7 @@ def test_no_output_replaces_what_cannot_be_made_again(person: People) -> None:
     assert alice.json("send", MINER, 3, *OFFLINE, "--output", "transfer-0.json")["amount"] == 3 * 10**8
 
 
-def test_a_transfer_with_a_repeated_key_is_not_signed(person: People) -> None:
+def test_transfer_with_a_duplicate_json_key_is_not_signed(person: People) -> None:
     alice = person("alice")
     path = alice.folder / alice.json("send", MINER, 1, *OFFLINE)["file"]
     path.write_text(path.read_text().replace('"signature"', '"amount": 2000000000, "signature"'))

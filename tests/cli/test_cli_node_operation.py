@@ -1,4 +1,4 @@
-"""The commands of every day, on a running development node and without one."""
+"""Commands that operate a node: status, mine, faucet, logs, explorer, console, doctor and stop."""
 
 from __future__ import annotations
 
@@ -32,58 +32,59 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
 
 @pytest.fixture
 def shell(capsys: pytest.CaptureFixture[str], node: Daemon) -> Shell:
-    """The data directory alone says which network it is."""
+    """A shell without --network, because the data directory determines the network."""
     return Shell(capsys, "--datadir", str(node.datadir))
 
 
-def test_a_node_at_a_glance(shell: Shell, node: Daemon) -> None:
+def test_status_summarises_the_node(shell: Shell, node: Daemon) -> None:
     shown = shell.ok("status").out
     for word in ("dev", "height", "peers", "mining", "mempool", "warnings", "http://127.0.0.1:"):
         assert word in shown
-    told = shell.ok("status", "--json").json
-    assert (told["network"], told["tip"], told["peers"]) == ("dev", node.tip, {"out": 0, "in": 0})
+    report = shell.ok("status", "--json").json
+    assert (report["network"], report["tip"], report["peers"]) == ("dev", node.tip, {"out": 0, "in": 0})
 
 
-def test_blocks_on_demand(shell: Shell, node: Daemon) -> None:
+def test_mine_generates_the_requested_blocks(shell: Shell, node: Daemon) -> None:
     height = node.height
     assert f"height {height + 1}" in shell.ok("mine").out
-    told = shell.ok("mine", "3", "--to", ALICE, "--json").json
-    assert told["height"] == height + 4
-    assert node.rpc("getblockhash", height + 4) == told["blocks"][-1]
+    report = shell.ok("mine", "3", "--to", ALICE, "--json").json
+    assert report["height"] == height + 4
+    assert node.rpc("getblockhash", height + 4) == report["blocks"][-1]
     assert node.rpc("getaccount", ALICE)["immature"] + node.rpc("getaccount", ALICE)["balance"] > 0
     assert "address" in shell.fails(2, "mine", "--to", "nobody")
 
 
-def test_coins_on_demand(shell: Shell, node: Daemon) -> None:
+def test_faucet_pays_the_requested_amount(shell: Shell, node: Daemon) -> None:
     bob = encode_address(SPEC.hrp, dev_key(3).public_key)
     before = node.rpc("getaccount", bob)["balance"]
     assert "sent 2.5 coins" in shell.ok("faucet", bob, "2.5").out
     assert node.rpc("getaccount", bob)["balance"] == before + 250_000_000, "it is confirmed"
-    told = shell.ok("faucet", bob, "--json").json
-    assert (told["amount"], told["mined"]) == (10_000_000_000, True)
+    report = shell.ok("faucet", bob, "--json").json
+    assert (report["amount"], report["mined"]) == (10_000_000_000, True)
     node.rpc("dev_automine", "transaction")
     assert "the next block" in shell.ok("faucet", bob, "1").out
     node.rpc("dev_automine", "off")
     assert "ADDRESS" in shell.fails(2, "faucet", "tpyc1nobody")
 
 
-def test_methods_of_the_api_are_commands(shell: Shell, node: Daemon) -> None:
+def test_api_methods_work_as_commands(shell: Shell, node: Daemon) -> None:
     assert shell.ok("getblockhash", "0").out == shell.ok("rpc", "getblockhash", "0").out
     assert "did you mean 'getblockhash'" in shell.fails(1, "rpc", "getblockhsh")
 
 
-def test_an_error_of_the_node_keeps_its_code(shell: Shell) -> None:
+def test_node_error_keeps_its_code(shell: Shell) -> None:
     result = shell("getblockhash", "999999", "--json")
     assert result.code == 1
     assert json.loads(result.err) == {"error": {"code": -8, "message": "Block height out of range"}}
 
 
-def test_the_network_of_a_directory_is_not_taken_for_another(shell: Shell) -> None:
+def test_network_flag_must_match_the_data_directory(shell: Shell) -> None:
     assert "is on 'dev', not on 'race'" in shell.fails(2, "status", "--network", "race")
 
 
-def test_the_log_and_its_end(shell: Shell, node: Daemon) -> None:
-    node.until(lambda: "explorer and API" in shell.ok("logs", "-n", "1000").out and node.height >= 0)  # it has greeted
+def test_logs_prints_and_follows_the_last_lines(shell: Shell, node: Daemon) -> None:
+    # the start-up banner is logged
+    node.until(lambda: "explorer and API" in shell.ok("logs", "-n", "1000").out and node.height >= 0)
     first = shell.ok("logs", "-n", "1000").out.splitlines()
     assert any("explorer and API: http://" in line for line in first)
     assert shell.ok("logs", "-n", "2").out.splitlines() == first[-2:]
@@ -96,7 +97,9 @@ def test_the_log_and_its_end(shell: Shell, node: Daemon) -> None:
         assert terminal.end() == 0
 
 
-def test_the_explorer_s_address(shell: Shell, node: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_explorer_prints_its_url_and_opens_it_on_request(
+    shell: Shell, node: Daemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
     opened: list[str] = []
     monkeypatch.setattr("webbrowser.open", opened.append)
     assert node.ready is not None
@@ -109,7 +112,7 @@ def test_the_explorer_s_address(shell: Shell, node: Daemon, monkeypatch: pytest.
     assert explorer.is_desktop()
 
 
-def test_a_python_prompt_for_people(node: Daemon) -> None:
+def test_console_completes_names_and_hides_tracebacks(node: Daemon) -> None:
     with Terminal("console", "--datadir", str(node.datadir)) as terminal:
         terminal.wait_for(">>> ")
         terminal.press("node.getblockco\t")
@@ -125,7 +128,7 @@ def test_a_python_prompt_for_people(node: Daemon) -> None:
         assert terminal.end() == 0
 
 
-def test_a_python_prompt_for_programs(shell: Shell, node: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_console_runs_a_script_from_standard_input(shell: Shell, node: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
     read, write = socket.socketpair()
     with read, write:
         write.sendall(b"tip = node.getbestblockhash()\nnode.getblock(tip, verbosity=1)['hash']\n")
@@ -135,12 +138,12 @@ def test_a_python_prompt_for_programs(shell: Shell, node: Daemon, monkeypatch: p
             assert shell("console", "--json").json == node.tip
 
 
-def test_a_healthy_node(shell: Shell) -> None:
+def test_doctor_passes_a_healthy_node(shell: Shell) -> None:
     assert "it runs at height" in shell.ok("doctor").out
     assert all(finding["ok"] for finding in shell.ok("doctor", "--json").json)
 
 
-def test_what_is_wrong_without_a_node(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+def test_doctor_finds_problems_without_a_running_node(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     datadir = tmp_path / "node"
     (datadir / "wallets").mkdir(parents=True)
     (datadir / "wallets" / "default.json").write_text("{}")
@@ -159,7 +162,7 @@ def test_what_is_wrong_without_a_node(capsys: pytest.CaptureFixture[str], tmp_pa
     assert f"by pid {os.getpid()}" in found[f"port {port}"]["message"]
 
 
-def test_a_node_is_stopped(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+def test_stop_ends_the_node_and_keeps_its_log(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     with Daemon(tmp_path / "node", network="dev").wait_ready() as daemon:
         shell = Shell(capsys, "--datadir", str(daemon.datadir))
         assert shell.ok("stop").out == "stopped\n"
