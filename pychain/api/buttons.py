@@ -28,7 +28,7 @@ KEY_BYTES = 16
 LOCAL_HOST = re.compile(rb"(localhost|127\.0\.0\.1|\[::1\])(:\d+)?", re.IGNORECASE)
 """The Host of a local browser.
 
-A remote browser behind a local proxy also connects from loopback, but has another Host.
+A remote browser behind a local proxy also connects from loopback, but has another Host unless the proxy replaces it.
 """
 
 
@@ -49,7 +49,9 @@ class Buttons:
     def _serve_key(self, request: Request) -> Response:
         """Returns the key to a same-origin request from a local browser, and 403 to any other request."""
         # A browser marks a request as same-origin only if our own page made it, and a page cannot forge that mark.
-        is_local = not request.remote and LOCAL_HOST.fullmatch(request.headers.get(b"host", b""))
+        is_local = not (request.remote or request.is_proxied) and LOCAL_HOST.fullmatch(
+            request.headers.get(b"host", b"")
+        )
         if not is_local or request.headers.get(b"sec-fetch-site") != b"same-origin":
             return text_response(
                 HTTPStatus.FORBIDDEN, "only the explorer in a browser on the node's machine can get the key"

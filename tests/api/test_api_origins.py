@@ -14,14 +14,17 @@ from pychain.api.http.origins import parse_origin
 from pychain.base.errors import ConfigError
 from pychain.daemon.settings import Options, resolve
 from tests.api.node import ApiNode
+from tests.api.visitor import Visitor
 
 FRONT_END = "http://localhost:5173"
+PROXY = "127.0.0.7"
 ALLOW = "access-control-allow-origin"
 
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiNode]:
-    with ApiNode(tmp_path_factory.mktemp("origins") / "node", api_allowed_origins=[f"{FRONT_END}/"]) as started:
+    flags = {"api_allowed_origins": [f"{FRONT_END}/"], "api_trusted_proxies": [PROXY]}
+    with ApiNode(tmp_path_factory.mktemp("origins") / "node", "dev", **flags) as started:
         yield started
 
 
@@ -80,6 +83,13 @@ def test_the_explorers_key_is_for_its_own_page(node: ApiNode, site: str | None) 
     assert ask(node, "GET", "/dev/key", **headers).status == 403
     call = '{"id": 1, "method": "generatetoaddress", "params": []}'
     assert ask(node, "POST", "/dev/rpc", body=call, content_type="application/json", x_pychain_page="").status == 403
+
+
+@pytest.mark.parametrize(("source", "status"), [("127.0.0.1", 200), (PROXY, 403)])
+def test_explorer_key_is_refused_behind_a_local_proxy_that_replaces_the_host(
+    node: ApiNode, source: str, status: int
+) -> None:
+    assert Visitor(node.base, source).get("/dev/key", sec_fetch_site="same-origin").status == status
 
 
 @pytest.mark.parametrize(

@@ -38,6 +38,7 @@ class Request(Struct, gc=False):
     local: the IP address on which the request arrived.
     source: the client's IP address, also on loopback.
     is_tls: True if the request came by TLS.
+    is_proxied: True if the request came from a trusted proxy. The router sets it.
     is_plain_loopback: True if a request for a secure route is from this machine, without TLS. The router sets it.
     sees_peers: False if the answer must not contain the name or address of a peer. The router sets it.
     is_logged_in: if only a browser's cookie has admitted the request, a function that says if it is still valid.
@@ -54,6 +55,7 @@ class Request(Struct, gc=False):
     local: str = ""
     source: str = ""
     is_tls: bool = False
+    is_proxied: bool = False
     is_plain_loopback: bool = False
     sees_peers: bool = True
     is_logged_in: Callable[[], bool] | None = None

@@ -109,6 +109,7 @@ class Router(Routes):
         endpoint = self.find(request)
         if isinstance(endpoint, Response):
             return _fixed_route(endpoint)
+        request.is_proxied = request.source in self._trusted_proxies
         if endpoint.secure:
             if not self._is_secure(request):
                 return _fixed_route(_NEEDS_HTTPS)
@@ -164,11 +165,11 @@ class Router(Routes):
 
     def _is_local(self, request: Request) -> bool:
         """Returns True if a request is from this machine. A local proxy may have replaced the Host of a remote one."""
-        is_direct = not request.remote and request.source not in self._trusted_proxies
+        is_direct = not request.remote and not request.is_proxied
         return is_direct and is_loopback_host(request.headers.get(b"host", b""))
 
     def _is_secure(self, request: Request) -> bool:
-        return request.is_tls or request.source in self._trusted_proxies or self._is_local(request)
+        return request.is_tls or request.is_proxied or self._is_local(request)
 
 
 def _has_password(request: Request) -> bool:
