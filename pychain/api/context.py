@@ -64,6 +64,8 @@ class Context:
         """The node's applications. The runtime sets them before it serves the API."""
         self.app_warnings: Callable[[], list[str]] = list
         """Returns the warnings about published applications that the node does not run."""
+        self.certificate_warnings: Callable[[], list[str]] = list
+        """Returns the warnings about the certificate of the HTTPS port, which can expire while the node runs."""
         self.serves_web = False
         """True if browsers may log in and send. The runtime sets it, and `serves_site` if it has a site for them."""
         self.serves_site = False
@@ -85,6 +87,7 @@ class Context:
             *self.process.warnings,
             *[line for app in self.apps for line in app.warnings()],
             *self.app_warnings(),
+            *self.certificate_warnings(),
         ]
 
     def stratum_info(self) -> StratumInfo:

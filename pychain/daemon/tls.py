@@ -48,7 +48,8 @@ class Certificate:
         """Returns a warning if the certificate has expired."""
         if datetime.now(UTC) < self.expires:
             return []
-        return [f"the certificate in api_tls_cert expired on {self.expires:%Y-%m-%d}: renew it, and restart the node"]
+        remedy = "renew api_tls_cert if it is set, and restart the node"
+        return [f"the HTTPS certificate expired on {self.expires:%Y-%m-%d}: {remedy}"]
 
 
 def load_certificate(certificate_file: Path, key_file: Path) -> Certificate:

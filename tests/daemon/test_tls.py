@@ -141,7 +141,7 @@ def test_own_certificate_without_its_key_is_replaced_with_a_warning(
 
 def test_expired_certificate_causes_a_warning(tmp_path: Path) -> None:
     assert own_certificate(tmp_path, [], datetime(2020, 1, 2, tzinfo=UTC)).warnings() == [
-        "the certificate in api_tls_cert expired on 2022-04-05: renew it, and restart the node"
+        "the HTTPS certificate expired on 2022-04-05: renew api_tls_cert if it is set, and restart the node"
     ]
     assert own_certificate(tmp_path, []).warnings() == []
 
@@ -227,6 +227,14 @@ def test_node_shows_its_https_url_and_fingerprint(node: ApiNode, capsys: pytest.
     assert all(text in output for text in (ready["api_tls"], fingerprint) for output in (shown, node.process.log))
     reply = Visitor(ready["api_tls"]).get("/api/v1/status")
     assert (reply.json["web"], "strict-transport-security" in reply.headers) == (False, False)
+
+
+@pytest.mark.wide
+def test_status_warns_about_an_expired_certificate(tmp_path: Path) -> None:
+    expired = own_certificate(tmp_path, [], datetime(2020, 1, 2, tzinfo=UTC))
+    flags = {"api_tls_cert": str(tmp_path / "api.crt"), "api_tls_key": str(tmp_path / "api.key")}
+    with ApiNode(tmp_path / "node", **flags) as node:
+        assert expired.warnings()[0] in Visitor(node.base).get("/api/v1/status").json["warnings"]
 
 
 def test_doctor_checks_the_https_port(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
