@@ -25,6 +25,7 @@ class TransferStatus(msgspec.Struct, frozen=True):
 
     status: str
     reason: str | None = None
+    sequence: int | None = None
     conflict_txid: str | None = None
     conflict_confirmations: int = 0
 
@@ -37,7 +38,8 @@ class TransferStatus(msgspec.Struct, frozen=True):
         elif self.conflict_txid is not None:
             other = f"{self.conflict_txid} has its sequence, and is not mined yet"
         else:
-            other = "other nodes may still mine it, so pay again only with the same sequence"
+            number = "" if self.sequence is None else f", {self.sequence}"
+            other = f"other nodes may still mine it, so pay again only with the same sequence{number}"
         return f"was dropped ({self.reason}); {other}"
 
 
@@ -86,7 +88,7 @@ async def wait_for_confirmations(
         if status.conflict_confirmations >= max(1, confirmations) or not await tips.wait(tip, deadline):
             if status.status == "dropped":
                 text = f"the transfer {txid} {status.describe()}"
-                raise DroppedError(text, txid, status.reason or "", status.conflict_txid)
+                raise DroppedError(text, txid, status.reason or "", status.conflict_txid, status.sequence)
             raise _too_late(deadline, txid, status.describe())
 
 

@@ -89,15 +89,24 @@ class DroppedError(ClientError):
 
     reason: why, such as `replaced`, `conflict` or `expired`. docs/payments.md explains them.
     conflict_txid: the transfer that has its sequence now, or None.
+    sequence: its sequence, with which it is safe to pay again. It is None if the node is older than 0.5.
     """
 
     status = "dropped"
 
-    def __init__(self, message: str, txid: str = "", reason: str = "", conflict_txid: str | None = None) -> None:
+    def __init__(
+        self,
+        message: str,
+        txid: str = "",
+        reason: str = "",
+        conflict_txid: str | None = None,
+        sequence: int | None = None,
+    ) -> None:
         super().__init__(message)
         self.txid = txid
         self.reason = reason
         self.conflict_txid = conflict_txid
+        self.sequence = sequence
 
 
 class NoReceiptError(ClientError):

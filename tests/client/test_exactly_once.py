@@ -374,6 +374,18 @@ def test_wait_reports_a_dropped_payment_and_ends_once_its_sequence_is_lost(node:
     assert waited_s() == 0
 
 
+def test_dropped_error_has_the_sequence_with_which_to_pay_again(node: Node) -> None:
+    program = Program(node)
+    program.pay(1)
+    txid = program.pay()
+    node.call("droptransaction", txid)
+    tips, deadline = TipWatcher(program.payer.node, program.payer.scheduler, polls=True), program.payer.start(0)
+    with pytest.raises(DroppedError, match="only with the same sequence, 1") as dropped:
+        run_without_loop(wait_for_confirmations(deadline, tips, txid, 1, lambda: locate(deadline, txid)))
+    assert program.pay(sequence=pickle.loads(pickle.dumps(dropped.value)).sequence) == txid
+    assert node.call("gettransferstatus", txid)["status"] == "pending"
+
+
 # --- nodes that may be behind
 
 

@@ -127,6 +127,7 @@ class TransferStatus(Struct, kw_only=True):
     blockhash: HashHex | None = None
     reason: Annotated[str | None, Meta(description="why it was dropped: replaced, conflict, expired, ...")] = None
     time: Annotated[int | None, Meta(description="when it was dropped, in Unix seconds")] = None
+    sequence: Annotated[int | None, Meta(description="the sequence of a dropped transfer")] = None
     conflict_txid: Annotated[
         HashHex | None, Meta(description="the mined or pending transfer that has the sequence of a dropped one")
     ] = None
@@ -336,6 +337,7 @@ async def _dropped_status(context: Context, dropped: Dropped) -> TransferStatus:
     """Returns the status of a dropped transfer, with the transfer that has its sequence now."""
     queries, transfer = context.queries, dropped.transfer
     status = TransferStatus(txid=hash_hex(transfer.txid), status="dropped", reason=dropped.reason, time=dropped.time)
+    status.sequence = transfer.sequence
     is_sequence_used = transfer.sequence < queries.account(transfer.sender).sequence
     conflict = await context.records.find_conflict(transfer)
     if conflict is not None:
