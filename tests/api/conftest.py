@@ -1,4 +1,4 @@
-"""One node for a module's tests; those that must not disturb each other use accounts of their own."""
+"""The tests of a module share one node. Tests that must not disturb each other use separate accounts."""
 
 from __future__ import annotations
 

@@ -55,7 +55,7 @@ class Caller:
         document = {"jsonrpc": "2.0", "id": 1, "method": method, "params": named or params}
         headers = {"Content-Type": "application/json", "Authorization": self._where[2]}
         stream = self._connection.sock
-        if stream is not None and select([stream], [], [], 0)[0]:  # the node has closed what was idle for long
+        if stream is not None and select([stream], [], [], 0)[0]:  # the node has closed the idle connection
             self._connection.close()
         self._connection.request("POST", self.path, json.dumps(document), headers)
         answer = json.loads(self._connection.getresponse().read())

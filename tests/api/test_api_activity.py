@@ -44,7 +44,7 @@ def latest(host: Host, limit: int = 10) -> list[str]:
     return [each["txid"] for each in read(host, f"/transfers?limit={limit}")["transfers"]]
 
 
-def test_a_series_adds_up_every_block_between_its_points(host: Host) -> None:
+def test_series_totals_include_every_block_between_its_points(host: Host) -> None:
     mine_transfers(host, 2)
     mine(host, 12)
     mine_transfers(host, 7)
@@ -62,7 +62,7 @@ def test_a_series_adds_up_every_block_between_its_points(host: Host) -> None:
 
 
 @pytest.mark.usefixtures("short_reads")
-def test_a_series_reports_unread_blocks_until_it_has_read_all(host: Host) -> None:
+def test_series_reports_unread_blocks_until_it_has_read_all(host: Host) -> None:
     mine(host, 25)
     assert [total(host, "unread") for _ in range(4)] == [15, 5, 0, 0]
     assert total(host, "counted") == total(host, "transactions") == 25
@@ -79,7 +79,7 @@ def test_totals_and_transfers_follow_a_reorganisation(host: Host) -> None:
 
 
 @pytest.mark.usefixtures("short_reads")
-def test_the_latest_transfers_are_found_on_a_quiet_chain(host: Host) -> None:
+def test_latest_transfers_are_found_behind_many_empty_blocks(host: Host) -> None:
     older, newer = mine_transfers(host, 2), mine_transfers(host, 3)
     mine(host, 15)
     assert read(host, "/transfers") == {"transfers": [], "complete": False, "pruned": False}

@@ -48,7 +48,7 @@ def note(node: Node, number: int, text: str | None) -> str:
 
 @in_both_runtimes
 @pytest.mark.usefixtures("_world")
-def test_a_ballot_with_a_voter_without_coins(node: Node) -> None:
+def test_voter_without_coins_can_vote_once(node: Node) -> None:
     ballot, owner, voter = node.app("ballot"), node.wallet(0), node.wallet("voter")
     ballot.send(owner, "open", poll="lunch", options=("soup", "rice"))
     ballot.send(owner, "admit", poll="lunch", voter=voter.address)
@@ -65,7 +65,7 @@ def test_a_ballot_with_a_voter_without_coins(node: Node) -> None:
 
 @in_both_runtimes
 @pytest.mark.usefixtures("_world")
-def test_a_receipt_from_the_dry_run_to_its_block(node: Node) -> None:
+def test_receipt_follows_a_call_from_dry_run_to_block(node: Node) -> None:
     sender, arguments = node.wallet(0).address, {"number": 1, "text": "a"}
     dry = node.call("testappcall", "trouble", sender, "note", arguments)
     assert dry == {
@@ -87,14 +87,14 @@ def test_a_receipt_from_the_dry_run_to_its_block(node: Node) -> None:
 
 
 @simulated
-def test_a_dry_run_behind_a_long_queue_is_skipped(node: Node) -> None:
+def test_dry_run_behind_a_long_queue_is_skipped(node: Node) -> None:
     for count, expected in ((100, "done"), (1, "skipped")):
         send_notes(node.call, Random(1), count)
         assert node.call("testappcall", "trouble", node.wallet(0).address, "act", {"how": ""})["status"] == expected
 
 
 @simulated
-def test_pages_of_rows_and_receipts(node: Node) -> None:
+def test_rows_and_receipts_are_paged(node: Node) -> None:
     txids = []
     for number in range(6):
         txids.append(note(node, 3 - number, "a"))
@@ -129,14 +129,14 @@ def test_pages_of_rows_and_receipts(node: Node) -> None:
     ],
 )
 @simulated
-def test_errors_of_the_resources(node: Node, path: str, status: int, code: int) -> None:
+def test_resource_errors_have_their_status_and_code(node: Node, path: str, status: int, code: int) -> None:
     reply = api_of(node).get(path)
     assert (reply.status, reply.body["error"]["code"]) == (status, code)
     assert node.call("getapp", "trouble")["state"] == "ready"
 
 
 @simulated
-def test_methods_and_resources_agree_with_each_other_and_with_their_schemas(node: Node) -> None:
+def test_methods_and_resources_agree_and_match_their_schemas(node: Node) -> None:
     txid, api = note(node, 1, "a"), api_of(node)
     node.mine()
     document = node.call("rpc.discover")
@@ -157,7 +157,7 @@ def test_methods_and_resources_agree_with_each_other_and_with_their_schemas(node
 
 
 @simulated
-def test_what_a_node_with_applications_refuses(node: Node) -> None:
+def test_invalid_calls_and_pruning_are_refused(node: Node) -> None:
     assert error_code(node, "dev_callapp", "trouble", "act", {"how": "x" * 512}) == -8
     assert error_code(node, "dev_callapp", "trouble", "act", {}, 10) == -8
     assert error_code(node, "testappcall", "trouble", "nobody", "act") == -5
@@ -166,7 +166,7 @@ def test_what_a_node_with_applications_refuses(node: Node) -> None:
 
 
 @simulated
-def test_a_failed_hook_is_logged(node: Node) -> None:
+def test_failed_hook_is_logged(node: Node) -> None:
     txid = node.wallet(0).send(node.wallet(1), 13)
     node.mine()
     assert node.call("getappreceipt", "trouble", txid)["status"] == "failed"
@@ -174,7 +174,7 @@ def test_a_failed_hook_is_logged(node: Node) -> None:
 
 
 @simulated
-def test_a_stall_lasts_until_its_block_is_disconnected(node: Node) -> None:
+def test_stall_lasts_until_its_block_is_disconnected(node: Node) -> None:
     node.mine()
     txid = node.call("dev_callapp", "trouble", "act", {"how": "import"})
     node.mine(2)
@@ -190,7 +190,7 @@ def test_a_stall_lasts_until_its_block_is_disconnected(node: Node) -> None:
 
 
 @simulated
-def test_blocks_go_before_reads_whose_queue_and_wait_are_bounded(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_blocks_precede_reads_and_the_read_queue_is_bounded(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(simulated_apps, "JOB_S", 3)
     monkeypatch.setattr(follower, "MAX_WAITING_READS", 5)
     node.network.sleep(1)
@@ -206,7 +206,7 @@ def test_blocks_go_before_reads_whose_queue_and_wait_are_bounded(node: Node, mon
 
 
 @simulated
-def test_peers_with_another_file_are_counted(pychain_network: MakeNetwork, tmp_path: Path) -> None:
+def test_peers_with_a_different_digest_are_counted(pychain_network: MakeNetwork, tmp_path: Path) -> None:
     file, source = tmp_path / "trouble.py", Path(TROUBLE).read_text()
     file.write_text(source)
     net = pychain_network(3, apps=[file])
@@ -284,7 +284,7 @@ def run_with_faults(net: Network, random: Random) -> None:
     [range(2), pytest.param(range(2, 12), marks=pytest.mark.wide), pytest.param(range(200), marks=pytest.mark.long)],
 )
 @simulated
-def test_the_tables_equal_a_replay_after_faults(pychain_network: MakeNetwork, seeds: range) -> None:
+def test_tables_equal_a_replay_after_faults(pychain_network: MakeNetwork, seeds: range) -> None:
     receipts = 0
     for seed in seeds:
         print("seed", seed)

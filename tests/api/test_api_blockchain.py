@@ -30,7 +30,7 @@ def _chain(node: ApiNode) -> None:
     node.generate(1)
 
 
-def test_the_state_of_the_chain(node: ApiNode) -> None:
+def test_getblockchaininfo_describes_the_tip(node: ApiNode) -> None:
     info = node.call("getblockchaininfo")
     tip = node.call("getblockheader", info["bestblockhash"])
     assert (info["chain"], info["blocks"], info["headers"]) == ("dev", 20, 20)
@@ -43,7 +43,7 @@ def test_the_state_of_the_chain(node: ApiNode) -> None:
     assert node.call("getbestblockhash") == info["bestblockhash"] == node.call("getblockhash", 20)
 
 
-def test_headers_come_in_bulk(node: ApiNode) -> None:
+def test_getblockheaders_returns_a_range_of_headers(node: ApiNode) -> None:
     raw = [bytes.fromhex(node.call("getblockheader", node.call("getblockhash", height), False)) for height in range(21)]
     everything = node.call("getblockheaders", 0)
     assert everything == {"start": 0, "count": 21, "headers": b"".join(raw).hex()}
@@ -57,7 +57,7 @@ def test_headers_come_in_bulk(node: ApiNode) -> None:
             node.call("getblockheaders", 0, count)
 
 
-def test_a_header_is_what_its_bytes_say(node: ApiNode) -> None:
+def test_verbose_header_matches_its_raw_bytes(node: ApiNode) -> None:
     block_hash = node.call("getblockhash", 7)
     header = decode_header(bytes.fromhex(node.call("getblockheader", block_hash, False)))
     shown = node.call("getblockheader", block_hash)
@@ -69,7 +69,8 @@ def test_a_header_is_what_its_bytes_say(node: ApiNode) -> None:
     assert shown["nextblockhash"] == node.call("getblockhash", 8)
     assert (shown["height"], shown["confirmations"]) == (7, 14)
     assert int(shown["target"], 16) == 0x7FFFFF << 232
-    assert shown["difficulty"] == pytest.approx(4.656542373906925e-10)  # as Core's regtest, whose bits these are
+    # the same bits, and so the same difficulty, as Core's regtest
+    assert shown["difficulty"] == pytest.approx(4.656542373906925e-10)
 
 
 def test_genesis_has_no_parent_and_the_tip_no_child(node: ApiNode) -> None:
@@ -77,7 +78,7 @@ def test_genesis_has_no_parent_and_the_tip_no_child(node: ApiNode) -> None:
     assert "nextblockhash" not in node.call("getblockheader", node.call("getbestblockhash"))
 
 
-def test_a_block_at_each_verbosity(node: ApiNode) -> None:
+def test_getblock_is_consistent_across_verbosity_levels(node: ApiNode) -> None:
     block_hash = node.call("getblockhash", 20)
     raw = bytes.fromhex(node.call("getblock", block_hash, 0))
     block = verify_block(SPEC, raw)
@@ -97,23 +98,23 @@ def test_a_block_at_each_verbosity(node: ApiNode) -> None:
     }
 
 
-def test_genesis_is_a_block_like_any(node: ApiNode) -> None:
+def test_getblock_returns_the_genesis_block(node: ApiNode) -> None:
     genesis = decode_block(bytes.fromhex(node.call("getblock", node.call("getblockhash", 0), 0)))
     assert genesis.raw == SPEC.genesis.raw
 
 
-def test_the_network_is_told_so_that_anybody_can_check_it(node: ApiNode) -> None:
-    told = node.call("getchainspec")
-    assert told["canonical"].encode() == SPEC.canonical()
-    assert told["spec"] == json.loads(told["canonical"])
-    digest = hashlib.sha256(hashlib.sha256(told["canonical"].encode()).digest()).digest()
-    genesis = bytes.fromhex(told["genesis_block"])
+def test_getchainspec_allows_recomputing_the_genesis_hash(node: ApiNode) -> None:
+    reply = node.call("getchainspec")
+    assert reply["canonical"].encode() == SPEC.canonical()
+    assert reply["spec"] == json.loads(reply["canonical"])
+    digest = hashlib.sha256(hashlib.sha256(reply["canonical"].encode()).digest()).digest()
+    genesis = bytes.fromhex(reply["genesis_block"])
     assert digest in genesis
-    assert hashlib.sha256(hashlib.sha256(genesis[:80]).digest()).digest()[::-1].hex() == told["genesis"]
-    assert (told["name"], told["dev"], told["p2p_port"]) == ("dev", True, SPEC.p2p_port)
+    assert hashlib.sha256(hashlib.sha256(genesis[:80]).digest()).digest()[::-1].hex() == reply["genesis"]
+    assert (reply["name"], reply["dev"], reply["p2p_port"]) == ("dev", True, SPEC.p2p_port)
 
 
-def test_statistics_of_a_block(node: ApiNode) -> None:
+def test_getblockstats_reports_fees_and_sizes(node: ApiNode) -> None:
     stats = node.call("getblockstats", 20)
     assert (stats["txs"], stats["totalfee"], stats["total_out"], stats["subsidy"]) == (
         3,
@@ -133,11 +134,11 @@ def test_statistics_of_a_block(node: ApiNode) -> None:
 
 @pytest.mark.parametrize("level", range(5))
 @pytest.mark.parametrize("blocks", [0, 1, 6])
-def test_a_sound_chain_verifies(node: ApiNode, level: int, blocks: int) -> None:
+def test_verifychain_passes_a_valid_chain(node: ApiNode, level: int, blocks: int) -> None:
     assert node.call("verifychain", level, blocks) is True
 
 
-def test_a_branch_is_left_and_taken_again(node: ApiNode) -> None:
+def test_reconsiderblock_undoes_invalidateblock(node: ApiNode) -> None:
     old_tip, fork = node.call("getbestblockhash"), node.call("getblockhash", 18)
     first_left = node.call("getblockhash", 19)
     node.call("invalidateblock", first_left)
@@ -155,19 +156,19 @@ def test_a_branch_is_left_and_taken_again(node: ApiNode) -> None:
     assert node.call("getmempoolinfo")["size"] == 0
 
 
-def test_waiting_for_a_height_that_is_there_takes_no_time(node: ApiNode) -> None:
+def test_wait_returns_at_once_if_the_condition_holds(node: ApiNode) -> None:
     tip = {"hash": node.call("getbestblockhash"), "height": node.call("getblockcount")}
     assert node.call("waitforblockheight", tip["height"]) == tip
     assert node.call("waitfornewblock", 0, ABSENT) == tip
 
 
-def test_waiting_ends_in_time(node: ApiNode) -> None:
+def test_wait_returns_the_tip_after_its_timeout(node: ApiNode) -> None:
     tip = {"hash": node.call("getbestblockhash"), "height": node.call("getblockcount")}
     assert node.call("waitfornewblock", 20) == tip
     assert node.call("waitforblockheight", tip["height"] + 1, 20) == tip
 
 
-def test_waiting_ends_with_the_block_that_is_waited_for(tmp_path: Path) -> None:
+def test_waitforblockheight_returns_the_awaited_block(tmp_path: Path) -> None:
     with ApiNode(tmp_path / "node") as node:
         other = node.another()
         found: list[object] = []
@@ -207,7 +208,7 @@ def test_waiting_ends_with_the_block_that_is_waited_for(tmp_path: Path) -> None:
         ("waitfornewblock", [-1], -8, ">= 0"),
     ],
 )
-def test_what_cannot_be_answered_says_why(
+def test_invalid_call_gets_its_code_and_message(
     node: ApiNode, method: str, params: list[object], code: int, line: str
 ) -> None:
     with pytest.raises(ApiError) as caught:
@@ -216,7 +217,7 @@ def test_what_cannot_be_answered_says_why(
     assert line in caught.value.message
 
 
-def test_an_address_of_the_miner_has_its_rewards(node: ApiNode) -> None:
+def test_miner_account_holds_its_rewards(node: ApiNode) -> None:
     account = node.call("getaccount", address(dev_key(9)))
     allocated = dict(SPEC.allocations)[dev_key(9).public_key]
     assert account["balance"] == allocated + 19 * SPEC.initial_subsidy

@@ -1,4 +1,4 @@
-"""Between the mempool and a block that is being written: a transaction is never nowhere."""
+"""A transaction stays visible while it moves between the mempool and a block that is being committed."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def slowly(self, batch):
     commit(self, batch)
 LmdbStore.commit = slowly
 """
-"""The disk takes a third of a second for a block."""
+"""A prelude that makes each commit of a block take 0.3 s."""
 
 
 class SlowNode(ApiNode):
@@ -32,27 +32,27 @@ class SlowNode(ApiNode):
         super().__init__(datadir, prelude=SLOW_DISK)
 
 
-def watched(node: ApiNode, change: Callable[[Caller], object], look: Callable[[], Any]) -> list[Any]:
-    """Returns what `look` returns during a commit and once afterwards, without repeated results."""
+def poll_during(node: ApiNode, change: Callable[[Caller], object], poll: Callable[[], Any]) -> list[Any]:
+    """Returns what `poll` returns during a commit and once afterwards, without repeated results."""
     another = node.another()
     writer = threading.Thread(target=change, args=(another,))
     writer.start()
-    seen = [look()]
+    seen = [poll()]
     while writer.is_alive():
-        seen.append(look())
+        seen.append(poll())
     writer.join()
     another.close()
-    seen.append(look())
+    seen.append(poll())
     return [answer for answer, _ in groupby(seen)]
 
 
-def test_a_transfer_is_never_nowhere(tmp_path: Path) -> None:
+def test_transfer_stays_visible_during_a_slow_commit(tmp_path: Path) -> None:
     """A transfer stays visible while it is being mined, and while it returns from a losing branch."""
     with SlowNode(tmp_path / "node") as node:
         payer = address(dev_key(0))
         txid = node.call("sendrawtransaction", node.transfer(dev_key(0), dev_key(1), 1))
 
-        def look() -> tuple[int, str, int, int]:
+        def poll() -> tuple[int, str, int, int]:
             account = get(node.base, f"/api/v1/account/{payer}").json
             return (
                 node.call("getrawtransaction", txid, True)["confirmations"],
@@ -63,8 +63,8 @@ def test_a_transfer_is_never_nowhere(tmp_path: Path) -> None:
 
         left = SPEC.allocations[0][1] - 1
         before, after = (0, "transaction", 1, left), (1, "transaction", 1, left)
-        mined = watched(node, lambda caller: caller.call("generatetoaddress", 1, address(dev_key(9))), look)
+        mined = poll_during(node, lambda caller: caller.call("generatetoaddress", 1, address(dev_key(9))), poll)
         tip = node.call("getbestblockhash")
-        undone = watched(node, lambda caller: caller.call("invalidateblock", tip), look)
+        undone = poll_during(node, lambda caller: caller.call("invalidateblock", tip), poll)
         assert mined in ([before, after], [after])
         assert undone in ([after, before], [before])

@@ -59,7 +59,9 @@ def signed(fee: int, sequence: int = 0, payer: int = 0) -> str:
         ("help", [None], []),
     ],
 )
-def test_old_and_other_forms_mean_the_same(host: Host, method: str, old: Any, new: list[Any]) -> None:
+def test_legacy_and_alternative_arguments_give_the_same_result(
+    host: Host, method: str, old: Any, new: list[Any]
+) -> None:
     tip = host.api.call("getbestblockhash")
     names = {"{tip}": tip, "{coinbase}": host.api.call("getblock", tip)["tx"][0]}
 
@@ -73,12 +75,12 @@ def test_old_and_other_forms_mean_the_same(host: Host, method: str, old: Any, ne
     given = filled(old)
     found = host.api.call(method, **given) if isinstance(given, dict) else host.api.call(method, *given)
     expected = host.api.call(method, *filled(new))
-    if method == "getblocktemplate":  # each has a coinbase of its own
+    if method == "getblocktemplate":  # each template has a different coinbase
         found, expected = found["previousblockhash"], expected["previousblockhash"]
     assert found == expected
 
 
-def test_an_argument_cannot_come_twice(host: Host) -> None:
+def test_argument_given_twice_is_refused(host: Host) -> None:
     code, text = refusal_named(host, "getblock", {"args": ["ab" * 32], "blockhash": "ab" * 32})
     assert (code, "blockhash specified twice" in text) == (-8, True)
 
@@ -89,7 +91,7 @@ def refusal_named(host: Host, method: str, named: dict[str, Any]) -> tuple[int, 
     return caught.value.code, caught.value.message
 
 
-def test_zero_blocks_have_no_hash_rate(host: Host) -> None:
+def test_getnetworkhashps_refuses_a_window_of_zero_blocks(host: Host) -> None:
     assert refusal(host, "getnetworkhashps", 0)[0] == -8
 
 
@@ -97,7 +99,7 @@ def test_zero_blocks_have_no_hash_rate(host: Host) -> None:
 
 
 @pytest.mark.parametrize("limit", [None, 0, "0", False, True, 0.1, "0.00001", 0.00001])
-def test_a_fee_below_the_callers_limit_is_accepted(host: Host, limit: object) -> None:
+def test_fee_below_maxfeerate_is_accepted(host: Host, limit: object) -> None:
     (found,) = host.api.call("testmempoolaccept", [signed(fee=100)], limit)
     assert found["allowed"]
 
@@ -105,8 +107,10 @@ def test_a_fee_below_the_callers_limit_is_accepted(host: Host, limit: object) ->
 @pytest.mark.parametrize(
     ("more", "is_limited"), [([], True), ([False], True), ([0], False), ([None], False), ([True], False)]
 )
-def test_without_a_limit_it_is_that_of_core(more: list[object], is_limited: bool) -> None:
-    """0.1 coins per kilobyte: a client that takes base units for coins pays 10^8 times what it meant."""
+def test_default_maxfeerate_matches_bitcoin_core(more: list[object], is_limited: bool) -> None:
+    """The default is 0.1 coins per kilobyte. It protects a client that confuses base units with coins and pays 10^8
+    times too much.
+    """
     host = simulated()
     usual, slip = signed(fee=2_000), signed(fee=5_000 * COIN)
     assert host.api.call("testmempoolaccept", [usual], *more)[0]["allowed"]
@@ -122,8 +126,8 @@ def test_without_a_limit_it_is_that_of_core(more: list[object], is_limited: bool
 
 
 @pytest.mark.parametrize("method", ["sendrawtransaction", "testmempoolaccept"])
-def test_a_fee_above_the_callers_limit_is_refused(host: Host, method: str) -> None:
-    raw = signed(fee=20_000)  # some 0.001 coins per kilobyte
+def test_fee_above_maxfeerate_is_refused(host: Host, method: str) -> None:
+    raw = signed(fee=20_000)  # about 0.001 coins per kilobyte
     if method == "testmempoolaccept":
         (found,) = host.api.call(method, [raw], 0.0001)
         assert (found["allowed"], found["reject-reason"]) == (False, "max-fee-exceeded")
@@ -137,7 +141,7 @@ def test_a_fee_above_the_callers_limit_is_refused(host: Host, method: str) -> No
 # --- the mempool
 
 
-def test_the_transfers_before_and_after_a_pending_one() -> None:
+def test_mempool_ancestors_and_descendants_follow_the_sequence() -> None:
     host = simulated()
     first, second, third = (pay(host, 3, fee) for fee in (10, 20, 30))
     pay(host, 4)
@@ -156,7 +160,7 @@ def test_the_transfers_before_and_after_a_pending_one() -> None:
 # --- the chain
 
 
-def test_transactions_are_counted_over_a_window() -> None:
+def test_getchaintxstats_counts_transactions_over_a_window() -> None:
     host = simulated()
     mine(host, 4)
     for _ in range(3):
@@ -176,7 +180,7 @@ def test_transactions_are_counted_over_a_window() -> None:
     assert "window_interval" not in host.api.call("getchaintxstats", 0)
 
 
-def test_the_preferred_of_two_equal_blocks_is_the_tip() -> None:
+def test_preciousblock_breaks_a_tie_between_equal_blocks() -> None:
     host = simulated()
     mine(host, 2)
     blocks = [host.api.call("generateblock", address(dev_key(number)), [], False) for number in range(3)]
@@ -194,7 +198,7 @@ def test_the_preferred_of_two_equal_blocks_is_the_tip() -> None:
     assert host.api.call("getbestblockhash") == longer
 
 
-def test_a_header_may_come_without_its_block() -> None:
+def test_submitheader_accepts_a_header_without_its_block() -> None:
     host, other = simulated(), simulated()
     mine(other, 3)
     headers = [other.api.call("getblockheader", other.api.call("getblockhash", height), False) for height in (1, 2, 3)]
@@ -220,7 +224,7 @@ def changed(raw: str, at: int, value: bytes) -> str:
     return block.hex()
 
 
-def test_a_proposal_is_judged_and_changes_nothing() -> None:
+def test_block_proposal_is_validated_without_changing_the_chain() -> None:
     host = simulated()
     mine(host, 2)
     raw = signed(fee=50)
@@ -245,6 +249,6 @@ def test_a_proposal_is_judged_and_changes_nothing() -> None:
     assert refusal(host, "getblocktemplate", {"mode": "other"})[0] == -8
 
 
-def test_what_runs_is_listed(host: Host) -> None:
+def test_getrpcinfo_and_getindexinfo_report_the_current_state(host: Host) -> None:
     assert [call["method"] for call in host.api.call("getrpcinfo")["active_commands"]] == ["getrpcinfo"]
     assert host.api.call("getindexinfo") == {"txindex": {"synced": True, "best_block_height": HEIGHT}}

@@ -25,7 +25,7 @@ def core(node: ApiNode) -> Iterator[Caller]:
     caller.close()
 
 
-def test_a_transfer_has_cores_fields_on_its_way_into_a_block_and_out(node: ApiNode, core: Caller) -> None:
+def test_transfer_has_core_fields_while_pending_mined_and_stale(node: ApiNode, core: Caller) -> None:
     raw = node.transfer(dev_key(0), dev_key(1), 5, fee=1000)
     (tested,) = node.call("testmempoolaccept", [raw])
     assert core.call("testmempoolaccept", [raw]) == [tested | {"vsize": len(raw) // 2, "fees": {"base": 1000}}]
@@ -50,7 +50,7 @@ def test_a_transfer_has_cores_fields_on_its_way_into_a_block_and_out(node: ApiNo
     node.call("reconsiderblock", block)
 
 
-def test_a_header_without_its_block_has_no_transactions(node: ApiNode, core: Caller) -> None:
+def test_header_without_its_block_reports_no_transactions(node: ApiNode, core: Caller) -> None:
     snapshot = node.call("dev_snapshot")
     (block,) = node.generate(1)
     header = node.call("getblockheader", block, False)
@@ -61,25 +61,25 @@ def test_a_header_without_its_block_has_no_transactions(node: ApiNode, core: Cal
     assert core.call("getblockheader", node.call("getblockhash", 0))["nTx"] == 1
 
 
-def test_an_index_can_be_asked_for_by_name(core: Caller) -> None:
+def test_getindexinfo_filters_by_index_name(core: Caller) -> None:
     assert core.call("getindexinfo", "txindex") == core.call("getindexinfo") != {}
     assert core.call("getindexinfo", index_name="coinstatsindex") == {}
 
 
-def test_a_second_ban_replaces_the_first(core: Caller) -> None:
+def test_second_ban_replaces_the_first(core: Caller) -> None:
     for seconds in (100_000, 1_000):
         core.call("setban", "192.0.2.1", "add", seconds)
     assert [ban["ban_duration"] for ban in core.call("listbanned")] == [1_000]
 
 
-def test_the_size_on_disk_is_that_of_the_block_files(node: ApiNode, core: Caller) -> None:
+def test_size_on_disk_is_the_sum_of_the_block_files(node: ApiNode, core: Caller) -> None:
     node.generate(1)
     size = sum(file.stat().st_size for file in (node.process.datadir / "blocks").glob("blk*.dat"))
     assert size > 0
     assert core.call("getblockchaininfo") == node.call("getblockchaininfo") | {"size_on_disk": size}
 
 
-def test_a_peer_is_synced_as_far_as_it_has_shown(node: ApiNode, core: Caller, tmp_path: Path) -> None:
+def test_getpeerinfo_reports_the_synced_headers_and_blocks(node: ApiNode, core: Caller, tmp_path: Path) -> None:
     def synced() -> list[tuple[int, int]]:
         return [(peer["synced_headers"], peer["synced_blocks"]) for peer in core.call("getpeerinfo")]
 

@@ -39,7 +39,7 @@ def send(node: ApiNode, sender: int, amount: int = 5) -> str:
     return txid
 
 
-def test_going_back_restores_blocks_transfers_and_balances(node: ApiNode) -> None:
+def test_revert_restores_blocks_transfers_and_balances(node: ApiNode) -> None:
     node.generate(1)
     send(node, 0)
     before = state(node)
@@ -54,7 +54,7 @@ def test_going_back_restores_blocks_transfers_and_balances(node: ApiNode) -> Non
     assert node.call("getrawmempool") == [], "the pending transfers are mined as if nothing had happened"
 
 
-def test_snapshots_are_used_once_and_take_later_ones_along(node: ApiNode) -> None:
+def test_revert_consumes_its_snapshot_and_all_later_ones(node: ApiNode) -> None:
     first, second = node.call("dev_snapshot"), node.call("dev_snapshot")
     node.generate(1)
     third = node.call("dev_snapshot")
@@ -65,7 +65,7 @@ def test_snapshots_are_used_once_and_take_later_ones_along(node: ApiNode) -> Non
     assert node.call("dev_revert", 10**6) is False
 
 
-def test_going_back_again_and_again(node: ApiNode) -> None:
+def test_revert_can_be_repeated(node: ApiNode) -> None:
     """Each round mines a new branch on the same block and reverts it, as a user's test suite does."""
     before = state(node)
     for length in (3, 1, 2):
@@ -75,7 +75,7 @@ def test_going_back_again_and_again(node: ApiNode) -> None:
         assert state(node) == before
 
 
-def test_the_way_back_leads_over_a_reorganisation(node: ApiNode) -> None:
+def test_revert_undoes_a_reorganisation(node: ApiNode) -> None:
     before = state(node)
     (old,) = node.generate(1)
     snapshot, at_snapshot = node.call("dev_snapshot"), state(node)
@@ -87,7 +87,7 @@ def test_the_way_back_leads_over_a_reorganisation(node: ApiNode) -> None:
     assert node.call("getbestblockhash") == before["tip"], "the branch since then is forgotten"
 
 
-def test_the_clock_goes_back_too(node: ApiNode) -> None:
+def test_revert_restores_the_mock_time(node: ApiNode) -> None:
     now = node.call("getblockchaininfo")["mediantime"] + 1000
     node.call("setmocktime", now)
     snapshot = node.call("dev_snapshot")
@@ -98,7 +98,7 @@ def test_the_clock_goes_back_too(node: ApiNode) -> None:
     assert node.call("getblockchaininfo")["time"] == now
 
 
-def test_a_clock_that_runs_ahead(node: ApiNode) -> None:
+def test_shiftclock_moves_block_times_ahead(node: ApiNode) -> None:
     snapshot = node.call("dev_snapshot")
     node.call("setmocktime", 0)
     before = int(time.time())
@@ -108,7 +108,7 @@ def test_a_clock_that_runs_ahead(node: ApiNode) -> None:
     assert node.call("dev_revert", snapshot) is True
 
 
-def test_networking_is_off_after_going_back(node: ApiNode, tmp_path_factory: pytest.TempPathFactory) -> None:
+def test_revert_turns_networking_off(node: ApiNode, tmp_path_factory: pytest.TempPathFactory) -> None:
     snapshot = node.call("dev_snapshot")
     with ApiNode(tmp_path_factory.mktemp("peer") / "node", connect=[node.process.p2p]) as peer:
         node.process.until(lambda: node.call("getconnectioncount") == 1)
@@ -124,10 +124,10 @@ def test_networking_is_off_after_going_back(node: ApiNode, tmp_path_factory: pyt
         assert node.call("setnetworkactive", True) is True
         node.call("addnode", peer.process.p2p, "onetry")
         node.process.until(lambda: node.call("getconnectioncount") == 1)
-        node.process.until(lambda: node.call("getblockcount") == ahead)  # its blocks are new to us again
+        node.process.until(lambda: node.call("getblockcount") == ahead)  # the node downloads the reverted blocks again
 
 
-def test_each_transfer_is_mined_as_it_comes(node: ApiNode) -> None:
+def test_automine_mines_each_transfer_on_arrival(node: ApiNode) -> None:
     assert node.call("dev_automine") == {"mode": "off", "interval": None, "address": None}
     with EventSource(node.base, "?types=tip") as events:
         assert node.call("dev_automine", "transaction", address(dev_key(7)))["mode"] == "transaction"
@@ -146,20 +146,20 @@ def test_each_transfer_is_mined_as_it_comes(node: ApiNode) -> None:
     node.process.until(lambda: node.call("getrawmempool") == [])
 
 
-def test_a_block_every_so_often(node: ApiNode) -> None:
+def test_automine_mines_at_an_interval(node: ApiNode) -> None:
     height = node.call("getblockcount")
     assert node.call("dev_automine", 0.05) == {"mode": "interval", "interval": 0.05, "address": address(dev_key(0))}
     node.process.until(lambda: node.call("getblockcount") >= height + 3)
 
 
 @pytest.mark.parametrize("mode", ["often", 0, -1, 1e9, [], {}])
-def test_what_is_no_way_of_mining(node: ApiNode, mode: Any) -> None:
+def test_automine_refuses_an_invalid_mode(node: ApiNode, mode: Any) -> None:
     with pytest.raises(ApiError) as refused:
         node.call("dev_automine", mode)
     assert refused.value.code in (-3, -8)
 
 
-def test_funding_an_address(node: ApiNode) -> None:
+def test_dev_fund_pays_an_address(node: ApiNode) -> None:
     """The call mines a block with the payment, unless the node is already mining."""
     to = address(PrivateKey(bytes(32)))
     first = node.call("dev_fund", to, 700)
@@ -175,7 +175,7 @@ def test_funding_an_address(node: ApiNode) -> None:
         node.call("dev_fund", to, 2**62)
 
 
-def test_dropping_a_pending_transaction(node: ApiNode) -> None:
+def test_droptransaction_removes_a_transfer_and_its_descendants(node: ApiNode) -> None:
     """The sender's later transfers depend on it and are dropped too, and its sequence can be reused."""
     node.generate(1)
     kept, first, _, _ = (send(node, sender, amount) for sender, amount in ((1, 1), (0, 2), (0, 3), (0, 4)))
@@ -189,7 +189,7 @@ def test_dropping_a_pending_transaction(node: ApiNode) -> None:
 
 
 @pytest.mark.parametrize("delay_ms", range(6))
-def test_a_revert_removes_a_block_that_is_just_arriving(delay_ms: int) -> None:
+def test_revert_removes_a_block_that_is_just_arriving(delay_ms: int) -> None:
     with network(2, world="virtual") as net:
         snapshot = net.snapshot()
         net[1].mine()
@@ -198,7 +198,7 @@ def test_a_revert_removes_a_block_that_is_just_arriving(delay_ms: int) -> None:
         assert [node.tip.height for node in net] == [0, 0]
 
 
-def test_a_revert_that_cannot_forget_blocks_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_revert_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     async def time_out(*arguments: object) -> None:
         raise RevertError("timed out")
 

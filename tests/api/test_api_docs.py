@@ -65,17 +65,17 @@ PROMISED = [
 
 
 @pytest.mark.parametrize("name", PROMISED)
-def test_every_promised_method_is_there(name: str) -> None:
+def test_every_promised_method_exists(name: str) -> None:
     assert name in METHODS
 
 
-def test_the_page_is_written_from_the_definitions() -> None:
+def test_api_page_matches_the_definitions() -> None:
     path = Path(__file__).parent.parent.parent / "docs" / "api.md"
     assert path.read_text("utf-8") == page(GROUPS), "rewrite it: python -m pychain.api > docs/api.md"
 
 
 @pytest.mark.parametrize("method", METHODS.values(), ids=METHODS)
-def test_a_method_is_described_whole(method: Method) -> None:
+def test_method_help_covers_every_parameter(method: Method) -> None:
     assert method.summary.endswith(".")
     text = method_text(method)
     assert all(parameter.name in text for parameter in method.parameters)
@@ -84,15 +84,15 @@ def test_a_method_is_described_whole(method: Method) -> None:
 
 
 @pytest.mark.parametrize("method", METHODS.values(), ids=METHODS)
-def test_a_methods_example_is_one_that_it_takes(method: Method) -> None:
+def test_method_example_is_a_valid_call(method: Method) -> None:
     example = [*method.example]
     assert method.bind(msgspec.json.decode(msgspec.json.encode(example))) is not None
 
 
-def test_results_have_schemas_for_a_machine_readable_description() -> None:
+def test_every_result_type_has_a_json_schema() -> None:
     schemas, _ = msgspec.json.schema_components([method.result for method in METHODS.values()])
     assert len(list(schemas)) == len(METHODS)
 
 
-def test_command_lines_know_all_methods() -> None:
+def test_method_names_for_the_cli_are_complete() -> None:
     assert list(names.METHODS) == sorted(METHODS)

@@ -16,7 +16,7 @@ from tests.api.web import EventSource, get
 from tests.daemon.process import TIMEOUT_S
 
 
-def test_a_new_tip_is_told(node: ApiNode) -> None:
+def test_new_block_sends_a_tip_event(node: ApiNode) -> None:
     with EventSource(node.base) as events:
         hashes = node.generate(2)
         first, second = events.next("tip"), events.next("tip")
@@ -26,7 +26,7 @@ def test_a_new_tip_is_told(node: ApiNode) -> None:
     assert (second.data["height"], second.data["connected"], second.data["disconnected"]) == (height, 1, 0)
 
 
-def test_a_reorganisation_is_told_with_both_branches(node: ApiNode) -> None:
+def test_reorg_event_lists_both_branches(node: ApiNode) -> None:
     fork = node.call("getbestblockhash")
     height = node.call("getblockcount")
     old = node.generate(2)
@@ -47,7 +47,7 @@ def test_a_reorganisation_is_told_with_both_branches(node: ApiNode) -> None:
     assert tip.data["hash"] == old[1]
 
 
-def test_only_the_wanted_kinds_are_told(node: ApiNode) -> None:
+def test_types_parameter_filters_the_events(node: ApiNode) -> None:
     with EventSource(node.base, "?types=tx") as events, EventSource(node.base, "?types=tip") as tips:
         txid = node.call("sendrawtransaction", node.transfer(dev_key(2), dev_key(3), 5, 700))
         (block_hash,) = node.generate(1)
@@ -57,7 +57,7 @@ def test_only_the_wanted_kinds_are_told(node: ApiNode) -> None:
         assert tips.next().data["hash"] == block_hash
 
 
-def test_a_listener_that_reconnects_gets_the_missed_events(node: ApiNode) -> None:
+def test_reconnecting_listener_gets_the_missed_events(node: ApiNode) -> None:
     with EventSource(node.base, "?types=tip") as events:
         node.generate(1)
         last = events.next()
@@ -69,7 +69,7 @@ def test_a_listener_that_reconnects_gets_the_missed_events(node: ApiNode) -> Non
 
 
 @pytest.mark.parametrize("last_event_id", ["0", "deadbeef-1", "", "x" * 1000, "-1"])
-def test_a_listener_that_reconnects_to_another_run_starts_over(node: ApiNode, last_event_id: str) -> None:
+def test_unknown_last_event_id_gets_a_reset(node: ApiNode, last_event_id: str) -> None:
     with EventSource(node.base, "?types=tip", last_event_id=last_event_id) as events:
         assert events.next().kind == "reset"
         (block_hash,) = node.generate(1)
@@ -77,18 +77,18 @@ def test_a_listener_that_reconnects_to_another_run_starts_over(node: ApiNode, la
 
 
 @pytest.mark.parametrize("query", ["?types=", "?types=tip,nothing", "?type=tip", "?types=tip&limit=1"])
-def test_what_no_listener_can_mean(node: ApiNode, query: str) -> None:
+def test_invalid_event_query_is_refused(node: ApiNode, query: str) -> None:
     assert get(node.base, f"/api/v1/events{query}").status == 400
 
 
-def test_the_head_of_a_stream(node: ApiNode) -> None:
+def test_head_request_gets_the_stream_headers_only(node: ApiNode) -> None:
     reply = get(node.base, "/api/v1/events", "HEAD")
     assert (reply.status, reply.body) == (200, b"")
     assert reply.headers["cache-control"] == "no-store"
 
 
 @pytest.mark.parametrize("by", ["greeting", "head"])
-def test_a_listener_whose_connection_breaks_before_the_first_event_misses_nothing(node: ApiNode, by: str) -> None:
+def test_listener_can_resume_before_its_first_event(node: ApiNode, by: str) -> None:
     with urlopen(f"{node.base}/api/v1/events?types=tip", timeout=TIMEOUT_S) as stream:
         greeting = dict(line.decode().rstrip().split(": ") for line in iter(stream.readline, b"\n"))
         last = greeting["id"] if by == "greeting" else stream.headers["last-event-id"]
@@ -97,8 +97,8 @@ def test_a_listener_whose_connection_breaks_before_the_first_event_misses_nothin
         assert [events.next().data["hash"] for _ in missed] == missed
 
 
-def test_each_event_is_a_chunk_of_the_body(node: ApiNode) -> None:
-    """Otherwise requests, the library of most Python programs, waits until 128 more bytes have come."""
+def test_each_event_is_a_separate_http_chunk(node: ApiNode) -> None:
+    """Otherwise the `requests` library would wait for 128 more bytes before it delivers the event."""
     with requests.get(f"{node.base}/api/v1/events?types=tip", stream=True, timeout=TIMEOUT_S) as stream:
         pieces = iter(stream)
         assert next(pieces).endswith(b"\n\n")
@@ -109,7 +109,7 @@ def test_each_event_is_a_chunk_of_the_body(node: ApiNode) -> None:
             assert block_hash.encode() in event
 
 
-def test_clients_of_http_1_0_know_no_chunks(node: ApiNode) -> None:
+def test_http_1_0_stream_is_not_chunked(node: ApiNode) -> None:
     url = urlsplit(node.base)
     with socket.create_connection((str(url.hostname), url.port or 0), timeout=TIMEOUT_S) as stream:
         stream.sendall(b"GET /api/v1/events HTTP/1.0\r\nHost: localhost\r\n\r\n")
@@ -125,7 +125,7 @@ def _read_until(stream: socket.socket, end: bytes) -> bytes:
     return data
 
 
-def test_a_stream_ends_in_order_when_the_node_stops(tmp_path: Path) -> None:
+def test_stream_ends_cleanly_when_the_node_stops(tmp_path: Path) -> None:
     with (
         ApiNode(tmp_path / "node") as node,
         urlopen(f"{node.base}/api/v1/events?types=reorg", timeout=TIMEOUT_S) as stream,

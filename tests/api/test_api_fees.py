@@ -34,7 +34,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiNode]:
 
 
 def send(node: ApiNode, key_number: int, count: int, fee: int) -> None:
-    """Transfers of 155 bytes from one account."""
+    """Sends `count` transfers of 155 bytes from one account."""
     key = dev_key(key_number)
     first = node.call("getaccount", encode_address("dpyc", key.public_key))["pending_sequence"]
     for sequence in range(first, first + count):
@@ -50,7 +50,7 @@ def rate(node: ApiNode, target: int) -> int:
 
 
 @pytest.mark.wide
-def test_what_is_ahead_and_what_was_paid_lately_both_count(node: ApiNode) -> None:
+def test_estimate_uses_the_mempool_and_recent_blocks(node: ApiNode) -> None:
     assert rate(node, 1) == 1000, "nobody is there"
     node.call("generatetoaddress", 2, MINER)
     for number in (1, 2, 3):
@@ -63,7 +63,7 @@ def test_what_is_ahead_and_what_was_paid_lately_both_count(node: ApiNode) -> Non
 
 
 @pytest.mark.parametrize("target", [0, -1, 1009, "3", 1.5])
-def test_a_target_out_of_range_is_refused(node: ApiNode, target: object) -> None:
+def test_target_out_of_range_is_refused(node: ApiNode, target: object) -> None:
     with pytest.raises(ApiError) as refused:
         node.call("estimatesmartfee", target)
     assert refused.value.code in (-8, -3)

@@ -36,7 +36,7 @@ def basic(text: str | bytes) -> bytes:
         b"2001:db8::7",
     ],
 )
-def test_loopback_and_configured_hosts_may_be_called(host: bytes) -> None:
+def test_loopback_and_configured_hosts_are_allowed(host: bytes) -> None:
     guard = HostGuard(["node.example", "192.0.2.7", "[2001:db8::7]"])
     assert guard.allows(host)
     assert guard.allows(host), "and again, when it is known"
@@ -69,7 +69,7 @@ def test_any_other_host_is_refused(host: bytes) -> None:
 
 
 @given(host=st.binary(max_size=40))
-def test_no_host_makes_the_guard_stumble(host: bytes) -> None:
+def test_host_guard_never_raises_on_arbitrary_bytes(host: bytes) -> None:
     assert HostGuard().allows(host) in (True, False)
 
 
@@ -85,20 +85,20 @@ AUTH = BasicAuth({"__cookie__": credential("c0ffee"), "zoe": credential("päss:w
         b"Basic  " + basic("__cookie__:c0ffee")[6:],
     ],
 )
-def test_known_users_come_in(header: bytes) -> None:
+def test_valid_credentials_are_accepted(header: bytes) -> None:
     assert AUTH.allows(header)
     assert AUTH.allows(header), "and again, when they are known"
 
 
-def test_many_ways_to_write_one_password_are_not_all_remembered() -> None:
+def test_authentication_works_after_its_cache_overflows() -> None:
     auth = BasicAuth({"zoe": credential("secret")})
     headers = [b"Basic" + b" " * count + basic("zoe:secret")[6:] for count in range(1, 3 * MAX_ACCEPTED)]
     assert all(auth.allows(header) for header in headers)
     assert not auth.allows(basic("zoe:secre"))
 
 
-def test_a_password_is_kept_as_core_keeps_it() -> None:
-    # HMAC-SHA256 under the salt's text, as share/rpcauth/rpcauth.py has it; the vector is RFC 4231's second.
+def test_password_is_stored_in_the_rpcauth_format_of_core() -> None:
+    # HMAC-SHA256 with the salt's text as the key, as in share/rpcauth/rpcauth.py. This is RFC 4231's second vector.
     kept = credential("what do ya want for nothing?", salt="Jefe")
     assert kept.digest == "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843"
     drawn = credential("secret")
@@ -108,7 +108,7 @@ def test_a_password_is_kept_as_core_keeps_it() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "secret", "$", "ab$", "$" + "0" * 64, "ab$" + "0" * 63, "zz$" + "0" * 64])
-def test_a_password_in_the_clear_is_none(text: str) -> None:
+def test_malformed_credential_is_refused(text: str) -> None:
     with pytest.raises(ConfigError, match="salt\\$hmac"):
         parse_credential(text)
 
@@ -132,16 +132,16 @@ def test_a_password_in_the_clear_is_none(text: str) -> None:
         basic(b"\xff\xfe"),
     ],
 )
-def test_nobody_else_does(header: bytes | None) -> None:
+def test_invalid_credentials_are_refused(header: bytes | None) -> None:
     assert not AUTH.allows(header)
 
 
 @given(header=st.binary(max_size=60))
-def test_no_header_lets_a_stranger_in(header: bytes) -> None:
+def test_arbitrary_authorization_header_is_refused(header: bytes) -> None:
     assert not AUTH.allows(header)
 
 
-def test_all_names_below_one_can_be_allowed() -> None:
+def test_wildcard_host_allows_only_subdomains() -> None:
     guard = HostGuard(["*.node.example"])
     assert guard.allows(b"a.node.example:8080")
     assert guard.allows(b"b.a.node.example")

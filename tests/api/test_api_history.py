@@ -32,7 +32,7 @@ def host() -> Host:
 
 
 def deposit(host: Host, fees: Callable[[int], int] = lambda payer: payer * 5 % 8) -> list[str]:
-    """A payment to the shop from each of the payers; a block orders them by fee."""
+    """Sends a payment to the shop from each payer. A block orders these payments by fee."""
     return [pay(host, payer, fees(payer)) for payer in PAYERS]
 
 
@@ -70,7 +70,7 @@ def mined(host: Host) -> list[str]:
 
 @pytest.mark.parametrize("pages", [by_rpc, by_rest])
 @pytest.mark.parametrize("fees", [lambda payer: payer, lambda payer: 8 - payer])
-def test_blocks_between_two_pages_neither_hide_nor_repeat_what_was_mined(
+def test_new_blocks_between_pages_neither_hide_nor_repeat_entries(
     host: Host, pages: Callable[..., Pages], fees: Callable[[int], int]
 ) -> None:
     whole = mined(host)
@@ -88,21 +88,21 @@ def test_blocks_between_two_pages_neither_hide_nor_repeat_what_was_mined(
 
 @pytest.mark.parametrize("pages", [by_rpc, by_rest])
 @pytest.mark.parametrize("fees", [lambda payer: payer, lambda payer: 8 - payer])
-def test_pending_payments_are_on_the_first_page_so_that_none_is_passed_over(
+def test_pending_payments_all_appear_on_the_first_page(
     host: Host, pages: Callable[..., Pages], fees: Callable[[int], int]
 ) -> None:
-    whole, waiting = mined(host), deposit(host, fees)
+    whole, pending = mined(host), deposit(host, fees)
     reading = pages(host, 3, include_pending=True)
     found = next(reading)
-    assert [entry["confirmations"] for entry in found] == [0] * len(waiting) + [1] * 3
+    assert [entry["confirmations"] for entry in found] == [0] * len(pending) + [1] * 3
     mine(host)
     for page in reading:
         found += page
-    assert sorted(txids(found[: len(waiting)])) == sorted(waiting)
-    assert txids(found[len(waiting) :]) == whole
+    assert sorted(txids(found[: len(pending)])) == sorted(pending)
+    assert txids(found[len(pending) :]) == whole
 
 
-def test_an_account_with_nothing_but_pending_payments_has_one_page(host: Host) -> None:
+def test_history_with_only_pending_payments_has_one_page(host: Host) -> None:
     def page(*before: str) -> list[dict[str, Any]]:
         last = before[0] if before else None
         entries: list[dict[str, Any]] = host.api.call("getaccounthistory", address(fresh), 1, last, True)
@@ -117,7 +117,7 @@ def test_an_account_with_nothing_but_pending_payments_has_one_page(host: Host) -
     assert len(page(txids(page())[0])) == 1
 
 
-def test_a_page_after_a_transaction_that_is_gone_is_an_error(host: Host) -> None:
+def test_cursor_that_left_the_chain_is_an_error(host: Host) -> None:
     """The cursor was replaced or disconnected, so its position is unknown. An empty page would look like the end."""
     replaced = pay(host, 0, 1)
     pay(host, 0, 5_000, sequence=host.api.call("getaccount", address(dev_key(0)))["next_sequence"])
@@ -130,35 +130,35 @@ def test_a_page_after_a_transaction_that_is_gone_is_an_error(host: Host) -> None
                 host.api.call("getaccounthistory", address(SHOP), 3, before, include_pending)
 
 
-def test_the_wallet_of_version_0_2_shows_what_was_paid_already(host: Host) -> None:
+def test_wallet_of_version_0_2_still_gets_pending_payments(host: Host) -> None:
     """Version 0.2 makes the same call as 0.1, which must not get pending payments. A header distinguishes them."""
-    waiting = pay(host, 0, 1)
+    pending = pay(host, 0, 1)
 
     def found(**headers: str) -> list[str]:
         call = {"id": 0, "method": "getaccounthistory", "params": [address(dev_key(0)), 20, None], "jsonrpc": "2.0"}
         reply = host.api.request("POST", "/rpc", json.dumps(call).encode(), headers)
         return txids(json.loads(reply.body)["result"])
 
-    assert found(**{"X-Pychain-Operator": "1"}) == [waiting, *found()]
+    assert found(**{"X-Pychain-Operator": "1"}) == [pending, *found()]
 
 
-def test_an_unchanged_shop_credits_what_it_receives(host: Host) -> None:
+def test_default_history_never_credits_a_replaced_payment(host: Host) -> None:
     """The shop credits each incoming entry once.
 
     A customer pays, and then replaces the payment with one to themselves.
     """
     credited: dict[str, int] = {}
 
-    def look() -> None:
+    def poll() -> None:
         for entry in host.api.call("getaccounthistory", address(SHOP)):
             if entry["direction"] == "in":
                 credited[entry["txid"]] = entry["amount"]
 
-    look()
+    poll()
     had = sum(credited.values())
     pay(host, 0, 1)
-    look()
+    poll()
     pay(host, 0, 9_000, dev_key(0), host.api.call("getaccount", address(dev_key(0)))["next_sequence"])
     mine(host)
-    look()
+    poll()
     assert sum(credited.values()) == had == host.api.call("getaccount", address(SHOP))["balance"]

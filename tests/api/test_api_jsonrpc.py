@@ -41,7 +41,7 @@ def add(context: Context, one: int, two: Annotated[int, Meta(ge=0)] = 10) -> int
 
 @group.method()
 async def echo(context: Context, value: str, mode: Literal["up", "down"] = "up") -> str:
-    """Give a text back."""
+    """Return a text in upper or lower case."""
     context.calls.append("echo")
     await asyncio.sleep(0)
     return value.upper() if mode == "up" else value.lower()
@@ -76,13 +76,13 @@ def secret(context: Context) -> int:
 
 
 class Caller:
-    """Records when its answer may wait for ever."""
+    """Records each call of `set_waiting`."""
 
     def __init__(self) -> None:
-        self.told: list[bool] = []
+        self.waiting_changes: list[bool] = []
 
     def set_waiting(self, waiting: bool) -> None:
-        self.told.append(waiting)
+        self.waiting_changes.append(waiting)
 
 
 def rpc_of(groups: list[Group], context: Context, *, dev: bool = False) -> JsonRpc:
@@ -126,33 +126,33 @@ def error(body: bytes | object, **options: Any) -> dict[str, Any]:
     return found
 
 
-# --- version 2.0, its specification's examples in our methods
+# --- version 2.0, after the examples of its specification
 
 
-def test_positional_and_named_parameters_mean_the_same() -> None:
+def test_positional_and_named_parameters_are_equivalent() -> None:
     expected = {"jsonrpc": "2.0", "result": 42, "id": 7}
     assert answer(call("add", [23, 19])) == expected
     assert answer(call("add", {"two": 19, "one": 23})) == expected
 
 
-def test_defaults_hold_where_a_parameter_is_left_out_or_null() -> None:
+def test_omitted_or_null_parameter_gets_its_default() -> None:
     assert answer(call("add", [1]))["result"] == 11
     assert answer(call("add", [1, None]))["result"] == 11
     assert answer(call("add", {"one": 1}))["result"] == 11
     assert answer({"jsonrpc": "2.0", "id": 1, "method": "secret"})["result"] == 42
 
 
-def test_a_method_may_be_asynchronous() -> None:
+def test_method_may_be_asynchronous() -> None:
     assert answer(call("echo", ["Hi", "down"]))["result"] == "hi"
 
 
 @pytest.mark.parametrize("request_id", [0, -1, 1.5, "abc", None, [1], {}, True])
-def test_the_id_comes_back_as_it_was(request_id: object) -> None:
+def test_request_id_is_echoed_unchanged(request_id: object) -> None:
     assert answer(call("add", [1, 2], id=request_id)) == {"jsonrpc": "2.0", "result": 3, "id": request_id}
     assert answer({"method": "add", "params": [1], "id": request_id}) == {"result": 11, "error": None, "id": request_id}
 
 
-def test_a_notification_is_carried_out_and_not_answered() -> None:
+def test_notification_is_executed_and_not_answered() -> None:
     context = Context()
     assert serve({"jsonrpc": "2.0", "method": "add", "params": [1, 2]}, context) == (HTTPStatus.NO_CONTENT, b"")
     assert context.calls == ["add"]
@@ -188,14 +188,14 @@ def test_errors_have_their_documented_codes(request_: object, code: int, line: s
     assert line in found["message"]
 
 
-def test_a_bug_is_told_without_its_details(caplog: pytest.LogCaptureFixture) -> None:
+def test_internal_error_is_logged_and_hidden_from_the_caller(caplog: pytest.LogCaptureFixture) -> None:
     found = error(call("fail", ["bug"]))
     assert found["code"] == -32603
     assert "secret detail" not in found["message"]
     assert "secret detail" in caplog.text
 
 
-def test_methods_of_dev_networks_are_unknown_elsewhere() -> None:
+def test_dev_methods_are_unknown_on_other_networks() -> None:
     assert error(call("secret"), dev=False)["code"] == -32601
 
 
@@ -203,12 +203,12 @@ def test_methods_of_dev_networks_are_unknown_elsewhere() -> None:
 
 
 @pytest.mark.parametrize("version", [{}, {"jsonrpc": "1.0"}, {"version": "1.1"}, {"jsonrpc": 2}])
-def test_other_requests_get_both_result_and_error(version: dict[str, object]) -> None:
+def test_version_1_response_has_both_result_and_error(version: dict[str, object]) -> None:
     request = {"id": "x", "method": "add", "params": [1, 2], **version}
     assert answer(request) == {"result": 3, "error": None, "id": "x"}
 
 
-def test_in_version_1_there_are_no_notifications() -> None:
+def test_version_1_request_without_an_id_is_answered() -> None:
     assert answer({"method": "add", "params": [1, 2]}) == {"result": 3, "error": None, "id": None}
 
 
@@ -221,7 +221,7 @@ def test_in_version_1_there_are_no_notifications() -> None:
         ("fail", ["rpc"], HTTPStatus.INTERNAL_SERVER_ERROR, -5),
     ],
 )
-def test_in_version_1_the_http_status_tells_of_errors(method: str, params: object, status: int, code: int) -> None:
+def test_version_1_errors_set_the_http_status(method: str, params: object, status: int, code: int) -> None:
     found_status, text = serve({"id": 3, "method": method, "params": params})
     found = json.loads(text)
     assert (found_status, found["error"]["code"], found["result"], found["id"]) == (status, code, None, 3)
@@ -230,7 +230,7 @@ def test_in_version_1_the_http_status_tells_of_errors(method: str, params: objec
 # --- batches
 
 
-def test_a_batch_answers_in_order_and_leaves_notifications_out() -> None:
+def test_batch_is_answered_in_order_without_notifications() -> None:
     batch = [
         call("add", [1, 2], id="first"),
         {"jsonrpc": "2.0", "method": "add", "params": [3, 4]},
@@ -246,12 +246,12 @@ def test_a_batch_answers_in_order_and_leaves_notifications_out() -> None:
     assert found[3] == {"result": 11, "error": None, "id": "old"}
 
 
-def test_a_batch_of_notifications_is_not_answered() -> None:
+def test_batch_of_notifications_is_not_answered() -> None:
     note = {"jsonrpc": "2.0", "method": "add", "params": [3, 4]}
     assert serve([note, note]) == (HTTPStatus.NO_CONTENT, b"")
 
 
-def test_a_batch_has_a_bounded_number_of_calls() -> None:
+def test_batch_size_is_limited() -> None:
     """In a longer batch, each call gets an error in its own JSON-RPC version, and no call is executed."""
     assert len(answer([call("add", [1])] * MAX_BATCH_CALLS)) == MAX_BATCH_CALLS
     context = Context()
@@ -264,7 +264,7 @@ def test_a_batch_has_a_bounded_number_of_calls() -> None:
 
 
 @pytest.mark.parametrize("batch", [[1] * (MAX_BATCH_CALLS + 1), [call("add", [1])] * (MAX_REFUSED_CALLS + 1)])
-def test_a_huge_batch_gets_a_single_error(batch: list[object]) -> None:
+def test_huge_batch_gets_a_single_error(batch: list[object]) -> None:
     context = Context()
     status, text = serve(batch, context=context)
     assert status == HTTPStatus.BAD_REQUEST
@@ -272,13 +272,13 @@ def test_a_huge_batch_gets_a_single_error(batch: list[object]) -> None:
     assert context.calls == []
 
 
-def test_a_batch_without_calls_is_no_request() -> None:
+def test_empty_batch_is_an_invalid_request() -> None:
     """JSON-RPC 2.0 requires this."""
     status, text = serve([])
     assert (status, json.loads(text)["error"]["code"]) == (HTTPStatus.BAD_REQUEST, -32600)
 
 
-def test_clients_of_core_get_its_answers_to_odd_calls() -> None:
+def test_core_mode_mimics_core_for_malformed_calls() -> None:
     rpc = JsonRpc(
         method_table([group], dev=False), Context(), CallMeter(), Clock(), core_help=lambda name: f"help for {name}"
     )
@@ -295,26 +295,26 @@ def test_clients_of_core_get_its_answers_to_odd_calls() -> None:
 # --- waiting
 
 
-def test_the_server_knows_which_answers_may_take_for_ever() -> None:
+def test_long_poll_marks_the_connection_as_waiting_until_cancelled() -> None:
     async def run() -> None:
         context, caller, meter = Context(), Caller(), CallMeter()
         rpc = JsonRpc(method_table([group], dev=False), context, meter, Clock())
         serving = served_by(rpc, json.dumps([call("add", [1]), call("echo", ["a"]), call("wait")]).encode(), caller)
-        for _ in range(5):  # turns, of which the calls before it take one
+        for _ in range(5):  # several turns of the loop, so that the earlier calls finish
             await asyncio.sleep(0)
         assert context.calls == ["add", "echo"]
-        assert caller.told == [True]
+        assert caller.waiting_changes == [True]
         serving.cancel()
         with pytest.raises(asyncio.CancelledError):
             await serving
         assert context.calls == ["add", "echo", "cancelled"]
-        assert caller.told == [True, False]
+        assert caller.waiting_changes == [True, False]
         assert meter.errors == {"wait": 1}
 
     asyncio.run(run())
 
 
-def test_a_method_that_waits_gives_its_result_when_it_is_there() -> None:
+def test_waiting_method_returns_its_result_when_released() -> None:
     async def run() -> None:
         context = Context()
         serving = served_by(rpc_of([group], context), json.dumps(call("wait")).encode(), Caller())
@@ -325,7 +325,7 @@ def test_a_method_that_waits_gives_its_result_when_it_is_there() -> None:
     asyncio.run(run())
 
 
-# --- anything at all
+# --- arbitrary input
 
 
 @given(body=st.binary(max_size=200))
@@ -334,7 +334,7 @@ def test_a_method_that_waits_gives_its_result_when_it_is_there() -> None:
 @example(b"[" * 10_000)
 @example(b'{"method":' * 5_000)
 @example(b'{"jsonrpc":"2.0","id":' + b"9" * 5_000 + b',"method":"add"}')
-def test_a_body_that_is_no_request_gets_an_error_object(body: bytes) -> None:
+def test_invalid_body_gets_an_error_object(body: bytes) -> None:
     status, text = serve(body)
     assert status in (HTTPStatus.BAD_REQUEST, HTTPStatus.INTERNAL_SERVER_ERROR)
     found = json.loads(text)
@@ -359,7 +359,7 @@ json_values = st.recursive(
         },
     )
 )
-def test_any_object_is_answered_or_a_notification(request: dict[str, Any]) -> None:
+def test_arbitrary_object_is_answered_unless_it_is_a_notification(request: dict[str, Any]) -> None:
     status, text = serve(request)
     if status == HTTPStatus.NO_CONTENT:
         assert (request["jsonrpc"], "id" in request, text) == ("2.0", False, b"")

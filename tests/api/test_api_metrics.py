@@ -61,13 +61,13 @@ def labels(**named: str) -> Labels:
 
 
 @pytest.fixture(scope="module", autouse=True)
-def begun(pair: tuple[ApiNode, ApiNode]) -> dict[tuple[str, Labels], float]:
+def initial_metrics(pair: tuple[ApiNode, ApiNode]) -> dict[tuple[str, Labels], float]:
     """The metrics of the first node before any test has changed them."""
     return scrape(pair[0])
 
 
-def test_the_figures_are_those_of_the_node(begun: dict[tuple[str, Labels], float]) -> None:
-    found = begun
+def test_metrics_match_the_activity_of_the_node(initial_metrics: dict[tuple[str, Labels], float]) -> None:
+    found = initial_metrics
     assert found["pychain_block_height", ()] == 2
     assert found["pychain_blocks_connected_total", ()] == 4
     assert found["pychain_blocks_disconnected_total", ()] == 2
@@ -89,7 +89,7 @@ def test_the_figures_are_those_of_the_node(begun: dict[tuple[str, Labels], float
     assert found["process_open_fds", ()] > 5
 
 
-def test_traffic_of_peers_who_left_still_counts(pair: tuple[ApiNode, ApiNode]) -> None:
+def test_traffic_counters_keep_the_bytes_of_disconnected_peers(pair: tuple[ApiNode, ApiNode]) -> None:
     one, _ = pair
     before = scrape(one)
     (peer,) = one.call("getpeerinfo")
@@ -101,14 +101,14 @@ def test_traffic_of_peers_who_left_still_counts(pair: tuple[ApiNode, ApiNode]) -
         assert after[key] >= before[key] > 0
 
 
-def test_counters_end_in_total_and_each_family_is_told_once(pair: tuple[ApiNode, ApiNode]) -> None:
+def test_counters_end_in_total_and_families_are_unique(pair: tuple[ApiNode, ApiNode]) -> None:
     text = get(pair[0].base, "/metrics").body.decode()
     types = dict(re.findall(r"^# TYPE (\S+) (\S+)$", text, re.MULTILINE))
     assert len(types) == text.count("# TYPE")
     assert all(name.endswith("_total") == (kind == "counter") for name, kind in types.items())
 
 
-def test_openmetrics_for_who_accepts_it(pair: tuple[ApiNode, ApiNode]) -> None:
+def test_openmetrics_is_served_when_accepted(pair: tuple[ApiNode, ApiNode]) -> None:
     reply = get(pair[0].base, "/metrics", accept="application/openmetrics-text;version=1.0.0,text/plain;q=0.5")
     assert reply.headers["content-type"].startswith("application/openmetrics-text; version=1.0.0")
     assert "pychain_blocks_connected" in {family.name for family in parse_openmetrics(reply.body.decode())}
@@ -117,7 +117,7 @@ def test_openmetrics_for_who_accepts_it(pair: tuple[ApiNode, ApiNode]) -> None:
 @pytest.mark.foreign
 @pytest.mark.needs("promtool")
 @pytest.mark.parametrize("which", [0, 1])
-def test_promtool_has_nothing_to_say(pair: tuple[ApiNode, ApiNode], which: int) -> None:
+def test_promtool_finds_no_problem(pair: tuple[ApiNode, ApiNode], which: int) -> None:
     text = get(pair[which].base, "/metrics").body
     checked = subprocess.run(
         ["promtool", "check", "metrics"], input=text, capture_output=True, check=False, timeout=TIMEOUT_S
@@ -125,7 +125,7 @@ def test_promtool_has_nothing_to_say(pair: tuple[ApiNode, ApiNode], which: int) 
     assert (checked.returncode, checked.stdout, checked.stderr) == (0, b"", b"")
 
 
-def test_the_dashboard_names_metrics_that_there_are(pair: tuple[ApiNode, ApiNode]) -> None:
+def test_dashboard_uses_only_existing_metrics(pair: tuple[ApiNode, ApiNode]) -> None:
     text = get(pair[0].base, "/metrics").body.decode()
     known = set()
     for name, kind in re.findall(r"^# TYPE (\S+) (\S+)$", text, re.MULTILINE):
@@ -150,9 +150,7 @@ def expressions(value: Any) -> Iterator[str]:
 
 @pytest.mark.long
 @pytest.mark.needs("prometheus")
-def test_a_real_prometheus_scrapes_and_answers_what_the_dashboard_asks(
-    pair: tuple[ApiNode, ApiNode], tmp_path: Path
-) -> None:
+def test_prometheus_scrapes_and_answers_the_dashboard_queries(pair: tuple[ApiNode, ApiNode], tmp_path: Path) -> None:
     targets = ", ".join(f"'{node.base.removeprefix('http://')}'" for node in pair)
     config = tmp_path / "prometheus.yml"
     config.write_text(

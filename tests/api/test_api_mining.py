@@ -31,7 +31,7 @@ def merkle_root(leaves: list[bytes]) -> bytes:
 
 
 def solve(template: dict[str, Any]) -> bytes:
-    """A block built from a template by the public description, as any miner would."""
+    """Builds and solves a block from a template, using only the documented format."""
     parts = [bytes.fromhex(template["coinbasetxn"]["data"])]
     parts += [bytes.fromhex(transaction["data"]) for transaction in template["transactions"]]
     head = struct.pack("<i", template["version"]) + bytes.fromhex(template["previousblockhash"])[::-1]
@@ -44,7 +44,7 @@ def solve(template: dict[str, Any]) -> bytes:
     raise AssertionError("no nonce")
 
 
-def test_a_miner_that_knows_only_the_template_makes_the_next_block(node: ApiNode) -> None:
+def test_external_miner_builds_a_valid_block_from_the_template(node: ApiNode) -> None:
     node.call("sendrawtransaction", node.transfer(dev_key(0), dev_key(1), 5, 3))
     template = node.call("getblocktemplate", {"address": MINER, "rules": [], "capabilities": ["coinbasetxn"]})
     assert template["height"] == node.call("getblockcount") + 1
@@ -63,12 +63,12 @@ def test_a_miner_that_knows_only_the_template_makes_the_next_block(node: ApiNode
     assert node.call("getaccount", MINER)["immature"] == SPEC.initial_subsidy + 3
 
 
-def test_each_caller_gets_a_coinbase_of_its_own(node: ApiNode) -> None:
+def test_each_template_has_a_unique_coinbase(node: ApiNode) -> None:
     one, other = (node.call("getblocktemplate", {"address": MINER})["coinbasetxn"] for _ in range(2))
     assert one["txid"] != other["txid"]
 
 
-def test_a_block_that_breaks_a_rule_is_refused_by_its_code(node: ApiNode) -> None:
+def test_submitblock_returns_the_code_of_the_broken_rule(node: ApiNode) -> None:
     template = node.call("getblocktemplate", {"address": MINER})
     assert node.call("submitblock", solve({**template, "bits": "207ffffe"}).hex()) == "bad-diffbits"
     assert node.call("submitblock", solve({**template, "curtime": template["maxtime"] + 60}).hex()) == "time-too-new"
@@ -83,7 +83,7 @@ def test_a_block_that_breaks_a_rule_is_refused_by_its_code(node: ApiNode) -> Non
     assert node.call("submitblock", wrong_root.hex()) in ("bad-txnmrklroot", "high-hash")
 
 
-def test_a_second_block_at_the_same_height_is_valid_and_not_the_tip(node: ApiNode) -> None:
+def test_competing_block_is_stored_but_not_activated(node: ApiNode) -> None:
     template, rival = (node.call("getblocktemplate", {"address": MINER}) for _ in range(2))
     first, second = solve(template), solve(rival)
     assert node.call("submitblock", first.hex()) is None
@@ -94,12 +94,12 @@ def test_a_second_block_at_the_same_height_is_valid_and_not_the_tip(node: ApiNod
 
 
 @pytest.mark.parametrize("hexdata", ["", "zz", "00" * 80, "00" * 81 + "ff"])
-def test_hex_that_is_no_block_is_minus_22(node: ApiNode, hexdata: str) -> None:
+def test_undecodable_block_gets_error_22(node: ApiNode, hexdata: str) -> None:
     with pytest.raises(ApiError, match="-22: Block decode failed"):
         node.call("submitblock", hexdata)
 
 
-def test_hex_with_blanks_is_no_hex(node: ApiNode) -> None:
+def test_submitblock_refuses_malformed_hex(node: ApiNode) -> None:
     block = node.call("generateblock", MINER, [], False)["hex"]
     for hexdata in (f" {block}", f"{block}\n", f"{block[:2]} {block[2:]}", f"0x{block}", block[1:]):
         with pytest.raises(ApiError, match="-22: Block decode failed: it is not an even number of hex digits"):
@@ -107,7 +107,7 @@ def test_hex_with_blanks_is_no_hex(node: ApiNode) -> None:
     assert node.call("submitblock", block.upper()) is None
 
 
-def test_there_is_no_template_while_no_block_can_be_valid(node: ApiNode) -> None:
+def test_mining_is_refused_while_the_clock_is_behind(node: ApiNode) -> None:
     time = node.call("getblockchaininfo")["time"]
     try:
         node.call("setmocktime", time - SPEC.max_future_s - 1000)
@@ -121,7 +121,7 @@ def test_there_is_no_template_while_no_block_can_be_valid(node: ApiNode) -> None
         node.call("setmocktime", 0)
 
 
-def test_blocks_that_were_mined_before_the_clock_was_behind_are_named(node: ApiNode) -> None:
+def test_clock_error_reports_the_blocks_already_mined(node: ApiNode) -> None:
     """The median rule moves the chain's time on by a second every six blocks."""
     node.call("setmocktime", node.call("getblockchaininfo")["mediantime"] - SPEC.max_future_s + 5)
     try:
@@ -132,7 +132,7 @@ def test_blocks_that_were_mined_before_the_clock_was_behind_are_named(node: ApiN
         node.call("setmocktime", 0)
 
 
-def test_a_long_poll_ends_with_the_next_block(node: ApiNode) -> None:
+def test_long_poll_ends_with_the_next_block(node: ApiNode) -> None:
     first = node.call("getblocktemplate", {"address": MINER})
     other = node.another()
     found: list[Any] = []
@@ -146,7 +146,7 @@ def test_a_long_poll_ends_with_the_next_block(node: ApiNode) -> None:
     assert found[0]["longpollid"] != first["longpollid"]
 
 
-def test_a_long_poll_ends_when_the_tip_goes_back(node: ApiNode) -> None:
+def test_long_poll_ends_when_the_tip_is_invalidated(node: ApiNode) -> None:
     block_hash = node.generate(2)[1]
     first = node.call("getblocktemplate", {"address": MINER})
     other = node.another()
@@ -162,11 +162,11 @@ def test_a_long_poll_ends_when_the_tip_goes_back(node: ApiNode) -> None:
 
 
 @pytest.mark.parametrize("poll_id", ["", "nonsense", "00" * 32 + "7", "zz" * 32])
-def test_a_poll_id_that_is_none_of_ours_does_not_wait(node: ApiNode, poll_id: str) -> None:
+def test_unknown_long_poll_id_returns_at_once(node: ApiNode, poll_id: str) -> None:
     assert node.call("getblocktemplate", {"address": MINER, "longpollid": poll_id})["height"]
 
 
-def test_a_template_pays_whom_the_node_mines_to(node: ApiNode) -> None:
+def test_template_pays_the_mining_address_by_default(node: ApiNode) -> None:
     """On a dev network, a node without a mining address pays the first development key."""
     assert dev_key(0).public_key.hex() in node.call("getblocktemplate")["coinbasetxn"]["data"]
     node.call("setmining", MINER)
@@ -181,7 +181,7 @@ def test_a_template_pays_whom_the_node_mines_to(node: ApiNode) -> None:
     assert not info["mining"]
 
 
-def test_a_node_without_mining_threads_leaves_the_search_to_others(tmp_path: Path) -> None:
+def test_node_without_mining_threads_serves_external_miners(tmp_path: Path) -> None:
     with ApiNode(tmp_path / "node", mine=MINER, threads=0) as node:
         assert node.call("submitblock", solve(node.call("getblocktemplate", {"rules": []})).hex()) is None
         info = node.call("getmininginfo")
@@ -189,7 +189,7 @@ def test_a_node_without_mining_threads_leaves_the_search_to_others(tmp_path: Pat
         assert node.call("getaccount", MINER)["immature"] == SPEC.initial_subsidy
 
 
-def test_the_state_of_mining(node: ApiNode) -> None:
+def test_getmininginfo_describes_the_tip_and_the_next_block(node: ApiNode) -> None:
     node.generate(1)
     node.call("setmocktime", node.call("getblockchaininfo")["time"] + 100)
     node.generate(1)
@@ -207,20 +207,20 @@ def test_the_state_of_mining(node: ApiNode) -> None:
     assert (info["threads"], info["hashespersec"]) == (1, 0)
 
 
-def test_blocks_on_demand_build_on_each_other(node: ApiNode) -> None:
+def test_generatetoaddress_extends_the_chain(node: ApiNode) -> None:
     height = node.call("getblockcount")
     hashes = node.call("generatetoaddress", nblocks=3, address=MINER)
     assert [node.call("getblockhash", height + 1 + i) for i in range(3)] == hashes
     assert node.call("generatetoaddress", 0, MINER) == []
 
 
-def test_tries_run_out(node: ApiNode) -> None:
+def test_generatetoaddress_stops_after_maxtries(node: ApiNode) -> None:
     """Each try succeeds with probability 1/2, so of 30 calls with one try, some find a block and some do not."""
     found = [len(node.call("generatetoaddress", 1, MINER, 1)) for _ in range(30)]
     assert 0 < sum(found) < 30
 
 
-def test_a_block_of_chosen_transactions(node: ApiNode) -> None:
+def test_generateblock_includes_exactly_the_given_transactions(node: ApiNode) -> None:
     kept = node.call("sendrawtransaction", node.transfer(dev_key(2), dev_key(3), 1, 9))
     chosen = node.call("sendrawtransaction", node.transfer(dev_key(4), dev_key(3), 1, 1))
     given = node.transfer(dev_key(5), dev_key(3), 1, 2)
@@ -236,7 +236,7 @@ def test_a_block_of_chosen_transactions(node: ApiNode) -> None:
     node.generate(1)
 
 
-def test_a_block_of_transactions_that_do_not_fit_is_refused(node: ApiNode) -> None:
+def test_generateblock_refuses_invalid_transactions(node: ApiNode) -> None:
     late = node.transfer(dev_key(6), dev_key(3), 1, sequence=5)
     with pytest.raises(ApiError, match="-25: the block is not valid: bad-tx-sequence"):
         node.call("generateblock", MINER, [late])
@@ -255,7 +255,7 @@ def test_a_block_of_transactions_that_do_not_fit_is_refused(node: ApiNode) -> No
         ("", "Invalid address"),
     ],
 )
-def test_an_address_that_is_none_is_minus_5(node: ApiNode, method: str, bad: str, line: str) -> None:
+def test_invalid_mining_address_gets_error_5(node: ApiNode, method: str, bad: str, line: str) -> None:
     params: dict[str, list[Any]] = {
         "generatetoaddress": [1, bad],
         "generateblock": [bad, []],
@@ -268,7 +268,7 @@ def test_an_address_that_is_none_is_minus_5(node: ApiNode, method: str, bad: str
     assert line in caught.value.message
 
 
-def test_the_end_of_the_node_ends_a_wait(tmp_path: Path) -> None:
+def test_shutdown_ends_a_waiting_call(tmp_path: Path) -> None:
     with ApiNode(tmp_path / "node") as node:
         other = node.another()
         ended: list[Exception] = []
@@ -288,7 +288,7 @@ def test_the_end_of_the_node_ends_a_wait(tmp_path: Path) -> None:
         assert len(ended) == 1
 
 
-def test_the_end_of_the_node_ends_a_search(tmp_path: Path) -> None:
+def test_shutdown_ends_a_running_generatetoaddress(tmp_path: Path) -> None:
     """A million blocks would take hours."""
     with ApiNode(tmp_path / "node") as node:
         other = node.another()

@@ -27,7 +27,7 @@ def connections(node: ApiNode) -> int:
     return count
 
 
-def test_a_peer_is_added_seen_from_both_sides_and_removed(node: ApiNode, other: ApiNode) -> None:
+def test_added_peer_is_reported_on_both_sides_and_removed(node: ApiNode, other: ApiNode) -> None:
     there = other.process.p2p
     node.call("addnode", there, "add")
     wait_until(lambda: connections(node) == connections(other) == 1)
@@ -73,7 +73,7 @@ def test_a_peer_is_added_seen_from_both_sides_and_removed(node: ApiNode, other: 
         node.call("addnode", there, "remove")
 
 
-def test_a_node_connects_to_peers_behind_relays_from_its_start(other: ApiNode, tmp_path: Path) -> None:
+def test_connect_setting_dials_a_peer_behind_a_relay(other: ApiNode, tmp_path: Path) -> None:
     """The relay is a node that does not offer relaying, so it is dialled but the peer is never reached."""
     assert other.process.ready is not None
     (relay,) = other.process.ready["multiaddrs"]
@@ -83,7 +83,7 @@ def test_a_node_connects_to_peers_behind_relays_from_its_start(other: ApiNode, t
         wait_until(lambda: any(each.get("transport") == "libp2p" for each in other.call("getpeerinfo")))
 
 
-def test_a_peer_behind_a_relay_is_added_and_removed(node: ApiNode, other: ApiNode) -> None:
+def test_relayed_peer_can_be_added_and_removed(node: ApiNode, other: ApiNode) -> None:
     """The relay does not exist, so the peer is never reached."""
     relay, target = [each.call("getnetworkinfo")["node_id"] for each in (node, other)]
     peer = f"/ip4/127.0.0.1/tcp/1/p2p/{relay}/p2p-circuit/p2p/{target}"
@@ -102,14 +102,14 @@ def test_a_peer_behind_a_relay_is_added_and_removed(node: ApiNode, other: ApiNod
         node.call("addnode", peer, "remove")
 
 
-def test_a_peer_is_tried_once_and_disconnected_by_its_number(node: ApiNode, other: ApiNode) -> None:
+def test_onetry_peer_can_be_disconnected_by_id(node: ApiNode, other: ApiNode) -> None:
     node.call("addnode", other.process.p2p, "onetry")
     wait_until(lambda: connections(node) == 1)
     node.call("disconnectnode", nodeid=node.call("getpeerinfo")[0]["id"])
     wait_until(lambda: node.call("getpeerinfo") == [])
 
 
-def test_a_banned_network_is_kept_out(node: ApiNode, other: ApiNode) -> None:
+def test_banned_subnet_cannot_connect(node: ApiNode, other: ApiNode) -> None:
     node.call("setban", "127.0.0.0/8", "add", 1000)
     [ban] = node.call("listbanned")
     assert (ban["address"], ban["ban_duration"]) == ("127.0.0.0/8", 1000)
@@ -159,14 +159,16 @@ def test_a_banned_network_is_kept_out(node: ApiNode, other: ApiNode) -> None:
         ("setmocktime", [-1], -8, ">= 0"),
     ],
 )
-def test_what_cannot_be_done_says_why(node: ApiNode, method: str, params: list[object], code: int, line: str) -> None:
+def test_invalid_call_gets_its_code_and_message(
+    node: ApiNode, method: str, params: list[object], code: int, line: str
+) -> None:
     with pytest.raises(ApiError) as caught:
         node.call(method, *params)
     assert caught.value.code == code
     assert line in caught.value.message
 
 
-def test_an_account_that_never_was_has_nothing(node: ApiNode) -> None:
+def test_unused_account_is_empty(node: ApiNode) -> None:
     key = PrivateKey(b"x" * 32)
     assert node.call("getaccount", address(key)) == {
         "address": address(key),
@@ -182,7 +184,7 @@ def test_an_account_that_never_was_has_nothing(node: ApiNode) -> None:
     }
 
 
-def test_an_address_may_be_written_in_capitals(node: ApiNode) -> None:
+def test_address_may_be_upper_case(node: ApiNode) -> None:
     assert node.call("getaccount", address(dev_key(0)).upper()) == node.call("getaccount", address(dev_key(0)))
 
 
@@ -196,7 +198,7 @@ def test_help_lists_every_method_and_describes_each(node: ApiNode) -> None:
         assert "Result" in text
 
 
-def test_the_clock_can_be_set_on_a_dev_network(node: ApiNode) -> None:
+def test_setmocktime_sets_the_block_time(node: ApiNode) -> None:
     later = int(time.time()) + 5000
     node.call("setmocktime", later)
     try:
@@ -207,7 +209,7 @@ def test_the_clock_can_be_set_on_a_dev_network(node: ApiNode) -> None:
     assert node.call("uptime") < 3600
 
 
-def test_no_other_network_has_the_methods_of_dev_networks(tmp_path: Path) -> None:
+def test_dev_methods_are_absent_on_other_networks(tmp_path: Path) -> None:
     with Daemon(tmp_path / "node", network="race").wait_ready() as race:
         with pytest.raises(Exception, match="method 'setmocktime' is unknown"):
             race.rpc("setmocktime", 5)

@@ -46,26 +46,26 @@ def ask(
 
 
 @pytest.mark.parametrize("path", ["/api/v1/status", "/api/v1/events", "/api/v1/block/99", "/metrics"])
-def test_its_pages_may_read(node: ApiNode, path: str) -> None:
+def test_allowed_origin_may_read(node: ApiNode, path: str) -> None:
     answer = ask(node, "GET", path)
     assert (answer.headers.get(ALLOW), answer.headers.get("vary")) == (FRONT_END, "origin")
     assert answer.headers.get("access-control-allow-credentials") is None
 
 
-def test_its_pages_may_see_where_a_stream_begins(node: ApiNode) -> None:
+def test_last_event_id_header_is_exposed_to_allowed_origins(node: ApiNode) -> None:
     answer = ask(node, "GET", "/api/v1/events")
     assert answer.headers.get("last-event-id")
     assert answer.headers.get("access-control-expose-headers") == "last-event-id"
 
 
 @pytest.mark.parametrize("origin", [None, "http://localhost:5174", "https://localhost:5173", "null", "*"])
-def test_others_may_not(node: ApiNode, origin: str | None) -> None:
+def test_other_origins_get_no_cors_headers(node: ApiNode, origin: str | None) -> None:
     assert ask(node, "GET", "/api/v1/status", origin).headers.get(ALLOW) is None
     refused = ask(node, "OPTIONS", "/rpc", origin, access_control_request_method="POST")
     assert (refused.status, refused.headers.get(ALLOW)) == (405, None)
 
 
-def test_calls_need_a_password_from_them_too(node: ApiNode) -> None:
+def test_allowed_origin_still_needs_the_password_for_calls(node: ApiNode) -> None:
     asked = {"access_control_request_method": "POST", "access_control_request_headers": "authorization,content-type"}
     permission = ask(node, "OPTIONS", "/rpc", **asked)
     assert (permission.status, permission.headers.get(ALLOW)) == (204, FRONT_END)
@@ -77,7 +77,7 @@ def test_calls_need_a_password_from_them_too(node: ApiNode) -> None:
 
 
 @pytest.mark.parametrize("site", [None, "same-site", "cross-site", "none"])
-def test_the_explorers_key_is_for_its_own_page(node: ApiNode, site: str | None) -> None:
+def test_explorer_key_is_refused_to_other_origins(node: ApiNode, site: str | None) -> None:
     """Even an origin that may read everything else does not get the key."""
     headers = {} if site is None else {"sec_fetch_site": site}
     assert ask(node, "GET", "/dev/key", **headers).status == 403
@@ -95,15 +95,15 @@ def test_explorer_key_is_refused_behind_a_local_proxy_that_replaces_the_host(
 @pytest.mark.parametrize(
     "text", ["*", "localhost:5173", "http://*.example", "http://a.example/path", "file://", "null"]
 )
-def test_whole_origins_are_named(text: str) -> None:
+def test_partial_or_wildcard_origin_is_refused(text: str) -> None:
     with pytest.raises(ConfigError, match="not an origin"):
         parse_origin(text)
 
 
-def test_they_are_written_as_browsers_do() -> None:
+def test_origin_is_normalised_as_in_browsers() -> None:
     assert parse_origin(" HTTPS://Shop.Example:443/ ") == "https://shop.example"
 
 
-def test_only_development_networks_have_any(tmp_path: Path) -> None:
+def test_allowed_origins_require_a_dev_network(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="only for dev networks"):
         resolve(Options(network="main", datadir=str(tmp_path), api_allowed_origins=[FRONT_END]))

@@ -27,10 +27,10 @@ from tests.api.web import EventSource, get
 
 HEIGHT = 60
 SPACING_S = 10
-STALE_BRANCH, LEFT_BRANCH = 20, 40
-"""Heights of the forks: blocks that never were active, and blocks that were left for a branch of more work."""
+STALE_BRANCH, DISCONNECTED_BRANCH = 20, 40
+"""The heights of the two forks: a branch that was never active, and a branch that a reorganisation disconnected."""
 
-CHANGE = {
+MUTATING = {
     "submitheader",
     "submitmanifest",
     "pruneblockchain",
@@ -64,7 +64,7 @@ CHANGE = {
 }
 """Methods that change a node; all others read."""
 
-OF_THE_MACHINE = {
+MACHINE_DEPENDENT = {
     "uptime": [""],
     "getnettotals": ["timemillis"],
     "getnetworkinfo": ["node_id", "subversion", "localaddresses"],
@@ -82,16 +82,16 @@ Both nodes must return these fields, but the values may differ.
 
 
 @dataclass
-class Story:
+class Inputs:
     """The inputs for both nodes, and the hashes that the tests look up."""
 
     steps: list[tuple[str, Any]] = field(default_factory=list)
     replaced: str = ""
-    """A transfer that a better paying one has replaced."""
+    """A transfer that was replaced by one with a higher fee."""
     stale: str = ""
     """A block that was never active."""
     left: str = ""
-    """One that was."""
+    """A block that was active and then disconnected."""
     mined: str = ""
     """A transaction of the active chain."""
     pending: str = ""
@@ -99,23 +99,23 @@ class Story:
     """A valid transfer, in hex, that no node has."""
 
 
-class Author:
+class InputBuilder:
     """Generates the inputs, using a node of its own."""
 
     def __init__(self) -> None:
         self._host = simulated()
-        self.story = Story()
+        self.inputs = Inputs()
         self._sequences = [0] * 10
         self._time = START
 
-    def tell(self, method: str, param: Any) -> Any:
-        self.story.steps.append((method, param))
+    def record(self, method: str, param: Any) -> Any:
+        self.inputs.steps.append((method, param))
         return self._host.api.call(method, param)
 
     def pay(self, payer: int, fee: int) -> str:
         raw = self.sign(payer, fee)
         self._sequences[payer] += 1
-        return str(self.tell("sendrawtransaction", raw))
+        return str(self.record("sendrawtransaction", raw))
 
     def sign(self, payer: int, fee: int, *, replacing: bool = False) -> str:
         """Sign the account's next transfer, or a replacement for its last one."""
@@ -123,13 +123,13 @@ class Author:
         return sign_transfer(dev_key(payer), SPEC.genesis_hash, self._sequences[payer] - replacing, payment).raw.hex()
 
     def mine(self, count: int) -> list[str]:
-        """Blocks on the author's tip, each with the pending transfers."""
+        """Blocks on the builder's tip, each with the pending transfers."""
         hashes = []
         for _ in range(count):
             self._time += SPACING_S
-            self.tell("setmocktime", self._time)
+            self.record("setmocktime", self._time)
             (found,) = self._host.api.call("generatetoaddress", 1, address(dev_key(9)))
-            self.story.steps.append(("submitblock", self._host.api.call("getblock", found, 0)))
+            self.inputs.steps.append(("submitblock", self._host.api.call("getblock", found, 0)))
             hashes.append(found)
         return hashes
 
@@ -149,41 +149,41 @@ class Author:
         return str(self._host.api.call("getblockhash", height))
 
 
-def written() -> Story:
-    author = Author()
-    story = author.story
-    author.tell("setmocktime", START)
-    author.mine(STALE_BRANCH - 2)
-    story.mined = author.pay(0, 500)
-    author.pay(1, 700)
-    author.mine(4)
-    story.stale = author.branch(STALE_BRANCH, 2)[0]
-    author.mine(LEFT_BRANCH + 1 - author.height)
-    story.left = author.block_at(LEFT_BRANCH)
-    assert author.branch(LEFT_BRANCH, 3)[0] == author.block_at(LEFT_BRANCH)
-    author.pay(2, 2000)
-    author.mine(HEIGHT - author.height)
+def build_inputs() -> Inputs:
+    builder = InputBuilder()
+    inputs = builder.inputs
+    builder.record("setmocktime", START)
+    builder.mine(STALE_BRANCH - 2)
+    inputs.mined = builder.pay(0, 500)
+    builder.pay(1, 700)
+    builder.mine(4)
+    inputs.stale = builder.branch(STALE_BRANCH, 2)[0]
+    builder.mine(DISCONNECTED_BRANCH + 1 - builder.height)
+    inputs.left = builder.block_at(DISCONNECTED_BRANCH)
+    assert builder.branch(DISCONNECTED_BRANCH, 3)[0] == builder.block_at(DISCONNECTED_BRANCH)
+    builder.pay(2, 2000)
+    builder.mine(HEIGHT - builder.height)
     for fee in (10, 300, 90):
-        story.pending = author.pay(3, fee)
-    story.replaced = author.pay(4, 40)
-    author.tell("sendrawtransaction", author.sign(4, 5000, replacing=True))
-    story.spare = author.sign(5, 77)
-    return story
+        inputs.pending = builder.pay(3, fee)
+    inputs.replaced = builder.pay(4, 40)
+    builder.record("sendrawtransaction", builder.sign(4, 5000, replacing=True))
+    inputs.spare = builder.sign(5, 77)
+    return inputs
 
 
-class Both:
+class NodePair:
     """The two nodes with the same inputs, and the events that their listeners got."""
 
-    def __init__(self, daemon: ApiNode, host: Host, story: Story) -> None:
+    def __init__(self, daemon: ApiNode, host: Host, inputs: Inputs) -> None:
         self.daemon = daemon
         self.host = host
-        self.story = story
+        self.inputs = inputs
         kinds = ("tip", "reorg", "tx")
         with EventSource(daemon.base, f"?types={','.join(kinds)}") as there, host.api.events(*kinds) as here:
-            for method, param in story.steps:
+            for method, param in inputs.steps:
                 self.call(method, param)
-            self.heard_here = [(event.kind, event.data) for event in here]
-            self.heard_there = [(event.kind, event.data) for event in (there.next() for _ in self.heard_here)]
+            self.host_events = [(event.kind, event.data) for event in here]
+            self.daemon_events = [(event.kind, event.data) for event in (there.next() for _ in self.host_events)]
 
     def call(self, method: str, *params: Any, **named: Any) -> tuple[Any, Any]:
         """A method's results, or its errors, from daemon and host."""
@@ -205,13 +205,15 @@ def is_error(answer: Any) -> bool:
 
 
 @pytest.fixture(scope="module")
-def both(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Both]:
+def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodePair]:
     with ApiNode(tmp_path_factory.mktemp("parity") / "node") as daemon:
-        yield Both(daemon, simulated(), written())
+        yield NodePair(daemon, simulated(), build_inputs())
 
 
-def calls(story: Story) -> dict[str, list[Any]]:
-    """Parameters for each method that reads: a list by position or a dict by name each."""
+def calls(inputs: Inputs) -> dict[str, list[Any]]:
+    """Returns the calls to make for each read-only method. Each call is a list of positional or a dict of named
+    parameters.
+    """
     payer, miner, unknown = address(dev_key(0)), address(dev_key(9)), "ab" * 32
     return {
         "getblockchaininfo": [[]],
@@ -219,27 +221,33 @@ def calls(story: Story) -> dict[str, list[Any]]:
         "getblockcount": [[]],
         "getdifficulty": [[]],
         "getblockhash": [[0], [HEIGHT], [HEIGHT + 1]],
-        "getblockheader": [[story.stale], [story.left, False], [unknown]],
+        "getblockheader": [[inputs.stale], [inputs.left, False], [unknown]],
         "getblockheaders": [[0], [HEIGHT - 3, 100], [HEIGHT + 1]],
-        "getblock": [[story.stale], [story.left, 2], [story.stale, 0], [unknown]],
+        "getblock": [[inputs.stale], [inputs.left, 2], [inputs.stale, 0], [unknown]],
         "getchaintips": [[]],
-        "getblockstats": [[STALE_BRANCH], [story.left], [LEFT_BRANCH, ["txs", "totalfee"]], [1, ["nothing"]]],
-        "getchaintxstats": [[], [10], [5, story.left], {"blockhash": story.stale}],
+        "getblockstats": [[STALE_BRANCH], [inputs.left], [DISCONNECTED_BRANCH, ["txs", "totalfee"]], [1, ["nothing"]]],
+        "getchaintxstats": [[], [10], [5, inputs.left], {"blockhash": inputs.stale}],
         "verifychain": [[level, 0] for level in range(5)],
         "waitfornewblock": [[1], {"current_tip": unknown}],
         "waitforblockheight": [[HEIGHT], [HEIGHT + 1, 1]],
         "waitforblock": [[unknown, 1]],
         "getchainspec": [[]],
-        "getrawtransaction": [[story.mined, 2], [story.pending, True], [story.mined], [unknown], [unknown, 1, unknown]],
-        "testmempoolaccept": [[[story.spare]], [["00"]], [[story.spare[:-2] + "00"]]],
-        "decoderawtransaction": [[story.spare], ["00"]],
+        "getrawtransaction": [
+            [inputs.mined, 2],
+            [inputs.pending, True],
+            [inputs.mined],
+            [unknown],
+            [unknown, 1, unknown],
+        ],
+        "testmempoolaccept": [[[inputs.spare]], [["00"]], [[inputs.spare[:-2] + "00"]]],
+        "decoderawtransaction": [[inputs.spare], ["00"]],
         "getmempoolinfo": [[]],
-        "getmempoolentry": [[story.pending], [unknown]],
-        "gettransferstatus": [[story.pending], [unknown]],
+        "getmempoolentry": [[inputs.pending], [unknown]],
+        "gettransferstatus": [[inputs.pending], [unknown]],
         "getkeyedtransfer": [["order-17", payer, miner, 5], ["", payer, miner]],
         "getrawmempool": [[], [True], [False, True]],
-        "getmempoolancestors": [[story.pending], [story.pending, True], [unknown]],
-        "getmempooldescendants": [[story.pending], [unknown]],
+        "getmempoolancestors": [[inputs.pending], [inputs.pending, True], [unknown]],
+        "getmempooldescendants": [[inputs.pending], [unknown]],
         "estimatesmartfee": [[1], [25]],
         "getmininginfo": [[]],
         "getstratuminfo": [[]],
@@ -259,7 +267,7 @@ def calls(story: Story) -> dict[str, list[Any]]:
         "getaccounthistory": [
             [payer],
             [miner, 7],
-            [payer, 5, story.mined],
+            [payer, 5, inputs.mined],
             [payer, 1, unknown],
             [payer, 9, None, True],
         ],
@@ -282,7 +290,7 @@ def calls(story: Story) -> dict[str, list[Any]]:
     }
 
 
-def resources(story: Story) -> dict[str, list[str]]:
+def resources(inputs: Inputs) -> dict[str, list[str]]:
     """Paths for each resource."""
     payer, miner, unknown = address(dev_key(0)), address(dev_key(9)), "ab" * 32
     return {
@@ -294,9 +302,9 @@ def resources(story: Story) -> dict[str, list[str]]:
         "/mining/stratum": ["/mining/stratum"],
         "/mining": ["/mining"],
         "/blocks": ["/blocks", "/blocks?before=45&limit=50", "/blocks?limit=0"],
-        "/block/{block}": [f"/block/{name}" for name in ("0", "tip", story.stale, f"{story.left}?limit=1", unknown)],
-        "/header/{block}": [f"/header/{name}" for name in ("0", "tip", story.left, unknown)],
-        "/block/{block}/raw": ["/block/3/raw", f"/block/{story.stale}/raw", f"/block/{unknown}/raw"],
+        "/block/{block}": [f"/block/{name}" for name in ("0", "tip", inputs.stale, f"{inputs.left}?limit=1", unknown)],
+        "/header/{block}": [f"/header/{name}" for name in ("0", "tip", inputs.left, unknown)],
+        "/block/{block}/raw": ["/block/3/raw", f"/block/{inputs.stale}/raw", f"/block/{unknown}/raw"],
         "/tips": ["/tips"],
         "/tree": ["/tree", "/tree?depth=10&contents=true"],
         "/reorgs": ["/reorgs"],
@@ -304,10 +312,10 @@ def resources(story: Story) -> dict[str, list[str]]:
         "/transfers": ["/transfers", "/transfers?limit=1"],
         "/tx/{txid}": [
             f"/tx/{txid}?include_dropped={shown}"
-            for txid in (story.mined, story.pending, story.replaced, unknown)
+            for txid in (inputs.mined, inputs.pending, inputs.replaced, unknown)
             for shown in ("true", "false")
         ],
-        "/tx/{txid}/raw": [f"/tx/{txid}/raw" for txid in (story.mined, story.pending, story.replaced, unknown)],
+        "/tx/{txid}/raw": [f"/tx/{txid}/raw" for txid in (inputs.mined, inputs.pending, inputs.replaced, unknown)],
         "/accounts": ["/accounts", "/accounts?limit=3"],
         "/account/{address}/qr": [f"/account/{payer}/qr", "/account/nothing/qr"],
         "/account/{address}": [f"/account/{payer}", "/account/nothing"],
@@ -315,7 +323,7 @@ def resources(story: Story) -> dict[str, list[str]]:
             f"/account/{miner}/history?limit=9",
             f"/account/{payer}/history?include_pending=true",
         ],
-        "/mempool/{txid}": [f"/mempool/{txid}" for txid in (story.pending, story.mined)],
+        "/mempool/{txid}": [f"/mempool/{txid}" for txid in (inputs.pending, inputs.mined)],
         "/mempool": ["/mempool", "/mempool?limit=2&offset=1", "/mempool?nothing=1"],
         "/apps": ["/apps"],
         "/apps/{name}": ["/apps/ballot"],
@@ -325,7 +333,7 @@ def resources(story: Story) -> dict[str, list[str]]:
         "/apps/{name}/receipts/{txid}": [f"/apps/ballot/receipts/{unknown}"],
         "/search": [
             f"/search?q={what}"
-            for what in ("7", story.stale, story.mined, story.mined[:9], payer, payer[:14], unknown, "nothing")
+            for what in ("7", inputs.stale, inputs.mined, inputs.mined[:9], payer, payer[:14], unknown, "nothing")
         ],
     }
 
@@ -339,98 +347,98 @@ def without(answer: Any, fields: list[str]) -> Any:
     return answer
 
 
-READING = [method.name for group in GROUPS for method in group.methods if method.name not in CHANGE]
+READING = [method.name for group in GROUPS for method in group.methods if method.name not in MUTATING]
 PATHS = [endpoint.path for section in RESOURCES for endpoint in section.endpoints]
 
 
-def test_the_tables_name_what_there_is() -> None:
+def test_parity_tables_cover_every_method_and_resource() -> None:
     methods = {method.name for group in GROUPS for method in group.methods}
-    assert methods >= CHANGE
-    assert set(calls(Story())) == methods - CHANGE
-    assert set(resources(Story())) == set(PATHS)
-    assert set(OF_THE_MACHINE) <= methods | set(PATHS)
+    assert methods >= MUTATING
+    assert set(calls(Inputs())) == methods - MUTATING
+    assert set(resources(Inputs())) == set(PATHS)
+    assert set(MACHINE_DEPENDENT) <= methods | set(PATHS)
 
 
-def test_the_story_has_what_it_should(both: Both) -> None:
-    tips = both.daemon.call("getchaintips")
+def test_test_chain_has_both_forks_and_pending_transfers(pair: NodePair) -> None:
+    tips = pair.daemon.call("getchaintips")
     assert [(tip["status"], tip["height"], tip["branchlen"]) for tip in tips] == [
         ("active", HEIGHT, 0),
-        ("valid-fork", LEFT_BRANCH + 1, 2),
+        ("valid-fork", DISCONNECTED_BRANCH + 1, 2),
         ("valid-headers", STALE_BRANCH + 1, 2),
     ]
-    assert both.daemon.call("getmempoolinfo")["size"] == 4
+    assert pair.daemon.call("getmempoolinfo")["size"] == 4
 
 
 @pytest.mark.parametrize("method", READING)
-def test_every_method_that_reads_answers_alike(both: Both, method: str) -> None:
-    for params in calls(both.story)[method]:
-        given = both.call(method, **params) if isinstance(params, dict) else both.call(method, *params)
-        machine = [] if is_error(given[0]) else OF_THE_MACHINE.get(method, [])
+def test_read_methods_agree_between_daemon_and_simulation(pair: NodePair, method: str) -> None:
+    for params in calls(pair.inputs)[method]:
+        given = pair.call(method, **params) if isinstance(params, dict) else pair.call(method, *params)
+        machine = [] if is_error(given[0]) else MACHINE_DEPENDENT.get(method, [])
         there, here = (without(answer, machine) for answer in given)
         assert there == here, params
 
 
 @pytest.mark.parametrize("path", PATHS)
-def test_every_resource_answers_alike(both: Both, path: str) -> None:
-    for target in resources(both.story)[path]:
-        there, here = get(both.daemon.base, f"/api/v1{target}"), both.host.api.request("GET", f"/api/v1{target}")
+def test_resources_agree_between_daemon_and_simulation(pair: NodePair, path: str) -> None:
+    for target in resources(pair.inputs)[path]:
+        there, here = get(pair.daemon.base, f"/api/v1{target}"), pair.host.api.request("GET", f"/api/v1{target}")
         assert there.status == here.status, target
         assert there.headers["content-type"] == here.headers["content-type"], target
-        machine = OF_THE_MACHINE.get(path)
+        machine = MACHINE_DEPENDENT.get(path)
         if machine is None or there.status != 200:
             assert there.body == here.body, target
         else:
             assert without(there.json, machine) == without(json.loads(here.body), machine), target
 
 
-def test_everything_answers_after_a_revert() -> None:
+def test_reads_have_no_internal_error_after_a_revert() -> None:
     """Caches that still refer to forgotten blocks must not cause an internal error."""
-    story, host = written(), simulated()
+    inputs, host = build_inputs(), simulated()
 
     def errors() -> list[object]:
         found: list[object] = []
         for method in READING:
-            for params in [] if method.startswith("waitfor") else calls(story)[method]:
+            for params in [] if method.startswith("waitfor") else calls(inputs)[method]:
                 named = params if isinstance(params, dict) else {}
                 answer = outcome(partial(host.api.call, method, *([] if named else params), **named))
                 if is_error(answer) and answer["error"] == -32603:
                     found.append((method, params, answer))
-        targets = [target for path in PATHS for target in resources(story)[path]]
+        targets = [target for path in PATHS for target in resources(inputs)[path]]
         return found + [target for target in targets if host.api.request("GET", f"/api/v1{target}").status == 500]
 
     with host.api.events("tip", "reorg") as late:
-        half = len(story.steps) // 4
-        for method, param in story.steps[:half]:
+        half = len(inputs.steps) // 4
+        for method, param in inputs.steps[:half]:
             host.api.call(method, param)
         snapshot = host.api.call("dev_snapshot")
-        for method, param in story.steps[half:]:
+        for method, param in inputs.steps[half:]:
             host.api.call(method, param)
         assert errors() == []
         height = host.api.call("getblockcount")
         assert host.api.call("dev_revert", snapshot) is True
         assert errors() == []
-        told = list(late)
-    assert [event.kind for event in told[-2:]] == ["reorg", "tip"]
-    assert told[-2].data["old_tip"]["height"] == height
-    assert told[-1].data["hash"] == host.api.call("getbestblockhash")
+        events = list(late)
+    assert [event.kind for event in events[-2:]] == ["reorg", "tip"]
+    assert events[-2].data["old_tip"]["height"] == height
+    assert events[-1].data["hash"] == host.api.call("getbestblockhash")
 
 
 @pytest.mark.parametrize("path", ["/", "/docs", "/openapi.json", "/openrpc.json", "/nothing"])
-def test_pages_and_documents_are_the_same(both: Both, path: str) -> None:
-    there, here = get(both.daemon.base, path), both.host.api.request("GET", path)
+def test_pages_agree_between_daemon_and_simulation(pair: NodePair, path: str) -> None:
+    there, here = get(pair.daemon.base, path), pair.host.api.request("GET", path)
     assert (there.status, there.body) == (here.status, here.body)
     assert {name: there.headers[name] for name in here.headers} == here.headers
 
 
-def test_listeners_hear_the_same(both: Both) -> None:
-    assert {kind for kind, _ in both.heard_here} == {"tip", "reorg", "tx"}
-    assert both.heard_there == both.heard_here
+def test_events_agree_between_daemon_and_simulation(pair: NodePair) -> None:
+    assert {kind for kind, _ in pair.host_events} == {"tip", "reorg", "tx"}
+    assert pair.daemon_events == pair.host_events
 
 
-def test_metrics_tell_of_the_same_things(both: Both) -> None:
+def test_metrics_agree_between_daemon_and_simulation(pair: NodePair) -> None:
     """Both have the same families except the process metrics, and the same values for the chain and the mempool."""
 
-    def figures(text: bytes) -> dict[str, float]:
+    def samples(text: bytes) -> dict[str, float]:
         lines = (line.rpartition(" ") for line in text.decode().splitlines() if not line.startswith("#"))
         return {name: float(value) for name, _, value in lines if not name.startswith(("process_", "python_"))}
 
@@ -438,10 +446,10 @@ def test_metrics_tell_of_the_same_things(both: Both) -> None:
         names = re.findall(r"^# TYPE (\w+)", text.decode(), re.MULTILINE)
         return {name for name in names if not name.startswith(("process_", "python_"))}
 
-    there, here = get(both.daemon.base, "/metrics").body, both.host.api.request("GET", "/metrics").body
+    there, here = get(pair.daemon.base, "/metrics").body, pair.host.api.request("GET", "/metrics").body
     assert families(there) == families(here)
     about = re.compile(r"pychain_(block|blocks|mempool|transfers|reorg|tip|sync|syncing|header|difficulty)(_|$)")
-    daemon, host = figures(there), figures(here)
+    daemon, host = samples(there), samples(here)
     assert len([name for name in host if about.match(name)]) > 20
     assert {name: daemon[name] for name in daemon if about.match(name)} == {
         name: host[name] for name in host if about.match(name)

@@ -1,4 +1,4 @@
-"""What a node answers about blocks that it has pruned. The same API serves daemons; this one's machine is simulated."""
+"""The API's answers about pruned blocks, on a simulated node."""
 
 from __future__ import annotations
 
@@ -34,12 +34,12 @@ def old(host: Host, height: int = 3) -> str:
     return block_hash
 
 
-def test_the_state_of_the_chain_says_from_where_on_blocks_are_stored(host: Host) -> None:
+def test_getblockchaininfo_reports_the_prune_height(host: Host) -> None:
     info = host.api.call("getblockchaininfo")
     assert (info["pruned"], info["pruneheight"], info["warnings"]) == (True, PRUNED_BELOW, "")
 
 
-def test_blocks_that_are_gone_are_named_as_pruned(host: Host) -> None:
+def test_pruned_block_gets_a_pruned_data_error(host: Host) -> None:
     coinbase = next(iter(host.store._visible_rows.chain.values())).txid_list()[0][::-1].hex()
     calls = [("getblock", old(host)), ("getblock", old(host), 0), ("getblockstats", 3), ("getrawtransaction", coinbase)]
     for method, *params in calls:
@@ -50,13 +50,13 @@ def test_blocks_that_are_gone_are_named_as_pruned(host: Host) -> None:
     assert host.api.get(f"/tx/{coinbase}").body["error"]["message"] == "Block not available (pruned data)"
 
 
-def test_headers_and_lists_of_blocks_go_back_to_genesis(host: Host) -> None:
+def test_headers_and_block_lists_include_pruned_blocks(host: Host) -> None:
     assert host.api.call("getblockheader", old(host))["height"] == 3
     blocks = host.api.get("/blocks?before=21&limit=3").body["blocks"]
     assert [(block["height"], "miner" in block) for block in blocks] == [(20, True), (19, False), (18, False)]
 
 
-def test_a_history_has_what_is_left_and_counts_the_rest(host: Host) -> None:
+def test_history_counts_its_pruned_entries(host: Host) -> None:
     history = host.api.call("getaccounthistory", ADDRESS)
     assert [entry["height"] for entry in history] == list(range(HEIGHT, PRUNED_BELOW - 1, -1))
     page = host.api.get(f"/account/{ADDRESS}/history?limit=15").body
@@ -66,12 +66,12 @@ def test_a_history_has_what_is_left_and_counts_the_rest(host: Host) -> None:
 
 
 @pytest.mark.parametrize("level", range(5))
-def test_a_healthy_pruned_chain_verifies(host: Host, level: int) -> None:
+def test_verifychain_passes_a_pruned_chain(host: Host, level: int) -> None:
     assert host.api.call("verifychain", level, 0) is True
     assert host.api.call("verifychain", level, 25) is True
 
 
-def test_a_body_that_is_missing_above_is_damage(host: Host) -> None:
+def test_missing_block_above_the_prune_height_fails_verifychain(host: Host) -> None:
     store = host.store.copy()
     del host.store._bodies[bytes.fromhex(old(host, 25))[::-1]]
     try:
@@ -80,14 +80,14 @@ def test_a_body_that_is_missing_above_is_damage(host: Host) -> None:
         host.store._bodies = store._bodies
 
 
-def test_going_back_below_is_refused(host: Host) -> None:
+def test_invalidateblock_refuses_a_pruned_block(host: Host) -> None:
     with pytest.raises(RpcError, match="can no longer be disconnected") as refused:
         host.api.call("invalidateblock", old(host, PRUNED_BELOW - 1))
     assert refused.value.code == Code.MISC_ERROR
     assert host.api.call("getblockcount") == HEIGHT
 
 
-def test_a_snapshot_from_below_leaves_everything_as_it_is(host: Host) -> None:
+def test_revert_below_the_prune_height_changes_nothing(host: Host) -> None:
     snapshot = host.api.call("dev_snapshot")
     host.api.call("generatetoaddress", 20, ADDRESS)
     tip = host.api.call("getbestblockhash")
@@ -98,7 +98,7 @@ def test_a_snapshot_from_below_leaves_everything_as_it_is(host: Host) -> None:
     assert host.api.call("getnetworkinfo")["networkactive"] is True
 
 
-def test_blocks_are_pruned_on_request() -> None:
+def test_pruneblockchain_prunes_up_to_the_given_height() -> None:
     world = World(Rulebook(packaged_spec("dev")), 1)
     host = world.add("whole")
     world.start()

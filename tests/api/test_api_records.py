@@ -40,7 +40,7 @@ def test_reorganisations_are_remembered(host: Host) -> None:
     assert second["fork"] == {"hash": new[-1], "height": 6}
 
 
-def test_only_the_last_reorganisations(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reorganisation_records_are_bounded(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(records, "MAX_REORGS", 2)
     read(host, "/reorgs")
     forks = []
@@ -50,7 +50,7 @@ def test_only_the_last_reorganisations(host: Host, monkeypatch: pytest.MonkeyPat
     assert [reorg["fork"]["height"] for reorg in read(host, "/reorgs")] == forks[:0:-1]
 
 
-def test_a_replaced_transfer_names_the_last_of_its_successors(host: Host) -> None:
+def test_replaced_transfer_names_its_final_replacement(host: Host) -> None:
     txids = [pay(host, 0, fee=fee, sequence=0) for fee in (1, 5, 9)]
     for txid in txids[:2]:
         left = read(host, f"/tx/{txid}?include_dropped=true")
@@ -62,7 +62,7 @@ def test_a_replaced_transfer_names_the_last_of_its_successors(host: Host) -> Non
 
 
 @pytest.mark.parametrize("later_entries", [0, 250])
-def test_the_successor_may_come_with_a_block(host: Host, later_entries: int) -> None:
+def test_conflicting_mined_transfer_is_named_as_the_replacement(host: Host, later_entries: int) -> None:
     """A transfer with the same sequence was mined elsewhere: the node finds it in the account's history."""
     mine(host, 2)
     other = pay(host, 0, fee=3, sequence=0)
@@ -75,7 +75,7 @@ def test_the_successor_may_come_with_a_block(host: Host, later_entries: int) -> 
     assert (left["dropped"], left["replaced_by_txid"]) == ("conflict", other)
 
 
-def test_a_transfer_that_returns_was_not_dropped(host: Host) -> None:
+def test_disconnected_transfer_is_pending_and_not_dropped(host: Host) -> None:
     mine(host, 2)
     txid = pay(host, 0)
     (block,) = mine(host)
@@ -83,20 +83,20 @@ def test_a_transfer_that_returns_was_not_dropped(host: Host) -> None:
     assert read(host, f"/tx/{txid}")["confirmations"] == 0
 
 
-def test_only_the_last_dropped_transfers(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dropped_transfer_records_are_bounded(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(records, "MAX_DROPPED", 2)
     monkeypatch.setattr("pychain.ledger.mempool.local.MAX_DROPPED", 2)
     txids = [pay(host, 0, fee=fee, sequence=0) for fee in range(1, 5)]
     assert [host.api.get(f"/tx/{txid}?include_dropped=true").status for txid in txids] == [404, 200, 200, 200]
 
 
-def test_only_who_asks_sees_transfers_that_will_not_be_mined(host: Host) -> None:
+def test_dropped_transfers_are_shown_only_on_request(host: Host) -> None:
     """Clients assume that a transaction is mined if its `confirmations` is not 0."""
     dropped, pending = [pay(host, 0, fee=fee, sequence=0) for fee in (1, 5)]
     assert [host.api.get(f"/tx/{txid}").status for txid in (dropped, pending)] == [404, 200]
 
 
-def test_a_sum_of_incoming_transfers_that_is_cut_off_says_so(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_truncated_incoming_sum_is_marked_partial(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pychain.api.methods.accounts.MAX_INCOMING", 2)
     partial = []
     for _ in range(3):

@@ -28,7 +28,7 @@ def balance(host: Host, key: int) -> int:
     return int(host.api.call("getaccount", address(dev_key(key)))["balance"])
 
 
-def test_a_reorganisation_keeps_the_transactions() -> None:
+def test_dev_reorg_mines_the_same_transactions_again() -> None:
     host = simulated()
     mine(host, 2)
     txids = [pay(host, 0), pay(host, 1)]
@@ -48,7 +48,7 @@ def test_a_reorganisation_keeps_the_transactions() -> None:
     assert statuses == {done["blocks"][-1]: "active", old[-1]: "valid-fork"}, "nothing was marked invalid"
 
 
-def test_a_dropped_transaction_and_those_after_it_wait_again() -> None:
+def test_dropped_transaction_and_its_descendants_return_to_the_mempool() -> None:
     host = simulated()
     first, second, other = pay(host, 0), pay(host, 0), pay(host, 3)
     mine(host, 1)
@@ -61,7 +61,7 @@ def test_a_dropped_transaction_and_those_after_it_wait_again() -> None:
     state(host)
 
 
-def test_a_double_spend_wins() -> None:
+def test_dev_reorg_can_confirm_a_double_spend() -> None:
     host = simulated()
     txid = pay(host, 0, amount=1000)
     mine(host, 1)
@@ -76,7 +76,7 @@ def test_a_double_spend_wins() -> None:
 
 
 def test_rewards_mature_on_the_new_branch() -> None:
-    """Deeper than the maturity, with a miner that spends its rewards at once."""
+    """The reorganisation is deeper than the maturity, and the miner spends its rewards at once."""
     spec = replace(SPEC, maturity=3)
     world = World(Rulebook(spec), seed=1)
     host = world.add("host")
@@ -95,14 +95,14 @@ def test_rewards_mature_on_the_new_branch() -> None:
 
 
 @pytest.mark.parametrize("depth", [0, 3, 2000])
-def test_a_chain_that_is_too_low(depth: int) -> None:
+def test_dev_reorg_refuses_a_depth_out_of_range(depth: int) -> None:
     host = simulated()
     mine(host, 2)
     with pytest.raises(RpcError):
         host.api.call("dev_reorg", depth)
 
 
-def test_the_state_hash_tells_states_apart() -> None:
+def test_state_hash_is_equal_exactly_for_equal_states() -> None:
     one, other = simulated(), simulated()
     assert state(one) == state(other)
     empty = state(one)["statehash"]

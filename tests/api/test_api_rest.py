@@ -22,7 +22,7 @@ def read(node: ApiNode, target: str) -> Any:
     return reply.json
 
 
-def test_the_status_says_what_the_methods_say(node: ApiNode) -> None:
+def test_status_agrees_with_the_rpc_methods(node: ApiNode) -> None:
     node.generate(2)
     status, info = read(node, "/status"), node.call("getblockchaininfo")
     assert (status["network"], status["genesis"]) == ("dev", info["genesis"])
@@ -32,7 +32,7 @@ def test_the_status_says_what_the_methods_say(node: ApiNode) -> None:
     assert status["mempool"] == node.call("getmempoolinfo")
 
 
-def test_blocks_come_in_pages_newest_first(node: ApiNode) -> None:
+def test_blocks_are_paged_newest_first(node: ApiNode) -> None:
     node.generate(5)
     height = node.call("getblockcount")
     page = read(node, "/blocks?limit=2")
@@ -51,7 +51,7 @@ def test_blocks_come_in_pages_newest_first(node: ApiNode) -> None:
 
 
 @pytest.mark.parametrize("how", ["hash", "height", "tip"])
-def test_a_block_by_whatever_names_it(node: ApiNode, how: str) -> None:
+def test_block_is_found_by_hash_height_or_tip(node: ApiNode, how: str) -> None:
     (block_hash,) = node.generate(1)
     height = node.call("getblockcount")
     whole = node.call("getblock", block_hash, 2)
@@ -65,7 +65,7 @@ def test_a_block_by_whatever_names_it(node: ApiNode, how: str) -> None:
     assert read(node, f"/header/{height}") == header | {"interval": since_parent}
 
 
-def test_a_block_says_who_mined_it_and_for_what(node: ApiNode) -> None:
+def test_block_reports_its_miner_fees_and_reward(node: ApiNode) -> None:
     for payer, fee in ((5, 300), (6, 4_000)):
         node.call("sendrawtransaction", node.transfer(dev_key(payer), dev_key(1), 1, fee))
     (block_hash,) = node.generate(1, dev_key(7))
@@ -74,7 +74,7 @@ def test_a_block_says_who_mined_it_and_for_what(node: ApiNode) -> None:
     assert shown["reward"] == stats["subsidy"] + stats["totalfee"]
 
 
-def test_bytes_are_served_as_they_are(node: ApiNode) -> None:
+def test_raw_resources_return_the_serialised_bytes(node: ApiNode) -> None:
     txid = node.call("sendrawtransaction", node.transfer(dev_key(3), dev_key(4), 1))
     (block_hash,) = node.generate(1)
     for target, expected in (
@@ -86,8 +86,8 @@ def test_bytes_are_served_as_they_are(node: ApiNode) -> None:
         assert reply.body.hex() == expected
 
 
-def test_a_tree_tells_what_is_known_of_each_block(node: ApiNode) -> None:
-    """Headers without bodies on a branch whose first block is here: each has its own status."""
+def test_tree_reports_the_status_of_each_block(node: ApiNode) -> None:
+    """A block of a losing branch has another status than a block of the active chain."""
     fork = node.call("getblockcount")
     (left,) = node.generate(1)
     node.call("invalidateblock", left)
@@ -98,7 +98,7 @@ def test_a_tree_tells_what_is_known_of_each_block(node: ApiNode) -> None:
     assert statuses[node.call("getblockhash", fork)] == "active"
 
 
-def test_a_blocks_transactions_come_in_pages(node: ApiNode) -> None:
+def test_block_transactions_are_paged(node: ApiNode) -> None:
     sequence = node.call("getaccount", address(dev_key(4)))["pending_sequence"]
     for number in range(5):
         raw = node.transfer(dev_key(4), dev_key(5), 10 + number, 1000, sequence=sequence + number)
@@ -112,7 +112,7 @@ def test_a_blocks_transactions_come_in_pages(node: ApiNode) -> None:
     assert read(node, f"/block/{block_hash}?offset=99") == first | {"tx": [], "next": None}
 
 
-def test_a_transaction_before_and_after_it_is_mined(node: ApiNode) -> None:
+def test_transaction_is_reported_before_and_after_mining(node: ApiNode) -> None:
     txid = node.call("sendrawtransaction", node.transfer(dev_key(3), dev_key(4), 77, 500))
     waiting = read(node, f"/tx/{txid}")
     assert (waiting["confirmations"], waiting["amount"], waiting["fee"]) == (0, 77, 500)
@@ -125,7 +125,7 @@ def test_a_transaction_before_and_after_it_is_mined(node: ApiNode) -> None:
     assert read(node, "/mempool")["transactions"] == []
 
 
-def test_the_mempool_shows_who_pays_best_first(node: ApiNode) -> None:
+def test_mempool_is_sorted_by_descending_fee_rate(node: ApiNode) -> None:
     for number, fee in ((5, 100), (6, 9_000), (7, 2_000)):
         node.call("sendrawtransaction", node.transfer(dev_key(number), dev_key(1), 1, fee))
     pool = read(node, "/mempool")
@@ -138,12 +138,12 @@ def test_the_mempool_shows_who_pays_best_first(node: ApiNode) -> None:
     node.generate(1)
 
 
-def test_an_account(node: ApiNode) -> None:
+def test_account_resource_matches_getaccount(node: ApiNode) -> None:
     assert read(node, f"/account/{address(dev_key(0))}") == node.call("getaccount", address(dev_key(0)))
     assert ask(node, "/account/nobody").status == 404
 
 
-def test_branches_and_the_tree_that_they_make(node: ApiNode) -> None:
+def test_tips_and_tree_show_an_invalid_branch(node: ApiNode) -> None:
     one, two = node.generate(2)
     node.call("invalidateblock", one)
     (other,) = node.generate(1)
@@ -170,7 +170,7 @@ def test_samples_cover_the_chain_evenly(node: ApiNode) -> None:
     assert stretch == [height - 1, height]
 
 
-def test_search_finds_what_people_paste(node: ApiNode) -> None:
+def test_search_finds_blocks_transactions_and_accounts(node: ApiNode) -> None:
     (block_hash,) = node.generate(1)
     height = node.call("getblockcount")
     coinbase = node.call("getblock", block_hash)["tx"][0]
@@ -208,11 +208,11 @@ def test_search_finds_what_people_paste(node: ApiNode) -> None:
         ("/status?%ff=%ff", 400),
     ],
 )
-def test_what_is_refused(node: ApiNode, target: str, status: int) -> None:
+def test_invalid_target_gets_its_error_status(node: ApiNode, target: str, status: int) -> None:
     assert ask(node, target).status == status
 
 
-def test_reads_change_nothing_and_say_so(node: ApiNode) -> None:
+def test_resources_are_read_only_cacheable_and_same_origin(node: ApiNode) -> None:
     head, whole = ask(node, "/tips", "HEAD"), ask(node, "/tips")
     assert (head.body, head.headers["content-length"]) == (b"", str(len(whole.body)))
     assert ask(node, "/tips", if_none_match=whole.headers["etag"]).status == 304
@@ -223,7 +223,7 @@ def test_reads_change_nothing_and_say_so(node: ApiNode) -> None:
     assert ask(node, "/status", host="attacker.example").status == 403
 
 
-def test_an_accounts_history_goes_on_from_page_to_page(node: ApiNode) -> None:
+def test_account_history_is_paged(node: ApiNode) -> None:
     key = dev_key(8)
     node.generate(3, key)
     node.call("sendrawtransaction", node.transfer(key, dev_key(1), 3, 900))
@@ -240,6 +240,6 @@ def test_an_accounts_history_goes_on_from_page_to_page(node: ApiNode) -> None:
     assert ask(node, "/account/nobody/history").status == 404
 
 
-def test_who_mines_with_the_node(node: ApiNode) -> None:
+def test_mining_resources_match_the_rpc_methods(node: ApiNode) -> None:
     assert read(node, "/mining") == node.call("getmininginfo")
     assert read(node, "/mining/stratum") == node.call("getstratuminfo")

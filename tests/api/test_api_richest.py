@@ -16,7 +16,7 @@ from tests.api.simulated import mine, pay, read, simulated
 RICH = 10**12
 
 
-def test_the_list_follows_the_tip() -> None:
+def test_richest_list_follows_the_tip_after_a_cooldown() -> None:
     host = simulated()
     mine(host, 2)
     before = read(host, "/accounts")
@@ -32,7 +32,7 @@ def test_the_list_follows_the_tip() -> None:
     assert after["richest"] == [{"address": address(dev_key(4)), "balance": SPEC.allocations[4][1] + RICH}]
 
 
-def test_every_account_is_weighed() -> None:
+def test_richest_scan_considers_every_account() -> None:
     """The scan sees more accounts than it keeps, in several batches, with the richest in any batch."""
     keys = [number.to_bytes(32, "big") for number in range(5_000)]
     worth = {key: (number * 7919) % 5_003 for number, key in enumerate(keys)}
@@ -51,7 +51,7 @@ def pending(payer: int, sequence: int, fee: int) -> Pending:
     return Pending(sign_transfer(dev_key(payer), SPEC.genesis_hash, sequence, payment), 0)
 
 
-def test_the_next_blocks_take_the_best_first_and_keep_an_account_s_order() -> None:
+def test_projection_orders_by_fee_and_keeps_account_sequences() -> None:
     room = 80 + 5 + 146 + 2 * TRANSFER_BYTES + 20  # two transfers
     entries = [pending(0, 0, 100), pending(1, 0, 900), pending(0, 1, 5_000), pending(2, 0, 10), pending(3, 0, 700)]
     blocks, places = project(entries, room)
@@ -63,7 +63,7 @@ def test_the_next_blocks_take_the_best_first_and_keep_an_account_s_order() -> No
     assert project([], room) == ([], {})
 
 
-def test_a_pending_transfer_knows_its_block() -> None:
+def test_pending_transfer_reports_its_projected_block() -> None:
     host = simulated()
     mine(host, 3)
     txid = pay(host, 0, fee=10)
@@ -74,7 +74,7 @@ def test_a_pending_transfer_knows_its_block() -> None:
     assert host.api.get(f"/mempool/{txid}").status == 404
 
 
-def test_an_address_is_in_its_code() -> None:
+def test_qr_code_is_served_for_a_valid_address() -> None:
     host, text = simulated(), encode_address(SPEC.hrp, dev_key(0).public_key)
     reply = host.api.request("GET", f"/api/v1/account/{text.upper()}/qr")
     assert reply.headers["content-type"] == "image/svg+xml"

@@ -1,4 +1,4 @@
-"""The HTTP server on a real socket: input, refusals, disconnects, and the end."""
+"""The HTTP server on a real socket: input, refusals, disconnects and shutdown."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def size(context: object, text: str = "") -> int:
 
 @group.method()
 def echo(context: object, text: str) -> str:
-    """Give a text back."""
+    """Return a text unchanged."""
     return text
 
 
@@ -145,7 +145,7 @@ def on_a_server(test: Callable[[HttpServer, Connect], Coroutine[Any, Any, None]]
 CALL = b'{"jsonrpc":"2.0","id":1,"method":"size","params":["abc"]}'
 
 
-def test_calls_follow_each_other_on_one_connection() -> None:
+def test_connection_is_kept_alive_between_calls() -> None:
     async def test(server: HttpServer, connect: Connect) -> None:
         caller = await connect()
         for _ in range(3):
@@ -158,7 +158,7 @@ def test_calls_follow_each_other_on_one_connection() -> None:
     on_a_server(test)
 
 
-def test_calls_that_are_sent_ahead_are_answered_in_order() -> None:
+def test_pipelined_calls_are_answered_in_order() -> None:
     async def test(server: HttpServer, connect: Connect) -> None:
         caller = await connect()
         for number in range(5):
@@ -169,7 +169,7 @@ def test_calls_that_are_sent_ahead_are_answered_in_order() -> None:
     on_a_server(test)
 
 
-def test_a_call_may_come_byte_by_byte_and_in_chunks() -> None:
+def test_chunked_call_may_arrive_byte_by_byte() -> None:
     async def test(server: HttpServer, connect: Connect) -> None:
         caller = await connect()
         head = (
@@ -205,7 +205,7 @@ def test_a_call_may_come_byte_by_byte_and_in_chunks() -> None:
         ({"Content_Length": str(MAX_BODY + 1)}, 413),
     ],
 )
-def test_what_may_not_come_in_is_refused_in_one_line(changed: dict[str, str], status: int) -> None:
+def test_invalid_request_is_refused_in_one_line(changed: dict[str, str], status: int) -> None:
     async def test(server: HttpServer, connect: Connect) -> None:
         caller = await connect()
         caller.call(CALL, **changed)
@@ -221,7 +221,7 @@ def test_what_may_not_come_in_is_refused_in_one_line(changed: dict[str, str], st
     on_a_server(test)
 
 
-def test_the_host_is_judged_before_anything_is_told() -> None:
+def test_host_is_checked_before_path_and_credentials() -> None:
     async def test(server: HttpServer, connect: Connect) -> None:
         caller = await connect()
         caller.call(CALL, path="/nothing", drop="Authorization", Host="attacker.example")
@@ -230,7 +230,7 @@ def test_the_host_is_judged_before_anything_is_told() -> None:
     on_a_server(test)
 
 
-def test_a_body_that_grows_too_large_is_refused_on_the_way() -> None:
+def test_oversized_chunked_body_is_refused_while_streaming() -> None:
     async def test(server: HttpServer, connect: Connect) -> None:
         caller = await connect()
         head = f"POST / HTTP/1.1\r\nHost: localhost\r\nAuthorization: {LOGIN}\r\nContent-Type: application/json\r\n"
@@ -246,7 +246,7 @@ def test_a_body_that_grows_too_large_is_refused_on_the_way() -> None:
 
 
 @pytest.mark.parametrize("garbage", [b"\x16\x03\x01\x02\x00\x01", b"GET\r\n\r\n", b"POST / HTTP/9.9\r\n\r\n"])
-def test_what_is_no_http_is_told_so_and_hung_up_on(garbage: bytes) -> None:
+def test_non_http_input_gets_400_and_a_close(garbage: bytes) -> None:
     async def test(server: HttpServer, connect: Connect) -> None:
         caller = await connect()
         caller.send(garbage)
@@ -258,7 +258,7 @@ def test_what_is_no_http_is_told_so_and_hung_up_on(garbage: bytes) -> None:
 
 
 @pytest.mark.parametrize(("size", "is_refused"), [(MAX_HEAD_BYTES - 1000, False), (MAX_HEAD_BYTES + 1000, True)])
-def test_the_limit_of_a_head_holds_when_it_comes_at_once(size: int, is_refused: bool) -> None:
+def test_head_limit_applies_to_a_single_write(size: int, is_refused: bool) -> None:
     async def test(server: HttpServer, connect: Connect) -> None:
         caller = await connect()
         caller.send(b"GET / HTTP/1.1\r\nHost: localhost\r\nX-Long: " + b"x" * size + b"\r\n\r\n")
@@ -267,7 +267,7 @@ def test_the_limit_of_a_head_holds_when_it_comes_at_once(size: int, is_refused: 
     on_a_server(test)
 
 
-def test_a_head_without_end_is_hung_up_on() -> None:
+def test_endless_head_closes_the_connection() -> None:
     async def test(server: HttpServer, connect: Connect) -> None:
         caller = await connect()
         caller.send(b"POST / HTTP/1.1\r\nX-Endless: ")
@@ -286,7 +286,7 @@ def test_a_head_without_end_is_hung_up_on() -> None:
 
 
 @pytest.mark.parametrize("beginning", [b"", b"POST / HTTP/1.1\r\nHost: local"])
-def test_a_caller_who_never_finishes_is_hung_up_on(monkeypatch: pytest.MonkeyPatch, beginning: bytes) -> None:
+def test_unfinished_request_times_out(monkeypatch: pytest.MonkeyPatch, beginning: bytes) -> None:
     monkeypatch.setattr(server_module, "SWEEP_S", 0.01)
     monkeypatch.setattr(server_module, "REQUEST_TIMEOUT_S", 0.05)
 
@@ -298,7 +298,7 @@ def test_a_caller_who_never_finishes_is_hung_up_on(monkeypatch: pytest.MonkeyPat
     on_a_server(test)
 
 
-def test_one_who_waits_for_an_answer_is_not(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_waiting_and_idle_connections_do_not_time_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server_module, "SWEEP_S", 0.01)
     monkeypatch.setattr(server_module, "REQUEST_TIMEOUT_S", 0.05)
 
@@ -317,9 +317,7 @@ def test_one_who_waits_for_an_answer_is_not(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 @pytest.mark.parametrize("order", [["wait"], ["finish"], ["finish", "wait", "finish"]])
-def test_a_call_that_waits_ends_with_its_caller_and_others_are_carried_out(
-    monkeypatch: pytest.MonkeyPatch, order: list[str]
-) -> None:
+def test_disconnect_cancels_a_long_poll_but_not_other_calls(monkeypatch: pytest.MonkeyPatch, order: list[str]) -> None:
     monkeypatch.setattr(server_module, "SWEEP_S", 0.01)
 
     async def test(server: HttpServer, connect: Connect) -> None:
@@ -334,7 +332,7 @@ def test_a_call_that_waits_ends_with_its_caller_and_others_are_carried_out(
     on_a_server(test)
 
 
-def test_the_end_does_not_wait_for_those_who_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_close_does_not_wait_for_long_polls(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server_module, "GRACE_S", 0.05)
 
     async def test(server: HttpServer, connect: Connect) -> None:
@@ -348,7 +346,7 @@ def test_the_end_does_not_wait_for_those_who_wait(monkeypatch: pytest.MonkeyPatc
         await waiting.ended()
         with pytest.raises(OSError, match="Connect"):
             await connect()
-        await server.close()  # again is no error
+        await server.close()  # closing twice is harmless
 
     on_a_server(test)
 
@@ -363,7 +361,7 @@ def test_the_end_does_not_wait_for_those_who_wait(monkeypatch: pytest.MonkeyPatc
         ("HTTP/1.1\r\nConnection: keep-alive", True),
     ],
 )
-def test_who_wants_another_call_on_a_connection_gets_it(head: str, goes_on: bool) -> None:
+def test_keep_alive_follows_the_version_and_connection_header(head: str, goes_on: bool) -> None:
     async def test(server: HttpServer, connect: Connect) -> None:
         caller = await connect()
         caller.send(
@@ -391,7 +389,7 @@ CHUNKED = b"".join(b"%x\r\n%b\r\n" % (len(part), part) for part in (CALL[:7], CA
 @pytest.mark.parametrize(
     ("framing", "body"), [({}, CALL), ({"Transfer-Encoding": "chunked", "drop": "Content-Length"}, CHUNKED)]
 )
-def test_an_offered_upgrade_is_ignored(framing: dict[str, str], body: bytes, cuts: tuple[int, ...]) -> None:
+def test_upgrade_header_is_ignored(framing: dict[str, str], body: bytes, cuts: tuple[int, ...]) -> None:
     async def test(server: HttpServer, connect: Connect) -> None:
         caller, sent = await connect(), bytearray()
         send, caller.send = caller.send, sent.extend  # type: ignore[method-assign]
@@ -410,7 +408,7 @@ def test_an_offered_upgrade_is_ignored(framing: dict[str, str], body: bytes, cut
     on_a_server(test)
 
 
-def test_a_tunnel_is_refused() -> None:
+def test_connect_method_is_refused() -> None:
     async def test(server: HttpServer, connect: Connect) -> None:
         caller = await connect()
         caller.send(b"CONNECT localhost:80 HTTP/1.1\r\nHost: localhost\r\n\r\nanything")
@@ -424,7 +422,7 @@ def test_a_tunnel_is_refused() -> None:
 @pytest.mark.parametrize(
     "target", ["http://localhost/rpc", "HTTP://127.0.0.1:80/rpc?x", "https://zoe@localhost", "/rpc/"]
 )
-def test_a_target_may_be_a_whole_url(target: str) -> None:
+def test_request_target_may_be_an_absolute_url(target: str) -> None:
     async def test(server: HttpServer, connect: Connect) -> None:
         caller = await connect()
         caller.call(CALL, path=target, Host="proxy.example" if ":" in target else "localhost")
@@ -447,7 +445,7 @@ def test_lines_may_end_in_a_bare_lf(cut: int) -> None:
     on_a_server(test)
 
 
-def test_who_only_stops_sending_gets_the_answers() -> None:
+def test_half_closed_client_gets_its_answers() -> None:
     async def test(server: HttpServer, connect: Connect) -> None:
         caller = await connect()
         caller.call(CALL)
@@ -462,7 +460,7 @@ def test_who_only_stops_sending_gets_the_answers() -> None:
     on_a_server(test)
 
 
-def test_who_stops_sending_and_still_reads_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_half_closed_long_poll_stays_open_on_http_1_1(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server_module, "SWEEP_S", 0.01)
     monkeypatch.setattr(server_module, "KEEP_ALIVE_S", 0.2)
 
@@ -484,7 +482,7 @@ def test_who_stops_sending_and_still_reads_is_waited_for(monkeypatch: pytest.Mon
     on_a_server(test)
 
 
-def test_who_asks_whether_to_send_a_body_is_told() -> None:
+def test_expect_100_continue_is_answered() -> None:
     async def test(server: HttpServer, connect: Connect) -> None:
         caller = await connect()
         caller.call(b"", Expect="100-continue", Content_Length=str(len(CALL)))
@@ -497,7 +495,7 @@ def test_who_asks_whether_to_send_a_body_is_told() -> None:
     on_a_server(test)
 
 
-def test_clients_of_http_1_0_are_told_nothing_in_between() -> None:
+def test_http_1_0_client_gets_no_interim_response() -> None:
     async def test(server: HttpServer, connect: Connect) -> None:
         caller = await connect()
         head = f"Host: localhost\r\nAuthorization: {LOGIN}\r\nContent-Length: {len(CALL)}\r\nExpect: 100-continue\r\n"
@@ -507,7 +505,7 @@ def test_clients_of_http_1_0_are_told_nothing_in_between() -> None:
     on_a_server(test)
 
 
-def test_who_does_not_read_is_not_served_on(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_client_that_does_not_read_gets_backpressure(monkeypatch: pytest.MonkeyPatch) -> None:
     """Endless calls from a client that does not read: the server stops reading, and resumes when it does."""
 
     async def test(server: HttpServer, connect: Connect) -> None:
@@ -532,7 +530,7 @@ def test_who_does_not_read_is_not_served_on(monkeypatch: pytest.MonkeyPatch) -> 
     on_a_server(test)
 
 
-def test_one_other_machine_cannot_take_all_places(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_connections_per_remote_address_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test(server: HttpServer, connect: Connect) -> None:
         server._max_connections = 16
         monkeypatch.setattr(Connection, "host", "203.0.113.1")
@@ -550,7 +548,7 @@ def test_one_other_machine_cannot_take_all_places(monkeypatch: pytest.MonkeyPatc
     on_a_server(test)
 
 
-def test_more_connections_than_there_is_room_for_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_connections_above_the_limit_get_503(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test(server: HttpServer, connect: Connect) -> None:
         server._max_connections = 2
         callers = [await connect() for _ in range(2)]
@@ -615,7 +613,7 @@ REQUEST = (
 
 
 @given(data=st.binary(max_size=300), cuts=st.lists(st.integers(0, 300), max_size=5))
-def test_no_bytes_make_it_stumble(data: bytes, cuts: list[int]) -> None:
+def test_server_never_raises_on_arbitrary_bytes(data: bytes, cuts: list[int]) -> None:
     server = HttpServer(_router())
     bounds = [0, *sorted(min(cut, len(data)) for cut in cuts), len(data)]
     _fed(server, (data[start:end] for start, end in pairwise(bounds)))
@@ -623,7 +621,7 @@ def test_no_bytes_make_it_stumble(data: bytes, cuts: list[int]) -> None:
 
 
 @given(cuts=st.lists(st.integers(0, 2 * len(REQUEST)), max_size=8))
-def test_however_calls_are_cut_they_are_answered(cuts: list[int]) -> None:
+def test_calls_are_answered_however_they_are_split(cuts: list[int]) -> None:
     data = 2 * REQUEST
     bounds = [0, *sorted(cuts), len(data)]
     wire = _fed(HttpServer(_router()), (data[start:end] for start, end in pairwise(bounds)))
@@ -631,7 +629,7 @@ def test_however_calls_are_cut_they_are_answered(cuts: list[int]) -> None:
 
 
 @given(position=st.integers(0, len(REQUEST) - 1), byte=st.integers(0, 255))
-def test_a_call_with_one_wrong_byte_is_answered_or_refused(position: int, byte: int) -> None:
+def test_call_with_one_wrong_byte_is_answered_or_refused(position: int, byte: int) -> None:
     async def run() -> None:
         data = bytearray(REQUEST)
         data[position] = byte

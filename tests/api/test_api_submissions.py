@@ -48,7 +48,7 @@ def record_jobs(host: Host, monkeypatch: pytest.MonkeyPatch) -> list[int]:
     return sizes
 
 
-def test_a_run_of_submissions_is_one_signature_job(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_consecutive_submissions_share_one_signature_job(monkeypatch: pytest.MonkeyPatch) -> None:
     host = simulated()
     sizes = record_jobs(host, monkeypatch)
     methods = ("sendrawtransaction", "sendnewtransaction")
@@ -60,7 +60,7 @@ def test_a_run_of_submissions_is_one_signature_job(monkeypatch: pytest.MonkeyPat
     assert sizes == [20, 10, 40]
 
 
-def test_a_batch_gets_the_answers_of_single_calls() -> None:
+def test_batch_gets_the_same_answers_as_single_calls() -> None:
     raws = [signed(0, 0), signed(0, 0), signed(0, 2), signed(0, 1), signed(0, 1, fee=9), signed(0, 1, fee=5)]
     raws += [forged(1, 0), signed(1, 0), signed(1, 1), forged(2, 0), signed(2, 1), "00", "zz", signed(3, 0, 10**9), 7]
     calls: list[Call] = [("sendrawtransaction", [raw]) for raw in raws]
@@ -73,7 +73,7 @@ def test_a_batch_gets_the_answers_of_single_calls() -> None:
 
 
 @pytest.mark.parametrize("refused", [forged(1, 0), signed(1, 5), signed(2, 0), "00", "zz"])
-def test_a_list_of_new_transfers_stops_at_the_first_refusal(refused: str) -> None:
+def test_sendnewtransactions_stops_at_the_first_refusal(refused: str) -> None:
     host = simulated()
     earlier = host.api.call("sendrawtransaction", signed(2, 0))
     result = host.api.call("sendnewtransactions", [signed(0, 0), refused, signed(0, 1), signed(2, 1), signed(3, 0)])
@@ -82,7 +82,7 @@ def test_a_list_of_new_transfers_stops_at_the_first_refusal(refused: str) -> Non
     assert host.api.call("getrawmempool") == [earlier, *result["txids"]]
 
 
-def test_a_long_queue_is_dropped_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_long_queue_is_dropped_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(mempool, "DROPPED_PER_TURN", 3)
     host = simulated()
     txids = [pay(host, 0) for _ in range(10)]

@@ -28,7 +28,7 @@ def txid_of(transfer_hex: str) -> str:
     return hash_hex(native.sha256d(bytes.fromhex(transfer_hex)))
 
 
-def test_a_transfer_from_sending_to_its_block(node: ApiNode) -> None:
+def test_transfer_is_reported_from_submission_to_confirmation(node: ApiNode) -> None:
     payer, payee = dev_key(0), PrivateKey(bytes(32))
     before = node.call("getaccount", address(payer))
     transfer = node.transfer(payer, payee, 700, 11)
@@ -74,14 +74,14 @@ def test_a_transfer_from_sending_to_its_block(node: ApiNode) -> None:
         node.call("sendrawtransaction", transfer)
 
 
-def test_transfers_of_one_account_follow_each_other_without_blocks(node: ApiNode) -> None:
+def test_one_account_may_have_several_pending_transfers(node: ApiNode) -> None:
     txids = [node.call("sendrawtransaction", node.transfer(dev_key(1), dev_key(2), 1)) for _ in range(5)]
     assert node.call("getrawmempool") == txids
     node.generate(1)
     assert node.call("getrawmempool") == []
 
 
-def test_decoding_tells_every_field(node: ApiNode) -> None:
+def test_decoderawtransaction_returns_every_field(node: ApiNode) -> None:
     memo = b"payment reference"
     payment = Payment(dev_key(4).public_key, 12, 34, memo)
     transfer = sign_transfer(dev_key(3), SPEC.genesis_hash, 56, payment)
@@ -104,14 +104,14 @@ def test_decoding_tells_every_field(node: ApiNode) -> None:
     assert bytes.fromhex(shown["extra"]) == native.sha256d(SPEC.canonical())
 
 
-def test_a_coinbase_is_found_by_its_id(node: ApiNode) -> None:
+def test_coinbase_is_found_by_its_txid(node: ApiNode) -> None:
     block_hash = node.call("getblockhash", 1)
     txid = node.call("getblock", block_hash)["tx"][0]
     found = node.call("getrawtransaction", txid, True)
     assert (found["type"], found["blockhash"], found["recipient"]) == ("coinbase", block_hash, address(dev_key(9)))
 
 
-def test_a_transaction_off_the_active_chain_needs_its_block(node: ApiNode) -> None:
+def test_stale_transaction_is_found_only_with_its_block_hash(node: ApiNode) -> None:
     block_hash = node.generate(1)[0]
     txid = node.call("getblock", block_hash)["tx"][0]
     node.call("invalidateblock", block_hash)
@@ -152,7 +152,7 @@ REFUSED: dict[str, tuple[Callable[[ApiNode], str], int, str]] = {
 
 
 @pytest.mark.parametrize("name", REFUSED)
-def test_what_is_not_taken_is_refused_alike_by_sending_and_testing(node: ApiNode, name: str) -> None:
+def test_sendrawtransaction_and_testmempoolaccept_give_the_same_reason(node: ApiNode, name: str) -> None:
     make, code, reason = REFUSED[name]
     transfer = make(node)
     with pytest.raises(ApiError) as caught:
@@ -166,7 +166,7 @@ def test_what_is_not_taken_is_refused_alike_by_sending_and_testing(node: ApiNode
 
 @pytest.mark.parametrize("hexdata", ["", "00", "zz", "01" * 154, "02" + "00" * 154, "0"])
 @pytest.mark.parametrize("method", ["sendrawtransaction", "decoderawtransaction", "testmempoolaccept"])
-def test_hex_that_is_no_transaction_is_minus_22(node: ApiNode, method: str, hexdata: str) -> None:
+def test_undecodable_transaction_gets_error_22(node: ApiNode, method: str, hexdata: str) -> None:
     params: Any = [hexdata] if method == "testmempoolaccept" else hexdata
     with pytest.raises(ApiError, match="-22: TX decode failed"):
         node.call(method, params)
@@ -184,7 +184,7 @@ def test_hex_that_is_no_transaction_is_minus_22(node: ApiNode, method: str, hexd
         ("testmempoolaccept", ["00"], -3, "Expected `array`"),
     ],
 )
-def test_what_cannot_be_answered_says_why(
+def test_invalid_call_gets_its_code_and_message(
     node: ApiNode, method: str, params: list[object], code: int, line: str
 ) -> None:
     with pytest.raises(ApiError) as caught:
@@ -193,14 +193,14 @@ def test_what_cannot_be_answered_says_why(
     assert line in caught.value.message
 
 
-def test_a_transaction_is_not_found_in_another_block(node: ApiNode) -> None:
+def test_transaction_is_not_found_in_another_block(node: ApiNode) -> None:
     first = node.call("getblock", node.call("getblockhash", 1))["tx"][0]
     assert parse_hash_hex(first)
     with pytest.raises(ApiError, match="-5: No such transaction found in the provided block"):
         node.call("getrawtransaction", first, True, node.call("getblockhash", 2))
 
 
-def test_a_history_tells_what_an_account_sent_received_and_mined(node: ApiNode) -> None:
+def test_history_lists_sent_received_and_mined_entries(node: ApiNode) -> None:
     payer, payee, key = PrivateKey(b"p" * 32), PrivateKey(b"q" * 32), dev_key(3)
     sent = [node.call("sendrawtransaction", node.transfer(key, payer, 1_000, 5))]
     block_hashes = node.generate(1, payee)
@@ -238,7 +238,7 @@ def test_a_history_tells_what_an_account_sent_received_and_mined(node: ApiNode) 
     assert node.call("getaccounthistory", address(PrivateKey(b"nobody" + bytes(26)))) == []
 
 
-def test_a_history_follows_a_reorganisation(node: ApiNode) -> None:
+def test_history_follows_a_reorganisation(node: ApiNode) -> None:
     payee = PrivateKey(b"r" * 32)
     node.generate(1)
     txid = node.call("sendrawtransaction", node.transfer(dev_key(4), payee, 7))
@@ -252,7 +252,7 @@ def test_a_history_follows_a_reorganisation(node: ApiNode) -> None:
     assert node.call("getaccounthistory", address(payee))[0]["txid"] == txid
 
 
-def test_a_recipient_sees_what_is_on_its_way(node: ApiNode) -> None:
+def test_recipient_sees_incoming_pending_payments(node: ApiNode) -> None:
     """The recipient sees the payment when it arrives, when it is replaced and when it is mined."""
     payer, payee = dev_key(2), PrivateKey(b"s" * 32)
     node.generate(1, payee)
@@ -290,7 +290,7 @@ def test_a_recipient_sees_what_is_on_its_way(node: ApiNode) -> None:
     assert [each["confirmations"] for each in node.call("getaccounthistory", address(payee))] == [1, 1, 2]
 
 
-def test_what_an_account_sends_is_told_while_it_waits(node: ApiNode) -> None:
+def test_getaccountpending_lists_outgoing_pending_transfers(node: ApiNode) -> None:
     payer, payee = dev_key(2), dev_key(3)
     assert node.call("getaccountpending", address(payer)) == []
     txids = [node.call("sendrawtransaction", node.transfer(payer, payee, amount, 9)) for amount in (1, 2)]

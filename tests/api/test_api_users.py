@@ -19,7 +19,7 @@ def login(name: str, password: str) -> str:
     return "Basic " + base64.b64encode(f"{name}:{password}".encode()).decode()
 
 
-def test_a_user_is_made_on_the_command_line(capsys: pytest.CaptureFixture[str]) -> None:
+def test_rpc_auth_creates_a_valid_user(capsys: pytest.CaptureFixture[str]) -> None:
     shell = Shell(capsys)
     made = shell.ok("rpc-auth", "alice", "--json").json
     user = load_settings({"api_users": [made["api_users"]]}, {}).api_users["alice"]
@@ -31,7 +31,7 @@ def test_a_user_is_made_on_the_command_line(capsys: pytest.CaptureFixture[str]) 
     assert line[0].startswith("bob:")
 
 
-def test_a_chosen_password_is_not_printed(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+def test_chosen_password_is_not_printed(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     file = tmp_path / "file"
     file.write_text("correct horse\n")
     out = Shell(capsys).ok("rpc-auth", "alice", "--password-file", str(file)).out
@@ -41,7 +41,7 @@ def test_a_chosen_password_is_not_printed(capsys: pytest.CaptureFixture[str], tm
     assert Shell(capsys)("rpc-auth", "a:b").code == 2
 
 
-def test_the_node_lets_a_configured_user_in(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+def test_node_accepts_a_configured_user(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     made = Shell(capsys).ok("rpc-auth", "alice", "--json").json
     directory = tmp_path / "node"
     with ApiNode(directory, api_users=[made["api_users"]], api_open_reads=False) as node:

@@ -82,11 +82,11 @@ def first_failing_level(world: World) -> int | None:
     return next((level for level in range(MAX_LEVEL + 1) if not world.check(level)), None)
 
 
-def test_a_sound_chain_passes_at_every_level(world: World) -> None:
+def test_valid_chain_passes_at_every_level(world: World) -> None:
     assert first_failing_level(world) is None
 
 
-def test_a_missing_body_is_found_by_reading(world: World) -> None:
+def test_missing_body_fails_level_0(world: World) -> None:
     class Holey(dict[bytes, bytes]):
         def get(self, key: bytes, default: object = None) -> None:  # type: ignore[override]
             return None
@@ -95,7 +95,7 @@ def test_a_missing_body_is_found_by_reading(world: World) -> None:
     assert first_failing_level(world) == 0
 
 
-def test_a_damaged_body_is_found_by_the_rules(world: World, caplog: pytest.LogCaptureFixture) -> None:
+def test_damaged_body_fails_level_1(world: World, caplog: pytest.LogCaptureFixture) -> None:
     raw = bytearray(world.lone.store.body(world.hash_at(3)) or b"")
     raw[-1] ^= 1
     world.damage(Batch(bodies={world.hash_at(3): bytes(raw)}))
@@ -105,25 +105,25 @@ def test_a_damaged_body_is_found_by_the_rules(world: World, caplog: pytest.LogCa
     assert world.check(1, blocks=2), "the damage lies deeper"
 
 
-def test_another_block_in_its_place_is_found(world: World, caplog: pytest.LogCaptureFixture) -> None:
+def test_swapped_body_fails_level_1(world: World, caplog: pytest.LogCaptureFixture) -> None:
     world.damage(Batch(bodies={world.hash_at(3): world.lone.store.body(world.hash_at(2)) or b""}))
     assert first_failing_level(world) == 1
     assert "it is another block: " in caplog.text
 
 
 @pytest.mark.parametrize("record", [b"", b"\x01", b"\xff" * 100])
-def test_an_undo_record_that_does_not_decode_is_found(world: World, record: bytes) -> None:
+def test_undecodable_undo_record_fails_level_2(world: World, record: bytes) -> None:
     world.damage(Batch(undo={world.hash_at(3): record}))
     assert first_failing_level(world) == 2
 
 
-def test_an_undo_record_of_other_accounts_is_found_by_taking_blocks_back(world: World) -> None:
+def test_undo_record_with_wrong_accounts_fails_level_3(world: World) -> None:
     record = decode_undo(world.lone.store.undo(world.hash_at(3)) or b"")
     world.damage(Batch(undo={world.hash_at(3): encode_undo(record[1:])}))
     assert first_failing_level(world) == 3
 
 
-def test_an_undo_record_of_other_balances_is_found_by_connecting_again(world: World) -> None:
+def test_undo_record_with_wrong_balances_fails_level_4(world: World) -> None:
     (key, account), *rest = decode_undo(world.lone.store.undo(world.hash_at(3)) or b"")
     changed = (key, Account(account.balance + 1, account.sequence))
     world.damage(Batch(undo={world.hash_at(3): encode_undo((changed, *rest))}))
@@ -131,19 +131,19 @@ def test_an_undo_record_of_other_balances_is_found_by_connecting_again(world: Wo
 
 
 @pytest.mark.parametrize("key", [PAYER.public_key, PAYEE.public_key, MINER.public_key])
-def test_a_wrong_balance_is_found_by_connecting_again(world: World, key: bytes) -> None:
+def test_wrong_balance_fails_level_4(world: World, key: bytes) -> None:
     account = world.lone.store.account(key)
     assert account != ABSENT
     world.damage(Batch(accounts={key: Account(account.balance - 1, account.sequence)}))
     assert first_failing_level(world) == 4
 
 
-def test_a_wrong_reward_is_found(world: World) -> None:
+def test_wrong_reward_fails_level_3(world: World) -> None:
     world.damage(Batch(rewards={world.hash_at(2): Reward(PAYEE.public_key, 1)}))
     assert first_failing_level(world) == 3
 
 
-def test_a_check_begins_again_when_the_tip_changes_but_not_for_ever(world: World) -> None:
+def test_check_restarts_a_bounded_number_of_times_on_tip_changes(world: World) -> None:
     changes = iter([True])
 
     def mine() -> None:

@@ -31,7 +31,7 @@ QUERIES = SimpleNamespace(spec=SimpleNamespace(hrp="dpyc"))
 
 
 class Sink:
-    """A connection that takes a number of bytes before it is full."""
+    """A connection that accepts `room` bytes and then pauses its stream."""
 
     def __init__(self, room: int = 10**9) -> None:
         self.room = room
@@ -78,7 +78,7 @@ class Stage:
         sink.stream.on_open(sink)
         return sink
 
-    def happen(self, count: int = 1) -> None:
+    def publish_events(self, count: int = 1) -> None:
         for number in range(count):
             self.hub.publish(PeerDown(number, "/ip4/192.0.2.1/tcp/1", "timed out"))
 
@@ -94,13 +94,13 @@ def staged(test: Callable[[Stage], Coroutine[Any, Any, None]]) -> None:
     asyncio.run(run())
 
 
-def test_each_listener_is_told_each_event_once() -> None:
+def test_each_listener_receives_each_event_once() -> None:
     async def test(stage: Stage) -> None:
         sinks = [stage.listen() for _ in range(50)]
-        stage.happen(3)
+        stage.publish_events(3)
         await async_wait_until(lambda: all(sink.events == 3 for sink in sinks))
         late = stage.listen()
-        stage.happen()
+        stage.publish_events()
         await async_wait_until(lambda: all(sink.events == 4 for sink in sinks))
         assert late.events == 1
         assert len({sink.data for sink in sinks}) == 1
@@ -108,33 +108,33 @@ def test_each_listener_is_told_each_event_once() -> None:
     staged(test)
 
 
-def test_a_slow_listener_is_told_later_and_costs_no_memory_meanwhile() -> None:
+def test_slow_listener_is_paused_and_catches_up_later() -> None:
     async def test(stage: Stage) -> None:
         slow, quick = stage.listen(room=100), stage.listen()
         for _ in range(10):
-            stage.happen()
+            stage.publish_events()
             await async_wait_until(lambda: quick.events == stage.broadcaster.ring.last)
         assert 1 <= slow.events < 10
-        told = slow.events
+        before = slow.events
         slow.room = 10**9
         assert slow.stream is not None
         slow.stream.on_pause(False)
-        assert slow.events == 10 > told
+        assert slow.events == 10 > before
         assert slow.data == quick.data
 
     staged(test)
 
 
-def test_a_listener_behind_the_ring_is_disconnected_and_gets_a_reset_on_reconnecting() -> None:
+def test_listener_behind_the_ring_is_disconnected_and_then_reset() -> None:
     async def test(stage: Stage) -> None:
         slow, quick = stage.listen(room=0), stage.listen()
-        stage.happen()
+        stage.publish_events()
         await async_wait_until(lambda: quick.events == 1)
-        stage.happen(KEPT["peer"] + 1)
+        stage.publish_events(KEPT["peer"] + 1)
         await async_wait_until(lambda: slow.ended)
         assert slow.stream not in stage.broadcaster.listeners
         assert quick.data.count(b"event: reset") == 1, "it all happened before even the quick one was served"
-        stage.happen()
+        stage.publish_events()
         await async_wait_until(lambda: quick.events == 3)
         again = stage.listen(last_event_id="run-1")
         # An id before the reset would hide the gap if the connection broke between the two.
@@ -145,13 +145,13 @@ def test_a_listener_behind_the_ring_is_disconnected_and_gets_a_reset_on_reconnec
     staged(test)
 
 
-def test_a_listener_who_reads_nothing_at_all_is_hung_up_on(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stalled_listener_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(broadcast_module, "HEARTBEAT_S", 0.01)
     monkeypatch.setattr("pychain.api.events.stream.STALL_S", 0.05)
 
     async def test(stage: Stage) -> None:
         stalled, quick = stage.listen(room=0), stage.listen()
-        stage.happen()
+        stage.publish_events()
         await async_wait_until(lambda: stalled.ended)
         assert not quick.ended
         assert b"\n\n:\n\n" in quick.data, "those that read get keep-alives"
@@ -159,7 +159,7 @@ def test_a_listener_who_reads_nothing_at_all_is_hung_up_on(monkeypatch: pytest.M
     staged(test)
 
 
-def test_what_fails_for_one_is_told_to_the_others(caplog: pytest.LogCaptureFixture) -> None:
+def test_failing_listener_does_not_affect_the_others(caplog: pytest.LogCaptureFixture) -> None:
     async def test(stage: Stage) -> None:
         broken, sound = stage.listen(), stage.listen()
 
@@ -167,14 +167,14 @@ def test_what_fails_for_one_is_told_to_the_others(caplog: pytest.LogCaptureFixtu
             raise ZeroDivisionError
 
         broken.write = fail  # type: ignore[method-assign]
-        stage.happen()
+        stage.publish_events()
         await async_wait_until(lambda: sound.events == 1)
 
     staged(test)
     assert "internal error in sending events" in caplog.text
 
 
-def test_there_is_room_for_so_many(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_listeners_above_the_limit_get_503(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(broadcast_module, "MAX_LISTENERS", 1)
 
     async def test(stage: Stage) -> None:
@@ -215,7 +215,7 @@ class Listener(asyncio.Protocol):
         return self.data.count(b"\nevent: tip\n")
 
 
-async def _many_hear(node: ApiNode, count: int) -> None:
+async def _assert_all_receive(node: ApiNode, count: int) -> None:
     loop, url = asyncio.get_running_loop(), urlsplit(node.base)
     head = b"GET /api/v1/events?types=tip HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n"
     opened = []
@@ -236,16 +236,16 @@ async def _many_hear(node: ApiNode, count: int) -> None:
 
 
 @pytest.mark.parametrize("count", [300, pytest.param(5_000, marks=pytest.mark.long)])
-def test_many_listeners_of_a_real_node(node: ApiNode, count: int) -> None:
+def test_real_node_serves_many_listeners(node: ApiNode, count: int) -> None:
     assert raise_descriptor_limit() > count + 100
-    asyncio.run(_many_hear(node, count))
+    asyncio.run(_assert_all_receive(node, count))
 
 
-def test_a_listener_who_never_reads_holds_nobody_up(node: ApiNode) -> None:
+def test_listener_that_never_reads_blocks_no_other_listener(node: ApiNode) -> None:
     url = urlsplit(node.base)
     with closing(socket.create_connection((str(url.hostname), url.port or 0), timeout=TIMEOUT_S)) as deaf:
         deaf.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
         deaf.sendall(b"GET /api/v1/events HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
-        asyncio.run(_many_hear(node, 2))
+        asyncio.run(_assert_all_receive(node, 2))
         node.generate(50)
         assert node.call("getblockcount") >= 50

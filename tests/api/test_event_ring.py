@@ -39,9 +39,7 @@ def read_on(ring: Ring, since: int, kinds: tuple[Kind, ...]) -> list[int]:
     kinds=st.sets(st.sampled_from(KINDS), min_size=1),
     since=st.integers(0, 30),
 )
-def test_what_is_kept_is_told_in_order_and_what_is_not_is_known(
-    happened: list[Kind], kinds: set[Kind], since: int
-) -> None:
+def test_ring_returns_kept_events_in_order_and_detects_gaps(happened: list[Kind], kinds: set[Kind], since: int) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("pychain.api.events.ring.KEPT", SHORT)
         ring = Ring("run")
@@ -56,7 +54,7 @@ def test_what_is_kept_is_told_in_order_and_what_is_not_is_known(
         assert read_on(ring, since, wanted) == expected
 
 
-def test_an_event_is_made_and_rendered_once_for_all_and_not_before_somebody_listens() -> None:
+def test_event_is_rendered_lazily_and_only_once() -> None:
     made: list[int] = []
 
     def make() -> PeerEvent:
@@ -74,7 +72,7 @@ def test_an_event_is_made_and_rendered_once_for_all_and_not_before_somebody_list
     assert first.data == b'id: run-1\nevent: peer\ndata: {"id":7,"addr":"192.0.2.1:1","status":"up"}\n\n'
 
 
-def test_an_event_that_cannot_be_made_silences_nobody(caplog: pytest.LogCaptureFixture) -> None:
+def test_event_that_fails_to_render_becomes_a_reset(caplog: pytest.LogCaptureFixture) -> None:
     ring = Ring("run")
     ring.add("reorg", lambda: 1 // 0)  # type: ignore[arg-type,return-value]
     ring.add("tip", lambda: peer(1))
@@ -85,7 +83,7 @@ def test_an_event_that_cannot_be_made_silences_nobody(caplog: pytest.LogCaptureF
     assert caplog.text.count("ZeroDivisionError") == 1
 
 
-def test_a_flood_of_one_kind_leaves_the_others() -> None:
+def test_flood_of_one_kind_evicts_no_other_kind() -> None:
     ring = Ring("run")
     ring.add("tip", lambda: peer(0))
     for number in range(2 * KEPT["tx"]):
@@ -113,7 +111,7 @@ def test_a_flood_of_one_kind_leaves_the_others() -> None:
         ("", None),
     ],
 )
-def test_ids_of_another_run_or_of_the_future_are_none(text: str, number: int | None) -> None:
+def test_foreign_future_or_malformed_event_id_is_rejected(text: str, number: int | None) -> None:
     ring = Ring("run")
     ring.add("tip", lambda: peer(1))
     ring.add("tip", lambda: peer(2))
@@ -121,6 +119,6 @@ def test_ids_of_another_run_or_of_the_future_are_none(text: str, number: int | N
 
 
 @given(text=st.text())
-def test_no_text_makes_it_stumble(text: str) -> None:
+def test_event_id_parser_never_raises(text: str) -> None:
     ring: Any = Ring("run")
     assert ring.parse_event_id(text) in (None, 0)

@@ -31,14 +31,14 @@ class Syncing:
         self.forecast.on_event(TIP)
 
 
-def test_even_speed_is_foretold() -> None:
+def test_forecast_is_exact_at_a_constant_speed() -> None:
     sync = Syncing()
     for percent in range(1, 51):
         sync.go(1, percent / 100)
     assert sync.forecast.seconds_left() == 50
 
 
-def test_nothing_is_said_before_it_can_be_known() -> None:
+def test_forecast_is_absent_without_enough_data() -> None:
     sync = Syncing()
     assert sync.forecast.seconds_left() is None
     sync.forecast.on_event(Notice("info", "not a tip"))
@@ -50,7 +50,7 @@ def test_nothing_is_said_before_it_can_be_known() -> None:
     assert sync.forecast.seconds_left() is not None
 
 
-def test_a_stall_shows_while_no_tip_comes() -> None:
+def test_forecast_grows_during_a_stall() -> None:
     sync = Syncing()
     sync.go(1, 0.1)
     sync.go(10, 0.2)
@@ -72,7 +72,7 @@ def test_old_speed_is_forgotten() -> None:
     assert abs(left - 640) <= 2
 
 
-def test_a_longer_chain_restarts_the_estimate_and_the_end_is_zero() -> None:
+def test_forecast_restarts_for_a_longer_chain_and_ends_at_zero() -> None:
     sync = Syncing()
     sync.go(1, 0.5)
     sync.go(10, 0.9)

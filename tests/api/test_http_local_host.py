@@ -11,7 +11,7 @@ from pychain.api.http.guard import HostGuard
     ("host", "local"),
     [(b"192.0.2.3:80", "192.0.2.3"), (b"192.0.2.3", "192.0.2.3"), (b"[FE80:0::1]:80", "fe80::1%eth0")],
 )
-def test_an_address_is_allowed_only_on_connections_to_it(host: bytes, local: str) -> None:
+def test_ip_host_is_allowed_only_on_connections_to_that_address(host: bytes, local: str) -> None:
     guard = HostGuard()
     assert guard.allows(host, local)
     assert not guard.allows(host, "192.0.2.4")
@@ -19,5 +19,5 @@ def test_an_address_is_allowed_only_on_connections_to_it(host: bytes, local: str
 
 
 @pytest.mark.parametrize("host", [b"", b"192.0.2.3.example", b"192.0.2.3%.example", b"192.0.2.3:x"])
-def test_a_name_never_counts_as_the_address(host: bytes) -> None:
+def test_host_name_never_matches_the_local_address(host: bytes) -> None:
     assert not HostGuard().allows(host, "192.0.2.3")

@@ -1,4 +1,4 @@
-"""Parts of the HTTP server by themselves: rates, files, bytes of responses, routes."""
+"""Unit tests of the HTTP server's parts: rate limits, allowed hosts, routes, responses and static files."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from pychain.api.http.render import CLOSE, http_date, render
 from pychain.api.http.router import Router
 from pychain.base.time import NS
 
-STRANGER = "192.0.2.7"
+REMOTE = "192.0.2.7"
 
 
 class NobodyWaits:
@@ -52,32 +52,32 @@ class Time:
         return sum(limiter.allows(remote) for _ in range(tries))
 
 
-def test_a_burst_is_allowed_and_then_the_rate(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_limiter_allows_a_burst_and_then_the_rate(monkeypatch: pytest.MonkeyPatch) -> None:
     time, limiter = Time(monkeypatch), RateLimiter(10)
-    assert time.allowed(limiter, STRANGER, 100) == 10 * BURST_S
+    assert time.allowed(limiter, REMOTE, 100) == 10 * BURST_S
     time.ns += NS // 2
-    assert time.allowed(limiter, STRANGER, 100) == 5
+    assert time.allowed(limiter, REMOTE, 100) == 5
     time.ns += 3600 * NS
-    assert time.allowed(limiter, STRANGER, 100) == 10 * BURST_S, "what was saved up is bounded"
+    assert time.allowed(limiter, REMOTE, 100) == 10 * BURST_S, "what was saved up is bounded"
 
 
 @given(rate=st.integers(1, 1000), gaps=st.lists(st.integers(0, NS), min_size=1, max_size=60))
-def test_no_one_gets_more_than_the_rate_and_one_burst(rate: int, gaps: list[int]) -> None:
+def test_limiter_never_exceeds_the_rate_plus_one_burst(rate: int, gaps: list[int]) -> None:
     with pytest.MonkeyPatch.context() as patch:
         time, limiter = Time(patch), RateLimiter(rate)
         allowed = 0
         for gap in gaps:
             time.ns += gap
-            allowed += time.allowed(limiter, STRANGER, 5)
+            allowed += time.allowed(limiter, REMOTE, 5)
         assert allowed <= rate * BURST_S + sum(gaps[1:]) * rate / NS + 1
 
 
-def test_nobody_is_counted_without_a_rate(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rate_of_zero_disables_the_limiter(monkeypatch: pytest.MonkeyPatch) -> None:
     time = Time(monkeypatch)
-    assert time.allowed(RateLimiter(0), STRANGER, 1000) == 1000
+    assert time.allowed(RateLimiter(0), REMOTE, 1000) == 1000
 
 
-def test_one_subscriber_of_ipv6_is_one_caller(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ipv6_addresses_of_one_subnet_share_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     time, limiter = Time(monkeypatch), RateLimiter(1)
     found = [time.allowed(limiter, f"2001:db8::{number:x}", 1) for number in range(1, 50)]
     assert sum(found) == BURST_S
@@ -85,7 +85,7 @@ def test_one_subscriber_of_ipv6_is_one_caller(monkeypatch: pytest.MonkeyPatch) -
     assert time.allowed(limiter, "fe80::1%eth0", 1) == 1
 
 
-def test_the_table_of_callers_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_limiter_table_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limiter_module, "MAX_ADDRESSES", 3)
     time, limiter = Time(monkeypatch), RateLimiter(1)
     for number in range(1, 100):
@@ -107,7 +107,7 @@ def test_the_table_of_callers_is_bounded(monkeypatch: pytest.MonkeyPatch) -> Non
         ("2001:db8::1", b"[2001:db8::1]:30701"),
     ],
 )
-def test_an_allowed_host_may_be_a_url(allowed: str, host: bytes) -> None:
+def test_allowed_host_may_be_a_url(allowed: str, host: bytes) -> None:
     guard = HostGuard([allowed])
     assert guard.allows(host)
     assert not guard.allows(b"other.example")
@@ -192,7 +192,7 @@ def test_unknown_routes_are_refused(asked: Request, status: int) -> None:
     assert ask(router(), asked)[0] == status
 
 
-def test_an_allowed_call_allows_no_other() -> None:
+def test_cached_authorisation_does_not_admit_other_requests() -> None:
     """The router remembers calls that it has allowed."""
     made = router()
     right = {"authorization": LOGIN, "content_type": "application/json"}
@@ -204,15 +204,15 @@ def test_an_allowed_call_allows_no_other() -> None:
         assert ask(made, request("POST", authorization=LOGIN, origin="http://attacker.example"))[0] == 415
 
 
-def test_reads_may_need_a_password_too() -> None:
+def test_reads_can_require_a_password() -> None:
     closed = router(open_reads=False)
     assert ask(closed, request())[0] == 401
     assert ask(closed, request(authorization=LOGIN)) == (200, "page")
 
 
-def test_strangers_are_held_to_a_rate() -> None:
+def test_remote_clients_are_rate_limited() -> None:
     held = router(rate=1)
-    found = [ask(held, request(remote=STRANGER))[0] for _ in range(10)]
+    found = [ask(held, request(remote=REMOTE))[0] for _ in range(10)]
     assert found == [200] * BURST_S + [429] * (10 - BURST_S)
     assert ask(held, request())[0] == 200
 
@@ -220,7 +220,7 @@ def test_strangers_are_held_to_a_rate() -> None:
 # --- responses
 
 
-def test_the_bytes_of_a_response() -> None:
+def test_render_writes_status_line_headers_and_body() -> None:
     head, _, body = render(text_response(HTTPStatus.NOT_FOUND, "nothing", (b"x-one", b"1")), CLOSE).partition(
         b"\r\n\r\n"
     )
@@ -231,20 +231,20 @@ def test_the_bytes_of_a_response() -> None:
     assert body == b"nothing\n"
 
 
-def test_what_has_no_body_has_none() -> None:
+def test_head_and_204_responses_have_no_body() -> None:
     assert render(Response(200, b"text"), body=False).endswith(b"content-length: 4\r\n\r\n")
     assert b"content-length" not in render(Response(204, b"", ()))
 
 
 @given(st.integers(0, 2**32))
-def test_dates_are_those_of_http(second: int) -> None:
+def test_http_date_matches_the_standard_format(second: int) -> None:
     assert http_date(second).decode() == formatdate(second, usegmt=True)
 
 
 # --- files
 
 
-def test_files_below_a_directory_are_served_under_their_names(tmp_path: Path) -> None:
+def test_assets_are_served_under_their_relative_paths(tmp_path: Path) -> None:
     (tmp_path / "parts").mkdir()
     for name in ("index.html", "app.js", "parts/style.css", "notes.py", ".hidden"):
         (tmp_path / name).write_text(name)
@@ -257,7 +257,7 @@ def test_files_below_a_directory_are_served_under_their_names(tmp_path: Path) ->
     assert list(load_assets(tmp_path / "nowhere", "/")) == []
 
 
-def test_a_file_is_not_sent_to_who_has_it() -> None:
+def test_asset_with_a_matching_etag_gets_304() -> None:
     asset = Asset("app.js", b"let x;")
     whole = asset.serve(request())
     tag = dict(whole.headers)[b"etag"].decode()

@@ -14,11 +14,11 @@ def notices(count: int) -> list[Event]:
     return [Notice("info", str(number)) for number in range(count)]
 
 
-def test_listeners_and_subscribers_have_events_in_order_from_when_they_came(run: Run[None]) -> None:
+def test_subscribers_get_events_in_order_from_their_subscription_on(run: Run[None]) -> None:
     async def scenario() -> None:
         hub = EventHub(LoopSignal)
-        heard: list[Event] = []
-        hub.listen(heard.append)
+        received: list[Event] = []
+        hub.listen(received.append)
         events = notices(4)
         hub.publish(events[0])
         with hub.subscribe() as early:
@@ -28,12 +28,12 @@ def test_listeners_and_subscribers_have_events_in_order_from_when_they_came(run:
                 hub.publish(events[3])
                 assert [await anext(early) for _ in range(3)] == events[1:]
                 assert [await anext(late) for _ in range(2)] == events[2:]
-        assert heard == events
+        assert received == events
 
     run(scenario())
 
 
-def test_a_reader_that_waits_is_woken(run: Run[None]) -> None:
+def test_publish_wakes_a_waiting_subscriber(run: Run[None]) -> None:
     async def scenario() -> None:
         hub = EventHub(LoopSignal)
         with hub.subscribe() as subscription:
@@ -45,7 +45,7 @@ def test_a_reader_that_waits_is_woken(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_one_who_falls_behind_is_cut_off_and_told(run: Run[None]) -> None:
+def test_lagging_subscriber_is_cut_off_and_flagged(run: Run[None]) -> None:
     async def scenario() -> None:
         hub = EventHub(LoopSignal)
         slow, quick = hub.subscribe(), hub.subscribe()
@@ -61,7 +61,7 @@ def test_one_who_falls_behind_is_cut_off_and_told(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_closing_ends_streams_after_what_is_queued(run: Run[None]) -> None:
+def test_close_ends_streams_after_the_queued_events(run: Run[None]) -> None:
     async def scenario() -> None:
         hub = EventHub(LoopSignal)
         subscription = hub.subscribe()
@@ -74,7 +74,7 @@ def test_closing_ends_streams_after_what_is_queued(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_a_closed_subscription_takes_no_more(run: Run[None]) -> None:
+def test_closed_subscription_receives_nothing(run: Run[None]) -> None:
     async def scenario() -> None:
         hub = EventHub(LoopSignal)
         with hub.subscribe() as subscription:
@@ -85,7 +85,7 @@ def test_a_closed_subscription_takes_no_more(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_one_who_wants_some_kinds_is_not_bothered_with_others(run: Run[None]) -> None:
+def test_subscription_receives_only_the_requested_kinds(run: Run[None]) -> None:
     async def scenario() -> None:
         hub = EventHub(LoopSignal)
         with hub.subscribe(Notice) as some, hub.subscribe(Notice, PeerDown) as more:

@@ -14,7 +14,7 @@ BOUNDS = (1, 5, 10)
 
 
 @given(values=st.lists(st.integers(0, 20)))
-def test_a_distribution_counts_what_does_not_pass_each_bound(values: list[int]) -> None:
+def test_distribution_counts_values_up_to_each_bound(values: list[int]) -> None:
     distribution = Distribution(BOUNDS)
     for value in values:
         distribution.observe(value)
@@ -25,12 +25,12 @@ def test_a_distribution_counts_what_does_not_pass_each_bound(values: list[int]) 
     assert (distribution.count, distribution.total) == (len(values), sum(values))
 
 
-def test_bounds_ascend() -> None:
+def test_bucket_bounds_are_strictly_ascending() -> None:
     for bounds in (TURN_NS, CALL_NS):
         assert list(bounds) == sorted(set(bounds))
 
 
-def test_calls_are_told_apart_by_name() -> None:
+def test_call_meter_counts_each_method_separately() -> None:
     meter = CallMeter()
     meter.record_call("one", 10, failed=False)
     meter.record_call("one", 20, failed=True)
@@ -39,7 +39,7 @@ def test_calls_are_told_apart_by_name() -> None:
     assert meter.errors == {"one": 1}
 
 
-def test_events_add_up() -> None:
+def test_event_meter_totals_blocks_reorganisations_and_transfers() -> None:
     meter = EventMeter()
     header = new_header(1, bytes(32), bytes(32), 0, 0, 0)
     transfer = new_transfer(transfer_body(bytes(32), 0, bytes(32), 1, 1, b""), bytes(64))

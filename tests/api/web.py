@@ -24,7 +24,7 @@ class Reply(NamedTuple):
 
 
 def get(base: str, target: str, method: str = "GET", **headers: str) -> Reply:
-    """Ask once, on a connection of its own."""
+    """Makes one request on a new connection."""
     url = urlsplit(base)
     connection = http.client.HTTPConnection(str(url.hostname), url.port, timeout=TIMEOUT_S)
     try:
@@ -65,7 +65,7 @@ class EventSource:
         self._connection.close()
 
     def next(self, *kinds: str) -> Event:
-        """The next event, of these kinds if any are named."""
+        """Returns the next event, or the next event of one of `kinds`."""
         return next(event for event in self._events if not kinds or event.kind in kinds)
 
     def _read(self) -> Iterator[Event]:

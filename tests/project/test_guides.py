@@ -153,7 +153,7 @@ BY_HAND = {
         ],
     },
     "docs/private-network.md": {
-        "a second machine: test_cli_restore.py runs the same commands": [
+        "a second machine: test_cli_network_restore.py runs the same commands": [
             "pychain network restore backup/network.key --host 192.0.2.7",
             "pychain node --network office",
         ],

@@ -38,13 +38,13 @@ def hosts() -> tuple[Host, Host]:
 
 
 @pytest.mark.parametrize("target", ["/tree?depth=10", "/tree?depth=10&forks=true"])
-def test_a_tree_costs_nothing_for_branches_that_it_does_not_show(hosts: tuple[Host, Host], target: str) -> None:
+def test_tree_cost_ignores_branches_that_are_not_shown(hosts: tuple[Host, Host], target: str) -> None:
     assert len(read(hosts[0], target)["blocks"]) == len(read(hosts[1], target)["blocks"]) > 15
     few, many = (operations_of(partial(read, host, target)) for host in hosts)
     assert many < 1.2 * few
 
 
-def test_choosing_the_next_block_costs_nothing_for_stale_ones(hosts: tuple[Host, Host]) -> None:
+def test_best_candidate_cost_ignores_stale_blocks(hosts: tuple[Host, Host]) -> None:
     def cost(host: Host) -> int:
         tree = host.node.queries._tree
         tip = tree.tip
@@ -58,7 +58,7 @@ def test_choosing_the_next_block_costs_nothing_for_stale_ones(hosts: tuple[Host,
     assert cost(hosts[1]) == cost(hosts[0])
 
 
-def test_an_entry_of_a_history_costs_the_same_in_a_large_block() -> None:
+def test_history_entry_cost_is_independent_of_block_size() -> None:
     host = simulated()
     for number in range(100):
         pay(host, number % 5)
@@ -72,7 +72,7 @@ def test_an_entry_of_a_history_costs_the_same_in_a_large_block() -> None:
 
 
 @pytest.mark.parametrize(("read_bytes", "jobs"), [(10**6, range(1, 3)), (1, range(LENGTH, 2 * LENGTH + 1))])
-def test_a_reorganisation_reads_small_blocks_together(
+def test_reorganisation_reads_small_blocks_together(
     read_bytes: int, jobs: range, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     host = simulated()

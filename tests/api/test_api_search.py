@@ -52,7 +52,7 @@ def search(known: Known, text: str) -> Any:
 
 
 @pytest.mark.parametrize("text", ["1234", " 1,234\n", "1.234", "1'234", "1\u2019234", "#1234", "1 234", "1\u202f234"])
-def test_a_height_as_people_write_it(known: Known, text: str) -> None:
+def test_search_accepts_a_height_with_separators(known: Known, text: str) -> None:
     assert search(known, text) == {"kind": "block", "hash": known.block, "height": 1_234}
 
 
@@ -69,7 +69,7 @@ WRITTEN: dict[str, Callable[[str], str]] = {
 
 
 @pytest.mark.parametrize("how", WRITTEN)
-def test_names_as_people_paste_them(known: Known, how: str) -> None:
+def test_search_accepts_pasted_and_abbreviated_identifiers(known: Known, how: str) -> None:
     written = WRITTEN[how]
     assert search(known, written(known.block)) == {"kind": "block", "hash": known.block, "height": 1_234}
     assert search(known, written(known.stale))["hash"] == known.stale
@@ -79,17 +79,17 @@ def test_names_as_people_paste_them(known: Known, how: str) -> None:
         assert search(known, written(known.account)) == {"kind": "account", "address": known.account}
 
 
-def test_a_replaced_transfer_is_found_and_leads_to_its_successor(known: Known) -> None:
+def test_replaced_transfer_is_found_and_names_its_replacement(known: Known) -> None:
     assert search(known, known.replaced) == {"kind": "transaction", "txid": known.replaced}
     assert read(known.host, f"/tx/{known.replaced}?include_dropped=true")["replaced_by_txid"] == known.pending
 
 
 @pytest.mark.parametrize("text", ["", "999999", "12345678901234", "abc", "zz", "dpyc1", "tpyc1qqqqqqqq", "ab" * 32])
-def test_nothing_is_found(known: Known, text: str) -> None:
+def test_search_for_unknown_text_finds_nothing(known: Known, text: str) -> None:
     assert search(known, text) == {"kind": "nothing"}
 
 
-def test_a_part_of_many_names_lists_some(known: Known, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ambiguous_prefix_lists_several_matches(known: Known, monkeypatch: pytest.MonkeyPatch) -> None:
     """Several of 1,200 hashes match the same short abbreviation."""
     monkeypatch.setattr(search_service, "MIN_HEX_DIGITS", 2)
     monkeypatch.setattr("pychain.api.rest.find.MIN_HEX_DIGITS", 2)

@@ -27,7 +27,7 @@ def validator(document: Any, schema: Any) -> jsonschema_rs.Validator:
     return jsonschema_rs.validator_for({**schema, "components": document["components"]})
 
 
-def test_the_openrpc_document_has_every_method(node: ApiNode, openrpc: Any) -> None:
+def test_openrpc_document_lists_every_method(node: ApiNode, openrpc: Any) -> None:
     assert openrpc["openrpc"] == "1.3.2"
     listed = re.findall(r"^([a-z]\S*)", node.call("help"), re.MULTILINE)
     assert [method["name"] for method in openrpc["methods"]] == listed
@@ -109,7 +109,7 @@ NEED_AN_APPLICATION = {
 """test_api_applications.py compares the results of these methods with their schemas."""
 
 
-def test_every_result_is_as_its_schema_says(node: ApiNode, openrpc: Any) -> None:
+def test_every_result_matches_its_schema(node: ApiNode, openrpc: Any) -> None:
     arguments = calls(node)
     assert not CHANGING & set(arguments)
     for method in openrpc["methods"]:
@@ -124,7 +124,7 @@ def test_every_result_is_as_its_schema_says(node: ApiNode, openrpc: Any) -> None
             validator(openrpc, parameter["schema"]).validate(value)
 
 
-def test_a_schema_does_not_fit_what_is_wrong(node: ApiNode, openrpc: Any) -> None:
+def test_schema_rejects_a_wrong_result(node: ApiNode, openrpc: Any) -> None:
     (method,) = [each for each in openrpc["methods"] if each["name"] == "getblockchaininfo"]
     result = node.call("getblockchaininfo")
     schema = validator(openrpc, method["result"]["schema"])
@@ -133,7 +133,7 @@ def test_a_schema_does_not_fit_what_is_wrong(node: ApiNode, openrpc: Any) -> Non
     assert not schema.is_valid({name: value for name, value in result.items() if name != "chainwork"})
 
 
-def test_the_openapi_document_has_every_path(node: ApiNode, openapi: Any) -> None:
+def test_openapi_document_describes_every_path_parameter(node: ApiNode, openapi: Any) -> None:
     assert openapi["openapi"] == "3.1.0"
     assert openapi["info"]["version"] == get(node.base, "/api/v1/status").json["version"]
     operations = [operation["get"]["operationId"] for operation in openapi["paths"].values()]
@@ -145,7 +145,7 @@ def test_the_openapi_document_has_every_path(node: ApiNode, openapi: Any) -> Non
         assert all(each["required"] for each in parameters if each["in"] == "path")
 
 
-def test_every_example_has_an_answer(node: ApiNode, openapi: Any) -> None:
+def test_every_openapi_example_gets_the_expected_status(node: ApiNode, openapi: Any) -> None:
     asked = 0
     for path, operation in openapi["paths"].items():
         parameters = operation["get"]["parameters"]
@@ -161,14 +161,14 @@ def test_every_example_has_an_answer(node: ApiNode, openapi: Any) -> None:
     assert asked >= 6
 
 
-def test_every_reference_leads_somewhere(openapi: Any, openrpc: Any) -> None:
+def test_schema_references_and_components_match(openapi: Any, openrpc: Any) -> None:
     for document in (openapi, openrpc):
         references = set(re.findall(r"'\$ref': '([^']+)'", repr(document)))
         assert references == {f"#/components/schemas/{name}" for name in document["components"]["schemas"]}
 
 
 @pytest.mark.parametrize("path", ["/docs", "/docs/"])
-def test_the_page_loads_nothing_from_elsewhere_and_runs_nothing_inline(node: ApiNode, path: str) -> None:
+def test_docs_page_has_no_external_or_inline_content(node: ApiNode, path: str) -> None:
     page = get(node.base, path)
     assert page.status == 200
     assert page.headers["content-type"] == "text/html; charset=utf-8"
@@ -183,7 +183,7 @@ def test_the_page_loads_nothing_from_elsewhere_and_runs_nothing_inline(node: Api
         assert get(node.base, target).status == 200
 
 
-def test_files_are_asked_for_again_and_not_sent_again(node: ApiNode) -> None:
+def test_docs_assets_are_revalidated_by_etag(node: ApiNode) -> None:
     script = get(node.base, "/docs/docs.js")
     assert script.headers["content-type"] == "text/javascript; charset=utf-8"
     again = get(node.base, "/docs/docs.js", if_none_match=script.headers["etag"])

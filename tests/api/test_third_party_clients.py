@@ -29,10 +29,10 @@ from tests.api.node import SPEC, ApiError, ApiNode, address
 from tests.daemon.process import TIMEOUT_S
 
 EXAMPLES = 8
-"""For each operation and way; `schemathesis run` below takes many more, and all its phases."""
+"""Examples per operation and generation mode. The long test below runs many more, with all phases."""
 LONG_EXAMPLES = 100
 EVENTS = "/api/v1/events"
-"""An answer without end, which is read for a second each time: the long form's part."""
+"""The event stream never ends, so each read takes a second. Only the long test covers it."""
 
 
 OPERATIONS = [
@@ -74,7 +74,7 @@ def test_every_operation_answers_as_described(node: ApiNode, operation: APIOpera
 @pytest.mark.parametrize(
     ("which", "examples"), [("--exclude-path", LONG_EXAMPLES), ("--include-path", 3)], ids=["answers", "events"]
 )
-def test_schemathesis_has_nothing_to_report(node: ApiNode, tmp_path: Path, which: str, examples: int) -> None:
+def test_schemathesis_finds_no_failure(node: ApiNode, tmp_path: Path, which: str, examples: int) -> None:
     command = [
         str(Path(sys.executable).with_name("st")),
         "run",
@@ -100,7 +100,7 @@ def bitcoin(node: ApiNode) -> Iterator[Any]:
         yield AuthServiceProxy(f"http://{cookie}@{url.netloc}", connection=connection)
 
 
-def test_a_client_of_bitcoin_core_finds_its_way(bitcoin: Any, node: ApiNode) -> None:
+def test_core_client_reads_mines_and_sends(bitcoin: Any, node: ApiNode) -> None:
     height = bitcoin.getblockcount()
     hashes = bitcoin.generatetoaddress(2, address(dev_key(9)))
     assert bitcoin.getblockcount() == height + 2
@@ -117,7 +117,7 @@ def test_a_client_of_bitcoin_core_finds_its_way(bitcoin: Any, node: ApiNode) -> 
     assert bitcoin.help("getblock").startswith("getblock blockhash")
 
 
-def test_it_meets_cores_errors(bitcoin: Any) -> None:
+def test_core_client_gets_core_error_codes(bitcoin: Any) -> None:
     for code, call in (
         (-5, lambda: bitcoin.getblock("00" * 32)),
         (-8, lambda: bitcoin.getblockhash(10**6)),
@@ -129,7 +129,7 @@ def test_it_meets_cores_errors(bitcoin: Any) -> None:
         assert refused.value.code == code
 
 
-def test_it_gets_cores_form_where_programs_for_this_node_get_another(bitcoin: Any, node: ApiNode) -> None:
+def test_root_path_uses_core_formats_and_rpc_path_does_not(bitcoin: Any, node: ApiNode) -> None:
     """Bitcoin Core's clients call `/`, and pychain's clients call `/rpc`."""
     assert bitcoin.getnetworkinfo()["version"] >= 210_000, "below, bitcoin-cli and others refuse the node"
     assert node.call("getnetworkinfo")["version"] == version_number(__version__)
@@ -141,7 +141,7 @@ def test_it_gets_cores_form_where_programs_for_this_node_get_another(bitcoin: An
         node.call("getblockhash")
 
 
-def test_it_understands_why_a_batch_is_refused(bitcoin: Any) -> None:
+def test_core_client_can_parse_a_refused_batch(bitcoin: Any) -> None:
     assert bitcoin.batch_([]) == []
     with pytest.raises(JSONRPCException, match="at most 1000 calls"):
         bitcoin.batch_([["getblockcount"] for _ in range(1001)])
