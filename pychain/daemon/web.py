@@ -90,7 +90,7 @@ class ApiServer:
 
 
 def check_web_files(web: WebSettings) -> None:
-    """Raise ConfigError if the operator's certificate, its key or the site's directory cannot be used."""
+    """Raises ConfigError if the operator's certificate, its key or the site's directory cannot be used."""
     if web.tls_files is not None:
         from pychain.daemon.tls import load_certificate  # slow to import, and few nodes have TLS
 
@@ -120,7 +120,7 @@ def _needs_password(settings: Settings, context: Context) -> bool:
 
 
 def _browser_routes(settings: Settings, context: Context, ports: ApiPorts) -> Iterator[RouteDef]:
-    """Yield the route for calls, and all static files. The files are public, because a browser logs in from them."""
+    """Yields the route for calls, and all static files. The files are public, because a browser logs in from them."""
     from pychain.api.web.calls import calls_route
     from pychain.daemon.site_files import SiteFiles
 
@@ -140,7 +140,7 @@ def _browser_routes(settings: Settings, context: Context, ports: ApiPorts) -> It
 
 
 def _public_views(web: WebSettings, context: Context, api: list[RouteDef]) -> Iterator[RouteDef]:
-    """Yield a public route for the exact path of each view in `web_views`."""
+    """Yields a public route for the exact path of each view in `web_views`."""
     (apps,) = [route for route in api if route.path == f"{ROOT}/apps/"]
     for app, view in web.views:
         # The node starts anyway, because a closed network can publish the application later.
@@ -150,7 +150,7 @@ def _public_views(web: WebSettings, context: Context, api: list[RouteDef]) -> It
 
 
 def _package_directory(package: str) -> Path:
-    """Return the directory of an installed package. This avoids `importlib.resources`, which costs half a megabyte."""
+    """Returns the directory of an installed package. This avoids `importlib.resources`, which costs half a megabyte."""
     spec = find_spec(package)
     assert spec is not None
     assert spec.submodule_search_locations

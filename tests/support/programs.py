@@ -1,4 +1,4 @@
-"""Programs beside Python that some tests run: those that are installed, and those that a test installs or builds."""
+"""Finds, installs and builds the external programs that some tests run."""
 
 from __future__ import annotations
 
@@ -47,15 +47,15 @@ PROGRAMS = {
     "unshare": ("Debian's util-linux", _NAMESPACES),
     "zbarimg": ("Debian's zbar-tools", "scanning the cards of links"),
 }
-"""What brings each, and what is not tested without it."""
+"""For each program, the package that provides it and what goes untested without it."""
 
 
 class DownloadError(Exception):
-    """A registry did not deliver a program of another maker."""
+    """A third-party program could not be downloaded."""
 
 
 def need(*programs: str) -> None:
-    """Skip the test if one of them is not installed. The summary of the run has one line for each that was missing."""
+    """Skip the test if one of `programs` is not installed. The run's summary lists each missing program once."""
     for program in programs:
         brought_by, tested = PROGRAMS[program]
         if shutil.which(program) is None:
@@ -69,10 +69,13 @@ def need_linux(what: str) -> None:
 
 
 def installed(name: str, sources: Iterable[Path], install: Callable[[Path], None]) -> Path:
-    """A directory that `install` has filled, in the user's cache. There is one for each state of the sources and each
-    version of Python, made at the first call; whoever needs it meanwhile waits. name: it begins with the language, of
-    which one thing is built at a time, since they have much in common. The test is skipped if `install` raises
-    DownloadError."""
+    """Returns a directory in the user's cache that `install` has filled.
+
+    There is one directory for each state of `sources` and each Python version. The first caller fills it, while other
+    callers wait. The test is skipped if `install` raises DownloadError.
+
+    name: begins with the language and a hyphen. Programs of one language share files, so they are built one at a time.
+    """
     parts = [sys.implementation.cache_tag.encode(), *[source.read_bytes() for source in sources]]
     state = hashlib.sha256(b"".join(parts)).hexdigest()
     place = platformdirs.user_cache_path("pychain-tests", appauthor=False) / f"{name}-{state[:16]}"
@@ -97,7 +100,7 @@ def installed(name: str, sources: Iterable[Path], install: Callable[[Path], None
 
 
 def finished(command: Sequence[str], directory: Path, timeout_s: float = INSTALL_TIMEOUT_S) -> str:
-    """The output of a command that must succeed."""
+    """Run a command that must succeed, and return its output."""
     done = subprocess.run(command, cwd=directory, capture_output=True, check=False, text=True, timeout=timeout_s)
     assert done.returncode == 0, f"{command}: {done.stdout[-2000:]}{done.stderr[-2000:]}"
     return done.stdout
