@@ -5,7 +5,8 @@ runs, so the time in a peer's hello is enough until somebody sets a clock. That 
 correct clocks therefore exchange no message and need no timer.
 
 The nodes vote, and this node has one vote too. A minority with wrong clocks is only logged, because it does not harm
-this node. A clock that `setmocktime` has frozen has no vote.
+this node. A clock that `setmocktime` has frozen has no vote. Anybody can open many connections to a node of an open
+network, so those win a vote only together with a peer that this node has dialled, if it has dialled any.
 """
 
 from __future__ import annotations
@@ -229,7 +230,11 @@ class PeerClocks(Manager):
 
     def _count_votes(self, now: Now) -> _Verdict | None:
         """Returns the verdict against our clock, or None if fewer than half of the votes are on one other side."""
-        offsets = sorted(self._offsets(now).values())
+        by_peer = self._offsets(now)
+        chosen = [peer_id for peer_id in by_peer if _is_chosen(self._peers.by_id[peer_id])]
+        if chosen and not any(self._is_off(peer_id, now) for peer_id in chosen):
+            return None
+        offsets = sorted(by_peer.values())
         ahead = [each for each in offsets if each > self.tolerance_s]
         behind = [each for each in offsets if each < -self.tolerance_s]
         against = max(ahead, behind, key=len)
@@ -237,6 +242,11 @@ class PeerClocks(Manager):
         if len(against) < others:
             return None
         return _Verdict(against[len(against) // 2], len(against), is_tie=len(against) == others)
+
+
+def _is_chosen(peer: Peer) -> bool:
+    """Whether this node has dialled a peer, or its administrator has invited it."""
+    return not peer.inbound or peer.member is not None
 
 
 def _epoch(now: Now) -> int | None:

@@ -54,6 +54,17 @@ def test_two_nodes_that_disagree_both_warn_until_either_is_set(net: Network) -> 
     assert warnings(net[0]) == warnings(net[2]) == ""
 
 
+def test_strangers_that_dial_in_cannot_outvote_the_peers_that_a_node_has_chosen() -> None:
+    with network(5, topology=[(0, 1), (1, 2), (1, 3), (1, 4)], world="virtual", seed=1) as net:
+        for index in (2, 3, 4):
+            net[index].clock(HOURS_S)
+        net.sleep(1)
+        assert warnings(net[1]) == ""
+        net[0].clock(HOURS_S)
+        net.sleep(1)
+        assert problem(net[1]) == "clock"
+
+
 def test_small_offset_and_clocks_that_move_together_cause_no_warning(net: Network) -> None:
     net[2].clock(300)
     net.sleep(30)
