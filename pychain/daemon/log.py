@@ -34,7 +34,6 @@ from pychain.system.files import open_internal
 from pychain.system.streams import NonBlockingWriter
 
 LogFormat = Literal["text", "json"]
-LEVELS = ("debug", "info", "warning", "error")
 Fields = dict[str, str | int | bool]
 
 LOG_FILE_BYTES = 10_000_000
