@@ -18,11 +18,11 @@ from tests.support.waiting import TIMEOUT_S
 quick_keys.lower_costs()
 miner_priority.install()
 
-# Shells start background jobs with these ignored, and what the tests start would inherit that.
+# Shells start background jobs with these signals ignored, and the tests' child processes would inherit that.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 signal.signal(signal.SIGQUIT, signal.SIG_DFL)
 if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN or "PYTEST_XDIST_WORKER" in os.environ:
-    signal.signal(signal.SIGHUP, lambda *_: None)  # under `nohup` tests go on, and pass nothing on
+    signal.signal(signal.SIGHUP, lambda *_: None)  # the tests survive a hangup, but their children do not ignore it
 
 
 TEST_TIMEOUT_S = 300

@@ -52,7 +52,7 @@ Items = Iterator[tuple[str, Sequence[str]]]
 
 ROOT = Path(__file__).parent.parent
 RECORD = Path(__file__).with_suffix(".json")
-DOORS = (
+PUBLIC_PACKAGES = (
     "apps",
     "chain",
     "client",
@@ -85,12 +85,12 @@ SINGLE_NAMES = (
 INTERNAL = ["internal"]
 """The record of a member of a public class that is not public itself."""
 NEEDS, DEFAULT = "needs ", "default "
-"""How facts begin that break callers when they are new: one must give more, or gets something else."""
+"""Prefixes of facts that break callers when they are added: a new required input, or another default."""
 GIVEN = (
     "apps.Table apps.Transaction client.AppClient client.AsyncAppClient devnet.DevnetNode node.Queries sim.Host "
     "sim.HostApi sim.Stage testing.Network testing.Node testing.Wallet"
 )
-"""Classes whose objects a program is given, and never makes: their constructors are not public."""
+"""Classes whose instances a program receives but never constructs, so their constructors are not public."""
 DESCRIPTION = re.compile(r""", description=(["']).*?\1(?=\))""")
 """The help text in the annotation of a parameter, which is not public."""
 GONE = "is gone"
@@ -103,13 +103,13 @@ HELP_NEW = """These are new. Whatever is recorded as public has to keep working 
 To record all of them as public:                  python -m tests.surface --record
 To list the new members of classes as internal:   python -m tests.surface --internal [NAME...]"""
 SHOWN = 40
-"""Items named of those that have changed alike."""
+"""The most items that a report names for one kind of change."""
 HEADING = "### For programs\n\n"
 CHANGELOG_WIDTH = 140
 
 
 def surface() -> Surface:
-    """Everything public, as it is now."""
+    """Returns the current public interface."""
     found: dict[str, list[str]] = {}
     for items in (commands(), settings(), methods(), resources(), events(), metrics(), simulation(), python()):
         for name, facts in items:
@@ -192,7 +192,7 @@ def _bounds(description: str) -> list[str]:
 
 
 def _types(text: str) -> list[str]:
-    """A type as facts: of texts that are listed, there may be more one day."""
+    """Returns the facts of a type. Each string literal is a separate fact, so that adding one is not a break."""
     parts = text.split(" or ")
     listed = [f"may be {part}" for part in parts if part.startswith('"')]
     return [" or ".join(part for part in parts if not part.startswith('"')), *listed]
@@ -216,7 +216,7 @@ def _method(name: str, method: Method) -> Items:
     yield name, [*needed, *errors]
     for number, parameter in enumerate(method.parameters, 1):
         default = [] if parameter.required else [f"{DEFAULT}{parameter.default!r}"]
-        place = f"parameter {number}" if name.startswith("rpc") else ""  # of a resource they have names alone
+        place = f"parameter {number}" if name.startswith("rpc") else ""  # a resource's parameters have no position
         facts = [place, *_types(type_text(parameter.type)), *default, *_bounds(meaning(parameter.type))]
         yield f"{name} ({parameter.name})", facts
     for alias, parameter_name in method.aliases.items():
@@ -226,7 +226,7 @@ def _method(name: str, method: Method) -> Items:
 
 
 def _fields(name: str, found: Iterator[Row]) -> Items:
-    """A result's fields; of one that several kinds of object share, the facts of each."""
+    """Yields a result's fields. A field that several kinds of object share gets the facts of all of them."""
     fields: dict[str, list[str]] = {}
     for row in found:
         fields.setdefault(row.path, []).extend((*_types(row.type), *_bounds(row.meaning)))
@@ -240,7 +240,7 @@ def events() -> Items:
 
 
 def metrics() -> Items:
-    """The families, from the source that makes them: some are only there while miners are connected."""
+    """Yields the metric families. They are read from the source, because some exist only while miners are connected."""
     for kind, name, labels in re.findall(
         r'(\w*)\(\s*"(pychain_\w+)",\s*"[^"]*"(?:,\s*labels=\[([^]]*)\])?', inspect.getsource(families)
     ):
@@ -249,7 +249,9 @@ def metrics() -> Items:
 
 
 def simulation() -> Items:
-    """What commands and files name, and the parameters and figures of scenarios; `*`: those that scenarios share."""
+    """Yields the built-in plugin names, and the parameters and metrics of scenarios. `*` marks the shared
+    parameters.
+    """
     for registry in REGISTRIES:
         yield from ((f"{registry.kind} {name}", []) for name in registry.built_in)
     for field in msgspec.structs.fields(Conditions):
@@ -264,10 +266,10 @@ def simulation() -> Items:
 
 
 def python() -> Items:
-    for door in DOORS:
-        package = import_module(f"pychain.{door}")
+    for package_name in PUBLIC_PACKAGES:
+        package = import_module(f"pychain.{package_name}")
         for name in package.__all__:
-            yield from _described(f"pychain.{door}.{name}", getattr(package, name))
+            yield from _described(f"pychain.{package_name}.{name}", getattr(package, name))
     for name in SINGLE_NAMES:
         module, _, last = name.rpartition(".")
         yield from _described(f"pychain.{name}", resolve_name(f"pychain.{module}:{last}"))
@@ -331,7 +333,7 @@ def _assigned(cls: type) -> list[str]:
 
 
 def _signature(function: Any, *, bound: bool = False) -> list[str]:
-    """What a call takes and gives, a fact for each parameter."""
+    """Returns one fact for each parameter of a function, and one for its return type."""
     signature = inspect.signature(function)
     notes = {name: text for each in reversed(getattr(function, "__mro__", ())) for name, text in _notes(each).items()}
     facts = ["async"] if inspect.iscoroutinefunction(function) else []
@@ -353,7 +355,7 @@ def _notes(cls: type) -> dict[str, Any]:
 
 
 def broken(recorded: Mapping[str, Sequence[str]], now: Mapping[str, Sequence[str]]) -> dict[str, str]:
-    """What breaks the promise, by item."""
+    """Returns the incompatible changes, by item."""
     found = {}
     for name, facts in recorded.items():
         if facts == INTERNAL:
@@ -395,7 +397,7 @@ def updated(before: Surface, now: Surface, internal: Sequence[str] = ()) -> Surf
 
 
 def report(found: Mapping[str, str], advice: str) -> str:
-    """The changes, each once with the items that it concerns, and what to do."""
+    """Formats each change once, with the items that it affects, followed by the advice."""
     changes: dict[str, list[str]] = {}
     for name, how in found.items():
         changes.setdefault(how, []).append(name)
@@ -409,13 +411,13 @@ def recorded() -> Surface:
 
 
 def record(found: Mapping[str, Sequence[str]]) -> None:
-    """A line an item, in the order of names."""
+    """Writes the record, with one item on each line."""
     lines = [f"{json.dumps(name)}: {json.dumps(facts, ensure_ascii=False)}" for name, facts in found.items()]
     RECORD.write_text("{\n" + ",\n".join(lines) + "\n}\n", "utf-8")
 
 
 def with_line(changelog: str, line: str) -> str:
-    """A changelog with a further line for programs in its newest section."""
+    """Returns the changelog with `line` added under "For programs" in its newest section."""
     before, newest, rest = re.split(r"^(## .*\n)", changelog, maxsplit=1, flags=re.MULTILINE)
     section, *older = re.split(r"^(?=## )", rest, maxsplit=1, flags=re.MULTILINE)
     if HEADING not in section:
@@ -449,7 +451,7 @@ def main() -> None:
         sys.exit(report(new, HELP_NEW) if new else None)
     internal = chosen.internal
     if internal == []:
-        # The members of a class that is new itself are what it was made public for.
+        # The members of a new public class stay public.
         internal = [name for name in now if name not in before and is_member(name, before)]
     try:
         record(updated(before, now, internal or ()))

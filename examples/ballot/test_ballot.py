@@ -1,4 +1,4 @@
-"""The ballot. `pytest` uses a real node, and `pytest --pychain-world=virtual` a simulated one."""
+"""Tests of the ballot. `pytest` uses a real node, and `pytest --pychain-world=virtual` a simulated one."""
 
 from pathlib import Path
 
@@ -36,14 +36,14 @@ def test_each_admitted_voter_votes_once(node, ballot):
     assert ballot.view("result", poll="lunch") == {"soup": 2}
 
 
-def test_the_rules_hold_without_a_dry_run(node, ballot):
+def test_rules_hold_without_a_dry_run(node, ballot):
     stranger = node.wallet("stranger")
     txid = node.app("ballot", dry_run=False).send(stranger, "admit", poll="lunch", voter=stranger.address)
     node.mine()
     assert ballot.receipt(txid).reason == "this is not your poll"
 
 
-def test_a_reorganisation_gives_the_vote_back(node, ballot):
+def test_reorganisation_undoes_a_vote(node, ballot):
     txid = ballot.send(node.wallet(1), "vote", poll="lunch", option="soup")
     node.mine()
     node.reorg(1, drop=[txid])

@@ -1,4 +1,4 @@
-"""The register. `pytest` uses a real node, and `pytest --pychain-world=virtual` a simulated one."""
+"""Tests of the register. `pytest` uses a real node, and `pytest --pychain-world=virtual` a simulated one."""
 
 from hashlib import sha256
 from pathlib import Path
@@ -29,7 +29,7 @@ def status(node, digest=DIPLOMA):
     return node.app("certificates").view("verify", issuer=node.wallet("school").address, digest=digest)["status"]
 
 
-def test_a_certificate_is_valid_until_it_is_revoked(node, register):
+def test_certificate_is_valid_until_it_is_revoked(node, register):
     school = node.wallet("school")
     assert (status(node), status(node, "0" * 64)) == ("valid", "unknown")
     register.send(school, "revoke", digest=DIPLOMA, reason="plagiarism")
@@ -48,7 +48,7 @@ def test_another_issuer_can_neither_revoke_nor_forge(node, register):
     assert (status(node), status(node, forged)) == ("valid", "unknown")
 
 
-def test_a_reorganisation_takes_a_revocation_back(node, register):
+def test_reorganisation_undoes_a_revocation(node, register):
     txid = register.send(node.wallet("school"), "revoke", digest=DIPLOMA, reason="a mistake")
     node.mine()
     node.reorg(1, drop=[txid])

@@ -1,4 +1,4 @@
-"""The actions of files/depot.py for the reference implementation, and drawn memos that call them well or badly."""
+"""The actions of files/depot.py for the reference implementation, and a generator of valid and malformed calls."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ WRONG_JSON = (
     b"[]", b"{}", b"[1]", b"[1,2,3]", b"[1,2,]", b"[" * 400, b"[" * 200 + b"]" * 200, b'{"a":' * 70 + b"1" + b"}" * 70,
     canonical(address(ALICE).upper()), canonical(address(ALICE)[:-1] + "x"), canonical(encode_address("pyc", ALICE)),
 )  # fmt: skip
-"""What takes the place of a value. Some of these are right for some types."""
+"""Replacements for a value. Some of them are valid for some types."""
 _HOLE = "the hole"
 
 
@@ -81,7 +81,7 @@ def _draw(random: Random, kind: Any) -> Any:
 
 
 def _change_a_part(random: Random, data: Any) -> None:
-    """Removes a member or an item at any depth, or puts the hole in its place."""
+    """Removes a member or an item at any depth, or replaces it with the placeholder `_HOLE`."""
     at = random.choice(list(data) if isinstance(data, dict) else range(len(data)))
     if data[at] and isinstance(data[at], (dict, list)) and random.random() < 0.7:
         _change_a_part(random, data[at])

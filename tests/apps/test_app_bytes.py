@@ -17,7 +17,7 @@ from tests.apps.reference import Reference, canonical, is_address, key_bytes
 
 
 @pytest.mark.parametrize("seed", [1, *[pytest.param(seed, marks=pytest.mark.wide) for seed in range(2, 12)]])
-def test_a_thousand_drawn_calls_give_the_same_digests(seed: int) -> None:
+def test_random_calls_give_the_same_digests_as_the_reference(seed: int) -> None:
     random, chain, reference = Random(seed), Chain("depot"), Reference("depot", ACTIONS, GENESIS, HRP)
     assert chain.executor.head.digest == reference.digest
     seen: Counter[str | None] = Counter()
@@ -42,7 +42,7 @@ def test_a_thousand_drawn_calls_give_the_same_digests(seed: int) -> None:
     assert min(seen["refused"], seen["failed"], seen[None]) > 1
 
 
-def test_canonical_json_is_that_of_the_standard_library() -> None:
+def test_canonical_json_matches_the_standard_library() -> None:
     everything = "".join(map(chr, [*range(0xD800), *range(0xE000, 0x110000)]))
     names = dict.fromkeys(["b", "a", "", "aa", "B", "é", "\uffff", "\U00010000", '"', "\n"], -(2**63))
     data: Any = [everything, names, [[], {}, None, True, False, 0, 2**63 - 1]]
@@ -50,7 +50,7 @@ def test_canonical_json_is_that_of_the_standard_library() -> None:
 
 
 @pytest.mark.parametrize("hrp", ["dpyc", "a", "town"])
-def test_the_fast_addresses_are_the_ordinary_ones(hrp: str) -> None:
+def test_fast_address_codec_matches_the_ordinary_one(hrp: str) -> None:
     random = Random(hrp)
     many = [random.randbytes(32) for _ in range(150)]
     assert Addresses(hrp).encode_many(many) == [encode_address(hrp, key) for key in many]

@@ -17,7 +17,7 @@ class Point(Record):
     x: str = "é"
 
 
-def test_a_call_is_canonical_json() -> None:
+def test_call_is_encoded_as_canonical_json() -> None:
     memo = encode_call("ballot", "vote", {"poll": "lunch", "option": "soup"})
     assert memo == b'app:ballot.vote {"option":"soup","poll":"lunch"}'
     assert encode_call("a", "b", {"p": Point((1,))}) == 'app:a.b {"p":{"x":"é","y":[1]}}'.encode()
@@ -25,12 +25,12 @@ def test_a_call_is_canonical_json() -> None:
 
 
 @pytest.mark.parametrize("value", ["x" * 497, b"", {1}, float("nan"), "\ud800", [10**5000]], ids=type)
-def test_what_cannot_be_a_call_is_refused(value: Any) -> None:
+def test_unencodable_or_oversized_argument_is_refused(value: Any) -> None:
     with pytest.raises(BadCallError, match=r"^bad-call: "):
         encode_call("a", "b", {"p": value})
 
 
-def test_texts_are_taken_as_they_are_and_other_values_as_json() -> None:
+def test_parse_arguments_keeps_strings_and_decodes_the_rest_as_json() -> None:
     schema = Chain("depot").executor.definition.schemas()["actions"]["note"]
     texts = [("topic", "[1]"), ("page", "7"), ("text", '"a"')]
     assert parse_arguments(schema, texts) == {"topic": "[1]", "page": 7, "text": "a"}

@@ -30,7 +30,7 @@ def ballot() -> Chain:
     return chain
 
 
-def test_a_vote_counts_once(ballot: Chain) -> None:
+def test_vote_counts_once_and_every_call_gets_a_receipt(ballot: Chain) -> None:
     votes = [ballot.call("vote", BOB, poll="p", option=option) for option in "zxy"]
     wrong, right, again = ballot.mine(*votes)
     assert right == Receipt(
@@ -55,7 +55,7 @@ def test_disconnecting_restores_rows_receipts_and_the_digest(ballot: Chain) -> N
     assert (ballot.executor.head, ballot.rows()) == (Chain("ballot").executor.head, [])
 
 
-def test_only_a_transfer_of_nothing_to_oneself_is_a_call(ballot: Chain) -> None:
+def test_only_a_zero_transfer_to_oneself_is_a_call(ballot: Chain) -> None:
     memo = ballot.call("open", poll="q", options=()).memo
     others = ballot.transfer(memo, to=BOB), ballot.transfer(memo, amount=1), ballot.transfer(b" " + memo)
     assert [each.txid for each in ballot.mine(*others)] == [others[1].txid]
@@ -63,7 +63,7 @@ def test_only_a_transfer_of_nothing_to_oneself_is_a_call(ballot: Chain) -> None:
     assert [ballot.executor.pending_receipt(each) for each in others] == [None] * 3
 
 
-def test_a_malformed_call_has_no_action(ballot: Chain) -> None:
+def test_malformed_call_has_a_receipt_without_an_action(ballot: Chain) -> None:
     transfer = ballot.call("vote", poll="p", option=3)
     pending, (receipt,) = ballot.executor.pending_receipt(transfer), ballot.mine(transfer)
     assert (receipt.status, receipt.action, receipt.arguments) == ("refused", None, None)
@@ -71,7 +71,7 @@ def test_a_malformed_call_has_no_action(ballot: Chain) -> None:
     assert pending == Receipt(transfer.txid, "pending", None, b"null", None, None, address(ALICE), 0, 0)
 
 
-def test_a_payment_has_a_receipt_only_if_it_changes_a_row_or_fails() -> None:
+def test_payment_has_a_receipt_only_if_it_writes_or_fails() -> None:
     shop = Chain("shop")
     paid = shop.transfer(b"order\xff\0", to=SHOP, amount=5)
     too_much = shop.transfer(paid.memo, to=SHOP, amount=2**63)
@@ -82,7 +82,7 @@ def test_a_payment_has_a_receipt_only_if_it_changes_a_row_or_fails() -> None:
 
 
 @pytest.mark.parametrize("hook", ["", "@on_payment\ndef hook(self, tx): pass"])
-def test_coins_with_a_calls_memo_get_a_receipt_and_leave_the_digest(hook: str) -> None:
+def test_payment_with_a_call_memo_is_refused_without_changing_the_digest(hook: str) -> None:
     chain = Chain(sample(f"rows: Table[int, int]\n@action\ndef act(self, tx): self.rows[1] = 1\n{hook}"))
     digest, coins = chain.executor.head.digest, chain.transfer(chain.call("act").memo, to=BOB, amount=5)
     other_application = chain.transfer(b"app:samples.act {}", amount=5)
@@ -93,7 +93,7 @@ def test_coins_with_a_calls_memo_get_a_receipt_and_leave_the_digest(hook: str) -
     assert (chain.executor.head.digest, chain.rows()) == (digest, [])
 
 
-def test_coins_with_a_calls_memo_keep_the_receipt_of_the_hook() -> None:
+def test_payment_with_a_call_memo_keeps_the_hook_receipt() -> None:
     shop = Chain("shop")
     (receipt,) = shop.mine(shop.transfer(b"app:shop.buy {}", to=SHOP, amount=5))
     assert (receipt.status, len(shop.rows())) == ("done", 1)
@@ -118,7 +118,7 @@ def test_traceback_is_none_unless_the_call_failed(statement: str) -> None:
     assert acting(statement).run("act").traceback is None
 
 
-def test_a_hook_cannot_refuse() -> None:
+def test_require_in_a_hook_counts_as_a_failure() -> None:
     body = (
         "rows: Table[str, int]\n@on_payment\ndef hook(self, tx):\n    self.rows[''] = 1\n    require(0, 'no')  # here"
     )
@@ -127,7 +127,7 @@ def test_a_hook_cannot_refuse() -> None:
     assert (receipt.status, receipt.reason, chain.rows()) == ("failed", f"sample.py:{marked_line(chain.file)}: no", [])
 
 
-def test_the_transaction_describes_the_transfer_and_its_block() -> None:
+def test_transaction_object_describes_the_transfer_and_its_block() -> None:
     fields = "tx.txid, tx.sender, tx.recipient, tx.amount, tx.text, tx.height, tx.time"
     chain = Chain(sample(f"@action\ndef act(self, tx): return {fields}"))
     receipt, me = chain.run("act"), address(ALICE)
@@ -155,7 +155,7 @@ def test_the_transaction_describes_the_transfer_and_its_block() -> None:
         ("random.random()", "random.random uses system randomness"),
     ],
 )
-def test_an_exception_fails_the_call_and_names_its_line(statement: str, reason: str) -> None:
+def test_exception_fails_the_call_and_names_its_line(statement: str, reason: str) -> None:
     chain = acting(f"{statement}  # here")
     digest, receipt = chain.executor.head.digest, chain.run("act")
     assert (receipt.status, chain.rows(), chain.executor.head.digest) == ("failed", [], digest)
@@ -169,7 +169,7 @@ def test_results_may_have_lists_dicts_floats_and_records() -> None:
 
 
 @pytest.mark.parametrize("value", ["{1}", "b''", "float('nan')", "'\\ud800'", "{(1, 2): 3}", "loop", "{1: 1, '1': 2}"])
-def test_a_result_that_json_cannot_hold_fails_the_call(value: str) -> None:
+def test_result_that_json_cannot_hold_fails_the_call(value: str) -> None:
     chain = acting(f"loop = []\nloop.append(loop)\nreturn {value}")
     receipt = chain.run("act")
     assert (receipt.status, chain.rows()) == ("failed", [])
@@ -197,7 +197,7 @@ CATCHERS = (
 
 @pytest.mark.filterwarnings("ignore:'return' in a 'finally' block")
 @pytest.mark.parametrize("name", CAUSES)
-def test_an_error_of_the_machine_is_never_a_receipt(name: str) -> None:
+def test_machine_error_never_becomes_a_receipt(name: str) -> None:
     for catcher in CATCHERS:
         chain = acting(catcher.format(CAUSES[name]))
         call = chain.call("act")
@@ -210,7 +210,7 @@ def test_an_error_of_the_machine_is_never_a_receipt(name: str) -> None:
         assert chain.rows() == []
 
 
-def test_a_recursion_error_is_noticed_where_no_function_can_be_called() -> None:
+def test_recursion_error_is_detected_even_if_caught_at_the_limit() -> None:
     top = "def dive():\n    try:\n        return dive() + 1\n    except RecursionError:\n        return 0"
     with pytest.raises(MachineError, match="RecursionError"):
         acting("return dive()", top).run("act")
@@ -223,7 +223,7 @@ def test_ordinary_exceptions_can_be_caught() -> None:
     assert acting(statements).run("act").result == b"11"
 
 
-def test_an_interruption_cannot_be_caught() -> None:
+def test_interruption_cannot_be_caught() -> None:
     chain = acting("try:\n    while True: time.gmtime(0)\nexcept BaseException:\n    pass")
     before = signal.signal(signal.SIGVTALRM, lambda *_: chain.executor.interrupt("too slow"))
     call = chain.call("act")
@@ -249,14 +249,14 @@ class BrokenStorage(MemoryStorage):
 @pytest.mark.parametrize(
     ("read", "error"), [("['broken']", RuntimeError), (".items()", RuntimeError), ("['damaged']", msgspec.DecodeError)]
 )
-def test_an_error_of_the_storage_is_never_a_receipt(read: str, error: type[Exception]) -> None:
+def test_storage_error_never_becomes_a_receipt(read: str, error: type[Exception]) -> None:
     chain = Chain(acting(f"with contextlib.suppress(Exception):\n    self.rows{read}").file, BrokenStorage())
     with pytest.raises(error):
         chain.run("act")
     assert chain.executor.head.height == 0
 
 
-def test_the_runtime_learns_of_each_start() -> None:
+def test_on_start_is_called_for_each_executed_transfer() -> None:
     started: list[bytes] = []
     chain = Chain("depot", on_start=started.append)
     transfers = chain.call("forget", topic=""), chain.transfer(b""), chain.transfer(b"", amount=1)
@@ -277,14 +277,16 @@ def test_the_runtime_learns_of_each_start() -> None:
         ("self.rows.clear()", "look", {}, ViewFailedError, "a view cannot change"),
     ],
 )
-def test_the_errors_of_views(statement: str, name: str, arguments: Any, error: type[Exception], text: str) -> None:
+def test_view_failures_raise_specific_errors(
+    statement: str, name: str, arguments: Any, error: type[Exception], text: str
+) -> None:
     chain = acting(statement)
     chain.run("act")
     with pytest.raises(error, match=text):
         chain.executor.view(name, arguments)
 
 
-def test_a_dry_run_follows_the_pending_calls_and_keeps_nothing(ballot: Chain) -> None:
+def test_dry_run_sees_pending_calls_and_keeps_nothing(ballot: Chain) -> None:
     vote, before = {"poll": "p", "option": "x"}, (ballot.executor.head, ballot.rows())
     pending = [ballot.call("admit", poll="p", voter=address(ALICE))]
     assert ballot.executor.dry_run(ALICE, "vote", vote, [], TIME).reason == "you have no vote in this poll"
@@ -298,7 +300,7 @@ def test_a_dry_run_follows_the_pending_calls_and_keeps_nothing(ballot: Chain) ->
         assert (receipt.status, str(receipt.reason)[:9]) == ("refused", "bad-call:")
 
 
-def test_a_table_is_read_in_pages() -> None:
+def test_table_is_read_in_pages() -> None:
     chain = Chain("depot")
     chain.mine(*[chain.call("note", topic="t", page=page) for page in (255, -1, 0, 256)])
     first, after = chain.executor.rows("notes", None, 2)

@@ -42,7 +42,7 @@ def refusal(file: AppFile) -> str:
         ("'Missing'", "define or import it"),
     ],
 )
-def test_other_types_are_refused_wherever_they_are_declared(written: str, remedy: str) -> None:
+def test_unsupported_types_are_refused_wherever_they_are_declared(written: str, remedy: str) -> None:
     for file in (
         sample(f"rows: Table[str, {written}]  # here"),
         sample(f"@action\ndef act(\n    self, tx: Transaction,\n    value: {written},  # here\n): ..."),
@@ -88,11 +88,11 @@ def test_other_types_are_refused_wherever_they_are_declared(written: str, remedy
         ("START = time.time()  # here", "tx.height"),
     ],
 )
-def test_mistakes_in_the_class(body: str, remedy: str) -> None:
+def test_class_error_names_its_line_and_remedy(body: str, remedy: str) -> None:
     assert remedy in refusal(sample(body))
 
 
-def test_mistakes_in_the_file() -> None:
+def test_file_error_names_its_line_and_remedy() -> None:
     start = b"from pychain.apps import *\n"
     assert "add a subclass" in refusal(AppFile("a.py", b"# here"))
     assert 'add name = "a"' in refusal(AppFile("a.py", start + b"class A(Application): ...  # here"))
@@ -100,24 +100,24 @@ def test_mistakes_in_the_file() -> None:
     assert "key of another row" in refusal(sample("", "class Node(Record):\n    next: 'Node | None'  # here"))
 
 
-def test_a_mutable_default_of_a_record_gets_the_right_remedy() -> None:
+def test_mutable_record_default_gets_the_right_remedy() -> None:
     assert "use tuple[T, ...]" in refusal(sample("", "class Box(Record):\n    sizes: list[int] = []  # here"))
     assert "the default" in refusal(sample("", "class Box(Record):\n    sizes: tuple[int, ...] = []  # here"))
 
 
-def test_a_record_is_immutable_and_may_be_decorated_as_a_dataclass() -> None:
+def test_record_is_immutable_with_or_without_the_dataclass_decorator() -> None:
     for decorator, words in (("", "replace(record, size=...)"), ("@dataclasses.dataclass(frozen=True)", "Frozen")):
         top = f"{decorator}\nclass Box(Record):\n    size: int"
         chain = Chain(sample("@action\ndef act(self, tx, box: Box): box.size = 2", top))
         assert words in str(chain.run("act", box={"size": 1}).reason)
 
 
-def test_a_long_chain_of_branches_loads() -> None:
+def test_long_elif_chain_loads() -> None:
     branches = "".join(f"    elif n == {n}: return {n}\n" for n in range(400))
     assert Chain(sample(f"@view\ndef look(self, n: int):\n    if n < 0: pass\n{branches}")).view("look", n=399) == 399
 
 
-def test_a_missing_file_is_named(tmp_path: Path) -> None:
+def test_load_error_names_a_missing_file(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"missing\.py"):
         read_application(tmp_path / "missing.py")
 
@@ -152,7 +152,7 @@ def test_printed_lines_go_to_the_log() -> None:
     assert lines == ["a-1", "b", "c"]
 
 
-def test_the_schemas_describe_the_json() -> None:
+def test_schemas_describe_arguments_and_rows() -> None:
     schemas = Chain("depot").executor.definition.schemas()
     note, item = schemas["actions"]["note"], {"name": "", "holder": address(ALICE), "size": [1, 2], "fragile": False}
     assert (note["required"], note["properties"]["page"]["default"], schemas["views"]) == (["topic"], 0, {})
@@ -163,7 +163,7 @@ def test_the_schemas_describe_the_json() -> None:
         assert not validator.is_valid({"key": 1, "value": item | change})
 
 
-def test_a_file_saved_on_windows_loads_or_names_the_right_encoding() -> None:
+def test_file_with_bom_loads_and_utf16_is_refused_clearly() -> None:
     file = sample("rows: Table[str, int]")
     text = file.content.decode().replace("\n", "\r\n")
     assert load_application(file._replace(content=text.encode("utf-8-sig")), HRP).name

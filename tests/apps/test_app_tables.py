@@ -71,7 +71,7 @@ def draw_code(random: Random) -> str:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_a_table_behaves_like_a_sorted_dictionary(seed: int) -> None:
+def test_table_behaves_like_a_sorted_dictionary(seed: int) -> None:
     random, chain, states = Random(seed), Chain(sample(BODY)), [Model()]
     for _ in range(60):
         model, calls, expected = Model(states[-1]), [], []
@@ -87,7 +87,7 @@ def test_a_table_behaves_like_a_sorted_dictionary(seed: int) -> None:
             states.pop()
 
 
-def test_a_key_that_no_row_can_have_is_absent() -> None:
+def test_unrepresentable_key_is_treated_as_absent() -> None:
     code = "[t.get((2**63, '')), (0, chr(0)) in t, t.items(0, chr(0xD800)), t.pop((-2**64, ''), 5)]"
     assert Chain(sample(BODY)).run("run", code=code, keep=True).result == b"[null,false,[],5]"
 

@@ -69,7 +69,7 @@ def node(file: Path) -> Iterator[Node]:
         yield net[0]
 
 
-def test_a_call_is_pending_and_then_done(node: Node) -> None:
+def test_call_is_pending_until_it_is_mined(node: Node) -> None:
     app, anna = node.app("log"), node.wallet("anna")
     txid = app.send(anna, "add", text="first")
     assert getattr(app.receipt(txid), "status", None) == "pending"
@@ -92,7 +92,7 @@ def test_a_call_is_pending_and_then_done(node: Node) -> None:
         ({"text": 5}, "refused", "bad-call"),
     ],
 )
-def test_an_unsuccessful_call_raises_in_send_or_in_wait(node: Node, arguments: Any, status: str, reason: str) -> None:
+def test_unsuccessful_call_raises_in_send_or_in_wait(node: Node, arguments: Any, status: str, reason: str) -> None:
     with pytest.raises(CallError, match=reason) as tried:
         node.app("log").send(node.wallet(0), "add", **arguments)
     assert node.call("getrawmempool") == []
@@ -106,7 +106,7 @@ def test_an_unsuccessful_call_raises_in_send_or_in_wait(node: Node, arguments: A
     assert mined.value.receipt.traceback == (["log.py:20 in add"] if status == "failed" else None)
 
 
-def test_wait_says_at_once_that_a_mined_payment_has_no_receipt(node: Node) -> None:
+def test_wait_fails_at_once_for_a_payment_without_a_receipt(node: Node) -> None:
     txid = node.wallet(0).send(node.wallet(1), 500)
     with pytest.raises(ClientError, match="pending"):
         node.app("log").wait(txid, timeout_s=1)
@@ -152,20 +152,20 @@ def test_rows_with_tuple_keys_make_a_dict(node: Node) -> None:
     assert (rows[0]._fields, repr(rows), json.dumps(rows)) == (("key", "value"), "[([1, 2], True)]", "[[[1, 2], true]]")
 
 
-def test_a_call_that_is_too_long_stops_the_whole_list(node: Node) -> None:
+def test_oversized_call_stops_the_whole_list(node: Node) -> None:
     with pytest.raises(CallError, match="512"):
         node.app("log").send_many(node.wallet(0), [("add", {"text": "a"}), ("add", {"text": "a" * 512})])
     assert node.call("getrawmempool") == []
 
 
 @pytest.mark.parametrize("arguments", [None, ["a"], "a"])
-def test_arguments_that_are_no_dict_are_not_sent(node: Node, arguments: Any) -> None:
+def test_arguments_other_than_a_dict_are_not_sent(node: Node, arguments: Any) -> None:
     with pytest.raises(CallError, match="must be a dict"):
         node.app("log").send_many(node.wallet(0), [("add", arguments)])
     assert node.call("getrawmempool") == []
 
 
-def test_a_view_takes_records_and_raises_the_nodes_codes(node: Node) -> None:
+def test_view_accepts_records_and_raises_the_node_error_codes(node: Node) -> None:
     app = node.app("log")
     assert app.view("area", corner=Point(2, 3)) == 6
     for name, corner, code in (("area", Point(0, 1), -26), ("area", 1, -8), ("area", b"", -8), ("volume", 1, -5)):
@@ -174,7 +174,7 @@ def test_a_view_takes_records_and_raises_the_nodes_codes(node: Node) -> None:
         assert refused.value.code == code
 
 
-def test_the_pages_of_a_table_belong_to_one_state(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rows_returns_pages_of_one_consistent_state(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(apps_module, "PAGE_ROWS", 2)
     node.app("log").send_many(node.wallet(0), [("add", {"text": text}) for text in "abc"])
     node.mine()
@@ -261,7 +261,7 @@ def test_concurrent_lists_keep_their_order_and_survive_a_lost_answer(datadir: Pa
         assert [int(line[1]) for line in lines if line[0] == name] == list(range(250))
 
 
-def test_the_async_client_has_the_same_methods(datadir: Path) -> None:
+def test_async_client_sends_waits_and_reads(datadir: Path) -> None:
     async def run() -> None:
         async with Client.connect(datadir=datadir) as client:
             app = client.app("log")
@@ -331,7 +331,7 @@ def command(datadir: Path, capsys: pytest.CaptureFixture[str]) -> Command:
     return run
 
 
-def test_the_commands_send_and_read(command: Command, datadir: Path) -> None:
+def test_app_commands_send_calls_and_read_tables(command: Command, datadir: Path) -> None:
     code, receipt, error = command("call", "log", "add", "text=a=b", "--dev-key", "3", "--wait", "--timeout", "0.05")
     assert (code, receipt["status"], "--mine" in error) == (1, "pending", True)
     code, receipt, _ = command("call", "log", "add", "text=", "--dev-key", "3")
@@ -370,5 +370,5 @@ def test_wrong_names_and_arguments_are_usage_errors(command: Command, words: str
     assert command(*words.split())[:2] == (2, None)
 
 
-def test_a_call_without_a_node_exits_with_3(tmp_path: Path) -> None:
+def test_app_call_without_a_node_exits_with_3(tmp_path: Path) -> None:
     assert run_command(["app", "call", "log", "add", "--dev-key", "0", "--datadir", str(tmp_path)]) == 3

@@ -45,24 +45,24 @@ def client() -> Iterator[Client]:
         server.shutdown()
 
 
-def test_a_connection_is_used_again_until_the_server_closes_it(client: Client) -> None:
+def test_connection_is_reused_until_the_server_closes_it(client: Client) -> None:
     first = run_without_loop(client.call("answer"))
     assert run_without_loop(client.call("close afterwards")) == first
     assert Answering.has_closed.wait(TIMEOUT_S)
     assert run_without_loop(client.call("answer")) != first
 
 
-def test_a_limit_of_time_is_for_one_call(client: Client) -> None:
+def test_timeout_applies_to_one_call_only(client: Client) -> None:
     with pytest.raises(ClientError, match=r"did not answer within 0\.2 s"):
         run_without_loop(client.call("stay silent", timeout_s=0.2))
     assert run_without_loop(client.call("answer", timeout_s=None)) > 0
 
 
-def test_half_an_answer_is_a_closed_connection(client: Client) -> None:
+def test_truncated_response_is_reported_as_a_closed_connection(client: Client) -> None:
     with pytest.raises(UnreachableError, match="closed the connection"):
         run_without_loop(client.call("break off"))
 
 
-def test_a_question_must_not_need_a_loop() -> None:
+def test_run_without_loop_refuses_a_coroutine_that_suspends() -> None:
     with pytest.raises(AssertionError, match="there is none"):
         run_without_loop(asyncio.sleep(0))

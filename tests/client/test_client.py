@@ -54,7 +54,7 @@ def ask(endpoint: Endpoint, question: Callable[[Client], Coroutine[Any, Any, Any
 # --- a real node
 
 
-def test_results_come_typed(datadir: Path) -> None:
+def test_results_are_decoded_into_typed_objects(datadir: Path) -> None:
     async def question(client: Client) -> None:
         [block_hash] = await client.call("generatetoaddress", 1, ADDRESS)
         height = await client.call("getblockcount", result=int)
@@ -82,7 +82,7 @@ def test_results_come_typed(datadir: Path) -> None:
     ask(endpoint_of(datadir), question)
 
 
-def test_a_refusal_carries_its_code(datadir: Path) -> None:
+def test_refusal_carries_its_code(datadir: Path) -> None:
     async def question(client: Client) -> None:
         with pytest.raises(RefusedError, match="Block height out of range") as caught:
             await client.call("getblockhash", 10**6)
@@ -92,7 +92,7 @@ def test_a_refusal_carries_its_code(datadir: Path) -> None:
     ask(endpoint_of(datadir), question)
 
 
-def test_a_batch_keeps_its_order_and_its_refusals(datadir: Path) -> None:
+def test_batch_keeps_its_order_and_its_refusals(datadir: Path) -> None:
     async def question(client: Client) -> None:
         found = await client.batch([Call("getblockhash", [0]), Call("nothing"), Call("getblockhash", {"height": 0})])
         assert found[0] == found[2] == hash_hex(SPEC.genesis_hash)
@@ -120,7 +120,7 @@ def test_client_works_in_one_event_loop_after_another(datadir: Path) -> None:
     gc.collect()  # the sockets of closed loops cause their warnings now, and not in another test
 
 
-def test_many_calls_at_once_share_a_few_connections(datadir: Path) -> None:
+def test_concurrent_calls_all_complete(datadir: Path) -> None:
     async def question(client: Client) -> None:
         results = await asyncio.gather(*(client.call("getblockhash", 0, result=str) for _ in range(50)))
         assert set(results) == {hash_hex(SPEC.genesis_hash)}
@@ -131,7 +131,7 @@ def test_many_calls_at_once_share_a_few_connections(datadir: Path) -> None:
     ask(endpoint_of(datadir), question)
 
 
-def test_giving_up_leaves_the_client_fit(datadir: Path) -> None:
+def test_client_stays_usable_after_a_timeout(datadir: Path) -> None:
     async def question(client: Client) -> None:
         with pytest.raises(ClientError, match=r"did not answer within 0\.05 s"):
             await client.call("waitfornewblock", 0, timeout_s=0.05)
@@ -140,7 +140,7 @@ def test_giving_up_leaves_the_client_fit(datadir: Path) -> None:
     ask(endpoint_of(datadir), question)
 
 
-def test_a_result_of_another_type_is_an_error(datadir: Path) -> None:
+def test_result_of_the_wrong_type_is_an_error(datadir: Path) -> None:
     async def question(client: Client) -> None:
         with pytest.raises(ClientError, match="has the wrong form"):
             await client.call("getbestblockhash", result=int)
@@ -148,14 +148,14 @@ def test_a_result_of_another_type_is_an_error(datadir: Path) -> None:
     ask(endpoint_of(datadir), question)
 
 
-def test_a_wrong_password_is_told_apart(datadir: Path) -> None:
+def test_wrong_password_raises_unauthorized_error(datadir: Path) -> None:
     endpoint = endpoint_of(datadir)
     stranger = Endpoint(endpoint.host, endpoint.port, "__cookie__", "guess")
     with pytest.raises(UnauthorizedError, match="refuses this user and password"):
         ask(stranger, lambda client: client.chain_info())
 
 
-def test_a_node_that_was_started_again_is_reached_by_the_same_client(tmp_path: Path) -> None:
+def test_fixed_endpoint_needs_the_new_cookie_after_a_restart(tmp_path: Path) -> None:
     async def run() -> None:
         first = Daemon(tmp_path / "node", network="dev").wait_ready()
         try:
@@ -166,7 +166,7 @@ def test_a_node_that_was_started_again_is_reached_by_the_same_client(tmp_path: P
             with pytest.raises(UnreachableError):
                 await client.chain_info()
             with Daemon(tmp_path / "node", network="dev", api_port=endpoint.port).wait_ready():
-                with pytest.raises(UnauthorizedError):  # the cookie is another
+                with pytest.raises(UnauthorizedError):  # the cookie has changed
                     await client.chain_info()
                 await client.close()
                 async with Client(endpoint_of(first.datadir)) as again:
@@ -177,10 +177,10 @@ def test_a_node_that_was_started_again_is_reached_by_the_same_client(tmp_path: P
     asyncio.run(run())
 
 
-# --- where a node is
+# --- endpoints
 
 
-def test_without_a_node_there_is_no_endpoint(tmp_path: Path) -> None:
+def test_endpoint_of_raises_without_a_running_node(tmp_path: Path) -> None:
     with pytest.raises(UnreachableError, match=r"no node runs in .*; `pychain node` starts one"):
         endpoint_of(tmp_path)
 
@@ -190,7 +190,7 @@ def test_without_a_node_there_is_no_endpoint(tmp_path: Path) -> None:
 @example(b'{"api": "ftp://127.0.0.1:1"}', b"a:b")
 @example(b'{"api": "http://[::1"}', b"a:b")
 @example(b'{"api": "http://127.0.0.1:1"}', b"\xff")
-def test_damaged_files_are_one_clear_error(
+def test_damaged_ready_file_gives_one_clear_error(
     tmp_path_factory: pytest.TempPathFactory, ready: bytes, cookie: bytes
 ) -> None:
     directory = tmp_path_factory.mktemp("files")
@@ -212,21 +212,21 @@ def test_damaged_files_are_one_clear_error(
         ("http://127.0.0.1:5/grpc/rpc", Endpoint("127.0.0.1", 5, path="/grpc")),
     ],
 )
-def test_urls_of_nodes(url: str, expected: Endpoint) -> None:
+def test_endpoint_parses_node_urls(url: str, expected: Endpoint) -> None:
     assert Endpoint.parse(url) == expected
 
 
 @pytest.mark.parametrize("url", ["", "127.0.0.1:5", "ftp://127.0.0.1", "http://", "http://x:0x", "http://[::1"])
-def test_what_is_no_url_of_a_node(url: str) -> None:
+def test_endpoint_refuses_an_invalid_url(url: str) -> None:
     with pytest.raises(DecodeError, match="expected http://HOST:PORT"):
         Endpoint.parse(url)
 
 
-def test_a_password_is_not_in_text_forms() -> None:
+def test_endpoint_repr_hides_the_password() -> None:
     assert "secret" not in repr(Endpoint("127.0.0.1", 5, "zoe", "secret"))
 
 
-# --- servers that do not behave
+# --- misbehaving servers
 
 
 @asynccontextmanager
@@ -265,7 +265,7 @@ def against(answer: bytes | None, timeout_s: float = TIMEOUT_S) -> Any:
     return asyncio.run(run())
 
 
-def test_the_request_is_one_that_any_server_of_core_would_take() -> None:
+def test_request_is_a_json_post_with_basic_auth() -> None:
     async def run() -> list[bytes]:
         seen: list[bytes] = []
         async with server(http(b'{"result": 1, "id": 0}'), seen) as endpoint, Client(endpoint) as client:
@@ -299,18 +299,18 @@ def test_the_request_is_one_that_any_server_of_core_would_take() -> None:
         (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n", "closed the connection"),
     ],
 )
-def test_a_server_that_does_not_behave_is_one_clear_error(answer: bytes, line: str) -> None:
+def test_malformed_response_gives_one_clear_error(answer: bytes, line: str) -> None:
     with pytest.raises(ClientError, match=line) as caught:
         against(answer)
     assert len(str(caught.value)) < 400
 
 
-def test_silence_ends_with_the_timeout() -> None:
+def test_silent_server_causes_a_timeout() -> None:
     with pytest.raises(ClientError, match=r"did not answer within 0\.05 s"):
         against(None, timeout_s=0.05)
 
 
-def test_nobody_there_is_unreachable() -> None:
+def test_closed_port_raises_unreachable_error() -> None:
     async def run() -> Endpoint:
         async with server(b"") as endpoint:
             return endpoint
@@ -319,7 +319,7 @@ def test_nobody_there_is_unreachable() -> None:
         ask(asyncio.run(run()), lambda client: client.chain_info())
 
 
-def test_answers_of_a_batch_may_come_in_any_order_but_must_all_come() -> None:
+def test_batch_responses_may_be_reordered_but_not_missing() -> None:
     def batch(answers: list[dict[str, object]]) -> Any:
         async def run() -> Any:
             async with server(http(json.dumps(answers).encode())) as endpoint, Client(endpoint) as client:

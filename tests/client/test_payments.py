@@ -67,7 +67,7 @@ def steps(events: Any) -> list[tuple[str, str, str]]:
     return [(event.kind, event.block.hash, event.cursor) for event in events]
 
 
-def test_the_blocking_client_has_every_method_with_the_same_parameters() -> None:
+def test_blocking_client_mirrors_every_async_method() -> None:
     for name, method in inspect.getmembers(Client, callable):
         if not name.startswith("_"):
             blocking = getattr(BlockingClient, name)
@@ -75,7 +75,7 @@ def test_the_blocking_client_has_every_method_with_the_same_parameters() -> None
             assert inspect.signature(blocking).parameters == inspect.signature(method).parameters, name
 
 
-def test_a_payment_is_sent_awaited_and_read(node: Node, client: BlockingClient) -> None:
+def test_payment_is_sent_awaited_and_read(node: Node, client: BlockingClient) -> None:
     bob = node.wallet("bob")
     txid = client.pay(KEY, bob.address, 700, memo="Miete für Mai")
     back = client.pay(node.wallet(1), client.address(KEY), 5, fee=9)
@@ -101,26 +101,26 @@ def test_a_payment_is_sent_awaited_and_read(node: Node, client: BlockingClient) 
 @pytest.mark.parametrize(
     "wrong", [{"amount": -1}, {"amount": 1.5}, {"amount": True}, {"fee": 2**64}, {"memo": "x" * 513}, {"to": "bob"}]
 )
-def test_an_invalid_payment_is_not_signed(client: BlockingClient, wrong: dict[str, Any]) -> None:
+def test_invalid_payment_is_not_signed(client: BlockingClient, wrong: dict[str, Any]) -> None:
     signer = CountingSigner()
     with pytest.raises(InvalidPaymentError):
         client.pay(signer, **{"to": client.address(KEY), "amount": 1} | wrong)
     assert signer.count == 0
 
 
-def test_a_refusal_is_raised_at_once_and_can_be_pickled(node: Node, client: BlockingClient) -> None:
+def test_refusal_is_raised_at_once_and_can_be_pickled(node: Node, client: BlockingClient) -> None:
     with pytest.raises(RefusedError, match="bad-tx-balance") as refused:
         client.pay(node.wallet("poor"), client.address(KEY), 1, timeout_s=10 * TIMEOUT_S)
     assert pickle.loads(pickle.dumps(refused.value)).code == -26
 
 
-def test_a_rest_error_is_a_refusal(client: BlockingClient) -> None:
+def test_rest_error_raises_refused_error(client: BlockingClient) -> None:
     with pytest.raises(RefusedError, match="limit") as refused:
         client.mempool_page(0, 501)
     assert refused.value.code == -8
 
 
-def test_pay_waits_for_room(node: Node, client: BlockingClient) -> None:
+def test_pay_waits_while_the_pending_limit_is_reached(node: Node, client: BlockingClient) -> None:
     address = client.address(KEY)
     for _ in range(64):
         client.pay(KEY, address, 1)
@@ -155,7 +155,7 @@ def test_sendnewtransactions_stops_at_the_first_refusal(node: Node) -> None:
     assert node.call("sendnewtransactions", raws[3:])["error"] is None
 
 
-def test_a_payment_whose_sequence_is_taken_is_signed_again(node: Node, client: BlockingClient) -> None:
+def test_payment_is_signed_again_if_its_sequence_is_taken(node: Node, client: BlockingClient) -> None:
     """The rival is first pending, and then identical and mined."""
     address, rivals = client.address(KEY), []
 
@@ -191,7 +191,7 @@ def test_identical_payments_from_threads_and_forked_processes_all_count(node: No
     assert node.wallet("bob").balance() == 60
 
 
-def test_the_async_client_pays_concurrently_and_follows(node: Node) -> None:
+def test_async_client_pays_concurrently_and_follows_blocks(node: Node) -> None:
     async def run() -> tuple[list[str], list[BlockEvent]]:
         async with Client.connect(url=node.url, login=node.login) as client:
             address = await client.address(KEY)
@@ -206,7 +206,7 @@ def test_the_async_client_pays_concurrently_and_follows(node: Node) -> None:
 
 
 @pytest.mark.parametrize("fates", [["drop"], ["drop", "drop", "error"], ["error"]])
-def test_a_lost_answer_never_leads_to_a_second_transfer(node: Node, client: BlockingClient, fates: Any) -> None:
+def test_lost_response_never_causes_a_second_transfer(node: Node, client: BlockingClient, fates: Any) -> None:
     node.misbehave(next=fates, method="sendnewtransaction")
     signer = CountingSigner()
     assert [client.pay(signer, client.address(KEY), 1)] == node.call("getrawmempool")
@@ -221,7 +221,7 @@ def test_transfer_in_doubt_is_signed_again_if_another_takes_its_sequence(node: N
     assert (signer.count, node.call("getrawmempool")) == (2, [*rivals, txid])
 
 
-def test_the_error_names_the_transfer_if_the_node_stays_away(node: Node, client: BlockingClient) -> None:
+def test_unreachable_error_names_the_transfer_in_doubt(node: Node, client: BlockingClient) -> None:
     node.misbehave(drop_connections=1, method="sendnewtransaction")
     with pytest.raises(UnreachableError) as lost:
         client.pay(KEY, client.address(KEY), 1, timeout_s=0.2)
@@ -261,7 +261,7 @@ def test_follow_undoes_nothing_on_a_node_that_is_behind(pychain_network: Any) ->
         assert list(client.follow(hashes[-1], timeout_s=0)) == []
 
 
-def test_an_unknown_cursor_is_an_error(node: Node, client: BlockingClient) -> None:
+def test_unknown_cursor_is_an_error(node: Node, client: BlockingClient) -> None:
     snapshot = node.snapshot()
     [lost] = node.mine()
     node.revert(snapshot)
@@ -270,14 +270,14 @@ def test_an_unknown_cursor_is_an_error(node: Node, client: BlockingClient) -> No
             next(client.follow(cursor))
 
 
-def test_a_wrong_login_is_raised_at_once(node: Node) -> None:
+def test_wrong_login_is_raised_at_once(node: Node) -> None:
     with BlockingClient.connect(url=node.url, login="nobody:nothing") as client:
         for ask in (lambda: next(client.follow()), lambda: client.wait("00" * 32)):
             with pytest.raises(UnauthorizedError):
                 ask()
 
 
-def test_a_restarted_node_is_found_again(tmp_path: Path) -> None:
+def test_client_reconnects_to_a_restarted_node(tmp_path: Path) -> None:
     datadir, seen = tmp_path / "node", []
     with pytest.raises(UnreachableError, match="no node runs"):
         BlockingClient.connect(datadir=datadir)
@@ -303,7 +303,7 @@ def test_a_restarted_node_is_found_again(tmp_path: Path) -> None:
 
 
 @pytest.mark.wide
-def test_a_payment_that_never_reached_a_stopped_node_may_be_signed_again(tmp_path: Path) -> None:
+def test_payment_that_never_reached_the_node_may_be_signed_again(tmp_path: Path) -> None:
     """Another program takes the sequence just when the node is back."""
     datadir, rivals = tmp_path / "node", []
     with ExitStack() as first, ExitStack() as second:
@@ -321,7 +321,7 @@ def test_a_payment_that_never_reached_a_stopped_node_may_be_signed_again(tmp_pat
         assert (signer.count, client.call("getrawmempool")) == (2, rivals + txids)
 
 
-def test_a_node_that_is_shutting_down_has_not_refused_anything(node: Node) -> None:
+def test_shutdown_error_is_retried_and_not_treated_as_a_refusal(node: Node) -> None:
     errors = [RefusedError(-1, "the node has stopped"), RefusedError(-26, "stopping: the node is stopping")]
 
     def call(method: str, *params: Any, timeout_s: float | None) -> Any:

@@ -41,7 +41,7 @@ def type_page(page: Path, directory: Path) -> str:
 
 
 @pytest.mark.parametrize("name", ["client.md", "applications.md"])
-def test_the_page_prints_what_it_shows(name: str, tmp_path: Path) -> None:
+def test_page_prints_the_output_that_it_shows(name: str, tmp_path: Path) -> None:
     page = ROOT / "docs" / name
     text = page.read_text("utf-8")
     files = dict(FILE.findall(text))
@@ -58,7 +58,7 @@ def test_the_page_prints_what_it_shows(name: str, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("name", "printed"), [("ballot", "status  done"), ("certificates", "plagiarism"), ("custody", "seal intact")]
 )
-def test_the_commands_of_an_example_work(name: str, printed: str, tmp_path: Path) -> None:
+def test_example_readme_commands_work(name: str, printed: str, tmp_path: Path) -> None:
     here = shutil.copytree(ROOT / "examples" / name, tmp_path / name)
     node, calls = re.findall(r"```sh by-hand\n(.*?)```", (here / "README.md").read_text("utf-8"), re.DOTALL)
     start = ". .venv/bin/activate\nexport PYCHAIN_PASSWORD='correct horse battery staple'\n"

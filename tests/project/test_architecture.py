@@ -77,12 +77,12 @@ def sources(package: str | None = None) -> Iterator[Path]:
 
 @cache
 def import_statements(path: Path) -> tuple[ast.Import | ast.ImportFrom, ...]:
-    """Those of a file, wherever in it."""
+    """Returns all import statements of a file, including those inside functions."""
     return tuple(node for node in ast.walk(tree_of(path)) if isinstance(node, (ast.Import, ast.ImportFrom)))
 
 
 def imports(path: Path) -> Iterator[str]:
-    """Every module that a file imports, in full."""
+    """Yields the full name of every module that a file imports."""
     for node in import_statements(path):
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)
@@ -115,7 +115,7 @@ def test_every_package_is_in_the_list() -> None:
 
 
 @pytest.mark.parametrize("package", PACKAGES)
-def test_a_package_imports_only_packages_below_it(package: str) -> None:
+def test_package_imports_only_packages_below_it(package: str) -> None:
     """Imports inside functions and imports for type checkers count too."""
     forbidden = {f"pychain.{each}" for each in PACKAGES[: PACKAGES.index(package)]}
     wrong = [
@@ -127,7 +127,7 @@ def test_a_package_imports_only_packages_below_it(package: str) -> None:
     assert not wrong, "\n".join(wrong)
 
 
-def test_the_architecture_page_lists_the_packages_in_this_order() -> None:
+def test_architecture_page_lists_the_packages_in_this_order() -> None:
     page = (ROOT / "docs" / "architecture.md").read_text("utf-8")
     assert tuple(re.findall(r"^  (\w+)/ ", page, re.MULTILINE)) == PACKAGES
 
@@ -141,8 +141,9 @@ def package_of(module: str) -> str:
 
 
 def modules_imported(path: Path, known: Collection[str]) -> set[str]:
-    """The modules that a file needs to run, wherever in it they are imported: not what only type checkers import of its
-    own package, since classes that know each other may live side by side."""
+    """Returns the modules that a file imports, at any depth. Imports for type checkers from the file's own package are
+    left out, because classes in one package may refer to each other.
+    """
     own, shown = module_name(path), set()
     for node in ast.walk(tree_of(path)):
         if isinstance(node, ast.If) and ast.unparse(node.test).endswith("TYPE_CHECKING"):
@@ -159,8 +160,8 @@ def modules_imported(path: Path, known: Collection[str]) -> set[str]:
 
 
 @pytest.mark.parametrize("depth", [2, 3, 9], ids=["packages", "folders", "modules"])
-def test_nothing_imports_itself_in_a_circle(depth: int) -> None:
-    """Neither directly nor through others, and not inside functions either. A folder of a package is one thing, too."""
+def test_imports_have_no_cycles(depth: int) -> None:
+    """Indirect imports and imports inside functions count too. The check runs on packages, folders and modules."""
     known = {module_name(path): path for path in sources()}
     left: dict[str, set[str]] = {}
     for module, path in known.items():
@@ -173,7 +174,7 @@ def test_nothing_imports_itself_in_a_circle(depth: int) -> None:
     assert not left, f"in circles, or importing one: {sorted(left)}"
 
 
-def test_the_core_imports_nothing_that_does_io() -> None:
+def test_core_imports_nothing_that_does_io() -> None:
     wrong = [
         f"{path.relative_to(ROOT)} imports {module}"
         for path in core_sources()
@@ -195,7 +196,7 @@ def test_only_native_imports_the_compiled_module() -> None:
     assert not wrong
 
 
-def test_the_core_never_opens_files() -> None:
+def test_core_never_opens_files() -> None:
     wrong = []
     for path in core_sources():
         for node in ast.walk(tree_of(path)):
@@ -209,8 +210,9 @@ def test_the_core_never_opens_files() -> None:
 
 
 def test_no_set_is_iterated_in_the_core() -> None:
-    """A set's order differs between hash seeds. What can be seen in the syntax: loops over set displays, set calls and
-    set comprehensions, and over names that the file binds to them."""
+    """The order of a set depends on the hash seed. This finds the cases that the syntax shows: loops over set displays,
+    set calls and set comprehensions, and over names that the file binds to them.
+    """
     wrong = []
     for path in core_sources():
         tree = tree_of(path)
@@ -252,7 +254,7 @@ def test_no_module_level_mutable_state_in_the_core() -> None:
     assert not wrong, "\n".join(wrong)
 
 
-def test_every_module_says_what_it_is_for() -> None:
+def test_every_module_has_a_docstring() -> None:
     silent = [str(path.relative_to(ROOT)) for path in sources() if not ast.get_docstring(tree_of(path))]
     assert not silent, "\n".join(silent)
 
@@ -282,8 +284,8 @@ def test_files_and_functions_stay_small() -> None:
     assert not large, "\n".join(large)
 
 
-def test_the_project_speaks_of_itself_alone() -> None:
-    """No path of a developer's machine stands in anything that is shipped."""
+def test_files_contain_no_developer_machine_paths() -> None:
+    """A path under a home or work directory would mean nothing on another machine."""
     pattern = re.compile(r"(?<![\w.])/(?:work|root|home/\w+)/")
     wrong = []
     for folder in ("pychain", "csrc", "docs", "bench", "examples", "tests"):
@@ -295,7 +297,7 @@ def test_the_project_speaks_of_itself_alone() -> None:
     assert not wrong, "\n".join(wrong)
 
 
-def test_the_oldest_python_can_read_it() -> None:
-    """Python 3.11 is promised: nothing newer in the syntax."""
+def test_sources_parse_on_the_oldest_supported_python() -> None:
+    """Python 3.11 is supported, so the sources use no newer syntax."""
     assert all(tree_of(path).body for path in sources())
     assert sys.version_info >= OLDEST_PYTHON

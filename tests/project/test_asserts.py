@@ -1,7 +1,7 @@
-"""`python -O` runs everything: an assert says what is true anyway, and does nothing else.
+"""The product behaves the same under `python -O`, because its asserts have no side effects.
 
-With -O no assert is evaluated. So none may hold a call that has an effect, or check something from outside, which is
-for an error with a name. What an assert may call is on a list; all else is found in the source's syntax trees.
+With -O no assert is evaluated. So an assert must not call anything with an effect, and must not validate external
+input, which needs a named error. These tests check the syntax trees against a list of allowed functions.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ ROOT = Path(__file__).parents[2]
 TIMEOUT_S = 120
 
 PURE = {"isinstance", "len", "all", "any", "type"}
-"""Functions that an assert may call. No method is among them: what it does is not to be seen where it is called."""
+"""The functions that an assert may call. No method is allowed, because the call site does not show what it does."""
 
 EFFECTS = (ast.NamedExpr, ast.Await, ast.Yield, ast.YieldFrom)
-"""What binds a name or gives way to others."""
+"""Expressions that bind a name or yield control."""
 
 WORLD = """
 from tests.support.networks import Payer, end_mining, line_world
@@ -41,7 +41,7 @@ print(__debug__, world.trace.hexdigest(), world.trace.events)
 
 
 def effects(tree: ast.Module) -> Iterator[int]:
-    """Lines of asserts that do more than look at what is there."""
+    """Yields the line numbers of asserts that may have a side effect."""
     for node in ast.walk(tree):
         if isinstance(node, ast.Assert):
             for part in ast.walk(node.test):
@@ -61,7 +61,7 @@ def effects(tree: ast.Module) -> Iterator[int]:
         "assert any(take(each) for each in things)",
     ],
 )
-def test_an_effect_is_seen(line: str) -> None:
+def test_assert_with_a_side_effect_is_detected(line: str) -> None:
     assert list(effects(ast.parse(f"x = 1\n{line}\n"))) == [2]
 
 
@@ -69,8 +69,8 @@ def test_an_effect_is_seen(line: str) -> None:
     "line",
     ["assert x", "assert isinstance(x, int)", "assert len(a) == len(b.c) == 4", "assert a[0].b is not None, f()"],
 )
-def test_what_only_looks_is_allowed(line: str) -> None:
-    """The message is worked out when the assert fails, and then the program ends."""
+def test_pure_assert_is_allowed(line: str) -> None:
+    """The message may call anything, because it is evaluated only when the assert fails."""
     assert list(effects(ast.parse(line))) == []
 
 
@@ -84,7 +84,7 @@ def test_no_assert_has_an_effect() -> None:
 
 
 def output(*arguments: str) -> str:
-    """What a Python process prints."""
+    """Runs Python with these arguments, and returns its standard output."""
     result = subprocess.run(
         [sys.executable, *arguments],
         cwd=ROOT,
@@ -98,13 +98,13 @@ def output(*arguments: str) -> str:
 
 
 @pytest.mark.wide
-def test_a_world_is_the_same_without_asserts() -> None:
+def test_world_digest_is_the_same_without_asserts() -> None:
     kept, digest, events = output("-c", WORLD).split()
     assert (kept, int(events) > 500) == ("True", True)
     assert output("-O", "-c", WORLD).split() == ["False", digest, events]
 
 
-def test_a_scenario_is_the_same_without_asserts() -> None:
+def test_scenario_output_is_the_same_without_asserts() -> None:
     command = ("-m", "pychain", "sim", "run", "race", "--seed", "1", "--nodes", "3", "--set", "blocks=5")
     whole = output(*command)
     assert "digest" in whole

@@ -1,4 +1,4 @@
-"""The examples keep their word: each runs to its end by itself and prints what its first lines show."""
+"""Each example runs to its end and prints the output that its docstring shows."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ from tests.support.concurrency import run_concurrently, selected_values
 EXAMPLES = Path(__file__).parents[2] / "examples"
 PROGRAMS = sorted(EXAMPLES.glob("*.py"))
 PATIENCE_S = 120
-"""Each takes a second or two; a busy machine may take its time."""
+"""An example takes a second or two, but much longer on a busy machine."""
 
 
 def shown(program: Path) -> str:
-    """The output that a program's docstring promises: its indented lines, `...` for what differs from run to run."""
+    """Returns the expected output, which is the indented lines of the docstring. `...` stands for text that varies."""
     documented = ast.get_docstring(ast.parse(program.read_text("utf-8"))) or ""
     return textwrap.dedent("".join(f"{line}\n" for line in documented.splitlines() if line.startswith("    ")))
 
@@ -33,7 +33,7 @@ Ran = tuple[subprocess.CompletedProcess[str], Path]
 
 @pytest.fixture(scope="module")
 def ran(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[Path], Ran]]:
-    """A program's end, and the directory that it ran in."""
+    """Runs the selected examples concurrently. The fixture returns an example's result and working directory."""
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYCHAIN_")}
     folders = {program: tmp_path_factory.mktemp("example") for program in selected_values(request, "program")}
 
@@ -54,7 +54,7 @@ def ran(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 
 
 @pytest.mark.parametrize("program", PROGRAMS, ids=lambda program: program.stem)
-def test_it_prints_what_it_promises(program: Path, ran: Callable[[Path], Ran]) -> None:
+def test_example_prints_its_documented_output(program: Path, ran: Callable[[Path], Ran]) -> None:
     done, folder = ran(program)
     assert done.returncode == 0, done.stderr
     assert done.stderr == ""
@@ -64,6 +64,6 @@ def test_it_prints_what_it_promises(program: Path, ran: Callable[[Path], Ran]) -
     assert list(folder.iterdir()) == [], "it leaves nothing behind"
 
 
-def test_the_index_names_every_program() -> None:
+def test_index_names_every_example() -> None:
     index = (EXAMPLES / "README.md").read_text("utf-8")
     assert sorted(re.findall(r"\]\((\w+\.py)\)", index)) == [program.name for program in PROGRAMS]

@@ -1,4 +1,4 @@
-"""The guides keep their word: every command that they show is run, in order, against a real node."""
+"""Runs every command that the guides show, in order, against a real node."""
 
 from __future__ import annotations
 
@@ -143,7 +143,7 @@ BY_HAND = {
         ],
     },
     "docs/install.md": {
-        "installations: test_project.py has them": [
+        "installations: test_dependent_projects.py has them": [
             "python3 -m venv .venv",
             ". .venv/bin/activate",
             "pip install '.[test]'",
@@ -204,7 +204,7 @@ BY_HAND = {
         ],
     },
 }
-"""Page -> why no test runs them -> the commands, all of them."""
+"""The commands that these tests do not run, by page and by reason."""
 TYPED_ELSEWHERE = {
     "docs/applications.md",
     "docs/browser.md",
@@ -223,16 +223,16 @@ PYTHON = {
     "docs/consensus.md": ("consensus/test_document.py",),
     "docs/extending.md": ("project/test_guides.py",),
     "docs/libp2p.md": ("libp2p_host/test_document_snippets.py",),
-    "docs/install.md": ("project/test_project.py",),
+    "docs/install.md": ("project/test_dependent_projects.py",),
     "docs/stamps.md": ("project/test_guides.py",),
-    "docs/testing.md": ("testing/test_page.py",),
+    "docs/testing.md": ("testing/test_testing_page.py",),
     "docs/wire.md": ("p2p/test_wire_document.py", "daemon/test_daemon.py"),
 }
 """The pages with Python blocks, and the tests that type them."""
 
 
 def pages() -> dict[str, Path]:
-    """Every page of the documentation, by its place in the repository."""
+    """Returns every page of the documentation, by its path in the repository."""
     found = [page for folder in (DOCS, ROOT / "bench", ROOT / "examples") for page in folder.rglob("*.md")]
     found += ROOT.glob("*.md")
     return {str(page.relative_to(ROOT)): page for page in sorted(found)}
@@ -250,7 +250,7 @@ def test_every_page_with_python_is_run() -> None:
         assert all(page in (ROOT / "tests" / test).read_text("utf-8") for test in tests), page
 
 
-def test_the_commands_that_no_test_runs_are_these() -> None:
+def test_commands_that_no_test_runs_are_all_listed() -> None:
     shown = {name: sorted(commands_by_hand(page)) for name, page in pages().items() if commands_by_hand(page)}
     shown = {name: commands for name, commands in shown.items() if name not in TYPED_ELSEWHERE}
     assert shown == {name: sorted(chain.from_iterable(reasons.values())) for name, reasons in BY_HAND.items()}
@@ -258,7 +258,7 @@ def test_the_commands_that_no_test_runs_are_these() -> None:
 
 @pytest.mark.parametrize("name", sorted(RUN_HERE))
 def test_no_block_of_commands_is_overlooked(name: str, tmp_path: Path) -> None:
-    """A fence that is none of the three kinds would be run by nobody."""
+    """No test would run a shell block of an unknown kind."""
     page = ROOT / name
     assert Guide(page, tmp_path).blocks + blocks_by_hand(page) == shell_blocks(page)
 
@@ -291,12 +291,12 @@ TYPED = {
 }
 """The pages that are typed, and what they must print in addition to the output that they show."""
 SIMULATED = ("docs/extending.md", "docs/simulation.md")
-"""Half a minute of simulations each."""
+"""The simulations of each of these pages take half a minute."""
 
 
 @pytest.fixture(scope="module")
 def typed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str], Typed]]:
-    """A page and what was shown when it was typed."""
+    """Runs the selected pages concurrently. The fixture returns a page's guide and its output."""
     guides = {name: Guide(ROOT / name, tmp_path_factory.mktemp("clone")) for name in selected_values(request, "page")}
     for guide in guides.values():
         guide.install()
@@ -307,19 +307,19 @@ def typed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
 @pytest.mark.parametrize(
     "page", [pytest.param(page, marks=pytest.mark.wide) if page in SIMULATED else page for page in TYPED]
 )
-def test_a_page_holds_when_it_is_typed(page: str, typed: Callable[[str], Typed]) -> None:
+def test_page_commands_print_the_expected_output(page: str, typed: Callable[[str], Typed]) -> None:
     _, shown = typed(page)
     assert [text for text in TYPED[page] if text not in shown] == []
     assert "Traceback" not in shown
 
 
 def snippets(page: str) -> list[str]:
-    """The Python blocks of a page."""
+    """Returns the Python blocks of a page."""
     return re.findall(r"```python\n(.*?)```", (ROOT / page).read_text("utf-8"), re.DOTALL)
 
 
 @pytest.mark.parametrize("page", ["docs/stamps.md"])
-def test_a_stamp_is_checked_without_the_package(page: str, typed: Callable[[str], Typed]) -> None:
+def test_stamp_example_verifies_without_the_package(page: str, typed: Callable[[str], Typed]) -> None:
     (example,), (guide, _) = snippets(page), typed(page)
     genesis = hash_hex(packaged_spec("dev").genesis_hash)
     for file in ("contract.txt", "page2.txt"):
@@ -328,7 +328,7 @@ def test_a_stamp_is_checked_without_the_package(page: str, typed: Callable[[str]
 
 @pytest.mark.wide
 @pytest.mark.parametrize("page", ["docs/extending.md"])
-def test_networks_are_simulated_from_a_program(page: str, typed: Callable[[str], Typed]) -> None:
+def test_python_examples_of_the_extending_page_run(page: str, typed: Callable[[str], Typed]) -> None:
     (scenario, discovery), (guide, _) = snippets(page), typed(page)
     assert re.match(r"[0-9.]+ [0-9a-f]{64}\n", guide.python(scenario))
     assert guide.python(discovery) == ""
@@ -336,7 +336,7 @@ def test_networks_are_simulated_from_a_program(page: str, typed: Callable[[str],
 
 @pytest.mark.foreign
 @pytest.mark.needs("promtool")
-def test_prometheus_takes_the_operator_s_configuration(tmp_path: Path) -> None:
+def test_promtool_accepts_the_documented_configuration(tmp_path: Path) -> None:
     text = (DOCS / "operations" / "README.md").read_text("utf-8")
     configuration, rules = re.findall(r"^```yaml\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
     (tmp_path / "prometheus.yml").write_text(configuration)
@@ -348,7 +348,7 @@ def test_prometheus_takes_the_operator_s_configuration(tmp_path: Path) -> None:
     assert "3 rules found" in done.stdout
 
 
-def test_the_operator_s_settings_are_settings(tmp_path: Path) -> None:
+def test_documented_operator_settings_load(tmp_path: Path) -> None:
     page = (DOCS / "operations" / "README.md").read_text("utf-8")
     config = tmp_path / "pychain.toml"
     config.write_text("".join(re.findall(r"```toml\n(.*?)```", page, re.DOTALL)))
@@ -357,7 +357,7 @@ def test_the_operator_s_settings_are_settings(tmp_path: Path) -> None:
     assert options.blocknotify is not None
 
 
-def test_the_http_guide_s_limits_are_those_in_force() -> None:
+def test_http_guide_limits_match_the_code() -> None:
     text = (DOCS / "http.md").read_text("utf-8")
     for bound in (server.MAX_CONNECTIONS, broadcast.MAX_LISTENERS, jsonrpc.MAX_BATCH_CALLS):
         assert f"{bound:,}" in text
@@ -369,7 +369,7 @@ def test_the_http_guide_s_limits_are_those_in_force() -> None:
     assert "last {} tips, {} reorganisations, {} transfers and {} peers".format(*kept) in " ".join(text.split())
 
 
-def test_the_mining_guide_s_limits_are_those_in_force() -> None:
+def test_mining_guide_limits_match_the_code() -> None:
     rows = re.findall(r"^\| `([A-Z_]+)` \| (\d+)", (DOCS / "mining.md").read_text("utf-8"), re.MULTILINE)
     assert len(rows) >= 9
     for name, number in rows:
@@ -381,7 +381,7 @@ def test_the_mining_guide_s_limits_are_those_in_force() -> None:
         assert limit == int(number), name
 
 
-def test_the_page_of_limits_has_those_in_force() -> None:
+def test_limits_page_matches_the_code() -> None:
     page = (DOCS / "limits.md").read_text("utf-8")
     main = packaged_spec("main")
     limits = {

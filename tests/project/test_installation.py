@@ -1,4 +1,4 @@
-"""Installation: what it refuses, which versions it allows, and the scripts with which continuous integration checks."""
+"""Installation: unsupported systems, the allowed versions of dependencies, and the CI scripts."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ INTEL_MAC = {"sys_platform": "darwin", "platform_machine": "x86_64"}
     ],
     ids=["old Python", "setup on Windows", "command on Windows"],
 )
-def test_an_unsupported_system_is_refused_in_one_line(program: str, expected: str) -> None:
+def test_unsupported_system_is_refused_in_one_line(program: str, expected: str) -> None:
     program = f"import sys; sys.modules['fcntl'] = sys.modules['tomllib'] = None; {program}"
     done = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, check=False)
     (line,) = done.stderr.splitlines()
@@ -63,7 +63,7 @@ def test_versions_that_break_the_product_are_excluded(broken: str) -> None:
     assert not is_allowed(name, version)
 
 
-def test_an_intel_mac_gets_a_cryptography_that_has_a_wheel() -> None:
+def test_intel_mac_gets_a_cryptography_version_with_a_wheel() -> None:
     assert is_allowed("cryptography", "48.0.1", INTEL_MAC)
     assert not is_allowed("cryptography", "49.0.0", INTEL_MAC)
     assert is_allowed("cryptography", "49.0.0", INTEL_MAC | {"platform_machine": "arm64"})
@@ -103,7 +103,7 @@ def test_each_stage_can_fail_the_run(tmp_path: Path, lowest: str, wide: str, cod
 
 
 @pytest.mark.linux("the list of processes in /proc")
-def test_a_stage_that_hangs_fails_the_run_and_is_killed(tmp_path: Path) -> None:
+def test_hanging_stage_fails_the_run_and_is_killed(tmp_path: Path) -> None:
     done = run_ci(tmp_path, "sleep 600 & echo $! > pid; wait", "true", CI_LIMIT_S="3")
     assert done.returncode == 1
     assert "Stage lowest ran out of time." in done.stdout

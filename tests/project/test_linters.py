@@ -13,7 +13,7 @@ import pytest
 ROOT = Path(__file__).parents[2]
 
 CACHE = platformdirs.user_cache_path("pychain-tests", appauthor=False) / "mypy"
-"""What mypy knows of libraries and unchanged files serves every clone of a user: half a minute of CPU time."""
+"""All clones of a user share mypy's cache, which saves half a minute of CPU time."""
 COMMANDS = {
     "ruff check": ["ruff", "check", "."],
     "ruff format": ["ruff", "format", "--check", "."],
@@ -22,7 +22,7 @@ COMMANDS = {
 
 
 @pytest.mark.parametrize("name", COMMANDS)
-def test_linter_is_content(name: str) -> None:
+def test_linter_reports_no_problem(name: str) -> None:
     CACHE.mkdir(parents=True, exist_ok=True)
     with (CACHE / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)  # another clone's tests may write the cache

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from pychain.moved import MOVED
-from tests.surface import DOORS, SINGLE_NAMES
+from tests.surface import PUBLIC_PACKAGES, SINGLE_NAMES
 
 RELEASED_MODULES = Path(__file__).with_name("released_modules.txt")
 """The modules of all releases, one on each line. A release adds its own."""
@@ -25,17 +25,17 @@ assert not twice, twice
 """
 
 
-def test_every_released_module_imports_without_a_warning_and_none_is_loaded_twice():
+def test_released_modules_import_once_and_without_warnings():
     command = [sys.executable, "-W", "error", "-c", IMPORT_ALL]
     done = subprocess.run(command, input=RELEASED_MODULES.read_text(), capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")
 
 
-def test_every_row_leads_to_a_module():
+def test_every_moved_path_points_to_a_module():
     assert [new for new in MOVED.values() if find_spec(f"pychain.{new}") is None] == []
 
 
-def test_an_old_name_gives_the_same_objects():
+def test_old_module_name_gives_the_same_objects():
     from pychain.daemon.keystore.files import Keystore
     from pychain.keystore import Keystore as FromPackage
     from pychain.sim import memory_store
@@ -46,14 +46,14 @@ def test_an_old_name_gives_the_same_objects():
 
 
 @pytest.mark.parametrize("name", ["pychain.nothing", "pychain.store.nothing", "pychain.netview.nothing"])
-def test_a_name_that_never_existed_is_not_found(name):
+def test_unknown_module_name_is_not_found(name):
     with pytest.raises(ModuleNotFoundError, match=name):
         import_module(name)
 
 
 @pytest.mark.wide
-def test_a_program_that_imports_every_promised_name_passes_mypy(tmp_path):
-    names = [(package, name) for package in DOORS for name in import_module(f"pychain.{package}").__all__]
+def test_imports_of_all_promised_names_pass_mypy(tmp_path):
+    names = [(package, name) for package in PUBLIC_PACKAGES for name in import_module(f"pychain.{package}").__all__]
     names += [name.rpartition(".")[::2] for name in SINGLE_NAMES]
     lines = [f"from pychain.{module} import {name} as name_{n}" for n, (module, name) in enumerate(names)]
     (tmp_path / "program.py").write_text("\n".join(lines))

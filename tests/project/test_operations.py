@@ -1,4 +1,4 @@
-"""What an operator installs: the service's unit, the image's steps, the wheel in a fresh environment."""
+"""The files that an operator installs: the systemd unit, the Dockerfile, and the wheel in a fresh environment."""
 
 from __future__ import annotations
 
@@ -42,9 +42,9 @@ except PermissionError:
 """
 
 
-def the_unit() -> configparser.ConfigParser:
+def read_unit() -> configparser.ConfigParser:
     unit = configparser.ConfigParser(strict=False, interpolation=None)
-    unit.optionxform = str  # names have capitals
+    unit.optionxform = str  # keep the case of names
     unit.read_string(UNIT.read_text("utf-8"))
     return unit
 
@@ -84,17 +84,17 @@ def run(*words: str, cwd: Path = ROOT, **environment: str) -> subprocess.Complet
         ("Restart", "on-failure"),
     ],
 )
-def test_the_unit_keeps_the_node_in_its_place(name: str, value: str) -> None:
-    assert the_unit()["Service"][name] == value
+def test_unit_has_the_sandboxing_settings(name: str, value: str) -> None:
+    assert read_unit()["Service"][name] == value
 
 
-def test_the_unit_has_the_system_calls_of_a_service_and_no_more() -> None:
+def test_unit_restricts_system_calls() -> None:
     filters = re.findall(r"^SystemCallFilter=(.*)$", UNIT.read_text("utf-8"), re.MULTILINE)
     assert filters == ["@system-service", "~@privileged"]
 
 
-def test_the_unit_s_settings_are_settings() -> None:
-    service = the_unit()["Service"]
+def test_unit_environment_holds_valid_settings() -> None:
+    service = read_unit()["Service"]
     environment = dict(word.split("=", 1) for word in service["Environment"].split())
     settings = load_settings(environ=environment)
     assert settings.spec == packaged_spec("main")
@@ -104,8 +104,8 @@ def test_the_unit_s_settings_are_settings() -> None:
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="no systemd here: its own judgement is not asked")
-def test_systemd_has_nothing_to_say_about_the_unit(tmp_path: Path) -> None:
-    """The command is replaced, since systemd looks whether it is there; the rest stands."""
+def test_systemd_analyze_accepts_the_unit(tmp_path: Path) -> None:
+    """Only ExecStart is replaced, because systemd checks that the program exists."""
     unit = tmp_path / UNIT.name
     unit.write_text(re.sub(r"^ExecStart=\S+", "ExecStart=/bin/true", UNIT.read_text("utf-8"), flags=re.MULTILINE))
     verdict = run("systemd-analyze", "verify", "--man=no", str(unit))
@@ -115,8 +115,10 @@ def test_systemd_has_nothing_to_say_about_the_unit(tmp_path: Path) -> None:
 
 
 @pytest.mark.linux("MemoryDenyWriteExecute")
-def test_a_node_runs_where_no_memory_is_writable_and_executable(tmp_path: Path) -> None:
-    """What MemoryDenyWriteExecute forbids, forbidden by the kernel itself: C core, threads, loop."""
+def test_node_runs_under_memory_deny_write_execute(tmp_path: Path) -> None:
+    """The kernel enforces the same restriction as MemoryDenyWriteExecute, on the C core, the threads and the event
+    loop.
+    """
     able = run(sys.executable, "-c", NO_NEW_CODE)
     if able.returncode and "no PR_SET_MDWE" in able.stdout:
         pytest.skip("the kernel is older than 6.3: it cannot forbid this without systemd")
@@ -130,24 +132,27 @@ def test_a_node_runs_where_no_memory_is_writable_and_executable(tmp_path: Path) 
 # --- the image
 
 
-def test_the_image_runs_a_node_without_rights_that_tells_its_health() -> None:
+def test_image_runs_unprivileged_with_a_health_check() -> None:
     steps = re.findall(r"^([A-Z]+) (.*)$", DOCKERFILE.replace("\\\n", ""), re.MULTILINE)
     final = steps[max(at for at, (word, _) in enumerate(steps) if word == "FROM") :]
-    said = dict(final)
-    assert said["USER"] == "pychain"
-    assert json.loads(said["HEALTHCHECK"].partition("CMD ")[2]) == ["pychain", "chain", "info"]
-    assert said["EXPOSE"] == str(packaged_spec("main").p2p_port)
-    environment = dict(word.split("=", 1) for word in said["ENV"].split())
+    instructions = dict(final)
+    assert instructions["USER"] == "pychain"
+    assert json.loads(instructions["HEALTHCHECK"].partition("CMD ")[2]) == ["pychain", "chain", "info"]
+    assert instructions["EXPOSE"] == str(packaged_spec("main").p2p_port)
+    environment = dict(word.split("=", 1) for word in instructions["ENV"].split())
     settings = load_settings(environ=environment)
-    assert (str(settings.datadir), settings.spec.name) == (said["VOLUME"], "main")
-    assert json.loads(said["ENTRYPOINT"]) == ["pychain"]
+    assert (str(settings.datadir), settings.spec.name) == (instructions["VOLUME"], "main")
+    assert json.loads(instructions["ENTRYPOINT"]) == ["pychain"]
     assert (
-        run(sys.executable, "-m", "pychain", *json.loads(said["CMD"]), "--help", PYTHONPATH=str(ROOT)).returncode == 0
+        run(
+            sys.executable, "-m", "pychain", *json.loads(instructions["CMD"]), "--help", PYTHONPATH=str(ROOT)
+        ).returncode
+        == 0
     )
 
 
 def context_of_the_image(target: Path) -> None:
-    """What `.dockerignore` lets through."""
+    """Copies the files that `.dockerignore` allows to `target`."""
     lines = (ROOT / ".dockerignore").read_text("utf-8").splitlines()
     patterns = [line for line in lines if line and not line.startswith("#")]
     assert patterns[0] == "*"
@@ -163,9 +168,10 @@ def context_of_the_image(target: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.timeout(3 * PATIENCE_S)
-def test_the_image_s_steps_and_the_wheel_in_a_fresh_environment(tmp_path: Path) -> None:
-    """The Dockerfile's Python steps, as they stand, with directories of the test: the wheel is of the stable ABI, it
-    installs where nothing of the project is, passes what cibuildwheel asks of it, and a node of it makes blocks."""
+def test_dockerfile_steps_build_a_working_wheel(tmp_path: Path) -> None:
+    """This runs the Dockerfile's Python steps in temporary directories. The wheel must use the stable ABI, install in a
+    fresh environment, pass cibuildwheel's test commands, and run a node that mines blocks.
+    """
     context_of_the_image(tmp_path / "src")
     assert run(sys.executable, "-m", "venv", str(tmp_path / "venv")).returncode == 0
     path = f"{tmp_path / 'venv' / 'bin'}:{os.environ['PATH']}"
@@ -186,7 +192,7 @@ def test_the_image_s_steps_and_the_wheel_in_a_fresh_environment(tmp_path: Path) 
 
 
 def make_blocks(directory: Path, path: str) -> None:
-    """A node as the image starts it, on the network `dev`; asked for its health, and stopped as docker stops it."""
+    """Starts a dev node as the image does, mines blocks, runs the health check, and stops the node as Docker does."""
     data = directory / "data"
     environment = {"PATH": path, "PYCHAIN_DATADIR": str(data), "PYCHAIN_NETWORK": "dev"}
     script = """

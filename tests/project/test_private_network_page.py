@@ -55,7 +55,7 @@ class Reader:
 @pytest.mark.wide
 @pytest.mark.needs("ip")
 @pytest.mark.timeout(600)
-def test_the_page_leads_to_a_payment_that_another_machine_sees(tmp_path: Path) -> None:
+def test_page_leads_to_a_payment_visible_on_another_machine(tmp_path: Path) -> None:
     with internet() as lan, ExitStack() as stack:
         admin, anna = (Machine(lan.public(), tmp_path / name, stack) for name in ("admin", "anna"))
         projector, reader = lan.public(), Reader(admin, anna)

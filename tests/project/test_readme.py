@@ -1,4 +1,4 @@
-"""The README is tested: its figures, its Python, its links, and that continuous integration runs its test command."""
+"""Checks the README's measurements, Python examples and links, and that CI runs its test command."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ ROOT = Path(__file__).parents[2]
 README = (ROOT / "README.md").read_text("utf-8")
 
 
-def test_its_test_with_nodes_passes_and_prints_what_is_shown(tmp_path: Path) -> None:
+def test_readme_test_passes_and_prints_the_shown_output(tmp_path: Path) -> None:
     example, _ = [block for block in read_blocks(README) if block.kind == "python"]
     (tmp_path / "test_shop.py").write_text(example.text)
     done = run_pytest(tmp_path, "test_shop.py", "-q", "--pychain-world=virtual")
@@ -22,14 +22,14 @@ def test_its_test_with_nodes_passes_and_prints_what_is_shown(tmp_path: Path) -> 
     assert example.shown.find_difference(done.stdout) is None
 
 
-def test_its_application_is_an_excerpt_of_what_app_new_writes(tmp_path: Path) -> None:
+def test_readme_application_is_an_excerpt_of_the_template(tmp_path: Path) -> None:
     _, excerpt = [block for block in read_blocks(README) if block.kind == "python"]
     subprocess.run([sys.executable, "-m", "pychain", "app", "new", "registry"], cwd=tmp_path, check=True)
     written = (tmp_path / "registry" / "registry.py").read_text("utf-8").splitlines()
     assert [line for line in excerpt.text.splitlines() if line not in written] == []
 
 
-def test_its_figures_are_those_of_the_pages_that_measure_them() -> None:
+def test_readme_measurements_match_their_source_pages() -> None:
     rows = re.findall(r"^\| (\w.*) \| (.*\d.*) \| \[.*\]\((.*)\) \|$", README, re.MULTILINE)
     assert rows
     for what, figures, page in rows:
@@ -37,7 +37,7 @@ def test_its_figures_are_those_of_the_pages_that_measure_them() -> None:
         assert [each for each in re.findall(r"\d[\d.,]*\d", figures) if each not in text] == [], what
 
 
-def test_its_links_lead_somewhere() -> None:
+def test_documentation_links_point_to_existing_files() -> None:
     pages = [*ROOT.glob("*.md"), *(page for name in ("docs", "examples") for page in (ROOT / name).rglob("*.md"))]
     documents = {path: path.read_text("utf-8") for path in sorted(pages)}
     dead = [
@@ -49,7 +49,7 @@ def test_its_links_lead_somewhere() -> None:
     assert not dead, "\n".join(dead)
 
 
-def test_continuous_integration_runs_its_test_command() -> None:
+def test_ci_runs_the_readme_test_command() -> None:
     """`.ci/run` takes the command from the README, so there is exactly one to take."""
     (command,) = re.findall(r"<!-- test command -->\n```sh\n(.+)\n```", README)
     assert "pytest" in command

@@ -61,7 +61,7 @@ def test_output_belongs_to_the_block_before_it_in_the_same_section() -> None:
     assert [block.shown for block in read_blocks(page) if block.kind == "sh"] == [Shown("1\n", numbers_vary=True), None]
 
 
-def test_a_wrong_word_fails_the_page(tmp_path: Path) -> None:
+def test_wrong_shell_output_fails_the_page(tmp_path: Path) -> None:
     page = tmp_path / "page.md"
     text = "```sh\necho one\n```\n\n```sh\necho two; echo three >&2\n```\n\n```text\ntwo\nthree\n```\n"
     page.write_text(text)
@@ -71,7 +71,7 @@ def test_a_wrong_word_fails_the_page(tmp_path: Path) -> None:
         Guide(page, tmp_path).type()
 
 
-def test_a_wrong_word_after_a_python_block_fails_the_page(tmp_path: Path) -> None:
+def test_wrong_python_output_fails_the_page(tmp_path: Path) -> None:
     page = tmp_path / "page.md"
     page.write_text("```python\nprint('one')\n```\n\n```text\ntwo\n```\n")
     with pytest.raises(AssertionError, match="The page shows 'two'"):

@@ -16,11 +16,11 @@ import pytest
 from pychain.cli.main import cli
 from pychain.client import Client
 from tests.surface import (
-    DOORS,
     GIVEN,
     HELP_BROKEN,
     HELP_NEW,
     INTERNAL,
+    PUBLIC_PACKAGES,
     Surface,
     broken,
     recorded,
@@ -120,10 +120,10 @@ def test_everything_new_is_recorded_or_internal(now: Surface) -> None:
     assert not found, f"\n{report(found, HELP_NEW)}"
 
 
-def test_the_record_has_every_name_of_the_page() -> None:
+def test_record_has_every_name_on_the_promises_page() -> None:
     public = {name for name, facts in recorded().items() if facts != INTERNAL}
     table = re.findall(r"^\| `(pychain\.\w+)` \|.*\|(.*)\|$", PAGE, re.MULTILINE)
-    assert sorted(package for package, _ in table) == [f"pychain.{door}" for door in DOORS]
+    assert sorted(package for package, _ in table) == [f"pychain.{package_name}" for package_name in PUBLIC_PACKAGES]
     promised = {f"{package}.{name}" for package, names in table for name in re.findall(r"`(\w+)`", names)}
     promised |= set(re.findall(r"`(pychain\.\w+\.[\w.]+)`", PAGE))
     promised |= {f"pychain.ledger.Ledger.{name}" for name in ("submit", "turn", "take", "wants_turn", "tip")}
@@ -132,7 +132,7 @@ def test_the_record_has_every_name_of_the_page() -> None:
     assert [name for name in GIVEN.split() if f"`pychain.{name}`" not in PAGE] == []
 
 
-def test_a_new_member_is_noticed_and_a_new_help_text_is_not(now: Surface, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_new_member_is_detected_and_changed_help_is_ignored(now: Surface, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Client, "retry", lambda self: None, raising=False)
     monkeypatch.setattr(Client, "RETRIES", 3, raising=False)
     monkeypatch.setattr(cli, "help", "Other words.")
@@ -147,12 +147,12 @@ def test_a_new_member_is_noticed_and_a_new_help_text_is_not(now: Surface, monkey
 
 
 @pytest.mark.parametrize("name", ["pychain.client.Client.call", "pychain.client.Client", "pychain node", "unknown"])
-def test_what_is_public_cannot_be_made_internal(now: Surface, name: str) -> None:
+def test_public_name_cannot_be_made_internal(now: Surface, name: str) -> None:
     with pytest.raises(ValueError, match="not a new member"):
         updated(now, now, internal=[name])
 
 
-def test_more_is_no_break_but_another_default_or_type_is() -> None:
+def test_additions_are_compatible_but_changed_defaults_or_types_are_not() -> None:
     before = {"flag": ["integer", "default 3"], "call": ["1 count: int = 1"]}
     more = {**before, "call": ["1 count: int = 1", "2 before: str = ''"], "new": []}
     assert not broken(before, more)
@@ -166,23 +166,23 @@ def test_more_is_no_break_but_another_default_or_type_is() -> None:
         assert len(broken(before, changed)) == 1
 
 
-def test_a_line_for_the_changelog_comes_into_its_newest_section() -> None:
+def test_changelog_line_goes_into_the_newest_section() -> None:
     text = "# Changelog\n\n## [Unreleased]\n\n### New\n\n- One.\n\n## [0.1.0]\n\n### For programs\n\n- Old.\n"
     once = with_line(text, "Two.")
     assert once == text.replace("### New", "### For programs\n\n- Two.\n\n### New")
     assert with_line(once, "Three.") == once.replace("- Two.", "- Three.\n- Two.")
 
 
-def test_what_documents_of_released_versions_imported_still_imports() -> None:
+def test_imports_shown_in_released_documents_still_work() -> None:
     places = dict(line.split(": ") for line in RELEASED.split("\n") if line)
     for module, names in places.items():
         for name in names.split():
             exec(f"from {module} import {name}", {})
 
 
-@pytest.mark.parametrize("door", DOORS)
-def test_a_door_gives_the_names_that_it_shows_to_type_checkers(door: str) -> None:
-    package = import_module(f"pychain.{door}")
+@pytest.mark.parametrize("package_name", PUBLIC_PACKAGES)
+def test_lazy_exports_match_the_names_for_type_checkers(package_name: str) -> None:
+    package = import_module(f"pychain.{package_name}")
     (seen,) = [
         node for node in ast.parse(Path(str(package.__file__)).read_text("utf-8")).body if isinstance(node, ast.If)
     ]
@@ -196,11 +196,11 @@ def test_a_door_gives_the_names_that_it_shows_to_type_checkers(door: str) -> Non
         _ = package.nothing
 
 
-def test_doors_load_nothing_before_it_is_used() -> None:
-    program = f"import sys; import {', '.join(f'pychain.{door}' for door in DOORS)}; "
+def test_public_packages_import_their_modules_lazily() -> None:
+    program = f"import sys; import {', '.join(f'pychain.{package_name}' for package_name in PUBLIC_PACKAGES)}; "
     program += "import json; print(json.dumps([name for name in sys.modules if name.startswith('pychain.')]))"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=60)
-    assert sorted(json.loads(done.stdout)) == [f"pychain.{door}" for door in DOORS]
+    assert sorted(json.loads(done.stdout)) == [f"pychain.{package_name}" for package_name in PUBLIC_PACKAGES]
 
 
 def imports_shown() -> Iterator[tuple[str, str, str]]:
@@ -215,16 +215,18 @@ def imports_shown() -> Iterator[tuple[str, str, str]]:
 
 
 def test_documents_and_examples_import_what_is_promised() -> None:
-    doors = {f"pychain.{door}": import_module(f"pychain.{door}").__all__ for door in DOORS}
+    exports = {
+        f"pychain.{package_name}": import_module(f"pychain.{package_name}").__all__ for package_name in PUBLIC_PACKAGES
+    }
     shown = list(imports_shown())
     assert len(shown) > 100
-    wrong = [each for each in shown if each[2] not in doors.get(each[1], ()) and f"`{each[1]}.{each[2]}`" not in PAGE]
+    wrong = [each for each in shown if each[2] not in exports.get(each[1], ()) and f"`{each[1]}.{each[2]}`" not in PAGE]
     assert not wrong
 
 
 @pytest.mark.parametrize("package", ["client", "devnet", "node", "sim", "testing", "wallet"])
 def test_modules_of_a_package_are_its_attributes(package: str) -> None:
-    """Programs that import a package alone reach its modules, too, as when it loaded them at once."""
+    """A program that imports only a package can still reach its modules as attributes, as in earlier releases."""
     code = f"""
 import pkgutil, sys, pychain.{package} as package
 assert len([name for name in sys.modules if name.startswith(package.__name__)]) < 3, "nothing is loaded yet"

@@ -64,7 +64,7 @@ def announces_no_branches(self: RelayManager, blocks: Sequence[NewBlock]) -> Non
         announce(self, blocks)
 
 
-def takes_recent_blocks_for_final(self: BlockTree, entry: Entry) -> None:
+def finalizes_recent_blocks(self: BlockTree, entry: Entry) -> None:
     activate(self, entry)
     if entry.height > 3:
         self.finalize(entry.ancestor(entry.height - 2))
@@ -76,18 +76,18 @@ def restores_all_but_one_account(self: Finality, entry: Entry) -> Iterator[tuple
 
 
 def asks_no_peer_for_headers(self: HeaderSync, now: Now) -> None:
-    """It waits for the next announcement instead."""
+    """Never requests headers, so the node waits for the next announcement."""
 
 
-def gives_peers_up(self: SlotManager, address: NetAddress, now: Now) -> None:
+def abandons_failed_peers(self: SlotManager, address: NetAddress, now: Now) -> None:
     dial_failed(self, address, now)
     self.remove_manual(address)
 
 
 BUGS: Mapping[str, Bug] = {
     "a lost announcement after a reorganisation": Bug(RelayManager, "announce_blocks", announces_no_branches),
-    "blocks that are final too early": Bug(BlockTree, "activate", takes_recent_blocks_for_final),
+    "blocks that are final too early": Bug(BlockTree, "activate", finalizes_recent_blocks),
     "an account that is not restored": Bug(Finality, "undo", restores_all_but_one_account),
     "a new connection without a look at the peer's chain": Bug(HeaderSync, "ask_best", asks_no_peer_for_headers),
-    "a peer that was down once and is never dialled again": Bug(SlotManager, "dial_failed", gives_peers_up),
+    "a peer that was down once and is never dialled again": Bug(SlotManager, "dial_failed", abandons_failed_peers),
 }

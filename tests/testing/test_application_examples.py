@@ -17,7 +17,7 @@ FILES = [ROOT / "examples" / name / f"{name}.py" for name in NAMES]
 
 
 @pytest.mark.parametrize("world", ["virtual", pytest.param("real", marks=pytest.mark.wide)])
-def test_their_own_tests_pass(world: str, tmp_path: Path) -> None:
+def test_example_tests_pass(world: str, tmp_path: Path) -> None:
     for file in FILES:
         shutil.copytree(file.parent, tmp_path / file.stem, ignore=shutil.ignore_patterns("__pycache__"))
     done = run_pytest(tmp_path, f"--pychain-world={world}")
@@ -32,12 +32,12 @@ def run_module(*words: str | Path) -> None:
 
 @pytest.mark.wide
 @pytest.mark.parametrize("file", FILES, ids=NAMES)
-def test_check_finds_nothing(file: Path) -> None:
+def test_examples_pass_app_check(file: Path) -> None:
     run_module("pychain", "app", "check", file)
 
 
 @pytest.mark.wide
-def test_their_types_and_those_of_the_client_are_right(tmp_path: Path) -> None:
+def test_examples_and_client_pass_mypy(tmp_path: Path) -> None:
     """Under `--strict`, an ignored error that does not occur is an error itself."""
     (tmp_path / "program.py").write_text(
         "from typing import assert_type\n"

@@ -13,7 +13,7 @@ from pychain.testing.runtime import World
 
 
 @pytest.mark.parametrize("world", ["real", "virtual"])
-def test_everything_is_awaited(world: World) -> None:
+def test_async_kit_works_without_blocking_the_loop(world: World) -> None:
     async def run() -> None:
         ticks = 0
 
@@ -45,7 +45,7 @@ def test_everything_is_awaited(world: World) -> None:
     asyncio.run(run())
 
 
-def test_a_picture_of_a_fork(tmp_path: Path) -> None:
+def test_draw_writes_the_fork_tree_as_svg(tmp_path: Path) -> None:
     with testing.network(3, world="virtual") as net:
         net.partition([0])
         net[0].mine(2)
@@ -59,7 +59,7 @@ def test_a_picture_of_a_fork(tmp_path: Path) -> None:
         assert [each.text for each in picture.findall("svg:text", space)] == ["2: node 0", "3: node 1, node 2"]
 
 
-def test_a_plain_block() -> None:
+def test_network_works_as_a_synchronous_context_manager() -> None:
     with testing.network(3, world="virtual", topology="ring", seed=5) as net:
         assert (len(net), net.seed, net[0].mine(2)[-1]) == (3, 5, net[0].tip.hash)
         assert repr(net[0]).startswith("<Node 0 at height 2, ")

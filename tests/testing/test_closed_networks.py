@@ -19,7 +19,7 @@ def heights(net: Network) -> list[int]:
 
 
 @pytest.mark.parametrize("world", WORLDS)
-def test_a_revoked_node_is_cut_off_and_stays_so_after_restarts(world: World) -> None:
+def test_revoked_node_stays_disconnected_after_restarts(world: World) -> None:
     with network(3, world=world, closed=True) as net:
         assert [node.call("getnetworkinfo")["member"] for node in net] == ["admin", "node1", "node2"]
         assert members(net[1]) == ["admin", "node2"]
@@ -53,13 +53,13 @@ def test_revoke_waits_only_for_the_nodes_that_the_administrator_reaches() -> Non
         net.wait(lambda: "node3" not in members(net[2]))
 
 
-def test_a_revoked_node_passes_nothing_on() -> None:
+def test_revoked_node_does_not_relay_its_revocation() -> None:
     with network(3, world="virtual", topology="line", closed=True) as net:
         net.revoke(1)
         assert [members(node) for node in net] == [[], ["node2"], ["node1"]]
 
 
-def test_the_same_seed_gives_the_same_closed_run() -> None:
+def test_closed_network_is_deterministic_for_a_seed() -> None:
     def digest() -> str:
         with network(3, world="virtual", closed=True, seed=5) as net:
             net.revoke(1)
@@ -69,7 +69,7 @@ def test_the_same_seed_gives_the_same_closed_run() -> None:
     assert digest() == digest()
 
 
-def test_an_open_network_has_no_members() -> None:
+def test_open_network_has_no_members() -> None:
     with network(2, world="virtual") as net:
         assert not {"member", "manifest_serial"} & net[0].call("getnetworkinfo").keys()
         assert members(net[0]) == []

@@ -6,7 +6,7 @@ from pychain import testing
 from pychain.testing.consumer import Consumer
 
 
-def test_old_beliefs_are_found_and_dated() -> None:
+def test_consumer_reports_outdated_data_and_its_age() -> None:
     with testing.network(2, world="virtual") as net:
         payer, payee = net[0].wallet(0), net[0].wallet(1)
         txid = payer.send(payee, 500)

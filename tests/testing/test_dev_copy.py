@@ -19,7 +19,7 @@ retarget = { height = 2, rule = "asert" }
 
 
 @pytest.mark.parametrize("name", [name for name in PACKAGED_NETWORKS if name != "dev"])
-def test_a_copy_keeps_the_rules_but_not_the_genesis(name: str) -> None:
+def test_dev_copy_keeps_the_rules_but_not_the_genesis(name: str) -> None:
     real = packaged_spec(name)
     copy = parse_spec(dev_copy_text(real))
     for kept in ("hrp", "initial_subsidy", "halving_interval", "maturity", "max_block_bytes"):
@@ -29,7 +29,7 @@ def test_a_copy_keeps_the_rules_but_not_the_genesis(name: str) -> None:
     assert copy.genesis_hash != real.genesis_hash
 
 
-def test_a_copy_has_no_shared_accounts_that_the_real_network_lacks() -> None:
+def test_dev_copy_does_not_enable_missing_shared_accounts() -> None:
     text = new_network("office", hash_rate=1e6).spec_text.replace("shared_accounts = 1", UPGRADES)
     real, copy = parse_spec(text), parse_spec(dev_copy_text(parse_spec(text)))
     assert copy.upgrades.block_sizes == real.upgrades.block_sizes
@@ -39,7 +39,7 @@ def test_a_copy_has_no_shared_accounts_that_the_real_network_lacks() -> None:
 
 @pytest.mark.parametrize("world", ["virtual", pytest.param("real", marks=pytest.mark.wide)])
 @pytest.mark.parametrize(("closed", "limits"), [(False, (1_000, 64, False)), (True, (0, 10_000, True))])
-def test_a_copy_has_the_fees_and_limits_of_production(world: Any, closed: bool, limits: Any, tmp_path: Path) -> None:
+def test_dev_copy_has_the_production_fees_and_limits(world: Any, closed: bool, limits: Any, tmp_path: Path) -> None:
     """An application would otherwise make transfers free on a development network."""
     text = new_network("office", closed=closed, hash_rate=1e9).spec_text
     (tmp_path / "office.toml").write_text(text)

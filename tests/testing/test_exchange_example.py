@@ -1,4 +1,4 @@
-"""The example project, with its own tests, as its reader runs them."""
+"""Runs the tests of the exchange example as a user would."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ PROJECT = Path(__file__).parents[2] / "examples" / "exchange"
         pytest.param("real", "", 17, marks=pytest.mark.long),
     ],
 )
-def test_the_exchange(world: str, chosen: str, passed: int, tmp_path: Path) -> None:
+def test_exchange_example_passes_its_tests(world: str, chosen: str, passed: int, tmp_path: Path) -> None:
     here = shutil.copytree(PROJECT, tmp_path / "exchange", ignore=shutil.ignore_patterns("__pycache__"))
     done = run_pytest(here, f"--pychain-world={world}", "-k", chosen)
     assert done.returncode == 0, done.stdout
@@ -32,7 +32,7 @@ def test_the_exchange(world: str, chosen: str, passed: int, tmp_path: Path) -> N
 
 @pytest.mark.foreign
 @pytest.mark.needs("node")
-def test_the_exchange_watched_by_node_js(tmp_path: Path) -> None:
+def test_exchange_example_passes_its_node_js_test(tmp_path: Path) -> None:
     for name, options in (("pychain", "-m pychain"), ("python3", "")):
         (tmp_path / name).write_text(f'#!/bin/sh\nexec "{sys.executable}" {options} "$@"\n')
         (tmp_path / name).chmod(0o755)

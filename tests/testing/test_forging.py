@@ -14,7 +14,7 @@ from tests.testing.runtimes import in_both_runtimes
 
 @in_both_runtimes
 @pytest.mark.usefixtures("_world")
-def test_a_longer_branch_wins_when_its_last_block_comes(pychain_network: Callable[..., Network]) -> None:
+def test_longer_branch_wins_when_its_last_block_arrives(pychain_network: Callable[..., Network]) -> None:
     (node,) = pychain_network(1)
     node.mine(2)
     blocks = forge(
@@ -32,7 +32,7 @@ def test_a_longer_branch_wins_when_its_last_block_comes(pychain_network: Callabl
 
 
 @pytest.mark.pychain(world="virtual")
-def test_a_diagram_must_make_sense(pychain_network: Callable[..., Network]) -> None:
+def test_invalid_diagram_is_refused(pychain_network: Callable[..., Network]) -> None:
     (node,) = pychain_network(1)
     with pytest.raises(ConfigError, match="begins with 'a1'"):
         forge(node, "a1 - a2")

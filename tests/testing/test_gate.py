@@ -28,17 +28,17 @@ def served(steps: list[float]) -> tuple[str, list[int]]:
     return runtime.digest, heights
 
 
-def test_a_scenario_stands_still_between_calls() -> None:
+def test_scenario_advances_only_on_request() -> None:
     digest, heights = served([10, 30, 100])
     assert heights[0] < heights[1] < heights[2]
     assert served([10, 30, 100]) == (digest, heights)
 
 
-def test_its_nodes_stay_when_it_has_ended() -> None:
+def test_nodes_still_answer_after_the_scenario_ends() -> None:
     _, heights = served([600, 100])
     assert heights[0] == heights[1] >= GIVEN["blocks"]
 
 
-def test_a_scenario_without_a_world() -> None:
+def test_gate_refuses_a_scenario_without_a_world() -> None:
     with pytest.raises(ConfigError, match="opened no world"):
         _ = Gate(lambda watch: None).world

@@ -35,18 +35,18 @@ def schedule_of(*steps: Step) -> Schedule:
         (["time = '1s'; kill = [1]; reorg = { depth = 1, on = 1 }"], "line 6: at[0].reorg: node 1 has been killed"),
     ],
 )
-def test_an_impossible_step_is_refused_with_its_line(steps: list[str], says: str) -> None:
+def test_impossible_step_is_refused_with_its_line(steps: list[str], says: str) -> None:
     text = "nodes = 4\ntopology = 'line'" + "".join("\n[[at]]\n" + step.replace("; ", "\n") for step in steps)
     with pytest.raises(ConfigError) as error:
         parse_schedule(text)
     assert str(error.value).startswith(says)
 
 
-def test_a_served_world_has_time_for_every_step() -> None:
+def test_endless_schedule_accepts_late_steps() -> None:
     assert parse_schedule("nodes = 2\n[[at]]\nevery = '1h'\nrestart = [1]", is_endless=True).at[0].every == "1h"
 
 
-def test_a_schedule_from_python_is_checked_too() -> None:
+def test_schedule_built_in_python_is_validated() -> None:
     with pytest.raises(ConfigError, match="blocks: '0s' is too short"):
         run(Schedule(nodes=1, blocks="0s"))
 
@@ -61,7 +61,7 @@ def test_a_schedule_from_python_is_checked_too() -> None:
         ([Step(height=500, stop=True), Step(time="1s", kill=[0, 1])], "(stop at height 500) never happened"),
     ],
 )
-def test_a_step_that_never_happened_fails_the_run(steps: list[Step], says: str) -> None:
+def test_missed_step_fails_the_run(steps: list[Step], says: str) -> None:
     report = run(schedule_of(*steps))
     assert report.missed == report.failures[:1]
     assert says in report.missed[0]
@@ -75,17 +75,17 @@ def test_a_step_that_never_happened_fails_the_run(steps: list[Step], says: str) 
         [Step(height=2, kill=[1]), Step(height=4, stop=True), Step(time="1h", stop=True)],
     ],
 )
-def test_steps_at_the_very_end_happen(steps: list[Step]) -> None:
+def test_steps_at_the_stop_time_are_executed(steps: list[Step]) -> None:
     report = run(schedule_of(*steps))
     assert (report.failures, report.down) == ([], [1])
 
 
-def test_a_run_without_any_node_at_its_end_says_so() -> None:
+def test_run_fails_if_no_node_is_awake_at_the_end() -> None:
     report = run(schedule_of(Step(time="1s", kill=[0], pause=[1]), STOP))
     assert report.failures == ["all nodes are killed or paused at the end, so nothing can be checked"]
 
 
-def test_a_random_topology_has_the_links_that_steps_name() -> None:
+def test_random_topology_has_the_links_that_steps_name() -> None:
     schedule = Schedule(nodes=12, topology="random:2", at=[Step(time="1s", lag=Lag(ms=5, between=(11, 0)))])
     assert all((0, 11) in planned_links(schedule, seed) for seed in range(20))
 

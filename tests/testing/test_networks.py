@@ -1,4 +1,6 @@
-"""The test kit by its own fixtures: chains, payments, faults and snapshots, the same in both runtimes."""
+"""Tests of the test kit through its fixtures. Chains, payments, faults and snapshots behave the same in both
+runtimes.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +25,7 @@ def _world() -> None:
     """Run each test in both runtimes. The parameter only contributes its marker."""
 
 
-def test_a_node_starts_with_an_empty_chain(pychain_node: Node) -> None:
+def test_node_starts_with_an_empty_chain(pychain_node: Node) -> None:
     assert pychain_node.tip.height == 0
     assert pychain_node.rpc.getblockchaininfo().chain == "dev"
     hashes = pychain_node.mine(3)
@@ -31,7 +33,7 @@ def test_a_node_starts_with_an_empty_chain(pychain_node: Node) -> None:
     assert pychain_node.rpc.getblock(hashes[0], verbosity=1).height == 1
 
 
-def test_a_refusal_is_the_same_error(pychain_node: Node) -> None:
+def test_refused_call_raises_rpc_error(pychain_node: Node) -> None:
     with pytest.raises(RpcError, match="Block not found") as refused:
         pychain_node.rpc.getblock("ab" * 32)
     assert refused.value.code == -5
@@ -39,7 +41,7 @@ def test_a_refusal_is_the_same_error(pychain_node: Node) -> None:
         pychain_node.rpc.getblok()
 
 
-def test_a_payment_reaches_all_nodes(pychain_network: MakeNetwork) -> None:
+def test_payment_reaches_all_nodes(pychain_network: MakeNetwork) -> None:
     net = pychain_network(3, topology="line")
     payer, payee = net[0].wallet(0), net[2].wallet(1)
     before = payee.balance()
@@ -53,7 +55,7 @@ def test_a_payment_reaches_all_nodes(pychain_network: MakeNetwork) -> None:
     assert net.supply_is_exact()
 
 
-def test_a_partition_and_its_end(pychain_network: MakeNetwork) -> None:
+def test_healed_partition_converges_on_the_longer_chain(pychain_network: MakeNetwork) -> None:
     net = pychain_network(4)
     net.partition([0, 1], [2, 3])
     net[0].mine(1)
@@ -65,7 +67,7 @@ def test_a_partition_and_its_end(pychain_network: MakeNetwork) -> None:
     assert {tip.status for tip in net[0].rpc.getchaintips()} == {"active", "valid-fork"}
 
 
-def test_a_double_spend_by_a_reorganisation(pychain_network: MakeNetwork) -> None:
+def test_reorg_with_replace_reverses_a_payment(pychain_network: MakeNetwork) -> None:
     net = pychain_network(3)
     shop = net[2].wallet(5)
     before = shop.balance()
@@ -80,7 +82,7 @@ def test_a_double_spend_by_a_reorganisation(pychain_network: MakeNetwork) -> Non
     assert net.supply_is_exact()
 
 
-def test_a_dropped_transfer_is_mined_later(pychain_network: MakeNetwork) -> None:
+def test_transfer_dropped_by_a_reorg_is_mined_later(pychain_network: MakeNetwork) -> None:
     net = pychain_network(2)
     txid = net[0].wallet(1).send(net[0].wallet(2), 700)
     net[0].mine()
@@ -91,7 +93,7 @@ def test_a_dropped_transfer_is_mined_later(pychain_network: MakeNetwork) -> None
     assert txid in net[1].rpc.getblock(block, 1).tx
 
 
-def test_a_network_returns_to_a_snapshot(pychain_network: MakeNetwork) -> None:
+def test_revert_returns_all_nodes_to_the_snapshot(pychain_network: MakeNetwork) -> None:
     net = pychain_network(3)
     net[0].mine(2)
     net.wait_converged()
@@ -108,20 +110,20 @@ def test_a_network_returns_to_a_snapshot(pychain_network: MakeNetwork) -> None:
         net.revert(snapshot)
 
 
-def test_events_go_on_after_a_revert(pychain_network: MakeNetwork) -> None:
+def test_events_continue_after_a_revert(pychain_network: MakeNetwork) -> None:
     net = pychain_network(1)
     with net[0].events("tip", "reorg") as events:
         snapshot = net.snapshot()
         net[0].mine(2)
         net.revert(snapshot)
         net[0].mine()
-        heard = [next(events) for _ in range(5)]
-    assert [event.kind for event in heard] == ["tip", "tip", "reorg", "tip", "tip"]
-    assert [event.data["height"] for event in heard if event.kind == "tip"] == [1, 2, 0, 1]
+        received = [next(events) for _ in range(5)]
+    assert [event.kind for event in received] == ["tip", "tip", "reorg", "tip", "tip"]
+    assert [event.data["height"] for event in received if event.kind == "tip"] == [1, 2, 0, 1]
 
 
-def test_a_slow_link_in_one_direction(pychain_network: MakeNetwork) -> None:
-    """The block comes 300 ms later, whatever the other direction does."""
+def test_lag_delays_one_direction_of_a_link(pychain_network: MakeNetwork) -> None:
+    """The block arrives 300 ms later, although the other direction has no lag."""
     net = pychain_network(2)
     with net[1].events("tip") as events:
         net.lag(300, jitter=20, between=(0, 1), to=1)
@@ -137,14 +139,14 @@ def test_a_slow_link_in_one_direction(pychain_network: MakeNetwork) -> None:
     net.wait_converged()
 
 
-def test_a_slow_link_that_does_not_exist(pychain_network: MakeNetwork) -> None:
+def test_lag_on_a_missing_link_has_no_effect(pychain_network: MakeNetwork) -> None:
     net = pychain_network(3, topology="line")
     net.lag(60_000, between=(0, 2), bandwidth=None)
     net[0].mine()
     net.wait_converged()
 
 
-def test_events_without_a_block(pychain_network: MakeNetwork) -> None:
+def test_events_work_without_a_context_manager(pychain_network: MakeNetwork) -> None:
     """The subscription starts at the call, and the listener is an iterator without a `with` block."""
     (node,) = pychain_network(1)
     tips, either = node.events("tip"), node.events(["tip", "reorg"], timeout_s=0.2)
@@ -153,7 +155,7 @@ def test_events_without_a_block(pychain_network: MakeNetwork) -> None:
     assert [event.data["hash"] for event in either] == hashes
 
 
-def test_a_chain_spec_of_ones_own(
+def test_network_uses_a_custom_chain_spec(
     pychain_network: MakeNetwork, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     text = (files("pychain.chain") / "networks" / "dev.toml").read_text("utf-8")
@@ -177,7 +179,7 @@ def test_killed_and_paused_nodes_catch_up(pychain_network: MakeNetwork) -> None:
     net.wait(lambda: [node.tip.height for node in net] == [2, 2, 2])
 
 
-def test_faults_of_a_node_that_does_not_run(pychain_network: MakeNetwork) -> None:
+def test_faults_on_a_stopped_node_are_harmless(pychain_network: MakeNetwork) -> None:
     """A schedule may kill a node that is already stopped."""
     net = pychain_network(2)
     net[1].pause()
@@ -192,7 +194,7 @@ def test_faults_of_a_node_that_does_not_run(pychain_network: MakeNetwork) -> Non
     assert len(net.awake) == 2
 
 
-def test_mistakes_are_the_same_errors(pychain_network: MakeNetwork) -> None:
+def test_invalid_arguments_raise_the_same_errors_in_both_runtimes(pychain_network: MakeNetwork) -> None:
     """Real nodes come from a pool that may have more than this test asked for."""
     net = pychain_network(2)
     for mistake in (
@@ -211,14 +213,14 @@ def test_mistakes_are_the_same_errors(pychain_network: MakeNetwork) -> None:
         net.reorg(depth=1)
 
 
-def test_networks_that_cannot_be(pychain_network: MakeNetwork) -> None:
+def test_impossible_network_size_is_refused(pychain_network: MakeNetwork) -> None:
     with pytest.raises(ValueError, match="at least one node"):
         pychain_network(0)
     with pytest.raises(ValueError, match=r"99 others.* 64"):
         pychain_network(100)
 
 
-def test_clocks_go_on_together(pychain_network: MakeNetwork) -> None:
+def test_advance_moves_the_clocks_of_all_nodes(pychain_network: MakeNetwork) -> None:
     net = pychain_network(2)
     net[0].mine()
     begun = net[0].rpc.getblock(net[0].tip.hash).time
@@ -228,7 +230,7 @@ def test_clocks_go_on_together(pychain_network: MakeNetwork) -> None:
     assert 3600 <= net[1].rpc.getblock(net[1].tip.hash).time - begun < 3700
 
 
-def test_a_load_leaves_an_exact_supply(pychain_network: MakeNetwork) -> None:
+def test_load_is_mined_and_keeps_the_supply_exact(pychain_network: MakeNetwork) -> None:
     net = pychain_network(3)
     txids = net.load(tps=200, seconds=0.2)
     net.wait(lambda: len(net[0].rpc.getrawmempool()) == len(txids))
@@ -238,7 +240,7 @@ def test_a_load_leaves_an_exact_supply(pychain_network: MakeNetwork) -> None:
     assert net.supply_is_exact()
 
 
-def test_what_does_not_come_is_explained(pychain_network: MakeNetwork) -> None:
+def test_wait_error_describes_the_nodes(pychain_network: MakeNetwork) -> None:
     net = pychain_network(2)
     net[0].mine()
     with pytest.raises(WaitError, match=r"0\.1 s.* height 9\n(.*\n)*node 0: height 1") as error:
@@ -246,18 +248,18 @@ def test_what_does_not_come_is_explained(pychain_network: MakeNetwork) -> None:
     assert "new tip at height 1" in str(error.value)
 
 
-def test_topologies(pychain_network: MakeNetwork) -> None:
+def test_star_topology_connects_every_node_to_the_first(pychain_network: MakeNetwork) -> None:
     net = pychain_network(4, topology="star")
     assert [node.rpc.getconnectioncount() for node in net] == [3, 1, 1, 1]
 
 
 @pytest.mark.parametrize("wrong", ["cube", "random:0", [(0, 7)]])
-def test_a_topology_that_does_not_exist(pychain_network: MakeNetwork, wrong: Any) -> None:
+def test_invalid_topology_is_refused(pychain_network: MakeNetwork, wrong: Any) -> None:
     with pytest.raises(ValueError, match=r"topolog|nodes 0 to 2"):
         pychain_network(3, topology=wrong)
 
 
-def test_what_no_test_can_mean_is_refused(pychain_network: MakeNetwork, tmp_path: Path) -> None:
+def test_wrong_amount_file_type_or_world_is_refused(pychain_network: MakeNetwork, tmp_path: Path) -> None:
     net = pychain_network(1)
     with pytest.raises(TypeError, match=r"base units.*100,000,000"):
         net[0].wallet(0).send(net[0].wallet(1), 1.5)  # type: ignore[arg-type]
@@ -267,13 +269,13 @@ def test_what_no_test_can_mean_is_refused(pychain_network: MakeNetwork, tmp_path
         network(2, world="virtal")  # type: ignore[arg-type]
 
 
-def test_the_chosen_world_counts_without_the_fixtures_too(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_world_variable_applies_without_the_fixtures(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PYCHAIN_WORLD", "virtual")
     with network(1) as net:
         assert net.world == "virtual"
 
 
-def test_one_node_does_what_a_network_can(pychain_node: Node) -> None:
+def test_single_node_offers_the_network_methods(pychain_node: Node) -> None:
     """A test with a single node has no network object, so the node offers the network's methods."""
     node = pychain_node
     blocks, before = node.mine(2), node.snapshot()
@@ -286,7 +288,7 @@ def test_one_node_does_what_a_network_can(pychain_node: Node) -> None:
     assert node.tip == (2, blocks[-1])
 
 
-def test_an_account_for_each_customer(pychain_node: Node) -> None:
+def test_named_wallets_are_distinct_and_start_empty(pychain_node: Node) -> None:
     """Numbers from 10 on and names are empty accounts, and none of them receives the node's block rewards."""
     customers = [pychain_node.wallet(name) for name in (9, 10, 11, "Ann", "Ben")]
     assert len({wallet.address for wallet in customers}) == 5
@@ -299,7 +301,7 @@ def test_an_account_for_each_customer(pychain_node: Node) -> None:
     assert [wallet.balance() for wallet in customers[1:]] == [1_000, 0, 3_000, 0]
 
 
-def test_a_saved_chain_to_start_from(pychain_network: MakeNetwork, tmp_path: Path) -> None:
+def test_network_starts_from_a_saved_chain(pychain_network: MakeNetwork, tmp_path: Path) -> None:
     """This includes a chain with future timestamps, mined with a clock that was ahead."""
     file = tmp_path / "three blocks.chain"
     with pychain_network(1) as net:
@@ -322,14 +324,14 @@ def test_a_saved_chain_to_start_from(pychain_network: MakeNetwork, tmp_path: Pat
         other.start_from(file)
 
 
-def test_a_saved_chain_may_have_no_blocks(pychain_network: MakeNetwork, tmp_path: Path) -> None:
+def test_saved_chain_may_be_empty(pychain_network: MakeNetwork, tmp_path: Path) -> None:
     net = pychain_network(1)
     net.save(tmp_path / "empty.chain")
     net.start_from(tmp_path / "empty.chain")
     assert net[0].tip.height == 0
 
 
-def test_a_network_is_given_back_once(pychain_network: MakeNetwork) -> None:
+def test_closing_twice_returns_a_network_to_the_pool_once(pychain_network: MakeNetwork) -> None:
     """Otherwise two tests would get the same nodes."""
     with pychain_network(1) as net:
         pass

@@ -34,7 +34,7 @@ esac
 
 
 @pytest.mark.wide
-def test_a_selfish_miner_earns_more_than_its_share() -> None:
+def test_selfish_miner_earns_more_than_its_share() -> None:
     """With 40 % of the hash rate, Eyal and Sirer expect 45 to 50 % of the blocks."""
     at = [Step(time="150s", stop=True)]
     selfish = NodePlan(3, share=2, strategy="selfish")
@@ -45,7 +45,7 @@ def test_a_selfish_miner_earns_more_than_its_share() -> None:
     assert report.tips.popitem()[1] == [0, 1, 2], "it has left at the end"
 
 
-def test_a_strategy_of_ones_own() -> None:
+def test_schedule_uses_a_plugin_strategy() -> None:
     class Idle(Participant):
         name = "idle"
 
@@ -68,7 +68,7 @@ def test_a_strategy_of_ones_own() -> None:
         ("program = './none'", "real", "'./none' was not found"),
     ],
 )
-def test_what_a_world_cannot_do_is_named_with_its_line(setting: str, world: World, says: str) -> None:
+def test_unsupported_node_setting_is_refused_with_its_line(setting: str, world: World, says: str) -> None:
     text = f"nodes = 2\n[[node]]\nnode = 0\n\n{setting}"
     with pytest.raises(ConfigError) as error:
         parse_schedule(text, world)
@@ -76,7 +76,7 @@ def test_what_a_world_cannot_do_is_named_with_its_line(setting: str, world: Worl
 
 
 @pytest.mark.wide
-def test_an_older_installation_takes_part(tmp_path: Path) -> None:
+def test_older_installation_joins_a_real_schedule(tmp_path: Path) -> None:
     old, network = tmp_path / "pychain", tmp_path / "plain.toml"
     old.write_text(OLD.format(python=shlex.quote(sys.executable)))
     old.chmod(old.stat().st_mode | stat.S_IXUSR)
@@ -93,12 +93,12 @@ def test_an_older_installation_takes_part(tmp_path: Path) -> None:
     assert {miner.node for miner in report.miners} == {0, 1}
 
 
-def test_a_program_that_is_no_node() -> None:
+def test_detect_features_refuses_another_program() -> None:
     with pytest.raises(DevnetError, match=r"not pychain 0\.2\.0"):
         detect_features("true", "dev")
 
 
-def test_the_guard_ends_its_process_with_the_pipe() -> None:
+def test_guard_kills_its_process_when_the_pipe_closes() -> None:
     with subprocess.Popen(["sleep", "600"]) as guarded:
         identity = identify(guarded.pid)
         assert identity is not None

@@ -60,22 +60,22 @@ def run(pytester: pytest.Pytester, *arguments: str) -> str:
     return done.stdout + done.stderr
 
 
-def test_a_failure_says_how_to_repeat_it(pytester: pytest.Pytester) -> None:
+def test_failure_prints_the_command_that_reproduces_it(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(FAILS)
-    said = run(pytester, "--pychain-world=virtual")
-    assert re.search(r"node 0: height 1, [0-9a-f]{16}, 1 peers\n(.*\n)*?.*new tip at height 1", said)
-    (arguments,) = re.findall(r"repeat it: pytest '(.*) --pychain-world=virtual (--pychain-seed=\d+)", said)
+    output = run(pytester, "--pychain-world=virtual")
+    assert re.search(r"node 0: height 1, [0-9a-f]{16}, 1 peers\n(.*\n)*?.*new tip at height 1", output)
+    (arguments,) = re.findall(r"repeat it: pytest '(.*) --pychain-world=virtual (--pychain-seed=\d+)", output)
     name, seed = arguments
     again = run(pytester, name.rstrip("'"), "--pychain-world=virtual", seed)
-    tips = [re.findall(r"node \d: height.*", text) for text in (said, again)]
+    tips = [re.findall(r"node \d: height.*", text) for text in (output, again)]
     assert tips[0] == tips[1] != [], "the same seed gives the same blocks"
 
 
-def test_a_failed_wait_shows_the_state_once(pytester: pytest.Pytester) -> None:
+def test_failed_wait_shows_the_state_once(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(WAITS)
-    said = run(pytester, "--pychain-world=virtual")
-    assert len(re.findall(r"node 1: height 0, ", said)) == 1
-    assert "repeat it: pytest" in said
+    output = run(pytester, "--pychain-world=virtual")
+    assert len(re.findall(r"node 1: height 0, ", output)) == 1
+    assert "repeat it: pytest" in output
 
 
 def test_no_node_outlives_a_killed_pytest(pytester: pytest.Pytester, request: pytest.FixtureRequest) -> None:
@@ -94,7 +94,7 @@ def test_no_node_outlives_a_killed_pytest(pytester: pytest.Pytester, request: py
         assert not Path(directory).exists()
 
 
-def test_the_next_test_gets_an_empty_chain_after_restarts() -> None:
+def test_reused_nodes_have_an_empty_chain_after_restarts() -> None:
     """Restarted nodes have lost their snapshots of the empty chain, and must not pass their blocks to new nodes."""
     session = Session()
     try:
@@ -111,7 +111,7 @@ def test_the_next_test_gets_an_empty_chain_after_restarts() -> None:
 
 
 @pytest.mark.parametrize("world", ["real", "virtual"])
-def test_a_revert_forgets_the_transfers_since_its_snapshot(world: World) -> None:
+def test_revert_forgets_the_transfers_since_its_snapshot(world: World) -> None:
     """The next test on these nodes signs the same transfers, and must not find them reported as dropped."""
     with testing.network(1, world=world) as net:
         node, empty = net[0], net.snapshot()
@@ -122,7 +122,7 @@ def test_a_revert_forgets_the_transfers_since_its_snapshot(world: World) -> None
         assert [node.call("gettransferstatus", txid)["status"] for txid in (mined, pending)] == ["unknown"] * 2
 
 
-def test_a_snapshot_from_before_a_restart_is_refused() -> None:
+def test_snapshot_from_before_a_restart_is_refused() -> None:
     numbers = []
     for _ in range(2):
         with testing.network(1, world="virtual", seed=5) as net:
@@ -143,7 +143,7 @@ def test_pytest_does_not_compile_the_package_again(pytester: pytest.Pytester) ->
     assert "1 passed" in run(pytester)
 
 
-def test_who_does_not_use_it_does_not_pay_for_it(tmp_path: Path) -> None:
+def test_unused_plugin_imports_no_other_modules(tmp_path: Path) -> None:
     code = (
         "import pytest, sys; pytest.main(['--collect-only', '-q', '-p', 'pychain.testing.plugin']); "
         "print([name for name in sys.modules if name.startswith('pychain.') or name == 'msgspec'])"
@@ -170,12 +170,14 @@ def test_a_wrong_marker(pychain_node): ...
 """
 
 
-def test_a_world_that_does_not_exist(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unknown_world_or_marker_argument_is_reported(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
+) -> None:
     pytester.makepyfile(MISTAKEN)
     monkeypatch.setenv("PYCHAIN_WORLD", "flat")
-    said = run(pytester)
-    assert "no world 'flat'" in said
-    assert "the marker pychain() has world and seed, not 'word'" in said
+    output = run(pytester)
+    assert "no world 'flat'" in output
+    assert "the marker pychain() has world and seed, not 'word'" in output
 
 
 SHARED = """
@@ -206,9 +208,9 @@ def test_that_fails(net):
 
 
 @pytest.mark.parametrize("world", ["real", "virtual"])
-def test_a_network_that_tests_share(pytester: pytest.Pytester, world: str) -> None:
-    """The chosen world counts, and a failure shows the shared nodes."""
+def test_shared_network_is_reused_across_tests(pytester: pytest.Pytester, world: str) -> None:
+    """The shared network uses the chosen world, and a failure report shows its nodes."""
     pytester.makepyfile(SHARED)
-    said = run(pytester, f"--pychain-world={world}")
-    assert ("3 passed" if world == "real" else "1 failed, 2 passed") in said
-    assert ("node 1: height 3" in said) == (world == "virtual")
+    output = run(pytester, f"--pychain-world={world}")
+    assert ("3 passed" if world == "real" else "1 failed, 2 passed") in output
+    assert ("node 1: height 3" in output) == (world == "virtual")

@@ -19,7 +19,7 @@ def _world() -> None:
     """Run each test in both runtimes. The parameter only contributes its marker."""
 
 
-def test_a_peer_serves_a_chain(pychain_network: Callable[..., Network]) -> None:
+def test_puppet_serves_a_chain_to_the_node(pychain_network: Callable[..., Network]) -> None:
     net = pychain_network(1)
     node = net[0]
     blocks = [*forge(node, "tip - a1 - a2 - a3").values()]
@@ -37,7 +37,7 @@ def test_a_peer_serves_a_chain(pychain_network: Callable[..., Network]) -> None:
     net.wait(lambda: node.rpc.getconnectioncount() == 0)
 
 
-def test_a_peer_that_breaks_the_protocol(pychain_network: Callable[..., Network]) -> None:
+def test_node_disconnects_a_puppet_that_breaks_the_protocol(pychain_network: Callable[..., Network]) -> None:
     (node,) = pychain_network(1)
     with puppet(node) as peer:
         peer.send(b"\xff" * 100)

@@ -36,14 +36,14 @@ def file(tmp_path: Path) -> str:
     return str(path)
 
 
-def test_both_runtimes_are_compared(shell: Shell, file: str) -> None:
+def test_sim_compare_finds_no_difference_between_runtimes(shell: Shell, file: str) -> None:
     differences = shell.ok("sim", "compare", file, "--seeds", "1", "--json").json
     assert {each["figure"]: each["differs"] for each in differences} == dict.fromkeys(
         ("mined", "stale", "reorganisations", "deepest", "lost", "failures"), False
     )
 
 
-def test_a_schedule_is_recorded(shell: Shell, file: str, tmp_path: Path) -> None:
+def test_sim_record_writes_a_page_for_a_schedule(shell: Shell, file: str, tmp_path: Path) -> None:
     page = tmp_path / "short.html"
     assert "supply           exact" in shell.ok("sim", "record", file, str(page)).out
     assert '["link",' in page.read_text("utf-8")

@@ -31,7 +31,7 @@ from pychain.testing.schedule import (
 from pychain.testing.session import run
 from pychain.testing.virtual import VirtualNetwork
 
-STORM = Schedule(
+MANY_FAULTS = Schedule(
     nodes=8,
     topology="random:4",
     transfers=4,
@@ -56,33 +56,33 @@ STORM = Schedule(
 def assert_sound(report: Report, *, may_miss: bool = False) -> None:
     """may_miss: with an unlucky seed, the chain is too short for a reorganisation."""
     assert report.failures == (report.missed if may_miss else [])
-    assert [len(nodes) for nodes in report.tips.values()] == [STORM.nodes]
+    assert [len(nodes) for nodes in report.tips.values()] == [MANY_FAULTS.nodes]
     assert (report.supply_exact, report.lost) == (True, 0)
 
 
 @pytest.mark.parametrize("seed", [1])
-def test_a_storm_ends_in_one_tip(seed: int) -> None:
-    report = run(STORM, seed=seed)
+def test_many_faults_end_in_one_tip(seed: int) -> None:
+    report = run(MANY_FAULTS, seed=seed)
     assert_sound(report)
     assert report.reorganisations > 0
 
 
 @pytest.mark.long
 @pytest.mark.timeout(7200)
-def test_two_hundred_storms() -> None:
+def test_many_faults_converge_for_200_simulated_seeds() -> None:
     for seed in range(200):
-        assert_sound(run(STORM, seed=seed), may_miss=True)
+        assert_sound(run(MANY_FAULTS, seed=seed), may_miss=True)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(7200)
-def test_twenty_real_storms() -> None:
+def test_many_faults_converge_for_20_real_seeds() -> None:
     for seed in range(20):
-        assert_sound(run(STORM, world="real", seed=seed), may_miss=True)
+        assert_sound(run(MANY_FAULTS, world="real", seed=seed), may_miss=True)
 
 
 @pytest.mark.parametrize("world", [pytest.param("real", marks=pytest.mark.wide), "virtual"])
-def test_a_file_runs_in_both_runtimes(world: World, tmp_path: Path) -> None:
+def test_schedule_file_runs_in_both_runtimes(world: World, tmp_path: Path) -> None:
     file = tmp_path / "short.toml"
     file.write_text(
         """
@@ -113,12 +113,12 @@ def test_a_file_runs_in_both_runtimes(world: World, tmp_path: Path) -> None:
     ]
 
 
-def test_the_same_seed_gives_the_same_report() -> None:
-    short = msgspec.structs.replace(STORM, nodes=4, topology="mesh", at=[Step(time="8s", stop=True)])
+def test_same_seed_gives_the_same_report() -> None:
+    short = msgspec.structs.replace(MANY_FAULTS, nodes=4, topology="mesh", at=[Step(time="8s", stop=True)])
     assert run(short, seed=5) == run(short, seed=5) != run(short, seed=6)
 
 
-def test_a_reorganisation_from_the_middle_of_a_branch_counts() -> None:
+def test_reorg_depth_is_measured_from_any_block_of_a_branch() -> None:
     """The branch that a node has left may have grown without it."""
     with testing.network(1, world="virtual") as net:
         hashes = net[0].mine(3)
@@ -126,7 +126,7 @@ def test_a_reorganisation_from_the_middle_of_a_branch_counts() -> None:
         assert [reorg_depth(net[0], each) for each in hashes] == [0, 1, 2]
 
 
-def test_a_late_machine_mines_as_many_blocks() -> None:
+def test_slow_machine_mines_the_same_number_of_blocks() -> None:
     def mined(late_s: float) -> int:
         """Each pause takes this much longer than it was asked for."""
         simulation = VirtualNetwork.create(packaged_spec("dev"), 2, ((0, 1),), seed=1).simulation
@@ -137,15 +137,15 @@ def test_a_late_machine_mines_as_many_blocks() -> None:
     assert mined(0.7) == mined(0) > 20
 
 
-def test_who_is_down_at_the_end_is_told() -> None:
+def test_report_lists_the_nodes_that_are_down() -> None:
     steps = [Step(time="1s", kill=[1]), Step(time="2s", kill=[1], pause=[2]), Step(time="3s", stop=True)]
     report = run(Schedule(nodes=4, at=steps))
     assert (report.failures, report.down, [*report.tips.values()]) == ([], [1, 2], [[0, 3]])
     assert "\ndown             1, 2\n" in str(report)
 
 
-def test_an_expectation_that_fails() -> None:
-    """The network stays apart."""
+def test_unmet_expectation_fails_the_run() -> None:
+    """The partition is never healed."""
     at = [Step(time="1s", partition=[[0]]), Step(time="6s", stop=True)]
     report = run(Schedule(nodes=2, at=at, blocks="1s", expect=Expect(converged_within="2s")))
     assert len(report.tips) == 2
@@ -173,13 +173,13 @@ def test_an_expectation_that_fails() -> None:
         ("nodes = 1\n[[node]]\nnode = 0\nstrategy = 'selfish'", "line 4: node[0].strategy: at least one node"),
     ],
 )
-def test_a_mistake_is_named_with_its_line(text: str, says: str) -> None:
+def test_schedule_error_names_its_line(text: str, says: str) -> None:
     with pytest.raises(ConfigError) as error:
         parse_schedule(text)
     assert str(error.value).startswith(says)
 
 
-def test_a_long_file_is_read_to_its_end_or_refused(tmp_path: Path) -> None:
+def test_long_file_is_read_to_its_end_or_refused(tmp_path: Path) -> None:
     path = tmp_path / "long.toml"
     path.write_text("nodes = 2\n" + "# why\n" * 200_000 + "[expect]\nconverged_within = '5s'\n")
     assert read_schedule(path).expect.converged_within == "5s"
@@ -188,8 +188,8 @@ def test_a_long_file_is_read_to_its_end_or_refused(tmp_path: Path) -> None:
         read_schedule(path)
 
 
-def test_a_schedule_is_written_as_it_is_read() -> None:
-    assert parse_schedule(as_toml(STORM)) == STORM
+def test_schedule_round_trips_through_toml() -> None:
+    assert parse_schedule(as_toml(MANY_FAULTS)) == MANY_FAULTS
     assert parse_schedule(as_toml(Schedule(nodes=1))) == Schedule(nodes=1)
 
 
@@ -198,7 +198,7 @@ def reports(stale: Sequence[int]) -> list[Report]:
     return [msgspec.structs.replace(report, stale=each) for each, _ in zip(stale, cycle([0]), strict=False)]
 
 
-def test_runtimes_differ_by_more_than_their_seeds() -> None:
+def test_compare_flags_only_differences_beyond_the_seed_spread() -> None:
     def differing(real: list[int], virtual: list[int]) -> list[str]:
         return [each.figure for each in compare(reports(real), reports(virtual)) if each.differs]
 

@@ -30,7 +30,7 @@ def get(url: str | urllib.request.Request) -> Any:
         return json.load(answer)
 
 
-def test_resources(pychain_network: MakeNetwork) -> None:
+def test_node_url_serves_resources_and_the_explorer(pychain_network: MakeNetwork) -> None:
     net = pychain_network(2)
     (block,) = net[0].mine()
     net.wait_converged()
@@ -39,11 +39,11 @@ def test_resources(pychain_network: MakeNetwork) -> None:
         assert b"<html" in page.read()
 
 
-def test_a_listener_hears_of_a_reorganisation(pychain_network: MakeNetwork) -> None:
+def test_event_stream_delivers_a_reorganisation(pychain_network: MakeNetwork) -> None:
     net = pychain_network(2)
     old = net[0].mine(2)
     net.wait_converged()
-    heard: list[str] = []
+    received: list[str] = []
     connected, done = threading.Event(), threading.Event()
 
     def listen() -> None:
@@ -51,7 +51,7 @@ def test_a_listener_hears_of_a_reorganisation(pychain_network: MakeNetwork) -> N
             connected.set()
             for line in stream:
                 if line.startswith(b"data: ") and b"disconnected" in line:
-                    heard.append(json.loads(line[6:])["old_tip"]["hash"])
+                    received.append(json.loads(line[6:])["old_tip"]["hash"])
                     done.set()
                     return
 
@@ -62,10 +62,10 @@ def test_a_listener_hears_of_a_reorganisation(pychain_network: MakeNetwork) -> N
     net.wait_converged()
     net.wait(done.is_set)
     listener.join()
-    assert heard == [old[-1]]
+    assert received == [old[-1]]
 
 
-def test_a_node_that_is_down_does_not_answer(pychain_network: MakeNetwork) -> None:
+def test_killed_node_refuses_requests_until_restarted(pychain_network: MakeNetwork) -> None:
     net = pychain_network(2)
     url = net[1].url
     net[1].kill()
@@ -75,7 +75,7 @@ def test_a_node_that_is_down_does_not_answer(pychain_network: MakeNetwork) -> No
     assert get(f"{url}/api/v1/status")["height"] == 0
 
 
-def test_an_api_that_misbehaves(pychain_network: MakeNetwork) -> None:
+def test_misbehave_injects_errors_drops_and_stale_responses(pychain_network: MakeNetwork) -> None:
     """The program under test sees the faults, the test itself does not."""
     node = pychain_network(1)[0]
     url = f"{node.url}/api/v1/status"
@@ -94,7 +94,7 @@ def test_an_api_that_misbehaves(pychain_network: MakeNetwork) -> None:
     assert get(url)["height"] == 2
 
 
-def test_faults_by_script(pychain_network: MakeNetwork) -> None:
+def test_misbehave_follows_a_script_of_faults(pychain_network: MakeNetwork) -> None:
     """The next calls of one method fail as configured, and all other calls succeed."""
     node = pychain_network(1)[0]
 
@@ -114,8 +114,8 @@ def test_faults_by_script(pychain_network: MakeNetwork) -> None:
     assert [count(), count()] == [0, 1]
 
 
-def test_chance_is_the_same_in_each_run(pychain_network: MakeNetwork) -> None:
-    """For the same requests in the same order."""
+def test_random_faults_are_reproducible(pychain_network: MakeNetwork) -> None:
+    """The same requests in the same order get the same faults."""
     node = pychain_network(1)[0]
 
     def failed() -> list[bool]:

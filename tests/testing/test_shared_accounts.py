@@ -22,7 +22,7 @@ def _world() -> None:
     """Run each test in both runtimes. The parameter only contributes its marker."""
 
 
-def test_two_of_three_pay(pychain_network: MakeNetwork) -> None:
+def test_two_of_three_members_can_pay(pychain_network: MakeNetwork) -> None:
     net = pychain_network(2)
     members = [net[0].wallet(number) for number in range(3)]
     treasury = net[0].shared(2, members)
@@ -54,7 +54,7 @@ def vault(node: Node) -> SharedWallet:
     return account
 
 
-def test_a_lock_opens_and_closes_again(pychain_node: Node) -> None:
+def test_timelock_applies_again_after_a_reorganisation(pychain_node: Node) -> None:
     node = pychain_node
     account = vault(node)
     late, secret = (
@@ -74,7 +74,7 @@ def test_a_lock_opens_and_closes_again(pychain_node: Node) -> None:
     assert node.wallet(5).balance() > 100_000
 
 
-def test_a_mined_payment_does_not_return_before_its_time(pychain_node: Node) -> None:
+def test_disconnected_payment_is_mined_again_only_after_its_timelock(pychain_node: Node) -> None:
     node = pychain_node
     account = vault(node)
     late = 1 + [bool(way.digest) for way in account.condition.ways].index(False)

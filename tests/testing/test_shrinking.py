@@ -13,7 +13,7 @@ from pychain.testing.shrinking import Failing, as_test, shrink
 from tests.testing.planted import BUGS, drawn
 
 QUICK = "an account that is not restored"
-"""Found among the wider tests; the others take minutes."""
+"""The bug that the wide tests look for. The others take minutes to find."""
 
 
 def _fails_in_full(schedule: Schedule) -> bool:
@@ -25,7 +25,7 @@ def _fails_in_full(schedule: Schedule) -> bool:
 @pytest.mark.parametrize(
     "name", [pytest.param(name, marks=pytest.mark.wide if name == QUICK else pytest.mark.long) for name in BUGS]
 )
-def test_a_planted_bug_becomes_a_small_test(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_planted_bug_shrinks_to_a_small_failing_test(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     bug = BUGS[name]
     fails = Failing(run)
 
@@ -41,7 +41,7 @@ def test_a_planted_bug_becomes_a_small_test(name: str, monkeypatch: pytest.Monke
     test["test_the_schedule_holds"]()
 
 
-def test_the_swarm_finds_nothing_without_a_bug() -> None:
+def test_random_schedules_pass_without_a_planted_bug() -> None:
     for seed in range(4):
         report = run(drawn(seed))
         assert report.failures == report.missed

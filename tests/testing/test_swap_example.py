@@ -21,7 +21,7 @@ DISTRUST = "(flood and alice) or refused or continues"
         pytest.param("cheats and None or agreed and None", 5, "real", marks=pytest.mark.long),
     ],
 )
-def test_the_swap(chosen: str, passed: int, world: str, tmp_path: Path) -> None:
+def test_swap_example_passes_its_tests(chosen: str, passed: int, world: str, tmp_path: Path) -> None:
     here = shutil.copytree(PROJECT, tmp_path / "swap", ignore=shutil.ignore_patterns("__pycache__"))
     done = run_pytest(here, f"--pychain-world={world}", "-k", chosen)
     assert done.returncode == 0, done.stdout

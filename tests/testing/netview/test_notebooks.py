@@ -35,7 +35,7 @@ async def shown(cells: list[str]) -> list[Any]:
     return values
 
 
-def test_the_example_notebook() -> None:
+def test_example_notebook_runs() -> None:
     notebook = json.loads(NOTEBOOK.read_text("utf-8"))
     cells = ["".join(cell["source"]) for cell in notebook["cells"] if cell["cell_type"] == "code"]
     figures, recording, text, tips = asyncio.run(shown(cells))
@@ -46,7 +46,7 @@ def test_the_example_notebook() -> None:
     assert tips[0] == tips[1]
 
 
-def test_a_recording_is_a_time_series() -> None:
+def test_recording_rows_form_a_time_series() -> None:
     recording = recorded("partition", blocks=3, transfers=0).recording
     tips = recording.rows("tip")
     assert tips[-1].keys() == {"at", "node", "height", "left"}
@@ -55,7 +55,7 @@ def test_a_recording_is_a_time_series() -> None:
     assert repr(recording).startswith("<Recording of partition, ")
 
 
-def test_data_frames() -> None:
+def test_recording_converts_to_a_data_frame() -> None:
     frame = recorded("partition", blocks=3, transfers=0).recording.frame("tip")
     assert isinstance(frame, pandas.DataFrame)
     assert frame["height"].max() >= 3

@@ -1,4 +1,4 @@
-"""Recordings: complete, true to the run, and bounded."""
+"""Recordings are complete, agree with the run, and are bounded in size."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from tests.support.waiting import async_wait_until
 from tests.testing.netview.recorded import recorded
 
 
-def test_who_told_whom_leads_from_the_finder_to_every_node() -> None:
+def test_block_hops_lead_from_the_miner_to_every_node() -> None:
     run = recorded("race", blocks=8, nodes=5)
     nodes, blocks = run.of_kind("node"), run.of_kind("block")
     final = {block for node in range(len(nodes)) for _, each, block, _ in run.of_kind("tip") if each == node}
@@ -43,7 +43,7 @@ def test_who_told_whom_leads_from_the_finder_to_every_node() -> None:
         assert len(has_it) == 5
 
 
-def test_recording_changes_nothing() -> None:
+def test_recording_does_not_change_the_run() -> None:
     plain = play(SCENARIOS.named("partition"), 1, {"blocks": 5, "transfers": 0}).report
     run = recorded("partition", blocks=5, transfers=0)
     assert run.report == plain
@@ -59,7 +59,7 @@ def test_power_cuts_are_recorded() -> None:
     assert states.count("down") == states.count("running")
 
 
-def test_a_long_recording_forgets_journeys_but_no_tip(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_long_recording_drops_old_events_but_keeps_every_block(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(recordings, "MAX_HAPPENINGS", 100)
     recording = Recording("long", live=True)
     for number in range(400):
@@ -80,7 +80,7 @@ def test_a_long_recording_forgets_journeys_but_no_tip(monkeypatch: pytest.Monkey
 
 
 @pytest.mark.timeout(120)
-def test_a_devnet_as_it_goes_on(tmp_path: Path) -> None:
+def test_devnet_recorder_follows_links_tips_and_kills(tmp_path: Path) -> None:
     seen: list[RecordedEvent] = []
 
     async def watch(devnet: Devnet) -> None:

@@ -48,7 +48,7 @@ def browser(chromium: Browser) -> Iterator[Browser]:
     assert chromium.complaints() == []
 
 
-def test_one_file_shows_a_whole_run(browser: Browser, page: str) -> None:
+def test_single_file_shows_a_whole_run(browser: Browser, page: str) -> None:
     browser.driver.get(page)
     browser.js(SCRUB, 0.5)
     browser.says("Nodes by tip")
@@ -63,7 +63,7 @@ def test_one_file_shows_a_whole_run(browser: Browser, page: str) -> None:
     assert [url for url in browser.requests() if not url.startswith(("data:", "about:"))] == [page]
 
 
-def test_steps_from_block_to_block_and_to_the_next_fork(browser: Browser, page: str, run: Recorded) -> None:
+def test_buttons_step_between_blocks_and_to_the_next_fork(browser: Browser, page: str, run: Recorded) -> None:
     def comes_to(time_s: float) -> None:
         browser.until(lambda: float(browser.js("return document.getElementById('time').value")) == time_s)
 
@@ -86,7 +86,7 @@ def test_steps_from_block_to_block_and_to_the_next_fork(browser: Browser, page: 
     comes_to(next(at_s for at_s, block_hash, *_ in blocks if at_s > found_s[1] and block_hash not in chain))
 
 
-def test_a_phone_shows_it_too(browser: Browser, page: str) -> None:
+def test_page_fits_a_phone_screen(browser: Browser, page: str) -> None:
     browser.view(PHONE)
     browser.driver.get(page)
     browser.js(SCRUB, 0.5)
@@ -98,7 +98,7 @@ def test_a_phone_shows_it_too(browser: Browser, page: str) -> None:
     assert controls["height"] < 3 * browser.js(box, "#play")["height"]
 
 
-def test_a_live_network_is_followed(browser: Browser) -> None:
+def test_page_follows_a_live_network(browser: Browser) -> None:
     recording = Recording("live", live=True)
     for number in range(3):
         recording.add(NodeAdded(0, f"node{number}", "http://127.0.0.1:1/"))
@@ -119,7 +119,7 @@ def test_a_live_network_is_followed(browser: Browser) -> None:
         loop.close()
 
 
-def test_the_file_names_nothing_outside(page: str) -> None:
+def test_single_file_references_no_external_resource(page: str) -> None:
     text = Path(url2pathname(page.removeprefix("file://"))).read_text("utf-8")
     assert "import {" not in text
     assert 'src="' not in text

@@ -21,7 +21,7 @@ BLOCK = re.compile(r'^```python file=(\S+)(?: replaces="([^"]*)")?\n(.*?)^```$',
 
 
 @pytest.mark.parametrize("world", [pytest.param("real", marks=pytest.mark.wide), "virtual"])
-def test_the_page(world: str, tmp_path: Path) -> None:
+def test_shop_test_fails_and_then_passes_after_the_fix(world: str, tmp_path: Path) -> None:
     shop, test, repaired, _ = BLOCK.findall(PAGE.read_text("utf-8"))
     for name, _, text in (shop, test):
         (tmp_path / name).write_text(text)
@@ -36,7 +36,7 @@ def test_the_page(world: str, tmp_path: Path) -> None:
     assert passed.returncode == 0, passed.stdout
 
 
-def test_its_test_of_an_application(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_application_example_of_the_page_passes(monkeypatch: pytest.MonkeyPatch) -> None:
     names: dict[str, Any] = {}
     exec(BLOCK.findall(PAGE.read_text("utf-8"))[-1][2], names)
     monkeypatch.chdir(FILES)
@@ -44,7 +44,7 @@ def test_its_test_of_an_application(monkeypatch: pytest.MonkeyPatch) -> None:
         names["test_a_reorganisation_takes_a_vote_back"](partial(session.network, world="virtual"))
 
 
-def test_its_other_snippets() -> None:
+def test_remaining_snippets_of_the_page_run() -> None:
     """Run the examples in page order on one network, whose first node is `node`.
 
     The example with fixtures runs as a test file.

@@ -63,8 +63,8 @@ def served(seed: int) -> Iterator[Served]:
     assert process.returncode == 0
 
 
-def story(seed: int) -> Any:
-    """The same calls each time: an hour of blocks, a partition, a fork, a killed node."""
+def run_script(seed: int) -> Any:
+    """Makes a fixed series of calls: an hour of blocks, a partition, a restart and a fork. Returns the final state."""
     with served(seed) as sim:
         before = sim.ask(sim.control)
         assert sim.ask(sim.control)["time"] == before["time"], "time stands still"
@@ -82,6 +82,6 @@ def story(seed: int) -> Any:
         return sim.ask(f"{sim.control}/until", {"height": height + 5})
 
 
-def test_the_same_calls_and_seed_give_the_same_digest() -> None:
-    first, again, other = story(7), story(7), story(8)
+def test_served_simulation_is_deterministic_for_a_seed() -> None:
+    first, again, other = run_script(7), run_script(7), run_script(8)
     assert first["digest"] == again["digest"] != other["digest"]

@@ -1,4 +1,4 @@
-"""Projects elsewhere depend on pychain as docs/install.md says: in a clean environment, by what their files name."""
+"""Other projects can depend on pychain as docs/install.md describes, in a clean environment."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ PATIENCE_S = 800
 
 
 def typed(commands: str, directory: Path) -> str:
-    """What a reader sees who has an empty home and no environment."""
+    """Runs the commands with an empty home directory and a clean environment, and returns their output."""
     path = [folder for folder in os.environ["PATH"].split(":") if not Path(folder, "pychain").exists()]
     kept = {
         name: value for name, value in os.environ.items() if not name.startswith(("PYCHAIN_", "PYTEST_", "VIRTUAL"))
@@ -38,7 +38,7 @@ def typed(commands: str, directory: Path) -> str:
 
 @pytest.fixture
 def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """The repository on a web server of its own."""
+    """Serves a clone of the repository over HTTP, and returns its URL."""
     directory = tmp_path_factory.mktemp("served")
     subprocess.run(["git", "clone", "-q", "--bare", ROOT, directory / "pychain"], check=True)
     subprocess.run(["git", "update-server-info"], cwd=directory / "pychain", check=True)
@@ -49,14 +49,14 @@ def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         server.shutdown()
 
 
-def test_a_project_that_names_the_repository(address: str, tmp_path: Path) -> None:
+def test_project_can_depend_on_the_repository_url(address: str, tmp_path: Path) -> None:
     for name, text in re.findall(r"^```\w+ file=(\S+)\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL):
         (tmp_path / name).write_text(text.replace("https://git.example/pychain", address))
     commands, _ = re.findall(r"^```sh by-hand\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
     assert typed(commands, tmp_path).count("1 passed") == 2
 
 
-def test_the_example_that_is_a_project_of_its_own(tmp_path: Path) -> None:
+def test_exchange_example_installs_as_a_separate_project(tmp_path: Path) -> None:
     clone = tmp_path / "pychain"
     subprocess.run(["git", "clone", "-q", ROOT, clone], check=True)
     shutil.copytree(ROOT / "examples" / "exchange", clone / "examples" / "exchange", dirs_exist_ok=True)

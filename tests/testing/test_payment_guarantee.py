@@ -32,7 +32,7 @@ def spend_and_reorganise(net, **how):
 
 
 @pytest.mark.parametrize("world", ["virtual", "real"])
-def test_a_kept_payment_is_pending_in_every_answer_also_after_a_kill(world):
+def test_unfunded_local_payment_stays_pending_across_a_kill(world):
     with network(1, world=world, seed=1) as net:
         node = net[0]
         hot, txid = spend_and_reorganise(net, drop=True)
@@ -55,7 +55,7 @@ def test_a_kept_payment_is_pending_in_every_answer_also_after_a_kill(world):
         assert node.call("gettransferstatus", txid)["confirmations"] == 1
 
 
-def test_a_double_spend_of_its_funding_drops_it_on_every_node():
+def test_double_spent_funding_drops_the_payment_on_every_node():
     with network(2, world="virtual", seed=1) as net:
         hot, txid = spend_and_reorganise(net, replace=True)
         net.wait_converged()
@@ -71,7 +71,7 @@ def test_a_double_spend_of_its_funding_drops_it_on_every_node():
         assert net[0].wallet("shop").balance() == 0
 
 
-def test_a_revert_forgets_kept_payments():
+def test_revert_forgets_unfunded_local_payments():
     with network(2, world="virtual", seed=1) as net:
         snapshot = net.snapshot()
         hot, txid = spend_and_reorganise(net, drop=True)
@@ -86,7 +86,7 @@ def test_a_revert_forgets_kept_payments():
         assert status(net[0], txid)[0] != "pending"
 
 
-def test_the_operator_drops_a_payment_on_any_network():
+def test_droptransaction_works_outside_dev_networks():
     world = World(Rulebook(replace(packaged_spec("dev"), dev=False)), 1)
     host = world.add("node")
     world.start()
@@ -101,7 +101,7 @@ def test_the_operator_drops_a_payment_on_any_network():
 
 @pytest.mark.parametrize("payer", [0, 2])
 @pytest.mark.parametrize("fault", ["kill", "pause", "partition", "gap"])
-def test_the_miner_has_a_payment_within_a_minute_of_a_fault(fault, payer):
+def test_payment_reaches_the_miner_within_a_minute_of_a_fault(fault, payer):
     with network(3, world="virtual", topology="line", seed=1) as net:
         miner, hot = net[2 - payer], net[payer].wallet(0)
         match fault:
