@@ -135,6 +135,8 @@ async def _next_event(node: Deadline, outages: OutageWait, hrp: str, cursor: str
         header = await _find_header(node, cursor)
         if header is None:
             advice = "rebuild what the program has stored, and start with the cursor None"
+            if isinstance(info.peer_outage, str):
+                advice = "it has not caught up with a peer and may be behind, so try again when it has"
             raise CursorError(f"the node does not know the cursor's block {cursor}; {advice}")
         if header.confirmations < 0:
             is_ahead = int(header.chainwork, 16) > int(info.chainwork, 16) and info.headers >= header.height

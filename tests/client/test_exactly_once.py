@@ -431,9 +431,27 @@ def test_follow_judges_a_cursor_after_the_wait_for_peers() -> None:
     with network(2, world="virtual") as net:
         set_networking(net[1], is_on=False)
         began_s = net[1].now_s
-        with pytest.raises(CursorError):
+        with pytest.raises(CursorError, match="may be behind"):
             run_without_loop(first_event(Program(net[1]), net[0].mine()[0]))
         assert round(net[1].now_s - began_s) == 10
+        set_networking(net[1], is_on=True)
+        with pytest.raises(CursorError, match="rebuild what the program has stored"):
+            run_without_loop(first_event(Program(net[1]), "11" * 32))
+
+
+def test_pay_on_a_silent_node_ends_when_its_time_is_over(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def stay_silent(*_: object, timeout_s: float, **__: object) -> None:
+        node.network.sleep(timeout_s)
+        raise UnreachableError("no answer")
+
+    program = Program(node)
+    program.pay()
+    for method in ("call", "batch"):
+        monkeypatch.setattr(program.payer.node, method, stay_silent)
+    began_s = node.now_s
+    with pytest.raises(UnreachableError):
+        program.pay(timeout_s=5)
+    assert round(node.now_s - began_s) == 5
 
 
 @pytest.mark.parametrize("key", ["", "k" * 256, 17, "\ud800"])
