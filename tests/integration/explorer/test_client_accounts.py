@@ -7,10 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from pychain.api.http.guard import credential
 from pychain.wallet.keys import dev_key
 from pychain.wallet.mnemonic import mnemonic_of
 from tests.api.node import address
-from tests.api.visitor import BALLOT, Office
+from tests.api.visitor import BALLOT, Office, basic
 from tests.cli.run import Shell
 from tests.integration.explorer.browser import Browser
 from tests.integration.explorer.client_page import empty_site, lossy_proxy, run, script_errors
@@ -21,7 +22,8 @@ FLAGS = {"apps": [BALLOT], "web_views": ["ballot.result"], "api_open_reads": Fal
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Office]:
     root = tmp_path_factory.mktemp("accounts")
-    with Office(root / "node", web_dir=empty_site(root / "site"), api_tls_port=0, **FLAGS) as started:
+    site, readers = empty_site(root / "site"), [f"projector:{credential('lamp')}"]
+    with Office(root / "node", web_dir=site, api_tls_port=0, api_readers=readers, **FLAGS) as started:
         started.name(anna=dev_key(1), ben=dev_key(2))
         yield started
 
@@ -95,6 +97,18 @@ def test_client_logs_in_again_after_a_401_until_its_key_is_revoked(page: Browser
     node.revoke("ben")
     errors = run(page, 'return [await failure(node.get("status")), await failure(node.pay(node.address, 1))]')
     assert [error["message"].partition(":")[0] for error in errors] == ["unknown-sender"] * 2
+
+
+def test_key_beside_a_read_only_password_logs_in_again_to_send(page: Browser, node: Office) -> None:
+    script = """
+        const send = fetch;
+        window.fetch = (url, all = {}) => send(url, { ...all, headers: { ...all.headers, Authorization: args[0] } });
+        const node = await connect({ key: await devKey(1), usePassword: true });
+        (await import("/web/keys.js")).forgetLogin();
+        return node.pay(node.address, 1);
+    """
+    assert run(page, script, basic("projector", "lamp")) in node.call("getrawmempool")
+    node.generate(1)
 
 
 def test_subscribers_share_a_stream_that_survives_a_restart(page: Browser, tmp_path: Path) -> None:

@@ -89,7 +89,9 @@ export class Session {
     try {
       return await this.#fetch(path, options);
     } catch (error) {
-      if (error.status !== 401 || !this.key) throw error;
+      // A browser that sends a read-only user's password gets 403 for a call without a valid cookie.
+      const needsLogin = error.status === 401 || (error.status === 403 && options.body !== undefined);
+      if (!needsLogin || !this.key) throw error;
     }
     await this.logIn();
     return this.#fetch(path, options);
