@@ -57,7 +57,8 @@ def start(trees: dict[str, Path], tmp_path: Path) -> Any:
             if release is None:
                 return stack.enter_context(Daemon(datadir, network=network, **flags)).wait_ready()
             # Only an environment that differs from this process's prevents a warm start with today's code.
-            environment = {**os.environ, "PYTHONPATH": str(trees[release])}
+            environment = {key: value for key, value in os.environ.items() if not key.startswith("PYCHAIN_")}
+            environment["PYTHONPATH"] = str(trees[release])
             command = daemon_command(datadir, PRELUDE, network=network, **flags)
             return stack.enter_context(DaemonProcess(datadir, command, env=environment)).wait_ready()
 
