@@ -21,7 +21,7 @@ pytest_plugins = ["pytester"]
 PATIENCE_S = 60.0
 
 FAILS = """
-def test_a_chain_that_is_too_low(pychain_network, pychain_seed):
+def test_wrong_height(pychain_network, pychain_seed):
     net = pychain_network(2)
     assert (net.world, net.seed) == ("virtual", pychain_seed)
     net[0].mine()
@@ -29,7 +29,7 @@ def test_a_chain_that_is_too_low(pychain_network, pychain_seed):
 """
 
 WAITS = """
-def test_a_block_that_nobody_mines(pychain_network):
+def test_wait_times_out(pychain_network):
     pychain_network(2).wait(lambda: False, timeout=1)
 """
 
@@ -43,7 +43,7 @@ def outlive_pytest():
     while not Path("done").exists() and time.monotonic() < give_up:
         time.sleep(0.05)
 
-def test_a_crash_of_pytest_itself(pychain_network):
+def test_pytest_is_killed(pychain_network):
     net = pychain_network(2)
     net[1].pause()
     program = multiprocessing.get_context("fork").Process(target=outlive_pytest)
@@ -163,10 +163,10 @@ def test_unused_plugin_imports_no_other_modules(tmp_path: Path) -> None:
 MISTAKEN = """
 import pytest
 
-def test_a_wrong_world(pychain_node): ...
+def test_unknown_world(pychain_node): ...
 
 @pytest.mark.pychain(word="virtual")
-def test_a_wrong_marker(pychain_node): ...
+def test_unknown_marker(pychain_node): ...
 """
 
 

@@ -1,1 +1,1 @@
-"""Attackers on real sockets: how much memory they may cost, and that honest peers are served meanwhile."""
+"""Hostile peers on real sockets: the node's memory stays bounded, and honest peers are still served."""

@@ -1,4 +1,4 @@
-"""One victim for all attacks: what one leaves behind must not help the next."""
+"""All tests share one node, so that state left by one attack also counts against the next."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Strangers that abuse the relay of transfers: they misuse recovery and fast links, and send orphans."""
+"""Hostile peers that abuse transfer relay: they misuse recovery and fast links, and send orphans."""
 
 from __future__ import annotations
 
@@ -38,41 +38,41 @@ def pending(victim: Victim):
     assert victim.daemon.rpc("submitblock", victim.tip.raw.hex()) is None
 
 
-def newcomer_hears_of(victim: Victim, txid: bytes) -> None:
+def assert_announced_to_new_peer(victim: Victim, txid: bytes) -> None:
     with victim.stranger("127.0.0.9") as honest:
         while txid not in honest.until("inv").fields[1]:
             pass
 
 
-def test_a_crowd_that_asks_for_the_mempool_and_does_not_read(victim: Victim, pending: bytes) -> None:
+def test_unread_mempool_requests_do_not_block_relay(victim: Victim, pending: bytes) -> None:
     with ExitStack() as stack:
         for _ in range(40):
             stack.enter_context(victim.stranger(named=RECOVERY)).send(message("get_mempool") * 20)
-        newcomer_hears_of(victim, pending)
+        assert_announced_to_new_peer(victim, pending)
         victim.check()
 
 
 @pytest.mark.parametrize("flood", [message("get_mempool"), message("inv_ack", 2**64 - 1)], ids=["mempool", "ack"])
-def test_a_flood_of_the_new_messages_costs_the_connection(victim: Victim, pending: bytes, flood: bytes) -> None:
+def test_flood_of_recovery_messages_closes_the_connection(victim: Victim, pending: bytes, flood: bytes) -> None:
     with victim.stranger(named=RECOVERY) as flooder:
         flooder.send(flood * 400)
         assert flooder.until("goodbye").fields[0] == "misbehaviour"
-    newcomer_hears_of(victim, pending)
+    assert_announced_to_new_peer(victim, pending)
     victim.check()
 
 
-def test_announcements_that_are_never_delivered(victim: Victim, pending: bytes) -> None:
+def test_undelivered_announcements_do_not_block_relay(victim: Victim, pending: bytes) -> None:
     """Each liar overflows its table, for which the node asks only that liar for its mempool."""
     with ExitStack() as stack:
         liars = [stack.enter_context(victim.stranger(named=RECOVERY)) for _ in range(8)]
         for liar, _ in itertools.product(liars, range(6)):
             liar.say("inv", TRANSACTION, [sha256d(b"%d" % next(_UNIQUE)) for _ in range(1000)])
         liars[0].until("get_mempool")
-        newcomer_hears_of(victim, pending)
+        assert_announced_to_new_peer(victim, pending)
         victim.check()
 
 
-def test_orphans_of_a_crowd_do_not_push_out_that_of_an_honest_peer(victim: Victim, pending: bytes) -> None:
+def test_orphan_flood_does_not_evict_an_honest_orphan(victim: Victim, pending: bytes) -> None:
     first, second = pay(victim), pay(victim, ahead=1)
     with ExitStack() as stack:
         honest = stack.enter_context(victim.stranger("127.0.0.9"))
@@ -83,18 +83,18 @@ def test_orphans_of_a_crowd_do_not_push_out_that_of_an_honest_peer(victim: Victi
                 forger.say("txs", [orphan() for _ in range(400)])
         forger.until("get_mempool")  # so the node has worked through the orphans
         honest.say("txs", [first])
-        newcomer_hears_of(victim, sha256d(second))
+        assert_announced_to_new_peer(victim, sha256d(second))
         victim.check()
 
 
-def test_flood_of_fast_link_costs_the_connection(victim: Victim, pending: bytes) -> None:
+def test_flood_of_fast_link_messages_closes_the_connection(victim: Victim, pending: bytes) -> None:
     with victim.stranger(named=FAST_LINKS) as flooder:
         flooder.send(message("fast_link") * 400)
         assert flooder.until("goodbye").fields[0] == "misbehaviour"
-    newcomer_hears_of(victim, pending)
+    assert_announced_to_new_peer(victim, pending)
 
 
-def test_idle_crowd_on_fast_links_keeps_no_push_from_an_honest_peer(victim: Victim, pending: bytes) -> None:
+def test_idle_fast_links_do_not_block_pushes_to_honest_peers(victim: Victim, pending: bytes) -> None:
     with ExitStack() as stack:
         for _ in range(40):
             stack.enter_context(victim.stranger(named=FAST_LINKS)).say("fast_link")
@@ -118,11 +118,11 @@ def test_flood_of_pushes_does_not_hold_up_the_push_of_an_honest_peer(victim: Vic
             flooder.send(message("fast_link") + b"".join(pushes))
         raw = pay(victim)
         stack.enter_context(victim.stranger("127.0.0.9", named=FAST_LINKS)).say("txs", [raw])
-        newcomer_hears_of(victim, sha256d(raw))
+        assert_announced_to_new_peer(victim, sha256d(raw))
         victim.check()
 
 
-def test_push_with_a_forged_signature_costs_the_connection(victim: Victim, pending: bytes) -> None:
+def test_push_with_a_forged_signature_closes_the_connection(victim: Victim, pending: bytes) -> None:
     with victim.stranger(named=FAST_LINKS) as forger:
         forger.say("fast_link")
         forger.say("txs", [pay(victim)[:-64] + bytes(64)])

@@ -1,4 +1,4 @@
-"""A real node under attack: its memory over rest, and whether honest peers are served."""
+"""A real node under attack, with checks of its peak memory and of its service to honest peers."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ ALICE = signer("alice")
 NETWORK = Network(name="besieged", spacing_s=1, max_block_bytes=4_000_000, allocations=((ALICE.key, 10**12),))
 MIB = 1024 * 1024
 MOST_OVER_REST = 100 * MIB
-"""What all attackers together may cost, whatever their number."""
+"""The most memory that all attackers together may add, however many they are."""
 BLOCKS = 4
 TRANSFERS = 5_200
-"""In each block, with memos: 3.8 MB."""
+"""The transfers in each block. With their memos they take 3.8 MB."""
 
 
 def large_blocks() -> list[Forged]:
@@ -36,10 +36,10 @@ def large_blocks() -> list[Forged]:
 
 
 class Victim:
-    """A daemon with a few large blocks, and what it uses at rest."""
+    """A daemon with a few large blocks, and its memory use while idle."""
 
     def __init__(self, directory: Path, kind: type[WireClient] = WireClient) -> None:
-        """`kind`: of the strangers."""
+        """`kind` is the client class of the peers."""
         self._kind = kind
         spec = directory / "besieged.toml"
         spec.write_text(NETWORK.toml())
@@ -55,24 +55,24 @@ class Victim:
         self.tip = self.blocks[-1]
 
     def _resident(self) -> int:
-        """Bytes of memory, from Linux."""
+        """Returns the peak resident memory in bytes, from /proc."""
         status = Path(f"/proc/{self.daemon.process.pid}/status").read_text()
         return 1024 * int(status.split("VmHWM:")[1].split()[0])
 
     @property
     def over_rest(self) -> int:
-        """The most memory that it has used, over what it used at rest."""
+        """The peak memory use above the idle level."""
         return self._resident() - self._rest
 
     def stranger(self, source: str | None = None, **fields: Any) -> WireClient:
-        """A peer that has said hello, with these fields."""
+        """Connects a peer, which sends a hello with these fields."""
         stranger = self._kind(self.daemon.p2p, source=source)
         stranger.send(hello(NETWORK.genesis_hash, nonce=next(_NONCES), **fields))
         stranger.until("hello")
         return stranger
 
     def serve(self) -> None:
-        """A newcomer from an address of its own gets a large block."""
+        """Asserts that a new peer from a separate address can download a large block."""
         with self.stranger("127.0.0.9") as honest:
             honest.say("want", BLOCK, [self.blocks[0].hash])
             assert honest.until("block").fields[0] == self.blocks[0].raw

@@ -44,7 +44,7 @@ class Rung:
         return [wire.sha256d(transaction) for transaction in self.block.transactions]
 
     def branch(self) -> Iterator[Rung]:
-        """This block and all before it, newest first."""
+        """Yields this block and its ancestors, newest first."""
         rung: Rung | None = self
         while rung is not None:
             yield rung
@@ -70,7 +70,7 @@ class Ladder:
         self.rungs = {self.tip.block.hash: self.tip}
 
     def climb(self) -> Iterator[Rung]:
-        """The blocks of one more branch, in their order; the last one is the new tip."""
+        """Yields the blocks of a new branch in order. The last block is the new tip."""
         undone = min(self._random.choice((0, 0, 1, 2, self._random.randint(3, DEEPEST))), self.tip.block.height)
         rung = next(islice(self.tip.branch(), undone, None))
         for _ in range(undone + self._random.randint(1, 8)):

@@ -26,9 +26,9 @@ from tests.integration.bars.ladder import KEYS, NETWORK, Ladder, Rung
 
 KILLS, LONG_KILLS = 5, 200
 LONGEST_START_S, LONGEST_LIFE_S = 1.0, 0.7
-"""The longest life of a node after its start, or after the first tip that it announces."""
+"""The longest time until the kill, from the node's start or from the first tip that it announces."""
 PAUSE_S = 0.01
-"""Between two blocks of a feed: the nodes get about 50 per second."""
+"""The pause between two blocks, which gives about 50 blocks per second."""
 HISTORY = 30
 NEW_TIP = "NewTip"
 SMALL_STEPS = "from pychain.daemon.store.sweep import Pace; Pace.rows = 100"
@@ -80,31 +80,33 @@ def announced(node: Daemon) -> list[bytes]:
     return hashes
 
 
-def check_disk(directory: Path, ladder: Ladder, told: list[bytes]) -> Rung | None:
-    """Compare what a killed node left with the ladder; returns its tip, None if it died before it had a store."""
+def check_disk(directory: Path, ladder: Ladder, announced_tips: list[bytes]) -> Rung | None:
+    """Compares the store of a killed node with the ladder. Returns its tip, or None if the node died before it had a
+    store.
+    """
     if not (directory / "state" / "data.mdb").exists():
-        assert not told
+        assert not announced_tips
         return None
     store = LmdbStore(directory, NETWORK.genesis_hash, read_only=True)
     try:
         store.advance()
         tip_hash = store.tip()
         if tip_hash is None:
-            assert not told
+            assert not announced_tips
             return None
         tip = ladder.rungs[tip_hash]
-        check_books(store, tip)
-        if told:
-            last = ladder.rungs[told[-1]]
+        check_state(store, tip)
+        if announced_tips:
+            last = ladder.rungs[announced_tips[-1]]
             assert last in tip.branch() or tip.block.height > last.block.height, "an announced tip is lost"
-            assert store.body(told[-1]) == last.block.raw
+            assert store.body(announced_tips[-1]) == last.block.raw
         return tip
     finally:
         store.close()
 
 
-def check_books(store: LmdbStore, tip: Rung) -> None:
-    """Accounts, histories and places of transactions are those of the tip's branch, from genesis on."""
+def check_state(store: LmdbStore, tip: Rung) -> None:
+    """Asserts that the accounts, the histories and the transaction index match the tip's branch."""
     assert [astuple(account) for account in store.accounts(KEYS)] == [tip.accounts.get(key, (0, 0)) for key in KEYS]
     for key in KEYS[::7]:
         assert [tuple(place) for place in store.history(key, HISTORY)] == tip.history(key, HISTORY)
@@ -116,8 +118,8 @@ def check_books(store: LmdbStore, tip: Rung) -> None:
                 assert store.transaction(txid) == TransactionPlace(rung.block.hash, position)
 
 
-def live_and_die(node: Daemon, draw: random.Random, *, starting: bool) -> None:
-    """Kill a node at a moment from its start on, or from the first tip that it announces."""
+def kill_at_random_time(node: Daemon, draw: random.Random, *, starting: bool) -> None:
+    """Kills a node at a random time after its start, or after the first tip that it announces."""
     if starting:
         time.sleep(draw.uniform(0, LONGEST_START_S))
     else:
@@ -131,7 +133,7 @@ def live_and_die(node: Daemon, draw: random.Random, *, starting: bool) -> None:
 @pytest.mark.parametrize(
     "kills", [KILLS, pytest.param(LONG_KILLS, marks=(pytest.mark.long, pytest.mark.timeout(3_600)))]
 )
-def test_a_node_killed_at_random_moments_goes_on_by_itself(tmp_path: Path, kills: int) -> None:
+def test_node_recovers_from_kills_at_random_moments(tmp_path: Path, kills: int) -> None:
     seed = int(os.environ.get("PYCHAIN_SEED") or random.SystemRandom().getrandbits(32))
     print(f"PYCHAIN_SEED={seed}")
     draw, ladder = random.Random(seed), Ladder(random.Random(seed))
@@ -144,22 +146,22 @@ def test_a_node_killed_at_random_moments_goes_on_by_itself(tmp_path: Path, kills
         with Feed(ladder, source) as feed:
             for life in range(kills):
                 with Daemon(tmp_path / "node", SMALL_STEPS, **flags) as node:
-                    live_and_die(node, draw, starting=life % 3 == 2)
+                    kill_at_random_time(node, draw, starting=life % 3 == 2)
                 tip = check_disk(node.datadir, ladder, announced(node))
                 if tip is not None:
                     tips[tip.block.hash] = tip
         assert feed.failure is None
         assert len(tips) > kills // 2, "it hardly ever came further"
         with Daemon(tmp_path / "node", SMALL_STEPS, **flags).wait_ready() as node:
-            check_the_end(node, source, ladder.tip)
+            check_final_state(node, source, ladder.tip)
         assert "reorganised" in node.log
         assert "Traceback" not in node.log
         tip = check_disk(node.datadir, ladder, announced(node))
         assert tip is ladder.tip
 
 
-def check_the_end(node: Daemon, source: Daemon, tip: Rung) -> None:
-    """It catches up, its API shows correct accounts, and it stops cleanly."""
+def check_final_state(node: Daemon, source: Daemon, tip: Rung) -> None:
+    """Asserts that the node catches up, reports the correct accounts, and stops cleanly."""
     node.until(lambda: node.tip == source.tip)
     assert node.tip == tip.block.hash[::-1].hex()
     for key in KEYS:

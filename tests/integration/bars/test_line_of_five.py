@@ -1,5 +1,5 @@
-"""Five real nodes in a line, all mining on `race`, paying each other; one link is cut on the way, so that a fork must
-be resolved. The same story in virtual time is in tests/sim/test_convergence.py.
+"""Five real nodes in a line mine on `race` and pay each other. One link is cut for a while, so that a fork must be
+resolved. tests/sim/test_convergence.py has the same scenario in virtual time.
 
 The full two minutes: `python -m pytest -m long tests/integration/bars`.
 """
@@ -24,20 +24,20 @@ from tests.support.waiting import async_wait_until
 NODES = 5
 CUT = (2, 3)
 """The link that is cut: three nodes on its one side, two on the other."""
-TRANSFERS_A_SECOND = 4.0
+TRANSFERS_PER_SECOND = 4.0
 SETTLE_TIMEOUT_S = 60.0
 """Generous: it usually takes under a second, and a busy machine must not fail the test."""
 
 
 @pytest.mark.wide
 @pytest.mark.timeout(300)
-def test_for_a_moment(tmp_path: Path) -> None:
+def test_five_nodes_converge_after_a_short_run(tmp_path: Path) -> None:
     asyncio.run(race(tmp_path, seconds=6, cut_seconds=2))
 
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
-def test_for_two_minutes(tmp_path: Path) -> None:
+def test_five_nodes_converge_after_two_minutes(tmp_path: Path) -> None:
     asyncio.run(race(tmp_path, seconds=120, cut_seconds=10))
 
 
@@ -49,19 +49,19 @@ async def race(directory: Path, seconds: float, cut_seconds: float) -> None:
         observer = Observer(NODES, lambda index: devnet.nodes[index].client)
         traffic = Traffic(spec, lambda index: devnet.nodes[index].client, NODES)
         await devnet.mine()
-        paying = asyncio.create_task(traffic.run(TRANSFERS_A_SECOND))
+        paying = asyncio.create_task(traffic.run(TRANSFERS_PER_SECOND))
         begin = time.monotonic()
         await watch(observer, seconds / 2)
-        await part_until_both_sides_mined(devnet, cut_seconds)
+        await partition_until_both_sides_mined(devnet, cut_seconds)
         await watch(observer, seconds - (time.monotonic() - begin))
         await async_wait_until(lambda: has_height(devnet, spec.maturity + 2))  # rewards have matured
         await async_wait_until(lambda: has_paid(traffic))  # and transfers have spent them
         paying.cancel()
         with suppress(asyncio.CancelledError):
             await paying
-        picture = await wait_for_agreement(devnet, observer, SETTLE_TIMEOUT_S)
-        assert len({node.tip for node in picture.alive}) == 1
-        assert len(picture.alive) == NODES
+        snapshot = await wait_for_agreement(devnet, observer, SETTLE_TIMEOUT_S)
+        assert len({node.tip for node in snapshot.alive}) == 1
+        assert len(snapshot.alive) == NODES
         assert await forks(devnet) >= 1, "the cut left no fork"
         assert await audit(devnet) > 0
     finally:
@@ -76,7 +76,7 @@ async def watch(observer: Observer, seconds: float) -> None:
         await asyncio.sleep(0.5)
 
 
-async def part_until_both_sides_mined(devnet: Devnet, least_seconds: float) -> None:
+async def partition_until_both_sides_mined(devnet: Devnet, least_seconds: float) -> None:
     """Cut one link for at least `least_seconds`, until both sides have blocks that the other lacks."""
     one, other = CUT
     await devnet.cut(one, other)
@@ -104,6 +104,6 @@ async def heights(devnet: Devnet) -> list[int]:
 
 
 async def forks(devnet: Devnet) -> int:
-    """Branches other than the active one, over all nodes."""
+    """Returns the number of inactive branches, summed over all nodes."""
     tips = [await node.client.chain_tips() for node in devnet.nodes]
     return sum(len(ends) - 1 for ends in tips)

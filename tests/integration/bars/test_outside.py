@@ -1,5 +1,5 @@
-"""Nodes away from loopback, in a small Internet of network namespaces: they find out where they are reached, find each
-other, and come back when their line does.
+"""Nodes in a small Internet of network namespaces learn their public addresses, find each other, and reconnect after an
+outage.
 
 Needs root, `ip` and nftables.
 """
@@ -23,7 +23,7 @@ from tests.support.nat_nodes import NatNode, start_nodes
 from tests.support.programs import INSTALL_TIMEOUT_S
 
 AWAY_S = 150
-"""Longer than connections live without a sign."""
+"""Longer than the timeout of a silent connection."""
 pytestmark = [pytest.mark.needs("ip", "nft"), pytest.mark.timeout(INSTALL_TIMEOUT_S)]
 
 
@@ -46,10 +46,10 @@ def net() -> Iterator[Internet]:
         pytest.param("go", marks=[pytest.mark.foreign, pytest.mark.needs(*GO.needs)]),
     ],
 )
-def test_nodes_in_a_cloud_find_each_other_by_one_server(
+def test_cloud_nodes_find_each_other_through_one_bootstrap_server(
     net: Internet, stack: ExitStack, tmp_path: Path, kind: str
 ) -> None:
-    """Neither knows its own address, and who joins later knows only that of the first."""
+    """Neither node knows its public address, and the third node knows only the address of the first."""
     public = net.public()
     if kind == "go":
         options = "public", f"listen=/ip4/{public.address}/tcp/4001"
@@ -64,9 +64,7 @@ def test_nodes_in_a_cloud_find_each_other_by_one_server(
 
 
 @pytest.mark.wide
-def test_behind_a_proxy_nobody_is_asked_for_a_port_or_neighbours(
-    net: Internet, stack: ExitStack, tmp_path: Path
-) -> None:
+def test_proxy_disables_port_mapping_and_mdns(net: Internet, stack: ExitStack, tmp_path: Path) -> None:
     hidden = NatNode(net.behind(), tmp_path, proxy="socks5://127.0.0.1:9", map_port=True, mdns=True)
     start_nodes(stack, hidden)
     for name in ("map_port", "mdns"):
@@ -74,8 +72,8 @@ def test_behind_a_proxy_nobody_is_asked_for_a_port_or_neighbours(
 
 
 @pytest.mark.long
-def test_nodes_live_through_what_happens_to_lines(net: Internet, stack: ExitStack, tmp_path: Path) -> None:
-    """One loses its line without a word, one sleeps, one gets another address, and one has IPv6 alone."""
+def test_nodes_recover_from_outages_sleep_and_address_changes(net: Internet, stack: ExitStack, tmp_path: Path) -> None:
+    """One node silently loses its link, one sleeps, one gets a new address, and one has only IPv6."""
     first, *others = [net.public() for _ in range(3)]
     mine_to = encode_address(packaged_spec("dev").hrp, dev_key(0).public_key)
     (miner,) = start_nodes(stack, NatNode(first, tmp_path, mine=mine_to, mine_interval_s=3))

@@ -35,7 +35,7 @@ def bodies(directory: Path, hashes: list[bytes]) -> list[bytes | None]:
         store.close()
 
 
-def test_flipped_bits_are_named_and_repaired_from_a_peer(tmp_path: Path) -> None:
+def test_corrupt_blocks_are_reported_and_repaired_from_a_peer(tmp_path: Path) -> None:
     with Daemon(tmp_path / "whole", network="dev").wait_ready() as whole:
         whole.rpc("generatetoaddress", LENGTH, MINER)
         hashes = [whole.rpc("getblockhash", height) for height in DAMAGED]

@@ -22,11 +22,11 @@ PAYER, PAYEE = 7, 8
 
 @pytest.mark.wide
 @pytest.mark.timeout(300)
-def test_the_heavier_half_wins_and_the_other_ones_transfers_wait_again(tmp_path: Path) -> None:
-    asyncio.run(part_and_join(tmp_path))
+def test_heavier_half_wins_and_the_losing_transfers_are_pending_again(tmp_path: Path) -> None:
+    asyncio.run(partition_and_heal(tmp_path))
 
 
-async def part_and_join(directory: Path) -> None:
+async def partition_and_heal(directory: Path) -> None:
     spec = packaged_spec("dev")
     devnet = Devnet(Plan(directory, "dev", spec, 6, "apart"))
     await devnet.start()

@@ -57,7 +57,7 @@ class Cli:
         return subprocess.run(command, capture_output=True, text=True, check=False, timeout=TIMEOUT_S, input=given)
 
     def shown(self, *arguments: str) -> str:
-        """What it prints for an option of its own."""
+        """Returns the output of a command that must succeed."""
         done = self.run(*arguments)
         assert done.returncode == 0, done.stderr
         return done.stdout
@@ -65,11 +65,11 @@ class Cli:
     def call(self, area: str, method: str, *params: Any) -> Step:
         """Call a method; it must get what plain HTTP gets."""
         done = self.run(method, *(each if isinstance(each, str) else json.dumps(each) for each in params))
-        told: dict[str, Any] = {"area": area, "method": method, "params": list(params)}
+        record: dict[str, Any] = {"area": area, "method": method, "params": list(params)}
         if done.returncode:
             assert done.stderr.startswith("error code: "), done.stderr
-            return judged(self._node, told | {"error": int(done.stderr.split()[2])})
-        return judged(self._node, told | {"result": value_of(done.stdout.rstrip("\n"))})
+            return judged(self._node, record | {"error": int(done.stderr.split()[2])})
+        return judged(self._node, record | {"result": value_of(done.stdout.rstrip("\n"))})
 
 
 def value_of(text: str) -> Any:
@@ -115,7 +115,7 @@ def run(node: ApiNode, number: int) -> Iterator[Step]:
 
 
 def own_options(node: ApiNode, cli: Cli, at_peer: Cli) -> Iterator[Step]:
-    """What the program makes of several calls, or does itself."""
+    """Tests the options that bitcoin-cli implements itself, such as `-getinfo`."""
     height = node.call("getblockcount")
     assert f"Blocks: {height}\n" in cli.shown("-getinfo")
     yield Step("options", "`-getinfo`")

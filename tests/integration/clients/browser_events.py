@@ -1,5 +1,6 @@
-"""A page in a browser that listens: `python -m tests.integration.clients.browser_events URL`. Says what the other
-listeners say."""
+"""Listens to an event stream from a browser page, and prints the same lines as the other listeners: `python -m
+tests.integration.clients.browser_events URL`.
+"""
 
 from __future__ import annotations
 
@@ -19,12 +20,12 @@ source.addEventListener("tip", ({data}) => {
     seen.push(`tip ${height} ${connected}`);
 });
 """
-LOOK_S = 0.1
+POLL_S = 0.1
 
 
 def main() -> None:
     ends: list[int] = []
-    # It ends between two calls to the browser, which would not end with it otherwise.
+    # Exit only between two calls to the browser, because the browser would otherwise keep running.
     signal.signal(signal.SIGTERM, lambda number, _: ends.append(number))
     url = sys.argv[1]
     with Browser() as browser:
@@ -33,7 +34,7 @@ def main() -> None:
         while not ends:
             for line in browser.driver.execute_script("return window.seen.splice(0)"):
                 print(line, flush=True)
-            time.sleep(LOOK_S)
+            time.sleep(POLL_S)
 
 
 if __name__ == "__main__":

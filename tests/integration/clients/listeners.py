@@ -1,7 +1,7 @@
 """Eight clients of event streams, each in a program of its own, and a relay that breaks their connections.
 
-A program gets the URL of a stream of tips and prints a line for each thing that it sees: `open`, `tip HEIGHT BLOCKS`,
-`reset`. It reconnects by itself, as its library or its language has it.
+A program gets the URL of a stream of tips, and prints one line for each event: `open`, `tip HEIGHT BLOCKS` or `reset`.
+It reconnects in the way that is usual for its library.
 """
 
 from __future__ import annotations
@@ -52,8 +52,9 @@ LISTENERS: dict[str, Callable[[], list[str]]] = {
 
 
 class Relay:
-    """Stands between one listener and a node. Once `breaks` is set, it ends each stream after a random number of bytes,
-    that many on average, by a reset or by closing; it may be in the middle of a line."""
+    """A proxy between one listener and a node. Once `breaks` is set, it resets or closes each stream after a random
+    number of bytes, `breaks` on average. The cut may fall inside a line.
+    """
 
     def __init__(self, host: str, port: int, random: Random) -> None:
         self.breaks = 0
@@ -70,7 +71,7 @@ class Relay:
         self._serving: dict[asyncio.Task[None], None] = {}
 
     async def start(self) -> str:
-        """Its URL."""
+        """Starts the relay, and returns its URL."""
         self._server = await asyncio.start_server(self._serve, "127.0.0.1", 0)
         return f"http://127.0.0.1:{self._server.sockets[0].getsockname()[1]}"
 
@@ -137,7 +138,7 @@ class Relay:
 
 
 class Listener:
-    """A running program, and whether it has seen each block once: `next_height` is what it must see next."""
+    """A running client program, checked for receiving each block once. `next_height` is the next expected block."""
 
     def __init__(self, name: str, relay: Relay, height: int) -> None:
         self.name = name
@@ -147,7 +148,7 @@ class Listener:
         self.opened = 0
 
     async def run(self) -> None:
-        """Until it is cancelled. AssertionError at the first block that is missing or comes again."""
+        """Runs until cancelled. Raises AssertionError at the first missing or repeated block."""
         url = f"{await self.relay.start()}/api/v1/events?types=tip"
         command = await asyncio.to_thread(LISTENERS[self.name])
         process = await asyncio.create_subprocess_exec(

@@ -1,4 +1,4 @@
-"""What a client or tool was seen to do with a real node, and its section in docs/compatibility.md."""
+"""The results of testing a client or tool against a real node, and its section in docs/compatibility.md."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.api.node import ApiNode
 
 
 class Step(NamedTuple):
-    """One thing that was tried, in Markdown. `fails`: what does not work, as the client calls it; empty if it works."""
+    """One tested call or option, in Markdown. `fails` names what does not work, and is empty if it works."""
 
     area: str
     what: str
@@ -18,13 +18,16 @@ class Step(NamedTuple):
 
 
 Run = Callable[[ApiNode, int], Iterable[Step]]
-"""Gets a node on the dev network with some blocks, and a number of its own (for its account, say)."""
+"""Receives a dev node with some blocks, and a unique number, for example to choose an account."""
 
 
 @dataclass(frozen=True)
 class Tool:
-    """A client or tool, unmodified. language: and how it comes. needs: programs that it cannot run without. run: use
-    it, check each result, and say what was tried."""
+    """An unmodified client or tool.
+
+    `language` also says where the client comes from. `needs` lists the programs that it requires. `run` uses the
+    client, checks each result, and yields the steps.
+    """
 
     name: str
     version: str

@@ -89,27 +89,27 @@ def calls(command: list[str], node: ApiNode, number: int) -> Iterator[Step]:
         yield judged(node, json.loads(line))
 
 
-def judged(node: ApiNode, told: dict[str, Any]) -> Step:
-    """One call of a program as a step; an assertion fails where the client got something else than plain HTTP."""
-    method, params = told["method"], told["params"] or []
-    told |= told.pop("answer", {})
-    if told.get("refused"):
-        return Step(told["area"], "a wrong password is refused")
-    if told.get("fails"):
+def judged(node: ApiNode, record: dict[str, Any]) -> Step:
+    """Returns one call of a program as a step, and asserts that the client got the same result as plain HTTP."""
+    method, params = record["method"], record["params"] or []
+    record |= record.pop("answer", {})
+    if record.get("refused"):
+        return Step(record["area"], "a wrong password is refused")
+    if record.get("fails"):
         assert plain(node, method, params) is not None
-        return Step(told["area"], f"`{method}`", f"`{told['fails']}`")
-    result, error = told.get("result"), told.get("error")
+        return Step(record["area"], f"`{method}`", f"`{record['fails']}`")
+    result, error = record.get("result"), record.get("error")
     if error:
         code = error["code"] if isinstance(error, dict) else error
-        assert plain(node, method, params) == ApiErrorCode(code), told
-        return Step(told["area"], f"`{method}` ({code})")
+        assert plain(node, method, params) == ApiErrorCode(code), record
+        return Step(record["area"], f"`{method}` ({code})")
     if method in NO_RESULT:
-        assert result is None, told
+        assert result is None, record
     elif method in CHANGE:
-        assert CHANGE[method](node, result), told
+        assert CHANGE[method](node, result), record
     else:
-        assert same(result, plain(node, method, params), typed=told.get("typed", False)), told
-    return Step(told["area"], f"`{method}`")
+        assert same(result, plain(node, method, params), typed=record.get("typed", False)), record
+    return Step(record["area"], f"`{method}`")
 
 
 class ApiErrorCode(int):
@@ -117,7 +117,7 @@ class ApiErrorCode(int):
 
 
 def plain(node: ApiNode, method: str, params: Any) -> Any:
-    """The outcome of a call by plain HTTP, where clients of Core call."""
+    """Returns the result or error code of a plain HTTP call to `/`, the path that Core's clients use."""
     with closing(node.another()) as caller:
         caller.path = "/"
         try:

@@ -1,4 +1,4 @@
-"""Unmodified clients against a real node; docs/compatibility.md says what these runs have seen."""
+"""Runs unmodified clients against a real node, and compares the results with docs/compatibility.md."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ def case(tool: Tool) -> ParameterSet:
 
 @pytest.mark.timeout(INSTALL_TIMEOUT_S)
 @pytest.mark.parametrize("tool", [case(tool) for tool in TOOLS])
-def test_a_client_works_as_the_page_says(node: ApiNode, tool: Tool) -> None:
+def test_client_results_match_the_compatibility_page(node: ApiNode, tool: Tool) -> None:
     seen = section(tool, tool.run(node, TOOLS.index(tool) % 9))
     written = sections_of(PAGE.read_text()).get(tool.name)
     assert written == seen, "rewrite the page: python -m tests.integration.clients"
 
 
-def test_the_page_has_no_other_clients() -> None:
+def test_compatibility_page_lists_only_the_tested_clients() -> None:
     assert list(sections_of(PAGE.read_text())) == [tool.name for tool in TOOLS]

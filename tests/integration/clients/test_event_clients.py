@@ -1,4 +1,4 @@
-"""Event clients of eight makers see every block once, whenever their connections break."""
+"""Eight third-party event clients receive every block once, wherever their connections break."""
 
 from __future__ import annotations
 
@@ -29,8 +29,9 @@ async def wait_for_all(listeners: list[Listener], condition: Callable[[Listener]
 
 
 async def listen(node: ApiNode, blocks: int, breaks: int, pause_s: float) -> list[Listener]:
-    """Have all listen while blocks come, and connections break after some bytes; then let all miss more than the node
-    keeps."""
+    """Mines blocks while all clients listen and their connections break. Then makes every client miss more events than
+    the node keeps.
+    """
     url = urlsplit(node.base)
     random = Random(SEED)
     relays = [Relay(str(url.hostname), url.port or 0, random) for _ in LISTENERS]
@@ -75,7 +76,7 @@ async def listen(node: ApiNode, blocks: int, breaks: int, pause_s: float) -> lis
         pytest.param(1_000, 20_000, 0.1, marks=pytest.mark.long, id="whole"),
     ],
 )
-def test_every_block_is_seen_once(tmp_path: Path, blocks: int, breaks: int, pause_s: float) -> None:
+def test_event_clients_receive_every_block_once(tmp_path: Path, blocks: int, breaks: int, pause_s: float) -> None:
     with ApiNode(tmp_path / "node") as node:
         listeners = asyncio.run(listen(node, blocks, breaks, pause_s))
     for each in listeners:

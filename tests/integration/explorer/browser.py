@@ -56,12 +56,12 @@ PHONE = Screen(360, 780, mobile=True)
 TABLET = Screen(768, 1024, mobile=True)
 PROJECTOR = Screen(1920, 1080, mobile=False)
 MAX_SHOT_PX = 2_000
-"""Of a picture's height."""
+"""The maximum height of a screenshot."""
 SMALL_PHONE = Screen(320, 640, mobile=True)
 
 
 class Browser:
-    """One browser, shown one site. As a context manager it is ended at the end."""
+    """A browser that shows one site. Leaving the context quits it."""
 
     def __init__(self, base: str = "", host: str = "127.0.0.1") -> None:
         """`base`: the site's URL without a path; it may be set later. `host`: the IP address of the site."""
@@ -90,7 +90,7 @@ class Browser:
     ) -> None:
         self.driver.quit()
 
-    # --- where one is
+    # --- navigation
 
     def open(self, route: str = "/") -> None:
         """Load the site again at a route."""
@@ -99,14 +99,14 @@ class Browser:
         self.until(lambda: self.find("#pulse[data-state=live]") and self.find("#network:not([hidden])"))
 
     def pass_warning(self, url: str) -> None:
-        """Load an https URL whose certificate the browser does not know yet, and go on as a person does."""
+        """Load an https URL with an unknown certificate, and click through the warning."""
         self.driver.get(url)
         self.driver.find_element(By.ID, "details-button").click()
         self.driver.find_element(By.ID, "proceed-link").click()
         WebDriverWait(self.driver, TIMEOUT_S, 0.02).until(lambda _: self.js("return location.protocol") == "https:")
 
     def visit(self, route: str = "/") -> None:
-        """Be on a page of the site, which is loaded if it is not there yet."""
+        """Go to a route, loading the site first if necessary."""
         if self.driver.current_url.startswith(f"{self.base}/#"):
             self.go(route)
         else:
@@ -117,7 +117,7 @@ class Browser:
         self.js("location.hash = arguments[0]", f"#{route}")
 
     def view(self, screen: Screen, scheme: str = "light") -> None:
-        """Be a screen of that size, on a system in light or dark."""
+        """Emulate a screen of this size, with a light or dark colour scheme."""
         metrics = {"width": screen.width, "height": screen.height, "deviceScaleFactor": 1, "mobile": screen.mobile}
         self.driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", metrics)
         features = [{"name": "prefers-color-scheme", "value": scheme}]
@@ -133,13 +133,13 @@ class Browser:
         return self.driver.find_elements(By.CSS_SELECTOR, selector)
 
     def one(self, selector: str) -> WebElement:
-        """The only element of that kind, as soon as it is there."""
+        """Wait for the selector to match, and return its only element."""
         self.until(lambda: self.find(selector))
         (element,) = self.find(selector)
         return element
 
     def texts(self, selector: str) -> list[str]:
-        """The text of each element of that kind, hidden parts and all."""
+        """Return the text of each matching element, including hidden parts."""
         found: list[str] = self.js(
             "return [...document.querySelectorAll(arguments[0])].map(each => each.textContent)", selector
         )
@@ -152,12 +152,12 @@ class Browser:
         return text
 
     def until(self, condition: Callable[[], Result]) -> Result:
-        """Wait until something is so; pages change under one's hands."""
+        """Wait until a condition holds, retrying if an element is replaced meanwhile."""
         wait = WebDriverWait(self.driver, TIMEOUT_S, 0.02, ignored_exceptions=(StaleElementReferenceException,))
         return wait.until(lambda _: condition(), f"never so; the page: {self.text[:2000]}")
 
     def says(self, text: str) -> None:
-        """Wait until the page says something."""
+        """Wait until the page contains a text."""
         self.until(lambda: text in self.text)
 
     @property

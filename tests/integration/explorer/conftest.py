@@ -17,7 +17,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiNode]:
 
 
 _MARKS = [pytest.mark.foreign, pytest.mark.needs("chromium", "chromedriver")]
-"""Of every test with the browser: pytest passes them on with the parameter."""
+"""The marks of every browser test. pytest applies them through the fixture's parameter."""
 
 
 @pytest.fixture(scope="session", params=[pytest.param(None, marks=_MARKS, id="chromium")])

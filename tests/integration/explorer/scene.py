@@ -24,7 +24,7 @@ COIN = 100_000_000
 SPACING_S = 10
 BLOCKS = 240
 POW_LIMIT = 0xFFFF << 224
-"""65,536 hashes a block at the least: quick to find, and the difficulty is no number like 10^-10."""
+"""At least 65,536 hashes per block, so that mining is quick but the difficulty is not a tiny number."""
 MEMOS = (
     b"rent, November",
     b"thank you \xe2\x9d\xa4",
@@ -50,7 +50,7 @@ class Scene:
     node: Daemon
     rival: Daemon
     sequences: dict[int, int]
-    dice: random.Random
+    rng: random.Random
 
     @property
     def base(self) -> str:
@@ -63,16 +63,16 @@ class Scene:
         return encode_address(self.network.hrp, key.public_key)
 
     def mine(self, count: int = 1, key: PrivateKey = KEYS[0]) -> None:
-        """Blocks that both nodes have."""
-        hand_over(_mine(self.node, count, self.address(key)), self.node, self.rival)
+        """Mine blocks, and submit them to the rival too."""
+        submit_blocks(_mine(self.node, count, self.address(key)), self.node, self.rival)
 
     def pay(self) -> str:
-        """Somebody pays somebody."""
-        sender = self.dice.randrange(len(KEYS))
-        recipient = KEYS[(sender + self.dice.randrange(1, len(KEYS))) % len(KEYS)].public_key
-        amount = self.dice.choice((COIN // 4, 3 * COIN, 12_345_678, 250 * COIN))
-        fee = 200 * 2 ** self.dice.randrange(1, 9)
-        payment = Payment(recipient, amount, fee, self.dice.choice(MEMOS))
+        """Send a random payment, and return its txid."""
+        sender = self.rng.randrange(len(KEYS))
+        recipient = KEYS[(sender + self.rng.randrange(1, len(KEYS))) % len(KEYS)].public_key
+        amount = self.rng.choice((COIN // 4, 3 * COIN, 12_345_678, 250 * COIN))
+        fee = 200 * 2 ** self.rng.randrange(1, 9)
+        payment = Payment(recipient, amount, fee, self.rng.choice(MEMOS))
         transfer = sign_transfer(KEYS[sender], self.network.genesis_hash, self.sequences[sender], payment)
         self.sequences[sender] += 1
         txid: str = self.node.rpc("sendrawtransaction", transfer.raw.hex())
@@ -86,21 +86,21 @@ class Scene:
         self.node.rpc("dev_callapp", "guestbook", "rate", {"dataset": "market", "score": 5}, 9)
 
     def fork(self, depth: int, *, invalid: bool = False) -> None:
-        """Blocks that lose against as many of the rival and one more."""
+        """Mine `depth` blocks, which then lose to a longer branch of the rival."""
         losing = _mine(self.node, depth, self.address(KEYS[1]))
-        hand_over(_mine(self.rival, depth + 1, self.address(KEYS[2])), self.rival, self.node)
+        submit_blocks(_mine(self.rival, depth + 1, self.address(KEYS[2])), self.rival, self.node)
         if invalid:
             self.node.rpc("invalidateblock", losing[0])
 
     def outrun(self, *, header_alone: bool = False) -> None:
-        """A block of the rival that comes too late to be connected, or of which only the header comes."""
+        """Submit a block of the rival too late to be connected, or announce only its header."""
         (late,) = _mine(self.rival, 1, self.address(KEYS[2]))
         self.mine(2, KEYS[1])
         if header_alone:
             _announce(self.network, self.node.p2p, self.rival.rpc("getblockheader", late, False))
             self.node.until(lambda: late in [tip["hash"] for tip in self.node.rpc("getchaintips")])
         else:
-            hand_over([late], self.rival, self.node)
+            submit_blocks([late], self.rival, self.node)
 
 
 def _mine(node: Daemon, count: int, address: str) -> list[str]:
@@ -108,14 +108,14 @@ def _mine(node: Daemon, count: int, address: str) -> list[str]:
     return hashes
 
 
-def hand_over(hashes: list[str], node: Daemon, other: Daemon) -> None:
-    """Give another node blocks of one."""
+def submit_blocks(hashes: list[str], node: Daemon, other: Daemon) -> None:
+    """Submit blocks of `node` to `other`."""
     for block_hash in hashes:
         other.rpc("submitblock", node.rpc("getblock", block_hash, 0))
 
 
 def _announce(network: Network, p2p: str, header: str) -> None:
-    """Be a peer that tells of a block and leaves."""
+    """Connect as a peer, announce a header, and disconnect."""
     with WireClient(p2p) as peer:
         peer.send(hello(network.genesis_hash, time=int(time.time())))
         peer.say("headers", [bytes.fromhex(header)])
@@ -125,8 +125,8 @@ def _announce(network: Network, p2p: str, header: str) -> None:
 
 @contextmanager
 def scene(directory: Path) -> Iterator[Scene]:
-    """The network, played up to this moment."""
-    dice = random.Random(2009)
+    """Builds the network, with a history that ends at the current time."""
+    rng = random.Random(2009)
     now = int(time.time())
     began = now - BLOCKS * SPACING_S
     network = Network(
@@ -151,52 +151,52 @@ def scene(directory: Path) -> Iterator[Scene]:
             Daemon(directory / "shown", network=str(spec), stratum_port=0, apps=[str(GUESTBOOK)]).wait_ready()
         )
         with Daemon(directory / "rival", network=str(spec)).wait_ready() as rival:
-            play = Scene(network, shown, rival, dict.fromkeys(range(len(KEYS)), 0), dice)
-            _play(play, began, now)
+            built = Scene(network, shown, rival, dict.fromkeys(range(len(KEYS)), 0), rng)
+            _build_history(built, began, now)
         others = {"connect": [shown.p2p]}
         for name in ("second", "third"):
             stack.enter_context(Daemon(directory / name, network=str(spec), **others).wait_ready())
         listening = stack.enter_context(Daemon(directory / "fourth", network=str(spec)).wait_ready())
         shown.rpc("addnode", listening.p2p, "add")
         shown.until(lambda: shown.rpc("getnetworkinfo")["connections"] == 3)
-        stack.enter_context(_miner(play))
-        yield play
+        stack.enter_context(_miner(built))
+        yield built
 
 
-def _play(play: Scene, began: int, now: int) -> None:
-    for number, moment in enumerate(_moments(play.dice, began, now)):
-        for node in (play.node, play.rival):
+def _build_history(built: Scene, began: int, now: int) -> None:
+    for number, moment in enumerate(_block_times(built.rng, began, now)):
+        for node in (built.node, built.rival):
             node.rpc("setmocktime", moment)
-        for _ in range(play.dice.choice((0, 0, 1, 2, 5))):
-            play.pay()
+        for _ in range(built.rng.choice((0, 0, 1, 2, 5))):
+            built.pay()
         if number in (BLOCKS - 12, BLOCKS - 30):
-            play.fork(2)
+            built.fork(2)
         elif number in (BLOCKS - 16, BLOCKS - 7):
-            play.fork(1, invalid=number == BLOCKS - 7)
+            built.fork(1, invalid=number == BLOCKS - 7)
         elif number in (BLOCKS - 19, BLOCKS - 4):
-            play.outrun(header_alone=number == BLOCKS - 4)
+            built.outrun(header_alone=number == BLOCKS - 4)
         else:
-            play.mine(1, play.dice.choice(KEYS[:3]))
-    play.node.rpc("setmocktime", 0)
-    play.use_guestbook_and_multisig()
-    play.mine()
+            built.mine(1, built.rng.choice(KEYS[:3]))
+    built.node.rpc("setmocktime", 0)
+    built.use_guestbook_and_multisig()
+    built.mine()
     for _ in range(PENDING):
-        play.pay()
+        built.pay()
 
 
-def _moments(dice: random.Random, began: int, now: int) -> list[int]:
-    """When blocks are found: at random, by a power that comes and goes."""
+def _block_times(rng: random.Random, began: int, now: int) -> list[int]:
+    """Returns random block times for a hash rate that rises and falls."""
     paces = (0.7, 1.2, 0.9, 1.4)
-    spans = [dice.expovariate(1 / paces[number * len(paces) // BLOCKS]) for number in range(BLOCKS)]
+    spans = [rng.expovariate(1 / paces[number * len(paces) // BLOCKS]) for number in range(BLOCKS)]
     scale = (now - began) / sum(spans)
     return [began + int(scale * sum(spans[: number + 1])) for number in range(BLOCKS)]
 
 
 @contextmanager
-def _miner(play: Scene) -> Iterator[None]:
+def _miner(built: Scene) -> Iterator[None]:
     """A connected miner with a few shares."""
-    assert play.node.ready is not None
-    with Miner(play.node.ready["stratum"], f"{play.address(KEYS[3])}.attic") as miner:
+    assert built.node.ready is not None
+    with Miner(built.node.ready["stratum"], f"{built.address(KEYS[3])}.attic") as miner:
         miner.call("mining.subscribe", "harbour-miner/1.0")
         miner.call("mining.authorize", miner.user, miner.password)
         yield

@@ -1,4 +1,4 @@
-"""The API's own page in a real browser: it shows everything, finds, and asks no other host."""
+"""The API documentation page in a real browser: it lists everything, can be filtered, and contacts no other host."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def show(node: ApiNode, browser: Browser) -> None:
     browser.until(lambda: browser.find("#rpc-list .item"))
 
 
-def test_the_page_shows_every_resource_and_method(node: ApiNode, browser: Browser) -> None:
+def test_docs_page_shows_every_resource_and_method(node: ApiNode, browser: Browser) -> None:
     browser.complaints()
     browser.requests()
     show(node, browser)
@@ -30,7 +30,7 @@ def test_the_page_shows_every_resource_and_method(node: ApiNode, browser: Browse
     assert not browser.find("#fault:not([hidden])")
 
 
-def test_the_page_finds_and_fits_a_phone(node: ApiNode, browser: Browser) -> None:
+def test_docs_page_filters_and_fits_a_phone(node: ApiNode, browser: Browser) -> None:
     browser.view(PHONE)
     show(node, browser)
     browser.one("#filter").send_keys("tip height")

@@ -45,7 +45,7 @@ def submit(browser: Browser, item: str) -> None:
     browser.one(f"{item} form button").click()
 
 
-def test_a_form_sends_a_call_and_shows_its_receipt(node: ApiNode, browser: Browser) -> None:
+def test_form_sends_a_call_and_shows_its_receipt(node: ApiNode, browser: Browser) -> None:
     browser.open()
     browser.until(lambda: browser.one("#tabs [data-view=apps]").is_displayed())
     browser.one("#tabs [data-view=apps]").click()
@@ -152,7 +152,7 @@ class Stalling(Application):
 """
 
 
-def test_a_stalled_application_shows_its_error_and_no_old_tables(chromium: Browser, tmp_path: Path) -> None:
+def test_stalled_application_shows_its_error_and_no_stale_tables(chromium: Browser, tmp_path: Path) -> None:
     """This does not use the fixture `browser`, because the console logs the responses with status 503."""
     (tmp_path / "stalling.py").write_text(STALLING)
     with ApiNode(tmp_path / "node", apps=[str(tmp_path / "stalling.py")]) as node:

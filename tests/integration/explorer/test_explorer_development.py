@@ -1,4 +1,4 @@
-"""Development networks: buttons on the explorer's own page, and none of their power for any other page."""
+"""On dev networks the explorer has control buttons, whose calls no other page can make."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def press(browser: Browser, text: str) -> None:
     button.click()
 
 
-def test_mining_funding_and_moving_the_clock(node: ApiNode, browser: Browser) -> None:
+def test_buttons_mine_fund_and_move_the_clock(node: ApiNode, browser: Browser) -> None:
     height, customer = node.call("getblockcount"), address(PrivateKey(bytes(32)))
     browser.open()
     with same_document(browser):
@@ -44,7 +44,7 @@ def test_mining_funding_and_moving_the_clock(node: ApiNode, browser: Browser) ->
     assert browser.js("return document.title") == "Overview · node · pychain"
 
 
-def test_dropping_a_transfer(node: ApiNode, browser: Browser) -> None:
+def test_drop_button_removes_a_pending_transfer(node: ApiNode, browser: Browser) -> None:
     txid = node.call("sendrawtransaction", node.transfer(dev_key(3), dev_key(1), 5, 100))
     browser.visit(f"/tx/{txid}")
     press(browser, "Drop it")
@@ -83,7 +83,7 @@ def stranger(node: ApiNode) -> Iterator[str]:
             self.wfile.write(page)
 
         def log_message(self, format: str, *arguments: object) -> None:
-            """Nothing."""
+            """Suppresses the request log."""
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Site) as server:
         threading.Thread(target=server.serve_forever).start()
@@ -91,8 +91,8 @@ def stranger(node: ApiNode) -> Iterator[str]:
         server.shutdown()
 
 
-def test_a_page_of_another_origin_is_refused(node: ApiNode, chromium: Browser, stranger: str) -> None:
-    """The console has its errors, so the fixture that looks there is not for this one."""
+def test_page_of_another_origin_cannot_control_the_node(node: ApiNode, chromium: Browser, stranger: str) -> None:
+    """This does not use the fixture `browser`, because the refusals appear as console errors."""
     height = node.call("getblockcount")
     chromium.driver.get(stranger)
     chromium.until(lambda: chromium.driver.title)
@@ -112,7 +112,7 @@ HEIGHTS = """return [
 ]"""
 
 
-def test_one_height_stands_on_the_page_while_blocks_come(node: ApiNode, browser: Browser) -> None:
+def test_all_displayed_heights_agree_while_blocks_arrive(node: ApiNode, browser: Browser) -> None:
     browser.open()
     browser.says("Between blocks")
     node.call("dev_automine", 0.3)

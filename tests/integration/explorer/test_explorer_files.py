@@ -1,4 +1,4 @@
-"""The explorer's files: small, in the package, and without the means to make markup of text or to leave the host."""
+"""The explorer's files are small and packaged. They cannot turn text into markup, and name no other host."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ SOURCES = {
     **{f"js/views/{each.name}": each for each in (STATIC / "js" / "views").iterdir()},
 }
 MAX_BYTES = 200_000
-"""Of all files together, as they are."""
+"""The limit for all files together, uncompressed."""
 MARKUP = re.compile(
     r"innerHTML|outerHTML|insertAdjacentHTML|document\.write|DOMParser|createContextualFragment|\beval\b"
 )
@@ -39,7 +39,7 @@ def test_all_files_together_are_small() -> None:
 
 
 @pytest.mark.parametrize("name", SOURCES)
-def test_no_file_can_make_markup_of_text_or_names_another_host(name: str) -> None:
+def test_files_use_no_markup_sinks_or_other_hosts(name: str) -> None:
     text = SOURCES[name].read_text("utf-8").replace(NAMESPACE, "")
     assert not MARKUP.search(text)
     assert not ELSEWHERE.search(text)
@@ -56,15 +56,15 @@ def test_node_serves_the_file_under_a_strict_policy(node: ApiNode, name: str) ->
     assert "unsafe" not in policy
 
 
-def test_all_modules_are_asked_for_at_once() -> None:
-    """Else a browser finds them one import after the other, a round trip each."""
+def test_index_preloads_every_module() -> None:
+    """Otherwise the browser discovers them one import at a time, with a round trip for each."""
     named = re.findall(
         r'(?:rel="modulepreload" href|type="module" src)="([^"]+)"', SOURCES["index.html"].read_text("utf-8")
     )
     assert sorted(named) == sorted(name for name in SOURCES if name.startswith("js/"))
 
 
-def test_the_package_has_all_files(tmp_path: Path) -> None:
+def test_built_package_contains_all_static_files(tmp_path: Path) -> None:
     """Built as for a wheel."""
     build = [sys.executable, "setup.py", "-q", "build_py", "--build-lib", str(tmp_path)]
     done = subprocess.run(build, cwd=ROOT, capture_output=True, text=True, check=False, timeout=280)
@@ -74,11 +74,11 @@ def test_the_package_has_all_files(tmp_path: Path) -> None:
     assert found == set(SOURCES)
 
 
-def test_pages_beside_are_there(node: ApiNode) -> None:
+def test_linked_documentation_pages_exist(node: ApiNode) -> None:
     for page in ("docs", "openapi.json"):
         assert f'href="{page}"' in SOURCES["index.html"].read_text("utf-8")
         assert get(node.base, f"/{page}").status == 200
 
 
-def test_root_is_the_index(node: ApiNode) -> None:
+def test_root_path_serves_the_index_page(node: ApiNode) -> None:
     assert get(node.base, "/").body == SOURCES["index.html"].read_bytes()

@@ -1,4 +1,4 @@
-"""Text that strangers put into the chain is shown as text, and does nothing."""
+"""Hostile text from the chain is displayed as text, and is never executed."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ HOSTILE = (
     "&lt;b&gt; &amp;",
 )
 IN_HEX = (b"\xff\xfe", b"\x00", "abc\u202edef".encode(), b"a\x1bb", "\u2066x".encode(), b"   ")
-"""Not UTF-8, or with characters that do not show, or that turn the text around them."""
+"""Memos that are not UTF-8, or that have invisible or bidirectional control characters."""
 AS_TEXT = ("naïve café", "two\nlines", "支払い", "مرحبا", "👩‍🚀 ok", "a" * 512)
 
 
@@ -62,7 +62,7 @@ def test_hostile_memos_are_text(node: ApiNode, browser: Browser) -> None:
     assert_unharmed(browser)
 
 
-def test_memos_that_do_not_show_are_hex(node: ApiNode, browser: Browser) -> None:
+def test_unprintable_memos_are_shown_as_hex(node: ApiNode, browser: Browser) -> None:
     browser.visit("/")
     for memo in IN_HEX:
         browser.go(f"/tx/{sent(node, memo)}")
@@ -74,8 +74,8 @@ def test_memos_that_do_not_show_are_hex(node: ApiNode, browser: Browser) -> None
 
 
 @pytest.mark.parametrize("route", ["/search?q=", "/block/", "/account/", "/"])
-def test_hostile_addresses_of_pages_are_text(node: ApiNode, chromium: Browser, route: str) -> None:
-    """The console has the answers that were no 200, so the fixture that looks there is not for this one."""
+def test_hostile_routes_are_shown_as_text(node: ApiNode, chromium: Browser, route: str) -> None:
+    """This does not use the fixture `browser`, because the error responses appear as console errors."""
     chromium.base = node.base
     chromium.visit("/")
     chromium.js("location.hash = arguments[0] + encodeURIComponent(arguments[1])", f"#{route}", HOSTILE[1])
@@ -83,9 +83,10 @@ def test_hostile_addresses_of_pages_are_text(node: ApiNode, chromium: Browser, r
     assert_unharmed(chromium)
 
 
-def test_a_string_cannot_become_markup(node: ApiNode, chromium: Browser) -> None:
-    """Not even by a mistake in the explorer: the policy asks for Trusted Types, and there are none. The console has the
-    violations, so the fixture that looks there is not for this one."""
+def test_trusted_types_block_markup_from_strings(node: ApiNode, chromium: Browser) -> None:
+    """The policy requires Trusted Types and defines none, so even a bug in the explorer cannot inject markup. This does
+    not use the fixture `browser`, because the violations appear as console errors.
+    """
     chromium.base = node.base
     chromium.visit("/")
     for attempt in ("main.innerHTML = text", "main.insertAdjacentHTML('beforeend', text)", "document.write(text)"):

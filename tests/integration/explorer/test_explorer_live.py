@@ -11,7 +11,7 @@ from tests.integration.explorer.browser import Browser, same_document
 from tests.support.stratum import Miner
 
 
-def test_a_mined_block_appears(node: ApiNode, browser: Browser) -> None:
+def test_mined_block_appears_without_a_reload(node: ApiNode, browser: Browser) -> None:
     browser.open()
     with same_document(browser):
         (mined,) = node.generate(1)
@@ -20,7 +20,7 @@ def test_a_mined_block_appears(node: ApiNode, browser: Browser) -> None:
         browser.until(lambda: browser.find(f".tree .node.tip[data-key='{mined}']"))
 
 
-def test_a_transfer_appears_and_is_confirmed(node: ApiNode, browser: Browser) -> None:
+def test_transfer_appears_and_is_then_confirmed(node: ApiNode, browser: Browser) -> None:
     browser.open()
     with same_document(browser):
         txid = node.call("sendrawtransaction", node.transfer(dev_key(0), dev_key(1), 150_000_000, 1_000))
@@ -32,7 +32,7 @@ def test_a_transfer_appears_and_is_confirmed(node: ApiNode, browser: Browser) ->
         browser.until(lambda: browser.texts(f"{row} .badge") == [f"block {height}"])
 
 
-def test_a_reorganisation_redraws_the_tree(node: ApiNode, browser: Browser) -> None:
+def test_reorganisation_redraws_the_tree(node: ApiNode, browser: Browser) -> None:
     old = node.generate(2)
     browser.open("/forks")
     browser.until(lambda: browser.find(f".node.active.tip[data-key='{old[1]}']"))
@@ -58,7 +58,7 @@ def _place(browser: Browser, block_hash: str) -> tuple[float, float]:
     return x, y
 
 
-def test_the_mempool_fills_and_empties(node: ApiNode, browser: Browser) -> None:
+def test_mempool_page_fills_and_empties(node: ApiNode, browser: Browser) -> None:
     node.generate(1)
     browser.open("/mempool")
     browser.says("The mempool is empty")
@@ -75,7 +75,7 @@ def test_the_mempool_fills_and_empties(node: ApiNode, browser: Browser) -> None:
         browser.says("The mempool is empty")
 
 
-def test_an_account_follows_its_transfers(node: ApiNode, browser: Browser) -> None:
+def test_account_page_follows_its_transfers(node: ApiNode, browser: Browser) -> None:
     browser.open(f"/account/{address(dev_key(5))}")
     browser.says("none pending")
     with same_document(browser):
@@ -85,7 +85,7 @@ def test_an_account_follows_its_transfers(node: ApiNode, browser: Browser) -> No
         browser.until(lambda: browser.texts(f"tr[data-key='{txid}'] td.amount") == ["\u22122.5"])
 
 
-def test_a_peer_comes_and_goes(node: ApiNode, browser: Browser, tmp_path: Path) -> None:
+def test_peers_page_shows_a_new_peer(node: ApiNode, browser: Browser, tmp_path: Path) -> None:
     browser.open("/peers")
     browser.says("No peers")
     assert node.process.ready is not None
@@ -96,7 +96,7 @@ def test_a_peer_comes_and_goes(node: ApiNode, browser: Browser, tmp_path: Path) 
         node.call("disconnectnode", None, node.call("getpeerinfo")[0]["id"])
 
 
-def test_a_stratum_worker_is_listed(node: ApiNode, browser: Browser) -> None:
+def test_mining_page_lists_a_stratum_worker(node: ApiNode, browser: Browser) -> None:
     assert node.process.ready is not None
     browser.open("/mining")
     browser.says("Nobody mines here yet")
@@ -108,8 +108,8 @@ def test_a_stratum_worker_is_listed(node: ApiNode, browser: Browser) -> None:
         assert browser.texts("table[aria-label=Connections] td.agent") == ["<b>miner</b>/1.0"]
 
 
-def test_a_node_that_was_away_is_caught_up_with(chromium: Browser, tmp_path: Path) -> None:
-    """The console has the connections that failed, so the fixture that looks there is not for this one."""
+def test_page_catches_up_after_a_node_restart(chromium: Browser, tmp_path: Path) -> None:
+    """This does not use the fixture `browser`, because the failed connections appear as console errors."""
     with ApiNode(tmp_path / "node") as first:
         chromium.base = first.base
         chromium.open()

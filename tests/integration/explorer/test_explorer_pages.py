@@ -1,4 +1,4 @@
-"""What single pages offer: ways on, whole values, codes to scan, and what a node remembers."""
+"""Features of individual pages: navigation, full values, QR codes, and past reorganisations."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def press(browser: Browser, *keys: str) -> None:
 
 
 def facts(browser: Browser) -> dict[str, str]:
-    """Names and values, read in one go since pages change."""
+    """Returns the page's names and values. They are read in one script, because the page may change."""
     found: dict[str, str] = browser.js(
         "return Object.fromEntries([...document.querySelectorAll('.facts > div')].map(each => "
         "[each.firstChild.textContent, each.lastChild.textContent]))"
@@ -38,7 +38,7 @@ def test_arrow_keys_lead_from_block_to_block(node: ApiNode, browser: Browser) ->
     assert browser.texts("h1") == [f"Block {height - 2}"], "in a field they move the cursor"
 
 
-def test_a_block_s_miner_fees_and_sources(node: ApiNode, browser: Browser) -> None:
+def test_block_page_shows_miner_fees_and_source_links(node: ApiNode, browser: Browser) -> None:
     node.call("sendrawtransaction", node.transfer(dev_key(0), dev_key(1), 5, 25_000_000), 0)
     (mined,) = node.generate(1, dev_key(6))
     browser.visit(f"/block/{mined}")
@@ -50,7 +50,7 @@ def test_a_block_s_miner_fees_and_sources(node: ApiNode, browser: Browser) -> No
     assert get(node.base, f"/{links[1]}").body.hex() == node.call("getblock", mined, 0)
 
 
-def test_a_replaced_transfer_leads_to_the_one_in_its_place(node: ApiNode, browser: Browser) -> None:
+def test_replaced_transfer_links_to_its_replacement(node: ApiNode, browser: Browser) -> None:
     sequence = node.call("getaccount", address(dev_key(2)))["pending_sequence"]
     old = node.call("sendrawtransaction", node.transfer(dev_key(2), dev_key(1), 5, 100))
     browser.visit(f"/tx/{old}")
@@ -66,7 +66,7 @@ def test_a_replaced_transfer_leads_to_the_one_in_its_place(node: ApiNode, browse
         browser.says("2 confirmations")
 
 
-def test_a_search_goes_on_until_something_comes(node: ApiNode, browser: Browser) -> None:
+def test_search_repeats_until_it_finds_a_result(node: ApiNode, browser: Browser) -> None:
     height = node.call("getblockcount") + 2
     browser.open(f"/search?q={height}")
     browser.says("Nothing found")
@@ -77,7 +77,7 @@ def test_a_search_goes_on_until_something_comes(node: ApiNode, browser: Browser)
         browser.until(lambda: browser.texts("h1") == [f"Block {height}"])
 
 
-def test_a_search_asks_again_on_enter(node: ApiNode, browser: Browser) -> None:
+def test_search_is_sent_again_on_enter(node: ApiNode, browser: Browser) -> None:
     browser.visit("/")
     asked = "return performance.getEntriesByType('resource').filter(each => each.name.endsWith('/search?q=zz')).length"
     for times in (1, 2):
@@ -88,7 +88,7 @@ def test_a_search_asks_again_on_enter(node: ApiNode, browser: Browser) -> None:
         browser.until(lambda times=times: browser.js(asked) == times)
 
 
-def test_reorganisations_before_the_page_was_loaded(node: ApiNode, browser: Browser) -> None:
+def test_forks_page_shows_earlier_reorganisations(node: ApiNode, browser: Browser) -> None:
     (left,) = node.generate(1)
     node.call("invalidateblock", left)
     node.generate(2, dev_key(8))
@@ -97,7 +97,7 @@ def test_reorganisations_before_the_page_was_loaded(node: ApiNode, browser: Brow
     assert browser.find(f".feed a[href='#/block/{left}']")
 
 
-def test_an_account_has_a_code_and_a_rank(node: ApiNode, browser: Browser) -> None:
+def test_richest_account_links_to_a_page_with_its_qr_code(node: ApiNode, browser: Browser) -> None:
     node.generate(1)
     browser.visit("/accounts")
     browser.until(lambda: len(browser.find("tbody tr")) >= 10)
@@ -109,7 +109,7 @@ def test_an_account_has_a_code_and_a_rank(node: ApiNode, browser: Browser) -> No
     assert browser.texts(".address .hex") == [first]
 
 
-def test_a_recipient_sees_what_is_on_its_way(node: ApiNode, browser: Browser) -> None:
+def test_account_page_shows_incoming_pending_payments(node: ApiNode, browser: Browser) -> None:
     payee = address(dev_key(8))
     browser.visit(f"/account/{payee.upper()}")
     browser.says("nothing pending")
@@ -122,8 +122,8 @@ def test_a_recipient_sees_what_is_on_its_way(node: ApiNode, browser: Browser) ->
         browser.says("nothing pending")
 
 
-def test_a_tap_shows_a_whole_hash(node: ApiNode, browser: Browser) -> None:
-    """And an update of the page leaves it whole."""
+def test_tap_expands_a_shortened_hash(node: ApiNode, browser: Browser) -> None:
+    """The hash stays expanded when the page updates."""
     browser.view(PHONE)
     browser.open("/block/0")
     hidden = "const head = arguments[0].querySelector('.head'); return head.scrollWidth > head.clientWidth + 1"
@@ -141,7 +141,7 @@ def test_a_tap_shows_a_whole_hash(node: ApiNode, browser: Browser) -> None:
     browser.until(lambda: browser.js(hidden, name))
 
 
-def test_no_line_crosses_a_chart_s_labels(node: ApiNode, browser: Browser) -> None:
+def test_chart_lines_do_not_cross_the_labels(node: ApiNode, browser: Browser) -> None:
     node.generate(30)
     browser.view(PHONE)
     browser.visit("/charts")

@@ -72,7 +72,7 @@ return [...document.querySelectorAll("a, button, img, input, svg[role], table")]
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
-def test_colours_are_told_apart(routes: dict[str, tuple[str, str]], browser: Browser, scheme: str) -> None:
+def test_text_contrast_meets_wcag_aa(routes: dict[str, tuple[str, str]], browser: Browser, scheme: str) -> None:
     browser.view(DESKTOP, scheme)
     for name in ("overview", "forks", "mempool", "replaced"):
         route, text = routes[name]
@@ -119,7 +119,7 @@ return found;
 """
 
 
-def test_a_chosen_theme_is_remembered(browser: Browser) -> None:
+def test_chosen_theme_is_remembered(browser: Browser) -> None:
     browser.view(DESKTOP, "light")
     browser.open()
     system = ground(browser)
@@ -140,7 +140,7 @@ def ground(browser: Browser) -> str:
     return colour
 
 
-def test_by_keyboard_alone(node: ApiNode, browser: Browser) -> None:
+def test_explorer_works_with_only_a_keyboard(node: ApiNode, browser: Browser) -> None:
     browser.open()
     keys = ActionChains(browser.driver)
     keys.send_keys(Keys.TAB, Keys.ENTER).perform()
@@ -149,7 +149,7 @@ def test_by_keyboard_alone(node: ApiNode, browser: Browser) -> None:
     browser.until(lambda: browser.texts("h1") == ["Block 0"])
 
 
-def test_who_asks_for_calm_gets_it(browser: Browser) -> None:
+def test_reduced_motion_disables_transitions(browser: Browser) -> None:
     features = [{"name": "prefers-reduced-motion", "value": "reduce"}]
     browser.driver.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": features})
     browser.open()
@@ -160,10 +160,10 @@ NOTE_WHEN_DONE = """
 const look = () => { if (document.querySelector(".copy.done")) window.wasDone = true; };
 new MutationObserver(look).observe(document.body, {subtree: true, attributes: true, childList: true});
 """
-"""The button says for a second that it copied; a busy machine may look too late."""
+"""Records the button's confirmation, which lasts one second and which a busy machine could miss."""
 
 
-def test_copying(browser: Browser) -> None:
+def test_copy_button_writes_to_the_clipboard(browser: Browser) -> None:
     browser.driver.execute_cdp_cmd(
         "Browser.grantPermissions", {"permissions": ["clipboardReadWrite", "clipboardSanitizedWrite"]}
     )

@@ -3,8 +3,8 @@ release answers.
 
     python -m tests.integration.stored.make ENVIRONMENT/bin/pychain tests/integration/stored/VERSION
 
-`files.tar.gz` has all that the release wrote, packed because databases are mostly holes; `answers.json` what it said
-about it. Releases differ in commands: what one does not know is left out.
+`files.tar.gz` has all files that the release wrote, compressed because the databases are sparse. `answers.json` has the
+release's answers about them. Commands that a release does not have are skipped.
 """
 
 from __future__ import annotations
@@ -123,13 +123,13 @@ class Release:
         return None if done.returncode else done.stdout
 
     def do(self, *words: str) -> Any:
-        """What a command that must succeed prints as JSON."""
+        """Runs a command that must succeed, and returns its JSON output."""
         output = self.says(*words, "--json")
         assert output is not None
         return json.loads(output or "null")
 
     def python(self, program: str) -> str:
-        """What a program prints when it runs in the release's environment."""
+        """Runs a Python program in the release's environment, and returns its output."""
         command = [self._program.with_name("python"), "-c", program]
         return subprocess.check_output(command, cwd=self.home, env=self._environment, text=True, timeout=TIMEOUT_S)
 
@@ -203,7 +203,8 @@ def write_chain(release: Release, node: Node) -> None:
 
 
 def questions(node: Node, every: int = 1) -> Iterator[tuple[Any, ...]]:
-    """What the node is asked: all of the chain, also its stale blocks, the accounts, the mempool and the bans.
+    """Yields the calls whose answers are recorded. They cover the chain, its stale blocks, the accounts, the mempool
+    and the bans.
 
     every: of the blocks without transfers, only one in so many is included.
     """
@@ -224,7 +225,7 @@ def questions(node: Node, every: int = 1) -> Iterator[tuple[Any, ...]]:
 
 
 DEV_ADDRESS = "dpyc14lnfnq3sfzn9h8kxulzsy37mcfjnmu2y0s5z7g4nhqz2j499mcjs84tjsq"
-"""Of the first funded key."""
+"""The address of the first funded key."""
 ACCOUNTS = (("--account", "rent"), ("--wallet", "savings", "--account", "nest egg"))
 COMMANDS = (
     "wallet list",
@@ -235,21 +236,21 @@ COMMANDS = (
     "wallet sign unsigned.json --wallet savings --yes --output -",
     *(f"verify page{number}.txt --offline" for number in range(4)),
 )
-"""Those that need no node."""
+"""The commands that need no node."""
 
 
 def kill_in_the_middle(release: Release) -> dict[str, Any]:
-    """A copy of the node, killed while it mines. Returns the last block that it had told of."""
+    """Copies the node, and kills the copy while it mines. Returns the last block that it had reported."""
     copytree(release.home / "node", release.home / "killed")
     with release.node("killed") as node:
         address = release.do("wallet", "address", "--datadir", "killed")["address"]
         node.mine(5, address)
-        told = {"height": node.rpc("getblockcount"), "hash": node.rpc("getbestblockhash")}
+        last_block = {"height": node.rpc("getblockcount"), "hash": node.rpc("getbestblockhash")}
         with suppress(OSError, HTTPException), ThreadPoolExecutor() as pool:
             pool.submit(node.rpc, "generatetoaddress", 100_000, address)
             time.sleep(0.2)
             node.kill()
-    return told
+    return last_block
 
 
 def make_devnet(release: Release) -> str:

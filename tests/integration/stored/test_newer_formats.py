@@ -1,5 +1,6 @@
-"""What a newer version wrote is refused by name and left as it is. (Tables of a node: tests/node/test_saved_tables.py;
-its store: tests/daemon/store/test_lmdb_store.py.)"""
+"""A file of a newer version is refused and left unchanged. tests/node/test_saved_tables.py covers a node's tables, and
+tests/daemon/store/test_lmdb_store.py its store.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +51,7 @@ def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytes
         ("run.trace", "sim-trace", "sim replay run.trace"),
     ],
 )
-def test_a_file_of_a_newer_version_is_refused_and_kept(
+def test_file_of_a_newer_version_is_refused_and_kept(
     shell: Shell, tmp_path: Path, file: str, name: str, words: str
 ) -> None:
     path = tmp_path / file
@@ -64,15 +65,15 @@ def test_a_file_of_a_newer_version_is_refused_and_kept(
         assert path.read_bytes() == before
 
 
-def test_the_document_names_the_versions_of_store_and_tables() -> None:
+def test_documented_store_and_table_versions_match_the_code() -> None:
     known = {"store": SCHEMA, "members": 1, "member reports": 1, "invitation": 1, "application tables": 1, **TABLES}
     assert {name: version for name, version in FORMATS.items() if not name.startswith("pychain-")} == known
 
 
-def test_a_chain_file_is_read_up_to_the_first_block_of_newer_rules(
+def test_chain_import_stops_at_the_first_block_with_newer_rules(
     capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
-    """Its framing has no version, and needs none: blocks are refused by themselves."""
+    """The file format needs no version, because validation refuses such a block."""
     network = Network()
     good = grow(network, genesis(network), 2)
     coinbase = wire.coinbase(3, MINER, network.subsidy(3), bytes(32))

@@ -1,4 +1,4 @@
-"""Data of every release opens with this version, says what it said to the release that wrote it, and is gone on with.
+"""The data of every release opens with this version, gives the same answers, and stays usable.
 
 `make.py` made the folders. None is ever removed.
 """
@@ -39,7 +39,9 @@ class Stored:
             archive.extractall(folder)
 
     def node(self, name: str) -> Daemon:
-        """A node of this version on one of its data directories. It dials nobody: others have the old addresses now."""
+        """Returns a node of this version on a stored data directory. It dials no peer, because the stored addresses may
+        now belong to other programs.
+        """
         datadir = self.folder / name
         return Daemon(datadir, network=str(datadir.with_name("office.toml")), connect_only=True)
 
@@ -71,7 +73,7 @@ def shell(stored: Stored, capsys: pytest.CaptureFixture[str], monkeypatch: pytes
 
 
 def differences(old: Any, new: Any, where: str = "") -> Iterator[str]:
-    """Where an answer lacks something of the old one, or says something else. New fields are no difference."""
+    """Yields the places where the new answer lacks or changes a part of the old answer. New fields are ignored."""
     if isinstance(old, dict) and isinstance(new, dict):
         for name, value in old.items():
             yield from differences(value, new.get(name, "missing"), f"{where}.{name}")
@@ -87,7 +89,7 @@ def mined(method: str, answer: Any) -> Any:
     return [each for each in answer if each["confirmations"]] if method == "getaccounthistory" else answer
 
 
-def test_a_node_says_the_same_and_goes_on(stored: Stored, shell: Shell) -> None:
+def test_stored_node_gives_the_same_answers_and_keeps_working(stored: Stored, shell: Shell) -> None:
     answers = stored.answers
     with stored.node("node") as node, stored.node("killed") as killed:
         node.wait_ready().rpc("setmocktime", answers["time"])
@@ -109,7 +111,7 @@ def test_a_node_says_the_same_and_goes_on(stored: Stored, shell: Shell) -> None:
         assert node.tip == tip
 
 
-def test_files_say_the_same(stored: Stored, shell: Shell) -> None:
+def test_stored_files_give_the_same_answers(stored: Stored, shell: Shell) -> None:
     for words, answer in stored.answers["commands"].items():
         if answer is not None:
             assert list(differences(json.loads(answer), shell.ok(*words.split()).json, words)) == []
@@ -117,20 +119,20 @@ def test_files_say_the_same(stored: Stored, shell: Shell) -> None:
     assert shell.ok("wallet", "sign", "signed.json", "--yes", "--output", "-").json == signed
 
 
-def test_a_chain_file_is_imported(stored: Stored, capsys: pytest.CaptureFixture[str]) -> None:
+def test_stored_chain_file_is_imported(stored: Stored, capsys: pytest.CaptureFixture[str]) -> None:
     place = ("--datadir", str(stored.folder / "new"), "--network", str(stored.folder / "office.toml"))
     imported = Shell(capsys, *place, "--json").ok("chain", "import", str(stored.folder / "chain.dat"))
     assert imported.json["height"] == 50
 
 
-def test_the_record_of_a_simulation_is_read(stored: Stored) -> None:
+def test_stored_simulation_trace_is_read(stored: Stored) -> None:
     record = decode_record((stored.folder / "run.trace").read_bytes())
     assert (record.head.scenario, record.head.seed, record.head.parameters["blocks"]) == ("partition", 3, 5)
     assert len(record.marks) > 2
 
 
-def test_a_devnet_is_kept(stored: Stored, tmp_path: Path) -> None:
-    """It is read, packed, and unpacked elsewhere with the chains of its nodes."""
+def test_stored_devnet_can_be_exported_and_imported(stored: Stored, tmp_path: Path) -> None:
+    """The nodes keep their chains."""
     assert export_devnet(stored.folder / "devnet", tmp_path / "devnet.tar.gz") == 2
     record = import_devnet(tmp_path / "devnet.tar.gz", tmp_path / "other")
     for node in record.nodes:
@@ -139,7 +141,7 @@ def test_a_devnet_is_kept(stored: Stored, tmp_path: Path) -> None:
         store.close()
 
 
-def test_the_data_of_0_3_has_each_of_its_formats(tmp_path: Path) -> None:
+def test_data_of_0_3_contains_each_of_its_formats(tmp_path: Path) -> None:
     """Otherwise the tests here would pass without having opened one of them."""
     Stored(Path(__file__).with_name("0.3"), tmp_path)
     files = [path.read_bytes() for path in tmp_path.rglob("*") if path.suffix in (".json", ".proof", ".trace")]
@@ -159,7 +161,7 @@ def test_the_data_of_0_3_has_each_of_its_formats(tmp_path: Path) -> None:
     assert len(tables["own"]) > 2 * 32 + len(b"pychain own transfers 1\n"), "it has the txids of two pending transfers"
 
 
-def test_a_chain_with_a_multisig_account_says_the_same_and_goes_on(recent: Stored, multisig: Shell) -> None:
+def test_stored_multisig_chain_gives_the_same_answers_and_keeps_working(recent: Stored, multisig: Shell) -> None:
     answers = recent.answers["multisig"]
     with recent.node("multisig/node").wait_ready() as node:
         node.rpc("setmocktime", answers["time"])
@@ -175,7 +177,7 @@ def test_a_chain_with_a_multisig_account_says_the_same_and_goes_on(recent: Store
         assert node.rpc("verifychain", 4, 0)
 
 
-def test_files_of_a_multisig_account_say_the_same(recent: Stored, multisig: Shell) -> None:
+def test_stored_multisig_files_give_the_same_answers(recent: Stored, multisig: Shell) -> None:
     commands = recent.answers["multisig"]["commands"]
     for words, answer in commands.items():
         assert list(differences(answer, multisig.ok(*words.split()).json, words)) == []
@@ -188,14 +190,14 @@ def test_files_of_a_multisig_account_say_the_same(recent: Stored, multisig: Shel
     assert multisig.ok("wallet", "shared", "add", "unanswered.json", "--yes").json["address"] == treasury["address"]
 
 
-def test_what_was_signed_for_a_multisig_account_is_remembered(multisig: Shell) -> None:
+def test_stored_signing_record_still_detects_a_reused_sequence(multisig: Shell) -> None:
     """`signed.json` has the payment with sequence 2, so another payment with this sequence is noticed."""
     words = ("wallet", "send", "bob/main", "3", "--account", "treasury", "--fee", "0.001", "--offline", "--yes")
     assert "signed" in multisig(*words, "--sequence", "2", "--output", "second.json").err
     assert "signed" not in multisig(*words, "--sequence", "3", "--output", "third.json").err
 
 
-def test_the_files_of_tools_are_read(recent: Stored, tmp_path: Path) -> None:
+def test_stored_tool_files_are_read(recent: Stored, tmp_path: Path) -> None:
     """A devnet's archive, a chain that the test kit saved, and a schedule that `sim shrink` wrote."""
     record = import_devnet(recent.folder / "devnet.tar.gz", tmp_path / "devnet")
     store = LmdbStore(tmp_path / "devnet" / record.nodes[0].directory, packaged_spec(record.network).genesis_hash)

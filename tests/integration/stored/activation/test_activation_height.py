@@ -1,4 +1,6 @@
-"""Data directories that 0.2 and 0.3 wrote past the activation height of shared accounts open whole, and go on."""
+"""Data directories that 0.2 and 0.3 wrote past the activation height of shared accounts open without loss, and their
+chains can be extended.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +31,7 @@ Start = Callable[[str], Daemon]
 
 @pytest.fixture
 def start(tmp_path: Path) -> Iterator[Start]:
-    """Starts a node of today on one of the stored data directories."""
+    """Starts a node of this version on one of the stored data directories."""
     with tarfile.open(ARCHIVE) as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.3 and older have none
         archive.extractall(tmp_path)
@@ -45,7 +47,7 @@ def start(tmp_path: Path) -> Iterator[Start]:
 
 
 @pytest.mark.parametrize(("name", "chain"), [("0.2", CHAIN_OF_0_2), ("0.3", CHAIN_OF_0_3), ("cut", CHAIN_OF_0_2)])
-def test_the_chain_is_whole_and_goes_on(start: Start, name: str, chain: list[Forged]) -> None:
+def test_stored_chain_is_intact_and_can_be_extended(start: Start, name: str, chain: list[Forged]) -> None:
     node = start(name)
     node.until(lambda: node.rpc("getbestblockhash") == hash_hex(chain[-1].hash))
     assert node.rpc("getaccount", encode_address(SPEC_OF_TODAY.hrp, SHOP))["balance"] == SHOP_BALANCE
@@ -55,7 +57,7 @@ def test_the_chain_is_whole_and_goes_on(start: Start, name: str, chain: list[For
     assert node.rpc("submitblock", forge(SPEC_OF_TODAY, "next", chain[-1], payments).raw.hex()) is None
 
 
-def test_a_cut_chain_waits_for_the_operator_if_blocks_were_mined_since(start: Start) -> None:
+def test_truncated_chain_with_newer_blocks_waits_for_the_operator(start: Start) -> None:
     node, first = start("cut-and-mined"), hash_hex(CHAIN_OF_0_2[HEIGHT - 1].hash)
     info = node.rpc("getblockchaininfo")
     assert info["bestblockhash"] == hash_hex(CHAIN_OF_0_3[HEIGHT + 1].hash)
@@ -65,5 +67,5 @@ def test_a_cut_chain_waits_for_the_operator_if_blocks_were_mined_since(start: St
     assert node.rpc("getbestblockhash") == hash_hex(CHAIN_OF_0_2[-1].hash)
 
 
-def test_the_marked_block_that_0_2_stored_as_invalid_is_valid_now(start: Start) -> None:
+def test_activation_block_rejected_by_0_2_is_now_valid(start: Start) -> None:
     assert start("refused-the-mark").rpc("submitblock", CHAIN_OF_0_3[HEIGHT - 1].raw.hex()) is None

@@ -1,4 +1,4 @@
-"""Strangers that lie, or promise what they do not keep, from many addresses."""
+"""Hostile peers on many addresses that send false data, or announce what they never deliver."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from tests.support.wire_client import WireClient
 SOURCES = tuple(f"127.0.{group}.1" for group in range(8))
 
 
-def test_who_sends_a_byte_now_and_then(victim: Victim) -> None:
-    """Inside a frame that never ends, so no pong comes either."""
+def test_node_survives_peers_that_trickle_bytes(victim: Victim) -> None:
+    """The bytes belong to a frame that never ends, so the peers cannot answer a ping either."""
     with ExitStack() as stack:
         slow = [stack.enter_context(victim.stranger(source)) for source in SOURCES]
         for stranger in slow:
@@ -28,8 +28,8 @@ def test_who_sends_a_byte_now_and_then(victim: Victim) -> None:
 
 
 @pytest.mark.parametrize("time", [0, 2**32 - 1, 2**64 - 1])
-def test_who_says_that_it_is_another_time(victim: Victim, time: int) -> None:
-    """The node's own clock alone counts: a block of the present stays valid."""
+def test_false_peer_time_does_not_affect_validation(victim: Victim, time: int) -> None:
+    """Only the node's own clock counts, so a block with the current time stays valid."""
     with ExitStack() as stack:
         for source in SOURCES:
             liar = stack.enter_context(WireClient(victim.daemon.p2p, source=source))
@@ -38,8 +38,8 @@ def test_who_says_that_it_is_another_time(victim: Victim, time: int) -> None:
         victim.check()
 
 
-def test_who_shows_headers_of_low_work_and_falls_silent(victim: Victim) -> None:
-    """Those of more work: `tests/node/test_withheld_blocks.py`."""
+def test_node_survives_low_work_headers_from_silent_peers(victim: Victim) -> None:
+    """`tests/node/test_withheld_blocks.py` covers headers with more work."""
     branch = grow(NETWORK, genesis(NETWORK), victim.tip.height, "low")
     with ExitStack() as stack:
         for source in SOURCES:
@@ -48,8 +48,8 @@ def test_who_shows_headers_of_low_work_and_falls_silent(victim: Victim) -> None:
         victim.check()
 
 
-def test_who_announces_a_block_first_and_never_serves_it(victim: Victim) -> None:
-    """Somebody else has it, and gets to serve it."""
+def test_withheld_block_is_fetched_from_another_peer(victim: Victim) -> None:
+    """The hostile peers announce the block first, and never serve it."""
     block = forge(NETWORK, "withheld", victim.tip)
     with ExitStack() as stack:
         for source in SOURCES:
@@ -64,8 +64,8 @@ def test_who_announces_a_block_first_and_never_serves_it(victim: Victim) -> None
         victim.check()
 
 
-def test_who_sends_invalid_blocks(victim: Victim) -> None:
-    """Each its own, which claims too much."""
+def test_node_survives_invalid_blocks(victim: Victim) -> None:
+    """Each peer sends a different block whose coinbase claims too much."""
     with ExitStack() as stack:
         for number, source in enumerate(SOURCES):
             stranger = stack.enter_context(victim.stranger(source))

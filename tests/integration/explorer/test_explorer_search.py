@@ -14,7 +14,7 @@ PAGE = 50
 """Transactions that a block's page shows at a time."""
 
 
-def look_for(browser: Browser, text: str) -> None:
+def search_for(browser: Browser, text: str) -> None:
     field = browser.one("#search input")
     field.clear()
     field.send_keys(text, Keys.ENTER)
@@ -24,32 +24,32 @@ def test_search_finds_each_kind(node: ApiNode, browser: Browser) -> None:
     txid = node.call("sendrawtransaction", node.transfer(dev_key(0), dev_key(1), 5))
     mined = node.generate(2)
     browser.visit()
-    look_for(browser, str(node.call("getblockcount")))
+    search_for(browser, str(node.call("getblockcount")))
     browser.until(lambda: browser.texts("h1") == [f"Block {node.call('getblockcount'):,}"])
-    look_for(browser, f"  {mined[0].upper()} ")
+    search_for(browser, f"  {mined[0].upper()} ")
     browser.until(lambda: mined[0] in browser.texts(".facts dd .long"))
-    look_for(browser, txid)
+    search_for(browser, txid)
     browser.until(lambda: browser.texts("h1") == ["Transfer"])
-    look_for(browser, address(dev_key(1)))
+    search_for(browser, address(dev_key(1)))
     browser.until(lambda: browser.texts("h1") == ["Account"])
 
 
-def test_search_says_that_nothing_was_found(browser: Browser) -> None:
+def test_search_reports_that_nothing_was_found(browser: Browser) -> None:
     browser.visit("/")
     for text in ("999999", "ab" * 32, "tpyc1qqqqqq", "<img src=x onerror=alert(1)>", "?&#/ö"):
-        look_for(browser, text)
+        search_for(browser, text)
         browser.until(lambda text=text: browser.texts(".memo") == [text])
         assert browser.texts("h1") == ["Nothing found"]
 
 
-def test_search_takes_a_height_as_it_is_shown(node: ApiNode, browser: Browser) -> None:
+def test_search_accepts_a_height_with_separators(node: ApiNode, browser: Browser) -> None:
     node.generate(12)
     browser.visit("/")
-    look_for(browser, "0,012")
+    search_for(browser, "0,012")
     browser.until(lambda: browser.texts("h1") == ["Block 12"])
 
 
-def test_block_of_a_losing_branch_says_so(node: ApiNode, browser: Browser) -> None:
+def test_stale_block_is_marked_as_inactive(node: ApiNode, browser: Browser) -> None:
     (lost,) = node.generate(1)
     node.call("invalidateblock", lost)
     node.generate(2, dev_key(8))
@@ -57,7 +57,7 @@ def test_block_of_a_losing_branch_says_so(node: ApiNode, browser: Browser) -> No
     browser.says("not in the active chain")
 
 
-def test_account_history_in_pages(node: ApiNode, browser: Browser) -> None:
+def test_account_history_is_paged(node: ApiNode, browser: Browser) -> None:
     mine, start = dev_key(7), node.call("getblockcount")
     node.call("sendrawtransaction", node.transfer(mine, dev_key(1), 300_000_000, 5))
     node.generate(30, mine)
@@ -74,7 +74,7 @@ def test_account_history_in_pages(node: ApiNode, browser: Browser) -> None:
     browser.until(lambda: browser.texts("td[data-label=Block]") == newest)
 
 
-def test_blocks_in_pages(node: ApiNode, browser: Browser) -> None:
+def test_block_list_is_paged(node: ApiNode, browser: Browser) -> None:
     node.generate(30)
     top = node.call("getblockcount")
     browser.visit("/blocks")
@@ -86,7 +86,7 @@ def test_blocks_in_pages(node: ApiNode, browser: Browser) -> None:
 
 
 @pytest.mark.parametrize("count", [120, pytest.param(10_000, marks=pytest.mark.long)])
-def test_a_large_block_in_pages(node: ApiNode, browser: Browser, count: int) -> None:
+def test_large_block_is_paged(node: ApiNode, browser: Browser, count: int) -> None:
     sender, to = dev_key(4), dev_key(5).public_key
     first = node.call("getaccount", address(sender))["next_sequence"]
     transfers = [sign_transfer(sender, SPEC.genesis_hash, first + each, Payment(to, 1 + each)) for each in range(count)]
@@ -102,8 +102,8 @@ def test_a_large_block_in_pages(node: ApiNode, browser: Browser, count: int) -> 
     assert not browser.find(".pager a[rel=next]")
 
 
-def test_unknown_things_and_places_say_so(node: ApiNode, chromium: Browser) -> None:
-    """The console has the answers that were 404, so the fixture that looks there is not for this one."""
+def test_unknown_transaction_block_or_route_shows_a_message(node: ApiNode, chromium: Browser) -> None:
+    """This does not use the fixture `browser`, because the 404 responses appear as console errors."""
     chromium.base = node.base
     chromium.visit(f"/tx/{'00' * 32}")
     chromium.says("Nothing here")

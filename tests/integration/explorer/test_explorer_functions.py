@@ -1,4 +1,4 @@
-"""The explorer's pure functions, run where they live."""
+"""Unit tests of the explorer's pure JavaScript functions, run in the browser."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def shown(browser: Browser) -> Browser:
     return browser
 
 
-def test_formats(shown: Browser) -> None:
+def test_format_functions_give_the_expected_texts(shown: Browser) -> None:
     wrong = [
         (name, given, found, wanted)
         for name, given, wanted in FORMATTED
@@ -120,6 +120,6 @@ def test_branches_without_a_lane_are_counted(shown: Browser) -> None:
     assert max(lane for name, lane in found.items() if name != "hidden") == 6
 
 
-def test_links_lead_to_own_pages_alone(shown: Browser) -> None:
+def test_links_may_point_only_to_own_pages(shown: Browser) -> None:
     for target in ("javascript:alert(1)", "https:" + "//example.org", "/" + "/example.org", "data:text/html,x"):
         assert "only to the explorer's own pages" in call(shown, "dom.js", "h", "a", {"href": target})

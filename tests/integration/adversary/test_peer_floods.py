@@ -1,4 +1,4 @@
-"""Crowds of strangers: they ask and do not read, begin and do not end, come and go."""
+"""Many hostile peers at once. They request without reading, leave frames unfinished, and reconnect."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.integration.adversary.victim import NETWORK, Victim
 from tests.support.puppet import BLOCK, NO_STOP, frame, message
 
 CROWD = 117
-"""As many as there are inbound slots."""
+"""The number of inbound slots."""
 
 
 def address(victim: Victim) -> tuple[str, int]:
@@ -22,7 +22,7 @@ def address(victim: Victim) -> tuple[str, int]:
 
 
 @pytest.mark.wide
-def test_who_asks_for_blocks_and_does_not_read(victim: Victim) -> None:
+def test_node_survives_peers_that_request_blocks_and_never_read(victim: Victim) -> None:
     asked = [block.hash for block in victim.blocks]
     with ExitStack() as stack:
         for _ in range(CROWD):
@@ -31,7 +31,7 @@ def test_who_asks_for_blocks_and_does_not_read(victim: Victim) -> None:
 
 
 @pytest.mark.wide
-def test_who_asks_for_the_same_block_again_and_again(victim: Victim) -> None:
+def test_node_survives_repeated_requests_for_one_block(victim: Victim) -> None:
     with ExitStack() as stack:
         for _ in range(8):
             greedy = stack.enter_context(victim.stranger())
@@ -41,7 +41,7 @@ def test_who_asks_for_the_same_block_again_and_again(victim: Victim) -> None:
         victim.check()
 
 
-def test_who_asks_for_headers_without_end(victim: Victim) -> None:
+def test_node_survives_a_flood_of_header_requests(victim: Victim) -> None:
     with ExitStack() as stack:
         for _ in range(20):
             curious = stack.enter_context(victim.stranger())
@@ -51,7 +51,7 @@ def test_who_asks_for_headers_without_end(victim: Victim) -> None:
         victim.check()
 
 
-def test_who_begins_large_frames_and_does_not_end_them(victim: Victim) -> None:
+def test_node_survives_unfinished_large_frames(victim: Victim) -> None:
     with ExitStack() as stack:
         for _ in range(CROWD):
             slow = stack.enter_context(victim.stranger())
@@ -60,7 +60,7 @@ def test_who_begins_large_frames_and_does_not_end_them(victim: Victim) -> None:
         victim.check()
 
 
-def test_who_sends_large_blocks_that_nobody_asked_for(victim: Victim) -> None:
+def test_node_survives_unsolicited_large_blocks(victim: Victim) -> None:
     with ExitStack() as stack:
         for _ in range(20):
             with suppress(ConnectionError):
@@ -68,8 +68,8 @@ def test_who_sends_large_blocks_that_nobody_asked_for(victim: Victim) -> None:
         victim.check()
 
 
-def test_who_sends_blocks_without_parents(victim: Victim) -> None:
-    """The largest that may come unasked, 40 from each of 20 peers: 250 MB in all."""
+def test_node_survives_a_flood_of_orphan_blocks(victim: Victim) -> None:
+    """Each of 20 peers sends 40 blocks of the largest size allowed without a request, 250 MB in all."""
     orphan = forge(NETWORK, "orphan", forge(NETWORK, "unknown", genesis(NETWORK)))
     body = orphan.raw + bytes(300_000)
     with ExitStack() as stack:
@@ -82,7 +82,7 @@ def test_who_sends_blocks_without_parents(victim: Victim) -> None:
 
 
 @pytest.mark.wide
-def test_handshakes_that_begin_by_the_thousand(victim: Victim) -> None:
+def test_node_survives_hundreds_of_unfinished_handshakes(victim: Victim) -> None:
     with ExitStack() as stack:
         for number in range(800):
             half_open = stack.enter_context(socket.create_connection(address(victim), 60))
@@ -92,8 +92,8 @@ def test_handshakes_that_begin_by_the_thousand(victim: Victim) -> None:
                 victim.check()
 
 
-def test_connections_that_come_and_go(victim: Victim, tmp_path_factory: pytest.TempPathFactory) -> None:
-    """Meanwhile the node's own dials succeed."""
+def test_node_survives_rapid_connects_and_disconnects(victim: Victim, tmp_path_factory: pytest.TempPathFactory) -> None:
+    """The node's own outbound connection succeeds meanwhile."""
     directory = tmp_path_factory.mktemp("friend")
     network = victim.daemon.datadir.parent / "besieged.toml"
     with Daemon(directory / "friend", network=str(network)).wait_ready() as friend:
@@ -105,7 +105,7 @@ def test_connections_that_come_and_go(victim: Victim, tmp_path_factory: pytest.T
         victim.daemon.until(lambda: friend.height == victim.daemon.height)
 
 
-def test_messages_of_unknown_types_by_the_hundred_thousand(victim: Victim) -> None:
+def test_node_survives_a_flood_of_unknown_message_types(victim: Victim) -> None:
     many = frame(b"\x7f\x90") * 10_000
     with ExitStack() as stack:
         for _ in range(10):
@@ -116,8 +116,8 @@ def test_messages_of_unknown_types_by_the_hundred_thousand(victim: Victim) -> No
         victim.check()
 
 
-def test_ciphertext_that_is_repeated_reordered_or_changed(victim: Victim) -> None:
-    """The channel notices; the connection ends, and nobody is blamed for what somebody on the way may have done."""
+def test_tampered_ciphertext_closes_the_connection_without_a_ban(victim: Victim) -> None:
+    """Nobody is banned, because a third party on the path may have changed the bytes."""
     for kind in ("repeated", "reordered", "changed"):
         with victim.stranger() as stranger:
             first, second = (stranger.sealed(message("ping", number)) for number in range(2))

@@ -1,4 +1,4 @@
-"""The explorer never presents a sample as the whole."""
+"""The explorer shows complete data, and never presents a sample as the whole."""
 
 from __future__ import annotations
 
@@ -9,9 +9,7 @@ from tests.integration.explorer import multisig
 from tests.integration.explorer.browser import SMALL_PHONE, Browser
 
 
-def test_one_busy_block_on_a_quiet_chain_is_in_the_charts_and_the_latest_transfers(
-    node: ApiNode, browser: Browser
-) -> None:
+def test_single_busy_block_appears_in_charts_and_latest_transfers(node: ApiNode, browser: Browser) -> None:
     node.generate(401)
     txids = [node.call("sendrawtransaction", node.transfer(dev_key(0), dev_key(1), 5)) for _ in range(11)]
     (busy,) = node.generate(1)
@@ -28,7 +26,7 @@ def test_one_busy_block_on_a_quiet_chain_is_in_the_charts_and_the_latest_transfe
     assert max(float(label) for label in labels if label.replace(".", "").isdecimal() and float(label) < 50) >= 12
 
 
-def test_a_multisig_account_shows_its_whole_policy_once_it_has_paid(node: ApiNode, browser: Browser) -> None:
+def test_multisig_account_shows_its_policy_after_its_first_payment(node: ApiNode, browser: Browser) -> None:
     account = encode_address(SPEC.hrp, multisig.POLICY.account)
     members = sorted(address(key) for key in (*multisig.MEMBERS, multisig.HEIR))
     node.call("dev_fund", account, 1_000_000)
@@ -48,7 +46,7 @@ def test_a_multisig_account_shows_its_whole_policy_once_it_has_paid(node: ApiNod
     assert sorted(browser.texts(".member:has(.badge) .long")) == sorted(map(address, multisig.MEMBERS[:2]))
 
 
-def test_a_mining_node_says_so(node: ApiNode, browser: Browser) -> None:
+def test_overview_shows_the_mining_mode(node: ApiNode, browser: Browser) -> None:
     node.call("dev_automine", 1_000)
     browser.open()
     browser.says("automatic blocks: every 16 min 40 s")
@@ -63,7 +61,7 @@ def test_a_mining_node_says_so(node: ApiNode, browser: Browser) -> None:
         node.call("setmining", None)
 
 
-def test_a_genesis_allocation_is_the_oldest_entry_of_a_history(node: ApiNode, browser: Browser) -> None:
+def test_genesis_allocation_is_the_oldest_history_entry(node: ApiNode, browser: Browser) -> None:
     node.call("sendrawtransaction", node.transfer(dev_key(7), dev_key(1), 5))
     browser.open(f"/account/{address(dev_key(7))}")
     browser.until(lambda: browser.texts("td[data-label=Type]") == ["sent", "genesis allocation"])
