@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 from pathlib import Path
 
 import click
@@ -17,6 +18,7 @@ from pychain.cli.network.administration import administer, members_argument
 from pychain.cli.network.member_chains import seen_members, stranded_members
 from pychain.cli.network.show import report
 from pychain.cli.output import warn
+from pychain.client.errors import UnreachableError
 from pychain.daemon.closed.files import has_original_key
 from pychain.p2p.membership.signing import Change, sign_revocation
 from pychain.system.networks import SPEC_FILE
@@ -37,9 +39,9 @@ def revoke(context: Context, members: tuple[str, ...]) -> None:
     """
     with administer(context, during_conflict=True) as admin:
         unknown = [name for name in members if name not in admin.invited and name not in admin.manifest.accounts]
-        if unknown:
-            # Another copy of this directory may have invited them.
-            seen = {member.name for member in seen_members(context)}
+        # Another copy of this directory may have invited them. If no node runs, a wrong name is still reported first.
+        with suppress(UnreachableError):
+            seen = {member.name for member in seen_members(context)} if unknown else set()
             unknown = [name for name in unknown if name not in seen]
         if unknown and has_original_key(context.datadir):
             raise PychainError(
