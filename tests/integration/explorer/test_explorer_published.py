@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -9,12 +10,15 @@ import pytest
 
 from tests.cli.test_app_publish import Office, mine
 from tests.integration.explorer.browser import DESKTOP, Browser, same_document
+from tests.integration.explorer.phone import send_form, type_into
 from tests.support.applications import FIRST, SECOND
 
 
-def test_published_application_appears_and_changes_without_a_reload(
+@pytest.fixture
+def office(
     chromium: Browser, capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+) -> Iterator[Office]:
+    """A closed network, whose explorer is open in the browser."""
     monkeypatch.chdir(tmp_path)
     with ExitStack() as stack:
         office = Office(capsys, stack)
@@ -23,21 +27,42 @@ def test_published_application_appears_and_changes_without_a_reload(
         chromium.view(DESKTOP)
         chromium.open()
         with same_document(chromium):
-            tab = chromium.one("#tabs [data-view=apps]")
-            assert not tab.is_displayed()
-            office.publish(FIRST)
-            chromium.until(tab.is_displayed)
-            mine(office.admin, {"item": "bicycle"})
-            chromium.go("/app/registry")
-            chromium.says("bicycle")
-            office.publish(SECOND.replace("def show(self, name: str)", "def show(self, name: str, page: int = 0)"))
-            chromium.says("Version from block 3 (not active yet)")
-            assert not chromium.find("[data-parameter=page]")
-            mine(office.admin)
-            chromium.until(lambda: chromium.find("[data-parameter=page]"))
-            chromium.until(lambda: "none" in chromium.texts("[data-key=table-items] td"))
-            office.shell()("app", "unpublish", "registry")
-            chromium.go("/")
-            chromium.until(lambda: not tab.is_displayed())
+            yield office
         chromium.driver.get("about:blank")
     chromium.forget()
+
+
+def test_published_application_appears_and_changes_without_a_reload(chromium: Browser, office: Office) -> None:
+    tab = chromium.one("#tabs [data-view=apps]")
+    assert not tab.is_displayed()
+    office.publish(FIRST)
+    chromium.until(tab.is_displayed)
+    mine(office.admin, {"item": "bicycle"})
+    chromium.go("/app/registry")
+    chromium.says("bicycle")
+    office.publish(SECOND.replace("def show(self, name: str)", "def show(self, name: str, page: int = 0)"))
+    chromium.says("Version from block 3 (not active yet)")
+    assert not chromium.find("[data-parameter=page]")
+    mine(office.admin)
+    chromium.until(lambda: chromium.find("[data-parameter=page]"))
+    chromium.until(lambda: "none" in chromium.texts("[data-key=table-items] td"))
+    office.shell()("app", "unpublish", "registry")
+    chromium.go("/")
+    chromium.until(lambda: not tab.is_displayed())
+
+
+def test_open_form_sends_the_parameters_of_the_new_version(chromium: Browser, office: Office) -> None:
+    unchanged = "\n    @view\n    def echo(self, text: str) -> str:\n        return text\n"
+    renamed = "\n    @view\n    def shout(self, {0}: str) -> str:\n        return {0}.upper()\n"
+    office.publish(FIRST + unchanged + renamed.format("old"))
+    chromium.go("/app/registry")
+    outcome = send_form(chromium, "shout", old="before")
+    chromium.until(lambda: chromium.texts(outcome) == ['"BEFORE"'])
+    type_into(chromium, "[data-parameter=text]", "half typed")
+    office.publish(FIRST + unchanged + renamed.format("new"))
+    mine(office.admin)
+    chromium.until(lambda: chromium.find("[data-parameter=new]"))
+    assert chromium.texts(outcome) == [""]
+    assert chromium.one("[data-parameter=text]").get_attribute("value") == "half typed"
+    send_form(chromium, "shout", new="after")
+    chromium.until(lambda: chromium.texts(outcome) == ['"AFTER"'])

@@ -50,7 +50,7 @@ function fill(element, attributes, children) {
 /**
  * Update the children of an element to match new ones, and keep every node that need not change, so that focus,
  * selection and hover stay. Children with `data-key` are matched by it, others by position; a component with
- * `data-live` draws itself and is not touched.
+ * `data-live` draws itself, so it is either kept as it is or, if that value differs, replaced together with its listeners.
  */
 export function patch(parent, ...children) {
   const wasEmpty = !parent.hasChildNodes();
@@ -84,7 +84,7 @@ export function patch(parent, ...children) {
 
 function morph(old, fresh) {
   if (old.isEqualNode(fresh) || (old.dataset?.live && old.dataset.live === fresh.dataset?.live)) return;
-  if (old.nodeType !== Node.ELEMENT_NODE || old.nodeName !== fresh.nodeName) {
+  if (old.nodeType !== Node.ELEMENT_NODE || old.nodeName !== fresh.nodeName || old.dataset.live !== fresh.dataset.live) {
     old.replaceWith(fresh);
     return;
   }

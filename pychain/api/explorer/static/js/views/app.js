@@ -34,7 +34,7 @@ export function app(page) {
   const path = `apps/${encodeURIComponent(page.name)}`;
   /** Reads a resource of the application. An error of the node becomes the result {error}. */
   const read = (resource, parameters) => page.get(`${path}/${resource}`, parameters).catch((error) => (error.status ? { error } : Promise.reject(error)));
-  /** The last submission of each form, by the name of its action or view. */
+  /** The last submission of each form, by the name of its action, or by the id of its view's form. */
   const submitted = new Map();
   const refresh = page.refresher(async () => {
     const [details, status] = await Promise.all([page.get(path), page.get("status")]);
@@ -141,7 +141,8 @@ async function receiptsCard({ details, read, parameters }, limit) {
 /** Returns a card with a form for each of `schemas`, or null if there are none. `build` returns a form, its outcome and a link. */
 async function formsCard(context, title, note, schemas, build) {
   const items = Object.entries(schemas).map(async ([name, schema]) => {
-    const [form, outcome, link] = await build(context, name, schema, `${name}-${context.details.file_sha256}`);
+    // A new version of the application replaces only the forms whose parameters it changes.
+    const [form, outcome, link] = await build(context, name, schema, `${name}-${jsonText(schema.properties)}`);
     const about = h("h3", null, name, schema.description && h("span", { class: "quiet" }, schema.description));
     return h("li", { "data-key": name }, about, form, h("div", { class: "outcome", role: "status" }, outcome), link);
   });
@@ -161,7 +162,8 @@ async function actionForm({ details, status, read, submitted, refresh }, name, s
   const senders = [...(node ? [[OWN_KEY, "your key"]] : []), ...developmentKeys];
   const form = parameterForm({ id: `${id}-${node?.address}`, schema, button: "Send", senders }, async (texts, sender) => {
     // The outcome is also drawn here, because a page is not updated while the node is unreachable.
-    const report = (last, ...outcome) => (submitted.set(name, last), patch(form.nextSibling, outcome));
+    const slot = form.nextSibling; // A new version may replace the form while its call is being sent.
+    const report = (last, ...outcome) => (submitted.set(name, last), patch(slot, outcome));
     report(null, "Sending …");
     try {
       if (status.closed) await loadNames().catch(() => {}); // A name may be newer than the page.
@@ -194,14 +196,14 @@ function sendingProblem(error) {
 
 async function viewForm({ details, read, submitted, refresh }, name, schema, id) {
   const form = parameterForm({ id, schema, button: "Run" }, (texts) => {
-    submitted.set(name, texts);
+    submitted.set(id, texts);
     refresh();
   });
   const link = (query) => h("a", { class: "share", href: `#/app/${details.name}/${name}${query ? `?${query}` : ""}` }, "Link to this view");
-  if (!submitted.has(name)) return [form, null, schema.required.length === 0 && link("")];
+  if (!submitted.has(id)) return [form, null, schema.required.length === 0 && link("")];
   let query;
   try {
-    query = String(toQuery(schema, parseArguments(schema, submitted.get(name))));
+    query = String(toQuery(schema, parseArguments(schema, submitted.get(id))));
   } catch (error) {
     return [form, problem(errorText(error))];
   }
