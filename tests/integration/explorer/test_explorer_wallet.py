@@ -165,7 +165,8 @@ def test_second_link_replaces_the_key_only_when_asked_to(phone: Browser, shell: 
     (second,) = make_links(shell, phone.base, "second")
     before = stored_key(phone)
     phone.driver.get(second["link"])
-    phone.until(lambda: phone.texts("main dd") == [first["address"], second["address"]])
+    phone.until(lambda: phone.texts("main dd .hex") == [first["address"], second["address"]])
+    assert phone.texts("main dd strong") == ["first", "second"]
     tap(phone, "Keep the stored key")
     phone.says("Show recovery phrase")
     assert (stored_key(phone), phone.texts("#wallet")) == (before, ["first"])

@@ -12,14 +12,14 @@ export const stateBadge = ({ state }) => badge(state, STATE_KINDS[state]);
 const COLUMNS = [
   { title: "Name", kind: "key", cell: (app) => h("a", { class: "height", href: `#/app/${app.name}` }, app.name) },
   { title: "State", kind: "flag", cell: stateBadge },
-  { title: "Digest", kind: "rest", cell: (app) => long(app.digest) },
   { title: "Block", kind: "number", cell: (app) => heightLink(app.height, app.blockhash) },
+  { title: "Digest", kind: "rest", cell: (app) => long(app.digest) },
 ];
 
 export function apps(page) {
   const refresh = page.refresher(async () => {
     const list = await page.get("apps");
-    const none = empty("This node runs no application.", ["To run one: ", h("code", null, "pychain node --app FILE")]);
+    const none = empty("This node runs no application.", ["To run one: ", h("code", null, "pychain node --app FILE"), ", or on a closed network ", h("code", null, "--published-apps")]);
     page.show("Applications", heading("Applications"), card("On this node", null, list.length ? table("Applications", COLUMNS, list, (app) => app.name) : none));
   });
   page.on("tip", refresh);

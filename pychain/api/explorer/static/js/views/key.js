@@ -3,6 +3,7 @@
 import { get } from "../api.js";
 import { h } from "../dom.js";
 import { identity } from "../identity.js";
+import { loadNames, nameOf } from "../names.js";
 import { card, empty, facts, heading, question } from "../parts.js";
 
 const BROWSERS = "Chrome and Edge 137, Firefox 129, Safari and iOS 17, or Samsung Internet 30";
@@ -30,9 +31,13 @@ export async function key(page) {
 /** Shows both keys, and resolves to true if the person wants the new one. */
 async function askToReplace(phrase, show) {
   const { hrp } = await (await fetch("web/login")).json();
-  const addressOf = async (words) => h("span", { class: "hex" }, identity.client.encodeAddress(hrp, (await identity.client.keyFromPhrase(words)).publicKey));
-  const stored = await addressOf(identity.phrase).catch(() => sentence(identity.problem));
-  const both = facts([["Stored key", stored], ["Key in the link", await addressOf(phrase)]]);
+  await loadNames().catch(() => {}); // Only a key that may read the chain gets the names.
+  const describe = async (words) => {
+    const address = identity.client.encodeAddress(hrp, (await identity.client.keyFromPhrase(words)).publicKey);
+    return [nameOf(address) && h("div", null, h("strong", null, nameOf(address))), h("span", { class: "hex" }, address)];
+  };
+  const stored = await describe(identity.phrase).catch(() => sentence(identity.problem));
+  const both = facts([["Stored key", stored], ["Key in the link", await describe(phrase)]]);
   const text = "Replacing deletes the stored key. Only its own link or recovery phrase brings it back.";
   return new Promise((resolve) => show(card("This browser has another key", null, both, question(text, "Replace it", "Keep the stored key", resolve))));
 }
