@@ -83,6 +83,13 @@ def test_diff_finds_nothing_in_a_comment_or_a_later_version(shell: Shell) -> Non
 
 
 @pytest.mark.wide
+def test_diff_without_a_height_names_the_height_that_keeps_the_history(shell: Shell) -> None:
+    Path("new.py").write_text(SECOND)
+    assert "--height 4 " in shell("app", "diff", "new.py").err
+    assert "results are the same" in shell("app", "diff", "new.py", "--height", "4").out
+
+
+@pytest.mark.wide
 def test_diff_ends_before_a_stall(shell: Shell, history: tuple[Daemon, list[str]]) -> None:
     code, found = diff(shell, "import os\n" + EXITING)
     assert (code, found["height"], found["tables"]["items"]["removed"], found["calls"]) == (1, 1, 0, [])

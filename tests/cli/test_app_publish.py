@@ -90,6 +90,7 @@ def office(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pyte
 
 
 def test_published_application_runs_and_is_upgraded_without_a_restart(office: Office) -> None:
+    assert "`pychain app publish FILE --datadir admin`" in office.shell().ok("app", "list").out
     first = office.publish(FIRST).json
     digest = sha256(FIRST.encode()).hexdigest()
     assert first == {"name": "registry", "height": 1, "file_sha256": digest, "changed": True, "dropped": []}
@@ -158,6 +159,18 @@ def test_node_without_the_setting_never_executes_a_published_file(office: Office
     assert "exists already" in shell.fails(2, "app", "export", "registry", "history")
     assert "no published application" in shell.fails(2, "app", "export", "other", "new")
     assert "only the administrator" in shell.fails(1, "app", "publish", "registry.py")
+
+
+@pytest.mark.wide
+def test_restore_names_the_options_that_the_new_node_needs(office: Office) -> None:
+    words = ("network", "restore", "admin/network.key", "--manifest", "admin/manifest.json")
+    options = ("--mine", "--published-apps", "--web")
+    text = office.shell("plain")(*words).out
+    assert [option for option in options if option in text] == ["--mine"]
+    office.publish(FIRST)
+    assert office.shell()("network", "link", "carla", "--url", "https://office.example").code == 0
+    text = office.shell("new")(*words).out
+    assert all(option in text for option in options)
 
 
 @pytest.mark.wide

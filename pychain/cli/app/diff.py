@@ -12,7 +12,7 @@ from pychain.cli.app.reading import fetch_details
 from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.failures import FAILED
-from pychain.cli.output import print_json, print_table, progress
+from pychain.cli.output import note, print_json, print_table, progress
 
 if TYPE_CHECKING:
     from pychain.cli.app.comparison import Differences
@@ -52,6 +52,11 @@ def diff(context: Context, path: str, height: int | None) -> None:
         print_json(differences)
     else:
         _print_differences(differences)
+        if differences.first_height is not None and height is None and new.name is None:
+            note(
+                f"This compares {path} in place of the old code, from block 1 on. As a new version it leaves old "
+                f"blocks as they are, which --height {differences.height + 1} shows."
+            )
     if not differences.is_empty:
         raise click.exceptions.Exit(FAILED)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import chdir, contextmanager
@@ -160,6 +161,8 @@ class Publisher:
                 load_in_child(source, self._hrp)
 
     def _check(self) -> None:
+        if sys.stderr.isatty():
+            note(f"Checking {self._path}, which takes a few seconds.")
         with self._empty_directory():
             search = Search(self._file, seed=1)
             search.run()

@@ -56,7 +56,7 @@ def list_apps(context: Context) -> None:
         print_json(apps)
         return
     if not apps:
-        click.echo("The node runs no application. Start it with --app FILE.")
+        click.echo(f"The node runs no application. {_explain_starting(context)}")
     else:
         columns = ("name", "state", "height", "digest")
         print_table(columns, ([app[name] for name in columns] for app in apps), right=["height"], ids=["digest"])
@@ -73,6 +73,18 @@ def list_apps(context: Context) -> None:
                     f"{app['name']}: version {version['file_sha256'][:8]} applies from block {version['height']}."
                 )
         warn_about(context, app)
+
+
+def _explain_starting(context: Context) -> str:
+    """Returns the advice for a node that runs no application."""
+    from pychain.daemon.closed import is_closed
+
+    if not is_closed(context.datadir) or read_published(context):
+        return "Start it with --app FILE."
+    return context.add_options_to_hints(
+        "None is published yet. The administrator's `pychain app publish FILE` starts one on all nodes with "
+        "--published-apps. To run one only here, start the node with --app FILE."
+    )
 
 
 def warn_about(context: Context, app: dict[str, Any]) -> None:

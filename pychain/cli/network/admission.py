@@ -48,16 +48,34 @@ def with_stored(datadir: Path, fetched: ManifestSet) -> ManifestSet:
     return fetched
 
 
+def explain_published(manifest: ManifestSet) -> list[str]:
+    """Returns the lines that offer the published applications, and say what running them means."""
+    names = [name for name, versions in manifest.apps.items() if versions]
+    if not names:
+        return []
+    listed = ", ".join(names)
+    return [
+        f"This network has published applications: {listed}. With --published-apps, the node runs them and all",
+        f"later ones with your user's rights. `pychain app export {names[0]} DIR` lets you read the code first.",
+    ]
+
+
 def restore_administrator(
     datadir: Path, spec: ChainSpec, key: NetworkKey, fetched: ManifestSet, member_address: NetAddress | None
 ) -> str:
     """Write the administrator's files into a locked directory, and return the text for the user."""
-    write_files(datadir, administrator_files(key, with_stored(datadir, fetched), member_address))
+    manifest = with_stored(datadir, fetched)
+    write_files(datadir, administrator_files(key, manifest, member_address))
     lines = [
         f"Restored the administrator of the network '{spec.name}' in {datadir}. Next:",
         f"  `pychain wallet restore --network {spec.name}`",
         f"  `pychain node --network {spec.name}`",
+        "The node's options are not restored. If the old node was the only miner, restart the new one with --mine",
+        "when it has caught up.",
+        *explain_published(manifest),
     ]
+    if manifest.accounts:
+        lines.append("If people take part from browsers, the node also needs --web --api-host 0.0.0.0.")
     if not lexists(datadir / FAUCET_FILE):
         lines.append(f"If the network has a faucet, copy {FAUCET_FILE} from the backup into that directory.")
     return "\n".join(lines)

@@ -10,7 +10,7 @@ import click
 from pychain.base.errors import PychainError
 from pychain.cli.arguments import to_host
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.network.admission import checked_spec, restore_administrator, with_stored
+from pychain.cli.network.admission import checked_spec, explain_published, restore_administrator, with_stored
 from pychain.cli.network.directory import changing, new_datadir, parse_host, require_same_chain, stored_keys
 from pychain.cli.network.pasting import read_invitation
 from pychain.cli.network.show import report
@@ -78,21 +78,9 @@ def join(
             f"Joined the network '{spec.name}' as '{name}', in {datadir}. Next:",
             f"  `pychain wallet create --network {spec.name}`",
             f"  `pychain node --network {spec.name} --mine`",
-            *_explain_published(datadir),
+            *explain_published(read_manifest(datadir)),
         ]
         report(context, datadir, spec, "\n".join(lines))
-
-
-def _explain_published(datadir: Path) -> list[str]:
-    """Returns the lines that offer the published applications, and say what running them means."""
-    names = [name for name, versions in read_manifest(datadir).apps.items() if versions]
-    if not names:
-        return []
-    listed = ", ".join(names)
-    return [
-        f"This network has published applications: {listed}. With --published-apps, the node runs them and all",
-        f"later ones with your user's rights. `pychain app export {names[0]} DIR` lets you read the code first.",
-    ]
 
 
 def _check_directory(datadir: Path, network: NetworkId, replace: bool) -> None:
