@@ -45,6 +45,31 @@ _MAX_SKIPPED = 8
 """A round of requests ends after this many planned blocks that no available peer has."""
 _MAX_ASKED_TOO = 8
 """The most additional peers that are asked for a late block at once. Each of them may send the whole block."""
+_MAX_SENDING = 3
+"""This many peers that seem to be sending a late block hold off further requests for it."""
+
+
+def _best_sources(ranked: list[Source], count: int) -> list[Source]:
+    """Returns the first `count` sources, and also the first proven one if they include none."""
+    chosen = ranked[:count]
+    # A new connection has no failures, so an attacker's could outrank a proven peer with one failure for ever.
+    if all(source.is_unproven for source in chosen):
+        chosen += [source for source in ranked if not source.is_unproven][:1]
+    return chosen
+
+
+def _sources_beside(sending: list[Source], ranked: list[Source]) -> list[Source]:
+    """Returns at most one proven source to ask for a late block that the `sending` peers seem to be sending.
+
+    The block may just be large, and then further copies compete for our bandwidth. But any bytes look like a block
+    until they are complete. So only several senders hold off a peer, and only if they are as hard to fake as that peer.
+    """
+    outbound = [source for source in ranked if not source.peer.inbound]
+    if outbound and sum(not source.peer.inbound for source in sending) < _MAX_SENDING:
+        return outbound[:1]
+    if sum(not source.is_unproven for source in sending) < _MAX_SENDING:
+        return [source for source in ranked if not source.is_unproven][:1]
+    return []
 
 
 class SyncManager(Manager):
@@ -378,25 +403,23 @@ class SyncManager(Manager):
         """Request late new blocks from additional peers, without cancelling the earlier requests.
 
         The first retry asks one more peer. Later retries ask up to `_MAX_ASKED_TOO` peers at once, so that many
-        attackers who announce a block first and never send it cannot delay it for long.
+        attackers who announce a block first and never send it cannot delay it for long. While data is arriving, they
+        ask at most one.
         """
         for block_hash in self._retry_timers.due(now.mono_ns):
             asked = self._asked.get(block_hash)
             if asked is None:
                 continue
             self._retry_timers.set(block_hash, now.mono_ns + self._retry_ns)
-            is_first_retry = len(asked) == 1
             sending = [source for source in asked if source.is_sending()]
-            # Two or more peers were asked and data is arriving. The block is probably just large, and further copies
-            # would compete for our bandwidth.
-            if sending and not is_first_retry:
-                continue
             candidates = [source for source in self._peers.values() if self._can_deliver(source, block_hash)]
             candidates.sort(key=lambda source: source.rank)
-            chosen = candidates[: 1 if is_first_retry else _MAX_ASKED_TOO]
-            # A new connection has no failures, so an attacker's could outrank a proven peer with one failure for ever.
-            if all(source.is_unproven for source in chosen):
-                chosen += [source for source in candidates if not source.is_unproven][:1]
+            if len(asked) == 1:
+                chosen = _best_sources(candidates, 1)
+            elif sending:
+                chosen = _sources_beside(sending, candidates)
+            else:
+                chosen = _best_sources(candidates, _MAX_ASKED_TOO)
             batches: dict[int, list[bytes]] = {}
             for source in chosen:
                 self._assign(source, block_hash, batches, now)

@@ -395,3 +395,47 @@ def test_many_stalling_peers_delay_a_new_block_only_briefly(stage: Stage) -> Non
     stage.chain_puppet(CHAIN[:6])
     stage.wait(2)
     assert tip(stage) == CHAIN[5].hash
+
+
+def send_slowly(stage: Stage, peers: list[ChainPuppet], seconds: int) -> None:
+    """Let each peer that was asked for a block send a large message that never ends, at 35 kB a second."""
+    large = (300_000).to_bytes(4, "big") + bytes(300_000)
+    sent = dict.fromkeys(peers, 0)
+    for _ in range(seconds):
+        for peer in filter(owed, peers):
+            peer.send(large[sent[peer] : sent[peer] + 35_000])
+            sent[peer] += 35_000
+        stage.wait(1)
+
+
+@pytest.mark.parametrize("are_inbound", [True, False])
+@pytest.mark.parametrize("is_honest_inbound", [True, False])
+def test_two_peers_that_keep_sending_do_not_hold_off_a_proven_one(
+    stage: Stage, are_inbound: bool, is_honest_inbound: bool
+) -> None:
+    honest = stage.chain_puppet(CHAIN[:5], inbound=is_honest_inbound)
+    colluders = [mute(stage, CHAIN[:6], inbound=are_inbound) for _ in range(2)]
+    stage.wait(1)
+    honest.follow(CHAIN[:6])
+    honest.announce(CHAIN[5])
+    send_slowly(stage, colluders, 1)
+    assert tip(stage) == CHAIN[5].hash
+
+
+def test_inbound_crowd_that_keeps_sending_does_not_hold_off_an_outbound_peer(stage: Stage) -> None:
+    """Each member of the crowd has delivered a block, and is older than the outbound peer."""
+    crowd = [stage.chain_puppet(CHAIN[: number + 1]) for number in range(5)]
+    for peer in crowd:
+        peer.silent = {"want"}
+        peer.announce(*CHAIN[:6])
+    stage.wait(2)
+    stage.chain_puppet(CHAIN[:6], inbound=False)
+    send_slowly(stage, crowd, 1)
+    assert tip(stage) == CHAIN[5].hash
+
+
+def test_large_block_is_downloaded_from_at_most_three_outbound_peers(stage: Stage) -> None:
+    stage.chain_puppet(CHAIN[:5]).leave()
+    peers = [mute(stage, CHAIN[:6], inbound=False) for _ in range(8)]
+    send_slowly(stage, peers, 8)
+    assert [len(owed(peer)) for peer in peers] == [1, 1, 1, *[0] * 5]
