@@ -11,6 +11,7 @@ from pychain.node.config import NodeConfig
 from pychain.node.requests import SubmitTransfer
 from pychain.p2p import limits
 from pychain.p2p.transfers.local_announcer import FIRST_PEER_NS
+from pychain.testing.chainspec.forge import forge, genesis
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
 from pychain.testing.chainspec.wire import sha256d
@@ -77,15 +78,28 @@ def test_peers_that_ask_for_fast_links_do_not_take_those_of_outbound_peers(stage
     assert asked(connect(stage), connect(stage)) == [1, 1]
 
 
-def test_slow_link_that_delivers_a_transfer_first_becomes_fast(stage: Stage) -> None:
+def test_slow_link_that_announces_a_transfer_first_becomes_fast(stage: Stage) -> None:
+    """It does so even if the peer that kept the transfer back pushes it before the request is answered."""
     fast, slow = connect_fast_and_slow(stage)
     fast.say("txs", [pay(0)])
-    slow.say("txs", [pay(0)])
+    slow.say("inv", TRANSACTION, [sha256d(pay(0))])
     assert asked(slow) == [0]
+    slow.say("inv", TRANSACTION, [sha256d(pay(1))])
+    fast.say("txs", [pay(1)])
     slow.say("txs", [pay(1)])
     fast.say("txs", [pay(2)])
     assert asked(slow) == [1]
     assert pushed(slow) == [pay(2)]
+
+
+def test_slow_link_that_announces_a_mined_transfer_stays_slow(stage: Stage) -> None:
+    fast, slow = connect_fast_and_slow(stage)
+    fast.say("txs", [pay(0)])
+    stage.chain_puppet([forge(NETWORK, "mined", genesis(NETWORK), [pay(0)])])
+    assert stage.node.queries.tip.height == 1
+    slow.say("inv", TRANSACTION, [sha256d(pay(0))])
+    slow.say("txs", [pay(0)])
+    assert asked(slow) == [0]
 
 
 def test_peer_that_does_not_offer_fast_links_gets_announcements_with_the_short_delay(stage: Stage) -> None:

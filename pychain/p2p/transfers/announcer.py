@@ -246,6 +246,13 @@ class TransferAnnouncer(Manager):
             if receiver.timer == peer_id and not receiver.wants_replay:
                 self._release_ns.pop(receiver.timer, None)
 
+    def select_holders(self, peer_ids: Iterable[int], txids: Iterable[bytes]) -> list[int]:
+        """Returns the peers among `peer_ids` that are known to have any of these transactions."""
+        holders = 0
+        for txid in txids:
+            holders |= self._holders.mask_of(txid)
+        return [peer_id for peer_id in peer_ids if self._receivers[peer_id].bit & holders]
+
     def forget_holders(self, txids: Iterable[bytes]) -> None:
         """Forget which peers have these transactions, so that all peers get the announcement if they return."""
         self._holders.forget(txids)

@@ -5,16 +5,16 @@ Relaying every transfer on every link costs a message for each link. So a link b
 node asks in two cases:
 
 1. For its `FAST_LINKS` oldest connections, outbound ones first, because an attacker can open inbound ones at will.
-2. For a slow link that delivers a transfer first, as in Plumtree (Leitão, Pereira and Rodrigues, 2007). A slow link
-   announces only transfers that are seconds old, so the fast links have failed: they do not connect the network, or
-   their peers keep transfers back.
+2. For a slow link that has announced a transfer before the node accepted it, as in Plumtree (Leitão, Pereira and
+   Rodrigues, 2007). A slow link announces only transfers that are seconds old, so the fast links have failed: they do
+   not connect the network, or their peers keep transfers back.
 
 A fast link never becomes slow again. So a peer cannot push another one out, and at worst all links are fast.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from msgspec import Raw, msgpack
@@ -42,8 +42,8 @@ class FastLinks(Manager):
         self._is_offered = is_offered
         self._peers: dict[int, Peer] = {}
         """The peers whose links are fast or slow, oldest first."""
-        self.slow: dict[int, None] = {}
-        """The set of the peers whose links are slow. Read-only for other classes."""
+        self._slow: dict[int, None] = {}
+        """The set of the peers whose links are slow."""
 
     def hello_value(self) -> dict[str, Raw]:
         """Returns the named value with which our hello offers fast links, if it does."""
@@ -55,28 +55,38 @@ class FastLinks(Manager):
     def peer_ready(self, peer: Peer, now: Now) -> None:
         if self._is_offered and peer.role.relays and peer.hello is not None and HELLO_NAME in peer.hello.named:
             self._peers[peer.peer_id] = peer
-            self.slow[peer.peer_id] = None
+            self._slow[peer.peer_id] = None
             self._ask_oldest(now)
-            if peer.peer_id in self.slow:
+            if peer.peer_id in self._slow:
                 self._announcer.set_link(peer.peer_id, Link.SLOW, now)
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
-        self.slow.pop(peer.peer_id, None)
+        self._slow.pop(peer.peer_id, None)
         if self._peers.pop(peer.peer_id, None) is not None:
             self._ask_oldest(now)
 
     def _on_fast_link(self, peer: Peer, message: FastLink, now: Now) -> None:
-        if peer.peer_id in self.slow:
+        if peer.peer_id in self._slow:
             self._make_fast(peer.peer_id, now)
 
-    def ask(self, peer_id: int, now: Now) -> None:
+    def on_accepted(self, txids: Sequence[bytes], now: Now) -> None:
+        """Make the slow links fast that have announced or sent any of these newly accepted transfers.
+
+        It does not matter who delivered them, because a peer that kept a transfer back can see the same announcement
+        and push the transfer first. An announcement alone is not enough, because it may be of a mined transfer.
+        """
+        if self._slow:
+            for peer_id in self._announcer.select_holders(self._slow, txids):
+                self._ask(peer_id, now)
+
+    def _ask(self, peer_id: int, now: Now) -> None:
         """Make a peer's link fast if it is slow, and ask the peer to do the same."""
-        if peer_id in self.slow:
+        if peer_id in self._slow:
             self._wire.send(peer_id, FastLink())
             self._make_fast(peer_id, now)
 
     def _make_fast(self, peer_id: int, now: Now) -> None:
-        del self.slow[peer_id]
+        del self._slow[peer_id]
         self._announcer.set_link(peer_id, Link.FAST, now)
 
     def _oldest(self) -> list[Peer]:
@@ -86,7 +96,7 @@ class FastLinks(Manager):
 
     def _ask_oldest(self, now: Now) -> None:
         for peer in self._oldest():
-            self.ask(peer.peer_id, now)
+            self._ask(peer.peer_id, now)
 
     def first_peer_candidates(self, outbound: list[int]) -> list[int]:
         """Returns the outbound peers from which to draw the one that gets our own transfers first.

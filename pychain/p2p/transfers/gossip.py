@@ -167,11 +167,10 @@ class TransferGossip(Manager):
             sender = None if each.peer is None else self._peers.get(each.peer)
             if sender is not None:
                 sender.last_transaction_ns = now.mono_ns
-                if sender.peer_id in self._links.slow:  # the fast links have failed to bring this transfer
-                    self._links.ask(sender.peer_id, now)
             # A transfer may have been replaced or evicted later in the same turn.
             if each.transfer.txid in self._pending:
                 (local if each.is_local else relayed).append(each.transfer.txid)
+        self._links.on_accepted(relayed, now)
         self._announcer.announce(relayed, now)
         if local:
             self._local.announce(local, now)
