@@ -22,7 +22,7 @@ from pychain.chain.address import encode_address
 from pychain.daemon.store import LmdbStore
 from pychain.ledger.store import TransactionPlace
 from tests.daemon.process import Daemon
-from tests.integration.bars.ladder import KEYS, NETWORK, Ladder, Rung
+from tests.integration.acceptance.ladder import KEYS, NETWORK, Ladder, Rung
 
 KILLS, LONG_KILLS = 5, 200
 LONGEST_START_S, LONGEST_LIFE_S = 1.0, 0.7

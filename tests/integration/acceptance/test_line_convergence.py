@@ -1,7 +1,7 @@
 """Five real nodes in a line mine on `race` and pay each other. One link is cut for a while, so that a fork must be
 resolved. tests/sim/test_convergence.py has the same scenario in virtual time.
 
-The full two minutes: `python -m pytest -m long tests/integration/bars`.
+The full two minutes: `python -m pytest -m long tests/integration/acceptance`.
 """
 
 from __future__ import annotations
