@@ -66,7 +66,7 @@ def fill(node: TimedNode, raws: list[bytes]) -> list[float]:
 
 
 def mine_and_undo(node: TimedNode, recipient: bytes) -> dict[str, float]:
-    """Mine the whole queue and disconnect that block. Returns the milliseconds of each step's longest turn."""
+    """Mine the whole queue and disconnect that block. Returns the longest event-loop stall of each step, in ms."""
     template = node.ask(GetTemplate())
     assert isinstance(template, BlockTemplate)
     turns = {"template": node.pop_longest_turn_ms()}

@@ -169,7 +169,7 @@ def report(result: dict[str, Any]) -> None:
     print(f"libsodium {result['libsodium_us']:.1f} us a signature", end="")
     print(f", OpenSSL {result['openssl_us']:.1f} us\n" if result["openssl_us"] else "\n")
     print(
-        f"{'times libsodium':<20}"
+        f"{'speed / libsodium':<20}"
         + "".join(f"{size:>8,}" for size in SIZES)
         + f"{'one bad':>10}{'all bad':>9}{'threads':>9}{'of lists':>10}"
     )

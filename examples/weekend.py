@@ -53,6 +53,7 @@ class Weekender(Participant):
 
     def __init__(self, late_s: float = 1800.0) -> None:
         self.late_s = late_s
+        """The seconds between finding a block at a weekend and announcing it."""
         self.blocks: dict[bytes, bool] = {}
         """For each block that the miner found, whether it was found at a weekend."""
 

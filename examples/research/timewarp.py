@@ -22,9 +22,10 @@ def study(lab: Lab) -> list[Check]:
     seeds = 4 if lab.long else 1
     warped, guarded = lab.play([Case("timewarp", seeds, {"retarget": rule}) for rule in ("bitcoin", "bip54")])
     fall = min([run.fall for run in warped])
+    difficulty_left = min([run.difficulty for run in guarded])
     checks = [
-        Check("fall per window, bitcoin", CLAMP, fall, CLAMP * 0.99, CLAMP * 1.01),
-        Check("difficulty left, bip54", 0.6, min([run.difficulty for run in guarded]), 0.2, 2),
+        Check("fall per window, bitcoin", published=CLAMP, measured=fall, least=CLAMP * 0.99, most=CLAMP * 1.01),
+        Check("difficulty left, bip54", published=0.6, measured=difficulty_left, least=0.2, most=2),
     ]
     if lab.long:
         alphas = [0.46, 0.54]
@@ -32,16 +33,10 @@ def study(lab: Lab) -> list[Check]:
         for alpha, runs in zip(alphas, results, strict=True):
             kept = estimate([run.attacker_share for run in runs]).mean - 0.5
             checks.append(sign(f"attacker's share of the chain at {alpha}, above one half", alpha - 0.5, kept))
-    lab.plot(
-        "timewarp",
-        "share of the hash rate 0.6, by seed",
-        "final difficulty / initial difficulty",
-        lambda axes: (
-            [
-                axes.semilogy([run.difficulty for run in runs], "o", label=rule)
-                for rule, runs in (("bitcoin", warped), ("bip54", guarded))
-            ]
-            and None
-        ),
-    )
+
+    def draw(axes) -> None:
+        for rule, runs in (("bitcoin", warped), ("bip54", guarded)):
+            axes.semilogy([run.difficulty for run in runs], "o", label=rule)
+
+    lab.plot("timewarp", "share of the hash rate 0.6, by seed", "final difficulty / initial difficulty", draw)
     return checks

@@ -233,18 +233,19 @@ def test_block_proposal_is_validated_without_changing_the_chain() -> None:
     def judge(data: str) -> Any:
         return host.api.call("getblocktemplate", {"mode": "proposal", "data": data})
 
+    parent, merkle_root, time, bits, nonce = 4, 36, 68, 72, 76  # the offsets of the header's fields
     assert judge(good) is None
-    assert judge(changed(good, 76, b"none")) is None, "the proof of work does not count"
+    assert judge(changed(good, nonce, b"\xff" * 4)) is None, "the proof of work does not count"
     assert host.api.call("getblockcount") == 2
-    assert judge(changed(good, 4, bytes(32))) == "inconclusive-not-best-prevblk"
-    assert judge(changed(good, 36, bytes(32))) == "bad-txnmrklroot"
-    assert judge(changed(good, 68, bytes(4))) == "time-too-old"
-    assert judge(changed(good, 68, b"\xff" * 4)) == "time-too-new"
-    assert judge(changed(good, 72, bytes(4))) == "bad-diffbits"
-    poor = host.api.call("generateblock", MINER, [signed(fee=50, payer=0)], False)["hex"]
+    assert judge(changed(good, parent, bytes(32))) == "inconclusive-not-best-prevblk"
+    assert judge(changed(good, merkle_root, bytes(32))) == "bad-txnmrklroot"
+    assert judge(changed(good, time, bytes(4))) == "time-too-old"
+    assert judge(changed(good, time, b"\xff" * 4)) == "time-too-new"
+    assert judge(changed(good, bits, bytes(4))) == "bad-diffbits"
+    sibling = host.api.call("generateblock", MINER, [signed(fee=50, payer=0)], False)["hex"]
     host.api.call("submitblock", good)
     assert judge(good) == "duplicate"
-    assert judge(poor) == "inconclusive-not-best-prevblk"
+    assert judge(sibling) == "inconclusive-not-best-prevblk"
     assert refusal(host, "getblocktemplate", {"mode": "proposal"})[0] == -22
     assert refusal(host, "getblocktemplate", {"mode": "other"})[0] == -8
 

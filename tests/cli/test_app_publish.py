@@ -278,7 +278,7 @@ def test_first_version_that_no_longer_loads_stalls_at_block_0(office: Office) ->
 
 
 @pytest.mark.parametrize(("closed", "flags"), [(False, ()), (True, ("--prune-mb", "100"))])
-def test_setting_needs_a_closed_network_without_pruning(
+def test_published_apps_flag_needs_a_closed_network_without_pruning(
     capsys: pytest.CaptureFixture[str], tmp_path: Path, closed: bool, flags: tuple[str, ...]
 ) -> None:
     shell = Shell(capsys, "--datadir", str(tmp_path / "node"), "--network", str(write_office_spec(tmp_path)))

@@ -39,6 +39,11 @@ def pending(account: int, sequence: int, fee: int, memo: int = 0) -> Pending:
     return Pending(transfer(key(account), sequence, fee, memo=memo), 0)
 
 
+def chunk_fee_rate(chunk: tuple[int, int, int, int]) -> Fraction:
+    _, _, fees, size = chunk
+    return Fraction(fees, size)
+
+
 def queues_of(rows: list[list[tuple[int, int]]]) -> list[Queue]:
     """Returns queues that are built from a pair of fee and memo length for each transfer."""
     return [
@@ -135,7 +140,7 @@ def test_equal_sized_selection_is_optimal_at_chunk_boundaries(rows: list[list[tu
     """The selection is optimal if a block ends with a chunk, and a block is always filled."""
     queues = queues_of(rows)
     chunks = [chunk for queue in queues for chunk in chunks_of(queue)]
-    chunks.sort(key=lambda chunk: Fraction(chunk[2], chunk[3]), reverse=True)
+    chunks.sort(key=chunk_fee_rate, reverse=True)
     ends = {0, *accumulate(end - start for start, end, _, _ in chunks)}
     total = sum(map(len, queues))
     for count in range(total + 2):

@@ -23,16 +23,17 @@ from tests.support.upgrades import (
 )
 
 AT_5 = {"height": 5, "shared_accounts": True}
-OF_0_2, OF_0_3, TODAY = PLAIN, upgraded(AT_5), upgraded(SHARED_FROM_THE_START, AT_5)
+OF_0_2, OF_0_3, CURRENT_RULES = PLAIN, upgraded(AT_5), upgraded(SHARED_FROM_THE_START, AT_5)
 TRUNK = [funding_block(), *grow(PLAIN, funding_block(), 3)]
-UNMARKED = grow(OF_0_2, TRUNK[-1], 6, "0.2")
+BLOCKS_WITHOUT_MARK = grow(OF_0_2, TRUNK[-1], 6, "0.2")
 MARKED = grow(OF_0_3, TRUNK[-1], 8, "0.3")
-EARLY_PAYMENT = forge(TODAY, "paid", TRUNK[1], [shared_payment()])
+EARLY_PAYMENT = forge(CURRENT_RULES, "paid", TRUNK[1], [shared_payment()])
 LISTED = {"upgrades": [[5, OF_0_3.rules_at(5).mark]]}
 
 
-def cut_by_0_3(*mined_since: Forged) -> Stage:
-    stage = restarted(submit(Stage(OF_0_2), [*TRUNK, *UNMARKED]), OF_0_3)
+def node_truncated_by_0_3(*mined_since: Forged) -> Stage:
+    """Returns a node of 0.3 that has disconnected the blocks of 0.2, because they lack the upgrade's mark."""
+    stage = restarted(submit(Stage(OF_0_2), [*TRUNK, *BLOCKS_WITHOUT_MARK]), OF_0_3)
     assert tip(stage) == TRUNK[-1].hash
     return submit(stage, mined_since)
 
@@ -44,7 +45,7 @@ def peer_of_0_3(stage: Stage) -> Puppet:
 
 
 def test_new_nodes_write_the_mark_and_list_it() -> None:
-    stage = submit(Stage(TODAY), TRUNK)
+    stage = submit(Stage(CURRENT_RULES), TRUNK)
     template = stage.ask(GetTemplate())
     assert isinstance(template, BlockTemplate)
     assert template.mark == OF_0_3.rules_at(5).mark
@@ -54,56 +55,56 @@ def test_new_nodes_write_the_mark_and_list_it() -> None:
 
 @pytest.mark.parametrize("is_pruned", [False, True])
 def test_stored_chains_of_both_versions_open_unchanged(is_pruned: bool) -> None:
-    for network, branch in ((OF_0_2, UNMARKED), (OF_0_3, MARKED)):
+    for network, branch in ((OF_0_2, BLOCKS_WITHOUT_MARK), (OF_0_3, MARKED)):
         old = submit(Stage(network), [*TRUNK, *branch])
         old.store.prune(below=8 if is_pruned else 0, keep_bytes=0)
-        stage = restarted(restarted(old, TODAY), TODAY)
+        stage = restarted(restarted(old, CURRENT_RULES), CURRENT_RULES)
         assert (tip(stage), warnings(stage)) == (branch[-1].hash, [])
         peer_of_0_3(stage)
         assert bool(warnings(stage)) == (network is OF_0_2), "a node of 0.3 cannot follow the unmarked chain"
 
 
 def test_chain_truncated_by_0_3_is_restored() -> None:
-    stage = restarted(cut_by_0_3(), TODAY)
-    assert (tip(stage), warnings(stage)) == (UNMARKED[-1].hash, [])
+    stage = restarted(node_truncated_by_0_3(), CURRENT_RULES)
+    assert (tip(stage), warnings(stage)) == (BLOCKS_WITHOUT_MARK[-1].hash, [])
 
 
 def test_truncated_chain_is_not_restored_over_newer_blocks() -> None:
-    stage = cut_by_0_3(*MARKED[:2])
+    stage = node_truncated_by_0_3(*MARKED[:2])
     for _ in range(2):
-        stage = restarted(stage, TODAY)
+        stage = restarted(stage, CURRENT_RULES)
         assert tip(stage) == MARKED[1].hash
         (line,) = warnings(stage)
         assert "pychain 0.3 disconnected 6 blocks (5 to 10)" in line
-        assert f"reconsiderblock {hash_hex(UNMARKED[0].hash)}" in line
-    assert stage.ask(ReconsiderBlock(UNMARKED[0].hash)) is None
-    assert (tip(stage), warnings(stage)) == (UNMARKED[-1].hash, [])
+        assert f"reconsiderblock {hash_hex(BLOCKS_WITHOUT_MARK[0].hash)}" in line
+    assert stage.ask(ReconsiderBlock(BLOCKS_WITHOUT_MARK[0].hash)) is None
+    assert (tip(stage), warnings(stage)) == (BLOCKS_WITHOUT_MARK[-1].hash, [])
 
 
 def test_lighter_truncated_chain_causes_only_one_warning() -> None:
-    stage = restarted(cut_by_0_3(*MARKED), TODAY)
+    stage = restarted(node_truncated_by_0_3(*MARKED), CURRENT_RULES)
     assert tip(stage) == MARKED[-1].hash
     assert "keeps its tip" in warnings(stage)[0]
-    stage = restarted(stage, TODAY)
+    stage = restarted(stage, CURRENT_RULES)
     assert warnings(stage) == []
-    more = grow(TODAY, UNMARKED[-1], 3)
+    more = grow(CURRENT_RULES, BLOCKS_WITHOUT_MARK[-1], 3)
     assert tip(submit(stage, more)) == more[-1].hash
 
 
 def test_unmarked_block_refused_by_0_3_is_valid_now() -> None:
     old = submit(Stage(OF_0_3), TRUNK)
-    assert old.ask(SubmitBlock(UNMARKED[0].raw)) == "bad-cb-mark"
-    assert restarted(old, TODAY).ask(SubmitBlock(UNMARKED[0].raw)) is None
+    assert old.ask(SubmitBlock(BLOCKS_WITHOUT_MARK[0].raw)) == "bad-cb-mark"
+    assert restarted(old, CURRENT_RULES).ask(SubmitBlock(BLOCKS_WITHOUT_MARK[0].raw)) is None
 
 
 def test_custom_activation_height_keeps_its_meaning() -> None:
-    assert tip(restarted(submit(Stage(TODAY), [*TRUNK, *UNMARKED]), OF_0_3)) == TRUNK[-1].hash
+    assert tip(restarted(submit(Stage(CURRENT_RULES), [*TRUNK, *BLOCKS_WITHOUT_MARK]), OF_0_3)) == TRUNK[-1].hash
     with pytest.raises(ConfigError, match="a shared account has paid in block 3"):
-        restarted(submit(Stage(TODAY), [*TRUNK[:2], EARLY_PAYMENT]), OF_0_3)
+        restarted(submit(Stage(CURRENT_RULES), [*TRUNK[:2], EARLY_PAYMENT]), OF_0_3)
 
 
 def test_mark_does_not_disconnect_old_peers() -> None:
-    stage = Stage(TODAY)
+    stage = Stage(CURRENT_RULES)
     peers = [stage.puppet(), peer_of_0_3(stage)]
     submit(stage, [*TRUNK, *MARKED])
     assert [(peer.farewell, peer.closed) for peer in peers] == [(None, None)] * 2
@@ -112,15 +113,15 @@ def test_mark_does_not_disconnect_old_peers() -> None:
 
 
 def test_peers_of_0_2_follow_an_unmarked_chain_until_a_shared_account_pays() -> None:
-    stage = submit(Stage(TODAY), [*TRUNK, *UNMARKED])
+    stage = submit(Stage(CURRENT_RULES), [*TRUNK, *BLOCKS_WITHOUT_MARK])
     stage.puppet()
     assert warnings(stage) == []
-    submit(stage, [forge(TODAY, "paid", UNMARKED[-1], [shared_payment()])])
+    submit(stage, [forge(CURRENT_RULES, "paid", BLOCKS_WITHOUT_MARK[-1], [shared_payment()])])
     assert "0.2 or older cannot follow this chain from block 11 on, which has a payment" in warnings(stage)[0]
 
 
 def test_early_payment_triggers_a_warning_about_0_3_peers() -> None:
-    stage = submit(Stage(TODAY), TRUNK[:2])
+    stage = submit(Stage(CURRENT_RULES), TRUNK[:2])
     peer_of_0_3(stage)
     stage.puppet(ready=False).greet(named={**LISTED, "shared_accounts_mark": 5})
     assert warnings(stage) == []
@@ -130,7 +131,7 @@ def test_early_payment_triggers_a_warning_about_0_3_peers() -> None:
         "shared account: 1. Update them"
     )
     assert warnings(stage) == [expected]
-    stage = restarted(stage, TODAY)
+    stage = restarted(stage, CURRENT_RULES)
     peer_of_0_3(stage)
     assert warnings(stage) == [expected]
     assert stage.ask(InvalidateBlock(EARLY_PAYMENT.hash)) is None
@@ -138,7 +139,7 @@ def test_early_payment_triggers_a_warning_about_0_3_peers() -> None:
 
 
 def test_payment_at_the_activation_height_triggers_no_warning() -> None:
-    stage = submit(Stage(TODAY), [*TRUNK, forge(TODAY, "paid", TRUNK[-1], [shared_payment()])])
+    stage = submit(Stage(CURRENT_RULES), [*TRUNK, forge(CURRENT_RULES, "paid", TRUNK[-1], [shared_payment()])])
     peer_of_0_3(stage)
     assert warnings(stage) == []
 

@@ -233,7 +233,7 @@ def test_new_address_is_relayed_to_two_peers_after_a_delay() -> None:
     assert deadline is not None
     assert at(75).mono_ns <= deadline <= at(105).mono_ns
     assert relayed_by(wire, manager, 74.9) == before
-    after = relayed_by(wire, manager, 105)
+    after = relayed_by(wire, manager, seconds=105)
     assert public(20) not in after.get(newcomer.peer_id, [])
     assert sum(addresses.count(public(20)) for addresses in after.values()) == 2
     assert manager.deadline() is None
@@ -255,7 +255,7 @@ def test_received_address_is_relayed_once_and_not_to_its_sender() -> None:
     wire.sent.clear()
     manager.on_addrs(sender, entries([public(20)]), at(60))
     manager.on_addrs(other, entries([public(20)]), at(60))
-    assert relayed_by(wire, manager, 105) == {other.peer_id: [public(20)]}
+    assert relayed_by(wire, manager, seconds=105) == {other.peer_id: [public(20)]}
 
 
 @pytest.mark.parametrize(
@@ -275,7 +275,7 @@ def test_only_small_batches_of_fresh_addresses_are_relayed(addrs: Addrs, is_rela
     wire.sent.clear()
     manager.on_addrs(sender, addrs, at(0))
     expected = [NetAddress.parse(entry.multiaddr) for entry in addrs.entries]
-    assert relayed_by(wire, manager, 105) == ({2: expected} if is_relayed else {})
+    assert relayed_by(wire, manager, seconds=105) == ({2: expected} if is_relayed else {})
 
 
 def test_answer_to_get_addrs_is_never_relayed() -> None:
@@ -286,7 +286,7 @@ def test_answer_to_get_addrs_is_never_relayed() -> None:
     asked = make_peer(20, public(1).host, hello=make_hello())  # a known address, which is not relayed
     manager.peer_ready(asked, at(60))
     manager.on_addrs(asked, entries([public(30)], START_S + 60), at(60))
-    assert relayed_by(wire, manager, 105) == {}
+    assert relayed_by(wire, manager, seconds=105) == {}
     manager.on_addrs(asked, entries([public(31)], START_S + 100), at(100))
     assert list(relayed_by(wire, manager, 200).values()) == [[public(31)]] * 2
 
@@ -328,7 +328,7 @@ def test_disconnected_peer_is_sent_no_addresses() -> None:
     peers = outbound_peers(manager, 2)
     for peer in peers:
         manager.peer_closed(peer, at(1))
-    assert relayed_by(wire, manager, 105) == {}
+    assert relayed_by(wire, manager, seconds=105) == {}
     assert manager.deadline() is None
 
 

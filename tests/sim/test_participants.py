@@ -192,6 +192,10 @@ def test_participant_can_delay_messages() -> None:
     assert sloth.peers == {"n"}
 
 
+NONCE_TO_PEER, NONCE_TO_UNKNOWN_PEER = 77, 78
+"""The nonces of the pings that `Forger` injects."""
+
+
 class Forger(Participant):
     """Answers pings wrongly, and sends a ping at each one received."""
 
@@ -203,8 +207,8 @@ class Forger(Participant):
 
     def outgoing(self, peer: str, message: Fields) -> Fields:
         if isinstance(message, Headers) and message.headers:
-            self.host.send(peer, Ping(77))
-            self.host.send("nobody", Ping(78))
+            self.host.send(peer, Ping(NONCE_TO_PEER))
+            self.host.send("nobody", Ping(NONCE_TO_UNKNOWN_PEER))
             return Headers(message.headers[-1:])
         if isinstance(message, CompactBlock):
             return self.outgoing(peer, Headers((message.header,)))
@@ -216,8 +220,8 @@ def test_participant_can_replace_and_inject_messages() -> None:
     world, driven, follower = pair(forger)
     world.run_until(lambda: height(follower) >= 3, 600)
     pongs = [message.nonce for message in forger.messages if type(message).__name__ == "Pong"]
-    assert pongs.count(77) >= 3
-    assert 78 not in pongs
+    assert pongs.count(NONCE_TO_PEER) >= 3
+    assert NONCE_TO_UNKNOWN_PEER not in pongs
     wait_until_all_sent(world, driven)
 
 

@@ -41,7 +41,7 @@ def test_application_example_of_the_page_passes(monkeypatch: pytest.MonkeyPatch)
     exec(BLOCK.findall(PAGE.read_text("utf-8"))[-1][2], names)
     monkeypatch.chdir(FILES)
     with closing(Session()) as session:
-        names["test_a_reorganisation_takes_a_vote_back"](partial(session.network, world="virtual"))
+        names["test_reorganisation_undoes_a_vote"](partial(session.network, world="virtual"))
 
 
 def test_remaining_snippets_of_the_page_run() -> None:

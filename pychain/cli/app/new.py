@@ -65,7 +65,7 @@ def test_the_sender_of_a_claim_owns_the_item(node):
     assert app.view("owner", item="bicycle") == alice.address
 
 
-def test_a_second_claim_is_refused(node):
+def test_second_claim_is_refused(node):
     app = node.app("$name")
     app.send(node.wallet("alice"), "claim", item="bicycle")
     node.mine()
@@ -73,7 +73,7 @@ def test_a_second_claim_is_refused(node):
         app.send(node.wallet("bob"), "claim", item="bicycle")
 
 
-def test_a_reorganisation_takes_a_claim_back(node):
+def test_reorganisation_undoes_a_claim(node):
     app, alice = node.app("$name"), node.wallet("alice")
     txid = app.send(alice, "claim", item="bicycle")
     node.mine()
