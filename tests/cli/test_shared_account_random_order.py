@@ -42,13 +42,14 @@ class Team:
         return {name: document for name, document in found.items() if document["format"] == f"pychain-{kind}"}
 
     def signatures(self) -> set[tuple[Any, ...]]:
-        """Every confirmation and signature, with the file that holds it and what it is for."""
+        """Every confirmation and signature, with the member who holds it and what it is for."""
         held: set[tuple[Any, ...]] = set()
         for member in self.members:
             for name, document in self.documents(member, "shared-account").items():
                 held |= {(member, name, key) for key, signature in document["members"].items() if signature}
-            for name, document in self.documents(member, "transfer").items():
-                held |= {(member, name, key, *map(document.get, PAYMENT)) for key in document["signatures"]}
+            # A corrected payment renames the older file, so the name of a transfer's file may change.
+            for document in self.documents(member, "transfer").values():
+                held |= {(member, key, *map(document.get, PAYMENT)) for key in document["signatures"]}
         return held
 
     def step(self) -> None:

@@ -166,13 +166,13 @@ def test_spec_field_table_lists_every_field() -> None:
     assert fields | {"name", "node", "upgrades"} == set(_SpecFile.__struct_fields__)
     node = next(field.type for field in msgspec.structs.fields(_SpecFile) if field.name == "node")
     for name in node.__struct_fields__:
-        assert f"`{name}`" in DOCUMENT.section("Chain spec")
+        assert f"`{name}`" in Document("networks.md").section("The node table")
 
 
 def test_canonical_text_example_matches_main() -> None:
     canonical = DOCUMENT.block("Chain spec", "json").strip().encode()
     assert canonical == packaged_spec("main").canonical()
-    assert f"`{wire.sha256d(canonical).hex()}`" in DOCUMENT.section("Chain spec")
+    assert f"`{wire.sha256d(canonical).hex()}`" in Document("networks.md").section("The node table")
 
 
 def test_upgrade_mark_example_matches_the_code() -> None:

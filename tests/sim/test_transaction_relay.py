@@ -8,6 +8,7 @@ from hashlib import sha256
 import pytest
 
 from pychain.consensus.rulebook import Rulebook
+from pychain.node.config import NodeConfig
 from pychain.node.requests import SubmitTransfer
 from pychain.p2p.messages import MessageType
 from pychain.sim.world import World
@@ -22,11 +23,14 @@ TRANSACTIONS = 10
 
 
 @pytest.mark.parametrize("seed", seeds(3))
-def test_relay_announces_little_and_sends_each_body_once(seed: int) -> None:
+def test_relay_without_fast_links_announces_little_and_sends_each_body_once(seed: int) -> None:
     world = World(Rulebook(quick_spec()), seed)
+    config = NodeConfig(world.rulebook, trickle=1.01)  # above 1, a node offers no fast links
     names = [f"n{i}" for i in range(COUNT)]
     steps = (1, 3 + seed)
-    hosts = [world.add(name, [names[(i + step) % COUNT] for step in steps]) for i, name in enumerate(names)]
+    hosts = [
+        world.add(name, [names[(i + step) % COUNT] for step in steps], config=config) for i, name in enumerate(names)
+    ]
     world.start()
     world.run_for(10)
     assert all(len(host.node.queries.peers()) == 4 for host in hosts)

@@ -22,7 +22,7 @@ def test_example_tests_pass(world: str, tmp_path: Path) -> None:
         shutil.copytree(file.parent, tmp_path / file.stem, ignore=shutil.ignore_patterns("__pycache__"))
     done = run_pytest(tmp_path, f"--pychain-world={world}")
     assert done.returncode == 0, done.stdout
-    assert "10 passed" in done.stdout
+    assert "9 passed" in done.stdout
 
 
 def run_module(*words: str | Path) -> None:

@@ -266,7 +266,7 @@ def test_restart_keeps_a_valid_cache_and_rebuilds_an_invalid_one(tmp_path: Path)
         return node.log.count("behaved as counted"), history_changed
 
     assert restart() == (1, False)
-    for each in (datadir / "apps").iterdir():
+    for each in [path for path in (datadir / "apps").rglob("*") if path.is_file()]:
         each.write_bytes(b"damage" * 1000)
     assert restart() == (2, False)
     shutil.rmtree(datadir / "apps")
