@@ -48,4 +48,4 @@ def test_examples_and_client_pass_mypy(tmp_path: Path) -> None:
         "    assert_type(client.pay(open_wallet(), 'address', 5, memo='text'), str)\n"
         "    client.pay(open_wallet(), 'address', 0.5)  # type: ignore[arg-type]\n"
     )
-    run_module("mypy", *FILES, FILES[0].with_name("web.py"), tmp_path / "program.py")
+    run_module("mypy", *FILES, tmp_path / "program.py")

@@ -123,15 +123,16 @@ def test_subscribers_share_a_stream_that_survives_a_restart(page: Browser, tmp_p
         first.name(anna=dev_key(1))
         page.driver.get(f"{first.base}/site/")
         assert run(page, script) == [1, 1]
+        page.until(lambda: page.js("return calls") == [2, 2])  # the stream is open
         first.generate(1)
-        page.until(lambda: page.js("return calls") == [2, 2])
+        page.until(lambda: page.js("return calls") == [3, 3])
         page.js("stop[0]()")
         assert sum("/events" in url and first.base in url for url in page.requests()) == 1
     port = int(first.base.rpartition(":")[2])
     with Office(tmp_path / "node", web_dir=site, api_open_reads=False, api_port=port) as second:
-        page.until(lambda: page.js("return calls") == [2, 3])
+        page.until(lambda: page.js("return calls") == [3, 4])
         second.generate(1)
-        page.until(lambda: page.js("return calls") == [2, 4])
+        page.until(lambda: page.js("return calls") == [3, 5])
 
 
 def test_link_restores_the_same_account_in_the_browser_and_in_a_wallet(

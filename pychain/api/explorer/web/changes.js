@@ -44,7 +44,7 @@ export class Changes {
       let waitMs = RETRY_MS;
       try {
         if (!isFirst) await this.#session.tryLogIn();
-        await this.#listen(ended, isFirst ? await this.#readTip() : null);
+        await this.#listen(ended);
       } catch (error) {
         if (error.status === 401 || error.status === 403) waitMs = REFUSED_RETRY_MS;
       }
@@ -53,8 +53,8 @@ export class Changes {
     }
   }
 
-  /** Reads one stream until it ends. `knownTip` is the tip that the subscribers have seen, or null. */
-  async #listen(ended, knownTip) {
+  /** Reads one stream until it ends. */
+  async #listen(ended) {
     if (ended.aborted) return;
     const connection = new AbortController();
     const abort = () => connection.abort();
@@ -63,7 +63,7 @@ export class Changes {
     try {
       const response = await this.#session.open("api/v1/events?types=tip", { signal: connection.signal });
       // A block that came before the stream was open has no event.
-      if (knownTip === null || knownTip !== (await this.#readTip())) this.#notifyAll();
+      this.#notifyAll();
       const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
       let unfinished = "";
       for (let shownMs = performance.now(); performance.now() - shownMs < HIDDEN_MS; ) {
@@ -80,10 +80,6 @@ export class Changes {
       clearTimeout(silence);
       abort();
     }
-  }
-
-  async #readTip() {
-    return (await this.#session.get("status")).tip;
   }
 
   #notifyAll() {

@@ -83,7 +83,7 @@ class Node {
     return feeFor(memoBytes(memo).length, await this.get("status"));
   }
 
-  /** Calls `callback` at once, and after each new tip or reconnection. Returns a function that unsubscribes. */
+  /** Calls `callback` at once, and after each new tip or (re)connection. Returns a function that unsubscribes. */
   onChange(callback) {
     return this.#changes.subscribe(callback);
   }
