@@ -30,10 +30,10 @@ def test_readme_application_is_an_excerpt_of_the_template(tmp_path: Path) -> Non
 
 
 def test_readme_measurements_match_their_source_pages() -> None:
-    rows = re.findall(r"^\| (\w.*) \| (.*\d.*) \| \[.*\]\((.*)\) \|$", README, re.MULTILINE)
+    rows = re.findall(r"^\| (\w.*) \| (.*\d.*) \|$", README, re.MULTILINE)
     assert rows
-    for what, figures, page in rows:
-        text = (ROOT / page).read_text("utf-8")
+    text = (ROOT / "docs" / "performance.md").read_text("utf-8")
+    for what, figures in rows:
         assert [each for each in re.findall(r"\d[\d.,]*\d", figures) if each not in text] == [], what
 
 
