@@ -1,6 +1,6 @@
 """Long queues: the CPU time to admit an account's 10,000th pending transfer, compared with its 10th.
 
-    python -m bench.queues [--rounds N]
+    PYTHONPATH=. python bench/queues.py [--rounds N]
 
 Each transfer is one request to a node in this process, and includes its signature check and the log of local transfers.
 The time of a position is the median over that transfer and its neighbours, in all rounds. The program fails if the
