@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from pychain.base.time import NS
 from pychain.consensus.rulebook import Rulebook
+from pychain.consensus.specification.rules import BrokenRuleError
 from pychain.sim.checkers.chains import ChainChecker, has_body
 from pychain.sim.checkers.links import Link, Links
 from pychain.sim.checkers.oracle import JudgedBlock, Oracle
@@ -96,6 +97,8 @@ class BestChainChecker:
         """Validate a block that `holder` has stored, and its ancestors that `oracle` does not know yet.
 
         Returns the oracle's verdict on the block, or None if the host cannot read one of these blocks.
+        A holder with other rules may have a block that the oracle cannot even decode, because it is too large. The
+        verdict on that block's parent is then returned.
         """
         # Blocks for the main oracle go through the chain checker, which tracks the heaviest valid block.
         judge = self._chains.judge_block if oracle is self._case.oracle else oracle.judge
@@ -108,7 +111,12 @@ class BestChainChecker:
             at = raw[4:36]  # the parent's hash
         # Oldest first, because the oracle needs a block's parent.
         for raw in reversed(raws):
-            judge(raw)
+            try:
+                judge(raw)
+            except BrokenRuleError:
+                if oracle is self._oracle_of(holder):
+                    raise
+                return oracle.blocks[raw[4:36]]
         return oracle.blocks[block_hash]
 
 
