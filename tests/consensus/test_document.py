@@ -172,7 +172,7 @@ def test_spec_field_table_lists_every_field() -> None:
 def test_canonical_text_example_matches_main() -> None:
     canonical = DOCUMENT.block("Chain spec", "json").strip().encode()
     assert canonical == packaged_spec("main").canonical()
-    assert f"`{wire.sha256d(canonical).hex()}`" in Document("networks.md").section("The node table")
+    assert f"`{wire.sha256d(canonical).hex()}`" in DOCUMENT.section("Chain spec")
 
 
 def test_upgrade_mark_example_matches_the_code() -> None:
