@@ -40,6 +40,8 @@ class _PendingRelay(Struct):
     since_ns: int
     block: JudgedBlock | None = None
     txid: bytes = b""
+    slow_links: tuple[Link, ...] = ()
+    """The links that were slow or lossy when the host got the block. They may be repaired before the deadline."""
 
 
 class RelayChecker:
@@ -58,7 +60,8 @@ class RelayChecker:
         if not is_honest(host):
             return
         if isinstance(event, NewTip):
-            self._blocks.append(_PendingRelay(host, self._case.now_ns, self._chains.tip(host)))
+            slow_links = tuple(filter(self._is_slow, self._links.links_of(host)))
+            self._blocks.append(_PendingRelay(host, self._case.now_ns, self._chains.tip(host), slow_links=slow_links))
         elif isinstance(event, TransferAccepted):
             # To bound the cost in a large network, about one in `strides` transfers is checked. The txid selects them,
             # so all hosts check the same transfers.
@@ -98,6 +101,7 @@ class RelayChecker:
             lacks = self._chains.tip(link.other).weight < block.weight
             if (
                 lacks
+                and link not in pending.slow_links
                 and self._should_have_received(link, pending.since_ns)
                 and not self._chains.was_in_future(link.other, block, pending.since_ns)
             ):
@@ -125,11 +129,14 @@ class RelayChecker:
 
     def _should_have_received(self, link: Link, since_ns: int) -> bool:
         """Returns True if the peer is honest, and the link is fast, lossless and undisturbed since `since_ns`."""
+        return is_honest(link.other) and not self._is_slow(link) and self._links.is_undisturbed(link, since_ns)
+
+    def _is_slow(self, link: Link) -> bool:
+        """Returns True if a link now loses packets, or has more than the usual delay."""
         network, ends = self._case.scene.network, (link.host.name, link.other.name)
         usual_ns = network.link.latency_ns + network.link.lag_ns
         directions = (network.link_between(*ends), network.link_between(*reversed(ends)))  # announcements and requests
-        is_slow = any(each.latency_ns + each.lag_ns > usual_ns or each.loss > 0 for each in directions)
-        return is_honest(link.other) and not is_slow and self._links.is_undisturbed(link, since_ns)
+        return any(each.latency_ns + each.lag_ns > usual_ns or each.loss > 0 for each in directions)
 
 
 def _relays_transfers(link: Link) -> bool:
