@@ -23,18 +23,21 @@ class Patient(Withholding):
     name = "patient-v1"
 
     def found(self, block: Block) -> bool:
+        """Called when we mine a block."""
         self.hide(block.hash)
         return True  # our node accepts the block and mines on it, but does not announce it
 
     def hears_of(self, block: Entry) -> None:
+        """Called when a peer announces a block."""
         super().hears_of(block)
-        self.show()
+        self.publish_withheld()
 
     def heard(self, event: Event) -> None:
+        """Called for each event of our node. A new tip on top of a withheld block is our second block."""
         if isinstance(event, NewTip) and self.is_hidden(event.header.prev_hash):
-            self.show()
+            self.publish_withheld()
 
-    def show(self) -> None:
+    def publish_withheld(self) -> None:
         """Publish the withheld blocks, after the node has finished handling its current input."""
         self.host.after(0, lambda: self.release(self.host.node.queries.tip))
 
@@ -42,11 +45,11 @@ class Patient(Withholding):
 def main() -> None:
     attack, plugins = SCENARIOS.named("attack"), [Plugin(Patient)]
     for participant in ("honest", Patient.name, "selfish"):
-        given = {"participant": participant, "alpha": 0.4, "blocks": 120}
-        report = play(attack, seed=1, given=given, plugins=plugins).report
+        parameters = {"participant": participant, "alpha": 0.4, "blocks": 120}  # alpha is its share of the hash rate
+        report = play(attack, seed=1, given=parameters, plugins=plugins).report
         assert report.failures == [], report.failures
-        figures = report.figures
-        print(f"{participant}: found {figures.found_share:.0%} of the blocks, has {figures.revenue:.0%} of the chain")
+        metrics = report.figures
+        print(f"{participant}: found {metrics.found_share:.0%} of the blocks, has {metrics.revenue:.0%} of the chain")
 
 
 if __name__ == "__main__":

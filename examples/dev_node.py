@@ -20,9 +20,9 @@ from pathlib import Path
 
 from pychain.client import Client, Endpoint, endpoint_of
 
-START_S = 60.0
+START_TIMEOUT_S = 60.0
 """A node usually starts within a second. The timeout is generous, because the machine may be busy."""
-END_S = 30.0
+STOP_TIMEOUT_S = 30.0
 
 
 @contextmanager
@@ -37,7 +37,7 @@ def dev_node() -> Iterator[Endpoint]:
         finally:
             process.terminate()
             try:
-                code = process.wait(END_S)
+                code = process.wait(STOP_TIMEOUT_S)
             except subprocess.TimeoutExpired:
                 process.kill()
                 process.wait()
@@ -51,12 +51,12 @@ def _command(datadir: Path) -> list[str]:
 
 
 def _wait_ready(process: subprocess.Popen[bytes], ready: Path) -> None:
-    deadline = time.monotonic() + START_S
+    deadline = time.monotonic() + START_TIMEOUT_S
     while not ready.exists():
         if process.poll() is not None:
             raise SystemExit(f"the node exited with code {process.returncode}")
         if time.monotonic() > deadline:
-            raise SystemExit(f"the node was not ready in {START_S:g} s")
+            raise SystemExit(f"the node was not ready in {START_TIMEOUT_S:g} s")
         time.sleep(0.02)
 
 

@@ -18,6 +18,7 @@ from pychain.sim import SCENARIOS, Plugin
 from pychain.sim.play import play
 
 WINDOW = 10
+"""The default number of blocks over which the rule averages."""
 
 
 class Wtema(RetargetRule):
@@ -25,12 +26,14 @@ class Wtema(RetargetRule):
 
     name = "wtema-v1"
     parameters = MappingProxyType({"window": 2})
+    """The parameters that a chain spec may set, each with its minimum value."""
 
     def next_bits(self, spec: ChainSpec, branch: Branch) -> int:
         if branch.height == 0:
             return spec.genesis_bits
         tip, previous = branch.header(branch.height), branch.header(branch.height - 1)
         span = spec.retarget_params.get("window", WINDOW) * spec.spacing_s
+        # Miners choose the timestamps, so the effect of a single one is limited.
         solve_time = max(0, min(tip.time - previous.time, 6 * spec.spacing_s))
         target = target_from_bits(tip.bits) * (span + solve_time - spec.spacing_s) // span
         return bits_from_target(max(1, min(target, spec.pow_limit)))
@@ -39,8 +42,8 @@ class Wtema(RetargetRule):
 def main() -> None:
     hashrate, plugins = SCENARIOS.named("hashrate"), [Plugin(Wtema)]
     for rule in ("asert", Wtema.name):
-        given = {"retarget": rule, "blocks": 120, "window": WINDOW, "nodes": 1}
-        report = play(hashrate, seed=1, given=given, plugins=plugins).report
+        parameters = {"retarget": rule, "blocks": 120, "window": WINDOW, "nodes": 1}
+        report = play(hashrate, seed=1, given=parameters, plugins=plugins).report
         assert report.failures == [], report.failures
         up, down = report.figures.up_blocks, report.figures.down_blocks
         print(f"{rule}: adapts to the jump in {up} blocks, and to the fall in {down} blocks")

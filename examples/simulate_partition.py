@@ -50,7 +50,7 @@ def main() -> None:
     )
 
     for host in hosts:
-        host.ask(SetMining(None))
+        host.ask(SetMining(None))  # stop mining, so that the nodes can converge
     world.heal()
     world.run_until(world.agree, limit_s=60)
     print(f"healed: {len(hosts)} nodes, one tip at height {tip_height(hosts[0])}")

@@ -47,10 +47,10 @@ def parse_chain_file(data: bytes) -> list[bytes]:
 def mine_chain(count: int) -> list[bytes]:
     """Mines a chain of `count` blocks in a simulation, and returns the raw blocks."""
     world = World(Rulebook(SPEC), seed=1)
-    node = world.add("miner", hash_rate=1, mine_to=dev_key(0).public_key)
+    host = world.add("miner", hash_rate=1, mine_to=dev_key(0).public_key)
     world.start()
-    world.run_until(lambda: node.node.queries.tip.height >= count, 10_000)
-    return [node.store.body(node.node.queries.at(height).hash) for height in range(1, count + 1)]
+    world.run_until(lambda: host.node.queries.tip.height >= count, 10_000)
+    return [host.store.body(host.node.queries.at(height).hash) for height in range(1, count + 1)]
 
 
 def validate(blocks: list[bytes]) -> int:
@@ -58,6 +58,7 @@ def validate(blocks: list[bytes]) -> int:
     store, now = MemoryStore(), Now(0, int(time.time()))
     ledger = Ledger(Rulebook(SPEC), store, SystemEntropy())
     ledger.submit(blocks)
+    # Each turn returns jobs. We perform them, and pass their results back to the ledger with `take`.
     while (jobs := ledger.turn(now)) or ledger.wants_turn:
         for job in jobs:
             match job:

@@ -79,8 +79,8 @@ def main() -> None:
 
     proof = decode_proof(document)
     wall_s = host.now.wall_s
-    stamped, placed = check_offline(Rulebook(SPEC), proof, sha256(FILE).digest(), wall_s)
-    print(f"stamped in block {stamped.height} of {stamped.height + placed.confirmations - 1}")
+    stamped, position = check_offline(Rulebook(SPEC), proof, sha256(FILE).digest(), wall_s)
+    print(f"stamped in block {stamped.height} of {stamped.height + position.confirmations - 1}")
     print(f"verified: {FILE.decode()!r}, in a block dated {datetime.fromtimestamp(stamped.header.time, UTC)}")
     try:
         check_offline(Rulebook(SPEC), proof, sha256(FILE + b"!").digest(), wall_s)

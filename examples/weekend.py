@@ -26,7 +26,7 @@ SATURDAY, SUNDAY = 2, 3
 """Days are counted from 1 January 1970, a Thursday."""
 
 
-class Weekend(Setting, frozen=True, kw_only=True):
+class WeekendParameters(Setting, frozen=True, kw_only=True):
     """The scenario's parameters. It changes some defaults of `attack`, and adds `late`."""
 
     late: Annotated[float, Meta(ge=0, le=100_000, description="seconds by which weekend blocks are late")] = 1800.0
@@ -37,7 +37,7 @@ class Weekend(Setting, frozen=True, kw_only=True):
     pings: int = 0
 
 
-class WeekendFigures(AttackFigures, kw_only=True):
+class WeekendMetrics(AttackFigures, kw_only=True):
     """The scenario's metrics, in addition to those of `attack`. `*_lost` is the stale share of the miner's blocks."""
 
     weekday_found: int
@@ -46,7 +46,7 @@ class WeekendFigures(AttackFigures, kw_only=True):
     weekend_lost: float
 
 
-class Weekender(Participant):
+class WeekendMiner(Participant):
     """Mines honestly, but announces the blocks that it finds at weekends `late_s` seconds late."""
 
     name = "weekender-v1"
@@ -54,43 +54,51 @@ class Weekender(Participant):
     def __init__(self, late_s: float = 1800.0) -> None:
         self.late_s = late_s
         """The seconds between finding a block at a weekend and announcing it."""
-        self.blocks: dict[bytes, bool] = {}
+        self.is_weekend_block: dict[bytes, bool] = {}
         """For each block that the miner found, whether it was found at a weekend."""
 
     def found(self, block: Block) -> bool:
-        self.blocks[block.hash] = self.host.now.wall_s // DAY_S % 7 in (SATURDAY, SUNDAY)
+        """Called when we mine a block. Returns True to submit it to our node."""
+        self.is_weekend_block[block.hash] = self.host.now.wall_s // DAY_S % 7 in (SATURDAY, SUNDAY)
         return True
 
     def announces(self, peer: str, block: Entry) -> float:
-        return self.late_s if self.blocks.get(block.hash) else 0
+        """Returns the seconds by which the announcement of a block to a peer is delayed."""
+        return self.late_s if self.is_weekend_block.get(block.hash) else 0
 
 
-def run(stage: Stage, weekend: Weekend) -> WeekendFigures:
+def run(stage: Stage, parameters: WeekendParameters) -> WeekendMetrics:
     """Runs the scenario. The stage owns the simulated world, records its blocks, and checks every node's invariants."""
-    miner = Weekender(weekend.late)
-    honest = build(stage, weekend, miner)
-    figures = finish(stage, weekend.blocks, weekend.interval, honest)
+    miner = WeekendMiner(parameters.late)
+    honest = build(stage, parameters, miner)
+    metrics = finish(stage, parameters.blocks, parameters.interval, honest)
     chain = set(stage.chronicle.chain(honest[0]))
-    found = {late: [each for each, was_late in miner.blocks.items() if was_late is late] for late in (False, True)}
-    lost = {late: 1 - len(chain.intersection(blocks)) / max(1, len(blocks)) for late, blocks in found.items()}
-    return WeekendFigures(
-        **asdict(figures),
-        weekday_found=len(found[False]),
-        weekday_lost=round(lost[False], 6),
-        weekend_found=len(found[True]),
-        weekend_lost=round(lost[True], 6),
+    weekend_blocks = {block for block, is_weekend in miner.is_weekend_block.items() if is_weekend}
+    weekday_blocks = miner.is_weekend_block.keys() - weekend_blocks
+
+    def stale_share(blocks: set[bytes]) -> float:
+        return round(1 - len(blocks & chain) / max(1, len(blocks)), 6)
+
+    return WeekendMetrics(
+        **asdict(metrics),
+        weekday_found=len(weekday_blocks),
+        weekday_lost=stale_share(weekday_blocks),
+        weekend_found=len(weekend_blocks),
+        weekend_lost=stale_share(weekend_blocks),
     )
 
 
-WEEKEND = Scenario("weekend", "a miner publishes late, at weekends", Weekend, run, ("weekend_lost", "weekday_lost"))
+WEEKEND = Scenario(
+    "weekend", "a miner publishes late, at weekends", WeekendParameters, run, ("weekend_lost", "weekday_lost")
+)
 
 
 def main() -> None:
     report = play(WEEKEND, seed=1, given={}).report
     assert report.failures == [], report.failures
-    figures = report.figures
-    print(f"found on weekdays: {figures.weekday_found}, lost {figures.weekday_lost:.0%}")
-    print(f"found at weekends: {figures.weekend_found}, lost {figures.weekend_lost:.0%}")
+    metrics = report.figures
+    print(f"found on weekdays: {metrics.weekday_found}, lost {metrics.weekday_lost:.0%}")
+    print(f"found at weekends: {metrics.weekend_found}, lost {metrics.weekend_lost:.0%}")
 
 
 if __name__ == "__main__":

@@ -30,15 +30,16 @@ def test_each_admitted_voter_votes_once(node, ballot):
     node.mine()
     ballot.send(node.wallet("owner"), "admit", poll="lunch", voter=node.wallet(1).address)
     node.mine()
-    for voter in (1, "stranger"):
+    for voter in (1, "outsider"):
         with pytest.raises(CallError, match="you have no vote"):
             ballot.send(node.wallet(voter), "vote", poll="lunch", option="soup")
     assert ballot.view("result", poll="lunch") == {"soup": 2}
 
 
-def test_rules_hold_without_a_dry_run(node, ballot):
-    stranger = node.wallet("stranger")
-    txid = node.app("ballot", dry_run=False).send(stranger, "admit", poll="lunch", voter=stranger.address)
+def test_only_the_owner_can_admit_even_without_a_dry_run(node, ballot):
+    """The client does not check the call first, so the call is mined and the application refuses it."""
+    outsider = node.wallet("outsider")
+    txid = node.app("ballot", dry_run=False).send(outsider, "admit", poll="lunch", voter=outsider.address)
     node.mine()
     assert ballot.receipt(txid).reason == "this is not your poll"
 

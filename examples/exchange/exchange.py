@@ -40,16 +40,16 @@ from pychain.client import BlockInfo, BlockingClient, ClientError, CursorError, 
 
 CONFIRMATIONS = 3
 """A deposit is credited once it has this many confirmations. Its own block is the first confirmation."""
-KEPT = 1_000
+KEPT_BLOCKS = 1_000
 """The number of recent blocks that the exchange keeps to undo a reorganisation. Older blocks are treated as final."""
 TIMEOUT_S = 10.0
-PAUSE_S = 0.1
+POLL_INTERVAL_S = 0.1
 """The pause between two polls while there is no new block."""
 MAX_PENDING = 64
 """The maximum number of pending transfers that a node accepts from one account."""
-PATIENCE = 3
+FEE_BUMP_BLOCKS = 3
 """A withdrawal's fee is doubled after this many blocks have been mined without it."""
-LEAST_FEE, MOST_FEE = 1_000, 1_000_000
+MIN_FEE, MAX_FEE = 1_000, 1_000_000
 """The range of a withdrawal's fee, in base units. The exchange pays it."""
 MAX_ID_BYTES = 64
 
@@ -66,9 +66,13 @@ class Exchange:
         self._node = BlockingClient.connect(url=url, login=login)
         self._file, self._hot_wallet = state, hot_wallet
         self._customers = {address: customer for customer, address in addresses.items()}
-        stored = json.loads(state.read_text(), object_pairs_hook=_unique) if state.exists() else {"blocks": []}
+        stored = (
+            json.loads(state.read_text(), object_pairs_hook=_reject_duplicate_keys)
+            if state.exists()
+            else {"blocks": []}
+        )
         self.blocks: list[dict[str, Any]] = stored["blocks"]
-        """Height, hash, deposits and the hot wallet's transfers of each of the last `KEPT` blocks."""
+        """Height, hash, deposits and the hot wallet's transfers of each of the last `KEPT_BLOCKS` blocks."""
         self.settled: dict[str, int] = stored.get("settled", {})
         """Each customer's total deposits in final blocks, which are no longer in `blocks`."""
         self._settled_height: int = self.blocks[0]["height"] - 1 if self.blocks else stored.get("settled_height", 0)
@@ -80,7 +84,7 @@ class Exchange:
         self._hot_address: str | None = stored.get("hot_address") or (hot_wallet.address if hot_wallet else None)
         if hot_wallet is not None and hot_wallet.address != self._hot_address:
             raise ValueError(f"{state} belongs to the hot wallet {self._hot_address}")
-        self._sent_at = ""
+        self._last_sent_tip = ""
         """The tip at which all unmined withdrawals were last sent."""
 
     def credit(self, customer: str) -> int:
@@ -93,10 +97,10 @@ class Exchange:
         accepted = [each for each in self.withdrawals.values() if each.get("result") in (None, "paid")]
         return self.credit(customer) - sum(each["amount"] for each in accepted if each["customer"] == customer)
 
-    def look(self) -> bool:
+    def poll(self) -> bool:
         """Polls the node, and connects or disconnects one block. Returns False if nothing is new or the node fails."""
         try:
-            changed = self._step()
+            changed = self._apply_next_event()
         except NodeError:
             return False
         if changed:
@@ -139,26 +143,27 @@ class Exchange:
 
     def statuses(self) -> dict[str, str]:
         """Returns the state of each withdrawal: `queued`, `sent`, `paid`, or `refused: ...` with the reason."""
-        confirmed = self._mined(self.blocks[: max(0, len(self.blocks) - CONFIRMATIONS + 1)])
+        confirmed = self._payments_in(self.blocks[: max(0, len(self.blocks) - CONFIRMATIONS + 1)])
         states = {}
         for id, each in self.withdrawals.items():
-            is_paid = confirmed.get(each.get("sequence", -1)) == _payment(id, each)
+            is_paid = confirmed.get(each.get("sequence", -1)) == _payment_fields(id, each)
             states[id] = each.get("result") or ("paid" if is_paid else "sent" if "raw" in each else "queued")
         return states
 
     def pay_out(self) -> None:
-        """Signs and sends the due withdrawals. Call it when `look` returns False. A node error loses nothing."""
-        mined = self._mined(self.blocks)
+        """Signs and sends the due withdrawals. Call it when `poll` returns False. A node error loses nothing."""
+        mined = self._payments_in(self.blocks)
         due = {id: each for id, each in self.withdrawals.items() if "result" not in each}
         due = {id: each for id, each in due.items() if each.get("sequence") not in mined}
         if not due or not self.is_up_to_date():
             return
         order = sorted(due, key=lambda id: due[id].get("sequence", float("inf")))[:MAX_PENDING]
         try:
-            rate = self._call("estimatesmartfee", PATIENCE)["feerate"]
+            rate = self._call("estimatesmartfee", FEE_BUMP_BLOCKS)["feerate"]
             first_free = self._call("getaccount", self._hot_address)["next_sequence"]
             self._next_sequence = max(self._next_sequence, first_free)
-            if [id for id in order if self._sign(id, rate)]:
+            signed = [id for id in order if self._sign(id, rate)]
+            if signed:
                 self._save()
             self._send([due[id] for id in order])
         except NodeError:
@@ -170,9 +175,9 @@ class Exchange:
         withdrawal, height = self.withdrawals[id], self.blocks[-1]["height"]
         if "raw" not in withdrawal:
             withdrawal["sequence"], self._next_sequence = self._next_sequence, self._next_sequence + 1
-        elif height < withdrawal["height"] + PATIENCE or withdrawal["fee"] == MOST_FEE:
+        elif height < withdrawal["height"] + FEE_BUMP_BLOCKS or withdrawal["fee"] == MAX_FEE:
             return False
-        fee = min(MOST_FEE, max(LEAST_FEE, rate // 4, 2 * withdrawal.get("fee", 0)))  # a transfer has under 250 bytes
+        fee = min(MAX_FEE, max(MIN_FEE, rate // 4, 2 * withdrawal.get("fee", 0)))  # a transfer has under 250 bytes
         raw = self._hot_wallet.sign(
             withdrawal["sequence"], withdrawal["address"], withdrawal["amount"], fee, id.encode()
         )
@@ -184,14 +189,14 @@ class Exchange:
         tip = self.blocks[-1]["hash"]
         pending = {(each["sequence"], each["fee"]) for each in self._call("getaccountpending", self._hot_address)}
         for withdrawal in withdrawals:
-            if tip != self._sent_at or (withdrawal["sequence"], withdrawal["fee"]) not in pending:
+            if tip != self._last_sent_tip or (withdrawal["sequence"], withdrawal["fee"]) not in pending:
                 # The node may have it already, or the hot wallet may be empty. Either way, we only try again later.
                 with suppress(RefusedError):
                     self._call("sendrawtransaction", withdrawal["raw"])
-        self._sent_at = tip
+        self._last_sent_tip = tip
 
     @staticmethod
-    def _mined(blocks: list[dict[str, Any]]) -> dict[int, list[Any]]:
+    def _payments_in(blocks: list[dict[str, Any]]) -> dict[int, list[Any]]:
         """Returns the hot wallet's payments in these blocks, by sequence."""
         return {sequence: payment for block in blocks for sequence, payment in block.get("sent", ())}
 
@@ -200,14 +205,14 @@ class Exchange:
         self._settled_height = block["height"]
         for customer, amount in block["deposits"].items():
             self.settled[customer] = self.settled.get(customer, 0) + amount
-        mined = self._mined([block])
+        mined = self._payments_in([block])
         for id, each in self.withdrawals.items():
             if "result" in each or each.get("sequence") not in mined:
                 continue
             request = {key: each[key] for key in ("customer", "address", "amount")}
             # If another program used the key and the sequence, our transfer can never be mined now. This is the only
             # case in which a withdrawal may return to the queue.
-            is_ours = mined[each["sequence"]] == _payment(id, each)
+            is_ours = mined[each["sequence"]] == _payment_fields(id, each)
             self.withdrawals[id] = request | {"result": "paid"} if is_ours else request
 
     # --- the chain and the disk
@@ -228,7 +233,7 @@ class Exchange:
         finally:
             os.close(directory)
 
-    def _step(self) -> bool:
+    def _apply_next_event(self) -> bool:
         """Applies the next event of the chain. Returns False if there is none."""
         # If `blocks` is empty, continue after the settled blocks, because they must not be credited again.
         cursor = self.blocks[-1]["hash"] if self.blocks else self._call("getblockhash", self._settled_height)
@@ -241,7 +246,7 @@ class Exchange:
         if event.kind == "disconnected":
             return bool(self.blocks and self.blocks.pop())
         self.blocks.append(self._summarise(event.block))
-        if len(self.blocks) > KEPT:
+        if len(self.blocks) > KEPT_BLOCKS:
             self._settle(self.blocks.pop(0))
         return True
 
@@ -263,12 +268,12 @@ class Exchange:
         return self._node.call(method, *params, timeout_s=TIMEOUT_S)
 
 
-def _payment(id: str, withdrawal: dict[str, Any]) -> list[Any]:
+def _payment_fields(id: str, withdrawal: dict[str, Any]) -> list[Any]:
     """Returns the recipient, amount and memo by which a withdrawal is recognised in a block, whatever its fee."""
     return [withdrawal["address"], withdrawal["amount"], id.encode().hex()]
 
 
-def _unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _reject_duplicate_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     """Builds a JSON object. Raises ValueError if it has a key twice, because one of the values would be lost."""
     found: dict[str, Any] = {}
     for key, value in pairs:
@@ -287,7 +292,7 @@ def read_requests(exchange: Exchange, file: Path, offset: int) -> int:
                 break
             try:
                 if line.strip():
-                    exchange.withdraw(**json.loads(line, object_pairs_hook=_unique))
+                    exchange.withdraw(**json.loads(line, object_pairs_hook=_reject_duplicate_keys))
             except (ValueError, TypeError) as error:
                 print(f"{file}: the request at byte {offset} is ignored: {error}", file=sys.stderr)
             offset += len(line)
@@ -325,7 +330,7 @@ def main(*argv: str) -> None:
 def _serve(exchange: Exchange, customers: Iterable[str], requests: Path | None) -> None:
     credits, statuses, offset = None, exchange.statuses(), 0
     while True:
-        if exchange.look():
+        if exchange.poll():
             continue
         if requests is not None and exchange.is_up_to_date():
             offset = read_requests(exchange, requests, offset)
@@ -335,7 +340,7 @@ def _serve(exchange: Exchange, customers: Iterable[str], requests: Path | None) 
         before, statuses = statuses, exchange.statuses()
         for id in [id for id in statuses if statuses[id] != before.get(id)]:
             print(json.dumps({"withdrawal": id, "status": statuses[id]}), flush=True)
-        time.sleep(PAUSE_S)
+        time.sleep(POLL_INTERVAL_S)
 
 
 if __name__ == "__main__":

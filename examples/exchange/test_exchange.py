@@ -10,7 +10,7 @@ from exchange import Exchange
 AMOUNT = 700
 
 
-class Bank:
+class Harness:
     """An exchange with one customer, connected to the last node of a network."""
 
     def __init__(self, net, file: Path) -> None:
@@ -34,7 +34,7 @@ class Bank:
 
     def credit(self) -> int:
         """Waits until the exchange has caught up with its node, and returns Alice's credit."""
-        self.net.wait(lambda: not self.exchange.look() and self.is_up_to_date())
+        self.net.wait(lambda: not self.exchange.poll() and self.is_up_to_date())
         return self.exchange.credit("alice")
 
     def is_up_to_date(self) -> bool:
@@ -43,58 +43,58 @@ class Bank:
 
 
 @pytest.fixture
-def bank(pychain_network, tmp_path: Path) -> Bank:
-    return Bank(pychain_network(2), tmp_path / "exchange.json")
+def harness(pychain_network, tmp_path: Path) -> Harness:
+    return Harness(pychain_network(2), tmp_path / "exchange.json")
 
 
-def test_deposit_is_credited_after_three_confirmations(bank: Bank) -> None:
-    bank.deposit()
-    assert bank.credit() == 0
-    bank.mine(1)
-    assert bank.credit() == 0
-    bank.mine(1)
-    assert bank.credit() == AMOUNT
+def test_deposit_is_credited_after_three_confirmations(harness: Harness) -> None:
+    harness.deposit()
+    assert harness.credit() == 0
+    harness.mine(1)
+    assert harness.credit() == 0
+    harness.mine(1)
+    assert harness.credit() == AMOUNT
 
 
-def test_double_spent_deposit_is_never_credited(bank: Bank) -> None:
-    txid = bank.deposit()
-    bank.mine(1)
-    assert bank.credit() == 0
-    bank.net.reorg(depth=2, replace=[txid])
-    bank.net.wait_converged()
-    bank.mine(5)
-    assert bank.credit() == 0
+def test_double_spent_deposit_is_never_credited(harness: Harness) -> None:
+    txid = harness.deposit()
+    harness.mine(1)
+    assert harness.credit() == 0
+    harness.net.reorg(depth=2, replace=[txid])
+    harness.net.wait_converged()
+    harness.mine(5)
+    assert harness.credit() == 0
 
 
-def test_deposit_mined_again_after_a_reorganisation_is_credited_once(bank: Bank) -> None:
-    bank.deposit()
-    bank.credit()
-    bank.net.reorg(depth=1)
-    bank.net.wait_converged()
-    bank.mine(4)
-    assert bank.credit() == AMOUNT
+def test_deposit_mined_again_after_a_reorganisation_is_credited_once(harness: Harness) -> None:
+    harness.deposit()
+    harness.credit()
+    harness.net.reorg(depth=1)
+    harness.net.wait_converged()
+    harness.mine(4)
+    assert harness.credit() == AMOUNT
 
 
-def test_deposit_survives_restarts_of_the_exchange_and_the_node(bank: Bank) -> None:
-    bank.deposit()
-    bank.credit()
-    bank.restart()
-    bank.mine(1)
-    bank.exchange.look()
-    bank.node.kill()
-    assert not bank.exchange.look(), "the node is down"
-    bank.node.restart()
-    bank.restart()
-    bank.mine(2)
-    assert bank.credit() == AMOUNT
+def test_deposit_survives_restarts_of_the_exchange_and_the_node(harness: Harness) -> None:
+    harness.deposit()
+    harness.credit()
+    harness.restart()
+    harness.mine(1)
+    harness.exchange.poll()
+    harness.node.kill()
+    assert not harness.exchange.poll(), "the node is down"
+    harness.node.restart()
+    harness.restart()
+    harness.mine(2)
+    assert harness.credit() == AMOUNT
 
 
-def test_deposits_are_credited_despite_api_faults(bank: Bank) -> None:
-    bank.node.misbehave(rpc_errors=0.2, drop_connections=0.1, stale=0.2)
+def test_deposits_are_credited_despite_api_faults(harness: Harness) -> None:
+    harness.node.misbehave(rpc_errors=0.2, drop_connections=0.1, stale=0.2)
     for _ in range(3):
-        bank.deposit()
-        bank.exchange.look()
-    bank.net.reorg(depth=2)
-    bank.net.wait_converged()
-    bank.mine(3)
-    assert bank.credit() == 3 * AMOUNT
+        harness.deposit()
+        harness.exchange.poll()
+    harness.net.reorg(depth=2)
+    harness.net.wait_converged()
+    harness.mine(3)
+    assert harness.credit() == 3 * AMOUNT

@@ -18,17 +18,18 @@ from __future__ import annotations
 from math import exp, factorial, sqrt
 from typing import TYPE_CHECKING
 
-from lab import Case, Check, Estimate, Lab, formula
+from lab import Case, Check, Estimate, Lab, check_formula
 
 from pychain.sim import expected_success
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
-GIVE_UP = 10
+MAX_DEFICIT = 10
+"""The attacker gives up when it is this many blocks behind."""
 
 
-def nakamoto(share: float, confirmations: int) -> float:
+def nakamoto_success(share: float, confirmations: int) -> float:
     """Returns the attacker's probability of success, as the paper's AttackerSuccessProbability computes it."""
     odds = share / (1 - share)
     mean = confirmations * odds
@@ -44,24 +45,24 @@ def study(lab: Lab) -> list[Check]:
     """Checks the share of payments that are double-spent after delivery, for several numbers of confirmations."""
     share = 0.3
     depths = [1, 2, 4, 6] if lab.long else [1]
-    given = {"alpha": share, "blocks": 800 if lab.long else 100, "give_up": GIVE_UP}
-    cases = [Case("doublespend", 4 if lab.long else 2, {**given, "confirmations": depth}) for depth in depths]
+    parameters = {"alpha": share, "blocks": 800 if lab.long else 100, "give_up": MAX_DEFICIT}
+    cases = [Case("doublespend", 4 if lab.long else 2, {**parameters, "confirmations": depth}) for depth in depths]
     checks, measured = [], []
     for depth, runs in zip(depths, lab.play(cases), strict=True):
-        published, deliveries = expected_success(share, depth, GIVE_UP), sum([run.deliveries for run in runs])
+        published, deliveries = expected_success(share, depth, MAX_DEFICIT), sum([run.deliveries for run in runs])
         rate = sum([run.success_rate * run.deliveries for run in runs]) / deliveries
         measured.append(Estimate(rate, sqrt(published * (1 - published) / deliveries)))
-        checks.append(formula(f"success with {depth} confirmations", published, measured[-1]))
+        checks.append(check_formula(f"success with {depth} confirmations", published, measured[-1]))
 
     def draw(axes: Axes) -> None:
         all_depths = list(range(1, 11))
-        axes.plot(all_depths, [nakamoto(share, depth) for depth in all_depths], "C1", label="Nakamoto")
+        axes.plot(all_depths, [nakamoto_success(share, depth) for depth in all_depths], "C1", label="Nakamoto")
         axes.plot(
-            all_depths, [expected_success(share, depth, GIVE_UP) for depth in all_depths], "C0", label="Rosenfeld"
+            all_depths, [expected_success(share, depth, MAX_DEFICIT) for depth in all_depths], "C0", label="Rosenfeld"
         )
         axes.errorbar(depths, [each.mean for each in measured], [each.error for each in measured], fmt="oC0", ms=4)
         axes.set_yscale("log")
 
     lab.plot("doublespend", "confirmations", f"success with {share:.0%} of the hash rate", draw)
     published = 0.0009137  # section 11: q=0.1, z=5
-    return [*checks, Check("Nakamoto's table", published, nakamoto(0.1, 5), published - 5e-8, published + 5e-8)]
+    return [*checks, Check("Nakamoto's table", published, nakamoto_success(0.1, 5), published - 5e-8, published + 5e-8)]

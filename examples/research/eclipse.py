@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from lab import Case, Check, Estimate, Lab, formula
+from lab import Case, Check, Estimate, Lab, check_formula
 
 from pychain.node import MAX_OUTBOUND
 from pychain.sim import Value
@@ -32,29 +32,36 @@ DEFENCES = ("own_dials", "buckets", "feelers", "test", "anchors")
 def study(lab: Lab) -> list[Check]:
     """Checks the attacker's share of the outbound peers, without any countermeasure and with all of them."""
     seeds, restarts = (4, 10) if lab.long else (4, 3)
-    given: dict[str, Value] = {"restarts": restarts}
+    parameters: dict[str, Value] = {"restarts": restarts}
     if not lab.long:
-        given |= {"sybils": 40, "nodes": 12}
-    cases = [Case("eclipse", seeds, {**given, **dict.fromkeys(DEFENCES, state)}) for state in (0, 1)]
-    before, after = lab.play(cases)
-    share = sum([run.known for run in before]) / seeds
-    lab.plot("eclipse", "seed", "attacker's share of the peers chosen", lambda axes: draw(axes, before, after))
-    captured = [sum([run.captured for run in runs]) / seeds for runs in (before, after)]
-    draws = seeds * restarts * MAX_OUTBOUND
+        parameters |= {"sybils": 40, "nodes": 12}
+    cases = [Case("eclipse", seeds, {**parameters, **dict.fromkeys(DEFENCES, is_enabled)}) for is_enabled in (0, 1)]
+    undefended, defended = lab.play(cases)
+    # `known` is the attacker's share of the addresses, and `captured` is its share of the outbound peers.
+    share = sum([run.known for run in undefended]) / seeds
+    lab.plot("eclipse", "seed", "attacker's share of the peers chosen", lambda axes: draw(axes, undefended, defended))
+    captured = [sum([run.captured for run in runs]) / seeds for runs in (undefended, defended)]
+    slots = seeds * restarts * MAX_OUTBOUND
     checks = [
-        formula("share of the peers, undefended", share, Estimate(captured[0], (share * (1 - share) / draws) ** 0.5)),
+        check_formula(
+            "share of the peers, undefended", share, Estimate(captured[0], (share * (1 - share) / slots) ** 0.5)
+        ),
         Check("share of the peers, defended", share, captured[1], 0, captured[0]),
-        Check("restarts after which all are the attacker's, defended", 0, max([run.eclipsed for run in after]), 0, 0),
+        Check(
+            "restarts after which all are the attacker's, defended", 0, max([run.eclipsed for run in defended]), 0, 0
+        ),
     ]
     if lab.long:
-        all_peers, times = share**MAX_OUTBOUND, seeds * restarts
-        found = Estimate(sum([run.eclipsed for run in before]) / seeds, (all_peers * (1 - all_peers) / times) ** 0.5)
-        checks.append(formula("restarts after which all are the attacker's, undefended", all_peers, found))
+        expected, trials = share**MAX_OUTBOUND, seeds * restarts
+        measured = Estimate(
+            sum([run.eclipsed for run in undefended]) / seeds, (expected * (1 - expected) / trials) ** 0.5
+        )
+        checks.append(check_formula("restarts after which all are the attacker's, undefended", expected, measured))
     return checks
 
 
-def draw(axes: Axes, before: list[object], after: list[object]) -> None:
+def draw(axes: Axes, undefended: list[object], defended: list[object]) -> None:
     """Plots the attacker's share for each seed, without and with the countermeasures."""
-    for label, runs in (("undefended", before), ("defended", after)):
+    for label, runs in (("undefended", undefended), ("defended", defended)):
         axes.plot(range(1, len(runs) + 1), [run.captured for run in runs], "o", label=label)  # type: ignore[attr-defined]
     axes.set_ylim(0, 1)

@@ -13,8 +13,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from lab import Check, Lab, formula
-from withheld import Point, earned, points_on
+from lab import Check, Lab, check_formula
+from withheld import Point, measure_revenue, plot_revenue
 
 from pychain.sim import best_strategy, selfish
 from pychain.sim.revenue import revenue
@@ -24,32 +24,37 @@ if TYPE_CHECKING:
 
 TABLE_1 = {1 / 3: 0.33707, 0.35: 0.37077, 0.375: 0.42600, 0.4: 0.48866}
 """The revenue by alpha for gamma 0."""
-TRUNCATION = 0.01
+TRUNCATION_LOSS = 0.01
+"""The share by which the solver's revenue may be below the paper's, because it truncates branches earlier."""
 
 
 def study(lab: Lab) -> list[Check]:
     """Checks the solver against the paper, and the simulation against the solver."""
     alphas = list(TABLE_1) if lab.long else [0.35]
-    found = {alpha: best_strategy(alpha, 0) for alpha in alphas}
-    solved = {alpha: share for alpha, (_, share) in found.items()}
-    points: list[Point] = [(strategy, "optimal", alpha, 0, {}) for alpha, (strategy, _) in found.items()]
-    measured = earned(lab, points, *((8, 250) if lab.long else (8, 50)))
+    solutions = {alpha: best_strategy(alpha, 0) for alpha in alphas}
+    solved = {alpha: share for alpha, (_, share) in solutions.items()}
+    points = [Point(strategy, "optimal", alpha, gamma=0) for alpha, (strategy, _) in solutions.items()]
+    measured = measure_revenue(lab, points, seeds=8, blocks=250 if lab.long else 50)
 
     def draw(axes: Axes) -> None:
         axes.plot(alphas, [revenue(selfish, alpha, 0) for alpha in alphas], "C1", label="selfish mining")
         axes.plot(alphas, [TABLE_1[alpha] for alpha in alphas], "C0", label="best strategy, table 1")
-        points_on(axes, alphas, measured, "C0")
+        plot_revenue(axes, alphas, measured, "C0")
 
     lab.plot("optimal", "share of the hash rate", "share of the blocks", draw)
     return [
         *[
             Check(
-                f"solved at alpha {alpha:.3f}", TABLE_1[alpha], share, TABLE_1[alpha] * (1 - TRUNCATION), TABLE_1[alpha]
+                f"solved at alpha {alpha:.3f}",
+                TABLE_1[alpha],
+                share,
+                TABLE_1[alpha] * (1 - TRUNCATION_LOSS),
+                TABLE_1[alpha],
             )
             for alpha, share in solved.items()
         ],
         *[
-            formula(f"revenue at alpha {alpha:.3f}", solved[alpha], each)
+            check_formula(f"revenue at alpha {alpha:.3f}", solved[alpha], each)
             for alpha, each in zip(alphas, measured, strict=True)
         ],
     ]

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 HERE = Path(__file__).parent
-HEAD = "| | published | here | deviation | why |\n|---|---|---|---|---|"
+TABLE_HEADER = "| | published | here | deviation | why |\n|---|---|---|---|---|"
 
 
 class Row(NamedTuple):
@@ -38,18 +38,18 @@ class Row(NamedTuple):
     def command(self, is_short: bool = False) -> tuple[str, ...]:
         """Returns the arguments of the `pychain` command that measures this row."""
         scenario, *settings = self.run.split()
-        given = dict([setting.split("=") for setting in (*settings, *(self.short.split() if is_short else ()))])
-        options = [part for name, value in given.items() for part in ("--set", f"{name}={value}")]
+        values = dict([setting.split("=") for setting in (*settings, *(self.short.split() if is_short else ()))])
+        options = [part for name, value in values.items() for part in ("--set", f"{name}={value}")]
         return ("sim", "sweep", scenario, "--seeds", f"1..{1 if is_short else self.seeds}", *options)
 
 
-def rows() -> list[Row]:
+def load_rows() -> list[Row]:
     """Returns the rows of published.toml."""
     return [Row(**row) for row in tomllib.loads((HERE / "published.toml").read_text("utf-8"))["row"]]
 
 
 @cache
-def played(command: tuple[str, ...]) -> Any:
+def run_sweep(command: tuple[str, ...]) -> Any:
     """Runs a sweep and returns its only result row. It is cached, because several rows may use the same runs."""
     argv = [sys.executable, "-m", "pychain", *command, "--json"]
     process = subprocess.run(argv, check=False, cwd=HERE, capture_output=True)
@@ -58,21 +58,23 @@ def played(command: tuple[str, ...]) -> Any:
     return json.loads(process.stdout)["rows"][0]
 
 
-def measured(row: Row, is_short: bool = False) -> tuple[float, float]:
+def measure(row: Row, is_short: bool = False) -> tuple[float, float]:
     """Returns the simulated mean and the half-width of its 95% confidence interval.
 
     The mean is adjusted for the attacker's luck if the sweep has enough runs for that.
     """
-    swept = played(row.command(is_short))
-    value = swept.get("adjusted", {}).get(row.figure) or swept["figures"][row.figure]
+    result = run_sweep(row.command(is_short))
+    value = result.get("adjusted", {}).get(row.figure) or result["figures"][row.figure]
     return row.scale * value["mean"], row.scale * (value["margin"] or 0)
 
 
-def line(row: Row, mean: float, margin: float) -> str:
+def format_row(row: Row, mean: float, margin: float) -> str:
     """Returns a row's line of the Markdown table."""
-    here = f"{mean:.3g}" + (f" ± {margin:.1g}" if margin else "")
+    simulated = f"{mean:.3g}" + (f" ± {margin:.1g}" if margin else "")
     deviation = "fitted" if row.fitted else f"{mean / row.published - 1:+.0%}"
-    return f"| {row.what} ([{row.source}]({row.address})) | {row.published:.3g} | {here} | {deviation} | {row.why} |"
+    return (
+        f"| {row.what} ([{row.source}]({row.address})) | {row.published:.3g} | {simulated} | {deviation} | {row.why} |"
+    )
 
 
 def main() -> None:
@@ -80,9 +82,9 @@ def main() -> None:
     parser = ArgumentParser(description="Compare the simulator with published measurements.")
     parser.add_argument("--short", action="store_true", help="one seed and few blocks, to see that everything runs")
     is_short = parser.parse_args().short
-    print(HEAD)
-    for row in rows():
-        print(line(row, *measured(row, is_short)), flush=True)
+    print(TABLE_HEADER)
+    for row in load_rows():
+        print(format_row(row, *measure(row, is_short)), flush=True)
 
 
 if __name__ == "__main__":

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from lab import Case, Check, Lab, factor_two, sign
+from lab import Case, Check, Lab, check_same_sign, check_within_factor_two
 
 from pychain.sim import Value
 
@@ -24,8 +24,8 @@ def study(lab: Lab) -> list[Check]:
     size: dict[str, Value] = {"nodes": 8, "miners": 4, "minutes": 6}
     if lab.long:
         size = {"nodes": 24, "miners": 6, "minutes": 12, "rate": 1}
-    given = {**size, "interval": 20, "regions": "none"}
-    cases = [Case("internet", 1, {**given, "compact": compact}) for compact in (0, 1)]
+    parameters = {**size, "interval": 20, "regions": "none"}
+    cases = [Case("internet", 1, {**parameters, "compact": compact}) for compact in (0, 1)]
     (full,), (compact,) = lab.play(cases)
 
     def draw(axes: Axes) -> None:
@@ -36,6 +36,8 @@ def study(lab: Lab) -> list[Check]:
     lab.plot("relay", "propagation time in ms", "percent of nodes and blocks", draw)
     saved = full.traffic_kb - compact.traffic_kb
     return [
-        factor_two("propagation time, full over compact blocks", 3, full.spread_ms_median / compact.spread_ms_median),
-        *([sign("kilobytes saved per node", 1, saved)] if lab.long else []),
+        check_within_factor_two(
+            "propagation time, full over compact blocks", 3, full.spread_ms_median / compact.spread_ms_median
+        ),
+        *([check_same_sign("kilobytes saved per node", 1, saved)] if lab.long else []),
     ]

@@ -16,7 +16,7 @@ from dataclasses import replace
 from math import log2
 from typing import TYPE_CHECKING
 
-from lab import Case, Check, Lab, factor_two, sign
+from lab import Case, Check, Lab, check_same_sign, check_within_factor_two
 
 from pychain.chain import work_from_bits
 from pychain.consensus import RETARGET_RULES
@@ -27,11 +27,11 @@ if TYPE_CHECKING:
 
 RULES = ("asert", "lwma", "bitcoin")
 FACTOR, WINDOW, SPACING_S = 4, 20, 600
-BEFORE = 100
+BLOCKS_BEFORE_JUMP = 100
 """The number of blocks before the jump. It is a multiple of the window."""
 
 
-class _Times:
+class _Branch:
     """A minimal branch that has only the fields that retarget rules read: times and bits."""
 
     def __init__(self, headers: list[_Header]) -> None:
@@ -48,7 +48,7 @@ class _Header:
         self.bits = bits
 
 
-def response(name: str, blocks: int) -> list[float]:
+def step_response(name: str, blocks: int) -> list[float]:
     """Returns each block's difficulty after the jump, divided by the ideal difficulty.
 
     Each block is assumed to take exactly its expected time.
@@ -57,39 +57,39 @@ def response(name: str, blocks: int) -> list[float]:
     params = {"window": WINDOW} if "window" in rule.parameters else {}
     spec = replace(spec_of(SPACING_S, name, params, WINDOW * SPACING_S), max_future_s=SPACING_S)
     headers = [_Header(spec.start_time, spec.genesis_bits)]
-    for height in range(1, BEFORE + blocks + 1):
-        bits = rule.next_bits(spec, _Times(headers))  # type: ignore[arg-type]
-        rate = GENESIS_WORK * (FACTOR if height > BEFORE else 1) / SPACING_S
+    for height in range(1, BLOCKS_BEFORE_JUMP + blocks + 1):
+        bits = rule.next_bits(spec, _Branch(headers))  # type: ignore[arg-type]
+        rate = GENESIS_WORK * (FACTOR if height > BLOCKS_BEFORE_JUMP else 1) / SPACING_S
         headers.append(_Header(headers[-1].time + round(work_from_bits(bits) / rate), bits))
-    return [work_from_bits(header.bits) / (FACTOR * GENESIS_WORK) for header in headers[BEFORE + 1 :]]
+    return [work_from_bits(header.bits) / (FACTOR * GENESIS_WORK) for header in headers[BLOCKS_BEFORE_JUMP + 1 :]]
 
 
 def study(lab: Lab) -> list[Check]:
     """Checks how many blocks it takes until the difficulty is within 20% of the ideal difficulty."""
-    blocks = BEFORE
-    given = {"factor": FACTOR, "window": WINDOW, "blocks": blocks, "nodes": 1}
-    cases = [Case("hashrate", 8 if lab.long else 4, {**given, "retarget": rule}) for rule in RULES]
-    curves = {rule: response(rule, blocks) for rule in RULES}
+    blocks = BLOCKS_BEFORE_JUMP
+    parameters = {"factor": FACTOR, "window": WINDOW, "blocks": blocks, "nodes": 1}
+    cases = [Case("hashrate", 8 if lab.long else 4, {**parameters, "retarget": rule}) for rule in RULES]
+    curves = {rule: step_response(rule, blocks) for rule in RULES}
     expected = {rule: [abs(1 - ratio) > 0.2 for ratio in curve].index(False) for rule, curve in curves.items()}
     closed_form = WINDOW * log2(4 * (FACTOR - 1))
     checks = [Check("asert, closed form", closed_form, expected["asert"], closed_form - 3, closed_form + 3)]
     for rule, runs in zip(RULES, lab.play(cases), strict=True):
         measured = sum([run.up_blocks for run in runs]) / len(runs)
-        checks.append(factor_two(f"{rule}, blocks after a jump by {FACTOR}", expected[rule], measured))
+        checks.append(check_within_factor_two(f"{rule}, blocks after a jump by {FACTOR}", expected[rule], measured))
 
     def draw(axes: Axes) -> None:
         for rule, curve in curves.items():
             axes.plot(range(1, blocks + 1), curve, label=rule)
 
     lab.plot("retarget", f"blocks after a jump by {FACTOR}", "difficulty / ideal difficulty", draw)
-    return [*checks, *(on_off(lab) if lab.long else [])]
+    return [*checks, *(check_on_off_mining(lab) if lab.long else [])]
 
 
-def on_off(lab: Lab) -> list[Check]:
+def check_on_off_mining(lab: Lab) -> list[Check]:
     """Checks that a miner that mines only at low difficulty gains least under ASERT, which retargets at every block."""
     cases = [Case("hopping", 6, {"retarget": rule, "blocks": 300}) for rule in RULES]
     asert, *others = [sum([run.advantage for run in runs]) / len(runs) for runs in lab.play(cases)]
     return [
-        sign(f"on-off mining: gain per hash under {rule} minus gain under asert", 1, gain - asert)
+        check_same_sign(f"on-off mining: gain per hash under {rule} minus gain under asert", 1, gain - asert)
         for rule, gain in zip(RULES[1:], others, strict=True)
     ]

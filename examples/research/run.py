@@ -37,8 +37,8 @@ def main() -> int:
         checks = import_module(name).study(lab)
         print(f"{name} ({monotonic() - started:.0f} s)")
         for check in checks:
-            failed += not check.holds
-            state = "ok  " if check.holds else "FAIL"
+            failed += not check.passed
+            state = "ok  " if check.passed else "FAIL"
             print(f"  {state} {check.name}: published {check.published:.4g}, measured {check.measured:.4g}", flush=True)
     return 1 if failed else 0
 

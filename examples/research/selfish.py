@@ -17,8 +17,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from lab import Check, Estimate, Lab, formula, sign
-from withheld import earned, points_on
+from lab import Check, Estimate, Lab, check_formula, check_same_sign
+from withheld import Point, measure_revenue, plot_revenue
 
 from pychain.sim import expected_revenue, selfish
 
@@ -34,9 +34,11 @@ def study(lab: Lab) -> list[Check]:
     """Checks the revenue at several values of alpha and gamma. The long form also checks the thresholds."""
     alphas = [0.1, 0.2, 0.3, 0.4] if lab.long else [0.35]
     points = [(alpha, gamma) for gamma in GAMMAS for alpha in alphas]
-    measured = dict(zip(points, measure(lab, points, *((8, 200) if lab.long else (8, 50))), strict=True))
+    measured = dict(zip(points, measure(lab, points, seeds=8, blocks=200 if lab.long else 50), strict=True))
     checks = [
-        formula(f"revenue at alpha {alpha}, gamma {gamma}", expected_revenue(alpha, gamma), measured[alpha, gamma])
+        check_formula(
+            f"revenue at alpha {alpha}, gamma {gamma}", expected_revenue(alpha, gamma), measured[alpha, gamma]
+        )
         for alpha, gamma in points
     ]
 
@@ -45,27 +47,29 @@ def study(lab: Lab) -> list[Check]:
         axes.plot(shares, shares, "--", color="grey", label="honest")
         for gamma, colour in zip(GAMMAS, ("C0", "C1", "C2"), strict=True):
             axes.plot(shares, [expected_revenue(share, gamma) for share in shares], colour, label=f"gamma {gamma}")
-            points_on(axes, alphas, [measured[alpha, gamma] for alpha in alphas], colour)
+            plot_revenue(axes, alphas, [measured[alpha, gamma] for alpha in alphas], colour)
 
     lab.plot("selfish", "share of the hash rate", "share of the blocks", draw)
-    return [*checks, *(thresholds(lab) if lab.long else [])]
+    return [*checks, *(check_thresholds(lab) if lab.long else [])]
 
 
 def measure(lab: Lab, points: list[tuple[float, float]], seeds: int, blocks: int) -> list[Estimate]:
     """Returns the measured revenue for each pair of alpha and gamma."""
-    return earned(lab, [(selfish, "selfish", alpha, gamma, {}) for alpha, gamma in points], seeds, blocks)
+    return measure_revenue(lab, [Point(selfish, "selfish", alpha, gamma) for alpha, gamma in points], seeds, blocks)
 
 
-def thresholds(lab: Lab) -> list[Check]:
+def check_thresholds(lab: Lab) -> list[Check]:
     """Checks that withholding blocks loses revenue below the threshold, and gains revenue above it."""
-    limits = {gamma: (1 - gamma) / (3 - 2 * gamma) for gamma in GAMMAS}
+    thresholds = {gamma: (1 - gamma) / (3 - 2 * gamma) for gamma in GAMMAS}
     points = [
-        (limit + side, gamma)
-        for gamma, limit in limits.items()
-        for side in (-THRESHOLD_MARGIN, THRESHOLD_MARGIN)
-        if limit + side > 0
+        (threshold + offset, gamma)
+        for gamma, threshold in thresholds.items()
+        for offset in (-THRESHOLD_MARGIN, THRESHOLD_MARGIN)
+        if threshold + offset > 0
     ]
     return [
-        sign(f"gain at alpha {alpha:.3f}, gamma {gamma}", expected_revenue(alpha, gamma) - alpha, found.mean - alpha)
-        for (alpha, gamma), found in zip(points, measure(lab, points, 10, 400), strict=True)
+        check_same_sign(
+            f"gain at alpha {alpha:.3f}, gamma {gamma}", expected_revenue(alpha, gamma) - alpha, result.mean - alpha
+        )
+        for (alpha, gamma), result in zip(points, measure(lab, points, seeds=10, blocks=400), strict=True)
     ]

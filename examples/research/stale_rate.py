@@ -15,7 +15,7 @@ from __future__ import annotations
 from math import sqrt
 from typing import TYPE_CHECKING, NamedTuple
 
-from lab import Case, Check, Estimate, Lab, factor_two, formula
+from lab import Case, Check, Estimate, Lab, check_formula, check_within_factor_two
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -26,44 +26,47 @@ class Published(NamedTuple):
 
     source: str
     interval_s: float
-    travel_s: float
-    stale: float
+    propagation_s: float
+    stale_rate: float
 
 
-MEASURED = [
+PUBLISHED = [
     Published("Decker 2013", 633.7, 11.37, 0.0169),
     Published("Gervais 2016", 60, 2.08, 0.0215),
     Published("Gervais 2016", 10, 1.00, 0.0477),
     Published("Gervais 2016", 1, 0.82, 0.2674),
 ]
 
-SPREAD = 1.15
+PROPAGATION_PER_LINK_DELAY = 1.15
 """The ratio of the median propagation time to the mean link delay. The scenario's parameter is the link delay."""
 
 
 def study(lab: Lab) -> list[Check]:
     """Checks the stale rate of equal miners at the published block intervals and propagation times."""
-    points = MEASURED if lab.long else MEASURED[3:]
+    points = PUBLISHED if lab.long else PUBLISHED[3:]
     seeds, blocks = (4, 500) if lab.long else (1, 300)
     cases = []
     for point in points:
         scale = min(1, 30 / point.interval_s)  # only the ratio matters, and long intervals are slow to simulate
-        given = {"interval": scale * point.interval_s, "delay": 1000 * scale * point.travel_s / SPREAD}
-        cases.append(Case("latency", seeds, {**given, "nodes": 5, "blocks": blocks}))
+        parameters = {
+            "interval": scale * point.interval_s,
+            "delay": 1000 * scale * point.propagation_s / PROPAGATION_PER_LINK_DELAY,
+        }
+        cases.append(Case("latency", seeds, {**parameters, "nodes": 5, "blocks": blocks}))
     checks, rates = [], []
     for point, runs in zip(points, lab.play(cases), strict=True):
         found = sum([run.found for run in runs])
         rate = sum([run.stale for run in runs]) / found
         rates.append(rate)
-        what = f"stale rate, {point.travel_s} s in {point.interval_s} s"
-        checks.append(factor_two(f"{what}, {point.source}", point.stale, rate))
+        label = f"stale rate, {point.propagation_s} s in {point.interval_s} s"
+        checks.append(check_within_factor_two(f"{label}, {point.source}", point.stale_rate, rate))
         expected = sum([run.expected_stale_rate for run in runs]) / len(runs)
         if expected < 0.1:  # the formula assumes that stale branches are single blocks
-            checks.append(formula(f"{what}, by the formula", expected, Estimate(rate, sqrt(expected / found))))
+            checks.append(check_formula(f"{label}, by the formula", expected, Estimate(rate, sqrt(expected / found))))
 
     def draw(axes: Axes) -> None:
-        ratios = [point.travel_s / point.interval_s for point in points]
-        axes.loglog(ratios, [point.stale for point in points], "xC1", label="published")
+        ratios = [point.propagation_s / point.interval_s for point in points]
+        axes.loglog(ratios, [point.stale_rate for point in points], "xC1", label="published")
         axes.loglog(ratios, rates, "oC0", label="simulated")
 
     lab.plot("stale_rate", "propagation time / block interval", "share of stale blocks", draw)

@@ -19,8 +19,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from lab import Check, Lab, formula, sign
-from withheld import Point, earned
+from lab import Check, Lab, check_formula, check_same_sign
+from withheld import Point, measure_revenue
 
 from pychain.sim import Strategy, selfish, stubborn
 from pychain.sim.revenue import revenue
@@ -35,49 +35,50 @@ STRATEGIES: dict[str, Strategy] = {
     "T": stubborn(trail=1),
     "LFT": stubborn(lead=True, equal_fork=True, trail=1),
 }
-REGIONS = [("LF", 0.4, 0.7), ("LF", 0.4, 0.1), ("LF", 0.379, 0.5), ("LF", 0.299, 0.5), ("T", 0.42, 0.0)]
+CHECKED_POINTS = [("LF", 0.4, 0.7), ("LF", 0.4, 0.1), ("LF", 0.379, 0.5), ("LF", 0.299, 0.5), ("T", 0.42, 0.0)]
 """The strategy, alpha and gamma of each checked point. LF beats selfish mining at the first point, but not at the
 second. The next two points are 0.04 above and below LF's threshold for gamma 0.5, which is 0.339.
 """
-VISIBLE = 0.01
+MIN_DETECTABLE_GAIN = 0.01
 """The smallest gain that this number of runs can detect. T gains at most half of it, so only T's revenue is checked."""
 
 
-def switches(name: str) -> dict[str, int]:
+def parameters_of(name: str) -> dict[str, int]:
     """Returns the scenario's parameters for a strategy."""
     return {"lead": int("L" in name), "equal_fork": int("F" in name), "trail": int("T" in name)}
 
 
 def study(lab: Lab) -> list[Check]:
     """Checks the revenue at several points against theory and against selfish mining."""
-    places = REGIONS if lab.long else REGIONS[:1]
-    points: list[Point] = [
-        (STRATEGIES[name], "stubborn", alpha, gamma, switches(name)) for name, alpha, gamma in places
-    ]
+    cases = CHECKED_POINTS if lab.long else CHECKED_POINTS[:1]
+    points = [Point(STRATEGIES[name], "stubborn", alpha, gamma, parameters_of(name)) for name, alpha, gamma in cases]
+    seeds, blocks = (10, 300) if lab.long else (8, 50)
     checks = []
-    for (name, alpha, gamma), found in zip(
-        places, earned(lab, points, *((10, 300) if lab.long else (8, 50))), strict=True
-    ):
-        published, rival = revenue(STRATEGIES[name], alpha, gamma), revenue(selfish, alpha, gamma)
-        place = f"{name} at alpha {alpha}, gamma {gamma}"
-        checks.append(formula(f"revenue of {place}", published, found))
-        if abs(published - rival) >= VISIBLE:
-            checks.append(sign(f"gain over selfish mining of {place}", published - rival, found.mean - rival))
+    for (name, alpha, gamma), result in zip(cases, measure_revenue(lab, points, seeds, blocks), strict=True):
+        published, selfish_revenue = revenue(STRATEGIES[name], alpha, gamma), revenue(selfish, alpha, gamma)
+        label = f"{name} at alpha {alpha}, gamma {gamma}"
+        checks.append(check_formula(f"revenue of {label}", published, result))
+        if abs(published - selfish_revenue) >= MIN_DETECTABLE_GAIN:
+            checks.append(
+                check_same_sign(
+                    f"gain over selfish mining of {label}", published - selfish_revenue, result.mean - selfish_revenue
+                )
+            )
     lab.plot("stubborn", "share of the hash rate", "gamma", lambda axes: draw(axes, lab))
     return checks
 
 
-def best(place: tuple[float, float]) -> str:
+def best_strategy_at(point: tuple[float, float]) -> str:
     """Returns the name of the strategy with the highest revenue for a pair of alpha and gamma."""
-    return max(STRATEGIES, key=lambda name: revenue(STRATEGIES[name], *place))
+    return max(STRATEGIES, key=lambda name: revenue(STRATEGIES[name], *point))
 
 
 def draw(axes: Axes, lab: Lab) -> None:
     """Plots the best strategy for each alpha and gamma."""
     steps = 10 if lab.long else 4
-    places = [(0.15 + 0.25 * a / steps, g / steps) for a in range(steps + 1) for g in range(steps + 1)]
-    chosen = lab.map(best, places)
+    grid = [(0.15 + 0.25 * a / steps, g / steps) for a in range(steps + 1) for g in range(steps + 1)]
+    chosen = lab.map(best_strategy_at, grid)
     for colour, name in enumerate(STRATEGIES):
-        inside = [place for place, other in zip(places, chosen, strict=True) if other == name]
-        if inside:
-            axes.scatter(*zip(*inside, strict=True), color=f"C{colour}", marker="s", label=name)
+        region = [point for point, other in zip(grid, chosen, strict=True) if other == name]
+        if region:
+            axes.scatter(*zip(*region, strict=True), color=f"C{colour}", marker="s", label=name)

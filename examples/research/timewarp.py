@@ -12,30 +12,38 @@ attacker's branch does not stay ahead.
 
 from __future__ import annotations
 
-from lab import Case, Check, Lab, estimate, sign
+from lab import Case, Check, Lab, check_same_sign, estimate
 
-CLAMP = 4.0
+MAX_RETARGET_FACTOR = 4.0
 
 
 def study(lab: Lab) -> list[Check]:
     """Checks how far the difficulty falls at the last retarget, under Bitcoin's rule and under BIP 54."""
     seeds = 4 if lab.long else 1
-    warped, guarded = lab.play([Case("timewarp", seeds, {"retarget": rule}) for rule in ("bitcoin", "bip54")])
-    fall = min([run.fall for run in warped])
-    difficulty_left = min([run.difficulty for run in guarded])
+    bitcoin_runs, bip54_runs = lab.play([Case("timewarp", seeds, {"retarget": rule}) for rule in ("bitcoin", "bip54")])
+    fall = min([run.fall for run in bitcoin_runs])
+    difficulty_left = min([run.difficulty for run in bip54_runs])
     checks = [
-        Check("fall per window, bitcoin", published=CLAMP, measured=fall, least=CLAMP * 0.99, most=CLAMP * 1.01),
-        Check("difficulty left, bip54", published=0.6, measured=difficulty_left, least=0.2, most=2),
+        Check(
+            "fall per window, bitcoin",
+            published=MAX_RETARGET_FACTOR,
+            measured=fall,
+            lower=MAX_RETARGET_FACTOR * 0.99,
+            upper=MAX_RETARGET_FACTOR * 1.01,
+        ),
+        Check("difficulty left, bip54", published=0.6, measured=difficulty_left, lower=0.2, upper=2),
     ]
     if lab.long:
         alphas = [0.46, 0.54]
         results = lab.play([Case("timewarp", 4, {"alpha": alpha, "window": 160}) for alpha in alphas])
         for alpha, runs in zip(alphas, results, strict=True):
-            kept = estimate([run.attacker_share for run in runs]).mean - 0.5
-            checks.append(sign(f"attacker's share of the chain at {alpha}, above one half", alpha - 0.5, kept))
+            excess_share = estimate([run.attacker_share for run in runs]).mean - 0.5
+            checks.append(
+                check_same_sign(f"attacker's share of the chain at {alpha}, above one half", alpha - 0.5, excess_share)
+            )
 
     def draw(axes) -> None:
-        for rule, runs in (("bitcoin", warped), ("bip54", guarded)):
+        for rule, runs in (("bitcoin", bitcoin_runs), ("bip54", bip54_runs)):
             axes.semilogy([run.difficulty for run in runs], "o", label=rule)
 
     lab.plot("timewarp", "share of the hash rate 0.6, by seed", "final difficulty / initial difficulty", draw)

@@ -49,21 +49,21 @@ from pychain.wallet import Payment, PrivateKey, fee_for, sign_shared_transfer, s
 
 CONFIRMATIONS = 6
 """A payment is treated as final after this many confirmations. An attacker who can reorganise that deep can cheat."""
-LEAST_CONFIRMATIONS = 3
+MIN_CONFIRMATIONS = 3
 """Terms with fewer confirmations are refused. Raise this if the coins are worth more than mining that many blocks."""
 WINDOW_BLOCKS = 30
 """The length of a window in blocks. It is enough to confirm a payment, even if its fee must be raised first, or if one
 reorganisation removes the payment just before its last confirmation.
 """
-MOST_WINDOWS = 10
+MAX_WINDOWS = 10
 """Terms that could lock our coins for more windows than this are refused."""
-PAGE = 1_000
+PAGE_SIZE = 1_000
 """The maximum number of history entries that a node returns in one call."""
-LEAST_FEE = 1_000
+MIN_FEE = 1_000
 """The lowest fee that we offer. Starting here, a few doublings reach a competitive fee."""
-MOST_FEE_SHARE = 4
+MAX_FEE_DIVISOR = 4
 """A fee may be up to a quarter of the amount, because a late claim can lose the whole amount."""
-LEAST_AMOUNT = 100 * LEAST_FEE
+MIN_AMOUNT = 100 * MIN_FEE
 """A smaller deposit leaves no room to raise the fee of its claim."""
 FEE_REFUSALS = ("min-relay-fee-not-met", "insufficient-fee", "mempool-full")
 
@@ -104,6 +104,7 @@ class Terms:
 
 
 def _hash_timelock(payee: bytes, digest: bytes, payer: bytes, until: int) -> Condition:
+    """Returns an account with two spending paths: the payee with the secret, or the payer after the time `until`."""
     return payable_condition([Way(1, (payee,), digest=digest), Way(1, (payer,), int(Lock.TIME), until)])
 
 
@@ -137,24 +138,24 @@ class History:
         self.entries: list[dict[str, Any]] = []
 
     def update(self) -> None:
-        known = {(entry["txid"], entry["blockhash"]): at for at, entry in enumerate(self.entries)}
+        known = {(entry["txid"], entry["blockhash"]): index for index, entry in enumerate(self.entries)}
         new = []
         for entry in self._read():
-            at = known.get((entry["txid"], entry["blockhash"]))
-            if at is not None:  # its block is still in the chain, and so are all blocks below it
-                new += self.entries[at:]
+            index = known.get((entry["txid"], entry["blockhash"]))
+            if index is not None:  # its block is still in the chain, and so are all blocks below it
+                new += self.entries[index:]
                 break
             new.append(entry)
         self.entries = new
 
     def _read(self) -> Iterator[dict[str, Any]]:
         before = None
-        while page := self._node.call("getaccounthistory", self._address, PAGE, before, False):
+        while page := self._node.call("getaccounthistory", self._address, PAGE_SIZE, before, False):
             yield from page
             before = page[-1]["txid"]
 
 
-class Taking(NamedTuple):
+class Spend(NamedTuple):
     """A payment out of a deposit, which is a claim or a refund. `secret` is None for a refund."""
 
     confirmations: int
@@ -169,11 +170,11 @@ class Deposit:
         self.amount, self.until = amount, until
         self.address = encode_address(node.spec.hrp, condition.account)
         self._own_address = encode_address(node.spec.hrp, key.public_key)
-        self._digest = next(way.digest for way in condition.ways if way.digest)
+        self._digest = next(path.digest for path in condition.ways if path.digest)
         self._history, self._own_history = History(node, self.address), History(node, self._own_address)
         self._secrets: dict[str, bytes | None] = {}
 
-    def look(self) -> None:
+    def refresh(self) -> None:
         """Reads the account's balance and payments, and the chain's time, from the node."""
         call = self._node.call
         while True:
@@ -183,37 +184,37 @@ class Deposit:
             self._own_pending = call("getaccountpending", self._own_address)
             self._pending = call("getaccountpending", self.address)
             self._history.update()
-            # otherwise the responses may be for different tips
+            # Read again if the tip has changed, because the responses may then be for different tips.
             if call("getbestblockhash") == self._info["bestblockhash"]:
                 break
         self.time: int = self._info["time"]
         # A payment from the account to itself reveals the secret too, and can give all coins to a miner as its fee.
         mined = [entry for entry in self._history.entries if entry["direction"] in ("out", "self")]
-        self._takings = [self._taking(entry["txid"], self._depth(entry)) for entry in mined]
-        self._takings += [self._taking(pending["txid"], 0) for pending in self._pending]
+        self._spends = [self._read_spend(entry["txid"], self._depth(entry)) for entry in mined]
+        self._spends += [self._read_spend(pending["txid"], 0) for pending in self._pending]
 
-    def paid(self, confirmations: int) -> bool:
+    def is_funded(self, confirmations: int) -> bool:
         """Returns True if the amount has arrived with this many confirmations. With 0, pending payments count too."""
         incoming = [each for each in self._history.entries if each["direction"] == "in"]
         total = sum(each["amount"] for each in incoming if self._depth(each) >= confirmations)
         if confirmations == 0:
-            total += self.amount if self.is_being_paid else self._account["incoming"]
+            total += self.amount if self.is_funding_pending else self._account["incoming"]
         return bool(total >= self.amount)
 
-    def taken(self, confirmations: int, *, by_secret: bool | None = None) -> bool:
+    def is_spent(self, confirmations: int, *, by_secret: bool | None = None) -> bool:
         """Returns True if a payment out of the deposit has this many confirmations.
 
         If `by_secret` is True, only claims count. If it is False, only refunds count.
         """
         return any(
             each.confirmations >= confirmations and by_secret in (None, each.secret is not None)
-            for each in self._takings
+            for each in self._spends
         )
 
     @property
-    def is_being_paid(self) -> bool:
+    def is_funding_pending(self) -> bool:
         """True if our own payment into the deposit is pending."""
-        return self._own_payment() is not None
+        return self._pending_funding() is not None
 
     @property
     def is_full(self) -> bool:
@@ -223,10 +224,10 @@ class Deposit:
     @property
     def has_coins(self) -> bool:
         """True if the deposit holds more than the highest fee. The counterparty may have withdrawn only a part."""
-        return bool(self._account["balance"] > self.amount // MOST_FEE_SHARE)
+        return bool(self._account["balance"] > self.amount // MAX_FEE_DIVISOR)
 
     @property
-    def is_open(self) -> bool:
+    def is_refundable(self) -> bool:
         """True if the timelock has expired, so that the payer can refund the deposit."""
         return bool(self._info["mediantime"] >= self.until)
 
@@ -235,7 +236,7 @@ class Deposit:
         """The secret, once anybody has revealed it here, even in a payment that was never mined."""
         return next((secret for secret in self._secrets.values() if secret is not None), None)
 
-    def obstacle(self) -> str | None:
+    def unusable_reason(self) -> str | None:
         """Returns the reason why a swap cannot use this chain or this node, if there is one."""
         name, activation = self._node.spec.name, self._node.spec.upgrades.shared_accounts
         if activation is None or activation > self._info["blocks"] + 1:
@@ -253,9 +254,9 @@ class Deposit:
         sent += [(each["recipient"], each["memo"]) for each in self._own_pending]
         return any(memo == self._digest.hex() and recipient != self.address for recipient, memo in sent)
 
-    def pay(self) -> None:
+    def fund(self) -> None:
         """Pays the amount into the deposit, or raises the fee if our payment is pending."""
-        pending = self._own_payment()
+        pending = self._pending_funding()
         sequence = self._own_account["pending_sequence"] if pending is None else pending["sequence"]
 
         def sign(fee: int) -> Transfer:
@@ -264,18 +265,18 @@ class Deposit:
 
         self._send(sign, pending, self._own_account["balance"])
 
-    def take(self, secret: bytes = b"") -> None:
+    def sweep(self, secret: bytes = b"") -> None:
         """Claims the whole balance with the secret, or refunds it if no secret is given.
 
         If our claim or refund is already pending, this raises its fee.
         """
         sequence, balance = self._account["next_sequence"], self._account["balance"]
-        way = next(number for number, way in enumerate(self.condition.ways) if bool(way.digest) == bool(secret))
+        path = next(number for number, path in enumerate(self.condition.ways) if bool(path.digest) == bool(secret))
         ours = (each for each in self._pending[:1] if bool(self._secrets[each["txid"]]) == bool(secret))
 
         def sign(fee: int) -> Transfer:
             payment, genesis = Payment(self._key.public_key, balance - fee, fee), self._node.spec.genesis_hash
-            return sign_shared_transfer([self._key], genesis, sequence, payment, self.condition, way, secret)
+            return sign_shared_transfer([self._key], genesis, sequence, payment, self.condition, path, secret)
 
         self._send(sign, next(ours, None), balance)
 
@@ -283,10 +284,10 @@ class Deposit:
         """Sends a transfer with the next block's estimated fee. The fee doubles after each block that omits it."""
         if pending is not None and pending["time"] >= self.time:
             return  # no block has been mined since we sent it
-        fee = max(fee_for(500, self._node.call("estimatesmartfee", 1)["feerate"]), LEAST_FEE)
+        fee = max(fee_for(500, self._node.call("estimatesmartfee", 1)["feerate"]), MIN_FEE)
         if pending is not None:
             fee = max(fee, 2 * pending["fee"])
-        while fee <= min(self.amount // MOST_FEE_SHARE, balance):
+        while fee <= min(self.amount // MAX_FEE_DIVISOR, balance):
             try:
                 self._node.call("sendrawtransaction", sign(fee).raw.hex(), 0)
             except RefusedError as refused:
@@ -296,7 +297,7 @@ class Deposit:
             else:
                 return
 
-    def _own_payment(self) -> dict[str, Any] | None:
+    def _pending_funding(self) -> dict[str, Any] | None:
         ours = (
             each for each in self._own_pending if (each["recipient"], each["amount"]) == (self.address, self.amount)
         )
@@ -305,73 +306,82 @@ class Deposit:
     def _depth(self, entry: dict[str, Any]) -> int:
         return int(self._info["blocks"] - entry["height"] + 1)
 
-    def _taking(self, txid: str, confirmations: int) -> Taking:
+    def _read_spend(self, txid: str, confirmations: int) -> Spend:
         if txid not in self._secrets:
             secret = self._node.call("getrawtransaction", txid, True)["shared"].get("secret")
             self._secrets[txid] = bytes.fromhex(secret) if secret else None
-        return Taking(confirmations, self._secrets[txid])
+        return Spend(confirmations, self._secrets[txid])
 
 
 class Swap:
-    """One party's side of a swap. Call `act` after each block. It performs the due step and returns the state."""
+    """One party's side of a swap. Call `act` after each block."""
 
     def __init__(self, terms: Terms, key: PrivateKey, node_1: Node, node_2: Node) -> None:
         self._terms, self._key = terms, key
         self._window_s = window_of((node_1.spec, node_2.spec))
-        self._depth = max(terms.confirmations, LEAST_CONFIRMATIONS)
-        self._first = Deposit(node_1, key, terms.account_1, terms.amount_1, terms.until_1)
-        self._second = Deposit(node_2, key, terms.account_2, terms.amount_2, terms.until_2)
+        self._depth = max(terms.confirmations, MIN_CONFIRMATIONS)
+        self._deposit_1 = Deposit(node_1, key, terms.account_1, terms.amount_1, terms.until_1)
+        self._deposit_2 = Deposit(node_2, key, terms.account_2, terms.amount_2, terms.until_2)
         self.refusal: str | None = None
         """The reason why we pay nothing under these terms, once `act` has found one."""
 
     def act(self) -> str:
-        self._first.look()
-        self._second.look()
+        """Performs the step that is due.
+
+        Returns the state: `paying` our deposit, `taking` (claiming) the other deposit, `taking back` (refunding) ours,
+        `waiting` or `done`.
+        """
+        self._deposit_1.refresh()
+        self._deposit_2.refresh()
         if self._key.public_key not in (self._terms.alice, self._terms.bob):
             self.refusal = "our key is neither Alice's nor Bob's"
             return "done"
-        return self._alice() if self._key.public_key == self._terms.alice else self._bob()
+        return self._act_as_alice() if self._key.public_key == self._terms.alice else self._act_as_bob()
 
-    def _alice(self) -> str:
-        own, other = self._first, self._second
+    def _act_as_alice(self) -> str:
+        own, other = self._deposit_1, self._deposit_2
         secret = secret_of(self._key, self._terms.bob)
         is_ours = sha256(secret).digest() == self._terms.digest
         # Revealing the secret gives Bob our deposit, so there must be time to confirm our claim of Bob's deposit.
-        is_safe = other.paid(self._depth) and other.is_full and self._has_time(other, 1)
-        reveals = is_ours and (is_safe or own.secret or other.secret)
-        if state := self._settle(own, other, secret if reveals else None):
+        is_safe = other.is_funded(self._depth) and other.is_full and self._has_time(other, 1)
+        may_reveal = is_ours and (is_safe or own.secret or other.secret)
+        if state := self._claim_or_refund(own, other, secret if may_reveal else None):
             return state
-        windows = 3 if own.is_being_paid else 4  # a pending payment may already have used one window
-        if not own.paid(1) and self._has_time(own, windows) and self._accepts(own, self._secret_refusal(is_ours)):
-            own.pay()
+        windows = 3 if own.is_funding_pending else 4  # a pending payment may already have used one window
+        if (
+            not own.is_funded(1)
+            and self._has_time(own, windows)
+            and self._check_terms(own, self._secret_refusal(is_ours))
+        ):
+            own.fund()
             return "paying"
-        return "waiting" if own.is_being_paid or own.paid(1) else "done"
+        return "waiting" if own.is_funding_pending or own.is_funded(1) else "done"
 
-    def _bob(self) -> str:
-        own, other = self._second, self._first
+    def _act_as_bob(self) -> str:
+        own, other = self._deposit_2, self._deposit_1
         secret = own.secret or other.secret
-        if state := self._settle(own, other, secret):
+        if state := self._claim_or_refund(own, other, secret):
             return state
-        windows = 1 if own.is_being_paid else 2
-        may_pay = not own.paid(1) and not secret and self._has_time(own, windows) and self._accepts(own)
-        if may_pay and other.paid(self._depth) and other.is_full:
-            own.pay()
+        windows = 1 if own.is_funding_pending else 2  # a pending payment may already have used one window
+        may_pay = not own.is_funded(1) and not secret and self._has_time(own, windows) and self._check_terms(own)
+        if may_pay and other.is_funded(self._depth) and other.is_full:
+            own.fund()
             return "paying"
-        return "waiting" if may_pay or own.is_being_paid or own.paid(1) else "done"
+        return "waiting" if may_pay or own.is_funding_pending or own.is_funded(1) else "done"
 
-    def _settle(self, own: Deposit, other: Deposit, secret: bytes | None) -> str | None:
+    def _claim_or_refund(self, own: Deposit, other: Deposit, secret: bytes | None) -> str | None:
         """Claims the other deposit if `secret` is given, or else refunds ours. Returns None if neither is due."""
         # Only we can claim the other deposit or refund ours, and we always withdraw the whole balance.
-        if other.taken(1, by_secret=True):
-            return "done" if other.taken(self._depth, by_secret=True) else "taking"
+        if other.is_spent(1, by_secret=True):
+            return "done" if other.is_spent(self._depth, by_secret=True) else "taking"
         if secret and other.has_coins:
-            other.take(secret)
+            other.sweep(secret)
             return "taking"
-        if own.is_open and own.has_coins:
-            own.take()
+        if own.is_refundable and own.has_coins:
+            own.sweep()
             return "taking back"
-        if own.taken(1) and not own.has_coins and not own.is_being_paid:
-            return "done" if own.taken(self._depth) else "waiting" if secret else "taking back"
+        if own.is_spent(1) and not own.has_coins and not own.is_funding_pending:
+            return "done" if own.is_spent(self._depth) else "waiting" if secret else "taking back"
         return None
 
     def _has_time(self, deposit: Deposit, windows: int) -> bool:
@@ -380,16 +390,22 @@ class Swap:
         The current time is the later of the two chains' times, because a chain without new blocks lags behind.
         """
         window_s = max(self._terms.window_s, self._window_s)
-        return max(self._first.time, self._second.time) + windows * window_s <= deposit.until
+        return max(self._deposit_1.time, self._deposit_2.time) + windows * window_s <= deposit.until
 
-    def _accepts(self, own: Deposit, refusal: str | None = None) -> bool:
-        self.refusal = refusal or self._first.obstacle() or self._second.obstacle() or self._terms_refusal(own)
+    def _check_terms(self, own: Deposit, refusal: str | None = None) -> bool:
+        """Returns True if it is safe to fund our deposit. Otherwise it stores the reason in `self.refusal`."""
+        self.refusal = (
+            refusal
+            or self._deposit_1.unusable_reason()
+            or self._deposit_2.unusable_reason()
+            or self._terms_refusal(own)
+        )
         return self.refusal is None
 
     def _secret_refusal(self, is_ours: bool) -> str | None:
         if not is_ours:
             return "the digest is not that of our secret"
-        if self._first.was_digest_used() or self._second.was_digest_used():
+        if self._deposit_1.was_digest_used() or self._deposit_2.was_digest_used():
             return "this key has used its secret in another swap with Bob: use another key"
         return None
 
@@ -397,23 +413,23 @@ class Swap:
         terms = self._terms
         if terms.alice == terms.bob:
             return "Alice and Bob have the same key"
-        if not LEAST_CONFIRMATIONS <= terms.confirmations <= WINDOW_BLOCKS // 2:
-            return f"confirmations must be from {LEAST_CONFIRMATIONS} to {WINDOW_BLOCKS // 2}"
+        if not MIN_CONFIRMATIONS <= terms.confirmations <= WINDOW_BLOCKS // 2:
+            return f"confirmations must be from {MIN_CONFIRMATIONS} to {WINDOW_BLOCKS // 2}"
         if terms.window_s < self._window_s:
             return f"window_s must be at least {self._window_s} on these chains"
         if terms.until_1 - terms.until_2 < 2 * terms.window_s:
             return "until_1 must be at least two windows after until_2"
-        if own.until > max(self._first.time, self._second.time) + MOST_WINDOWS * self._window_s:
-            return f"our coins could be locked for more than {MOST_WINDOWS} windows"
-        if min(terms.amount_1, terms.amount_2) < LEAST_AMOUNT:
-            return f"both amounts must be at least {LEAST_AMOUNT} base units"
+        if own.until > max(self._deposit_1.time, self._deposit_2.time) + MAX_WINDOWS * self._window_s:
+            return f"our coins could be locked for more than {MAX_WINDOWS} windows"
+        if min(terms.amount_1, terms.amount_2) < MIN_AMOUNT:
+            return f"both amounts must be at least {MIN_AMOUNT} base units"
         return None
 
 
 # --- the command line
 
 
-class Remote:
+class RemoteNode:
     """A node that is reached through its HTTP API."""
 
     def __init__(self, url: str, login: str, spec: ChainSpec) -> None:
@@ -451,7 +467,7 @@ def main() -> None:
     except ValueError as error:
         sys.exit(f"{terms_file}: {error}")
     specs = [parse_spec(Path(file).read_text()) for file in nodes[2::3]]
-    first, second = (Remote(nodes[3 * i], nodes[3 * i + 1], spec) for i, spec in enumerate(specs))
+    first, second = (RemoteNode(nodes[3 * i], nodes[3 * i + 1], spec) for i, spec in enumerate(specs))
     swap = Swap(terms, PrivateKey(bytes.fromhex(Path(key).read_text())), first, second)
     state = ""
     while state != "done":

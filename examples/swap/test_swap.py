@@ -22,6 +22,7 @@ from pychain.wallet import Payment, dev_key, sign_shared_transfer
 ALICE, BOB = dev_key(1), dev_key(2)
 COINS_1, COINS_2 = 500_000_000, 300_000_000
 DEPTH = 3
+"""The number of confirmations that the terms require."""
 BLOCKS_PER_WINDOW = 9
 """The number of blocks that the tests mine in one window."""
 TOTAL_BLOCKS = 7 * BLOCKS_PER_WINDOW
@@ -47,14 +48,14 @@ class Chains:
             for name, number in (("alice", 1), ("bob", 2))
         }
 
-    def tick(self, least_fee: int) -> None:
-        """Mines a block on each chain, with only the transfers that pay at least `least_fee`."""
+    def mine_next_blocks(self, min_fee: int) -> None:
+        """Mines a block on each chain, with only the transfers that pay at least `min_fee`."""
         for net in self.nets:
             net.advance(self.terms.window_s // BLOCKS_PER_WINDOW)
             pool = net[0].call("getrawmempool", True)
-            net[0].mine(txs=[txid for txid, entry in pool.items() if entry["fee"] >= least_fee])
+            net[0].mine(txs=[txid for txid, entry in pool.items() if entry["fee"] >= min_fee])
 
-    def run(self, parties: dict[str, Swap], reorg_after: int | None = None, least_fee: int = 0) -> None:
+    def run(self, parties: dict[str, Swap], reorg_after: int | None = None, min_fee: int = 0) -> None:
         """Runs the parties until after both timelocks have expired.
 
         After block number `reorg_after`, both chains reorganise one block less deep than the required confirmations.
@@ -63,7 +64,7 @@ class Chains:
         for block in range(TOTAL_BLOCKS):
             for party in parties.values():
                 party.act()
-            self.tick(least_fee)
+            self.mine_next_blocks(min_fee)
             if block == reorg_after:
                 for net in self.nets:
                     net.reorg(depth=DEPTH - 1, add=1, drop=transfers_in(net[0], DEPTH - 1))
@@ -92,15 +93,15 @@ UNCHANGED = {"alice": (0, 0), "bob": (0, 0)}
 
 
 class Leaver(Swap):
-    """A party that leaves after it has performed `left` steps other than waiting."""
+    """A party that leaves after it has performed `steps_left` steps other than waiting."""
 
-    left = 0
+    steps_left = 0
 
     def act(self) -> str:
-        if self.left == 0:
+        if self.steps_left == 0:
             return "gone"
         state = super().act()
-        self.left -= state not in ("waiting", "done")
+        self.steps_left -= state not in ("waiting", "done")
         return state
 
 
@@ -108,13 +109,13 @@ class LateClaimer(Swap):
     """Alice, who reveals the secret only after Bob's timelock has expired, and then tries to refund her deposit."""
 
     def act(self) -> str:
-        self._first.look()
-        self._second.look()
-        if self._second.is_open and not self._second.taken(0):
-            self._second.take(secret_of(ALICE, BOB.public_key))
-        if self._first.is_open and not self._first.taken(0):
-            self._first.take()
-        return "waiting" if self._first.paid(0) or self._first.taken(0) else super().act()
+        self._deposit_1.refresh()
+        self._deposit_2.refresh()
+        if self._deposit_2.is_refundable and not self._deposit_2.is_spent(0):
+            self._deposit_2.sweep(secret_of(ALICE, BOB.public_key))
+        if self._deposit_1.is_refundable and not self._deposit_1.is_spent(0):
+            self._deposit_1.sweep()
+        return "waiting" if self._deposit_1.is_funded(0) or self._deposit_1.is_spent(0) else super().act()
 
 
 class Underpayer(Swap):
@@ -131,26 +132,27 @@ def chains() -> Iterator[Chains]:
         yield Chains(*[stack.enter_context(network(1, seed=number)) for number in (1, 2)])
 
 
-@pytest.mark.parametrize(("reorg_after", "least_fee"), [(None, 0), (4, 0), (8, 0), (12, 0), (None, 5_000)])
-def test_honest_parties_exchange_the_agreed_amounts(chains: Chains, reorg_after: int | None, least_fee: int) -> None:
-    chains.run({name: chains.party(name) for name in ("alice", "bob")}, reorg_after, least_fee)
+@pytest.mark.parametrize(("reorg_after", "min_fee"), [(None, 0), (4, 0), (8, 0), (12, 0), (None, 5_000)])
+def test_honest_parties_exchange_the_agreed_amounts(chains: Chains, reorg_after: int | None, min_fee: int) -> None:
+    chains.run({name: chains.party(name) for name in ("alice", "bob")}, reorg_after, min_fee)
     assert chains.changes() == SWAPPED
 
 
 CONDITIONS = [(None, 0), (None, 5_000), *[(block, 0) for block in range(1, 30, 4)]]
+"""Pairs of the block after which the chains reorganise, and the lowest fee that miners accept."""
 
 
-@pytest.mark.parametrize(("reorg_after", "least_fee"), CONDITIONS)
-@pytest.mark.parametrize("acts", range(4))
+@pytest.mark.parametrize(("reorg_after", "min_fee"), CONDITIONS)
+@pytest.mark.parametrize("steps", range(4))
 @pytest.mark.parametrize("who", ["alice", "bob"])
 def test_party_loses_nothing_if_the_counterparty_leaves(
-    chains: Chains, who: str, acts: int, reorg_after: int | None, least_fee: int
+    chains: Chains, who: str, steps: int, reorg_after: int | None, min_fee: int
 ) -> None:
     """The counterparty leaves at any step. The remaining party gets a refund or the agreed coins."""
     remaining = "bob" if who == "alice" else "alice"
     leaver = chains.party(who, Leaver)
-    leaver.left = acts
-    chains.run({who: leaver, remaining: chains.party(remaining)}, reorg_after, least_fee)
+    leaver.steps_left = steps
+    chains.run({who: leaver, remaining: chains.party(remaining)}, reorg_after, min_fee)
     assert chains.changes()[remaining] in (SWAPPED[remaining], UNCHANGED[remaining])
 
 
@@ -170,37 +172,37 @@ class Flooder(Swap):
     def act(self) -> str:
         state = super().act()
         if state in ("paying", "taking"):
-            for deposit in (self._first, self._second):
-                for _ in range(swap.PAGE + 1):
+            for deposit in (self._deposit_1, self._deposit_2):
+                for _ in range(swap.PAGE_SIZE + 1):
                     deposit._node.wallet(3).send(deposit.address, 0, fee=200)
         return state
 
 
 @pytest.mark.parametrize("who", ["alice", "bob"])
 def test_swap_completes_despite_a_flooded_history(chains: Chains, monkeypatch: pytest.MonkeyPatch, who: str) -> None:
-    monkeypatch.setattr(swap, "PAGE", 3)
+    monkeypatch.setattr(swap, "PAGE_SIZE", 3)
     remaining = "bob" if who == "alice" else "alice"
     chains.run({who: chains.party(who, Flooder), remaining: chains.party(remaining)})
     assert chains.changes() == SWAPPED
 
 
-class Burner(Swap):
+class FeeClaimer(Swap):
     """Alice as a miner, who collects Bob's deposit as the fee of a payment from the deposit to itself."""
 
     def act(self) -> str:
-        self._second.look()
-        if not self._second.is_full:
-            return "waiting" if self._second.taken(0) else super().act()
-        node, condition = self._second._node, self._second.condition
-        way = next(number for number, way in enumerate(condition.ways) if way.digest)
+        self._deposit_2.refresh()
+        if not self._deposit_2.is_full:
+            return "waiting" if self._deposit_2.is_spent(0) else super().act()
+        node, condition = self._deposit_2._node, self._deposit_2.condition
+        path = next(number for number, path in enumerate(condition.ways) if path.digest)
         payment, secret = Payment(condition.account, 0, COINS_2), secret_of(ALICE, BOB.public_key)
-        transfer = sign_shared_transfer([ALICE], node.spec.genesis_hash, 0, payment, condition, way, secret)
+        transfer = sign_shared_transfer([ALICE], node.spec.genesis_hash, 0, payment, condition, path, secret)
         node.mine(txs=[transfer.raw.hex()])
         return "taking"
 
 
 def test_bob_finds_the_secret_in_a_self_payment_of_the_deposit(chains: Chains) -> None:
-    chains.run({"alice": chains.party("alice", Burner), "bob": chains.party("bob")})
+    chains.run({"alice": chains.party("alice", FeeClaimer), "bob": chains.party("bob")})
     assert chains.changes()["bob"] == SWAPPED["bob"]
 
 
@@ -209,7 +211,7 @@ def test_alice_continues_until_her_claim_is_mined(chains: Chains) -> None:
     alice, bob = chains.party("alice"), chains.party("bob")
     while alice.act() != "taking":
         bob.act()
-        chains.tick(0)
+        chains.mine_next_blocks(0)
     assert bob.act() == "taking"
     chains.node_1.mine(DEPTH)
     assert alice.act() == "taking"
@@ -219,14 +221,15 @@ def test_bob_refunds_his_deposit_after_alice_refunded_hers(chains: Chains) -> No
     alice, bob = chains.party("alice"), chains.party("bob")
     alice.act()
     while bob.act() != "paying":
-        chains.tick(0)
-    chains.run({})
+        chains.mine_next_blocks(0)
+    chains.run({})  # both timelocks expire while nobody acts
     chains.run({"alice": alice})
     chains.run({"bob": bob})
     assert chains.changes() == UNCHANGED
 
 
 OTHER = dev_key(3).public_key
+# For each case: the honest party, the changes to the terms, and a part of the reason for the refusal.
 UNFAIR: dict[str, tuple[str, Callable[[Terms], dict[str, Any]], str]] = {
     "locks in the wrong order": ("bob", lambda terms: {"until_2": terms.until_1 + 1}, "two windows after"),
     "locks too close": ("bob", lambda terms: {"until_2": terms.until_1 - terms.window_s}, "two windows after"),
@@ -242,20 +245,20 @@ UNFAIR: dict[str, tuple[str, Callable[[Terms], dict[str, Any]], str]] = {
 
 @pytest.mark.parametrize("case", UNFAIR)
 def test_unfair_terms_are_refused(chains: Chains, case: str) -> None:
-    who, change, why = UNFAIR[case]
+    who, change, reason = UNFAIR[case]
     chains.terms = replace(chains.terms, **change(chains.terms))
-    if who == "bob":
-        chains.node_1.wallet(1).send(chains.party("alice")._first.address, chains.terms.amount_1)
+    if who == "bob":  # Alice has funded her deposit, so only the terms can stop Bob from paying
+        chains.node_1.wallet(1).send(chains.party("alice")._deposit_1.address, chains.terms.amount_1)
         chains.node_1.mine(DEPTH)
     honest = chains.party(who)
     assert honest.act() == "done"
-    assert why in str(honest.refusal)
+    assert reason in str(honest.refusal)
     assert [net[0].call("getrawmempool") for net in chains.nets] == [[], []]
 
 
 def test_reuse_of_a_secret_is_refused(chains: Chains) -> None:
     assert chains.party("alice").act() == "paying"
-    chains.tick(0)
+    chains.mine_next_blocks(0)
     chains.terms = replace(chains.terms, until_1=chains.terms.until_1 + 1)
     again = chains.party("alice")
     assert (again.act(), "another swap" in str(again.refusal)) == ("done", True)

@@ -30,7 +30,7 @@ def names() -> list[str]:
 def test_study_passes_its_checks(name: str, studies: None) -> None:
     checks = import_module(name).study(import_module("lab").Lab())
     assert checks
-    assert [check for check in checks if not check.holds] == []
+    assert [check for check in checks if not check.passed] == []
 
 
 @pytest.mark.long
@@ -38,7 +38,7 @@ def test_study_passes_its_checks(name: str, studies: None) -> None:
 @pytest.mark.parametrize("name", names())
 def test_study_passes_its_checks_long(name: str, studies: None, tmp_path: Path) -> None:
     checks = import_module(name).study(import_module("lab").Lab(long=True, jobs=2, folder=tmp_path))
-    assert [check for check in checks if not check.holds] == []
+    assert [check for check in checks if not check.passed] == []
     assert (tmp_path / f"{name}.svg").stat().st_size > 0
 
 
@@ -46,10 +46,10 @@ def test_readme_lists_each_published_value_with_its_source(studies: None) -> Non
     """The README's table is the output of the last full run, so its measured values are not compared."""
     published = import_module("published")
     page = (RESEARCH / "README.md").read_text("utf-8")
-    table = page.partition(published.HEAD)[2].strip().partition("\n\n")[0].splitlines()
+    table = page.partition(published.TABLE_HEADER)[2].strip().partition("\n\n")[0].splitlines()
     shown = [[cell.strip() for cell in line.strip("|").split("|")] for line in table]
-    rows = published.rows()
-    lines = [published.line(row, row.published, 0) for row in rows]
+    rows = published.load_rows()
+    lines = [published.format_row(row, row.published, 0) for row in rows]
     expected = [[cell.strip() for cell in line.strip("|").split("|")] for line in lines]
     assert [(cells[0], cells[1], cells[4]) for cells in shown] == [(cells[0], cells[1], cells[4]) for cells in expected]
     assert sum([not row.fitted for row in rows]) >= 8
@@ -60,9 +60,9 @@ def test_readme_lists_each_published_value_with_its_source(studies: None) -> Non
 def test_published_values_can_be_measured(source: str, studies: None) -> None:
     """The short form has only a few blocks, so only the times of single links are reliable."""
     published = import_module("published")
-    for row in published.rows():
+    for row in published.load_rows():
         if source in row.source:
-            mean, _ = published.measured(row, is_short=True)
+            mean, _ = published.measure(row, is_short=True)
             assert mean > 0
             assert not source or mean == pytest.approx(row.published, rel=0.4)
 
