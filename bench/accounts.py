@@ -27,11 +27,11 @@ from pychain.consensus.state import Account as State
 from pychain.daemon.store import LmdbStore
 from pychain.ledger.store import Batch
 
-FEW, MANY = 10_000, 5_000_000
+FEW_ACCOUNTS, MANY_ACCOUNTS = 10_000, 5_000_000
 TRANSFERS = 2_000
-FILL = 50_000
+ACCOUNTS_PER_COMMIT = 50_000
 """The number of accounts in one commit."""
-WARM_UP = 3
+WARM_UP_BLOCKS = 3
 """The number of blocks at the start that are not measured."""
 
 
@@ -46,9 +46,9 @@ class Population:
     def blocks(self, chain: Chain, count: int) -> Iterator[bytes]:
         """Yields blocks in which each transfer has another sender and a random recipient."""
         for number in range(count):
-            drawn = [(number * TRANSFERS + i) % len(self.payers) for i in range(TRANSFERS)]
-            recipients = [self.keys[int.from_bytes(os.urandom(8), "big") % len(self.keys)] for _ in drawn]
-            pairs = zip(drawn, recipients, strict=True)
+            senders = [(number * TRANSFERS + i) % len(self.payers) for i in range(TRANSFERS)]
+            recipients = [self.keys[int.from_bytes(os.urandom(8), "big") % len(self.keys)] for _ in senders]
+            pairs = zip(senders, recipients, strict=True)
             yield chain.extend([self.payers[payer].pay(chain.spec.genesis_hash, to) for payer, to in pairs])
 
 
@@ -58,7 +58,7 @@ def prepare(datadir: Path, spec_file: Path, accounts: int, blocks: int) -> list[
     population = Population(accounts, blocks * TRANSFERS)
     with run_node(datadir, spec_file):
         pass  # the node creates the store and its genesis block
-    fill(datadir, spec, population.keys)
+    store_accounts(datadir, spec, population.keys)
     return [raw.hex() for raw in population.blocks(Chain(spec), blocks)]
 
 
@@ -67,10 +67,10 @@ def evict_from_page_cache(datadir: Path) -> None:
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
-def fill(directory: Path, spec: ChainSpec, keys: list[bytes]) -> None:
+def store_accounts(directory: Path, spec: ChainSpec, keys: list[bytes]) -> None:
     store = LmdbStore(directory, spec.genesis_hash)
-    for start in range(0, len(keys), FILL):
-        store.commit(Batch(accounts=dict.fromkeys(keys[start : start + FILL], State(BALANCE, 0))))
+    for start in range(0, len(keys), ACCOUNTS_PER_COMMIT):
+        store.commit(Batch(accounts=dict.fromkeys(keys[start : start + ACCOUNTS_PER_COMMIT], State(BALANCE, 0))))
         store.advance()
         while store.tend(quiet=True):
             pass
@@ -82,30 +82,32 @@ def measure(directory: Path, counts: tuple[int, int], blocks: int, is_cold: bool
     spec_file = directory / "network.toml"
     spec_file.write_text(network([(Account(0).key, BALANCE)]), encoding="utf-8")
     datadirs = [directory / "few", directory / "many"]
-    chains = [prepare(each, spec_file, count, blocks + WARM_UP) for each, count in zip(datadirs, counts, strict=True)]
+    chains = [
+        prepare(each, spec_file, count, blocks + WARM_UP_BLOCKS) for each, count in zip(datadirs, counts, strict=True)
+    ]
     if is_cold:
         for datadir in datadirs:
             evict_from_page_cache(datadir)
     times: list[list[float]] = [[], []]
     with ExitStack() as stack:
         nodes = [stack.enter_context(run_node(datadir, spec_file)) for datadir in datadirs]
-        for number in range(blocks + WARM_UP):
+        for number in range(blocks + WARM_UP_BLOCKS):
             for side in (0, 1) if number % 2 else (1, 0):
                 begin = time.perf_counter()
                 refusal = nodes[side].call("submitblock", chains[side][number])
                 times[side].append(time.perf_counter() - begin)
                 assert refusal is None, refusal
-    return [each[WARM_UP:] for each in times]
+    return [each[WARM_UP_BLOCKS:] for each in times]
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--accounts", type=int, default=MANY)
+    parser.add_argument("--accounts", type=int, default=MANY_ACCOUNTS)
     parser.add_argument("--blocks", type=int, default=40)
     parser.add_argument("--cold", action="store_true")
     parser.add_argument("--json", action="store_true")
     arguments = parser.parse_args()
-    load, counts = os.getloadavg()[0], (FEW, arguments.accounts)
+    load, counts = os.getloadavg()[0], (FEW_ACCOUNTS, arguments.accounts)
     with tempfile.TemporaryDirectory() as directory:
         sides = measure(Path(directory), counts, arguments.blocks, arguments.cold)
     medians = [1e3 * statistics.median(side) for side in sides]

@@ -30,38 +30,43 @@ TRANSPORTS = {"plain": Unencrypted, "libp2p": OverLibp2p}
 COMMANDS = ("getblockcount", "status")
 
 
-def measure_import(side: Pychain, fresh: Path) -> Results:
-    process = subprocess.Popen(side.import_command(fresh), stdout=subprocess.DEVNULL)
-    spent = wait_for_exit(process)
+def measure_import(side: Pychain, datadir: Path) -> Results:
+    process = subprocess.Popen(side.import_command(datadir), stdout=subprocess.DEVNULL)
+    cpu_s = wait_for_exit(process)
     assert process.returncode == 0, f"{process.args} failed"
-    return {"import, CPU s": spent}
+    return {"import, CPU s": cpu_s}
 
 
-def measure_sync(side: Pychain, fresh: Path) -> Results:
-    with side.run_node(side.source) as source, side.run_node(fresh) as node:
+def measure_sync(side: Pychain, datadir: Path) -> Results:
+    with side.run_node(side.source) as source, side.run_node(datadir) as node:
         source_before, node_before = cpu_seconds(source.process.pid), cpu_seconds(node.process.pid)
         took, _ = sync(node, source, POLL_S)
         peak = peak_resident_bytes(node.process.pid)
-        node_spent, source_spent = node.stop() - node_before, source.stop() - source_before
+        node_cpu_s, source_cpu_s = node.stop() - node_before, source.stop() - source_before
     return {
-        "sync, CPU s of both nodes": node_spent + source_spent,
-        "of the new node": node_spent,
-        "of the source": source_spent,
+        "sync, CPU s of both nodes": node_cpu_s + source_cpu_s,
+        "of the new node": node_cpu_s,
+        "of the source": source_cpu_s,
         "sync, s": took,
         "peak memory of the new node, MiB": peak / 2**20,
     }
 
 
-def count_instructions(side: Pychain, fresh: Path) -> Results:
+def count_instructions(side: Pychain, datadir: Path) -> Results:
     """Count the instructions of commands that call a node on a packaged network, with valgrind's cachegrind."""
     results = {}
-    with side.run_node(fresh):
+    with side.run_node(datadir):
         for name in COMMANDS:
-            command = [*side.command(fresh), name]
+            command = [*side.command(datadir), name]
             subprocess.run(command, check=True, stdout=subprocess.DEVNULL)  # compiles the modules
-            valgrind = ["valgrind", "--tool=cachegrind", "--cache-sim=no", f"--cachegrind-out-file={fresh / 'counts'}"]
+            valgrind = [
+                "valgrind",
+                "--tool=cachegrind",
+                "--cache-sim=no",
+                f"--cachegrind-out-file={datadir / 'counts'}",
+            ]
             subprocess.run([*valgrind, *command], check=True, capture_output=True)
-            (count,) = re.findall(r"(?m)^summary: (\d+)", (fresh / "counts").read_text())
+            (count,) = re.findall(r"(?m)^summary: (\d+)", (datadir / "counts").read_text())
             results[f"pychain {name}, million instructions"] = int(count) / 1e6
     return results
 
@@ -79,8 +84,8 @@ def prepare(programs: dict[str, str], transports: list[str], directory: Path, sh
 
 def compare_syncs(sides: list[Pychain], rounds: int) -> None:
     for side in sides:  # an unmeasured sync compiles the modules that a node imports late
-        with tempfile.TemporaryDirectory() as fresh:
-            measure_sync(side, Path(fresh))
+        with tempfile.TemporaryDirectory() as datadir:
+            measure_sync(side, Path(datadir))
     compare(sides, measure_sync, rounds)
 
 

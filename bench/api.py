@@ -34,7 +34,7 @@ from pychain.devnet.keys import node_address
 
 CONNECTIONS = 16
 CALL = '{"jsonrpc":"2.0","id":1,"method":"getblockcount"}'
-ANSWER = (
+RESPONSE = (
     b"HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 35\r\n\r\n"
     b'{"jsonrpc":"2.0","result":1,"id":1}'
 )
@@ -43,8 +43,8 @@ CONNECTING_AT_ONCE = 200
 TIMEOUT_S = 60.0
 
 
-class Load(NamedTuple):
-    """The result of wrk: answers per second, and the server's CPU microseconds for each."""
+class WrkResult(NamedTuple):
+    """The result of wrk: responses per second, and the server's CPU microseconds for each."""
 
     rate: float
     cpu_us: float
@@ -53,7 +53,7 @@ class Load(NamedTuple):
 # --- calls
 
 
-def wrk(script: Path, url: str, seconds: float, pid: int) -> Load:
+def run_wrk(script: Path, url: str, seconds: float, pid: int) -> WrkResult:
     """Call the server with process id `pid` as fast as it answers, for `seconds`."""
     before = cpu_seconds(pid)
     command = ["wrk", "-t1", f"-c{CONNECTIONS}", f"-d{seconds:g}s", f"-s{script}", url]
@@ -63,7 +63,7 @@ def wrk(script: Path, url: str, seconds: float, pid: int) -> Load:
     assert requests is not None
     assert rate is not None
     assert "Non-2xx" not in output, output
-    return Load(float(rate[1]), used / int(requests[1]) * 1e6)
+    return WrkResult(float(rate[1]), used / int(requests[1]) * 1e6)
 
 
 def write_wrk_script(directory: Path, authorization: str, body: str = CALL) -> Path:
@@ -77,13 +77,13 @@ def write_wrk_script(directory: Path, authorization: str, body: str = CALL) -> P
 
 
 class Responder(asyncio.Protocol):
-    """A server that answers every read with `ANSWER`."""
+    """A server that answers every read with `RESPONSE`."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
 
     def data_received(self, data: bytes) -> None:
-        self.transport.write(ANSWER)
+        self.transport.write(RESPONSE)
 
 
 async def respond() -> None:
@@ -103,13 +103,13 @@ def measure_calls(node: Daemon, directory: Path, rounds: int, seconds: float) ->
         for _ in range(rounds):
             measured.append(
                 (
-                    wrk(script, url, seconds, bare.pid),
-                    wrk(script, f"{node.url}/rpc", seconds, node.process.pid),
+                    run_wrk(script, url, seconds, bare.pid),
+                    run_wrk(script, f"{node.url}/rpc", seconds, node.process.pid),
                 )
             )
     finally:
         bare.kill()
-    responder, served = (median([pair[each] for pair in measured]) for each in (0, 1))
+    responder, served = (median_result([pair[each] for pair in measured]) for each in (0, 1))
     ratio = statistics.median(pair[1].rate / pair[0].rate for pair in measured)
     print(f"getblockcount over {CONNECTIONS} connections, {rounds} rounds of {seconds:g} s each:")
     print(f"  node       {served.rate:9,.0f} a second, {served.cpu_us:5.1f} us of CPU each")
@@ -117,8 +117,8 @@ def measure_calls(node: Daemon, directory: Path, rounds: int, seconds: float) ->
     print(f"  ratio      {ratio:9.2f} (median of the rounds)")
 
 
-def median(loads: list[Load]) -> Load:
-    return Load(statistics.median(load.rate for load in loads), statistics.median(load.cpu_us for load in loads))
+def median_result(loads: list[WrkResult]) -> WrkResult:
+    return WrkResult(statistics.median(load.rate for load in loads), statistics.median(load.cpu_us for load in loads))
 
 
 # --- events
@@ -150,22 +150,22 @@ class Listener(asyncio.Protocol):
 
 
 async def listen(url: str, count: int) -> list[Listener]:
-    loop, where = asyncio.get_running_loop(), urlsplit(url)
+    loop, parts = asyncio.get_running_loop(), urlsplit(url)
     listeners: list[Listener] = []
     for first in range(0, count, CONNECTING_AT_ONCE):
-        some = min(CONNECTING_AT_ONCE, count - first)
+        batch_size = min(CONNECTING_AT_ONCE, count - first)
         opened = await asyncio.gather(
-            *(loop.create_connection(Listener, where.hostname, where.port) for _ in range(some))
+            *(loop.create_connection(Listener, parts.hostname, parts.port) for _ in range(batch_size))
         )
         listeners += [listener for _, listener in opened]
-        await asyncio.gather(*(listener.opened for listener in listeners[-some:]))
+        await asyncio.gather(*(listener.opened for listener in listeners[-batch_size:]))
     return listeners
 
 
 async def measure_events(node: Daemon, rounds: int, count: int) -> None:
     address = node_address(packaged_spec("dev"), 0)
     listeners = await listen(node.url, count)
-    took = []
+    times = []
     for _ in range(rounds):
         block = node.call("generateblock", address, [], False)
         for listener in listeners:
@@ -174,15 +174,15 @@ async def measure_events(node: Daemon, rounds: int, count: int) -> None:
         assert await asyncio.to_thread(node.call, "submitblock", block["hex"]) is None
         async with asyncio.timeout(TIMEOUT_S):
             await asyncio.gather(*(listener.received for listener in listeners))
-        took.append(max(listener.received.result() for listener in listeners) - begin)
+        times.append(max(listener.received.result() for listener in listeners) - begin)
     for listener in listeners:
         listener.transport.abort()
     print(f"a new tip to {count:,} listeners, {rounds} rounds:")
-    print(f"  the last has it after {statistics.median(took):.3f} s (median; {min(took):.3f} to {max(took):.3f})")
-    print(f"  callbacks that held the node's loop for more than 20 ms: {count_late_turns(node)}")
+    print(f"  the last has it after {statistics.median(times):.3f} s (median; {min(times):.3f} to {max(times):.3f})")
+    print(f"  callbacks that held the node's loop for more than 20 ms: {count_loop_stalls(node)}")
 
 
-def count_late_turns(node: Daemon) -> int:
+def count_loop_stalls(node: Daemon) -> int:
     """Returns how often the node's event loop has been over 20 ms late since its start."""
     text = node.request("/metrics").decode()
     counts = {bound: float(count) for bound, count in re.findall(r'loop_lag_seconds_bucket{le="(.+?)"} (\S+)', text)}

@@ -26,7 +26,7 @@ from hashlib import sha256
 from pathlib import Path
 
 import uvloop
-from api import CALL, write_wrk_script, wrk
+from api import CALL, run_wrk, write_wrk_script
 from daemons import run_node
 from processes import exact_cpu_seconds
 
@@ -49,16 +49,16 @@ OPTIONS = ("soup", "rice", "salad")
 CALLS_PER_BLOCK = 2_000
 CALLS_PER_LARGE_BLOCK = 10_000
 RECEIPTS_PER_ROUND = 500
-OPEN = {"poll": "lunch", "options": OPTIONS}
+OPEN_ARGUMENTS = {"poll": "lunch", "options": OPTIONS}
 
 
-def call(sender: bytes, action: str, **arguments: object) -> Transfer:
+def unsigned_call(sender: bytes, action: str, **arguments: object) -> Transfer:
     """Returns a call without a valid signature, which an application never sees."""
     memo = encode_call("ballot", action, arguments)
     return new_transfer(transfer_body(sender, 0, sender, 0, 0, memo), bytes(SIGNATURE_BYTES))
 
 
-def in_blocks(calls: list[Transfer]) -> list[list[Transfer]]:
+def split_into_blocks(calls: list[Transfer]) -> list[list[Transfer]]:
     return [calls[start : start + CALLS_PER_BLOCK] for start in range(0, len(calls), CALLS_PER_BLOCK)]
 
 
@@ -73,7 +73,7 @@ def raw_blocks(contents: list[list[Transfer]]) -> Iterator[bytes]:
         yield raw
 
 
-def cpu_with_children(pid: int) -> float:
+def cpu_seconds_with_children(pid: int) -> float:
     children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
     return sum(exact_cpu_seconds(each) for each in (pid, *map(int, children)))
 
@@ -85,10 +85,10 @@ async def replay(directory: Path, admissions: list[bytes], votes: list[bytes]) -
         await host.load()
         await host.open(lambda: None)
         await host.move(Connect(admissions))
-        began_s = cpu_with_children(os.getpid())
+        began_s = cpu_seconds_with_children(os.getpid())
         for block in votes:
             await host.move(Connect([block]))
-        used_s = cpu_with_children(os.getpid()) - began_s
+        used_s = cpu_seconds_with_children(os.getpid()) - began_s
         (found,) = await host.read([RunView("result", b'{"poll":"lunch"}')])
     assert isinstance(found, Found)
     return used_s, json.loads(found.json)["result"]
@@ -118,15 +118,17 @@ def run_script(directory: Path, votes: list[list[Transfer]]) -> tuple[float, dic
         return time.process_time() - began_s, dict(database.execute("SELECT option, count FROM counts"))
 
 
-def median_and_range(values: list[float], form: str) -> str:
-    return f"{statistics.median(values):{form}} ({min(values):{form}} to {max(values):{form}})"
+def median_and_range(values: list[float], spec: str) -> str:
+    return f"{statistics.median(values):{spec}} ({min(values):{spec}} to {max(values):{spec}})"
 
 
 async def measure_replay(count: int, rounds: int) -> None:
     owner, voters = bytes(32), [sha256(b"%d" % number).digest() for number in range(count)]
-    admit = [call(owner, "admit", poll="lunch", voter=encode_address(DEV.hrp, each)) for each in voters]
-    admissions = in_blocks([call(owner, "open", **OPEN), *admit])
-    votes = in_blocks([call(each, "vote", poll="lunch", option=OPTIONS[each[0] % len(OPTIONS)]) for each in voters])
+    admit = [unsigned_call(owner, "admit", poll="lunch", voter=encode_address(DEV.hrp, each)) for each in voters]
+    admissions = split_into_blocks([unsigned_call(owner, "open", **OPEN_ARGUMENTS), *admit])
+    votes = split_into_blocks(
+        [unsigned_call(each, "vote", poll="lunch", option=OPTIONS[each[0] % len(OPTIONS)]) for each in voters]
+    )
     raws, measured = list(raw_blocks(admissions + votes)), []
     for _ in range(rounds):
         with tempfile.TemporaryDirectory() as directory:
@@ -144,7 +146,11 @@ def measure_view(rounds: int, seconds: float) -> None:
     view = {"jsonrpc": "2.0", "id": 1, "method": "viewapp", "params": ["ballot", "result", {"poll": "lunch"}]}
     with tempfile.TemporaryDirectory() as directory, run_node(Path(directory), "dev", f"--app={BALLOT}") as node:
         voter = node_address(DEV, 0)
-        calls = {"open": OPEN, "admit": {"poll": "lunch", "voter": voter}, "vote": {"poll": "lunch", "option": "soup"}}
+        calls = {
+            "open": OPEN_ARGUMENTS,
+            "admit": {"poll": "lunch", "voter": voter},
+            "vote": {"poll": "lunch", "option": "soup"},
+        }
         for action, arguments in calls.items():
             node.call("dev_callapp", "ballot", action, arguments)
         node.call("generatetoaddress", 1, voter)
@@ -152,7 +158,7 @@ def measure_view(rounds: int, seconds: float) -> None:
 
         def rate(body: str) -> float:
             script = write_wrk_script(Path(directory), node.login, body)
-            return wrk(script, f"{node.url}/rpc", seconds, node.process.pid).rate
+            return run_wrk(script, f"{node.url}/rpc", seconds, node.process.pid).rate
 
         measured = [(rate(json.dumps(view)), rate(CALL)) for _ in range(rounds)]
     print(f"requests per second, median and range of {rounds} rounds:")
@@ -179,10 +185,10 @@ def measure_receipt(rounds: int, against: str | None) -> None:
         times: list[list[float]] = [[] for _ in nodes]
         for _ in range(rounds):
             for node, measured in zip(nodes, times, strict=True):
-                began_s = cpu_with_children(node.process.pid)
+                began_s = cpu_seconds_with_children(node.process.pid)
                 for txid in txids[:: len(txids) // RECEIPTS_PER_ROUND]:
                     node.call("getappreceipt", "ballot", txid)
-                measured.append((cpu_with_children(node.process.pid) - began_s) / RECEIPTS_PER_ROUND * 1e6)
+                measured.append((cpu_seconds_with_children(node.process.pid) - began_s) / RECEIPTS_PER_ROUND * 1e6)
     print(f"CPU microseconds for a receipt in a block of {len(txids):,} calls, median and range of {rounds} rounds:")
     print(f"  this   {median_and_range(times[0], ',.0f')}")
     if against is not None:

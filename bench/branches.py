@@ -3,7 +3,7 @@
     python bench/branches.py [--sizes N N] [--rounds N]
 
 For each size, one node switches back and forth between two chains of N empty blocks that fork at genesis. Another node
-has a chain of N blocks with a stale block beside each. Results are medians of the node's CPU time.
+has a chain of N blocks with a stale block at each height. Results are medians of the node's CPU time.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from pychain.ledger.template import BlockTemplate
 from pychain.wallet.keys import dev_key
 
 SPEC = packaged_spec(NETWORK)
-QUICK_ROUNDS = 10
+QUICK_ROUNDS_FACTOR = 10
 """Work that takes only milliseconds is measured this many times as often."""
 IDLE_S = 0.02
 """A node counts as idle when it has used under 1 % of a core for this long."""
@@ -86,9 +86,9 @@ def mine_child(parent: Block, height: int, miner: int) -> Block:
 
 def measure(size: int, rounds: int) -> dict[str, float]:
     """Returns the median CPU milliseconds of each kind of work, on chains of `size` blocks."""
-    chain, rival = [SPEC.genesis, *blocks_of(SPEC, size)], [SPEC.genesis]
+    chain, other_chain = [SPEC.genesis, *blocks_of(SPEC, size)], [SPEC.genesis]
     for height in range(1, size + 1):
-        rival.append(mine_child(rival[-1], height, 1))
+        other_chain.append(mine_child(other_chain[-1], height, 1))
     costs: dict[str, list[float]] = {}
 
     def record(name: str, node: Daemon, work: Callable[[], object], count: int = 1) -> None:
@@ -96,10 +96,10 @@ def measure(size: int, rounds: int) -> dict[str, float]:
         work()
         costs.setdefault(name, []).append(1000 * (cpu_seconds_when_idle(node) - before) / count)
 
-    with store_with(size, rival[1:]) as directory:
+    with store_with(size, other_chain[1:]) as directory:
         for _ in range(rounds):
             with run_node(directory, NETWORK, *OPTIONS) as node:  # a new node has no blocks in memory
-                for where, tip in (("on disk", rival[-1]), ("in memory", chain[-1])):
+                for where, tip in (("on disk", other_chain[-1]), ("in memory", chain[-1])):
                     record(
                         f"reorganisation, per block {where}",
                         node,
@@ -108,16 +108,16 @@ def measure(size: int, rounds: int) -> dict[str, float]:
                     )
     stale = [mine_child(chain[height - 1], height, 2) for height in range(1, size + 1)]
     with store_with(size, stale) as directory, run_node(directory, NETWORK, *OPTIONS) as node:
-        for _ in range(QUICK_ROUNDS * rounds):
+        for _ in range(QUICK_ROUNDS_FACTOR * rounds):
             for path in ("/api/v1/tree", "/api/v1/tree?forks=true"):
                 record(path, node, partial(node.request, path))
-        for _ in range(QUICK_ROUNDS * rounds):
+        for _ in range(QUICK_ROUNDS_FACTOR * rounds):
             chain.append(mine_child(chain[-1], len(chain), 0))
             record("a new block", node, partial(node.call, "submitblock", chain[-1].raw.hex()))
         for _ in range(rounds):
             node.call("invalidateblock", hash_hex(chain[1].hash))
-            again = partial(switch_tip, node, "reconsiderblock", chain[1], chain[-1])
-            record("connecting again, per block", node, again, len(chain) - 1)
+            reconnect = partial(switch_tip, node, "reconsiderblock", chain[1], chain[-1])
+            record("connecting again, per block", node, reconnect, len(chain) - 1)
     return {name: statistics.median(each) for name, each in costs.items()}
 
 

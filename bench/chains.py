@@ -43,6 +43,7 @@ class Account:
         self.sequence = 0
 
     def pay(self, genesis_hash: bytes, recipient: bytes, amount: int = 1, memo: bytes = b"") -> bytes:
+        """Returns a raw signed transfer, and advances the sequence."""
         body = transfer_body(self.key, self.sequence, recipient, amount, FEE, memo)
         self.sequence += 1
         return body + crypto_sign(signing_message(genesis_hash, body), self._secret)[:64]
@@ -68,7 +69,7 @@ def network(allocations: Iterable[tuple[bytes, int]], *, spacing_s: int = 60, de
 
     allocations: up to 10,000 pairs of a key and its balance in the genesis block.
     """
-    owned = ",".join([f'{{key="{key.hex()}",amount={amount}}}' for key, amount in allocations])
+    entries = ",".join([f'{{key="{key.hex()}",amount={amount}}}' for key, amount in allocations])
     return f"""name = "bench"
 hrp = "bench"
 spacing_s = {spacing_s}
@@ -90,7 +91,7 @@ rule = "most-work"
 time = 1700000000
 bits = {BITS}
 message = "for measurements"
-allocations = [{owned}]
+allocations = [{entries}]
 
 [node]
 dev = {str(dev).lower()}
@@ -112,16 +113,16 @@ class Chain:
         coinbase = new_coinbase(self.height, bytes(31) + b"\1", amount, bytes(32))
         raws = [coinbase.raw, *transfers]
         root = native.merkle_root(b"".join([native.sha256d(raw) for raw in raws]))
-        bare = new_header(1, self.tip.hash, root, self.tip.time + 60, BITS, 0)
-        nonce, _ = native.search(bare.raw, target_from_bits(BITS), 0, 2**32)
+        unsolved = new_header(1, self.tip.hash, root, self.tip.time + 60, BITS, 0)
+        nonce, _ = native.search(unsolved.raw, target_from_bits(BITS), 0, 2**32)
         assert nonce is not None
         self.tip = new_header(1, self.tip.hash, root, self.tip.time + 60, BITS, nonce)
         return self.tip.raw + compact_size(len(raws)) + b"".join(raws)
 
 
-def transfers(genesis_hash: bytes, payers: list[Account], each: int) -> Iterator[bytes]:
-    """Yields `each` transfers of every payer: the first of each payer, then the second of each, and so on."""
-    for sequence in range(each):
+def transfers(genesis_hash: bytes, payers: list[Account], per_payer: int) -> Iterator[bytes]:
+    """Yields `per_payer` transfers of every payer: the first of each payer, then the second of each, and so on."""
+    for sequence in range(per_payer):
         for index, payer in enumerate(payers):
             recipient = payers[(index + 7 * sequence + 1) % len(payers)]
             yield payer.pay(genesis_hash, recipient.key, 1 + index)
@@ -131,8 +132,8 @@ def blocks(chain: Chain, treasurer: Account, payers: list[Account], shape: Shape
     """Yields the blocks that fund the payers, then blocks of transfers among the payers, then empty blocks."""
     genesis_hash = chain.spec.genesis_hash
     for first in range(0, len(payers), shape.per_block):
-        some = payers[first : first + shape.per_block]
-        yield chain.extend([treasurer.pay(genesis_hash, payer.key, BALANCE) for payer in some])
+        funded = payers[first : first + shape.per_block]
+        yield chain.extend([treasurer.pay(genesis_hash, payer.key, BALANCE) for payer in funded])
     for first in range(0, shape.transfers, shape.per_block):
         numbers = range(first, min(first + shape.per_block, shape.transfers))
         pairs = [(payers[number % len(payers)], payers[(7 * number + 1) % len(payers)]) for number in numbers]

@@ -49,28 +49,28 @@ class Installation:
         stack.enter_context(run_node(datadir, "dev", python=python, variables=variables))
         self._run(["-m", "pychain", "wallet", "create", "--kdf", "interactive"])
 
-    def measure(self, words: list[str]) -> float:
+    def measure(self, argv: list[str]) -> float:
         """Run a command and undo what would change its next run. Returns its wall time in seconds."""
         begin = time.perf_counter()
-        self._run(words)
+        self._run(argv)
         took = time.perf_counter() - begin
-        if "pytest" in words:
+        if "pytest" in argv:
             # The first test after an installation has no cache of rewritten assertions.
             for rewritten in Path(self._environment["PYTHONPYCACHEPREFIX"]).rglob("*-pytest-*.pyc"):
                 rewritten.unlink()
-        if "up" in words:
+        if "up" in argv:
             self._run(["-m", "pychain", "devnet", "down"])
         return took
 
-    def _run(self, words: list[str]) -> None:
+    def _run(self, argv: list[str]) -> None:
         # The output goes to a file, because the nodes of a devnet would keep a pipe open.
         log = self._home / "output.txt"
         with log.open("wb") as out:
-            done = subprocess.run(
-                [self._python, *words], check=False, cwd=self._home, env=self._environment, stdout=out, stderr=out
+            process = subprocess.run(
+                [self._python, *argv], check=False, cwd=self._home, env=self._environment, stdout=out, stderr=out
             )
-        if done.returncode:
-            raise SystemExit(f"{' '.join(words)} failed:\n{log.read_text()}")
+        if process.returncode:
+            raise SystemExit(f"{' '.join(argv)} failed:\n{log.read_text()}")
 
 
 def measure_command(name: str, side: Installation, _: Path) -> Results:
@@ -86,9 +86,9 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as temporary, ExitStack() as stack:
         cache_bytecode(Path(temporary, "bytecode"))
         sides = [Installation(name, python, Path(temporary, name), stack) for name, python in programs.items()]
-        for name, words in COMMANDS.items():
+        for name, argv in COMMANDS.items():
             for side in sides:
-                side.measure(words)  # an unmeasured run compiles the modules
+                side.measure(argv)  # an unmeasured run compiles the modules
             compare(sides, partial(measure_command, name), arguments.rounds)
 
 

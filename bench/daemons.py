@@ -42,7 +42,7 @@ def cache_bytecode(directory: Path) -> None:
 
 
 def wait_for_exit(process: subprocess.Popen[bytes]) -> float:
-    """Wait until the process has ended. Returns the CPU seconds of its whole life."""
+    """Wait until the process has ended. Returns the CPU seconds that it used in total."""
     _, status, usage = os.wait4(process.pid, 0)
     process.returncode = os.waitstatus_to_exitcode(status)
     return usage.ru_utime + usage.ru_stime
@@ -62,6 +62,7 @@ class Daemon:
         self.datadir = datadir
         self.log = datadir / "output.txt"
         self.login = ""
+        """The value of the Authorization header."""
         self._reserved = [socket.create_server(("127.0.0.1", 0)) for _ in range(2)]
         self.p2p, self.api = [reserved.getsockname()[1] for reserved in self._reserved]
         self._connection = HTTPConnection("127.0.0.1", self.api, timeout=TIMEOUT_S)
@@ -83,7 +84,7 @@ class Daemon:
         def describe_failure() -> str:
             return f"{self.process.args} did not start:\n{self.log.read_text()[-2000:]}"
 
-        def answers() -> bool:
+        def responds() -> bool:
             if self.process.poll() is not None:
                 raise SystemExit(describe_failure())
             with suppress(OSError, CallError, ValueError), closing(self._connection):
@@ -93,7 +94,7 @@ class Daemon:
                 return True
             return False
 
-        wait_until(answers, describe_failure, TIMEOUT_S, PROBE_S)
+        wait_until(responds, describe_failure, TIMEOUT_S, PROBE_S)
 
     @property
     def url(self) -> str:
@@ -101,10 +102,10 @@ class Daemon:
 
     def call(self, method: str, *params: object) -> Any:
         """Returns the result of a JSON-RPC call. Raises CallError if the node refuses it."""
-        answer = json.loads(self.request("/", encode_call(method, *params).encode()))
-        if answer.get("error"):
-            raise CallError(f"{method}: {answer['error']}")
-        return answer["result"]
+        response = json.loads(self.request("/", encode_call(method, *params).encode()))
+        if response.get("error"):
+            raise CallError(f"{method}: {response['error']}")
+        return response["result"]
 
     def request(self, path: str, body: bytes | None = None) -> bytes:
         """POST `body` to `path`, or GET `path` if there is no body. Returns the body of the response."""
@@ -120,7 +121,7 @@ class Daemon:
         return self._connection.getresponse().read()
 
     def stop(self) -> float:
-        """Stop the node. Returns the CPU seconds of its whole life, which include deferred work."""
+        """Stop the node. Returns the CPU seconds that it used in total, which include deferred work."""
         self._connection.close()
         self.process.terminate()
         return wait_for_exit(self.process)

@@ -25,7 +25,7 @@ from pychain import native
 from pychain.native import reference
 
 HEADER = bytes(range(80))
-NO_TARGET = 0
+NO_TARGET = 0  # no hash meets this target, so a search tries all nonces
 REPEATS = 7
 THREAD_REPEATS = 25  # another process on either core spoils a repeat
 SHORT_CALLS = 2_000
@@ -35,7 +35,7 @@ TRANSFER_OFFSETS = array("I", range(0, 155 * 10_001, 155))
 HEADERS = os.urandom(80 * 2_000)
 
 
-def shortest(call: Callable[[], object], repeats: int = REPEATS) -> float:
+def fastest_seconds(call: Callable[[], object], repeats: int = REPEATS) -> float:
     """Returns the CPU seconds of the fastest of `repeats` calls."""
     best = float("inf")
     for _ in range(repeats):
@@ -45,7 +45,7 @@ def shortest(call: Callable[[], object], repeats: int = REPEATS) -> float:
     return best
 
 
-def hashlib_loop(count: int = 100_000) -> float:
+def hashlib_seconds_per_nonce(count: int = 100_000) -> float:
     """Returns the CPU seconds per nonce of a simple Python loop over hashlib."""
     h76, target = HEADER[:76], NO_TARGET
 
@@ -55,21 +55,23 @@ def hashlib_loop(count: int = 100_000) -> float:
             if int.from_bytes(digest, "little") <= target:
                 print(nonce)
 
-    return shortest(loop) / count
+    return fastest_seconds(loop) / count
 
 
 def search_seconds(versions: int, count: int) -> float:
     """Returns the CPU seconds per hash of a search that tries `versions` header versions for each nonce."""
     if versions == 1:
-        return shortest(lambda: native.search(HEADER, NO_TARGET, 0, count)) / count
+        return fastest_seconds(lambda: native.search(HEADER, NO_TARGET, 0, count)) / count
     nonces = count // versions
-    return shortest(lambda: native.search_rolling(HEADER, range(versions), NO_TARGET, 0, nonces)) / (nonces * versions)
+    return fastest_seconds(lambda: native.search_rolling(HEADER, range(versions), NO_TARGET, 0, nonces)) / (
+        nonces * versions
+    )
 
 
-def threads_gain(count: int) -> float:
+def two_thread_speedup(count: int) -> float:
     """Returns the hash rate of two threads divided by that of one. It uses wall time, so it needs two idle cores."""
 
-    def wall(threads: int) -> float:
+    def wall_seconds(threads: int) -> float:
         work = [threading.Thread(target=native.search, args=(HEADER, NO_TARGET, 0, count)) for _ in range(threads)]
         begin = time.perf_counter()
         for thread in work:
@@ -78,28 +80,28 @@ def threads_gain(count: int) -> float:
             thread.join()
         return time.perf_counter() - begin
 
-    times = [(wall(1), wall(2)) for _ in range(THREAD_REPEATS)]
+    times = [(wall_seconds(1), wall_seconds(2)) for _ in range(THREAD_REPEATS)]
     return 2 * min(one for one, _ in times) / min(two for _, two in times)
 
 
-def call_seconds() -> float:
+def call_overhead_seconds() -> float:
     """Returns the CPU seconds of a search of one nonce, which is the overhead of a call."""
 
-    def short() -> None:
+    def repeat_search() -> None:
         for _ in range(SHORT_CALLS):
             native.search(HEADER, NO_TARGET, 0, 1)
 
-    return shortest(short) / SHORT_CALLS
+    return fastest_seconds(repeat_search) / SHORT_CALLS
 
 
-BULK: dict[str, Callable[[ModuleType], object]] = {
+BULK_JOBS: dict[str, Callable[[ModuleType], object]] = {
     "merkle": lambda module: module.merkle_root(LEAVES),
     "txids": lambda module: module.sha256d_many(TRANSFERS, TRANSFER_OFFSETS),
     "headers": lambda module: module.sha256d_records(HEADERS, 80),
 }
 
 
-def measure_kernel(name: str, loop: float, bulk: dict[str, float]) -> dict[str, Any]:
+def measure_kernel(name: str, hashlib_s: float, fallback_s: dict[str, float]) -> dict[str, Any]:
     """Returns a kernel's row: its hash rate, that rate relative to hashlib and to the bound, and its bulk speed-ups."""
     native.use(name)
     count = 2**19 if name == "sha256:portable" else 2**22
@@ -108,17 +110,17 @@ def measure_kernel(name: str, loop: float, bulk: dict[str, float]) -> dict[str, 
     limit = native.search_bound(name)
     for versions, each in seconds.items():
         row[f"mhs_{versions}"] = 1e-6 / each
-        row[f"times_loop_{versions}"] = loop / each
+        row[f"times_loop_{versions}"] = hashlib_s / each
         row[f"cycles_{versions}"] = None if limit is None else 1e9 * each / limit.cycle_ns
         row[f"of_bound_{versions}"] = None if limit is None else limit.share(1 / each, versions=versions > 1)
-    for job, call in BULK.items():
-        row[job] = bulk[job] / shortest(partial(call, native))
-    row["call_us"] = 1e6 * call_seconds()
-    row["threads_gain"] = threads_gain(count // 4)
+    for job, call in BULK_JOBS.items():
+        row[job] = fallback_s[job] / fastest_seconds(partial(call, native))
+    row["call_us"] = 1e6 * call_overhead_seconds()
+    row["threads_gain"] = two_thread_speedup(count // 4)
     return row
 
 
-def report(result: dict[str, Any]) -> None:
+def print_table(result: dict[str, Any]) -> None:
     """Print the result as a table."""
     many = native.MAX_VERSIONS
     print(f"{result['cpu']}, {result['compiler']}, load {result['load']:.2f}")
@@ -143,22 +145,22 @@ def main() -> None:
     as_json = parser.parse_args().json
     if not native.compiled:
         raise SystemExit(native.fallback_reason)
-    loop = hashlib_loop()
-    bulk = {job: shortest(partial(call, reference)) for job, call in BULK.items()}
-    rows = [measure_kernel(name, loop, bulk) for name in native.kernels() if name.startswith("sha256:")]
+    hashlib_s = hashlib_seconds_per_nonce()
+    fallback_s = {job: fastest_seconds(partial(call, reference)) for job, call in BULK_JOBS.items()}
+    rows = [measure_kernel(name, hashlib_s, fallback_s) for name in native.kernels() if name.startswith("sha256:")]
     cpu = native.cpu()
     result = {
         "cpu": cpu.name,
         "features": cpu.features,
         "compiler": cpu.compiler,
         "load": os.getloadavg()[0],
-        "loop_mhs": 1e-6 / loop,
+        "loop_mhs": 1e-6 / hashlib_s,
         "rows": rows,
     }
     if as_json:
         print(json.dumps(result))
     else:
-        report(result)
+        print_table(result)
 
 
 if __name__ == "__main__":

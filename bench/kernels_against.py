@@ -18,19 +18,19 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import IO, Any
 
-from kernels import BULK, HEADER, NO_TARGET
+from kernels import BULK_JOBS, HEADER, NO_TARGET
 
 from pychain import native
 
 HERE = Path(__file__).parent.parent
 TURN_S = 0.020
 HASHES = 2**14  # per call, which takes a few milliseconds at most, so that a turn has several calls
-ANSWER = "--answer"
+WORKER_FLAG = "--worker"
 VERSIONS = range(native.MAX_VERSIONS)
 JOBS: dict[str, Callable[[], object]] = {
     "1 version": lambda: native.search(HEADER, NO_TARGET, 0, HASHES),
     "64 versions": lambda: native.search_rolling(HEADER, VERSIONS, NO_TARGET, 0, HASHES // len(VERSIONS)),
-    **{job: lambda call=call: call(native) for job, call in BULK.items()},
+    **{job: lambda call=call: call(native) for job, call in BULK_JOBS.items()},
 }
 
 
@@ -48,23 +48,24 @@ def serve_turns() -> None:
         print(fastest, flush=True)
 
 
-def start(checkout: Path) -> subprocess.Popen[str]:
+def start_worker(checkout: Path) -> subprocess.Popen[str]:
     environment = {**os.environ, "PYTHONPATH": str(checkout)}
     pipes: dict[str, Any] = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-    return subprocess.Popen([sys.executable, __file__, ANSWER], env=environment, **pipes)
+    return subprocess.Popen([sys.executable, __file__, WORKER_FLAG], env=environment, **pipes)
 
 
 def run_turn(process: subprocess.Popen[str], kernel: str, job: str) -> float:
-    questions: IO[str] | None = process.stdin
-    answers: IO[str] | None = process.stdout
-    assert questions is not None
-    assert answers is not None
-    print(json.dumps([kernel, job]), file=questions, flush=True)
-    return float(answers.readline())
+    """Let a worker repeat a job for `TURN_S`. Returns the CPU seconds of its fastest call."""
+    requests: IO[str] | None = process.stdin
+    responses: IO[str] | None = process.stdout
+    assert requests is not None
+    assert responses is not None
+    print(json.dumps([kernel, job]), file=requests, flush=True)
+    return float(responses.readline())
 
 
 def main() -> None:
-    if sys.argv[1:] == [ANSWER]:
+    if sys.argv[1:] == [WORKER_FLAG]:
         serve_turns()
         return
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
@@ -73,7 +74,7 @@ def main() -> None:
     parser.add_argument("--kernels", default=",".join(names), help="separated by commas (all)")
     parser.add_argument("--windows", type=int, default=100, help="turns of each checkout (100)")
     options = parser.parse_args()
-    here, other = start(HERE), start(options.checkout.resolve())
+    here, other = start_worker(HERE), start_worker(options.checkout.resolve())
     print(f"times the speed of {options.checkout}, load {os.getloadavg()[0]:.2f}")
     print(f"{'kernel':<22}" + "".join(f"{job:>13}" for job in JOBS))
     for kernel in options.kernels.split(","):

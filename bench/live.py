@@ -56,12 +56,12 @@ class Load:
         return f"{self.transfers:,} transfers, {calls}, {pace}, {self.connections} connections"
 
 
-class Line:
+class Cluster:
     """The running nodes of one side, and the number of transfers in each node's chain."""
 
     def __init__(self, side: Side, directory: Path, stack: ExitStack) -> None:
         self.side = side
-        self.nodes = [stack.enter_context(closing(Daemon(directory / f"node{at}"))) for at in range(NODES)]
+        self.nodes = [stack.enter_context(closing(Daemon(directory / f"node{index}"))) for index in range(NODES)]
         self.heights = [0] * NODES
         self.confirmed = [0] * NODES
         side.configure(directory, self.nodes)
@@ -69,15 +69,15 @@ class Line:
         peer = None
         for node in reversed(self.nodes):
             node.start(side.command(node, peer))
-            node.wait_until_ready(side.cookie, side.first_call)
+            node.wait_until_ready(side.cookie, side.readiness_method)
             peer = node
         wait_until(lambda: sum(map(side.count_peers, self.nodes)) == 2 * (NODES - 1), "the nodes did not connect")
 
     def read_new_blocks(self) -> None:
-        for at, node in enumerate(self.nodes):
-            for height in range(self.heights[at] + 1, self.side.height(node) + 1):
-                self.confirmed[at] += self.side.count_transfers(node, height)
-                self.heights[at] = height
+        for index, node in enumerate(self.nodes):
+            for height in range(self.heights[index] + 1, self.side.height(node) + 1):
+                self.confirmed[index] += self.side.count_transfers(node, height)
+                self.heights[index] = height
 
     def has_common_tip(self) -> bool:
         self.read_new_blocks()
@@ -95,7 +95,7 @@ class Line:
             self.read_new_blocks()
             if sum(self.confirmed) > before:
                 progressed_at = time.monotonic()
-            elif time.monotonic() > progressed_at + self.side.patience_s:
+            elif time.monotonic() > progressed_at + self.side.stall_timeout_s:
                 reasons = re.findall("disconnected: (.*)", "".join(node.log.read_text() for node in self.nodes))
                 summary = f"{self.side.name} confirmed {self.confirmed} of {count} transfers"
                 raise LostTransfersError("; ".join([summary, *reasons[:3]]))
@@ -118,45 +118,50 @@ async def submit(node: Daemon, requests: Sequence[bytes], first_at: float, inter
             writer.write(request)
             head = await reader.readuntil(b"\r\n\r\n")
             length = re.search(rb"(?i)content-length: *(\d+)", head)
-            answer = await (reader.readexactly(int(length[1])) if length else reader.readuntil(b"\r\n0\r\n\r\n"))
-            if not head.startswith(b"HTTP/1.1 200") or re.search(rb'"error": ?[{"]|"code": ?[-1-9]', answer):
-                raise CallError(f"a transfer was refused: {head.splitlines()[0]!r}, {answer[:400]!r}")
+            response = await (reader.readexactly(int(length[1])) if length else reader.readuntil(b"\r\n0\r\n\r\n"))
+            if not head.startswith(b"HTTP/1.1 200") or re.search(rb'"error": ?[{"]|"code": ?[-1-9]', response):
+                raise CallError(f"a transfer was refused: {head.splitlines()[0]!r}, {response[:400]!r}")
 
 
-async def run_load(line: Line, requests: Sequence[Sequence[bytes]], load: Load) -> None:
+async def run_load(cluster: Cluster, requests: Sequence[Sequence[bytes]], load: Load) -> None:
     """Send each list of requests over its own connection, and return when all nodes have confirmed all transfers."""
     begin, gap_s = time.monotonic(), load.batch / load.rate if load.rate else 0
     await asyncio.gather(
-        asyncio.to_thread(line.mine_until_confirmed, load.transfers),
-        *[submit(line.nodes[0], own, begin + at * gap_s, len(requests) * gap_s) for at, own in enumerate(requests)],
+        asyncio.to_thread(cluster.mine_until_confirmed, load.transfers),
+        *[
+            submit(cluster.nodes[0], connection_requests, begin + index * gap_s, len(requests) * gap_s)
+            for index, connection_requests in enumerate(requests)
+        ],
     )
 
 
 def measure(side: Side, directory: Path, load: Load) -> Results:
+    """Start four nodes of one side, and measure them while they confirm the transfers of `load`."""
     with ExitStack() as stack:
-        line = Line(side, directory, stack)
-        nodes = line.nodes
+        cluster = Cluster(side, directory, stack)
+        nodes = cluster.nodes
         calls = [encode_call(side.submit_method, raw) for raw in side.prepare_transfers(nodes[-1], load.transfers)]
         # All transfers of an account use the same connection, so that they arrive in order.
-        shares = [calls[first :: load.connections] for first in range(load.connections)]
-        requests = [encode_requests(nodes[0], share, load.batch) for share in shares]
-        wait_until(line.has_common_tip, "the nodes did not agree on a tip")
+        calls_by_connection = [calls[first :: load.connections] for first in range(load.connections)]
+        requests = [encode_requests(nodes[0], share, load.batch) for share in calls_by_connection]
+        wait_until(cluster.has_common_tip, "the nodes did not agree on a tip")
 
         before = [cpu_seconds(node.process.pid) for node in nodes]
         begin = time.monotonic()
-        asyncio.run(run_load(line, requests, load))
+        asyncio.run(run_load(cluster, requests, load))
         took = time.monotonic() - begin
         peak = max(peak_resident_bytes(node.process.pid) for node in nodes)
-        spent = [1e6 * (node.stop() - earlier) / load.transfers for node, earlier in zip(nodes, before, strict=True)]
+        cpu_us = [1e6 * (node.stop() - earlier) / load.transfers for node, earlier in zip(nodes, before, strict=True)]
     return {
-        "CPU time of a transfer on all nodes, us": sum(spent),
-        **{f"on node {number}, us": each for number, each in enumerate(spent, 1)},
+        "CPU time of a transfer on all nodes, us": sum(cpu_us),
+        **{f"on node {number}, us": each for number, each in enumerate(cpu_us, 1)},
         "peak memory of a node, MiB": peak / 2**20,
         "transfers a second": load.transfers / took,
     }
 
 
 def measure_without_loss(side: Side, directory: Path, load: Load) -> Results:
+    """Repeat `measure` until no transfer is lost. This checkout's pychain has only one attempt."""
     for attempt in range(1 if side.name == OURS else ATTEMPTS):
         (directory / str(attempt)).mkdir()
         try:

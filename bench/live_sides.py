@@ -23,11 +23,11 @@ class Side(ABC):
     """One program. Unless a subclass overrides them, the calls are those of Bitcoin Core."""
 
     cookie: str | None
-    first_call = "getblockcount"
+    readiness_method = "getblockcount"
     submit_method = "sendrawtransaction"
     address: str
     """Where the rewards of blocks go."""
-    patience_s = 30
+    stall_timeout_s = 30
     """Transfers count as lost if no node confirms any for this long."""
 
     def __init__(self, name: str, program: str) -> None:
@@ -65,7 +65,7 @@ class Pychain(Side):
 
     cookie = ".cookie"
     address = encode_address("bench", chains.Account(0).key)
-    patience_s = 10
+    stall_timeout_s = 10
 
     def __init__(self, name: str, program: str) -> None:
         super().__init__(name, program)
@@ -125,7 +125,7 @@ class CometBft(Side):
     """CometBFT 0.38 with four validators and its key-value store, which checks no signature of a transaction."""
 
     cookie = None
-    first_call = "status"
+    readiness_method = "status"
     submit_method = "broadcast_tx_sync"
 
     def __init__(self, name: str, program: str, *, is_lean: bool) -> None:

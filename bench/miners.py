@@ -51,7 +51,7 @@ MINERS = {
 """The command line of each miner."""
 STOP_TIMEOUT_S = 20.0
 RATE = re.compile(r"([\d.]+)\s*([kMG]?)(?:H|h|hash(?:es)?)/s")
-FACTORS = {"": 1e-6, "k": 1e-3, "M": 1.0, "G": 1e3}
+MHS_BY_PREFIX = {"": 1e-6, "k": 1e-3, "M": 1.0, "G": 1e3}
 
 
 def stop(process: subprocess.Popen[Any]) -> None:
@@ -68,7 +68,7 @@ def measure(name: str, network: str, seconds: float) -> dict[str, Any]:
     user = encode_address(packaged_spec(network).hrp, dev_key(0).public_key) + ".bench"
     with tempfile.TemporaryDirectory() as directory, run_node(Path(directory), network, "--stratum-port=0") as node:
         pool = node.call("getstratuminfo")["listening"]
-        command = [word.format(pool=pool, user=user) for word in MINERS[name]]
+        command = [argument.format(pool=pool, user=user) for argument in MINERS[name]]
         with Path(directory, "miner.txt").open("w+b") as log:
             miner = subprocess.Popen(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
             time.sleep(seconds)
@@ -81,7 +81,7 @@ def measure(name: str, network: str, seconds: float) -> dict[str, Any]:
         raise SystemExit(f"{name} did not log in:\n{output[-2000:]}")
     rates = RATE.findall(output)
     return {
-        "mhs": float(rates[-1][0]) * FACTORS[rates[-1][1]] if rates else 0.0,
+        "mhs": float(rates[-1][0]) * MHS_BY_PREFIX[rates[-1][1]] if rates else 0.0,
         "cores": cpu_s / seconds,
         **{key: worker["shares"][key] for key in ("accepted", "rejected", "blocks")},
     }
@@ -101,9 +101,9 @@ def main() -> None:
             continue
         for network in options.networks.split(","):
             row = measure(name, network, options.seconds)
-            refused = ", ".join(f"{count} {why}" for why, count in row["rejected"].items() if count) or "none"
+            rejected = ", ".join(f"{count} {reason}" for reason, count in row["rejected"].items() if count) or "none"
             columns = f"{row['mhs']:>8.2f}{row['cores']:>7.2f}{row['accepted']:>10}{row['blocks']:>8}"
-            print(f"{name:<10}{network:<9}{columns}  {refused}", flush=True)
+            print(f"{name:<10}{network:<9}{columns}  {rejected}", flush=True)
 
 
 if __name__ == "__main__":

@@ -32,7 +32,7 @@ from pychain.p2p.messages import (
 from pychain.p2p.secure_channel import channels
 from pychain.system.entropy import SystemEntropy
 
-ANNOUNCED = 500
+INV_SIZE = 500
 """The number of transfers in one announcement."""
 MAX_OUTSTANDING = 4_000
 """The limit on transfers that were announced but not requested yet. A node forgets those beyond 5,000."""
@@ -74,15 +74,15 @@ class TransferSender(asyncio.Protocol):
                 case Goodbye(code, text):
                     raise SystemExit(f"the node disconnected: {code}: {text}")
                 case Want(Kind.TRANSACTION, txids):
-                    for answer in batched_transactions([self._by_id[txid] for txid in txids]):
-                        self.send(answer)
+                    for message in batched_transactions([self._by_id[txid] for txid in txids]):
+                        self.send(message)
                     self._outstanding -= len(txids)
                     self.announce()
 
     def announce(self) -> None:
         """Announce as many transfers as the node can remember."""
-        while self._to_announce and self._outstanding <= MAX_OUTSTANDING - ANNOUNCED:
-            count = min(ANNOUNCED, len(self._to_announce))
+        while self._to_announce and self._outstanding <= MAX_OUTSTANDING - INV_SIZE:
+            count = min(INV_SIZE, len(self._to_announce))
             self._outstanding += count
             self.send(Inv(Kind.TRANSACTION, tuple(self._to_announce.popleft() for _ in range(count))))
 

@@ -30,7 +30,7 @@ from peer import TransferSender
 from pychain.chain.spec import ChainSpec, parse_spec
 from pychain.client import Client, endpoint_of
 from pychain.devnet.control import RelayProcess, set_links
-from pychain.devnet.links import IDEAL, Link, Quality
+from pychain.devnet.link_bytes import IDEAL, Link, Quality
 
 NODES = 4
 HERE = Path(__file__).resolve().parent.parent
@@ -39,15 +39,15 @@ FILL_TIMEOUT_S = 900
 PENDING_PER_ACCOUNT = 50
 
 
-class Measured(NamedTuple):
+class Propagation(NamedTuple):
     """The seconds until the last node had a block, its size, and the bytes on each link in both directions."""
 
-    took: float
+    seconds: float
     size: int
-    links: list[int]
+    link_bytes: list[int]
 
 
-class Line:
+class Cluster:
     """Four nodes, each connected to the one before."""
 
     def __init__(self, checkout: Path, directory: Path, toml: str, quality: Quality) -> None:
@@ -92,7 +92,7 @@ class Line:
             await async_wait_until(partial(_has_pending, client, count), "the mempools did not fill", FILL_TIMEOUT_S)
         await asyncio.sleep(1)
 
-    async def propagate(self, raws: list[bytes]) -> Measured:
+    async def propagate(self, raws: list[bytes]) -> Propagation:
         """Submit a block of these transfers at the first node, and wait for the last."""
         block = self.chain.extend(raws)
         before = await self._traffic()
@@ -101,18 +101,20 @@ class Line:
         begin = time.perf_counter()
         submitted = asyncio.create_task(self.clients[0].call("submitblock", block.hex()))
         await last
-        took = time.perf_counter() - begin
+        seconds = time.perf_counter() - begin
         assert await submitted is None
         await asyncio.sleep(0.3)
-        return Measured(took, len(block), [now - then for now, then in zip(await self._traffic(), before, strict=True)])
+        return Propagation(
+            seconds, len(block), [now - then for now, then in zip(await self._traffic(), before, strict=True)]
+        )
 
     async def _traffic(self) -> list[int]:
         """Returns the bytes that each node has exchanged with the node before it."""
-        links = []
+        link_bytes = []
         for client in self.clients[1:]:
             (peer,) = [peer for peer in await client.call("getpeerinfo") if not peer["inbound"]]
-            links.append(peer["bytessent"] + peer["bytesrecv"])
-        return links
+            link_bytes.append(peer["bytessent"] + peer["bytesrecv"])
+        return link_bytes
 
 
 async def _has_peer(client: Client) -> bool:
@@ -123,20 +125,20 @@ async def _has_pending(client: Client, count: int) -> bool:
     return bool((await client.call("getmempoolinfo"))["size"] >= count)
 
 
-async def fill_mempools(line: Line, spec: ChainSpec, payers: list[Account]) -> int:
+async def fill_mempools(cluster: Cluster, spec: ChainSpec, payers: list[Account]) -> int:
     """Fill every mempool with transfers that stay pending. Returns their number.
 
     The nodes are not connected yet, so each gets the transfers from a peer in this process.
     """
     raws = [payer.pay(spec.genesis_hash, payers[0].key) for _ in range(PENDING_PER_ACCOUNT) for payer in payers]
     senders = []
-    for port in line.p2p_ports:
+    for port in cluster.p2p_ports:
         loop = asyncio.get_running_loop()
         _, sender = await loop.create_connection(lambda: TransferSender(spec, raws), "127.0.0.1", port)
         await sender.is_ready.wait()
         sender.announce()
         senders.append(sender)
-    await line.wait_for_mempools(len(raws))
+    await cluster.wait_for_mempools(len(raws))
     for sender in senders:
         sender.close()
     return len(raws)
@@ -146,28 +148,28 @@ async def measure(checkouts: list[Path], transfers: int, pending: int, rounds: i
     payers, others = accounts(transfers), accounts(transfers + pending // PENDING_PER_ACCOUNT)[transfers:]
     toml = network([(payer.key, BALANCE) for payer in (*payers, *others)])
     async with AsyncExitStack() as stack:
-        lines = []
+        clusters = []
         for checkout in checkouts:
             directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-            lines.append(Line(checkout, directory, toml, quality))
-            await lines[-1].start(stack)
-        spec = lines[0].chain.spec
+            clusters.append(Cluster(checkout, directory, toml, quality))
+            await clusters[-1].start(stack)
+        spec = clusters[0].chain.spec
         filled = 0
-        for line in lines:
-            filled = await fill_mempools(line, spec, others) if others else 0
-            await line.connect()
-        results: dict[tuple[str, str], list[Measured]] = {}
+        for cluster in clusters:
+            filled = await fill_mempools(cluster, spec, others) if others else 0
+            await cluster.connect()
+        results: dict[tuple[str, str], list[Propagation]] = {}
         for number in range(rounds + 1):
             known, unknown = ([payer.pay(spec.genesis_hash, payers[0].key) for payer in payers] for _ in range(2))
-            for line in lines:
-                await line.broadcast(known, filled)
+            for cluster in clusters:
+                await cluster.broadcast(known, filled)
                 for case, raws in (("in every mempool", known), ("in no mempool", unknown)):
-                    measured = await line.propagate(raws)
+                    measured = await cluster.propagate(raws)
                     if number:  # the first round lets the nodes choose which peers push blocks
-                        results.setdefault((line.checkout.name, case), []).append(measured)
+                        results.setdefault((cluster.checkout.name, case), []).append(measured)
     for (name, case), rows in results.items():
-        times = sorted(row.took * 1000 for row in rows)
-        worst = max(max(row.links) / row.size for row in rows)
+        times = sorted(row.seconds * 1000 for row in rows)
+        worst = max(max(row.link_bytes) / row.size for row in rows)
         print(
             f"{name}: {transfers:,} transfers {case}: {median(times):.0f} ms ({times[0]:.0f} to {times[-1]:.0f}),",
             end=" ",

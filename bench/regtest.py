@@ -54,12 +54,20 @@ class Holder:
 
     def pay(self) -> Transaction:
         """Returns a transaction that spends the coin, signed as in BIP 143."""
-        spent = (
+        input_fields = (
             self.outpoint + with_length(b"\x76\xa9" + with_length(self._hash) + b"\x88\xac") + self.output()[:8] + FINAL
         )
         self._value -= FEE
-        signed = (VERSION, sha256d(self.outpoint), sha256d(FINAL), spent, sha256d(self.output()), NO_LOCK, SIGHASH_ALL)
-        signature = self._secret.sign(b"".join(signed), hasher=sha256d) + SIGHASH_ALL[:1]
+        preimage = (
+            VERSION,
+            sha256d(self.outpoint),
+            sha256d(FINAL),
+            input_fields,
+            sha256d(self.output()),
+            NO_LOCK,
+            SIGHASH_ALL,
+        )
+        signature = self._secret.sign(b"".join(preimage), hasher=sha256d) + SIGHASH_ALL[:1]
         txid, raw = transaction(self.outpoint, b"", [self.output()], [signature, self._public])
         self.outpoint = txid + bytes(4)
         return txid, raw
@@ -73,8 +81,8 @@ def blocks(holders: list[Holder], shape: Shape) -> Iterator[bytes]:
     last = MATURITY + (shape.accounts + shape.transfers) // shape.per_block
     tip, payers, begin = GENESIS, cycle(holders), int(time.time()) - last
     for height in range(1, last + 1):
-        paid = [holder.pay() for holder in islice(payers, shape.per_block if height > MATURITY else 0)]
-        witnesses = merkle_root(bytes(32) + b"".join([sha256d(raw) for _, raw in paid]))
+        transfers = [holder.pay() for holder in islice(payers, shape.per_block if height > MATURITY else 0)]
+        witnesses = merkle_root(bytes(32) + b"".join([sha256d(raw) for _, raw in transfers]))
         commitment = bytes(8) + with_length(
             b"\x6a" + with_length(bytes.fromhex("aa21a9ed") + sha256d(witnesses + bytes(32)))
         )
@@ -84,16 +92,18 @@ def blocks(holders: list[Holder], shape: Shape) -> Iterator[bytes]:
         coinbase = transaction(bytes(32) + FINAL, script, [*map(Holder.output, funded), commitment], [bytes(32)])
         for index, holder in enumerate(funded):
             holder.outpoint = coinbase[0] + struct.pack("<I", index)
-        txids, raws = zip(coinbase, *paid, strict=True)
-        tries = (new_header(4, tip, merkle_root(b"".join(txids)), begin + height, BITS, nonce) for nonce in count())
-        header = next(each for each in tries if int.from_bytes(each.hash, "little") <= target_from_bits(BITS))
+        txids, raws = zip(coinbase, *transfers, strict=True)
+        candidates = (
+            new_header(4, tip, merkle_root(b"".join(txids)), begin + height, BITS, nonce) for nonce in count()
+        )
+        header = next(each for each in candidates if int.from_bytes(each.hash, "little") <= target_from_bits(BITS))
         tip = header.hash
         yield b"".join((header.raw, compact_size(len(raws)), *raws))
 
 
-def write(directory: Path, shape: Shape, further: int) -> list[bytes]:
-    """Write `chain.dat` for `-loadblock`. Returns `further` transfers of each holder, valid on its tip."""
+def write(directory: Path, shape: Shape, spare_transfers: int) -> list[bytes]:
+    """Write `chain.dat` for `-loadblock`. Returns `spare_transfers` transfers of each holder, valid on its tip."""
     holders = [Holder(number, SUBSIDY // shape.accounts) for number in range(shape.accounts)]
     with (directory / "chain.dat").open("wb") as out:
         write_chain(out, MAGIC, blocks(holders, shape))
-    return [holder.pay()[1] for holder in holders * further]
+    return [holder.pay()[1] for holder in holders * spare_transfers]

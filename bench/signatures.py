@@ -30,13 +30,13 @@ from nacl.bindings import crypto_sign, crypto_sign_seed_keypair
 from pychain import native
 
 MESSAGE_BYTES = 142  # the signed message of a transfer without a memo
-BLOCK = 2_000
+BLOCK_TRANSFERS = 2_000
 ROUNDS = 9
-FEW = 200  # signatures checked one at a time for one measurement
-SIZES = (1, 8, 64, 256, 1_000, BLOCK)
-KEYS = [crypto_sign_seed_keypair(i.to_bytes(32, "little")) for i in range(BLOCK)]
+SINGLE_COUNT = 200  # signatures checked one at a time for one measurement
+SIZES = (1, 8, 64, 256, 1_000, BLOCK_TRANSFERS)
+KEYS = [crypto_sign_seed_keypair(i.to_bytes(32, "little")) for i in range(BLOCK_TRANSFERS)]
 PUBLIC = [public for public, _ in KEYS]
-MESSAGES = [os.urandom(MESSAGE_BYTES) for _ in range(BLOCK)]
+MESSAGES = [os.urandom(MESSAGE_BYTES) for _ in range(BLOCK_TRANSFERS)]
 SIGNATURES = [crypto_sign(message, secret)[:64] for message, (_, secret) in zip(MESSAGES, KEYS, strict=True)]
 DOMAIN = b"what a chain's signatures cover first"
 
@@ -48,7 +48,7 @@ def signed_transfer(public: bytes, secret: bytes) -> bytes:
 
 
 TRANSFERS = b"".join(signed_transfer(*pair) for pair in KEYS)
-EDGES = array("I", range(0, len(TRANSFERS) + 1, len(TRANSFERS) // BLOCK))
+OFFSETS = array("I", range(0, len(TRANSFERS) + 1, len(TRANSFERS) // BLOCK_TRANSFERS))
 SODIUM_LOOP = """
 typedef unsigned char byte;
 extern int crypto_sign_verify_detached(const byte *, const byte *, unsigned long long, const byte *);
@@ -88,7 +88,7 @@ def openssl_loop() -> Callable[[int], None] | None:
         from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
     except ImportError:
         return None
-    keys = [Ed25519PublicKey.from_public_bytes(key) for key in PUBLIC[:FEW]]
+    keys = [Ed25519PublicKey.from_public_bytes(key) for key in PUBLIC[:SINGLE_COUNT]]
 
     def run(count: int) -> None:
         for i in range(count):
@@ -97,16 +97,16 @@ def openssl_loop() -> Callable[[int], None] | None:
     return run
 
 
-def batch(size: int, signatures: list[bytes] = SIGNATURES, threads: int = 1) -> list[bool]:
+def verify_batch(size: int, signatures: list[bytes] = SIGNATURES, threads: int = 1) -> list[bool]:
     return native.verify_batch(PUBLIC[:size], MESSAGES[:size], signatures[:size], None, threads)
 
 
-def singles(count: int) -> None:
+def verify_singly(count: int) -> None:
     for i in range(count):
         assert native.verify(PUBLIC[i], MESSAGES[i], SIGNATURES[i])
 
 
-def seconds(call: Callable[[], object], clock: Callable[[], float] = time.thread_time, repeats: int = 1) -> float:
+def mean_seconds(call: Callable[[], object], clock: Callable[[], float] = time.thread_time, repeats: int = 1) -> float:
     """Returns the mean seconds of `repeats` calls."""
     begin = clock()
     for _ in range(repeats):
@@ -114,56 +114,61 @@ def seconds(call: Callable[[], object], clock: Callable[[], float] = time.thread
     return (clock() - begin) / repeats
 
 
-def ratio(call: Callable[[], object], size: int, baseline: Callable[[], object], baseline_size: int) -> float:
+def speedup(call: Callable[[], object], size: int, baseline: Callable[[], object], baseline_size: int) -> float:
     """Returns the speed-up per signature of `call` over `baseline`, as the median of alternating rounds."""
     repeats = max(1, 300 // size)
-    found = []
+    ratios = []
     for _ in range(ROUNDS):
-        each = seconds(call, repeats=repeats) / size
-        found.append(seconds(baseline) / baseline_size / each)
-    return statistics.median(found)
+        each = mean_seconds(call, repeats=repeats) / size
+        ratios.append(mean_seconds(baseline) / baseline_size / each)
+    return statistics.median(ratios)
 
 
-def corrupt_signatures(bad: int) -> list[bytes]:
-    """Returns the signatures, of which one in every `bad` has a flipped bit in its scalar S."""
+def corrupt_signatures(period: int) -> list[bytes]:
+    """Returns the signatures, of which one in `period` has a flipped bit in its scalar S."""
     return [
-        signature[:40] + bytes([signature[40] ^ 1]) + signature[41:] if i % bad == bad // 2 else signature
+        signature[:40] + bytes([signature[40] ^ 1]) + signature[41:] if i % period == period // 2 else signature
         for i, signature in enumerate(SIGNATURES)
     ]
 
 
 def verify_block(threads: int) -> None:
     """Verify the signatures of a block's transfers without copying them."""
-    assert native.verify_transfers(TRANSFERS, EDGES[:-1], EDGES[1:], DOMAIN, None, threads) == b"\1" * BLOCK
+    assert (
+        native.verify_transfers(TRANSFERS, OFFSETS[:-1], OFFSETS[1:], DOMAIN, None, threads) == b"\1" * BLOCK_TRANSFERS
+    )
 
 
-def threads_gain(call: Callable[[int], object]) -> float:
+def two_thread_speedup(call: Callable[[int], object]) -> float:
     """Returns the speed-up of two threads over one, by wall time."""
     fastest = {1: float("inf"), 2: float("inf")}
     for _ in range(8 * ROUNDS):
         for threads, so_far in fastest.items():
-            fastest[threads] = min(so_far, seconds(partial(call, threads), time.perf_counter))
+            fastest[threads] = min(so_far, mean_seconds(partial(call, threads), time.perf_counter))
     return fastest[1] / fastest[2]
 
 
 def measure_kernel(name: str, sodium: Callable[[int], None]) -> dict[str, Any]:
     """Returns a kernel's speed-up over libsodium by batch size, the cost of bad signatures, and the gain of threads."""
     native.use(name)
-    baseline, many = partial(sodium, FEW), 1_000
-    row: dict[str, Any] = {"name": name, "1": ratio(partial(singles, FEW), FEW, baseline, FEW)}
+    baseline, many = partial(sodium, SINGLE_COUNT), 1_000
+    row: dict[str, Any] = {
+        "name": name,
+        "1": speedup(partial(verify_singly, SINGLE_COUNT), SINGLE_COUNT, baseline, SINGLE_COUNT),
+    }
     for size in SIZES[1:]:
-        assert all(batch(size))
-        row[str(size)] = ratio(partial(batch, size), size, baseline, FEW)
-    for label, bad in (("one_bad", many), ("all_bad", 1)):
-        trial = corrupt_signatures(bad)
-        assert batch(many, trial).count(False) == many // bad
-        row[label] = 1 / ratio(partial(batch, many, trial), many, partial(batch, many), many)
-    row["threads_gain"] = threads_gain(verify_block)
-    row["threads_gain_lists"] = threads_gain(lambda threads: batch(BLOCK, threads=threads))
+        assert all(verify_batch(size))
+        row[str(size)] = speedup(partial(verify_batch, size), size, baseline, SINGLE_COUNT)
+    for label, period in (("one_bad", many), ("all_bad", 1)):
+        corrupted = corrupt_signatures(period)
+        assert verify_batch(many, corrupted).count(False) == many // period
+        row[label] = 1 / speedup(partial(verify_batch, many, corrupted), many, partial(verify_batch, many), many)
+    row["threads_gain"] = two_thread_speedup(verify_block)
+    row["threads_gain_lists"] = two_thread_speedup(lambda threads: verify_batch(BLOCK_TRANSFERS, threads=threads))
     return row
 
 
-def report(result: dict[str, Any]) -> None:
+def print_table(result: dict[str, Any]) -> None:
     """Print the result as a table."""
     print(f"{result['cpu']}, {result['compiler']}, load {result['load']:.2f}")
     print(f"libsodium {result['libsodium_us']:.1f} us a signature", end="")
@@ -194,14 +199,16 @@ def main() -> None:
             "features": native.cpu().features,
             "compiler": native.cpu().compiler,
             "load": os.getloadavg()[0],
-            "libsodium_us": 1e6 * min(seconds(lambda: sodium(FEW)) for _ in range(ROUNDS)) / FEW,
-            "openssl_us": 1e6 * min(seconds(lambda: openssl(FEW)) for _ in range(ROUNDS)) / FEW if openssl else None,
+            "libsodium_us": 1e6 * min(mean_seconds(lambda: sodium(SINGLE_COUNT)) for _ in range(ROUNDS)) / SINGLE_COUNT,
+            "openssl_us": 1e6 * min(mean_seconds(lambda: openssl(SINGLE_COUNT)) for _ in range(ROUNDS)) / SINGLE_COUNT
+            if openssl
+            else None,
             "rows": rows,
         }
     if as_json:
         print(json.dumps(result))
     else:
-        report(result)
+        print_table(result)
 
 
 if __name__ == "__main__":

@@ -45,15 +45,15 @@ if TYPE_CHECKING:
     from pychain.sim.world import World
 
 SPACING_S = 60
-SETTLING_S = 60
-"""Virtual seconds for finding peers."""
-SEEDS = 8
+WARM_UP_S = 60
+"""The virtual seconds in which the nodes find their peers. They are not measured."""
+SEED_ADDRESSES = 8
 """The number of addresses that a node has at its start, as if from a DNS seed."""
 HERE = Path(__file__).parent.parent
 ONE_ROUND = "--one-round"
 
 
-def links(nodes: int, degree: int, file: Path | None) -> list[list[int]]:
+def outbound_links(nodes: int, degree: int, file: Path | None) -> list[list[int]]:
     """Returns for each node the numbers of the nodes that it dials."""
     if file is not None and file.exists():
         dialled: list[list[int]] = [[] for _ in range(nodes)]
@@ -61,8 +61,8 @@ def links(nodes: int, degree: int, file: Path | None) -> list[list[int]]:
             dialler, other = map(int, row.split(","))
             dialled[dialler].append(other)
         return dialled
-    draw = random.Random(1)
-    dialled = [draw.sample(range(number), min(number, degree // 2)) for number in range(nodes)]
+    rng = random.Random(1)
+    dialled = [rng.sample(range(number), min(number, degree // 2)) for number in range(nodes)]
     if file is not None:
         file.write_text("".join(f"{number},{other}\n" for number, row in enumerate(dialled) for other in row))
     return dialled
@@ -94,7 +94,7 @@ class TransferDelays:
         pass
 
 
-def build(arguments: argparse.Namespace, spies: Spies) -> World:
+def build_world(arguments: argparse.Namespace, spies: Spies) -> World:
     """Returns the simulated network, which has not been started."""
     from pychain.consensus.rulebook import Rulebook
     from pychain.node.config import NodeConfig
@@ -109,14 +109,14 @@ def build(arguments: argparse.Namespace, spies: Spies) -> World:
     if arguments.discover:
         delays = {} if arguments.trickle == 1 else {"trickle": arguments.trickle}  # older checkouts have no such factor
         config = NodeConfig(rulebook, max_outbound=arguments.degree // 2, max_blocks_only=0, **delays)
-        for number, known in enumerate(links(nodes, 2 * SEEDS, None)):
+        for number, known in enumerate(outbound_links(nodes, 2 * SEED_ADDRESSES, None)):
             seeds = [f"n{other}" for other in known]
-            more = {"mine_to": reward_key(number), "hash_rate": share, "participant": spies.colluder(number)}
-            world.add(f"n{number}", discover=True, seeds=seeds, config=config, **more)
+            options = {"mine_to": reward_key(number), "hash_rate": share, "participant": spies.colluder(number)}
+            world.add(f"n{number}", discover=True, seeds=seeds, config=config, **options)
     else:
-        for number, row in enumerate(links(nodes, arguments.degree, arguments.topology)):
-            more = {"mine_to": reward_key(number), "hash_rate": share, "participant": spies.colluder(number)}
-            world.add(f"n{number}", [f"n{other}" for other in row], **more)
+        for number, row in enumerate(outbound_links(nodes, arguments.degree, arguments.topology)):
+            options = {"mine_to": reward_key(number), "hash_rate": share, "participant": spies.colluder(number)}
+            world.add(f"n{number}", [f"n{other}" for other in row], **options)
     return world
 
 
@@ -129,14 +129,14 @@ def simulate(arguments: argparse.Namespace) -> dict[str, Any]:
     from pychain.sim.stage import Traffic
 
     spies = Spies(arguments.spies)
-    world = build(arguments, spies)
+    world = build_world(arguments, spies)
     hosts, arrivals = list(world.hosts.values()), TransferDelays(world)
     world.start()
-    world.run_for(SETTLING_S)
+    world.run_for(WARM_UP_S)
     spies.connect_listeners(world)
     if arguments.rate:
         Traffic(world, spies.choose_payers(world, hosts), Random(1), seconds(1 / arguments.rate))
-    events, before = world.trace.events, dict(_sent(world))
+    events, before = world.trace.events, dict(_messages_sent(world))
     began_s = time.process_time()
     world.run_for(arguments.seconds)
     took_s = time.process_time() - began_s
@@ -149,11 +149,11 @@ def simulate(arguments: argparse.Namespace) -> dict[str, Any]:
         "delay_ms": statistics.fmean(arrivals.delays_ns) / 1e6 if arrivals.delays_ns else None,
         "guessed": spies.share_guessed(arrivals.origins),
         "events": world.trace.events - events,
-        "messages": {kind: count - before.get(kind, 0) for kind, count in _sent(world)},
+        "messages": {kind: count - before.get(kind, 0) for kind, count in _messages_sent(world)},
     }
 
 
-def _sent(world: World) -> Iterator[tuple[int, int]]:
+def _messages_sent(world: World) -> Iterator[tuple[int, int]]:
     """Yields each message type, and how many such messages all nodes have sent."""
     sent: dict[int, int] = {}
     for host in world.hosts.values():
@@ -162,15 +162,15 @@ def _sent(world: World) -> Iterator[tuple[int, int]]:
     yield from sorted(sent.items())
 
 
-def one_round(checkout: Path) -> dict[str, Any]:
+def run_round_in_process(checkout: Path) -> dict[str, Any]:
     """Run one round with the pychain of `checkout`, in a new process with this program's arguments."""
     environment = {**os.environ, "PYTHONPATH": str(checkout)}
     command = [sys.executable, __file__, ONE_ROUND, *sys.argv[1:]]
-    done = subprocess.run(command, env=environment, stdout=subprocess.PIPE, text=True, check=True)
-    return dict(json.loads(done.stdout))
+    process = subprocess.run(command, env=environment, stdout=subprocess.PIPE, text=True, check=True)
+    return dict(json.loads(process.stdout))
 
 
-def parse() -> argparse.Namespace:
+def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--nodes", type=int, default=100)
     parser.add_argument("--degree", type=int, default=8)
@@ -189,7 +189,7 @@ def parse() -> argparse.Namespace:
 
 
 def main() -> None:
-    arguments = parse()
+    arguments = parse_arguments()
     if arguments.one_round:
         print(json.dumps(simulate(arguments)))
         return
@@ -197,14 +197,14 @@ def main() -> None:
     rounds: dict[Path, list[dict[str, Any]]] = {checkout: [] for checkout in checkouts}
     for _ in range(arguments.rounds):
         for checkout in checkouts:
-            rounds[checkout].append(one_round(checkout))
+            rounds[checkout].append(run_round_in_process(checkout))
     medians = []
     for name, checkout in zip(("here", "against"), checkouts, strict=False):
-        taken = [each["cpu_s"] for each in rounds[checkout]]
+        cpu_s = [each["cpu_s"] for each in rounds[checkout]]
         last = rounds[checkout][-1]
-        medians.append(statistics.median(taken))
+        medians.append(statistics.median(cpu_s))
         hour_min = medians[-1] / arguments.seconds * 60
-        print(f"{name}: {medians[-1]:.2f} s of CPU ({min(taken):.2f} to {max(taken):.2f}), {hour_min:.1f} min an hour")
+        print(f"{name}: {medians[-1]:.2f} s of CPU ({min(cpu_s):.2f} to {max(cpu_s):.2f}), {hour_min:.1f} min an hour")
         print(f"  {last['memory_mb']:.0f} MB, height {last['height']}, {last['degree']:.1f} peers a node")
         print(f"  {last['events']:,} events, {last['events'] / medians[-1]:,.0f} for each second of CPU")
         print(f"  {sum(last['messages'].values()):,} messages, by type {last['messages']}")

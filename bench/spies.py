@@ -14,15 +14,15 @@ from pychain.sim.host import Host
 from pychain.sim.participants.participant import Participant
 from pychain.sim.world import World
 
-COLLUDING_SHARE = 10
+NODES_PER_COLLUDER = 10
 """One in this many nodes colludes."""
 CONNECTING_S = 20
-MOVE_S = 10
+SHUFFLE_INTERVAL_S = 10
 """The seconds after which the payers move to other nodes, so that the result does not depend on a few positions."""
 
 
 class Colluder(Participant):
-    """An ordinary node that reports which peer has shown it each transfer."""
+    """An ordinary node that reports from which peer it learns of each transfer."""
 
     name = "colluder"
 
@@ -58,7 +58,7 @@ class Spies:
 
     def colluder(self, number: int) -> Colluder | None:
         """Returns the participant for a node, or None if the node does not collude."""
-        is_spy = self._kind == "colluding" and number % COLLUDING_SHARE == COLLUDING_SHARE // 2
+        is_spy = self._kind == "colluding" and number % NODES_PER_COLLUDER == NODES_PER_COLLUDER // 2
         return Colluder(self) if is_spy else None
 
     def connect_listeners(self, world: World) -> None:
@@ -80,23 +80,24 @@ class Spies:
                     listener.host.send(peer, messages.FastLink())
 
     def choose_payers(self, world: World, hosts: list[Host]) -> list[Host]:
-        """Returns the hosts through which to pay. If there are spies, the list is shuffled every `MOVE_S`."""
-        payers, draw = [host for host in hosts if host.name not in self.names], random.Random(1)
+        """Returns the list of hosts through which to pay. With spies, it is shuffled every `SHUFFLE_INTERVAL_S`."""
+        payers, rng = [host for host in hosts if host.name not in self.names], random.Random(1)
 
-        def move() -> None:
-            draw.shuffle(payers)
-            world.heap.after(MOVE_S * 10**9, move)
+        def shuffle_payers() -> None:
+            rng.shuffle(payers)
+            world.heap.after(SHUFFLE_INTERVAL_S * 10**9, shuffle_payers)
 
         if self._kind is not None:
-            move()
+            shuffle_payers()
         return payers
 
     def report(self, peer: str, txids: list[bytes]) -> None:
+        """Guess that `peer` is the origin of those transfers that no spy has seen before."""
         if peer not in self.names:
             for txid in txids:
                 self._guesses.setdefault(txid, peer)
 
     def share_guessed(self, origins: Mapping[bytes, str]) -> float | None:
         """Returns the share of the transfers seen whose origin was guessed, or None if the spies have seen none."""
-        right = [origins[txid] == guess for txid, guess in self._guesses.items()]
-        return sum(right) / len(right) if right else None
+        is_correct = [origins[txid] == guess for txid, guess in self._guesses.items()]
+        return sum(is_correct) / len(is_correct) if is_correct else None

@@ -67,23 +67,23 @@ def write_import_files(directory: Path, transfers: int) -> None:
     (directory / "network.toml").write_text(spec_text, encoding="utf-8")
 
 
-def measure_import(files: Path, side: Pychain, fresh: Path) -> Results:
-    passed = accounted = cpu_s = peak_kib = 0.0
+def measure_import(files: Path, side: Pychain, datadir: Path) -> Results:
+    syscall_bytes = kernel_bytes = cpu_s = peak_kib = 0.0
     for run in range(RUNS):
-        command = [*side.command(fresh), "chain", "import", str(files / f"part{run}.dat")]
+        command = [*side.command(datadir), "chain", "import", str(files / f"part{run}.dat")]
         process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
         # The counters of a process can be read after its end, until it is reaped.
         os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOWAIT)
-        run_passed, run_accounted = written_bytes(process.pid)
+        run_syscall_bytes, run_kernel_bytes = written_bytes(process.pid)
         _, status, usage = os.wait4(process.pid, 0)
         process.returncode = os.waitstatus_to_exitcode(status)
         assert process.returncode == 0, f"{command} failed"
-        passed, accounted = passed + run_passed, accounted + run_accounted
+        syscall_bytes, kernel_bytes = syscall_bytes + run_syscall_bytes, kernel_bytes + run_kernel_bytes
         cpu_s, peak_kib = cpu_s + usage.ru_utime + usage.ru_stime, max(peak_kib, usage.ru_maxrss)
     return {
-        "data directory without the blocks, MB": (directory_bytes(fresh) - directory_bytes(fresh / "blocks")) / 1e6,
-        "passed to system calls, MB": passed / 1e6,
-        "accounted by the kernel, MB": accounted / 1e6,
+        "data directory without the blocks, MB": (directory_bytes(datadir) - directory_bytes(datadir / "blocks")) / 1e6,
+        "passed to system calls, MB": syscall_bytes / 1e6,
+        "accounted by the kernel, MB": kernel_bytes / 1e6,
         "CPU s": cpu_s,
         "peak memory with the mapped file, MiB": peak_kib / 1024,
     }

@@ -1,6 +1,6 @@
 """Headers: decoding a message, validating it and adding it to the tree, presync, and loading a long index.
 
-The times are for a whole message of `MAX_HEADERS` headers, or for an index of `INDEXED` headers.
+The times are for a whole message of `MAX_HEADERS` headers, or for an index of `INDEX_HEADERS` headers.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ from pychain.p2p.limits import MAX_HEADERS
 from pychain.sim.entropy import SeededEntropy
 
 RULES = ("fixed", "asert", "lwma", "bitcoin")
-BEFORE = 300
+KNOWN_HEADERS = 300
 """The number of headers already in the tree. They fill the window of every retarget rule except `bitcoin`."""
-INDEXED = 100_000
+INDEX_HEADERS = 100_000
 SLICE = 4096
 BITS = 0x2000FFFF
 """About 256 hashes per header, which is far enough from the limit that the retarget rules can move the target."""
@@ -56,17 +56,17 @@ def chain_of(spec: ChainSpec, count: int) -> list[Header]:
 
 
 class Chain:
-    """Headers under one retarget rule. `intake` returns a header intake that has the first `BEFORE` of them."""
+    """Headers under one retarget rule. `intake` returns a header intake that has the first `KNOWN_HEADERS` of them."""
 
     def __init__(self, rule: str) -> None:
         self.spec = spec_of(rule)
-        headers = chain_of(self.spec, BEFORE + MAX_HEADERS)
-        self.before, self.message = headers[:BEFORE], headers[BEFORE:]
+        headers = chain_of(self.spec, KNOWN_HEADERS + MAX_HEADERS)
+        self.known, self.message = headers[:KNOWN_HEADERS], headers[KNOWN_HEADERS:]
         self.now = Now(0, headers[-1].time)
 
     def intake(self) -> HeaderIntake:
         tree = BlockTree(Rulebook(self.spec))
-        tree.extend(self.before, tree.genesis.row)
+        tree.extend(self.known, tree.genesis.row)
         return HeaderIntake(tree, SeededEntropy(1, "headers"), Outcomes(), Deadlines())
 
 
@@ -75,12 +75,12 @@ def chain(request: pytest.FixtureRequest) -> Chain:
     return Chain(request.param)
 
 
-def test_decode(benchmark: BenchmarkFixture, chain: Chain) -> None:
+def test_decode_headers(benchmark: BenchmarkFixture, chain: Chain) -> None:
     raws = [header.raw for header in chain.message]
     assert benchmark(decode_headers, raws) == chain.message
 
 
-def test_validate(benchmark: BenchmarkFixture, chain: Chain) -> None:
+def test_validate_headers(benchmark: BenchmarkFixture, chain: Chain) -> None:
     def set_up() -> tuple[tuple[HeaderIntake, HeaderList], dict[str, object]]:
         intake, headers = chain.intake(), HeaderList(None, chain.message)
         intake.submit(headers)
@@ -94,25 +94,25 @@ def test_validate(benchmark: BenchmarkFixture, chain: Chain) -> None:
     benchmark.pedantic(validate, setup=set_up, rounds=10)
 
 
-def test_presync(benchmark: BenchmarkFixture, chain: Chain) -> None:
+def test_presync_headers(benchmark: BenchmarkFixture, chain: Chain) -> None:
     """Times both passes of presync, without the validation that follows."""
     start = BlockTree(Rulebook(chain.spec)).genesis
-    headers = [*chain.before, *chain.message][:MAX_HEADERS]
+    headers = [*chain.known, *chain.message][:MAX_HEADERS]
 
-    def both() -> None:
+    def run_both_passes() -> None:
         presync = Presync(chain.spec, start, 1, bytes(SALT_BYTES), chain.now.wall_s)
         presync.process_headers(headers)
         assert presync.start_second_pass()
         presync.process_headers(headers)
         assert presync.ready
 
-    benchmark(both)
+    benchmark(run_both_passes)
 
 
 @pytest.mark.parametrize("rule", ["fixed", "asert"])
-def test_load(benchmark: BenchmarkFixture, rule: str) -> None:
+def test_load_header_index(benchmark: BenchmarkFixture, rule: str) -> None:
     spec = spec_of(rule)
-    headers = [spec.genesis.header, *chain_of(spec, INDEXED)]
+    headers = [spec.genesis.header, *chain_of(spec, INDEX_HEADERS)]
     slices = []
     for start in range(0, len(headers), SLICE):
         part = headers[start : start + SLICE]

@@ -56,13 +56,13 @@ class Blocks:
 
     def __init__(self, accounts: int) -> None:
         self._accounts = accounts
-        self._draw = Random(1)
+        self._random = Random(1)
         self._height = 0
 
     def next(self) -> Batch:
         height, self._height = self._height, self._height + 1
         header = new_header(1, GENESIS, GENESIS, height, 0x207FFFFF, 0)
-        touched = [account_key(self._draw.below(self._accounts)) for _ in range(2 * TRANSFERS)]
+        touched = [account_key(self._random.below(self._accounts)) for _ in range(2 * TRANSFERS)]
         transfers = [unsigned(*touched[2 * i : 2 * i + 2], height) for i in range(TRANSFERS)]
         return Batch(
             bodies={header.hash: header.raw + shake_128(header.raw).digest(TRANSFERS * TRANSFER_BYTES)},
@@ -83,7 +83,7 @@ def store(tmp_path: Path) -> Iterator[LmdbStore]:
 
 
 @pytest.mark.parametrize("accounts", [10_000, 500_000])
-def test_commit_a_block_of_2000(benchmark: BenchmarkFixture, store: LmdbStore, accounts: int) -> None:
+def test_commit_a_block_of_2000_transfers(benchmark: BenchmarkFixture, store: LmdbStore, accounts: int) -> None:
     fill_accounts(store, accounts)
     blocks = Blocks(accounts)
 
@@ -113,17 +113,17 @@ def test_commit_100_empty_blocks_at_once(benchmark: BenchmarkFixture, store: Lmd
     def setup() -> Setup:
         store.advance()
         start = next(starts)
-        these = headers[start : start + 100]
-        index = tuple(IndexRecord.of(header, header.time, Status.BODY) for header in these)
-        return (Batch(bodies={header.hash: header.raw + bytes(80) for header in these}, index=index),), {}
+        batch_headers = headers[start : start + 100]
+        index = tuple(IndexRecord.of(header, header.time, Status.BODY) for header in batch_headers)
+        return (Batch(bodies={header.hash: header.raw + bytes(80) for header in batch_headers}, index=index),), {}
 
     benchmark.pedantic(store.commit, setup=setup, rounds=50, warmup_rounds=3)
 
 
 def test_read_1000_accounts_of_500000(benchmark: BenchmarkFixture, store: LmdbStore) -> None:
     fill_accounts(store, 500_000)
-    draw = Random(2)
-    keys = [account_key(draw.below(500_000)) for _ in range(1_000)]
+    random = Random(2)
+    keys = [account_key(random.below(500_000)) for _ in range(1_000)]
 
     def read() -> int:
         return sum(store.account(key).balance for key in keys)
@@ -131,7 +131,7 @@ def test_read_1000_accounts_of_500000(benchmark: BenchmarkFixture, store: LmdbSt
     assert benchmark(read) == 1_000 * 1_000
 
 
-def test_read_a_body_of_2000(benchmark: BenchmarkFixture, store: LmdbStore) -> None:
+def test_read_a_block_of_2000_transfers(benchmark: BenchmarkFixture, store: LmdbStore) -> None:
     batch = Blocks(10_000).next()
     store.commit(batch)
     ((block_hash, body),) = batch.bodies.items()
@@ -145,18 +145,18 @@ def long_chain(tmp_path_factory: pytest.TempPathFactory) -> Path:
     store = LmdbStore(directory, GENESIS)
     headers = header_chain(HEADERS)
     for start in range(0, HEADERS, FILL_STEP):
-        these = headers[start : start + FILL_STEP]
-        store.commit(Batch(index=tuple(IndexRecord.of(header, header.time, Status.HEADER) for header in these)))
+        batch_headers = headers[start : start + FILL_STEP]
+        store.commit(Batch(index=tuple(IndexRecord.of(header, header.time, Status.HEADER) for header in batch_headers)))
         store.advance()
     store.close()
     return directory
 
 
-def test_open(benchmark: BenchmarkFixture, long_chain: Path) -> None:
+def test_open_a_store_of_100000_headers(benchmark: BenchmarkFixture, long_chain: Path) -> None:
     benchmark(lambda: LmdbStore(long_chain, GENESIS).close())
 
 
-def test_read_an_index_of_100000(benchmark: BenchmarkFixture, long_chain: Path) -> None:
+def test_read_an_index_of_100000_headers(benchmark: BenchmarkFixture, long_chain: Path) -> None:
     store = LmdbStore(long_chain, GENESIS)
     assert benchmark(lambda: sum(len(part.statuses) for part in store.index())) == HEADERS
     store.close()

@@ -29,39 +29,41 @@ def timed(action: Callable[[], object]) -> float:
     return time.perf_counter() - begin
 
 
-def show(what: str, seconds: float) -> None:
-    print(f"{what:<52} {seconds * 1000:8.1f} ms", flush=True)
+def print_duration(label: str, seconds: float) -> None:
+    print(f"{label:<52} {seconds * 1000:8.1f} ms", flush=True)
 
 
 def measure_real_nodes(session: Session, rounds: int) -> None:
     begin = time.perf_counter()
     net = session.network(2)
-    show("first start of two real nodes", time.perf_counter() - begin)
+    print_duration("first start of two real nodes", time.perf_counter() - begin)
 
     def reuse() -> None:
         nonlocal net
         net.close()
         net = session.network(2)
 
-    show("two real nodes, reused from the pool", statistics.median(timed(reuse) for _ in range(rounds)))
+    print_duration("two real nodes, reused from the pool", statistics.median(timed(reuse) for _ in range(rounds)))
     net.close()
 
 
 def measure_virtual_nodes(session: Session, rounds: int) -> None:
-    def make(seed: int) -> Network:
+    def new_network(seed: int) -> Network:
         return session.network(4, world="virtual", seed=seed)
 
-    make(0)  # an unmeasured network imports the modules
-    show("a virtual network of four", statistics.median(timed(lambda: make(1)) for _ in range(rounds)))
+    new_network(0)  # an unmeasured network imports the modules
+    print_duration("a virtual network of four", statistics.median(timed(lambda: new_network(1)) for _ in range(rounds)))
 
-    def hour() -> None:
-        net = make(2)
+    def simulate_hour() -> None:
+        net = new_network(2)
         for minute in range(60):
             net[minute % 4].mine()
             net.sleep(60)
         assert {node.tip.height for node in net} == {60}
 
-    show("a virtual hour of blocks every 60 s over four nodes", statistics.median(timed(hour) for _ in range(3)))
+    print_duration(
+        "a virtual hour of blocks every 60 s over four nodes", statistics.median(timed(simulate_hour) for _ in range(3))
+    )
 
 
 def measure_reverts(session: Session) -> None:
@@ -69,22 +71,22 @@ def measure_reverts(session: Session) -> None:
     net = session.network(4)
     processes = [node.process.identity.pid for node in net._runtime._devnet.nodes]  # type: ignore[attr-defined]
 
-    def state() -> tuple[int, int, int]:
+    def resource_usage() -> tuple[int, int, int]:
         memory = sum(int(Path(f"/proc/{pid}/statm").read_text().split()[1]) for pid in processes)
         files = sum(len(os.listdir(f"/proc/{pid}/fd")) for pid in processes)
         return memory * os.sysconf("SC_PAGE_SIZE") >> 20, files, sum(len(node.call("getchaintips")) for node in net)
 
     for number in range(CYCLES + 10):
         if number == 10:  # caches are filled by then
-            before, begin = state(), time.perf_counter()
+            before, begin = resource_usage(), time.perf_counter()
         snapshot = net.snapshot()
         net[number % 4].mine(2)
         net.wait_converged()
         net.revert(snapshot)
     took = (time.perf_counter() - begin) / CYCLES
     print(f"{CYCLES} snapshots and reverts of four real nodes, {took * 1000:.0f} ms each, two blocks included:")
-    for what, old, new in zip(("MB", "descriptors", "tips"), before, state(), strict=True):
-        print(f"    {old} {what} before, {new} after")
+    for label, old, new in zip(("MB", "descriptors", "tips"), before, resource_usage(), strict=True):
+        print(f"    {old} {label} before, {new} after")
     net.close()
 
 
