@@ -92,7 +92,7 @@ unsigned cpu_features(void)
 #if defined(PYCHAIN_ARM64) && defined(__linux__)
     return getauxval(AT_HWCAP) & HWCAP_SHA2_BIT ? CPU_ARM_SHA2 : 0;
 #elif defined(PYCHAIN_ARM64) && defined(__APPLE__)
-    return CPU_ARM_SHA2; /* every Apple CPU that runs macOS has it */
+    return CPU_ARM_SHA2; /* every Apple CPU that runs macOS has the SHA-2 extension */
 #else
     return 0;
 #endif

@@ -1,4 +1,4 @@
-/* The CPU features usable under this operating system. Internal to the core. */
+/* The CPU features that are usable under this operating system. Internal to the core. */
 #ifndef PYCHAIN_CPU_H
 #define PYCHAIN_CPU_H
 

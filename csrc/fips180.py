@@ -26,7 +26,7 @@ def integer_root(number: int, degree: int) -> int:
     return root
 
 
-# FIPS 180-4, 4.2.2 and 5.3.3: the first 32 bits after the point of the roots of the first primes.
+# FIPS 180-4, 4.2.2 and 5.3.3: the first 32 fractional bits of the roots of the first primes.
 K = [integer_root(prime << 96, 3) & MASK for prime in primes(64)]
 IV = [integer_root(prime << 64, 2) & MASK for prime in primes(8)]
 

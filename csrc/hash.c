@@ -1,4 +1,4 @@
-/* SHA-256 of one message, once and twice. */
+/* Single and double SHA-256 of one message. */
 #include <string.h>
 
 #include "hashing.h"

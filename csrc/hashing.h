@@ -5,7 +5,7 @@
 #include "pychain.h"
 #include "sha256.h"
 
-/* SHA-256 once. */
+/* Computes a single SHA-256. */
 void sha256_with(const struct sha256_kernel *kernel, uint8_t out[DIGEST], const uint8_t *data, size_t size);
 
 /* Versions of the public functions that take a kernel, because the self-test runs before a kernel is chosen. */

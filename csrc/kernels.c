@@ -1,4 +1,4 @@
-/* The kernels in use. */
+/* Stores which SHA-256 kernels are in use. */
 #include "kernels.h"
 
 #include <stdatomic.h>

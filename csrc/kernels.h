@@ -1,4 +1,4 @@
-/* The SHA-256 kernels, and those in use. Internal to the core. */
+/* Declares the SHA-256 kernels, and the functions that select one. Internal to the core. */
 #ifndef PYCHAIN_KERNELS_H
 #define PYCHAIN_KERNELS_H
 

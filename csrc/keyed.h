@@ -11,7 +11,7 @@ enum { ROW_KEY = 32, HASH_SEED = 8 };
 struct keyed {
     uint8_t *rows;
     size_t size, count; /* the size of a row in bytes, and the number of rows */
-    uint32_t *slots;    /* 1 + the index of a row, or 0; never more than half are taken */
+    uint32_t *slots;    /* 1 + the index of a row, or 0; at most half of the slots are in use */
     unsigned bits;      /* there are 2^bits slots */
     uint64_t seed[HASH_SEED];
 };

@@ -172,7 +172,7 @@ TARGET static void pairs(uint8_t *out, const uint8_t *pairs)
 /* The three loops of a search. They are not inlined, because each copy takes about a second to compile. */
 #define LOOP_FUNCTION TARGET static __attribute__((noinline))
 
-/* Hash 1 of some batches of nonces. */
+/* Computes hash 1 of some batches of nonces. */
 LOOP_FUNCTION void first_hashes(V digests[][8], const struct search_job *job, uint32_t first, size_t count)
 {
     const uint32_t *const u = job->uniforms;
@@ -185,7 +185,7 @@ LOOP_FUNCTION void first_hashes(V digests[][8], const struct search_job *job, ui
     }
 }
 
-/* Hash 1 of one batch for several header versions, from their common schedule. */
+/* Computes hash 1 of one batch for several header versions, from their common schedule. */
 LOOP_FUNCTION void hashes_of_versions(V digests[][8], const struct search_job *jobs, uint32_t first, const V wk[64],
                                       size_t count)
 {

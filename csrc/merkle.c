@@ -1,4 +1,4 @@
-/* Merkle trees: as many levels at once as the kernel can compute. */
+/* Merkle trees. Each step computes as many levels as the kernel can. */
 #include <string.h>
 
 #include "hashing.h"

@@ -9,8 +9,8 @@
  *
  *     cpu, units                                  what the CPU can run, and how fast
  *     sha256_portable, other sha256_* (sha256.h)  the kernels
- *     kernels                                     the one in use
- *     hash, batch, merkle, search (hashing.h)     the work, on a given kernel or the one in use
+ *     kernels                                     the kernel in use
+ *     hash, batch, merkle, search (hashing.h)     hashing and searching, on any kernel
  *     dispatch                                    tests the kernels and chooses one
  *
  * The layers in ed25519/ are: scalar, sha512; portable, avx2, ifma (ed25519.h); verify; selftest; helpers; signatures,
@@ -27,7 +27,7 @@
 
 /* cffi: begin */
 
-/* Detect the CPU, test each kernel against known digests and choose the first of the table that passes.
+/* Detects the CPU, tests each kernel against known digests, and chooses the first kernel in the table that passes.
  * Returns the number of usable kernels: 0 means that this build must not be used. Later calls change nothing. */
 size_t pychain_init(void);
 
@@ -83,8 +83,8 @@ typedef struct {
 /* Try the nonces start to start + count - 1 (start + count <= 2^32) in `header`, each under every one of the versions
  * (1 to PYCHAIN_MAX_VERSIONS; the version and nonce of `header` itself are ignored). Writes the combinations whose
  * double hash, read as a little-endian integer, is at most `target` (little-endian too), ordered by nonce and then by
- * version. Ends when the range does, or with hit number `room` >= 1, or soon after the byte at `stop` (which may be
- * NULL) becomes non-zero. Several versions cost less per hash than one: they share part of the work. */
+ * version. The search stops at the end of the range, after `room` >= 1 hits, or soon after the byte at `stop` becomes
+ * non-zero. `stop` may be NULL. Several versions cost less per hash than one, because they share part of the work. */
 pychain_search_result pychain_search(pychain_hit *hits, size_t room, const uint8_t header[80], const uint32_t *versions,
                                      size_t version_count, const uint8_t target[32], uint64_t start, uint64_t count,
                                      const uint8_t *stop);
@@ -119,9 +119,9 @@ int pychain_ed25519_is_canonical_large_order(const uint8_t public_key[32]);
 
 enum { PYCHAIN_IN_DOUBT = 2 };
 
-/* Like pychain_ed25519_verify_batch, by libsodium's stricter rule: no cofactor, no points of small order, only canonical
- * encodings. Writes a 2, PYCHAIN_IN_DOUBT, for valid signatures whose key or R has a component of small order or
- * another encoding: libsodium must decide those. */
+/* Like pychain_ed25519_verify_batch, but with libsodium's stricter rule: no cofactor, no points of small order, and
+ * only canonical encodings. Writes PYCHAIN_IN_DOUBT (2) for a valid signature whose key or R has a component of small
+ * order or a non-canonical encoding. The caller must verify such a signature with libsodium. */
 int64_t pychain_ed25519_verify_strict_batch(uint8_t *valid, const uint8_t *public_keys, const uint8_t *messages,
                                             size_t size, const uint32_t *offsets, const uint8_t *signatures,
                                             size_t count, const uint8_t *seed, unsigned threads);
@@ -178,7 +178,7 @@ size_t pychain_transfers_in_bounds(const uint8_t *transfers, size_t count);
 
 enum { PYCHAIN_ACCOUNT_BYTES = 48 }; /* 32 key | u64 balance | u64 sequence, little-endian */
 
-/* Applies such transfers to the accounts that they index, and stops at the first that has the wrong sequence or costs
+/* Applies transfers to the accounts that they index, and stops at the first that has the wrong sequence or costs
  * more than its sender has. Writes the fees of the applied transfers and returns their number, or returns -1 for a bad
  * index. Sums are modulo 2^64, which no chain's supply reaches. */
 int64_t pychain_apply_transfers(uint8_t *accounts, uint64_t *fees, size_t account_count, const uint8_t *transfers,
@@ -224,8 +224,8 @@ size_t pychain_record_runs(uint32_t *starts, const uint8_t *records, size_t size
 void pychain_record_fields(uint8_t *out, const uint8_t *records, size_t size, size_t count, const uint32_t *bounds,
                            size_t field_count);
 
-/* Put the numbers 1 to `count` into a hash table of `size` slots, a power of two above `count`, each into the slot of its
- * hash or, if that is taken, into the next free one. Free slots are 0. */
+/* Inserts the numbers 1 to `count` into a hash table with linear probing. `size` is the number of slots, and must be a
+ * power of two above `count`. Free slots are 0. */
 void pychain_fill_slots(uint32_t *slots, size_t size, const int64_t *hashes, size_t count);
 
 enum { PYCHAIN_TOUCH_BYTES = 40 };

@@ -1,4 +1,4 @@
-/* The proof-of-work search: which nonces give a header a double hash at or under the target. */
+/* The proof-of-work search, which finds the nonces that give a header a double hash of at most the target. */
 #include <string.h>
 
 #include "hashing.h"
@@ -51,7 +51,7 @@ static void prepare(struct search_job *job, const struct sha256_kernel *kernel, 
     job->bound = byte_swap(load_be32(target + DIGEST - 4));
 }
 
-/* hash <= target as 256-bit little-endian integers. */
+/* Returns whether hash <= target as 256-bit little-endian integers. */
 static int at_most(const uint8_t hash[DIGEST], const uint8_t target[DIGEST])
 {
     for (int i = DIGEST - 1; i >= 0; i--)

@@ -64,5 +64,5 @@ const struct sha256_kernel SHA256_ARMV8 = {
 };
 
 #else
-typedef int not_empty; /* ISO C wants at least one declaration */
+typedef int not_empty; /* ISO C requires at least one declaration */
 #endif

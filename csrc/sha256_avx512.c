@@ -60,7 +60,7 @@ TARGET static inline void put_pieces(uint8_t *a, uint8_t *b, uint8_t *c, uint8_t
 #include "lanes_pipelined.h"
 #include "generated/operations.h"
 
-/* From this many messages on, sixteen lanes at once beat the SHA extensions one by one. */
+/* From this many messages on, sixteen lanes are faster than the SHA extensions. */
 #define WORTHWHILE 6
 
 const struct sha256_kernel SHA256_AVX512 = {
@@ -109,5 +109,5 @@ const struct sha256_kernel SHA256_AVX512_SHANI = {
 #endif
 
 #else
-typedef int not_empty; /* ISO C wants at least one declaration */
+typedef int not_empty; /* ISO C requires at least one declaration */
 #endif

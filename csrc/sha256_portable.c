@@ -1,4 +1,4 @@
-/* SHA-256 in plain C: the kernel of every machine without a better one, and the constants that all kernels use. */
+/* SHA-256 in plain C: the fallback kernel for every CPU, and the constants that all kernels use. */
 #include "kernels.h"
 #include "lanes_scalar.h"
 #include "rounds.h"

@@ -171,7 +171,7 @@ TARGET uint64_t sha256_shani_scan(const struct search_job *jobs, size_t versions
                                   uint32_t *candidates)
 {
     const size_t count = batches * versions, delay = versions == 1 ? ONE_VERSION_DELAY : VERSIONS_DELAY;
-    uint32_t h7[MAX_SCAN + ONE_VERSION_DELAY + VERSIONS_DELAY + 4]; /* the last are read four at a time */
+    uint32_t h7[MAX_SCAN + ONE_VERSION_DELAY + VERSIONS_DELAY + 4]; /* the last results are also read four at a time */
 
     if (versions == 1)
         one_version(h7, jobs, first, count);
@@ -214,5 +214,5 @@ const struct sha256_kernel SHA256_SHANI_STREAMS = {
 };
 
 #else
-typedef int not_empty; /* ISO C wants at least one declaration */
+typedef int not_empty; /* ISO C requires at least one declaration */
 #endif

@@ -82,7 +82,7 @@ class Program:
         return result
 
     def step(self, time: float, comment: str) -> None:
-        """End a step."""
+        """Ends the step that is being built."""
         self.steps.append(Step(time, comment, self.instructions))
         self.instructions = []
 

@@ -44,7 +44,7 @@ static inline uint64_t load48(const uint8_t *data)
         v2 = ROTATE(v2, 32);        \
     } while (0)
 
-/* The low 48 bits of SipHash-2-4 (Aumasson and Bernstein, 2012) of LANES txids. */
+/* Computes the low 48 bits of SipHash-2-4 (Aumasson and Bernstein, 2012) of LANES txids. */
 static inline __attribute__((always_inline)) void hash_lanes(uint64_t ids[LANES], uint64_t k0, uint64_t k1,
                                                              const uint8_t *txids)
 {
@@ -93,7 +93,7 @@ static hash_function *hash_here(void)
     return hash_portable;
 }
 
-/* The ids of up to LANES txids. */
+/* Computes the short ids of up to LANES txids. */
 static void hash_some(hash_function *hash, uint64_t ids[LANES], const uint8_t key[16], const uint8_t *txids, size_t count)
 {
     uint8_t padded[LANES * TXID] = {0};

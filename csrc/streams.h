@@ -1,5 +1,5 @@
 /* The operations of a kernel whose instructions hash one message at a time: several messages are interleaved, so that
- * one's rounds run while another's wait.
+ * their rounds hide each other's latency.
  *
  * Each includer defines, for its vector type Q of four words:
  *   TARGET              the function attribute that allows its instructions
@@ -259,7 +259,7 @@ TARGET static uint64_t scan_versions(const struct search_job *jobs, size_t versi
                 const size_t rest = versions - done - 1;
                 const struct search_job *job[STREAMS];
 
-                ALL_STREAMS job[i] = &jobs[done + ((size_t)i < rest ? (size_t)i : rest)]; /* the last may repeat */
+                ALL_STREAMS job[i] = &jobs[done + ((size_t)i < rest ? (size_t)i : rest)]; /* the last job may repeat */
                 const uint32_t found = hash_versions(job, wk[lane], first + lane);
                 any |= found;
                 for (size_t i = 0; found != 0 && i < STREAMS && i <= rest; i++)

@@ -45,7 +45,7 @@ int64_t pychain_transaction_types(uint8_t *types, const uint8_t *data, size_t si
     return longest;
 }
 
-/* The fields of a whole transfer. */
+/* Returns the fields of a complete transfer. */
 static pychain_transfer fields_of(struct keyed *table, const uint8_t *transfer)
 {
     const uint32_t sender = keyed_index(table, transfer + SENDER);

@@ -46,5 +46,5 @@ const struct ed25519_kernel ED25519_AVX2 = {
 };
 
 #else
-typedef int not_empty; /* ISO C wants at least one declaration */
+typedef int not_empty; /* ISO C requires at least one declaration */
 #endif

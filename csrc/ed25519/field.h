@@ -9,9 +9,9 @@
  *   - wide_sub(a, b) adds 4p, whose limbs are at least 2^53 - 76: b may be a product or the sum of two. The result is
  *     below a + 2^53: 2^53.4 for a product a, 2^53.6 for a sum of two, 7 * 2^51 + 2^15 < 2^53.9 for a sum of a product
  *     doubled and a difference. All of these are elements.
- * The template group.h keeps to these forms: each product, or sum or difference of two, passes fe_carry, which has
- * nothing to do here and is the point where a field with tighter limbs carries. The checked build (checked.h) asserts
- * these bounds.
+ * The template group.h uses only these forms. It passes each product, and each sum or difference of two, to fe_carry.
+ * That function does nothing in this field, but a field with tighter limbs carries there. The checked build (checked.h)
+ * asserts these bounds.
  */
 #ifndef PYCHAIN_ED25519_FIELD_H
 #define PYCHAIN_ED25519_FIELD_H
@@ -144,7 +144,7 @@ FIELD_FUNCTION wide fe_square(fe a)
 FIELD_FUNCTION fe fe_canonical(fe a)
 {
     CHECK_LIMBS(a, ELEMENT_BOUND);
-    for (int pass = 0; pass < 2; pass++) { /* the first leaves at most 2^255 + 2^9, so the second leaves < 2^255 */
+    for (int pass = 0; pass < 2; pass++) { /* the first pass leaves at most 2^255 + 2^9, the second < 2^255 */
         for (int i = 0; i + 1 < LIMBS; i++) {
             a.v[i + 1] += a.v[i] >> LIMB_BITS;
             a.v[i] &= LIMB_MASK;
@@ -152,7 +152,7 @@ FIELD_FUNCTION fe fe_canonical(fe a)
         a.v[0] += 19 * (a.v[4] >> LIMB_BITS);
         a.v[4] &= LIMB_MASK;
     }
-    uint64_t over = 19; /* a >= p where a + 19 carries out of the top limb; that carry is dropped with it */
+    uint64_t over = 19; /* a >= p exactly if a + 19 carries out of the top limb. Dropping that carry subtracts p */
     for (int i = 0; i < LIMBS; i++)
         over = (a.v[i] + over) >> LIMB_BITS;
     over *= 19;

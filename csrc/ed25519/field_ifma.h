@@ -79,7 +79,7 @@ FIELD_FUNCTION fe fe_small(uint64_t x)
     return (fe){{SET(x), zero, zero, zero, zero}};
 }
 
-/* One step of carries, all limbs at once. */
+/* Performs one step of carries on all limbs at once. */
 FIELD_FUNCTION fe fe_carry(wide x)
 {
     const vector c0 = SHIFT(x.v[0]), c1 = SHIFT(x.v[1]), c2 = SHIFT(x.v[2]), c3 = SHIFT(x.v[3]), c4 = SHIFT(x.v[4]);
@@ -120,7 +120,7 @@ FIELD_FUNCTION fe fe_negate_some(fe a, lanes which)
                  _mm512_mask_sub_epi64(a.v[4], which, high, a.v[4])}};
 }
 
-/* Columns 0 to 9 folded to five. */
+/* Folds columns 0 to 9 into five columns. */
 FIELD_FUNCTION wide wide_from_columns(vector z0, vector z1, vector z2, vector z3, vector z4, vector z5, vector z6,
                                       vector z7, vector z8, vector z9)
 {
@@ -197,8 +197,8 @@ FIELD_FUNCTION fe fe_ripple(fe a, uint64_t fold)
 /* Returns the unique representative in [0, p), in limbs of 51 bits. */
 FIELD_FUNCTION fe fe_canonical(fe a)
 {
-    a = fe_ripple(fe_ripple(a, 19), 19); /* the first leaves at most 2^255 + 19, so the second leaves < 2^255 */
-    /* a >= p where a + 19 carries out of the top limb; that carry is dropped with it. */
+    a = fe_ripple(fe_ripple(a, 19), 19); /* the first pass leaves at most 2^255 + 19, the second < 2^255 */
+    /* a >= p exactly if a + 19 carries out of the top limb. Dropping that carry subtracts p. */
     vector over = ADD(a.v[0], SET(19));
     for (int i = 1; i < LIMBS; i++)
         over = ADD(a.v[i], SHIFT(over));

@@ -7,11 +7,12 @@
  *   - It can be halved if u is a square s^2: the 2-descent by (0, 0), whose image has index 2 as the doubles have.
  *   - Its halves have u = t or 1 / t. From the formula of doubling, s = (t^2 - 1) / (2 v'), and r = t + 1 / t solves
  *     r^2 - 4 s^2 r - 4 A s^2 - 4 = 0, so r = 2 s^2 + 2 v / s; then t = s^2 + v / s + s q with q^2 = 2 s^2 + A + 2 v / s.
- *     For s and -s the products of the right sides is D = A^2 - 4, which is no square, so it works for one of the two.
+ *     For s and -s, the right sides have the product D = A^2 - 4. D is not a square, so q exists for one of the two.
  *   - The half can be halved twice more if (v' - l t)^2 / t is a fourth power: the Tate pairing with the point of order 4,
  *     through which the tangent goes to (0, 0).
- * Three powers in all (Pornin 2022 and Koshelev 2022 treat both ways). Divisions by x are multiplied out, and an inverse
- * is a cube where fourth powers do not count. The identity, where x = 0, is rejected too: it is not a key and not an R.
+ * This takes three exponentiations (Pornin 2022 and Koshelev 2022 describe both methods). Divisions by x are multiplied
+ * out, and a cube replaces an inverse where fourth powers do not matter. The identity, which has x = 0, is rejected too,
+ * because it is not a valid key or R.
  */
 #ifndef PYCHAIN_ED25519_HALVING_H
 #define PYCHAIN_ED25519_HALVING_H

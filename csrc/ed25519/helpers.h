@@ -6,7 +6,7 @@
 
 enum { MOST_HELPERS = 63 };
 
-/* Work that any number of threads may join. Each calls `run` once, which returns when no work is left. */
+/* Work that any number of threads may join. Each thread calls `run` once, which returns when no work is left. */
 struct task {
     void (*run)(void *context);
     void *context;
@@ -19,8 +19,8 @@ struct task {
 /* Call this once, before helpers_run. It resets the pool in a forked child, which inherits no threads. */
 void helpers_init(void);
 
-/* Do the task on the calling thread and up to `helpers` others; returns when all have returned. If a thread cannot be
- * started, the others do its work. Any number of threads may call it at once. */
+/* Runs the task on the calling thread and on up to `helpers` others, and returns when all have finished. If a thread
+ * cannot be started, the others do its work. Any number of threads may call this function at once. */
 void helpers_run(struct task *task, unsigned helpers);
 
 #endif

@@ -379,7 +379,7 @@ IFMA_TARGET static void sum_terms(struct ed25519_point *out, const struct ed2551
 
 enum { TABLE_BITS = 4, TABLE = 1 << (TABLE_BITS - 1), BASE_BITS = 8, SINGLE_WINDOWS = 128 / TABLE_BITS };
 
-/* Multiples 0 to TABLE of two points. */
+/* Computes the multiples 0 to TABLE of two points. */
 IFMA_TARGET static void multiples(struct quad_addend table[2][TABLE + 1], const struct ed25519_affine *first,
                                   int minus_first, const struct ed25519_affine *second, int minus_second)
 {
@@ -440,5 +440,5 @@ const struct ed25519_kernel ED25519_IFMA = {
 };
 
 #else
-typedef int not_empty; /* ISO C wants at least one declaration */
+typedef int not_empty; /* ISO C requires at least one declaration */
 #endif

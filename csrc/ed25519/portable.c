@@ -1,5 +1,5 @@
-/* The portable kernel: one field element at a time, 64-bit words and 128-bit products; and the operations on single
- * points that every kernel needs. */
+/* The portable kernel, which computes one field element at a time with 64-bit words and 128-bit products. This file
+ * also has the operations on single points that every kernel needs. */
 #include "scalar.h"
 
 #ifdef __SIZEOF_INT128__
@@ -74,7 +74,7 @@ int ed25519_is_small(const struct ed25519_point *p)
 
     for (int i = 0; i < 3; i++)
         r = point_double(&r);
-    /* [8]p is in the group of prime order, where no point but the identity has X = 0. */
+    /* [8]p is in the group of prime order, where only the identity has X = 0. */
     return fe_is_zero(fe_carry(wide_sub(r.sum, fe_canonical(r.diff))));
 }
 
@@ -115,7 +115,7 @@ static int sparse_digits(int8_t digits[DIGITS], const uint64_t *x, int words, in
     return length;
 }
 
-/* Odd multiples p, 3p, 5p, ... */
+/* Computes the odd multiples p, 3p, 5p, ... */
 static void odd_multiples(addend table[TABLE], const affine *p)
 {
     const point identity = point_identity(), one = point_add_affine(&identity, p), two = point_double(&one);
@@ -205,7 +205,7 @@ struct pippenger_work {
     uint64_t scalars[][SCALAR_WORDS];
 };
 
-/* The sum over b of (b + 1) times bucket b. */
+/* Returns the sum over b of (b + 1) times bucket b. */
 static point sum_buckets(const point *buckets, int count)
 {
     point running = point_identity(), total = point_identity();
@@ -342,5 +342,5 @@ const struct ed25519_kernel ED25519_PORTABLE = {
 };
 
 #else
-typedef int not_empty; /* ISO C wants at least one declaration */
+typedef int not_empty; /* ISO C requires at least one declaration */
 #endif

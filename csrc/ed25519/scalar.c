@@ -120,8 +120,8 @@ static void shift_left(uint64_t out[SCALAR_WORDS], const uint64_t x[SCALAR_WORDS
 
 /* Euclid's algorithm on (L, k), stopped half-way: every remainder r and its cofactor t of k have
  * t k = +r or -r modulo L, with alternating signs, and |t| times the previous remainder is at most L. So the first
- * remainder below 2^127 comes with |t| <= L / 2^127 < 2^126. (The use: Antipa, Brown, Gallant, Lambert, Struik, Vanstone
- * 2005, "Accelerated verification of ECDSA signatures".) */
+ * remainder below 2^127 comes with |t| <= L / 2^127 < 2^126. The technique is from Antipa, Brown, Gallant, Lambert,
+ * Struik and Vanstone 2005, "Accelerated verification of ECDSA signatures". */
 int scalar_halve(uint64_t u[2], uint64_t v[2], const uint64_t k[SCALAR_WORDS])
 {
     uint64_t r[2][SCALAR_WORDS], shifted[SCALAR_WORDS];
@@ -153,5 +153,5 @@ int scalar_halve(uint64_t u[2], uint64_t v[2], const uint64_t k[SCALAR_WORDS])
 }
 
 #else
-typedef int not_empty; /* ISO C wants at least one declaration */
+typedef int not_empty; /* ISO C requires at least one declaration */
 #endif

@@ -122,5 +122,5 @@ int ed25519_selftest(const struct ed25519_kernel *kernel)
 }
 
 #else
-typedef int not_empty; /* ISO C wants at least one declaration */
+typedef int not_empty; /* ISO C requires at least one declaration */
 #endif

@@ -137,7 +137,7 @@ struct job {
 };
 
 /* Returns the start of chunk `index`. Each thread gets the same number of chunks. They have equal sizes, except that
- * they shrink in the last round. The first thread to ask, usually the caller, gets the largest, so that all threads
+ * they shrink in the last round. The first thread, usually the caller, gets the largest, so that all threads
  * finish together. */
 static size_t begin_of(const struct job *job, size_t index)
 {

@@ -71,7 +71,7 @@ AVX2_TARGET static inline void square_four(four limbs[HALVES])
     }
 }
 
-/* x^(2^count) of each of `ways` products. */
+/* Computes x^(2^count) for each of `ways` products. */
 AVX2_TARGET static void fe_square_times(fe *x, int ways, int count)
 {
     four limbs[HALVES];

@@ -1,4 +1,4 @@
-/* The signatures of transfers, in place in a block. */
+/* Verifies the signatures of a block's transfers without copying them. */
 #include <stdlib.h>
 
 #include "../pychain.h"

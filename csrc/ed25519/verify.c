@@ -223,7 +223,7 @@ static struct ed25519_term *add_term(struct ed25519_term *terms, size_t *count, 
     return term;
 }
 
-/* The weighted sum of live signatures begin to end - 1. */
+/* Computes the weighted sum of the live signatures begin to end - 1. */
 static void weighted_sum(struct chunk *chunk, size_t begin, size_t end, struct ed25519_point *out)
 {
     uint64_t base[SUM_WORDS] = {0}, scalar[SCALAR_WORDS];
@@ -332,5 +332,5 @@ void verify_chunks(const struct ed25519_kernel *kernel, const struct signature_b
 }
 
 #else
-typedef int not_empty; /* ISO C wants at least one declaration */
+typedef int not_empty; /* ISO C requires at least one declaration */
 #endif

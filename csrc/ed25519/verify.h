@@ -21,7 +21,7 @@ struct signed_message {
 struct signature_batch {
     struct signed_message (*get)(const void *source, size_t i); /* any thread may call it */
     const void *source;
-    uint8_t *valid; /* INVALID or VALID; where `asks_group`, VALID_IN_PRIME_GROUP if A and R are found in it */
+    uint8_t *valid; /* INVALID, VALID, or with `asks_group` also VALID_IN_PRIME_GROUP if A and R are in that group */
     const uint8_t *seed; /* or NULL to use the operating system's randomness */
     size_t count;
     int asks_group;
@@ -30,7 +30,7 @@ struct signature_batch {
 /* Verifies signature i on its own. */
 int verify_one(const struct ed25519_kernel *kernel, const struct signature_batch *batch, size_t i);
 
-/* Verify in chunks of at most `capacity` signatures; `next` gives the start and the size of each, 0 at the end. */
+/* Verifies in chunks of at most `capacity` signatures. `next` gives each chunk's start and size, or 0 at the end. */
 void verify_chunks(const struct ed25519_kernel *kernel, const struct signature_batch *batch, size_t capacity,
                    size_t (*next)(void *context, size_t *begin), void *context);
 
