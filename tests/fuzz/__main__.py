@@ -11,17 +11,17 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tests.fuzz import corpora
-from tests.fuzz.core_build import BUILD, ROOT, fuzzer
+from tests.fuzz.core_build import BUILD, ROOT, build_fuzzer
 from tests.fuzz.harnesses import HARNESSES
 
 
-def program_of(name: str) -> Path:
+def build_program(name: str) -> Path:
     """Returns the program that fuzzes a harness and accepts libFuzzer's options.
 
     It must be a single executable file, because libFuzzer starts it again to merge inputs.
     """
     if HARNESSES[name].run is None:
-        return fuzzer(name)
+        return build_fuzzer(name)
     program = BUILD / f"{name}.fuzzer"
     python = shlex.join([sys.executable, "-m", "tests.fuzz.python_fuzzer", str(program), name])
     program.write_text(f'#!/bin/sh\nexec {python} "$@"\n')
@@ -35,19 +35,19 @@ def fuzz(name: str, runs: int, seconds: int) -> bool:
     findings = BUILD / f"{name}.findings"
     findings.mkdir(parents=True, exist_ok=True)
     before = set(findings.iterdir())
-    command = [str(program_of(name)), f"-max_len={harness.longest}"]
+    command = [str(build_program(name)), f"-max_len={harness.max_bytes}"]
     with tempfile.TemporaryDirectory() as folder:
         found, smallest = Path(folder, "found"), Path(folder, "smallest")
         found.mkdir()
         smallest.mkdir()
-        for number, data in enumerate([*harness.examples(), *corpora.kept(name)]):
+        for number, data in enumerate([*harness.examples(), *corpora.load(name)]):
             (found / str(number)).write_bytes(data)
         limits = [f"-runs={runs}", f"-max_total_time={seconds}", "-print_final_stats=1"]
         done = subprocess.run([*command, *limits, f"-artifact_prefix={findings}/", str(found)], cwd=ROOT, check=False)
         if done.returncode == 0:
             subprocess.run([*command, "-merge=1", str(smallest), str(found)], cwd=ROOT, check=True)
-            corpora.keep(name, [path.read_bytes() for path in smallest.iterdir()])
-            print(f"{name}: the corpus has {len(corpora.kept(name))} inputs", flush=True)
+            corpora.save(name, [path.read_bytes() for path in smallest.iterdir()])
+            print(f"{name}: the corpus has {len(corpora.load(name))} inputs", flush=True)
     for path in sorted(set(findings.iterdir()) - before):
         print(f"{name} failed: {path} is now the last line of its corpus", flush=True)
         corpora.add(name, path.read_bytes())

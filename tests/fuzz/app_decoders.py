@@ -47,7 +47,7 @@ def call_examples() -> Iterator[bytes]:
 
 
 def sheets(data: bytes) -> None:
-    """Each row of a file is a mistake or a call that a node accepts, and any text survives an export and an import."""
+    """Each row gives an error or a call that a node accepts, and any text survives an export and an import."""
     actions = _parameters("land")
     with suppress(DecodeError):
         for row in read_sheet(data, "land", "register", actions["register"]):

@@ -13,14 +13,14 @@ BUILD = ROOT / "build" / "fuzz"
 HARNESSES = Path(__file__).with_name("core")
 
 FLAGS = ("-std=c11", "-O2", "-g", "-Wall", "-Wextra", "-Wpedantic", "-Wshadow", "-Werror", "-pthread", f"-I{CSRC}")
-CHECKED = ("-fsanitize=fuzzer-no-link,address,undefined", "-fno-sanitize-recover=all")
-ARITHMETIC = ("-fsanitize=address", "-DPYCHAIN_CHECKED")
+SANITIZER_FLAGS = ("-fsanitize=fuzzer-no-link,address,undefined", "-fno-sanitize-recover=all")
+ARITHMETIC_FLAGS = ("-fsanitize=address", "-DPYCHAIN_CHECKED")
 """The flags for long code without branches. Coverage is useless there, and checking each addition would cost minutes of
 compilation and most of the speed. tests/native runs that code under all sanitizers.
 """
 
 
-def fuzzer(name: str) -> Path:
+def build_fuzzer(name: str) -> Path:
     """Builds the fuzzer of a harness, and returns its path. Only changed parts of the core are recompiled."""
     compiler = shutil.which("clang")
     if compiler is None:
@@ -32,7 +32,7 @@ def fuzzer(name: str) -> Path:
         target = BUILD / f"{source.relative_to(CSRC).as_posix().replace('/', '-')}.o"
         if not target.exists() or target.stat().st_mtime < max(newest, source.stat().st_mtime):
             is_arithmetic = source.name.startswith("sha256_") or source.name in {"ifma.c", "avx2.c", "portable.c"}
-            checks = ARITHMETIC if is_arithmetic else CHECKED
+            checks = ARITHMETIC_FLAGS if is_arithmetic else SANITIZER_FLAGS
             print(f"compiling {source.relative_to(ROOT)}", flush=True)
             subprocess.run([compiler, *FLAGS, *checks, "-c", str(source), "-o", str(target)], check=True)
         objects.append(str(target))
@@ -43,7 +43,7 @@ def fuzzer(name: str) -> Path:
     return program
 
 
-def library(name: str, folder: Path, compiler: str) -> Path:
+def build_library(name: str, folder: Path, compiler: str) -> Path:
     """Builds only the harness, as a library for a process that has already loaded the core."""
     target = folder / f"{name}.so"
     undefined = ("-undefined", "dynamic_lookup") if sys.platform == "darwin" else ()

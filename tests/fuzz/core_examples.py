@@ -13,8 +13,8 @@ from pychain.testing.chainspec.wire import later
 from tests.native.ed25519_vectors import TAMING
 
 A, B = (bytes([number]) * 32 for number in (1, 2))
-LATER = later(9, bytes(152))
-"""The shortest transaction of a later version."""
+FUTURE_TYPE = later(9, bytes(152))
+"""The shortest transaction of a type that only a later version knows."""
 COLLIDING = b"".join(number.to_bytes(32, "little") for number in (4_143_942, 4_620_772))
 """Two txids that have the same short id under the key 0, 1, 2, ..., 15. They were found by brute force."""
 
@@ -30,24 +30,24 @@ def transactions() -> Iterator[bytes]:
     yield bytes((len(raws), 2)) + b"".join(raws)
     yield bytes((len(raws) - 1, 2)) + b"".join(raws[1:])
     yield bytes((9, 2)) + raws[1] + raws[0][:40]
-    yield bytes((4, 2)) + raws[0] + LATER + raws[1] + LATER[:-1]
+    yield bytes((4, 2)) + raws[0] + FUTURE_TYPE + raws[1] + FUTURE_TYPE[:-1]
 
 
 def shared() -> Iterator[bytes]:
     """Yields multisig transfers: one key, two of three keys, a path with a timelock, and a path with a hash lock."""
     secret = bytes(range(32))
     keys = tuple([bytes([number]) * 32 for number in range(3)])
-    one, some = Way(1, keys[:1]), Way(2, keys)
-    locked, hidden = Way(1, keys[1:2], 1, 9), Way(1, keys[2:], 2, 7, sha256(secret).digest())
-    for ways, number, preimage in (
-        ((one,), 0, b""),
-        ((some,), 0, b""),
-        ((one, locked), 1, b""),
-        ((some, hidden), 1, secret),
+    single_key, two_of_three = Way(1, keys[:1]), Way(2, keys)
+    timelocked, hash_locked = Way(1, keys[1:2], 1, 9), Way(1, keys[2:], 2, 7, sha256(secret).digest())
+    for paths, number, preimage in (
+        ((single_key,), 0, b""),
+        ((two_of_three,), 0, b""),
+        ((single_key, timelocked), 1, b""),
+        ((two_of_three, hash_locked), 1, secret),
     ):
-        condition = Condition(ways)
+        condition = Condition(paths)
         body = shared_transfer_body(condition, number, 0, A, 5, 1, b"memo")
-        signatures = dict.fromkeys(range(ways[number].needed), bytes(64))
+        signatures = dict.fromkeys(range(paths[number].needed), bytes(64))
         yield new_shared_transfer(body, signatures, preimage).raw
 
 
@@ -57,7 +57,7 @@ def blocks() -> Iterator[bytes]:
     yield bytes((len(raws),)) + b"".join(raws)
     yield bytes((6,)) + b"".join(raws[:4] + raws[2:4])
     yield bytes((20,)) + b"".join(raws[1:]) * 5
-    yield bytes((3,)) + raws[0] + LATER + raws[1]
+    yield bytes((3,)) + raws[0] + FUTURE_TYPE + raws[1]
 
 
 def accounts() -> Iterator[bytes]:

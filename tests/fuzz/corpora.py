@@ -6,22 +6,22 @@ from collections.abc import Iterable
 from pathlib import Path
 
 FOLDER = Path(__file__).with_name("corpora")
-MOST_BYTES = 24 * 1024
+MAX_BYTES = 24 * 1024
 """The size limit of one corpus. The repository keeps the shortest inputs, which together reach nearly all coverage."""
 
 
-def kept(name: str) -> list[bytes]:
+def load(name: str) -> list[bytes]:
     """Returns the corpus of a harness."""
     path = FOLDER / f"{name}.hex"
     return [bytes.fromhex(line) for line in path.read_text("ascii").splitlines()] if path.exists() else []
 
 
-def keep(name: str, inputs: Iterable[bytes]) -> None:
+def save(name: str, inputs: Iterable[bytes]) -> None:
     """Replaces the corpus of a harness with the shortest of these inputs. There must be at least one."""
     chosen, size = [], 0
     for data in sorted(set(inputs), key=lambda data: (len(data), data)):
         size += len(data)
-        if size > MOST_BYTES:
+        if size > MAX_BYTES:
             break
         chosen.append(data.hex() + "\n")
     assert chosen, "merging has lost all inputs"

@@ -23,7 +23,7 @@ from pychain.libp2p.multistream import Proposer, Responder, encode_line
 from pychain.libp2p.pubsub import Prune, Rpc, decode_rpc, new_message
 from pychain.libp2p.records import open_record, seal_record
 from pychain.libp2p.yamux import Opened, Received, Reset, Yamux
-from tests.fuzz.peer_decoders import pieces
+from tests.fuzz.peer_decoders import split_into_chunks
 from tests.libp2p import pair
 from tests.libp2p.pair import ADDRESS
 
@@ -42,22 +42,22 @@ def multistream(data: bytes) -> None:
     if not data:
         return
     whole = _negotiate(data[0] & _DIALLER, [data[1:]])
-    assert _negotiate(data[0] & _DIALLER, pieces(data)) == whole
+    assert _negotiate(data[0] & _DIALLER, split_into_chunks(data)) == whole
     assert whole[0] in (None, *_NAMES)
 
 
 def _negotiate(dials: int, chunks: list[bytes]) -> tuple[str | None, bytes, bytes, bool]:
     """Returns the chosen protocol, the bytes after it, our response, and whether the peer broke the protocol."""
     side: Proposer | Responder = Proposer(_NAMES) if dials else Responder(_NAMES)
-    rest, answer = b"", side.output()
+    rest, response = b"", side.output()
     try:
-        for piece in chunks:
-            rest += piece if side.chosen is not None else side.receive(piece)
-            answer += side.output()
+        for chunk in chunks:
+            rest += chunk if side.chosen is not None else side.receive(chunk)
+            response += side.output()
     except DecodeError:
         return side.chosen, rest, b"", True
-    assert len(answer) <= limits.MAX_NEGOTIATION_BYTES
-    return side.chosen, rest, answer, False
+    assert len(response) <= limits.MAX_NEGOTIATION_BYTES
+    return side.chosen, rest, response, False
 
 
 def multistream_examples() -> Iterator[bytes]:
@@ -75,7 +75,7 @@ def yamux(data: bytes) -> None:
     if not data:
         return
     dials = bool(data[0] & _DIALLER)
-    assert _receive_frames(dials, pieces(data)) == _receive_frames(dials, [data[1:]])
+    assert _receive_frames(dials, split_into_chunks(data)) == _receive_frames(dials, [data[1:]])
 
 
 def _receive_frames(dials: bool, chunks: list[bytes]) -> tuple[dict[int, bytes], Counter[type], bool]:
@@ -85,9 +85,9 @@ def _receive_frames(dials: bool, chunks: list[bytes]) -> tuple[dict[int, bytes],
         session.send(session.open() or 0, b"ours")
     streams: dict[int, bytes] = {}
     others: Counter[type] = Counter()
-    for piece in chunks:
+    for chunk in chunks:
         try:
-            events = session.receive(piece)
+            events = session.receive(chunk)
         except DecodeError:
             return {}, Counter(), True  # earlier events of the same chunk are lost
         for event in events:
@@ -120,26 +120,26 @@ def protobufs(data: bytes) -> None:
     """A message that decodes is unchanged by encoding and decoding it again."""
     if not data:
         return
-    read = _READERS[data[0] % len(_READERS)]
+    reencode = _REENCODERS[data[0] % len(_REENCODERS)]
     try:
-        again = read(data[1:])
+        encoded = reencode(data[1:])
     except DecodeError:
         return
-    assert read(again) == again
+    assert reencode(encoded) == encoded
 
 
-def _about(data: bytes) -> bytes:
+def _reencode_identify(data: bytes) -> bytes:
     about = decode_about(data, identity(1).peer_id)
     return encode_about(about, identity(1).public_key, about.envelope)
 
 
-def _record(data: bytes) -> bytes:
+def _reencode_record(data: bytes) -> bytes:
     return seal_record(identity(1), open_record(data).sequence, open_record(data).addresses)
 
 
-_READERS: Final[tuple[Callable[[bytes], bytes], ...]] = (
-    _about,
-    _record,
+_REENCODERS: Final[tuple[Callable[[bytes], bytes], ...]] = (
+    _reencode_identify,
+    _reencode_record,
     lambda data: DhtMessage.decode(data).encode(),
     lambda data: PublicKey.decode(data).encode(),
     lambda data: Multiaddr.decode(data).encode(),
@@ -178,21 +178,21 @@ def gossipsub(data: bytes) -> None:
     """Whatever a peer sends, the router keeps working, and its output stays within bounds."""
     router = Gossipsub(identity(1), Random(1))
     router.subscribe(_TOPIC, 0)
-    names = [identity(number).peer_id for number in (2, 3)]
-    for name in names:
-        router.connected(name, "host", PROTOCOLS[0], outbound=True)
-    for beat, name in enumerate(names):
+    peers = [identity(number).peer_id for number in (2, 3)]
+    for peer in peers:
+        router.connected(peer, "host", PROTOCOLS[0], outbound=True)
+    for second, peer in enumerate(peers):
         try:
-            events = router.receive(name, data, seconds(beat))
+            events = router.receive(peer, data, seconds(second))
         except DecodeError:
             events = []
         for event in events:
             if isinstance(event, Arrived):
                 assert event.topic == _TOPIC
                 router.judge(event.identifier, Verdict.ACCEPT)
-        router.poll(seconds(beat))
+        router.poll(seconds(second))
         for receiver, sent in router.output():
-            assert receiver in names
+            assert receiver in peers
             assert len(sent) <= 4 * len(data) + 4096
 
 

@@ -51,7 +51,7 @@ FIRST = sign_manifest(KEY, GENESIS, 1, "")
 
 
 def invitations(data: bytes) -> None:
-    """Only Anna's credentials may come out, and they must survive being written again."""
+    """Any invitation that is found in the text has Anna's credentials, and survives encoding and decoding."""
     text = data.decode(errors="surrogateescape")
     payload = data.ljust(144)
     with_checksum = Card("anna", payload[:32], payload[32:64], payload[64:80], payload[80:144])
@@ -77,7 +77,7 @@ def invitation_examples() -> Iterator[bytes]:
 
 
 def class_lists(data: bytes) -> None:
-    """A list without problems has only valid names that differ, and each suggestion can be used."""
+    """A list without problems has valid, distinct names. Otherwise the suggested names are valid and distinct."""
     for column in (None, "2", "id"):
         with suppress(ConfigError):
             entries = read_class_list(data, column, lambda line: None)
@@ -95,7 +95,7 @@ def class_list_examples() -> Iterator[bytes]:
 
 
 def member_reports(data: bytes) -> None:
-    """Whatever a peer reports or the disk holds, what the node keeps can be relayed and stored again."""
+    """Every report that the node accepts from a peer or from the disk can be relayed, saved and loaded again."""
     table = _attendance()
     with suppress(DecodeError):
         table.load(_REPORTS_MAGIC + crc32(data).to_bytes(4, "big") + data)
@@ -133,7 +133,7 @@ def member_report_examples() -> Iterator[bytes]:
 
 
 def manifests(data: bytes) -> None:
-    """A signed body is read as a plain decoder reads it, an unsigned one is refused, and only Anna is a member."""
+    """A signed body decodes as with plain MessagePack, an unsigned one is refused, and only Anna passes as a member."""
     with suppress(ManifestError):
         verify_manifest(NETWORK, Manifest(data[64:], data[:64]))
         raise AssertionError("a manifest without a signature was accepted")

@@ -35,7 +35,7 @@ _PLAINTEXT = b"the first frame" * 20
 _FRAME_LIMIT = 300
 
 
-def pieces(data: bytes) -> list[bytes]:
+def split_into_chunks(data: bytes) -> list[bytes]:
     """Splits the bytes after the first into three chunks and a rest. The first byte gives the chunk size."""
     size = data[0] & 0x7F
     ends = (1, 1 + size, 1 + 2 * size, 1 + 3 * size, len(data))
@@ -50,7 +50,7 @@ def _identity(number: int) -> Identity:
     return Identity(SigningKey(bytes([number]) * 32), bytes([number + 1]) * 32)
 
 
-def _end(dialled: bool) -> Channel:
+def _new_channel(dialled: bool) -> Channel:
     """Returns one end of a channel. Its keys are fixed, so that a recorded conversation stays valid."""
     return channels(_identity(dialled))(dialled, SeededEntropy(dialled, "fuzz"))
 
@@ -64,10 +64,10 @@ def channel(data: bytes) -> None:
     if not data:
         return
     dialled = bool(data[0] & _DIALLER)
-    end, received = _end(dialled), b""
+    end, received = _new_channel(dialled), b""
     try:
-        for piece in pieces(data):
-            received += end.receive(piece)
+        for chunk in split_into_chunks(data):
+            received += end.receive(chunk)
             end.output()
     except ChannelError:
         pass
@@ -78,30 +78,30 @@ def channel(data: bytes) -> None:
 
 def channel_examples() -> Iterator[bytes]:
     """Yields the bytes that each end receives in a complete conversation, whole and in small chunks."""
-    dialler, other = _end(True), _end(False)
+    dialler, listener = _new_channel(True), _new_channel(False)
     first = dialler.output()
-    other.receive(first)
-    second = other.output()
+    listener.receive(first)
+    second = listener.output()
     dialler.receive(second)
     third = dialler.output()
-    other.receive(third)
+    listener.receive(third)
     for size in (0, 50):
-        yield bytes((size,)) + first + third + _sealed(dialler)
-        yield bytes((size | _DIALLER,)) + second + _sealed(other)
+        yield bytes((size,)) + first + third + _encrypt_plaintext(dialler)
+        yield bytes((size | _DIALLER,)) + second + _encrypt_plaintext(listener)
         yield bytes((size | _DIALLER,)) + frame(messages.encode(EXAMPLES["hello"]))
-        dialler, other = _after_handshake()
+        dialler, listener = _after_handshake()
 
 
-def _sealed(end: Channel) -> bytes:
+def _encrypt_plaintext(end: Channel) -> bytes:
     return end.seal(_PLAINTEXT[:40]) + end.seal(_PLAINTEXT[40:])
 
 
 def _after_handshake() -> tuple[Channel, Channel]:
-    dialler, other = _end(True), _end(False)
-    other.receive(dialler.output())
-    dialler.receive(other.output())
-    other.receive(dialler.output())
-    return dialler, other
+    dialler, listener = _new_channel(True), _new_channel(False)
+    listener.receive(dialler.output())
+    dialler.receive(listener.output())
+    listener.receive(dialler.output())
+    return dialler, listener
 
 
 # --- frames
@@ -112,16 +112,17 @@ def frames(data: bytes) -> None:
     if not data:
         return
     reader, received, failed = FrameReader(_FRAME_LIMIT), [], False
-    for piece in pieces(data):
+    for chunk in split_into_chunks(data):
         try:
-            received += reader.feed(piece)
+            received += reader.feed(chunk)
         except FrameError:
             failed = True
         assert reader.pending <= _FRAME_LIMIT + 4
-    assert (received, failed) == _frames_of(data[1:])
+    assert (received, failed) == _reference_frames(data[1:])
 
 
-def _frames_of(stream: bytes) -> tuple[list[bytes], bool]:
+def _reference_frames(stream: bytes) -> tuple[list[bytes], bool]:
+    """Returns the frames of a whole stream, and whether an invalid length follows them."""
     found = []
     while len(stream) >= 4:
         length = int.from_bytes(stream[:4], "big")
@@ -155,10 +156,10 @@ def any_message(data: bytes) -> None:
     assert messages.decode(messages.encode(message)) == message
     if isinstance(message, Addrs):
         for entry in message.entries:
-            _address(entry.multiaddr)
+            _check_address(entry.multiaddr)
 
 
-def _address(text: str) -> None:
+def _check_address(text: str) -> None:
     try:
         address = NetAddress.parse(text)
     except AddressError:
@@ -201,10 +202,10 @@ def compact(data: bytes) -> None:
     missing = partial.missing
     partial.complete([known.transactions[position % known.count].raw for position in missing])
     assert not partial.missing
-    made = partial.block()
-    if made is not None:
-        assert made.header.raw == message.header
-        assert native.merkle_root_checked(made.txids) == (made.header.merkle_root, False)
+    block = partial.block()
+    if block is not None:
+        assert block.header.raw == message.header
+        assert native.merkle_root_checked(block.txids) == (block.header.merkle_root, False)
 
 
 def compact_examples() -> Iterator[bytes]:

@@ -28,18 +28,18 @@ from pychain.libp2p.relay_messages import (
 )
 from pychain.libp2p.relay_server import RelayServer
 from pychain.libp2p.yamux import Received
-from tests.fuzz.peer_decoders import pieces
+from tests.fuzz.peer_decoders import split_into_chunks
 from tests.libp2p import pair
 from tests.libp2p.pair import ADDRESS
 
 _NOW: Final = Now(1, 1_000_000)
 _STREAM: Final = 2
 """The id of a stream that the remote side opened."""
-_BACK: Final = b"\x07" * autonat_v2.NONCE_BYTES
+_DIAL_BACK_NONCE: Final = b"\x07" * autonat_v2.NONCE_BYTES
 identity = cache(pair.identity)
 
 
-class _Recorder:
+class _FakeConnection:
     """A fake connection that records what is sent on it."""
 
     def __init__(self) -> None:
@@ -65,10 +65,10 @@ class _Recorder:
     reset = close
 
 
-def _client(connection: Connection, asks: bool) -> Callable[[Event], Any]:
+def _client(connection: Connection, initiates: bool) -> Callable[[Event], Any]:
     client = RelayClient(connection, lambda dialled: pair.connection(3, dialled))
     client.has_reserved = True
-    if asks:
+    if initiates:
         client.connect(identity(3).peer_id)
     return client.take
 
@@ -78,28 +78,28 @@ def _server(connection: Connection) -> Callable[[Event], Any]:
     return lambda event: server.take(connection, "", event, _NOW)
 
 
-def _puncher(connection: Connection, asks: bool) -> Callable[[Event], Any]:
+def _puncher(connection: Connection, initiates: bool) -> Callable[[Event], Any]:
     puncher = dcutr.HolePuncher(connection, (ADDRESS,))
-    if asks:
+    if initiates:
         puncher.begin(0)
     return lambda event: puncher.take(event, 100)
 
 
-def _autonat(connection: Connection, asks: bool) -> Callable[[Event], Any]:
+def _autonat(connection: Connection, initiates: bool) -> Callable[[Event], Any]:
     link = autonat.AutonatLink(connection)
-    if asks:
+    if initiates:
         link.ask(identity(1).peer_id, (ADDRESS,))
     return link.take
 
 
-def _autonat_v2(connection: Connection, asks: bool) -> Callable[[Event], Any]:
+def _autonat_v2(connection: Connection, initiates: bool) -> Callable[[Event], Any]:
     link = autonat_v2.AutonatV2Link(connection, autonat_v2.DialBacks())
-    if asks:
-        link.ask((ADDRESS,), _BACK)
+    if initiates:
+        link.ask((ADDRESS,), _DIAL_BACK_NONCE)
     return link.take
 
 
-_ENDS: Final[tuple[tuple[str, Callable[[Connection], Callable[[Event], Any]]], ...]] = (
+_HANDLERS: Final[tuple[tuple[str, Callable[[Connection], Callable[[Event], Any]]], ...]] = (
     (HOP, _server),
     (STOP, lambda connection: _client(connection, False)),
     ("", lambda connection: _client(connection, True)),
@@ -110,7 +110,7 @@ _ENDS: Final[tuple[tuple[str, Callable[[Connection], Callable[[Event], Any]]], .
     (autonat_v2.BACK, lambda connection: _autonat_v2(connection, False)),
     ("", lambda connection: _autonat_v2(connection, True)),
 )
-"""The ends under test, selected by the first byte. The protocol is empty if we opened the stream."""
+"""The handlers under test, of which the first byte selects one. The protocol is empty if we opened the stream."""
 
 
 def relaying(data: bytes) -> None:
@@ -118,22 +118,22 @@ def relaying(data: bytes) -> None:
     if len(data) < 2:
         return
     whole = _response(data[0], [data[2:]])
-    assert _response(data[0], pieces(data[1:])) == whole
+    assert _response(data[0], split_into_chunks(data[1:])) == whole
     assert len(whole) <= 4096 + 2 * MAX_DIAL_DATA
 
 
 def _response(kind: int, chunks: list[bytes]) -> bytes:
-    protocol, make = _ENDS[kind % len(_ENDS)]
-    recorder = _Recorder()
-    handle = make(cast(Connection, recorder))
+    protocol, make = _HANDLERS[kind % len(_HANDLERS)]
+    fake = _FakeConnection()
+    handle = make(cast(Connection, fake))
     stream = _STREAM if protocol else 1
     if protocol:
         handle(StreamReady(stream, protocol, True))
-    for piece in chunks:
-        if recorder.ended:
+    for chunk in chunks:
+        if fake.ended:
             break
-        handle(Received(stream, piece))
-    return recorder.sent
+        handle(Received(stream, chunk))
+    return fake.sent
 
 
 def relaying_examples() -> Iterator[bytes]:
@@ -148,7 +148,7 @@ def relaying_examples() -> Iterator[bytes]:
         (4, dcutr.PunchMessage(dcutr.Kind.CONNECT, (ADDRESS,)).encode()),
         (5, autonat.encode_dial(peer, (ADDRESS,))),
         (6, autonat.encode_answer(autonat.Status.OK, ADDRESS)),
-        (7, b"\x09" + _BACK),
+        (7, b"\x09" + _DIAL_BACK_NONCE),
         (8, blob(2, number(1, 200) + number(3, 200))),
         (8, blob(3, number(1, 0) + number(2, MAX_DIAL_DATA))),
     )

@@ -40,7 +40,7 @@ from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.slots import Anchors
 from pychain.sim.entropy import SeededEntropy
 from tests.api.logins import LoginDesk, login_body
-from tests.fuzz.peer_decoders import pieces
+from tests.fuzz.peer_decoders import split_into_chunks
 from tests.mining.stratum.test_stratum_session import MINER, NOW, SPEC, template
 from tests.p2p.recording import START_S, RecordingWire, at
 from tests.p2p.slot_node import SECRET
@@ -51,9 +51,9 @@ _LINE_LIMIT = 4096
 
 def _lines(data: bytes) -> Iterator[bytes]:
     framer = LineFramer(_LINE_LIMIT)
-    for piece in pieces(data):
+    for chunk in split_into_chunks(data):
         try:
-            yield from framer.feed(piece)
+            yield from framer.feed(chunk)
         except DecodeError:
             return
 
@@ -123,7 +123,7 @@ def stratum_miner_examples() -> Iterator[bytes]:
 # --- HTTP
 
 
-class _Transport:
+class _FakeTransport:
     """A fake transport on the server's side, which accepts all writes at once."""
 
     def __init__(self) -> None:
@@ -144,12 +144,12 @@ class _Transport:
     def is_closing(self) -> bool:
         return self.closing
 
-    def nothing(self, **_: int) -> None: ...
+    def ignore(self, **_: int) -> None: ...
 
-    set_write_buffer_limits = pause_reading = resume_reading = nothing
+    set_write_buffer_limits = pause_reading = resume_reading = ignore
 
 
-class _Owner:
+class _FakeServer:
     """The server of one connection."""
 
     tick = 0
@@ -172,38 +172,38 @@ def _router() -> Router:
     def echo(request: Request) -> Response:
         return Response(200, request.target + request.body)
 
-    made = Router(HostGuard(), BasicAuth({}), RateLimiter(0), open_reads=True)
-    made.mount([RouteDef("GET", "/", echo, below=True), RouteDef("POST", "/rpc", echo, body_limit=100)])
-    return made
+    router = Router(HostGuard(), BasicAuth({}), RateLimiter(0), open_reads=True)
+    router.mount([RouteDef("GET", "/", echo, below=True), RouteDef("POST", "/rpc", echo, body_limit=100)])
+    return router
 
 
 def http(data: bytes) -> None:
     """Any bytes get HTTP responses, or a refusal and a close. They never cause an internal error."""
     if not data:
         return
-    owner, transport = _Owner(_router()), _Transport()
-    connection = Connection(owner)
+    server, transport = _FakeServer(_router()), _FakeTransport()
+    connection = Connection(server)
     connection.connection_made(cast(Any, transport))
-    for piece in pieces(data):
+    for chunk in split_into_chunks(data):
         if transport.closing:
             break
-        connection.data_received(piece)
+        connection.data_received(chunk)
     if not transport.closing:
         connection.eof_received()
     connection.connection_lost(None)
-    assert all(answer.startswith(b"HTTP/1.1 ") for answer in transport.sent)
-    assert 500 not in owner.responses
-    assert not owner.connections
+    assert all(response.startswith(b"HTTP/1.1 ") for response in transport.sent)
+    assert 500 not in server.responses
+    assert not server.connections
 
 
 def logins(data: bytes) -> None:
-    """No body logs in without the account's signature, and no Cookie header is valid without the issued cookie."""
+    """A login needs the account's signature, and a Cookie header is valid only if it has the issued cookie."""
     desk = LoginDesk()
     cookie = desk.log_in(desk.challenge())
     assert cookie is not None
     assert not desk.accepts(data) or cookie in data
-    answer = desk.post(data)
-    assert answer.status == 403 or dict(answer.headers)[b"set-cookie"].startswith(cookie)
+    response = desk.post(data)
+    assert response.status == 403 or dict(response.headers)[b"set-cookie"].startswith(cookie)
 
 
 def login_examples() -> Iterator[bytes]:
@@ -231,15 +231,15 @@ def chain_file(data: bytes) -> None:
     try:
         for raw in read_chain(BytesIO(data), genesis, 2048):
             blocks.append(raw)
-            _decode(raw)
+            _check_block(raw)
     except ChainFileError:
         return
-    again = BytesIO()
-    write_chain(again, genesis, blocks)
-    assert again.getvalue() == data
+    rewritten = BytesIO()
+    write_chain(rewritten, genesis, blocks)
+    assert rewritten.getvalue() == data
 
 
-def _decode(raw: bytes) -> None:
+def _check_block(raw: bytes) -> None:
     try:
         block = decode_block(raw)
     except DecodeError:
@@ -278,7 +278,7 @@ def _magic(content: bytes) -> bytes:
     return content[: content.index(b"\n") + 1]
 
 
-class _Intake:
+class _FakeIntake:
     """A fake intake that decodes the saved mempool's transfers."""
 
     def load(self, raws: Iterable[bytes]) -> None:
@@ -302,7 +302,7 @@ def tables(data: bytes) -> None:
         reloaded.load(table.dump())
         assert reloaded.dump() == table.dump()
     with suppress(DecodeError):
-        PendingTable(cast(Any, _Intake())).load(content)
+        PendingTable(cast(Any, _FakeIntake())).load(content)
     keys, rows = IdempotencyKeys(), {"keys v1": _KEY_INDEX, "keys v1 caller 0": content}
     KeyTable(cast(Any, SimpleNamespace(store=SimpleNamespace(table=rows.get))), keys).load()
     assert len(keys.queues[0].records) <= 2

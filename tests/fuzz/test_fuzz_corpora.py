@@ -13,7 +13,7 @@ import pytest
 
 from pychain import native
 from tests.fuzz import corpora
-from tests.fuzz.core_build import library
+from tests.fuzz.core_build import build_library
 from tests.fuzz.harnesses import HARNESSES
 
 COMPILER = shutil.which(os.environ.get("CC", "cc"))
@@ -37,7 +37,7 @@ print(number)
 def test_python_harness_passes_its_corpus(name: str) -> None:
     run = HARNESSES[name].run
     assert run is not None
-    for data in [b"", *HARNESSES[name].examples(), *corpora.kept(name)]:
+    for data in [b"", *HARNESSES[name].examples(), *corpora.load(name)]:
         run(data)
 
 
@@ -46,9 +46,9 @@ def test_python_harness_passes_its_corpus(name: str) -> None:
 def test_c_harness_passes_its_corpus(name: str, tmp_path: Path) -> None:
     assert COMPILER is not None
     core = importlib.import_module("pychain.native._core").__file__
-    inputs = [*HARNESSES[name].examples(), *corpora.kept(name)]
+    inputs = [*HARNESSES[name].examples(), *corpora.load(name)]
     done = subprocess.run(
-        [sys.executable, "-c", REPLAY, str(core), str(library(name, tmp_path, COMPILER))],
+        [sys.executable, "-c", REPLAY, str(core), str(build_library(name, tmp_path, COMPILER))],
         input="".join(data.hex() + "\n" for data in inputs),
         capture_output=True,
         text=True,
@@ -61,6 +61,6 @@ def test_c_harness_passes_its_corpus(name: str, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("name", HARNESSES)
 def test_corpus_of_each_harness_is_small_and_not_empty(name: str) -> None:
-    inputs = corpora.kept(name)
+    inputs = corpora.load(name)
     assert inputs
-    assert sum(map(len, inputs)) <= 2 * corpora.MOST_BYTES
+    assert sum(map(len, inputs)) <= 2 * corpora.MAX_BYTES

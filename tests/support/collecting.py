@@ -27,7 +27,7 @@ def keep_bytecode(config: pytest.Config) -> None:
         sys.dont_write_bytecode = False
         os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
         if not hasattr(config, "workerinput"):
-            config.add_cleanup(_delete)
+            config.add_cleanup(_delete_bytecode)
 
 
 def begin() -> None:
@@ -41,7 +41,7 @@ def end() -> None:
     gc.enable()
 
 
-def _delete() -> None:
+def _delete_bytecode() -> None:
     for package in (TESTS, TESTS.parent / "pychain"):
         for folder in [*package.rglob("__pycache__")]:
             shutil.rmtree(folder, ignore_errors=True)
@@ -50,8 +50,8 @@ def _delete() -> None:
 def share_work(config: pytest.Config) -> None:
     """Let the last worker compile the second half of the test modules, while the other workers compile the first."""
     worker = getattr(config, "workerinput", None)
-    is_whole = [Path(config.rootpath, argument) for argument in config.args] == [TESTS]
-    if worker and is_whole and worker["workerid"] == f"gw{worker['workercount'] - 1}" != "gw0":
+    is_whole_suite = [Path(config.rootpath, argument) for argument in config.args] == [TESTS]
+    if worker and is_whole_suite and worker["workerid"] == f"gw{worker['workercount'] - 1}" != "gw0":
         modules = sorted(TESTS.rglob("test_*.py"), reverse=True)
         for module in modules[: len(modules) // 2]:
             import_module(".".join(module.relative_to(TESTS.parent).with_suffix("").parts))

@@ -11,19 +11,19 @@ import pytest
 
 K = TypeVar("K")
 T = TypeVar("T")
-AT_ONCE = 4
+MAX_THREADS = 4
 
 
 def selected_values(request: pytest.FixtureRequest, parameter: str) -> list[Any]:
     """Returns the values that `parameter` has in the selected tests of the requesting module."""
-    ours = [item for item in request.session.items if item.path == request.path and hasattr(item, "callspec")]
-    return list(dict.fromkeys(item.callspec.params[parameter] for item in ours if parameter in item.callspec.params))
+    items = [item for item in request.session.items if item.path == request.path and hasattr(item, "callspec")]
+    return list(dict.fromkeys(item.callspec.params[parameter] for item in items if parameter in item.callspec.params))
 
 
 @contextmanager
 def run_concurrently(keys: Iterable[K], work: Callable[[K], T]) -> Iterator[Callable[[K], T]]:
     """Start `work` for all keys in threads. Yields a function that waits for the result of one key."""
-    with ThreadPoolExecutor(AT_ONCE) as threads:
+    with ThreadPoolExecutor(MAX_THREADS) as threads:
         results = {key: threads.submit(work, key) for key in keys}
         yield lambda key: results[key].result()
         for result in results.values():

@@ -64,8 +64,8 @@ class DaskCluster:
         for process in (*self._workers, self._scheduler):
             _kill(process)
 
-    def _start(self, role: str, *words: str) -> subprocess.Popen[bytes]:
-        command = [sys.executable, "-c", PROGRAM.format(role), *words, "--host", "127.0.0.1", "--no-dashboard"]
+    def _start(self, role: str, *arguments: str) -> subprocess.Popen[bytes]:
+        command = [sys.executable, "-c", PROGRAM.format(role), *arguments, "--host", "127.0.0.1", "--no-dashboard"]
         with (self._folder / "log").open("ab") as log:
             return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log)
 

@@ -16,27 +16,27 @@ Signed-By: /usr/share/keyrings/debian-archive-keyring.gpg
 """
 
 
-def unpack(place: Path, suite: str, *packages: str) -> None:
+def unpack(directory: Path, suite: str, *packages: str) -> None:
     """Unpack packages of the Debian release `suite`, without their dependencies."""
     with tempfile.TemporaryDirectory() as name:
         apt = Path(name)
         (apt / "lists" / "partial").mkdir(parents=True)
         (apt / "cache" / "archives" / "partial").mkdir(parents=True)
-        (apt / "its.sources").write_text(_SOURCE.format(suite=suite))
-        places = {
-            "Dir::Etc::sourcelist": apt / "its.sources",
+        (apt / "debian.sources").write_text(_SOURCE.format(suite=suite))
+        options = {
+            "Dir::Etc::sourcelist": apt / "debian.sources",
             "Dir::Etc::sourceparts": "-",
             "Dir::State::lists": apt / "lists",
             "Dir::Cache": apt / "cache",
         }
-        command = ["apt-get", "-q", *(f"-o{option}={value}" for option, value in places.items())]
+        command = ["apt-get", "-q", *(f"-o{option}={value}" for option, value in options.items())]
         download([*command, "update"], apt)
         download([*command, "download", *packages], apt)
         for package in sorted(apt.glob("*.deb")):
-            finished(["dpkg-deb", "--extract", str(package), str(place)], apt)
+            finished(["dpkg-deb", "--extract", str(package), str(directory)], apt)
 
 
-def command(place: Path, program: str) -> list[str]:
+def command(directory: Path, program: str) -> list[str]:
     """Returns a command that runs an unpacked program with the unpacked libraries, for which it was built."""
-    loader = next(place.glob("usr/lib/*/ld-linux*"))
-    return [str(loader), "--library-path", str(loader.parent), str(place / program)]
+    loader = next(directory.glob("usr/lib/*/ld-linux*"))
+    return [str(loader), "--library-path", str(loader.parent), str(directory / program)]

@@ -16,7 +16,7 @@ class DifferentialDriver:
     def __init__(self, spec_toml: str, wall_s: int) -> None:
         self.reference = ReferenceChain(spec_toml, wall_s)
         self.node = NodeDriver(spec_toml, wall_s)
-        self._waiting: list[bytes] = []
+        self._pending: list[bytes] = []
         """Raw blocks that cannot be validated yet.
 
         The reference keeps them, but the node needs them submitted again.
@@ -27,8 +27,8 @@ class DifferentialDriver:
         expected, verdict = self.reference.submit(raw), self.node.submit(raw)
         assert verdict == expected
         if verdict.state == "pending":
-            self._waiting.append(raw)
-        self._offer_waiting()
+            self._pending.append(raw)
+        self._resubmit_pending()
         self._compare()
         return expected
 
@@ -46,7 +46,7 @@ class DifferentialDriver:
     def set_clock(self, wall_s: int) -> None:
         self.reference.set_clock(wall_s)
         self.node.set_clock(wall_s)
-        self._offer_waiting()
+        self._resubmit_pending()
         self._compare()
 
     def invalidate(self, block_hash: bytes) -> None:
@@ -59,12 +59,12 @@ class DifferentialDriver:
         self.node.reconsider(block_hash)
         self._compare()
 
-    def _offer_waiting(self) -> None:
+    def _resubmit_pending(self) -> None:
         """Submit the pending blocks to the node again, until none of them makes progress."""
         before = None
-        while self._waiting != before:
-            before = self._waiting
-            self._waiting = [raw for raw in before if self.node.submit(raw).state == "pending"]
+        while self._pending != before:
+            before = self._pending
+            self._pending = [raw for raw in before if self.node.submit(raw).state == "pending"]
 
     def _compare(self) -> None:
         assert self.node.tip() == self.reference.tip()

@@ -25,8 +25,8 @@ class Document:
     def rows(self, title: str, *first_columns: str) -> list[list[str]]:
         """Returns the cells, without backticks, of the section's table whose header begins with these columns."""
         lines = self.section(title).split("\n")
-        head = "| " + " | ".join(first_columns) + " |"
-        start = next(number for number, line in enumerate(lines) if line.startswith(head))
+        header_row = "| " + " | ".join(first_columns) + " |"
+        start = next(number for number, line in enumerate(lines) if line.startswith(header_row))
         table = []
         for line in lines[start + 2 :]:
             if not line.startswith("|"):
@@ -45,14 +45,14 @@ class Document:
 
         A line without a comment extends the previous pair.
         """
-        runs: list[tuple[bytes, str]] = []
+        pairs: list[tuple[bytes, str]] = []
         for line in self.block(title, "hex").splitlines():
             digits, _, comment = line.partition(";")
-            if comment or not runs:
-                runs.append((bytes.fromhex(digits), comment.strip()))
+            if comment or not pairs:
+                pairs.append((bytes.fromhex(digits), comment.strip()))
             else:
-                runs[-1] = (runs[-1][0] + bytes.fromhex(digits), runs[-1][1])
-        return runs
+                pairs[-1] = (pairs[-1][0] + bytes.fromhex(digits), pairs[-1][1])
+        return pairs
 
     def hex_bytes(self, title: str) -> bytes:
         """Returns all bytes of a section's hex block."""

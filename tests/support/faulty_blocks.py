@@ -64,7 +64,7 @@ def root(network: Network) -> Grown:
     return Grown(block, (read_header(Reader(block.header)),), {}, block.raw, block.name)
 
 
-def _transfers_of(draw: st.DrawFn, network: Network, sequences: dict[bytes, int]) -> list[bytes]:
+def _draw_transfers(draw: st.DrawFn, network: Network, sequences: dict[bytes, int]) -> list[bytes]:
     """Draw signed transfers with correct sequences. Their senders may lack the funds."""
     raws = []
     for _ in range(draw(st.integers(0, 2))):
@@ -91,11 +91,13 @@ def _with_transfer(make: Callable[[Network, int], bytes]) -> Fault:
     return fault
 
 
-def _with(unusual: dict[str, Any]) -> Fault:
-    return lambda parent, world, transfers: unusual
+def _with_arguments(arguments: dict[str, Any]) -> Fault:
+    return lambda parent, world, transfers: arguments
 
 
-def _claim(change: int) -> Fault:
+def _wrong_reward(change: int) -> Fault:
+    """Returns a fault in which the coinbase claims `change` more than the subsidy and the fees."""
+
     def fault(parent: Grown, world: World, transfers: list[bytes]) -> dict[str, Any]:
         fees = sum(int.from_bytes(transfer[FEES[transfer[0]]], "little") for transfer in transfers)
         return {"claim": world.network.subsidy(parent.block.height + 1) + fees + change}
@@ -103,7 +105,7 @@ def _claim(change: int) -> Fault:
     return fault
 
 
-def _coinbases(count: int) -> Fault:
+def _with_coinbases(count: int) -> Fault:
     def fault(parent: Grown, world: World, transfers: list[bytes]) -> dict[str, Any]:
         height = parent.block.height + 1
         rewards = [wire.coinbase(height, MINER, 0, bytes([number]) * 32) for number in range(count)]
@@ -118,19 +120,19 @@ def _forged_signature(network: Network, sequence: int) -> bytes:
 
 
 FAULTS: dict[str, Fault] = {
-    "none": _with({}),
-    "high-hash": _with({"solved": False}),
+    "none": _with_arguments({}),
+    "high-hash": _with_arguments({"solved": False}),
     "bad-diffbits": lambda parent, world, transfers: {"bits": _other_bits(next_bits(world.specified, parent.headers))},
     "time-too-old": lambda parent, world, transfers: {"time": median_time(parent.headers)},
     "time-before-start": lambda parent, world, transfers: {"time": world.network.start_time - 1},
     "time-too-new": lambda parent, world, transfers: {"time": world.clock + world.network.max_future_s + 1},
-    "bad-txnmrklroot": _with({"root": bytes(32)}),
-    "bad-cb-missing": _coinbases(0),
-    "bad-cb-multiple": _coinbases(2),
-    "bad-cb-length": _with({"extra": bytes(101)}),
+    "bad-txnmrklroot": _with_arguments({"root": bytes(32)}),
+    "bad-cb-missing": _with_coinbases(0),
+    "bad-cb-multiple": _with_coinbases(2),
+    "bad-cb-length": _with_arguments({"extra": bytes(101)}),
     "bad-cb-height": lambda parent, world, transfers: {"height": parent.block.height},
-    "too little claimed": _claim(-1),
-    "too much claimed": _claim(1),
+    "too little claimed": _wrong_reward(-1),
+    "too much claimed": _wrong_reward(1),
     "bad-tx-memo-length": _with_transfer(lambda network, sequence: _pay(network, sequence, 1, memo=bytes(513))),
     "bad-tx-sequence-limit": _with_transfer(lambda network, sequence: _pay(network, 2**64 - 1, 1)),
     "bad-tx-amount-overflow": _with_transfer(lambda network, sequence: _pay(network, sequence, 2**64 - 1, 1)),
@@ -152,8 +154,8 @@ BODIES: dict[str, Callable[[Forged], bytes]] = {
 """The ways to encode a block for submission."""
 
 
-def _other_bits(due: int) -> int:
-    return due - 1 if due == HARDER_BITS else HARDER_BITS
+def _other_bits(expected: int) -> int:
+    return expected - 1 if expected == HARDER_BITS else HARDER_BITS
 
 
 @st.composite
@@ -165,7 +167,7 @@ def grown(draw: st.DrawFn, world: World, parents: Sequence[Grown], number: int) 
     parent = draw(st.sampled_from([*parents[-4:], parents[-1], parents[-1]]))
     fault = draw(st.sampled_from(["none"] * 3 * len(FAULTS) + sorted(FAULTS)))
     sequences = dict(parent.sequences)
-    transfers = _transfers_of(draw, world.network, sequences)
+    transfers = _draw_transfers(draw, world.network, sequences)
     earliest = max(parent.block.time + 1, world.network.start_time)
     choices: dict[str, Any] = {
         "transfers": transfers,

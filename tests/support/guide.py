@@ -32,11 +32,11 @@ from tests.support import warm
 from tests.support.output import read_blocks
 from tests.support.waiting import wait_until
 
-PATIENCE_S = 500.0
+TIMEOUT_S = 500.0
 """This is generous, because a page starts dozens of processes and the machine may be busy."""
 _BY_HAND = re.compile(r"^(?:```sh by-hand|<!-- \w+ command -->\n```sh)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _FREE_PORTS = "--p2p-port 0 --api-port 0"
-_SHOWN_PEER, _SHOWN_API = "127.0.0.1:33700", "http://127.0.0.1:33701"
+_DOCUMENTED_PEER, _DOCUMENTED_API = "127.0.0.1:33700", "http://127.0.0.1:33701"
 
 
 def commands_by_hand(page: Path) -> list[str]:
@@ -70,11 +70,13 @@ class Guide:
         self._python_outputs = {block.text: block.shown for block in blocks if block.kind.startswith("python")}
         self._clone = directory
         self._ports: dict[str, str] = {}
-        without_ours = [folder for folder in os.environ["PATH"].split(":") if not Path(folder, "pychain").exists()]
+        path_without_pychain = [
+            folder for folder in os.environ["PATH"].split(":") if not Path(folder, "pychain").exists()
+        ]
         self._environment = {
             **{name: value for name, value in os.environ.items() if not name.startswith(("PYCHAIN_", "XDG_"))},
             "HOME": str(directory / "home"),
-            "PATH": ":".join(without_ours),
+            "PATH": ":".join(path_without_pychain),
         }
 
     @property
@@ -89,14 +91,14 @@ class Guide:
         """
         nodes: list[subprocess.Popen[bytes]] = []
         differences: list[str] = []
-        with (self._clone / "shown").open("w+b") as shown, Terminal(self._clone, self._environment, shown) as terminal:
+        with (self._clone / "shown").open("w+b") as log, Terminal(self._clone, self._environment, log) as terminal:
             try:
                 for block in self._blocks:
                     if block.kind == "sh background":
                         assert block.shown is None, f"the output of a running node cannot be compared: {block.text}"
                         nodes.append(self._start(block.text))
                         continue
-                    printed = terminal.type(self._here(block.text))
+                    printed = terminal.type(self._substitute_ports(block.text))
                     if block.shown and (difference := block.shown.find_difference(printed)):
                         differences.append(f"{block.text}{difference}")
             finally:
@@ -113,8 +115,8 @@ class Guide:
 
     def python(self, code: str, *arguments: str) -> str:
         """Run a Python block of the page where the commands were typed, and compare the output shown after it."""
-        words = [sys.executable, "-c", code, *arguments]
-        done = subprocess.run(words, cwd=self._clone, capture_output=True, text=True, check=True, timeout=PATIENCE_S)
+        argv = [sys.executable, "-c", code, *arguments]
+        done = subprocess.run(argv, cwd=self._clone, capture_output=True, text=True, check=True, timeout=TIMEOUT_S)
         if shown := self._python_outputs.get(code):
             difference = shown.find_difference(done.stdout)
             assert difference is None, difference
@@ -138,7 +140,7 @@ class Guide:
         """Run a background block, and return its process when the node is ready."""
         earlier = set(self._clone.rglob("ready.json"))
         node = subprocess.Popen(
-            ["bash", "-c", f"{self._here(text).rstrip()} {_FREE_PORTS}"],
+            ["bash", "-c", f"{self._substitute_ports(text).rstrip()} {_FREE_PORTS}"],
             cwd=self._clone,
             env=self._environment,
             stdin=subprocess.DEVNULL,
@@ -150,13 +152,13 @@ class Guide:
             assert node.poll() is None, f"{text} exited with {node.returncode}"
             return set(self._clone.rglob("ready.json")) - earlier
 
-        new = wait_until(find_new_ready_files, f"{text} did not become ready", PATIENCE_S)
+        new = wait_until(find_new_ready_files, f"{text} did not become ready", TIMEOUT_S)
         if not self._ports:
-            told = json.loads(new.pop().read_text("utf-8"))
-            self._ports = {_SHOWN_PEER: told["p2p"], _SHOWN_API: told["api"]}
+            addresses = json.loads(new.pop().read_text("utf-8"))
+            self._ports = {_DOCUMENTED_PEER: addresses["p2p"], _DOCUMENTED_API: addresses["api"]}
         return node
 
-    def _here(self, text: str) -> str:
+    def _substitute_ports(self, text: str) -> str:
         """Returns `text` with the ports of the page replaced by those of the first node."""
         for shown, actual in self._ports.items():
             text = text.replace(shown, actual)
@@ -166,22 +168,23 @@ class Guide:
 class Terminal:
     """A shell that keeps its state from block to block."""
 
-    def __init__(self, directory: Path, environment: dict[str, str], shown: IO[bytes]) -> None:
-        done, its = os.pipe()
-        self._shown = shown
-        self._done = os.fdopen(done, "rb")
+    def __init__(self, directory: Path, environment: dict[str, str], transcript: IO[bytes]) -> None:
+        # The shell writes a line to this pipe after each block, so that we know when the block has ended.
+        read_end, write_end = os.pipe()
+        self._transcript = transcript
+        self._done = os.fdopen(read_end, "rb")
         self._shell = subprocess.Popen(
             ["bash"],
             cwd=directory,
             env=environment,
             stdin=subprocess.PIPE,
-            stdout=shown,
+            stdout=transcript,
             stderr=subprocess.STDOUT,
-            pass_fds=[its],
+            pass_fds=[write_end],
             start_new_session=True,
         )
-        os.close(its)
-        self._say = f"echo >&{its}"
+        os.close(write_end)
+        self._signal_done = f"echo >&{write_end}"
         self._send("set -euo pipefail; trap 'echo \"failed: $BASH_COMMAND\"' ERR")
 
     def __enter__(self) -> Terminal:
@@ -195,11 +198,11 @@ class Terminal:
 
     def type(self, text: str) -> str:
         """Type a block, and return what it printed. Raises AssertionError if a command fails."""
-        start = os.fstat(self._shown.fileno()).st_size
-        self._send(f"eval {shlex.quote(text)} </dev/null\n{{ {self._say}; }} 2>/dev/null")
-        is_ready, _, _ = select.select([self._done], [], [], PATIENCE_S)
+        start = os.fstat(self._transcript.fileno()).st_size
+        self._send(f"eval {shlex.quote(text)} </dev/null\n{{ {self._signal_done}; }} 2>/dev/null")
+        is_ready, _, _ = select.select([self._done], [], [], TIMEOUT_S)
         is_done = bool(is_ready and self._done.readline())
-        printed = Path(self._shown.name).read_bytes()[start:].decode(errors="replace")
+        printed = Path(self._transcript.name).read_bytes()[start:].decode(errors="replace")
         assert is_done, f"{text}{printed}"
         return printed
 

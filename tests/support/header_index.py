@@ -17,7 +17,7 @@ def unpacked(part: IndexSlice) -> list[tuple[Header, Status]]:
     """Returns the headers and statuses of a slice, after checking its hashes."""
     count = len(part.statuses)
     assert len(part.raw) == HEADER_BYTES * count
-    headers = [decode_header(part.raw[HEADER_BYTES * at : HEADER_BYTES * (at + 1)]) for at in range(count)]
+    headers = [decode_header(part.raw[HEADER_BYTES * index : HEADER_BYTES * (index + 1)]) for index in range(count)]
     assert part.hashes == b"".join([header.hash for header in headers])
     return [(header, Status(status)) for header, status in zip(headers, part.statuses, strict=True)]
 

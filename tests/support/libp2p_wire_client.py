@@ -33,26 +33,26 @@ class Libp2pWireClient(WireClient):
         self._flush()
         while not self._connection.is_ready:
             self._read_socket()
-        self._number = self._connection.open(PROTOCOL) or 0
+        self._stream_id = self._connection.open(PROTOCOL) or 0
         self._flush()
         while not self._read_socket():
             pass
 
     def send(self, data: bytes) -> None:
-        self._connection.send(self._number, data)
+        self._connection.send(self._stream_id, data)
         self._flush()
         while self._connection.unsent:  # wait for the node's flow control
             self._read_socket()
 
     def sealed(self, data: bytes) -> bytes:
-        self._connection.send(self._number, data)
+        self._connection.send(self._stream_id, data)
         return self._connection.output()
 
-    def _plaintext(self) -> bytes:
+    def _read_plaintext(self) -> bytes:
         while not self._unread:
             self._read_socket()
         data = self._unread.pop(0)
-        self._connection.consume(self._number, len(data))
+        self._connection.consume(self._stream_id, len(data))
         self._flush()
         return data
 

@@ -15,21 +15,21 @@ from tests.support.nat import NatHost
 from tests.support.waiting import wait_until
 
 STEP = re.compile(r"```sh by-hand\n# (\w+)\n(.*?)```\n(?:\n```text\n(.*?)```)?", re.DOTALL)
-"""Matches whose machine a block is for, its commands, and the output that the page shows."""
+"""Matches a block's user, its commands, and the output that the page shows."""
 PATIENCE_S = 120
 
 
 class Machine:
     """A user's machine. Its nodes run until `stack` closes."""
 
-    def __init__(self, place: NatHost, home: Path, stack: ExitStack) -> None:
-        self._inside, self._home, self._stack = place.inside, home, stack
+    def __init__(self, host: NatHost, home: Path, stack: ExitStack) -> None:
+        self._inside, self._home, self._stack = host.inside, home, stack
         inherited = {name: value for name, value in os.environ.items() if not name.startswith(("PYCHAIN_", "XDG_"))}
         self._environment = inherited | {"HOME": str(home), "PYCHAIN_PASSWORD": "correct horse battery staple"}
         home.mkdir()
         # Without a router, commands must find the machine's address from its interfaces.
         for family in ("-4", "-6"):
-            subprocess.run([*place.inside, "ip", family, "route", "delete", "default"], check=True)
+            subprocess.run([*host.inside, "ip", family, "route", "delete", "default"], check=True)
 
     def _command(self, line: str) -> list[str]:
         return [*self._inside, sys.executable, "-m", *shlex.split(line)]

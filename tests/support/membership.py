@@ -56,10 +56,10 @@ class Card(NamedTuple):
 
 
 def manifest(
-    network_seed: bytes, genesis: bytes, serial: int, spec: str, revoked: Sequence[str] = (), *further: object
+    network_seed: bytes, genesis: bytes, serial: int, spec: str, revoked: Sequence[str] = (), *extra_fields: object
 ) -> tuple[bytes, bytes]:
     """Returns the body and the signature of a manifest."""
-    body = msgspec.msgpack.encode([serial, spec, revoked, *further])
+    body = msgspec.msgpack.encode([serial, spec, revoked, *extra_fields])
     return body, sign(network_seed, b"pychain/manifest/v1" + genesis + body)
 
 

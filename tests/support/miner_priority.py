@@ -1,7 +1,7 @@
 """Lets miners make progress in tests while the machine is busy.
 
-A miner's threads normally run only when the CPU is idle, so a test that waits for a mined block would starve beside
-other processes. In tests they get a priority slightly below normal instead.
+A miner's threads normally run only when the CPU is idle, so a test that waits for a mined block would starve while
+other processes run. In tests, the threads get a priority slightly below normal instead.
 """
 
 from __future__ import annotations

@@ -22,9 +22,9 @@ import pytest
 T = TypeVar("T")
 
 PORT = 30700
-_NEW_NETWORK = 0x40000000
-"""CLONE_NEWNET of <sched.h>."""
-_GONE = """
+_CLONE_NEWNET = 0x40000000
+"""The flag of setns for a network namespace, from <sched.h>."""
+_DROP_OLD_ADDRESS = """
 table ip gone {
     chain in { type filter hook prerouting priority raw; ip daddr OLD drop; }
     chain out { type filter hook postrouting priority srcnat + 10; ip saddr OLD drop; }
@@ -70,7 +70,7 @@ class NatHost:
 
     @cached_property
     def _thread(self) -> ThreadPoolExecutor:
-        return ThreadPoolExecutor(1, initializer=_enter, initargs=(self.name,))
+        return ThreadPoolExecutor(1, initializer=_enter_namespace, initargs=(self.name,))
 
     def call(self, function: Callable[..., T], *arguments: object) -> T:
         """Call a function in a thread that has entered the host's namespace, so that its sockets belong to the host."""
@@ -93,9 +93,9 @@ class NatHost:
 
     def move(self, outer: str) -> None:
         """Give the router another external address, as some providers do every night. The old address stops working."""
-        _run("ip", "netns", "exec", self.router, "nft", "-f", "-", text=_GONE.replace("OLD", self.outer))
+        _run("ip", "netns", "exec", self.router, "nft", "-f", "-", text=_DROP_OLD_ADDRESS.replace("OLD", self.outer))
         _run("ip", "-n", self.router, "address", "delete", f"{self.outer}/8", "dev", "wan")
-        _address(self.router, "wan", outer, 8)
+        _add_address(self.router, "wan", outer, 8)
         self.outer = outer
 
 
@@ -109,46 +109,46 @@ class Internet:
         self._stack = stack
         self._prefix = f"nat{os.getpid()}-{next(_NUMBERS)}"
         self._hosts = count(1)
-        self._hub = self._add("hub")
+        self._hub = self._add_namespace("hub")
         _run("ip", "-n", self._hub, "link", "add", "bridge", "type", "bridge")
         _run("ip", "-n", self._hub, "link", "set", "bridge", "up")
 
     def public(self, *, ipv4: bool = True) -> NatHost:
         """Returns a new host without a router. It has an IPv6 address, and an IPv4 address if `ipv4` is set."""
         number = next(self._hosts)
-        name = self._add(f"public{number}")
+        name = self._add_namespace(f"public{number}")
         device = self._add_link(number, name, "eth0")
         address = ipv6 = f"2001:db8:{number}::1"
-        _address(name, "eth0", ipv6, 32)
+        _add_address(name, "eth0", ipv6, 32)
         if ipv4:
             address = f"5.{9 + number}.0.1"
-            _address(name, "eth0", address, 8)
+            _add_address(name, "eth0", address, 8)
         for option in ("-4", "-6") if ipv4 else ("-6",):
             _run("ip", option, "-n", name, "route", "add", "default", "dev", "eth0")  # all are neighbours
-        place = self._place(name, address, address, (self._hub, device))
-        place.ipv6 = ipv6
-        return place
+        host = self._new_host(name, address, address, (self._hub, device))
+        host.ipv6 = ipv6
+        return host
 
     def behind(self, kind: Router = Router.HOME) -> NatHost:
         """Returns a new host behind its own router."""
         number = next(self._hosts)
-        router, name = self._add(f"router{number}"), self._add(f"home{number}")
+        router, name = self._add_namespace(f"router{number}"), self._add_namespace(f"home{number}")
         device = self._add_link(number, router, "wan")
         _run("ip", "-n", router, "link", "add", "lan", "type", "veth", "peer", "name", "eth0", "netns", name)
         outer, inner, gateway = f"5.{9 + number}.0.1", f"10.0.{number}.2", f"10.0.{number}.1"
-        _address(router, "wan", outer, 8)
-        _address(router, "lan", gateway, 24)
-        _address(name, "eth0", inner, 24)
+        _add_address(router, "wan", outer, 8)
+        _add_address(router, "lan", gateway, 24)
+        _add_address(name, "eth0", inner, 24)
         _run("ip", "-n", name, "route", "add", "default", "via", gateway)
         _run("ip", "netns", "exec", router, "sysctl", "-q", "-w", "net.ipv4.ip_forward=1")
         rules = f"table ip nat {{ {kind.value.replace('INNER', inner)}\n}}\n"
         _run("ip", "netns", "exec", router, "nft", "-f", "-", text=rules)
-        return self._place(name, inner, outer, (self._hub, device), router)
+        return self._new_host(name, inner, outer, (self._hub, device), router)
 
-    def _place(self, name: str, address: str, outer: str, link: tuple[str, str], router: str = "") -> NatHost:
-        place = NatHost(name, address, outer, link, router)
-        self._stack.callback(place.close)
-        return place
+    def _new_host(self, name: str, address: str, outer: str, link: tuple[str, str], router: str = "") -> NatHost:
+        host = NatHost(name, address, outer, link, router)
+        self._stack.callback(host.close)
+        return host
 
     def _add_link(self, number: int, namespace: str, device: str) -> str:
         """Link a device to the hub. Returns the name of the link's device at the hub."""
@@ -157,12 +157,12 @@ class Internet:
         _run("ip", "-n", self._hub, "link", "set", end, "master", "bridge", "up")
         return end
 
-    def _add(self, name: str) -> str:
-        whole = f"{self._prefix}-{name}"
-        _run("ip", "netns", "add", whole)
-        self._stack.callback(_run, "ip", "netns", "delete", whole)
-        _run("ip", "-n", whole, "link", "set", "lo", "up")
-        return whole
+    def _add_namespace(self, name: str) -> str:
+        namespace = f"{self._prefix}-{name}"
+        _run("ip", "netns", "add", namespace)
+        self._stack.callback(_run, "ip", "netns", "delete", namespace)
+        _run("ip", "-n", namespace, "link", "set", "lo", "up")
+        return namespace
 
 
 @contextmanager
@@ -174,17 +174,17 @@ def internet() -> Iterator[Internet]:
         yield Internet(stack)
 
 
-def _address(namespace: str, device: str, address: str, prefix: int) -> None:
+def _add_address(namespace: str, device: str, address: str, prefix: int) -> None:
     options = ["nodad"] if ":" in address else []  # otherwise the address is unusable for the first second
     _run("ip", "-n", namespace, "address", "add", f"{address}/{prefix}", "dev", device, *options)
     _run("ip", "-n", namespace, "link", "set", device, "up")
 
 
-def _enter(namespace: str) -> None:
+def _enter_namespace(namespace: str) -> None:
     """Move this thread into a namespace."""
     libc = ctypes.CDLL(None, use_errno=True)
     with open(f"/run/netns/{namespace}", "rb") as file:
-        if libc.setns(file.fileno(), _NEW_NETWORK):
+        if libc.setns(file.fileno(), _CLONE_NEWNET):
             raise OSError(ctypes.get_errno(), "cannot enter the namespace")
 
 

@@ -93,6 +93,7 @@ class LoneNode:
         self.feed(Tick())
 
     def _carry(self, effect: Effect) -> None:
+        """Execute an effect, and queue its result as the node's next input."""
         match effect:
             case Commit():
                 self.store.commit(effect.batch)
@@ -125,23 +126,21 @@ class NodeDriver:
     """A `ChainDriver` that lets the conformance suite test a `LoneNode`."""
 
     def __init__(self, spec_toml: str, wall_s: int) -> None:
-        self._lone = LoneNode(Rulebook(parse_spec(spec_toml)), wall_s)
+        self._runtime = LoneNode(Rulebook(parse_spec(spec_toml)), wall_s)
 
     def submit(self, raw: bytes) -> Verdict:
-        answer = self._lone.ask(SubmitBlock(raw))
+        answer = self._runtime.ask(SubmitBlock(raw))
         if answer == "duplicate-invalid":
             block_hash = native.sha256d(raw[:80])
-            known = [e.code for e in self._lone.events if isinstance(e, BlockRefused) and e.block_hash == block_hash]
-            entry = self._lone.node.queries.entry(block_hash)
-            follows = "needs-newer-version" if entry and entry.needs_newer else "bad-prevblk"
-            return rejected(known[-1] if known else follows)
+            codes = [e.code for e in self._runtime.events if isinstance(e, BlockRefused) and e.block_hash == block_hash]
+            entry = self._runtime.node.queries.entry(block_hash)
+            fallback_code = "needs-newer-version" if entry and entry.needs_newer else "bad-prevblk"
+            return rejected(codes[-1] if codes else fallback_code)
         if answer in ("time-too-new", "prev-blk-not-found"):
             return pending(str(answer))
-        if answer in (
-            "duplicate",
-            "duplicate-inconclusive",
-        ):  # the node knows the hash, but these bytes may still be invalid
-            (result,) = verify_blocks(self._lone.rulebook.spec, [raw])
+        if answer in ("duplicate", "duplicate-inconclusive"):
+            # The node knows the hash, but these bytes may still be invalid.
+            (result,) = verify_blocks(self._runtime.rulebook.spec, [raw])
             return rejected(result.rule.code) if isinstance(result, RuleError) else ACCEPTED
         if answer in (None, "inconclusive"):
             return ACCEPTED
@@ -150,27 +149,27 @@ class NodeDriver:
 
     def submit_transaction(self, raw: bytes) -> Verdict:
         try:
-            check_transfer(self._lone.rulebook.spec, raw, self._lone.node.queries.tip.height + 1)
+            check_transfer(self._runtime.rulebook.spec, raw, self._runtime.node.queries.tip.height + 1)
         except RuleError as error:
             return rejected(error.rule.code)
         return ACCEPTED
 
     def tip(self) -> bytes:
-        return self._lone.node.queries.tip.hash
+        return self._runtime.node.queries.tip.hash
 
     def account(self, key: bytes) -> tuple[int, int]:
-        account = self._lone.node.queries.account(key)
+        account = self._runtime.node.queries.account(key)
         return account.balance, account.sequence
 
     def accounts(self) -> dict[bytes, tuple[int, int]]:
         """Returns the balance and sequence of every account that is not absent."""
-        return {key: self.account(key) for key in self._lone.store._visible_rows.accounts}
+        return {key: self.account(key) for key in self._runtime.store._visible_rows.accounts}
 
     def set_clock(self, wall_s: int) -> None:
-        self._lone.move_clock(wall_s)
+        self._runtime.move_clock(wall_s)
 
     def invalidate(self, block_hash: bytes) -> None:
-        assert self._lone.ask(InvalidateBlock(block_hash)) is None
+        assert self._runtime.ask(InvalidateBlock(block_hash)) is None
 
     def reconsider(self, block_hash: bytes) -> None:
-        assert self._lone.ask(ReconsiderBlock(block_hash)) is None
+        assert self._runtime.ask(ReconsiderBlock(block_hash)) is None

@@ -22,9 +22,9 @@ _FAILED_DOWNLOADS: dict[Path, str] = {}
 
 _GO = "Go 1.26 or newer", "libp2p programs and clients in Go"
 _NODE = "Node.js 20 or newer", "libp2p programs and clients in JavaScript"
-_NAMESPACES = "networks of their own"
+_NAMESPACES = "network namespaces"
 _BROWSER = "the explorer in a browser"
-_READER = "other readers of the metrics"
+_READER = "third-party readers of the metrics"
 _DEBIAN = "Debian", "Bitcoin Core's own command, and a router's miniupnpd"
 PROGRAMS = {
     "apt-get": _DEBIAN,
@@ -36,7 +36,7 @@ PROGRAMS = {
     "go": _GO,
     "ip": ("Debian's iproute2", _NAMESPACES),
     "java": ("Java 11 or newer", "clients in Java"),
-    "microsocks": ("Debian's microsocks", "the SOCKS5 server of another author"),
+    "microsocks": ("Debian's microsocks", "a third-party SOCKS5 server"),
     "nft": ("Debian's nftables", _NAMESPACES),
     "node": _NODE,
     "npm": _NODE,
@@ -57,9 +57,9 @@ class DownloadError(Exception):
 def need(*programs: str) -> None:
     """Skip the test if one of `programs` is not installed. The run's summary lists each missing program once."""
     for program in programs:
-        brought_by, tested = PROGRAMS[program]
+        package, tested = PROGRAMS[program]
         if shutil.which(program) is None:
-            pytest.skip(f"{program} is not installed, so the tests left out {tested}. It comes with {brought_by}.")
+            pytest.skip(f"{program} is not installed, so the tests left out {tested}. It comes with {package}.")
 
 
 def need_linux(what: str) -> None:
@@ -77,26 +77,26 @@ def installed(name: str, sources: Iterable[Path], install: Callable[[Path], None
     name: begins with the language and a hyphen. Programs of one language share files, so they are built one at a time.
     """
     parts = [sys.implementation.cache_tag.encode(), *[source.read_bytes() for source in sources]]
-    state = hashlib.sha256(b"".join(parts)).hexdigest()
-    place = platformdirs.user_cache_path("pychain-tests", appauthor=False) / f"{name}-{state[:16]}"
-    if place.exists():
-        return place
-    if place in _FAILED_DOWNLOADS:
-        pytest.skip(_FAILED_DOWNLOADS[place])
-    place.parent.mkdir(parents=True, exist_ok=True)
-    with (place.parent / f"{name.partition('-')[0]}.lock").open("w") as lock:
+    digest = hashlib.sha256(b"".join(parts)).hexdigest()
+    target = platformdirs.user_cache_path("pychain-tests", appauthor=False) / f"{name}-{digest[:16]}"
+    if target.exists():
+        return target
+    if target in _FAILED_DOWNLOADS:
+        pytest.skip(_FAILED_DOWNLOADS[target])
+    target.parent.mkdir(parents=True, exist_ok=True)
+    with (target.parent / f"{name.partition('-')[0]}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if not place.exists():
-            with tempfile.TemporaryDirectory(dir=place.parent) as unfinished:
-                whole = Path(unfinished, "whole")
-                whole.mkdir()
+        if not target.exists():
+            with tempfile.TemporaryDirectory(dir=target.parent) as unfinished:
+                staging = Path(unfinished, "staging")
+                staging.mkdir()
                 try:
-                    install(whole)
+                    install(staging)
                 except DownloadError as error:
-                    _FAILED_DOWNLOADS[place] = f"{name} cannot be obtained: {error}"
-                    pytest.skip(_FAILED_DOWNLOADS[place])
-                whole.rename(place)
-    return place
+                    _FAILED_DOWNLOADS[target] = f"{name} cannot be obtained: {error}"
+                    pytest.skip(_FAILED_DOWNLOADS[target])
+                staging.rename(target)
+    return target
 
 
 def finished(command: Sequence[str], directory: Path, timeout_s: float = INSTALL_TIMEOUT_S) -> str:
@@ -107,7 +107,7 @@ def finished(command: Sequence[str], directory: Path, timeout_s: float = INSTALL
 
 
 def download(command: Sequence[str], directory: Path) -> None:
-    """Run a package manager's command that only fetches the packages of others. Raises DownloadError if it fails.
+    """Run a package manager's command that only fetches third-party packages. Raises DownloadError if it fails.
 
     Our own programs are built with `finished`, so that a mistake in them fails the test.
     """
@@ -118,8 +118,8 @@ def download(command: Sequence[str], directory: Path) -> None:
     except subprocess.TimeoutExpired:
         raise DownloadError(f"`{shlex.join(command)}` took over {DOWNLOAD_TIMEOUT_S:g} s") from None
     if done.returncode != 0:
-        last_words = " ".join((done.stdout + done.stderr).split())[-300:]
-        raise DownloadError(f"`{shlex.join(command)}` ended with {done.returncode}: {last_words}")
+        output_tail = " ".join((done.stdout + done.stderr).split())[-300:]
+        raise DownloadError(f"`{shlex.join(command)}` ended with {done.returncode}: {output_tail}")
 
 
 def build_go(source: Path, program: Path) -> None:

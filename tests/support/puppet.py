@@ -52,7 +52,7 @@ _P = TypeVar("_P", bound="Puppet")
 
 
 class Puppet(plain.Puppet):
-    """One scripted peer on a stage."""
+    """One scripted peer, connected to the node of a `Stage`."""
 
     def __init__(self, stage: Stage, peer: int, address: NetAddress, inbound: bool) -> None:
         super().__init__(genesis(stage.network), stage.frame_limit, 1000 + peer)
@@ -92,11 +92,11 @@ class Puppet(plain.Puppet):
 
 
 class ChainPuppet(plain.ChainPuppet, Puppet):
-    """A scripted peer on a stage that serves a chain."""
+    """A scripted peer that serves a chain to the node of a `Stage`."""
 
 
 class Stage(LoneNode):
-    """One node and its scripted peers.
+    """A test harness with one real node, its scripted peers (puppets), and a virtual clock.
 
     held_back: the types of effects that are kept in `held` until `release`, instead of being executed.
     asked: the ids of the requests that `ask_later` has made.

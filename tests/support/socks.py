@@ -68,24 +68,24 @@ class SocksServer:
     def _serve(self, client: socket.socket) -> None:
         with suppress(OSError):
             try:
-                self._greet(client)
-                place = self.places.get(self._request(client))
+                self._negotiate_method(client)
+                destination = self.places.get(self._read_request(client))
             except ValueError as fault:
                 self.faults.append(str(fault))
                 client.close()
                 return
-            reply = 0 if place is not None else _HOST_UNREACHABLE
+            reply = 0 if destination is not None else _HOST_UNREACHABLE
             client.sendall(bytes((5, reply, 0, _IPV4)) + bytes(6))
-            if place is None:
+            if destination is None:
                 client.close()
                 return
-            other = socket.create_connection(place, timeout=TIMEOUT_S)
-            other.settimeout(None)
-            self._streams.append(other)
-            self._start(_pump, client, other)
-            _pump(other, client)
+            upstream = socket.create_connection(destination, timeout=TIMEOUT_S)
+            upstream.settimeout(None)
+            self._streams.append(upstream)
+            self._start(_pump, client, upstream)
+            _pump(upstream, client)
 
-    def _greet(self, client: socket.socket) -> None:
+    def _negotiate_method(self, client: socket.socket) -> None:
         version, count = _read(client, 2)
         methods = _read(client, count)
         wanted = _NO_LOGIN if self.login is None and not self.isolates else _LOGIN
@@ -98,12 +98,12 @@ class SocksServer:
             user = _read(client, size).decode()
             password = _read(client, *_read(client, 1)).decode()
             self.logins.append((user, password))
-            is_right = version == 1 and self.login in (None, (user, password))
-            client.sendall(bytes((1, not is_right)))
-            if not is_right:
+            is_valid = version == 1 and self.login in (None, (user, password))
+            client.sendall(bytes((1, not is_valid)))
+            if not is_valid:
                 raise ValueError(f"login {version} as {user}")
 
-    def _request(self, client: socket.socket) -> tuple[str, int]:
+    def _read_request(self, client: socket.socket) -> tuple[str, int]:
         version, command, reserved, kind = _read(client, 4)
         if (version, command, reserved) != (5, 1, 0) or kind not in (_IPV4, _NAME, _IPV6):
             raise ValueError(f"request {version} {command} {reserved} {kind}")
@@ -120,7 +120,7 @@ def _read(stream: socket.socket, size: int) -> bytes:
     while len(data) < size:
         piece = stream.recv(size - len(data))
         if not piece:
-            raise ValueError(f"the end after {data!r}")
+            raise ValueError(f"the connection ended after {data!r}")
         data += piece
     return data
 

@@ -1,6 +1,6 @@
-"""A Stratum miner from the public protocol alone: hashlib, struct and json, independent of pychain's own code.
+"""A Stratum miner written from the public protocol with only hashlib, struct and json, independently of pychain.
 
-`MinerClient` is the protocol without a socket (requests to send, notifications received), `Miner` the same on a socket.
+`MinerClient` implements the protocol without I/O, and `Miner` runs it on a socket.
 """
 
 from __future__ import annotations
@@ -49,6 +49,7 @@ class Work:
 
     @classmethod
     def told(cls, params: list[Any], difficulty: float) -> Work:
+        """Parse the parameters of a `mining.notify`."""
         job_id, prev_hash, coinb1, coinb2, branch, version, bits, time, clean = params
         words = bytes.fromhex(prev_hash)
         assert len(words) == 32
@@ -89,7 +90,7 @@ class Work:
 
 @dataclass(frozen=True)
 class Found:
-    """A solution, and the parameters that submit it after the user."""
+    """A solution: its hash, and the parameters of `mining.submit` that follow the user name."""
 
     hash: bytes
     params: list[str]
@@ -131,6 +132,7 @@ class MinerClient:
         return message
 
     def subscribed(self, result: list[Any]) -> None:
+        """Store the result of `mining.subscribe`."""
         subscriptions, extranonce1, self.extranonce2_size = result
         assert [name for name, _ in subscriptions] == ["mining.set_difficulty", "mining.notify"]
         self.extranonce1 = bytes.fromhex(extranonce1)
@@ -163,7 +165,7 @@ class Miner:
         self.user = user
         self.password = password
         self._socket = socket.create_connection((host, int(port)), timeout=TIMEOUT_S)
-        self._rest = b""
+        self._partial_line = b""
         self._lines: deque[bytes] = deque()
 
     def __enter__(self) -> Miner:
@@ -184,7 +186,7 @@ class Miner:
             data = self._socket.recv(65536)
             if not data:
                 raise ConnectionError("the server hung up")
-            *lines, self._rest = (self._rest + data).split(b"\n")
+            *lines, self._partial_line = (self._partial_line + data).split(b"\n")
             self._lines.extend(lines)
         return self._lines.popleft()
 
@@ -195,6 +197,7 @@ class Miner:
         return self.answer(call_id)
 
     def answer(self, call_id: int) -> Any:
+        """Wait for the response to a call, and return its result. Raises StratumError if it is an error."""
         while True:
             message = self.client.take(self.read_line())
             if message["id"] == call_id:
@@ -220,9 +223,9 @@ class Miner:
         return self.client.work
 
     def submit(self, found: Found) -> bool:
-        taken: bool = self.call("mining.submit", self.user, *found.params)
-        assert taken is True
-        return taken
+        accepted: bool = self.call("mining.submit", self.user, *found.params)
+        assert accepted is True
+        return accepted
 
     def mine_block(self, roll: bool = False) -> bytes:
         """Search until a block is accepted, and return its hash. Jobs that become stale are dropped."""

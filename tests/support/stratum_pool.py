@@ -36,6 +36,7 @@ class Pool:
         self.users = users
         self.connections = 0
         self.answers = True
+        """Whether the pool responds to calls."""
         self.excuse: str | None = None
         """If set, the reason for which every share is refused."""
         self.shares: asyncio.Queue[tuple[bytes, int]] = asyncio.Queue()
@@ -99,7 +100,7 @@ class Pool:
                 call = json.loads(line)
                 if call["method"] == "mining.configure" and self.mask is None:
                     break
-                result, error = self._answer(call["method"], call["params"], extranonce1)
+                result, error = self._handle_call(call["method"], call["params"], extranonce1)
                 if self.answers:
                     self.say(writer, {"id": call["id"], "result": result, "error": error})
                 if call["method"] == "mining.authorize" and result:
@@ -109,24 +110,25 @@ class Pool:
         finally:
             writer.close()
 
-    def _answer(self, method: str, params: list[Any], extranonce1: bytes) -> tuple[Any, Any]:
+    def _handle_call(self, method: str, params: list[Any], extranonce1: bytes) -> tuple[Any, Any]:
         match method:
             case "mining.configure":
                 return {"version-rolling": True, "version-rolling.mask": f"{self.mask:08x}"}, None
             case "mining.subscribe":
                 return [[["mining.notify", "ae6812eb4cd7735a"]], extranonce1.hex(), EXTRANONCE2_SIZE], None
             case "mining.authorize":
-                wanted = self.users is None or params[0] in self.users
-                return (True, None) if wanted else (False, [24, "who is that?", None])
+                is_authorised = self.users is None or params[0] in self.users
+                return (True, None) if is_authorised else (False, [24, "who is that?", None])
             case "mining.submit":
-                refusal = self._judge(params, extranonce1)
+                refusal = self._validate_share(params, extranonce1)
                 if refusal is not None:
                     self.refused.append(refusal)
                     return None, [20, refusal, None]
                 return True, None
         return None, [20, f"no such method: {method}", None]
 
-    def _judge(self, params: list[str], extranonce1: bytes) -> str | None:
+    def _validate_share(self, params: list[str], extranonce1: bytes) -> str | None:
+        """Returns the reason for refusing a share, or None after accepting it."""
         if self.excuse is not None:
             return self.excuse
         _, job_id, extranonce2, time, nonce, *rolled = params

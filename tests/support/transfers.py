@@ -16,10 +16,10 @@ def check_transfer(spec: ChainSpec, raw: bytes, height: int = 1) -> None:
     Raises RuleError if it breaks a rule.
     """
     try:
-        read: Transfer | RuleError = parse_transfer(raw)
+        parsed: Transfer | RuleError = parse_transfer(raw)
     except RuleError as error:
-        read = error
-    transfer = reject_if_inactive(spec, height, read)
+        parsed = error
+    transfer = reject_if_inactive(spec, height, parsed)
     if isinstance(transfer, RuleError):
         raise transfer
     check_bounds(transfer)

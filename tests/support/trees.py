@@ -21,5 +21,5 @@ def entries(tree: BlockTree) -> Iterator[Entry]:
 
 
 def is_active(tree: BlockTree, entry: Entry) -> bool:
-    """Whether a block is on the active chain."""
+    """Returns whether a block is on the active chain."""
     return tree.tip.descends_from(entry)

@@ -44,11 +44,11 @@ ColdPopen: Final = subprocess.Popen
 class _Server:
     """The connection to the server that forks processes for this one."""
 
-    def __init__(self, askers: socket.socket, address: str = "", life: socket.socket | None = None) -> None:
-        """`address` is where the server accepts shell scripts' requests, as long as the socket `life` is open."""
+    def __init__(self, requests: socket.socket, address: str = "", lifeline: socket.socket | None = None) -> None:
+        """`address` is where the server accepts shell scripts' requests, as long as the socket `lifeline` is open."""
         self.address = address
-        self._life = life
-        self._askers = askers
+        self._lifeline = lifeline
+        self._requests = requests
         self._lock = threading.Lock()
         self._prctl = ctypes.CDLL(None).prctl
         self._owner = os.getpid()
@@ -56,21 +56,21 @@ class _Server:
 
     def close(self) -> None:
         """Stop the server, and the processes that it has started for shell scripts."""
-        self._askers.close()
-        if self._life is not None:
-            self._life.close()
+        self._requests.close()
+        if self._lifeline is not None:
+            self._lifeline.close()
 
     @classmethod
     def start(cls) -> _Server:
         """Start a server, which needs a few seconds for its imports."""
-        askers, its = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        life, its_end = socket.socketpair()
+        requests, server_requests = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        lifeline, server_lifeline = socket.socketpair()
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         address = f"pychain-tests-{os.getpid()}"
         listener.bind(f"\0{address}")
         listener.listen()
-        with its, listener, its_end:
-            passed = [its.fileno(), listener.fileno(), its_end.fileno()]
+        with server_requests, listener, server_lifeline:
+            passed = [server_requests.fileno(), listener.fileno(), server_lifeline.fileno()]
             process = ColdPopen(
                 [sys.executable, str(_SERVER), *map(str, passed), _PADDING],
                 stdin=subprocess.DEVNULL,
@@ -80,10 +80,10 @@ class _Server:
                 env={**os.environ, "PYTHONPATH": str(_SERVER.parents[2]), "PYTHONSAFEPATH": "1"},
             )
         process.returncode = 0  # it ends with its socket, and nobody waits for it
-        return cls(askers, address, life)
+        return cls(requests, address, lifeline)
 
     def can_start(self, environment: dict[str, str]) -> bool:
-        """Whether the server was started with the same startup variables as `environment` has."""
+        """Returns whether the server was started with the same startup variables as `environment` has."""
         return self._owner == os.getpid() and _startup_variables(environment) == self._environment
 
     def fork(self, job: dict[str, Any], descriptors: list[int]) -> int:
@@ -91,13 +91,13 @@ class _Server:
         with self._lock:
             self._prctl(_SUBREAPER, 1, 0, 0, 0)
             try:
-                socket.send_fds(self._askers, [json.dumps(job).encode()], descriptors)
-                return int(self._askers.recv(32))
+                socket.send_fds(self._requests, [json.dumps(job).encode()], descriptors)
+                return int(self._requests.recv(32))
             finally:
                 self._prctl(_SUBREAPER, 0, 0, 0, 0)
 
 
-class _Starts:
+class _WarmStarts:
     """Whether this process starts others warm, and through which server."""
 
     def __init__(self) -> None:
@@ -123,7 +123,7 @@ class _Starts:
             return self._server
 
 
-_STARTS: Final = _Starts()
+_STARTS: Final = _WarmStarts()
 
 
 def _startup_variables(environment: Any) -> dict[str, str]:
@@ -133,44 +133,44 @@ def _startup_variables(environment: Any) -> dict[str, str]:
 class WarmPopen(subprocess.Popen[Any]):
     """A `subprocess.Popen` that starts pychain's programs warm where possible."""
 
-    def _execute_child(self, *given: Any) -> None:
+    def _execute_child(self, *arguments: Any) -> None:
         names = list(inspect.signature(ColdPopen._execute_child).parameters)[1:]  # type: ignore[attr-defined]
-        asked = dict(zip(names, given, strict=True))
-        environment = dict(os.environ if asked["env"] is None else asked["env"])
-        words = [] if isinstance(asked["args"], str | bytes | os.PathLike) else [*map(os.fsdecode, asked["args"])]
-        program = _program(words)
+        options = dict(zip(names, arguments, strict=True))
+        environment = dict(os.environ if options["env"] is None else options["env"])
+        argv = [] if isinstance(options["args"], str | bytes | os.PathLike) else [*map(os.fsdecode, options["args"])]
+        program = _program(argv)
         if (
             not program
             or not _STARTS.server.can_start(environment)
-            or asked["shell"]
-            or asked["preexec_fn"] not in (None, take_terminal)
-            or (asked["uid"], asked["gid"], asked["gids"]) != (None, None, None)
+            or options["shell"]
+            or options["preexec_fn"] not in (None, take_terminal)
+            or (options["uid"], options["gid"], options["gids"]) != (None, None, None)
             or signal.getsignal(signal.SIGINT) is signal.SIG_IGN  # the new process would ignore it too
         ):
-            super()._execute_child(*given)  # type: ignore[misc]
+            super()._execute_child(*arguments)  # type: ignore[misc]
             return
-        streams = [asked["p2cread"], asked["c2pwrite"], asked["errwrite"]]
-        passed = {number: number if own == -1 else own for number, own in enumerate(streams)}
-        passed |= {number: number for number in asked["pass_fds"]}
-        passed = {number: own for number, own in passed.items() if is_open(own)}
+        streams = [options["p2cread"], options["c2pwrite"], options["errwrite"]]
+        passed = {number: number if source == -1 else source for number, source in enumerate(streams)}
+        passed |= {number: number for number in options["pass_fds"]}
+        passed = {number: source for number, source in passed.items() if is_open(source)}
         job = {
             "parent": os.getpid(),
-            "words": words,
+            "argv": argv,
             "program": program,
-            "is_isolated": not {"-I", "-P"}.isdisjoint(words[: -len(program)]),
-            "cwd": os.fsdecode(asked["cwd"] or os.getcwd()),
+            "is_isolated": not {"-I", "-P"}.isdisjoint(argv[: -len(program)]),
+            "cwd": os.fsdecode(options["cwd"] or os.getcwd()),
             "env": environment,
-            "session": bool(asked["start_new_session"]),
-            "group": asked["process_group"],
-            "umask": asked["umask"],
-            "takes_terminal": asked["preexec_fn"] is take_terminal,
+            "session": bool(options["start_new_session"]),
+            "group": options["process_group"],
+            "umask": options["umask"],
+            "takes_terminal": options["preexec_fn"] is take_terminal,
             "numbers": [*passed],
             "starts_others": not _STARTS_OTHERS.isdisjoint(program),
         }
         try:
             self.pid = _STARTS.server.fork(job, [*passed.values()])
         finally:
-            self._close_pipe_fds(*(asked[name] for name in names[names.index("p2cread") :][:6]))  # type: ignore[attr-defined]
+            self._close_pipe_fds(*(options[name] for name in names[names.index("p2cread") :][:6]))  # type: ignore[attr-defined]
         self._child_created = True
 
 
@@ -180,7 +180,7 @@ def take_terminal() -> None:
 
 
 def is_open(descriptor: int) -> bool:
-    """Whether `descriptor` is open in this process."""
+    """Returns whether `descriptor` is open in this process."""
     try:
         os.fstat(descriptor)
     except OSError:
@@ -188,30 +188,30 @@ def is_open(descriptor: int) -> bool:
     return True
 
 
-def _program(words: list[str]) -> list[str]:
+def _program(argv: list[str]) -> list[str]:
     """Returns the arguments from `-m` or `-c` on if the command runs pychain, and an empty list otherwise."""
-    if words[:1] != [sys.executable]:
+    if argv[:1] != [sys.executable]:
         return []
-    start = next((place for place, word in enumerate(words[1:], 1) if word not in _FLAGS), len(words))
-    match words[start : start + 2]:
+    start = next((index for index, word in enumerate(argv[1:], 1) if word not in _FLAGS), len(argv))
+    match argv[start : start + 2]:
         case ["-m", module] if module.partition(".")[0] == "pychain":
-            return words[start:]
+            return argv[start:]
         case ["-c", code] if "pychain" in code and "sys.modules" not in code:
-            return words[start:]
+            return argv[start:]
     return []
 
 
-def command(*words: str) -> str:
-    """Returns a shell line that runs Python with `words`, followed by the script's arguments."""
-    cold = [sys.executable, *words]
+def command(*argv: str) -> str:
+    """Returns a shell line that runs Python with `argv`, followed by the script's arguments."""
+    cold = [sys.executable, *argv]
     warm = [sys.executable, "-I", "-S", str(_COMMAND), _STARTS.server.address, *cold] if _STARTS.are_warm else cold
     return f'exec {shlex.join(warm)} "$@"'
 
 
-def install(askers: socket.socket | None = None) -> None:
-    """Start pychain's programs warm from now on. `askers` is the connection to a server, if one already runs."""
+def install(requests: socket.socket | None = None) -> None:
+    """Start pychain's programs warm from now on. `requests` is the connection to a server, if one already runs."""
     if sys.platform == "linux":
-        _STARTS.use(None if askers is None else _Server(askers))
+        _STARTS.use(None if requests is None else _Server(requests))
         subprocess.Popen = WarmPopen  # type: ignore[misc]
 
 

@@ -14,11 +14,11 @@ from json import dumps
 
 
 def main() -> None:
-    address, *words = sys.argv[1:]
+    address, *argv = sys.argv[1:]
     streams = [number for number in range(3) if os.path.exists(f"/proc/self/fd/{number}")]
     job = {
-        "words": words,
-        "program": words[1:],
+        "argv": argv,
+        "program": argv[1:],
         "is_isolated": True,
         "cwd": os.getcwd(),
         "env": dict(os.environ),

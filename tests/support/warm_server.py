@@ -27,7 +27,7 @@ from typing import Any, Final
 
 from tests.support import miner_priority, quick_keys, warm
 
-LOADED: Final = (
+PRELOADED_MODULES: Final = (
     "uvloop",
     "pychain.cli.main",
     "pychain.cli.chain",
@@ -44,41 +44,41 @@ LOADED: Final = (
     "pychain.sim.scenarios",
     "pychain.testing.plugin",
 )
-ADOPTION_S: Final = 30.0
+ADOPTION_TIMEOUT_S: Final = 30.0
 """A forked process exits after this long without being adopted, because its requester may have been killed."""
-_ABOVE: Final = 100
+_FIRST_SPARE_FD: Final = 100
 """Received descriptors are first moved above this number, so that the low numbers are free for them."""
 
 
-def serve(askers: socket.socket) -> dict[str, Any]:
+def serve(requests: socket.socket) -> dict[str, Any]:
     """Fork for each request, and answer with the process id. Returns only in a forked process, with its job."""
     while True:
         try:
-            content, descriptors, _, _ = socket.recv_fds(askers, warm.MAX_REQUEST, warm.MAX_DESCRIPTORS)
-        except KeyboardInterrupt:  # meant for the tests, which end this process
+            content, descriptors, _, _ = socket.recv_fds(requests, warm.MAX_REQUEST, warm.MAX_DESCRIPTORS)
+        except KeyboardInterrupt:  # Ctrl-C is meant for pytest, which then stops this server
             continue
         if not content:
             os._exit(0)
         job: dict[str, Any] = json.loads(content)
-        answer, told = os.pipe()
-        between = os.fork()
-        if between == 0:
+        read_end, write_end = os.pipe()
+        intermediate = os.fork()
+        if intermediate == 0:
             # The intermediate process exits at once, so the requester adopts the new one as a subreaper.
-            new = os.fork()
-            if new:
-                os.write(told, str(new).encode())
+            pid = os.fork()
+            if pid:
+                os.write(write_end, str(pid).encode())
                 os._exit(0)
-            askers.detach()  # its descriptor is closed below, and may be another's when this object ends
-            give_up = time.monotonic() + ADOPTION_S
+            requests.detach()  # the descriptor is closed below, and its number may be reused before this object dies
+            deadline = time.monotonic() + ADOPTION_TIMEOUT_S
             while os.getppid() != job["parent"]:
-                if time.monotonic() > give_up:
+                if time.monotonic() > deadline:
                     os._exit(1)
                 time.sleep(0.0002)
-            return begin(job, descriptors)
-        os.close(told)
-        os.waitpid(between, 0)
-        askers.send(os.read(answer, 32))
-        os.close(answer)
+            return apply_job(job, descriptors)
+        os.close(write_end)
+        os.waitpid(intermediate, 0)
+        requests.send(os.read(read_end, 32))
+        os.close(read_end)
         for descriptor in descriptors:
             os.close(descriptor)
 
@@ -97,31 +97,31 @@ def serve_commands(listener: socket.socket, owner: socket.socket) -> dict[str, A
             listener.close()
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
             content, descriptors, _, _ = socket.recv_fds(connection, warm.MAX_REQUEST, warm.MAX_DESCRIPTORS)
-            new = os.fork()
-            if new == 0:
+            pid = os.fork()
+            if pid == 0:
                 for each in (connection, owner):
                     each.detach()
-                return begin(json.loads(content), descriptors)
+                return apply_job(json.loads(content), descriptors)
             for descriptor in descriptors:
                 os.close(descriptor)
-            connection.send(str(new).encode())
-            if connection in select.select([connection, os.pidfd_open(new)], [], [])[0]:
-                os.kill(new, signal.SIGKILL)
+            connection.send(str(pid).encode())
+            if connection in select.select([connection, os.pidfd_open(pid)], [], [])[0]:
+                os.kill(pid, signal.SIGKILL)
                 os._exit(0)
-            _, status = os.waitpid(new, 0)
+            _, status = os.waitpid(pid, 0)
             connection.send(str(os.waitstatus_to_exitcode(status)).encode())
             os._exit(0)
         connection.close()
 
 
-def begin(job: dict[str, Any], descriptors: list[int]) -> dict[str, Any]:
+def apply_job(job: dict[str, Any], descriptors: list[int]) -> dict[str, Any]:
     """Apply the job's descriptors, directory, environment and session to this process.
 
     A process that starts others gets its own server, which must be forked now, before there are threads.
     """
-    waiting = [fcntl.fcntl(descriptor, fcntl.F_DUPFD_CLOEXEC, _ABOVE) for descriptor in descriptors]
-    os.closerange(0, _ABOVE)
-    for descriptor, number in zip(waiting, job["numbers"], strict=True):
+    moved = [fcntl.fcntl(descriptor, fcntl.F_DUPFD_CLOEXEC, _FIRST_SPARE_FD) for descriptor in descriptors]
+    os.closerange(0, _FIRST_SPARE_FD)
+    for descriptor, number in zip(moved, job["numbers"], strict=True):
         os.dup2(descriptor, number)
         os.close(descriptor)
     os.chdir(job["cwd"])
@@ -137,16 +137,16 @@ def begin(job: dict[str, Any], descriptors: list[int]) -> dict[str, Any]:
         os.umask(job["umask"])
     random.seed()
     if job["starts_others"]:
-        ours, its = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        ours, server_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         if os.fork() == 0:
             ours.close()
-            for number in {0, 1, 2, *job["numbers"]} - {its.fileno()}:
+            for number in {0, 1, 2, *job["numbers"]} - {server_end.fileno()}:
                 os.dup2(os.open(os.devnull, os.O_RDWR), number)
-            return serve(its)
-        its.close()
+            return serve(server_end)
+        server_end.close()
         warm.install(ours)
-    _renew_streams(unbuffered="-u" in job["words"] or bool(os.environ.get("PYTHONUNBUFFERED")))
-    show(job["words"])
+    _renew_streams(unbuffered="-u" in job["argv"] or bool(os.environ.get("PYTHONUNBUFFERED")))
+    set_command_line(job["argv"])
     return job
 
 
@@ -171,11 +171,11 @@ def _renew_streams(*, unbuffered: bool) -> None:
         setattr(sys, f"__{name}__", stream)
 
 
-def show(words: list[str]) -> None:
+def set_command_line(argv: list[str]) -> None:
     """Overwrite this process's command line, for `ps` and for tests that look for secrets in it."""
     fields = Path("/proc/self/stat").read_text("utf-8").rpartition(")")[2].split()
     start, end = int(fields[45]), int(fields[46])
-    text = b"\0".join(map(os.fsencode, words))[: end - start - 1]
+    text = b"\0".join(map(os.fsencode, argv))[: end - start - 1]
     ctypes.memset(start, 0, end - start)
     ctypes.memmove(start, text, len(text))
 
@@ -183,7 +183,7 @@ def show(words: list[str]) -> None:
 def run(job: dict[str, Any]) -> None:
     """Run the job's module or code as the main program."""
     kind, code, *arguments = job["program"]
-    sys.orig_argv = job["words"]
+    sys.orig_argv = job["argv"]
     if not job["is_isolated"]:
         sys.path.insert(0, "" if kind == "-c" else job["cwd"])
     if kind == "-m":
@@ -196,22 +196,22 @@ def run(job: dict[str, Any]) -> None:
         exec(compile(code, "<string>", "exec"), main.__dict__)
 
 
-def first() -> dict[str, Any]:
-    """Load everything, then serve."""
+def preload_and_serve() -> dict[str, Any]:
+    """Import the modules, then serve. Returns only in a forked process, with its job."""
     quick_keys.lower_costs()
     miner_priority.install()
-    for module in LOADED:
+    for module in PRELOADED_MODULES:
         importlib.import_module(module)
     gc.collect()
     gc.freeze()  # collections would touch, and so copy, all that the processes share
-    askers, listener, owner = (socket.socket(fileno=int(number)) for number in sys.argv[1:4])
+    requests, listener, owner = (socket.socket(fileno=int(number)) for number in sys.argv[1:4])
     if os.fork() == 0:
-        askers.close()
+        requests.close()
         return serve_commands(listener, owner)
     listener.close()
     owner.close()
-    return serve(askers)
+    return serve(requests)
 
 
 if __name__ == "__main__":
-    run(first())
+    run(preload_and_serve())

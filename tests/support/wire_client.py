@@ -18,7 +18,7 @@ from tests.support.puppet import NAMES, ReceivedMessage, message
 TIMEOUT_S = 60.0
 """The limit for one answer, which only catches hangs."""
 _MAX_PLAINTEXT_BYTES = 65_535 - 16
-"""The most bytes of plaintext in one Noise message."""
+"""The maximum size of the plaintext in one Noise message."""
 
 
 class WireClient:
@@ -62,8 +62,8 @@ class WireClient:
         while True:
             end = 2 + int.from_bytes(self._incoming[:2], "big")
             if len(self._incoming) >= max(end, 2):
-                taken, self._incoming = self._incoming[2:end], self._incoming[end:]
-                return taken
+                noise_message, self._incoming = self._incoming[2:end], self._incoming[end:]
+                return noise_message
             data = self.socket.recv(2**20)
             if not data:
                 raise ConnectionError("the node closed the connection")
@@ -82,6 +82,7 @@ class WireClient:
         return len(sealed).to_bytes(2, "big") + sealed
 
     def say(self, name: str, *fields: object) -> None:
+        """Send a message of the type `name`, with its fields in the order of docs/wire.md."""
         self.send(message(name, *fields))
 
     def receive(self) -> ReceivedMessage:
@@ -91,9 +92,9 @@ class WireClient:
             if 4 < end <= len(self._stream):
                 payload, self._stream = self._stream[4:end], self._stream[end:]
                 return ReceivedMessage(NAMES.get(payload[0], str(payload[0])), msgspec.msgpack.decode(payload[1:]))
-            self._stream += self._plaintext()
+            self._stream += self._read_plaintext()
 
-    def _plaintext(self) -> bytes:
+    def _read_plaintext(self) -> bytes:
         return bytes(self._noise.decrypt(self._read()))
 
     def until(self, name: str) -> ReceivedMessage:

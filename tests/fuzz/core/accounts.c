@@ -1,9 +1,10 @@
-/* Tables of accounts, and transfers applied to them, against plain arrays. An input is a list of steps of four bytes. */
+/* Compares the tables of accounts, and transfers applied to them, with plain arrays. An input is a list of steps of
+ * four bytes. */
 #include <string.h>
 
 #include "harness.h"
 
-enum { KEY = 32, ROW = PYCHAIN_ACCOUNT_BYTES, NAMES = 32, TABLES = 2, STEP = 4, MOST = 64 };
+enum { KEY = 32, ROW = PYCHAIN_ACCOUNT_BYTES, NAMES = 32, TABLES = 2, STEP = 4, MAX_COUNT = 64 };
 
 struct model {
     uint8_t rows[NAMES][ROW];
@@ -17,7 +18,7 @@ int LLVMFuzzerInitialize(int *argc, char ***argv)
 }
 
 /* Maps a byte to a small number, or to a number just below 2^64. */
-static uint64_t edge(uint8_t byte)
+static uint64_t edge_value(uint8_t byte)
 {
     return byte < 224 ? byte : UINT64_MAX - (255u - byte);
 }
@@ -54,13 +55,13 @@ static void put(pychain_table *table, struct model *model, const uint8_t *step)
 {
     const size_t count = step[0] >> 3 & 3;
     const int replace = step[0] & 4;
-    uint8_t *const rows = room(count * ROW), got[ROW];
+    uint8_t *const rows = allocate(count * ROW), got[ROW];
 
     for (size_t i = 0; i < count; i++) {
         const size_t name = (step[1] + i * (step[1] / NAMES)) % NAMES;
         uint8_t *const known = find(model, name);
 
-        make_row(rows + i * ROW, name, edge(step[2]) - i, edge(step[3]));
+        make_row(rows + i * ROW, name, edge_value(step[2]) - i, edge_value(step[3]));
         if (i == 0)
             CHECK(pychain_table_get(got, table, rows) ? known && memcmp(got, known, ROW) == 0 : !known);
         if (known == NULL || replace)
@@ -97,14 +98,14 @@ static void read_all(uint8_t *rows, pychain_table **tables, struct model *models
 
 static void check_transfers(uint8_t *rows, const pychain_transfer *transfers, size_t count)
 {
-    uint64_t balances[NAMES], sequences[NAMES], due = 0, fees;
-    size_t sound = 0;
+    uint64_t balances[NAMES], sequences[NAMES], fee_sum = 0, fees;
+    size_t in_bounds = 0;
     int64_t applied = 0;
 
-    while (sound < count && transfers[sound].sequence + 1 != 0 &&
-           transfers[sound].amount + transfers[sound].fee >= transfers[sound].fee)
-        sound++;
-    CHECK(pychain_transfers_in_bounds((const uint8_t *)transfers, count) == sound);
+    while (in_bounds < count && transfers[in_bounds].sequence + 1 != 0 &&
+           transfers[in_bounds].amount + transfers[in_bounds].fee >= transfers[in_bounds].fee)
+        in_bounds++;
+    CHECK(pychain_transfers_in_bounds((const uint8_t *)transfers, count) == in_bounds);
     for (size_t name = 0; name < NAMES; name++) {
         balances[name] = field(rows + name * ROW, 0);
         sequences[name] = field(rows + name * ROW, 1);
@@ -119,9 +120,9 @@ static void check_transfers(uint8_t *rows, const pychain_transfer *transfers, si
         balances[each->sender] -= cost;
         sequences[each->sender]++;
         balances[each->recipient] += each->amount;
-        due += each->fee;
+        fee_sum += each->fee;
     }
-    CHECK(pychain_apply_transfers(rows, &fees, NAMES, (const uint8_t *)transfers, count) == applied && fees == due);
+    CHECK(pychain_apply_transfers(rows, &fees, NAMES, (const uint8_t *)transfers, count) == applied && fees == fee_sum);
     for (size_t name = 0; name < NAMES; name++)
         CHECK(field(rows + name * ROW, 0) == balances[name] && field(rows + name * ROW, 1) == sequences[name]);
 }
@@ -130,18 +131,18 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     pychain_table *tables[TABLES] = {pychain_table_new(ROW), pychain_table_new(ROW)};
     struct model models[TABLES] = {{.count = 0}, {.count = 0}};
-    pychain_transfer transfers[MOST] = {{0}};
+    pychain_transfer transfers[MAX_COUNT] = {{0}};
     uint8_t rows[NAMES * ROW];
     size_t count = 0;
 
     CHECK(tables[0] != NULL && tables[1] != NULL);
-    for (; size >= STEP && count < MOST; data += STEP, size -= STEP)
+    for (; size >= STEP && count < MAX_COUNT; data += STEP, size -= STEP)
         if (data[0] & 1)
             transfers[count++] = (pychain_transfer){.sender = (data[0] >> 1) % (NAMES + 1),
                                                     .recipient = data[1] % (NAMES + 1),
                                                     .sequence = (uint64_t)(data[1] >> 6) - 1,
-                                                    .amount = edge(data[2]),
-                                                    .fee = edge(data[3])};
+                                                    .amount = edge_value(data[2]),
+                                                    .fee = edge_value(data[3])};
         else
             put(tables[data[0] >> 1 & 1], &models[data[0] >> 1 & 1], data);
     read_all(rows, tables, models);

@@ -4,7 +4,7 @@
 
 #include "harness.h"
 
-enum { HASH = 32, MOST = 64, LONGEST_RUN = 3 };
+enum { HASH = 32, MAX_COUNT = 64, LONGEST_RUN = 3 };
 
 static const char *in_use;
 
@@ -20,7 +20,7 @@ int LLVMFuzzerInitialize(int *argc, char ***argv)
 static int hashes(const char *kernel, uint8_t *ids, uint8_t root[HASH], const uint8_t *data, size_t size,
                   const uint32_t *offsets, size_t count)
 {
-    uint8_t *const scratch = room((count + 1) / 2 * HASH);
+    uint8_t *const scratch = allocate((count + 1) / 2 * HASH);
 
     CHECK(pychain_kernel_use(kernel, kernel) == 0);
     CHECK(pychain_sha256d_many(ids, data, size, offsets, count) == -1);
@@ -34,8 +34,8 @@ static void check_records(const uint8_t *ids, size_t count)
 {
     const size_t counts[2] = {count / 2, count - count / 2};
     const uint8_t *const parts[2] = {ids, ids + counts[0] * HASH};
-    uint8_t *const sorted = room(count * HASH);
-    uint32_t *const starts = room(count * sizeof *starts);
+    uint8_t *const sorted = allocate(count * HASH);
+    uint32_t *const starts = allocate(count * sizeof *starts);
 
     CHECK(pychain_sort_records(sorted, parts, counts, 2, HASH) == -1);
     for (size_t i = 1; i < count; i++)
@@ -53,12 +53,13 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     if (size < 1)
         return 0;
-    const size_t count = data[0] % MOST;
-    uint32_t *const offsets = room((count + 1) * sizeof *offsets);
+    const size_t count = data[0] % MAX_COUNT;
+    uint32_t *const offsets = allocate((count + 1) * sizeof *offsets);
     const size_t found = pychain_transaction_offsets(offsets, data, size, 1, count);
 
     if (found != 0) {
-        uint8_t *const ids = room(found * HASH), *const others = room(found * HASH), root[HASH], other_root[HASH];
+        uint8_t *const ids = allocate(found * HASH), *const others = allocate(found * HASH);
+        uint8_t root[HASH], other_root[HASH];
         const int mutated = hashes(in_use, ids, root, data, size, offsets, found);
 
         CHECK(hashes("sha256:portable", others, other_root, data, size, offsets, found) == mutated);

@@ -22,7 +22,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
     } while (0)
 
 /* Allocates exactly this size, so that a sanitizer detects any access past the end. */
-static inline void *room(size_t size)
+static inline void *allocate(size_t size)
 {
     void *const memory = malloc(size != 0 ? size : 1);
 

@@ -17,7 +17,7 @@ struct reader {
     int failed;
 };
 
-static uint64_t take(struct reader *reader, size_t bytes)
+static uint64_t read_uint(struct reader *reader, size_t bytes)
 {
     uint64_t value = 0;
 
@@ -31,6 +31,7 @@ static uint64_t take(struct reader *reader, size_t bytes)
     return value;
 }
 
+/* A spending path. */
 struct way {
     unsigned needed, count, lock, until, has_hash;
     size_t keys;
@@ -40,15 +41,15 @@ static struct way read_way(struct reader *reader)
 {
     struct way way = {0};
 
-    way.needed = (unsigned)take(reader, 1);
-    way.count = (unsigned)take(reader, 1);
+    way.needed = (unsigned)read_uint(reader, 1);
+    way.count = (unsigned)read_uint(reader, 1);
     way.keys = reader->at;
-    take(reader, 32 * (size_t)way.count);
-    way.lock = (unsigned)take(reader, 1);
-    way.until = (unsigned)take(reader, 4);
-    way.has_hash = (unsigned)take(reader, 1);
+    read_uint(reader, 32 * (size_t)way.count);
+    way.lock = (unsigned)read_uint(reader, 1);
+    way.until = (unsigned)read_uint(reader, 4);
+    way.has_hash = (unsigned)read_uint(reader, 1);
     if (way.has_hash == 1)
-        take(reader, 32);
+        read_uint(reader, 32);
     if (reader->failed || way.needed == 0 || way.needed > way.count || way.lock > 2 || way.has_hash > 1) {
         reader->failed = 1;
         return way;
@@ -70,14 +71,14 @@ static int expected(pychain_shared *out, const uint8_t *data, size_t size, unsig
 
     if (size < 155)
         return PYCHAIN_BAD_MEMO;
-    const size_t memo = (size_t)take(&reader, 2);
+    const size_t memo = (size_t)read_uint(&reader, 2);
 
     if (memo > 512)
         return PYCHAIN_BAD_MEMO;
-    take(&reader, memo);
+    read_uint(&reader, memo);
     out->condition = (uint32_t)reader.at;
-    take(&reader, 1);
-    const unsigned count = (unsigned)take(&reader, 1);
+    read_uint(&reader, 1);
+    const unsigned count = (unsigned)read_uint(&reader, 1);
 
     for (unsigned i = 0; i < count && !reader.failed; i++) {
         ways[i] = read_way(&reader);
@@ -85,10 +86,10 @@ static int expected(pychain_shared *out, const uint8_t *data, size_t size, unsig
     }
     if (reader.failed || count == 0 || count > 8 || keys > 16)
         return PYCHAIN_BAD_CONDITION;
-    const unsigned chosen = (unsigned)take(&reader, 1);
+    const unsigned chosen = (unsigned)read_uint(&reader, 1);
 
     out->body = (uint32_t)reader.at;
-    out->signers = (unsigned)take(&reader, 2);
+    out->signers = (unsigned)read_uint(&reader, 2);
     out->signatures = (uint32_t)reader.at;
     if (reader.failed || chosen >= count)
         return PYCHAIN_BAD_WITNESS;
@@ -96,7 +97,7 @@ static int expected(pychain_shared *out, const uint8_t *data, size_t size, unsig
         if (out->signers >> i & 1)
             signers += i < ways[chosen].count ? 1 : 100;
     *has_hash = ways[chosen].has_hash;
-    take(&reader, 64 * (size_t)ways[chosen].needed + (*has_hash ? 32 : 0));
+    read_uint(&reader, 64 * (size_t)ways[chosen].needed + (*has_hash ? 32 : 0));
     if (reader.failed || reader.at != size || signers != ways[chosen].needed)
         return PYCHAIN_BAD_WITNESS;
     out->keys = (uint32_t)ways[chosen].keys;
@@ -109,13 +110,14 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     pychain_shared found = {0}, second = {0};
     unsigned has_hash = 0;
-    uint8_t *const whole = room(size);
+    uint8_t *const whole = allocate(size);
 
     if (size != 0)
         memcpy(whole, data, size);
-    const int fault = pychain_read_shared(&found, whole, size), should = expected(&second, whole, size, &has_hash);
+    const int fault = pychain_read_shared(&found, whole, size);
+    const int expected_fault = expected(&second, whole, size, &has_hash);
 
-    CHECK(fault == should || (fault == PYCHAIN_BAD_PREIMAGE && should == PYCHAIN_NO_FAULT && has_hash));
+    CHECK(fault == expected_fault || (fault == PYCHAIN_BAD_PREIMAGE && expected_fault == PYCHAIN_NO_FAULT && has_hash));
     if (fault == PYCHAIN_NO_FAULT)
         CHECK(found.condition == second.condition && found.body == second.body && found.keys == second.keys &&
               found.signatures == second.signatures && found.signers == second.signers && found.lock == second.lock &&

@@ -3,7 +3,7 @@
 
 #include "harness.h"
 
-enum { KEY = 16, TXID = 32, ID = PYCHAIN_SHORT_ID, CHOICE = 2, MOST = 32 };
+enum { KEY = 16, TXID = 32, ID = PYCHAIN_SHORT_ID, CHOICE = 2, MAX_COUNT = 32 };
 
 int LLVMFuzzerInitialize(int *argc, char ***argv)
 {
@@ -31,14 +31,14 @@ static uint32_t expected_match(const uint8_t *id, const uint8_t *txid_ids, const
  * exactly or with a small change, because a random id would almost never match. */
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-    const size_t count = size > KEY ? data[KEY] % MOST : 0;
+    const size_t count = size > KEY ? data[KEY] % MAX_COUNT : 0;
 
     if (size < KEY + 1 + CHOICE * count)
         return 0;
     const size_t txid_count = (size - KEY - 1 - CHOICE * count) / TXID;
     const uint8_t *const choices = data + KEY + 1, *const txids = choices + CHOICE * count;
-    uint8_t *const txid_ids = room(txid_count * ID), *const ids = room(count * ID);
-    uint32_t *const matches = room(count * sizeof *matches);
+    uint8_t *const txid_ids = allocate(txid_count * ID), *const ids = allocate(count * ID);
+    uint32_t *const matches = allocate(count * sizeof *matches);
     int repeated = 0;
 
     pychain_short_ids(txid_ids, data, txids, txid_count);

@@ -3,7 +3,7 @@
 
 #include "harness.h"
 
-enum { KEY = 32, SIGNATURE = 64, MOST = 12 };
+enum { KEY = 32, SIGNATURE = 64, MAX_COUNT = 12 };
 /* A record: key, signature, the length of the message, message. */
 enum { MESSAGE_SIZE = KEY + SIGNATURE, RECORD = MESSAGE_SIZE + 1 };
 
@@ -18,8 +18,8 @@ int LLVMFuzzerInitialize(int *argc, char ***argv)
 }
 
 struct signed_messages {
-    uint8_t keys[MOST * KEY], signatures[MOST * SIGNATURE], messages[MOST * 255];
-    uint32_t offsets[MOST + 1];
+    uint8_t keys[MAX_COUNT * KEY], signatures[MAX_COUNT * SIGNATURE], messages[MAX_COUNT * 255];
+    uint32_t offsets[MAX_COUNT + 1];
     size_t count;
 };
 
@@ -27,7 +27,7 @@ static void read_messages(struct signed_messages *all, const uint8_t *data, size
 {
     all->count = 0;
     all->offsets[0] = 0;
-    while (all->count < MOST && size >= RECORD && size - RECORD >= data[MESSAGE_SIZE]) {
+    while (all->count < MAX_COUNT && size >= RECORD && size - RECORD >= data[MESSAGE_SIZE]) {
         const size_t length = data[MESSAGE_SIZE], i = all->count++;
 
         memcpy(all->keys + i * KEY, data, KEY);
@@ -39,7 +39,7 @@ static void read_messages(struct signed_messages *all, const uint8_t *data, size
     }
 }
 
-static void check_batch(const struct signed_messages *all, uint8_t valid[MOST])
+static void check_batch(const struct signed_messages *all, uint8_t valid[MAX_COUNT])
 {
     CHECK(pychain_ed25519_verify_batch(valid, all->keys, all->messages, all->offsets[all->count], all->offsets,
                                        all->signatures, all->count, SEED, 1) == -1);
@@ -49,9 +49,9 @@ static void check_batch(const struct signed_messages *all, uint8_t valid[MOST])
 }
 
 /* The strict rule must accept nothing that ZIP-215 refuses, and must refuse nothing else. */
-static void check_strict_batch(const struct signed_messages *all, const uint8_t valid[MOST])
+static void check_strict_batch(const struct signed_messages *all, const uint8_t valid[MAX_COUNT])
 {
-    uint8_t strict[MOST];
+    uint8_t strict[MAX_COUNT];
 
     CHECK(pychain_ed25519_verify_strict_batch(strict, all->keys, all->messages, all->offsets[all->count], all->offsets,
                                               all->signatures, all->count, SEED, 1) == -1);
@@ -62,7 +62,7 @@ static void check_strict_batch(const struct signed_messages *all, const uint8_t 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct signed_messages all;
-    uint8_t valid[MOST];
+    uint8_t valid[MAX_COUNT];
 
     read_messages(&all, data, size);
     for (size_t kernel = 0; pychain_ed25519_name(kernel) != NULL; kernel++) {

@@ -4,7 +4,7 @@
 
 #include "harness.h"
 
-enum { KEY = 32, MOST = 64 };
+enum { KEY = 32, MAX_COUNT = 64 };
 
 int LLVMFuzzerInitialize(int *argc, char ***argv)
 {
@@ -45,8 +45,8 @@ static int is_payment(const uint8_t *data, size_t start, size_t end)
 
 static void check_rows(const uint8_t *data, size_t size, const uint32_t *offsets, size_t count)
 {
-    pychain_transfer *const rows = room(count * sizeof *rows);
-    uint8_t *const keys = room(2 * KEY * count);
+    pychain_transfer *const rows = allocate(count * sizeof *rows);
+    uint8_t *const keys = allocate(2 * KEY * count);
     size_t key_count = 0, transfers = 0;
 
     while (transfers < count && is_payment(data, offsets[transfers], offsets[transfers + 1]))
@@ -76,7 +76,7 @@ static void check_rows(const uint8_t *data, size_t size, const uint32_t *offsets
 
 static void check_types(const uint8_t *data, size_t size, const uint32_t *offsets, size_t count)
 {
-    uint8_t *const types = room(count);
+    uint8_t *const types = allocate(count);
     const int64_t longest = pychain_transaction_types(types, data, size, offsets, count);
     int64_t expected = 0;
 
@@ -95,8 +95,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     if (size < 2)
         return 0;
-    const size_t count = data[0] % MOST, start = data[1] % size;
-    uint32_t *const offsets = room((count + 1) * sizeof *offsets);
+    const size_t count = data[0] % MAX_COUNT, start = data[1] % size;
+    uint32_t *const offsets = allocate((count + 1) * sizeof *offsets);
     const size_t found = pychain_transaction_offsets(offsets, data, size, start, count);
 
     CHECK(found <= count && offsets[0] == start);
