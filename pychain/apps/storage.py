@@ -1,4 +1,4 @@
-"""What an application stores for each block, the contract of its storage, and a storage in memory.
+"""The data that an application stores for each block, the contract of its storage, and a storage in memory.
 
 Keys and values are encoded. The empty value stands for a row that does not exist, as it does in the digest.
 """

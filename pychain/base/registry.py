@@ -33,7 +33,7 @@ T = TypeVar("T")
 
 
 class Origin(Struct, frozen=True, kw_only=True):
-    """Where a file-based plug-in came from.
+    """The origin of a file-based plug-in.
 
     attribute: its name in the file, or empty if the plug-in is the whole file.
     digest: the SHA-256 of the file's source.

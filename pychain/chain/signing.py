@@ -1,4 +1,4 @@
-"""What is needed to make a transfer without a wallet: the interface of a key, the fee, and the signature."""
+"""Builds a transfer without a wallet. It defines the interface of a key, the fee, and the signature."""
 
 from __future__ import annotations
 

@@ -173,7 +173,7 @@ _REQUIRED_FIELDS = {
     "upgrades.retarget.height": "the activation height",
     "upgrades.retarget.rule": "the new difficulty adjustment rule",
 }
-"""What each required field means, for the error that lists the missing ones."""
+"""The meaning of each required field, for the error that lists the missing ones."""
 
 
 @dataclass(frozen=True)

@@ -53,7 +53,7 @@ _KEY_ARGUMENT = "idempotency_key"
 
 
 class Receipt(msgspec.Struct, frozen=True, kw_only=True):
-    """What became of a call, or of a payment that the application's hook has processed.
+    """The outcome of a call, or of a payment that the application's hook has processed.
 
     status: `skipped` occurs only in a dry run, if the sender has too many pending transfers.
     reason: why the call was refused or has failed.

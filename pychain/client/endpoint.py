@@ -24,7 +24,7 @@ MAX_FILE_BYTES = 64 * 1024
 """Both files are well under a kilobyte."""
 RPC_PATH = "/rpc"
 _PATH_CHARACTERS = "/%:@!$&'()*+,;="
-"""What a path may contain besides letters, digits and `_.-~` (RFC 3986)."""
+"""The characters that a path may contain besides letters, digits and `_.-~` (RFC 3986)."""
 _DEFAULT_PORTS = {"http": 80, "https": 443}
 _NO_URL = "the node's URL is invalid: expected http://HOST:PORT"
 """The message does not quote the URL, because the URL may contain a password."""
@@ -123,7 +123,7 @@ class _Ready(msgspec.Struct):
 
 
 class TlsAddresses(NamedTuple):
-    """Where a node serves HTTPS, and with which certificate.
+    """The address at which a node serves HTTPS, and its certificate.
 
     url: the URL on the node's machine.
     remote_url: the URL for other machines, or None if they cannot reach it.

@@ -1,4 +1,4 @@
-"""What a caller wants to pay, and from which account."""
+"""Describes the payments that a caller wants to make, and the account that pays."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class Order(NamedTuple):
 
 
 class ChainIdentity(NamedTuple):
-    """What addresses and signatures depend on: the address prefix and the genesis hash."""
+    """The values that addresses and signatures depend on: the address prefix and the genesis hash."""
 
     hrp: str
     genesis_hash: bytes

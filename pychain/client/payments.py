@@ -172,7 +172,7 @@ class _Sending:
         """Whether the key was looked up and the dry run has passed. Neither is repeated once a transfer is signed."""
         self._gap_at: int | None = None
         self._surcharge = 0
-        """What is added to each fee, so that the transfers differ from dropped ones."""
+        """The amount that is added to each fee, so that the transfers differ from dropped ones."""
         self._refuses_dropped = not self._habits.keeps_fee
 
     async def run(self, dry_run: DryRun | None) -> None:

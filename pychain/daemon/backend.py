@@ -48,7 +48,7 @@ class LoopSignal:
 
 
 class DaemonProcess(Struct, frozen=True):
-    """What the API knows about the daemon's process and host.
+    """The API's information about the daemon's process and host.
 
     name: the name of the data directory.
     bound: the addresses of the P2P listening sockets, which may be wildcards.

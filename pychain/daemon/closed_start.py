@@ -1,4 +1,4 @@
-"""Prepares the start of a closed network's node, and refuses every setting that would let strangers in."""
+"""Prepares the start of a closed network's node, and refuses every setting that would admit non-members."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def with_previous_spec(settings: Settings) -> Settings | None:
 
 
 def start_warnings(settings: Settings) -> list[str]:
-    """Returns warnings about a spec that is not used, and about a Stratum server that strangers can reach."""
+    """Returns warnings about a spec that is not used, and about a Stratum server that non-members can reach."""
     options, file, lines = settings.options, settings.spec_file, []
     published = read_manifest(settings.datadir).spec_text
     if published != settings.spec_text:

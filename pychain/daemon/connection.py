@@ -33,7 +33,7 @@ DISCARD_BYTES = 1024 * 1024
 
 
 class Owner(Protocol):
-    """What a connection needs from the `Transport` that owns it."""
+    """The interface that a connection needs from the `Transport` that owns it."""
 
     buffer: memoryview
     """The receive buffer. All connections can share it, because the event loop reads and delivers one at a time."""

@@ -207,7 +207,7 @@ async def _serve(
 
 
 async def _open(settings: Settings, directory: DataDirectory, stack: AsyncExitStack) -> Daemon:
-    """Create the daemon. On a closed network it keeps its previous spec if its chain does not fit the published one."""
+    """Create the daemon. On a closed network it keeps its previous spec if the published one rejects its chain."""
     try:
         return Daemon(settings, directory, stack)
     except MissingUpgradeError:

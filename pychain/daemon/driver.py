@@ -43,7 +43,7 @@ TIMER_GRAIN_S = 0.001
 
 
 class StateMachine(Protocol):
-    """What the driver needs from the node's state machine."""
+    """The interface that the driver needs from the node's state machine."""
 
     def handle(self, event: Input, now: Now, /) -> list[Effect]:
         """Handle one input, and return the effects to execute in order."""

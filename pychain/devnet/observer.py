@@ -82,7 +82,7 @@ class NetworkSnapshot:
 
 @dataclass(slots=True)
 class _Watched:
-    """What the observer remembers about a node between polls."""
+    """The state that the observer keeps for a node between polls."""
 
     tip: str | None = None
     reorganisations: int = 0

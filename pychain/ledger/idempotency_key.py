@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 
 class KeyPool(IntEnum):
-    """Who has chosen a key, which decides how long it is kept. The numbers are stored."""
+    """The party that has chosen a key, which decides how long it is kept. The numbers are stored."""
 
     CALLER = 0
     """A user of the API. The key is never forgotten early, so the API refuses new keys when the pool is full."""

@@ -1,4 +1,4 @@
-"""What versions 0.2 and 0.3 make of the chain, on a network whose mark for shared accounts is optional now.
+"""Tracks how versions 0.2 and 0.3 validate the chain, on a network whose mark for shared accounts is optional now.
 
 Version 0.2 knows no shared accounts, and version 0.3 requires the mark. This file records which blocks they reject,
 for the warnings about such peers. It also reviews the branches that 0.3 has disconnected in a stored chain.

@@ -63,7 +63,7 @@ class Message(NamedTuple):
     signature: bytes = b""
     key: bytes = b""
     unsigned: bytes = b""
-    """What the signature covers: all fields but signature and key."""
+    """The bytes that the signature covers: all fields but signature and key."""
     is_common: bool = True
     """Whether it has only known fields, so that all implementations interpret it the same way."""
 

@@ -69,13 +69,13 @@ class _Client(Struct, eq=False):
     """A peer that uses the relay. It may have several connections, and a reservation lasts as long as any of them."""
 
     connections: list[Connection]
-    """Its connections, newest last. Incoming circuits are offered on the newest."""
+    """The peer's connections, newest last. Incoming circuits are offered on the newest."""
     network: str
     rate: TokenBucket
     requests: dict[tuple[Connection, int], _End]
-    """Its streams whose request is not complete yet."""
+    """The peer's streams whose request is not complete yet."""
     ends: dict[tuple[Connection, int], tuple[_Circuit, _End]]
-    """Its ends of circuits, by stream."""
+    """The peer's ends of circuits, by stream."""
     expires_s: int = 0
     """The Unix time at which its reservation expires, or 0 if it never had one."""
 

@@ -96,7 +96,7 @@ class Host:
         self._links: dict[PeerId, list[Link]] = {}
         self._inbound: dict[Link, None] = {}
         self._known: dict[PeerId, tuple[Multiaddr, ...]] = {}
-        """Where peers can be dialled."""
+        """The addresses at which each peer can be dialled."""
         self._redial_tasks: dict[asyncio.Task[None], None] = {}
 
     async def __aenter__(self) -> Host:

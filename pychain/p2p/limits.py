@@ -33,7 +33,7 @@ FRAME_LIMIT_BEFORE_HELLO: Final = 4 * KIB
 FRAME_FLOOR: Final = 256 * KIB
 """The minimum frame limit on a network with small blocks.
 
-It fits the largest other message (2,000 headers, 160 KiB).
+It is enough for the largest other message (2,000 headers, 160 KiB).
 """
 
 FRAME_SLACK: Final = 64 * KIB
@@ -285,7 +285,7 @@ OVERLOOKED_S: Final = 20
 announced again. This is also the minimum time between two such replays."""
 
 REPLAYED_A_SECOND: Final = 1000
-"""Those replays are spaced so that they announce no more than this to each peer on average."""
+"""Replays of the mempool announce at most this many transactions per second to each peer, on average."""
 
 MAX_ANNOUNCED_HEADERS: Final = 8
 """The most blocks that are announced by their headers (Core's MAX_BLOCKS_TO_ANNOUNCE).

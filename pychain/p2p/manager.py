@@ -92,7 +92,7 @@ class Manager:
 
 
 class Surroundings(Struct, frozen=True):
-    """What the node passes to the factory of a custom manager: the wire and the sources of randomness."""
+    """The arguments that the node passes to the factory of a custom manager: the wire and the sources of randomness."""
 
     wire: Wire
     entropy: Entropy

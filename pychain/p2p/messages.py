@@ -308,7 +308,7 @@ class Clock(Fields, frozen=True):
 
 
 class MemberReport(Fields, frozen=True):
-    """What the sender knows about one member of a closed network. A value that it does not know is None."""
+    """The sender's report on one member of a closed network. A value that the sender does not know is None."""
 
     name: Annotated[str, Meta(pattern=NETWORK_NAME)]
     age_s: U32

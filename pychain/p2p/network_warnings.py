@@ -2,7 +2,7 @@
 version, or the node has no peer. It also collects the warnings about clocks, blocks from the future and deep
 reorganisations.
 
-The API may show warnings to strangers, so those of a closed network name no member and no address. The log does.
+The API may show warnings to anyone, so those of a closed network name no member and no address. The log does.
 """
 
 from __future__ import annotations

@@ -51,7 +51,7 @@ class RefusalWarnings(Manager):
                 self._expiry.cancel(code)
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
-        """Record a refusal, unless it comes from a stranger that has dialled us only to send it."""
+        """Record a refusal, unless it comes from an unknown peer that has dialled us only to send it."""
         goodbye = peer.goodbye_received
         if goodbye is None or goodbye.code not in _WARNINGS or (peer.inbound and peer.hello is None):
             return

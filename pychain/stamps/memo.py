@@ -19,7 +19,7 @@ DIGEST_BYTES = 32
 
 
 class Kind(IntEnum):
-    """What a stamp's digest is: the SHA-256 of one file, or the root of a hash tree over several files."""
+    """The kind of a stamp's digest: the SHA-256 of one file, or the root of a hash tree over several files."""
 
     FILE = 0
     TREE = 1

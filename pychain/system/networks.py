@@ -37,7 +37,7 @@ class UnnamedSpecError(ConfigError):
 
 
 class Location(NamedTuple):
-    """Where a network is on this machine.
+    """The location of a network on this machine.
 
     datadir: the absolute path of the data directory, which need not exist.
     spec_file, spec_text: the chain spec's path and contents, or None for a packaged network.

@@ -31,7 +31,7 @@ def last_heads(storage: Storage) -> list[Head]:
 
 
 class History:
-    """What is known of an application's earlier results.
+    """The record of an application's earlier results.
 
     digest_at: returns the present digest after a block, or None if the application has not executed that block.
     warn: writes a warning to the node's log.

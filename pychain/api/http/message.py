@@ -127,7 +127,7 @@ class Route(NamedTuple):
 
 
 class Audience(Enum):
-    """Who may use a route without a password."""
+    """The callers that may use a route without a password."""
 
     PUBLIC = auto()
     """Anyone."""

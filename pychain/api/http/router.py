@@ -124,7 +124,7 @@ class Router(Routes):
         return route
 
     def _authorise_call(self, request: Request, endpoint: Endpoint) -> Route:
-        """Returns the route of a locked endpoint that fits the request's user, or a refusal."""
+        """Returns a locked endpoint's route for the request's user, or a refusal."""
         authorization = request.headers.get(b"authorization")
         if not self._auth.allows(authorization):
             return self._ask_for_login(request)

@@ -30,7 +30,7 @@ LINK_BYTES = 16
 
 
 class _Site(NamedTuple):
-    """Where a link leads. `url` ends with a slash."""
+    """The site that a link opens. `url` ends with a slash."""
 
     url: str
     is_self_signed: bool

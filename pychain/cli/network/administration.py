@@ -1,4 +1,4 @@
-"""What the commands that need the secret network key share."""
+"""Helpers for the commands that need the secret network key."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `join` and `restore` share: checking a fetched manifest, and writing the administrator's directory again."""
+"""Helpers for `join` and `restore`, which check a fetched manifest and rewrite the administrator's directory."""
 
 from __future__ import annotations
 
@@ -20,7 +20,9 @@ from pychain.wallet.keystore.faucet import FAUCET_FILE
 
 
 def checked_spec(context: Context, manifest: ManifestSet, origin: str) -> ChainSpec:
-    """Parse a manifest's spec. Raises PychainError if it has a packaged name, or does not fit `origin` or --network.
+    """Parse a manifest's spec.
+
+    Raises PychainError if it has a packaged network's name, or is of another network than `origin` or --network.
 
     origin: what has selected the network, such as "invitation".
     """

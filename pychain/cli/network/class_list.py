@@ -1,6 +1,6 @@
 """Reads the names of new members from a list or a spreadsheet's CSV file, and checks them.
 
-A name is never corrected silently, because it is a member's identity for good. A correction is only suggested.
+A name is never corrected silently, because it is a member's permanent identity. A correction is only suggested.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What the `pychain network` commands share: choosing, checking and locking a data directory, and parsing --host."""
+"""Helpers for the `pychain network` commands, which choose, check and lock a data directory, and parse --host."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def require_same_chain(datadir: Path, genesis: bytes) -> None:
 
         try:
             check_genesis(datadir, genesis)
-        except ConfigError as error:  # the directory does not fit, which is not a usage error
+        except ConfigError as error:  # a directory of another network is not a usage error
             raise PychainError(str(error)) from None
 
 
@@ -91,7 +91,7 @@ def require_no_node(datadir: Path) -> None:
 def changing(datadir: Path, check: Callable[[], object]) -> Iterator[None]:
     """Create and lock a data directory for a change, so that no node starts in it meanwhile.
 
-    check: raises if the directory does not fit. It runs before the lock is taken, so that a refusal creates nothing,
+    check: raises if the directory is unsuitable. It runs before the lock is taken, so that a refusal creates nothing,
         and again afterwards, because another command may have held the lock in between.
     """
     require_no_node(datadir)

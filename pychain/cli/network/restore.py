@@ -95,7 +95,7 @@ def _read_copy(backup: KeyFile, path: Path) -> ManifestSet:
 
 
 def _find_copy(context: Context, backup: KeyFile, key_file: Path) -> ManifestSet | None:
-    """Returns a manifest of this key from beside the key's file or from a data directory, if there is one."""
+    """Returns a manifest of this key from the key file's folder or from a data directory, if there is one."""
     chosen = chosen_datadir(context.options.get("datadir"), context.options.get("config"))
     # The network's name is unknown so far, so any of the default directories may be its own.
     datadirs = [data_directory(chosen, "")] if chosen else sorted(data_directory(None, "").glob("*"))

@@ -1,4 +1,4 @@
-"""What a node and the child process of an application share: messages on a socket, and a note in shared memory.
+"""The link between a node and an application's child process: messages on a socket, and a note in shared memory.
 
 A message is a 4-byte length and a MessagePack struct. The node sends `Load`, then `Open`, then jobs, and the child
 answers each before it gets the next. The note names the block and the transfer that the child is executing, so that the

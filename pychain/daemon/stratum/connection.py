@@ -25,7 +25,7 @@ Some miners try TLS first, and fall back to plain text if the server hangs up.
 
 
 class Owner(Protocol):
-    """What a miner's connection needs from the server."""
+    """The interface that a miner's connection needs from the server."""
 
     buffer: memoryview
     """The shared receive buffer, used by one connection at a time."""

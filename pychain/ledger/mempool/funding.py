@@ -1,11 +1,11 @@
 """Finds the held transfers that can no longer be funded.
 
 A reorganisation alone does not show that, because the funding transfer usually returns to the mempool. But a transfer
-that is replaced or conflicts with the chain is *lost*, and its recipient and its sender may be short of coins for good.
+that is replaced or conflicts with the chain is *lost*, and its recipient and its sender may permanently lack coins.
 
 Funding can also be *missing*: it was evicted, has expired or was dropped here, it is an undone mining reward, or the
 node has not seen it since its start. Other nodes may still mine it. So a shortfall is final only if losses explain it
-and no funding is missing. Otherwise a stranger could have any transfer dropped that waits for its funding, by paying
+and no funding is missing. Otherwise an attacker could have any transfer dropped that waits for its funding, by paying
 its account and then replacing that payment.
 """
 
@@ -40,7 +40,7 @@ class FundingChecks:
         """The accounts with missing funding, each with its txid. None stands for several or unknown transfers."""
 
     def schedule(self, account: bytes, lost: int = 0) -> None:
-        """Schedule a check of an account, which has lost up to `lost` base units for good."""
+        """Schedule a check of an account, which has permanently lost up to `lost` base units."""
         self.losses[account] = self.losses.get(account, 0) + lost
 
     def on_lost(self, transfer: Transfer) -> None:

@@ -2,7 +2,7 @@
 
 A local transfer is deferred (`local`), which loses nothing. Any other transfer becomes an orphan in a small pool
 (`orphans`), since the node that it was submitted to retries it. A transfer that cannot become valid again is dropped
-and reported, also if it has lost its funding for good (`funding`).
+and reported, also if it has permanently lost its funding (`funding`).
 
 Invariants:
 

@@ -214,7 +214,7 @@ class PoolSession:
         self._send_request("mining.authorize", [self._user, self._password], self._on_authorized)
 
     def _on_authorized(self, answer: Answer) -> None:
-        """Handle the response to `mining.authorize`, which completes the login or ends the session for good."""
+        """Handle the response to `mining.authorize`, which completes the login or permanently ends the session."""
         refusal = _refusal(answer)
         if refusal is not None:
             self._events.append(Lost(f"the server refuses the user: {refusal}", final=True))

@@ -95,7 +95,7 @@ class Attendance(Manager):
         self._unsent: dict[str, None] = {}
         """The members whose sightings have changed since the last round."""
         self._sent_state: object = None
-        """What our own report was made from in the last round."""
+        """The state from which our own report was built in the last round."""
         self._is_urgent = False
         """Whether a member has come or gone since the last round."""
         self._relay_ns: int | None = None

@@ -74,7 +74,7 @@ _SIGNATURE_DECODER: Final = msgpack.Decoder(Signature)
 
 @dataclass(frozen=True)
 class Credentials:
-    """What a member needs to prove its membership. Whoever knows `secret` and `certificate` is that member."""
+    """The credentials that prove a membership. Anyone who knows `secret` and `certificate` is that member."""
 
     network: NetworkId
     name: str

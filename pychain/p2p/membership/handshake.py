@@ -1,6 +1,6 @@
 """The handshake of a closed network, in which both sides prove their membership.
 
-It differs from the open handshake in two ways, both so that a stranger learns nothing about the chain:
+It differs from the open handshake in two ways, both so that a non-member learns nothing about the chain:
 
 - The listener sends its hello only after it has accepted the dialler's.
 - Membership is checked before anything else, because the goodbye `wrong_network` contains the genesis hash.
@@ -31,7 +31,7 @@ class ClosedHandshake(Handshake):
     def on_hello(self, peer: Peer, hello: Hello, now: Now) -> bool:
         """Check a peer's membership, and then its hello. A listener answers with its own hello.
 
-        A refused host is not penalised, because strangers and members may share an address.
+        A refused host is not penalised, because members and non-members may share an address.
         """
         manifest = self._roster.manifest
         member = verify_member(manifest.network, hello, peer.identity)

@@ -32,7 +32,7 @@ MAX_BODY_WITH_LISTS: Final = MAX_MANIFEST_BODY - 32 * 1024
 
 
 class Change(Struct, frozen=True, kw_only=True):
-    """What the next manifest changes. Everything else stays.
+    """The changes that the next manifest makes. Everything else stays the same.
 
     revoked: the names to add to the revocation list.
     accounts, apps: the new values of the names that they list.

@@ -134,7 +134,7 @@ class RequestTracker(Manager):
         self._announcers[peer.peer_id] = _Announcer(not peer.inbound, self._random.u64(), now)
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
-        """Forget a peer's announcements, and request the transactions that it owed us from their other announcers."""
+        """Forget a peer's announcements, and request its undelivered transactions from their other announcers."""
         peer_id = peer.peer_id
         announcer = self._announcers.pop(peer_id, None)
         if announcer is None:

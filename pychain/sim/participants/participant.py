@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class Work(NamedTuple):
-    """What a miner works on.
+    """The mining job of a host.
 
     template: the block to mine.
     recipient: the public key that receives the reward.

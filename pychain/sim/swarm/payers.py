@@ -22,7 +22,7 @@ from pychain.wallet.payment import Payment, fee_for, sign_transfer
 ALLOCATION = 10**12
 """The coins of each rich account in genesis."""
 FUNDING = 10**9
-"""What a rich account pays to a new one."""
+"""The amount that a rich account pays to a new one."""
 MAX_PENDING_PER_ACCOUNT = 64
 """The maximum number of pending transfers that a node accepts from one account, unless queues are long."""
 LONG_QUEUE = 150

@@ -46,7 +46,7 @@ class Search:
         self.actions: dict[str, dict[str, int]] = {}
         """The number of calls, by action name and then by status."""
         self.hook: dict[str, dict[str, int]] = {}
-        """The same for the payment hook, if there is one. A payment is `done` only if it has changed a row."""
+        """The number of payments to the payment hook, by status. A payment is `done` only if it has changed a row."""
 
     @property
     def hrp(self) -> str:

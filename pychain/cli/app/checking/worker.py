@@ -29,7 +29,7 @@ _MAX_MEMORY_BYTES = 2 * 2**30
 
 
 class Job(NamedTuple):
-    """What a worker does: it explores with `seed`, or replays the `record` of an earlier exploration."""
+    """A worker's task. It explores with `seed`, or replays the `record` of an earlier exploration."""
 
     file: AppFile
     constants: Constants
