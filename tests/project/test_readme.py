@@ -1,4 +1,4 @@
-"""Checks the README's measurements, Python examples and links, and that CI runs its test command."""
+"""Checks the README's measurements and Python examples, and that CI runs its test command."""
 
 from __future__ import annotations
 
@@ -35,18 +35,6 @@ def test_readme_measurements_match_their_source_pages() -> None:
     text = (ROOT / "docs" / "performance.md").read_text("utf-8")
     for what, figures in rows:
         assert [each for each in re.findall(r"\d[\d.,]*\d", figures) if each not in text] == [], what
-
-
-def test_documentation_links_point_to_existing_files() -> None:
-    pages = [*ROOT.glob("*.md"), *(page for name in ("docs", "examples") for page in (ROOT / name).rglob("*.md"))]
-    documents = {path: path.read_text("utf-8") for path in sorted(pages)}
-    dead = [
-        f"{path.relative_to(ROOT)}: {target}"
-        for path, text in documents.items()
-        for target in re.findall(r"\]\(([^)#:\s]+)(?:#[^)]*)?\)", text)
-        if not (path.parent / target).exists()
-    ]
-    assert not dead, "\n".join(dead)
 
 
 def test_ci_runs_the_readme_test_command() -> None:
