@@ -12,7 +12,7 @@ from importlib import import_module
 from importlib.abc import Loader
 from importlib.machinery import ModuleSpec
 from importlib.util import find_spec
-from types import MappingProxyType, ModuleType
+from types import CodeType, MappingProxyType, ModuleType
 
 MOVED = MappingProxyType(
     {
@@ -210,6 +210,10 @@ class _AliasLoader(Loader):
 
     def __init__(self, target: str) -> None:
         self._target = target
+
+    def get_code(self, name: str) -> CodeType:
+        """Returns the program that `python -m` runs for the old name."""
+        return compile(f"import runpy; runpy.run_module({self._target!r}, run_name='__main__')", name, "exec")
 
     def exec_module(self, module: ModuleType) -> None:
         target = import_module(self._target)

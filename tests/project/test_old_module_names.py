@@ -45,6 +45,15 @@ def test_old_module_name_gives_the_same_objects():
     assert pickle.loads(b"cpychain.keystore.files\nKeystore\n.") is Keystore
 
 
+def test_old_module_name_runs_as_a_program():
+    old, new = (
+        subprocess.run([sys.executable, "-W", "error", "-m", name], capture_output=True, text=True, check=False)
+        for name in ("pychain.daemon.api", "pychain.api")
+    )
+    assert (old.returncode, old.stderr) == (0, "")
+    assert old.stdout == new.stdout != ""
+
+
 @pytest.mark.parametrize("name", ["pychain.nothing", "pychain.store.nothing", "pychain.netview.nothing"])
 def test_unknown_module_name_is_not_found(name):
     with pytest.raises(ModuleNotFoundError, match=name):
