@@ -31,5 +31,7 @@ jobs:
       options: --init --privileged
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # tests run the earlier releases from the history, and skip without it
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run ${{ matrix.stages }}
