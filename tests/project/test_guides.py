@@ -387,9 +387,9 @@ def test_limits_page_matches_the_code() -> None:
     limits = {
         f"| transfer | {TRANSFER_BYTES} bytes and a memo of up to {MAX_MEMO_BYTES} |",
         f"| {main.max_block_bytes:,} bytes on `main` | a chain spec may set up to {MAX_BLOCK_BYTES_LIMIT:,} |",
-        f"| waiting transfers of an account | {MAX_PENDING_PER_ACCOUNT} |",
+        f"| pending transfers of an account | {MAX_PENDING_PER_ACCOUNT} |",
         f"| mempool | {MempoolLimits().max_bytes:,} bytes",
-        f"| a transfer waits | {MempoolLimits().expiry_s // 3600} hours |",
+        f"| a transfer stays pending | {MempoolLimits().expiry_s // 3600} hours |",
         f"| relay fee | {MempoolLimits().relay_fee:,} base units",
         f"| peers | {MAX_INBOUND} inbound, {MAX_OUTBOUND} and {MAX_BLOCKS_ONLY} outbound, {MAX_MANUAL} manual |",
     }
