@@ -19,37 +19,37 @@ SPEC = packaged_spec("dev")
 
 
 def test_imported_devnet_keeps_its_chain_and_gets_new_identities(tmp_path: Path) -> None:
-    here, there, file = tmp_path / "here", tmp_path / "there", tmp_path / "devnet.tar.gz"
+    source, target, file = tmp_path / "here", tmp_path / "there", tmp_path / "devnet.tar.gz"
 
-    async def states(directory: Path, mined: int) -> list[tuple[str, str]]:
-        """Return each node's chain data and identity."""
+    async def mine_and_read_states(directory: Path, blocks: int) -> list[tuple[str, str]]:
+        """Start the devnet, mine `blocks`, and return each node's state hash and node id at height 4."""
         devnet = Devnet(Plan(directory, "dev", SPEC, 2))
         await devnet.start()
         try:
-            await devnet.nodes[0].client.call("generatetoaddress", mined, node_address(SPEC, 9))
-            found = []
+            await devnet.nodes[0].client.call("generatetoaddress", blocks, node_address(SPEC, 9))
+            states = []
             for node in devnet.nodes:
                 await node.client.call("waitforblockheight", 4)
                 state = await node.client.call("getstatehash")
-                found.append((state["statehash"], (await node.client.network_info()).node_id))
+                states.append((state["statehash"], (await node.client.network_info()).node_id))
             with pytest.raises(DevnetError, match="stop it first"):
                 export_devnet(directory, file)
         finally:
             await devnet.stop()
-        return found
+        return states
 
-    before = asyncio.run(states(here, 4))
-    assert export_devnet(here, file) == 2
-    assert import_devnet(file, there).network == "dev"
-    after = asyncio.run(states(there, 0))
+    before = asyncio.run(mine_and_read_states(source, 4))
+    assert export_devnet(source, file) == 2
+    assert import_devnet(file, target).network == "dev"
+    after = asyncio.run(mine_and_read_states(target, 0))
     assert {state for state, _ in before} == {state for state, _ in after}
-    assert len({name for _, name in before + after}) == 4, "no node has the key of another"
+    assert len({node_id for _, node_id in before + after}) == 4, "all four node ids must differ"
     with pytest.raises(DevnetError, match="already"):
-        import_devnet(file, there)
+        import_devnet(file, target)
 
 
 @pytest.mark.parametrize("name", ["../evil", "/evil", "node0/.cookie", "node0/state/../../evil"])
-def test_archive_with_foreign_paths_is_refused(name: str, tmp_path: Path) -> None:
+def test_import_refuses_a_path_that_is_not_part_of_a_devnet(name: str, tmp_path: Path) -> None:
     write_record(tmp_path, Record("dev", "full", []))
     with tarfile.open(tmp_path / "bad.tar.gz", "w:gz") as archive:
         archive.add(tmp_path / "devnet.json", "devnet.json")
@@ -59,21 +59,22 @@ def test_archive_with_foreign_paths_is_refused(name: str, tmp_path: Path) -> Non
     assert not [*tmp_path.rglob("evil")]
 
 
-@pytest.mark.parametrize("last", ["evil", "node1/state/mine"])
-def test_failed_import_removes_only_what_it_unpacked(last: str, tmp_path: Path) -> None:
-    there = tmp_path / "there"
+@pytest.mark.parametrize("bad_entry", ["evil", "node1/state/mine"])
+def test_failed_import_removes_only_what_it_unpacked(bad_entry: str, tmp_path: Path) -> None:
+    """The archive's last entry fails, because it is not part of a devnet or would overwrite the user's file."""
+    target = tmp_path / "there"
     for name in ("node_modules/mine", "node1/state/mine", "nodes.txt"):
-        (there / name).parent.mkdir(parents=True, exist_ok=True)
-        (there / name).write_text("mine")
-    before = sorted(there.rglob("*"))
+        (target / name).parent.mkdir(parents=True, exist_ok=True)
+        (target / name).write_text("mine")
+    before = sorted(target.rglob("*"))
     write_record(tmp_path, Record("dev", "full", []))
     with tarfile.open(tmp_path / "bad.tar.gz", "w:gz") as archive:
-        for name in ("devnet.json", "network.toml", "node0/state/new", "node1/state/new", last):
+        for name in ("devnet.json", "network.toml", "node0/state/new", "node1/state/new", bad_entry):
             archive.add(tmp_path / "devnet.json", name)
     with pytest.raises(DevnetError, match="cannot be imported"):
-        import_devnet(tmp_path / "bad.tar.gz", there)
-    assert sorted(there.rglob("*")) == before
-    assert (there / "node1/state/mine").read_text() == "mine"
+        import_devnet(tmp_path / "bad.tar.gz", target)
+    assert sorted(target.rglob("*")) == before
+    assert (target / "node1/state/mine").read_text() == "mine"
 
 
 def test_file_that_is_not_an_archive_is_refused(tmp_path: Path) -> None:

@@ -30,24 +30,24 @@ class Shell:
     def __init__(self, directory: Path) -> None:
         self.directory = directory
 
-    def run(self, *words: str, code: int = 0) -> str:
+    def run(self, *arguments: str, code: int = 0) -> str:
         """Run a command, assert its exit code, and return its output (standard error if it failed)."""
-        done = subprocess.run(
-            [sys.executable, "-m", "pychain", "devnet", *words, "--dir", str(self.directory)],
+        result = subprocess.run(
+            [sys.executable, "-m", "pychain", "devnet", *arguments, "--dir", str(self.directory)],
             capture_output=True,
             text=True,
             check=False,
             timeout=TIMEOUT_S,
         )
-        assert done.returncode == code, done.stdout + done.stderr
-        return done.stderr if code else done.stdout
+        assert result.returncode == code, result.stdout + result.stderr
+        return result.stderr if code else result.stdout
 
-    def json(self, *words: str) -> Any:
-        return json.loads(self.run(*words, "--json"))
+    def json(self, *arguments: str) -> Any:
+        return json.loads(self.run(*arguments, "--json"))
 
 
 def test_plugin_rule_reaches_every_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """This works with relative paths, and also when a command that is not given the file restarts a node."""
+    """The nodes load a plugin from a relative path, also after `restart`, which has no `--plugin` option."""
     network, rules = write_network(tmp_path), write_rules(tmp_path)
     monkeypatch.chdir(tmp_path)
     shell = Shell(tmp_path / "devnet")
@@ -59,7 +59,7 @@ def test_plugin_rule_reaches_every_node(tmp_path: Path, monkeypatch: pytest.Monk
         shell.run("down")
 
 
-def is_free(address: str) -> bool:
+def is_port_free(address: str) -> bool:
     """Returns True if another program could bind this port."""
     with socket.socket() as other:
         try:
@@ -70,8 +70,9 @@ def is_free(address: str) -> bool:
 
 
 def test_fault_commands_work_on_a_detached_devnet(tmp_path: Path) -> None:
+    """One devnet of three nodes goes through partition, lag, heal, kill, pause, restart, chaos and load."""
     shell = Shell(tmp_path / "devnet")
-    up = shell.json("up", "-n", "3", "--network", "dev", "--no-mine", "--detach")
+    started = shell.json("up", "-n", "3", "--network", "dev", "--no-mine", "--detach")
     try:
         assert shell.json("partition", "0,1") == {"groups": [[0, 1], [2]]}
         lines = shell.run("status").splitlines()
@@ -91,21 +92,23 @@ def test_fault_commands_work_on_a_detached_devnet(tmp_path: Path) -> None:
         assert shell.run("kill", "1", "0") == "node1, node0 killed\n"
         assert shell.json("pause", "2") == {"paused": [2]}
         assert [row["state"] for row in shell.json("status")] == ["killed", "killed", "paused"]
-        assert not identify(up[0]["pid"])
-        assert not is_free(up[0]["stratum"]), "it needs its ports again"
+        assert not identify(started[0]["pid"])
+        assert not is_port_free(started[0]["stratum"]), "a killed node's ports must stay reserved for its restart"
         assert "no node is running" in shell.run("load", code=1)
         assert "node1 does not run; `restart` starts it" in shell.run("kill", "1", code=1)
         assert shell.run("pause", "2", "--resume") == "node2 resumed\n"
         assert shell.json("restart", "0", "1", "2") == {"restarted": [0, 1, 2]}
-        again = shell.json("status")
-        assert [(row["state"], row["api"]) for row in again] == [("running", row["api"]) for row in up]
+        restarted = shell.json("status")
+        assert [(row["state"], row["api"]) for row in restarted] == [("running", row["api"]) for row in started]
 
-        blocks = [
+        reorgs = [
             json.loads(line) for line in shell.run("chaos", "--every", "0.2s", "--for", "1", "--json").splitlines()
         ]
-        assert {each["tip"] for each in blocks} == {None}  # no chain to replace yet
+        assert {each["tip"] for each in reorgs} == {None}  # no chain to replace yet
         subprocess.run(
-            [sys.executable, "-m", "pychain", "mine", "3", "--datadir", up[0]["datadir"]], check=True, timeout=TIMEOUT_S
+            [sys.executable, "-m", "pychain", "mine", "3", "--datadir", started[0]["datadir"]],
+            check=True,
+            timeout=TIMEOUT_S,
         )
         assert "replaced 2 blocks: " in shell.run("chaos", "--every", "0.3s", "--for", "0.5s", "--depth", "2")
 
@@ -121,7 +124,7 @@ def test_fault_commands_work_on_a_detached_devnet(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("words", "message"),
+    ("arguments", "message"),
     [
         (("partition", "0,1", "1"), "node1 is in two groups"),
         (("partition", "0-2"), "there is no node2: there are node0 to node1"),
@@ -141,30 +144,36 @@ def test_fault_commands_work_on_a_detached_devnet(tmp_path: Path) -> None:
     ],
     ids=lambda value: " ".join(value) if isinstance(value, tuple) else "",
 )
-def test_invalid_fault_arguments_are_usage_errors(words: tuple[str, ...], message: str, two: Shell) -> None:
-    assert message in two.run(*words, code=2)
+def test_invalid_fault_arguments_are_usage_errors(
+    arguments: tuple[str, ...], message: str, two_node_devnet: Shell
+) -> None:
+    assert message in two_node_devnet.run(*arguments, code=2)
 
 
 @pytest.fixture(scope="module")
-def two(tmp_path_factory: pytest.TempPathFactory) -> Any:
+def two_node_devnet(tmp_path_factory: pytest.TempPathFactory) -> Any:
     shell = Shell(tmp_path_factory.mktemp("two") / "devnet")
     shell.run("up", "-n", "2", "--network", "dev", "--no-mine", "--detach")
     yield shell
-    assert shell.run("down") == "2 nodes stopped\n", "no mistake has harmed a node"
+    assert shell.run("down") == "2 nodes stopped\n", "a usage error must not stop a node"
 
 
-@pytest.mark.parametrize("words", [("heal",), ("kill", "0"), ("lag", "5"), ("load",), ("partition", "0"), ("status",)])
-def test_commands_without_a_devnet_fail_with_one_line(words: tuple[str, ...], tmp_path: Path) -> None:
-    error_text = Shell(tmp_path).run(*words, code=1)
+@pytest.mark.parametrize(
+    "arguments", [("heal",), ("kill", "0"), ("lag", "5"), ("load",), ("partition", "0"), ("status",)]
+)
+def test_commands_without_a_devnet_fail_with_one_line(arguments: tuple[str, ...], tmp_path: Path) -> None:
+    error_text = Shell(tmp_path).run(*arguments, code=1)
     assert error_text == f"pychain: no devnet runs in {tmp_path}; `pychain devnet up --detach` starts one\n"
 
 
 @pytest.mark.wide
-def test_foreground_devnet_repairs_faults_injected_from_another_shell(tmp_path: Path) -> None:
-    """The devnet follows the restarted node, and repairs the other faults before the nodes must agree."""
+def test_foreground_devnet_undoes_injected_faults_before_its_final_check(tmp_path: Path) -> None:
+    """On Ctrl-C, `up` heals the links, resumes the paused node and ignores the killed node. Then it checks that the
+    other nodes agree.
+    """
     shell = Shell(tmp_path / "devnet")
-    words = ["devnet", "up", "-n", "4", "--dir", str(shell.directory)]
-    with subprocess.Popen([sys.executable, "-m", "pychain", *words], stdout=subprocess.PIPE, text=True) as up:
+    arguments = ["devnet", "up", "-n", "4", "--dir", str(shell.directory)]
+    with subprocess.Popen([sys.executable, "-m", "pychain", *arguments], stdout=subprocess.PIPE, text=True) as up:
         assert up.stdout is not None
         read_until(up.stdout, STATUS_LINE)
         shell.run("restart", "0")
@@ -174,22 +183,22 @@ def test_foreground_devnet_repairs_faults_injected_from_another_shell(tmp_path: 
         nodes = running_nodes(shell.directory)
         assert len(nodes) == 3
         up.send_signal(signal.SIGINT)
-        rest = up.stdout.read()
-        assert up.wait(TIMEOUT_S) == 0, rest
-    assert "links that were cut or slow are healed\n" in rest
-    assert "node2 was paused and is resumed\n" in rest
-    assert "node3 was killed; it is ignored\n" in rest
-    assert "all 3 nodes agree at height" in rest
-    assert rest.rstrip().endswith("coins issued")
+        final_output = up.stdout.read()
+        assert up.wait(TIMEOUT_S) == 0, final_output
+    assert "links that were cut or slow are healed\n" in final_output
+    assert "node2 was paused and is resumed\n" in final_output
+    assert "node3 was killed; it is ignored\n" in final_output
+    assert "all 3 nodes agree at height" in final_output
+    assert final_output.rstrip().endswith("coins issued")
     assert not any(process.identity.is_running for process in nodes)
     assert not is_up(shell.directory)
 
 
 def test_killing_a_devnet_ends_all_its_processes(tmp_path: Path) -> None:
-    """This includes a node that another shell has restarted."""
+    """After SIGKILL to `devnet up`, no node is left, not even a node that another shell has restarted."""
     shell = Shell(tmp_path / "devnet")
-    words = ["devnet", "up", "-n", "2", "--no-mine", "--dir", str(shell.directory)]
-    with subprocess.Popen([sys.executable, "-m", "pychain", *words], stdout=subprocess.PIPE, text=True) as up:
+    arguments = ["devnet", "up", "-n", "2", "--no-mine", "--dir", str(shell.directory)]
+    with subprocess.Popen([sys.executable, "-m", "pychain", *arguments], stdout=subprocess.PIPE, text=True) as up:
         assert up.stdout is not None
         read_until(up.stdout, "node1")
         shell.run("restart", "0")
@@ -200,9 +209,9 @@ def test_killing_a_devnet_ends_all_its_processes(tmp_path: Path) -> None:
 
 def test_foreground_devnet_can_be_stopped_from_another_shell(tmp_path: Path) -> None:
     shell = Shell(tmp_path / "devnet")
-    words = ["devnet", "up", "-n", "2", "--json", "--dir", str(shell.directory)]
+    arguments = ["devnet", "up", "-n", "2", "--json", "--dir", str(shell.directory)]
     with subprocess.Popen(
-        [sys.executable, "-m", "pychain", *words], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+        [sys.executable, "-m", "pychain", *arguments], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
     ) as up:
         assert up.stdout is not None
         assert up.stderr is not None
@@ -218,7 +227,7 @@ def test_foreground_devnet_can_be_stopped_from_another_shell(tmp_path: Path) -> 
 
 
 def test_restart_works_from_another_working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The network's file was named by a path relative to where `up` was called."""
+    """`up` is given the network file by a relative path, so the devnet must record the absolute path."""
     spec = Path(__file__).parent.parent.parent / "pychain/chain/networks/dev.toml"
     (tmp_path / "own.toml").write_text(spec.read_text("utf-8").replace('name = "dev"', 'name = "own"'))
     monkeypatch.chdir(tmp_path)
@@ -237,8 +246,8 @@ def test_devnet_runs_with_a_closed_output_pipe(tmp_path: Path) -> None:
     """The output's reader exits early, as with `| head -n 1`."""
     read, write = os.pipe()
     os.close(read)
-    words = ["devnet", "up", "-n", "1", "--for", "0.5", "--dir", str(tmp_path / "net")]
-    with os.fdopen(write, "w") as abandoned:
-        command = [sys.executable, "-m", "pychain", *words]
-        done = subprocess.run(command, stdout=abandoned, stderr=subprocess.PIPE, text=True, check=False)
-    assert (done.returncode, done.stderr) == (0, "")
+    arguments = ["devnet", "up", "-n", "1", "--for", "0.5", "--dir", str(tmp_path / "net")]
+    with os.fdopen(write, "w") as closed_pipe:
+        command = [sys.executable, "-m", "pychain", *arguments]
+        result = subprocess.run(command, stdout=closed_pipe, stderr=subprocess.PIPE, text=True, check=False)
+    assert (result.returncode, result.stderr) == (0, "")

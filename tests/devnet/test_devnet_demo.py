@@ -1,4 +1,4 @@
-"""The first `devnet up` on a terminal shows a fork and its resolution, and says that it causes the fork."""
+"""The first `devnet up` on a terminal shows a fork and its resolution, and explains that it causes the fork."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from pychain.devnet.record import require_record
 from tests.cli.terminal import Terminal
 
 
-class Stage:
-    """A demonstration on a mesh of three nodes that exists only as a record of its links."""
+class FakeDevnet:
+    """Runs a `ForkDemo` on three fully connected nodes that exist only as a list of links. The mining load is 8%."""
 
     def __init__(self) -> None:
         self.plan = SimpleNamespace(count=3)
@@ -31,47 +31,49 @@ class Stage:
         self.record.links = links.partition(self.record.links, links.complete_groups(groups, 3))
 
     @property
-    def cut(self) -> list[tuple[int, int]]:
+    def cut_links(self) -> list[tuple[int, int]]:
         return [link.nodes for link in self.record.links if link.cut]
 
     def poll(self, elapsed_s: float, heights: tuple[int, ...], standing: str) -> str:
+        """Show the demo these node heights and this standing ("agree", "behind" or "fork"), and return its caption."""
         nodes = [SimpleNamespace(height=height) for height in heights]
         snapshot: Any = SimpleNamespace(nodes=nodes, alive=nodes, standing=standing)
         return asyncio.run(self._demo.advance(snapshot, elapsed_s))
 
 
 def test_demo_keeps_the_partition_until_both_sides_have_a_branch() -> None:
-    stage = Stage()
-    assert "8% of a core" in stage.poll(0, (0, 0, 0), "agree")
-    assert stage.cut == []
-    assert "on purpose" in stage.poll(CUT_AT_S, (8, 8, 8), "agree")
-    stage.poll(CUT_AT_S + MIN_CUT_S, (15, 15, 8), "behind")
-    assert stage.cut == [(0, 2), (1, 2)]
-    assert "connected again" in stage.poll(CUT_AT_S + MIN_CUT_S + 1, (15, 15, 10), "fork")
-    assert stage.cut == []
-    assert "reorganised" in stage.poll(20, (16, 16, 16), "agree")
+    devnet = FakeDevnet()
+    assert "8% of a core" in devnet.poll(0, (0, 0, 0), "agree")
+    assert devnet.cut_links == []
+    assert "on purpose" in devnet.poll(CUT_AT_S, (8, 8, 8), "agree")
+    devnet.poll(CUT_AT_S + MIN_CUT_S, (15, 15, 8), "behind")
+    assert devnet.cut_links == [(0, 2), (1, 2)]
+    assert "connected again" in devnet.poll(CUT_AT_S + MIN_CUT_S + 1, (15, 15, 10), "fork")
+    assert devnet.cut_links == []
+    assert "reorganised" in devnet.poll(20, (16, 16, 16), "agree")
 
 
 def test_demo_claims_no_reorganisation_without_a_fork() -> None:
-    stage = Stage()
-    stage.poll(CUT_AT_S, (0, 0, 0), "agree")
-    stage.poll(CUT_AT_S + MAX_CUT_S, (1, 1, 0), "behind")
-    assert stage.cut == []
-    assert "Demo" not in stage.poll(50, (1, 1, 1), "agree")
+    devnet = FakeDevnet()
+    devnet.poll(CUT_AT_S, (0, 0, 0), "agree")
+    devnet.poll(CUT_AT_S + MAX_CUT_S, (1, 1, 0), "behind")
+    assert devnet.cut_links == []
+    assert "Demo" not in devnet.poll(50, (1, 1, 1), "agree")
 
 
 @pytest.mark.parametrize("when_s", [0, CUT_AT_S])
 def test_demo_never_heals_a_partition_made_by_the_user(when_s: float) -> None:
-    stage = Stage()
-    stage.poll(when_s, (8, 8, 8), "agree")
-    asyncio.run(stage.partition([[0]]))
+    devnet = FakeDevnet()
+    devnet.poll(when_s, (8, 8, 8), "agree")
+    asyncio.run(devnet.partition([[0]]))
     for elapsed_s in (CUT_AT_S + 1, 100):
-        assert "Demo" not in stage.poll(elapsed_s, (20, 30, 30), "fork")
-    assert stage.cut == [(0, 1), (0, 2)]
+        assert "Demo" not in devnet.poll(elapsed_s, (20, 30, 30), "fork")
+    assert devnet.cut_links == [(0, 1), (0, 2)]
 
 
 def test_mining_load_meets_the_target_block_time_within_limits() -> None:
-    race = packaged_spec("race")  # A block takes 2^23 hashes at first.
+    """Four threads of 2^25 hashes per second need a load of 1/16. The load is capped at 1 and is at least 0.01."""
+    race = packaged_spec("race")  # The first blocks need 2^23 hashes, and the target is one block a second.
     assert [mining_load(race, 4, rate) for rate in (2**25, 1e5, 1e12)] == [pytest.approx(1 / 16, abs=1e-3), 1, 0.01]
 
 
@@ -80,7 +82,7 @@ def test_first_up_shows_a_fork_and_its_resolution(tmp_path: Path) -> None:
     with Terminal("devnet", "up", "-n", "3", "--dir", str(tmp_path / "devnet")) as terminal:
         for text in ("cut off on purpose", "2 branches", "Demo over"):
             terminal.wait_for(text)
-        terminal.press("\x03")
+        terminal.press("\x03")  # Ctrl-C
         assert terminal.number("reorganisations on the way: ") > 0
         assert terminal.end() == 0
 

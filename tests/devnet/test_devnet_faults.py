@@ -29,7 +29,7 @@ TIMEOUT_S = 120.0
 
 
 def on_devnet(directory: Path, count: int, test: Callable[[Devnet], Awaitable[None]], *options: str) -> None:
-    """Run a test on a devnet of fully connected nodes."""
+    """Run `test` on a devnet of `count` fully connected nodes, which are started with the command line `options`."""
 
     async def run() -> None:
         devnet = Devnet(Plan(directory / "devnet", "dev", DEV, count, options=options))
@@ -60,15 +60,16 @@ async def wait_for_tip(devnet: Devnet, indexes: tuple[int, ...], tip: str) -> No
     await async_wait_until(all_have)
 
 
-async def peers(devnet: Devnet, index: int) -> int:
+async def peer_count(devnet: Devnet, index: int) -> int:
+    """Returns the number of a node's peers that have answered a ping."""
     return len([peer for peer in await devnet.nodes[index].client.peers() if peer.pingtime is not None])
 
 
 async def wait_for_peers(devnet: Devnet, *counts: int) -> None:
-    """Wait until each node has that many peers that answered a ping."""
+    """Wait until node 0 has `counts[0]` peers, node 1 has `counts[1]` peers, and so on."""
 
     async def all_have() -> bool:
-        return [await peers(devnet, index) for index in range(len(counts))] == list(counts)
+        return [await peer_count(devnet, index) for index in range(len(counts))] == list(counts)
 
     await async_wait_until(all_have)
 
@@ -81,14 +82,16 @@ def test_partitioned_halves_fork_and_converge_after_healing(tmp_path: Path) -> N
         shorter, longer = await generate(devnet, 0, 2), await generate(devnet, 2, 3)
         await wait_for_tip(devnet, (0, 1), shorter)
         await wait_for_tip(devnet, (2, 3), longer)
-        assert [await peers(devnet, index) for index in range(4)] == [1, 1, 1, 1], "no node bypassed the partition"
+        assert [await peer_count(devnet, index) for index in range(4)] == [1, 1, 1, 1], (
+            "no node may connect across the partition"
+        )
         assert await devnet.heal()
         await wait_for_tip(devnet, (0, 1, 2, 3), longer)
-        for loser in (0, 1):
-            tips = await devnet.nodes[loser].client.chain_tips()
+        for index in (0, 1):
+            tips = await devnet.nodes[index].client.chain_tips()
             assert [(tip.hash, tip.branchlen) for tip in tips if tip.status == "valid-fork"] == [(shorter, 2)]
         await wait_for_peers(devnet, 3, 3, 3, 3)
-        assert not await devnet.heal(), "there was nothing to heal"
+        assert not await devnet.heal(), "a second heal must find no fault"
 
     on_devnet(tmp_path, 4, test)
 
@@ -102,7 +105,7 @@ def test_link_lag_shows_in_ping_times(tmp_path: Path) -> None:
         for node in devnet.nodes:
             (peer,) = await node.client.peers()
             assert peer.pingtime is not None
-            assert peer.pingtime >= 0.2
+            assert peer.pingtime >= 0.2  # 100 ms in each direction
         (row, _) = await collect_status(devnet, await devnet.links())
         assert [(link.to, link.lag_ms, link.jitter_ms) for link in row.links] == [("node1", 100, 10)]
         with pytest.raises(WrongNodesError, match="no node2"):
@@ -114,7 +117,7 @@ def test_link_lag_shows_in_ping_times(tmp_path: Path) -> None:
 
 
 def test_killed_node_can_be_restarted_from_another_shell(tmp_path: Path) -> None:
-    shells: list[Devnet] = []
+    other_shells: list[Devnet] = []
 
     async def test(devnet: Devnet) -> None:
         await wait_for_peers(devnet, 1, 1)
@@ -127,28 +130,28 @@ def test_killed_node_can_be_restarted_from_another_shell(tmp_path: Path) -> None
         assert [row.state for row in await collect_status(devnet, [])] == ["running", "killed"]
         ports = devnet.nodes[1].p2p, devnet.nodes[1].api
 
-        other = Devnet.attach(devnet.plan.directory, DEV)
-        shells.append(other)
-        await other.restart(1)
-        await other.leave()
+        other_shell = Devnet.attach(devnet.plan.directory, DEV)
+        other_shells.append(other_shell)
+        await other_shell.restart(1)
+        await other_shell.leave()
         await devnet.refresh()
-        again = devnet.nodes[1]
-        assert (again.p2p, again.api) == ports
-        assert not again.record.killed
-        height = await again.client.call("getblockcount", result=int)
+        restarted = devnet.nodes[1]
+        assert (restarted.p2p, restarted.api) == ports
+        assert not restarted.record.killed
+        height = await restarted.client.call("getblockcount", result=int)
         # node1 mines again, and its blocks reach node0
         await devnet.nodes[0].client.call("waitforblockheight", height + 1)
         await wait_for_peers(devnet, 1, 1)
 
     on_devnet(tmp_path, 2, test, "--mine-interval", "0.2")
-    assert not shells[0].nodes[1].process.is_running, "the restarted process has stopped with the devnet"
+    assert not other_shells[0].nodes[1].process.is_running, "the restarted process must stop with the devnet"
 
 
 def test_paused_node_catches_up_after_resuming(tmp_path: Path) -> None:
     async def test(devnet: Devnet) -> None:
         await wait_for_peers(devnet, 1, 1)
         await devnet.pause(1)
-        await devnet.pause(1)
+        await devnet.pause(1)  # a second pause has no effect
         tip = await generate(devnet, 0, 3)
         assert [row.state for row in await collect_status(devnet, [])] == ["running", "paused"]
         await devnet.resume(1)
@@ -173,18 +176,18 @@ def test_killed_relay_is_replaced_with_the_same_links(tmp_path: Path) -> None:
         assert await relay.wait(TIMEOUT_S)
         with pytest.raises(DevnetError, match="does not answer"):
             await devnet.links()
-        other = Devnet.attach(devnet.plan.directory, DEV)
-        await other.shape(Quality(5), [(0, 1), (1, 0)])
-        await other.leave()
-        assert other._relay is not None
-        relays.append(other._relay)
+        other_shell = Devnet.attach(devnet.plan.directory, DEV)
+        await other_shell.shape(Quality(5), [(0, 1), (1, 0)])
+        await other_shell.leave()
+        assert other_shell._relay is not None
+        relays.append(other_shell._relay)
         after = {link.nodes: (link.port, link.cut) for link in await devnet.links()}
-        assert after == {link.nodes: (link.port, link.cut) for link in before}, "a new relay has the same links"
+        assert after == {link.nodes: (link.port, link.cut) for link in before}, "the new relay must have the same links"
         await devnet.heal()
         await wait_for_tip(devnet, (0, 1, 2), await generate(devnet, 1, 2))
 
     on_devnet(tmp_path, 3, test)
-    assert not relays[0].is_running, "the relay that another shell started has stopped too"
+    assert not relays[0].is_running, "the relay that another shell started must stop with the devnet"
 
 
 def test_background_traffic_skips_a_killed_node_until_it_is_restarted(tmp_path: Path) -> None:
@@ -201,7 +204,7 @@ def test_background_traffic_skips_a_killed_node_until_it_is_restarted(tmp_path: 
         paying.cancel()
         await asyncio.wait([paying])
         assert paying.cancelled()
-        assert traffic.sent >= 3  # the answer to the fourth may have been on its way
+        assert traffic.sent >= 3  # each node accepted two, but the last may not be counted yet
 
     on_devnet(tmp_path, 2, test)
 
@@ -211,6 +214,7 @@ def test_load_tracks_its_transfers_until_they_are_confirmed(tmp_path: Path) -> N
         await wait_for_peers(devnet, 1, 1)
         reports: list[tuple[float, float]] = []
         await devnet.mine([0])
+        # The load sends 40 transfers per second for one second.
         report = await Load(devnet).run(40, 1, TIMEOUT_S, lambda *progress: reports.append(progress))
         assert (report.submitted, report.accepted, report.confirmed) == (40, 40, 40)
         assert (report.refused, report.unanswered, report.refusals) == (0, 0, {})
@@ -227,18 +231,21 @@ def test_load_tracks_its_transfers_until_they_are_confirmed(tmp_path: Path) -> N
 
 
 def test_latency_percentiles_are_measured_samples() -> None:
+    """`Latency` holds p50, p90, p99 and the maximum in milliseconds. Each is a sample, not an interpolation."""
     assert Latency.of([]) is None
     assert Latency.of([0.001]) == Latency(1, 1, 1, 1)
     assert Latency.of([each / 1000 for each in range(100, 0, -1)]) == Latency(51, 91, 100, 100)
 
 
 def test_attaching_to_a_stopped_devnet_fails(tmp_path: Path) -> None:
+    """Attaching works while a devnet runs, even if its node is killed. It fails once the devnet has stopped."""
+
     async def test(devnet: Devnet) -> None:
         await devnet.kill(0)
-        other = Devnet.attach(devnet.plan.directory, DEV)
+        other_shell = Devnet.attach(devnet.plan.directory, DEV)
         with pytest.raises(UnreachableError):
-            await other.nodes[0].client.chain_info()
-        await other.leave()
+            await other_shell.nodes[0].client.chain_info()
+        await other_shell.leave()
 
     on_devnet(tmp_path, 1, test)
     with pytest.raises(DevnetError, match="no devnet runs in"):

@@ -28,21 +28,21 @@ from pychain.devnet.record import NodeRecord, Record, change_record, write_recor
 from tests.support.waiting import async_wait_until
 
 SPEC = packaged_spec("dev")
-EXIT_CALL = {"x86_64": 60, "aarch64": 93}
+THREAD_EXIT_SYSCALL = {"x86_64": 60, "aarch64": 93}
 """The number of the system call that ends one thread."""
 
 
-async def during_restart(devnet: Devnet, act: Callable[[], Coroutine[Any, Any, object]]) -> None:
-    """Run `act` while another shell restarts node0, just after the new process has started."""
+async def during_restart(devnet: Devnet, command: Callable[[], Coroutine[Any, Any, object]]) -> None:
+    """Run `command` while another shell restarts node0, just after the new process has started."""
     before = devnet.nodes[0].process.identity
-    elsewhere = Devnet.attach(devnet.plan.directory, SPEC)
-    restarting = asyncio.create_task(elsewhere.restart(0))
+    other_shell = Devnet.attach(devnet.plan.directory, SPEC)
+    restarting = asyncio.create_task(other_shell.restart(0))
     await async_wait_until(lambda: devnet.record.nodes[0].process != before)
-    assert elsewhere.nodes[0].process.read_ready_file() is None, "the new process is still starting"
-    await act()
+    assert other_shell.nodes[0].process.read_ready_file() is None, "the new process must still be starting"
+    await command()
     await restarting
-    await elsewhere.refresh()
-    await elsewhere.leave()
+    await other_shell.refresh()
+    await other_shell.leave()
 
 
 def test_commands_wait_for_a_restart_in_progress(tmp_path: Path) -> None:
@@ -79,22 +79,23 @@ def test_directory_runs_one_devnet_and_recovers_from_a_killed_owner(tmp_path: Pa
             await Devnet.attach(tmp_path, SPEC).kill(0)
         assert net.nodes[0].is_awake
 
+        # A wrong start time makes the recorded owner look like a process that has ended.
         dead = Identity(os.getpid(), "long ago")
         change_record(tmp_path, lambda record: msgspec.structs.replace(record, owner=dead))
-        following = Devnet(Plan(tmp_path, "dev", SPEC, 1))
-        await following.start()
+        next_devnet = Devnet(Plan(tmp_path, "dev", SPEC, 1))
+        await next_devnet.start()
         try:
             assert not net.nodes[0].process.is_running
             await net.refresh()
             assert await net.nodes[0].client.call("getblockcount") == 0
             await net.leave()
         finally:
-            await following.stop()
+            await next_devnet.stop()
 
     asyncio.run(run())
 
 
-def test_process_ignores_the_files_of_earlier_processes(tmp_path: Path) -> None:
+def test_node_process_ignores_the_log_and_ready_file_of_an_earlier_process(tmp_path: Path) -> None:
     (tmp_path / LOG_FILE).write_text("stopping\n")
     process = NodeProcess.start(tmp_path, "dev", [])
     (tmp_path / READY_FILE).write_bytes(msgspec.json.encode(Ready(pid=1, network="dev", p2p="", api="")))
@@ -111,9 +112,10 @@ def test_process_counts_as_running_until_its_last_thread_exits() -> None:
     program = f"""
 import ctypes, sys, threading
 threading.Thread(target=sys.stdin.read).start()
-ctypes.CDLL(None).syscall({EXIT_CALL[platform.machine()]}, 0)
+ctypes.CDLL(None).syscall({THREAD_EXIT_SYSCALL[platform.machine()]}, 0)
 """
     with subprocess.Popen([sys.executable, "-c", program], stdin=subprocess.PIPE) as child:
+        # Wait until the main thread has exited, which shows as the zombie state.
         while " Z " not in Path(f"/proc/{child.pid}/stat").read_text():
             pass
         assert identify(child.pid) is not None
@@ -129,10 +131,11 @@ def test_refresh_follows_a_node_restarted_by_another_shell(tmp_path: Path) -> No
         devnet = Devnet.attach(tmp_path, SPEC)
         node = devnet.nodes[0]
         assert node.absence() == "node0 ended: it printed nothing"
+        # This test's own process stands in for the restarted node.
         restarted = identify(os.getpid())
         change_record(tmp_path, partial(Record.with_node, index=0, process=restarted))
         refreshed = devnet.refresh()
-        assert refreshed == [node], "programs of version 0.1 do not await it"
+        assert refreshed == [node], "programs for version 0.1 use the result without awaiting it"
         assert (await refreshed).nodes[0].process == restarted
         assert node.process.identity == restarted
         assert (node.absence(), node.is_awake) == (None, False)
@@ -143,15 +146,15 @@ def test_refresh_follows_a_node_restarted_by_another_shell(tmp_path: Path) -> No
     asyncio.run(run())
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP, signal.SIGINT])
-def test_interrupted_start_leaves_no_process_running(tmp_path: Path, number: signal.Signals) -> None:
-    words = ["devnet", "up", "-n", "2", "--network", "dev", "--dir", str(tmp_path)]
+@pytest.mark.parametrize("stop_signal", [signal.SIGTERM, signal.SIGHUP, signal.SIGINT])
+def test_interrupted_start_leaves_no_process_running(tmp_path: Path, stop_signal: signal.Signals) -> None:
+    arguments = ["devnet", "up", "-n", "2", "--network", "dev", "--dir", str(tmp_path)]
     with subprocess.Popen(
-        [sys.executable, "-m", "pychain", *words], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+        [sys.executable, "-m", "pychain", *arguments], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
     ) as up:
         while len(running := running_nodes(tmp_path)) < 2:
             assert up.poll() is None
-        up.send_signal(number)
+        up.send_signal(stop_signal)
         _, error_text = up.communicate()
     assert (up.returncode, error_text.strip()) == (1, "pychain: interrupted")
     assert not any(process.is_running for process in running)

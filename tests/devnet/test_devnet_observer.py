@@ -17,27 +17,29 @@ from pychain.devnet.branches import Branch, MinedBlock
 from pychain.devnet.observer import NetworkSnapshot, Observer
 from pychain.devnet.view import DevnetView, Moment, describe_agreement
 from pychain.system.terminal.layout import fit_sections
-from tests.devnet.node_states import state
+from tests.devnet.node_states import node_state
 
 
 class FakeNode:
-    """A node with a scripted chain, as far as the observer needs it. A chain is a list of block names, genesis
-    first."""
+    """A node with a scripted chain, which answers the observer's calls.
+
+    A chain is a string with one letter for each block. "GAB" is genesis and the blocks A and B.
+    """
 
     def __init__(self, chain: str) -> None:
         self.chain = chain
-        self.left: dict[str, str] = {}
+        self.disconnected: dict[str, str] = {}
         """The chain up to each block that was disconnected."""
-        self.silent = False
+        self.is_unreachable = False
 
-    def become(self, chain: str) -> None:
+    def switch_to(self, chain: str) -> None:
         for end, block in enumerate(self.chain, 1):
             if block not in chain:
-                self.left[block] = self.chain[:end]
+                self.disconnected[block] = self.chain[:end]
         self.chain = chain
 
     async def batch(self, calls: Any, *, timeout_s: float) -> list[Any]:
-        if self.silent:
+        if self.is_unreachable:
             raise UnreachableError("gone")
         answers: list[Any] = []
         for method, params in calls:
@@ -51,19 +53,23 @@ class FakeNode:
                 answers.append({"size": 3, "bytes": 500, "maxmempool": 10**6, "minrelaytxfee": 0})
             elif params[0] in self.chain:
                 answers.append({"confirmations": len(self.chain) - self.chain.index(params[0])})
-            elif params[0] in self.left:
+            elif params[0] in self.disconnected:
                 answers.append({"confirmations": -1})
             else:
                 answers.append(RefusedError(-5, "Block not found"))
         return answers
 
     async def call(self, method: str, *params: Any, result: Any, timeout_s: float) -> Any:
-        if self.silent:
+        if self.is_unreachable:
             raise UnreachableError("gone")
         if method == "getblockheader":
-            if params[0] not in self.chain and params[0] not in self.left:
+            if params[0] not in self.chain and params[0] not in self.disconnected:
                 raise RefusedError(-5, "Block not found")
-            branch = self.chain[: self.chain.index(params[0]) + 1] if params[0] in self.chain else self.left[params[0]]
+            branch = (
+                self.chain[: self.chain.index(params[0]) + 1]
+                if params[0] in self.chain
+                else self.disconnected[params[0]]
+            )
             header = {"height": len(branch) - 1, "previousblockhash": branch[-2] if branch[1:] else None}
             return msgspec.convert(header | {"confirmations": 1 if params[0] in self.chain else -1}, result)
         assert method == "getblock"
@@ -117,7 +123,7 @@ class FakeNode:
 
 
 def observer_of(nodes: Sequence[FakeNode | None]) -> Observer:
-    return Observer(len(nodes), lambda index: nodes[index])  # type: ignore[arg-type,return-value]  # all that is needed
+    return Observer(len(nodes), lambda index: nodes[index])  # type: ignore[arg-type,return-value]  # a partial fake
 
 
 def poll(observer: Observer) -> NetworkSnapshot:
@@ -131,20 +137,20 @@ def test_observer_tracks_a_fork_and_its_resolution() -> None:
     assert (snapshot.standing, snapshot.recent, snapshot.news) == ("agree", (), ())
     assert describe_agreement(snapshot) == "all agree at height 0"
 
-    nodes[0].become("GA")
+    nodes[0].switch_to("GA")
     snapshot = poll(observer)
     assert (snapshot.standing, snapshot.tips) == ("behind", (("A", (0,)), ("G", (1, 2))))
     assert describe_agreement(snapshot) == "one chain at height 1, 2 catching up"
 
-    nodes[1].become("GAB")
-    nodes[2].become("Gab")
+    nodes[1].switch_to("GAB")
+    nodes[2].switch_to("Gab")
     snapshot = poll(observer)
     assert snapshot.standing == "fork"
     assert snapshot.news == ("fork: the nodes are on different branches at height 2",)
     assert describe_agreement(snapshot) == "3 branches: node1 against node2 against node0"
 
     for node in nodes:
-        node.become("Gabc")
+        node.switch_to("Gabc")
     snapshot = poll(observer)
     assert snapshot.standing == "agree"
     assert [state.reorganisations for state in snapshot.alive] == [1, 1, 0]
@@ -159,14 +165,14 @@ def test_observer_tracks_a_fork_and_its_resolution() -> None:
     assert poll(observer).news == ()
 
 
-def test_silent_node_does_not_hide_the_others() -> None:
+def test_observer_reports_the_other_nodes_when_one_is_unreachable() -> None:
     nodes = [FakeNode("GAB"), FakeNode("GAB")]
     observer = observer_of(nodes)
-    nodes[0].silent = True
+    nodes[0].is_unreachable = True
     snapshot = poll(observer)
     assert snapshot.nodes[0] is None
     assert (snapshot.standing, describe_agreement(snapshot)) == ("agree", "all agree at height 2, 1 silent")
-    nodes[1].silent = True
+    nodes[1].is_unreachable = True
     assert describe_agreement(poll(observer)) == "no node answers"
 
 
@@ -178,7 +184,10 @@ def test_observer_skips_a_node_without_a_client() -> None:
 
 @given(steps=st.lists(st.tuples(st.integers(0, 2), st.integers(0, 6), st.text("ABCDEF", max_size=4)), max_size=8))
 def test_observer_reports_the_blocks_of_the_heaviest_branch(steps: list[tuple[int, int, str]]) -> None:
-    """Block names carry their whole branch, so that equal names mean equal histories."""
+    """In each step, one node keeps its first `keep` blocks and adds one block for each letter of `growth`.
+
+    A block's name contains its whole branch, so equal names mean equal histories.
+    """
     branches = [["G"] for _ in range(3)]
     nodes = [FakeNode("G") for _ in range(3)]
     observer = observer_of(nodes)
@@ -187,7 +196,7 @@ def test_observer_reports_the_blocks_of_the_heaviest_branch(steps: list[tuple[in
         for letter in growth:
             chain = [*chain, chain[-1] + letter]
         branches[node] = chain
-        nodes[node].chain = chain  # type: ignore[assignment]  # a list of names serves as well as a text
+        nodes[node].chain = chain  # type: ignore[assignment]  # a list of names works like a string
         snapshot = poll(observer)
         leader = snapshot.leader
         assert leader is not None
@@ -201,7 +210,7 @@ def test_observer_reports_the_blocks_of_the_heaviest_branch(steps: list[tuple[in
 
 
 SNAPSHOT = NetworkSnapshot(
-    nodes=(state(0, 12, "a", reorganisations=2, deepest=3), state(1, 11, "b", mining=False), None),
+    nodes=(node_state(0, 12, "a", reorganisations=2, deepest=3), node_state(1, 11, "b", mining=False), None),
     standing="fork",
     tips=(("a" * 12, (0,)), ("b" * 12, (1,))),
     recent=(MinedBlock(10, "w", "first"), MinedBlock(11, "x", "first"), MinedBlock(12, "y", "nobody we know")),
@@ -210,6 +219,7 @@ SNAPSHOT = NetworkSnapshot(
     news=("fork: the nodes are on different branches at height 12",),
 )
 MOMENT = Moment(SNAPSHOT, 75, None, 9, ["apart: node0 | node1 node2"])
+"""The view's input 75 seconds (1:15) after the start, during a fork and a partition."""
 VIEW = DevnetView(
     "pychain devnet",
     {"first": 0, "second": 1},
@@ -240,7 +250,7 @@ def test_view_shows_nodes_branches_faults_and_hints() -> None:
     assert "reconnect it  pychain devnet heal" in shown
 
 
-def test_small_terminals_show_what_matters_most() -> None:
+def test_small_terminal_keeps_branches_and_faults_and_drops_hints() -> None:
     assert "http://127.0.0.1:102" in render(80, 24)
     small = render(40, 10)
     for text in ("2 branches: node0 against node1", "! apart", "└─1"):

@@ -36,7 +36,7 @@ from pychain.devnet.processes import NodeProcess
 from pychain.devnet.record import NodeRecord, Record, change_record, read_record, write_record
 from pychain.devnet.topology import Links, named_links
 from pychain.wallet.keys import dev_key
-from tests.devnet.node_states import state
+from tests.devnet.node_states import node_state
 from tests.support.waiting import wait_until
 
 SPEC = packaged_spec("race")
@@ -80,7 +80,7 @@ def test_named_topologies_have_the_expected_links() -> None:
 def test_reserved_port_can_be_bound_again_after_a_restart() -> None:
     ports = Ports()
     first, *others = ports.of(0)
-    assert len({first, *others, *ports.of(1)}) == 6
+    assert len({first, *others, *ports.of(1)}) == 6  # three distinct ports for each node
     for _ in range(2):
         # a node binds the port, and binds it again after a restart
         with socket.create_server(("127.0.0.1", int(first))):
@@ -101,15 +101,15 @@ def test_process_identity_is_not_confused_by_a_reused_pid() -> None:
         reused = Identity(child.pid, "at another time")
         assert not reused.is_running
         assert not reused.send(signal.SIGKILL)
-        assert child.poll() is None, "the process that has the number now was left alone"
+        assert child.poll() is None, "the process that now has the pid must not get the signal"
         assert identity.send(signal.SIGKILL)
-        wait_until(lambda: not identity.is_running, "a process that was not reaped yet counts as running")
+        wait_until(lambda: not identity.is_running, "the killed process still counts as running before it is reaped")
     assert identify(child.pid) is None
 
 
 @pytest.mark.needs("ps")
 def test_ps_gives_the_same_identity_in_any_time_zone(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Systems without /proc ask `ps`."""
+    """Systems without /proc read a process's start time from `ps`, which prints local time by default."""
     monkeypatch.setattr(sys, "platform", "darwin")
     monkeypatch.setenv("TZ", "CET-1")
     identity = identify(os.getpid())
@@ -119,7 +119,9 @@ def test_ps_gives_the_same_identity_in_any_time_zone(monkeypatch: pytest.MonkeyP
 
 
 def test_stores_are_opened_once_before_they_are_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Where LMDB locks with named semaphores, only its close removes them. A damaged store is removed too."""
+    """On systems where LMDB locks with named semaphores, only closing a store removes them. A damaged store is removed
+    too.
+    """
     devnet = tmp_path / "devnet"
     devnet.mkdir()
     for name in ("sound", "damaged"):
@@ -154,12 +156,12 @@ def test_malformed_record_gives_a_clear_error(tmp_path_factory: pytest.TempPathF
 def test_concurrent_record_changes_are_all_kept(tmp_path: Path) -> None:
     write_record(tmp_path, Record("race", "line", [NodeRecord(f"node{index}") for index in range(4)]))
 
-    def restart_often(index: int) -> None:
+    def record_restarts(index: int) -> None:
         for number in range(20):
             change_record(tmp_path, partial(Record.with_node, index=index, process=Identity(number, "now")))
 
     with ThreadPoolExecutor() as shells:
-        list(shells.map(restart_often, range(4)))
+        list(shells.map(record_restarts, range(4)))
     record = read_record(tmp_path)
     assert record is not None
     assert [node.process for node in record.nodes] == [Identity(19, "now")] * 4
@@ -178,7 +180,7 @@ def test_clear_removes_only_the_files_of_the_devnet(tmp_path: Path) -> None:
     outside = tmp_path.parent / f"{tmp_path.name}-outside"
     outside.mkdir()
     clear(tmp_path)
-    assert (tmp_path / "node0").exists(), "no record, no devnet"
+    assert (tmp_path / "node0").exists(), "without a record, nothing may be removed"
     nodes = [NodeRecord("node0"), NodeRecord(f"../{outside.name}"), NodeRecord(str(outside))]
     write_record(tmp_path, Record("race", "line", nodes))
     clear(tmp_path)
@@ -216,7 +218,7 @@ def test_failed_node_start_reports_the_reason(tmp_path: Path) -> None:
     asyncio.run(run())
 
 
-def test_node_keys_are_distinct() -> None:
+def test_node_keys_are_distinct_and_begin_with_the_dev_keys() -> None:
     keys = [node_key(index).public_key for index in range(MAX_NODES)]
     assert len(set(keys)) == MAX_NODES
     assert keys[:10] == [dev_key(index).public_key for index in range(10)]
@@ -226,8 +228,8 @@ def test_node_keys_are_distinct() -> None:
 # --- the final agreement and audit
 
 
-class Script:
-    """A devnet of one node, with an observer that sees the next of these tips at each poll."""
+class ScriptedDevnet:
+    """A devnet of one node, which is also its own observer. Each poll returns the next of `tips`."""
 
     def __init__(self, *tips: str) -> None:
         self.tips = iter(tips)
@@ -243,56 +245,61 @@ class Script:
 
     async def poll(self) -> NetworkSnapshot:
         tip = next(self.tips)
-        return NetworkSnapshot((state(0, 1, tip),), "agree", ((tip, (0,)),), (), {})
+        return NetworkSnapshot((node_state(0, 1, tip),), "agree", ((tip, (0,)),), (), {})
 
 
 def test_agreement_must_hold_for_consecutive_polls(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The tip changes from "a" to "b" after the first poll, so the wait may end only at the third poll."""
     monkeypatch.setattr("pychain.devnet.audit.POLL_S", 0)
-    script = Script("a", "b", "b")
-    snapshot = asyncio.run(wait_for_agreement(script, script, 60))  # type: ignore[arg-type]  # as much of both as is needed
+    devnet = ScriptedDevnet("a", "b", "b")
+    snapshot = asyncio.run(wait_for_agreement(devnet, devnet, 60))  # type: ignore[arg-type]  # a partial fake
     assert snapshot.tips == (("b", (0,)),)
-    assert list(script.tips) == []
-    assert script.calls == ["rest"]
+    assert list(devnet.tips) == []
+    assert devnet.calls == ["rest"], "mining must be stopped once, and not be started to break a tie"
 
 
-class Ledger:
-    """A node whose chain grows by a block at some of its answers, each with a reward to the first key."""
+class GrowingChainClient:
+    """The client of a node at height 50 whose rewards all go to the first key.
 
-    def __init__(self, growing: set[int] | None = None) -> None:
+    A block arrives during each call whose number is in `block_at_calls`, or during every call if that is None.
+    """
+
+    def __init__(self, block_at_calls: set[int] | None = None) -> None:
         self.height = 50
-        self.answers = 0
-        self.growing = growing
+        self.calls = 0
+        self.block_at_calls = block_at_calls
         self.endpoint = Endpoint("127.0.0.1", 1)
 
-    def _answer(self) -> None:
-        self.answers += 1
-        self.height += self.growing is None or self.answers in self.growing
+    def _count_call(self) -> None:
+        self.calls += 1
+        self.height += self.block_at_calls is None or self.calls in self.block_at_calls
 
     async def chain_info(self) -> Any:
-        self._answer()
+        self._count_call()
         return SimpleNamespace(blocks=self.height, bestblockhash=f"{self.height}")
 
     async def account(self, address: str) -> Any:
-        self._answer()
+        self._count_call()
         return SimpleNamespace(balance=0, immature=supply_at(SPEC, self.height))
 
     async def call(self, method: str, *, result: type) -> str:
-        self._answer()
+        self._count_call()
         return f"{self.height}"
 
 
-def audited(ledger: Ledger) -> int:
+def run_audit(client: GrowingChainClient) -> int:
+    """Audit a devnet of one node with this client, and return the supply."""
     net = SimpleNamespace(
-        plan=Plan(Path(), "race", SPEC, 1), nodes=[SimpleNamespace(index=0, client=ledger, is_awake=True)]
+        plan=Plan(Path(), "race", SPEC, 1), nodes=[SimpleNamespace(index=0, client=client, is_awake=True)]
     )
     return asyncio.run(audit(net))  # type: ignore[arg-type]
 
 
 def test_audit_reads_all_accounts_at_one_tip() -> None:
     """One block arrives between reading the height and the balances, and another after reading the balances."""
-    assert audited(Ledger(growing={2, 6})) == supply_at(SPEC, 52)
+    assert run_audit(GrowingChainClient(block_at_calls={2, 6})) == supply_at(SPEC, 52)
 
 
 def test_audit_fails_if_the_chain_keeps_growing() -> None:
     with pytest.raises(DevnetError, match="still connects blocks"):
-        audited(Ledger())
+        run_audit(GrowingChainClient())

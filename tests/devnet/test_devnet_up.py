@@ -48,9 +48,10 @@ def test_killed_node_keeps_its_chain_and_catches_up(tmp_path: Path) -> None:
 # --- the commands
 
 
-def devnet(*words: str, **options: Any) -> subprocess.CompletedProcess[str]:
+def run_devnet(*arguments: str, **options: Any) -> subprocess.CompletedProcess[str]:
+    """Run `pychain devnet` with these arguments."""
     return subprocess.run(
-        [sys.executable, "-m", "pychain", "devnet", *words],
+        [sys.executable, "-m", "pychain", "devnet", *arguments],
         capture_output=True,
         text=True,
         check=False,
@@ -62,7 +63,7 @@ def devnet(*words: str, **options: Any) -> subprocess.CompletedProcess[str]:
 @pytest.mark.wide
 def test_up_runs_for_its_duration_and_ends_in_agreement(tmp_path: Path) -> None:
     directory = tmp_path / "devnet"
-    result = devnet("up", "-n", "3", "--for", "4", "--dir", str(directory))
+    result = run_devnet("up", "-n", "3", "--for", "4", "--dir", str(directory))
     assert (result.returncode, result.stderr) == (0, "")
     lines = result.stdout.splitlines()
     assert lines[0] == f"starting 3 nodes on 'race' in {directory}"
@@ -70,77 +71,77 @@ def test_up_runs_for_its_duration_and_ends_in_agreement(tmp_path: Path) -> None:
     assert lines[-3].startswith("all 3 nodes agree at height")
     assert lines[-1].endswith("coins issued")
     assert running_nodes(directory) == []
-    again = devnet("up", "-n", "3", "--for", "0", "--no-mine", "--json", "--dir", str(directory))
-    assert again.returncode == 0, "an existing devnet goes on"
-    picture = json.loads(again.stdout.splitlines()[0])
-    assert len(picture["nodes"]) == 3
+    again = run_devnet("up", "-n", "3", "--for", "0", "--no-mine", "--json", "--dir", str(directory))
+    assert again.returncode == 0, "a stopped devnet must start again from its directory"
+    snapshot = json.loads(again.stdout.splitlines()[0])
+    assert len(snapshot["nodes"]) == 3
     assert "all 3 nodes agree" in again.stderr
 
 
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_signal_stops_up_and_all_its_nodes(tmp_path: Path, number: signal.Signals) -> None:
+@pytest.mark.parametrize("stop_signal", [signal.SIGINT, signal.SIGTERM])
+def test_signal_stops_up_and_all_its_nodes(tmp_path: Path, stop_signal: signal.Signals) -> None:
     directory = tmp_path / "devnet"
-    words = ["devnet", "up", "-n", "2", "--dir", str(directory), "--transfers", "0"]
-    with subprocess.Popen([sys.executable, "-m", "pychain", *words], stdout=subprocess.PIPE, text=True) as up:
+    arguments = ["devnet", "up", "-n", "2", "--dir", str(directory), "--transfers", "0"]
+    with subprocess.Popen([sys.executable, "-m", "pychain", *arguments], stdout=subprocess.PIPE, text=True) as up:
         assert up.stdout is not None
         assert up.stdout.readline().startswith("starting 2 nodes")
         read_until(up.stdout, STATUS_LINE)
         running = running_nodes(directory)
         assert len(running) == 2
-        up.send_signal(number)
-        rest = up.stdout.read()
-        assert up.wait(TIMEOUT_S) == 0, rest
-    assert "all 2 nodes agree" in rest
+        up.send_signal(stop_signal)
+        final_output = up.stdout.read()
+        assert up.wait(TIMEOUT_S) == 0, final_output
+    assert "all 2 nodes agree" in final_output
     assert not any(process.identity.is_running for process in running)
 
 
 def test_detached_nodes_run_until_down(tmp_path: Path) -> None:
     directory = str(tmp_path / "devnet")
-    up = devnet("up", "-n", "2", "--network", "dev", "--no-mine", "--detach", "--json", "--dir", directory)
+    up = run_devnet("up", "-n", "2", "--network", "dev", "--no-mine", "--detach", "--json", "--dir", directory)
     try:
         assert up.returncode == 0, up.stderr
         nodes = json.loads(up.stdout)
         assert [node["node"] for node in nodes] == ["node0", "node1"]
         assert all(identify(node["pid"]) for node in nodes)
-        second = devnet("up", "--dir", directory)
+        second = run_devnet("up", "--dir", directory)
         assert (second.returncode, second.stderr.count("\n")) == (1, 1)
         assert "a devnet runs in" in second.stderr
-        status = json.loads(devnet("status", "--json", "--dir", directory).stdout)
+        status = json.loads(run_devnet("status", "--json", "--dir", directory).stdout)
         assert [row["height"] for row in status] == [0, 0]
         assert status[0]["tip"] == status[1]["tip"]
     finally:
-        down = devnet("down", "--dir", directory)
+        down = run_devnet("down", "--dir", directory)
     assert down.stdout == "2 nodes stopped\n"
     assert not any(identify(node["pid"]) for node in nodes)
-    assert devnet("down", "--dir", directory).stdout == "0 nodes stopped\n"
+    assert run_devnet("down", "--dir", directory).stdout == "0 nodes stopped\n"
     record = read_record(Path(directory))
     assert record is not None
     assert [node.process for node in record.nodes] == [None, None]
-    gone = devnet("status", "--dir", directory)
-    assert (gone.returncode, "no devnet runs in" in gone.stderr) == (1, True)
+    status_after_down = run_devnet("status", "--dir", directory)
+    assert (status_after_down.returncode, "no devnet runs in" in status_after_down.stderr) == (1, True)
 
 
 def test_default_directory_is_cleared_for_each_new_devnet(tmp_path: Path) -> None:
     environment = {**os.environ, "HOME": str(tmp_path), "XDG_DATA_HOME": str(tmp_path)}
-    words = ("up", "-n", "1", "--network", "dev", "--no-mine", "--transfers", "0")
-    first = devnet(*words, "--detach", "--json", env=environment)
+    arguments = ("up", "-n", "1", "--network", "dev", "--no-mine", "--transfers", "0")
+    first = run_devnet(*arguments, "--detach", "--json", env=environment)
     try:
         assert first.returncode == 0, first.stderr
         [node] = json.loads(first.stdout)
         marker = Path(node["datadir"]) / "marker"
         marker.touch()
-        second = devnet(*words, "--for", "0", env=environment)
+        second = run_devnet(*arguments, "--for", "0", env=environment)
         assert (second.returncode, "a devnet runs in" in second.stderr) == (1, True)
         assert marker.exists()
     finally:
-        devnet("down", env=environment)
-    third = devnet(*words, "--for", "0", env=environment)
+        run_devnet("down", env=environment)
+    third = run_devnet(*arguments, "--for", "0", env=environment)
     assert third.returncode == 0, third.stderr
     assert not marker.exists()
 
 
 def test_unknown_network_starts_nothing(tmp_path: Path) -> None:
-    result = devnet("up", "--network", "nowhere", "--dir", str(tmp_path / "devnet"))
+    result = run_devnet("up", "--network", "nowhere", "--dir", str(tmp_path / "devnet"))
     assert (result.returncode, result.stderr.count("\n")) == (2, 1)
     assert "network 'nowhere' is unknown" in result.stderr
     assert not (tmp_path / "devnet").exists()
@@ -148,10 +149,10 @@ def test_unknown_network_starts_nothing(tmp_path: Path) -> None:
 
 def test_nodes_do_not_inherit_settings_from_the_environment(tmp_path: Path) -> None:
     environment = {**os.environ, "PYCHAIN_MINE": "nonsense", "PYCHAIN_API_PORT": "1"}
-    up = devnet("up", "-n", "1", "--for", "0", "--no-mine", "--dir", str(tmp_path / "d"), env={**environment})
-    assert up.returncode == 2, "the command itself does read the environment"
+    up = run_devnet("up", "-n", "1", "--for", "0", "--no-mine", "--dir", str(tmp_path / "d"), env={**environment})
+    assert up.returncode == 2, "the command itself must read the environment, and refuse these values"
     environment = {**os.environ, "PYCHAIN_THREADS": "7"}
-    up = devnet("up", "-n", "1", "--no-mine", "--detach", "--dir", str(tmp_path / "devnet"), env=environment)
+    up = run_devnet("up", "-n", "1", "--no-mine", "--detach", "--dir", str(tmp_path / "devnet"), env=environment)
     try:
         assert up.returncode == 0, up.stderr
         [process] = running_nodes(tmp_path / "devnet")
@@ -162,4 +163,4 @@ def test_nodes_do_not_inherit_settings_from_the_environment(tmp_path: Path) -> N
 
         assert asyncio.run(threads()) == 1
     finally:
-        devnet("down", "--dir", str(tmp_path / "devnet"))
+        run_devnet("down", "--dir", str(tmp_path / "devnet"))
