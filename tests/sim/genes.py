@@ -1,4 +1,8 @@
-"""Helpers that select parts of a swarm configuration by their content."""
+"""Helpers that select parts of a swarm configuration by their content.
+
+A gene is one part of a configuration, such as its links or its faults. `NAME:SEED` selects a variant of a gene, and "/"
+joins several.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,7 @@ from pychain.sim.swarm.plan import Plan, plan_of
 def gene(name: str, is_wanted: Callable[[Plan], object]) -> str:
     """Returns the first variant of a gene whose plan satisfies `is_wanted`, in the form `NAME:SEED`."""
     return next(
-        f"{name}:{seed}" for seed in count() if is_wanted(plan_of(0, {"rules": ROOMY, name: seed}, len(FAULTS)))
+        f"{name}:{seed}" for seed in count() if is_wanted(plan_of(0, {"rules": LARGE_BLOCKS, name: seed}, len(FAULTS)))
     )
 
 
@@ -26,8 +30,8 @@ def episodes(*names: str) -> str:
     return gene("payers", is_wanted)
 
 
-ROOMY = next(seed for seed in count() if plan_of(seed, {}, len(FAULTS)).spec.max_block_bytes > 1_000_000)
-"""A variant of the gene `rules` with large blocks, which floods need."""
+LARGE_BLOCKS = next(seed for seed in count() if plan_of(seed, {}, len(FAULTS)).spec.max_block_bytes > 1_000_000)
+"""The seed of a `rules` gene with large blocks, which floods need."""
 NO_FORK = gene("upgrade", lambda plan: plan.fork is None)
 PLAIN = "/".join([episodes(), NO_FORK, gene("settings", lambda plan: not plan.is_encrypted)])
 """Only steady payments, no hard fork and no encryption: such a run takes a third of the usual time."""

@@ -29,21 +29,22 @@ def test_event_and_answer_histories_are_bounded() -> None:
 
 
 def test_events_of_life_holds_only_events_since_the_last_start() -> None:
+    """`events_of_life` stays correct when the bounded history drops its oldest events after a restart."""
     world, (host, _) = line_world(1, 2)
     world.start()
     for _ in range(2 * MAX_EVENTS - 1):
         host._effect_handlers[Publish](Publish(Notice("info", "earlier")))
     host.crash()
     host.start()
-    started = len(host.events_of_life)
-    for number in range(MAX_EVENTS - started):
+    startup_events = len(host.events_of_life)
+    for number in range(MAX_EVENTS - startup_events):
         host._effect_handlers[Publish](Publish(Notice("info", "later")))
-        assert len(host.events_of_life) == started + number + 1
+        assert len(host.events_of_life) == startup_events + number + 1
     assert Notice("info", "earlier") not in host.events_of_life
 
 
 def test_template_changes_do_not_affect_the_mining_rate() -> None:
-    """The template is replaced every ten seconds, and a block is found once a minute on average."""
+    """The template is replaced every ten seconds for 400 minutes, and a block is found once a minute on average."""
     world = World(Rulebook(spec_of(60)), seed=3)
     host = world.add("miner", mine_to=reward_key(0), hash_rate=GENESIS_WORK / 60)
     world.start()
@@ -58,18 +59,21 @@ def test_clock_change_applies_to_the_next_input(monkeypatch: pytest.MonkeyPatch)
     world, (host, _) = line_world(1, 2)
     world.start()
     world.run_for(1.5)
-    seen: list[int] = []
+    input_times: list[int] = []
     handle = host.node.handle
-    monkeypatch.setattr(host.node, "handle", lambda incoming, now: seen.append(now.wall_s) or handle(incoming, now))
-    right_s = host.machine_s
-    for offset_s, mocked_s, wait_s, shown_s in (
-        (0, None, 0, right_s),
-        (7, None, 0, right_s + 7),
-        (7, None, 0.5, right_s + 8),
-        (7, right_s + 99, 3, right_s + 99),
-        (-(2**40), None, 0, 0),
+    monkeypatch.setattr(
+        host.node, "handle", lambda incoming, now: input_times.append(now.wall_s) or handle(incoming, now)
+    )
+    true_s = host.machine_s
+    for offset_s, mocked_s, wait_s, expected_s in (
+        # The columns are the clock's offset, the mock time, the wait, and the time that the node must get.
+        (0, None, 0, true_s),
+        (7, None, 0, true_s + 7),
+        (7, None, 0.5, true_s + 8),
+        (7, true_s + 99, 3, true_s + 99),
+        (-(2**40), None, 0, 0),  # the clock cannot go before 1970
     ):
         host.clock_offset_s, host.mocked_s = offset_s, mocked_s
         world.run_for(wait_s)
         host.feed(Tick())
-        assert seen[-1] == shown_s
+        assert input_times[-1] == expected_s

@@ -22,7 +22,8 @@ from tests.sim.planted import FAULTS
 from tests.support.networks import Payer, end_mining, line_world
 
 
-def at_rest() -> tuple[World, list[Host]]:
+def settled_network() -> tuple[World, list[Host]]:
+    """Returns two nodes that mined and paid for 20 seconds, then stopped mining and agree on the tip."""
     world, hosts = line_world(1, 2)
     Payer(world, hosts[0], 3).pay_every(2.0, 20)
     world.start()
@@ -32,38 +33,38 @@ def at_rest() -> tuple[World, list[Host]]:
 
 
 def test_settled_network_has_no_violations() -> None:
-    _, hosts = at_rest()
+    _, hosts = settled_network()
     assert check(hosts) == []
 
 
-def test_changed_balance_is_detected() -> None:
-    _, (host, _) = at_rest()
+def test_supply_checker_detects_a_changed_balance() -> None:
+    _, (host, _) = settled_network()
     key = dev_signer(3).key
     account = host.store.account(key)
     host.store._visible_rows.accounts[key] = Account(account.balance + 1, account.sequence)
-    (line,) = check_supply([host])
-    assert line.startswith(f"n0: account {key.hex()} is ")
+    (violation,) = check_supply([host])
+    assert violation.startswith(f"n0: account {key.hex()} is ")
 
 
-def test_missing_block_is_detected() -> None:
-    _, (host, _) = at_rest()
+def test_account_audit_detects_a_missing_block() -> None:
+    _, (host, _) = settled_network()
     entry = host.node.queries.at(2)
     assert entry is not None
     del host.store._bodies[entry.hash]
     assert list(audit_accounts(host.node.queries, host.store)) == ["block 2 of the chain is missing"]
 
 
-def test_diverged_nodes_are_detected() -> None:
+def test_convergence_checker_detects_different_tips() -> None:
     world, hosts = line_world(1, 3)
     world.start()
     world.cut(hosts[:1], hosts[1:])
     world.run_for(60)
-    (line,) = convergence(hosts)
-    assert "on n0" in line
+    (violation,) = convergence(hosts)
+    assert "on n0" in violation
 
 
-def test_crashed_node_is_detected() -> None:
-    _, hosts = at_rest()
+def test_checkers_detect_a_crashed_node() -> None:
+    _, hosts = settled_network()
     hosts[1].crash()
     assert check_running(hosts) == ["n1 does not run: stopped"]
     assert check(hosts) == ["n1 does not run: stopped"]
@@ -77,26 +78,27 @@ MAX_RUNS = 100
 def test_planted_bug_is_detected_by_the_expected_rule(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     plant, rules = FAULTS[name]
     plant(monkeypatch)
-    failures = next(filter(None, (swarm(seed) for seed in range(MAX_RUNS))))
+    failures = next(filter(None, (swarm_failures(seed) for seed in range(MAX_RUNS))))
+    # The second field of a failure is the name of the broken rule.
     assert failures[0].split(": ")[1] in rules
 
 
-def swarm(seed: int) -> list[str]:
+def swarm_failures(seed: int) -> list[str]:
     return play(SCENARIOS.named("swarm"), seed, {"genes": PLAIN}).report.failures
 
 
 def test_checking_after_every_event_does_not_change_the_run() -> None:
-    seldom = play(SCENARIOS.named("race"), 1, {"nodes": 3, "blocks": 8}).report
-    always = play(SCENARIOS.named("race"), 1, {"nodes": 3, "blocks": 8}, distance_s=0).report
-    assert always.failures == []
-    assert always.digest == seldom.digest
+    default_checks = play(SCENARIOS.named("race"), 1, {"nodes": 3, "blocks": 8}).report
+    constant_checks = play(SCENARIOS.named("race"), 1, {"nodes": 3, "blocks": 8}, distance_s=0).report
+    assert constant_checks.failures == []
+    assert constant_checks.digest == default_checks.digest
 
 
 def test_stuck_run_names_the_disconnected_node(monkeypatch: pytest.MonkeyPatch) -> None:
     """Disconnected peers are not dialled again, so the network stays split."""
     monkeypatch.setattr(limits, "REDIAL_BASE_NS", 10**6 * NS)
     monkeypatch.setattr(limits, "REDIAL_MAX_NS", 10**6 * NS)
-    failures = next(filter(None, (swarm(seed) for seed in range(MAX_RUNS))))
+    failures = next(filter(None, (swarm_failures(seed) for seed in range(MAX_RUNS))))
     assert "not-connected: it has no connection to n" in failures[0]
 
 
@@ -105,5 +107,5 @@ def test_exception_in_a_node_names_its_host(monkeypatch: pytest.MonkeyPatch) -> 
         raise AssertionError("a bug")
 
     monkeypatch.setattr(activation.Activation, "_connect", fail)
-    (line,) = play(SCENARIOS.named("race"), 1, {"nodes": 1, "blocks": 1}).report.failures
-    assert line.startswith("n0: AssertionError in ")
+    (violation,) = play(SCENARIOS.named("race"), 1, {"nodes": 1, "blocks": 1}).report.failures
+    assert violation.startswith("n0: AssertionError in ")

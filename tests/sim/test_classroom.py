@@ -18,7 +18,7 @@ from pychain.wallet.keys import dev_key
 HASH_RATE = 200.0
 """The hashes per second of one core. It is low, because simulated blocks have a real proof of work."""
 LESSON_S = 600
-DUE = 60
+TARGET_BLOCKS = 60
 """The expected number of blocks in a lesson."""
 
 
@@ -35,7 +35,8 @@ def classroom(laptops: int, seed: int = 1) -> tuple[World, list[Host]]:
     return world, list(world.hosts.values())
 
 
-def blocks_in(world: World, host: Host, duration_s: float) -> int:
+def blocks_mined_during(world: World, host: Host, duration_s: float) -> int:
+    """Run the world for `duration_s`, and return how much the host's chain grew."""
     before = host.node.queries.tip.height
     world.run_for(duration_s)
     return host.node.queries.tip.height - before
@@ -43,7 +44,7 @@ def blocks_in(world: World, host: Host, duration_s: float) -> int:
 
 def test_single_miner_meets_the_target_block_rate() -> None:
     world, (admin,) = classroom(1)
-    assert DUE / 2 <= blocks_in(world, admin, LESSON_S) <= DUE * 2
+    assert TARGET_BLOCKS / 2 <= blocks_mined_during(world, admin, LESSON_S) <= TARGET_BLOCKS * 2
 
 
 def test_member_mines_only_while_it_has_a_peer() -> None:
@@ -53,7 +54,7 @@ def test_member_mines_only_while_it_has_a_peer() -> None:
     admin.stop()
     world.run_for(1)
     assert not laptop.node.queries.is_mining
-    assert blocks_in(world, laptop, 3600) == 0
+    assert blocks_mined_during(world, laptop, 3600) == 0
     assert laptop.node.queries.warnings() == [NO_PEER]
     admin.start()
     world.run_until(lambda: laptop.node.queries.is_mining, 3600)
@@ -63,16 +64,16 @@ def test_member_mines_only_while_it_has_a_peer() -> None:
 def test_block_rate_stays_near_target_as_miners_join_and_leave(laptops: int) -> None:
     world, hosts = classroom(laptops)
     admin = hosts[0]
-    assert blocks_in(world, admin, LESSON_S) <= 2.5 * DUE
+    assert blocks_mined_during(world, admin, LESSON_S) <= 2.5 * TARGET_BLOCKS
 
     for host in hosts:
         host.stop()
-    world.run_for(16 * 3600)
+    world.run_for(16 * 3600)  # all laptops are off for the night
     for host in hosts:
         host.start()
-    assert DUE / 2 <= blocks_in(world, admin, LESSON_S) <= 1.5 * DUE
+    assert TARGET_BLOCKS / 2 <= blocks_mined_during(world, admin, LESSON_S) <= 1.5 * TARGET_BLOCKS
 
     for host in hosts[1:]:
         host.stop()
-    # At a tenth of a core, the last miner would find DUE / laptops blocks.
-    assert blocks_in(world, admin, LESSON_S) >= 3 * DUE / laptops
+    # At a tenth of a core, the last miner would find TARGET_BLOCKS / laptops blocks.
+    assert blocks_mined_during(world, admin, LESSON_S) >= 3 * TARGET_BLOCKS / laptops

@@ -45,7 +45,9 @@ def test_mock_time_outside_the_header_range_is_refused(time: int) -> None:
 
 @pytest.mark.parametrize("time", [LAST_TIME - 1, LAST_TIME, LAST_TIME + 1, MAX_WALL_S - 1, MAX_WALL_S])
 def test_chain_grows_at_the_maximum_header_time(time: int) -> None:
-    """As in Bitcoin, each block's time is above the median of the eleven before."""
+    """As in Bitcoin, each block's time must be above the median of the eleven before. So times keep rising past
+    `LAST_TIME`, and the header must have room for that.
+    """
     world, host = single_node()
     world.start()
     host.api.call("setmocktime", time)
@@ -60,13 +62,16 @@ def test_chain_grows_at_the_maximum_header_time(time: int) -> None:
 
 @pytest.mark.parametrize("offset_s", [FAR_AHEAD, FAR_BEHIND])
 def test_wrong_clock_does_not_crash_a_node(offset_s: int) -> None:
+    """The node keeps its peer. After a restart it mines, provided that its clock is not behind its chain."""
     world, host = single_node(hash_rate=25)
     peer = world.add("peer", ["lone"])
     host.clock_offset_s = offset_s
     world.start()
     world.run_for(60)
     assert (host.fault, peer.fault) == (None, None)
-    assert height(host) > 3 if offset_s > 0 else height(host) == 0, "a clock behind the chain waits"
+    assert height(host) > 3 if offset_s > 0 else height(host) == 0, (
+        "a node whose clock is behind the chain must not mine"
+    )
     assert host.api.call("getconnectioncount") == 1
     host.crash()
     host.clock_offset_s = 0 if offset_s < 0 else offset_s
@@ -92,14 +97,15 @@ def test_automining_resumes_after_the_clock_is_corrected() -> None:
     world, host = single_node()
     world.start()
     host.api.call("generatetoaddress", 1, ADDRESS)
+    # Automining makes a block every 0.1 seconds, or for each transaction.
     for mode in (0.1, "transaction"):
         host.api.call("dev_automine", mode)
-        host.api.call("setmocktime", 1)
+        host.api.call("setmocktime", 1)  # 1970, long before the tip
         payer = Payer(world, host, 0 if mode == 0.1 else 1)
         payer.pay(2)
         world.run_for(5)
-        assert host.api.call("getrawmempool") != [], "no block can be valid now"
-        host.api.call("setmocktime", 0)
+        assert host.api.call("getrawmempool") != [], "no block can be valid while the clock is behind the chain"
+        host.api.call("setmocktime", 0)  # back to the real clock
         world.run_for(5)
         assert host.api.call("getrawmempool") == []
         assert host.api.call("dev_automine")["mode"] != "off"

@@ -25,6 +25,7 @@ HOUR_S = 3600
 
 
 def peers_of(host: Host) -> set[str]:
+    """Returns the member names of a host's peers."""
     queries = host.node.queries
     return {name for peer in queries.peers() if (name := queries.member_of(peer.peer_id))}
 
@@ -39,6 +40,11 @@ def reached_from(start: str, links: dict[str, set[str]]) -> set[str]:
 
 @pytest.mark.parametrize("seed", [0, *[pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 100)]])
 def test_revocation_reaches_connected_members_despite_crashes_and_partitions(seed: int) -> None:
+    """In each of three rounds, random members are killed or partitioned, and one member is revoked.
+
+    The members that are connected to the administrator must apply the revocation within five seconds. All members must
+    have applied it at the end.
+    """
     random = Random(seed)
     with network(20, world="virtual", topology="random:6", seed=seed, closed=True) as net:
         world = net.simulation
@@ -48,17 +54,17 @@ def test_revocation_reaches_connected_members_despite_crashes_and_partitions(see
         assert admin is not None
         for victim in random.sample(range(1, 20), 3):
             down = random.sample(range(1, 20), 3)
-            apart = random.sample(range(1, 20), random.randrange(8))
+            partitioned = random.sample(range(1, 20), random.randrange(8))
             for index in down:
                 net[index].kill()
-            net.partition(*[group for group in (apart, sorted(set(range(20)) - set(apart))) if group])
+            net.partition(*[group for group in (partitioned, sorted(set(range(20)) - set(partitioned))) if group])
             for _ in range(3):
                 random.choice(net.awake).mine(1)
                 net.sleep(random.uniform(0, 20))
 
             revoked.add(member_name(victim))
-            away = revoked | {member_name(index) for index in down + apart}
-            connected = reached_from("admin", {name: peers_of(hosts[name]) for name in hosts.keys() - away})
+            unreachable = revoked | {member_name(index) for index in down + partitioned}
+            connected = reached_from("admin", {name: peers_of(hosts[name]) for name in hosts.keys() - unreachable})
             admin.revoke(net[0], victim)
             net.sleep(5)
             for name in connected:
@@ -81,7 +87,7 @@ def test_revocation_reaches_connected_members_despite_crashes_and_partitions(see
         assert not any(peers_of(hosts[member_name(node.index)]) & revoked for node in members)
 
 
-def office(count: int) -> tuple[World, list[Host]]:
+def network_without_admin(count: int) -> tuple[World, list[Host]]:
     """Returns a network whose members joined through the administrator's node, which crashed ten minutes later."""
     rulebook = Rulebook(SPEC)
     world, admin = World(rulebook, seed=1), Administrator(SPEC, packaged_text("dev"), seed=1)
@@ -94,32 +100,37 @@ def office(count: int) -> tuple[World, list[Host]]:
     return world, [*world.hosts.values()][1:]
 
 
-def is_one_network(members: list[Host]) -> bool:
+def are_connected(members: list[Host]) -> bool:
     return len(reached_from(members[0].name, {host.name: peers_of(host) for host in members})) == len(members)
 
 
 @pytest.mark.timeout(1200)  # the longest night has a million dials
 @pytest.mark.parametrize(
-    ("count", "hours", "household"),
+    ("count", "hours", "group_size"),
     [(4, 5, 1), pytest.param(30, 16, 1, marks=pytest.mark.long), pytest.param(30, 5, 2, marks=pytest.mark.long)],
 )
-def test_members_reconnect_after_an_overnight_partition(count: int, hours: int, household: int) -> None:
-    """`household` is the number of members that stay connected to each other during the partition."""
-    world, members = office(count)
-    world.network.partition([[host.name for host in members[at : at + household]] for at in range(0, count, household)])
+def test_members_reconnect_after_an_overnight_partition(count: int, hours: int, group_size: int) -> None:
+    """`group_size` is the number of members that stay connected to each other during the partition."""
+    world, members = network_without_admin(count)
+    world.network.partition(
+        [[host.name for host in members[at : at + group_size]] for at in range(0, count, group_size)]
+    )
     world.run_for(hours * HOUR_S)
     for host in members[::2]:
         host.crash()
         host.start()
     world.run_for(60)
-    assert max(len(peers_of(host)) for host in members) < household
+    assert max(len(peers_of(host)) for host in members) < group_size
     world.heal()
     world.run_for(60)
-    assert is_one_network(members)
+    assert are_connected(members)
 
 
 def test_one_known_address_reconnects_members_after_all_have_moved() -> None:
-    world, members = office(4)
+    """All members change their IP addresses and lose each other. Once they have dialled one member, they find the
+    others and no longer need that member.
+    """
+    world, members = network_without_admin(4)
     for host in members:
         world.move(host)
     world.run_for(300)
@@ -129,15 +140,15 @@ def test_one_known_address_reconnects_members_after_all_have_moved() -> None:
     world.run_for(300)
     members[0].crash()
     world.run_for(120)
-    assert is_one_network(members[1:])
+    assert are_connected(members[1:])
 
 
 def test_dialled_non_member_receives_only_hello_and_goodbye() -> None:
     rulebook = Rulebook(SPEC)
     world, admin = World(rulebook, seed=1), Administrator(SPEC, packaged_text("dev"), seed=1)
     open_node = replace(admin.configure(NodeConfig(rulebook), 1), membership=None)
-    non_member = world.add("stranger", config=open_node)
-    member = world.add("admin", ["stranger"], config=admin.configure(NodeConfig(rulebook), 0))
+    non_member = world.add("outsider", config=open_node)
+    member = world.add("admin", ["outsider"], config=admin.configure(NodeConfig(rulebook), 0))
     world.start()
     non_member.api.call("generatetoaddress", 5, node_address(SPEC, 0))
     world.run_for(60)

@@ -39,6 +39,7 @@ MS = 1_000_000
 
 
 def stage_of(conditions: Conditions, *plugins: Plugin) -> Stage:
+    """Returns an empty simulation with these conditions, a block interval of 10 s, and a link delay of 50 ms."""
     stage = Stage(1, lambda now_ns, events, height, goal: None, plugins)
     stage.open(spec_of(10), 50)
     set_conditions(stage, conditions)
@@ -52,6 +53,7 @@ def test_hosts_are_distributed_over_regions_by_the_measured_shares() -> None:
     geography = Geography(INTERNET_2019, seed=1)
     found = Counter(geography.region(f"n{number}") for number in range(20_000))
     for name, share in zip(INTERNET_2019.names, INTERNET_2019.share, strict=True):
+        # A share is given in parts of 10,000.
         assert found[name] / 20_000 == pytest.approx(share / 10_000, abs=0.011), "three standard deviations"
 
 
@@ -62,40 +64,42 @@ def test_mean_link_latency_is_half_the_measured_round_trip() -> None:
         by_region.setdefault(geography.region(f"n{number}"), []).append(f"n{number}")
     for i, one in enumerate(INTERNET_2019.names):
         for j, other in enumerate(INTERNET_2019.names):
-            ways = [geography.link(a, b).mean_ns for a in by_region[one][:40] for b in by_region[other][:40] if a != b]
+            latencies_ns = [
+                geography.link(a, b).mean_ns for a in by_region[one][:40] for b in by_region[other][:40] if a != b
+            ]
             measured = INTERNET_2019.round_trip_ms[i][j] * MS / 2
-            assert sum(ways) / len(ways) == pytest.approx(measured, rel=0.15)
-            assert measured * 0.5 <= min(ways) <= max(ways) <= measured * 1.5
+            assert sum(latencies_ns) / len(latencies_ns) == pytest.approx(measured, rel=0.15)
+            assert measured * 0.5 <= min(latencies_ns) <= max(latencies_ns) <= measured * 1.5
     assert geography.link("n1", "n2") == geography.link("n2", "n1")
 
 
-REGIONS_OF_A_FILE = """share,up_mbit,down_mbit,ms_to_0,ms_to_1
+REGIONS_CSV = """share,up_mbit,down_mbit,ms_to_0,ms_to_1
 3,10,20,10,100
 1,5,8,100,4.5
 """
 
 
 def test_regions_and_pools_are_loaded_from_csv_files(tmp_path: Path) -> None:
-    (tmp_path / "land.csv").write_text(REGIONS_OF_A_FILE)
+    (tmp_path / "land.csv").write_text(REGIONS_CSV)
     (tmp_path / "pools.csv").write_text("hash_share\n30\n20\n10\n")
     plugins = load_plugins([str(tmp_path / name) for name in ("land.csv", "pools.csv")], *REGISTRIES)
-    land = REGIONS.named("land", plugins)
-    assert (land.share, land.up_mbit, land.down_mbit) == ((7500, 2500), (10, 5), (20, 8))
-    geography = Geography(land, seed=1)
+    regions = REGIONS.named("land", plugins)
+    assert (regions.share, regions.up_mbit, regions.down_mbit) == ((7500, 2500), (10, 5), (20, 8))
+    geography = Geography(regions, seed=1)
     hosts = [f"n{number}" for number in range(400)]
     assert Counter(map(geography.region, hosts))["0"] / 400 == pytest.approx(0.75, abs=0.07)
     pairs = [(a, b) for a in hosts for b in hosts[:9] if geography.region(a) != geography.region(b)]
-    ways = [geography.link(a, b).mean_ns for a, b in pairs]
-    assert sum(ways) / len(ways) == pytest.approx(50 * MS, rel=0.1)
-    given: dict[str, Value] = {"nodes": 3, "blocks": 4, "regions": "land", "hash_power": "pools"}
-    report = play(SCENARIOS.named("race"), 1, given, plugins=plugins).report
+    latencies_ns = [geography.link(a, b).mean_ns for a, b in pairs]
+    assert sum(latencies_ns) / len(latencies_ns) == pytest.approx(50 * MS, rel=0.1)
+    parameters: dict[str, Value] = {"nodes": 3, "blocks": 4, "regions": "land", "hash_power": "pools"}
+    report = play(SCENARIOS.named("race"), 1, parameters, plugins=plugins).report
     assert report.failures == []
     with pytest.raises(ConfigError, match=r"pools 'pools' .* 3 miners, not 4"):
-        play(SCENARIOS.named("race"), 1, {**given, "nodes": 4}, plugins=plugins)
+        play(SCENARIOS.named("race"), 1, {**parameters, "nodes": 4}, plugins=plugins)
 
 
 @pytest.mark.parametrize(
-    ("table", "complaint"),
+    ("table", "message"),
     [
         (
             "share,up_mbit,down_mbit,ms_to_0\n1,1,1,1\n1,1,1,1\n",
@@ -108,18 +112,24 @@ def test_regions_and_pools_are_loaded_from_csv_files(tmp_path: Path) -> None:
         ("hash_share\n0\n", "share of more than 0"),
     ],
 )
-def test_invalid_csv_table_is_refused_with_its_reason(tmp_path: Path, table: str, complaint: str) -> None:
+def test_invalid_csv_table_is_refused_with_its_reason(tmp_path: Path, table: str, message: str) -> None:
     (tmp_path / "table.csv").write_text(table)
-    with pytest.raises(ConfigError, match=re.escape(complaint)):
+    with pytest.raises(ConfigError, match=re.escape(message)):
         load_plugins([str(tmp_path / "table.csv")], *REGISTRIES)
 
 
 @pytest.mark.wide
 def test_block_propagation_time_matches_bitcoin_measurements() -> None:
     """Half of the nodes had a block after 454 ms, as Fechner et al. measured in 2021."""
-    given: dict[str, Value] = {"regions": "bitcoin-2021", "nodes": 100, "miners": 100, "minutes": 6, "interval": 30}
+    parameters: dict[str, Value] = {
+        "regions": "bitcoin-2021",
+        "nodes": 100,
+        "miners": 100,
+        "minutes": 6,
+        "interval": 30,
+    }
     simulations: list[World] = []
-    report = play(SCENARIOS.named("internet"), 1, given, watch=simulations.append).report
+    report = play(SCENARIOS.named("internet"), 1, parameters, watch=simulations.append).report
     assert report.failures == []
     assert report.figures is not None
     assert report.figures.spread_ms_median == pytest.approx(454, rel=0.25)
@@ -152,17 +162,18 @@ def test_idle_network_without_pings_has_almost_no_events() -> None:
 # --- block size
 
 
-def between_two(**given: Value) -> InternetFigures:
+def run_two_nodes(**parameters: Value) -> InternetFigures:
     """Returns the results of a run with one miner and one other node, with almost no jitter."""
     steady: dict[str, Value] = {"nodes": 2, "miners": 1, "minutes": 10, "delay": 1, "regions": "none", "pings": 0}
-    report = play(SCENARIOS.named("internet"), 1, {**steady, **given}).report
+    report = play(SCENARIOS.named("internet"), 1, {**steady, **parameters}).report
     assert report.failures == []
     assert isinstance(report.figures, InternetFigures)
     return report.figures
 
 
-def spread_ms(**given: Value) -> float:
-    return between_two(**given).spread_ms_median
+def spread_ms(**parameters: Value) -> float:
+    """Returns the median time that a block takes from the miner to the other node."""
+    return run_two_nodes(**parameters).spread_ms_median
 
 
 def test_block_size_costs_realistic_transfer_and_verification_time() -> None:
@@ -170,32 +181,39 @@ def test_block_size_costs_realistic_transfer_and_verification_time() -> None:
     miner announces a full block after it has verified the block, but pushes a compact block before that.
     """
     verified_ms = 6451 * 0.012
-    whole, compact = [
-        spread_ms(block_bytes=1_000_000, upload=8, compact=form) - spread_ms(upload=8, compact=form) for form in (0, 1)
+    full_ms, compact_ms = [
+        spread_ms(block_bytes=1_000_000, upload=8, compact=is_compact) - spread_ms(upload=8, compact=is_compact)
+        for is_compact in (0, 1)
     ]
-    assert whole == pytest.approx(1000 + 2 * verified_ms, rel=0.01)
-    assert compact == pytest.approx(6451 * 6 / 1000 + verified_ms, rel=0.01)
+    # At 8 Mbit/s a megabyte takes 1,000 ms.
+    assert full_ms == pytest.approx(1000 + 2 * verified_ms, rel=0.01)
+    assert compact_ms == pytest.approx(6451 * 6 / 1000 + verified_ms, rel=0.01)
 
 
 def test_simulated_block_bytes_count_as_received_traffic() -> None:
-    """The node can then see that a peer is sending, and asks no other peer. The mean is over both nodes, and one of
-    them finds all blocks.
+    """A node that sees the bytes arrive does not request the block from another peer.
+
+    Only one of the two nodes receives the blocks of 1,000 kB, so the mean traffic is 500 kB per block.
     """
-    figures = between_two(block_bytes=1_000_000, compact=0)
+    figures = run_two_nodes(block_bytes=1_000_000, compact=0)
     assert figures.traffic_kb == pytest.approx(500 * figures.found, rel=0.2)
 
 
 def test_missing_transactions_cost_a_round_trip() -> None:
-    rare, all_ms = spread_ms(delay=100), spread_ms(delay=100, missing=1)
-    assert all_ms - rare == pytest.approx(200, abs=50)
-    assert rare < spread_ms(delay=100, missing=0.5, minutes=40) < all_ms
+    """A node that lacks transactions of a compact block must request them, over a link of 100 ms each way."""
+    none_missing_ms, all_missing_ms = spread_ms(delay=100), spread_ms(delay=100, missing=1)
+    assert all_missing_ms - none_missing_ms == pytest.approx(200, abs=50)
+    assert none_missing_ms < spread_ms(delay=100, missing=0.5, minutes=40) < all_missing_ms
 
 
 # --- bandwidth
 
 
-class Wire:
-    """Hosts that send each other bytes."""
+class LimitedNetwork:
+    """A network whose hosts each have `bandwidth` bytes per second for upload and for download.
+
+    Hosts are named by one letter, so the stream "ab" leads from host a to host b.
+    """
 
     def __init__(self, bandwidth: int, loss: float = 0.0) -> None:
         self.heap = EventHeap()
@@ -226,37 +244,37 @@ class Wire:
 def test_connections_share_the_bandwidth_of_their_host() -> None:
     """Sending a megabyte to each of two peers takes as long as sending two megabytes. The same holds for receiving."""
     for ends in (("ab", "ac"), ("ac", "bc")):
-        wire = Wire(1_000_000)
+        network = LimitedNetwork(1_000_000)
         for each in ends:
-            wire.send(each, bytes(1_000_000))
-        wire.run()
-        first, last = sorted(wire.arrived.values())
+            network.send(each, bytes(1_000_000))
+        network.run()
+        first, last = sorted(network.arrived.values())
         assert last / NS == pytest.approx(2, rel=0.01)
         assert first / NS == pytest.approx(2, rel=0.05), "the two connections share the bandwidth equally"
 
 
 def test_small_message_is_not_blocked_by_another_connection() -> None:
-    wire = Wire(1_000_000)
-    wire.send("ab", bytes(1_000_000))
-    wire.send("ac", b"tip")
-    wire.run()
-    assert wire.arrived["ac"] < NS / 20
+    network = LimitedNetwork(1_000_000)
+    network.send("ab", bytes(1_000_000))
+    network.send("ac", b"tip")
+    network.run()
+    assert network.arrived["ac"] < NS / 20
 
 
 @pytest.mark.parametrize("loss", [0.0, 0.2])
 def test_bytes_keep_their_order_across_loss_and_a_partition(loss: float) -> None:
-    wire = Wire(1_000_000, loss)
+    network = LimitedNetwork(1_000_000, loss)
     sent, closed = bytes(range(256)) * 1000, []
-    wire.send("ab", sent[:100_000])
-    wire.heap.step(2**62)
-    wire.network.cut(["a"], ["b"])
-    wire.send("ab", sent[100_000:])
-    wire.stream("ab").close(lambda: closed.append(len(wire.received["ab"])))
-    wire.run()
-    assert len(wire.received["ab"]) < len(sent)
-    wire.network.heal()
-    wire.run()
-    assert wire.received["ab"] == sent
+    network.send("ab", sent[:100_000])
+    network.heap.step(2**62)
+    network.network.cut(["a"], ["b"])
+    network.send("ab", sent[100_000:])
+    network.stream("ab").close(lambda: closed.append(len(network.received["ab"])))
+    network.run()
+    assert len(network.received["ab"]) < len(sent)
+    network.network.heal()
+    network.run()
+    assert network.received["ab"] == sent
     assert closed == [len(sent)]
 
 
@@ -265,9 +283,9 @@ def test_packet_loss_stalls_and_slows_a_stream_like_tcp() -> None:
     round trip. Throughput follows the Mathis formula.
     """
     random = Random(1)
-    single = [stall_ns(random, 0.02, 100, 50 * MS) for _ in range(20_000)]
-    assert sum(map(bool, single)) / len(single) == pytest.approx(0.02, abs=0.003)
-    assert min(filter(None, single)) == 200 * MS
+    single_packet_stalls = [stall_ns(random, 0.02, 100, 50 * MS) for _ in range(20_000)]
+    assert sum(map(bool, single_packet_stalls)) / len(single_packet_stalls) == pytest.approx(0.02, abs=0.003)
+    assert min(filter(None, single_packet_stalls)) == 200 * MS
     assert min(filter(None, [stall_ns(random, 0.02, 16_000, 50 * MS) for _ in range(1000)])) == 50 * MS
     assert lossy_bytes_per_s(0.01, 100 * MS) == pytest.approx(1460 * 12.2 / 0.1, rel=0.01)
 
@@ -276,13 +294,15 @@ def test_packet_loss_stalls_and_slows_a_stream_like_tcp() -> None:
 
 
 def test_verification_jobs_queue_for_the_cores() -> None:
-    two = Processor(2, slowdown=3)
-    assert [two.queue_job(0, 10) for _ in range(5)] == [30, 30, 60, 60, 90]
-    assert two.queue_job(1000, 10) == 30
+    """`queue_job(now, cost)` returns the time until the job is finished. With 0 cores, jobs never wait."""
+    two_cores = Processor(2, slowdown=3)
+    assert [two_cores.queue_job(0, 10) for _ in range(5)] == [30, 30, 60, 60, 90]
+    assert two_cores.queue_job(1000, 10) == 30
     assert [Processor(0, 2).queue_job(0, 10) for _ in range(2)] == [20, 20]
 
 
 def test_clock_skew_and_drift_stay_within_their_limits() -> None:
+    """The skew is at most 5 s. A drift of 10,000 ppm is at most 100 s in 10,000 s."""
     stage = stage_of(Conditions(skew=5, drift=10_000))
     hosts = stage.miners(mesh(30), 0)
     before = [host.clock_offset_s for host in hosts]
@@ -296,15 +316,17 @@ def test_clock_skew_and_drift_stay_within_their_limits() -> None:
 
 def test_host_behind_a_nat_cannot_be_dialled() -> None:
     stage = stage_of(Conditions(nat=0.6))
-    rows = links(stage, "full", 12)
-    hidden = [f"n{number}" in stage.world.network.hidden for number in range(12)]
-    assert any(hidden)
-    assert not any(hidden[other] for row in rows for other in row)
-    hosts = stage.miners(rows, 0)
+    dials = links(stage, "full", 12)
+    is_behind_nat = [f"n{number}" in stage.world.network.hidden for number in range(12)]
+    assert any(is_behind_nat)
+    assert not any(is_behind_nat[other] for row in dials for other in row)
+    hosts = stage.miners(dials, 0)
     stage.world.start()
     stage.world.run_for(30)
-    assert {name for pair in stage.world.connected() for name in pair} == set(hosts), "and yet all are connected"
-    outsider = stage.world.add("outsider", connect=[f"n{hidden.index(True)}"])
+    assert {name for pair in stage.world.connected() for name in pair} == set(hosts), (
+        "every host must have a connection"
+    )
+    outsider = stage.world.add("outsider", connect=[f"n{is_behind_nat.index(True)}"])
     outsider.start()
     stage.world.run_for(30)
     assert not list(outsider.node.queries.peers())
@@ -314,21 +336,21 @@ def test_host_behind_a_nat_cannot_be_dialled() -> None:
 
 def test_reset_connections_are_reestablished() -> None:
     stage = stage_of(Conditions(resets=60))
-    closed = []
+    close_reasons = []
     stage.miners(mesh(4), 0)
-    plain = stage.world._close_end
+    close_end = stage.world._close_end
 
-    def counted(host: object, peer: int, reason: str) -> None:
-        closed.append(reason)
-        plain(host, peer, reason)  # type: ignore[arg-type]
+    def close_end_and_record(host: object, peer: int, reason: str) -> None:
+        close_reasons.append(reason)
+        close_end(host, peer, reason)  # type: ignore[arg-type]
 
-    stage.world._close_end = counted  # type: ignore[method-assign]
+    stage.world._close_end = close_end_and_record  # type: ignore[method-assign]
     stage.world.start()
     stage.world.run_for(600)
-    resets = closed.count("connection reset") / 2
+    resets = close_reasons.count("connection reset") / 2  # both ends are closed
     assert 20 < resets < 100, "six connections, once a minute each, for ten minutes"
     stage.world.run_for(50)
-    assert len(stage.world.connected()) == 12
+    assert len(stage.world.connected()) == 12  # six connections, counted in both directions
 
 
 # --- topologies and hash rates
@@ -341,10 +363,10 @@ def test_topologies_are_connected_and_have_no_duplicate_links(name: str, count: 
     pairs = [frozenset((node, other)) for node, row in enumerate(rows) for other in row]
     assert all(len(pair) == 2 for pair in pairs)
     assert len(set(pairs)) == len(pairs)
-    reached, edge = {0}, {0}
-    while edge:
-        edge = {other for pair in pairs if pair & edge for other in pair} - reached
-        reached |= edge
+    reached, frontier = {0}, {0}
+    while frontier:
+        frontier = {other for pair in pairs if pair & frontier for other in pair} - reached
+        reached |= frontier
     assert reached == set(range(count))
 
 
@@ -369,6 +391,7 @@ def test_topology_with_too_many_dials_names_the_node() -> None:
 
 
 def test_hash_power_is_shared_unequally_and_follows_a_trace() -> None:
+    """Zipf's law gives shares of 1 : 1/2 : 1/3. The total is a block a second, halves at 100 s, and ends at 200 s."""
     trace = Plugin(HashTrace("halving", [(100, 0.5), (200, 0)]))
     conditions = Conditions(hash_power="zipf", hash_rates="halving")
     stage = stage_of(conditions, trace)
@@ -376,13 +399,13 @@ def test_hash_power_is_shared_unequally_and_follows_a_trace() -> None:
     set_hash_rates(stage, conditions, hosts)
     assert [host.hash_rate / GENESIS_WORK for host in hosts] == pytest.approx([6 / 11, 3 / 11, 2 / 11])
     stage.world.start()
-    found = []
+    blocks_per_period = []
     for _ in range(3):
         stage.world.run_for(100)
-        found.append(sum(host.mined for host in hosts) - sum(found))
-    assert 60 < found[0] < 140
-    assert 25 < found[1] < 80
-    assert found[2] == 0
+        blocks_per_period.append(sum(host.mined for host in hosts) - sum(blocks_per_period))
+    assert 60 < blocks_per_period[0] < 140
+    assert 25 < blocks_per_period[1] < 80
+    assert blocks_per_period[2] == 0
     with pytest.raises(ConfigError, match="decrease"):
         HashTrace("wrong", [(2, 1), (1, 1)])
 
@@ -396,15 +419,15 @@ def test_scenarios_keep_the_types_of_the_shared_conditions() -> None:
             assert {name: types[name] for name in shared} == shared, scenario.name
 
 
-def digest(**given: Value) -> str:
-    report = play(SCENARIOS.named("race"), 3, {"nodes": 4, "blocks": 6, "transfers": 0, **given}).report
+def race_digest(**parameters: Value) -> str:
+    report = play(SCENARIOS.named("race"), 3, {"nodes": 4, "blocks": 6, "transfers": 0, **parameters}).report
     assert report.failures == []
     return report.digest
 
 
 def test_conditions_change_a_run_and_defaults_do_not() -> None:
     """A repeated run also has the same digest."""
-    given: list[dict[str, Value]] = [
+    conditions: list[dict[str, Value]] = [
         {"regions": "internet-2019"},
         {"upload": 1.0},
         {"loss": 0.05},
@@ -415,11 +438,11 @@ def test_conditions_change_a_run_and_defaults_do_not() -> None:
         {"missing": 0.5},
         {"topology": "full"},
     ]
-    plain = digest()
-    assert digest(**_defaults()) == plain
-    digests = [digest(**each) for each in given]
-    assert len({plain, *digests}) == len(given) + 1
-    assert digest(**given[2]) == digests[2]
+    default_digest = race_digest()
+    assert race_digest(**_defaults()) == default_digest
+    digests = [race_digest(**each) for each in conditions]
+    assert len({default_digest, *digests}) == len(conditions) + 1
+    assert race_digest(**conditions[2]) == digests[2]
 
 
 def _defaults() -> dict[str, Value]:

@@ -1,4 +1,4 @@
-"""Two copies of the administrator's directory sign in random order, while the members come and go."""
+"""Two copies of the administrator's directory sign manifests in random order, while members crash and restart."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ from pychain.testing.closed import Administrator, member_name
 SPEC = packaged_spec("dev")
 TEXT = packaged_text("dev")
 HOSTS = 8
-VICTIMS = range(5, HOSTS)
+REVOCABLE = range(5, HOSTS)
 STEPS = 24
 DEFAULT_SEED = 1
-"""A seed that ends with a contested part."""
+"""This seed ends with a conflict that the administrator has to decide."""
 
 
 def manifest_of(host: Host) -> ManifestSet:
@@ -36,10 +36,10 @@ def upgrades_of(manifest: ManifestSet) -> set[int]:
 
 
 def random_change(random: Random, current: ManifestSet, step: int) -> Change:
-    """A change that only adds something. Like the commands, it only revokes during a conflict."""
+    """Returns a change that only adds something. During a conflict it is a revocation, as with the real commands."""
     upgrade = f"{TEXT}\n[upgrades]\nmax_block_bytes = {{ height = {50_000 + step}, value = {2_000_000 + step} }}\n"
     changes = [
-        Change(revoked=[member_name(random.choice(VICTIMS)), f"absent{step}"]),
+        Change(revoked=[member_name(random.choice(REVOCABLE)), f"absent{step}"]),
         Change(spec_text=merge_upgrades(current.spec_text, upgrade, chain_height=0)),
         Change(accounts={f"voter{step}": random.randbytes(32)}),
         Change(apps={"land": (*current.apps.get("land", ((1, b""),)), (step + 2, b"code"))}),
@@ -48,29 +48,35 @@ def random_change(random: Random, current: ManifestSet, step: int) -> Change:
 
 
 @pytest.mark.parametrize("seed", [DEFAULT_SEED, *[pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 60)]])
-def test_two_copies_take_nothing_back_and_one_command_resolves_them(seed: int) -> None:
+def test_conflicting_manifests_undo_no_change_and_one_decision_resolves_them(seed: int) -> None:
+    """Two hosts hold the administrator's key, and sign changes on opposite sides of a partition.
+
+    No node may ever lose a revocation, an upgrade or an account that it knew. After the partition, one more manifest
+    resolves the conflict, and all members agree on it.
+    """
     random, rulebook = Random(seed), Rulebook(SPEC)
     world, admin = World(rulebook, seed=seed), Administrator(SPEC, TEXT, seed)
     names = [member_name(index) for index in range(HOSTS)]
     for index, name in enumerate(names):
         world.add(name, names[:index], config=admin.configure(NodeConfig(rulebook), index))
-    hosts, copies = [*world.hosts.values()], names[:2]
-    known = dict.fromkeys(names, admin.manifest)
+    hosts, admin_copies = [*world.hosts.values()], names[:2]
+    last_manifests = dict.fromkeys(names, admin.manifest)
     down: list[Host] = []
     revoked, upgrades = set[str](), set[int]()
 
     def run_and_check(seconds: int, *, is_resolving: bool = False) -> None:
+        """Run the world, and check every second that no running node has lost a change or keeps a revoked peer."""
         for _ in range(seconds):
             world.run_for(1)
             for host in [each for each in hosts if each not in down]:
-                queries, before, now = host.node.queries, known[host.name], manifest_of(host)
+                queries, before, now = host.node.queries, last_manifests[host.name], manifest_of(host)
                 assert not {queries.member_of(peer.peer_id) for peer in queries.peers()} & before.revoked
                 if now is not before:
                     assert now.revoked >= before.revoked
                     assert upgrades_of(now) >= upgrades_of(before)
                     assert now.accounts.items() >= before.accounts.items()
                     assert is_resolving or set(now.apps.get("land", ())) >= set(before.apps.get("land", ()))
-                    known[host.name] = now
+                    last_manifests[host.name] = now
 
     def submit(host: Host, change: Change) -> None:
         wall_s = random.choice([0, SPEC.genesis_time + random.randrange(10**6)])
@@ -86,7 +92,7 @@ def test_two_copies_take_nothing_back_and_one_command_resolves_them(seed: int) -
     world.start()
     for step in range(STEPS):
         if step % 4 == 0:
-            groups = [[name] for name in copies]
+            groups = [[name] for name in admin_copies]
             for name in names[2:]:
                 random.choice(groups).append(name)
             world.network.partition(groups)
@@ -94,7 +100,7 @@ def test_two_copies_take_nothing_back_and_one_command_resolves_them(seed: int) -
             down += random.sample(hosts[2:], random.randrange(5))
             for host in down:
                 host.crash()
-        signer = world.hosts[random.choice(copies)]
+        signer = world.hosts[random.choice(admin_copies)]
         submit(signer, random_change(random, manifest_of(signer), step))
         run_and_check(random.choice([1, 15]))
 

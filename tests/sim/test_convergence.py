@@ -16,7 +16,7 @@ from tests.support.examples import seeds
 from tests.support.networks import HASH_RATE, Payer, audit, end_mining, line_world, quick_spec
 
 
-def reorganisations(hosts: list[Host]) -> int:
+def count_reorganisations(hosts: list[Host]) -> int:
     return sum(isinstance(event, NewTip) and bool(event.disconnected) for host in hosts for event in host.events)
 
 
@@ -54,7 +54,7 @@ def test_line_of_five_nodes_converges_after_a_partition(seed: int) -> None:
     world.run_for(40)
     end_mining(world, hosts)
     assert hosts[0].node.queries.tip.height >= 30
-    assert reorganisations(hosts) >= 1
+    assert count_reorganisations(hosts) >= 1
     for host in hosts:
         audit(host)
 
@@ -71,8 +71,8 @@ def test_partitioned_halves_converge_on_the_branch_with_more_work() -> None:
     left, right = hosts[:3], hosts[3:]
     world.cut(left, right)
     mine(world, left, 59)
-    only_left = Payer(world, left[0], 7)
-    only_left.pay(5)
+    payer = Payer(world, left[0], 7)
+    payer.pay(5)
     world.run_until(lambda: len(left[1].node.queries.mempool) == 5, 30)
     pending = [p.transfer.txid for p in left[0].node.queries.mempool.entries()]
     # the transfers are mined in the last of the sixty blocks

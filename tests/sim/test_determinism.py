@@ -33,7 +33,8 @@ print(world.trace.hexdigest(), world.trace.events)
 """
 
 
-def run(seed: int, hash_seed: str) -> str:
+def run_in_subprocess(seed: int, hash_seed: str) -> str:
+    """Returns the digest and the number of events of a simulation, as one line of text."""
     result = subprocess.run(
         [sys.executable, "-c", SCRIPT.format(seed=seed)],
         env={**os.environ, "PYTHONHASHSEED": hash_seed},
@@ -46,15 +47,16 @@ def run(seed: int, hash_seed: str) -> str:
 
 
 def test_trace_does_not_depend_on_the_python_hash_seed() -> None:
-    first = run(3, "1")
+    first = run_in_subprocess(3, "1")
     assert int(first.split()[1]) > 1000
-    assert run(3, "2") == first
+    assert run_in_subprocess(3, "2") == first
 
 
 def test_simulated_agent_does_not_contain_the_version() -> None:
+    """Nodes send their user agent, so a version in it would change the trace of every seed with each release."""
     world = World(Rulebook(packaged_spec("dev")), 1)
-    own = NodeConfig(world.rulebook, agent="mine")
-    hosts = [world.add("one"), world.add("other", config=own)]
+    custom = NodeConfig(world.rulebook, agent="mine")
+    hosts = [world.add("one"), world.add("other", config=custom)]
     world.start()
     assert [host.node.config.agent for host in hosts] == [SIMULATED_AGENT, "mine"]
     assert __version__ not in SIMULATED_AGENT
@@ -62,4 +64,4 @@ def test_simulated_agent_does_not_contain_the_version() -> None:
 
 @pytest.mark.wide
 def test_different_seeds_give_different_traces() -> None:
-    assert run(3, "1") != run(4, "1")
+    assert run_in_subprocess(3, "1") != run_in_subprocess(4, "1")

@@ -39,6 +39,7 @@ def test_address_depends_only_on_the_host_name() -> None:
 
 
 def test_address_collision_makes_the_later_host_draw_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An address is the hash of "NAME/ATTEMPT". The first attempt of b collides with a, and the second is private."""
     draws = {
         b"a/0": b"\x01\x02\x03\x04",
         b"b/0": b"\x01\x02\x03\x04",

@@ -17,16 +17,16 @@ from pychain.testing.chainspec.keys import dev_signer
 from tests.support.examples import seeds
 from tests.support.networks import HASH_RATE, quick_spec
 
-COUNT = 24
+HOST_COUNT = 24
 SEED_NAME = "seed.test"
 
 
-def outbound(host: Host) -> int:
-    """Return a host's full outbound peers, without the blocks-only peers."""
+def outbound_count(host: Host) -> int:
+    """Returns the number of a host's full outbound peers, without the blocks-only peers."""
     return sum(peer.role is Role.OUTBOUND for peer in host.node.queries.peers())
 
 
-def neighbours(host: Host) -> set[str]:
+def peer_ips(host: Host) -> set[str]:
     """Return the IP addresses of a host's peers."""
     return {peer.address.host for peer in host.node.queries.peers()}
 
@@ -34,19 +34,19 @@ def neighbours(host: Host) -> set[str]:
 def is_settled(host: Host, hosts: Sequence[Host]) -> bool:
     """Return True if a host uses all its outbound slots, or is connected to nearly all other hosts."""
     others = {other.address.host for other in hosts if other is not host}
-    return outbound(host) == MAX_OUTBOUND or len(others - neighbours(host)) <= len(others) // 10
+    return outbound_count(host) == MAX_OUTBOUND or len(others - peer_ips(host)) <= len(others) // 10
 
 
 def is_connected(hosts: Sequence[Host]) -> bool:
     """Returns True if the graph of connections is connected."""
     by_ip = {host.address.host: host for host in hosts}
     reached: dict[str, None] = {}
-    ahead = [hosts[0].address.host]
-    while ahead:
-        ip = ahead.pop()
+    to_visit = [hosts[0].address.host]
+    while to_visit:
+        ip = to_visit.pop()
         if ip not in reached:
             reached[ip] = None
-            ahead.extend(neighbours(by_ip[ip]))
+            to_visit.extend(peer_ips(by_ip[ip]))
     return len(reached) == len(hosts)
 
 
@@ -64,18 +64,18 @@ def mine_one(world: World, miner: Host, hosts: Sequence[Host]) -> None:
 def seeded_network(seed: int) -> tuple[World, Host, list[Host]]:
     """Returns a seed host that knows no addresses, and others that know it."""
     world = World(Rulebook(quick_spec(retarget="fixed")), seed)
-    first = world.add("n0", discover=True)
-    return world, first, [world.add(f"n{i}", discover=True, seeds=["n0"]) for i in range(1, COUNT)]
+    seed_host = world.add("n0", discover=True)
+    return world, seed_host, [world.add(f"n{i}", discover=True, seeds=["n0"]) for i in range(1, HOST_COUNT)]
 
 
 @pytest.mark.parametrize("seed", seeds(3))
 def test_nodes_fill_outbound_slots_and_stay_connected_without_the_seed(seed: int) -> None:
-    world, first, others = seeded_network(seed)
+    world, seed_host, others = seeded_network(seed)
     world.start()
-    world.run_until(lambda: all(is_settled(host, [first, *others]) for host in others), 60)
-    assert is_connected([first, *others])
-    first.crash()
-    world.run_until(lambda: all(first.address.host not in neighbours(host) for host in others), 60)
+    world.run_until(lambda: all(is_settled(host, [seed_host, *others]) for host in others), 60)
+    assert is_connected([seed_host, *others])
+    seed_host.crash()
+    world.run_until(lambda: all(seed_host.address.host not in peer_ips(host) for host in others), 60)
     world.run_for(120)
     assert all(is_settled(host, others) for host in others)
     assert is_connected(others)
@@ -85,21 +85,21 @@ def test_nodes_fill_outbound_slots_and_stay_connected_without_the_seed(seed: int
 
 @pytest.mark.parametrize("pause_s", [1, pytest.param(20, marks=pytest.mark.wide)])
 def test_early_nodes_discover_nodes_that_join_later(pause_s: int) -> None:
-    """The seed answers the first host before the others are known, so it has to relay their addresses later."""
-    world, first, others = seeded_network(seed=4)
-    for host in (first, *others):
+    """The seed answers the first host before it knows the other hosts, so it has to relay their addresses later."""
+    world, seed_host, others = seeded_network(seed=4)
+    for host in (seed_host, *others):
         host.start()
         world.run_for(pause_s)
-    world.run_until(lambda: all(is_settled(host, [first, *others]) for host in others), 120)
-    first.crash()
+    world.run_until(lambda: all(is_settled(host, [seed_host, *others]) for host in others), 120)
+    seed_host.crash()
     world.run_for(120)
     assert all(is_settled(host, others) for host in others)
     assert is_connected(others)
     mine_one(world, others[-1], others)
 
 
-def named(seed: int, count: int = 4) -> tuple[World, list[Host]]:
-    """Returns hosts that find each other by the name in their chain spec. None of them runs yet."""
+def dns_seeded_network(seed: int, count: int = 4) -> tuple[World, list[Host]]:
+    """Returns hosts whose chain spec has a DNS seed that resolves to n0. None of them runs yet."""
     spec = quick_spec(seeds=(f"{SEED_NAME}:30700", "unknown.test:30700"))
     world = World(Rulebook(spec), seed)
     world.name(SEED_NAME, ["n0"])
@@ -107,7 +107,7 @@ def named(seed: int, count: int = 4) -> tuple[World, list[Host]]:
 
 
 def test_seed_is_resolved_from_the_name_in_the_chain_spec() -> None:
-    world, hosts = named(seed=1, count=COUNT)
+    world, hosts = dns_seeded_network(seed=1, count=HOST_COUNT)
     world.start()
     world.run_until(lambda: all(is_settled(host, hosts) for host in hosts[1:]), 60)
     mine_one(world, hosts[-1], hosts)
@@ -118,61 +118,61 @@ def test_seed_may_be_an_ip_address() -> None:
     world = World(Rulebook(quick_spec(seeds=(str(address),))), 1)
     hosts = [world.add(name, discover=True) for name in ("n0", "n1")]
     world.start()
-    world.run_until(lambda: neighbours(hosts[1]) == {address.host}, 5)
+    world.run_until(lambda: peer_ips(hosts[1]) == {address.host}, 5)
 
 
 def test_restarted_node_dials_known_addresses_without_the_seed() -> None:
-    world, first, others = seeded_network(seed=2)
+    world, seed_host, others = seeded_network(seed=2)
     world.start()
     world.run_for(90)  # the table of addresses is saved each minute
-    first.stop()
-    world.run_until(lambda: not first.is_running, 60)
+    seed_host.stop()
+    world.run_until(lambda: not seed_host.is_running, 60)
     for victim in (others[0], others[-1]):
         victim.crash()
         world.run_for(10)
         victim.start()
         assert victim.node.queries.known_addresses() > MAX_OUTBOUND
         world.run_until(partial(is_settled, victim, others), 120)
-        assert first.address.host not in neighbours(victim)
+        assert seed_host.address.host not in peer_ips(victim)
     assert is_connected(others)
     mine_one(world, others[0], others)
 
 
 def test_failed_seed_lookup_is_retried() -> None:
-    world, hosts = named(seed=1)
-    world.name(SEED_NAME, None)
+    world, hosts = dns_seeded_network(seed=1)
+    world.name(SEED_NAME, None)  # lookups of the name fail
     world.start()
     world.run_for(300)
-    assert [neighbours(host) for host in hosts] == [set()] * len(hosts)
+    assert [peer_ips(host) for host in hosts] == [set()] * len(hosts)
     world.name(SEED_NAME, ["n0"])
     world.run_until(lambda: all(is_settled(host, hosts) for host in hosts), 120)
 
 
 def test_node_falls_back_to_seeds_when_known_addresses_are_dead() -> None:
-    world, (first, other, *gone) = named(seed=1)
+    world, (seed_host, other, *dead) = dns_seeded_network(seed=1)
     world.start()
-    world.run_until(lambda: all(len(neighbours(host)) == 3 for host in (first, other, *gone)), 60)
+    world.run_until(lambda: all(len(peer_ips(host)) == 3 for host in (seed_host, other, *dead)), 60)
     world.run_for(60)
-    for host in (first, other, *gone):
+    for host in (seed_host, other, *dead):
         host.crash()
     late = world.add("late", discover=True)
     world.name(SEED_NAME, ["late"])
     late.start()
     other.start()
-    world.run_until(lambda: neighbours(other) == {late.address.host}, 120)
+    world.run_until(lambda: peer_ips(other) == {late.address.host}, 120)
 
 
 @pytest.mark.wide
 def test_partition_heals_through_discovery_alone() -> None:
     """Each half has replaced its peers in the other half long before the partition ends."""
-    world, first, others = seeded_network(seed=6)
-    hosts = [first, *others]
+    world, seed_host, others = seeded_network(seed=6)
+    hosts = [seed_host, *others]
     world.start()
     world.run_until(lambda: all(is_settled(host, hosts) for host in others), 60)
-    left, right = hosts[: COUNT // 2], hosts[COUNT // 2 :]
+    left, right = hosts[: HOST_COUNT // 2], hosts[HOST_COUNT // 2 :]
     world.cut(left, right)
     world.run_for(600)
-    assert not any(neighbours(host) & {other.address.host for other in right} for host in left)
+    assert not any(peer_ips(host) & {other.address.host for other in right} for host in left)
     for miner, half in ((left[0], left), (right[0], right)):
         height = miner.node.queries.tip.height
         miner.hash_rate = HASH_RATE

@@ -1,7 +1,7 @@
 """Disk faults: full, torn, damaged and slow. Nothing that was announced as durable is lost, and damaged bodies
 are fetched again from peers.
 
-A seed that failed once stays in SEEDS. More of them: `pytest -m long tests/sim/test_disk_faults.py`.
+A seed that failed once stays in SEEDS. `pytest -m long tests/sim/test_disk_faults.py` runs more seeds.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ SEEDS = seeds(8, quick=2)
 LONG_SEEDS = range(200, 280)
 ROUNDS = 15
 FAULTS = DiskFaults(damage_s=15, tear_s=10, fill_s=60, full_for_s=10, slow_s=30, slow_for_s=10)
-LOSSLESS = replace(FAULTS, damage_s=0, tear_s=0)
-"""The faults of one disk in each world: a body damaged on all disks could not be fetched from anywhere."""
+FAULTS_WITHOUT_DAMAGE = replace(FAULTS, damage_s=0, tear_s=0)
+"""One disk in each world gets these faults, because a body that is damaged on all disks could not be fetched again."""
 
 
-def announced(host: Host) -> bytes | None:
+def announced_tip(host: Host) -> bytes | None:
     """Returns the tip that the host published last."""
     tips = [event.header.hash for event in host.events if isinstance(event, NewTip)]
     return tips[-1] if tips else None
@@ -49,7 +49,7 @@ def assert_keeps_tip(host: Host, tip: bytes | None) -> None:
         assert host.node.queries.tip.work >= entry.work
 
 
-def chain(host: Host) -> list[bytes]:
+def block_hashes(host: Host) -> list[bytes]:
     """Returns the hashes of a host's blocks above genesis."""
     entries = [host.node.queries.at(height) for height in range(1, host_height(host) + 1)]
     return [entry.hash for entry in entries if entry is not None]
@@ -63,9 +63,9 @@ def is_readable(disk: Disk, block_hash: bytes) -> bool:
         return False
 
 
-def read_all(host: Host) -> None:
+def read_all_blocks(host: Host) -> None:
     """Read a host's chain as its API does, so that damage is reported to the node."""
-    for block_hash in chain(host):
+    for block_hash in block_hashes(host):
         with suppress(DamagedBlockError):
             assert host.body(block_hash) is not None, f"a block of {host.name} is gone"
 
@@ -80,7 +80,7 @@ def test_full_disk_stops_the_node_on_its_durable_tip() -> None:
     follower.disk.fill()
     world.run_until(lambda: not follower.is_running, 300)
     assert "no space left" in (follower.fault or "")
-    tip = announced(follower)
+    tip = announced_tip(follower)
     assert follower.store.tip() == tip
     follower.start()
     assert follower.fault is None
@@ -113,7 +113,7 @@ def test_damaged_body_is_fetched_again_from_a_peer() -> None:
     assert notices == [f"block 3 ({hash_hex(entry.hash)}) is damaged on the disk and will be fetched again"]
 
 
-def test_damaged_body_is_found_when_a_peer_asks_for_it() -> None:
+def test_damaged_body_is_detected_when_a_peer_requests_it() -> None:
     """A restarted node has no block in memory: it finds the damage when it serves one, and repairs it."""
     world, (_, follower) = line_world(3, 2)
     world.start()
@@ -145,8 +145,11 @@ def test_damage_found_at_startup_is_repaired_without_a_read() -> None:
 
 
 def test_torn_commit_is_applied_completely_or_not_at_all() -> None:
-    """The seeds cover every outcome that a crash during a commit can have."""
-    series, left = Series(), Counter[str]()
+    """A crash interrupts the commit of batches 1 and 2. The store must then be at batch 0 or at batch 2.
+
+    The 60 seeds cover every outcome that such a crash can have.
+    """
+    series, outcomes = Series(), Counter[str]()
     for seed in range(60):
         disk = Disk(EventHeap(), seed, "host")
         disk.store.commit(series.batch(0))
@@ -166,15 +169,15 @@ def test_torn_commit_is_applied_completely_or_not_at_all() -> None:
         if counter(disk.store) == 0:
             assert disk.store.tip() == series.batch(0).tip
             assert disk.store.damaged == ()
-            left[f"absent, {sum(bodies)} bodies"] += 1
+            outcomes[f"absent, {sum(bodies)} bodies"] += 1
         else:
             assert disk.store.tip() == torn.tip
             assert all(bodies)
-            left[f"whole, {len(disk.store.damaged)} damaged"] += 1
+            outcomes[f"whole, {len(disk.store.damaged)} damaged"] += 1
         disk.store.start(torn)
         disk.crash()
         assert disk.store.under_way == ()
-    assert set(left) == {
+    assert set(outcomes) == {
         "absent, 0 bodies",
         "absent, 1 bodies",
         "absent, 2 bodies",
@@ -229,8 +232,8 @@ def test_fault_schedule_injects_faults_until_it_is_stopped() -> None:
 # --- all faults at once
 
 
-def swarm(seed: int) -> tuple[World, list[Host], Random]:
-    """3 to 6 hosts in a random connected graph, some of them miners, with disk faults by a schedule."""
+def random_network(seed: int) -> tuple[World, list[Host], Random]:
+    """Returns 3 to 6 hosts in a random connected graph, with scheduled disk faults. Most of them mine."""
     random = Random(seed * 6151 + 3)
     world = World(Rulebook(quick_spec()), seed)
     hosts: list[Host] = []
@@ -238,14 +241,14 @@ def swarm(seed: int) -> tuple[World, list[Host], Random]:
         links = {random.below(i): None for _ in range(1 + random.below(2))} if i else {}
         hash_rate = 0 if i > 1 and random.below(3) == 0 else HASH_RATE
         host = world.add(f"n{i}", [f"n{j}" for j in links], mine_to=dev_signer(i).key, hash_rate=hash_rate)
-        host.disk.schedule(FAULTS if i else LOSSLESS)
+        host.disk.schedule(FAULTS if i else FAULTS_WITHOUT_DAMAGE)
         hosts.append(host)
     return world, hosts, random
 
 
 def restart(host: Host) -> None:
     """Restart a host as an operator would, and assert that it kept the tip that it announced."""
-    tip = announced(host)
+    tip = announced_tip(host)
     if host.is_running:
         host.crash()
     host.disk.free()
@@ -253,8 +256,9 @@ def restart(host: Host) -> None:
     assert_keeps_tip(host, tip)
 
 
-def run(seed: int) -> World:
-    world, hosts, random = swarm(seed)
+def run_with_disk_faults(seed: int) -> World:
+    """Run a random network with crashes and disk faults. Assert that it then converges and can read every block."""
+    world, hosts, random = random_network(seed)
     world.start()
     for _ in range(ROUNDS):
         world.run_for(1 + random.below(12))
@@ -268,8 +272,8 @@ def run(seed: int) -> World:
             restart(host)
     end_mining(world, hosts)
     for host in hosts:
-        read_all(host)
-    world.run_until(lambda: all(is_readable(host.disk, each) for host in hosts for each in chain(host)), 600)
+        read_all_blocks(host)
+    world.run_until(lambda: all(is_readable(host.disk, each) for host in hosts for each in block_hashes(host)), 600)
     for host in hosts:
         audit(host)
     return world
@@ -277,13 +281,13 @@ def run(seed: int) -> World:
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_networks_converge_despite_disk_faults(seed: int) -> None:
-    run(seed)
+    run_with_disk_faults(seed)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", LONG_SEEDS)
 def test_random_networks_converge_despite_disk_faults_long(seed: int) -> None:
-    run(seed)
+    run_with_disk_faults(seed)
 
 
 # --- determinism
@@ -291,7 +295,7 @@ def test_random_networks_converge_despite_disk_faults_long(seed: int) -> None:
 
 @pytest.mark.wide
 def test_disk_faults_are_reproducible_from_the_seed() -> None:
-    assert run(1).trace.hexdigest() == run(1).trace.hexdigest()
+    assert run_with_disk_faults(1).trace.hexdigest() == run_with_disk_faults(1).trace.hexdigest()
 
 
 def test_disk_schedule_does_not_consume_the_worlds_randomness() -> None:

@@ -31,12 +31,12 @@ class Sybil(Participant):
 SYBIL_ADDRESSES: set[str] = set()
 
 
-def chosen(victim: Host) -> set[str]:
+def outbound_ips(victim: Host) -> set[str]:
     """Returns the hosts that the victim dialled."""
     return {peer.address.host for peer in victim.node.queries.peers() if not peer.inbound}
 
 
-def follows(world: World, miner: Host, victim: Host) -> None:
+def assert_block_reaches(world: World, miner: Host, victim: Host) -> None:
     """Mine a block and wait until it reaches the victim."""
     height = miner.node.queries.tip.height
     miner.hash_rate = HASH_RATE
@@ -49,25 +49,26 @@ def follows(world: World, miner: Host, victim: Host) -> None:
 @pytest.mark.wide
 def test_hundred_sybils_cannot_eclipse_a_node() -> None:
     world = World(Rulebook(quick_spec(retarget="fixed")), seed=5)
-    first = world.add("n0", discover=True)
-    honest = [first, *(world.add(f"n{i}", discover=True, seeds=["n0"]) for i in range(1, HONEST))]
+    seed_host = world.add("n0", discover=True)
+    honest = [seed_host, *(world.add(f"n{i}", discover=True, seeds=["n0"]) for i in range(1, HONEST))]
     victim = honest[-1]
     world.start()
     world.run_for(60)
-    before = chosen(victim)
-    assert len(before) == 10
+    before = outbound_ips(victim)
+    assert len(before) == 10  # eight full and two blocks-only connections
     sybils = [world.add(f"s{i}", [victim.name], participant=Sybil()) for i in range(SYBILS)]
     SYBIL_ADDRESSES.update(str(sybil.address) for sybil in sybils)
     world.start()
     world.run_for(120)
     assert sum(peer.inbound for peer in victim.node.queries.peers()) >= SYBILS
-    assert before <= chosen(victim)
-    follows(world, first, victim)
+    assert before <= outbound_ips(victim)
+    assert_block_reaches(world, seed_host, victim)
 
+    # Anchors are the blocks-only peers, which a node dials again after a restart.
     anchors = {peer.address.host for peer in victim.node.queries.peers() if peer.role is Role.BLOCKS_ONLY}
     victim.crash()
     world.run_for(10)
     victim.start()
     world.run_for(60)
-    assert anchors <= chosen(victim)
-    follows(world, first, victim)
+    assert anchors <= outbound_ips(victim)
+    assert_block_reaches(world, seed_host, victim)

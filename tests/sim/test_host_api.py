@@ -84,7 +84,7 @@ def test_blocking_call_can_be_started_and_collected_later() -> None:
 
 def test_wait_times_out_in_virtual_time() -> None:
     world, host = single_node()
-    assert host.api.call("waitfornewblock", 250_000)["height"] == 0
+    assert host.api.call("waitfornewblock", 250_000)["height"] == 0  # the timeout is in milliseconds
     assert world.heap.now_ns == 250 * NS
 
 
@@ -99,9 +99,10 @@ def test_unanswered_call_raises_an_error_that_names_the_seed() -> None:
 def test_call_fails_at_once_when_no_events_remain() -> None:
     world, host = single_node(seed=78)
     pending = host.api.begin("waitfornewblock")
+    # Remove the node's timer and every scheduled event.
     host._tick_ns = NEVER
-    for planned in (world.heap._present, world.heap._spans):
-        planned.clear()
+    for queue in (world.heap._present, world.heap._spans):
+        queue.clear()
     with pytest.raises(UnansweredError, match=r"seed 78: .*: nothing is left to happen"):
         pending.wait()
     assert world.heap.now_ns == 0
@@ -209,7 +210,7 @@ def test_metrics_count_from_the_start_of_the_node() -> None:
     assert values["pychain_uptime_seconds"] == pytest.approx(world.heap.now_ns / NS, abs=0.01)
     assert values['pychain_api_request_seconds_count{method="getblockcount"}'] == 1
     assert values['pychain_http_responses_total{code="200"}'] == 1
-    assert not any(name.startswith("process_") for name in values), "the process is not the node's"
+    assert not any(name.startswith("process_") for name in values), "a simulated node has no process of its own"
 
 
 def metrics(host: Host) -> dict[str, float]:
@@ -261,11 +262,11 @@ def test_closed_event_stream_leaves_no_timers() -> None:
     world, host = single_node()
     host.api.call("getblockcount")
     world.run_for(100)
-    planned = len(world.heap)
+    event_count = len(world.heap)
     with host.api.events("peer", timeout_s=100) as events:
         assert list(events) == []
     world.run_for(100)
-    assert len(world.heap) == planned
+    assert len(world.heap) == event_count
 
 
 # --- the machine
@@ -308,7 +309,7 @@ def test_snapshots_automining_and_checks_run_as_in_a_daemon() -> None:
     assert host.api.call("dev_automine", 5)["mode"] == "interval"
     world.run_for(31)
     assert host.api.call("dev_automine", "off")["mode"] == "off"
-    assert host.api.call("getblockcount") == 8
+    assert host.api.call("getblockcount") == 8  # two blocks, and one every five seconds
     assert host.api.call("dev_revert", snapshot) is True
     assert host.api.call("getblockcount") == 2
     assert host.api.call("verifychain", 4, 0) is True
@@ -323,7 +324,7 @@ def test_crash_aborts_calls_and_restart_answers_again() -> None:
     world, host = single_node()
     mine(host, 3)
     snapshot = host.api.call("dev_snapshot")
-    pending = [host.api.begin(method, *params) for method, params in WAITING]
+    pending = [host.api.begin(method, *params) for method, params in BLOCKING_CALLS]
     host.crash()
     for each in pending:
         with pytest.raises(HostDownError, match="cut off"):
@@ -337,7 +338,7 @@ def test_crash_aborts_calls_and_restart_answers_again() -> None:
     assert host.api.call("dev_revert", snapshot) is False, "snapshots live in memory"
 
 
-WAITING: list[tuple[str, tuple[Any, ...]]] = [
+BLOCKING_CALLS: list[tuple[str, tuple[Any, ...]]] = [
     ("waitforblockheight", (100,)),
     ("waitfornewblock", (1000,)),
     ("getblocktemplate", ()),
@@ -412,6 +413,7 @@ def test_damaged_block_gives_an_error_until_it_is_refetched() -> None:
 
 
 def test_verifychain_detects_a_damaged_block() -> None:
+    """The second argument is the number of blocks to check, where 0 means all. Only the first of three is damaged."""
     world, host = single_node()
     blocks = mine(host, 3)
     assert host.api.call("verifychain", 0, 0) is True

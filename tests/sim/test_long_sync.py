@@ -25,10 +25,10 @@ def test_late_node_catches_up_from_two_peers() -> None:
     late = world.add("late", ["miner", "mirror"])
     world.start()
     world.run_for(0.2)
-    assert len(known(late.store)) == 1, "headers were stored before their work was shown"
+    assert len(known(late.store)) == 1, "only genesis may be stored before the chain's work is proven"
     world.run_until(world.agree, 120)
     assert late.node.queries.tip is not None
     served = [peer.received.bytes for peer in late.node.queries.peers()]
     assert len(served) == 2
-    assert min(served) > max(served) // 10, "the blocks came from one peer alone"
+    assert min(served) > max(served) // 10, "the blocks must come from both peers"
     assert mirror.is_running

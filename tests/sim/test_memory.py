@@ -15,7 +15,7 @@ from pychain.sim.memory import THRESHOLDS, join_pages, tuned_memory
 
 
 @pytest.fixture(autouse=True)
-def _as_before() -> Iterator[None]:
+def _restore_gc_thresholds() -> Iterator[None]:
     before = gc.get_threshold()
     yield
     gc.set_threshold(*before)
@@ -29,6 +29,7 @@ def _as_before() -> Iterator[None]:
 def test_gc_thresholds_are_raised_only_inside_the_context(
     before: tuple[int, int, int], within: tuple[int, int, int]
 ) -> None:
+    """Thresholds that already collect more rarely, or never, are kept."""
     gc.set_threshold(*before)
     with tuned_memory():
         assert gc.get_threshold() == within
@@ -47,7 +48,7 @@ def test_pages_are_joined_after_collections_only_inside_the_context(monkeypatch:
     assert len(joined) == 2
 
 
-def large_pages() -> int:
+def huge_page_bytes() -> int:
     """Returns the number of bytes that this process has in huge pages."""
     found = re.search(r"^AnonHugePages: +(\d+) kB", Path("/proc/self/smaps_rollup").read_text("ascii"), re.MULTILINE)
     assert found is not None
@@ -63,8 +64,8 @@ def test_joining_pages_uses_huge_pages_and_preserves_data() -> None:
             probe.madvise(memory.MADV_COLLAPSE)
         except OSError as error:
             pytest.skip(f"this kernel does not join pages: {error}")
-    kept = bytearray(range(256)) * (size >> 8)
-    before = large_pages()
+    data = bytearray(range(256)) * (size >> 8)
+    before = huge_page_bytes()
     join_pages()
-    assert large_pages() - before > size // 2
-    assert kept == bytearray(range(256)) * (size >> 8)
+    assert huge_page_bytes() - before > size // 2
+    assert data == bytearray(range(256)) * (size >> 8)

@@ -1,4 +1,4 @@
-"""A participant can change a host's blocks and messages. The honest participant changes nothing."""
+"""A participant is a strategy that controls a host's blocks and messages. The honest participant changes nothing."""
 
 from __future__ import annotations
 
@@ -28,16 +28,16 @@ from pychain.testing.chainspec.keys import dev_signer
 from pychain.wallet.keys import DEV_KEY_COUNT, dev_key
 from tests.support.networks import HASH_RATE, line_world, quick_spec
 
-OTHER = dev_key(7).public_key
+OTHER_KEY = dev_key(7).public_key
 
 
-def pair(participant: Participant | None, seed: int = 1) -> tuple[World, Host, Host]:
-    """Returns a world with a miner that the participant drives, and a node that follows the miner."""
+def miner_and_follower(participant: Participant | None, seed: int = 1) -> tuple[World, Host, Host]:
+    """Returns a world, a miner that the participant controls, and an honest node that follows the miner."""
     world = World(Rulebook(quick_spec(retarget="fixed")), seed)
-    driven = world.add("m", ["n"], mine_to=dev_key(0).public_key, hash_rate=HASH_RATE, participant=participant)
+    miner = world.add("m", ["n"], mine_to=dev_key(0).public_key, hash_rate=HASH_RATE, participant=participant)
     follower = world.add("n")
     world.start()
-    return world, driven, follower
+    return world, miner, follower
 
 
 def height(host: Host) -> int:
@@ -62,7 +62,7 @@ def coinbase(host: Host, at: int) -> tuple[bytes, bytes]:
 def test_honest_participant_does_not_change_the_trace() -> None:
     digests = []
     for participant in (None, Participant()):
-        world, _, _ = pair(participant)
+        world, _, _ = miner_and_follower(participant)
         world.run_for(200)
         digests.append(world.trace.hexdigest())
     assert digests[0] == digests[1]
@@ -73,7 +73,7 @@ def test_hosts_without_a_participant_use_the_plain_class() -> None:
     assert [type(host) for host in hosts] == [Host, Host]
 
 
-class Editor(Participant):
+class TemplateEditor(Participant):
     """Changes everything that a miner may choose."""
 
     def __init__(self) -> None:
@@ -82,26 +82,26 @@ class Editor(Participant):
     def work(self, work: Work) -> Work:
         late = work.template.time + 100
         template = replace(work.template, transfers=(), time=late, max_time=late)
-        return Work(template, OTHER, b"x" * 32 + work.template.height.to_bytes(4, "big"))
+        return Work(template, OTHER_KEY, b"x" * 32 + work.template.height.to_bytes(4, "big"))
 
     def heard(self, event: Event) -> None:
         self.events.append(event)
 
 
 def test_participant_chooses_coinbase_and_time() -> None:
-    editor = Editor()
-    world, driven, follower = pair(editor)
+    editor = TemplateEditor()
+    world, miner, follower = miner_and_follower(editor)
     world.run_until(lambda: height(follower) >= 3, 600)
     recipient, extra = coinbase(follower, 2)
-    assert (recipient, extra) == (OTHER, b"x" * 32 + (2).to_bytes(4, "big"))
+    assert (recipient, extra) == (OTHER_KEY, b"x" * 32 + (2).to_bytes(4, "big"))
     entry = follower.node.queries.at(1)
     assert entry is not None
     assert entry.header.time > follower.now.wall_s
     assert [event.height for event in editor.events if isinstance(event, NewTip)][:3] == [1, 2, 3]
-    assert editor.events == driven.events
+    assert editor.events == miner.events
 
 
-class Brancher(Participant):
+class GenesisMiner(Participant):
     """Mines only on top of genesis."""
 
     def work(self, work: Work) -> Work:
@@ -111,52 +111,52 @@ class Brancher(Participant):
 
 
 def test_participant_chooses_the_parent() -> None:
-    world, driven, follower = pair(Brancher())
-    world.run_until(lambda: driven.mined >= 4, 600)
+    world, miner, follower = miner_and_follower(GenesisMiner())
+    world.run_until(lambda: miner.mined >= 4, 600)
     world.run_for(5)
-    tips = driven.node.queries.tips()
-    assert height(driven) == height(follower) == 1
-    assert len([tip for tip in tips if tip.entry.height == 1]) == driven.mined
+    tips = miner.node.queries.tips()
+    assert height(miner) == height(follower) == 1
+    assert len([tip for tip in tips if tip.entry.height == 1]) == miner.mined
 
 
-class Idler(Participant):
+class NonMiner(Participant):
     def work(self, work: Work) -> None:
         return None
 
 
 def test_participant_can_decline_to_mine() -> None:
-    world, driven, _ = pair(Idler())
+    world, miner, _ = miner_and_follower(NonMiner())
     world.run_for(600)
-    assert (driven.mined, height(driven)) == (0, 0)
+    assert (miner.mined, height(miner)) == (0, 0)
 
 
-class Hoarder(Participant):
+class LateSubmitter(Participant):
     """Withholds the first block that it finds for a minute."""
 
     def __init__(self) -> None:
-        self.kept: list[Block] = []
+        self.found_blocks: list[Block] = []
 
     def started(self) -> None:
         self.host.after(60, self.submit_first)
 
     def found(self, block: Block) -> bool:
-        self.kept.append(block)
+        self.found_blocks.append(block)
         return False
 
     def submit_first(self) -> None:
-        self.host.submit(self.kept[0])
+        self.host.submit(self.found_blocks[0])
 
 
 def test_found_block_can_be_withheld_and_submitted_later() -> None:
-    hoarder = Hoarder()
-    world, driven, follower = pair(hoarder)
+    submitter = LateSubmitter()
+    world, miner, follower = miner_and_follower(submitter)
     world.run_for(59)
-    assert (height(driven), height(follower), driven.mined > 1) == (0, 0, True)
+    assert (height(miner), height(follower), miner.mined > 1) == (0, 0, True)
     world.run_until(lambda: height(follower) == 1, 10)
-    assert follower.node.queries.tip.hash == hoarder.kept[0].hash
+    assert follower.node.queries.tip.hash == submitter.found_blocks[0].hash
 
 
-class Mute(Participant):
+class AnnouncementDropper(Participant):
     """Does not announce blocks."""
 
     def outgoing(self, peer: str, message: Fields) -> Fields | None:
@@ -164,14 +164,14 @@ class Mute(Participant):
 
 
 def test_dropping_messages_does_not_harm_the_connection() -> None:
-    world, driven, follower = pair(Mute())
-    world.run_until(lambda: height(driven) >= 30, 600)
+    world, miner, follower = miner_and_follower(AnnouncementDropper())
+    world.run_until(lambda: height(miner) >= 30, 600)
     assert height(follower) == 0
-    wait_until_all_sent(world, driven)
+    wait_until_all_sent(world, miner)
 
 
-class Sloth(Participant):
-    """Announces late."""
+class HeaderDelayer(Participant):
+    """Delays each `headers` message by 30 seconds."""
 
     def __init__(self) -> None:
         self.peers: set[str] = set()
@@ -182,22 +182,22 @@ class Sloth(Participant):
 
 
 def test_participant_can_delay_messages() -> None:
-    sloth = Sloth()
-    world, driven, follower = pair(sloth)
-    world.run_until(lambda: height(driven) == 1, 600)
+    delayer = HeaderDelayer()
+    world, miner, follower = miner_and_follower(delayer)
+    world.run_until(lambda: height(miner) == 1, 600)
     world.run_for(29)
     assert height(follower) == 0
     world.run_for(2)
     assert height(follower) >= 1
-    assert sloth.peers == {"n"}
+    assert delayer.peers == {"n"}
 
 
 NONCE_TO_PEER, NONCE_TO_UNKNOWN_PEER = 77, 78
-"""The nonces of the pings that `Forger` injects."""
+"""The nonces of the pings that `PingInjector` injects."""
 
 
-class Forger(Participant):
-    """Answers pings wrongly, and sends a ping at each one received."""
+class PingInjector(Participant):
+    """Sends two pings with each block announcement, and announces only the last header. Records what it receives."""
 
     def __init__(self) -> None:
         self.messages: list[Fields] = []
@@ -216,35 +216,35 @@ class Forger(Participant):
 
 
 def test_participant_can_replace_and_inject_messages() -> None:
-    forger = Forger()
-    world, driven, follower = pair(forger)
+    injector = PingInjector()
+    world, miner, follower = miner_and_follower(injector)
     world.run_until(lambda: height(follower) >= 3, 600)
-    pongs = [message.nonce for message in forger.messages if type(message).__name__ == "Pong"]
+    pongs = [message.nonce for message in injector.messages if type(message).__name__ == "Pong"]
     assert pongs.count(NONCE_TO_PEER) >= 3
     assert NONCE_TO_UNKNOWN_PEER not in pongs
-    wait_until_all_sent(world, driven)
+    wait_until_all_sent(world, miner)
 
 
 def test_participant_survives_a_crash_but_its_timers_do_not() -> None:
     starts: list[int] = []
-    rings: list[int] = []
+    fired: list[int] = []
 
-    class Ringer(Participant):
+    class TimerSetter(Participant):
         def started(self) -> None:
             starts.append(self.host.now.mono_ns)
-            self.host.after(10, lambda: rings.append(len(starts)))
+            self.host.after(10, lambda: fired.append(len(starts)))
 
-    world, driven, _ = pair(Ringer())
+    world, miner, _ = miner_and_follower(TimerSetter())
     world.run_for(5)
-    driven.crash()
-    driven.start()
+    miner.crash()
+    miner.start()
     world.run_for(30)
-    assert (len(starts), rings) == (2, [2])
+    assert (len(starts), fired) == (2, [2]), "only the timer of the second start may fire"
 
 
 def test_participant_drives_only_one_host() -> None:
     participant = Participant()
-    world, _, _ = pair(participant)
+    world, _, _ = miner_and_follower(participant)
     with pytest.raises(ValueError, match="the participant of 'other' already drives 'm'"):
         world.add("other", participant=participant)
 
@@ -252,7 +252,7 @@ def test_participant_drives_only_one_host() -> None:
 # --- withholding
 
 
-class Secretive(Withholding):
+class BlockHider(Withholding):
     """Hides all blocks that it finds."""
 
     def found(self, block: Block) -> bool:
@@ -261,28 +261,28 @@ class Secretive(Withholding):
 
 
 def test_hidden_blocks_stay_hidden_until_they_are_released() -> None:
-    secretive = Secretive()
-    world, driven, follower = pair(secretive)
-    world.run_until(lambda: height(driven) >= 5, 600)
+    hider = BlockHider()
+    world, miner, follower = miner_and_follower(hider)
+    world.run_until(lambda: height(miner) >= 5, 600)
     late = world.add("late", ["m", "n"])
     late.start()
     world.run_for(60)
     assert (height(follower), height(late)) == (0, 0)
     assert max(peer.hello.tip_height for peer in late.node.queries.peers() if peer.hello is not None) == 0
-    driven.ask(SetMining(None))
+    miner.ask(SetMining(None))
     world.run_for(1)
-    third = driven.node.queries.at(3)
+    third = miner.node.queries.at(3)
     assert third is not None
-    secretive.release(third, ["late"])
-    assert (secretive.is_hidden(third.hash), secretive.is_hidden(third.hash, "late")) == (True, False)
+    hider.release(third, ["late"])
+    assert (hider.is_hidden(third.hash), hider.is_hidden(third.hash, "late")) == (True, False)
     world.run_until(lambda: height(late) == height(follower) == 3, 30)
-    secretive.release(driven.node.queries.tip)
-    assert not secretive.is_hidden(third.hash)
+    hider.release(miner.node.queries.tip)
+    assert not hider.is_hidden(third.hash)
     world.run_until(world.agree, 30)
-    assert height(follower) == height(driven) >= 5
+    assert height(follower) == height(miner) >= 5
 
 
-class Late(Participant):
+class LateAnnouncer(Participant):
     """Announces its blocks three seconds late."""
 
     name = "late-v1"
@@ -293,19 +293,19 @@ class Late(Participant):
 
 def test_announcement_delay_applies_to_headers_and_pushed_blocks() -> None:
     """The first block is announced by its header and later ones are pushed. A peer that asks is answered at once."""
-    world, driven, follower = pair(Late())
-    since: dict[tuple[Host, int], int] = {}
+    world, miner, follower = miner_and_follower(LateAnnouncer())
+    reached_ns: dict[tuple[Host, int], int] = {}
 
-    def eight() -> bool:
-        for host in (driven, follower):
-            since.setdefault((host, height(host)), world.heap.now_ns)
+    def record_heights_until_eight() -> bool:
+        for host in (miner, follower):
+            reached_ns.setdefault((host, height(host)), world.heap.now_ns)
         return height(follower) == 8
 
-    world.run_until(eight, 600)
-    assert [round((since[follower, at] - since[driven, at]) / NS) for at in range(1, 9)] == [3] * 8
+    world.run_until(record_heights_until_eight, 600)
+    assert [round((reached_ns[follower, at] - reached_ns[miner, at]) / NS) for at in range(1, 9)] == [3] * 8
 
 
-class Reporter(Participant):
+class AnnouncementRecorder(Participant):
     """Records the blocks that peers announce to it."""
 
     def __init__(self) -> None:
@@ -316,13 +316,13 @@ class Reporter(Participant):
 
 
 def test_participant_is_notified_once_of_each_announced_block() -> None:
-    reporter = Reporter()
-    world, _, _, last = trio(reporter)
+    recorder = AnnouncementRecorder()
+    world, _, _, last = relay_line(recorder)
     world.run_until(lambda: height(last) >= 5, 600)
-    assert [block.height for block in reporter.blocks][:5] == [1, 2, 3, 4, 5]
+    assert [block.height for block in recorder.blocks][:5] == [1, 2, 3, 4, 5]
 
 
-class Sitter(Withholding):
+class ZeroTimeWithholder(Withholding):
     """Hides each of its blocks for zero seconds."""
 
     name = "sitter-v1"
@@ -332,7 +332,7 @@ class Sitter(Withholding):
         return True
 
 
-class Releaser(Withholding):
+class ImmediateReleaser(Withholding):
     """Releases its tip at once, before the node has connected the new block."""
 
     name = "releaser-v1"
@@ -343,8 +343,8 @@ class Releaser(Withholding):
         return True
 
 
-class Keeper(Withholding):
-    """Releases blocks that its node never gets."""
+class NeverSubmitter(Withholding):
+    """Releases the blocks that it finds, but never submits them to its node."""
 
     def found(self, block: Block) -> bool:
         self.hide(block.hash, for_s=0)
@@ -354,15 +354,15 @@ class Keeper(Withholding):
 
 def test_release_does_not_poll_for_a_block_never_submitted() -> None:
     """Polling every millisecond would take 60,000 actions for every block."""
-    world, driven, _ = pair(Keeper())
-    world.run_until(lambda: driven.mined >= 2, 600)
+    world, miner, _ = miner_and_follower(NeverSubmitter())
+    world.run_until(lambda: miner.mined >= 2, 600)
     until_ns, actions = world.heap.now_ns + 60 * NS, 0
     while world.heap.step(until_ns):
         actions += 1
     assert actions < 10_000
 
 
-class Prompt(Participant):
+class ZeroDelayAnnouncer(Participant):
     """Announces with a delay of zero."""
 
     name = "prompt-v1"
@@ -371,52 +371,55 @@ class Prompt(Participant):
         return 0
 
 
-class Harmless(FeatherForker):
+class IdleAccountCensor(FeatherForker):
     """Bans an account that never pays."""
 
     name = "harmless-v1"
 
     def __init__(self) -> None:
-        super().__init__(OTHER)
+        super().__init__(OTHER_KEY)
 
 
-class Quick(Laggard):
+class ZeroDelayLaggard(Laggard):
     name = "quick-v1"
 
     def __init__(self) -> None:
         super().__init__(0)
 
 
-@pytest.mark.parametrize("control", [Sitter, Releaser, Prompt, Harmless, Quick])
+@pytest.mark.parametrize(
+    "control", [ZeroTimeWithholder, ImmediateReleaser, ZeroDelayAnnouncer, IdleAccountCensor, ZeroDelayLaggard]
+)
 def test_participants_with_neutral_settings_earn_the_honest_revenue(
     control: type[Participant],
 ) -> None:
+    """Each of these participants uses a hook in a way that should change nothing, such as a delay of zero."""
     plugins = (Plugin(control),)
 
-    def gain(name: str) -> float:
+    def excess_revenue(name: str) -> float:
         report = play(SCENARIOS.named("attack"), 1, {"participant": name, "alpha": 0.4, "blocks": 60}, plugins=plugins)
         figures = report.report.figures
         assert isinstance(figures, AttackFigures)
         assert figures.stale_rate < 0.03
         return figures.revenue - figures.found_share
 
-    assert gain(control.name) == pytest.approx(gain("honest"), abs=0.02)
+    assert excess_revenue(control.name) == pytest.approx(excess_revenue("honest"), abs=0.02)
 
 
 # --- built-in participants
 
 
-def trio(participant: Participant, spacing_s: int = 2) -> tuple[World, Host, Host, Host]:
-    """Returns a line of three hosts: a miner, the driven host, and a node that receives everything through that
-    host.
+def relay_line(participant: Participant, spacing_s: int = 2) -> tuple[World, Host, Host, Host]:
+    """Returns a world and three hosts in a line: an honest miner, a relay that the participant controls, and a last
+    node.
     """
     world = World(Rulebook(quick_spec(retarget="fixed", spacing_s=spacing_s)), 1)
     miner = world.add("miner", mine_to=dev_key(1).public_key, hash_rate=HASH_RATE)
-    driven = world.add("m", ["miner"], participant=participant)
+    relay = world.add("m", ["miner"], participant=participant)
     last = world.add("last", ["m"])
     world.start()
     world.run_for(5)
-    return world, miner, driven, last
+    return world, miner, relay, last
 
 
 def first_payment(world: World, index: int) -> bytes:
@@ -425,30 +428,34 @@ def first_payment(world: World, index: int) -> bytes:
 
 
 def test_withholders_do_not_relay_their_kind_of_data() -> None:
-    for participant, blocks, transfers in ((BlockWithholder(), False, True), (TransferWithholder(), True, False)):
-        world, miner, driven, last = trio(participant)
+    for participant, relays_blocks, relays_transfers in (
+        (BlockWithholder(), False, True),
+        (TransferWithholder(), True, False),
+    ):
+        world, miner, relay, last = relay_line(participant)
         world.run_until(lambda miner=miner: height(miner) >= 3, 600)  # type: ignore[misc]
         miner.ask(SetMining(None))
-        driven.ask(SubmitTransfer(first_payment(world, 2)))
+        relay.ask(SubmitTransfer(first_payment(world, 2)))
         world.run_for(30)
-        assert (height(last) == height(driven) > 0) is blocks
-        assert (len(last.node.queries.mempool) == 1) is transfers
+        assert (height(last) == height(relay) > 0) is relays_blocks
+        assert (len(last.node.queries.mempool) == 1) is relays_transfers
 
 
 def test_laggard_delays_block_relay() -> None:
-    world, miner, driven, last = trio(Laggard(3))
-    world.run_until(lambda: height(driven) > 0, 600)
+    world, miner, relay, last = relay_line(Laggard(3))
+    world.run_until(lambda: height(relay) > 0, 600)
     miner.ask(SetMining(None))
     world.run_for(2.5)
-    assert height(last) < height(driven)
+    assert height(last) < height(relay)
     world.run_for(30)
-    assert height(last) == height(driven) == height(miner)
+    assert height(last) == height(relay) == height(miner)
 
 
 def test_spammer_keeps_the_mempool_supplied_with_transfers() -> None:
-    world, _, driven, _ = trio(Spammer(5))
+    """The spammer sends five transfers per second for over 20 seconds."""
+    world, _, spammer, _ = relay_line(Spammer(5))
     world.run_for(20)
-    mempool = driven.node.queries.mempool
+    mempool = spammer.node.queries.mempool
     assert sum([mempool.next_sequence(dev_key(index).public_key) for index in range(DEV_KEY_COUNT)]) > 90
 
 
@@ -457,17 +464,17 @@ def test_feather_forker_censors_an_account_while_it_runs() -> None:
     world = World(Rulebook(quick_spec(retarget="fixed")), 2)
     banned = dev_key(2).public_key
     miner = world.add("miner", mine_to=dev_key(1).public_key, hash_rate=HASH_RATE)
-    driven = world.add(
+    forker = world.add(
         "m", ["miner"], mine_to=dev_key(3).public_key, hash_rate=9 * HASH_RATE, participant=FeatherForker(banned, 20)
     )
     world.start()
     world.run_for(2)
     miner.ask(SubmitTransfer(first_payment(world, 2)))
     world.run_for(100)
-    tips = [event for event in driven.events if isinstance(event, NewTip) and event.disconnected]
-    assert tips, "it replaced a block"
-    driven.crash()
-    world.run_until(lambda: miner.node.queries.account(banned).sequence == 1, 600)  # without it the transfer is mined
+    reorganisations = [event for event in forker.events if isinstance(event, NewTip) and event.disconnected]
+    assert reorganisations, "the forker must have replaced a block"
+    forker.crash()
+    world.run_until(lambda: miner.node.queries.account(banned).sequence == 1, 600)  # the transfer is now mined
 
 
 # --- in scenarios
@@ -498,9 +505,9 @@ def test_honest_attacker_earns_its_share() -> None:
 
 def test_participant_randomness_depends_on_the_seed() -> None:
     """Each machine has its own random stream."""
-    world, driven, _ = pair(Participant())
-    again, _, _ = pair(Participant())
+    world, miner, _ = miner_and_follower(Participant())
+    again, _, _ = miner_and_follower(Participant())
     other = World(world.rulebook, 2).add("m", participant=Participant())
-    draws = [host.random.below(2**32) for host in (driven, again.hosts["m"], other)]  # type: ignore[attr-defined]
+    draws = [host.random.below(2**32) for host in (miner, again.hosts["m"], other)]  # type: ignore[attr-defined]
     assert draws[0] == draws[1] != draws[2]
     assert draws[0] != Random(1).below(2**32)

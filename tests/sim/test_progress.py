@@ -21,19 +21,19 @@ from pychain.p2p.transfers.announcer import TransferAnnouncer
 from pychain.p2p.transfers.inv_window import InvWindow
 from pychain.sim.play import play
 from pychain.sim.scenarios.swarm import SWARM
-from tests.sim.genes import PLAIN, ROOMY, episodes, gene
-from tests.sim.planted import nothing
+from tests.sim.genes import LARGE_BLOCKS, PLAIN, episodes, gene
+from tests.sim.planted import do_nothing
 
 MAX_RUNS = 20
-"""Each fault shows in one of the first few."""
+"""The number of seeds to try. Each fault shows with one of the first few seeds."""
 
-DROP = LocalTransfers.drop
-SELECT_UNHELD = HeldTransfers.select_unheld
-ON_REMOVED = HeldTransfers.on_removed
-RECOVER = LocalTable.recover
+ORIGINAL_DROP = LocalTransfers.drop
+ORIGINAL_SELECT_UNHELD = HeldTransfers.select_unheld
+ORIGINAL_ON_REMOVED = HeldTransfers.on_removed
+ORIGINAL_RECOVER = LocalTable.recover
 
-CRASH = episodes("crash after answer")
-UNDO = episodes("undo funding")
+CRASH_AFTER_ANSWER = episodes("crash after answer")
+UNDO_FUNDING = episodes("undo funding")
 LONG_QUEUE = gene(
     "payers",
     lambda plan: plan.payers.has_long_queues and [name for name, _ in plan.payers.episodes] == ["undo queue"],
@@ -41,19 +41,19 @@ LONG_QUEUE = gene(
 TWO_NODES = gene("links", lambda plan: len(plan.links) == 2 and plan.delay_ms <= 30)
 NO_FAULTS = gene("faults", lambda plan: plan.rounds == 0 and not plan.rests)
 FLOOD = gene("payers", lambda plan: plan.payers.flood == 40 and not (plan.payers.episodes or plan.payers.pause_s))
-DAEMON = gene("settings", lambda plan: plan.is_encrypted and not plan.discovers)
+ENCRYPTED = gene("settings", lambda plan: plan.is_encrypted and not plan.discovers)
 SPOILER = gene("forgeries", lambda plan: plan.has_spoiler and not plan.forged)
 LINE = gene("links", lambda plan: plan.links == [[], [0], [1], [2]] and plan.delay_ms <= 30)
 LONG_FORK = gene("upgrade", lambda plan: plan.fork and plan.fork.past and plan.fork.upgrade.max_block_bytes)
 
 
 def drop_without_log(self: LocalTransfers, *arguments: Any) -> None:
-    DROP(self, *arguments)
+    ORIGINAL_DROP(self, *arguments)
     self.unlogged.pop()
 
 
 def ignore_dropped(self: HeldTransfers, txids: list[bytes]) -> list[bytes]:
-    return [txid for txid in SELECT_UNHELD(self, txids) if not self.is_dropped(txid)]
+    return [txid for txid in ORIGINAL_SELECT_UNHELD(self, txids) if not self.is_dropped(txid)]
 
 
 def keep_first_obstacle(self: HeldTransfers, transfer: Any, why: Policy, wall_s: int) -> None:
@@ -62,12 +62,12 @@ def keep_first_obstacle(self: HeldTransfers, transfer: Any, why: Policy, wall_s:
         self.local.defer(transfer)
         self.local.obstacles.setdefault(transfer.sender, why)
     else:
-        ON_REMOVED(self, transfer, why, wall_s)
+        ORIGINAL_ON_REMOVED(self, transfer, why, wall_s)
 
 
 def read_back_after_the_log(self: LocalTable, now: Now) -> list[str]:
     mined = dict(self._local.mined)
-    warnings = RECOVER(self, now)
+    warnings = ORIGINAL_RECOVER(self, now)
     self._local.mined |= mined
     self._read_back_disconnected(now)
     return warnings
@@ -87,16 +87,46 @@ def refuse_pings(self: Buckets, message: object, mono_ns: int) -> bool:
 
 
 FAULTS: dict[str, tuple[type, str, Callable[..., object], str, str]] = {
-    "local transfers are not written": (LocalTable, "write_log", nothing, CRASH, "payment-lost"),
-    "local transfers are not read back": (LocalTransfers, "defer_disconnected", nothing, UNDO, "payment-lost"),
-    "the mempool is not announced again": (TransferAnnouncer, "replay", nothing, CRASH, "payment-not-mined"),
-    "deferred transfers are not offered": (HeldTransfers, "_schedule_all_offers", nothing, UNDO, "payment-not-mined"),
-    "a conflict of the funding is ignored": (HeldTransfers, "drop_unfundable", nothing, UNDO, "payment-not-mined"),
-    "a reorganisation drops": (HeldTransfers, "on_removed", drop_instead_of_deferring, UNDO, "false-drop-reason"),
+    "local transfers are not written": (LocalTable, "write_log", do_nothing, CRASH_AFTER_ANSWER, "payment-lost"),
+    "local transfers are not read back": (
+        LocalTransfers,
+        "defer_disconnected",
+        do_nothing,
+        UNDO_FUNDING,
+        "payment-lost",
+    ),
+    "the mempool is not announced again": (
+        TransferAnnouncer,
+        "replay",
+        do_nothing,
+        CRASH_AFTER_ANSWER,
+        "payment-not-mined",
+    ),
+    "deferred transfers are not offered": (
+        HeldTransfers,
+        "_schedule_all_offers",
+        do_nothing,
+        UNDO_FUNDING,
+        "payment-not-mined",
+    ),
+    "a conflict of the funding is ignored": (
+        HeldTransfers,
+        "drop_unfundable",
+        do_nothing,
+        UNDO_FUNDING,
+        "payment-not-mined",
+    ),
+    "a reorganisation drops": (
+        HeldTransfers,
+        "on_removed",
+        drop_instead_of_deferring,
+        UNDO_FUNDING,
+        "false-drop-reason",
+    ),
     "a conflict is ignored": (
         HeldTransfers,
         "drop",
-        nothing,
+        do_nothing,
         episodes("replace", "undo funding"),
         "payment-not-dropped",
     ),
@@ -119,7 +149,7 @@ FAULTS: dict[str, tuple[type, str, Callable[..., object], str, str]] = {
         HeldTransfers,
         "on_removed",
         keep_first_obstacle,
-        f"{LONG_QUEUE}/rules:{ROOMY}/{TWO_NODES}/{NO_FAULTS}",
+        f"{LONG_QUEUE}/rules:{LARGE_BLOCKS}/{TWO_NODES}/{NO_FAULTS}",
         "false-obstacle",
     ),
     "only the best header is followed": (
@@ -132,8 +162,8 @@ FAULTS: dict[str, tuple[type, str, Callable[..., object], str, str]] = {
     "announcements have no rate": (
         InvWindow,
         "closed_until",
-        nothing,
-        f"{FLOOD}/rules:{ROOMY}/{TWO_NODES}/{DAEMON}/{NO_FAULTS}",
+        do_nothing,
+        f"{FLOOD}/rules:{LARGE_BLOCKS}/{TWO_NODES}/{ENCRYPTED}/{NO_FAULTS}",
         "honest-peer-accused",
     ),
     "a wrong body cancels all requests": (
@@ -157,6 +187,7 @@ def broken_rules(seed: int, genes: str) -> list[str]:
     "name", [pytest.param(name, marks=[pytest.mark.wide] * (FLOOD in genes)) for name, (*_, genes, _) in FAULTS.items()]
 )
 def test_disabled_mechanism_is_detected_by_its_checker(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With one method of the node broken, some seed must fail with the expected rule. Without the bug, it must pass."""
     owner, method, replacement, genes, rule = FAULTS[name]
     if owner is InvWindow:
         # A node also gathers the announcements of its own transfers, which would hide that the window has no rate.
@@ -167,4 +198,4 @@ def test_disabled_mechanism_is_detected_by_its_checker(name: str, monkeypatch: p
         patch.setattr(owner, method, replacement)
         seed = next((seed for seed in range(MAX_RUNS) if rule in broken_rules(seed, genes)), None)
     assert seed is not None
-    assert broken_rules(seed, genes) == [], "the same run passes with the fix"
+    assert broken_rules(seed, genes) == [], "the same run must pass without the bug"

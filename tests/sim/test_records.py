@@ -1,4 +1,7 @@
-"""Records of runs: their content, reading them back, and finding where a run diverges."""
+"""Records of runs: their content, reading them back, and finding where a run diverges.
+
+A mark is a checkpoint in a run's trace. It has the number of events, the virtual time, and the digest so far.
+"""
 
 from __future__ import annotations
 
@@ -13,46 +16,46 @@ from pychain.sim.record import Record, RecordError, decode_record, describe_dive
 from pychain.sim.scenarios import SCENARIOS
 
 
-def a_run(seed: int = 1) -> Run:
+def short_run(seed: int = 1) -> Run:
     return play(SCENARIOS.named("race"), seed, {"blocks": 3, "nodes": 2})
 
 
 def test_record_survives_encoding_and_decoding() -> None:
-    record = record_of(a_run())
+    record = record_of(short_run())
     assert decode_record(encode_record(record)) == record
     assert record.head.parameters["blocks"] == 3
 
 
 def test_repeated_run_has_no_divergence() -> None:
-    assert describe_divergence(record_of(a_run()), record_of(a_run())) is None
+    assert describe_divergence(record_of(short_run()), record_of(short_run())) is None
 
 
 def test_different_seeds_diverge_at_the_first_bytes_sent() -> None:
     """Connecting takes the same time in both runs, but the keys of the connections are random."""
-    apart = describe_divergence(record_of(a_run(1)), record_of(a_run(2)))
-    assert apart == "at 0.200000 s of virtual time, event 12"
+    divergence = describe_divergence(record_of(short_run(1)), record_of(short_run(2)))
+    assert divergence == "at 0.200000 s of virtual time, event 12"
 
 
 def test_changed_mark_is_located_in_virtual_time() -> None:
-    record = record_of(a_run())
+    record = record_of(short_run())
     steps = enumerate(pairwise(record.marks), start=1)
-    later = [(place, step) for place, step in steps if step[0].virtual_ns < step[1].virtual_ns]
-    place, (before, mark) = later[len(later) // 2]
+    later = [(index, step) for index, step in steps if step[0].virtual_ns < step[1].virtual_ns]
+    index, (before, mark) = later[len(later) // 2]
     changed = [*record.marks]
-    changed[place] = msgspec.structs.replace(mark, digest="0" * 16)
-    apart = describe_divergence(record, Record(head=record.head, marks=changed))
-    assert apart == (
+    changed[index] = msgspec.structs.replace(mark, digest="0" * 16)
+    divergence = describe_divergence(record, Record(head=record.head, marks=changed))
+    assert divergence == (
         f"between {before.virtual_ns / 1e9:.6f} s and {mark.virtual_ns / 1e9:.6f} s of virtual time, "
         f"event {mark.events:,}"
     )
 
 
 def test_shorter_run_is_reported_as_a_divergence() -> None:
-    record = record_of(a_run())
+    record = record_of(short_run())
     last = record.marks[-2]
-    apart = describe_divergence(record, Record(head=record.head, marks=record.marks[:-1]))
-    assert apart is not None
-    assert f"one ends after {last.events:,} events, one after {record.marks[-1].events:,}" in apart
+    divergence = describe_divergence(record, Record(head=record.head, marks=record.marks[:-1]))
+    assert divergence is not None
+    assert f"one ends after {last.events:,} events, one after {record.marks[-1].events:,}" in divergence
 
 
 @pytest.mark.parametrize(
@@ -64,13 +67,13 @@ def test_malformed_record_is_refused(raw: bytes) -> None:
 
 
 def test_record_with_another_format_is_refused() -> None:
-    record = record_of(a_run())
+    record = record_of(short_run())
     raw = encode_record(Record(head=msgspec.structs.replace(record.head, format="other"), marks=record.marks))
     with pytest.raises(RecordError, match="its format is 'other'"):
         decode_record(raw)
 
 
-def noted(count: int) -> Trace:
+def trace_with_events(count: int) -> Trace:
     trace = Trace()
     for i in range(count):
         trace.record(i * 10, "host", "what", b"data")
@@ -79,16 +82,16 @@ def noted(count: int) -> Trace:
 
 @pytest.mark.parametrize("count", [1, MAX_MARKS - 1, MAX_MARKS, 10 * MAX_MARKS, 100_000])
 def test_marks_are_bounded_and_evenly_spaced(count: int) -> None:
-    marks = noted(count).marks
+    marks = trace_with_events(count).marks
     assert MAX_MARKS // 2 - 1 <= len(marks) < MAX_MARKS or count < MAX_MARKS
     stride = marks[0].events
-    assert [mark.events for mark in marks] == [stride * place for place in range(1, len(marks) + 1)]
+    assert [mark.events for mark in marks] == [stride * index for index in range(1, len(marks) + 1)]
     assert marks[-1].events > count - stride
 
 
 def test_marks_of_a_shorter_run_match_a_longer_run() -> None:
-    longer = {mark.events: mark for mark in noted(5000).marks}
-    common = [mark for mark in noted(900).marks if mark.events in longer]
+    longer = {mark.events: mark for mark in trace_with_events(5000).marks}
+    common = [mark for mark in trace_with_events(900).marks if mark.events in longer]
     assert len(common) > 50
     assert all(longer[mark.events] == mark for mark in common)
 

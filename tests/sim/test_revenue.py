@@ -13,6 +13,9 @@ from pychain.sim.scenarios.selfish import expected_revenue
 
 @pytest.mark.parametrize(("alpha", "gamma"), [(0.1, 0), (0.25, 0.5), (0.35, 0), (0.3, 1)])
 def test_selfish_mining_revenue_matches_equation_8(alpha: float, gamma: float) -> None:
+    """Eyal and Sirer, "Majority is not enough". Alpha is the attacker's share of the hash rate, and gamma is the share
+    of honest miners that build on its block in a tie.
+    """
     assert revenue(selfish, alpha, gamma) == pytest.approx(expected_revenue(alpha, gamma), abs=1e-3)
 
 
@@ -43,5 +46,6 @@ def test_optimal_strategy_revenue_matches_the_paper(alpha: float, share: float) 
 def test_optimal_strategy_of_a_small_miner_is_honest() -> None:
     strategy, share = best_strategy(0.15, 0)
     assert share == pytest.approx(0.15, abs=1e-5)
+    # The first two arguments are the lengths of the miner's private branch and of the public branch.
     assert strategy(1, 0, Fork.IRRELEVANT) is Action.OVERRIDE
     assert strategy(0, 1, Fork.RELEVANT) is Action.ADOPT

@@ -26,13 +26,13 @@ from pychain.sim.scenarios.partition import PartitionFigures
 from pychain.sim.scenarios.selfish import expected_revenue
 from pychain.sim.scenarios.upgrade import UpgradeFigures
 
-REVENUE_SPREAD = 1.1
+REVENUE_STDDEV = 1.1
 """Standard deviation of a selfish miner's revenue, times the root of the chain's length: 1.03 over 12 runs of 1,500
 blocks for alpha 0.35."""
 
 
-def run(name: str, seed: int = 1, **given: Value) -> Report:
-    report = play(SCENARIOS.named(name), seed, given).report
+def run(name: str, seed: int = 1, **parameters: Value) -> Report:
+    report = play(SCENARIOS.named(name), seed, parameters).report
     assert report.failures == []
     return report
 
@@ -47,13 +47,13 @@ def test_race_forks_and_converges() -> None:
     assert 0 < figures.spread_ms_median <= figures.spread_ms_p90 <= figures.spread_ms_p99
 
 
-def test_gossip_reaches_all_with_few_duplicates() -> None:
+def test_gossip_reaches_all_hosts_with_few_duplicates() -> None:
     figures = run("gossip", hosts=60, messages=5, delay=50, judging=5).figures
     assert isinstance(figures, GossipFigures)
     assert figures.missed == 0
     assert 4 <= figures.mesh <= 12
     assert 0 < figures.duplicates < figures.mesh
-    assert 55 < figures.spread_ms_median < 4 * 80, "a few hops"
+    assert 55 < figures.spread_ms_median < 4 * 80, "the median must be one to four hops"
 
 
 def test_hard_fork_survives_a_majority_on_the_old_rules() -> None:
@@ -75,7 +75,9 @@ def test_lighter_side_of_a_partition_reorganises() -> None:
 
 @pytest.mark.wide
 def test_partition_with_equal_work_is_decided_by_the_next_block() -> None:
-    """Two nodes with one block each at most: some seed has a tie."""
+    """Two nodes mine about one block each while they are apart, so some seed has a tie. `run` asserts that they
+    converge.
+    """
     for seed in range(30):
         figures = run("partition", seed, nodes=2, smaller=0.5, blocks=1).figures
         assert isinstance(figures, PartitionFigures)
@@ -97,7 +99,9 @@ def test_stale_rate_matches_the_theory(delay: float, interval: float) -> None:
     figures = run("latency", nodes=3, blocks=250, interval=interval, delay=delay).figures
     assert isinstance(figures, LatencyFigures)
     expected = figures.expected_stale_rate
-    assert delay <= figures.spread_ms_mean < 1.5 * delay, "a compact block goes unasked: one delay"
+    assert delay <= figures.spread_ms_mean < 1.5 * delay, (
+        "a compact block is pushed without a request, so it takes one delay"
+    )
     assert abs(figures.stale_rate - expected) < 3 * sqrt(expected / figures.found)
 
 
@@ -131,6 +135,7 @@ def test_internet_scenario_nodes_discover_each_other() -> None:
 
 @pytest.mark.wide
 def test_hopping_miner_earns_more_than_its_share_of_time() -> None:
+    """The hopping miner mines only while the difficulty is low. `presence` is the share of time in which it mines."""
     figures = run("hopping", seed=2, retarget="bitcoin", blocks=100).figures
     assert isinstance(figures, HoppingFigures)
     assert 0 < figures.presence < 0.5
@@ -138,8 +143,8 @@ def test_hopping_miner_earns_more_than_its_share_of_time() -> None:
     assert figures.hopper_share > figures.presence
 
 
-def test_equation_8_has_the_thresholds_of_the_paper() -> None:
-    """Section 4.3: selfish mining pays from (1 - gamma) / (3 - 2 gamma) on."""
+def test_selfish_revenue_formula_has_the_thresholds_of_the_paper() -> None:
+    """By section 4.3 of Eyal and Sirer, selfish mining pays above a share of (1 - gamma) / (3 - 2 gamma)."""
     for gamma in (0.0, 0.25, 0.5, 0.75, 1.0):
         threshold = (1 - gamma) / (3 - 2 * gamma)
         assert expected_revenue(threshold, gamma) == pytest.approx(threshold)
@@ -148,13 +153,13 @@ def test_equation_8_has_the_thresholds_of_the_paper() -> None:
         assert expected_revenue(threshold + 0.01, gamma) > threshold + 0.01
 
 
-def duel(name: str, seed: int, **given: Value) -> DuelFigures:
+def run_and_check_revenue(name: str, seed: int, **parameters: Value) -> DuelFigures:
     """Run a scenario, and assert that the attacker's revenue matches the theory for its share of the blocks."""
-    report = run(name, seed, **given)
+    report = run(name, seed, **parameters)
     figures = report.figures
     assert isinstance(figures, DuelFigures)
     alpha, gamma = float(report.parameters["alpha"]), float(report.parameters["gamma"])
-    assert abs(figures.revenue - figures.expected_revenue) < 3 * REVENUE_SPREAD / sqrt(figures.height)
+    assert abs(figures.revenue - figures.expected_revenue) < 3 * REVENUE_STDDEV / sqrt(figures.height)
     assert abs(figures.found_share - alpha) < 3 * sqrt(alpha * (1 - alpha) / figures.found)
     assert figures.ties == 0 or figures.seen_gamma == pytest.approx(gamma, abs=0.02)
     return figures
@@ -162,13 +167,13 @@ def duel(name: str, seed: int, **given: Value) -> DuelFigures:
 
 def test_selfish_mining_splits_honest_miners_by_gamma() -> None:
     """The revenue is checked by a study in tests/sim/test_research.py."""
-    figures = duel("selfish", 3, blocks=120, gamma=0.3, alpha=0.35)
+    figures = run_and_check_revenue("selfish", 3, blocks=120, gamma=0.3, alpha=0.35)
     assert figures.seen_gamma == pytest.approx(0.3, abs=0.001)
     assert figures.ties > 20
 
 
 def test_small_selfish_miner_earns_less_than_its_share() -> None:
-    assert duel("selfish", 1, blocks=150, gamma=0, alpha=0.1).revenue < 0.1
+    assert run_and_check_revenue("selfish", 1, blocks=150, gamma=0, alpha=0.1).revenue < 0.1
 
 
 @pytest.mark.long
@@ -176,7 +181,7 @@ def test_small_selfish_miner_earns_less_than_its_share() -> None:
 @pytest.mark.parametrize("alpha", [0.2, 0.35, 0.45])
 @pytest.mark.parametrize("name", ["selfish", "stubborn", "optimal"])
 def test_withholding_revenue_matches_the_theory_long(name: str, alpha: float, gamma: float) -> None:
-    duel(name, 1, blocks=3000, gamma=gamma, alpha=alpha)
+    run_and_check_revenue(name, 1, blocks=3000, gamma=gamma, alpha=alpha)
 
 
 @pytest.mark.long
@@ -192,7 +197,9 @@ def test_partition_heals_under_harsh_conditions() -> None:
     figures = run("partition", blocks=10, regions="internet-2019", loss=0.02, skew=30, hash_power="zipf").figures
     assert isinstance(figures, PartitionFigures)
     assert min(figures.smaller_blocks, figures.larger_blocks) > 0
-    assert figures.taken_back in (0, min(figures.smaller_blocks, figures.larger_blocks)), "none where both are as long"
+    assert figures.taken_back in (0, min(figures.smaller_blocks, figures.larger_blocks)), (
+        "nothing is reorganised if both branches have equal work"
+    )
 
 
 @pytest.mark.long
@@ -211,14 +218,14 @@ def test_scenario_parameters_have_valid_defaults_and_descriptions(scenario: Scen
 
 def test_invalid_parameters_are_refused() -> None:
     race = SCENARIOS.named("race")
-    for given, line in [
+    for parameters, message in [
         ({"colour": "red"}, "has no parameter 'colour'"),
         ({"nodes": "many"}, "nodes=many is invalid"),
         ({"nodes": "0"}, "nodes=0 is invalid"),
         ({"interval": "nan"}, "interval=nan is invalid"),
     ]:
-        with pytest.raises(ConfigError, match=line):
-            race.read(given)
+        with pytest.raises(ConfigError, match=message):
+            race.read(parameters)
     with pytest.raises(ConfigError, match="scenario 'war' is unknown"):
         SCENARIOS.named("war")
     with pytest.raises(ConfigError, match="seed -1"):
@@ -227,31 +234,34 @@ def test_invalid_parameters_are_refused() -> None:
 
 def test_scenario_interface_of_version_0_1_still_works() -> None:
     progress: list[tuple[int, int, int]] = []
-    run = play(scenario_named("race"), 7, {"nodes": 2, "blocks": 3}, tell=lambda *how_far: progress.append(how_far))
-    assert run.report.failures == []
+    result = play(scenario_named("race"), 7, {"nodes": 2, "blocks": 3}, tell=lambda *update: progress.append(update))
+    assert result.report.failures == []
     _, height, goal = progress[-1]
     assert height >= goal == 3
-    by_position: list[tuple[int, int, int]] = []
+    positional_progress: list[tuple[int, int, int]] = []
 
-    def tell(now_ns: int, height: int, goal: int) -> None:
-        by_position.append((now_ns, height, goal))
+    def on_progress(now_ns: int, height: int, goal: int) -> None:
+        positional_progress.append((now_ns, height, goal))
 
-    play(scenario_named("race"), 7, {"nodes": 2, "blocks": 3}, tell)  # type: ignore[arg-type]
-    assert by_position == progress
+    play(scenario_named("race"), 7, {"nodes": 2, "blocks": 3}, on_progress)  # type: ignore[arg-type]
+    assert positional_progress == progress
 
 
 @pytest.mark.parametrize(
-    ("given", "gamma"),
+    ("parameters", "gamma"),
     [({"near": 2}, 0.5), ({"near": "0"}, 0), ({"nodes": 5, "near": 5}, 0.8), ({"nodes": 1, "near": 1}, 0), ({}, 0.5)],
 )
-def test_near_parameter_of_version_0_1_converts_to_gamma(given: dict[str, Value], gamma: float) -> None:
-    assert SCENARIOS.named("selfish").read(given).gamma == gamma
+def test_near_parameter_of_version_0_1_converts_to_gamma(parameters: dict[str, Value], gamma: float) -> None:
+    """Version 0.1 set the number of honest miners that are near the attacker. Gamma is now given directly."""
+    assert SCENARIOS.named("selfish").read(parameters).gamma == gamma
 
 
-@pytest.mark.parametrize("given", [{"near": 3}, {"near": -1}, {"nodes": 0}, {"near": "x"}, {"near": 1, "gamma": 1}])
-def test_invalid_near_parameter_is_refused(given: dict[str, Value]) -> None:
+@pytest.mark.parametrize(
+    "parameters", [{"near": 3}, {"near": -1}, {"nodes": 0}, {"near": "x"}, {"near": 1, "gamma": 1}]
+)
+def test_invalid_near_parameter_is_refused(parameters: dict[str, Value]) -> None:
     with pytest.raises(ConfigError, match="near"):
-        SCENARIOS.named("selfish").read(given)
+        SCENARIOS.named("selfish").read(parameters)
 
 
 @pytest.mark.parametrize(("confirmations", "percent"), [(1, 20.0), (2, 5.6), (3, 1.712), (6, 0.059)])
@@ -273,10 +283,10 @@ def test_simulated_double_spends_succeed_at_the_expected_rate() -> None:
 
 def test_error_description_names_the_file_relative_to_its_package() -> None:
     """A folder that merely has the package's name does not count as the package."""
-    own = compile("raise ValueError('no')", "/srv/pychain/plans/own.py", "exec")
-    with pytest.raises(ValueError, match="no") as theirs:
-        exec(own, {})
-    with pytest.raises(ConfigError) as ours:
+    user_code = compile("raise ValueError('no')", "/srv/pychain/plans/own.py", "exec")
+    with pytest.raises(ValueError, match="no") as user_error:
+        exec(user_code, {})
+    with pytest.raises(ConfigError) as package_error:
         packaged_spec("nowhere")
-    assert describe_error(theirs.value) == "ValueError in own.py:1: no"
-    assert describe_error(ours.value).startswith("ConfigError in chain/spec.py:")
+    assert describe_error(user_error.value) == "ValueError in own.py:1: no"
+    assert describe_error(package_error.value).startswith("ConfigError in chain/spec.py:")

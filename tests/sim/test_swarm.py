@@ -48,32 +48,32 @@ NEW_SEEDS = 4
 LONG_RUNS = 1_000
 
 
-def check(configuration: Configuration) -> None:
+def assert_run_passes(configuration: Configuration) -> None:
     report = play(SWARM, configuration.seed, {"genes": configuration.genes}).report
-    again = f"pychain sim run swarm --seed {configuration.seed} --set genes={configuration.genes}"
-    assert report.failures == [], again
+    command_to_reproduce = f"pychain sim run swarm --seed {configuration.seed} --set genes={configuration.genes}"
+    assert report.failures == [], command_to_reproduce
 
 
 @pytest.mark.parametrize(("seed", "genes"), PINNED)
 def test_swarm_passes_with_the_pinned_seeds(seed: int, genes: str) -> None:
-    check(Configuration(seed, genes))
+    assert_run_passes(Configuration(seed, genes))
 
 
 def test_swarm_passes_with_random_seeds() -> None:
     for _ in range(NEW_SEEDS):
-        check(Configuration(secrets.randbelow(MAX_SEED)))
+        assert_run_passes(Configuration(secrets.randbelow(MAX_SEED)))
 
 
 @pytest.mark.long
 def test_swarm_passes_with_random_seeds_long() -> None:
     for _ in range(LONG_RUNS):
-        check(Configuration(secrets.randbelow(MAX_SEED)))
+        assert_run_passes(Configuration(secrets.randbelow(MAX_SEED)))
 
 
 def test_forged_blocks_in_the_chain_do_not_lower_the_stale_rate() -> None:
     figures = play(SWARM, 1, {"genes": PLAIN}).report.figures
     assert figures is not None
-    assert figures.height > figures.found, "miners have not found all blocks of this run"
+    assert figures.height > figures.found, "this run must have forged blocks in its chain"
     assert 0 <= figures.stale <= figures.found
     assert figures.stale_rate == pytest.approx(figures.stale / figures.found, abs=1e-6)
 
@@ -88,14 +88,17 @@ def test_gene_override_changes_only_its_part_of_the_plan() -> None:
 
 
 def test_guide_mutates_configurations_that_found_new_coverage() -> None:
+    """`record_run` gets the coverage points of a run and returns how many are new. About half of the next
+    configurations must be mutations of the only run that found new points.
+    """
     guide = Guide(1)
     first = guide.next()
     assert first.genes == ""
     assert guide.record_run(first, ["a", "b"]) == 2
     assert guide.record_run(guide.next(), ["a"]) == 0
-    following = [guide.next() for _ in range(100)]
-    bred = [each for each in following if each.genes]
-    assert 25 < len(bred) < 75
-    assert {each.seed for each in bred} == {first.seed}
-    assert {name for each in bred for name in parse_genes(each.genes)} == set(GENES)
+    next_configurations = [guide.next() for _ in range(100)]
+    mutated = [each for each in next_configurations if each.genes]
+    assert 25 < len(mutated) < 75
+    assert {each.seed for each in mutated} == {first.seed}
+    assert {name for each in mutated for name in parse_genes(each.genes)} == set(GENES)
     assert guide.seen == {"a": 2, "b": 1}

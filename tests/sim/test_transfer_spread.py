@@ -1,4 +1,7 @@
-"""Transfers reach every node of a simulated network, whatever kinds of link connect it."""
+"""Transfers reach every node of a simulated network, whatever kinds of link connect it.
+
+A fast link announces transfers at once, and a slow link only after a delay. A node's first two outbound links are fast.
+"""
 
 from __future__ import annotations
 
@@ -17,11 +20,11 @@ from pychain.sim.world import World
 from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 
-SHORTEST_SLOW_S = 2.5
+MIN_SLOW_LINK_DELAY_S = 2.5
 
 
 class BlackHole(Participant):
-    """Accepts fast links, and passes no transfer on."""
+    """Accepts fast links, and relays no transfers."""
 
     def outgoing(self, peer: str, message: Fields) -> Fields | None:
         return None if isinstance(message, (Inv, Txs)) else message
@@ -33,14 +36,16 @@ def world() -> World:
 
 
 def join(world: World, name: str, *dialled: str, **settings: object) -> Host:
-    """Start a node and wait until it is connected, so that connections are as old as their order says."""
+    """Start a node that dials these hosts, and wait until it is connected. Connections are thus made in the order of
+    the calls.
+    """
     host = world.add(name, dialled, **settings)
     host.start()
     world.run_for(1)
     return host
 
 
-def spread_s(world: World, origin: Host, hosts: list[Host], payer: int = 0) -> float:
+def propagation_time_s(world: World, origin: Host, hosts: list[Host], payer: int = 0) -> float:
     """Submit a transfer, and return the virtual seconds until all hosts have it. Raises after a minute."""
     key, began_ns = dev_key(payer), world.heap.now_ns
     sequence = origin.node.queries.pending.next_sequence(key.public_key)
@@ -51,13 +56,15 @@ def spread_s(world: World, origin: Host, hosts: list[Host], payer: int = 0) -> f
 
 
 def test_line_of_nodes_with_and_without_fast_links_relays_every_transfer(world: World) -> None:
-    plain = NodeConfig(world.rulebook, trickle=1.01)
+    without_fast_links = NodeConfig(world.rulebook, trickle=1.01)  # above 1, a node offers no fast links
     hosts = [join(world, "n0")]
     for number in range(1, 8):
-        # The pattern has every pair of neighbours: new and new, new and old, old and old, and old and new.
-        hosts.append(join(world, f"n{number}", f"n{number - 1}", config=plain if number in (2, 3, 5) else None))
+        # The pattern has every pair of neighbours: with and without fast links, in both orders.
+        hosts.append(
+            join(world, f"n{number}", f"n{number - 1}", config=without_fast_links if number in (2, 3, 5) else None)
+        )
     for payer, origin in enumerate(hosts):
-        spread_s(world, origin, hosts, payer)
+        propagation_time_s(world, origin, hosts, payer)
 
 
 def test_groups_that_share_only_a_slow_link_exchange_transfers_and_make_it_fast(world: World) -> None:
@@ -69,12 +76,12 @@ def test_groups_that_share_only_a_slow_link_exchange_transfers_and_make_it_fast(
     other = join(world, "b3", "b0", "b1")
     world.run_for(30)
     hosts += [one, other]
-    assert spread_s(world, hosts[0], hosts) >= SHORTEST_SLOW_S
-    assert min(spread_s(world, one, [other], 1) for _ in range(5)) < 1
-    assert min(spread_s(world, other, [one], 2) for _ in range(5)) < 1
+    assert propagation_time_s(world, hosts[0], hosts) >= MIN_SLOW_LINK_DELAY_S
+    assert min(propagation_time_s(world, one, [other], 1) for _ in range(5)) < 1
+    assert min(propagation_time_s(world, other, [one], 2) for _ in range(5)) < 1
 
 
-def test_peers_that_keep_transfers_back_on_all_fast_links_delay_only_the_first(world: World) -> None:
+def test_withholding_peers_on_all_fast_links_delay_only_the_first_transfer(world: World) -> None:
     for name in ("hole0", "hole1"):
         join(world, name, participant=BlackHole())
     victim = join(world, "victim", "hole0", "hole1", "honest")
@@ -82,15 +89,17 @@ def test_peers_that_keep_transfers_back_on_all_fast_links_delay_only_the_first(w
     join(world, "other")
     join(world, "honest", "origin", "other")
     world.run_for(30)
-    assert spread_s(world, origin, [victim]) >= SHORTEST_SLOW_S
-    assert sum(spread_s(world, origin, [victim]) for _ in range(10)) < 10 * SHORTEST_SLOW_S
+    assert propagation_time_s(world, origin, [victim]) >= MIN_SLOW_LINK_DELAY_S
+    assert sum(propagation_time_s(world, origin, [victim]) for _ in range(10)) < 10 * MIN_SLOW_LINK_DELAY_S
 
 
-def test_transfer_costs_a_node_of_a_dense_network_under_four_messages(world: World) -> None:
-    """With a plain link between each pair, it would cost over eight."""
+def test_dense_network_needs_under_four_messages_per_node_and_transfer(world: World) -> None:
+    """Twelve fully connected nodes relay 40 transfers. Without fast links, each transfer would cost over eight messages
+    per node.
+    """
     hosts = [join(world, f"n{number}", *[f"n{other}" for other in range(number)]) for number in range(12)]
     for turn in range(40):
-        spread_s(world, hosts[turn % 8], hosts, turn % 8)
+        propagation_time_s(world, hosts[turn % 8], hosts, turn % 8)
     kinds = (MessageType.INV, MessageType.WANT, MessageType.TXS)
     sent = sum(host.node.queries.sent().messages.get(kind, 0) for host in hosts for kind in kinds)
     assert sent < 4 * 40 * len(hosts)
