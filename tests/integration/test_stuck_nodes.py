@@ -1,4 +1,4 @@
-"""A node that cannot follow its network says why, blames the right machine, and stops warning when it has recovered."""
+"""A node that cannot follow its network reports why, names the right machine, and stops warning after recovery."""
 
 from __future__ import annotations
 
@@ -8,19 +8,19 @@ import pytest
 
 from pychain.testing import Network, Node, network
 
-HOURS_S = 3 * 3600
+THREE_HOURS_S = 3 * 3600
 
 
 @pytest.fixture
 def net() -> Iterator[Network]:
     """Three simulated nodes that are all connected to each other."""
-    with network(3, topology="full", world="virtual", seed=1) as made:
-        made[0].mine(3)
-        made.wait_converged()
-        yield made
+    with network(3, topology="full", world="virtual", seed=1) as net:
+        net[0].mine(3)
+        net.wait_converged()
+        yield net
 
 
-def problem(node: Node) -> str | None:
+def sync_problem(node: Node) -> str | None:
     found: str | None = node.call("getblockchaininfo")["sync_problem"]
     return found
 
@@ -30,12 +30,14 @@ def warnings(node: Node) -> str:
     return found
 
 
-@pytest.mark.parametrize(("shift_s", "words"), [(-HOURS_S, "3 h behind"), (HOURS_S, "3 h ahead of")])
-def test_wrong_clock_is_blamed_on_its_own_machine_until_it_is_set(net: Network, shift_s: int, words: str) -> None:
+@pytest.mark.parametrize(("shift_s", "direction"), [(-THREE_HOURS_S, "3 h behind"), (THREE_HOURS_S, "3 h ahead of")])
+def test_only_the_node_with_the_wrong_clock_warns_until_it_is_corrected(
+    net: Network, shift_s: int, direction: str
+) -> None:
     net[2].clock(shift_s)
     net.sleep(1)
-    assert f"this machine's clock is {words} the clocks of 2 peers" in warnings(net[2])
-    assert [problem(node) for node in net] == [None, None, "clock"]
+    assert f"this machine's clock is {direction} the clocks of 2 peers" in warnings(net[2])
+    assert [sync_problem(node) for node in net] == [None, None, "clock"]
     assert warnings(net[0]) == ""
     assert sorted(round(peer["timeoffset"], -1) for peer in net[0].call("getpeerinfo")) == sorted([0, shift_s])
     net[2].clock(0)
@@ -43,9 +45,9 @@ def test_wrong_clock_is_blamed_on_its_own_machine_until_it_is_set(net: Network, 
     assert [warnings(node) for node in net] == ["", "", ""]
 
 
-def test_two_nodes_that_disagree_both_warn_until_either_is_set(net: Network) -> None:
+def test_two_nodes_with_different_clocks_both_warn_until_the_clocks_agree(net: Network) -> None:
     net[1].kill()
-    net[2].clock(HOURS_S)
+    net[2].clock(THREE_HOURS_S)
     net.sleep(120)
     assert "both sides" in warnings(net[0])
     assert "both sides" in warnings(net[2])
@@ -54,15 +56,16 @@ def test_two_nodes_that_disagree_both_warn_until_either_is_set(net: Network) -> 
     assert warnings(net[0]) == warnings(net[2]) == ""
 
 
-def test_strangers_that_dial_in_cannot_outvote_the_peers_that_a_node_has_chosen() -> None:
+def test_clocks_of_inbound_peers_cannot_outvote_those_of_outbound_peers() -> None:
+    """Node 1 dials node 0, and nodes 2 to 4 dial node 1. Only a wrong clock on node 0 may make node 1 warn."""
     with network(5, topology=[(0, 1), (1, 2), (1, 3), (1, 4)], world="virtual", seed=1) as net:
         for index in (2, 3, 4):
-            net[index].clock(HOURS_S)
+            net[index].clock(THREE_HOURS_S)
         net.sleep(1)
         assert warnings(net[1]) == ""
-        net[0].clock(HOURS_S)
+        net[0].clock(THREE_HOURS_S)
         net.sleep(1)
-        assert problem(net[1]) == "clock"
+        assert sync_problem(net[1]) == "clock"
 
 
 def test_small_offset_and_clocks_that_move_together_cause_no_warning(net: Network) -> None:
@@ -71,7 +74,7 @@ def test_small_offset_and_clocks_that_move_together_cause_no_warning(net: Networ
     assert [warnings(node) for node in net] == ["", "", ""]
     for step in range(1, 400):
         for node in net:
-            node.clock(step * HOURS_S)
+            node.clock(step * THREE_HOURS_S)
     net.sleep(30)
     assert [warnings(node) for node in net] == ["", "", ""]
     assert [peer["misbehaviour"] for peer in net[0].call("getpeerinfo")] == [0, 0]
@@ -79,7 +82,7 @@ def test_small_offset_and_clocks_that_move_together_cause_no_warning(net: Networ
 
 def test_mock_time_causes_no_warning_on_any_node(net: Network) -> None:
     net[1].kill()
-    net[2].call("setmocktime", net[2].call("getblockchaininfo")["time"] + 10 * HOURS_S)
+    net[2].call("setmocktime", net[2].call("getblockchaininfo")["time"] + 10 * THREE_HOURS_S)
     net[2].mine(1)
     net.sleep(120)
     assert warnings(net[0]) == warnings(net[2]) == ""
@@ -89,8 +92,8 @@ def test_mock_time_causes_no_warning_on_any_node(net: Network) -> None:
     assert warnings(net[0]) == warnings(net[2]) == ""
 
 
-def test_slow_node_reports_refused_blocks_and_catches_up_when_its_clock_is_set(net: Network) -> None:
-    net[2].clock(-3 * HOURS_S)
+def test_node_whose_clock_is_behind_reports_refused_blocks_and_catches_up_once_corrected(net: Network) -> None:
+    net[2].clock(-3 * THREE_HOURS_S)
     net[0].mine(5)
     net.sleep(600)
     info = net[2].call("getblockchaininfo")
@@ -101,12 +104,12 @@ def test_slow_node_reports_refused_blocks_and_catches_up_when_its_clock_is_set(n
     assert (net[2].tip.height, warnings(net[2])) == (8, "")
 
 
-def test_blocks_of_a_fast_miner_are_blamed_on_its_clock(net: Network) -> None:
-    net[2].clock(3 * HOURS_S)
+def test_block_from_the_future_is_blamed_on_the_senders_clock(net: Network) -> None:
+    net[2].clock(3 * THREE_HOURS_S)
     net[2].mine(1)
     net.sleep(5)
     assert "the sender's clock is wrong" in warnings(net[0])
-    assert problem(net[0]) is None
+    assert sync_problem(net[0]) is None
     net.sleep(700)
     net[0].mine(2)
     net.sleep(5)
@@ -114,17 +117,17 @@ def test_blocks_of_a_fast_miner_are_blamed_on_its_clock(net: Network) -> None:
 
 
 @pytest.mark.parametrize(("depth", "expected"), [(5, None), (6, "reorganisation")])
-def test_deep_reorganisation_is_reported(net: Network, depth: int, expected: str | None) -> None:
+def test_reorganisation_is_reported_from_a_depth_of_six(net: Network, depth: int, expected: str | None) -> None:
     net[0].call("dev_reorg", 1)
     net[0].mine(depth)
     net.wait_converged()
     net[0].call("dev_reorg", depth)
     net.wait_converged()
-    assert problem(net[1]) == expected
+    assert sync_problem(net[1]) == expected
     assert (f"replaced {depth} blocks" in warnings(net[1])) == (expected is not None)
 
 
-def test_blocks_that_the_operator_invalidates_are_no_deep_reorganisation(net: Network) -> None:
+def test_invalidateblock_causes_no_deep_reorganisation_warning(net: Network) -> None:
     net[0].mine(10)
     net[0].call("invalidateblock", net[0].call("getblockhash", 2))
     assert warnings(net[0]) == ""

@@ -24,10 +24,10 @@ class Bug(NamedTuple):
 
     owner: type[Any]
     name: str
-    planted: Callable[..., Any]
+    replacement: Callable[..., Any]
 
 
-def drawn(seed: int) -> Schedule:
+def random_schedule(seed: int) -> Schedule:
     """Generate a schedule with a few nodes and faults at random times. All faults are undone before the end."""
     random = Random(seed)
     nodes = random.randint(4, 6)
@@ -35,14 +35,14 @@ def drawn(seed: int) -> Schedule:
     down: set[int] = set()
     for _ in range(STEPS):
         at_s += random.randint(1, 5)
-        one = random.randrange(nodes)
+        node = random.randrange(nodes)
         fault: dict[str, Any] = random.choice(
             [
                 {"partition": [random.sample(range(nodes), random.randint(1, nodes - 1))]},
                 {"heal": True},
-                {"kill": [one]},
-                {"restart": [one]},
-                {"reorg": Reorg(random.randint(1, 4), on=None if one in down else one)},
+                {"kill": [node]},
+                {"restart": [node]},
+                {"reorg": Reorg(random.randint(1, 4), on=None if node in down else node)},
             ]
         )
         down = (down | {*fault.get("kill", ())}) - {*fault.get("restart", ())}
@@ -53,41 +53,41 @@ def drawn(seed: int) -> Schedule:
     return Schedule(nodes, topology, seed, blocks="1500ms", transfers=1, at=steps, expect=Expect(converged_within="6s"))
 
 
-announce = RelayManager.announce_blocks
-activate = BlockTree.activate
-undo = Finality.undo
-dial_failed = SlotManager.dial_failed
+original_announce = RelayManager.announce_blocks
+original_activate = BlockTree.activate
+original_undo = Finality.undo
+original_dial_failed = SlotManager.dial_failed
 
 
-def announces_no_branches(self: RelayManager, blocks: Sequence[NewBlock]) -> None:
+def does_not_announce_long_branches(self: RelayManager, blocks: Sequence[NewBlock]) -> None:
     if len(blocks) < 3:
-        announce(self, blocks)
+        original_announce(self, blocks)
 
 
 def finalizes_recent_blocks(self: BlockTree, entry: Entry) -> None:
-    activate(self, entry)
+    original_activate(self, entry)
     if entry.height > 3:
         self.finalize(entry.ancestor(entry.height - 2))
 
 
 def restores_all_but_one_account(self: Finality, entry: Entry) -> Iterator[tuple[bytes, int, int]] | None:
-    rows = undo(self, entry)
+    rows = original_undo(self, entry)
     return None if rows is None else islice(rows, 1, None)
 
 
-def asks_no_peer_for_headers(self: HeaderSync, now: Now) -> None:
+def never_requests_headers(self: HeaderSync, now: Now) -> None:
     """Never requests headers, so the node waits for the next announcement."""
 
 
 def abandons_failed_peers(self: SlotManager, address: NetAddress, now: Now) -> None:
-    dial_failed(self, address, now)
+    original_dial_failed(self, address, now)
     self.remove_manual(address)
 
 
 BUGS: Mapping[str, Bug] = {
-    "a lost announcement after a reorganisation": Bug(RelayManager, "announce_blocks", announces_no_branches),
+    "a lost announcement after a reorganisation": Bug(RelayManager, "announce_blocks", does_not_announce_long_branches),
     "blocks that are final too early": Bug(BlockTree, "activate", finalizes_recent_blocks),
     "an account that is not restored": Bug(Finality, "undo", restores_all_but_one_account),
-    "a new connection without a look at the peer's chain": Bug(HeaderSync, "ask_best", asks_no_peer_for_headers),
+    "no header request to a new peer": Bug(HeaderSync, "ask_best", never_requests_headers),
     "a peer that was down once and is never dialled again": Bug(SlotManager, "dial_failed", abandons_failed_peers),
 }

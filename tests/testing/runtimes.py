@@ -12,12 +12,13 @@ import pytest
 CI_VARIABLES = {"CI", "BUILD_NUMBER"}
 """With one of these set, pytest repeats whole messages in its summary."""
 
-PATIENCE_S = 240.0
+TIMEOUT_S = 240.0
 """Shorter than a test's timeout, so that the subprocess's output is shown."""
 
 in_both_runtimes = pytest.mark.parametrize(
     "_world", [pytest.param(world, marks=pytest.mark.pychain(world=world)) for world in ("real", "virtual")]
 )
+"""Runs a test once with real node processes and once with simulated nodes."""
 
 
 def environment() -> dict[str, str]:
@@ -31,7 +32,7 @@ def environment() -> dict[str, str]:
 def run_pytest(directory: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     """Run pytest with the plugin on a directory, which also receives the temporary files."""
     options = ["-p", "no:cacheprovider", "-p", "pychain.testing.plugin", f"--basetemp={directory / 'temporary'}"]
-    words = [sys.executable, "-m", "pytest", *options, *arguments]
+    command = [sys.executable, "-m", "pytest", *options, *arguments]
     return subprocess.run(
-        words, cwd=directory, env=environment(), capture_output=True, text=True, check=False, timeout=PATIENCE_S
+        command, cwd=directory, env=environment(), capture_output=True, text=True, check=False, timeout=TIMEOUT_S
     )

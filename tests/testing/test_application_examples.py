@@ -20,14 +20,14 @@ FILES = [ROOT / "examples" / name / f"{name}.py" for name in NAMES]
 def test_example_tests_pass(world: str, tmp_path: Path) -> None:
     for file in FILES:
         shutil.copytree(file.parent, tmp_path / file.stem, ignore=shutil.ignore_patterns("__pycache__"))
-    done = run_pytest(tmp_path, f"--pychain-world={world}")
-    assert done.returncode == 0, done.stdout
-    assert "9 passed" in done.stdout
+    result = run_pytest(tmp_path, f"--pychain-world={world}")
+    assert result.returncode == 0, result.stdout
+    assert "9 passed" in result.stdout
 
 
-def run_module(*words: str | Path) -> None:
-    done = subprocess.run([sys.executable, "-m", *words], cwd=ROOT, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
+def run_module(*arguments: str | Path) -> None:
+    result = subprocess.run([sys.executable, "-m", *arguments], cwd=ROOT, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stdout + result.stderr
 
 
 @pytest.mark.wide

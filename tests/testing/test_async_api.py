@@ -40,7 +40,7 @@ def test_async_kit_works_without_blocking_the_loop(world: World) -> None:
                     assert [event.data["hash"]] == await mining
                     break
         ticking.cancel()
-        assert ticks
+        assert ticks, "the other task must have run during the kit's calls"
 
     asyncio.run(run())
 
@@ -53,10 +53,11 @@ def test_draw_writes_the_fork_tree_as_svg(tmp_path: Path) -> None:
         net.sleep(1)
         net.draw(tmp_path / "forks.svg")
         picture = ElementTree.parse(tmp_path / "forks.svg")
-        space = {"svg": "http://www.w3.org/2000/svg"}
-        assert len(picture.findall("svg:circle", space)) == 1 + 2 + 3
-        assert len(picture.findall("svg:path", space)) == 2 + 3
-        assert [each.text for each in picture.findall("svg:text", space)] == ["2: node 0", "3: node 1, node 2"]
+        namespaces = {"svg": "http://www.w3.org/2000/svg"}
+        # Genesis and each block of the two branches are a circle, and a path leads to each block from its parent.
+        assert len(picture.findall("svg:circle", namespaces)) == 1 + 2 + 3
+        assert len(picture.findall("svg:path", namespaces)) == 2 + 3
+        assert [each.text for each in picture.findall("svg:text", namespaces)] == ["2: node 0", "3: node 1, node 2"]
 
 
 def test_network_works_as_a_synchronous_context_manager() -> None:

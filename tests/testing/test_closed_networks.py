@@ -10,7 +10,8 @@ from pychain.testing.runtime import World
 WORLDS = ["virtual", pytest.param("real", marks=pytest.mark.wide)]
 
 
-def members(node: Node) -> list[str]:
+def peer_names(node: Node) -> list[str]:
+    """Returns the sorted member names of a node's peers."""
     return sorted(peer["member"] for peer in node.call("getpeerinfo") if "member" in peer)
 
 
@@ -22,14 +23,14 @@ def heights(net: Network) -> list[int]:
 def test_revoked_node_stays_disconnected_after_restarts(world: World) -> None:
     with network(3, world=world, closed=True) as net:
         assert [node.call("getnetworkinfo")["member"] for node in net] == ["admin", "node1", "node2"]
-        assert members(net[1]) == ["admin", "node2"]
+        assert peer_names(net[1]) == ["admin", "node2"]
         net[2].mine(1)
         net.wait_converged()
         with pytest.raises(ValueError, match="administrator"):
             net.revoke(0)
 
         net.revoke(2)
-        assert [members(node) for node in net] == [["node1"], ["admin"], []]
+        assert [peer_names(node) for node in net] == [["node1"], ["admin"], []]
         net.wait(lambda: "revoked" in net[2].call("getnetworkinfo")["warnings"])
         serial = net[0].call("getnetworkinfo")["manifest_serial"]
 
@@ -41,22 +42,23 @@ def test_revoked_node_stays_disconnected_after_restarts(world: World) -> None:
         net[2].mine(5)
         net[0].mine(1)
         net.wait_converged()
-        assert heights(net) == [2, 2, 6]
+        assert heights(net) == [2, 2, 6], "the members must not receive the revoked node's longer chain"
 
 
 def test_revoke_waits_only_for_the_nodes_that_the_administrator_reaches() -> None:
     with network(4, world="virtual", closed=True) as net:
         net.partition([0, 1], [2, 3])
         net.revoke(3)
-        assert "node3" in members(net[2])
+        assert "node3" in peer_names(net[2])
         net.heal()
-        net.wait(lambda: "node3" not in members(net[2]))
+        net.wait(lambda: "node3" not in peer_names(net[2]))
 
 
 def test_revoked_node_does_not_relay_its_revocation() -> None:
+    """In the line admin, node1, node2, the revocation of node1 has no other path to node2."""
     with network(3, world="virtual", topology="line", closed=True) as net:
         net.revoke(1)
-        assert [members(node) for node in net] == [[], ["node2"], ["node1"]]
+        assert [peer_names(node) for node in net] == [[], ["node2"], ["node1"]]
 
 
 def test_closed_network_is_deterministic_for_a_seed() -> None:
@@ -72,6 +74,6 @@ def test_closed_network_is_deterministic_for_a_seed() -> None:
 def test_open_network_has_no_members() -> None:
     with network(2, world="virtual") as net:
         assert not {"member", "manifest_serial"} & net[0].call("getnetworkinfo").keys()
-        assert members(net[0]) == []
+        assert peer_names(net[0]) == []
         with pytest.raises(ValueError, match="closed=True"):
             net.revoke(1)

@@ -7,6 +7,7 @@ from pychain.testing.consumer import Consumer
 
 
 def test_consumer_reports_outdated_data_and_its_age() -> None:
+    """`view` is what a program has stored about the chain. A reorganisation makes all three of its entries wrong."""
     with testing.network(2, world="virtual") as net:
         payer, payee = net[0].wallet(0), net[0].wallet(1)
         txid = payer.send(payee, 500)

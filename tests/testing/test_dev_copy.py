@@ -29,7 +29,8 @@ def test_dev_copy_keeps_the_rules_but_not_the_genesis(name: str) -> None:
     assert copy.genesis_hash != real.genesis_hash
 
 
-def test_dev_copy_does_not_enable_missing_shared_accounts() -> None:
+def test_dev_copy_does_not_activate_shared_accounts_that_the_original_lacks() -> None:
+    """The copy keeps the block size upgrades and drops the retarget upgrade. Shared accounts stay inactive."""
     text = new_network("office", hash_rate=1e6).spec_text.replace("shared_accounts = 1", UPGRADES)
     real, copy = parse_spec(text), parse_spec(dev_copy_text(parse_spec(text)))
     assert copy.upgrades.block_sizes == real.upgrades.block_sizes
@@ -40,7 +41,10 @@ def test_dev_copy_does_not_enable_missing_shared_accounts() -> None:
 @pytest.mark.parametrize("world", ["virtual", pytest.param("real", marks=pytest.mark.wide)])
 @pytest.mark.parametrize(("closed", "limits"), [(False, (1_000, 64, False)), (True, (0, 10_000, True))])
 def test_dev_copy_has_the_production_fees_and_limits(world: Any, closed: bool, limits: Any, tmp_path: Path) -> None:
-    """An application would otherwise make transfers free on a development network."""
+    """`limits` is the minimum relay fee, the most pending transfers per account, and whether transfers are free.
+
+    On an ordinary development network, an application would make transfers free.
+    """
     text = new_network("office", closed=closed, hash_rate=1e9).spec_text
     (tmp_path / "office.toml").write_text(text)
     ballot = Path(__file__).parents[1] / "apps" / "files" / "ballot.py"

@@ -10,24 +10,24 @@ from pathlib import Path
 
 import pytest
 
-from tests.testing.runtimes import PATIENCE_S, run_pytest
+from tests.testing.runtimes import TIMEOUT_S, run_pytest
 
 PROJECT = Path(__file__).parents[2] / "examples" / "exchange"
 
 
 @pytest.mark.parametrize(
-    ("world", "chosen", "passed"),
+    ("world", "selection", "passed"),
     [
         ("virtual", "not seed1 and not seed2 and not pending_limit", 14),
         pytest.param("virtual", "", 17, marks=pytest.mark.long),
         pytest.param("real", "", 17, marks=pytest.mark.long),
     ],
 )
-def test_exchange_example_passes_its_tests(world: str, chosen: str, passed: int, tmp_path: Path) -> None:
-    here = shutil.copytree(PROJECT, tmp_path / "exchange", ignore=shutil.ignore_patterns("__pycache__"))
-    done = run_pytest(here, f"--pychain-world={world}", "-k", chosen)
-    assert done.returncode == 0, done.stdout
-    assert f"{passed} passed" in done.stdout
+def test_exchange_example_passes_its_tests(world: str, selection: str, passed: int, tmp_path: Path) -> None:
+    project = shutil.copytree(PROJECT, tmp_path / "exchange", ignore=shutil.ignore_patterns("__pycache__"))
+    result = run_pytest(project, f"--pychain-world={world}", "-k", selection)
+    assert result.returncode == 0, result.stdout
+    assert f"{passed} passed" in result.stdout
 
 
 @pytest.mark.foreign
@@ -37,7 +37,7 @@ def test_exchange_example_passes_its_node_js_test(tmp_path: Path) -> None:
         (tmp_path / name).write_text(f'#!/bin/sh\nexec "{sys.executable}" {options} "$@"\n')
         (tmp_path / name).chmod(0o755)
     environment = {**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}", "TMPDIR": str(tmp_path)}
-    words = ["node", "--test", "--test-reporter=tap", str(PROJECT / "exchange.test.mjs")]
-    done = subprocess.run(words, env=environment, capture_output=True, text=True, check=False, timeout=PATIENCE_S)
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert "# pass 1" in done.stdout
+    command = ["node", "--test", "--test-reporter=tap", str(PROJECT / "exchange.test.mjs")]
+    result = subprocess.run(command, env=environment, capture_output=True, text=True, check=False, timeout=TIMEOUT_S)
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert "# pass 1" in result.stdout

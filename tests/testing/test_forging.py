@@ -1,4 +1,4 @@
-"""Branches from diagrams, given to nodes of both runtimes block by block."""
+"""`forge` builds blocks from a diagram of branches. The tests submit them one by one to real and simulated nodes."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ def test_longer_branch_wins_when_its_last_block_arrives(pychain_network: Callabl
         """,
     )
     assert [*blocks] == ["a1", "a2", "b2", "b3"]
-    for name, tip in (("a1", "a1"), ("a2", "a2"), ("b2", "a2"), ("b3", "b3")):
+    for name, expected_tip in (("a1", "a1"), ("a2", "a2"), ("b2", "a2"), ("b3", "b3")):
         assert node.call("submitblock", blocks[name].raw.hex()) in (None, "inconclusive")
-        assert node.tip.hash == blocks[tip].hash[::-1].hex()
+        assert node.tip.hash == blocks[expected_tip].hash[::-1].hex()
     assert node.tip.height == 5
 
 

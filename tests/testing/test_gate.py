@@ -1,4 +1,4 @@
-"""A served scenario advances only on request, and the same calls give the same run."""
+"""A `Gate` lets a scenario advance only on request, and the same calls give the same run."""
 
 from __future__ import annotations
 
@@ -11,32 +11,32 @@ from pychain.testing import Network
 from pychain.testing.sim_server.gate import Gate
 from pychain.testing.virtual import VirtualNetwork
 
-GIVEN = {"nodes": 2, "blocks": 8, "transfers": 0}
+PARAMETERS = {"nodes": 2, "blocks": 8, "transfers": 0}
 
 
-def served(steps: list[float]) -> tuple[str, list[int]]:
-    """Advance a scenario by these steps, with a call to a node between them."""
-    gate = Gate(lambda watch: play(SCENARIOS.named("partition"), 3, GIVEN, watch=watch))
+def run_in_steps(steps_s: list[float]) -> tuple[str, list[int]]:
+    """Advance a scenario by each of these durations. Returns the run's digest, and node 0's height after each step."""
+    gate = Gate(lambda watch: play(SCENARIOS.named("partition"), 3, PARAMETERS, watch=watch))
     runtime = VirtualNetwork(gate.world, move=gate.run_for)
     net, heights = Network(runtime), []
-    for step in steps:
+    for step_s in steps_s:
         before_s = net.now_s
-        net.sleep(step)
-        assert net.now_s == pytest.approx(before_s + step)
+        net.sleep(step_s)
+        assert net.now_s == pytest.approx(before_s + step_s)
         heights.append(net[0].call("getblockcount"))
     gate.close()
     return runtime.digest, heights
 
 
 def test_scenario_advances_only_on_request() -> None:
-    digest, heights = served([10, 30, 100])
+    digest, heights = run_in_steps([10, 30, 100])
     assert heights[0] < heights[1] < heights[2]
-    assert served([10, 30, 100]) == (digest, heights)
+    assert run_in_steps([10, 30, 100]) == (digest, heights)
 
 
 def test_nodes_still_answer_after_the_scenario_ends() -> None:
-    _, heights = served([600, 100])
-    assert heights[0] == heights[1] >= GIVEN["blocks"]
+    _, heights = run_in_steps([600, 100])
+    assert heights[0] == heights[1] >= PARAMETERS["blocks"]
 
 
 def test_gate_refuses_a_scenario_without_a_world() -> None:

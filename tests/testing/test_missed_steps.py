@@ -17,7 +17,7 @@ def schedule_of(*steps: Step) -> Schedule:
 
 
 @pytest.mark.parametrize(
-    ("steps", "says"),
+    ("steps", "message"),
     [
         (["every = '0s'"], "line 4: at[0].every: '0s' is too short"),
         ([f"time = '{'9' * 400}h'"], "line 4: at[0].time: this is longer than a year"),
@@ -35,11 +35,11 @@ def schedule_of(*steps: Step) -> Schedule:
         (["time = '1s'; kill = [1]; reorg = { depth = 1, on = 1 }"], "line 6: at[0].reorg: node 1 has been killed"),
     ],
 )
-def test_impossible_step_is_refused_with_its_line(steps: list[str], says: str) -> None:
+def test_impossible_step_is_refused_with_its_line(steps: list[str], message: str) -> None:
     text = "nodes = 4\ntopology = 'line'" + "".join("\n[[at]]\n" + step.replace("; ", "\n") for step in steps)
     with pytest.raises(ConfigError) as error:
         parse_schedule(text)
-    assert str(error.value).startswith(says)
+    assert str(error.value).startswith(message)
 
 
 def test_endless_schedule_accepts_late_steps() -> None:
@@ -52,7 +52,7 @@ def test_schedule_built_in_python_is_validated() -> None:
 
 
 @pytest.mark.parametrize(
-    ("steps", "says"),
+    ("steps", "message"),
     [
         ([Step(height=500, kill=[1]), STOP], "(kill 1 at height 500) never happened: the run ended after 3.0 s"),
         ([Step(time="1h", kill=[1]), Step(height=2, stop=True)], "(kill 1 at 1h) never happened"),
@@ -61,10 +61,10 @@ def test_schedule_built_in_python_is_validated() -> None:
         ([Step(height=500, stop=True), Step(time="1s", kill=[0, 1])], "(stop at height 500) never happened"),
     ],
 )
-def test_missed_step_fails_the_run(steps: list[Step], says: str) -> None:
+def test_missed_step_fails_the_run(steps: list[Step], message: str) -> None:
     report = run(schedule_of(*steps))
     assert report.missed == report.failures[:1]
-    assert says in report.missed[0]
+    assert message in report.missed[0]
 
 
 @pytest.mark.parametrize(
@@ -80,7 +80,7 @@ def test_steps_at_the_stop_time_are_executed(steps: list[Step]) -> None:
     assert (report.failures, report.down) == ([], [1])
 
 
-def test_run_fails_if_no_node_is_awake_at_the_end() -> None:
+def test_run_fails_if_all_nodes_are_killed_or_paused_at_the_end() -> None:
     report = run(schedule_of(Step(time="1s", kill=[0], pause=[1]), STOP))
     assert report.failures == ["all nodes are killed or paused at the end, so nothing can be checked"]
 
@@ -90,7 +90,11 @@ def test_random_topology_has_the_links_that_steps_name() -> None:
     assert all((0, 11) in planned_links(schedule, seed) for seed in range(20))
 
 
-def test_shrinking_keeps_the_real_failure() -> None:
-    cut = Step(time="1s", partition=[[0]])
-    smallest = shrink(schedule_of(cut, Step(height=500, kill=[1]), Step(time="6s", stop=True)), Failing(run))
-    assert smallest.at == [cut, Step(time="6s", stop=True)]
+def test_shrinking_keeps_the_failing_step_and_removes_a_missed_step() -> None:
+    """The run has two failures: a partition that never heals, and a step at height 500 that never happens.
+
+    Shrinking must keep the partition, because a missed step is only a mistake in the schedule.
+    """
+    partition = Step(time="1s", partition=[[0]])
+    smallest = shrink(schedule_of(partition, Step(height=500, kill=[1]), Step(time="6s", stop=True)), Failing(run))
+    assert smallest.at == [partition, Step(time="6s", stop=True)]

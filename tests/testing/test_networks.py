@@ -75,9 +75,9 @@ def test_reorg_with_replace_reverses_a_payment(pychain_network: MakeNetwork) -> 
     net[0].mine(2)
     net.wait_converged()
     assert shop.balance() == before + 700
-    done = net.reorg(depth=2, replace=[txid])
-    assert done.left_out == [txid]
-    net.wait(lambda: net[2].tip.hash == done.blocks[-1])
+    reorg = net.reorg(depth=2, replace=[txid])
+    assert reorg.left_out == [txid]
+    net.wait(lambda: net[2].tip.hash == reorg.blocks[-1])
     assert shop.balance() == before
     assert net.supply_is_exact()
 
@@ -103,7 +103,9 @@ def test_revert_returns_all_nodes_to_the_snapshot(pychain_network: MakeNetwork) 
         net.wait_converged()
         net.revert(snapshot)
         assert [node.tip.height for node in net] == [2, 2, 2]
-        assert [len(node.rpc.getchaintips()) for node in net] == [1, 1, 1], "the blocks since then are forgotten"
+        assert [len(node.rpc.getchaintips()) for node in net] == [1, 1, 1], (
+            "the blocks after the snapshot must be forgotten"
+        )
     net[2].mine()
     net.wait_converged()
     with pytest.raises(ValueError, match="used already"):
@@ -149,10 +151,10 @@ def test_lag_on_a_missing_link_has_no_effect(pychain_network: MakeNetwork) -> No
 def test_events_work_without_a_context_manager(pychain_network: MakeNetwork) -> None:
     """The subscription starts at the call, and the listener is an iterator without a `with` block."""
     (node,) = pychain_network(1)
-    tips, either = node.events("tip"), node.events(["tip", "reorg"], timeout_s=0.2)
+    tips, tips_and_reorgs = node.events("tip"), node.events(["tip", "reorg"], timeout_s=0.2)
     hashes = node.mine(2)
     assert [next(tips).data["hash"], next(tips).data["hash"]] == hashes
-    assert [event.data["hash"] for event in either] == hashes
+    assert [event.data["hash"] for event in tips_and_reorgs] == hashes
 
 
 def test_network_uses_a_custom_chain_spec(
@@ -163,6 +165,7 @@ def test_network_uses_a_custom_chain_spec(
     monkeypatch.chdir(tmp_path)
     (node,) = pychain_network(1, spec=Path("mine.toml"))
     node.mine(2, to=node.wallet(0))
+    # One reward of 7 has matured, and the wallet's genesis funds are a multiple of 1,000.
     assert node.wallet(0).balance() % 1000 == 7
 
 
@@ -197,16 +200,16 @@ def test_faults_on_a_stopped_node_are_harmless(pychain_network: MakeNetwork) -> 
 def test_invalid_arguments_raise_the_same_errors_in_both_runtimes(pychain_network: MakeNetwork) -> None:
     """Real nodes come from a pool that may have more than this test asked for."""
     net = pychain_network(2)
-    for mistake in (
+    for invalid_call in (
         lambda: net.partition([0], [2]),
         lambda: net.lag(5, between=(0, 2)),
         lambda: net.lag(5, to=2),
     ):
         with pytest.raises(ConfigError, match="there is no node2: there are node0 to node1"):
-            mistake()
-    for goes_back in (net.advance, net.sleep):
+            invalid_call()
+    for move_time in (net.advance, net.sleep):
         with pytest.raises(ValueError, match="time only goes forward"):
-            goes_back(-1)
+            move_time(-1)
     with pytest.raises(RpcError, match=r"^there are no events 'tips': tip, "):
         net[0].events("tips")
     with pytest.raises(RpcError, match="depth 1 is out of range"):
@@ -214,6 +217,7 @@ def test_invalid_arguments_raise_the_same_errors_in_both_runtimes(pychain_networ
 
 
 def test_impossible_network_size_is_refused(pychain_network: MakeNetwork) -> None:
+    """With 100 fully connected nodes, one node would dial 99 others, but the limit is 64."""
     with pytest.raises(ValueError, match="at least one node"):
         pychain_network(0)
     with pytest.raises(ValueError, match=r"99 others.* 64"):
@@ -223,11 +227,11 @@ def test_impossible_network_size_is_refused(pychain_network: MakeNetwork) -> Non
 def test_advance_moves_the_clocks_of_all_nodes(pychain_network: MakeNetwork) -> None:
     net = pychain_network(2)
     net[0].mine()
-    begun = net[0].rpc.getblock(net[0].tip.hash).time
+    first_block_time = net[0].rpc.getblock(net[0].tip.hash).time
     net.advance(3600)
     net[0].mine()
     net.wait_converged()
-    assert 3600 <= net[1].rpc.getblock(net[1].tip.hash).time - begun < 3700
+    assert 3600 <= net[1].rpc.getblock(net[1].tip.hash).time - first_block_time < 3700
 
 
 def test_load_is_mined_and_keeps_the_supply_exact(pychain_network: MakeNetwork) -> None:
@@ -253,13 +257,13 @@ def test_star_topology_connects_every_node_to_the_first(pychain_network: MakeNet
     assert [node.rpc.getconnectioncount() for node in net] == [3, 1, 1, 1]
 
 
-@pytest.mark.parametrize("wrong", ["cube", "random:0", [(0, 7)]])
-def test_invalid_topology_is_refused(pychain_network: MakeNetwork, wrong: Any) -> None:
+@pytest.mark.parametrize("topology", ["cube", "random:0", [(0, 7)]])
+def test_invalid_topology_is_refused(pychain_network: MakeNetwork, topology: Any) -> None:
     with pytest.raises(ValueError, match=r"topolog|nodes 0 to 2"):
-        pychain_network(3, topology=wrong)
+        pychain_network(3, topology=topology)
 
 
-def test_wrong_amount_file_type_or_world_is_refused(pychain_network: MakeNetwork, tmp_path: Path) -> None:
+def test_float_amount_png_file_and_unknown_world_are_refused(pychain_network: MakeNetwork, tmp_path: Path) -> None:
     net = pychain_network(1)
     with pytest.raises(TypeError, match=r"base units.*100,000,000"):
         net[0].wallet(0).send(net[0].wallet(1), 1.5)  # type: ignore[arg-type]
@@ -269,7 +273,7 @@ def test_wrong_amount_file_type_or_world_is_refused(pychain_network: MakeNetwork
         network(2, world="virtal")  # type: ignore[arg-type]
 
 
-def test_world_variable_applies_without_the_fixtures(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_world_environment_variable_applies_without_the_fixtures(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PYCHAIN_WORLD", "virtual")
     with network(1) as net:
         assert net.world == "virtual"
@@ -298,7 +302,7 @@ def test_named_wallets_are_distinct_and_start_empty(pychain_node: Node) -> None:
     pychain_node.mine()
     customers[3].send(customers[1], 1_000)
     pychain_node.mine()
-    assert [wallet.balance() for wallet in customers[1:]] == [1_000, 0, 3_000, 0]
+    assert [wallet.balance() for wallet in customers[1:]] == [1_000, 0, 3_000, 0]  # Ann also paid a fee of 1,000
 
 
 def test_network_starts_from_a_saved_chain(pychain_network: MakeNetwork, tmp_path: Path) -> None:
@@ -341,14 +345,15 @@ def test_closing_twice_returns_a_network_to_the_pool_once(pychain_network: MakeN
     assert other[0].tip.height == 0
 
 
-def test_advancing_keeps_an_offset_and_reaches_a_node_that_is_down(pychain_network: MakeNetwork) -> None:
+def test_advance_adds_to_the_clock_offset_of_a_paused_node(pychain_network: MakeNetwork) -> None:
+    """The node's clock is 1,000 s ahead, and the network advances by 100 s while the node is paused."""
     net = pychain_network(1)
     node = net[0]
-    begun = node.rpc.getblock(node.mine()[0]).time
+    first_block_time = node.rpc.getblock(node.mine()[0]).time
     node.clock(1000)
     node.pause()
     with pytest.raises(UnansweredError):
         net.load(tps=1)
     net.advance(100)
     node.resume()
-    assert node.rpc.getblock(node.mine()[0]).time - begun >= 1099
+    assert node.rpc.getblock(node.mine()[0]).time - first_block_time >= 1099

@@ -18,9 +18,9 @@ from tests.testing.runtimes import environment, run_pytest
 
 pytest_plugins = ["pytester"]
 
-PATIENCE_S = 60.0
+TIMEOUT_S = 60.0
 
-FAILS = """
+FAILING_TEST = """
 def test_wrong_height(pychain_network, pychain_seed):
     net = pychain_network(2)
     assert (net.world, net.seed) == ("virtual", pychain_seed)
@@ -28,12 +28,12 @@ def test_wrong_height(pychain_network, pychain_seed):
     assert net[0].tip.height == 2
 """
 
-WAITS = """
+TIMING_OUT_TEST = """
 def test_wait_times_out(pychain_network):
     pychain_network(2).wait(lambda: False, timeout=1)
 """
 
-DIES = """
+SELF_KILLING_TEST = """
 import multiprocessing, os, signal, time
 from pathlib import Path
 
@@ -50,30 +50,30 @@ def test_pytest_is_killed(pychain_network):
     program.start()
     devnet = net._runtime._devnet
     pids = [node.process.identity.pid for node in devnet.nodes]
-    Path("left").write_text("\\n".join([str(devnet.plan.directory.parent), *map(str, pids)]))
+    Path("processes").write_text("\\n".join([str(devnet.plan.directory.parent), *map(str, pids)]))
     os.kill(os.getpid(), signal.SIGKILL)
 """
 
 
-def run(pytester: pytest.Pytester, *arguments: str) -> str:
-    done = run_pytest(pytester.path, *arguments)
-    return done.stdout + done.stderr
+def pytest_output(pytester: pytest.Pytester, *arguments: str) -> str:
+    result = run_pytest(pytester.path, *arguments)
+    return result.stdout + result.stderr
 
 
 def test_failure_prints_the_command_that_reproduces_it(pytester: pytest.Pytester) -> None:
-    pytester.makepyfile(FAILS)
-    output = run(pytester, "--pychain-world=virtual")
+    pytester.makepyfile(FAILING_TEST)
+    output = pytest_output(pytester, "--pychain-world=virtual")
     assert re.search(r"node 0: height 1, [0-9a-f]{16}, 1 peers\n(.*\n)*?.*new tip at height 1", output)
     (arguments,) = re.findall(r"repeat it: pytest '(.*) --pychain-world=virtual (--pychain-seed=\d+)", output)
     name, seed = arguments
-    again = run(pytester, name.rstrip("'"), "--pychain-world=virtual", seed)
+    again = pytest_output(pytester, name.rstrip("'"), "--pychain-world=virtual", seed)
     tips = [re.findall(r"node \d: height.*", text) for text in (output, again)]
     assert tips[0] == tips[1] != [], "the same seed gives the same blocks"
 
 
 def test_failed_wait_shows_the_state_once(pytester: pytest.Pytester) -> None:
-    pytester.makepyfile(WAITS)
-    output = run(pytester, "--pychain-world=virtual")
+    pytester.makepyfile(TIMING_OUT_TEST)
+    output = pytest_output(pytester, "--pychain-world=virtual")
     assert len(re.findall(r"node 1: height 0, ", output)) == 1
     assert "repeat it: pytest" in output
 
@@ -83,11 +83,11 @@ def test_no_node_outlives_a_killed_pytest(pytester: pytest.Pytester, request: py
 
     The next run removes their files.
     """
-    pytester.makepyfile(DIES)
+    pytester.makepyfile(SELF_KILLING_TEST)
     request.addfinalizer((pytester.path / "done").touch)
-    run(pytester, "--pychain-world=real", "--capture=no", "-p", "no:faulthandler")
-    directory, *numbers = (pytester.path / "left").read_text().splitlines()
-    pids = [int(pid) for pid in numbers]
+    pytest_output(pytester, "--pychain-world=real", "--capture=no", "-p", "no:faulthandler")
+    directory, *pid_lines = (pytester.path / "processes").read_text().splitlines()
+    pids = [int(pid) for pid in pid_lines]
     assert len(pids) >= 2
     wait_until(lambda: not any(identify(pid) for pid in pids), "the nodes still run")
     with testing.network(1):
@@ -123,24 +123,24 @@ def test_revert_forgets_the_transfers_since_its_snapshot(world: World) -> None:
 
 
 def test_snapshot_from_before_a_restart_is_refused() -> None:
-    numbers = []
+    snapshot_ids = []
     for _ in range(2):
         with testing.network(1, world="virtual", seed=5) as net:
-            early = net.snapshot()
+            before_restart = net.snapshot()
             net[0].mine(2)
             net[0].restart()
-            numbers.append((early, net.snapshot()))
+            snapshot_ids.append((before_restart, net.snapshot()))
             with pytest.raises(ValueError, match="a node has been restarted since"):
-                net.revert(early)
+                net.revert(before_restart)
             assert net[0].tip.height == 2
-    assert numbers[0] == numbers[1], "the numbers follow from the seed"
+    assert snapshot_ids[0] == snapshot_ids[1], "the same seed must give the same snapshot ids"
 
 
-def test_pytest_does_not_compile_the_package_again(pytester: pytest.Pytester) -> None:
-    """The conftest marks a module, as pytest marks all of a package that is not installed as editable."""
+def test_plugin_keeps_pytest_from_rewriting_assertions_in_the_package(pytester: pytest.Pytester) -> None:
+    """pytest marks all modules of an installed plugin for rewriting. The conftest marks one module in the same way."""
     pytester.makeconftest("import pytest\npytest.register_assert_rewrite('pychain.base.codec')")
     pytester.makepyfile("from pychain.base import codec\ndef test_it():\n    assert '@pytest_ar' not in vars(codec)")
-    assert "1 passed" in run(pytester)
+    assert "1 passed" in pytest_output(pytester)
 
 
 def test_unused_plugin_imports_no_other_modules(tmp_path: Path) -> None:
@@ -148,19 +148,19 @@ def test_unused_plugin_imports_no_other_modules(tmp_path: Path) -> None:
         "import pytest, sys; pytest.main(['--collect-only', '-q', '-p', 'pychain.testing.plugin']); "
         "print([name for name in sys.modules if name.startswith('pychain.') or name == 'msgspec'])"
     )
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", code],
         cwd=tmp_path,
         env=environment(),
         capture_output=True,
         text=True,
         check=True,
-        timeout=PATIENCE_S,
+        timeout=TIMEOUT_S,
     )
-    assert done.stdout.splitlines()[-1] == "['pychain.testing', 'pychain.testing.plugin']"
+    assert result.stdout.splitlines()[-1] == "['pychain.testing', 'pychain.testing.plugin']"
 
 
-MISTAKEN = """
+MISCONFIGURED_TESTS = """
 import pytest
 
 def test_unknown_world(pychain_node): ...
@@ -173,14 +173,14 @@ def test_unknown_marker(pychain_node): ...
 def test_unknown_world_or_marker_argument_is_reported(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    pytester.makepyfile(MISTAKEN)
+    pytester.makepyfile(MISCONFIGURED_TESTS)
     monkeypatch.setenv("PYCHAIN_WORLD", "flat")
-    output = run(pytester)
+    output = pytest_output(pytester)
     assert "no world 'flat'" in output
     assert "the marker pychain() has world and seed, not 'word'" in output
 
 
-SHARED = """
+SHARED_NETWORK_TESTS = """
 import pytest
 
 @pytest.fixture(scope="module")
@@ -197,12 +197,12 @@ def net(shop_network):
     shop_network.revert(before)
 
 @pytest.mark.parametrize("number", [1, 2])
-def test_each_starts_alike(net, number):
+def test_starts_from_the_same_chain(net, number):
     assert net[1].tip.height == 3
     net[1].mine(number)
     net.wait_converged()
 
-def test_that_fails(net):
+def test_fails_in_the_virtual_world(net):
     assert net.world == "real"
 """
 
@@ -210,7 +210,7 @@ def test_that_fails(net):
 @pytest.mark.parametrize("world", ["real", "virtual"])
 def test_shared_network_is_reused_across_tests(pytester: pytest.Pytester, world: str) -> None:
     """The shared network uses the chosen world, and a failure report shows its nodes."""
-    pytester.makepyfile(SHARED)
-    output = run(pytester, f"--pychain-world={world}")
+    pytester.makepyfile(SHARED_NETWORK_TESTS)
+    output = pytest_output(pytester, f"--pychain-world={world}")
     assert ("3 passed" if world == "real" else "1 failed, 2 passed") in output
     assert ("node 1: height 3" in output) == (world == "virtual")

@@ -1,4 +1,4 @@
-"""A scripted peer connected to real and simulated nodes."""
+"""A puppet is a scripted peer. These tests connect one to real and simulated nodes."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def test_puppet_serves_a_chain_to_the_node(pychain_network: Callable[..., Networ
     node = net[0]
     blocks = [*forge(node, "tip - a1 - a2 - a3").values()]
     with puppet(node) as peer:
-        assert peer.all("hello")[0][4] == 0
+        assert peer.all("hello")[0][4] == 0  # the height of the node's tip
         peer.follow(blocks)
         peer.announce(*blocks)
         peer.wait(lambda: node.tip.height == 3)
@@ -42,4 +42,4 @@ def test_node_disconnects_a_puppet_that_breaks_the_protocol(pychain_network: Cal
     with puppet(node) as peer:
         peer.send(b"\xff" * 100)
         peer.wait(lambda: peer.closed is not None)
-        assert peer.farewell is not None
+        assert peer.farewell is not None, "the node must send a goodbye message before it closes the connection"

@@ -8,7 +8,7 @@ import pytest
 
 from tests.cli.run import Shell
 
-SHORT = """
+SHORT_SCHEDULE = """
 nodes = 2
 blocks = "200ms"
 transfers = 5
@@ -30,22 +30,22 @@ def shell(capsys: pytest.CaptureFixture[str]) -> Shell:
 
 
 @pytest.fixture
-def file(tmp_path: Path) -> str:
+def schedule_file(tmp_path: Path) -> str:
     path = tmp_path / "short.toml"
-    path.write_text(SHORT)
+    path.write_text(SHORT_SCHEDULE)
     return str(path)
 
 
-def test_sim_compare_finds_no_difference_between_runtimes(shell: Shell, file: str) -> None:
-    differences = shell.ok("sim", "compare", file, "--seeds", "1", "--json").json
+def test_sim_compare_finds_no_difference_between_runtimes(shell: Shell, schedule_file: str) -> None:
+    differences = shell.ok("sim", "compare", schedule_file, "--seeds", "1", "--json").json
     assert {each["figure"]: each["differs"] for each in differences} == dict.fromkeys(
         ("mined", "stale", "reorganisations", "deepest", "lost", "failures"), False
     )
 
 
-def test_sim_record_writes_a_page_for_a_schedule(shell: Shell, file: str, tmp_path: Path) -> None:
+def test_sim_record_writes_a_page_for_a_schedule(shell: Shell, schedule_file: str, tmp_path: Path) -> None:
     page = tmp_path / "short.html"
-    assert "supply           exact" in shell.ok("sim", "record", file, str(page)).out
+    assert "supply           exact" in shell.ok("sim", "record", schedule_file, str(page)).out
     assert '["link",' in page.read_text("utf-8")
-    assert "only from its file" in shell.fails(2, "sim", "record", file, str(page), "--nodes", "3")
-    assert "no such directory" in shell.fails(2, "sim", "record", file, str(tmp_path / "none" / "page.html"))
+    assert "only from its file" in shell.fails(2, "sim", "record", schedule_file, str(page), "--nodes", "3")
+    assert "no such directory" in shell.fails(2, "sim", "record", schedule_file, str(tmp_path / "none" / "page.html"))

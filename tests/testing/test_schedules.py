@@ -53,17 +53,17 @@ MANY_FAULTS = Schedule(
 """Twelve faults over eight nodes under load."""
 
 
-def assert_sound(report: Report, *, may_miss: bool = False) -> None:
-    """may_miss: with an unlucky seed, the chain is too short for a reorganisation."""
+def assert_converged_without_loss(report: Report, *, may_miss: bool = False) -> None:
+    """`may_miss` allows missed steps, because with an unlucky seed the chain is too short for a reorganisation."""
     assert report.failures == (report.missed if may_miss else [])
     assert [len(nodes) for nodes in report.tips.values()] == [MANY_FAULTS.nodes]
     assert (report.supply_exact, report.lost) == (True, 0)
 
 
 @pytest.mark.parametrize("seed", [1])
-def test_many_faults_end_in_one_tip(seed: int) -> None:
+def test_network_converges_after_many_faults(seed: int) -> None:
     report = run(MANY_FAULTS, seed=seed)
-    assert_sound(report)
+    assert_converged_without_loss(report)
     assert report.reorganisations > 0
 
 
@@ -71,14 +71,14 @@ def test_many_faults_end_in_one_tip(seed: int) -> None:
 @pytest.mark.timeout(7200)
 def test_many_faults_converge_for_200_simulated_seeds() -> None:
     for seed in range(200):
-        assert_sound(run(MANY_FAULTS, seed=seed), may_miss=True)
+        assert_converged_without_loss(run(MANY_FAULTS, seed=seed), may_miss=True)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(7200)
 def test_many_faults_converge_for_20_real_seeds() -> None:
     for seed in range(20):
-        assert_sound(run(MANY_FAULTS, world="real", seed=seed), may_miss=True)
+        assert_converged_without_loss(run(MANY_FAULTS, world="real", seed=seed), may_miss=True)
 
 
 @pytest.mark.parametrize("world", [pytest.param("real", marks=pytest.mark.wide), "virtual"])
@@ -119,7 +119,7 @@ def test_same_seed_gives_the_same_report() -> None:
 
 
 def test_reorg_depth_is_measured_from_any_block_of_a_branch() -> None:
-    """The branch that a node has left may have grown without it."""
+    """The depth is a block's distance from the active chain. Only the first block survives the reorganisation."""
     with testing.network(1, world="virtual") as net:
         hashes = net[0].mine(3)
         net.reorg(depth=2)
@@ -127,14 +127,14 @@ def test_reorg_depth_is_measured_from_any_block_of_a_branch() -> None:
 
 
 def test_slow_machine_mines_the_same_number_of_blocks() -> None:
-    def mined(late_s: float) -> int:
-        """Each pause takes this much longer than it was asked for."""
+    def blocks_mined(oversleep_s: float) -> int:
+        """Returns the number of blocks that a schedule mines if each sleep takes `oversleep_s` too long."""
         simulation = VirtualNetwork.create(packaged_spec("dev"), 2, ((0, 1),), seed=1).simulation
-        net = Network(VirtualNetwork(simulation, move=lambda seconds: simulation.run_for(seconds + late_s)))
+        net = Network(VirtualNetwork(simulation, move=lambda seconds: simulation.run_for(seconds + oversleep_s)))
         schedule = Schedule(nodes=2, blocks="500ms", transfers=0, at=[Step(time="20s", stop=True)])
         return sum(miner.found for miner in Run(schedule, net, 1).play().miners)
 
-    assert mined(0.7) == mined(0) > 20
+    assert blocks_mined(0.7) == blocks_mined(0) > 20
 
 
 def test_report_lists_the_nodes_that_are_down() -> None:
@@ -153,7 +153,7 @@ def test_unmet_expectation_fails_the_run() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "message"),
     [
         ("nodes = 0", "line 1: nodes: Expected `int` >= 1"),
         ("nodes = 2\nnode = 3", "line 2: node: Expected `array`"),
@@ -173,10 +173,10 @@ def test_unmet_expectation_fails_the_run() -> None:
         ("nodes = 1\n[[node]]\nnode = 0\nstrategy = 'selfish'", "line 4: node[0].strategy: at least one node"),
     ],
 )
-def test_schedule_error_names_its_line(text: str, says: str) -> None:
+def test_schedule_error_names_its_line(text: str, message: str) -> None:
     with pytest.raises(ConfigError) as error:
         parse_schedule(text)
-    assert str(error.value).startswith(says)
+    assert str(error.value).startswith(message)
 
 
 def test_long_file_is_read_to_its_end_or_refused(tmp_path: Path) -> None:
@@ -193,14 +193,17 @@ def test_schedule_round_trips_through_toml() -> None:
     assert parse_schedule(as_toml(Schedule(nodes=1))) == Schedule(nodes=1)
 
 
-def reports(stale: Sequence[int]) -> list[Report]:
+def reports_with_stale(stale: Sequence[int]) -> list[Report]:
+    """Returns one report for each of these numbers of stale blocks. The reports are otherwise equal."""
     report = run(Schedule(nodes=1, transfers=0, at=[Step(time="1s", stop=True)]))
     return [msgspec.structs.replace(report, stale=each) for each, _ in zip(stale, cycle([0]), strict=False)]
 
 
 def test_compare_flags_only_differences_beyond_the_seed_spread() -> None:
-    def differing(real: list[int], virtual: list[int]) -> list[str]:
-        return [each.figure for each in compare(reports(real), reports(virtual)) if each.differs]
+    """Each list has the stale blocks of two seeds. A gap counts only if it exceeds the variation between seeds."""
 
-    assert differing([1, 9], [11, 12]) == []
-    assert differing([1, 3], [11, 12]) == ["stale"]
+    def differing_metrics(real: list[int], virtual: list[int]) -> list[str]:
+        return [each.figure for each in compare(reports_with_stale(real), reports_with_stale(virtual)) if each.differs]
+
+    assert differing_metrics([1, 9], [11, 12]) == []
+    assert differing_metrics([1, 3], [11, 12]) == ["stale"]

@@ -25,16 +25,16 @@ def _world() -> None:
     """Run each test in both runtimes. The parameter only contributes its marker."""
 
 
-def get(url: str | urllib.request.Request) -> Any:
-    with urllib.request.urlopen(url, timeout=60) as answer:
-        return json.load(answer)
+def get_json(url: str | urllib.request.Request) -> Any:
+    with urllib.request.urlopen(url, timeout=60) as response:
+        return json.load(response)
 
 
 def test_node_url_serves_resources_and_the_explorer(pychain_network: MakeNetwork) -> None:
     net = pychain_network(2)
     (block,) = net[0].mine()
     net.wait_converged()
-    assert get(f"{net[1].url}/api/v1/status")["tip"] == block
+    assert get_json(f"{net[1].url}/api/v1/status")["tip"] == block
     with urllib.request.urlopen(f"{net[1].url}/", timeout=60) as page:
         assert b"<html" in page.read()
 
@@ -70,9 +70,9 @@ def test_killed_node_refuses_requests_until_restarted(pychain_network: MakeNetwo
     url = net[1].url
     net[1].kill()
     with pytest.raises(urllib.error.URLError):
-        get(f"{url}/api/v1/status")
+        get_json(f"{url}/api/v1/status")
     net[1].restart()
-    assert get(f"{url}/api/v1/status")["height"] == 0
+    assert get_json(f"{url}/api/v1/status")["height"] == 0
 
 
 def test_misbehave_injects_errors_drops_and_stale_responses(pychain_network: MakeNetwork) -> None:
@@ -81,56 +81,57 @@ def test_misbehave_injects_errors_drops_and_stale_responses(pychain_network: Mak
     url = f"{node.url}/api/v1/status"
     node.misbehave(rpc_errors=1)
     with pytest.raises(urllib.error.HTTPError, match="500"):
-        get(url)
+        get_json(url)
     node.misbehave(drop_connections=1)
     with pytest.raises((OSError, ValueError, http.client.HTTPException)):
-        get(url)
+        get_json(url)
     node.misbehave(stale=1, latency_ms=1)
-    assert get(url)["height"] == 0
+    assert get_json(url)["height"] == 0
     node.mine(2)
-    assert get(url)["height"] == 0
+    assert get_json(url)["height"] == 0
     assert node.tip.height == 2
     node.misbehave()
-    assert get(url)["height"] == 2
+    assert get_json(url)["height"] == 2
 
 
 def test_misbehave_follows_a_script_of_faults(pychain_network: MakeNetwork) -> None:
     """The next calls of one method fail as configured, and all other calls succeed."""
     node = pychain_network(1)[0]
 
-    def count(method: str = "getblockcount") -> Any:
+    def call_rpc(method: str = "getblockcount") -> Any:
+        """Returns the result of a call over HTTP, or the class of the exception that it raised."""
         body = json.dumps({"id": 1, "method": method, "params": []}).encode()
         login = "Basic " + base64.b64encode(node.login.encode()).decode()
         try:
-            return get(urllib.request.Request(f"{node.url}/rpc", body, {"Authorization": login}))["result"]
+            return get_json(urllib.request.Request(f"{node.url}/rpc", body, {"Authorization": login}))["result"]
         except (OSError, ValueError, http.client.HTTPException) as error:
             return type(error)
 
     node.misbehave(next=["ok", "error", "drop", "stale"], method="getblockcount")
-    assert count() == 0
+    assert call_rpc() == 0
     node.mine()
-    assert [count(), count("getconnectioncount")] == [urllib.error.HTTPError, 0]
-    assert issubclass(count(), (OSError, ValueError, http.client.HTTPException))
-    assert [count(), count()] == [0, 1]
+    assert [call_rpc(), call_rpc("getconnectioncount")] == [urllib.error.HTTPError, 0]
+    assert issubclass(call_rpc(), (OSError, ValueError, http.client.HTTPException))
+    assert [call_rpc(), call_rpc()] == [0, 1]  # the stale height, and then the current height
 
 
 def test_random_faults_are_reproducible(pychain_network: MakeNetwork) -> None:
     """The same requests in the same order get the same faults."""
     node = pychain_network(1)[0]
 
-    def failed() -> list[bool]:
+    def failure_pattern() -> list[bool]:
         node.misbehave(rpc_errors=0.5)
         return [_fails(f"{node.url}/api/v1/status") for _ in range(20)]
 
-    first = failed()
+    first = failure_pattern()
     assert True in first
     assert False in first
-    assert failed() == first
+    assert failure_pattern() == first
 
 
 def _fails(url: str) -> bool:
     try:
-        get(url)
+        get_json(url)
     except urllib.error.HTTPError:
         return True
     return False

@@ -14,30 +14,31 @@ from typing import Any
 
 import pytest
 
-PATIENCE_S = 60.0
+TIMEOUT_S = 60.0
 
 
-class Served:
-    """A served simulation."""
+class SimulationClient:
+    """An HTTP client for the control API and the nodes of `pychain sim serve`."""
 
-    def __init__(self, facts: Any) -> None:
-        self.control: str = facts["control"]
-        self.nodes: list[str] = facts["nodes"]
-        self._login = "Basic " + base64.b64encode(facts["login"].encode()).decode()
+    def __init__(self, startup_info: Any) -> None:
+        self.control: str = startup_info["control"]
+        self.nodes: list[str] = startup_info["nodes"]
+        self._login = "Basic " + base64.b64encode(startup_info["login"].encode()).decode()
 
-    def ask(self, url: str, document: Any = None) -> Any:
+    def request(self, url: str, document: Any = None) -> Any:
         data = None if document is None else json.dumps(document).encode()
         request = urllib.request.Request(url, data, {"Authorization": self._login})
-        with urllib.request.urlopen(request, timeout=PATIENCE_S) as answer:
-            return json.load(answer)
+        with urllib.request.urlopen(request, timeout=TIMEOUT_S) as response:
+            return json.load(response)
 
     def rpc(self, node: int, method: str, *params: Any) -> Any:
-        return self.ask(f"{self.nodes[node]}/rpc", {"id": 1, "method": method, "params": params})["result"]
+        return self.request(f"{self.nodes[node]}/rpc", {"id": 1, "method": method, "params": params})["result"]
 
 
 @contextmanager
-def served(seed: int) -> Iterator[Served]:
-    words = [
+def serve_simulation(seed: int) -> Iterator[SimulationClient]:
+    """Run `pychain sim serve` with three nodes and a block every 60 seconds, and yield a client for it."""
+    command = [
         sys.executable,
         "-m",
         "pychain",
@@ -51,13 +52,13 @@ def served(seed: int) -> Iterator[Served]:
         "60",
         "--json",
     ]
-    with subprocess.Popen(words, stdout=subprocess.PIPE, text=True) as process:
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         try:
             text = ""
             while not text.endswith("}\n"):
                 text += process.stdout.readline()
-            yield Served(json.loads(text))
+            yield SimulationClient(json.loads(text))
         finally:
             process.send_signal(signal.SIGTERM)
     assert process.returncode == 0
@@ -65,21 +66,21 @@ def served(seed: int) -> Iterator[Served]:
 
 def run_script(seed: int) -> Any:
     """Makes a fixed series of calls: an hour of blocks, a partition, a restart and a fork. Returns the final state."""
-    with served(seed) as sim:
-        before = sim.ask(sim.control)
-        assert sim.ask(sim.control)["time"] == before["time"], "time stands still"
-        hour = sim.ask(f"{sim.control}/run", {"seconds": 3600})
-        assert hour["time"] == pytest.approx(before["time"] + 3600)
-        assert 30 < hour["nodes"][0]["height"] < 90
-        sim.ask(f"{sim.control}/partition", {"groups": [[0], [1, 2]]})
-        apart = sim.ask(f"{sim.control}/run", {"seconds": 1200})
-        assert len({node["tip"] for node in apart["nodes"]}) == 2
-        sim.ask(f"{sim.control}/heal", {})
-        sim.ask(f"{sim.control}/kill", {"node": 2})
-        assert [node["running"] for node in sim.ask(f"{sim.control}/restart", {"node": 2})["nodes"]] == [True] * 3
+    with serve_simulation(seed) as sim:
+        before = sim.request(sim.control)
+        assert sim.request(sim.control)["time"] == before["time"], "virtual time must advance only on request"
+        after_an_hour = sim.request(f"{sim.control}/run", {"seconds": 3600})
+        assert after_an_hour["time"] == pytest.approx(before["time"] + 3600)
+        assert 30 < after_an_hour["nodes"][0]["height"] < 90
+        sim.request(f"{sim.control}/partition", {"groups": [[0], [1, 2]]})
+        partitioned = sim.request(f"{sim.control}/run", {"seconds": 1200})
+        assert len({node["tip"] for node in partitioned["nodes"]}) == 2
+        sim.request(f"{sim.control}/heal", {})
+        sim.request(f"{sim.control}/kill", {"node": 2})
+        assert [node["running"] for node in sim.request(f"{sim.control}/restart", {"node": 2})["nodes"]] == [True] * 3
         height = sim.rpc(1, "getblockcount")
-        sim.ask(f"{sim.control}/fork", {"depth": 2})
-        return sim.ask(f"{sim.control}/until", {"height": height + 5})
+        sim.request(f"{sim.control}/fork", {"depth": 2})
+        return sim.request(f"{sim.control}/until", {"height": height + 5})
 
 
 def test_served_simulation_is_deterministic_for_a_seed() -> None:

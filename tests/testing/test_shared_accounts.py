@@ -14,7 +14,7 @@ from tests.testing.runtimes import in_both_runtimes
 
 pytestmark = [in_both_runtimes, pytest.mark.usefixtures("_world")]
 MakeNetwork = Callable[..., Network]
-SECRET = bytes(range(32))
+PREIMAGE = bytes(range(32))
 
 
 @pytest.fixture
@@ -34,21 +34,23 @@ def test_two_of_three_members_can_pay(pychain_network: MakeNetwork) -> None:
     net.wait(lambda: txid in net[1].rpc.getrawmempool())
     net[1].mine()
     net.wait_converged()
-    shown = net[0].rpc.getrawtransaction(txid, verbose=True)
-    assert shown.sender == treasury.address
-    assert shown.shared.way == 1
-    assert shown.shared.signers == [each.address for each in sorted(members[1:], key=lambda each: each.public_key)]
+    transaction = net[0].rpc.getrawtransaction(txid, verbose=True)
+    assert transaction.sender == treasury.address
+    assert transaction.shared.way == 1
+    assert transaction.shared.signers == [
+        each.address for each in sorted(members[1:], key=lambda each: each.public_key)
+    ]
     assert net[0].call("getaccount", treasury.condition.raw.hex())["address"] == treasury.address
 
 
-def vault(node: Node) -> SharedWallet:
-    """Alice can spend with the preimage, and Bob can spend from block 4 on."""
+def funded_htlc(node: Node) -> SharedWallet:
+    """Returns an account, funded in block 1. Alice can spend with the preimage, and Bob can spend from block 4 on."""
     alice, bob = node.wallet(0), node.wallet(1)
-    ways = [
-        Way(1, (alice.public_key,), digest=sha256(SECRET).digest()),
+    paths = [
+        Way(1, (alice.public_key,), digest=sha256(PREIMAGE).digest()),
         Way(1, (bob.public_key,), int(Lock.HEIGHT), 4),
     ]
-    account = node.shared(ways, [alice, bob])
+    account = node.shared(paths, [alice, bob])
     alice.send(account, 5_000_000)
     node.mine()
     return account
@@ -56,30 +58,31 @@ def vault(node: Node) -> SharedWallet:
 
 def test_timelock_applies_again_after_a_reorganisation(pychain_node: Node) -> None:
     node = pychain_node
-    account = vault(node)
-    late, secret = (
-        1 + [bool(way.digest) for way in account.condition.ways].index(is_secret) for is_secret in (False, True)
+    account = funded_htlc(node)
+    # The account sorts its spending paths, which are numbered from 1.
+    timelock_path, hash_lock_path = (
+        1 + [bool(way.digest) for way in account.condition.ways].index(has_hash_lock) for has_hash_lock in (False, True)
     )
     node.mine()
     with pytest.raises(RpcError, match="non-final"):
-        account.by(way=late).send(node.wallet(5), 100_000)
+        account.by(way=timelock_path).send(node.wallet(5), 100_000)
     hashes = node.mine()
-    txid = account.by(way=late).send(node.wallet(5), 100_000)
+    txid = account.by(way=timelock_path).send(node.wallet(5), 100_000)
     node.rpc.invalidateblock(hashes[0])
-    assert txid not in node.rpc.getrawmempool(), "the lock is closed again"
+    assert txid not in node.rpc.getrawmempool(), "the timelock must apply again"
     assert node.rpc.gettransferstatus(txid).waiting_for == "non-final"
     node.rpc.droptransaction(txid)
-    assert account.by(way=secret, secret=SECRET).send(node.wallet(5), 100_000) in node.rpc.getrawmempool()
+    assert account.by(way=hash_lock_path, secret=PREIMAGE).send(node.wallet(5), 100_000) in node.rpc.getrawmempool()
     node.mine()
     assert node.wallet(5).balance() > 100_000
 
 
 def test_disconnected_payment_is_mined_again_only_after_its_timelock(pychain_node: Node) -> None:
     node = pychain_node
-    account = vault(node)
-    late = 1 + [bool(way.digest) for way in account.condition.ways].index(False)
+    account = funded_htlc(node)
+    timelock_path = 1 + [bool(way.digest) for way in account.condition.ways].index(False)
     node.mine(2)
-    txid = account.by(way=late).send(node.wallet(5), 100_000)
+    txid = account.by(way=timelock_path).send(node.wallet(5), 100_000)
     node.mine()
     node.rpc.invalidateblock(node.rpc.getblockhash(3))
     assert txid not in node.rpc.getrawmempool()

@@ -10,19 +10,24 @@ import pytest
 from tests.testing.runtimes import run_pytest
 
 PROJECT = Path(__file__).parents[2] / "examples" / "swap"
-DISTRUST = "(flood and alice) or refused or continues"
+HOSTILE_CASES = "(flood and alice) or refused or continues"
 
 
 @pytest.mark.parametrize(
-    ("chosen", "passed", "world"),
+    ("selection", "passed", "world"),
     [
-        (f"agreed or (cheats and None) or (loses_nothing and None and 0 and not 5000) or {DISTRUST}", 29, "virtual"),
+        (
+            f"agreed or (cheats and None) or (loses_nothing and None and 0 and not 5000) or {HOSTILE_CASES}",
+            29,
+            "virtual",
+        ),
         pytest.param("", 122, "virtual", marks=pytest.mark.long),
         pytest.param("cheats and None or agreed and None", 5, "real", marks=pytest.mark.long),
     ],
 )
-def test_swap_example_passes_its_tests(chosen: str, passed: int, world: str, tmp_path: Path) -> None:
-    here = shutil.copytree(PROJECT, tmp_path / "swap", ignore=shutil.ignore_patterns("__pycache__"))
-    done = run_pytest(here, f"--pychain-world={world}", "-k", chosen)
-    assert done.returncode == 0, done.stdout
-    assert f"{passed} passed" in done.stdout
+def test_swap_example_passes_its_tests(selection: str, passed: int, world: str, tmp_path: Path) -> None:
+    """`selection` is a `-k` expression over the example's tests, and `passed` is the number that it selects."""
+    project = shutil.copytree(PROJECT, tmp_path / "swap", ignore=shutil.ignore_patterns("__pycache__"))
+    result = run_pytest(project, f"--pychain-world={world}", "-k", selection)
+    assert result.returncode == 0, result.stdout
+    assert f"{passed} passed" in result.stdout

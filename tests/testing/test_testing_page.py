@@ -37,22 +37,22 @@ def test_shop_test_fails_and_then_passes_after_the_fix(world: str, tmp_path: Pat
 
 
 def test_application_example_of_the_page_passes(monkeypatch: pytest.MonkeyPatch) -> None:
-    names: dict[str, Any] = {}
-    exec(BLOCK.findall(PAGE.read_text("utf-8"))[-1][2], names)
+    namespace: dict[str, Any] = {}
+    exec(BLOCK.findall(PAGE.read_text("utf-8"))[-1][2], namespace)
     monkeypatch.chdir(FILES)
     with closing(Session()) as session:
-        names["test_reorganisation_undoes_a_vote"](partial(session.network, world="virtual"))
+        namespace["test_reorganisation_undoes_a_vote"](partial(session.network, world="virtual"))
 
 
 def test_remaining_snippets_of_the_page_run() -> None:
     """Run the examples in page order on one network, whose first node is `node`.
 
-    The example with fixtures runs as a test file.
+    The example with fixtures is only compiled.
     """
     fixtures, *snippets = re.findall(r"^```python\n(.*?)^```$", PAGE.read_text("utf-8"), re.MULTILINE | re.DOTALL)
     compile(fixtures, PAGE.name, "exec")
     with network(1, world="virtual") as net:
-        names: dict[str, object] = {"net": net, "node": net[0]}
+        namespace: dict[str, object] = {"net": net, "node": net[0]}
         for snippet in snippets:
-            exec(snippet, names)
-        assert net[0].tip.height == 3, "the third of the diagram lacks its body, and one more was mined"
+            exec(snippet, namespace)
+        assert net[0].tip.height == 3, "the diagram's third block lacks its body, and one more block was mined"

@@ -23,25 +23,25 @@ from tests.support.waiting import async_wait_until
 
 NODES = 5
 CUT = (2, 3)
-"""The link that is cut: three nodes on its one side, two on the other."""
+"""The link that is cut. It has three nodes on one side and two on the other."""
 TRANSFERS_PER_SECOND = 4.0
 SETTLE_TIMEOUT_S = 60.0
-"""Generous: it usually takes under a second, and a busy machine must not fail the test."""
+"""Agreement usually takes under a second. The limit is high so that a busy machine does not fail the test."""
 
 
 @pytest.mark.wide
 @pytest.mark.timeout(300)
 def test_five_nodes_converge_after_a_short_run(tmp_path: Path) -> None:
-    asyncio.run(race(tmp_path, seconds=6, cut_seconds=2))
+    asyncio.run(mine_fork_and_converge(tmp_path, seconds=6, cut_seconds=2))
 
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
 def test_five_nodes_converge_after_two_minutes(tmp_path: Path) -> None:
-    asyncio.run(race(tmp_path, seconds=120, cut_seconds=10))
+    asyncio.run(mine_fork_and_converge(tmp_path, seconds=120, cut_seconds=10))
 
 
-async def race(directory: Path, seconds: float, cut_seconds: float) -> None:
+async def mine_fork_and_converge(directory: Path, seconds: float, cut_seconds: float) -> None:
     spec = packaged_spec("race")
     devnet = Devnet(Plan(directory, "race", spec, NODES, "line"))
     await devnet.start()
@@ -51,9 +51,9 @@ async def race(directory: Path, seconds: float, cut_seconds: float) -> None:
         await devnet.mine()
         paying = asyncio.create_task(traffic.run(TRANSFERS_PER_SECOND))
         begin = time.monotonic()
-        await watch(observer, seconds / 2)
+        await poll_for(observer, seconds / 2)
         await partition_until_both_sides_mined(devnet, cut_seconds)
-        await watch(observer, seconds - (time.monotonic() - begin))
+        await poll_for(observer, seconds - (time.monotonic() - begin))
         await async_wait_until(lambda: has_height(devnet, spec.maturity + 2))  # rewards have matured
         await async_wait_until(lambda: has_paid(traffic))  # and transfers have spent them
         paying.cancel()
@@ -62,27 +62,27 @@ async def race(directory: Path, seconds: float, cut_seconds: float) -> None:
         snapshot = await wait_for_agreement(devnet, observer, SETTLE_TIMEOUT_S)
         assert len({node.tip for node in snapshot.alive}) == 1
         assert len(snapshot.alive) == NODES
-        assert await forks(devnet) >= 1, "the cut left no fork"
+        assert await count_stale_branches(devnet) >= 1, "the cut left no fork"
         assert await audit(devnet) > 0
     finally:
         await devnet.stop()
 
 
-async def watch(observer: Observer, seconds: float) -> None:
-    """Observe the network regularly, so that the observer sees changes."""
+async def poll_for(observer: Observer, seconds: float) -> None:
+    """Poll the observer twice a second for this long."""
     end = time.monotonic() + seconds
     while time.monotonic() < end:
         await observer.poll()
         await asyncio.sleep(0.5)
 
 
-async def partition_until_both_sides_mined(devnet: Devnet, least_seconds: float) -> None:
-    """Cut one link for at least `least_seconds`, until both sides have blocks that the other lacks."""
+async def partition_until_both_sides_mined(devnet: Devnet, min_seconds: float) -> None:
+    """Cut one link for at least `min_seconds`, until both sides have blocks that the other lacks."""
     one, other = CUT
     await devnet.cut(one, other)
     begin = time.monotonic()
     before = await heights(devnet)
-    await async_wait_until(lambda: has_forked(devnet, before, begin + least_seconds))
+    await async_wait_until(lambda: has_forked(devnet, before, begin + min_seconds))
     await devnet.link(one, other)
 
 
@@ -103,7 +103,7 @@ async def heights(devnet: Devnet) -> list[int]:
     return [await node.client.call("getblockcount", result=int) for node in devnet.nodes]
 
 
-async def forks(devnet: Devnet) -> int:
+async def count_stale_branches(devnet: Devnet) -> int:
     """Returns the number of inactive branches, summed over all nodes."""
     tips = [await node.client.chain_tips() for node in devnet.nodes]
-    return sum(len(ends) - 1 for ends in tips)
+    return sum(len(node_tips) - 1 for node_tips in tips)

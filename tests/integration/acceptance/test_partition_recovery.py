@@ -1,4 +1,4 @@
-"""Two halves of six real nodes, apart for sixty and for sixty-one blocks, agree on the heavier branch once joined."""
+"""Two groups of three real nodes mine 60 and 61 blocks apart from each other, and then converge on the 61 blocks."""
 
 from __future__ import annotations
 
@@ -35,24 +35,24 @@ async def partition_and_heal(directory: Path) -> None:
             for one, other in pairwise(half):
                 await devnet.link(one, other)
         loser, winner = (devnet.nodes[half[0]].client for half in HALVES)
-        only_there = [await loser.send(payment(spec.genesis_hash, sequence)) for sequence in range(3)]
+        loser_txids = [await loser.send(payment(spec.genesis_hash, sequence)) for sequence in range(3)]
         await loser.call("generatetoaddress", BLOCKS[0], node_address(spec, 0))
         await winner.call("generatetoaddress", BLOCKS[1], node_address(spec, 3))
         assert await loser.call("getrawmempool") == []
-        await async_wait_until(lambda: agree(devnet, HALVES[0]))
-        await async_wait_until(lambda: agree(devnet, HALVES[1]))
+        await async_wait_until(lambda: have_same_tip(devnet, HALVES[0]))
+        await async_wait_until(lambda: have_same_tip(devnet, HALVES[1]))
 
         await devnet.link(HALVES[0][2], HALVES[1][2])
-        await async_wait_until(lambda: agree(devnet, (*HALVES[0], *HALVES[1])))
+        await async_wait_until(lambda: have_same_tip(devnet, (*HALVES[0], *HALVES[1])))
         assert await loser.call("getblockcount") == BLOCKS[1]
         for half in HALVES:
             for index in half:
-                await async_wait_until(lambda index=index: has_pending(devnet, index, only_there))  # type: ignore[misc]
+                await async_wait_until(lambda index=index: has_pending(devnet, index, loser_txids))  # type: ignore[misc]
 
         await winner.call("generatetoaddress", 1, node_address(spec, 3))
-        await async_wait_until(lambda: agree(devnet, (*HALVES[0], *HALVES[1])))
+        await async_wait_until(lambda: have_same_tip(devnet, (*HALVES[0], *HALVES[1])))
         assert await loser.call("getrawmempool") == []
-        assert (await loser.account(node_address(spec, PAYER))).next_sequence == len(only_there)
+        assert (await loser.account(node_address(spec, PAYER))).next_sequence == len(loser_txids)
     finally:
         await devnet.stop()
 
@@ -63,7 +63,7 @@ def payment(genesis_hash: bytes, sequence: int) -> bytes:
     ).raw
 
 
-async def agree(devnet: Devnet, indexes: tuple[int, ...]) -> bool:
+async def have_same_tip(devnet: Devnet, indexes: tuple[int, ...]) -> bool:
     return len({await devnet.nodes[index].client.call("getbestblockhash") for index in indexes}) == 1
 
 

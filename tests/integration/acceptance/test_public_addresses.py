@@ -22,7 +22,7 @@ from tests.support.nat import PORT, Internet, Router, internet
 from tests.support.nat_nodes import NatNode, start_nodes
 from tests.support.programs import INSTALL_TIMEOUT_S
 
-AWAY_S = 150
+OUTAGE_S = 150
 """Longer than the timeout of a silent connection."""
 pytestmark = [pytest.mark.needs("ip", "nft"), pytest.mark.timeout(INSTALL_TIMEOUT_S)]
 
@@ -58,17 +58,19 @@ def test_cloud_nodes_find_each_other_through_one_bootstrap_server(
         server = start_nodes(stack, NatNode(public, tmp_path))[0].multiaddr
     clouds = [NatNode(net.behind(Router.CLOUD), tmp_path, bootstrap=[server]) for _ in range(2)]
     one, other = start_nodes(stack, *clouds)
-    one.until("found", lambda: one.place.outer in other.peers or other.place.outer in one.peers)
+    one.until("the cloud nodes are connected", lambda: one.place.outer in other.peers or other.place.outer in one.peers)
     (third,) = start_nodes(stack, NatNode(net.behind(), tmp_path, connect=[one.multiaddr]))
-    third.until("reached both", lambda: third.peers >= {one.place.outer, other.place.outer})
+    third.until(
+        "the third node is connected to both cloud nodes", lambda: third.peers >= {one.place.outer, other.place.outer}
+    )
 
 
 @pytest.mark.wide
 def test_proxy_disables_port_mapping_and_mdns(net: Internet, stack: ExitStack, tmp_path: Path) -> None:
-    hidden = NatNode(net.behind(), tmp_path, proxy="socks5://127.0.0.1:9", map_port=True, mdns=True)
-    start_nodes(stack, hidden)
+    proxied = NatNode(net.behind(), tmp_path, proxy="socks5://127.0.0.1:9", map_port=True, mdns=True)
+    start_nodes(stack, proxied)
     for name in ("map_port", "mdns"):
-        assert f"{name} is ignored" in hidden.daemon.log
+        assert f"{name} is ignored" in proxied.daemon.log
 
 
 @pytest.mark.long
@@ -78,20 +80,20 @@ def test_nodes_recover_from_outages_sleep_and_address_changes(net: Internet, sta
     mine_to = encode_address(packaged_spec("dev").hrp, dev_key(0).public_key)
     (miner,) = start_nodes(stack, NatNode(first, tmp_path, mine=mine_to, mine_interval_s=3))
     known = {"connect": [miner.multiaddr]}
-    start_nodes(stack, *[NatNode(place, tmp_path, **known) for place in others])
-    places = [net.behind(kind) for kind in (Router.HOME, Router.SYMMETRIC, Router.CLOUD)]
-    home, sleeper, cloud = start_nodes(stack, *[NatNode(place, tmp_path, **known) for place in places])
-    modern = net.public(ipv4=False)
-    (six,) = start_nodes(stack, NatNode(modern, tmp_path, connect=[f"[{first.ipv6}]:{PORT}"]))
-    nodes = {"at home": home, "behind a symmetric router": sleeper, "in a cloud": cloud, "with IPv6 alone": six}
+    start_nodes(stack, *[NatNode(host, tmp_path, **known) for host in others])
+    hosts = [net.behind(kind) for kind in (Router.HOME, Router.SYMMETRIC, Router.CLOUD)]
+    home, sleeper, cloud = start_nodes(stack, *[NatNode(host, tmp_path, **known) for host in hosts])
+    ipv6_host = net.public(ipv4=False)
+    (ipv6_node,) = start_nodes(stack, NatNode(ipv6_host, tmp_path, connect=[f"[{first.ipv6}]:{PORT}"]))
+    nodes = {"at home": home, "behind a symmetric router": sleeper, "in a cloud": cloud, "with only IPv6": ipv6_node}
 
-    def all_follow() -> None:
+    def wait_until_all_follow() -> None:
         for name, node in nodes.items():
             node.until(f"the node {name} follows", lambda node=node: 0 < miner.height <= node.height + 1)  # type: ignore[misc]
 
-    all_follow()
+    wait_until_all_follow()
     for node in (home, cloud):
-        node.until("it knows its address", lambda node=node: node.place.outer in node.advertised)  # type: ignore[misc]
+        node.until("the node advertises its public address", lambda node=node: node.place.outer in node.advertised)  # type: ignore[misc]
 
     before = cloud.place.outer
     home.place.cut()
@@ -99,13 +101,13 @@ def test_nodes_recover_from_outages_sleep_and_address_changes(net: Internet, sta
     cloud.place.move("5.200.0.1")
     cloud.until("the cloud's node follows", lambda: miner.height <= cloud.height + 1)
     cloud.until(
-        "it knows its new address",
+        "the node advertises only its new address",
         lambda: cloud.place.outer in cloud.advertised and before not in cloud.advertised,
-        AWAY_S,
+        OUTAGE_S,
     )
-    time.sleep(AWAY_S)
+    time.sleep(OUTAGE_S)
     assert home.height < miner.height - 10
     home.place.restore()
     sleeper.daemon.process.send_signal(signal.SIGCONT)
-    all_follow()
+    wait_until_all_follow()
     assert all(not node.rpc("listbanned") for node in (miner, *nodes.values()))

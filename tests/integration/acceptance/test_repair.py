@@ -14,20 +14,20 @@ from tests.daemon.process import Daemon, RpcFailedError
 
 SPEC = packaged_spec("dev")
 MINER = encode_address(SPEC.hrp, dev_key(9).public_key)
-LENGTH = 60
-DAMAGED = (7, 30, 59)
-"""Heights; the last is among those that the next start checks."""
+CHAIN_LENGTH = 60
+DAMAGED_HEIGHTS = (7, 30, 59)
+"""The last of these blocks is so recent that a node checks it at startup."""
 
 
-def flip(file: Path, block: bytes) -> None:
+def flip_bit(file: Path, block: bytes) -> None:
     """Flip one bit in the stored body of this block."""
     content = bytearray(file.read_bytes())
     content[content.index(block) + len(block) - 1] ^= 4
     file.write_bytes(content)
 
 
-def bodies(directory: Path, hashes: list[bytes]) -> list[bytes | None]:
-    """The bodies as a new process reads them; DamagedBlockError if one is damaged."""
+def read_bodies(directory: Path, hashes: list[bytes]) -> list[bytes | None]:
+    """Returns the bodies as a new process reads them. Raises DamagedBlockError if one is damaged."""
     store = LmdbStore(directory, SPEC.genesis_hash, read_only=True)
     try:
         return [store.body(block_hash) for block_hash in hashes]
@@ -36,24 +36,24 @@ def bodies(directory: Path, hashes: list[bytes]) -> list[bytes | None]:
 
 
 def test_corrupt_blocks_are_reported_and_repaired_from_a_peer(tmp_path: Path) -> None:
-    with Daemon(tmp_path / "whole", network="dev").wait_ready() as whole:
-        whole.rpc("generatetoaddress", LENGTH, MINER)
-        hashes = [whole.rpc("getblockhash", height) for height in DAMAGED]
-        raws = [bytes.fromhex(whole.rpc("getblock", block_hash, 0)) for block_hash in hashes]
-        with Daemon(tmp_path / "node", network="dev", connect=[whole.p2p]).wait_ready() as node:
-            node.until(lambda: node.height == LENGTH)
+    with Daemon(tmp_path / "whole", network="dev").wait_ready() as healthy:
+        healthy.rpc("generatetoaddress", CHAIN_LENGTH, MINER)
+        hashes = [healthy.rpc("getblockhash", height) for height in DAMAGED_HEIGHTS]
+        raws = [bytes.fromhex(healthy.rpc("getblock", block_hash, 0)) for block_hash in hashes]
+        with Daemon(tmp_path / "node", network="dev", connect=[healthy.p2p]).wait_ready() as node:
+            node.until(lambda: node.height == CHAIN_LENGTH)
             assert node.stop() == 0
         for raw in raws:
-            flip(tmp_path / "node" / "blocks" / "blk00000.dat", raw)
+            flip_bit(tmp_path / "node" / "blocks" / "blk00000.dat", raw)
 
         with Daemon(tmp_path / "node", network="dev", connect_only=True).wait_ready() as node:
-            node.until(lambda: f"block {DAMAGED[-1]} ({hashes[-1]}) is damaged on the disk" in node.log)
-            assert node.rpc("verifychain", 1, LENGTH) is False
+            node.until(lambda: f"block {DAMAGED_HEIGHTS[-1]} ({hashes[-1]}) is damaged on the disk" in node.log)
+            assert node.rpc("verifychain", 1, CHAIN_LENGTH) is False
             with pytest.raises(RpcFailedError, match="damaged"):
                 node.rpc("getblock", hashes[0], 0)
-            node.rpc("addnode", whole.p2p, "add")
-            node.until(lambda: node.rpc("verifychain", 1, LENGTH) is True)
+            node.rpc("addnode", healthy.p2p, "add")
+            node.until(lambda: node.rpc("verifychain", 1, CHAIN_LENGTH) is True)
             assert node.rpc("getblock", hashes[0], 0) == raws[0].hex()
-            assert node.tip == whole.tip
+            assert node.tip == healthy.tip
             assert node.stop() == 0
-    assert bodies(tmp_path / "node", [bytes.fromhex(each)[::-1] for each in hashes]) == raws
+    assert read_bodies(tmp_path / "node", [bytes.fromhex(each)[::-1] for each in hashes]) == raws

@@ -18,13 +18,13 @@ SOURCES = tuple(f"127.0.{group}.1" for group in range(8))
 def test_node_survives_peers_that_trickle_bytes(victim: Victim) -> None:
     """The bytes belong to a frame that never ends, so the peers cannot answer a ping either."""
     with ExitStack() as stack:
-        slow = [stack.enter_context(victim.stranger(source)) for source in SOURCES]
-        for stranger in slow:
-            stranger.send((300_000).to_bytes(4, "big"))
+        slow_peers = [stack.enter_context(victim.connect_peer(source)) for source in SOURCES]
+        for peer in slow_peers:
+            peer.send((300_000).to_bytes(4, "big"))  # the length of the frame
         for _ in range(20):
-            for stranger in slow:
-                stranger.send(b"\x0f")
-        victim.check()
+            for peer in slow_peers:
+                peer.send(b"\x0f")
+        victim.assert_healthy()
 
 
 @pytest.mark.parametrize("time", [0, 2**32 - 1, 2**64 - 1])
@@ -35,7 +35,7 @@ def test_false_peer_time_does_not_affect_validation(victim: Victim, time: int) -
             liar = stack.enter_context(WireClient(victim.daemon.p2p, source=source))
             liar.send(hello(NETWORK.genesis_hash, nonce=next(_NONCES), time=time))
             liar.until("hello")
-        victim.check()
+        victim.assert_healthy()
 
 
 def test_node_survives_low_work_headers_from_silent_peers(victim: Victim) -> None:
@@ -43,9 +43,9 @@ def test_node_survives_low_work_headers_from_silent_peers(victim: Victim) -> Non
     branch = grow(NETWORK, genesis(NETWORK), victim.tip.height, "low")
     with ExitStack() as stack:
         for source in SOURCES:
-            silent = stack.enter_context(victim.stranger(source))
+            silent = stack.enter_context(victim.connect_peer(source))
             silent.say("headers", [block.header for block in branch])
-        victim.check()
+        victim.assert_healthy()
 
 
 def test_withheld_block_is_fetched_from_another_peer(victim: Victim) -> None:
@@ -53,26 +53,26 @@ def test_withheld_block_is_fetched_from_another_peer(victim: Victim) -> None:
     block = forge(NETWORK, "withheld", victim.tip)
     with ExitStack() as stack:
         for source in SOURCES:
-            stack.enter_context(victim.stranger(source)).say("headers", [block.header])
-        honest = stack.enter_context(victim.stranger("127.0.0.9"))
+            stack.enter_context(victim.connect_peer(source)).say("headers", [block.header])
+        honest = stack.enter_context(victim.connect_peer("127.0.0.9"))
         honest.say("headers", [block.header])
         while honest.until("want").fields != [BLOCK, [block.hash]]:
             pass
         honest.say("block", block.raw)
         victim.daemon.until(lambda: victim.daemon.rpc("getbestblockhash") == block.hash[::-1].hex())
         victim.tip = block
-        victim.check()
+        victim.assert_healthy()
 
 
 def test_node_survives_invalid_blocks(victim: Victim) -> None:
     """Each peer sends a different block whose coinbase claims too much."""
     with ExitStack() as stack:
         for number, source in enumerate(SOURCES):
-            stranger = stack.enter_context(victim.stranger(source))
-            greedy = forge(NETWORK, f"greedy {number}", victim.tip, claim=2**60)
+            peer = stack.enter_context(victim.connect_peer(source))
+            invalid_block = forge(NETWORK, f"greedy {number}", victim.tip, claim=2**60)
             with suppress(ConnectionError):
-                stranger.say("block", greedy.raw)
-        victim.check()
+                peer.say("block", invalid_block.raw)
+        victim.assert_healthy()
 
 
 _NONCES = itertools.count(1_000_000)

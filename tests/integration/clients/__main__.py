@@ -32,7 +32,7 @@ and `getrawtransaction` with verbosity 1."""
 
 
 def sections_of(page: str) -> dict[str, str]:
-    """The page's sections by client."""
+    """Returns the page's sections by the name of their client."""
     parts = re.split(r"^(?=## )", page, flags=re.MULTILINE)[1:]
     return {part.partition("\n")[0].removeprefix("## "): part.rstrip("\n") for part in parts}
 

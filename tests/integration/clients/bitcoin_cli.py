@@ -1,7 +1,7 @@
-"""Bitcoin Core's own command, `bitcoin-cli`, as Debian builds it for Bitcoin Knots, which has it from Core.
+"""Tests Bitcoin Core's `bitcoin-cli`, in the build that Debian ships with Bitcoin Knots.
 
-Debian's stable release has neither, so the package and its libraries come from the next one, into a directory of their
-own; nothing is installed.
+Debian's stable release has neither Core nor Knots. So the package and its libraries are unpacked from Debian's testing
+release into a separate directory, and nothing is installed.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from pychain.wallet.keys import dev_key
 from tests.api.node import ApiNode, address
 from tests.daemon.process import TIMEOUT_S
 from tests.integration.clients.report import Step
-from tests.integration.clients.rpc_programs import judged
+from tests.integration.clients.rpc_programs import verify_call
 from tests.support.debian import command, unpack
 from tests.support.programs import installed
 
@@ -32,48 +32,48 @@ PACKAGES = (
 )
 
 
-def install(place: Path) -> None:
+def install(directory: Path) -> None:
     """Unpack the program and its libraries."""
-    unpack(place, "testing", *PACKAGES)
+    unpack(directory, "testing", *PACKAGES)
 
 
-def program() -> list[str]:
-    """The command, run with the libraries that it was built for."""
+def cli_command() -> list[str]:
+    """Returns the command that runs `bitcoin-cli` with the libraries that it was built for."""
     return command(installed("debian-bitcoin-cli", [Path(__file__)], install), "usr/bin/bitcoin-cli")
 
 
-class Cli:
-    """Calls to one node. `host`: as it is given to the program."""
+class BitcoinCli:
+    """Runs `bitcoin-cli` against one node. `host` is the value of `-rpcconnect`."""
 
     def __init__(self, node: ApiNode, host: str, directory: Path) -> None:
         port = node.base.rpartition(":")[2]
         cookie = node.process.datadir / ".cookie"
         options = [f"-datadir={directory}", f"-rpcconnect={host}", f"-rpcport={port}", f"-rpccookiefile={cookie}"]
         self._node = node
-        self._command = [*program(), *options]
+        self._command = [*cli_command(), *options]
 
-    def run(self, *arguments: str, given: str = "") -> subprocess.CompletedProcess[str]:
+    def run(self, *arguments: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
         command = [*self._command, *arguments]
-        return subprocess.run(command, capture_output=True, text=True, check=False, timeout=TIMEOUT_S, input=given)
+        return subprocess.run(command, capture_output=True, text=True, check=False, timeout=TIMEOUT_S, input=stdin)
 
-    def shown(self, *arguments: str) -> str:
+    def output_of(self, *arguments: str) -> str:
         """Returns the output of a command that must succeed."""
-        done = self.run(*arguments)
-        assert done.returncode == 0, done.stderr
-        return done.stdout
+        result = self.run(*arguments)
+        assert result.returncode == 0, result.stderr
+        return result.stdout
 
     def call(self, area: str, method: str, *params: Any) -> Step:
-        """Call a method; it must get what plain HTTP gets."""
-        done = self.run(method, *(each if isinstance(each, str) else json.dumps(each) for each in params))
+        """Call a method, and assert that the result is the same as over plain HTTP."""
+        result = self.run(method, *(each if isinstance(each, str) else json.dumps(each) for each in params))
         record: dict[str, Any] = {"area": area, "method": method, "params": list(params)}
-        if done.returncode:
-            assert done.stderr.startswith("error code: "), done.stderr
-            return judged(self._node, record | {"error": int(done.stderr.split()[2])})
-        return judged(self._node, record | {"result": value_of(done.stdout.rstrip("\n"))})
+        if result.returncode:
+            assert result.stderr.startswith("error code: "), result.stderr
+            return verify_call(self._node, record | {"error": int(result.stderr.split()[2])})
+        return verify_call(self._node, record | {"result": parse_output(result.stdout.rstrip("\n"))})
 
 
-def value_of(text: str) -> Any:
-    """The program prints texts as they are, null as nothing, and anything else as JSON."""
+def parse_output(text: str) -> Any:
+    """Returns the value that bitcoin-cli printed. It prints strings unquoted, null as nothing, and the rest as JSON."""
     try:
         return json.loads(text) if text else None
     except ValueError:
@@ -85,7 +85,7 @@ def run(node: ApiNode, number: int) -> Iterator[Step]:
         tempfile.TemporaryDirectory() as name,
         ApiNode(Path(name) / "peer", api_host="::1", connect=[node.process.p2p]) as peer,
     ):
-        cli = Cli(node, "127.0.0.1", Path(name))
+        cli = BitcoinCli(node, "127.0.0.1", Path(name))
         tip = node.call("getbestblockhash")
         transfer = node.transfer(dev_key(number), dev_key(9), 1000, 500)
         calls: Sequence[tuple[str, str, *tuple[Any, ...]]] = (
@@ -111,26 +111,26 @@ def run(node: ApiNode, number: int) -> Iterator[Step]:
         for area, method, *params in calls:
             yield cli.call(area, method, *params)
         peer.process.until(lambda: "pingtime" in peer.call("getpeerinfo")[0])
-        yield from own_options(node, cli, Cli(peer, "[::1]", Path(name)))
+        yield from check_cli_options(node, cli, BitcoinCli(peer, "[::1]", Path(name)))
 
 
-def own_options(node: ApiNode, cli: Cli, at_peer: Cli) -> Iterator[Step]:
+def check_cli_options(node: ApiNode, cli: BitcoinCli, peer_cli: BitcoinCli) -> Iterator[Step]:
     """Tests the options that bitcoin-cli implements itself, such as `-getinfo`."""
     height = node.call("getblockcount")
-    assert f"Blocks: {height}\n" in cli.shown("-getinfo")
+    assert f"Blocks: {height}\n" in cli.output_of("-getinfo")
     yield Step("options", "`-getinfo`")
-    rows = [line.split() for line in at_peer.shown("-netinfo", "4").splitlines()]
+    rows = [line.split() for line in peer_cli.output_of("-netinfo", "4").splitlines()]
     [listed] = [row for row in rows if row[:3] == ["out", "manual", "ipv4"]]
     assert node.process.p2p in listed
     yield Step("options", "`-netinfo`")
     yield Step("options", "`-rpcconnect=[::1]`")
-    assert value_of(cli.shown("-addrinfo"))["addresses_known"]["total"] == len(node.call("getnodeaddresses", 0))
+    assert parse_output(cli.output_of("-addrinfo"))["addresses_known"]["total"] == len(node.call("getnodeaddresses", 0))
     yield Step("options", "`-addrinfo`")
-    assert cli.shown("-named", "getblockhash", "height=1").strip() == node.call("getblockhash", 1)
+    assert cli.output_of("-named", "getblockhash", "height=1").strip() == node.call("getblockhash", 1)
     yield Step("options", "`-named`")
-    assert cli.run("-stdin", "getblockhash", given="1\n").stdout.strip() == node.call("getblockhash", 1)
+    assert cli.run("-stdin", "getblockhash", stdin="1\n").stdout.strip() == node.call("getblockhash", 1)
     yield Step("options", "`-stdin`")
-    assert "unknown method 'nothing'" in cli.shown("help", "nothing")
+    assert "unknown method 'nothing'" in cli.output_of("help", "nothing")
     refused = cli.run("getblockhash")
     assert refused.stderr == f"error code: -1\nerror message:\n{node.call('help', 'getblockhash')}\n"
     yield Step("errors", "a wrong number of parameters shows the help")

@@ -24,14 +24,14 @@ POLL_S = 0.1
 
 
 def main() -> None:
-    ends: list[int] = []
+    stop_signals: list[int] = []
     # Exit only between two calls to the browser, because the browser would otherwise keep running.
-    signal.signal(signal.SIGTERM, lambda number, _: ends.append(number))
+    signal.signal(signal.SIGTERM, lambda number, _: stop_signals.append(number))
     url = sys.argv[1]
     with Browser() as browser:
         browser.driver.get(url.partition("/api")[0] + "/docs/")  # a page of the same origin
         browser.driver.execute_script(LISTEN, url)
-        while not ends:
+        while not stop_signals:
             for line in browser.driver.execute_script("return window.seen.splice(0)"):
                 print(line, flush=True)
             time.sleep(POLL_S)

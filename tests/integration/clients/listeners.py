@@ -22,21 +22,23 @@ from tests.support.programs import download, installed
 EVENTS = PROGRAMS / "events"
 ROOT = Path(__file__).parents[3]
 NEEDS = ("chromium", "chromedriver", "curl", "go", "java", "node", "npm", "setpriv")
-WITH_US = ("setpriv", "--pdeathsig", "TERM")
-"""Ends a program when the test run is killed: it would connect again for ever."""
+DIE_WITH_PARENT = ("setpriv", "--pdeathsig", "TERM")
+"""Ends a client program when the test run is killed. Otherwise the program would reconnect for ever."""
 READ_BYTES = 64 * 1024
 _RESET = struct.pack("ii", 1, 0)
 """SO_LINGER: closing resets the connection."""
 
 
 def _python(name: str) -> list[str]:
-    wanted = EVENTS / "requirements.txt"
+    requirements = EVENTS / "requirements.txt"
 
-    def install(place: Path) -> None:
-        download([sys.executable, "-m", "pip", "install", "-q", "--target", str(place), "-r", str(wanted)], EVENTS)
+    def install(directory: Path) -> None:
+        download(
+            [sys.executable, "-m", "pip", "install", "-q", "--target", str(directory), "-r", str(requirements)], EVENTS
+        )
 
-    place = installed("py-events", [wanted], install)
-    return ["env", f"PYTHONPATH={place}", sys.executable, "-S", str(EVENTS / name)]
+    directory = installed("py-events", [requirements], install)
+    return ["env", f"PYTHONPATH={directory}", sys.executable, "-S", str(EVENTS / name)]
 
 
 LISTENERS: dict[str, Callable[[], list[str]]] = {
@@ -52,18 +54,20 @@ LISTENERS: dict[str, Callable[[], list[str]]] = {
 
 
 class Relay:
-    """A proxy between one listener and a node. Once `breaks` is set, it resets or closes each stream after a random
-    number of bytes, `breaks` on average. The cut may fall inside a line.
+    """A proxy between one listener and a node, which breaks the event streams.
+
+    Once `mean_bytes_per_break` is set, it resets or closes each stream after a random number of bytes, even inside a
+    line.
     """
 
     def __init__(self, host: str, port: int, random: Random) -> None:
-        self.breaks = 0
-        self.broken = 0
-        self.heard = asyncio.Event()
-        """The listener has been sent a whole greeting."""
-        self.lets_in = asyncio.Event()
-        """Streams begin only while it is set."""
-        self.lets_in.set()
+        self.mean_bytes_per_break = 0
+        self.break_count = 0
+        self.is_greeted = asyncio.Event()
+        """Set once the listener has been sent the complete first message of a stream."""
+        self.accepts_streams = asyncio.Event()
+        """New streams wait until this is set."""
+        self.accepts_streams.set()
         self._node = (host, port)
         self._random = random
         self._streams: dict[asyncio.StreamWriter, None] = {}
@@ -88,7 +92,7 @@ class Relay:
 
     def _break(self, writer: asyncio.StreamWriter) -> None:
         del self._streams[writer]
-        self.broken += 1
+        self.break_count += 1
         if self._random.random() < 0.5:
             writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
         writer.close()
@@ -98,43 +102,45 @@ class Relay:
         assert task is not None
         self._serving[task] = None
         from_node, to_node = await asyncio.open_connection(*self._node)
-        asking = asyncio.create_task(self._ask(reader, writer, to_node))
+        requests = asyncio.create_task(self._forward_requests(reader, writer, to_node))
         try:
-            await self._answer(from_node, writer)
+            await self._forward_responses(from_node, writer)
         except (OSError, asyncio.CancelledError):
             pass  # the listener has gone, or the relay closes
         finally:
-            asking.cancel()
+            requests.cancel()
             writer.close()
             to_node.close()
             self._streams.pop(writer, None)
             del self._serving[task]
 
-    async def _ask(
+    async def _forward_requests(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, to_node: asyncio.StreamWriter
     ) -> None:
         while data := await reader.read(READ_BYTES):
             if b"/events" in data:
-                await self.lets_in.wait()
+                await self.accepts_streams.wait()
                 self._streams[writer] = None
             to_node.write(data)
         to_node.close()
 
-    async def _answer(self, from_node: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        left: int | None = None
+    async def _forward_responses(self, from_node: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        bytes_until_break: int | None = None
         while data := await from_node.read(READ_BYTES):
             if writer not in self._streams:
                 writer.write(data)
                 continue
-            if left is None:
-                left = self._random.randrange(2 * self.breaks) if self.breaks else sys.maxsize
-            writer.write(data[:left])
-            left -= len(data)
-            if left < 0:
+            if bytes_until_break is None:
+                bytes_until_break = (
+                    self._random.randrange(2 * self.mean_bytes_per_break) if self.mean_bytes_per_break else sys.maxsize
+                )
+            writer.write(data[:bytes_until_break])
+            bytes_until_break -= len(data)
+            if bytes_until_break < 0:
                 self._break(writer)
                 return
             if data.endswith(b"\n\n\r\n"):
-                self.heard.set()
+                self.is_greeted.set()
 
 
 class Listener:
@@ -152,20 +158,20 @@ class Listener:
         url = f"{await self.relay.start()}/api/v1/events?types=tip"
         command = await asyncio.to_thread(LISTENERS[self.name])
         process = await asyncio.create_subprocess_exec(
-            *WITH_US, *command, url, cwd=ROOT, stdout=asyncio.subprocess.PIPE, start_new_session=True
+            *DIE_WITH_PARENT, *command, url, cwd=ROOT, stdout=asyncio.subprocess.PIPE, start_new_session=True
         )
         assert process.stdout is not None
         try:
             async for line in process.stdout:
-                self._saw(line.decode().split())
+                self._on_line(line.decode().split())
             raise AssertionError(f"{self.name} has ended")
         finally:
             os.killpg(process.pid, signal.SIGTERM)
             await process.wait()
             await self.relay.close()
 
-    def _saw(self, words: list[str]) -> None:
-        match words:
+    def _on_line(self, fields: list[str]) -> None:
+        match fields:
             case ["open"]:
                 self.opened += 1
             case ["reset"]:
@@ -173,5 +179,5 @@ class Listener:
                 self.next_height = 0
             case ["tip", height, blocks]:
                 first = int(height) - int(blocks) + 1
-                assert self.next_height in (0, first), f"{self.name} saw {first}, {self.next_height} was next"
+                assert self.next_height in (0, first), f"{self.name} received block {first}, not {self.next_height}"
                 self.next_height = int(height) + 1

@@ -2,8 +2,8 @@
 
 A program gets host, port, user, password, an address to mine to, and a signed transfer that the node does not have. It
 prints a JSON object per call: `area`, `method`, `params`, and `result`, `error` (a code), `answer` (a whole response),
-`refused` (the words in which a wrong password was refused) or `fails` (what the client cannot do). The same call by
-plain HTTP must give the same.
+`refused` (the error message for a wrong password) or `fails` (what the client cannot do). The same call by
+plain HTTP must give the same result.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from tests.support.programs import build_go, download, finished, installed
 
 PROGRAMS = Path(__file__).parent / "programs"
 
-CHANGE: dict[str, Callable[[ApiNode, Any], bool]] = {
+RESULT_CHECKS: dict[str, Callable[[ApiNode, Any], bool]] = {
     "generatetoaddress": lambda node, hashes: all(
         node.call("getblockheader", each)["confirmations"] > 0 for each in hashes
     ),
@@ -36,79 +36,79 @@ CHANGE: dict[str, Callable[[ApiNode, Any], bool]] = {
 }
 """Methods whose result depends on the moment of the call, and what must be true of it."""
 NO_RESULT = ("submitblock", "addnode", "setban", "clearbanned", "ping", "preciousblock")
-MOMENTARY = {"addednodes", "coinbasetxn", "curtime", "maxtime", "longpollid", "timemillis"}
+VOLATILE_FIELDS = {"addednodes", "coinbasetxn", "curtime", "maxtime", "longpollid", "timemillis"}
 """Fields that differ from call to call."""
 
 
 def python(name: str) -> Run:
-    """A program in this interpreter."""
-    return lambda node, number: calls([sys.executable, str(PROGRAMS / name)], node, number)
+    """Returns the runner of a Python client program, which uses this interpreter."""
+    return lambda node, number: run_and_verify([sys.executable, str(PROGRAMS / name)], node, number)
 
 
 def node_js(name: str) -> Run:
-    """A program in Node.js."""
-    return lambda node, number: calls(node_command(name), node, number)
+    """Returns the runner of a Node.js client program."""
+    return lambda node, number: run_and_verify(node_command(name), node, number)
 
 
 def node_command(name: str) -> list[str]:
-    """With its packages as the lock file pins them."""
+    """Returns the command of a Node.js program, after installing the packages of its lock file."""
 
-    def install(place: Path) -> None:
-        shutil.copytree(PROGRAMS / "node", place, dirs_exist_ok=True)
-        download(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--loglevel=error"], place)
+    def install(directory: Path) -> None:
+        shutil.copytree(PROGRAMS / "node", directory, dirs_exist_ok=True)
+        download(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--loglevel=error"], directory)
 
     return ["node", str(installed("js-clients", sorted((PROGRAMS / "node").iterdir()), install) / name)]
 
 
 def go(name: str) -> Run:
-    """A program in Go."""
-    return lambda node, number: calls(go_command(name), node, number)
+    """Returns the runner of a Go client program."""
+    return lambda node, number: run_and_verify(go_command(name), node, number)
 
 
 def go_command(name: str) -> list[str]:
-    """With its modules as go.sum pins them."""
+    """Returns the command of a Go program, after building it with the modules that go.sum pins."""
 
-    def install(place: Path) -> None:
-        build_go(PROGRAMS / name, place / name)
+    def install(directory: Path) -> None:
+        build_go(PROGRAMS / name, directory / name)
 
     return [str(installed(f"go-{name}", sorted((PROGRAMS / name).iterdir()), install) / name)]
 
 
 def java(name: str) -> Run:
-    """A program in one file of Java, compiled on the way."""
-    return lambda node, number: calls(["java", str(PROGRAMS / name)], node, number)
+    """Returns the runner of a Java client program, which is one source file."""
+    return lambda node, number: run_and_verify(["java", str(PROGRAMS / name)], node, number)
 
 
-def calls(command: list[str], node: ApiNode, number: int) -> Iterator[Step]:
-    """Run a program and compare what it got."""
+def run_and_verify(command: list[str], node: ApiNode, number: int) -> Iterator[Step]:
+    """Run a client program, and yield a verified step for each call that it prints."""
     user, _, password = (node.process.datadir / ".cookie").read_text().partition(":")
     host, port = node.base.removeprefix("http://").split(":")
     transfer = node.transfer(dev_key(number), dev_key(9), 1000, 500)
-    given = [host, port, user, password, address(dev_key(9)), transfer]
-    for line in finished([*command, *given], PROGRAMS, 2 * TIMEOUT_S).splitlines():
-        yield judged(node, json.loads(line))
+    arguments = [host, port, user, password, address(dev_key(9)), transfer]
+    for line in finished([*command, *arguments], PROGRAMS, 2 * TIMEOUT_S).splitlines():
+        yield verify_call(node, json.loads(line))
 
 
-def judged(node: ApiNode, record: dict[str, Any]) -> Step:
+def verify_call(node: ApiNode, record: dict[str, Any]) -> Step:
     """Returns one call of a program as a step, and asserts that the client got the same result as plain HTTP."""
     method, params = record["method"], record["params"] or []
     record |= record.pop("answer", {})
     if record.get("refused"):
         return Step(record["area"], "a wrong password is refused")
     if record.get("fails"):
-        assert plain(node, method, params) is not None
+        assert call_over_http(node, method, params) is not None
         return Step(record["area"], f"`{method}`", f"`{record['fails']}`")
     result, error = record.get("result"), record.get("error")
     if error:
         code = error["code"] if isinstance(error, dict) else error
-        assert plain(node, method, params) == ApiErrorCode(code), record
+        assert call_over_http(node, method, params) == ApiErrorCode(code), record
         return Step(record["area"], f"`{method}` ({code})")
     if method in NO_RESULT:
         assert result is None, record
-    elif method in CHANGE:
-        assert CHANGE[method](node, result), record
+    elif method in RESULT_CHECKS:
+        assert RESULT_CHECKS[method](node, result), record
     else:
-        assert same(result, plain(node, method, params), typed=record.get("typed", False)), record
+        assert results_match(result, call_over_http(node, method, params), typed=record.get("typed", False)), record
     return Step(record["area"], f"`{method}`")
 
 
@@ -116,7 +116,7 @@ class ApiErrorCode(int):
     """The code of an error, as the outcome of a call."""
 
 
-def plain(node: ApiNode, method: str, params: Any) -> Any:
+def call_over_http(node: ApiNode, method: str, params: Any) -> Any:
     """Returns the result or error code of a plain HTTP call to `/`, the path that Core's clients use."""
     with closing(node.another()) as caller:
         caller.path = "/"
@@ -126,16 +126,20 @@ def plain(node: ApiNode, method: str, params: Any) -> Any:
             return ApiErrorCode(error.code)
 
 
-def same(got: Any, expected: Any, *, typed: bool) -> bool:
-    """Whether a client got what the node answers. A typed client knows some fields and adds others of its own."""
-    if isinstance(got, dict) and isinstance(expected, dict):
-        shared = (got.keys() & expected.keys()) - MOMENTARY
-        whole = typed or got.keys() == expected.keys()
-        return bool(shared) and whole and all(same(got[name], expected[name], typed=typed) for name in shared)
-    if isinstance(got, list) and isinstance(expected, list):
-        return len(got) == len(expected) and all(
-            same(one, other, typed=typed) for one, other in zip(got, expected, strict=True)
+def results_match(actual: Any, expected: Any, *, typed: bool) -> bool:
+    """Returns True if a client's result equals the node's. A typed client may omit fields and add its own."""
+    if isinstance(actual, dict) and isinstance(expected, dict):
+        shared = (actual.keys() & expected.keys()) - VOLATILE_FIELDS
+        has_all_fields = typed or actual.keys() == expected.keys()
+        return (
+            bool(shared)
+            and has_all_fields
+            and all(results_match(actual[name], expected[name], typed=typed) for name in shared)
         )
-    if isinstance(got, str) and isinstance(expected, float):  # some clients keep long numbers as text
-        return float(got) == expected
-    return bool(got == expected) or (typed and (got == [expected] or not (got or expected)))
+    if isinstance(actual, list) and isinstance(expected, list):
+        return len(actual) == len(expected) and all(
+            results_match(one, other, typed=typed) for one, other in zip(actual, expected, strict=True)
+        )
+    if isinstance(actual, str) and isinstance(expected, float):  # some clients keep long numbers as text
+        return float(actual) == expected
+    return bool(actual == expected) or (typed and (actual == [expected] or not (actual or expected)))

@@ -27,9 +27,10 @@ def case(tool: Tool) -> ParameterSet:
 @pytest.mark.timeout(INSTALL_TIMEOUT_S)
 @pytest.mark.parametrize("tool", [case(tool) for tool in TOOLS])
 def test_client_results_match_the_compatibility_page(node: ApiNode, tool: Tool) -> None:
-    seen = section(tool, tool.run(node, TOOLS.index(tool) % 9))
-    written = sections_of(PAGE.read_text()).get(tool.name)
-    assert written == seen, "rewrite the page: python -m tests.integration.clients"
+    # Each client pays from its own funded key, and key 9 is the recipient.
+    actual = section(tool, tool.run(node, TOOLS.index(tool) % 9))
+    documented = sections_of(PAGE.read_text()).get(tool.name)
+    assert documented == actual, "rewrite the page: python -m tests.integration.clients"
 
 
 def test_compatibility_page_lists_only_the_tested_clients() -> None:

@@ -17,18 +17,20 @@ from tests.support.programs import INSTALL_TIMEOUT_S
 from tests.support.waiting import async_wait_until
 
 SEED = 1
-PATIENCE_S = 300.0
-"""Some wait for seconds before they connect again, and each connection may break at once."""
+TIMEOUT_S = 300.0
+"""Some clients wait for seconds before they reconnect, and each new connection may break at once."""
 
 
 async def wait_for_all(listeners: list[Listener], condition: Callable[[Listener], bool]) -> None:
     def describe_late() -> str:
         return "; ".join(f"{each.name} waits for block {each.next_height}" for each in listeners if not condition(each))
 
-    await async_wait_until(lambda: all(map(condition, listeners)), describe_late, PATIENCE_S)
+    await async_wait_until(lambda: all(map(condition, listeners)), describe_late, TIMEOUT_S)
 
 
-async def listen(node: ApiNode, blocks: int, breaks: int, pause_s: float) -> list[Listener]:
+async def mine_while_streams_break(
+    node: ApiNode, blocks: int, mean_bytes_per_break: int, pause_s: float
+) -> list[Listener]:
     """Mines blocks while all clients listen and their connections break. Then makes every client miss more events than
     the node keeps.
     """
@@ -44,9 +46,9 @@ async def listen(node: ApiNode, blocks: int, breaks: int, pause_s: float) -> lis
 
     async with asyncio.TaskGroup() as group:
         running = [group.create_task(listener.run()) for listener in listeners]
-        await wait_for_all(listeners, lambda each: each.opened > 0 and each.relay.heard.is_set())
+        await wait_for_all(listeners, lambda each: each.opened > 0 and each.relay.is_greeted.is_set())
         for relay in relays:
-            relay.breaks = breaks
+            relay.mean_bytes_per_break = mean_bytes_per_break
             relay.break_all()  # before the first event
         for _ in range(blocks):
             await mine(1)
@@ -54,11 +56,12 @@ async def listen(node: ApiNode, blocks: int, breaks: int, pause_s: float) -> lis
         await wait_for_all(listeners, lambda each: each.next_height == height + 1)
         assert [each.resets for each in listeners] == [0] * len(listeners)
         for relay in relays:
-            relay.lets_in.clear()
+            relay.accepts_streams.clear()
             relay.break_all()
+        # The clients now miss more events than the node keeps, so each must receive a `reset` event.
         await mine(KEPT["tip"] + 1)
         for relay in relays:
-            relay.lets_in.set()
+            relay.accepts_streams.set()
         await wait_for_all(listeners, lambda each: each.resets > 0)
         await mine(1)
         await wait_for_all(listeners, lambda each: each.next_height == height + 1)
@@ -70,14 +73,16 @@ async def listen(node: ApiNode, blocks: int, breaks: int, pause_s: float) -> lis
 @pytest.mark.needs(*NEEDS)
 @pytest.mark.timeout(INSTALL_TIMEOUT_S)
 @pytest.mark.parametrize(
-    ("blocks", "breaks", "pause_s"),
+    ("blocks", "mean_bytes_per_break", "pause_s"),
     [
         pytest.param(30, 4_000, 0.0, marks=pytest.mark.foreign, id="short"),
         pytest.param(1_000, 20_000, 0.1, marks=pytest.mark.long, id="whole"),
     ],
 )
-def test_event_clients_receive_every_block_once(tmp_path: Path, blocks: int, breaks: int, pause_s: float) -> None:
+def test_event_clients_receive_every_block_once(
+    tmp_path: Path, blocks: int, mean_bytes_per_break: int, pause_s: float
+) -> None:
     with ApiNode(tmp_path / "node") as node:
-        listeners = asyncio.run(listen(node, blocks, breaks, pause_s))
+        listeners = asyncio.run(mine_while_streams_break(node, blocks, mean_bytes_per_break, pause_s))
     for each in listeners:
-        print(f"{each.name}: {each.relay.broken} connections were broken, {each.opened} opened")
+        print(f"{each.name}: {each.relay.break_count} connections were broken, {each.opened} opened")

@@ -1,7 +1,7 @@
 """Debian's Chromium, headless, driven by Selenium.
 
-Selenium speaks WebDriver to the chromedriver that Debian builds with its Chromium, so browser and driver always fit and
-nothing is downloaded; Playwright would bring a Node runtime along and is made for browsers of its own.
+Selenium uses the chromedriver that Debian builds with its Chromium, so their versions always match and nothing is
+downloaded. Playwright would need a Node runtime and its own browser builds.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ DESKTOP = Screen(1280, 900, mobile=False)
 PHONE = Screen(360, 780, mobile=True)
 TABLET = Screen(768, 1024, mobile=True)
 PROJECTOR = Screen(1920, 1080, mobile=False)
-MAX_SHOT_PX = 2_000
+MAX_SCREENSHOT_PX = 2_000
 """The maximum height of a screenshot."""
 SMALL_PHONE = Screen(320, 640, mobile=True)
 
@@ -154,7 +154,7 @@ class Browser:
     def until(self, condition: Callable[[], Result]) -> Result:
         """Wait until a condition holds, retrying if an element is replaced meanwhile."""
         wait = WebDriverWait(self.driver, TIMEOUT_S, 0.02, ignored_exceptions=(StaleElementReferenceException,))
-        return wait.until(lambda _: condition(), f"never so; the page: {self.text[:2000]}")
+        return wait.until(lambda _: condition(), f"the condition never became true. The page shows: {self.text[:2000]}")
 
     def says(self, text: str) -> None:
         """Wait until the page contains a text."""
@@ -167,31 +167,31 @@ class Browser:
         return wider
 
     def screenshot(self, path: Path, screen: Screen) -> None:
-        """The whole page as on a screen that is tall enough for it."""
+        """Save a picture of the whole page, at the width of `screen`."""
         height: int = self.js("return document.documentElement.scrollHeight")
-        self.view(Screen(screen.width, min(max(height, screen.height), MAX_SHOT_PX), screen.mobile), self._scheme)
+        self.view(Screen(screen.width, min(max(height, screen.height), MAX_SCREENSHOT_PX), screen.mobile), self._scheme)
         shot = self.driver.execute_cdp_cmd("Page.captureScreenshot", {})
         path.write_bytes(base64.b64decode(shot["data"]))
         self.view(screen, self._scheme)
 
     # --- activity
 
-    def forget(self) -> None:
-        """Clear the site's storage and its records."""
+    def clear_site_data(self) -> None:
+        """Clear the site's local storage, and the recorded console messages and requests."""
         if not self.driver.current_url.startswith(f"{self.base}/"):
             self.driver.get("about:blank")
         self.driver.execute_cdp_cmd(
             "Storage.clearDataForOrigin", {"origin": self.base, "storageTypes": "local_storage"}
         )
-        self.complaints()
+        self.console_messages()
         self.requests()
 
-    def complaints(self) -> list[str]:
-        """The console's messages since the last call: errors, violations of the policy, failed loads."""
+    def console_messages(self) -> list[str]:
+        """Returns the console's messages since the last call, such as errors, policy violations and failed loads."""
         return [entry["message"] for entry in self.driver.get_log("browser")]
 
     def requests(self) -> list[str]:
-        """The URLs requested since the last call."""
+        """Returns the URLs that were requested since the last call."""
         messages = (json.loads(entry["message"])["message"] for entry in self.driver.get_log("performance"))
         return [each["params"]["request"]["url"] for each in messages if each["method"] == "Network.requestWillBeSent"]
 

@@ -24,7 +24,7 @@ import("/web/pychain.js")
 """
 
 
-def run(browser: Browser, script: str, *args: Any) -> Any:
+def run_script(browser: Browser, script: str, *args: Any) -> Any:
     """Run the body of an async function in the page, and return its result.
 
     The script has the client's functions, its arguments as `args`, and `failure(promise)`, which returns the fields of
@@ -36,9 +36,9 @@ def run(browser: Browser, script: str, *args: Any) -> Any:
 
 
 def script_errors(browser: Browser) -> list[str]:
-    """Returns the console's new messages, except those about a refused request or a page that came in clear."""
+    """Returns the console's new messages, except those about a refused request or a page served over plain HTTP."""
     expected = ("Failed to load resource", "Cross-Origin-Opener-Policy header has been ignored")
-    return [message for message in browser.complaints() if not any(text in message for text in expected)]
+    return [message for message in browser.console_messages() if not any(text in message for text in expected)]
 
 
 def empty_site(directory: Path) -> str:
@@ -49,20 +49,20 @@ def empty_site(directory: Path) -> str:
     return str(directory)
 
 
-Fate = Callable[[Callable[[], Reply]], Reply | str]
-"""Gets a function that forwards a submission. Returns the answer to send, or `cut` or `drop` to lose it."""
+Interceptor = Callable[[Callable[[], Reply]], Reply | str]
+"""Handles one submission, with a function that forwards it. Returns the response, or `cut` or `drop` to lose it."""
 
 
 class LossyProxy(ThreadingHTTPServer):
-    """Forwards requests to a node. Each submitted transfer meets the next of `fates`, while there are any."""
+    """Forwards requests to a node. Each submitted transfer goes to the next of `interceptors`, while there are any."""
 
     def __init__(self, node_base: str) -> None:
         super().__init__(("127.0.0.1", 0), _Forwarder)
         self.node = Visitor(node_base)
         self.base = f"http://localhost:{self.server_port}"
-        self.fates: list[Fate] = []
+        self.interceptors: list[Interceptor] = []
         self.submissions: list[dict[str, Any]] = []
-        self.seen = b""
+        self.request_bytes = b""
         """The targets, headers and bodies of all requests."""
 
 
@@ -72,7 +72,7 @@ class _Forwarder(BaseHTTPRequestHandler):
     def _forward(self) -> None:
         proxy = self.server
         body = self.rfile.read(int(self.headers.get("content-length", 0))) or None
-        proxy.seen += f"{self.path}{self.headers}".encode() + (body or b"")
+        proxy.request_bytes += f"{self.path}{self.headers}".encode() + (body or b"")
 
         def forward() -> Reply:
             headers = {name.lower().replace("-", "_"): value for name, value in self.headers.items()}
@@ -81,14 +81,14 @@ class _Forwarder(BaseHTTPRequestHandler):
         is_submission = body is not None and b"sendnewtransaction" in body
         if is_submission:
             proxy.submissions.append(json.loads(body or b"")["params"])
-        answer = proxy.fates.pop(0)(forward) if is_submission and proxy.fates else forward()
-        if isinstance(answer, Reply):
-            self.send_response(answer.status)
-            for name, value in (answer.headers | {"connection": "close"}).items():
+        response = proxy.interceptors.pop(0)(forward) if is_submission and proxy.interceptors else forward()
+        if isinstance(response, Reply):
+            self.send_response(response.status)
+            for name, value in (response.headers | {"connection": "close"}).items():
                 self.send_header(name, value)
             self.end_headers()
-            self.wfile.write(answer.body)
-        elif answer == "cut":
+            self.wfile.write(response.body)
+        elif response == "cut":
             self.wfile.write(b'HTTP/1.1 200 OK\r\ncontent-length: 99\r\n\r\n{"result":"')
 
     do_GET = do_POST = _forward  # noqa: N815 - the names that http.server calls

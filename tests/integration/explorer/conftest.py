@@ -28,11 +28,14 @@ def chromium() -> Iterator[Browser]:
 
 @pytest.fixture
 def browser(chromium: Browser, node: ApiNode) -> Iterator[Browser]:
-    """A desktop in light, on the module's node. Fails if the page requested another host or the console has errors."""
+    """A browser with a desktop screen and the light theme, which shows the module's node.
+
+    The test fails if the page requested another host or the console has errors.
+    """
     chromium.base = node.base
     chromium.view(DESKTOP)
-    chromium.forget()
+    chromium.clear_site_data()
     yield chromium
     foreign = [url for url in chromium.requests() if not url.startswith((f"{node.base}/", "data:", "about:"))]
     assert foreign == []
-    assert chromium.complaints() == []
+    assert chromium.console_messages() == []

@@ -20,9 +20,9 @@ POLICY = payable_condition(
 
 def spend(genesis_hash: bytes, amount: int, fee: int, memo: bytes = b"") -> str:
     """Returns the account's first transfer in hex. The first two members sign it, and it pays development key 0."""
-    index, way = next((index, way) for index, way in enumerate(POLICY.ways) if way.needed == 2)
+    index, path = next((index, path) for index, path in enumerate(POLICY.ways) if path.needed == 2)
     body = shared_transfer_body(POLICY, index, 0, dev_key(0).public_key, amount, fee, memo)
     message = shared_signing_message(genesis_hash, body)
     return new_shared_transfer(
-        body, {way.keys.index(key.public_key): key.sign(message) for key in MEMBERS[:2]}
+        body, {path.keys.index(key.public_key): key.sign(message) for key in MEMBERS[:2]}
     ).raw.hex()

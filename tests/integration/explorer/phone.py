@@ -1,4 +1,4 @@
-"""A person with a phone, on the explorer of a closed network's node that serves browsers."""
+"""Helpers that use the explorer of a closed network as a person with a phone does."""
 
 from __future__ import annotations
 
@@ -15,11 +15,13 @@ STORY_PHONE = Screen(390, 844, mobile=True)
 
 
 def secure_base(node: Office, host: str) -> str:
+    """Returns the node's HTTPS URL under this host name."""
     assert node.process.ready is not None
     return str(node.process.ready["api_tls"].replace("127.0.0.1", host))
 
 
 def make_links(shell: Shell, base: str, *names: str) -> list[dict[str, Any]]:
+    """Create an account for each name with `pychain network link`. Returns their addresses and login links."""
     links: list[dict[str, Any]] = shell("network", "link", *names, "--url", base, "--json").json["links"]
     return links
 

@@ -37,9 +37,9 @@ GUESTBOOK = Path(__file__).with_name("guestbook.py")
 KEYS = tuple(dev_key(number) for number in range(8))
 
 
-ROOM = 3_000
-"""Bytes of a block: a handful of transfers fill it."""
-PENDING = 3
+MAX_BLOCK_BYTES = 3_000
+"""Blocks are so small that a few transfers fill one."""
+PENDING_TRANSFERS = 3
 
 
 @dataclass
@@ -92,11 +92,11 @@ class Scene:
         if invalid:
             self.node.rpc("invalidateblock", losing[0])
 
-    def outrun(self, *, header_alone: bool = False) -> None:
+    def add_stale_block(self, *, header_only: bool = False) -> None:
         """Submit a block of the rival too late to be connected, or announce only its header."""
         (late,) = _mine(self.rival, 1, self.address(KEYS[2]))
         self.mine(2, KEYS[1])
-        if header_alone:
+        if header_only:
             _announce(self.network, self.node.p2p, self.rival.rpc("getblockheader", late, False))
             self.node.until(lambda: late in [tip["hash"] for tip in self.node.rpc("getchaintips")])
         else:
@@ -128,7 +128,7 @@ def scene(directory: Path) -> Iterator[Scene]:
     """Builds the network, with a history that ends at the current time."""
     rng = random.Random(2009)
     now = int(time.time())
-    began = now - BLOCKS * SPACING_S
+    start_time = now - BLOCKS * SPACING_S
     network = Network(
         name="harbour",
         hrp="hpyc",
@@ -136,11 +136,11 @@ def scene(directory: Path) -> Iterator[Scene]:
         half_life_s=900,
         max_future_s=600,
         retarget="asert",
-        max_block_bytes=ROOM,
+        max_block_bytes=MAX_BLOCK_BYTES,
         pow_limit=POW_LIMIT,
         genesis_bits=0x1F00FFFF,
-        genesis_time=began,
-        start_time=began,
+        genesis_time=start_time,
+        start_time=start_time,
         allocations=tuple((key, 10_000 * COIN) for key in [*(key.public_key for key in KEYS), multisig.POLICY.account]),
         maturity=3,
     )
@@ -151,52 +151,54 @@ def scene(directory: Path) -> Iterator[Scene]:
             Daemon(directory / "shown", network=str(spec), stratum_port=0, apps=[str(GUESTBOOK)]).wait_ready()
         )
         with Daemon(directory / "rival", network=str(spec)).wait_ready() as rival:
-            built = Scene(network, shown, rival, dict.fromkeys(range(len(KEYS)), 0), rng)
-            _build_history(built, began, now)
+            network_scene = Scene(network, shown, rival, dict.fromkeys(range(len(KEYS)), 0), rng)
+            _build_history(network_scene, start_time, now)
         others = {"connect": [shown.p2p]}
         for name in ("second", "third"):
             stack.enter_context(Daemon(directory / name, network=str(spec), **others).wait_ready())
         listening = stack.enter_context(Daemon(directory / "fourth", network=str(spec)).wait_ready())
         shown.rpc("addnode", listening.p2p, "add")
         shown.until(lambda: shown.rpc("getnetworkinfo")["connections"] == 3)
-        stack.enter_context(_miner(built))
-        yield built
+        stack.enter_context(_miner(network_scene))
+        yield network_scene
 
 
-def _build_history(built: Scene, began: int, now: int) -> None:
-    for number, moment in enumerate(_block_times(built.rng, began, now)):
-        for node in (built.node, built.rival):
-            node.rpc("setmocktime", moment)
-        for _ in range(built.rng.choice((0, 0, 1, 2, 5))):
-            built.pay()
+def _build_history(network_scene: Scene, start_time: int, now: int) -> None:
+    for number, timestamp in enumerate(_block_times(network_scene.rng, start_time, now)):
+        for node in (network_scene.node, network_scene.rival):
+            node.rpc("setmocktime", timestamp)
+        for _ in range(network_scene.rng.choice((0, 0, 1, 2, 5))):
+            network_scene.pay()
         if number in (BLOCKS - 12, BLOCKS - 30):
-            built.fork(2)
+            network_scene.fork(2)
         elif number in (BLOCKS - 16, BLOCKS - 7):
-            built.fork(1, invalid=number == BLOCKS - 7)
+            network_scene.fork(1, invalid=number == BLOCKS - 7)
         elif number in (BLOCKS - 19, BLOCKS - 4):
-            built.outrun(header_alone=number == BLOCKS - 4)
+            network_scene.add_stale_block(header_only=number == BLOCKS - 4)
         else:
-            built.mine(1, built.rng.choice(KEYS[:3]))
-    built.node.rpc("setmocktime", 0)
-    built.use_guestbook_and_multisig()
-    built.mine()
-    for _ in range(PENDING):
-        built.pay()
+            network_scene.mine(1, network_scene.rng.choice(KEYS[:3]))
+    network_scene.node.rpc("setmocktime", 0)
+    network_scene.use_guestbook_and_multisig()
+    network_scene.mine()
+    for _ in range(PENDING_TRANSFERS):
+        network_scene.pay()
 
 
-def _block_times(rng: random.Random, began: int, now: int) -> list[int]:
+def _block_times(rng: random.Random, start_time: int, now: int) -> list[int]:
     """Returns random block times for a hash rate that rises and falls."""
-    paces = (0.7, 1.2, 0.9, 1.4)
-    spans = [rng.expovariate(1 / paces[number * len(paces) // BLOCKS]) for number in range(BLOCKS)]
-    scale = (now - began) / sum(spans)
-    return [began + int(scale * sum(spans[: number + 1])) for number in range(BLOCKS)]
+    mean_intervals = (0.7, 1.2, 0.9, 1.4)
+    intervals = [
+        rng.expovariate(1 / mean_intervals[number * len(mean_intervals) // BLOCKS]) for number in range(BLOCKS)
+    ]
+    scale = (now - start_time) / sum(intervals)
+    return [start_time + int(scale * sum(intervals[: number + 1])) for number in range(BLOCKS)]
 
 
 @contextmanager
-def _miner(built: Scene) -> Iterator[None]:
+def _miner(network_scene: Scene) -> Iterator[None]:
     """A connected miner with a few shares."""
-    assert built.node.ready is not None
-    with Miner(built.node.ready["stratum"], f"{built.address(KEYS[3])}.attic") as miner:
+    assert network_scene.node.ready is not None
+    with Miner(network_scene.node.ready["stratum"], f"{network_scene.address(KEYS[3])}.attic") as miner:
         miner.call("mining.subscribe", "harbour-miner/1.0")
         miner.call("mining.authorize", miner.user, miner.password)
         yield

@@ -18,21 +18,21 @@ SCREENS = {"desktop": DESKTOP, "phone": PHONE}
 SCHEMES = ("light", "dark")
 
 
-def pages(play: Scene) -> dict[str, tuple[str, str]]:
-    """Screens: name -> (route, text of the complete page)."""
-    waiting = play.node.rpc("getrawmempool")[0]
-    tip = play.node.rpc("getblockcount")
-    fullest = max(range(tip - 30, tip), key=lambda height: play.node.rpc("getblockstats", height)["txs"])
-    mined = play.node.rpc("getblock", play.node.rpc("getblockhash", fullest))["tx"][-1]
-    call = play.node.rpc("listappreceipts", "guestbook")["receipts"][0]["txid"]
+def pages(network_scene: Scene) -> dict[str, tuple[str, str]]:
+    """Returns the route of each page by name, with a text that appears once the page has loaded."""
+    pending = network_scene.node.rpc("getrawmempool")[0]
+    tip = network_scene.node.rpc("getblockcount")
+    fullest = max(range(tip - 30, tip), key=lambda height: network_scene.node.rpc("getblockstats", height)["txs"])
+    mined = network_scene.node.rpc("getblock", network_scene.node.rpc("getblockhash", fullest))["tx"][-1]
+    call = network_scene.node.rpc("listappreceipts", "guestbook")["receipts"][0]["txid"]
     return {
         "overview": ("/", "Latest transfers"),
         "blocks": ("/blocks", "Reward"),
         "block": (f"/block/{fullest}", "Merkle root"),
         "transaction": (f"/tx/{mined}", "Signature"),
-        "waiting": (f"/tx/{waiting}", "Signature"),
-        "account": (f"/account/{play.address(KEYS[0])}", "History"),
-        "multisig": (f"/account/{encode_address(play.network.hrp, POLICY.account)}", "Multisig policy"),
+        "waiting": (f"/tx/{pending}", "Signature"),
+        "account": (f"/account/{network_scene.address(KEYS[0])}", "History"),
+        "multisig": (f"/account/{encode_address(network_scene.network.hrp, POLICY.account)}", "Multisig policy"),
         "app": ("/app/guestbook", "Latest receipts"),
         "call": (f"/tx/{call}", "Arguments"),
         "accounts": ("/accounts", "The richest"),
@@ -45,11 +45,15 @@ def pages(play: Scene) -> dict[str, tuple[str, str]]:
     }
 
 
-def take(directory: Path, names: list[str]) -> None:
-    """Pictures of all pages, or of those named, as `page-screen-scheme.png`."""
+def take_screenshots(directory: Path, names: list[str]) -> None:
+    """Save all pages, or the named pages, as `page-screen-scheme.png`."""
     directory.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory() as place, scene(Path(place)) as play, Browser(play.base) as browser:
-        for name, (route, text) in pages(play).items():
+    with (
+        tempfile.TemporaryDirectory() as temporary,
+        scene(Path(temporary)) as network_scene,
+        Browser(network_scene.base) as browser,
+    ):
+        for name, (route, text) in pages(network_scene).items():
             if names and name not in names:
                 continue
             for screen, size in SCREENS.items():
@@ -59,8 +63,8 @@ def take(directory: Path, names: list[str]) -> None:
                 for scheme in SCHEMES:
                     browser.view(size, scheme)
                     browser.screenshot(directory / f"{name}-{screen}-{scheme}.png", size)
-                print(f"{name} {screen}: {browser.overflow} pixels too wide; the console says {browser.complaints()}")
+                print(f"{name} {screen}: {browser.overflow} pixels too wide; console: {browser.console_messages()}")
 
 
 if __name__ == "__main__":
-    take(Path(sys.argv[1]), sys.argv[2:])
+    take_screenshots(Path(sys.argv[1]), sys.argv[2:])

@@ -14,7 +14,7 @@ from tests.api.node import address
 from tests.api.visitor import BALLOT, Office, basic
 from tests.cli.run import Shell
 from tests.integration.explorer.browser import Browser
-from tests.integration.explorer.client_page import empty_site, lossy_proxy, run, script_errors
+from tests.integration.explorer.client_page import empty_site, lossy_proxy, run_script, script_errors
 
 FLAGS = {"apps": [BALLOT], "web_views": ["ballot.result"], "api_open_reads": False, "api_allowed_hosts": ["*.test"]}
 
@@ -60,21 +60,27 @@ def test_named_account_calls_and_reads_an_application_by_https(page: Browser, no
           misspelt: await failure(node.app("balot").receipt(txids[0])),
         };
     """
-    seen = run(page, script)
+    results = run_script(page, script)
     node.call("dev_automine", "off")
-    assert (seen["name"], seen["receipt"]["status"], seen["receipt"]["confirmations"] >= 2) == ("anna", "done", True)
-    again = [seen["again"][field] for field in ("name", "status", "reason")]
-    assert again == ["CallError", "refused", "you have no vote in this poll"]
-    assert (seen["result"], seen["rows"], seen["unknown"]) == ({"soup": 1}, [[["a&b=é?", "soup"], 1]], None)
-    assert (seen["late"]["name"], seen["misspelt"]["code"]) == ("NodeError", -5)
+    assert (results["name"], results["receipt"]["status"], results["receipt"]["confirmations"] >= 2) == (
+        "anna",
+        "done",
+        True,
+    )
+    second_vote = [results["again"][field] for field in ("name", "status", "reason")]
+    assert second_vote == ["CallError", "refused", "you have no vote in this poll"]
+    assert (results["result"], results["rows"], results["unknown"]) == ({"soup": 1}, [[["a&b=é?", "soup"], 1]], None)
+    assert (results["late"]["name"], results["misspelt"]["code"]) == ("NodeError", -5)
 
 
-def test_page_in_clear_cannot_make_a_key(page: Browser, node: Office) -> None:
+def test_page_over_plain_http_cannot_create_a_key(page: Browser, node: Office) -> None:
+    """Browsers offer WebCrypto only to secure origins."""
     page.driver.get(node.base.replace("127.0.0.1", "plain.test") + "/site/")
-    assert run(page, "return failure(devKey(0))")["name"] == "NotSupportedError"
+    assert run_script(page, "return failure(devKey(0))")["name"] == "NotSupportedError"
 
 
-def test_outsider_and_key_without_a_name_read_only_the_public_view(page: Browser) -> None:
+def test_outsider_and_unnamed_key_can_read_only_the_public_view(page: Browser) -> None:
+    """Each row has the address, the name, the view's result, and the status and message of a request for `/status`."""
     script = """
         const found = [];
         for (const key of [null, await devKey(5)]) {
@@ -84,22 +90,22 @@ def test_outsider_and_key_without_a_name_read_only_the_public_view(page: Browser
         }
         return found;
     """
-    outsider, unnamed = run(page, script)
+    outsider, unnamed = run_script(page, script)
     assert outsider[:4] == [None, None, {}, 401]
     assert unnamed[:4] == [address(dev_key(5)), None, {}, 403]
     assert f"pychain network name NAME {address(dev_key(5))}" in unnamed[4]
 
 
 def test_client_logs_in_again_after_a_401_until_its_key_is_revoked(page: Browser, node: Office) -> None:
-    run(page, "window.node = await connect({ key: await devKey(2) })")
-    assert run(page, '(await import("/web/keys.js")).forgetKey(); return document.cookie') == ""
-    assert run(page, 'return (await node.get("status")).closed')
+    run_script(page, "window.node = await connect({ key: await devKey(2) })")
+    assert run_script(page, '(await import("/web/keys.js")).forgetKey(); return document.cookie') == ""
+    assert run_script(page, 'return (await node.get("status")).closed')
     node.revoke("ben")
-    errors = run(page, 'return [await failure(node.get("status")), await failure(node.pay(node.address, 1))]')
+    errors = run_script(page, 'return [await failure(node.get("status")), await failure(node.pay(node.address, 1))]')
     assert [error["message"].partition(":")[0] for error in errors] == ["unknown-sender"] * 2
 
 
-def test_key_beside_a_read_only_password_logs_in_again_to_send(page: Browser, node: Office) -> None:
+def test_client_with_a_key_and_a_read_only_password_logs_in_again_to_send(page: Browser, node: Office) -> None:
     script = """
         const send = fetch;
         window.fetch = (url, all = {}) => send(url, { ...all, headers: { ...all.headers, Authorization: args[0] } });
@@ -107,11 +113,16 @@ def test_key_beside_a_read_only_password_logs_in_again_to_send(page: Browser, no
         (await import("/web/keys.js")).forgetLogin();
         return node.pay(node.address, 1);
     """
-    assert run(page, script, basic("projector", "lamp")) in node.call("getrawmempool")
+    assert run_script(page, script, basic("projector", "lamp")) in node.call("getrawmempool")
     node.generate(1)
 
 
 def test_subscribers_share_a_stream_that_survives_a_restart(page: Browser, tmp_path: Path) -> None:
+    """`calls` counts the callbacks of two subscribers. Each is called at once, when the stream opens, and for each
+    block.
+
+    The first subscriber stops before the restart.
+    """
     site = empty_site(tmp_path / "site")
     script = """
         const node = await connect({ key: await devKey(1) });
@@ -122,7 +133,7 @@ def test_subscribers_share_a_stream_that_survives_a_restart(page: Browser, tmp_p
     with Office(tmp_path / "node", web_dir=site, api_open_reads=False) as first:
         first.name(anna=dev_key(1))
         page.driver.get(f"{first.base}/site/")
-        assert run(page, script) == [1, 1]
+        assert run_script(page, script) == [1, 1]
         page.until(lambda: page.js("return calls") == [2, 2])  # the stream is open
         first.generate(1)
         page.until(lambda: page.js("return calls") == [3, 3])
@@ -138,6 +149,7 @@ def test_subscribers_share_a_stream_that_survives_a_restart(page: Browser, tmp_p
 def test_link_restores_the_same_account_in_the_browser_and_in_a_wallet(
     page: Browser, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """The link's secret must reach neither the node's disk nor any request."""
     script = """
         const { phraseFromText, storePhrase, forgetKey } = await import("/web/keys.js");
         storePhrase(await phraseFromText(args[0]));
@@ -154,16 +166,18 @@ def test_link_restores_the_same_account_in_the_browser_and_in_a_wallet(
     ):
         (link,) = shell("network", "link", "voter1", "--url", proxy.base, "--json").json["links"]
         page.driver.get(f"{proxy.base}/site/")
-        phrase, in_browser, name = run(page, script, link["link"])
-        (shown,) = shell("network", "show", "--json").json["accounts"]
+        phrase, in_browser, name = run_script(page, script, link["link"])
+        (account,) = shell("network", "show", "--json").json["accounts"]
         secret = bytes.fromhex(link["link"][-32:])
         stored = b"".join(path.read_bytes() for path in tmp_path.rglob("*") if path.is_file())
     assert phrase == mnemonic_of(secret)
     assert not any(
-        form in place for form in (secret, secret.hex().encode(), phrase.encode()) for place in (stored, proxy.seen)
+        encoding in data
+        for encoding in (secret, secret.hex().encode(), phrase.encode())
+        for data in (stored, proxy.request_bytes)
     )
     (tmp_path / "phrase").write_text(phrase)
     monkeypatch.setenv("PYCHAIN_PASSWORD", "correct horse")
     restored = shell("wallet", "restore", "--kdf", "interactive", "--mnemonic-file", str(tmp_path / "phrase"), "--json")
-    assert (in_browser, name) == (link["address"], "voter1") == (shown["address"], shown["name"])
+    assert (in_browser, name) == (link["address"], "voter1") == (account["address"], account["name"])
     assert in_browser in restored.out, restored.err

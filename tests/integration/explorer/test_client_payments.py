@@ -20,7 +20,14 @@ from tests.api.node import ApiNode, address
 from tests.api.web import Reply
 from tests.daemon.process import TIMEOUT_S
 from tests.integration.explorer.browser import Browser
-from tests.integration.explorer.client_page import Fate, LossyProxy, empty_site, lossy_proxy, run, script_errors
+from tests.integration.explorer.client_page import (
+    Interceptor,
+    LossyProxy,
+    empty_site,
+    lossy_proxy,
+    run_script,
+    script_errors,
+)
 
 RELAY_FEE = 1_234
 GUESTBOOK = str(Path(__file__).with_name("guestbook.py"))
@@ -55,12 +62,12 @@ def payee(request: pytest.FixtureRequest) -> str:
     return address(account_key(request.node.name.encode(), 0))
 
 
-def mined_balance(node: ApiNode, account: str) -> int:
+def mine_and_get_balance(node: ApiNode, account: str) -> int:
     node.generate(1)
     return int(node.call("getaccount", account)["balance"])
 
 
-def sent(node: ApiNode, txid: str) -> Any:
+def fetch_transfer(node: ApiNode, txid: str) -> Any:
     return parse_transfer(bytes.fromhex(node.call("getrawtransaction", txid)))
 
 
@@ -68,16 +75,17 @@ def sent(node: ApiNode, txid: str) -> Any:
 
 
 @pytest.mark.parametrize("entropy", [bytes(16), bytes(range(20)), b"\xff" * 32])
-def test_phrase_gives_the_first_account_of_the_wallet(page: Browser, entropy: bytes) -> None:
+def test_recovery_phrase_gives_the_first_account_of_the_python_wallet(page: Browser, entropy: bytes) -> None:
+    """The phrase is also accepted as a numbered list of four-letter abbreviations, with a BOM and CRLF."""
     phrase = mnemonic_of(entropy)
     numbered = "\ufeff" + ",\r\n".join(f"{at}. {word[:4].upper()}" for at, word in enumerate(phrase.split(), 1))
     script = "return Promise.all(args.map(async (text) => (await connect({ key: await keyFromPhrase(text) })).address))"
-    assert run(page, script, phrase, numbered) == [address(account_key(seed_of(phrase), 0))] * 2
+    assert run_script(page, script, phrase, numbered) == [address(account_key(seed_of(phrase), 0))] * 2
 
 
-def test_wrong_phrase_is_refused_without_being_quoted(page: Browser) -> None:
+def test_invalid_recovery_phrase_is_refused_without_being_quoted(page: Browser) -> None:
     texts = ["", "zoo " * 11, "zoo " * 12, "zoo " * 11 + "zoox", "2 zoo 1 " + "zoo " * 10 + "wrong"]
-    errors = run(page, "return Promise.all(args.map((text) => failure(keyFromPhrase(text))))", *texts)
+    errors = run_script(page, "return Promise.all(args.map((text) => failure(keyFromPhrase(text))))", *texts)
     assert [error.get("name") for error in errors] == ["TypeError"] * len(texts)
     assert not any("zoo" in error["message"] for error in errors)
 
@@ -96,13 +104,13 @@ def test_stored_key_is_the_default_and_another_version_is_reported(page: Browser
         const { web } = await node.get("status");
         return [...found, [node.address, node.name, web, ...errors.map((each) => each.name)]];
     """
-    stored, other, without = run(page, script, phrase)
-    assert stored == address(account_key(seed_of(phrase), 0))
-    assert "version 2" in other
-    assert without == [None, None, True, "TypeError", "TypeError"]
+    version_1_address, version_2_error, without_key = run_script(page, script, phrase)
+    assert version_1_address == address(account_key(seed_of(phrase), 0))
+    assert "version 2" in version_2_error
+    assert without_key == [None, None, True, "TypeError", "TypeError"]
 
 
-def test_memos_equal_those_of_python(page: Browser, node: ApiNode) -> None:
+def test_call_memos_are_encoded_as_in_python(page: Browser, node: ApiNode) -> None:
     text = "".join(map(chr, range(1, 0x20))) + '\x7f\x80"\\/\u2028\u2029é😀\uffff'
     script = """
         const book = (await connect({ key: await devKey(0) })).app("guestbook");
@@ -112,8 +120,8 @@ def test_memos_equal_those_of_python(page: Browser, node: ApiNode) -> None:
         const { canonicalJson } = await import("/web/json.js");
         return [txids, canonicalJson({ "😀": -0, "\\uffff": "\\0", 10: [], 9: {} })];
     """
-    txids, sorted_keys = run(page, script, [ord(each) for each in text])
-    assert [sent(node, txid).memo for txid in txids] == [
+    txids, sorted_keys = run_script(page, script, [ord(each) for each in text])
+    assert [fetch_transfer(node, txid).memo for txid in txids] == [
         encode_call("guestbook", "sign", {"title": "a", "text": text, "tags": ["b"]}),
         encode_call("guestbook", "rate", {"score": 2**63 - 1, "dataset": "a", "negate": False}),
     ]
@@ -132,7 +140,7 @@ def test_invalid_number_address_or_memo_is_a_type_error(page: Browser, node: Api
         ];
         return (await Promise.all(attempts.map(failure))).map((error) => error.name);
     """
-    assert set(run(page, script, payee)) == {"TypeError"}
+    assert set(run_script(page, script, payee)) == {"TypeError"}
     assert node.call("getaccount", address(dev_key(1)))["pending_sequence"] == 0
 
 
@@ -146,17 +154,19 @@ def test_funded_key_pays_the_exact_amount_and_the_relay_fee(page: Browser, node:
         txids.push(await node.pay(args[0].toUpperCase(), 5, { memo: Uint8Array.of(0, 255) }));
         return [txids, Number(await node.fee({ memo: "é" }))];
     """
-    txids, announced_fee = run(page, script, payee)
+    txids, announced_fee = run_script(page, script, payee)
     fee = fee_for(TRANSFER_BYTES + 2, RELAY_FEE)
-    transfers = [sent(node, txid) for txid in txids]
+    transfers = [fetch_transfer(node, txid) for txid in txids]
     assert [(each.amount, each.fee, each.memo) for each in transfers] == [(7, fee, "é".encode()), (5, fee, b"\0\xff")]
-    assert (announced_fee, mined_balance(node, payee)) == (fee, 12)
+    assert (announced_fee, mine_and_get_balance(node, payee)) == (fee, 12)
 
 
-def test_unfunded_key_gets_the_reason_of_the_node(page: Browser, node: ApiNode, payee: str) -> None:
+def test_payment_from_an_unfunded_key_fails_with_the_nodes_reject_reason(
+    page: Browser, node: ApiNode, payee: str
+) -> None:
     phrase = mnemonic_of(b"unfunded account")
     script = "return failure((await connect({ key: await keyFromPhrase(args[0]) })).pay(args[1], 1))"
-    error = run(page, script, phrase, payee)
+    error = run_script(page, script, phrase, payee)
     key: PrivateKey = account_key(seed_of(phrase), 0)
     (expected,) = node.call(
         "testmempoolaccept", [node.transfer(key, dev_key(0), 1, fee_for(TRANSFER_BYTES, RELAY_FEE))]
@@ -173,55 +183,60 @@ def test_two_tabs_make_all_their_equal_payments(page: Browser, node: ApiNode, pa
         window.paid = args[1] ? start() : new Promise((resolve) => (channel.onmessage = resolve)).then(start);
     """
     first = page.driver.current_window_handle
-    run(page, script, payee, 0)
+    run_script(page, script, payee, 0)
     page.driver.switch_to.new_window("tab")
     try:
         page.driver.get(f"{node.base}/site/")
-        run(page, script, payee, 1)
-        txids = run(page, "return window.paid")
+        run_script(page, script, payee, 1)
+        txids = run_script(page, "return window.paid")
     finally:
         page.driver.close()
         page.driver.switch_to.window(first)
-    assert len({*txids, *run(page, "return window.paid")}) == mined_balance(node, payee) == 20
+    assert len({*txids, *run_script(page, "return window.paid")}) == mine_and_get_balance(node, payee) == 20
 
 
-def losing(how: str, node: ApiNode) -> Fate:
-    """Returns a fate that loses one answer in the named way."""
+def lose_response(failure_mode: str, node: ApiNode) -> Interceptor:
+    """Returns an interceptor that loses one response, or replaces it with an intermediary's page."""
 
-    def fate(forward: Callable[[], Reply]) -> Reply | str:
-        if how != "never forwarded":
+    def intercept(forward: Callable[[], Reply]) -> Reply | str:
+        if failure_mode != "never forwarded":
             forward()
-        if how == "mined meanwhile":
+        if failure_mode == "mined meanwhile":
             node.generate(1)
         pages = {
             "gateway error": Reply(502, {}, b"Bad Gateway"),
             "login page": Reply(200, {}, b"<html>"),
             "tunnel offline": Reply(404, {"content-type": "text/html"}, b"<html>"),
         }
-        return pages.get(how, how)
+        return pages.get(failure_mode, failure_mode)
 
-    return fate
+    return intercept
 
 
 @pytest.mark.parametrize(
-    "how", ["cut", "drop", "never forwarded", "mined meanwhile", "gateway error", "login page", "tunnel offline"]
+    "failure_mode",
+    ["cut", "drop", "never forwarded", "mined meanwhile", "gateway error", "login page", "tunnel offline"],
 )
-def test_payment_whose_answer_is_lost_is_mined_once(
-    page: Browser, proxy: LossyProxy, node: ApiNode, payee: str, how: str
+def test_payment_whose_response_is_lost_is_mined_once(
+    page: Browser, proxy: LossyProxy, node: ApiNode, payee: str, failure_mode: str
 ) -> None:
-    proxy.fates = [losing(how, node)] * 2
-    txid = run(page, "return (await connect({ key: await devKey(4) })).pay(args[0], 1)", payee)
+    proxy.interceptors = [lose_response(failure_mode, node)] * 2
+    txid = run_script(page, "return (await connect({ key: await devKey(4) })).pay(args[0], 1)", payee)
     assert proxy.submissions == [proxy.submissions[0]] * 3
-    assert (sent(node, txid).raw.hex(), mined_balance(node, payee)) == (proxy.submissions[0]["hex"], 1)
+    assert (fetch_transfer(node, txid).raw.hex(), mine_and_get_balance(node, payee)) == (proxy.submissions[0]["hex"], 1)
 
 
 @pytest.mark.parametrize("is_mined", [False, True])
-def test_payment_is_signed_again_if_the_lost_answer_was_the_refusal_of_an_equal_one(
+def test_payment_is_signed_again_if_its_lost_response_refused_it_as_a_duplicate(
     page: Browser, proxy: LossyProxy, node: ApiNode, payee: str, is_mined: bool
 ) -> None:
+    """Two clients sign an identical transfer. The node accepts the first, and its refusal of the second is lost.
+
+    The second client must not take the first client's transfer for its own, so two payments are mined.
+    """
     both_signed, first_accepted = threading.Barrier(2, timeout=TIMEOUT_S), threading.Event()
 
-    def first(forward: Callable[[], Reply]) -> Reply:
+    def accept_first(forward: Callable[[], Reply]) -> Reply:
         both_signed.wait()
         reply = forward()
         if is_mined:
@@ -229,36 +244,38 @@ def test_payment_is_signed_again_if_the_lost_answer_was_the_refusal_of_an_equal_
         first_accepted.set()
         return reply
 
-    def second(forward: Callable[[], Reply]) -> str:
+    def drop_second_response(forward: Callable[[], Reply]) -> str:
         both_signed.wait()
         first_accepted.wait(TIMEOUT_S)
         forward()
         return "drop"
 
-    proxy.fates = [first, second]
+    proxy.interceptors = [accept_first, drop_second_response]
     script = "return Promise.all([0, 1].map(async () => (await connect({ key: await devKey(5) })).pay(args[0], 1)))"
-    assert len(set(run(page, script, payee))) == mined_balance(node, payee) == 2
+    assert len(set(run_script(page, script, payee))) == mine_and_get_balance(node, payee) == 2
     assert proxy.submissions[0]["hex"] == proxy.submissions[1]["hex"]
 
 
-def test_payment_without_any_answer_ends_with_its_txid(
+def test_payment_without_any_response_fails_with_its_txid(
     page: Browser, proxy: LossyProxy, node: ApiNode, payee: str
 ) -> None:
-    proxy.fates = [losing("drop", node)] * 100
+    """Every response is lost. The page's clock runs 100 times faster, so that the client soon gives up."""
+    proxy.interceptors = [lose_response("drop", node)] * 100
     script = """
         const node = await connect({ key: await devKey(6) }), now = performance.now.bind(performance);
         performance.now = () => 100 * now();
         return failure(node.pay(args[0], 1));
     """
-    error = run(page, script, payee)
+    error = run_script(page, script, payee)
     assert (error["name"], error["code"], "reload" in error["message"]) == ("NodeError", None, True)
-    assert (sent(node, error["txid"]).amount, mined_balance(node, payee)) == (1, 1)
+    assert (fetch_transfer(node, error["txid"]).amount, mine_and_get_balance(node, payee)) == (1, 1)
 
 
 @pytest.mark.parametrize("sleeps_in_attempt", [1, 2], ids=["after the loss", "while it repeats"])
-def test_payment_is_not_made_twice_by_a_phone_that_slept_until_its_key_expired(
+def test_payment_is_not_repeated_after_its_idempotency_key_expired_during_sleep(
     page: Browser, tmp_path: Path, payee: str, sleeps_in_attempt: int
 ) -> None:
+    """The first response is lost, and the phone sleeps for two hours, in which the node forgets the idempotency key."""
     script = """
         const node = await connect({ key: await devKey(0) }), realFetch = fetch, now = Date.now;
         let attempts = 0;
@@ -275,17 +292,19 @@ def test_payment_is_not_made_twice_by_a_phone_that_slept_until_its_key_expired(
             forward()
             node.generate(1)
             node.call("dev_shiftclock", 7_200)
+            # Another submission makes the node remove its expired keys.
             proxy.node.call("sendnewtransaction", hex=node.transfer(dev_key(1), dev_key(2), 1), idempotency_key="1")
             return "drop"
 
-        proxy.fates = [accept_and_forget_the_key]
+        proxy.interceptors = [accept_and_forget_the_key]
         page.driver.get(f"{proxy.base}/site/")
-        error = run(page, script, payee, sleeps_in_attempt)
-        assert mined_balance(node, payee) == 1
-        assert (sent(node, error["txid"]).amount, len(proxy.submissions)) == (1, sleeps_in_attempt)
+        error = run_script(page, script, payee, sleeps_in_attempt)
+        assert mine_and_get_balance(node, payee) == 1
+        assert (fetch_transfer(node, error["txid"]).amount, len(proxy.submissions)) == (1, sleeps_in_attempt)
 
 
 def test_payment_waits_while_the_node_is_behind(page: Browser, payee: str) -> None:
+    """The first three status responses are changed to `"behind":true`, so the client must poll four times."""
     script = """
         const node = await connect({ key: await devKey(6) }), realFetch = fetch, asked = [];
         window.fetch = async (url, options) => {
@@ -296,7 +315,7 @@ def test_payment_waits_while_the_node_is_behind(page: Browser, payee: str) -> No
         await node.pay(args[0], 1);
         return asked;
     """
-    assert run(page, script, payee) == [*["status"] * 4, "account", "send"]
+    assert run_script(page, script, payee) == [*["status"] * 4, "account", "send"]
 
 
 @pytest.mark.parametrize("lost_answers", [0, 1])
@@ -304,14 +323,15 @@ def test_payment_equal_to_a_dropped_one_gets_another_txid(
     page: Browser, proxy: LossyProxy, node: ApiNode, payee: str, lost_answers: int
 ) -> None:
     script = "return (await connect({ key: await devKey(7) })).pay(args[0], 1)"
-    dropped = run(page, script, payee)
+    dropped = run_script(page, script, payee)
     node.call("droptransaction", dropped)
-    proxy.fates = [losing("drop", node)] * lost_answers
-    assert run(page, script, payee) != dropped
-    assert mined_balance(node, payee) == 1
+    proxy.interceptors = [lose_response("drop", node)] * lost_answers
+    assert run_script(page, script, payee) != dropped
+    assert mine_and_get_balance(node, payee) == 1
 
 
 def test_idempotency_keys_of_browsers_belong_to_their_sender(node: ApiNode, proxy: LossyProxy) -> None:
+    """Two senders and an API user each use the key "1", and get three different transfers."""
     transfers = [node.transfer(dev_key(index), dev_key(0), 1, 1_000) for index in (8, 9)]
     txids = [proxy.node.call("sendnewtransaction", hex=each, idempotency_key="1").json["result"] for each in transfers]
     txids.append(node.call("sendnewtransaction", node.transfer(dev_key(8), dev_key(0), 2, 1_000), None, "1"))

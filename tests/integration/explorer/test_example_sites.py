@@ -25,7 +25,7 @@ ROOT = Path(__file__).parents[3]
 BALLOT, CERTIFICATES = ROOT / "examples" / "ballot", ROOT / "examples" / "certificates"
 SECRET = bytes(range(16))
 VOTER = account_key(seed_of(mnemonic_of(SECRET)), 0)
-HOSTILE = "<b>rice</b>"
+HTML_OPTION = "<b>rice</b>"
 
 
 @pytest.fixture(scope="module")
@@ -42,7 +42,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Office]:
     with Office(root / "node", apps=apps, **flags) as started:
         started.name(voter=VOTER)
         for poll in ("dinner", "lunch"):
-            started.call("dev_callapp", "ballot", "open", {"poll": poll, "options": [HOSTILE, "soup"]})
+            started.call("dev_callapp", "ballot", "open", {"poll": poll, "options": [HTML_OPTION, "soup"]})
             started.call("dev_callapp", "ballot", "admit", {"poll": poll, "voter": address(VOTER)})
         started.generate(1)
         yield started
@@ -52,7 +52,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Office]:
 def phone(chromium: Browser, node: Office) -> Iterator[Browser]:
     chromium.base = node.base
     chromium.view(STORY_PHONE)
-    chromium.forget()
+    chromium.clear_site_data()
     chromium.driver.execute_cdp_cmd("Network.clearBrowserCookies", {})
     yield chromium
     chromium.driver.get("about:blank")
@@ -72,12 +72,12 @@ def test_ballot_site_counts_one_vote_and_shows_options_as_text(phone: Browser, n
     vote_for_first_option(phone)
     phone.until(lambda: "waiting" in phone.texts("#message")[0])
     node.generate(1)
-    phone.until(lambda: "counted" in phone.texts("#message")[0] and phone.texts("button")[0] == f"{HOSTILE}1")
+    phone.until(lambda: "counted" in phone.texts("#message")[0] and phone.texts("button")[0] == f"{HTML_OPTION}1")
     vote_for_first_option(phone)
     phone.until(lambda: phone.texts("#message") == ["Not sent: you have no vote in this poll"])
 
 
-def test_page_of_the_manual_votes(phone: Browser, node: Office) -> None:
+def test_example_page_in_the_manual_casts_a_vote(phone: Browser, node: Office) -> None:
     phone.driver.get(f"{node.base}/#/key/{SECRET.hex()}")
     phone.until(lambda: phone.texts("#voter") == ["voter"])
     phone.driver.get(f"{node.base}/site/manual.html")

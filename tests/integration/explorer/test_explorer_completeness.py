@@ -10,6 +10,9 @@ from tests.integration.explorer.browser import SMALL_PHONE, Browser
 
 
 def test_single_busy_block_appears_in_charts_and_latest_transfers(node: ApiNode, browser: Browser) -> None:
+    """One block among 602 has 11 transfers. The charts group blocks, but their scale must still reach its 12
+    transactions.
+    """
     node.generate(401)
     txids = [node.call("sendrawtransaction", node.transfer(dev_key(0), dev_key(1), 5)) for _ in range(11)]
     (busy,) = node.generate(1)
@@ -18,7 +21,7 @@ def test_single_busy_block_appears_in_charts_and_latest_transfers(node: ApiNode,
     node.generate(200)
     browser.open()
     keys = "return [...document.querySelectorAll('#latest-transfers li')].map(each => each.dataset.key)"
-    browser.until(lambda: browser.js(keys) == txids[:2:-1])
+    browser.until(lambda: browser.js(keys) == txids[:2:-1])  # the newest eight
     browser.go("/charts")
     browser.says("Blocks 1 to 602.")
     browser.says("dotted: their maximum")
@@ -65,4 +68,4 @@ def test_genesis_allocation_is_the_oldest_history_entry(node: ApiNode, browser: 
     node.call("sendrawtransaction", node.transfer(dev_key(7), dev_key(1), 5))
     browser.open(f"/account/{address(dev_key(7))}")
     browser.until(lambda: browser.texts("td[data-label=Type]") == ["sent", "genesis allocation"])
-    assert not browser.one("#tabs [data-view=apps]").is_displayed(), "this node runs no application"
+    assert not browser.one("#tabs [data-view=apps]").is_displayed(), "a node without applications must hide their tab"

@@ -14,7 +14,7 @@ from tests.api.node import ApiNode, address
 from tests.integration.explorer.browser import Browser, same_document
 
 
-def press(browser: Browser, text: str) -> None:
+def click_control(browser: Browser, text: str) -> None:
     browser.until(lambda: browser.find(".controls button"))
     (button,) = [each for each in browser.find(".controls button") if each.text == text]
     button.click()
@@ -24,19 +24,19 @@ def test_buttons_mine_fund_and_move_the_clock(node: ApiNode, browser: Browser) -
     height, customer = node.call("getblockcount"), address(PrivateKey(bytes(32)))
     browser.open()
     with same_document(browser):
-        press(browser, "Mine 10")
+        click_control(browser, "Mine 10")
         browser.says("Mined 10 blocks.")
         browser.until(lambda: browser.texts(".tile .value")[0] == str(height + 10))
         assert browser.texts("#pulse-text") == [str(height + 10)]
         browser.one(".controls input[name=address]").send_keys(customer)
         browser.one(".controls input[name=coins]").clear()
         browser.one(".controls input[name=coins]").send_keys("2.5")
-        press(browser, "Fund")
+        click_control(browser, "Fund")
         browser.says("Sent 2.5 coins.")
         assert node.call("getaccount", customer)["balance"] == 250_000_000
-        press(browser, "+1 h")
+        click_control(browser, "+1 h")
         browser.says("The node's clock is 1 h ahead.")
-        press(browser, "Reset clock")
+        click_control(browser, "Reset clock")
         browser.says("The node's clock is reset.")
         Select(browser.one(".controls select")).select_by_value("transaction")
         browser.says("automatic blocks: for each transfer")
@@ -47,12 +47,12 @@ def test_buttons_mine_fund_and_move_the_clock(node: ApiNode, browser: Browser) -
 def test_drop_button_removes_a_pending_transfer(node: ApiNode, browser: Browser) -> None:
     txid = node.call("sendrawtransaction", node.transfer(dev_key(3), dev_key(1), 5, 100))
     browser.visit(f"/tx/{txid}")
-    press(browser, "Drop it")
+    click_control(browser, "Drop it")
     browser.says("It left the mempool (dropped)")
     assert node.call("getrawmempool") == []
 
 
-STRANGER = """<main id="main"></main><script>
+CROSS_ORIGIN_PAGE = """<main id="main"></main><script>
 const post = (path, method, params, options) => () =>
   fetch("NODE" + path, {method: "POST", body: JSON.stringify({id: 1, method, params}), ...options});
 const tries = {
@@ -61,19 +61,19 @@ const tries = {
   rpc: post("/rpc", "dev_automine", ["transaction"], {headers: {"content-type": "application/json"}}),
 };
 (async () => {
-  const told = [];
+  const outcomes = [];
   for (const [name, attempt] of Object.entries(tries)) {
-    try { told.push(`${name} ${(await attempt()).type}`); } catch { told.push(`${name} refused`); }
+    try { outcomes.push(`${name} ${(await attempt()).type}`); } catch { outcomes.push(`${name} refused`); }
   }
-  document.title = told.join(", ");
+  document.title = outcomes.join(", ");
 })();
 </script>"""
 
 
 @pytest.fixture
-def stranger(node: ApiNode) -> Iterator[str]:
+def cross_origin_url(node: ApiNode) -> Iterator[str]:
     """A page of another origin on this machine."""
-    page = STRANGER.replace("NODE", node.base).replace("PAYEE", address(dev_key(0))).encode()
+    page = CROSS_ORIGIN_PAGE.replace("NODE", node.base).replace("PAYEE", address(dev_key(0))).encode()
 
     class Site(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
@@ -91,19 +91,21 @@ def stranger(node: ApiNode) -> Iterator[str]:
         server.shutdown()
 
 
-def test_page_of_another_origin_cannot_control_the_node(node: ApiNode, chromium: Browser, stranger: str) -> None:
+def test_page_of_another_origin_cannot_control_the_node(
+    node: ApiNode, chromium: Browser, cross_origin_url: str
+) -> None:
     """This does not use the fixture `browser`, because the refusals appear as console errors."""
     height = node.call("getblockcount")
-    chromium.driver.get(stranger)
+    chromium.driver.get(cross_origin_url)
     chromium.until(lambda: chromium.driver.title)
     assert chromium.driver.title == "key refused, blindly opaque, rpc refused"
     assert node.call("getblockcount") == height
     assert node.call("dev_automine")["mode"] == "off"
     chromium.driver.get("about:blank")
-    chromium.forget()
+    chromium.clear_site_data()
 
 
-HEIGHTS = """return [
+DISPLAYED_HEIGHTS_JS = """return [
   document.querySelector(".tile .value").textContent,
   document.querySelector("#pulse-text").textContent,
   document.querySelector(".heading strong").textContent,
@@ -118,7 +120,7 @@ def test_all_displayed_heights_agree_while_blocks_arrive(node: ApiNode, browser:
     node.call("dev_automine", 0.3)
     seen = {}
     while len(seen) < 8:
-        heights = browser.js(HEIGHTS)
+        heights = browser.js(DISPLAYED_HEIGHTS_JS)
         seen[heights[0]] = heights
     node.call("dev_automine", "off")
     assert [heights for heights in seen.values() if len(set(heights)) > 1] == []

@@ -25,13 +25,13 @@ SOURCES = {
 }
 MAX_BYTES = 200_000
 """The limit for all files together, uncompressed."""
-MARKUP = re.compile(
+MARKUP_SINK = re.compile(
     r"innerHTML|outerHTML|insertAdjacentHTML|document\.write|DOMParser|createContextualFragment|\beval\b"
 )
 """Functions that turn a string into markup or code."""
-ELSEWHERE = re.compile(r"""\b(?:https?|wss?|ftp):|["'`(]//|@import""")
+EXTERNAL_URL = re.compile(r"""\b(?:https?|wss?|ftp):|["'`(]//|@import""")
 """Patterns of links to other hosts."""
-NAMESPACE = "http://www.w3.org/2000/svg"
+SVG_NAMESPACE = "http://www.w3.org/2000/svg"
 
 
 def test_all_files_together_are_small() -> None:
@@ -40,35 +40,35 @@ def test_all_files_together_are_small() -> None:
 
 @pytest.mark.parametrize("name", SOURCES)
 def test_files_use_no_markup_sinks_or_other_hosts(name: str) -> None:
-    text = SOURCES[name].read_text("utf-8").replace(NAMESPACE, "")
-    assert not MARKUP.search(text)
-    assert not ELSEWHERE.search(text)
+    text = SOURCES[name].read_text("utf-8").replace(SVG_NAMESPACE, "")
+    assert not MARKUP_SINK.search(text)
+    assert not EXTERNAL_URL.search(text)
     assert not re.search(r"""\son\w+=["']|\sstyle=["']|javascript:""", text)
 
 
 @pytest.mark.parametrize("name", SOURCES)
 def test_node_serves_the_file_under_a_strict_policy(node: ApiNode, name: str) -> None:
-    answer = get(node.base, f"/{name}")
-    assert answer.status == 200
-    assert answer.body == SOURCES[name].read_bytes()
-    policy = answer.headers["content-security-policy"]
+    response = get(node.base, f"/{name}")
+    assert response.status == 200
+    assert response.body == SOURCES[name].read_bytes()
+    policy = response.headers["content-security-policy"]
     assert "default-src 'none'" in policy
     assert "unsafe" not in policy
 
 
 def test_index_preloads_every_module() -> None:
     """Otherwise the browser discovers them one import at a time, with a round trip for each."""
-    named = re.findall(
+    preloaded = re.findall(
         r'(?:rel="modulepreload" href|type="module" src)="([^"]+)"', SOURCES["index.html"].read_text("utf-8")
     )
-    assert sorted(named) == sorted(name for name in SOURCES if name.startswith("js/"))
+    assert sorted(preloaded) == sorted(name for name in SOURCES if name.startswith("js/"))
 
 
 def test_built_package_contains_all_static_files(tmp_path: Path) -> None:
-    """Built as for a wheel."""
+    """`build_py` collects the same files as the build of a wheel."""
     build = [sys.executable, "setup.py", "-q", "build_py", "--build-lib", str(tmp_path)]
-    done = subprocess.run(build, cwd=ROOT, capture_output=True, text=True, check=False, timeout=280)
-    assert done.returncode == 0, done.stderr
+    result = subprocess.run(build, cwd=ROOT, capture_output=True, text=True, check=False, timeout=280)
+    assert result.returncode == 0, result.stderr
     built = tmp_path / "pychain" / "api" / "explorer" / "static"
     found = {str(each.relative_to(built)) for each in built.rglob("*") if each.is_file()}
     assert found == set(SOURCES)

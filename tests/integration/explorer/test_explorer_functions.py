@@ -14,11 +14,11 @@ import(`/js/${module}`).then((found) => found[name](...given)).catch(String).the
 """
 
 
-def call(browser: Browser, module: str, name: str, *given: Any) -> Any:
-    return browser.driver.execute_async_script(CALL, module, name, given)
+def call_js_function(browser: Browser, module: str, name: str, *arguments: Any) -> Any:
+    return browser.driver.execute_async_script(CALL, module, name, arguments)
 
 
-FORMATTED = [
+FORMAT_CASES = [
     ("number", [1_234_567], "1,234,567"),
     ("coins", [0], "0"),
     ("coins", [1], "0.00000001"),
@@ -61,31 +61,34 @@ FORMATTED = [
     ("memoText", ["78e2808c79"], "x\u200cy"),
     ("memoText", ["610d0a62"], "a\r\nb"),
 ]
+"""The name of a function in format.js, its arguments, and the expected text."""
 
 
 @pytest.fixture
-def shown(browser: Browser) -> Browser:
+def explorer(browser: Browser) -> Browser:
     browser.visit("/")
     return browser
 
 
-def test_format_functions_give_the_expected_texts(shown: Browser) -> None:
-    wrong = [
-        (name, given, found, wanted)
-        for name, given, wanted in FORMATTED
-        if (found := call(shown, "format.js", name, *given)) != wanted
+def test_format_functions_give_the_expected_texts(explorer: Browser) -> None:
+    mismatches = [
+        (name, arguments, found, expected)
+        for name, arguments, expected in FORMAT_CASES
+        if (found := call_js_function(explorer, "format.js", name, *arguments)) != expected
     ]
-    assert wrong == []
+    assert mismatches == []
 
 
-def tree(*blocks: tuple[str, str, int, str]) -> list[dict[str, Any]]:
+def block_tree(*blocks: tuple[str, str, int, str]) -> list[dict[str, Any]]:
+    """Returns blocks as the API lists them, from tuples of hash, parent, height and status."""
     return [
         {"hash": block, "previousblockhash": parent, "height": height, "status": status}
         for block, parent, height, status in blocks
     ]
 
 
-def lanes(shown: Browser, blocks: list[dict[str, Any]]) -> dict[str, Any]:
+def assign_lanes(explorer: Browser, blocks: list[dict[str, Any]]) -> dict[str, Any]:
+    """Returns the lane (row) of each block in the fork tree, and under "hidden" the number of blocks without one."""
     script = """
     const [blocks, done] = arguments;
     import("/js/tree.js").then(({lanesOf}) => {
@@ -93,14 +96,14 @@ def lanes(shown: Browser, blocks: list[dict[str, Any]]) -> dict[str, Any]:
       done({...Object.fromEntries(lanes), hidden});
     });
     """
-    found: dict[str, Any] = shown.driver.execute_async_script(script, blocks)
+    found: dict[str, Any] = explorer.driver.execute_async_script(script, blocks)
     return found
 
 
-def test_branches_take_the_first_free_lane(shown: Browser) -> None:
-    assert lanes(
-        shown,
-        tree(
+def test_branches_take_the_first_free_lane(explorer: Browser) -> None:
+    assert assign_lanes(
+        explorer,
+        block_tree(
             ("a1", "a0", 1, "active"),
             ("b1", "a0", 1, "valid-fork"),
             ("c1", "a0", 1, "invalid"),
@@ -114,12 +117,15 @@ def test_branches_take_the_first_free_lane(shown: Browser) -> None:
     ) == {"a1": 0, "a2": 0, "a3": 0, "a4": 0, "b1": 1, "b2": 1, "c1": 2, "d2": 3, "e4": 1, "hidden": 0}
 
 
-def test_branches_without_a_lane_are_counted(shown: Browser) -> None:
-    found = lanes(shown, tree(("a1", "a0", 1, "active"), *((f"b{each}", "a0", 1, "invalid") for each in range(9))))
+def test_branches_without_a_lane_are_counted(explorer: Browser) -> None:
+    """The tree has six lanes besides the active chain's, so three of nine competing blocks are hidden."""
+    found = assign_lanes(
+        explorer, block_tree(("a1", "a0", 1, "active"), *((f"b{each}", "a0", 1, "invalid") for each in range(9)))
+    )
     assert found["hidden"] == 3
     assert max(lane for name, lane in found.items() if name != "hidden") == 6
 
 
-def test_links_may_point_only_to_own_pages(shown: Browser) -> None:
+def test_links_may_point_only_to_own_pages(explorer: Browser) -> None:
     for target in ("javascript:alert(1)", "https:" + "//example.org", "/" + "/example.org", "data:text/html,x"):
-        assert "only to the explorer's own pages" in call(shown, "dom.js", "h", "a", {"href": target})
+        assert "only to the explorer's own pages" in call_js_function(explorer, "dom.js", "h", "a", {"href": target})

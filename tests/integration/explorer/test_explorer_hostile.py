@@ -12,7 +12,7 @@ from pychain.wallet.payment import Payment, sign_transfer
 from tests.api.node import SPEC, ApiNode, address
 from tests.integration.explorer.browser import Browser
 
-HOSTILE = (
+XSS_PAYLOADS = (
     "<script>window.struck = 1; alert(1)</script>",
     "<img src=x onerror='window.struck = 1'>",
     "<svg/onload=alert(1)>",
@@ -23,16 +23,17 @@ HOSTILE = (
     "${alert(1)} {{constructor.constructor('alert(1)')()}}",
     "&lt;b&gt; &amp;",
 )
-IN_HEX = (b"\xff\xfe", b"\x00", "abc\u202edef".encode(), b"a\x1bb", "\u2066x".encode(), b"   ")
+UNPRINTABLE_MEMOS = (b"\xff\xfe", b"\x00", "abc\u202edef".encode(), b"a\x1bb", "\u2066x".encode(), b"   ")
 """Memos that are not UTF-8, or that have invisible or bidirectional control characters."""
-AS_TEXT = ("naïve café", "two\nlines", "支払い", "مرحبا", "👩‍🚀 ok", "a" * 512)
+PRINTABLE_MEMOS = ("naïve café", "two\nlines", "支払い", "مرحبا", "👩‍🚀 ok", "a" * 512)
 
 
-OWN = re.compile(r"#.*|docs|openapi\.json|api/v1/[\w/]+")
+OWN_LINK = re.compile(r"#.*|docs|openapi\.json|api/v1/[\w/]+")
 """Links to pages of the explorer, and to the node's resources."""
 
 
-def sent(node: ApiNode, memo: bytes) -> str:
+def send_memo(node: ApiNode, memo: bytes) -> str:
+    """Submit a transfer with this memo, and return its txid."""
     key = dev_key(0)
     sequence = node.call("getaccount", address(key))["pending_sequence"]
     transfer = sign_transfer(key, SPEC.genesis_hash, sequence, Payment(dev_key(1).public_key, 1, 0, memo))
@@ -40,35 +41,36 @@ def sent(node: ApiNode, memo: bytes) -> str:
     return txid
 
 
-def assert_unharmed(browser: Browser) -> None:
+def assert_no_injection(browser: Browser) -> None:
+    """Asserts that no payload has run, added an element, or added a link to another site."""
     with pytest.raises(NoAlertPresentException):
         _ = browser.driver.switch_to.alert
     assert browser.js("return window.struck ?? null") is None
     assert browser.find("main :is(script, iframe, style, object, embed, link, img:not([src^='api/v1/account/']))") == []
     hrefs = browser.js("return [...document.body.querySelectorAll('[href]')].map(each => each.getAttribute('href'))")
-    assert all(OWN.fullmatch(href) for href in hrefs)
+    assert all(OWN_LINK.fullmatch(href) for href in hrefs)
 
 
 def test_hostile_memos_are_text(node: ApiNode, browser: Browser) -> None:
-    txids = {memo: sent(node, memo.encode()) for memo in HOSTILE}
+    txids = {memo: send_memo(node, memo.encode()) for memo in XSS_PAYLOADS}
     node.generate(1)
     browser.visit("/")
     for memo, txid in txids.items():
         browser.go(f"/tx/{txid}")
         browser.until(lambda memo=memo: browser.texts("dd > .memo") == [memo])
-        assert_unharmed(browser)
+        assert_no_injection(browser)
     browser.go(f"/account/{address(dev_key(1))}")
-    browser.until(lambda: sorted(browser.texts("td .clipped")) == sorted(HOSTILE))
-    assert_unharmed(browser)
+    browser.until(lambda: sorted(browser.texts("td .clipped")) == sorted(XSS_PAYLOADS))
+    assert_no_injection(browser)
 
 
 def test_unprintable_memos_are_shown_as_hex(node: ApiNode, browser: Browser) -> None:
     browser.visit("/")
-    for memo in IN_HEX:
-        browser.go(f"/tx/{sent(node, memo)}")
+    for memo in UNPRINTABLE_MEMOS:
+        browser.go(f"/tx/{send_memo(node, memo)}")
         browser.until(lambda memo=memo: any(text.startswith(memo.hex()) for text in browser.texts("dd > .memo.hex")))
-    for text in AS_TEXT:
-        browser.go(f"/tx/{sent(node, text.encode())}")
+    for text in PRINTABLE_MEMOS:
+        browser.go(f"/tx/{send_memo(node, text.encode())}")
         browser.until(lambda text=text: browser.texts("dd > .memo:not(.hex)") == [text])
         assert browser.overflow == 0
 
@@ -78,9 +80,9 @@ def test_hostile_routes_are_shown_as_text(node: ApiNode, chromium: Browser, rout
     """This does not use the fixture `browser`, because the error responses appear as console errors."""
     chromium.base = node.base
     chromium.visit("/")
-    chromium.js("location.hash = arguments[0] + encodeURIComponent(arguments[1])", f"#{route}", HOSTILE[1])
+    chromium.js("location.hash = arguments[0] + encodeURIComponent(arguments[1])", f"#{route}", XSS_PAYLOADS[1])
     chromium.until(lambda: chromium.find("main .empty"))
-    assert_unharmed(chromium)
+    assert_no_injection(chromium)
 
 
 def test_trusted_types_block_markup_from_strings(node: ApiNode, chromium: Browser) -> None:

@@ -41,18 +41,20 @@ def test_reorganisation_redraws_the_tree(node: ApiNode, browser: Browser) -> Non
         new = node.generate(3, dev_key(8))
         node.call("reconsiderblock", old[0])
         browser.until(lambda: browser.find(f".node.active.tip[data-key='{new[2]}']"))
-        for left in old:
-            browser.until(lambda left=left: browser.find(f".node.valid-fork[data-key='{left}']"))
-        places = {key: _place(browser, key) for key in (*old, *new)}
-        assert len({places[key][1] for key in new}) == 1, "the active branch is straight"
-        assert len({places[key][1] for key in old}) == 1
-        assert places[old[0]][1] > places[new[0]][1], "the branch that lost lies below it"
-        assert [places[key][0] for key in old] == [places[key][0] for key in new[:2]], "one height is one column"
+        for stale in old:
+            browser.until(lambda stale=stale: browser.find(f".node.valid-fork[data-key='{stale}']"))
+        positions = {key: _position_in_tree(browser, key) for key in (*old, *new)}
+        assert len({positions[key][1] for key in new}) == 1, "the active branch must be in one row"
+        assert len({positions[key][1] for key in old}) == 1
+        assert positions[old[0]][1] > positions[new[0]][1], "the stale branch must be below the active branch"
+        assert [positions[key][0] for key in old] == [positions[key][0] for key in new[:2]], (
+            "equal heights must share a column"
+        )
         browser.says("2 blocks above")
         assert browser.texts("table tbody .badge")[:2] == ["active", "stale"]
 
 
-def _place(browser: Browser, block_hash: str) -> tuple[float, float]:
+def _position_in_tree(browser: Browser, block_hash: str) -> tuple[float, float]:
     script = "const {x, y} = document.querySelector(arguments[0]).getBBox(); return [x, y]"
     x, y = browser.js(script, f".node[data-key='{block_hash}'] rect")
     return x, y
@@ -69,7 +71,9 @@ def test_mempool_page_fills_and_empties(node: ApiNode, browser: Browser) -> None
             for each, fee in enumerate(fees)
         ]
         browser.until(lambda: len(browser.find("tbody tr")) == 3)
-        assert browser.js("return document.querySelector('tbody tr').dataset.key") == sent[2], "best paying first"
+        assert browser.js("return document.querySelector('tbody tr').dataset.key") == sent[2], (
+            "the highest fee must be first"
+        )
         assert [text.split(" ")[0] for text in browser.texts(".bands .much")] == ["1", "2"]
         node.generate(1)
         browser.says("The mempool is empty")
@@ -124,7 +128,7 @@ def test_page_catches_up_after_a_node_restart(chromium: Browser, tmp_path: Path)
                 assert chromium.find("#away[hidden]")
 
 
-SYNCING = """
+FAKE_SYNC_JS = """
 const real = window.fetch;
 window.fetch = async (address, ...rest) => {
   const answer = await real(address, ...rest);
@@ -135,11 +139,11 @@ window.fetch = async (address, ...rest) => {
   return new Response(JSON.stringify(status));
 };
 """
-"""A node that is far behind, simulated by changing the answers of one that is not."""
+"""Changes the status responses, so that the node appears to be far behind."""
 
 
 def test_sync_is_shown_with_its_progress_and_warnings_in_full(browser: Browser) -> None:
-    added = browser.driver.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": SYNCING})
+    added = browser.driver.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": FAKE_SYNC_JS})
     try:
         browser.open()
         browser.says("Syncing, 43.2%")

@@ -17,7 +17,7 @@ def press(browser: Browser, *keys: str) -> None:
     ActionChains(browser.driver).send_keys(*keys).perform()
 
 
-def facts(browser: Browser) -> dict[str, str]:
+def page_facts(browser: Browser) -> dict[str, str]:
     """Returns the page's names and values. They are read in one script, because the page may change."""
     found: dict[str, str] = browser.js(
         "return Object.fromEntries([...document.querySelectorAll('.facts > div')].map(each => "
@@ -35,7 +35,7 @@ def test_arrow_keys_lead_from_block_to_block(node: ApiNode, browser: Browser) ->
         press(browser, key)
         browser.until(lambda expected=expected: browser.texts("h1") == [f"Block {expected}"])
     browser.one("#search input").send_keys("12", Keys.ARROW_LEFT)
-    assert browser.texts("h1") == [f"Block {height - 2}"], "in a field they move the cursor"
+    assert browser.texts("h1") == [f"Block {height - 2}"], "inside a text field, arrow keys must only move the cursor"
 
 
 def test_block_page_shows_miner_fees_and_source_links(node: ApiNode, browser: Browser) -> None:
@@ -44,7 +44,7 @@ def test_block_page_shows_miner_fees_and_source_links(node: ApiNode, browser: Br
     browser.visit(f"/block/{mined}")
     browser.says("coins, fees included")
     assert browser.texts(".tile .value")[2] == "0.25"
-    assert facts(browser)["Mined by"] == address(dev_key(6))
+    assert page_facts(browser)["Mined by"] == address(dev_key(6))
     links = browser.js("return [...document.querySelectorAll('.sources a')].map(each => each.getAttribute('href'))")
     assert get(node.base, f"/{links[0]}").json["hash"] == mined
     assert get(node.base, f"/{links[1]}").body.hex() == node.call("getblock", mined, 0)
@@ -59,14 +59,14 @@ def test_replaced_transfer_links_to_its_replacement(node: ApiNode, browser: Brow
         new = node.call("sendrawtransaction", node.transfer(dev_key(2), dev_key(1), 5, 9_000, sequence=sequence))
         browser.says("Its sender replaced it")
         browser.one(".facts a").click()
-        browser.until(lambda: facts(browser).get("Transaction id") == new)
+        browser.until(lambda: page_facts(browser).get("Transaction id") == new)
         node.generate(1)
-        browser.until(lambda: "position 1" in facts(browser).get("Block", ""))
+        browser.until(lambda: "position 1" in page_facts(browser).get("Block", ""))
         node.generate(1)
         browser.says("2 confirmations")
 
 
-def test_search_repeats_until_it_finds_a_result(node: ApiNode, browser: Browser) -> None:
+def test_search_page_opens_the_block_once_it_is_mined(node: ApiNode, browser: Browser) -> None:
     height = node.call("getblockcount") + 2
     browser.open(f"/search?q={height}")
     browser.says("Nothing found")
@@ -77,24 +77,26 @@ def test_search_repeats_until_it_finds_a_result(node: ApiNode, browser: Browser)
         browser.until(lambda: browser.texts("h1") == [f"Block {height}"])
 
 
-def test_search_is_sent_again_on_enter(node: ApiNode, browser: Browser) -> None:
+def test_enter_repeats_an_identical_search(node: ApiNode, browser: Browser) -> None:
     browser.visit("/")
-    asked = "return performance.getEntriesByType('resource').filter(each => each.name.endsWith('/search?q=zz')).length"
+    count_requests_js = (
+        "return performance.getEntriesByType('resource').filter(each => each.name.endsWith('/search?q=zz')).length"
+    )
     for times in (1, 2):
         field = browser.one("#search input")
         field.clear()
         field.send_keys("zz", Keys.ENTER)
         browser.says("Nothing found")
-        browser.until(lambda times=times: browser.js(asked) == times)
+        browser.until(lambda times=times: browser.js(count_requests_js) == times)
 
 
 def test_forks_page_shows_earlier_reorganisations(node: ApiNode, browser: Browser) -> None:
-    (left,) = node.generate(1)
-    node.call("invalidateblock", left)
+    (disconnected,) = node.generate(1)
+    node.call("invalidateblock", disconnected)
     node.generate(2, dev_key(8))
     browser.open("/forks")
     browser.says("1 block above")
-    assert browser.find(f".feed a[href='#/block/{left}']")
+    assert browser.find(f".feed a[href='#/block/{disconnected}']")
 
 
 def test_richest_account_links_to_a_page_with_its_qr_code(node: ApiNode, browser: Browser) -> None:
@@ -126,19 +128,19 @@ def test_tap_expands_a_shortened_hash(node: ApiNode, browser: Browser) -> None:
     """The hash stays expanded when the page updates."""
     browser.view(PHONE)
     browser.open("/block/0")
-    hidden = "const head = arguments[0].querySelector('.head'); return head.scrollWidth > head.clientWidth + 1"
-    name = browser.one(".facts div:first-child .long")
-    assert browser.js(hidden, name)
-    browser.js("arguments[0].scrollIntoView({block: 'center'})", name)  # away from the tabs at the bottom
-    name.click()
-    browser.until(lambda: not browser.js(hidden, name))
+    is_clipped_js = "const head = arguments[0].querySelector('.head'); return head.scrollWidth > head.clientWidth + 1"
+    hash_element = browser.one(".facts div:first-child .long")
+    assert browser.js(is_clipped_js, hash_element)
+    browser.js("arguments[0].scrollIntoView({block: 'center'})", hash_element)  # away from the tabs at the bottom
+    hash_element.click()
+    browser.until(lambda: not browser.js(is_clipped_js, hash_element))
     (mined,) = node.generate(1)
     browser.says(f"{node.call('getblockcount') + 1} confirmations")
-    assert not browser.js(hidden, name)
+    assert not browser.js(is_clipped_js, hash_element)
     assert browser.overflow <= 0
     assert mined
-    name.click()
-    browser.until(lambda: browser.js(hidden, name))
+    hash_element.click()
+    browser.until(lambda: browser.js(is_clipped_js, hash_element))
 
 
 def test_chart_lines_do_not_cross_the_labels(node: ApiNode, browser: Browser) -> None:
@@ -146,11 +148,11 @@ def test_chart_lines_do_not_cross_the_labels(node: ApiNode, browser: Browser) ->
     browser.view(PHONE)
     browser.visit("/charts")
     browser.until(lambda: len(browser.find(".chart .line")) == 6)
-    overlaps: list[Any] = browser.js(OVERLAPS)
+    overlaps: list[Any] = browser.js(OVERLAPPING_LABELS_JS)
     assert overlaps == []
 
 
-OVERLAPS = """
+OVERLAPPING_LABELS_JS = """
 const found = [];
 for (const chart of document.querySelectorAll(".chart svg")) {
   const line = chart.querySelector(".line").getBBox();

@@ -29,7 +29,7 @@ def office(
         with same_document(chromium):
             yield office
         chromium.driver.get("about:blank")
-    chromium.forget()
+    chromium.clear_site_data()
 
 
 def test_published_application_appears_and_changes_without_a_reload(chromium: Browser, office: Office) -> None:
@@ -52,6 +52,7 @@ def test_published_application_appears_and_changes_without_a_reload(chromium: Br
 
 
 def test_open_form_sends_the_parameters_of_the_new_version(chromium: Browser, office: Office) -> None:
+    """A new version renames one view's parameter. That form is replaced, and the other keeps its typed text."""
     unchanged = "\n    @view\n    def echo(self, text: str) -> str:\n        return text\n"
     renamed = "\n    @view\n    def shout(self, {0}: str) -> str:\n        return {0}.upper()\n"
     office.publish(FIRST + unchanged + renamed.format("old"))

@@ -1,4 +1,4 @@
-"""Every page on every screen: nothing overflows, everything has a name, contrasts suffice."""
+"""Every page on every screen size: nothing overflows, every element has an accessible name, and contrasts suffice."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pychain.wallet.keys import dev_key
 from tests.api.node import ApiNode, address
 from tests.integration.explorer.browser import DESKTOP, PHONE, PROJECTOR, SMALL_PHONE, TABLET, Browser
 
-LEAST_CONTRAST = 4.5
+MIN_CONTRAST = 4.5
 """WCAG 2.2, 1.4.3 (AA), for text of ordinary size."""
 PAGES = {
     "overview": ("/", "Latest transfers"),
@@ -27,16 +27,17 @@ PAGES = {
     "mining": ("/mining", "Stratum"),
     "nothing": (f"/search?q={'w' * 128}", "Nothing found"),
 }
+"""The route of each page, and a text that appears once the page has loaded."""
 
 
 @pytest.fixture(scope="module")
 def routes(node: ApiNode) -> dict[str, tuple[str, str]]:
-    """Pages with something on them: amounts with all their digits, a stale branch, pending transfers."""
+    """Fills the chain with long amounts, a stale branch and pending transfers. Returns `PAGES` with real routes."""
     node.call("sendrawtransaction", node.transfer(dev_key(0), dev_key(1), 12_345_678_901_234, 987_654))
-    (lost,) = node.generate(1)
-    node.call("invalidateblock", lost)
+    (stale,) = node.generate(1)
+    node.call("invalidateblock", stale)
     node.generate(12, dev_key(8))
-    node.call("reconsiderblock", lost)
+    node.call("reconsiderblock", stale)
     txid = node.call("sendrawtransaction", node.transfer(dev_key(2), dev_key(1), 12_345_678_901_234, 98_765_432), 0)
     replaced = node.call("sendrawtransaction", node.transfer(dev_key(3), dev_key(1), 7, 100))
     node.call("sendrawtransaction", node.transfer(dev_key(3), dev_key(1), 7, 10_000, sequence=0))
@@ -45,7 +46,7 @@ def routes(node: ApiNode) -> dict[str, tuple[str, str]]:
 
 
 @pytest.mark.parametrize("name", PAGES)
-def test_page_fits_every_screen_and_names_its_parts(
+def test_page_fits_every_screen_and_labels_its_elements(
     routes: dict[str, tuple[str, str]], browser: Browser, name: str
 ) -> None:
     route, text = routes[name]
@@ -54,16 +55,16 @@ def test_page_fits_every_screen_and_names_its_parts(
     browser.says(text)
     for screen in (SMALL_PHONE, PHONE, TABLET, DESKTOP, PROJECTOR):
         browser.view(screen)
-        browser.until(lambda: browser.overflow <= 0 and browser.js(CLIPPED_TABLES) == 0)
-    assert browser.js(UNNAMED) == []
+        browser.until(lambda: browser.overflow <= 0 and browser.js(CLIPPED_TABLES_JS) == 0)
+    assert browser.js(UNLABELLED_ELEMENTS_JS) == []
     assert browser.js("return document.querySelectorAll('h1').length") == 1
 
 
-CLIPPED_TABLES = """
+CLIPPED_TABLES_JS = """
 return [...document.querySelectorAll("table")]
   .filter((table) => table.offsetWidth > table.parentElement.offsetWidth).length;
 """
-UNNAMED = """
+UNLABELLED_ELEMENTS_JS = """
 return [...document.querySelectorAll("a, button, img, input, svg[role], table")]
   .filter((each) => !(each.getAttribute("aria-label") || each.getAttribute("alt") || each.textContent.trim()))
   .filter((each) => !each.labels?.length)
@@ -78,14 +79,14 @@ def test_text_contrast_meets_wcag_aa(routes: dict[str, tuple[str, str]], browser
         route, text = routes[name]
         browser.visit(route)
         browser.says(text)
-        found = browser.js(CONTRASTS)
+        found = browser.js(TEXT_CONTRASTS_JS)
         assert len(found) > 20
-        assert [each for each in found if each["contrast"] < LEAST_CONTRAST] == []
-        ground = min(each["ground"] for each in found)
-        assert ground > 0.5 if scheme == "light" else ground < 0.05
+        assert [each for each in found if each["contrast"] < MIN_CONTRAST] == []
+        background_luminance = min(each["background"] for each in found)
+        assert background_luminance > 0.5 if scheme == "light" else background_luminance < 0.05
 
 
-CONTRASTS = """
+TEXT_CONTRASTS_JS = """
 const parts = (colour) => {
   const context = Object.assign(document.createElement("canvas"), {width: 1, height: 1}).getContext("2d");
   context.fillStyle = colour;
@@ -99,21 +100,21 @@ const luminance = (colour) => {
   });
   return 0.2126 * red + 0.7152 * green + 0.0722 * blue;
 };
-const ground = (element) => {
+const background = (element) => {
   for (let each = element; each; each = each.parentElement) {
     const colour = getComputedStyle(each).backgroundColor;
     if (parts(colour)[3] === 255) return luminance(colour);
   }
-  throw new Error("no ground");
+  throw new Error("no background");
 };
 const texts = document.evaluate("//main//text()[normalize-space()]", document, null, 6);
 const found = [];
 for (let index = 0; index < texts.snapshotLength; index += 1) {
   const element = texts.snapshotItem(index).parentElement;
   if (element.closest("svg") || !element.checkVisibility()) continue;
-  const [text, behind] = [luminance(getComputedStyle(element).color), ground(element)];
+  const [text, behind] = [luminance(getComputedStyle(element).color), background(element)];
   const contrast = (Math.max(text, behind) + 0.05) / (Math.min(text, behind) + 0.05);
-  found.push({text: element.textContent.slice(0, 40), contrast, ground: behind});
+  found.push({text: element.textContent.slice(0, 40), contrast, background: behind});
 }
 return found;
 """
@@ -122,20 +123,20 @@ return found;
 def test_chosen_theme_is_remembered(browser: Browser) -> None:
     browser.view(DESKTOP, "light")
     browser.open()
-    system = ground(browser)
+    system = background_colour(browser)
     browser.one("#theme").click()
-    assert ground(browser) == system, "light was chosen"
+    assert background_colour(browser) == system, "the first click must select the light theme"
     browser.one("#theme").click()
-    dark = ground(browser)
+    dark = background_colour(browser)
     assert dark != system
     browser.open()
-    assert ground(browser) == dark
+    assert background_colour(browser) == dark
     browser.one("#theme").click()
     browser.open()
-    assert ground(browser) == system, "as the system again"
+    assert background_colour(browser) == system, "the third click must return to the system's theme"
 
 
-def ground(browser: Browser) -> str:
+def background_colour(browser: Browser) -> str:
     colour: str = browser.js("return getComputedStyle(document.body).backgroundColor")
     return colour
 
@@ -144,7 +145,7 @@ def test_explorer_works_with_only_a_keyboard(node: ApiNode, browser: Browser) ->
     browser.open()
     keys = ActionChains(browser.driver)
     keys.send_keys(Keys.TAB, Keys.ENTER).perform()
-    assert browser.js("return document.activeElement.id") == "main", "the first key skips to the content"
+    assert browser.js("return document.activeElement.id") == "main", "the first link must skip to the content"
     keys.send_keys("/", "0", Keys.ENTER).perform()
     browser.until(lambda: browser.texts("h1") == ["Block 0"])
 
@@ -156,9 +157,9 @@ def test_reduced_motion_disables_transitions(browser: Browser) -> None:
     assert browser.js("return getComputedStyle(document.querySelector('.search input')).transitionDuration") == "0s"
 
 
-NOTE_WHEN_DONE = """
-const look = () => { if (document.querySelector(".copy.done")) window.wasDone = true; };
-new MutationObserver(look).observe(document.body, {subtree: true, attributes: true, childList: true});
+RECORD_COPY_CONFIRMATION_JS = """
+const record = () => { if (document.querySelector(".copy.done")) window.wasDone = true; };
+new MutationObserver(record).observe(document.body, {subtree: true, attributes: true, childList: true});
 """
 """Records the button's confirmation, which lasts one second and which a busy machine could miss."""
 
@@ -168,7 +169,7 @@ def test_copy_button_writes_to_the_clipboard(browser: Browser) -> None:
         "Browser.grantPermissions", {"permissions": ["clipboardReadWrite", "clipboardSanitizedWrite"]}
     )
     browser.open("/block/0")
-    browser.js(NOTE_WHEN_DONE)
+    browser.js(RECORD_COPY_CONFIRMATION_JS)
     browser.one(".facts div:first-child .copy").click()
     browser.until(lambda: browser.js("return window.wasDone"))
     copied = browser.driver.execute_async_script("navigator.clipboard.readText().then(arguments[0])")

@@ -10,7 +10,7 @@ from pychain.wallet.payment import Payment, sign_transfer
 from tests.api.node import SPEC, ApiNode, address
 from tests.integration.explorer.browser import Browser
 
-PAGE = 50
+PAGE_SIZE = 50
 """Transactions that a block's page shows at a time."""
 
 
@@ -20,7 +20,7 @@ def search_for(browser: Browser, text: str) -> None:
     field.send_keys(text, Keys.ENTER)
 
 
-def test_search_finds_each_kind(node: ApiNode, browser: Browser) -> None:
+def test_search_finds_a_height_a_block_hash_a_txid_and_an_address(node: ApiNode, browser: Browser) -> None:
     txid = node.call("sendrawtransaction", node.transfer(dev_key(0), dev_key(1), 5))
     mined = node.generate(2)
     browser.visit()
@@ -50,18 +50,19 @@ def test_search_accepts_a_height_with_separators(node: ApiNode, browser: Browser
 
 
 def test_stale_block_is_marked_as_inactive(node: ApiNode, browser: Browser) -> None:
-    (lost,) = node.generate(1)
-    node.call("invalidateblock", lost)
+    (stale,) = node.generate(1)
+    node.call("invalidateblock", stale)
     node.generate(2, dev_key(8))
-    browser.visit(f"/block/{lost}")
+    browser.visit(f"/block/{stale}")
     browser.says("not in the active chain")
 
 
 def test_account_history_is_paged(node: ApiNode, browser: Browser) -> None:
-    mine, start = dev_key(7), node.call("getblockcount")
-    node.call("sendrawtransaction", node.transfer(mine, dev_key(1), 300_000_000, 5))
-    node.generate(30, mine)
-    browser.visit(f"/account/{address(mine)}")
+    """The history has 30 rewards, one payment and the genesis allocation, and a page has 25 rows."""
+    key, start = dev_key(7), node.call("getblockcount")
+    node.call("sendrawtransaction", node.transfer(key, dev_key(1), 300_000_000, 5))
+    node.generate(30, key)
+    browser.visit(f"/account/{address(key)}")
     browser.until(lambda: len(browser.find("tbody tr")) == 25)
     newest = browser.texts("td[data-label=Block]")
     assert newest == [f"{start + height:,}" for height in range(30, 5, -1)]
@@ -90,14 +91,14 @@ def test_large_block_is_paged(node: ApiNode, browser: Browser, count: int) -> No
     sender, to = dev_key(4), dev_key(5).public_key
     first = node.call("getaccount", address(sender))["next_sequence"]
     transfers = [sign_transfer(sender, SPEC.genesis_hash, first + each, Payment(to, 1 + each)) for each in range(count)]
-    made = node.call("generateblock", address(sender), [each.raw.hex() for each in transfers])
-    browser.visit(f"/block/{made['hash']}")
+    block = node.call("generateblock", address(sender), [each.raw.hex() for each in transfers])
+    browser.visit(f"/block/{block['hash']}")
     browser.says(f"1 to 50 of {count + 1:,}")
-    assert len(browser.find("tbody tr")) == PAGE
+    assert len(browser.find("tbody tr")) == PAGE_SIZE
     browser.one(".pager a[rel=next]").click()
     browser.says(f"51 to 100 of {count + 1:,}")
     assert browser.texts("td.amount")[0] == "0.0000005"
-    browser.go(f"/block/{made['hash']}?offset={count}")
+    browser.go(f"/block/{block['hash']}?offset={count}")
     browser.says(f"{count + 1:,} to {count + 1:,} of {count + 1:,}")
     assert not browser.find(".pager a[rel=next]")
 

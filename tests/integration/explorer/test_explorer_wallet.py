@@ -1,6 +1,6 @@
 """The explorer on a phone, with a key: links, the wallet's page, forms for actions, names, and the link to a view.
 
-Each test has a host name of its own, so it starts with empty storage and meets the browser's warning.
+Each test has a host name of its own, so it starts with empty storage and gets the certificate warning.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from tests.api.node import ApiNode
 from tests.api.visitor import BALLOT, Office
 from tests.cli.run import Shell
 from tests.integration.explorer.browser import DESKTOP, SMALL_PHONE, Browser
-from tests.integration.explorer.client_page import empty_site, run, script_errors
+from tests.integration.explorer.client_page import empty_site, run_script, script_errors
 from tests.integration.explorer.phone import (
     STORY_PHONE,
     make_links,
@@ -38,7 +38,7 @@ FLAGS = {
     "api_readers": [f"projector:{credential('lamp')}"],
     "api_tls_port": 0,
 }
-HOSTILE = "<img src=x onerror=window.harmed=1>"
+XSS_PAYLOAD = "<img src=x onerror=window.harmed=1>"
 HOSTS = (f"phone{number}.test" for number in count())
 
 
@@ -55,10 +55,10 @@ def shell(node: Office, capsys: pytest.CaptureFixture[str]) -> Shell:
 
 @pytest.fixture
 def phone(chromium: Browser, node: Office) -> Iterator[Browser]:
-    """Fails if a page has asked another host, or has had an uncaught error. A password dialog blocks the page."""
+    """A phone's browser. The test fails if a page requested another host or had an uncaught error."""
     chromium.base = secure_base(node, next(HOSTS))
     chromium.view(STORY_PHONE)
-    chromium.forget()
+    chromium.clear_site_data()
     yield chromium
     chromium.driver.get("about:blank")
     own = (".test:", "://127.0.0.1:", "data:", "about:")
@@ -67,30 +67,32 @@ def phone(chromium: Browser, node: Office) -> Iterator[Browser]:
 
 
 def open_link(phone: Browser, shell: Shell, name: str) -> dict[str, str]:
+    """Create an account with this name, and open its login link on the phone. Returns the link and the address."""
     (link,) = make_links(shell, phone.base, name)
     phone.pass_warning(link["link"])
     wait_for_route(phone, "/apps")
     return link
 
 
-def call(node: Office, action: str, **arguments: object) -> None:
+def call_ballot(node: Office, action: str, **arguments: object) -> None:
     node.call("dev_callapp", "ballot", action, arguments)
 
 
 def test_voter_opens_a_link_and_votes_once(phone: Browser, node: Office, shell: Shell) -> None:
     link = open_link(phone, shell, "voter1")
+    # The last 32 characters of a link are the secret.
     assert link["link"][-32:] not in phone.driver.current_url
     assert phone.texts("#wallet") == ["voter1"]
     tap(phone, "ballot")
-    send_form(phone, "open", poll="lunch", options=json.dumps(["soup", HOSTILE]))
+    send_form(phone, "open", poll="lunch", options=json.dumps(["soup", XSS_PAYLOAD]))
     phone.says("pending")
     admitted = send_form(phone, "admit", poll="lunch", voter="voter1")
     phone.until(lambda: phone.texts(f"{admitted} .badge") == ["pending"])
-    outcome = send_form(phone, "vote", poll="lunch", option=HOSTILE)
+    outcome = send_form(phone, "vote", poll="lunch", option=XSS_PAYLOAD)
     phone.until(lambda: phone.texts(f"{outcome} .badge") == ["pending"])
     node.generate(1)
     phone.until(lambda: phone.texts(f"{outcome} .badge") == ["done"])
-    phone.until(lambda: phone.texts("table[aria-label=counts] td") == ["lunch", HOSTILE, "1"])
+    phone.until(lambda: phone.texts("table[aria-label=counts] td") == ["lunch", XSS_PAYLOAD, "1"])
     assert phone.texts(f"table[aria-label=may_vote] a[href='#/account/{link['address']}']") == ["voter1"]
     assert 'admit poll="lunch" voter=voter1' in phone.texts("table[aria-label=Receipts] .clipped")
     assert "voter1" in phone.js(
@@ -102,14 +104,14 @@ def test_voter_opens_a_link_and_votes_once(phone: Browser, node: Office, shell: 
     send_form(phone, "result", poll="lunch")
     tap(phone, "Link to this view")
     wait_for_route(phone, "/app/ballot/result")
-    assert phone.texts("main dt, main dd") == [HOSTILE, "1", "poll", "lunch"]
+    assert phone.texts("main dt, main dd") == [XSS_PAYLOAD, "1", "poll", "lunch"]
 
 
 def test_thirty_keys_vote_at_once(phone: Browser, node: Office, shell: Shell) -> None:
     links = make_links(shell, phone.base, *[f"pupil{number}" for number in range(30)])
-    call(node, "open", poll="trip", options=["zoo"])
+    call_ballot(node, "open", poll="trip", options=["zoo"])
     for link in links:
-        call(node, "admit", poll="trip", voter=link["address"])
+        call_ballot(node, "admit", poll="trip", voter=link["address"])
     node.generate(1)
     phone.pass_warning(f"{phone.base}/#/app/ballot/result?poll=trip")
     script = """
@@ -119,7 +121,7 @@ def test_thirty_keys_vote_at_once(phone: Browser, node: Office, shell: Shell) ->
           await node.app("ballot").send("vote", { poll: "trip", option: "zoo" });
         }));
     """
-    run(phone, script, *[link["link"] for link in links])
+    run_script(phone, script, *[link["link"] for link in links])
     node.generate(1)
     phone.until(lambda: phone.texts("main dt, main dd")[:2] == ["zoo", "30"])
 
@@ -127,12 +129,12 @@ def test_thirty_keys_vote_at_once(phone: Browser, node: Office, shell: Shell) ->
 @pytest.mark.needs("zbarimg")
 def test_qr_codes_of_the_sheet_decode_to_the_links(chromium: Browser, shell: Shell, tmp_path: Path) -> None:
     sheet, picture = tmp_path / "cards.html", tmp_path / "cards.png"
-    made = shell("network", "link", "card1", "card2", "--url", "https://node.test:1", "--sheet", str(sheet), "--json")
+    result = shell("network", "link", "card1", "card2", "--url", "https://node.test:1", "--sheet", str(sheet), "--json")
     chromium.view(DESKTOP)
     chromium.driver.get(sheet.as_uri())
     chromium.screenshot(picture, DESKTOP)
     scanned = finished(["zbarimg", "--quiet", "--raw", "--nodbus", str(picture)], tmp_path)
-    assert sorted(scanned.split()) == sorted(each["link"] for each in made.json["links"])
+    assert sorted(scanned.split()) == sorted(each["link"] for each in result.json["links"])
 
 
 def test_payment_needs_a_confirmation_with_recipient_amount_and_fee(phone: Browser, node: Office, shell: Shell) -> None:
@@ -160,7 +162,7 @@ def test_payment_needs_a_confirmation_with_recipient_amount_and_fee(phone: Brows
     phone.until(lambda: phone.texts(".tile .value")[:1] == ["3.5"])
 
 
-def test_second_link_replaces_the_key_only_when_asked_to(phone: Browser, shell: Shell) -> None:
+def test_second_link_replaces_the_stored_key_only_after_confirmation(phone: Browser, shell: Shell) -> None:
     first = open_link(phone, shell, "first")
     (second,) = make_links(shell, phone.base, "second")
     before = stored_key(phone)
@@ -240,7 +242,7 @@ def test_api_user_can_open_the_explorer(phone: Browser) -> None:
     phone.one("#pulse[data-state=live]")
 
 
-def test_outsider_opens_a_public_view_and_nothing_else(phone: Browser, node: Office) -> None:
+def test_outsider_can_open_only_a_public_view(phone: Browser, node: Office) -> None:
     phone.driver.get(node.base.replace("127.0.0.1", "outside.test") + "/#/app/ballot/result?poll=a?b%26c")
     phone.one("#pulse[data-state=locked]")
     phone.until(lambda: phone.texts("main dd") == ["a?b&c"])
@@ -248,7 +250,7 @@ def test_outsider_opens_a_public_view_and_nothing_else(phone: Browser, node: Off
     wait_for_route(phone, "/wallet")
 
 
-def test_link_in_clear_stores_nothing_and_leads_to_https(phone: Browser, node: Office, shell: Shell) -> None:
+def test_link_over_plain_http_stores_nothing_and_leads_to_https(phone: Browser, node: Office, shell: Shell) -> None:
     (link,) = make_links(shell, phone.base, "careless")
     port = node.base.rpartition(":")[2]
     phone.driver.get(link["link"].replace("https", "http").replace(phone.base.rpartition(":")[2], port, 1))
@@ -267,7 +269,9 @@ def test_link_in_clear_stores_nothing_and_leads_to_https(phone: Browser, node: O
     ],
     ids=["no Ed25519", "no storage"],
 )
-def test_browser_with_a_defect_gets_its_message(phone: Browser, shell: Shell, defect: str, message: str) -> None:
+def test_browser_without_ed25519_or_storage_shows_the_cause(
+    phone: Browser, shell: Shell, defect: str, message: str
+) -> None:
     (link,) = make_links(shell, phone.base, message.replace(" ", "-"))
     phone.pass_warning(f"{phone.base}/#/wallet")
     phone.says("This browser has no key")
@@ -278,7 +282,7 @@ def test_browser_with_a_defect_gets_its_message(phone: Browser, shell: Shell, de
     assert (link["address"] in phone.text) == (message == "refuses to store")
 
 
-def test_named_key_whose_browser_refuses_the_cookie_is_told_so(phone: Browser, shell: Shell) -> None:
+def test_refused_cookie_is_reported_and_not_mistaken_for_an_unnamed_key(phone: Browser, shell: Shell) -> None:
     (link,) = make_links(shell, phone.base, "no-cookies")
     phone.pass_warning(f"{phone.base}/#/wallet")
     phone.says("This browser has no key")
@@ -309,7 +313,7 @@ def test_page_updates_after_a_restart_and_reloads_without_a_warning(
         phone.until(lambda: phone.texts("#pulse-text") == ["7"])
 
 
-def test_link_continues_to_the_site_in_which_injected_markup_runs_no_script(
+def test_link_redirects_to_the_site_whose_policy_blocks_injected_scripts(
     phone: Browser, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with Office(tmp_path / "node", web_dir=empty_site(tmp_path / "site"), **FLAGS) as node:
@@ -322,5 +326,5 @@ def test_link_continues_to_the_site_in_which_injected_markup_runs_no_script(
             await new Promise((resolve) => document.images[0].addEventListener("error", resolve));
             return [(await connect()).name, window.harmed ?? null];
         """
-        assert run(phone, script, HOSTILE) == ["visitor", None]
-        assert any("Content Security Policy" in message for message in phone.complaints())
+        assert run_script(phone, script, XSS_PAYLOAD) == ["visitor", None]
+        assert any("Content Security Policy" in message for message in phone.console_messages())

@@ -1,7 +1,8 @@
 """A program that pays equal orders: `payer.py URL RECIPIENT AMOUNT LEDGER COUNT keys|plain`.
 
-It appends the txid of each order to the file LEDGER, and continues after the last one when it is started again. Without
-keys of its own it must not be killed, because it cannot know whether its last call has paid.
+It appends the txid of each order to the file LEDGER, and continues after the last one when it is started again. In the
+mode `keys` it chooses its own idempotency keys. In the mode `plain` it must not be killed, because it could not know
+whether its last call has paid.
 """
 
 import sys

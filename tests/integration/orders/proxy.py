@@ -15,8 +15,8 @@ from pathlib import Path
 from pychain.client import ClientError, endpoint_of
 
 FAULTS = ("lose request", "delay request", "lose answer", "cut answer", "replace answer")
-SUBMISSION_FAULTS, OTHER_FAULTS = 0.3, 0.03
-"""The shares of the submissions and of the other requests that meet a fault."""
+SUBMISSION_FAULT_RATE, OTHER_FAULT_RATE = 0.3, 0.03
+"""The shares of the submissions and of the other requests that get a fault."""
 GATEWAY_ERRORS = (
     b"<html>504 Gateway Time-out</html>",
     b'{"message": "Endpoint request timed out"}',
@@ -66,16 +66,16 @@ class _Handler(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         proxy, body = self.server, self.rfile.read(int(self.headers["Content-Length"]))
-        share = SUBMISSION_FAULTS if b"sendnewtransaction" in body else OTHER_FAULTS
+        share = SUBMISSION_FAULT_RATE if b"sendnewtransaction" in body else OTHER_FAULT_RATE
         fault = proxy.random.choice(FAULTS) if proxy.random.random() < share else "none"
         proxy.faults[fault] += 1
-        answer = None if fault in ("lose request", "delay request") else proxy.forward(body)
-        if answer is None or fault == "replace answer":
+        response_body = None if fault in ("lose request", "delay request") else proxy.forward(body)
+        if response_body is None or fault == "replace answer":
             self._respond(504, proxy.random.choice(GATEWAY_ERRORS))
         elif fault == "cut answer":
-            self._respond(200, answer, sent_bytes=len(answer) // 2)
+            self._respond(200, response_body, sent_bytes=len(response_body) // 2)
         elif fault == "none":
-            self._respond(200, answer)
+            self._respond(200, response_body)
         self.close_connection = fault != "none"
         if fault == "delay request":  # it arrives after the payer has tried again
             time.sleep(proxy.random.uniform(0, 0.2))

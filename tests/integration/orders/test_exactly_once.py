@@ -52,11 +52,12 @@ def pay_orders(
 ) -> tuple[list[str], list[str]]:
     """Returns the txid that each order has got, and the txids of the transfers in the chain.
 
-    kills: how often the node is killed. Payers that have keys are killed twice as often.
+    kills: how often the node is killed. Payers with their own idempotency keys are killed twice as often.
     """
-    chooser, datadir = random.Random(seed), folder / "node"
+    rng, datadir = random.Random(seed), folder / "node"
     victims = ["node", "payer", "payer"] * kills
-    plan = sorted(zip(chooser.sample(range(1, orders * 3 // 4), len(victims)), victims, strict=True))
+    # Each kill is due at a random number of paid orders, within the first three quarters.
+    kill_schedule = sorted(zip(rng.sample(range(1, orders * 3 // 4), len(victims)), victims, strict=True))
     with ExitStack() as stack:
         node = stack.enter_context(Daemon(datadir, network="dev")).wait_ready()
         with FaultyProxy(datadir, seed) as proxy, ExitStack() as running:
@@ -69,13 +70,13 @@ def pay_orders(
             while any(payer.process.poll() is None for payer in payers):
                 assert time.monotonic() < give_up, f"only {paid} orders were paid"
                 paid = sum(len(payer.ledger.read_text().split()) for payer in payers)
-                if plan and paid >= plan[0][0]:
+                if kill_schedule and paid >= kill_schedule[0][0]:
                     killable = [payer for payer in payers if payer.mode == "keys"]
-                    if plan.pop(0)[1] == "node":
+                    if kill_schedule.pop(0)[1] == "node":
                         node.kill()
                         node = stack.enter_context(Daemon(datadir, network="dev")).wait_ready()
                     elif killable:
-                        chooser.choice(killable).restart()
+                        rng.choice(killable).restart()
                 elif paid >= mined_at + ORDERS_PER_BLOCK:
                     mined_at = paid
                     node.rpc("generatetoaddress", 1, MINER)

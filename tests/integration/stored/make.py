@@ -69,7 +69,7 @@ shared_accounts = 1
 max_block_bytes = { height = 5000, value = 2000000 }
 """
 """For the chain with a multisig account."""
-STAMPED = 250
+STAMPED_FILES = 250
 """Files that are stamped at once: enough for version 0.3 to write one shared file of headers."""
 SAVE_A_CHAIN = """
 from pychain.testing import network
@@ -94,7 +94,7 @@ stop = true
 [expect]
 converged_within = "5s"
 """
-"""It fails because the partition never ends, so `sim shrink` writes a smaller schedule."""
+"""This schedule fails because its partition never ends, so `sim shrink` writes a smaller schedule."""
 
 
 class Release:
@@ -106,10 +106,10 @@ class Release:
         kept = {name: value for name, value in os.environ.items() if not name.startswith(("PYCHAIN_", "XDG_"))}
         self._environment = {**kept, "HOME": str(home), "PYCHAIN_PASSWORD": PASSWORD}
 
-    def says(self, *words: str) -> str | None:
+    def try_run(self, *arguments: str) -> str | None:
         """Returns what a command prints, or None if it fails."""
-        command = [self._program, *words]
-        done = subprocess.run(
+        command = [self._program, *arguments]
+        result = subprocess.run(
             command,
             cwd=self.home,
             env=self._environment,
@@ -118,13 +118,13 @@ class Release:
             timeout=TIMEOUT_S,
             check=False,
         )
-        if done.returncode:
-            print(f"left out: {' '.join(words)}: {done.stderr.strip()}", file=sys.stderr)
-        return None if done.returncode else done.stdout
+        if result.returncode:
+            print(f"left out: {' '.join(arguments)}: {result.stderr.strip()}", file=sys.stderr)
+        return None if result.returncode else result.stdout
 
-    def do(self, *words: str) -> Any:
+    def run_json(self, *arguments: str) -> Any:
         """Runs a command that must succeed, and returns its JSON output."""
-        output = self.says(*words, "--json")
+        output = self.try_run(*arguments, "--json")
         assert output is not None
         return json.loads(output or "null")
 
@@ -134,9 +134,9 @@ class Release:
         return subprocess.check_output(command, cwd=self.home, env=self._environment, text=True, timeout=TIMEOUT_S)
 
     @contextmanager
-    def node(self, name: str, *words: str) -> Iterator[Node]:
+    def node(self, name: str, *arguments: str) -> Iterator[Node]:
         """Run a node on the directory `name`, and stop it at the end."""
-        command = [self._program, "node", "--datadir", name, "--config", "node/pychain.toml", *words]
+        command = [self._program, "node", "--datadir", name, "--config", "node/pychain.toml", *arguments]
         with Node(self.home / name, command, cwd=self.home, env=self._environment) as node:
             yield node.wait_ready()
             node.stop()
@@ -153,56 +153,62 @@ class Node(DaemonProcess):
 
 
 def write_files(release: Release) -> None:
-    """Wallets, contacts, transfers and a simulation's record: all that needs no node."""
-    here = ("--datadir", "node")
-    release.do("wallet", "create", "--kdf", "interactive", *here)
-    release.do("wallet", "create", "savings", "--account", "nest egg", "--words", "12", "--kdf", "interactive", *here)
-    release.do("wallet", "address", "--new", "rent", *here)
-    release.do("wallet", "import", "funded", "--dev-key", "3", *here)
-    rent, egg = (release.do("wallet", "address", *words, *here)["address"] for words in ACCOUNTS)
-    release.do("wallet", "watch", "elsewhere", egg, "--wallet", "watched", *here)
-    release.says("wallet", "contacts", "add", "landlord", rent, *here)
-    offline = ("--offline", "--sequence", "7", "--fee", "0.001", "--memo", "by post", *here)
+    """Write the files that need no node: wallets, contacts, transfers and a simulation's record."""
+    datadir = ("--datadir", "node")
+    release.run_json("wallet", "create", "--kdf", "interactive", *datadir)
+    release.run_json(
+        "wallet", "create", "savings", "--account", "nest egg", "--words", "12", "--kdf", "interactive", *datadir
+    )
+    release.run_json("wallet", "address", "--new", "rent", *datadir)
+    release.run_json("wallet", "import", "funded", "--dev-key", "3", *datadir)
+    rent, savings = (release.run_json("wallet", "address", *arguments, *datadir)["address"] for arguments in ACCOUNTS)
+    release.run_json("wallet", "watch", "elsewhere", savings, "--wallet", "watched", *datadir)
+    release.try_run("wallet", "contacts", "add", "landlord", rent, *datadir)
+    offline = ("--offline", "--sequence", "7", "--fee", "0.001", "--memo", "by post", *datadir)
     watched = ("--wallet", "watched", "--account", "elsewhere")
-    release.says("wallet", "send", rent, "1.5", *offline, "--output", "signed.json")
-    release.says("wallet", "send", rent, "2", *offline, *watched, "--output", "unsigned.json")
-    release.says("sim", "run", "partition", "--seed", "3", "--set", "blocks=5", "--trace", "run.trace")
+    release.try_run("wallet", "send", rent, "1.5", *offline, "--output", "signed.json")
+    release.try_run("wallet", "send", rent, "2", *offline, *watched, "--output", "unsigned.json")
+    release.try_run("sim", "run", "partition", "--seed", "3", "--set", "blocks=5", "--trace", "run.trace")
 
 
 def write_chain(release: Release, node: Node) -> None:
-    """Fifty blocks with a reorganisation, payments and stamps; then pending payments, and bans."""
-    here = ("--datadir", "node")
-    own, rent, egg = (release.do("wallet", "address", *words, *here)["address"] for words in ((), *ACCOUNTS))
+    """Mine fifty blocks with a reorganisation, payments and stamps. Then add pending payments and bans."""
+    datadir = ("--datadir", "node")
+    own, rent, savings = (
+        release.run_json("wallet", "address", *arguments, *datadir)["address"] for arguments in ((), *ACCOUNTS)
+    )
 
-    def pay(to: str, coins: str, *words: str) -> str:
-        txid: str = release.do("wallet", "send", to, coins, "--fee", "0.0001", *words, *here)["txid"]
+    def pay(to: str, coins: str, *arguments: str) -> str:
+        txid: str = release.run_json("wallet", "send", to, coins, "--fee", "0.0001", *arguments, *datadir)["txid"]
         return txid
 
     node.mine(20, own)
     pay(rent, "12.5", "--memo", "Miete f\u00fcr M\u00e4rz")
-    pay(egg, "3")
-    node.mine(4, egg)
+    pay(savings, "3")
+    node.mine(4, savings)
     pay(own, "1.25", "--account", "rent")
     fork = node.rpc("generatetoaddress", 1, rent)[0]
     node.mine(2, rent)
     node.rpc("invalidateblock", fork)
-    node.mine(5, egg)
+    node.mine(5, savings)
     node.rpc("reconsiderblock", fork)
     for number in range(4):
         (release.home / f"page{number}.txt").write_text(f"page {number}\n")
     pages = ("page1.txt", "page2.txt", "page3.txt")
-    stamps = {files: release.do("stamp", *files, "--no-wait", *here)["txid"] for files in (("page0.txt",), pages)}
+    stamps = {
+        files: release.run_json("stamp", *files, "--no-wait", *datadir)["txid"] for files in (("page0.txt",), pages)
+    }
     node.mine(50 - node.rpc("getblockcount"), own)
     for files, txid in stamps.items():
-        release.do("stamp", *files, "--txid", txid, *here)
-    pay(egg, "5")
+        release.run_json("stamp", *files, "--txid", txid, *datadir)
+    pay(savings, "5")
     pay(rent, "1")
     pay(own, "0.5", "--wallet", "savings", "--account", "nest egg")
     for subnet in ("203.0.113.0/24", "2001:db8::1"):
         node.rpc("setban", subnet, "add", 4_102_444_800, True)
 
 
-def questions(node: Node, every: int = 1) -> Iterator[tuple[Any, ...]]:
+def calls_to_record(node: Node, every: int = 1) -> Iterator[tuple[Any, ...]]:
     """Yields the calls whose answers are recorded. They cover the chain, its stale blocks, the accounts, the mempool
     and the bans.
 
@@ -239,11 +245,11 @@ COMMANDS = (
 """The commands that need no node."""
 
 
-def kill_in_the_middle(release: Release) -> dict[str, Any]:
+def kill_while_mining(release: Release) -> dict[str, Any]:
     """Copies the node, and kills the copy while it mines. Returns the last block that it had reported."""
     copytree(release.home / "node", release.home / "killed")
     with release.node("killed") as node:
-        address = release.do("wallet", "address", "--datadir", "killed")["address"]
+        address = release.run_json("wallet", "address", "--datadir", "killed")["address"]
         node.mine(5, address)
         last_block = {"height": node.rpc("getblockcount"), "hash": node.rpc("getbestblockhash")}
         with suppress(OSError, HTTPException), ThreadPoolExecutor() as pool:
@@ -254,13 +260,13 @@ def kill_in_the_middle(release: Release) -> dict[str, Any]:
 
 
 def make_devnet(release: Release) -> str:
-    """A stopped devnet of two nodes. Returns the tip of both."""
-    place = ("--dir", "devnet", "--network", "dev")
-    release.do("devnet", "up", "-n", "2", "--no-mine", "--transfers", "0", "--detach", *place)
+    """Write a stopped devnet of two nodes, and return their tip."""
+    options = ("--dir", "devnet", "--network", "dev")
+    release.run_json("devnet", "up", "-n", "2", "--no-mine", "--transfers", "0", "--detach", *options)
     one, other = (DaemonApi(release.home / "devnet" / name) for name in ("node0", "node1"))
     one.rpc("generatetoaddress", 3, DEV_ADDRESS)
     tip: str = other.rpc("waitforblockheight", 3)["hash"]
-    release.do("devnet", "down", *place)
+    release.run_json("devnet", "down", *options)
     return tip
 
 
@@ -269,38 +275,40 @@ def write_multisig(release: Release) -> dict[str, Any]:
 
     An account of 2 of 2 has one payment in a block, one pending, and one in a file that lacks Bob's signature.
     """
-    here, bob = ("--datadir", "node"), ("--datadir", "node", "--wallet", "bob")
+    datadir, bob = ("--datadir", "node"), ("--datadir", "node", "--wallet", "bob")
     (release.home / "node").mkdir(mode=0o700, parents=True)
     (release.home / "office.toml").write_text(SPEC + UPGRADES)
     (release.home / "node" / "pychain.toml").write_text(SETTINGS)
     for name in ("default", "bob"):
-        release.do("wallet", "create", name, "--kdf", "interactive", *here)
-    own, other = (release.do("wallet", "address", *place)["address"] for place in (here, bob))
-    release.do("wallet", "shared", "create", "treasury", own, other, *here)
+        release.run_json("wallet", "create", name, "--kdf", "interactive", *datadir)
+    own, other = (release.run_json("wallet", "address", *options)["address"] for options in (datadir, bob))
+    release.run_json("wallet", "shared", "create", "treasury", own, other, *datadir)
     (release.home / "unanswered.json").write_bytes((release.home / "treasury.json").read_bytes())
-    for place in (bob, here):
-        release.do("wallet", "shared", "add", "treasury.json", "--yes", *place)
-    release.do("wallet", "backup", "backup.json", *here)
+    for options in (bob, datadir):
+        release.run_json("wallet", "shared", "add", "treasury.json", "--yes", *options)
+    release.run_json("wallet", "backup", "backup.json", *datadir)
 
     def pay(file: str, *, sends: bool = True) -> None:
-        release.do("wallet", "send", other, "2", "--fee", "0.001", "--account", "treasury", "--output", file, *here)
+        release.run_json(
+            "wallet", "send", other, "2", "--fee", "0.001", "--account", "treasury", "--output", file, *datadir
+        )
         if sends:
-            release.do("wallet", "sign", file, "--yes", *bob)
-            release.do("wallet", "broadcast", file, *here)
+            release.run_json("wallet", "sign", file, "--yes", *bob)
+            release.run_json("wallet", "broadcast", file, *datadir)
 
     with release.node("node") as node:
         node.mine(5, own)
-        release.do("wallet", "send", "treasury", "20", "--fee", "0.001", *here)
+        release.run_json("wallet", "send", "treasury", "20", "--fee", "0.001", *datadir)
         node.mine(1, own)
         pay("mined.json")
         write_stamps(release, node, own)
         pay("pending.json")
         pay("half-signed.json", sends=False)
-        release.do("wallet", "send", other, "1", "--fee", "0.001", *here)
+        release.run_json("wallet", "send", other, "1", "--fee", "0.001", *datadir)
         return {
             "time": START + 600,
-            "asked": [[question, node.rpc(*question)] for question in questions(node, every=10)],
-            "commands": {words: release.do(*words.split(), *here) for words in MULTISIG_COMMANDS},
+            "asked": [[call, node.rpc(*call)] for call in calls_to_record(node, every=10)],
+            "commands": {arguments: release.run_json(*arguments.split(), *datadir) for arguments in MULTISIG_COMMANDS},
             "node_id": (node.ready or {})["node_id"],
         }
 
@@ -315,31 +323,31 @@ MULTISIG_COMMANDS = (
 
 
 def write_stamps(release: Release, node: Node, miner: str) -> None:
-    """Proofs whose headers are in one shared file. Only two of them are kept."""
-    pages = [f"page{number}.txt" for number in range(STAMPED)]
+    """Write timestamp proofs whose headers are in one shared file. Only two of the proofs are kept."""
+    pages = [f"page{number}.txt" for number in range(STAMPED_FILES)]
     for page in pages:
         (release.home / page).write_text(f"{page}\n")
-    txid = release.do("stamp", *pages, "--no-wait", "--datadir", "node")["txid"]
+    txid = release.run_json("stamp", *pages, "--no-wait", "--datadir", "node")["txid"]
     node.mine(60 - node.rpc("getblockcount"), miner)
-    words = ("stamp", *pages, "--txid", txid, "--datadir", "node")
-    if release.says(*words, "--shared-headers") is None:  # 0.3 has no such flag, and decides by the size
-        release.do(*words)
+    arguments = ("stamp", *pages, "--txid", txid, "--datadir", "node")
+    if release.try_run(*arguments, "--shared-headers") is None:  # 0.3 has no such flag, and decides by the size
+        release.run_json(*arguments)
     for page in pages[2:]:
         (release.home / page).unlink()
         (release.home / f"{page}.proof").unlink()
 
 
 def write_tool_files(release: Release) -> str:
-    """A devnet's archive, a fault schedule, and a chain that the test kit saved. Returns the tip of that chain."""
-    release.do("devnet", "export", "devnet.tar.gz", "--dir", "devnet")
+    """Write a devnet's archive, a fault schedule, and a chain saved by the test kit. Returns the tip of that chain."""
+    release.run_json("devnet", "export", "devnet.tar.gz", "--dir", "devnet")
     (release.home / "quake.toml").write_text(SCHEDULE)
-    release.do("sim", "shrink", "quake.toml", "--seed", "1")
+    release.run_json("sim", "shrink", "quake.toml", "--seed", "1")
     (release.home / "test_quake.py").unlink()
     return release.python(SAVE_A_CHAIN).strip()
 
 
 BALLOT = Path(__file__).parents[3] / "examples" / "ballot" / "ballot.py"
-CLOSED_QUESTIONS = (("getapprows", "ballot", "polls"), ("getapprows", "ballot", "counts"))
+CLOSED_NETWORK_CALLS = (("getapprows", "ballot", "polls"), ("getapprows", "ballot", "counts"))
 
 
 def write_closed_network(release: Release) -> dict[str, Any]:
@@ -348,48 +356,50 @@ def write_closed_network(release: Release) -> dict[str, Any]:
     The administrator (`node`) has invited `anna` and `eve`, and revoked `eve`. Anna's node has met the administrator's.
     Both run the ballot. The administrator's node was killed with a payment that only its log of own transfers has.
     """
-    here, anna = ("--datadir", "node"), ("--datadir", "anna")
+    datadir, anna = ("--datadir", "node"), ("--datadir", "anna")
     (release.home / "node").mkdir(mode=0o700, parents=True)
     (release.home / "office.toml").write_text(SPEC)
     (release.home / "ballot.py").write_bytes(BALLOT.read_bytes())
     (release.home / "passphrase.txt").write_text("twenty-fifth word\n")
     (release.home / "node" / "pychain.toml").write_text(SETTINGS.replace('network = "office.toml"\n', ""))
-    release.do("network", "close", "--network", "office.toml", *here)
-    release.do("network", "create", "lab", "--datadir", "lab")  # only `create` makes a faucet
-    release.do("wallet", "create", "--kdf", "interactive", "--passphrase-file", "passphrase.txt", *here)
-    release.do("wallet", "export", "--output", "phrase.json", *here)
-    own = release.do("wallet", "address", *here)["address"]
-    spare = release.do("wallet", "address", "--new", "spare", *here)["address"]
+    release.run_json("network", "close", "--network", "office.toml", *datadir)
+    release.run_json("network", "create", "lab", "--datadir", "lab")  # only `create` makes a faucet
+    release.run_json("wallet", "create", "--kdf", "interactive", "--passphrase-file", "passphrase.txt", *datadir)
+    release.run_json("wallet", "export", "--output", "phrase.json", *datadir)
+    own = release.run_json("wallet", "address", *datadir)["address"]
+    spare = release.run_json("wallet", "address", "--new", "spare", *datadir)["address"]
     with release.node("node", "--app", "ballot.py") as node:
         node.mine(5, own)
         for name in ("anna", "eve"):
-            invitation = release.says("network", "invite", name, "--host", node.p2p, *here)
+            invitation = release.try_run("network", "invite", name, "--host", node.p2p, *datadir)
             (release.home / f"{name}.txt").write_text(invitation or "")
-        release.do("network", "join", "--invitation-file", "anna.txt", *anna)
-        release.do("network", "revoke", "eve", *here)
-        release.do("wallet", "send", spare, "3", "--fee", "0.001", *here)
+        release.run_json("network", "join", "--invitation-file", "anna.txt", *anna)
+        release.run_json("network", "revoke", "eve", *datadir)
+        release.run_json("wallet", "send", spare, "3", "--fee", "0.001", *datadir)
         calls = (("open", 'options=["soup","rice"]'), ("admit", f"voter={own}"), ("vote", "option=soup"))
         txids = []
         for action, argument in calls:
-            txids.append(release.do("app", "call", "ballot", action, "poll=lunch", argument, *here)["txid"])
+            txids.append(release.run_json("app", "call", "ballot", action, "poll=lunch", argument, *datadir)["txid"])
             node.mine(1, own)
         with release.node("anna", "--app", "ballot.py") as member:
             member.rpc("waitforblockheight", node.rpc("getblockcount"))
-        asked = (*CLOSED_QUESTIONS, *(("getappreceipt", "ballot", txid) for txid in txids))
+        recorded_calls = (*CLOSED_NETWORK_CALLS, *(("getappreceipt", "ballot", txid) for txid in txids))
         answers = {
             "address": own,
-            "asked": [[question, node.rpc(*question)] for question in asked],
+            "asked": [[call, node.rpc(*call)] for call in recorded_calls],
             "digest": node.rpc("getapp", "ballot")["digest"],
-            "show": release.do("network", "show", *here),
+            "show": release.run_json("network", "show", *datadir),
         }
     with release.node("node", "--app", "ballot.py") as node:
-        answers["sweep"] = release.do("wallet", "send", own, "all", "--account", "spare", "--fee", "0.001", *here)
+        answers["sweep"] = release.run_json(
+            "wallet", "send", own, "all", "--account", "spare", "--fee", "0.001", *datadir
+        )
         node.kill()
     return answers
 
 
 def make(program: Path, target: Path) -> None:
-    """Make the directory."""
+    """Run the release `program`, and store its files and answers in the directory `target`."""
     with tempfile.TemporaryDirectory() as name:
         release = Release(program, Path(name))
         (release.home / "office.toml").write_text(SPEC)
@@ -401,19 +411,21 @@ def make(program: Path, target: Path) -> None:
             node.rpc("addnode", other.p2p, "add")
             node.until(lambda: node.rpc("getconnectioncount"))
             answers = {
-                "version": release.says("--version"),
+                "version": release.try_run("--version"),
                 "time": START + 500,
-                "asked": [[question, node.rpc(*question)] for question in questions(node)],
+                "asked": [[call, node.rpc(*call)] for call in calls_to_record(node)],
                 "peer": other.p2p,
             }
-        release.do("chain", "export", "chain.dat", "--datadir", "node")
-        answers["commands"] = {words: release.says(*words.split(), "--json", "--datadir", "node") for words in COMMANDS}
-        answers["killed"] = kill_in_the_middle(release)
+        release.run_json("chain", "export", "chain.dat", "--datadir", "node")
+        answers["commands"] = {
+            arguments: release.try_run(*arguments.split(), "--json", "--datadir", "node") for arguments in COMMANDS
+        }
+        answers["killed"] = kill_while_mining(release)
         answers["devnet"] = make_devnet(release)
-        if release.says("wallet", "shared", "--help") is not None:
+        if release.try_run("wallet", "shared", "--help") is not None:
             answers["kit"] = write_tool_files(release)
             answers["multisig"] = write_multisig(Release(program, release.home / "multisig"))
-        if release.says("network", "close", "--help") is not None:
+        if release.try_run("network", "close", "--help") is not None:
             answers["closed"] = write_closed_network(Release(program, release.home / "closed"))
         pack(release.home, target, answers)
 
@@ -428,8 +440,8 @@ def pack(home: Path, target: Path, answers: dict[str, Any]) -> None:
 
 def _is_kept(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
     """Leave out locks, text logs and the second node. The log of own transfers is data, so it stays."""
-    gone = entry.name.startswith("./other") or entry.name.endswith((".lock", "lock.mdb", ".log"))
-    return None if gone and "own-transfers" not in entry.name else entry
+    is_excluded = entry.name.startswith("./other") or entry.name.endswith((".lock", "lock.mdb", ".log"))
+    return None if is_excluded and "own-transfers" not in entry.name else entry
 
 
 if __name__ == "__main__":

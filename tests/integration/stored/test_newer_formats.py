@@ -36,7 +36,7 @@ def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytes
 
 
 @pytest.mark.parametrize(
-    ("file", "name", "words"),
+    ("file", "name", "command"),
     [
         ("wallets/default.json", "wallet", "wallet address --new rent"),
         ("wallets/default.json", "wallet", "wallet password"),
@@ -52,16 +52,20 @@ def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytes
     ],
 )
 def test_file_of_a_newer_version_is_refused_and_kept(
-    shell: Shell, tmp_path: Path, file: str, name: str, words: str
+    shell: Shell, tmp_path: Path, file: str, name: str, command: str
 ) -> None:
+    """The same unknown fields are reported as malformed in the current version, and as newer in the next version."""
     path = tmp_path / file
     path.parent.mkdir(exist_ok=True)
     version = FORMATS[f"pychain-{name}"]
-    for number, line in ((version, ": not "), (version + 1, f" written by a newer pychain (format {version + 1})\n")):
+    for number, message in (
+        (version, ": not "),
+        (version + 1, f" written by a newer pychain (format {version + 1})\n"),
+    ):
         content = json.dumps({"format": f"pychain-{name}", "version": number, "other": ["fields"]})
         path.write_text(content + "\n{}\n" if name == "sim-trace" else content)
         before = path.read_bytes()
-        assert line in shell.fails(1, *words.replace("ADDRESS", PAYEE).split())
+        assert message in shell.fails(1, *command.replace("ADDRESS", PAYEE).split())
         assert path.read_bytes() == before
 
 
@@ -78,9 +82,9 @@ def test_chain_import_stops_at_the_first_block_with_newer_rules(
     network = Network()
     good = grow(network, genesis(network), 2)
     coinbase = wire.coinbase(3, MINER, network.subsidy(3), bytes(32))
-    newer = forge(network, "type 9", good[-1], transactions=[coinbase, wire.later(9, bytes(300))])
+    newer_block = forge(network, "type 9", good[-1], transactions=[coinbase, wire.later(9, bytes(300))])
     with (tmp_path / "chain.dat").open("wb") as file:
-        write_chain(file, network.genesis_hash, [block.raw for block in (*good, newer)])
+        write_chain(file, network.genesis_hash, [block.raw for block in (*good, newer_block)])
     (tmp_path / "network.toml").write_text(network.toml())
     shell = Shell(capsys, "--datadir", str(tmp_path / "copy"), "--network", str(tmp_path / "network.toml"))
     assert shell.fails(1, "chain", "import", str(tmp_path / "chain.dat")) == (

@@ -11,7 +11,7 @@ from pychain.chain.spec import parse_spec
 from pychain.daemon.store import LmdbStore, StoreRefusedError, migration
 from pychain.daemon.store.environment import Environment
 from pychain.ledger.store import StoreError, TransactionPlace
-from tests.integration.stored.test_stored_data import RELEASES, Stored
+from tests.integration.stored.test_stored_data import RELEASES, ReleaseData
 
 
 class KilledError(Exception):
@@ -28,22 +28,25 @@ def read_old_tables(directory):
 
 
 def assert_indexes_equal(store, tables):
-    def place(tx_number):
+    """Asserts that the migrated store has the same transaction index and account histories as the old tables."""
+
+    def locate(tx_number):
         block_hash = tables["connections"].get(tx_number[:4])
         return block_hash and TransactionPlace(block_hash, int.from_bytes(tx_number[4:], "big"))
 
     assert len(tables["transactions"]) > 50
     for txid, tx_number in tables["transactions"].items():
-        assert store.transaction(txid) == place(tx_number)
+        assert store.transaction(txid) == locate(tx_number)
     for account, rows in itertools.groupby(tables["history"].items(), key=lambda row: row[0][:32]):
         numbers = b"".join(key[32:] + row for key, row in rows)
-        places = [place(numbers[at : at + 8]) for at in range(0, len(numbers), 8)]
-        assert store.history(account, 1_000) == [each for each in reversed(places) if each]
+        locations = [locate(numbers[at : at + 8]) for at in range(0, len(numbers), 8)]
+        assert store.history(account, 1_000) == [each for each in reversed(locations) if each]
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=lambda release: release.name)
-def test_interrupted_migration_leaves_the_old_store_and_is_repeated(release, tmp_path, monkeypatch):
-    Stored(release, tmp_path)
+def test_interrupted_migration_keeps_the_old_store_and_succeeds_at_the_next_start(release, tmp_path, monkeypatch):
+    """The migration crashes at its first write, then at its second, and so on, until it finishes without a crash."""
+    ReleaseData(release, tmp_path)
     genesis = parse_spec((tmp_path / "office.toml").read_text()).genesis_hash
     tables = read_old_tables(tmp_path / "node")
     monkeypatch.setattr(migration, "STEP_ROWS", 25)
@@ -52,14 +55,14 @@ def test_interrupted_migration_leaves_the_old_store_and_is_repeated(release, tmp
         directory = shutil.copytree(tmp_path / "node", tmp_path / f"attempt{allowed_writes}")
         writes = itertools.count()
 
-        def transact_or_die(environment, apply, writes=writes, allowed_writes=allowed_writes):
+        def transact_or_crash(environment, apply, writes=writes, allowed_writes=allowed_writes):
             if next(writes) == allowed_writes:
                 raise KilledError
             return transact(environment, apply)
 
         try:
             with monkeypatch.context() as patch:
-                patch.setattr(Environment, "_transact", transact_or_die)
+                patch.setattr(Environment, "_transact", transact_or_crash)
                 store = LmdbStore(directory, genesis)
         except KilledError:
             assert read_old_tables(directory) == tables
@@ -70,11 +73,11 @@ def test_interrupted_migration_leaves_the_old_store_and_is_repeated(release, tmp
             assert_indexes_equal(store, tables)
             store.close()
             break
-    assert allowed_writes >= 7
+    assert allowed_writes >= 7, "the migration must have taken several writes"
 
 
 def test_store_of_a_closed_network_stays_closed(tmp_path):
-    Stored(RELEASES[0].with_name("0.4"), tmp_path)
+    ReleaseData(RELEASES[0].with_name("0.4"), tmp_path)
     genesis = parse_spec((tmp_path / "closed" / "office.toml").read_text()).genesis_hash
     for _ in ("old format", "migrated"):
         with pytest.raises(StoreRefusedError, match="belongs to a closed network"):
@@ -83,7 +86,7 @@ def test_store_of_a_closed_network_stays_closed(tmp_path):
 
 
 def test_reading_an_old_store_does_not_migrate_it(tmp_path):
-    Stored(RELEASES[0], tmp_path)
+    ReleaseData(RELEASES[0], tmp_path)
     tables = read_old_tables(tmp_path / "node")
     store = LmdbStore(
         tmp_path / "node", parse_spec((tmp_path / "office.toml").read_text()).genesis_hash, read_only=True
@@ -96,7 +99,10 @@ def test_reading_an_old_store_does_not_migrate_it(tmp_path):
 
 
 def test_migration_survives_a_full_map_in_each_transaction(tmp_path, monkeypatch, caplog):
-    Stored(RELEASES[0], tmp_path)
+    """When LMDB's map is full, the store enlarges it and repeats the transaction. Here each transaction is repeated
+    once.
+    """
+    ReleaseData(RELEASES[0], tmp_path)
     tables = read_old_tables(tmp_path / "node")
     transact = Environment._transact
 
@@ -118,8 +124,9 @@ def test_migration_survives_a_full_map_in_each_transaction(tmp_path, monkeypatch
     assert "converting the store" in caplog.text
 
 
-def test_old_releases_find_their_tables_and_so_report_the_newer_format(tmp_path):
-    Stored(RELEASES[0], tmp_path)
+def test_new_store_keeps_the_empty_tables_that_old_releases_open(tmp_path):
+    """An old release opens these tables first. Because they exist, it goes on to report the newer format."""
+    ReleaseData(RELEASES[0], tmp_path)
     genesis = parse_spec((tmp_path / "office.toml").read_text()).genesis_hash
     for directory in (tmp_path / "node", tmp_path / "new"):
         LmdbStore(directory, genesis).close()

@@ -1,4 +1,4 @@
-"""The closed network, application and exported phrase that each release since 0.4 wrote open with this version."""
+"""This version opens the closed network, application and exported recovery phrase of each release since 0.4."""
 
 import json
 import re
@@ -12,7 +12,7 @@ from pychain.wallet.keys import dev_key
 from tests.cli.run import Shell
 from tests.daemon.process import Daemon
 from tests.integration.stored.make import PASSWORD
-from tests.integration.stored.test_stored_data import RELEASES, Stored, differences
+from tests.integration.stored.test_stored_data import RELEASES, ReleaseData, differences
 
 SINCE_0_4 = [release for release in RELEASES if '\n "closed": {' in (release / "answers.json").read_text()]
 
@@ -20,7 +20,7 @@ SINCE_0_4 = [release for release in RELEASES if '\n "closed": {' in (release / "
 @pytest.fixture(params=SINCE_0_4, ids=lambda release: release.name)
 def answers(request, tmp_path, monkeypatch):
     """Unpacks a release's data, enters the directory of its closed network, and returns what the release answered."""
-    stored = Stored(request.param, tmp_path)
+    stored = ReleaseData(request.param, tmp_path)
     monkeypatch.chdir(tmp_path / "closed")
     monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
     return stored.answers["closed"]
@@ -32,7 +32,8 @@ def start_node(tmp_path, name, **settings):
 
 
 def test_data_of_0_4_has_each_of_its_new_formats(tmp_path):
-    Stored(RELEASES[0].with_name("0.4"), tmp_path)
+    """Otherwise the other tests here could pass without opening a file of each format."""
+    ReleaseData(RELEASES[0].with_name("0.4"), tmp_path)
     closed = tmp_path / "closed"
     documents = b"".join(path.read_bytes() for path in closed.glob("*/*") if path.suffix in (".json", ".key"))
     formats = set(re.findall(rb'"format": ?"pychain-([\w-]+)",\s*"version": ?1', documents))
@@ -52,8 +53,8 @@ def test_administrator_keeps_its_tables_revocations_and_logged_payment(answers, 
     with start_node(tmp_path, "node", apps=["ballot.py"]).wait_ready() as node:
         node.until(lambda: node.rpc("getapp", "ballot")["digest"] == answers["digest"])
         assert node.rpc("getapp", "ballot")["history_changed"] is False
-        for (method, *params), answer in answers["asked"]:
-            assert list(differences(answer, node.rpc(method, *params), method)) == []
+        for (method, *params), recorded in answers["asked"]:
+            assert list(differences(recorded, node.rpc(method, *params), method)) == []
         shown = shell.ok("network", "show").json
         for field in ("genesis", "member", "network_key", "serial", "revoked", "invited"):
             assert shown[field] == answers["show"][field]
@@ -65,7 +66,7 @@ def test_administrator_keeps_its_tables_revocations_and_logged_payment(answers, 
 
 
 @pytest.mark.wide
-def test_member_and_invitations_keep_their_meaning(answers, tmp_path, capsys):
+def test_stored_member_connects_and_only_the_unrevoked_invitation_works(answers, tmp_path, capsys):
     with start_node(tmp_path, "node").wait_ready() as administrator:
         address = administrator.ready["p2p"]
         with start_node(tmp_path, "anna", connect=[address]).wait_ready() as anna:
@@ -76,7 +77,7 @@ def test_member_and_invitations_keep_their_meaning(answers, tmp_path, capsys):
 
 
 @pytest.mark.wide
-def test_faucet_key_pays(answers, tmp_path, capsys):
+def test_stored_faucet_key_can_pay(answers, tmp_path, capsys):
     spec = parse_spec((tmp_path / "closed" / "lab" / "spec.toml").read_text())
     with start_node(tmp_path, "lab").wait_ready() as node:
         address = encode_address(spec.hrp, dev_key(3).public_key)

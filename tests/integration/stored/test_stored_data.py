@@ -28,8 +28,8 @@ RELEASES = sorted(path.parent for path in Path(__file__).parent.glob("*/answers.
 SINCE_0_3 = [release for release in RELEASES if (release / "answers.json").read_text().count('"multisig": {')]
 
 
-class Stored:
-    """The unpacked data of a release."""
+class ReleaseData:
+    """Unpacks the files that a release wrote into `folder`. `answers` has what the release returned for them."""
 
     def __init__(self, release: Path, folder: Path) -> None:
         self.folder = folder
@@ -47,26 +47,28 @@ class Stored:
 
 
 @pytest.fixture(scope="module", params=RELEASES, ids=lambda release: release.name)
-def stored(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Stored:
-    return Stored(request.param, tmp_path_factory.mktemp("stored"))
+def stored(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> ReleaseData:
+    return ReleaseData(request.param, tmp_path_factory.mktemp("stored"))
 
 
 @pytest.fixture(params=SINCE_0_3, ids=lambda release: release.name)
-def recent(request: pytest.FixtureRequest, tmp_path: Path) -> Stored:
+def stored_since_0_3(request: pytest.FixtureRequest, tmp_path: Path) -> ReleaseData:
     """A fresh copy of the data of a release that has multisig accounts."""
-    return Stored(request.param, tmp_path / "stored")
+    return ReleaseData(request.param, tmp_path / "stored")
 
 
 @pytest.fixture
-def multisig(recent: Stored, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Shell:
+def multisig_shell(
+    stored_since_0_3: ReleaseData, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> Shell:
     """A shell in the directory of its chain with a multisig account."""
-    monkeypatch.chdir(recent.folder / "multisig")
+    monkeypatch.chdir(stored_since_0_3.folder / "multisig")
     monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
     return Shell(capsys, "--datadir", "node", "--json")
 
 
 @pytest.fixture
-def shell(stored: Stored, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Shell:
+def shell(stored: ReleaseData, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Shell:
     monkeypatch.chdir(stored.folder)
     monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
     return Shell(capsys, "--datadir", "node", "--json")
@@ -84,22 +86,22 @@ def differences(old: Any, new: Any, where: str = "") -> Iterator[str]:
         yield f"{where}: {old!r}, now {new!r}"
 
 
-def mined(method: str, answer: Any) -> Any:
-    """The answer without pending payments, which version 0.2 had in the history too."""
-    return [each for each in answer if each["confirmations"]] if method == "getaccounthistory" else answer
+def without_pending(method: str, recorded: Any) -> Any:
+    """Returns a recorded answer without pending payments, which version 0.2 also listed in an account's history."""
+    return [each for each in recorded if each["confirmations"]] if method == "getaccounthistory" else recorded
 
 
-def test_stored_node_gives_the_same_answers_and_keeps_working(stored: Stored, shell: Shell) -> None:
+def test_stored_node_gives_the_same_answers_and_keeps_working(stored: ReleaseData, shell: Shell) -> None:
     answers = stored.answers
     with stored.node("node") as node, stored.node("killed") as killed:
         node.wait_ready().rpc("setmocktime", answers["time"])
-        for (method, *params), answer in answers["asked"]:
-            assert list(differences(mined(method, answer), node.rpc(method, *params), method)) == []
+        for (method, *params), recorded in answers["asked"]:
+            assert list(differences(without_pending(method, recorded), node.rpc(method, *params), method)) == []
         assert [f"{each['address']}:{each['port']}" for each in node.rpc("getnodeaddresses", 0)] == [answers["peer"]]
         node.rpc("setmocktime", 0)
         rent = shell.ok("wallet", "address", "--account", "rent").json["address"]
         shell.ok("wallet", "send", rent, "1", "--fee", "0.001", "--yes")
-        assert len(node.rpc("getrawmempool")) == 4
+        assert len(node.rpc("getrawmempool")) == 4  # three stored payments and the new one
         node.rpc("generatetoaddress", 5, rent)
         assert node.rpc("getrawmempool") == []
         assert killed.wait_ready().rpc("getblockhash", answers["killed"]["height"]) == answers["killed"]["hash"]
@@ -111,27 +113,27 @@ def test_stored_node_gives_the_same_answers_and_keeps_working(stored: Stored, sh
         assert node.tip == tip
 
 
-def test_stored_files_give_the_same_answers(stored: Stored, shell: Shell) -> None:
-    for words, answer in stored.answers["commands"].items():
-        if answer is not None:
-            assert list(differences(json.loads(answer), shell.ok(*words.split()).json, words)) == []
+def test_stored_files_give_the_same_answers(stored: ReleaseData, shell: Shell) -> None:
+    for command, recorded in stored.answers["commands"].items():
+        if recorded is not None:
+            assert list(differences(json.loads(recorded), shell.ok(*command.split()).json, command)) == []
     signed = json.loads((stored.folder / "signed.json").read_text())
     assert shell.ok("wallet", "sign", "signed.json", "--yes", "--output", "-").json == signed
 
 
-def test_stored_chain_file_is_imported(stored: Stored, capsys: pytest.CaptureFixture[str]) -> None:
-    place = ("--datadir", str(stored.folder / "new"), "--network", str(stored.folder / "office.toml"))
-    imported = Shell(capsys, *place, "--json").ok("chain", "import", str(stored.folder / "chain.dat"))
+def test_stored_chain_file_is_imported(stored: ReleaseData, capsys: pytest.CaptureFixture[str]) -> None:
+    options = ("--datadir", str(stored.folder / "new"), "--network", str(stored.folder / "office.toml"))
+    imported = Shell(capsys, *options, "--json").ok("chain", "import", str(stored.folder / "chain.dat"))
     assert imported.json["height"] == 50
 
 
-def test_stored_simulation_trace_is_read(stored: Stored) -> None:
+def test_stored_simulation_trace_is_read(stored: ReleaseData) -> None:
     record = decode_record((stored.folder / "run.trace").read_bytes())
     assert (record.head.scenario, record.head.seed, record.head.parameters["blocks"]) == ("partition", 3, 5)
     assert len(record.marks) > 2
 
 
-def test_stored_devnet_can_be_exported_and_imported(stored: Stored, tmp_path: Path) -> None:
+def test_stored_devnet_can_be_exported_and_imported(stored: ReleaseData, tmp_path: Path) -> None:
     """The nodes keep their chains."""
     assert export_devnet(stored.folder / "devnet", tmp_path / "devnet.tar.gz") == 2
     record = import_devnet(tmp_path / "devnet.tar.gz", tmp_path / "other")
@@ -143,10 +145,10 @@ def test_stored_devnet_can_be_exported_and_imported(stored: Stored, tmp_path: Pa
 
 def test_data_of_0_3_contains_each_of_its_formats(tmp_path: Path) -> None:
     """Otherwise the tests here would pass without having opened one of them."""
-    Stored(Path(__file__).with_name("0.3"), tmp_path)
+    ReleaseData(Path(__file__).with_name("0.3"), tmp_path)
     files = [path.read_bytes() for path in tmp_path.rglob("*") if path.suffix in (".json", ".proof", ".trace")]
-    named = re.findall(r'"format": ?"pychain-([\w-]+)",\s*"version": ?(\d)', b"".join(files).decode(errors="replace"))
-    assert {" ".join(each) for each in named} == {
+    formats = re.findall(r'"format": ?"pychain-([\w-]+)",\s*"version": ?(\d)', b"".join(files).decode(errors="replace"))
+    assert {" ".join(each) for each in formats} == {
         *("wallet 2", "wallet 3", "transfer 1", "transfer 2", "shared-account 1", "signed 1"),
         *("contacts 1", "stamp 1", "devnet 1", "sim-trace 1"),
     }
@@ -158,54 +160,62 @@ def test_data_of_0_3_contains_each_of_its_formats(tmp_path: Path) -> None:
     assert all(tables.values())
     assert tables["mempool"].startswith(b"pychain mempool 1\n")
     assert tables["own"].startswith(b"pychain own transfers 1\n")
-    assert len(tables["own"]) > 2 * 32 + len(b"pychain own transfers 1\n"), "it has the txids of two pending transfers"
+    assert len(tables["own"]) > 2 * 32 + len(b"pychain own transfers 1\n"), "the table must have two pending txids"
 
 
-def test_stored_multisig_chain_gives_the_same_answers_and_keeps_working(recent: Stored, multisig: Shell) -> None:
-    answers = recent.answers["multisig"]
-    with recent.node("multisig/node").wait_ready() as node:
+def test_stored_multisig_chain_gives_the_same_answers_and_keeps_working(
+    stored_since_0_3: ReleaseData, multisig_shell: Shell
+) -> None:
+    answers = stored_since_0_3.answers["multisig"]
+    with stored_since_0_3.node("multisig/node").wait_ready() as node:
         node.rpc("setmocktime", answers["time"])
-        for (method, *params), answer in answers["asked"]:
-            assert list(differences(answer, node.rpc(method, *params), method)) == []
-        assert (node.ready or {})["node_id"] == answers["node_id"], "node.key means the same"
+        for (method, *params), recorded in answers["asked"]:
+            assert list(differences(recorded, node.rpc(method, *params), method)) == []
+        assert (node.ready or {})["node_id"] == answers["node_id"], "the stored node.key must give the same node id"
         pending = node.rpc("getrawmempool")
         assert len(pending) == 2
-        multisig.ok("wallet", "sign", "half-signed.json", "--yes", "--wallet", "bob")
-        pending.append(multisig.ok("wallet", "broadcast", "half-signed.json").json["txid"])
-        (block,) = node.rpc("generatetoaddress", 1, multisig.ok("wallet", "address").json["address"])
+        multisig_shell.ok("wallet", "sign", "half-signed.json", "--yes", "--wallet", "bob")
+        pending.append(multisig_shell.ok("wallet", "broadcast", "half-signed.json").json["txid"])
+        (block,) = node.rpc("generatetoaddress", 1, multisig_shell.ok("wallet", "address").json["address"])
         assert sorted(node.rpc("getblock", block)["tx"][1:]) == sorted(pending)
         assert node.rpc("verifychain", 4, 0)
 
 
-def test_stored_multisig_files_give_the_same_answers(recent: Stored, multisig: Shell) -> None:
-    commands = recent.answers["multisig"]["commands"]
-    for words, answer in commands.items():
-        assert list(differences(answer, multisig.ok(*words.split()).json, words)) == []
+def test_stored_multisig_files_give_the_same_answers(stored_since_0_3: ReleaseData, multisig_shell: Shell) -> None:
+    commands = stored_since_0_3.answers["multisig"]["commands"]
+    for command, recorded in commands.items():
+        assert list(differences(recorded, multisig_shell.ok(*command.split()).json, command)) == []
     treasury = commands["wallet shared show treasury"]
-    multisig.ok("wallet", "restore", "backup.json", "restored")
+    multisig_shell.ok("wallet", "restore", "backup.json", "restored")
     assert (
-        list(differences(treasury, multisig.ok("wallet", "shared", "show", "treasury", "--wallet", "restored").json))
+        list(
+            differences(
+                treasury, multisig_shell.ok("wallet", "shared", "show", "treasury", "--wallet", "restored").json
+            )
+        )
         == []
     )
-    assert multisig.ok("wallet", "shared", "add", "unanswered.json", "--yes").json["address"] == treasury["address"]
+    assert (
+        multisig_shell.ok("wallet", "shared", "add", "unanswered.json", "--yes").json["address"] == treasury["address"]
+    )
 
 
-def test_stored_signing_record_still_detects_a_reused_sequence(multisig: Shell) -> None:
+def test_stored_signing_record_still_detects_a_reused_sequence(multisig_shell: Shell) -> None:
     """`signed.json` has the payment with sequence 2, so another payment with this sequence is noticed."""
-    words = ("wallet", "send", "bob/main", "3", "--account", "treasury", "--fee", "0.001", "--offline", "--yes")
-    assert "signed" in multisig(*words, "--sequence", "2", "--output", "second.json").err
-    assert "signed" not in multisig(*words, "--sequence", "3", "--output", "third.json").err
+    arguments = ("wallet", "send", "bob/main", "3", "--account", "treasury", "--fee", "0.001", "--offline", "--yes")
+    assert "signed" in multisig_shell(*arguments, "--sequence", "2", "--output", "second.json").err
+    assert "signed" not in multisig_shell(*arguments, "--sequence", "3", "--output", "third.json").err
 
 
-def test_stored_tool_files_are_read(recent: Stored, tmp_path: Path) -> None:
+def test_stored_tool_files_are_read(stored_since_0_3: ReleaseData, tmp_path: Path) -> None:
     """A devnet's archive, a chain that the test kit saved, and a schedule that `sim shrink` wrote."""
-    record = import_devnet(recent.folder / "devnet.tar.gz", tmp_path / "devnet")
+    record = import_devnet(stored_since_0_3.folder / "devnet.tar.gz", tmp_path / "devnet")
     store = LmdbStore(tmp_path / "devnet" / record.nodes[0].directory, packaged_spec(record.network).genesis_hash)
-    assert hash_hex(store.tip() or b"") == recent.answers["devnet"]
+    assert hash_hex(store.tip() or b"") == stored_since_0_3.answers["devnet"]
     store.close()
     with network(1, world="virtual") as net:
-        net.start_from(recent.folder / "kit.chain")
-        assert net[0].tip.hash == recent.answers["kit"]
-    report = run_schedule(recent.folder / "quake-small.toml", world="virtual")
+        net.start_from(stored_since_0_3.folder / "kit.chain")
+        assert net[0].tip.hash == stored_since_0_3.answers["kit"]
+    report = run_schedule(stored_since_0_3.folder / "quake-small.toml", world="virtual")
     assert len(report.tips) == 2
-    assert report.failures, "its partition still never ends"
+    assert report.failures, "the schedule must still fail, because its partition never ends"

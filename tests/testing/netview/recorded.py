@@ -17,14 +17,14 @@ class Recorded(NamedTuple):
 
     report: Report
     recording: Recording
-    news: Any
+    page_data: Any
 
     def of_kind(self, kind: str) -> list[list[Any]]:
-        """Return the events of one kind, without the kind's tag."""
-        return [fields for found, *fields in self.news["happenings"] if found == kind]
+        """Return the fields of each event of one kind. The first field is the time in seconds."""
+        return [fields for tag, *fields in self.page_data["happenings"] if tag == kind]
 
 
-def recorded(scenario: str, seed: int = 1, **given: int) -> Recorded:
+def recorded(scenario: str, seed: int = 1, **parameters: int) -> Recorded:
     """Run and record a scenario."""
-    report, recording = record(SCENARIOS.named(scenario), seed, given)
+    report, recording = record(SCENARIOS.named(scenario), seed, parameters)
     return Recorded(report, recording, msgspec.json.decode(recording.since(0)))

@@ -18,27 +18,27 @@ from tests.testing.netview.recorded import recorded
 NOTEBOOK = Path(__file__).parents[3] / "examples" / "forks.ipynb"
 
 
-async def shown(cells: list[str]) -> list[Any]:
-    """The value of each cell's last line."""
-    names: dict[str, Any] = {}
+async def run_cells(cells: list[str]) -> list[Any]:
+    """Run the cells in one namespace, and return the value of each cell's last line."""
+    namespace: dict[str, Any] = {}
     values = []
     for cell in cells:
         tree = ast.parse(cell)
         last = tree.body[-1]
-        assert isinstance(last, ast.Expr), "each cell shows something"
+        assert isinstance(last, ast.Expr), "each cell must end with an expression"
         tree.body[-1] = ast.copy_location(ast.Assign([ast.Name("_", ast.Store())], last.value), last)
         code = compile(ast.fix_missing_locations(tree), "cell", "exec", flags=ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
-        waiting = eval(code, names)
-        if inspect.isawaitable(waiting):
-            await waiting
-        values.append(names["_"])
+        result = eval(code, namespace)
+        if inspect.isawaitable(result):
+            await result
+        values.append(namespace["_"])
     return values
 
 
 def test_example_notebook_runs() -> None:
     notebook = json.loads(NOTEBOOK.read_text("utf-8"))
     cells = ["".join(cell["source"]) for cell in notebook["cells"] if cell["cell_type"] == "code"]
-    figures, recording, text, tips = asyncio.run(shown(cells))
+    figures, recording, text, tips = asyncio.run(run_cells(cells))
     assert figures.taken_back > 0
     assert "<iframe srcdoc=" in recording._repr_html_()
     assert "messages announced or delivered a block" in text

@@ -28,19 +28,20 @@ from tests.testing.netview.recorded import recorded
 
 
 def test_block_hops_lead_from_the_miner_to_every_node() -> None:
+    """A hop is the delivery of a block. It starts at a node that has the block, and ends at a node that lacks it."""
     run = recorded("race", blocks=8, nodes=5)
     nodes, blocks = run.of_kind("node"), run.of_kind("block")
-    final = {block for node in range(len(nodes)) for _, each, block, _ in run.of_kind("tip") if each == node}
+    tip_blocks = {block for node in range(len(nodes)) for _, each, block, _ in run.of_kind("tip") if each == node}
     assert len(nodes) == 5
-    assert len(final) > 8
+    assert len(tip_blocks) > 8
     for number, (at_s, _, _, _, finder) in enumerate(blocks):
-        has_it = {finder}
+        reached = {finder}
         for arrived_s, sent_s, source, target, _ in (hop for hop in run.of_kind("hop") if hop[4] == number):
             assert at_s <= sent_s < arrived_s
-            assert source in has_it
-            assert target not in has_it
-            has_it.add(target)
-        assert len(has_it) == 5
+            assert source in reached
+            assert target not in reached
+            reached.add(target)
+        assert len(reached) == 5
 
 
 def test_recording_does_not_change_the_run() -> None:
@@ -49,10 +50,10 @@ def test_recording_does_not_change_the_run() -> None:
     assert run.report == plain
     states = [state for _, _, _, state in run.of_kind("link")]
     assert states.count("cut") == 2
-    assert states[-1] == "open", "the parts are connected again"
+    assert states[-1] == "open", "the partition must be healed at the end"
 
 
-def test_power_cuts_are_recorded() -> None:
+def test_recording_has_each_crash_and_restart() -> None:
     run = recorded("churn", blocks=10, up=10, transfers=0)
     states = [state for _, _, state in run.of_kind("state")]
     assert "down" in states
@@ -60,6 +61,9 @@ def test_power_cuts_are_recorded() -> None:
 
 
 def test_long_recording_drops_old_events_but_keeps_every_block(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A reader that is up to date gets only the new events. A reader whose position was dropped gets the whole
+    recording.
+    """
     monkeypatch.setattr(recordings, "MAX_HAPPENINGS", 100)
     recording = Recording("long", live=True)
     for number in range(400):
@@ -68,11 +72,11 @@ def test_long_recording_drops_old_events_but_keeps_every_block(monkeypatch: pyte
         recording.add(Carried(number, number, 0, 1, block))
         recording.add(TipChanged(number, number % 2, block, 0))
         if number == 20:
-            late = recording.count
-    now = msgspec.json.decode(recording.since(recording.count - 2))
-    assert [each[0] for each in now["happenings"]] == ["hop", "tip"]
-    assert not now["whole"]
-    everything = msgspec.json.decode(recording.since(late))
+            old_cursor = recording.count
+    recent = msgspec.json.decode(recording.since(recording.count - 2))
+    assert [each[0] for each in recent["happenings"]] == ["hop", "tip"]
+    assert not recent["whole"]
+    everything = msgspec.json.decode(recording.since(old_cursor))
     kinds = [each[0] for each in everything["happenings"]]
     assert everything["whole"]
     assert kinds.count("block") == 40
@@ -83,15 +87,19 @@ def test_long_recording_drops_old_events_but_keeps_every_block(monkeypatch: pyte
 def test_devnet_recorder_follows_links_tips_and_kills(tmp_path: Path) -> None:
     seen: list[RecordedEvent] = []
 
-    async def watch(devnet: Devnet) -> None:
+    async def record_devnet(devnet: Devnet) -> None:
         recording = Recording("devnet", live=True)
         recording.add = seen.append  # type: ignore[method-assign]
         recorder = DevnetRecorder(devnet.plan.directory, DEV, recording)
-        following = asyncio.create_task(recorder.run())
+        recorder_task = asyncio.create_task(recorder.run())
 
-        async def comes(*wanted: tuple[type[RecordedEvent], object]) -> None:
+        async def wait_for_events(*wanted: tuple[type[RecordedEvent], object]) -> None:
+            """Wait until each of these events was recorded. An event is given as its class and its fields after the
+            time.
+            """
+
             def has_all() -> bool:
-                assert not following.done()
+                assert not recorder_task.done()
                 return all(
                     any(isinstance(each, kind) and msgspec.structs.astuple(each)[1:] == fields for each in seen)
                     for kind, fields in wanted
@@ -99,19 +107,20 @@ def test_devnet_recorder_follows_links_tips_and_kills(tmp_path: Path) -> None:
 
             await async_wait_until(has_all)
 
-        await comes((LinkChanged, (0, 1, "open")), (TipChanged, (0, 0, 0)), (TipChanged, (1, 0, 0)))
+        # The fields of TipChanged are the node, the number of the block, and the depth of the reorganisation.
+        await wait_for_events((LinkChanged, (0, 1, "open")), (TipChanged, (0, 0, 0)), (TipChanged, (1, 0, 0)))
         await generate(devnet, 0, 1)
-        await comes((TipChanged, (1, 1, 0)))
-        (journey,) = [each for each in seen if isinstance(each, Carried) and each.block == 1]
-        assert (journey.source, journey.target) == (0, 1)
+        await wait_for_events((TipChanged, (1, 1, 0)))
+        (hop,) = [each for each in seen if isinstance(each, Carried) and each.block == 1]
+        assert (hop.source, hop.target) == (0, 1)
         await devnet.cut(0, 1)
-        await comes((LinkChanged, (0, 1, "cut")))
+        await wait_for_events((LinkChanged, (0, 1, "cut")))
         await generate(devnet, 1, 3)
-        await comes((TipChanged, (1, 4, 0)))
+        await wait_for_events((TipChanged, (1, 4, 0)))
         await devnet.kill(1)
-        await comes((NodeChanged, (1, "down")))
+        await wait_for_events((NodeChanged, (1, "down")))
         assert [each.height for each in seen if isinstance(each, BlockKnown)] == [0, 1, 2, 3, 4]
-        following.cancel()
-        await asyncio.gather(following, return_exceptions=True)
+        recorder_task.cancel()
+        await asyncio.gather(recorder_task, return_exceptions=True)
 
-    on_devnet(tmp_path, 2, watch)
+    on_devnet(tmp_path, 2, record_devnet)

@@ -15,12 +15,13 @@ from pychain.testing.netview.site import ViewSite
 from tests.integration.explorer.browser import DESKTOP, PHONE, Browser
 from tests.testing.netview.recorded import Recorded, recorded
 
-MOVE = "const time = document.getElementById('time'); time.value = arguments[0] * time.max;"
-SCRUB = MOVE + "time.dispatchEvent(new Event('input'))"
+SET_SLIDER = "const time = document.getElementById('time'); time.value = arguments[0] * time.max;"
+SCRUB = SET_SLIDER + "time.dispatchEvent(new Event('input'))"
+"""Moves the time slider to a position between 0 and 1."""
 CLICK_TIP = """
     const tree = document.getElementById('tree');
-    const place = tree.getBoundingClientRect();
-    tree.dispatchEvent(new MouseEvent('click', {clientX: place.right - 26, clientY: place.top + 34, bubbles: true}));
+    const box = tree.getBoundingClientRect();
+    tree.dispatchEvent(new MouseEvent('click', {clientX: box.right - 26, clientY: box.top + 34, bubbles: true}));
 """
 
 
@@ -42,10 +43,10 @@ def page(run: Recorded, tmp_path_factory: pytest.TempPathFactory) -> str:
 def browser(chromium: Browser) -> Iterator[Browser]:
     """A desktop browser page. The test fails if the page requests anything else or logs console errors."""
     chromium.view(DESKTOP)
-    chromium.complaints()
+    chromium.console_messages()
     chromium.requests()
     yield chromium
-    assert chromium.complaints() == []
+    assert chromium.console_messages() == []
 
 
 def test_single_file_shows_a_whole_run(browser: Browser, page: str) -> None:
@@ -64,7 +65,7 @@ def test_single_file_shows_a_whole_run(browser: Browser, page: str) -> None:
 
 
 def test_buttons_step_between_blocks_and_to_the_next_fork(browser: Browser, page: str, run: Recorded) -> None:
-    def comes_to(time_s: float) -> None:
+    def wait_for_slider_at(time_s: float) -> None:
         browser.until(lambda: float(browser.js("return document.getElementById('time').value")) == time_s)
 
     blocks = run.of_kind("block")
@@ -74,16 +75,16 @@ def test_buttons_step_between_blocks_and_to_the_next_fork(browser: Browser, page
         if block_hash in chain:
             chain.add(parent)
     browser.driver.get(page)
-    browser.one("#step").click()  # it stops playing
+    browser.one("#step").click()  # this stops the playback
     browser.js(SCRUB, 0)
     found_s = [at_s for at_s, *_ in blocks if at_s]
     for time_s in found_s[:3]:
         browser.one("#step").click()
-        comes_to(time_s)
+        wait_for_slider_at(time_s)
     browser.one("#back").click()
-    comes_to(found_s[1])
+    wait_for_slider_at(found_s[1])
     browser.one("#fork").click()
-    comes_to(next(at_s for at_s, block_hash, *_ in blocks if at_s > found_s[1] and block_hash not in chain))
+    wait_for_slider_at(next(at_s for at_s, block_hash, *_ in blocks if at_s > found_s[1] and block_hash not in chain))
 
 
 def test_page_fits_a_phone_screen(browser: Browser, page: str) -> None:

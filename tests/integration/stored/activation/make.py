@@ -56,15 +56,15 @@ def make(program_of_0_2: Path, program_of_0_3: Path) -> None:
     with tempfile.TemporaryDirectory() as folder:
         home = Path(folder)
         (home / "node").mkdir()
-        second, third = Release(program_of_0_2, home), Release(program_of_0_3, home)
-        _store(second, "0.2", SPEC_OF_0_2, CHAIN_OF_0_2, 60)
-        _store(third, "0.3", SPEC_OF_0_3, CHAIN_OF_0_3, 60)
+        release_0_2, release_0_3 = Release(program_of_0_2, home), Release(program_of_0_3, home)
+        _store(release_0_2, "0.2", SPEC_OF_0_2, CHAIN_OF_0_2, 60)
+        _store(release_0_3, "0.3", SPEC_OF_0_3, CHAIN_OF_0_3, 60)
         copytree(home / "0.2", home / "cut")
-        _store(third, "cut", SPEC_OF_0_3, [], HEIGHT - 1)
+        _store(release_0_3, "cut", SPEC_OF_0_3, [], HEIGHT - 1)
         copytree(home / "cut", home / "cut-and-mined")
-        _store(third, "cut-and-mined", SPEC_OF_0_3, CHAIN_OF_0_3[HEIGHT - 1 : HEIGHT + 2], HEIGHT + 2)
-        _store(second, "refused-the-mark", SPEC_OF_0_2, TRUNK, HEIGHT - 1)
-        with second.node("refused-the-mark") as node:
+        _store(release_0_3, "cut-and-mined", SPEC_OF_0_3, CHAIN_OF_0_3[HEIGHT - 1 : HEIGHT + 2], HEIGHT + 2)
+        _store(release_0_2, "refused-the-mark", SPEC_OF_0_2, TRUNK, HEIGHT - 1)
+        with release_0_2.node("refused-the-mark") as node:
             assert node.rpc("submitblock", CHAIN_OF_0_3[HEIGHT - 1].raw.hex()) == "bad-cb-length"
         with tarfile.open(ARCHIVE, "x:gz") as archive:
             for path in sorted([*home.glob("*/blocks/*"), *home.glob("*/state/data.mdb")]):

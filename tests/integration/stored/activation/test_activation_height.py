@@ -26,11 +26,11 @@ from tests.integration.stored.activation.make import (
 )
 from tests.support.upgrades import shared_payment
 
-Start = Callable[[str], Daemon]
+StartNode = Callable[[str], Daemon]
 
 
 @pytest.fixture
-def start(tmp_path: Path) -> Iterator[Start]:
+def start_node(tmp_path: Path) -> Iterator[StartNode]:
     """Starts a node of this version on one of the stored data directories."""
     with tarfile.open(ARCHIVE) as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.3 and older have none
@@ -47,8 +47,9 @@ def start(tmp_path: Path) -> Iterator[Start]:
 
 
 @pytest.mark.parametrize(("name", "chain"), [("0.2", CHAIN_OF_0_2), ("0.3", CHAIN_OF_0_3), ("cut", CHAIN_OF_0_2)])
-def test_stored_chain_is_intact_and_can_be_extended(start: Start, name: str, chain: list[Forged]) -> None:
-    node = start(name)
+def test_stored_chain_is_intact_and_can_be_extended(start_node: StartNode, name: str, chain: list[Forged]) -> None:
+    """ "cut" is the directory of 0.2 after 0.3 opened it and disconnected the blocks from the activation height on."""
+    node = start_node(name)
     node.until(lambda: node.rpc("getbestblockhash") == hash_hex(chain[-1].hash))
     assert node.rpc("getaccount", encode_address(SPEC_OF_TODAY.hrp, SHOP))["balance"] == SHOP_BALANCE
     assert node.rpc("verifychain", 4, 0)
@@ -57,15 +58,19 @@ def test_stored_chain_is_intact_and_can_be_extended(start: Start, name: str, cha
     assert node.rpc("submitblock", forge(SPEC_OF_TODAY, "next", chain[-1], payments).raw.hex()) is None
 
 
-def test_truncated_chain_with_newer_blocks_waits_for_the_operator(start: Start) -> None:
-    node, first = start("cut-and-mined"), hash_hex(CHAIN_OF_0_2[HEIGHT - 1].hash)
+def test_truncated_chain_with_newer_blocks_waits_for_the_operator(start_node: StartNode) -> None:
+    """0.3 disconnected the blocks of 0.2 and then added three of its own. The node keeps that tip and warns, until the
+    operator calls `reconsiderblock`.
+    """
+    node, first_disconnected = start_node("cut-and-mined"), hash_hex(CHAIN_OF_0_2[HEIGHT - 1].hash)
     info = node.rpc("getblockchaininfo")
     assert info["bestblockhash"] == hash_hex(CHAIN_OF_0_3[HEIGHT + 1].hash)
     assert "pychain 0.3 disconnected 31 blocks (30 to 60)" in info["warnings"]
-    assert f"reconsiderblock {first}" in info["warnings"]
-    node.rpc("reconsiderblock", first)
+    assert f"reconsiderblock {first_disconnected}" in info["warnings"]
+    node.rpc("reconsiderblock", first_disconnected)
     assert node.rpc("getbestblockhash") == hash_hex(CHAIN_OF_0_2[-1].hash)
 
 
-def test_activation_block_rejected_by_0_2_is_now_valid(start: Start) -> None:
-    assert start("refused-the-mark").rpc("submitblock", CHAIN_OF_0_3[HEIGHT - 1].raw.hex()) is None
+def test_activation_block_rejected_by_0_2_is_now_valid(start_node: StartNode) -> None:
+    """0.2 stored the first block of the new rules as invalid."""
+    assert start_node("refused-the-mark").rpc("submitblock", CHAIN_OF_0_3[HEIGHT - 1].raw.hex()) is None
