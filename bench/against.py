@@ -1,7 +1,7 @@
-"""The CPU time of syncs and imports, and the instructions of short commands.
+"""The CPU time of syncs and imports, the start of a node with a long chain, and the instructions of short commands.
 
-    python bench/against.py [PYTHON] [--only empty full commands] [--transports plain libp2p] [--rounds N] [--blocks N]
-                            [--transfers N]
+    python bench/against.py [PYTHON] [--only empty full start commands] [--transports plain libp2p] [--rounds N]
+                            [--blocks N] [--transfers N]
 
 PYTHON is the interpreter of another installation to compare with. Each side makes its own data directories from the
 same chain files. --transports adds sides that sync without encryption or over libp2p. The CPU time of a sync runs from
@@ -16,18 +16,22 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import time
 from pathlib import Path
 
 import chains
 from chain_sides import OverLibp2p, Pychain, Unencrypted, sync
 from daemons import cache_bytecode, wait_for_exit
-from processes import cpu_seconds, peak_resident_bytes
+from processes import cpu_seconds, peak_resident_bytes, resident_bytes
 from rounds import Results, compare
 
 POLL_S = 0.1
 """The tip is polled rarely, because each call adds to the CPU time that is measured."""
 TRANSPORTS = {"plain": Unencrypted, "libp2p": OverLibp2p}
 COMMANDS = ("getblockcount", "status")
+START_BLOCKS = 100_000
+IDLE_S = 10
+"""How long a started node idles before its memory is read."""
 
 
 def measure_import(side: Pychain, datadir: Path) -> Results:
@@ -50,6 +54,15 @@ def measure_sync(side: Pychain, datadir: Path) -> Results:
         "sync, s": took,
         "peak memory of the new node, MiB": peak / 2**20,
     }
+
+
+def measure_start(side: Pychain, _datadir: Path) -> Results:
+    """Start the node that has the whole chain, and measure the time until its API answers."""
+    begin = time.perf_counter()
+    with side.run_node(side.source) as node:
+        took, cpu_s = time.perf_counter() - begin, cpu_seconds(node.process.pid)
+        time.sleep(IDLE_S)
+        return {"start, s": took, "start, CPU s": cpu_s, "idle memory, MiB": resident_bytes(node.process.pid) / 2**20}
 
 
 def count_instructions(side: Pychain, datadir: Path) -> Results:
@@ -89,14 +102,21 @@ def compare_syncs(sides: list[Pychain], rounds: int) -> None:
     compare(sides, measure_sync, rounds)
 
 
+def compare_starts(sides: list[Pychain], rounds: int) -> None:
+    for side in sides:  # an unmeasured start compiles the modules and fills the page cache
+        with side.run_node(side.source):
+            pass
+    compare(sides, measure_start, rounds)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("python", nargs="?")
-    parts = ["empty", "full", "commands"]
+    parts = ["empty", "full", "start", "commands"]
     parser.add_argument("--only", nargs="+", choices=parts, default=parts)
     parser.add_argument("--transports", nargs="+", choices=TRANSPORTS, default=[])
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--blocks", type=int, default=30_000, help="the length of the chain of empty blocks")
+    parser.add_argument("--blocks", type=int, default=30_000, help="the empty blocks that a node syncs")
     parser.add_argument("--transfers", type=int, default=200_000, help="the transfers in the chain of full blocks")
     arguments = parser.parse_args()
     programs = ({"earlier": arguments.python} if arguments.python else {}) | {"pychain": sys.executable}
@@ -115,6 +135,10 @@ def main() -> None:
             sides = prepare(programs, arguments.transports, directory / "full", shape)
             compare(sides[: len(programs)], measure_import, arguments.rounds)
             compare_syncs(sides, arguments.rounds)
+        if "start" in arguments.only:
+            print(f"# a start with {START_BLOCKS:,} empty blocks", flush=True)
+            sides = prepare(programs, [], directory / "start", chains.Shape(0, 0, empty=START_BLOCKS))
+            compare_starts(sides, arguments.rounds)
         if "commands" in arguments.only:
             sides = [Pychain(name, program, directory, network="dev") for name, program in programs.items()]
             compare(sides, count_instructions, rounds=1)

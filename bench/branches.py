@@ -20,17 +20,16 @@ from pathlib import Path
 
 from daemons import Daemon, run_node
 from processes import exact_cpu_seconds
-from start import NETWORK, blocks_of, mine, write_chain
 
+from pychain import native
 from pychain.chain.block import Block
 from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import packaged_spec
 from pychain.consensus.subsidy import subsidy
-from pychain.daemon.store import LmdbStore
-from pychain.ledger.store import Batch, IndexRecord, Status
 from pychain.ledger.template import BlockTemplate
 from pychain.wallet.keys import dev_key
 
+NETWORK = "dev"
 SPEC = packaged_spec(NETWORK)
 QUICK_ROUNDS_FACTOR = 10
 """Work that takes only milliseconds is measured this many times as often."""
@@ -55,16 +54,15 @@ def cpu_seconds_when_idle(node: Daemon) -> float:
 
 
 @contextmanager
-def store_with(length: int, others: Sequence[Block]) -> Iterator[Path]:
-    """Yields a data directory with a chain of `length` blocks, and with the inactive blocks `others` from height 1."""
+def datadir_with(chain: Sequence[Block], inactive: Sequence[Block]) -> Iterator[Path]:
+    """Yields the data directory of a node that has received `chain` and then the blocks `inactive`."""
     with tempfile.TemporaryDirectory() as temporary:
         directory = Path(temporary) / "node"
-        write_chain(directory, length)
-        status = Status.BODY | Status.VERIFIED
-        index = tuple(IndexRecord.of(block.header, height, status) for height, block in enumerate(others, 1))
-        store = LmdbStore(directory, SPEC.genesis_hash)
-        store.commit(Batch(bodies={block.hash: block.raw for block in others}, index=index))
-        store.close()
+        with run_node(directory, NETWORK, *OPTIONS) as node:
+            for block in (*chain[1:], *inactive):
+                node.call("submitblock", block.raw.hex())
+            assert node.call("getbestblockhash") == hash_hex(chain[-1].hash)
+            assert node.call("getblock", hash_hex(inactive[0].hash)), "the node stores inactive blocks"
         yield directory
 
 
@@ -81,14 +79,23 @@ def mine_child(parent: Block, height: int, miner: int) -> Block:
         0,
         (),
     )
-    return mine(template, dev_key(miner).public_key)
+    coinbase = template.coinbase(dev_key(miner).public_key, bytes(32))
+    nonce, _ = native.search(template.header_prefix(coinbase, template.time), template.target, 0, 2**32)
+    assert nonce is not None
+    return template.block(coinbase, template.time, nonce)
+
+
+def mine_chain(length: int, miner: int) -> list[Block]:
+    """Returns genesis and `length` empty blocks after it."""
+    chain = [SPEC.genesis]
+    for height in range(1, length + 1):
+        chain.append(mine_child(chain[-1], height, miner))
+    return chain
 
 
 def measure(size: int, rounds: int) -> dict[str, float]:
     """Returns the median CPU milliseconds of each kind of work, on chains of `size` blocks."""
-    chain, other_chain = [SPEC.genesis, *blocks_of(SPEC, size)], [SPEC.genesis]
-    for height in range(1, size + 1):
-        other_chain.append(mine_child(other_chain[-1], height, 1))
+    chain, other_chain = mine_chain(size, miner=0), mine_chain(size, miner=1)
     costs: dict[str, list[float]] = {}
 
     def record(name: str, node: Daemon, work: Callable[[], object], count: int = 1) -> None:
@@ -96,7 +103,7 @@ def measure(size: int, rounds: int) -> dict[str, float]:
         work()
         costs.setdefault(name, []).append(1000 * (cpu_seconds_when_idle(node) - before) / count)
 
-    with store_with(size, other_chain[1:]) as directory:
+    with datadir_with(chain, other_chain[1:]) as directory:
         for _ in range(rounds):
             with run_node(directory, NETWORK, *OPTIONS) as node:  # a new node has no blocks in memory
                 for where, tip in (("on disk", other_chain[-1]), ("in memory", chain[-1])):
@@ -107,7 +114,7 @@ def measure(size: int, rounds: int) -> dict[str, float]:
                         size,
                     )
     stale = [mine_child(chain[height - 1], height, 2) for height in range(1, size + 1)]
-    with store_with(size, stale) as directory, run_node(directory, NETWORK, *OPTIONS) as node:
+    with datadir_with(chain, stale) as directory, run_node(directory, NETWORK, *OPTIONS) as node:
         for _ in range(QUICK_ROUNDS_FACTOR * rounds):
             for path in ("/api/v1/tree", "/api/v1/tree?forks=true"):
                 record(path, node, partial(node.request, path))
