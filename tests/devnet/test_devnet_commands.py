@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -110,13 +111,15 @@ def test_fault_commands_work_on_a_detached_devnet(tmp_path: Path) -> None:
             check=True,
             timeout=TIMEOUT_S,
         )
+        # `chaos` picks a random node, so every node must have the blocks first.
+        wait_until(lambda: [row["height"] for row in shell.json("status")] == [3] * 3, "the blocks did not propagate")
         assert "replaced 2 blocks: " in shell.run("chaos", "--every", "0.3s", "--for", "0.5s", "--depth", "2")
 
         report = shell.json("load", "--rate", "30", "--seconds", "1", "--wait", "1")
         assert (report["submitted"], report["accepted"], report["confirmed"]) == (30, 30, 0)
         assert report["accepted_in_ms"]["max"] >= report["accepted_in_ms"]["p50"] > 0
         output = shell.run("load", "--rate", "2", "--seconds", "1", "--wait", "0")
-        assert output.startswith("submitted  2 in 1.0 s")
+        assert re.match(r"submitted  2 in [1-9]\d*\.\d s", output), "the load must last at least the given second"
         assert shell.run("lag", "0") == "no link has lag\n"
     finally:
         assert shell.run("down") == "3 nodes stopped\n"

@@ -14,6 +14,7 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import msgspec
 import pytest
@@ -36,10 +37,22 @@ async def during_restart(devnet: Devnet, command: Callable[[], Coroutine[Any, An
     """Run `command` while another shell restarts node0, just after the new process has started."""
     before = devnet.nodes[0].process.identity
     other_shell = Devnet.attach(devnet.plan.directory, SPEC)
-    restarting = asyncio.create_task(other_shell.restart(0))
-    await async_wait_until(lambda: devnet.record.nodes[0].process != before)
+    start = NodeProcess.start
+
+    def start_paused(*arguments: Any, **options: Any) -> NodeProcess:
+        """The pause keeps the process from becoming ready before `command` begins."""
+        process = start(*arguments, **options)
+        process.identity.send(signal.SIGSTOP)
+        return process
+
+    with patch.object(NodeProcess, "start", start_paused):
+        restarting = asyncio.create_task(other_shell.restart(0))
+        await async_wait_until(lambda: devnet.record.nodes[0].process != before)
     assert other_shell.nodes[0].process.read_ready_file() is None, "the new process must still be starting"
-    await command()
+    running_command = asyncio.create_task(command())
+    await asyncio.sleep(0)  # lets the command begin
+    other_shell.nodes[0].process.identity.send(signal.SIGCONT)
+    await running_command
     await restarting
     await other_shell.refresh()
     await other_shell.leave()

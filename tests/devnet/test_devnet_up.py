@@ -16,29 +16,32 @@ import pytest
 from pychain.chain.spec import packaged_spec
 from pychain.devnet.directory import running_nodes
 from pychain.devnet.identity import identify
+from pychain.devnet.keys import node_address
 from pychain.devnet.network import Devnet, Plan
 from pychain.devnet.record import read_record
 from tests.devnet.output import STATUS_LINE, read_until
 
-RACE = packaged_spec("race")
+DEV = packaged_spec("dev")
 TIMEOUT_S = 120.0
 
 
 def test_killed_node_keeps_its_chain_and_catches_up(tmp_path: Path) -> None:
     async def run() -> None:
-        devnet = Devnet(Plan(tmp_path / "devnet", "race", RACE, 2))
+        devnet = Devnet(Plan(tmp_path / "devnet", "dev", DEV, 2))
         await devnet.start()
         try:
-            await devnet.mine([0])
+            await devnet.nodes[0].client.call("generatetoaddress", 2, node_address(DEV, 0))
             await devnet.nodes[1].client.call("waitforblockheight", 2, timeout_s=TIMEOUT_S)
             announced = await devnet.nodes[1].client.call("getbestblockhash", result=str)
             await devnet.kill(1)
             assert not devnet.nodes[1].process.is_running
+            await devnet.cut(0, 1)  # so that the restarted node cannot download its blocks again
             await devnet.restart(1)
             header = await devnet.nodes[1].client.header(announced)
-            assert header.height >= 2, "what it had announced is still there"
-            tip = await devnet.nodes[0].client.chain_info()
-            await devnet.nodes[1].client.call("waitforblockheight", tip.blocks + 1, timeout_s=TIMEOUT_S)
+            assert header.height == 2, "the node must still have its tip"
+            await devnet.nodes[0].client.call("generatetoaddress", 1, node_address(DEV, 0))
+            await devnet.link(0, 1)
+            await devnet.nodes[1].client.call("waitforblockheight", 3, timeout_s=TIMEOUT_S)
         finally:
             await devnet.stop()
 

@@ -129,9 +129,10 @@ def test_lag_delays_one_direction_of_a_link(pychain_network: MakeNetwork) -> Non
     net = pychain_network(2)
     with net[1].events("tip") as events:
         net.lag(300, jitter=20, between=(0, 1), to=1)
+        before_s = net.now_s
         (block,) = net[0].mine()
-        assert net[1].tip.height == 0
         assert next(events).data["hash"] == block
+        assert net.now_s - before_s >= 0.3
     net.lag(0)
     net.lag(5, loss=0.3, bandwidth=1_000_000)
     net[1].mine(5)
@@ -151,10 +152,11 @@ def test_lag_on_a_missing_link_has_no_effect(pychain_network: MakeNetwork) -> No
 def test_events_work_without_a_context_manager(pychain_network: MakeNetwork) -> None:
     """The subscription starts at the call, and the listener is an iterator without a `with` block."""
     (node,) = pychain_network(1)
-    tips, tips_and_reorgs = node.events("tip"), node.events(["tip", "reorg"], timeout_s=0.2)
+    tips, tips_and_reorgs = node.events("tip"), node.events(["tip", "reorg"])
     hashes = node.mine(2)
     assert [next(tips).data["hash"], next(tips).data["hash"]] == hashes
-    assert [event.data["hash"] for event in tips_and_reorgs] == hashes
+    assert [next(tips_and_reorgs).data["hash"] for _ in hashes] == hashes
+    assert list(node.events("tip", timeout_s=0.2)) == [], "an idle listener must end at its timeout"
 
 
 def test_network_uses_a_custom_chain_spec(
