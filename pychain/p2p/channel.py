@@ -157,17 +157,6 @@ class PlainChannel(ChannelBase):
         return b""
 
 
-class OutdatedChannel(PlainChannel):
-    """The plaintext channel to a peer that cannot encrypt, such as version 0.1. It is used only to send a goodbye."""
-
-    is_outdated = True
-
-
 def plain_channel(dialled: bool, entropy: Entropy) -> Channel:
     """Create a `PlainChannel`. This is a `ChannelFactory`."""
     return PlainChannel()
-
-
-def outdated_channel(dialled: bool, entropy: Entropy) -> Channel:
-    """Create an `OutdatedChannel`. This is a `ChannelFactory`."""
-    return OutdatedChannel()

@@ -25,9 +25,10 @@ from pychain.base.entropy import Entropy
 from pychain.base.errors import ConfigError, DecodeError
 from pychain.base.rolling import drop_oldest
 from pychain.base.time import Now
-from pychain.p2p.channel import ChannelError, ChannelFactory, outdated_channel
+from pychain.p2p.channel import ChannelError, ChannelFactory
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.handshake import Handshake
+from pychain.p2p.legacy_channel import outdated_channel
 from pychain.p2p.libp2p_channel import Libp2pChannel
 from pychain.p2p.libp2p_peers import Libp2pPeers
 from pychain.p2p.manager import Handler, Manager

@@ -13,15 +13,9 @@ from pychain.libp2p.multistream import HEADER, encode_line
 from pychain.libp2p.noise import KEY_BYTES, NoiseError
 from pychain.libp2p.secured import LENGTH_BYTES, SecuredStream
 from pychain.p2p.advertised_addresses import AdvertisedAddresses
-from pychain.p2p.channel import (
-    Channel,
-    ChannelBase,
-    ChannelError,
-    ChannelFactory,
-    OutdatedChannel,
-    PlainChannel,
-)
+from pychain.p2p.channel import Channel, ChannelBase, ChannelError, ChannelFactory, PlainChannel
 from pychain.p2p.endpoint import Endpoint
+from pychain.p2p.legacy_channel import OutdatedChannel
 from pychain.p2p.libp2p_channel import Libp2pChannel
 
 PROLOGUE: Final = b"pychain/1"

@@ -14,12 +14,12 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
 
-from pychain.base.rolling import drop_oldest
 from pychain.base.time import NS, Now
 from pychain.chain.upgrades import MAX_UPGRADES, UpgradeDigest, Upgrades, first_differing_height
 from pychain.ledger.events import Notice
 from pychain.ledger.ledger import Ledger
 from pychain.ledger.outcomes import Outcomes
+from pychain.p2p.legacy_upgrades import MARK_NAME, LegacyUpgrades, OldVersion, detect_old_version
 from pychain.p2p.limits import HASH_BYTES
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import MEMBER_VALUE, GoodbyeCode, Hello
@@ -32,20 +32,12 @@ if TYPE_CHECKING:
 
 NAME: Final = "upgrades"
 """The name of the list of upgrades in hello."""
-MARK_NAME: Final = "shared_accounts_mark"
-"""The name of the value in hello that distinguishes this version from 0.3, which lists the same mark."""
 NOTICE_BLOCKS: Final = 10_000
 """Operators are warned this many blocks before an upgrade activates. That is a week at one block a minute."""
-FAREWELL_BLOCKS: Final = 1_000
-"""From this many blocks before an upgrade, peers that list no upgrades get a goodbye, because old versions log its
-text.
-"""
-FAREWELL_NS: Final = 86_400 * NS
-"""The minimum time between two such goodbyes to one host. The host may reconnect at once."""
 REMEMBERED_NS: Final = 86_400 * NS
 """How long a peer with other rules is remembered after its connection has ended."""
 MAX_REMEMBERED: Final = 1_000
-"""The most peers that are remembered after they have left, and the most hosts that are remembered for a goodbye."""
+"""The most peers that are remembered after they have left."""
 RESTART_ADVICE: Final = "Restart the nodes that started before the last `pychain network publish`"
 
 _Digest = Annotated[bytes, msgspec.Meta(min_length=HASH_BYTES, max_length=HASH_BYTES)]
@@ -74,18 +66,14 @@ class _Difference(msgspec.Struct, frozen=True):
     height: the first height at which the lists of upgrades differ, apart from an optional mark that the peer lacks.
     we_add, they_add: whether we, or the peer, list an upgrade that the other side lacks.
     must_leave: whether we have an upgrade at `height`, and so disconnect the peer there.
-    is_strict: whether the peer activates shared accounts at our `shared_accounts_mark`, as version 0.3 does.
-    lacks_mark: whether the peer knows neither shared accounts nor their mark, as version 0.2.
-    is_silent: whether the peer may be too old to read upgrades, as it lists none and is no closed network's member.
+    old: the signs that the peer has a version before 0.4.
     """
 
     height: int | None
     we_add: bool
     they_add: bool
     must_leave: bool
-    is_strict: bool
-    lacks_mark: bool
-    is_silent: bool
+    old: OldVersion
 
 
 class _DivergentPeer(msgspec.Struct, frozen=True):
@@ -116,7 +104,7 @@ class UpgradeSignalling(Manager):
         self._roster = roster
         self._hang_up = peers.hang_up if roster is None else roster.hang_up_after_exchange
         self._tree = ledger.tree
-        self._legacy_rules = ledger.stored_rules.legacy
+        self._legacy = LegacyUpgrades(ledger.stored_rules.legacy, self._hang_up)
         self._outbox = ledger.outbox
         self._peers = peers
         self._upgrades = ledger.tree.rulebook.spec.upgrades
@@ -125,8 +113,6 @@ class UpgradeSignalling(Manager):
         self._gone: dict[int, _DivergentPeer] = {}
         """Peers with other rules that have left, by the id of their last connection, the oldest first."""
         self._expiry: Timers[int] = Timers()
-        self._goodbye_ns: dict[str, int] = {}
-        """When a host last got a goodbye ahead of an upgrade, in monotonic ns."""
         self._published: list[str] = []
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
@@ -172,14 +158,11 @@ class UpgradeSignalling(Manager):
     def _compare(self, hello: Hello) -> _Difference | None:
         """Returns how a peer's rules differ from ours, or None if they are the same."""
         upgrades, theirs = self._upgrades, decode_upgrades(hello)
-        # `mark` holds the upgrade at the height of `shared_accounts_mark`, if this network has one.
-        mark = [line for line in upgrades.adopted if line.height == upgrades.shared_accounts_mark]
-        has_mark = bool(mark) and mark[0] in theirs
+        old = detect_old_version(hello, upgrades, theirs)
         # An optional mark that the peer lacks is left out, so that it never causes a disconnection.
-        ours = [line for line in upgrades.adopted if line.height != upgrades.optional_mark or has_mark]
+        ours = [line for line in upgrades.adopted if line.height != upgrades.optional_mark or not old.lacks_mark]
         height = first_differing_height(ours, theirs)
-        is_strict, lacks_mark = has_mark and MARK_NAME not in hello.named, bool(mark) and not has_mark
-        if height is None and not is_strict and not lacks_mark:
+        if height is None and not old.is_strict and not old.lacks_mark:
             return None
         we_add = [line.height for line in ours if line not in theirs]
         they_add = any(line not in ours for line in theirs)
@@ -188,9 +171,7 @@ class UpgradeSignalling(Manager):
             we_add=bool(we_add),
             they_add=they_add,
             must_leave=height in we_add,
-            is_strict=is_strict,
-            lacks_mark=lacks_mark,
-            is_silent=not theirs and MEMBER_VALUE not in hello.named,
+            old=old,
         )
 
     def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
@@ -201,9 +182,7 @@ class UpgradeSignalling(Manager):
     def _enforce_upgrades(self, now: Now) -> None:
         """Disconnect the peers that lack an upgrade which is about to activate, and log new warnings.
 
-        A peer that lists no upgrades is also disconnected once a day from `FAREWELL_BLOCKS` before the upgrade, because
-        the goodbye is the only warning that old versions log. Call this when the tip has changed or a peer has
-        connected.
+        Call this when the tip has changed or a peer has connected.
         """
         next_height = self._tree.tip.height + 1
         for peer_id, other in list(self._connected.items()):
@@ -213,22 +192,9 @@ class UpgradeSignalling(Manager):
             if height <= next_height:
                 text = f"the rules of this network changed at block {height}: get its new chain spec, and update"
                 self._hang_up(peer_id, GoodbyeCode.OTHER_RULES, text)
-            elif (
-                height <= next_height + FAREWELL_BLOCKS
-                and other.difference.is_silent
-                and self._claim_goodbye(other.host, now)
-            ):
-                when = f"the rules of this network change at block {height}, in {height - next_height + 1} blocks"
-                self._hang_up(peer_id, GoodbyeCode.OTHER_RULES, f"{when}: get its new chain spec, and update")
+            elif other.difference.old.is_silent:
+                self._legacy.announce_upgrade(peer_id, other.host, height, next_height, now)
         self._publish()
-
-    def _claim_goodbye(self, host: str, now: Now) -> bool:
-        """Returns True, and records the time, if a host has had no advance goodbye in the last day."""
-        if now.mono_ns < self._goodbye_ns.get(host, -FAREWELL_NS) + FAREWELL_NS:
-            return False
-        self._goodbye_ns[host] = now.mono_ns
-        drop_oldest(self._goodbye_ns, keep=MAX_REMEMBERED)
-        return True
 
     def _publish(self) -> None:
         """Log the warnings that are new."""
@@ -265,6 +231,4 @@ class UpgradeSignalling(Manager):
             count = f"peers with other rules than this node from block {min(conflicting)} on: {len(conflicting)}"
             compare = "Compare [upgrades] in their chain spec with yours, and get the network's newest one"
             lines.append(f"{count}. {compare if is_open else RESTART_ADVICE}")
-        of_0_3 = sum([each.is_strict for each in differences])
-        of_0_2 = sum([each.lacks_mark and each.is_silent for each in differences])
-        return [*lines, *self._legacy_rules.peer_warnings(of_0_3, of_0_2, near)]
+        return [*lines, *self._legacy.warnings([each.old for each in differences], near)]

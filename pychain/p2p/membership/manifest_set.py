@@ -24,8 +24,7 @@ from typing import Any, Final
 
 from msgspec import Struct, structs
 
-from pychain.base.errors import ConfigError
-from pychain.chain.spec import parse_spec
+from pychain.p2p.membership import legacy_manifests
 from pychain.p2p.membership.certificates import NetworkId
 from pychain.p2p.membership.manifest import VerifiedManifest
 from pychain.p2p.membership.parts import ACCOUNT, APP, MAX_EDITS, SPEC, entries_of
@@ -138,7 +137,9 @@ class ManifestSet(Struct, frozen=True, dict=True):
     def candidates(self, part: str) -> list[VerifiedManifest]:
         """Returns the manifests whose value of a part no other manifest has superseded."""
         latest = [one for one in self.all if not any(self._supersedes(other, one, part) for other in self.all)]
-        changed = [one for one in latest if not any(_only_repeats(one, other, part) for other in latest)]
+        changed = [
+            one for one in latest if not any(legacy_manifests.only_repeats(one, other, part) for other in latest)
+        ]
         # The guesses about version 0.4 need not be transitive, so they could exclude every manifest.
         return changed or latest or [*self.all]
 
@@ -148,11 +149,7 @@ class ManifestSet(Struct, frozen=True, dict=True):
         """Returns the set after a manifest has arrived. That is this very object if the manifest adds nothing."""
         if new.id in self.by_id or any(self.replaces(held, new) for held in self.all):
             return self
-        # The command `publish` of version 0.4 changes no revocation, and `revoke` changes nothing else.
-        last = new.parts.histories[SPEC][-1]
-        is_republished = (last.is_inferred and last.serial == new.serial) and any(
-            held.revoked == new.revoked == self.revoked and held.serial < new.serial for held in self.all
-        )
+        is_republished = legacy_manifests.is_republished(new, self.all, self.revoked)
         after = structs.replace(self, republished=max(self.republished, new.serial)) if is_republished else self
         placed = [new if after.replaces(new, held) else held for held in self.all]
         manifests = tuple({manifest.id: manifest for manifest in (*placed, new)}.values())
@@ -201,29 +198,7 @@ class ManifestSet(Struct, frozen=True, dict=True):
             return True
         if not all(edit.is_inferred or edit in ours or edit.serial < forgotten_before for edit in theirs):
             return False
-
-        # Version 0.4 has signed `other`. Only a later signature of that version can have followed it unrecorded.
-        later = [edit for edit in ours if edit.is_inferred and edit.serial > last.serial]
-        if not later:
-            return False
-        if part != SPEC or not ours[-1].is_inferred or any(edit.digest == last.digest for edit in later):
-            return True
-        return self._has_published_after(one, other)
-
-    def _has_published_after(self, one: VerifiedManifest, other: VerifiedManifest) -> bool:
-        """Guess whether version 0.4 has replaced the spec of `other` on purpose with that of the later `one`.
-
-        If it has revoked a name as well, it may be an outdated copy that has signed its old spec again. That looks the
-        same as a withdrawal and a revocation which this node has both missed, and the safer guess keeps the upgrade.
-        """
-        # If `other` was signed last, from a base that is older than `one`, then it is the outdated one.
-        if not one.revoked >= other.revoked:
-            return one.serial < other.serial and _keeps_upgrades(one.spec_text, other.spec_text)
-        return (
-            one.revoked == other.revoked
-            or other.serial < self.republished <= one.serial
-            or _keeps_upgrades(one.spec_text, other.spec_text)
-        )
+        return legacy_manifests.knows_inferred_edit(one, other, part, self.republished)
 
 
 def _is_revoked_account(part: str, revoked: frozenset[str]) -> bool:
@@ -233,27 +208,3 @@ def _is_revoked_account(part: str, revoked: frozenset[str]) -> bool:
 def _last_digest(manifest: VerifiedManifest, part: str) -> bytes | None:
     history = manifest.parts.histories.get(part)
     return None if history is None else history[-1].digest
-
-
-def _only_repeats(one: VerifiedManifest, other: VerifiedManifest, part: str) -> bool:
-    """Returns True if version 0.4 has signed `one` with a value that `other` has changed by a recorded edit."""
-    ours, theirs = one.parts.histories.get(part, ()), other.parts.histories.get(part, ())
-    if not (ours and theirs and ours[-1].is_inferred and not theirs[-1].is_inferred):
-        return False
-    return ours[-1].digest != theirs[-1].digest and any(edit.digest == ours[-1].digest for edit in theirs)
-
-
-def _keeps_upgrades(new_text: str, old_text: str) -> bool:
-    """Returns True if the new spec has each upgrade of the old one, at the same height or later."""
-    try:
-        new, old = (parse_spec(text).upgrades.described() for text in (new_text, old_text))
-    except ConfigError:  # a spec for a newer pychain version, or its repair
-        return True
-    unmatched = list(new)
-    for upgrade in old:
-        same = [each for each in unmatched if each == upgrade | {"height": each["height"]}]
-        kept = [each for each in same if each["height"] >= upgrade["height"]]
-        if not kept:
-            return False
-        unmatched.remove(kept[0])
-    return True
