@@ -19,17 +19,17 @@ from tests.libp2p.pair import identity
 from tests.node.test_libp2p_peers import NETWORK, Libp2pClient
 from tests.support.puppet import Stage
 
-INNER = Multiaddr.parse("/ip4/10.0.1.2/tcp/30700")
-OUTER = Multiaddr.parse("/ip4/5.10.0.9/tcp/30700")
+PRIVATE_ADDRESS = Multiaddr.parse("/ip4/10.0.1.2/tcp/30700")
+ROUTER_ADDRESS = Multiaddr.parse("/ip4/5.10.0.9/tcp/30700")
 GENESIS = NETWORK.genesis_hash
 
 
-def a_node(*, external: tuple[NetAddress, ...] = ()) -> Stage:
+def node_behind_nat(*, external: tuple[NetAddress, ...] = ()) -> Stage:
     """Returns a node that knows only its address behind the router."""
-    whereabouts = AdvertisedAddresses(identity(1), (INNER,), 5)
+    advertised = AdvertisedAddresses(identity(1), (PRIVATE_ADDRESS,), 5)
     about = About(version=network_name(GENESIS), protocols=(PROTOCOL,))
-    channel = channels(identity(1), libp2p=libp2p_channels(identity(1), about, whereabouts))
-    bootstrap = Libp2pConfig(identity(1), (INNER,), whereabouts=whereabouts)
+    channel = channels(identity(1), libp2p=libp2p_channels(identity(1), about, advertised))
+    bootstrap = Libp2pConfig(identity(1), (PRIVATE_ADDRESS,), whereabouts=advertised)
     return Stage(
         NETWORK,
         config=lambda rulebook: NodeConfig(
@@ -38,11 +38,11 @@ def a_node(*, external: tuple[NetAddress, ...] = ()) -> Stage:
     )
 
 
-class Caller(Libp2pClient):
+class InboundClient(Libp2pClient):
     """A public libp2p peer that has dialled the node at its router's address."""
 
     def exchange(self) -> None:
-        self.connection.observed = OUTER
+        self.connection.observed = ROUTER_ADDRESS
         super().exchange()
 
     def advertised(self) -> tuple[tuple[Multiaddr, ...], tuple[Multiaddr, ...] | None]:
@@ -54,51 +54,51 @@ class Caller(Libp2pClient):
 
 def test_inbound_peer_is_sent_the_address_that_it_dialled() -> None:
     """The address is not signed, because the peer could have invented it and could show the record to others."""
-    assert Caller(a_node()).advertised() == ((OUTER,), None)
+    assert InboundClient(node_behind_nat()).advertised() == ((ROUTER_ADDRESS,), None)
 
 
 def test_mapped_port_is_signed_and_advertised_at_once() -> None:
-    stage = a_node()
-    caller = Caller(stage)
+    stage = node_behind_nat()
+    client = InboundClient(stage)
     stage.feed(PortMapped(30701, "5.10.0.9"))
     forwarded = (Multiaddr.parse("/ip4/5.10.0.9/tcp/30701"),)
-    assert caller.advertised() == (forwarded, forwarded)
-    assert Caller(stage, 4).advertised() == (forwarded, forwarded)
+    assert client.advertised() == (forwarded, forwarded)
+    assert InboundClient(stage, 4).advertised() == (forwarded, forwarded)
 
 
 @pytest.mark.parametrize("host", ["203.0.113.5", "node.example", "pychain" * 8 + ".onion"])
 def test_configured_address_is_advertised_from_the_start(host: str) -> None:
     address = NetAddress(host, 9000)
-    stage = a_node(external=(address,))
-    named = (Multiaddr.parse(str(address)),)
-    assert Caller(stage).advertised() == (named, named)
+    stage = node_behind_nat(external=(address,))
+    configured = (Multiaddr.parse(str(address)),)
+    assert InboundClient(stage).advertised() == (configured, configured)
 
 
 def test_ipv4_peer_also_gets_an_ipv4_address() -> None:
     """Many home networks have both families, and only IPv4 is behind a NAT."""
-    stage = a_node()
+    stage = node_behind_nat()
     public = NetAddress("2001:db8::7", 30700)
     stage.feed(Moved((NetAddress("10.0.1.2", 30700), public)))
-    assert Caller(stage).advertised() == ((OUTER, Multiaddr.parse(str(public))), None)
+    assert InboundClient(stage).advertised() == ((ROUTER_ADDRESS, Multiaddr.parse(str(public))), None)
 
 
 def test_network_change_replaces_the_advertised_addresses() -> None:
-    stage = a_node()
-    caller = Caller(stage)
+    stage = node_behind_nat()
+    client = InboundClient(stage)
     public = NetAddress("203.0.113.8", 30700)
     stage.feed(Moved((NetAddress("192.168.0.5", 30700), public)))
-    assert caller.advertised() == ((Multiaddr.parse(str(public)),),) * 2
+    assert client.advertised() == ((Multiaddr.parse(str(public)),),) * 2
 
 
 def test_dht_answer_has_the_address_that_the_peer_observed() -> None:
-    caller = Caller(a_node())
-    stream = caller.connection.open(PROTOCOL)
+    client = InboundClient(node_behind_nat())
+    stream = client.connection.open(PROTOCOL)
     assert stream is not None
-    question = DhtMessage(Kind.FIND_NODE, identity(1).public_key.multihash)
-    caller.connection.send(stream, add_length_prefix(question.encode()))
-    caller.exchange()
-    (answer,) = [event.data for event in caller.events if isinstance(event, Received) and event.stream == stream]
+    request = DhtMessage(Kind.FIND_NODE, identity(1).public_key.multihash)
+    client.connection.send(stream, add_length_prefix(request.encode()))
+    client.exchange()
+    (answer,) = [event.data for event in client.events if isinstance(event, Received) and event.stream == stream]
     encoded = pop_prefixed(bytearray(answer), 65536)
     assert encoded is not None
     (ours,) = DhtMessage.decode(encoded).closer
-    assert (ours.peer, ours.addresses) == (identity(1).peer_id, (OUTER,))
+    assert (ours.peer, ours.addresses) == (identity(1).peer_id, (ROUTER_ADDRESS,))

@@ -10,11 +10,13 @@ from pychain.base.time import NS
 from pychain.node.effects import VerifyBlocks
 from pychain.p2p import limits
 from pychain.testing.chainspec.forge import genesis
-from tests.node.test_compact_blocks import FULL, NETWORK, TRANSFERS, give_txs, push, tip
+from tests.node.test_compact_blocks import FULL_BLOCK, NETWORK, TRANSFERS, answer_get_block_txs, push_compact_block, tip
 from tests.support.puppet import BLOCK, COMPACT_BLOCK, Puppet, Stage, grow
 
 RETRY_S = limits.tip_patience_ns(NETWORK.spacing_s) / NS
+"""The time after which a new block is requested from a second peer as well."""
 TIMEOUT_S = limits.block_timeout_ns(NETWORK.spacing_s) / NS
+"""The time after which a block request fails."""
 
 
 @pytest.fixture
@@ -23,30 +25,33 @@ def stage() -> Stage:
 
 
 def send_wrong_compact_block(liar: Puppet) -> None:
-    liar.say("compact_block", FULL.header, 1, b"", [[0, b"wrong"]])
+    """Send the right header with a wrong coinbase. The fields are header, nonce, short ids and prefilled entries."""
+    liar.say("compact_block", FULL_BLOCK.header, 1, b"", [[0, b"wrong"]])
 
 
 def send_equal_short_ids(liar: Puppet) -> None:
-    liar.say("compact_block", FULL.header, 1, bytes(12), [[0, b"wrong"]])
+    """A short id has 6 bytes, so 12 zero bytes are two equal ids."""
+    liar.say("compact_block", FULL_BLOCK.header, 1, bytes(12), [[0, b"wrong"]])
 
 
 def send_too_many_short_ids(liar: Puppet) -> None:
     short_ids = b"".join([number.to_bytes(6, "big") for number in range(limits.MAX_BLOCK_TXS + 1)])
-    liar.say("compact_block", FULL.header, 1, short_ids, [[0, b"wrong"]])
+    liar.say("compact_block", FULL_BLOCK.header, 1, short_ids, [[0, b"wrong"]])
 
 
 def send_wrong_block_txs(liar: Puppet) -> None:
-    liar.say("compact_block", FULL.header, 1, bytes(6), [[0, b"wrong"]])
-    liar.say("block_txs", FULL.hash, [b"wrong"])
+    """Send a compact block with one unknown short id, and then a wrong transaction for that id."""
+    liar.say("compact_block", FULL_BLOCK.header, 1, bytes(6), [[0, b"wrong"]])
+    liar.say("block_txs", FULL_BLOCK.hash, [b"wrong"])
 
 
 def send_wrong_block(liar: Puppet) -> None:
-    liar.say("block", FULL.raw[:-1])
+    liar.say("block", FULL_BLOCK.raw[:-1])
 
 
-def deny_and_announce(liar: Puppet) -> None:
-    liar.say("missing", BLOCK, [FULL.hash])
-    liar.announce(FULL)
+def send_missing_and_announce_again(liar: Puppet) -> None:
+    liar.say("missing", BLOCK, [FULL_BLOCK.hash])
+    liar.announce(FULL_BLOCK)
 
 
 LIES = [
@@ -55,75 +60,76 @@ LIES = [
     send_too_many_short_ids,
     send_wrong_block_txs,
     send_wrong_block,
-    deny_and_announce,
+    send_missing_and_announce_again,
 ]
 Lie = Callable[[Puppet], None]
 
 
-def requests(peer: Puppet) -> int:
+def block_request_count(peer: Puppet) -> int:
     return len(peer.wanted(BLOCK) + peer.wanted(COMPACT_BLOCK))
 
 
 @pytest.mark.parametrize("lie", LIES)
 def test_repeated_lie_of_the_first_source_does_not_restart_the_retry_timer(stage: Stage, lie: Lie) -> None:
-    liar, honest = stage.puppet(inbound=False), stage.chain_puppet([FULL], ready=False)
+    liar, honest = stage.puppet(inbound=False), stage.chain_puppet([FULL_BLOCK], ready=False)
     honest.greet(work=0)
-    liar.announce(FULL)
-    honest.announce(FULL)
+    liar.announce(FULL_BLOCK)
+    honest.announce(FULL_BLOCK)
     for _ in range(4):
         stage.wait(RETRY_S / 4)
         with stage.together():
             lie(liar)
-    assert tip(stage) == FULL.hash
+    assert tip(stage) == FULL_BLOCK.hash
 
 
 @pytest.mark.parametrize("lie", LIES)
 def test_lie_does_not_cancel_the_request_to_another_peer(stage: Stage, lie: Lie) -> None:
     liar, honest = stage.puppet(), stage.puppet(inbound=False)
-    liar.announce(FULL)
-    honest.announce(FULL)
+    liar.announce(FULL_BLOCK)
+    honest.announce(FULL_BLOCK)
     stage.wait(RETRY_S)
     for _ in range(3):
         lie(liar)
-    assert requests(honest) == 1
+    assert block_request_count(honest) == 1
 
 
 @pytest.mark.parametrize("lie", LIES)
 def test_lie_does_not_discard_the_compact_block_of_another_peer(stage: Stage, lie: Lie) -> None:
     liar, honest = stage.puppet(), stage.puppet()
-    push(honest, FULL)
+    push_compact_block(honest, FULL_BLOCK)
     lie(liar)
-    give_txs(honest, FULL)
-    assert tip(stage) == FULL.hash
+    answer_get_block_txs(honest, FULL_BLOCK)
+    assert tip(stage) == FULL_BLOCK.hash
 
 
-@pytest.mark.parametrize("lie", [send_wrong_compact_block, send_wrong_block_txs, deny_and_announce])
+@pytest.mark.parametrize("lie", [send_wrong_compact_block, send_wrong_block_txs, send_missing_and_announce_again])
 def test_lie_lowers_the_rank_of_its_sender(stage: Stage, lie: Lie) -> None:
+    """The liar is outbound and is asked first. After its lie, the node asks the inbound peer instead."""
     liar, honest = stage.puppet(inbound=False), stage.puppet()
-    liar.announce(FULL)
-    honest.announce(FULL)
+    liar.announce(FULL_BLOCK)
+    honest.announce(FULL_BLOCK)
     with stage.together():
         lie(liar)
-    assert (requests(liar), requests(honest)) == (1, 1)
+    assert (block_request_count(liar), block_request_count(honest)) == (1, 1)
 
 
 def test_wrong_compact_block_does_not_make_other_peers_send_the_full_block(stage: Stage) -> None:
     liar, honest = stage.puppet(), stage.puppet()
     honest.say("txs", TRANSFERS)
-    liar.announce(FULL)
-    honest.announce(FULL)
+    liar.announce(FULL_BLOCK)
+    honest.announce(FULL_BLOCK)
     send_wrong_compact_block(liar)
-    assert honest.wanted(COMPACT_BLOCK) == [FULL.hash]
+    assert honest.wanted(COMPACT_BLOCK) == [FULL_BLOCK.hash]
 
 
 def test_wrong_block_does_not_hide_a_copy_that_arrives_before_its_verification(stage: Stage) -> None:
     liar, honest = stage.puppet(), stage.puppet()
     stage.held_back = (VerifyBlocks,)
-    liar.announce(FULL)
+    liar.announce(FULL_BLOCK)
     send_wrong_block(liar)
-    honest.say("block", FULL.raw)
+    honest.say("block", FULL_BLOCK.raw)
     stage.release()
-    assert tip(stage) == FULL.hash
+    assert tip(stage) == FULL_BLOCK.hash
 
 
 def test_late_wrong_block_in_a_sync_does_not_hide_the_copy_of_another_peer(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -147,27 +153,28 @@ def test_late_wrong_block_in_a_sync_does_not_hide_the_copy_of_another_peer(monke
 
 def test_timeout_of_one_peer_leaves_the_request_to_another_open(stage: Stage) -> None:
     silent, slow = stage.puppet(), stage.puppet()
-    silent.announce(FULL)
-    slow.announce(FULL)
+    silent.announce(FULL_BLOCK)
+    slow.announce(FULL_BLOCK)
     stage.wait(TIMEOUT_S + RETRY_S / 2)
-    assert requests(slow) == 1
+    assert block_request_count(slow) == 1
 
 
 def test_peer_whose_push_found_no_free_slot_is_asked_for_the_block(stage: Stage) -> None:
-    honest = stage.chain_puppet([FULL], ready=False)
+    honest = stage.chain_puppet([FULL_BLOCK], ready=False)
     honest.greet(work=0)
+    # Peers that never deliver the missing transactions fill all slots for this compact block.
     for _ in range(limits.COMPACT_SOURCES):
-        push(stage.puppet(), FULL)
-    push(honest, FULL)
+        push_compact_block(stage.puppet(), FULL_BLOCK)
+    push_compact_block(honest, FULL_BLOCK)
     stage.wait(limits.COMPACT_TIMEOUT_NS / NS + 2 * RETRY_S)
-    assert tip(stage) == FULL.hash
+    assert tip(stage) == FULL_BLOCK.hash
 
 
 def test_new_connections_do_not_crowd_out_an_outbound_peer_that_has_failed_once(stage: Stage) -> None:
     honest = stage.puppet(inbound=False)
-    honest.announce(FULL)
+    honest.announce(FULL_BLOCK)
     for _ in range(30):
-        stage.puppet().announce(FULL)
-    deny_and_announce(honest)
+        stage.puppet().announce(FULL_BLOCK)
+    send_missing_and_announce_again(honest)
     stage.wait(RETRY_S)
-    assert requests(honest) == 2
+    assert block_request_count(honest) == 2

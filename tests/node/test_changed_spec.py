@@ -33,15 +33,18 @@ from tests.support.upgrades import (
     warnings,
 )
 
-AT_5 = upgraded({"height": 5, "max_block_bytes": 100_000})
-AT_500 = upgraded({"height": 500, "max_block_bytes": 100_000})
+UPGRADE_AT_5 = upgraded({"height": 5, "max_block_bytes": 100_000})
+UPGRADE_AT_500 = upgraded({"height": 500, "max_block_bytes": 100_000})
 TRUNK = grow(PLAIN, ROOT, 4)
+"""Blocks 1 to 4, which are valid with and without the upgrade."""
 UNMARKED = grow(PLAIN, TRUNK[-1], 6, "unmarked")
-MARKED = grow(AT_5, TRUNK[-1], 3, "marked")
-HARDER = 0x2000FFFF
+"""Blocks 5 to 10 under the old rules. Block 5 lacks the mark that an upgrade requires in its first coinbase."""
+MARKED = grow(UPGRADE_AT_5, TRUNK[-1], 3, "marked")
+"""Blocks 5 to 7 under the upgraded rules."""
+HARDER_BITS = 0x2000FFFF
 
 
-def retarget_at(height: int, rule: str = "fixed", bits: int = HARDER) -> Network:
+def retarget_at(height: int, rule: str = "fixed", bits: int = HARDER_BITS) -> Network:
     return upgraded({"height": height, "retarget": {"bits": bits, "half_life_s": 7200, "params": {}, "rule": rule}})
 
 
@@ -51,8 +54,8 @@ def node_with(network: Network, *blocks: Forged) -> Stage:
 
 def as_written_by_0_3(stage: Stage) -> Stage:
     """Drop the fields of the stored table that version 0.3 did not have."""
-    version, lines, *_ = msgspec.msgpack.decode(stage.store.table(TABLE) or b"")
-    stage.store.commit(Batch(tables={TABLE: msgspec.msgpack.encode([version, lines])}))
+    version, rules, *_ = msgspec.msgpack.decode(stage.store.table(TABLE) or b"")
+    stage.store.commit(Batch(tables={TABLE: msgspec.msgpack.encode([version, rules])}))
     stage.store.advance()
     return stage
 
@@ -61,31 +64,32 @@ def as_written_by_0_3(stage: Stage) -> Stage:
 
 
 def test_warning_reports_how_many_blocks_were_disconnected_and_why() -> None:
-    stage = restarted(node_with(PLAIN, *TRUNK, *UNMARKED), AT_5)
+    stage = restarted(node_with(PLAIN, *TRUNK, *UNMARKED), UPGRADE_AT_5)
     assert tip(stage) == TRUNK[-1].hash
-    (line,) = warnings(stage)
-    assert "disconnected 6 blocks (5 to 10)" in line
-    assert "upgrade at block 5 (max_block_bytes)" in line
-    assert logged_warnings(stage) == [line]
-    assert warnings(restarted(stage, AT_5)) == [], "the next start disconnects nothing"
+    (warning,) = warnings(stage)
+    assert "disconnected 6 blocks (5 to 10)" in warning
+    assert "upgrade at block 5 (max_block_bytes)" in warning
+    assert logged_warnings(stage) == [warning]
+    assert warnings(restarted(stage, UPGRADE_AT_5)) == [], "the next start disconnects nothing"
 
 
 def test_future_upgrade_disconnects_nothing() -> None:
-    stage = restarted(node_with(PLAIN, *TRUNK, *UNMARKED), AT_500)
+    stage = restarted(node_with(PLAIN, *TRUNK, *UNMARKED), UPGRADE_AT_500)
     assert (tip(stage), warnings(stage)) == (UNMARKED[-1].hash, [])
 
 
 def test_warning_survives_a_crash_before_the_disconnection() -> None:
     store = node_with(PLAIN, *TRUNK, *UNMARKED).store
-    crashed = Stage(AT_5, store=store, held_back=(ReadBlocks,))
+    # The node cannot disconnect blocks while its reads are held back.
+    crashed = Stage(UPGRADE_AT_5, store=store, held_back=(ReadBlocks,))
     assert tip(crashed) == UNMARKED[-1].hash
-    stage = restarted(crashed, AT_5)
+    stage = restarted(crashed, UPGRADE_AT_5)
     assert tip(stage) == TRUNK[-1].hash
     assert "disconnected 6 blocks" in warnings(stage)[0]
 
 
 def test_template_waits_until_invalid_blocks_are_disconnected() -> None:
-    stage = Stage(AT_5, store=node_with(PLAIN, *TRUNK, *UNMARKED).store, held_back=(ReadBlocks,))
+    stage = Stage(UPGRADE_AT_5, store=node_with(PLAIN, *TRUNK, *UNMARKED).store, held_back=(ReadBlocks,))
     request = stage.ask_later(GetTemplate())
     stage.wait(5)
     assert request not in stage.answers
@@ -95,50 +99,52 @@ def test_template_waits_until_invalid_blocks_are_disconnected() -> None:
     assert template.height == 5
 
 
-@pytest.mark.parametrize("old_table", [False, True])
-def test_corrected_upgrade_height_restores_the_disconnected_blocks(old_table: bool) -> None:
-    mistyped = restarted(node_with(PLAIN, *TRUNK, *UNMARKED), AT_5)
-    stage = restarted(as_written_by_0_3(mistyped) if old_table else mistyped, AT_500)
+@pytest.mark.parametrize("is_table_of_0_3", [False, True])
+def test_corrected_upgrade_height_restores_the_disconnected_blocks(is_table_of_0_3: bool) -> None:
+    mistyped = restarted(node_with(PLAIN, *TRUNK, *UNMARKED), UPGRADE_AT_5)
+    stage = restarted(as_written_by_0_3(mistyped) if is_table_of_0_3 else mistyped, UPGRADE_AT_500)
     assert (tip(stage), warnings(stage)) == (UNMARKED[-1].hash, [])
 
 
 def test_mistyped_height_is_revertible_after_mining_by_invalidateblock() -> None:
-    mistyped = submit(restarted(node_with(PLAIN, *TRUNK, *UNMARKED), AT_5), MARKED)
+    mistyped = submit(restarted(node_with(PLAIN, *TRUNK, *UNMARKED), UPGRADE_AT_5), MARKED)
     with pytest.raises(ConfigError, match=f"invalidateblock {hash_hex(MARKED[0].hash)}"):
-        restarted(mistyped, AT_500)
+        restarted(mistyped, UPGRADE_AT_500)
     assert mistyped.ask(InvalidateBlock(MARKED[0].hash)) is None
-    assert tip(restarted(mistyped, AT_500)) == UNMARKED[-1].hash
+    assert tip(restarted(mistyped, UPGRADE_AT_500)) == UNMARKED[-1].hash
 
 
-@pytest.mark.parametrize("old_table", [False, True])
-def test_reconsiderblock_cannot_restore_a_chain_that_the_spec_refuses(old_table: bool) -> None:
-    stage = restarted(node_with(PLAIN, *TRUNK, *UNMARKED), AT_5)
-    stage = restarted(as_written_by_0_3(stage) if old_table else stage, AT_5)
+@pytest.mark.parametrize("is_table_of_0_3", [False, True])
+def test_reconsiderblock_cannot_restore_a_chain_that_the_spec_refuses(is_table_of_0_3: bool) -> None:
+    stage = restarted(node_with(PLAIN, *TRUNK, *UNMARKED), UPGRADE_AT_5)
+    stage = restarted(as_written_by_0_3(stage) if is_table_of_0_3 else stage, UPGRADE_AT_5)
     assert stage.ask(ReconsiderBlock(UNMARKED[-1].hash)) is None
     assert tip(stage) == TRUNK[-1].hash
 
 
 def test_stored_side_branch_block_is_refused_by_the_new_spec() -> None:
     other = forge(PLAIN, "other", TRUNK[-1])
-    stage = restarted(node_with(PLAIN, *TRUNK, *UNMARKED, other), AT_5)
+    stage = restarted(node_with(PLAIN, *TRUNK, *UNMARKED, other), UPGRADE_AT_5)
     assert tip(stage) == stage.node.queries.best_header.hash == TRUNK[-1].hash
-    assert [event for event in stage.events if isinstance(event, BlockRefused)] == [], "it was not even tried"
+    assert [event for event in stage.events if isinstance(event, BlockRefused)] == [], (
+        "the node did not try to connect the block"
+    )
 
 
 def test_pruned_node_that_cannot_rewind_refuses_to_start() -> None:
     stage = node_with(PLAIN, *TRUNK, *UNMARKED)
     assert stage.store.prune(below=7, keep_bytes=0)
     with pytest.raises(ConfigError, match=r"rules change at block 5, but the blocks since then are pruned"):
-        restarted(stage, AT_5)
+        restarted(stage, UPGRADE_AT_5)
 
 
 def test_unmarked_blocks_from_an_older_version_are_disconnected() -> None:
     """Version 0.2 ignores the stored table, so the table is no proof that the block has the mark."""
-    table = node_with(AT_5, *TRUNK).store.table(TABLE)
+    table = node_with(UPGRADE_AT_5, *TRUNK).store.table(TABLE)
     stage = node_with(PLAIN, *TRUNK, *UNMARKED)
     stage.store.commit(Batch(tables={TABLE: table or b""}))
     stage.store.advance()
-    assert tip(restarted(stage, AT_5)) == TRUNK[-1].hash
+    assert tip(restarted(stage, UPGRADE_AT_5)) == TRUNK[-1].hash
 
 
 # --- headers
@@ -169,7 +175,7 @@ def test_new_retarget_rule_may_refuse_only_a_later_header() -> None:
 
 
 def test_headers_without_bodies_are_rechecked_under_a_new_retarget_rule() -> None:
-    """They have the new mark and the old bits, so only their headers show that they are invalid."""
+    """The blocks have the new mark and the old bits, so only their headers show that they are invalid."""
     new = retarget_at(5)
     wrong = grow(new, TRUNK[-1], 3, "old bits")
     stage = node_with(PLAIN, *TRUNK)
@@ -178,13 +184,13 @@ def test_headers_without_bodies_are_rechecked_under_a_new_retarget_rule() -> Non
     stage = restarted(stage, new)
     assert stage.ask(SubmitBlock(wrong[0].raw)) == "duplicate-invalid"
     assert stage.node.queries.best_header.hash == TRUNK[-1].hash
-    submit(stage, [forge(new, "new bits", TRUNK[-1], bits=HARDER)])
+    submit(stage, [forge(new, "new bits", TRUNK[-1], bits=HARDER_BITS)])
     assert stage.node.queries.tip.height == 5
 
 
 def test_headers_are_rechecked_when_a_retarget_rule_is_removed() -> None:
     stage = node_with(retarget_at(5), *TRUNK)
-    harder = forge(PLAIN, "new bits and no mark", TRUNK[-1], bits=HARDER)
+    harder = forge(PLAIN, "new bits and no mark", TRUNK[-1], bits=HARDER_BITS)
     assert stage.ask(SubmitHeader(decode_header(harder.header))) is None
     assert stage.node.queries.best_header.hash == harder.hash
     assert restarted(stage, PLAIN).ask(SubmitBlock(harder.raw)) == "duplicate-invalid"
@@ -231,14 +237,14 @@ def test_shared_payment_on_a_side_branch_is_refused_on_connection() -> None:
 
 
 def test_passed_upgrade_cannot_be_removed_from_the_spec() -> None:
-    assert tip(restarted(node_with(AT_5, *TRUNK), PLAIN)) == TRUNK[-1].hash
+    assert tip(restarted(node_with(UPGRADE_AT_5, *TRUNK), PLAIN)) == TRUNK[-1].hash
     with pytest.raises(ConfigError, match="changed its rules at block 5"):
-        restarted(node_with(AT_5, *TRUNK, MARKED[0]), PLAIN)
+        restarted(node_with(UPGRADE_AT_5, *TRUNK, MARKED[0]), PLAIN)
 
 
 def test_marked_side_branch_is_refused_on_connection() -> None:
     longer = grow(PLAIN, TRUNK[1], 2, "longer")
-    stage = node_with(AT_5, *TRUNK, *MARKED)
+    stage = node_with(UPGRADE_AT_5, *TRUNK, *MARKED)
     assert stage.ask(InvalidateBlock(TRUNK[2].hash)) is None
     stage = restarted(submit(stage, longer), PLAIN)
     assert stage.ask(ReconsiderBlock(TRUNK[2].hash)) is None
@@ -246,19 +252,19 @@ def test_marked_side_branch_is_refused_on_connection() -> None:
 
 
 def test_unmarked_block_becomes_valid_when_the_upgrade_is_postponed() -> None:
-    stage = node_with(AT_5, *TRUNK)
+    stage = node_with(UPGRADE_AT_5, *TRUNK)
     assert stage.ask(SubmitBlock(UNMARKED[0].raw)) == "bad-cb-mark"
-    assert restarted(stage, AT_500).ask(SubmitBlock(UNMARKED[0].raw)) is None
+    assert restarted(stage, UPGRADE_AT_500).ask(SubmitBlock(UNMARKED[0].raw)) is None
 
 
 # --- invalidateblock
 
 
-@pytest.mark.parametrize("old_table", [False, True])
-def test_upgrade_is_reverted_by_invalidateblock_and_the_earlier_spec(old_table: bool) -> None:
-    stage = node_with(AT_5, *TRUNK, *MARKED)
+@pytest.mark.parametrize("is_table_of_0_3", [False, True])
+def test_upgrade_is_reverted_by_invalidateblock_and_the_earlier_spec(is_table_of_0_3: bool) -> None:
+    stage = node_with(UPGRADE_AT_5, *TRUNK, *MARKED)
     assert stage.ask(InvalidateBlock(MARKED[0].hash)) is None
-    stage = restarted(as_written_by_0_3(stage) if old_table else stage, PLAIN)
+    stage = restarted(as_written_by_0_3(stage) if is_table_of_0_3 else stage, PLAIN)
     assert (tip(stage), warnings(stage)) == (TRUNK[-1].hash, [])
 
 
@@ -269,7 +275,7 @@ def test_invalidateblock_survives_any_change_of_the_spec(height: int, has_bodies
     stage = node_with(PLAIN, *chain[: 10 if has_bodies else 1])
     stage.puppet().announce(*chain)
     assert stage.ask(InvalidateBlock(chain[height - 1].hash)) is None
-    for network in (SHARED, AT_5, AT_500, retarget_at(1), PLAIN):
+    for network in (SHARED, UPGRADE_AT_5, UPGRADE_AT_500, retarget_at(1), PLAIN):
         stage = restarted(stage, network)
     assert stage.node.queries.best_header.height == height - 1
     assert stage.ask(ReconsiderBlock(chain[height - 1].hash)) is None
@@ -277,12 +283,12 @@ def test_invalidateblock_survives_any_change_of_the_spec(height: int, has_bodies
 
 
 def test_start_with_an_unchanged_spec_writes_nothing() -> None:
-    stage = node_with(AT_5, *TRUNK, *MARKED)
-    assert Stage(AT_5, store=stage.store, held_back=(Commit,)).held == []
+    stage = node_with(UPGRADE_AT_5, *TRUNK, *MARKED)
+    assert Stage(UPGRADE_AT_5, store=stage.store, held_back=(Commit,)).held == []
 
 
 def test_waiting_template_request_is_answered_at_a_stop() -> None:
-    stage = Stage(AT_5, store=node_with(PLAIN, *TRUNK, *UNMARKED).store, held_back=(ReadBlocks,))
+    stage = Stage(UPGRADE_AT_5, store=node_with(PLAIN, *TRUNK, *UNMARKED).store, held_back=(ReadBlocks,))
     request = stage.ask_later(GetTemplate())
     stage.feed(Stop())
     stage.release()

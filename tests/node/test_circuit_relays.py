@@ -39,56 +39,60 @@ from pychain.sim.world import World
 from tests.libp2p import relayed as relayed_world
 from tests.libp2p.pair import connection, identity
 from tests.node.test_custom_channel import RULEBOOK
-from tests.node.test_libp2p_peers import NETWORK, Libp2pClient, Wire
+from tests.node.test_libp2p_peers import NETWORK, Libp2pClient, RawPuppet
 from tests.support.puppet import Stage, hello
 
 RELAY, TARGET, CALLER = 1, 2, 3
 PROTOCOLS = (PEERS, DHT, STOP, AUTONAT)
 
 
-def a_world(*, relay: bool = True) -> World:
+def start_world(*, relay: bool = True) -> World:
     """Returns a world with a relay, a target that is reachable through it, and a caller."""
     world = World(RULEBOOK, seed=5)
-    first = Endpoint(world.address_of("relay"), identity(RELAY).peer_id)
+    relay_endpoint = Endpoint(world.address_of("relay"), identity(RELAY).peer_id)
     for number, name in enumerate(("relay", "target", "caller"), 1):
-        where = (Multiaddr.parse(str(world.address_of(name))),)
-        about = About(agent="test/1", protocols=(*PROTOCOLS, HOP) if number == RELAY else PROTOCOLS, addresses=where)
-        foreign = libp2p_channels(identity(number), about)
-        relays = (first,) if number == TARGET and relay else ()
-        libp2p = Libp2pConfig(identity(number), where, (), relays, serves_relay=number == RELAY)
-        channel = channels(identity(number), libp2p=foreign)
-        world.add(name, config=NodeConfig(RULEBOOK, channel=channel, other_channel=foreign, libp2p=libp2p))
+        addresses = (Multiaddr.parse(str(world.address_of(name))),)
+        about = About(
+            agent="test/1", protocols=(*PROTOCOLS, HOP) if number == RELAY else PROTOCOLS, addresses=addresses
+        )
+        libp2p_channel = libp2p_channels(identity(number), about)
+        relays = (relay_endpoint,) if number == TARGET and relay else ()
+        libp2p = Libp2pConfig(identity(number), addresses, (), relays, serves_relay=number == RELAY)
+        channel = channels(identity(number), libp2p=libp2p_channel)
+        world.add(name, config=NodeConfig(RULEBOOK, channel=channel, other_channel=libp2p_channel, libp2p=libp2p))
     world.start()
     return world
 
 
-def relayed(world: World) -> RelayedEndpoint:
+def relayed_endpoint(world: World) -> RelayedEndpoint:
     """Returns the target's endpoint through the relay."""
     relay = Endpoint(world.address_of("relay"), identity(RELAY).peer_id)
     return RelayedEndpoint(relay, identity(TARGET).peer_id)
 
 
-def peers(world: World, name: str) -> set[PeerId | None]:
+def peer_ids(world: World, name: str) -> set[PeerId | None]:
     return {peer.identity for peer in world.hosts[name].node.queries.peers() if peer.hello is not None}
 
 
 def test_relayed_connection_is_upgraded_to_a_direct_one() -> None:
-    world = a_world()
+    world = start_world()
     caller, target = world.hosts["caller"], world.hosts["target"]
     world.run_until(lambda: bool(target.node.queries.relayed_addresses()), 10)
-    assert [str(each) for each in target.node.queries.relayed_addresses()] == [str(relayed(world))]
-    caller.ask(ReachPeer(relayed(world), wanted=True))
-    world.run_until(lambda: identity(TARGET).peer_id in peers(world, "caller"), 60)
-    assert identity(RELAY).peer_id not in peers(world, "caller"), "the relay is a guest"
+    assert [str(each) for each in target.node.queries.relayed_addresses()] == [str(relayed_endpoint(world))]
+    caller.ask(ReachPeer(relayed_endpoint(world), wanted=True))
+    world.run_until(lambda: identity(TARGET).peer_id in peer_ids(world, "caller"), 60)
+    assert identity(RELAY).peer_id not in peer_ids(world, "caller"), (
+        "the relay connection does not use the peer protocol"
+    )
     assert [peer.manual for peer in caller.node.queries.peers() if peer.hello is not None] == [True]
     target.crash()
     target.start()
-    world.run_until(lambda: identity(TARGET).peer_id not in peers(world, "caller"), 60)
-    world.run_until(lambda: identity(TARGET).peer_id in peers(world, "caller"), 200)
+    world.run_until(lambda: identity(TARGET).peer_id not in peer_ids(world, "caller"), 60)
+    world.run_until(lambda: identity(TARGET).peer_id in peer_ids(world, "caller"), 200)
 
 
 def test_reservation_is_renewed_and_ends_with_the_relay() -> None:
-    world = a_world()
+    world = start_world()
     queries = world.hosts["target"].node.queries
     world.run_for(RESERVATION_S * 2)
     assert queries.relayed_addresses()
@@ -106,10 +110,10 @@ def test_mutual_relays_do_not_exchange_address_updates_forever() -> None:
     }
     for number, name in ((1, "a"), (2, "b")):
         about = About(protocols=(*PROTOCOLS, HOP))
-        foreign = libp2p_channels(identity(number), about)
+        libp2p_channel = libp2p_channels(identity(number), about)
         libp2p = Libp2pConfig(identity(number), relays=(endpoints[3 - number],), serves_relay=True)
-        channel = channels(identity(number), libp2p=foreign)
-        world.add(name, config=NodeConfig(RULEBOOK, channel=channel, other_channel=foreign, libp2p=libp2p))
+        channel = channels(identity(number), libp2p=libp2p_channel)
+        world.add(name, config=NodeConfig(RULEBOOK, channel=channel, other_channel=libp2p_channel, libp2p=libp2p))
     world.start()
     world.run_for(5)
     a, b = [host.node.queries for host in world.hosts.values()]
@@ -120,14 +124,15 @@ def test_mutual_relays_do_not_exchange_address_updates_forever() -> None:
     assert a.received().bytes == before
 
 
-def test_reach_peer_requests_are_answered() -> None:
-    world = a_world(relay=False)
-    caller, wanted = world.hosts["caller"], relayed(world)
+def test_reach_peer_refuses_a_duplicate_addition_and_an_unknown_removal() -> None:
+    world = start_world(relay=False)
+    caller, endpoint = world.hosts["caller"], relayed_endpoint(world)
     answers = []
+    # Remove an unknown peer, add it, add it again, and remove it.
     for is_wanted in (False, True, True, False):
-        number = caller.ask(ReachPeer(wanted, is_wanted))
+        request_id = caller.ask(ReachPeer(endpoint, is_wanted))
         world.run_for(1)
-        answer = caller.answers[number]
+        answer = caller.answers[request_id]
         answers.append(answer.code if isinstance(answer, Refused) else answer)
     assert answers == ["not-found", None, "already-added", None]
     notices = [event.text for event in caller.events if isinstance(event, Notice)]
@@ -135,7 +140,10 @@ def test_reach_peer_requests_are_answered() -> None:
 
 
 class AutonatClient(Libp2pClient):
-    """A libp2p peer that asks the node whether it can be dialled."""
+    """A libp2p peer that asks the node whether it can be dialled.
+
+    `answers` has True for a successful dial-back, False for a failed one, and None for a refused request.
+    """
 
     def __init__(self, stage: Stage, number: int = 3) -> None:
         self.link: AutonatLink | None = None
@@ -145,9 +153,9 @@ class AutonatClient(Libp2pClient):
     def on_event(self, event: Event) -> None:
         if self.link is None:
             self.link = AutonatLink(self.connection)
-        self.answers += [told.reached for told in self.link.take(event) or () if isinstance(told, DialTried)]
+        self.answers += [result.reached for result in self.link.take(event) or () if isinstance(result, DialTried)]
 
-    def ask(self, *addresses: str) -> list[Dial]:
+    def request_dial_back(self, *addresses: str) -> list[Dial]:
         """Request a dial-back. Returns the dials that the node makes for it."""
         assert self.link is not None
         before = len(self.stage.effects)
@@ -156,7 +164,7 @@ class AutonatClient(Libp2pClient):
         return [effect for effect in self.stage.effects[before:] if isinstance(effect, Dial)]
 
 
-def a_stage() -> Stage:
+def autonat_node() -> Stage:
     about = About(protocols=(PEERS, AUTONAT))
     channel = channels(identity(1), libp2p=libp2p_channels(identity(1), about))
     libp2p = Libp2pConfig(identity(1))
@@ -164,25 +172,28 @@ def a_stage() -> Stage:
 
 
 def test_dial_back_goes_only_to_the_requesting_host() -> None:
-    client = AutonatClient(a_stage())
-    own = f"/ip4/{client.wire.address.host}/tcp"
-    assert not client.ask("/ip4/198.51.100.1/tcp/4001", "/dns4/victim.example/tcp/4001", f"{own}/22")
+    client = AutonatClient(autonat_node())
+    own_host = f"/ip4/{client.wire.address.host}/tcp"
+    # Another host, a DNS name and a privileged port are all refused.
+    assert not client.request_dial_back("/ip4/198.51.100.1/tcp/4001", "/dns4/victim.example/tcp/4001", f"{own_host}/22")
     assert client.answers == [None]
-    dials = client.ask("/ip4/198.51.100.1/tcp/4001", *[f"{own}/{4001 + number}" for number in range(20)])
+    dials = client.request_dial_back(
+        "/ip4/198.51.100.1/tcp/4001", *[f"{own_host}/{4001 + number}" for number in range(20)]
+    )
     assert {dial.endpoint.address.host for dial in dials} == {client.wire.address.host}
     assert len(dials) == MAX_DIALLED_BACK
     for dial in dials:
-        assert not dial.from_listener, "that could get through a router by accident"
+        assert not dial.from_listener, "a dial from the listening port could pass a NAT by accident"
         client.stage.deliver(DialFailed(dial.endpoint, "refused"))
     client.exchange()
     assert client.answers == [None, False]
 
 
 def test_dial_back_requests_are_rate_limited() -> None:
-    client = AutonatClient(a_stage())
+    client = AutonatClient(autonat_node())
     dialled = 0
     for number in range(DIAL_BACK_RATE.burst + 5):
-        dials = client.ask(f"/ip4/{client.wire.address.host}/tcp/{4001 + number}")
+        dials = client.request_dial_back(f"/ip4/{client.wire.address.host}/tcp/{4001 + number}")
         dialled += len(dials)
         for dial in dials:
             client.stage.deliver(DialFailed(dial.endpoint, "refused"))
@@ -190,28 +201,30 @@ def test_dial_back_requests_are_rate_limited() -> None:
     client.stage.wait(DIAL_BACK_RATE.period_ns / NS + 1)
 
 
-@pytest.mark.parametrize("reached", [True, False])
-def test_unreachable_node_reserves_a_relay(reached: bool) -> None:
+@pytest.mark.parametrize("is_reachable", [True, False])
+def test_node_reserves_a_relay_only_while_it_is_unreachable(is_reachable: bool) -> None:
     """The relay is a bootstrap peer that also tries to dial the node."""
     world = World(RULEBOOK, seed=5)
-    first = Endpoint(world.address_of("relay"), identity(RELAY).peer_id)
+    relay_endpoint = Endpoint(world.address_of("relay"), identity(RELAY).peer_id)
     for number, name in enumerate(("relay", "target"), 1):
-        where = (Multiaddr.parse(str(world.address_of(name))),)
-        about = About(protocols=(*PROTOCOLS, HOP), addresses=where)
-        foreign = libp2p_channels(identity(number), about)
-        libp2p = Libp2pConfig(identity(number), where, (first,) if number == TARGET else (), (), number == RELAY)
-        channel = channels(identity(number), libp2p=foreign)
-        config = NodeConfig(RULEBOOK, channel=channel, other_channel=foreign, libp2p=libp2p)
+        addresses = (Multiaddr.parse(str(world.address_of(name))),)
+        about = About(protocols=(*PROTOCOLS, HOP), addresses=addresses)
+        libp2p_channel = libp2p_channels(identity(number), about)
+        libp2p = Libp2pConfig(
+            identity(number), addresses, (relay_endpoint,) if number == TARGET else (), (), number == RELAY
+        )
+        channel = channels(identity(number), libp2p=libp2p_channel)
+        config = NodeConfig(RULEBOOK, channel=channel, other_channel=libp2p_channel, libp2p=libp2p)
         world.add(name, config=config)
     world.start()
-    if not reached:
+    if not is_reachable:
         world.hosts["target"].feed(PortMapped(9999))  # nothing listens on this port
     world.run_for(300)
     target = world.hosts["target"]
-    assert bool(target.node.queries.relayed_addresses()) is not reached
+    assert bool(target.node.queries.relayed_addresses()) is not is_reachable
     target.feed(PortMapped(target.address.port))
     target.feed(Moved((target.address,)))
-    world.run_until(lambda: not target.node.queries.relayed_addresses(), 200)  # not after 15 minutes
+    world.run_until(lambda: not target.node.queries.relayed_addresses(), 200)  # without waiting 15 minutes
 
 
 def test_every_stream_is_served_or_reset_on_each_connection() -> None:
@@ -219,7 +232,7 @@ def test_every_stream_is_served_or_reset_on_each_connection() -> None:
     channel = channels(identity(1), libp2p=libp2p_channels(identity(1), About(protocols=protocols)))
     libp2p = Libp2pConfig(identity(1), serves_relay=True)
     stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, channel=channel, libp2p=libp2p))
-    asked = {
+    requests = {
         PEERS: hello(NETWORK.genesis_hash, nonce=77),
         HOP: add_length_prefix(HopMessage(HopKind.RESERVE).encode()),
         DHT: add_length_prefix(DhtMessage(DhtKind.FIND_NODE, peer_id_bytes(identity(3).peer_id)).encode()),
@@ -227,99 +240,101 @@ def test_every_stream_is_served_or_reset_on_each_connection() -> None:
         AUTONAT: add_length_prefix(b""),
         DIAL_BACK: add_length_prefix(b""),
     }
-    programs = [Libp2pClient(stage) for _ in range(3)]
-    for program in programs:
-        for protocol, message in asked.items():
-            stream = program.connection.open(protocol)
+    clients = [Libp2pClient(stage) for _ in range(3)]
+    for client in clients:
+        for protocol, message in requests.items():
+            stream = client.connection.open(protocol)
             assert stream is not None
-            program.connection.send(stream, message)
-            program.exchange()
-            answers = [event for event in program.events if isinstance(event, Received | Reset)]
+            client.connection.send(stream, message)
+            client.exchange()
+            answers = [event for event in client.events if isinstance(event, Received | Reset)]
             assert stream in [event.stream for event in answers], protocol
 
 
-class Rendezvous:
-    """A relay at which a node has a reservation, and a third-party peer that uses the relay."""
+class RelayedNode:
+    """A node that has a reservation at a relay, and a third-party peer that calls it through the relay."""
 
     def __init__(self) -> None:
         host = Endpoint(NetAddress("203.0.0.1", 30700), identity(relayed_world.RELAY).peer_id)
-        foreign = libp2p_channels(identity(TARGET), About(protocols=PROTOCOLS))
+        libp2p_channel = libp2p_channels(identity(TARGET), About(protocols=PROTOCOLS))
         libp2p = Libp2pConfig(identity(TARGET), relays=(host,))
         self.stage = Stage(
-            NETWORK, config=lambda rulebook: NodeConfig(rulebook, other_channel=foreign, libp2p=libp2p, listen_port=1)
+            NETWORK,
+            config=lambda rulebook: NodeConfig(rulebook, other_channel=libp2p_channel, libp2p=libp2p, listen_port=1),
         )
         self.relay = relayed_world.Relay()
         self.caller = self.relay.add(7)
-        self.wire = self.stage.connect(Wire, inbound=False, ready=False)
+        self.wire = self.stage.connect(RawPuppet, inbound=False, ready=False)
         assert self.wire.address == host.address
-        self.end = connection(relayed_world.RELAY, False, HOP)
+        self.relay_connection = connection(relayed_world.RELAY, False, HOP)
         """The relay's end of its connection with the node."""
-        self.carry()
+        self.exchange()
 
-    def carry(self) -> None:
+    def exchange(self) -> None:
         """Exchange bytes until no side has any to send."""
         self.relay.carry()
-        while (sent := self.end.output()) or self.wire.raw:
+        while (sent := self.relay_connection.output()) or self.wire.raw:
             self.wire.send(sent)
             received, self.wire.raw = self.wire.raw, b""
-            for event in self.end.receive(received):
-                self.relay.server.take(self.end, "", event, self.relay.now)
+            for event in self.relay_connection.receive(received):
+                self.relay.server.take(self.relay_connection, "", event, self.relay.now)
             self.relay.carry()
 
-    def reach(self) -> None:
+    def open_circuit(self) -> None:
         self.caller.client.connect(identity(TARGET).peer_id)
-        self.carry()
+        self.exchange()
 
 
 def test_relayed_connection_carries_no_other_protocols() -> None:
-    rendezvous = Rendezvous()
-    rendezvous.reach()
-    ((end),) = relayed_world.ends(rendezvous.caller)
+    node = RelayedNode()
+    node.open_circuit()
+    ((end),) = relayed_world.ends(node.caller)
     assert end.about.protocols == (*SERVICES, DCUTR)
     refused = [end.open(protocol) for protocol in (PEERS, GOSSIPSUB[0], DHT, HOP, STOP, AUTONAT)]
-    rendezvous.caller.client.flush()
-    rendezvous.carry()
-    events = [event for each in rendezvous.caller.events_of(Relayed) for event in each.events]
+    node.caller.client.flush()
+    node.exchange()
+    events = [event for each in node.caller.events_of(Relayed) for event in each.events]
     assert [event.stream for event in events if isinstance(event, Reset)] == refused
 
 
 def test_relayed_connections_are_limited_in_number_and_time() -> None:
-    rendezvous = Rendezvous()
+    node = RelayedNode()
     for _ in range(MAX_CIRCUITS_OF_RELAYS + 2):
-        rendezvous.reach()
-    assert len(rendezvous.caller.client.circuits) == MAX_CIRCUITS_OF_RELAYS
+        node.open_circuit()
+    assert len(node.caller.client.circuits) == MAX_CIRCUITS_OF_RELAYS
     for _ in range(CIRCUIT_S // 10 + 1):
-        rendezvous.stage.wait(10)
-        rendezvous.carry()
-    assert not rendezvous.caller.client.circuits, "the node ends them after their time, whatever the relay does"
+        node.stage.wait(10)
+        node.exchange()
+    assert not node.caller.client.circuits, "the node closes expired circuits even if the relay does not"
 
 
 def test_hole_punching_dials_are_rate_limited() -> None:
     """Each relayed peer names a public address, which may belong to a third party."""
-    rendezvous = Rendezvous()
+    node = RelayedNode()
     for number in range(PUNCH_RATE.burst + 2):
-        rendezvous.caller.listens = Multiaddr.parse(f"/ip4/198.51.100.1/tcp/{4001 + number}")
-        rendezvous.reach()
-        (circuit,) = rendezvous.caller.client.circuits.values()
-        rendezvous.caller.client.part(circuit)
-        rendezvous.carry()
-    dials = [effect.endpoint.address.port for effect in rendezvous.stage.effects if isinstance(effect, Dial)]
+        node.caller.listens = Multiaddr.parse(f"/ip4/198.51.100.1/tcp/{4001 + number}")
+        node.open_circuit()
+        (circuit,) = node.caller.client.circuits.values()
+        node.caller.client.part(circuit)
+        node.exchange()
+    dials = [effect.endpoint.address.port for effect in node.stage.effects if isinstance(effect, Dial)]
+    # Port 30700 is the relay's.
     assert [port for port in dials if port < 30700] == list(range(4001, 4001 + PUNCH_RATE.burst))
 
 
 def test_hole_punching_dials_few_addresses_per_peer() -> None:
-    rendezvous = Rendezvous()
-    rendezvous.reach()
-    (end,) = relayed_world.ends(rendezvous.caller)
+    node = RelayedNode()
+    node.open_circuit()
+    (end,) = relayed_world.ends(node.caller)
     puncher = HolePuncher(end, [Multiaddr.parse(f"/ip4/198.51.100.1/tcp/{port}") for port in (22, *range(4001, 4100))])
-    for event in [event for each in rendezvous.caller.events_of(Relayed) for event in each.events]:
+    for event in [event for each in node.caller.events_of(Relayed) for event in each.events]:
         puncher.take(event, 0)
     for _ in range(4):
-        rendezvous.caller.events.clear()
-        rendezvous.caller.client.flush()
-        rendezvous.carry()
-        for event in [event for each in rendezvous.caller.events_of(Relayed) for event in each.events]:
+        node.caller.events.clear()
+        node.caller.client.flush()
+        node.exchange()
+        for event in [event for each in node.caller.events_of(Relayed) for event in each.events]:
             puncher.take(event, 0)
-    rendezvous.stage.wait(1)
-    dials = [effect for effect in rendezvous.stage.effects if isinstance(effect, Dial) and effect.as_listener]
+    node.stage.wait(1)
+    dials = [effect for effect in node.stage.effects if isinstance(effect, Dial) and effect.as_listener]
     assert [dial.endpoint.address.port for dial in dials] == list(range(4001, 4001 + MAX_PUNCHED_ADDRESSES))

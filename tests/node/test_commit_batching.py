@@ -11,7 +11,7 @@ from pychain.node.commit_pace import FAR_BEHIND_BLOCKS, INTERVAL_NS
 from pychain.node.inputs import Stop
 from pychain.node.requests import SubmitBlock
 from pychain.testing.chainspec.forge import Forged, genesis
-from tests.node.test_sync_fetching import NETWORK, height, mute, owed, serve_all
+from tests.node.test_sync_fetching import NETWORK, blocks_in_flight, height, serve_blocks_in_flight, stalling_peer
 from tests.support.puppet import ChainPuppet, Stage, grow
 
 
@@ -23,8 +23,8 @@ def chain() -> list[Forged]:
 @pytest.fixture
 def peer() -> ChainPuppet:
     """A peer that has delivered the first 16 blocks of a long chain, and now stalls."""
-    peer = mute(Stage(NETWORK), chain())
-    serve_all(peer)
+    peer = stalling_peer(Stage(NETWORK), chain())
+    serve_blocks_in_flight(peer)
     assert len(peer.served) == 16
     assert height(peer.stage) == 0
     return peer
@@ -42,12 +42,13 @@ def test_stop_commits_the_held_blocks(peer: ChainPuppet) -> None:
 
 
 def test_blocks_near_the_end_of_a_sync_are_committed_at_once(peer: ChainPuppet) -> None:
+    """After block 100 the node lacks only `FAR_BEHIND_BLOCKS` blocks, so it stops delaying its commits."""
     for _ in range(100 - 16):
-        peer.serve(owed(peer)[0])
+        peer.serve(blocks_in_flight(peer)[0])
     assert height(peer.stage) == 100
 
 
-def test_submitted_block_is_committed_at_once_without_a_download(peer: ChainPuppet) -> None:
+def test_submitted_block_is_committed_at_once_when_no_download_is_running(peer: ChainPuppet) -> None:
     peer.leave()
     assert peer.stage.ask(SubmitBlock(chain()[16].raw)) is None
     assert height(peer.stage) == 17

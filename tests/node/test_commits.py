@@ -14,7 +14,7 @@ from tests.support.node_driver import LoneNode
 NETWORK = Network()
 
 
-class Writer(LoneNode):
+class CommitRecordingNode(LoneNode):
     """A node that records the batches that it commits."""
 
     def __init__(self) -> None:
@@ -28,7 +28,7 @@ class Writer(LoneNode):
 
 
 def test_new_block_is_written_in_a_single_batch() -> None:
-    node = Writer()
+    node = CommitRecordingNode()
     node.batches.clear()
     block = forge(NETWORK, "first", genesis(NETWORK))
     assert node.ask(SubmitBlock(block.raw)) is None

@@ -21,7 +21,8 @@ PAYERS = [signer(f"payer {number}") for number in range(12)]
 NETWORK = Network(allocations=tuple((payer.key, 10_000_000) for payer in PAYERS))
 ROOT = genesis(NETWORK)
 TRANSFERS = [payer.transfer(NETWORK.genesis_hash, 0, PAYERS[0].key, 1, 1000) for payer in PAYERS]
-FULL = forge(NETWORK, "full", ROOT, TRANSFERS)
+FULL_BLOCK = forge(NETWORK, "full", ROOT, TRANSFERS)
+"""Block 1. It has the coinbase at position 0, and the twelve transfers at positions 1 to 12."""
 NONCE = 77
 
 
@@ -30,7 +31,7 @@ def stage() -> Stage:
     return Stage(NETWORK)
 
 
-def compact(block: Forged, prefilled: Sequence[int] = (0,)) -> tuple[object, ...]:
+def compact_block_fields(block: Forged, prefilled: Sequence[int] = (0,)) -> tuple[object, ...]:
     """Returns the fields of a compact block, as docs/wire.md defines them."""
     key = sha256(block.header + NONCE.to_bytes(8, "little")).digest()[:16]
     ids = [
@@ -38,33 +39,33 @@ def compact(block: Forged, prefilled: Sequence[int] = (0,)) -> tuple[object, ...
         for position, raw in enumerate(block.transactions)
         if position not in prefilled
     ]
-    return block.header, NONCE, b"".join(ids), [[at, block.transactions[at]] for at in prefilled]
+    return block.header, NONCE, b"".join(ids), [[position, block.transactions[position]] for position in prefilled]
 
 
-def push(peer: Puppet, block: Forged, prefilled: Sequence[int] = (0,)) -> None:
-    peer.say("compact_block", *compact(block, prefilled))
+def push_compact_block(peer: Puppet, block: Forged, prefilled: Sequence[int] = (0,)) -> None:
+    peer.say("compact_block", *compact_block_fields(block, prefilled))
 
 
-def give_txs(peer: Puppet, block: Forged) -> None:
+def answer_get_block_txs(peer: Puppet, block: Forged) -> None:
     """Answer the last request for transactions of a block."""
     block_hash, positions = peer.all("get_block_txs")[-1]
     assert block_hash == block.hash
-    peer.say("block_txs", block_hash, [block.transactions[at] for at in positions])
+    peer.say("block_txs", block_hash, [block.transactions[position] for position in positions])
 
 
 def tip(stage: Stage) -> bytes:
     return stage.node.queries.tip.hash
 
 
-def points(stage: Stage, peer: Puppet) -> int:
+def misbehaviour_score(stage: Stage, peer: Puppet) -> int:
     return stage.node.queries.points(peer.peer, stage.now)
 
 
 def test_block_is_rebuilt_from_the_mempool(stage: Stage) -> None:
     peer = stage.puppet()
     peer.say("txs", TRANSFERS)
-    push(peer, FULL)
-    assert tip(stage) == FULL.hash
+    push_compact_block(peer, FULL_BLOCK)
+    assert tip(stage) == FULL_BLOCK.hash
     assert peer.all("get_block_txs") == []
     assert peer.wanted(BLOCK) == []
 
@@ -72,84 +73,86 @@ def test_block_is_rebuilt_from_the_mempool(stage: Stage) -> None:
 def test_missing_transactions_are_requested_from_the_sender(stage: Stage) -> None:
     peer = stage.puppet()
     peer.say("txs", TRANSFERS[3:7])
-    push(peer, FULL, prefilled=(0, 12))
-    assert peer.all("get_block_txs") == [[FULL.hash, [1, 2, 3, 8, 9, 10, 11]]]
+    push_compact_block(peer, FULL_BLOCK, prefilled=(0, 12))
+    assert peer.all("get_block_txs") == [[FULL_BLOCK.hash, [1, 2, 3, 8, 9, 10, 11]]]
     assert peer.wanted(BLOCK) == [], "the block is already being fetched"
-    give_txs(peer, FULL)
-    assert tip(stage) == FULL.hash
-    assert points(stage, peer) == 0
+    answer_get_block_txs(peer, FULL_BLOCK)
+    assert tip(stage) == FULL_BLOCK.hash
+    assert misbehaviour_score(stage, peer) == 0
 
 
 def test_missing_transactions_are_requested_from_at_most_three_peers(stage: Stage) -> None:
+    """One of the three slots is reserved for an outbound peer, so the third inbound peer is not asked."""
     inbound = [stage.puppet() for _ in range(3)]
     outbound = [stage.puppet(inbound=False) for _ in range(2)]
     for peer in (*inbound, *outbound):
-        push(peer, FULL)
+        push_compact_block(peer, FULL_BLOCK)
     assert [len(peer.all("get_block_txs")) for peer in (*inbound, *outbound)] == [1, 1, 0, 1, 0]
-    give_txs(outbound[0], FULL)
-    assert tip(stage) == FULL.hash
-    give_txs(inbound[0], FULL)
-    assert points(stage, inbound[0]) == 0, "too late is no offence"
+    answer_get_block_txs(outbound[0], FULL_BLOCK)
+    assert tip(stage) == FULL_BLOCK.hash
+    answer_get_block_txs(inbound[0], FULL_BLOCK)
+    assert misbehaviour_score(stage, inbound[0]) == 0, "a late answer is not penalised"
 
 
 def test_silent_sender_delays_a_block_by_two_seconds(stage: Stage) -> None:
-    silent, honest = stage.puppet(), stage.chain_puppet([FULL], ready=False)
+    silent, honest = stage.puppet(), stage.chain_puppet([FULL_BLOCK], ready=False)
     honest.greet(work=0)
-    push(silent, FULL)
-    honest.announce(FULL)
+    push_compact_block(silent, FULL_BLOCK)
+    honest.announce(FULL_BLOCK)
     assert tip(stage) == ROOT.hash
     stage.wait(2.1)
-    assert tip(stage) == FULL.hash
-    assert honest.wanted(BLOCK) == [FULL.hash]
+    assert tip(stage) == FULL_BLOCK.hash
+    assert honest.wanted(BLOCK) == [FULL_BLOCK.hash]
 
 
 def test_header_request_can_be_repeated_after_it_timed_out(stage: Stage) -> None:
     peer = stage.puppet()
     peer.take("get_headers")
     for _ in range(2):
-        peer.say("inv", BLOCK, [FULL.hash])
+        peer.say("inv", BLOCK, [FULL_BLOCK.hash])
         assert len(peer.take("get_headers")) == 1
+        # A header request times out after 10 s.
         stage.wait(11)
 
 
 def test_disconnected_sender_is_replaced_at_once(stage: Stage) -> None:
-    first, honest = stage.puppet(), stage.chain_puppet([FULL], ready=False)
+    first, honest = stage.puppet(), stage.chain_puppet([FULL_BLOCK], ready=False)
     honest.greet(work=0)
-    push(first, FULL)
-    honest.announce(FULL)
+    push_compact_block(first, FULL_BLOCK)
+    honest.announce(FULL_BLOCK)
     first.leave()
-    assert tip(stage) == FULL.hash
+    assert tip(stage) == FULL_BLOCK.hash
 
 
 def test_wrong_transactions_fall_back_to_the_full_block(stage: Stage) -> None:
     """A collision of short ids has the same effect, so the peer is not penalised yet."""
     stage.puppet().say("txs", TRANSFERS[:1])  # with an empty mempool no compact form would be requested anyway
-    liar = stage.chain_puppet([FULL], ready=False)
+    liar = stage.chain_puppet([FULL_BLOCK], ready=False)
     liar.greet(work=0)
-    push(liar, FULL)
+    push_compact_block(liar, FULL_BLOCK)
     ((_, positions),) = liar.all("get_block_txs")
-    liar.say("block_txs", FULL.hash, [TRANSFERS[0]] * len(positions))
-    assert liar.wanted(BLOCK) == [FULL.hash]
-    assert tip(stage) == FULL.hash
+    liar.say("block_txs", FULL_BLOCK.hash, [TRANSFERS[0]] * len(positions))
+    assert liar.wanted(BLOCK) == [FULL_BLOCK.hash]
+    assert tip(stage) == FULL_BLOCK.hash
 
 
 def test_duplicate_short_ids_fall_back_to_the_full_block(stage: Stage) -> None:
-    peer = stage.chain_puppet([FULL], ready=False)
+    peer = stage.chain_puppet([FULL_BLOCK], ready=False)
     peer.greet(work=0)
-    header, nonce, ids, prefilled = compact(FULL)
+    header, nonce, ids, prefilled = compact_block_fields(FULL_BLOCK)
     assert isinstance(ids, bytes)
     peer.say("compact_block", header, nonce, ids[:6] * 12, prefilled)
-    assert peer.wanted(BLOCK) == [FULL.hash]
-    assert tip(stage) == FULL.hash
+    assert peer.wanted(BLOCK) == [FULL_BLOCK.hash]
+    assert tip(stage) == FULL_BLOCK.hash
 
 
 @pytest.mark.parametrize(
     "fields",
     [
-        (FULL.header, 0, bytes(7), [[0, FULL.transactions[0]]]),
-        (FULL.header, 0, bytes(6), [[2, FULL.transactions[0]]]),
-        (FULL.header, 0, bytes(6), [[1, b"a"], [0, b"b"]]),
-        (FULL.header, 0, bytes(6), [[0, b"a"], [0, b"b"]]),
+        (FULL_BLOCK.header, 0, bytes(7), [[0, FULL_BLOCK.transactions[0]]]),
+        (FULL_BLOCK.header, 0, bytes(6), [[2, FULL_BLOCK.transactions[0]]]),
+        (FULL_BLOCK.header, 0, bytes(6), [[1, b"a"], [0, b"b"]]),
+        (FULL_BLOCK.header, 0, bytes(6), [[0, b"a"], [0, b"b"]]),
     ],
     ids=["cut", "out of place", "out of order", "twice"],
 )
@@ -161,28 +164,31 @@ def test_malformed_compact_block_is_a_protocol_error(stage: Stage, fields: tuple
 
 
 def test_bad_header_is_penalised_but_a_bad_signature_is_not(stage: Stage) -> None:
-    careless, bad = stage.puppet(), stage.puppet()
-    push(careless, forge(NETWORK, "forged", ROOT, [TRANSFERS[0][:-64] + bytes(64)]), prefilled=(0, 1))
-    assert points(stage, careless) == 0
-    assert careless.closed is None
-    push(bad, forge(NETWORK, "unsolved", ROOT, solved=False))
-    assert bad.farewell is not None
-    assert bad.farewell[0] == "misbehaviour"
+    """A peer may push a compact block once it has checked the header, and before it has checked the signatures."""
+    bad_signature_sender, bad_header_sender = stage.puppet(), stage.puppet()
+    push_compact_block(
+        bad_signature_sender, forge(NETWORK, "forged", ROOT, [TRANSFERS[0][:-64] + bytes(64)]), prefilled=(0, 1)
+    )
+    assert misbehaviour_score(stage, bad_signature_sender) == 0
+    assert bad_signature_sender.closed is None
+    push_compact_block(bad_header_sender, forge(NETWORK, "unsolved", ROOT, solved=False))
+    assert bad_header_sender.farewell is not None
+    assert bad_header_sender.farewell[0] == "misbehaviour"
     assert tip(stage) == ROOT.hash
 
 
 def test_unknown_parent_costs_points_and_triggers_header_sync(stage: Stage) -> None:
-    peer = stage.chain_puppet([FULL, forge(NETWORK, "next", FULL)], ready=False)
+    peer = stage.chain_puppet([FULL_BLOCK, forge(NETWORK, "next", FULL_BLOCK)], ready=False)
     peer.greet(work=0)
-    push(peer, peer.chain[2])
-    assert points(stage, peer) == 5
+    push_compact_block(peer, peer.chain[2])
+    assert misbehaviour_score(stage, peer) == 5
     assert tip(stage) == peer.chain[2].hash
 
 
 # --- pushing
 
 
-def pushed(peer: Puppet) -> list[bytes]:
+def pushed_headers(peer: Puppet) -> list[bytes]:
     """Returns the headers of the compact blocks that the node sent."""
     return [fields[0] for fields in peer.all("compact_block")]
 
@@ -192,13 +198,13 @@ def test_blocks_are_pushed_before_they_are_verified(stage: Stage) -> None:
     listener.say("push_blocks", True)
     source.say("txs", TRANSFERS)
     stage.held_back = (VerifyBlocks,)
-    push(source, FULL)
-    assert pushed(listener) == [FULL.header]
-    assert other.all("headers") == pushed(other) == pushed(source) == []
-    listener.say("get_block_txs", FULL.hash, [3, 5])
-    assert listener.all("block_txs") == [[FULL.hash, [FULL.transactions[3], FULL.transactions[5]]]]
+    push_compact_block(source, FULL_BLOCK)
+    assert pushed_headers(listener) == [FULL_BLOCK.header]
+    assert other.all("headers") == pushed_headers(other) == pushed_headers(source) == []
+    listener.say("get_block_txs", FULL_BLOCK.hash, [3, 5])
+    assert listener.all("block_txs") == [[FULL_BLOCK.hash, [FULL_BLOCK.transactions[3], FULL_BLOCK.transactions[5]]]]
     stage.release()
-    assert other.all("headers") == [[[FULL.header]]]
+    assert other.all("headers") == [[[FULL_BLOCK.header]]]
     assert listener.all("headers") == []
 
 
@@ -207,15 +213,15 @@ def test_oversized_block_is_not_pushed(is_compact: bool) -> None:
     """Peers would disconnect a node that pushes such a block, and would keep requesting it."""
     small = Network(allocations=NETWORK.allocations, max_block_bytes=1_000)
     transfers = [payer.transfer(small.genesis_hash, 0, PAYERS[0].key, 1, 1000) for payer in PAYERS]
-    stage, long = Stage(small), forge(small, "long", genesis(small), transfers)
+    stage, oversized = Stage(small), forge(small, "long", genesis(small), transfers)
     source, listener = stage.puppet(), stage.puppet()
     listener.say("push_blocks", True)
     if is_compact:
         source.say("txs", transfers)
-        push(source, long)
+        push_compact_block(source, oversized)
     else:
-        source.say("block", long.raw)
-    assert pushed(listener) == []
+        source.say("block", oversized.raw)
+    assert pushed_headers(listener) == []
     assert source.all("goodbye")[0][0] == "misbehaviour"
 
 
@@ -223,8 +229,8 @@ def test_rival_block_is_requested_after_a_pushed_block_goes_missing(stage: Stage
     """The peer pushed a block before it had verified the block, and then followed another one of the same height."""
     peer = stage.puppet()
     rival = forge(NETWORK, "rival", ROOT)
-    push(peer, FULL)
-    peer.say("missing", BLOCK, [FULL.hash])
+    push_compact_block(peer, FULL_BLOCK)
+    peer.say("missing", BLOCK, [FULL_BLOCK.hash])
     peer.say("headers", [rival.header])
     assert rival.hash in peer.wanted(BLOCK) + peer.wanted(COMPACT_BLOCK)
     peer.say("block", rival.raw)
@@ -235,9 +241,10 @@ def test_transactions_missing_from_our_mempool_are_prefilled(stage: Stage) -> No
     source, listener = stage.puppet(), stage.puppet()
     listener.say("push_blocks", True)
     source.say("txs", TRANSFERS[2:])
-    source.say("block", FULL.raw)
+    source.say("block", FULL_BLOCK.raw)
     ((_, _, ids, prefilled),) = listener.all("compact_block")
     assert [position for position, _ in prefilled] == [0, 1, 2]
+    # The other ten transactions are sent as short ids of 6 bytes.
     assert len(ids) == 6 * 10
 
 
@@ -247,16 +254,17 @@ def test_push_sends_one_block_per_height_until_switched_off(stage: Stage) -> Non
     rival = forge(NETWORK, "rival", ROOT)
     following = forge(NETWORK, "following", rival)
     stage.held_back = (VerifyBlocks,)
-    source.say("block", FULL.raw)
+    source.say("block", FULL_BLOCK.raw)
     source.say("block", rival.raw)
-    assert pushed(listener) == [FULL.header]
+    assert pushed_headers(listener) == [FULL_BLOCK.header]
     stage.release()
     listener.say("push_blocks", False)
     source.say("block", following.raw)
-    assert pushed(listener) == [FULL.header]
+    assert pushed_headers(listener) == [FULL_BLOCK.header]
 
 
 def test_push_is_requested_from_three_peers_including_an_outbound_one(stage: Stage) -> None:
+    """Five peers deliver a block in turn. The last two replace the oldest inbound peers, but not the outbound one."""
     outbound = stage.puppet(inbound=False)
     inbound = [stage.puppet() for _ in range(4)]
     block = ROOT
@@ -268,10 +276,10 @@ def test_push_is_requested_from_three_peers_including_an_outbound_one(stage: Sta
 
 
 def test_recent_block_is_served_in_compact_form_on_request(stage: Stage) -> None:
-    stage.chain_puppet([FULL]).leave()
+    stage.chain_puppet([FULL_BLOCK]).leave()
     peer = stage.puppet()
-    peer.say("want", COMPACT_BLOCK, [FULL.hash, ROOT.hash, bytes(32)])
-    assert pushed(peer) == [FULL.header]
+    peer.say("want", COMPACT_BLOCK, [FULL_BLOCK.hash, ROOT.hash, bytes(32)])
+    assert pushed_headers(peer) == [FULL_BLOCK.header]
     assert peer.all("block") == [[ROOT.raw]], "an old block is served in full"
     assert peer.all("missing") == [[BLOCK, [bytes(32)]]]
 
@@ -279,17 +287,18 @@ def test_recent_block_is_served_in_compact_form_on_request(stage: Stage) -> None
 def test_next_block_is_requested_compact_if_the_mempool_has_transfers(stage: Stage) -> None:
     peer = stage.puppet()
     peer.say("txs", TRANSFERS)
-    peer.announce(FULL)
-    assert peer.wanted(COMPACT_BLOCK) == [FULL.hash]
-    push(peer, FULL)
-    assert tip(stage) == FULL.hash
+    peer.announce(FULL_BLOCK)
+    assert peer.wanted(COMPACT_BLOCK) == [FULL_BLOCK.hash]
+    push_compact_block(peer, FULL_BLOCK)
+    assert tip(stage) == FULL_BLOCK.hash
 
 
 def test_get_block_txs_rejects_unknown_blocks_and_positions(stage: Stage) -> None:
-    stage.chain_puppet([FULL]).leave()
+    stage.chain_puppet([FULL_BLOCK]).leave()
     peer = stage.puppet()
     peer.say("get_block_txs", bytes(32), [0])
     assert peer.all("missing") == [[BLOCK, [bytes(32)]]]
-    peer.say("get_block_txs", FULL.hash, [13])
+    # The block's last position is 12.
+    peer.say("get_block_txs", FULL_BLOCK.hash, [13])
     assert peer.farewell is not None
     assert peer.farewell[0] == "protocol_error"

@@ -28,26 +28,31 @@ class MachineCrash(Exception):  # noqa: N818 - not an error
     """The machine crashes here."""
 
 
-class FragileNode(LoneNode):
-    """A lone node that crashes before its n-th effect is carried out. A commit has three crash points."""
+class CrashingNode(LoneNode):
+    """A node that crashes after it has passed a number of crash points.
 
-    def __init__(self, rulebook: Rulebook, store: MemoryStore, gaps: int, announced: list[bytes]) -> None:
-        self.gaps = gaps
+    There is a crash point before each effect, and two more inside each commit.
+    """
+
+    def __init__(
+        self, rulebook: Rulebook, store: MemoryStore, points_before_crash: int, announced: list[bytes]
+    ) -> None:
+        self.points_before_crash = points_before_crash
         self.announced = announced
         super().__init__(rulebook, CLOCK, store)
 
-    def _gap(self) -> None:
-        if self.gaps == 0:
+    def _pass_crash_point(self) -> None:
+        if self.points_before_crash == 0:
             raise MachineCrash
-        self.gaps -= 1
+        self.points_before_crash -= 1
 
     def _carry(self, effect: Effect) -> None:
-        self._gap()
+        self._pass_crash_point()
         if isinstance(effect, Commit):
             self.store.start(effect.batch)
-            self._gap()
+            self._pass_crash_point()
             self.store.finish()
-            self._gap()
+            self._pass_crash_point()
             self.store.advance()
             self._inbox.append(CommitDone(effect.job))
             return
@@ -83,7 +88,7 @@ def accounts(node: LoneNode) -> list[tuple[int, int]]:
     return [astuple(node.node.queries.account(key)) for key in (ALICE.key, BOB.key, MINER)]
 
 
-def replay(blocks: list[Forged], tip: bytes) -> list[tuple[int, int]]:
+def reference_accounts(blocks: list[Forged], tip: bytes) -> list[tuple[int, int]]:
     """Returns the accounts after `tip`, computed by a reference chain that gets only the branch of `tip`."""
     chain = ReferenceChain(NETWORK.toml(), CLOCK)
     branch = "b" if tip in {block.hash for block in blocks if block.name.startswith("b")} else "a"
@@ -94,11 +99,11 @@ def replay(blocks: list[Forged], tip: bytes) -> list[tuple[int, int]]:
     return [chain.account(key) for key in (ALICE.key, BOB.key, MINER)]
 
 
-def run_until_crash(store: MemoryStore, gaps: int, blocks: list[Forged]) -> list[bytes] | None:
+def run_until_crash(store: MemoryStore, points_before_crash: int, blocks: list[Forged]) -> list[bytes] | None:
     """Run a node until it crashes. Returns the tips that it announced, or None if it finished without a crash."""
     announced: list[bytes] = []
     try:
-        node = FragileNode(Rulebook(spec_of(NETWORK)), store, gaps, announced)
+        node = CrashingNode(Rulebook(spec_of(NETWORK)), store, points_before_crash, announced)
         for block in blocks:
             node.ask(SubmitBlock(block.raw))
     except MachineCrash:
@@ -108,16 +113,16 @@ def run_until_crash(store: MemoryStore, gaps: int, blocks: list[Forged]) -> list
 
 def test_crash_at_any_point_keeps_announced_blocks_and_balances() -> None:
     blocks = competing_branches()
-    for gap in count():
+    for crash_point in count():
         store = MemoryStore()
-        announced = run_until_crash(store, gap, blocks)
+        announced = run_until_crash(store, crash_point, blocks)
         if announced is None:
             break
-        check_restart(store, announced, blocks)
-    assert gap > 50
+        assert_restart_recovers(store, announced, blocks)
+    assert crash_point > 50, "the scenario has many crash points"
 
 
-def check_restart(store: MemoryStore, announced: list[bytes], blocks: list[Forged]) -> None:
+def assert_restart_recovers(store: MemoryStore, announced: list[bytes], blocks: list[Forged]) -> None:
     """Assert that a restarted node has every block that it announced, has the right balances, and reaches the same
     tip.
     """
@@ -132,11 +137,11 @@ def check_restart(store: MemoryStore, announced: list[bytes], blocks: list[Forge
         assert last is not None
         assert queries.tip.work >= last.work
     if queries.tip.height:
-        assert accounts(node) == replay(blocks, queries.tip.hash)
+        assert accounts(node) == reference_accounts(blocks, queries.tip.hash)
     for block in blocks:
         node.ask(SubmitBlock(block.raw))
     assert queries.tip.hash == blocks[-1].hash
-    assert accounts(node) == replay(blocks, blocks[-1].hash)
+    assert accounts(node) == reference_accounts(blocks, blocks[-1].hash)
 
 
 def test_clean_restart_keeps_the_tip_and_the_accounts() -> None:
@@ -145,6 +150,6 @@ def test_clean_restart_keeps_the_tip_and_the_accounts() -> None:
     node = LoneNode(Rulebook(spec_of(NETWORK)), CLOCK, store)
     for block in blocks:
         node.ask(SubmitBlock(block.raw))
-    again = LoneNode(Rulebook(spec_of(NETWORK)), CLOCK, store)
-    assert again.node.queries.tip.hash == node.node.queries.tip.hash
-    assert accounts(again) == accounts(node)
+    restarted = LoneNode(Rulebook(spec_of(NETWORK)), CLOCK, store)
+    assert restarted.node.queries.tip.hash == node.node.queries.tip.hash
+    assert accounts(restarted) == accounts(node)

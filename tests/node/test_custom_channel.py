@@ -25,11 +25,13 @@ from pychain.wallet.keys import dev_key
 from tests.support.puppet import Stage
 
 RULEBOOK = Rulebook(packaged_spec("dev"))
-NAMED = Endpoint.parse("/dns4/node.example/tcp/30700/p2p/12D3KooWPjceQrSwdWXPyLLeABRXmuqt69Rg3sBYbU1Nft9HyQ6X")
+DNS_ENDPOINT_WITH_PEER_ID = Endpoint.parse(
+    "/dns4/node.example/tcp/30700/p2p/12D3KooWPjceQrSwdWXPyLLeABRXmuqt69Rg3sBYbU1Nft9HyQ6X"
+)
 
 
 class ToyChannel(ChannelBase):
-    """Each side sends its name and a zero byte, the dialler first; then every byte is changed. Nothing is secret."""
+    """Each side sends its name and a zero byte, the dialler first. All later bytes are XORed with a constant."""
 
     def __init__(self, name: str, dialled: bool) -> None:
         self._greeting = name.encode() + b"\0"
@@ -44,7 +46,7 @@ class ToyChannel(ChannelBase):
 
     def receive(self, data: bytes) -> bytes:
         if self.remote is not None:
-            return _changed(data)
+            return _xor(data)
         self._received += data
         name, end, rest = bytes(self._received).partition(b"\0")
         if not end:
@@ -54,17 +56,17 @@ class ToyChannel(ChannelBase):
         self.remote = PeerId(name.decode())
         if not self._dialled:
             self._output = self._greeting
-        return _changed(rest)
+        return _xor(rest)
 
     def seal(self, plaintext: bytes) -> bytes:
-        return _changed(plaintext)
+        return _xor(plaintext)
 
     def output(self) -> bytes:
         output, self._output = self._output, b""
         return output
 
 
-def _changed(data: bytes) -> bytes:
+def _xor(data: bytes) -> bytes:
     return bytes(byte ^ 0x55 for byte in data)
 
 
@@ -72,8 +74,8 @@ def toy_channel_of(name: str) -> Callable[[bool, Entropy], Channel]:
     return lambda dialled, entropy: ToyChannel(name, dialled)
 
 
-def pair(expected: str | None = None) -> tuple[World, Host, Host]:
-    """Returns two hosts with toy channels; `b` dials `a`, and may expect a name there."""
+def start_pair(expected: str | None = None) -> tuple[World, Host, Host]:
+    """Returns a world and two hosts with toy channels. `b` dials `a`, and expects the identity `expected` there."""
     world = World(RULEBOOK, seed=3)
     a = world.add(
         "a", mine_to=dev_key(0).public_key, hash_rate=1, config=NodeConfig(RULEBOOK, channel=toy_channel_of("alice"))
@@ -85,7 +87,7 @@ def pair(expected: str | None = None) -> tuple[World, Host, Host]:
 
 
 def test_nodes_sync_over_a_custom_channel_and_learn_identities() -> None:
-    world, a, b = pair("alice")
+    world, a, b = start_pair("alice")
     world.run_until(lambda: b.node.queries.tip.height >= 3, 600)
     (peer,) = b.node.queries.peers()
     assert peer.identity == "alice"
@@ -95,7 +97,7 @@ def test_nodes_sync_over_a_custom_channel_and_learn_identities() -> None:
 
 
 def test_unexpected_identity_is_refused_and_redialled() -> None:
-    world, a, b = pair("carol")
+    world, a, b = start_pair("carol")
     world.run_for(30)
     assert not list(a.node.queries.peers())
     reasons = [event.reason for event in b.events if isinstance(event, PeerDown)]
@@ -148,7 +150,7 @@ def test_invalid_channel_handshake_closes_the_connection(data: bytes) -> None:
 
 
 def test_dial_keeps_all_parts_of_the_endpoint() -> None:
-    stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, connect=(NAMED,)))
-    assert Dial(NAMED) in stage.effects
+    stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, connect=(DNS_ENDPOINT_WITH_PEER_ID,)))
+    assert Dial(DNS_ENDPOINT_WITH_PEER_ID) in stage.effects
     (kept,) = stage.node.queries.manual_peers()
-    assert str(kept) == str(NAMED)
+    assert str(kept) == str(DNS_ENDPOINT_WITH_PEER_ID)

@@ -28,38 +28,44 @@ GENESIS = RULEBOOK.spec.genesis_hash
 ADDRESS = Multiaddr.parse("/ip4/203.0.113.1/tcp/4001")
 
 
-def a_world(names: str, bootstrap: str = "", expected: int = 1) -> World:
-    """Returns a world of libp2p hosts. The hosts in `bootstrap` dial the first host and expect identity `expected`."""
+def start_world(names: str, bootstrap: str = "", expected_identity: int = 1) -> World:
+    """Returns a world with one libp2p host for each letter of `names`. Their identities are numbered from 1.
+
+    The hosts in `bootstrap` dial the first host, and expect the identity with the number `expected_identity`.
+    """
     world = World(RULEBOOK, seed=5)
-    first = Endpoint(world.address_of(names[0]), identity(expected).peer_id)
+    bootstrap_endpoint = Endpoint(world.address_of(names[0]), identity(expected_identity).peer_id)
     for number, name in enumerate(names, 1):
-        where = (Multiaddr.parse(str(world.address_of(name))),)
-        about = About(agent="test/1", version=network_name(GENESIS), protocols=(PROTOCOL,), addresses=where)
-        foreign = libp2p_channels(identity(number), about)
-        libp2p = Libp2pConfig(identity(number), where, (first,) if name in bootstrap else ())
+        addresses = (Multiaddr.parse(str(world.address_of(name))),)
+        about = About(agent="test/1", version=network_name(GENESIS), protocols=(PROTOCOL,), addresses=addresses)
+        libp2p_channel = libp2p_channels(identity(number), about)
+        libp2p = Libp2pConfig(identity(number), addresses, (bootstrap_endpoint,) if name in bootstrap else ())
         config = NodeConfig(
-            RULEBOOK, channel=channels(identity(number), libp2p=foreign), other_channel=foreign, libp2p=libp2p
+            RULEBOOK,
+            channel=channels(identity(number), libp2p=libp2p_channel),
+            other_channel=libp2p_channel,
+            libp2p=libp2p,
         )
         world.add(name, discover=True, seeds=(), config=config)
     world.start()
     return world
 
 
-def peers(world: World, name: str) -> dict[PeerId | None, Role]:
+def peer_roles(world: World, name: str) -> dict[PeerId | None, Role]:
     return {peer.identity: peer.role for peer in world.hosts[name].node.queries.peers() if peer.hello is not None}
 
 
 def test_nodes_with_the_same_bootstrap_peer_find_each_other() -> None:
-    world = a_world("abc", bootstrap="bc")
-    world.run_until(lambda: identity(3).peer_id in peers(world, "b"), 60)
-    assert identity(1).peer_id not in peers(world, "b"), "a bootstrap peer need not be a peer"
+    world = start_world("abc", bootstrap="bc")
+    world.run_until(lambda: identity(3).peer_id in peer_roles(world, "b"), 60)
+    assert identity(1).peer_id not in peer_roles(world, "b"), "a bootstrap peer need not be a peer"
     others = [peer for peer in world.hosts["b"].node.queries.peers() if peer.hello is None]
     assert Role.GUEST in [peer.role for peer in others]
-    assert all(peer.is_guest for peer in others), "this holds whichever side dialled"
+    assert all(peer.is_guest for peer in others), "a connection without hello is a guest, whichever side dialled"
 
 
 def test_bootstrap_peer_is_redialled_after_its_restart() -> None:
-    world = a_world("ab", bootstrap="b")
+    world = start_world("ab", bootstrap="b")
     a, b = world.hosts.values()
     world.run_for(5)
     assert len(b.node.queries.peers()) == 1
@@ -70,7 +76,7 @@ def test_bootstrap_peer_is_redialled_after_its_restart() -> None:
 
 
 def test_bootstrap_peer_with_a_wrong_identity_is_refused() -> None:
-    world = a_world("ab", bootstrap="b", expected=9)
+    world = start_world("ab", bootstrap="b", expected_identity=9)
     world.run_for(5)
     assert not list(world.hosts["b"].node.queries.peers())
 
@@ -88,20 +94,20 @@ class DhtClient(Libp2pClient):
             self.link = KademliaLink(self.connection, self.dht, PROTOCOL, "", 0)
         self.link.take(event, self.stage.mono_ns)
 
-    def found(self, search: int | None) -> list[PeerId]:
+    def run_search(self, search: int | None) -> list[PeerId]:
         """Query only the node. Returns the peers that a search finds."""
         node = identity(1).peer_id
-        while questions := self.dht.output(self.stage.mono_ns):
-            for question in questions:
-                if question.receiver.peer == node and self.link is not None:
-                    self.link.ask(question)
+        while requests := self.dht.output(self.stage.mono_ns):
+            for request in requests:
+                if request.receiver.peer == node and self.link is not None:
+                    self.link.ask(request)
                 else:
-                    self.dht.failed(question.number)
+                    self.dht.failed(request.number)
             self.exchange()
         return [contact.peer for each in self.dht.results() if each.search == search for contact in each.contacts]
 
 
-def a_stage() -> Stage:
+def dht_node() -> Stage:
     genesis_hash = NETWORK.genesis_hash
     about = About(version=network_name(genesis_hash), protocols=(PEERS, PROTOCOL), addresses=(ADDRESS,))
     channel = channels(identity(1), libp2p=libp2p_channels(identity(1), about))
@@ -111,25 +117,26 @@ def a_stage() -> Stage:
 
 
 def test_dht_clients_find_nodes_and_each_other() -> None:
-    stage = a_stage()
-    nodes, listeners, *_ = [key_of(name.encode()) for name in provided_names(NETWORK.genesis_hash)]
+    stage = dht_node()
+    nodes_key, listeners_key, *_ = [key_of(name.encode()) for name in provided_names(NETWORK.genesis_hash)]
     peer = Libp2pClient(stage, 3)
-    peer.join(services=LIBP2P_SERVICE, listen_port=4001)
+    peer.open_peer_stream(services=LIBP2P_SERVICE, listen_port=4001)
     client, other = DhtClient(stage, 4), DhtClient(stage, 5)
-    assert client.found(client.dht.find_providers(nodes, 0)) == [identity(3).peer_id]
-    assert client.found(client.dht.find_peer(identity(5).peer_id)) == [identity(5).peer_id]
-    for key in (listeners, key_of(b"something of another network")):
+    assert client.run_search(client.dht.find_providers(nodes_key, 0)) == [identity(3).peer_id]
+    assert client.run_search(client.dht.find_peer(identity(5).peer_id)) == [identity(5).peer_id]
+    # The node stores provider records only for the keys of its own network.
+    for key in (listeners_key, key_of(b"something of another network")):
         other.dht.provide(key)
         other.dht.poll(stage.mono_ns)
-        other.found(None)
+        other.run_search(None)
         other.dht.withdraw(key)
-        expected = [identity(5).peer_id] if key == listeners else []
-        assert client.found(client.dht.find_providers(key, 0)) == expected
+        expected = [identity(5).peer_id] if key == listeners_key else []
+        assert client.run_search(client.dht.find_providers(key, 0)) == expected
     stage.wait(CHANNEL_TIMEOUT_NS / seconds(1) + 1)
     assert client.wire.closed is None, "a DHT client counts as a guest"
 
 
 def test_dht_client_of_another_network_is_refused() -> None:
-    stage = a_stage()
+    stage = dht_node()
     assert DhtClient(stage, 4, network_name(bytes(32))).wire.closed is not None
     assert DhtClient(stage, 5, "ipfs/0.1.0").wire.closed is None

@@ -14,25 +14,25 @@ from tests.support.examples import examples
 from tests.support.faulty_blocks import FUNDS, PEOPLE, Grown, World, grown, root
 
 CLOCK = GENESIS_TIME + 1000
-PLACES = [0] * 9 + [1, 2]
-"""Which of the waiting blocks comes next."""
-RULES: dict[str, dict[str, int]] = {
+QUEUE_POSITIONS = [0] * 9 + [1, 2]
+"""The position in the queue of the block that is submitted next. It is usually the first."""
+RETARGET_PARAMS: dict[str, dict[str, int]] = {
     "fixed": {},
     "asert": {},
     "bitcoin": {"window": 3},
     "lwma": {"window": 3},
     "bip54": {"window": 3},
 }
-READABLE = (Phase.explicit, Phase.reuse, Phase.generate)
+PHASES_WITHOUT_SHRINKING = (Phase.explicit, Phase.reuse, Phase.generate)
 """Failures are not shrunk: that takes minutes, and a run is short enough to read."""
 
 
 @st.composite
 def networks(draw: st.DrawFn) -> Network:
-    retarget = draw(st.sampled_from(sorted(RULES)))
+    retarget = draw(st.sampled_from(sorted(RETARGET_PARAMS)))
     return Network(
         retarget=retarget,
-        retarget_params=RULES[retarget],
+        retarget_params=RETARGET_PARAMS[retarget],
         fork_choice=draw(st.sampled_from(["most-work", "longest"])),
         half_life_s=60,
         max_future_s=60,
@@ -45,26 +45,26 @@ def networks(draw: st.DrawFn) -> Network:
     )
 
 
-@settings(max_examples=examples(40), phases=READABLE)
+@settings(max_examples=examples(40), phases=PHASES_WITHOUT_SHRINKING)
 @given(networks(), st.data())
 def test_node_matches_the_reference_on_random_block_trees(network: Network, data: st.DataObject) -> None:
     """Blocks arrive in nearly the order in which they were made, and some arrive several times."""
     driver = DifferentialDriver(network.toml(), CLOCK)
-    world, made = World(network, CLOCK), [root(network)]
+    world, blocks = World(network, CLOCK), [root(network)]
     for number in range(data.draw(st.integers(1, 14))):
-        made.append(data.draw(grown(world, made, number)))
+        blocks.append(data.draw(grown(world, blocks, number)))
     clock = CLOCK
-    queue = made[1:]
+    queue = blocks[1:]
     while queue:
-        block = queue.pop(min(data.draw(st.sampled_from(PLACES)), len(queue) - 1))
-        act = data.draw(st.sampled_from(["submit"] * 9 + ["again", "invalidate", "reconsider", "wait"]))
-        if act == "wait":
+        block = queue.pop(min(data.draw(st.sampled_from(QUEUE_POSITIONS)), len(queue) - 1))
+        action = data.draw(st.sampled_from(["submit"] * 9 + ["again", "invalidate", "reconsider", "wait"]))
+        if action == "wait":
             clock += data.draw(st.integers(1, 90))
             driver.set_clock(clock)
-        elif act in ("invalidate", "reconsider"):
-            _operate(driver, act, data.draw(st.sampled_from(made[1:])))
+        elif action in ("invalidate", "reconsider"):
+            _invalidate_or_reconsider(driver, action, data.draw(st.sampled_from(blocks[1:])))
         _submit(driver, block, block.raw)
-        if act == "again" or block.raw != block.block.raw:
+        if action == "again" or block.raw != block.block.raw:
             _submit(driver, block, block.block.raw)
 
 
@@ -75,6 +75,6 @@ def _submit(driver: DifferentialDriver, block: Grown, raw: bytes) -> None:
         driver.submit(raw)
 
 
-def _operate(driver: DifferentialDriver, act: str, block: Grown) -> None:
+def _invalidate_or_reconsider(driver: DifferentialDriver, action: str, block: Grown) -> None:
     if block.block.hash in driver.reference.specification.nodes:
-        driver.invalidate(block.block.hash) if act == "invalidate" else driver.reconsider(block.block.hash)
+        driver.invalidate(block.block.hash) if action == "invalidate" else driver.reconsider(block.block.hash)

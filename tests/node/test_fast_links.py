@@ -21,6 +21,7 @@ ALICE = signer("alice")
 NETWORK = Network(allocations=((ALICE.key, 10_000_000),))
 SHORTEST_SLOW_S = limits.SLOW_LINK_NS / NS / 2
 LONGEST_SLOW_S = 3 * limits.SLOW_LINK_NS / NS
+"""The bounds of the delay before a transfer is announced on a slow link."""
 
 
 @pytest.fixture
@@ -28,7 +29,7 @@ def stage() -> Stage:
     return Stage(NETWORK)
 
 
-def connect(stage: Stage, *, inbound: bool = False) -> Puppet:
+def connect_fast_link_peer(stage: Stage, *, inbound: bool = False) -> Puppet:
     """Connect a peer that offers fast links."""
     peer = stage.puppet(inbound=inbound, ready=False)
     peer.greet(named={"fast_links": True, "transfer_recovery": True})
@@ -37,7 +38,7 @@ def connect(stage: Stage, *, inbound: bool = False) -> Puppet:
 
 def connect_fast_and_slow(stage: Stage) -> tuple[Puppet, Puppet]:
     """Connect three outbound peers. Returns one whose link is fast, and the one whose link is slow."""
-    fast, _, slow = [connect(stage) for _ in range(3)]
+    fast, _, slow = [connect_fast_link_peer(stage) for _ in range(3)]
     return fast, slow
 
 
@@ -45,15 +46,16 @@ def pay(sequence: int, memo: bytes = b"") -> bytes:
     return ALICE.transfer(NETWORK.genesis_hash, sequence, ALICE.key, 1, 1000, memo)
 
 
-def pushed(peer: Puppet) -> list[bytes]:
+def pushed_to(peer: Puppet) -> list[bytes]:
     return [raw for (raws,) in peer.all("txs") for raw in raws]
 
 
-def announced(peer: Puppet) -> list[bytes]:
+def announced_to(peer: Puppet) -> list[bytes]:
     return [txid for kind, txids in peer.all("inv") if kind == TRANSACTION for txid in txids]
 
 
-def asked(*peers: Puppet) -> list[int]:
+def fast_link_requests(*peers: Puppet) -> list[int]:
+    """Returns how many `fast_link` messages the node has sent to each peer."""
     return [len(peer.all("fast_link")) for peer in peers]
 
 
@@ -61,35 +63,35 @@ def asked(*peers: Puppet) -> list[int]:
 
 
 def test_two_oldest_outbound_links_are_fast_and_a_lost_one_is_replaced(stage: Stage) -> None:
-    outbound = [connect(stage) for _ in range(4)]
-    inbound = connect(stage, inbound=True)
-    assert asked(*outbound, inbound) == [1, 1, 0, 0, 0]
+    outbound = [connect_fast_link_peer(stage) for _ in range(4)]
+    inbound = connect_fast_link_peer(stage, inbound=True)
+    assert fast_link_requests(*outbound, inbound) == [1, 1, 0, 0, 0]
     outbound[0].leave()
-    assert asked(*outbound, inbound) == [1, 1, 1, 0, 0]
+    assert fast_link_requests(*outbound, inbound) == [1, 1, 1, 0, 0]
 
 
 def test_node_without_outbound_peers_makes_inbound_links_fast(stage: Stage) -> None:
-    assert asked(*[connect(stage, inbound=True) for _ in range(3)]) == [1, 1, 0]
+    assert fast_link_requests(*[connect_fast_link_peer(stage, inbound=True) for _ in range(3)]) == [1, 1, 0]
 
 
 def test_peers_that_ask_for_fast_links_do_not_take_those_of_outbound_peers(stage: Stage) -> None:
     for _ in range(5):
-        connect(stage, inbound=True).say("fast_link")
-    assert asked(connect(stage), connect(stage)) == [1, 1]
+        connect_fast_link_peer(stage, inbound=True).say("fast_link")
+    assert fast_link_requests(connect_fast_link_peer(stage), connect_fast_link_peer(stage)) == [1, 1]
 
 
 def test_slow_link_that_announces_a_transfer_first_becomes_fast(stage: Stage) -> None:
-    """It does so even if the peer that kept the transfer back pushes it before the request is answered."""
+    """The link becomes fast even if a fast peer pushes the transfer before the slow peer delivers it."""
     fast, slow = connect_fast_and_slow(stage)
     fast.say("txs", [pay(0)])
     slow.say("inv", TRANSACTION, [sha256d(pay(0))])
-    assert asked(slow) == [0]
+    assert fast_link_requests(slow) == [0]
     slow.say("inv", TRANSACTION, [sha256d(pay(1))])
     fast.say("txs", [pay(1)])
     slow.say("txs", [pay(1)])
     fast.say("txs", [pay(2)])
-    assert asked(slow) == [1]
-    assert pushed(slow) == [pay(2)]
+    assert fast_link_requests(slow) == [1]
+    assert pushed_to(slow) == [pay(2)]
 
 
 def test_slow_link_that_announces_a_mined_transfer_stays_slow(stage: Stage) -> None:
@@ -99,7 +101,7 @@ def test_slow_link_that_announces_a_mined_transfer_stays_slow(stage: Stage) -> N
     assert stage.node.queries.tip.height == 1
     slow.say("inv", TRANSACTION, [sha256d(pay(0))])
     slow.say("txs", [pay(0)])
-    assert asked(slow) == [0]
+    assert fast_link_requests(slow) == [0]
 
 
 def test_peer_that_does_not_offer_fast_links_gets_announcements_with_the_short_delay(stage: Stage) -> None:
@@ -108,13 +110,13 @@ def test_peer_that_does_not_offer_fast_links_gets_announcements_with_the_short_d
     old.say("fast_link")
     fast.say("txs", [pay(0)])
     stage.wait(0.99 * SHORTEST_SLOW_S)
-    assert (asked(old), pushed(old), announced(old)) == ([0], [], [sha256d(pay(0))])
+    assert (fast_link_requests(old), pushed_to(old), announced_to(old)) == ([0], [], [sha256d(pay(0))])
 
 
 def test_node_with_longer_delays_offers_no_fast_links() -> None:
-    peer = connect(Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, trickle=10)))
+    peer = connect_fast_link_peer(Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, trickle=10)))
     assert "fast_links" not in peer.all("hello")[0][-1]
-    assert asked(peer) == [0]
+    assert fast_link_requests(peer) == [0]
 
 
 # --- what is sent
@@ -122,12 +124,12 @@ def test_node_with_longer_delays_offers_no_fast_links() -> None:
 
 def test_transfer_is_pushed_on_fast_links_and_announced_later_on_slow_ones(stage: Stage) -> None:
     fast, slow = connect_fast_and_slow(stage)
-    sender = connect(stage, inbound=True)
+    sender = connect_fast_link_peer(stage, inbound=True)
     sender.say("txs", [pay(0)])
-    assert pushed(fast) == [pay(0)]
+    assert pushed_to(fast) == [pay(0)]
     stage.wait(LONGEST_SLOW_S)
-    assert (pushed(slow), announced(slow)) == ([], [sha256d(pay(0))])
-    assert announced(fast) == announced(sender) == pushed(sender) == []
+    assert (pushed_to(slow), announced_to(slow)) == ([], [sha256d(pay(0))])
+    assert announced_to(fast) == announced_to(sender) == pushed_to(sender) == []
 
 
 def test_slow_link_announces_each_transfer_of_a_stream_within_its_bounds(stage: Stage) -> None:
@@ -137,16 +139,16 @@ def test_slow_link_announces_each_transfer_of_a_stream_within_its_bounds(stage: 
         fast.say("txs", [pay(sequence)])
         txids.append(sha256d(pay(sequence)))
         stage.wait(1)
-        assert len(txids) - LONGEST_SLOW_S <= len(announced(slow)) <= max(0, len(txids) - SHORTEST_SLOW_S + 1)
+        assert len(txids) - LONGEST_SLOW_S <= len(announced_to(slow)) <= max(0, len(txids) - SHORTEST_SLOW_S + 1)
     stage.wait(LONGEST_SLOW_S)
-    assert announced(slow) == txids
+    assert announced_to(slow) == txids
 
 
 @pytest.mark.parametrize("raws", [[pay(n) for n in range(9)], [pay(n, bytes(512)) for n in range(3)]], ids=len)
 def test_batch_over_one_packet_is_announced_on_a_fast_link(stage: Stage, raws: list[bytes]) -> None:
     fast, _ = connect_fast_and_slow(stage)
     stage.puppet().say("txs", raws)
-    assert (pushed(fast), announced(fast)) == ([], [sha256d(raw) for raw in raws])
+    assert (pushed_to(fast), announced_to(fast)) == ([], [sha256d(raw) for raw in raws])
 
 
 def test_push_does_not_overtake_a_large_announcement(stage: Stage) -> None:
@@ -156,14 +158,14 @@ def test_push_does_not_overtake_a_large_announcement(stage: Stage) -> None:
     sender.say("txs", [pay(20)])
     stage.wait(limits.TX_TIMEOUT_NS / NS)
     sender.say("txs", [pay(21)])
-    assert pushed(fast) == [pay(21)]
+    assert pushed_to(fast) == [pay(21)]
 
 
 def test_push_respects_the_fee_filter(stage: Stage) -> None:
     fast, _ = connect_fast_and_slow(stage)
     fast.say("fee_filter", 10**9)
     stage.puppet().say("txs", [pay(0)])
-    assert pushed(fast) == []
+    assert pushed_to(fast) == []
 
 
 def test_steady_stream_is_pushed_in_batches_and_in_order(stage: Stage) -> None:
@@ -173,7 +175,8 @@ def test_steady_stream_is_pushed_in_batches_and_in_order(stage: Stage) -> None:
         sender.say("txs", [raw])
         stage.wait(0.04)
     stage.wait(1)
-    assert pushed(fast) == raws
+    assert pushed_to(fast) == raws
+    # The stream lasts 2 s. After the burst, the node sends five batches a second, and a last one.
     assert len(fast.all("txs")) <= limits.PUSH_AT_ONCE_RATE.burst + 2 * 5 + 1
 
 
@@ -182,46 +185,55 @@ def test_peer_that_pushes_a_known_transfer_does_not_get_it_back(stage: Stage) ->
     fast.say("txs", [pay(0)])
     slow.say("txs", [pay(0)])
     stage.wait(LONGEST_SLOW_S)
-    assert announced(slow) == []
+    assert announced_to(slow) == []
 
 
-# --- origins
+# --- hiding the origin of a transfer
 
 
 def test_inbound_peer_gets_a_transfer_no_sooner_on_a_fast_link(stage: Stage) -> None:
+    """A spy that requests a fast link must not learn of transfers earlier than an ordinary inbound peer."""
     sender, _ = connect_fast_and_slow(stage)
-    spy, old = connect(stage, inbound=True), stage.puppet()
+    spy, old = connect_fast_link_peer(stage, inbound=True), stage.puppet()
     spy.say("fast_link")
     for sequence in range(20):
         sender.say("txs", [pay(sequence)])
         for _ in range(20):
-            assert len(pushed(spy)) <= len(announced(old))
+            assert len(pushed_to(spy)) <= len(announced_to(old))
             stage.wait(0.05)
-    assert pushed(spy)
+    assert pushed_to(spy)
 
 
-def test_first_peer_is_never_slow_and_no_peer_can_raise_its_chance(stage: Stage) -> None:
-    """The first two links are fast. A peer that asks for a fast link stays out, and an old one keeps its share."""
-    chosen, others = [connect(stage) for _ in range(2)], [connect(stage) for _ in range(5)]
+def test_submitted_transfer_never_goes_first_to_a_slow_or_self_chosen_fast_link(stage: Stage) -> None:
+    """A submitted transfer goes to one "first peer" before all others.
+
+    That peer is one of the two fast links that the node chose, or the old peer that has no fast links. A peer that
+    requests a fast link does not become a candidate.
+    """
+    chosen, others = (
+        [connect_fast_link_peer(stage) for _ in range(2)],
+        [connect_fast_link_peer(stage) for _ in range(5)],
+    )
     old = stage.puppet(inbound=False)
     others[0].say("fast_link")
-    peers, firsts = [*chosen, *others, old], Counter[Puppet]()
+    peers, times_first = [*chosen, *others, old], Counter[Puppet]()
     for sequence in range(60):
         raw = pay(sequence)
         stage.ask(SubmitTransfer(raw))
-        firsts.update([peer for peer in peers if raw in pushed(peer) or sha256d(raw) in announced(peer)])
+        times_first.update([peer for peer in peers if raw in pushed_to(peer) or sha256d(raw) in announced_to(peer)])
         stage.wait(1.5 * FIRST_PEER_NS / NS)
-    assert firsts.total() == 60
-    assert set(firsts) == {*chosen, old}
-    assert firsts[old] < 20
+    assert times_first.total() == 60
+    assert set(times_first) == {*chosen, old}
+    assert times_first[old] < 20
 
 
 def test_push_of_our_transfer_by_another_peer_ends_its_head_start(
     stage: Stage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """Only the first peer gets our transfer until another peer sends it back, which shows that it has spread."""
     monkeypatch.setattr("pychain.p2p.transfers.local_announcer.HEAD_START_NS", 10**15)
-    outbound, echo = [connect(stage) for _ in range(2)], connect(stage, inbound=True)
+    outbound, echo = [connect_fast_link_peer(stage) for _ in range(2)], connect_fast_link_peer(stage, inbound=True)
     stage.ask(SubmitTransfer(pay(0)))
-    assert sorted([len(pushed(peer)) for peer in outbound]) == [0, 1]
+    assert sorted([len(pushed_to(peer)) for peer in outbound]) == [0, 1]
     echo.say("txs", [pay(0)])
-    assert [pushed(peer) for peer in outbound] == [[pay(0)], [pay(0)]]
+    assert [pushed_to(peer) for peer in outbound] == [[pay(0)], [pay(0)]]

@@ -1,4 +1,7 @@
-"""Final blocks can no longer be disconnected. The node keeps its chain, logs a warning and keeps running."""
+"""A block is final once its undo record is pruned or damaged, because the node can no longer disconnect it.
+
+The node then keeps its chain, logs a warning and keeps running.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,8 @@ NETWORK = Network(allocations=((signer("alice").key, 10_000_000),))
 ROOT = genesis(NETWORK)
 MAIN = grow(NETWORK, ROOT, 8)
 FORK = grow(NETWORK, MAIN[3], 6, "fork")
-FINAL = "can no longer be disconnected, as its undo record is pruned or damaged"
+"""Blocks 5 to 10 of a heavier branch. To follow it, the node must disconnect blocks 5 to 8 of `MAIN`."""
+FINAL_BLOCK_TEXT = "can no longer be disconnected, as its undo record is pruned or damaged"
 ADDRESS = encode_address("dpyc", dev_key(9).public_key)
 
 
@@ -31,7 +35,7 @@ def tip(stage: Stage) -> bytes:
     return stage.node.queries.tip.hash
 
 
-def stage_without(*heights: int, record: bytes | None = None) -> Stage:
+def node_without_undo_records(*heights: int, record: bytes | None = None) -> Stage:
     """Returns a restarted node on MAIN whose undo records of some blocks are missing, or are `record`."""
     stage = Stage(NETWORK)
     stage.chain_puppet(MAIN).leave()
@@ -46,26 +50,28 @@ def stage_without(*heights: int, record: bytes | None = None) -> Stage:
 # --- a heavier branch
 
 
-@pytest.mark.parametrize("lost", [(5,), (7,), (1, 2, 3, 4, 5, 6, 7, 8)])
+@pytest.mark.parametrize("lost_heights", [(5,), (7,), (1, 2, 3, 4, 5, 6, 7, 8)])
 @pytest.mark.parametrize("record", [None, b"\x05torn"])
-def test_heavier_branch_below_a_final_block_is_not_followed(lost: tuple[int, ...], record: bytes | None) -> None:
-    stage = stage_without(*lost, record=record)
+def test_heavier_branch_below_a_final_block_is_not_followed(
+    lost_heights: tuple[int, ...], record: bytes | None
+) -> None:
+    stage = node_without_undo_records(*lost_heights, record=record)
     peer = stage.chain_puppet([*MAIN[:4], *FORK])
     assert stage.stopped is None
     assert not peer.closed
     assert tip(stage) == MAIN[-1].hash
     [warning] = stage.node.queries.warnings()
     assert "(block 10, " in warning
-    assert FINAL in warning
+    assert FINAL_BLOCK_TEXT in warning
     assert [event.text for event in stage.events if isinstance(event, Notice) and event.level == "warning"] == [warning]
     longer = grow(NETWORK, MAIN[-1], 4, "longer")
     stage.chain_puppet([*MAIN, *longer])
-    assert tip(stage) == longer[-1].hash, "its own branch goes on"
+    assert tip(stage) == longer[-1].hash, "the node still extends its own branch"
     assert stage.node.queries.warnings() == [], "the active branch is the heaviest now"
 
 
 def test_branch_above_the_final_block_is_followed() -> None:
-    stage = stage_without(1, 2, 3, 4)
+    stage = node_without_undo_records(1, 2, 3, 4)
     stage.chain_puppet([*MAIN[:4], *FORK])
     assert tip(stage) == FORK[-1].hash
     assert stage.node.queries.warnings() == []
@@ -75,11 +81,11 @@ def test_branch_above_the_final_block_is_followed() -> None:
 
 
 def test_final_block_cannot_be_invalidated() -> None:
-    stage = stage_without(1, 2, 3)
+    stage = node_without_undo_records(1, 2, 3)
     for block in MAIN[:3]:
         answer = stage.ask(InvalidateBlock(block.hash))
         assert isinstance(answer, Refused)
-        assert (answer.code, FINAL in answer.text) == ("final", True)
+        assert (answer.code, FINAL_BLOCK_TEXT in answer.text) == ("final", True)
         assert tip(stage) == MAIN[-1].hash
     assert stage.ask(InvalidateBlock(MAIN[3].hash)) is None
     assert tip(stage) == MAIN[2].hash
@@ -89,7 +95,7 @@ def test_final_block_cannot_be_invalidated() -> None:
 
 def test_gap_in_undo_records_is_detected_during_the_rewind() -> None:
     """Only the lowest undo record is checked before the rewind begins."""
-    stage = stage_without(6)
+    stage = node_without_undo_records(6)
     answer = stage.ask(InvalidateBlock(MAIN[3].hash))
     assert isinstance(answer, Refused)
     assert answer.code == "final"
@@ -113,7 +119,7 @@ def test_reconsidered_branch_below_a_final_block_is_not_followed() -> None:
 
 def test_invalid_mark_on_a_final_block_is_cleared_at_startup() -> None:
     """An interrupted invalidation leaves the store in this state."""
-    stage = stage_without(1, 2, 3, 4, 5)
+    stage = node_without_undo_records(1, 2, 3, 4, 5)
     store = stage.store
     record = next(record for record in store._visible_rows.index.values() if record.hash == MAIN[2].hash)
     marked = IndexRecord(*record[:3], record.status | Status.INVALID)
@@ -132,7 +138,7 @@ def test_precious_block_wins_among_tips_of_equal_work() -> None:
     stage = Stage(NETWORK)
     stage.chain_puppet(MAIN[:6]).leave()
     stage.chain_puppet([*MAIN[:4], *FORK[:2]]).leave()
-    assert tip(stage) == MAIN[5].hash, "the first seen"
+    assert tip(stage) == MAIN[5].hash, "the tip that was seen first wins"
     for block in (FORK[1], MAIN[5], FORK[1]):
         assert stage.ask(PreciousBlock(block.hash)) is None
         assert tip(stage) == block.hash
@@ -162,12 +168,12 @@ def pruned_minority() -> tuple[World, Host, Host]:
 
 def test_pruned_node_stays_on_its_lighter_branch_without_request_loops() -> None:
     world, pruned, other = pruned_minority()
-    own = pruned.node.queries.tip
+    own_tip = pruned.node.queries.tip
     world.run_for(60)
     before = sum(pruned.node.queries.sent().messages.values())
     world.run_for(600)
-    assert sum(pruned.node.queries.sent().messages.values()) - before < 100, "no request loop"
-    assert pruned.node.queries.tip is own
+    assert sum(pruned.node.queries.sent().messages.values()) - before < 100, "the node does not repeat its requests"
+    assert pruned.node.queries.tip is own_tip
     assert not pruned.node.queries.sync().behind
     pruned.api.call("generatetoaddress", 1, ADDRESS)
     other.api.call("generatetoaddress", 1, ADDRESS)
@@ -176,8 +182,8 @@ def test_pruned_node_stays_on_its_lighter_branch_without_request_loops() -> None
     pruned.crash()
     pruned.start()
     world.run_for(60)
-    assert pruned.node.queries.tip.height == own.height + 1
+    assert pruned.node.queries.tip.height == own_tip.height + 1
     assert len(pruned.node.queries.warnings()) == 1
-    with pytest.raises(RpcError, match=FINAL) as refused:
+    with pytest.raises(RpcError, match=FINAL_BLOCK_TEXT) as refused:
         pruned.api.call("invalidateblock", pruned.api.call("getblockhash", 10))
     assert refused.value.code == Code.MISC_ERROR

@@ -26,20 +26,20 @@ from tests.libp2p.pair import identity
 from tests.node.test_libp2p_peers import NETWORK, Libp2pClient
 from tests.support.puppet import Stage, grow
 
-BLOCKS, TXS = topics(NETWORK.genesis_hash)
+BLOCKS_TOPIC, TXS_TOPIC = topics(NETWORK.genesis_hash)
 
 
-def a_stage() -> Stage:
-    foreign = libp2p_channels(identity(1), About(agent="test/1", protocols=(PROTOCOL, *PROTOCOLS)))
+def bridge_node() -> Stage:
+    libp2p_channel = libp2p_channels(identity(1), About(agent="test/1", protocols=(PROTOCOL, *PROTOCOLS)))
     return Stage(
         NETWORK,
         config=lambda rulebook: NodeConfig(
-            rulebook, channel=channels(identity(1), libp2p=foreign), libp2p=Libp2pConfig(identity(1))
+            rulebook, channel=channels(identity(1), libp2p=libp2p_channel), libp2p=Libp2pConfig(identity(1))
         ),
     )
 
 
-class Guest(Libp2pClient):
+class GossipGuest(Libp2pClient):
     """A libp2p peer that supports gossipsub but not the peer protocol."""
 
     def __init__(self, stage: Stage, number: int = 3, settling_s: int = 3) -> None:
@@ -47,9 +47,9 @@ class Guest(Libp2pClient):
         self.link: GossipLink | None = None
         self.arrived: list[Arrived] = []
         super().__init__(stage, number, About(agent="guest", protocols=PROTOCOLS))
-        for topic in (BLOCKS, TXS):
+        for topic in (BLOCKS_TOPIC, TXS_TOPIC):
             self.router.subscribe(topic, stage.mono_ns)
-        self.pass_time(settling_s)
+        self.wait(settling_s)
 
     def on_event(self, event: Event) -> None:
         if self.link is None:
@@ -59,7 +59,7 @@ class Guest(Libp2pClient):
                 self.arrived.append(result)
                 self.router.judge(result.identifier, Verdict.ACCEPT)
 
-    def pass_time(self, duration_s: int) -> None:
+    def wait(self, duration_s: int) -> None:
         """Let time pass for the node and for the guest."""
         for _ in range(duration_s):
             self.router.poll(self.stage.mono_ns)
@@ -80,19 +80,19 @@ class Guest(Libp2pClient):
         self.exchange()
 
 
-def published(block: Forged) -> bytes:
+def gossip_message(block: Forged) -> bytes:
     return block_message(decode_block(block.raw))
 
 
 def test_guest_stays_connected_and_receives_new_blocks() -> None:
-    stage = a_stage()
-    guest = Guest(stage)
-    guest.pass_time(CHANNEL_TIMEOUT_NS // seconds(1) + 5)
+    stage = bridge_node()
+    guest = GossipGuest(stage)
+    guest.wait(CHANNEL_TIMEOUT_NS // seconds(1) + 5)
     assert guest.wire.closed is None
     (block,) = grow(NETWORK, genesis(NETWORK), 1)
     stage.deliver(BlockMined(block.raw))
-    guest.pass_time(2)
-    assert [(each.topic, each.data) for each in guest.arrived] == [(BLOCKS, published(block))]
+    guest.wait(2)
+    assert [(each.topic, each.data) for each in guest.arrived] == [(BLOCKS_TOPIC, gossip_message(block))]
     assert decode_header(guest.arrived[0].data[:80]).hash == block.hash
 
 
@@ -100,46 +100,48 @@ def test_reconnected_guest_receives_blocks_whichever_connection_dies() -> None:
     """The guest's link dies without a close, and it reconnects as a new process with the same identity. The node cannot
     know which connection is dead until that connection times out.
     """
-    stage = a_stage()
+    stage = bridge_node()
     blocks = iter(grow(NETWORK, genesis(NETWORK), 3))
 
-    def receives_next_block(guest: Guest) -> bool:
+    def receives_next_block(guest: GossipGuest) -> bool:
         guest.arrived.clear()
         stage.deliver(BlockMined(next(blocks).raw))
-        guest.pass_time(2)
+        guest.wait(2)
         return len(guest.arrived) == 1
 
-    silent, back = Guest(stage), Guest(stage)
+    silent, reconnected = GossipGuest(stage), GossipGuest(stage)
     assert silent.wire.closed is None
-    assert receives_next_block(back)
+    assert receives_next_block(reconnected)
     stage.closed(silent.wire, "nobody answers")
-    assert receives_next_block(back)
-    again = Guest(stage)
-    stage.closed(again.wire, "it leaves")
-    assert receives_next_block(back), "the node goes on with the older connection"
+    assert receives_next_block(reconnected)
+    third = GossipGuest(stage)
+    stage.closed(third.wire, "it leaves")
+    assert receives_next_block(reconnected), "the node falls back to the older connection"
 
 
 def test_published_block_is_connected_and_forwarded_once() -> None:
-    stage = a_stage()
-    publisher, other = Guest(stage, 3), Guest(stage, 4)
+    stage = bridge_node()
+    publisher, other = GossipGuest(stage, 3), GossipGuest(stage, 4)
     (block,) = grow(NETWORK, genesis(NETWORK), 1)
-    publisher.publish(BLOCKS, published(block))
+    publisher.publish(BLOCKS_TOPIC, gossip_message(block))
     assert stage.node.queries.tip.hash == block.hash
     for _ in range(3):
-        publisher.pass_time(1)
-        other.pass_time(1)
-    assert [each.data for each in other.arrived] == [published(block)]
-    assert publisher.arrived == [], "nothing comes back"
+        publisher.wait(1)
+        other.wait(1)
+    assert [each.data for each in other.arrived] == [gossip_message(block)]
+    assert publisher.arrived == [], "the block is not sent back to its publisher"
 
 
-@pytest.mark.parametrize("spoil", ["header", "compact block", "garbage"])
-def test_invalid_message_is_not_forwarded_and_lowers_the_score(spoil: str) -> None:
-    stage = a_stage()
-    publisher, other = Guest(stage, 3), Guest(stage, 4)
+@pytest.mark.parametrize("invalid_part", ["header", "compact block", "garbage"])
+def test_invalid_message_is_not_forwarded_and_lowers_the_score(invalid_part: str) -> None:
+    stage = bridge_node()
+    publisher, other = GossipGuest(stage, 3), GossipGuest(stage, 4)
     (block,) = grow(NETWORK, genesis(NETWORK), 1)
-    whole = published(block)
-    publisher.publish(BLOCKS, {"header": whole[:68] + bytes(12), "compact block": whole[:-9], "garbage": b"x"}[spoil])
-    other.pass_time(2)
+    valid = gossip_message(block)
+    publisher.publish(
+        BLOCKS_TOPIC, {"header": valid[:68] + bytes(12), "compact block": valid[:-9], "garbage": b"x"}[invalid_part]
+    )
+    other.wait(2)
     assert other.arrived == []
     bridge = stage.node._parts.bridge
     assert bridge is not None
@@ -148,38 +150,39 @@ def test_invalid_message_is_not_forwarded_and_lowers_the_score(spoil: str) -> No
 
 @pytest.mark.parametrize("lie", ["wrong body", "no body"])
 def test_wrong_or_missing_body_does_not_hide_the_right_one(lie: str) -> None:
-    stage = a_stage()
-    liar, honest = Guest(stage, 3), Guest(stage, 4)
+    stage = bridge_node()
+    liar, honest = GossipGuest(stage, 3), GossipGuest(stage, 4)
     (block,) = grow(NETWORK, genesis(NETWORK), 1)
     wrong = STANDARD.encode(CompactBlock(block.header, 0, b"", (Prefilled(0, b"wrong"),)))
-    liar.publish(BLOCKS, block.header + (wrong if lie == "wrong body" else b""))
-    honest.publish(BLOCKS, published(block))
+    liar.publish(BLOCKS_TOPIC, block.header + (wrong if lie == "wrong body" else b""))
+    honest.publish(BLOCKS_TOPIC, gossip_message(block))
     assert stage.node.queries.tip.hash == block.hash
     assert block.header + wrong not in [each.data for each in honest.arrived]
 
 
 def test_rate_limited_message_is_still_accepted_from_another_guest(monkeypatch: pytest.MonkeyPatch) -> None:
-    stage = a_stage()
-    flooder, honest = Guest(stage, 3), Guest(stage, 4)
+    stage = bridge_node()
+    flooder, honest = GossipGuest(stage, 3), GossipGuest(stage, 4)
     (block,) = grow(NETWORK, genesis(NETWORK), 1)
     with monkeypatch.context() as patch:
         patch.setattr(Buckets, "allow", lambda *_: False)
-        flooder.publish(BLOCKS, published(block))
+        flooder.publish(BLOCKS_TOPIC, gossip_message(block))
     assert stage.node.queries.tip.height == 0
-    honest.publish(BLOCKS, published(block))
+    honest.publish(BLOCKS_TOPIC, gossip_message(block))
     assert stage.node.queries.tip.hash == block.hash
 
 
 def test_reconnecting_guest_cannot_use_up_the_guest_slots() -> None:
-    stage = a_stage()
-    guests = [Guest(stage, settling_s=0) for _ in range(MAX_GUESTS + 1)]
+    """All connections have the same identity, so only the newest ones stay open."""
+    stage = bridge_node()
+    guests = [GossipGuest(stage, settling_s=0) for _ in range(MAX_GUESTS + 1)]
     assert [guest.wire.closed is None for guest in guests] == [
         guest in guests[-MAX_CONNECTIONS_PER_GUEST:] for guest in guests
     ]
-    assert Guest(stage, 4).wire.closed is None
+    assert GossipGuest(stage, 4).wire.closed is None
 
 
 def test_number_of_guests_is_limited() -> None:
-    stage = a_stage()
-    guests = [Guest(stage, 10 + number, settling_s=0) for number in range(MAX_GUESTS + 1)]
+    stage = bridge_node()
+    guests = [GossipGuest(stage, 10 + number, settling_s=0) for number in range(MAX_GUESTS + 1)]
     assert [guest.wire.closed is None for guest in guests] == [True] * MAX_GUESTS + [False]

@@ -23,16 +23,18 @@ from tests.support.upgrades import (
 SHARED = upgraded(SHARED_FROM_THE_START)
 
 
-def test_timelock_open_at_the_tip_blocks_a_lower_branch() -> None:
+def test_premature_payment_on_a_side_branch_is_refused_although_the_tip_is_past_the_timelock() -> None:
+    """The timelock has expired at the active tip, but the payment is in block 2 of another branch."""
     funding = funding_block(locked_until=4)
     active = grow(SHARED, funding, 5)
-    early = forge(SHARED, "early", funding, [shared_payment(locked_until=4)])
-    stage = submit(Stage(SHARED), [funding, *active, early])
+    premature = forge(SHARED, "early", funding, [shared_payment(locked_until=4)])
+    stage = submit(Stage(SHARED), [funding, *active, premature])
     assert stage.ask(InvalidateBlock(active[0].hash)) is None
     assert tip(stage) == funding.hash
 
 
-def test_timelock_closed_at_the_tip_allows_a_higher_branch() -> None:
+def test_mature_payment_on_a_side_branch_is_accepted_although_the_tip_is_before_the_timelock() -> None:
+    """The active tip is at height 2, and the payment is in block 4 of another branch."""
     funding = funding_block(locked_until=4)
     active, other = grow(SHARED, funding, 1), grow(SHARED, funding, 2, "other")
     paid = forge(SHARED, "paid", other[-1], [shared_payment(locked_until=4)])
@@ -63,6 +65,7 @@ def test_blocks_are_pushed_under_the_rules_of_their_own_height() -> None:
     network = upgraded(small, {"height": 2, "max_block_bytes": 5_000}, {"height": 2, "shared_accounts": True})
     stage = submit(Stage(network), [funding_block()])
     listener = stage.puppet(ready=False)
+    # The peer copies the named values of the node's hello, so it lists the same upgrades.
     listener.greet(named=stage.puppet(ready=False).all("hello")[0][-1])
     listener.say("push_blocks", True)
     block = forge(network, "marked", funding_block(), [shared_payment()])

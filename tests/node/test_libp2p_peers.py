@@ -37,9 +37,9 @@ NETWORK = Network()
 
 
 def config(number: int, *, dials_libp2p: bool = False) -> NodeConfig:
-    foreign = libp2p_channels(identity(number), About(agent=f"test/{number}", protocols=(PROTOCOL,)))
-    native = channels(identity(number), libp2p=foreign)
-    return NodeConfig(RULEBOOK, channel=foreign if dials_libp2p else native, other_channel=foreign)
+    libp2p_channel = libp2p_channels(identity(number), About(agent=f"test/{number}", protocols=(PROTOCOL,)))
+    native = channels(identity(number), libp2p=libp2p_channel)
+    return NodeConfig(RULEBOOK, channel=libp2p_channel if dials_libp2p else native, other_channel=libp2p_channel)
 
 
 def test_nodes_sync_over_libp2p() -> None:
@@ -66,7 +66,7 @@ def test_libp2p_only_node_is_redialled_with_libp2p() -> None:
     assert peer.channel.transport == "libp2p"
 
 
-class Wire(Puppet):
+class RawPuppet(Puppet):
     """A connection that buffers the raw bytes that the node sends."""
 
     def __init__(self, stage: Stage, peer: int, address: NetAddress, inbound: bool) -> None:
@@ -83,7 +83,7 @@ class Libp2pClient:
 
     def __init__(self, stage: Stage, number: int = 3, about: About | None = None) -> None:
         self.stage = stage
-        self.wire = stage.connect(Wire, ready=False)
+        self.wire = stage.connect(RawPuppet, ready=False)
         about = about or About(agent="stranger")
         self.connection = Connection(identity(number), True, SeededEntropy(number, "stranger"), about)
         self.events: list[Event] = []
@@ -101,7 +101,7 @@ class Libp2pClient:
         """Handle an event of the connection."""
         self.events.append(event)
 
-    def join(self, **fields: Any) -> int:
+    def open_peer_stream(self, **fields: Any) -> int:
         """Open the stream of the peer protocol and send hello on it."""
         stream = self.connection.open(PROTOCOL)
         assert stream is not None
@@ -110,14 +110,14 @@ class Libp2pClient:
         return stream
 
 
-def a_stage() -> Stage:
+def libp2p_node() -> Stage:
     return Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, channel=config(1).channel))
 
 
 def test_third_party_libp2p_client_becomes_a_full_peer() -> None:
-    stage = a_stage()
+    stage = libp2p_node()
     client = Libp2pClient(stage)
-    stream = client.join()
+    stream = client.open_peer_stream()
     assert StreamReady(stream, PROTOCOL, False) in client.events
     received = b"".join([event.data for event in client.events if isinstance(event, Received)])
     first = next(FrameReader(4096).feed(received))
@@ -128,15 +128,15 @@ def test_third_party_libp2p_client_becomes_a_full_peer() -> None:
 
 
 def test_second_peer_protocol_stream_is_reset() -> None:
-    client = Libp2pClient(a_stage())
-    client.join()
-    second = client.join()
+    client = Libp2pClient(libp2p_node())
+    client.open_peer_stream()
+    second = client.open_peer_stream()
     assert client.events[-1] == Reset(second)
     assert client.wire.closed is None
 
 
 def test_connection_without_the_peer_protocol_times_out() -> None:
-    stage = a_stage()
+    stage = libp2p_node()
     client = Libp2pClient(stage)
     client.connection.ping()
     client.exchange()
@@ -148,9 +148,9 @@ def test_connection_without_the_peer_protocol_times_out() -> None:
 
 def test_disconnected_libp2p_peer_receives_the_reason() -> None:
     """The reason is sent as yamux's Go Away, which every libp2p implementation understands."""
-    stage = a_stage()
+    stage = libp2p_node()
     idle, faulty = Libp2pClient(stage), Libp2pClient(stage, 4)
-    stream = faulty.join()
+    stream = faulty.open_peer_stream()
     faulty.events.clear()
     faulty.connection.send(stream, bytes(8))
     faulty.exchange()
@@ -163,8 +163,8 @@ def test_disconnected_libp2p_peer_receives_the_reason() -> None:
 
 
 def test_closing_the_stream_disconnects_the_peer() -> None:
-    client = Libp2pClient(a_stage())
-    client.connection.close(client.join())
+    client = Libp2pClient(libp2p_node())
+    client.connection.close(client.open_peer_stream())
     client.exchange()
     assert client.wire.closed is not None
     assert "the stream was closed" in client.wire.closed
@@ -172,9 +172,9 @@ def test_closing_the_stream_disconnects_the_peer() -> None:
 
 @pytest.mark.parametrize("flood", ["streams", "pings"])
 def test_flood_of_small_frames_disconnects_the_peer(flood: str) -> None:
-    stage = a_stage()
+    stage = libp2p_node()
     client = Libp2pClient(stage)
-    client.join()
+    client.open_peer_stream()
     for _ in range(100 + OVERHEAD_RATE.burst // 20):
         for _ in range(20):
             if flood == "pings":
@@ -188,18 +188,18 @@ def test_flood_of_small_frames_disconnects_the_peer(flood: str) -> None:
 
 def test_serving_pauses_when_the_peers_window_is_full() -> None:
     """The peer requests blocks, but never extends yamux's initial window."""
-    stage = a_stage()
+    stage = libp2p_node()
     blocks = grow(NETWORK, genesis(NETWORK), 40)
     for block in blocks:
         stage.deliver(BlockMined(block.raw))
     client = Libp2pClient(stage)
-    stream = client.join()
-    asked = message("want", BLOCK, [block.hash for block in blocks])
+    stream = client.open_peer_stream()
+    want = message("want", BLOCK, [block.hash for block in blocks])
     (peer,) = stage.node.queries.peers()
-    most = 0
+    max_buffered = 0
     for _ in range(200):
-        client.connection.send(stream, asked)
+        client.connection.send(stream, want)
         client.exchange()
-        most = max(most, peer.channel.held)
-    assert 0 < most < UNSENT_PAUSE + stage.frame_limit
+        max_buffered = max(max_buffered, peer.channel.held)
+    assert 0 < max_buffered < UNSENT_PAUSE + stage.frame_limit
     assert client.wire.closed is None

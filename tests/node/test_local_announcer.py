@@ -68,6 +68,7 @@ def test_first_peer_stays_the_same_for_minutes(stage: Stage) -> None:
 
 
 def test_announcement_by_another_peer_ends_the_head_start(stage: Stage) -> None:
+    """Other peers get our transfer only after a second peer has announced it, which shows that it has spread."""
     peers = [stage.puppet(inbound=False) for _ in range(3)]
     txid = submit(stage, 0)
     (first,) = [peer for peer in peers if announced_to(peer)]
@@ -118,7 +119,7 @@ def test_resubmitted_transfer_is_announced_again(stage: Stage, inbound: bool) ->
 
 
 def test_burst_of_single_submissions_is_batched(stage: Stage) -> None:
-    """A message for each would make the first peer disconnect this node as a flooder."""
+    """One message for each submission would make the first peer disconnect this node for flooding."""
     first = stage.puppet(inbound=False)
     txids = []
     for sequence in range(64):

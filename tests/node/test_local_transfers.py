@@ -27,7 +27,10 @@ from tests.support.puppet import TRANSACTION, Stage, grow
 COLD, HOT, SHOP, OTHER = map(signer, ("cold", "hot", "shop", "other"))
 NETWORK = Network(allocations=((COLD.key, 10_000_000), (OTHER.key, 10_000_000)))
 ROOT = genesis(NETWORK)
-HOURS = 3600
+HOUR_S = 3600
+TRANSFER_BYTES = 155
+SAVE_WAIT_S = 61
+"""Long enough for the node to save its tables, which it does once a minute."""
 
 
 def pay(sender, sequence, recipient=SHOP, amount=1, fee=1000):
@@ -35,15 +38,16 @@ def pay(sender, sequence, recipient=SHOP, amount=1, fee=1000):
 
 
 FUNDING, SPENDING = pay(COLD, 0, HOT, 500_000), pay(HOT, 0, SHOP, 100_000)
+"""`HOT` has no coins of its own, so `SPENDING` is valid only after `FUNDING`."""
 
 
-class Chain:
+class NodeWithChain:
     """A node, and the blocks that the test makes for it."""
 
     def __init__(self, **limits):
         self.config = lambda rulebook: NodeConfig(rulebook, mempool=MempoolLimits(**limits))
         self.stage = Stage(NETWORK, config=self.config)
-        self.blocks, self.made = [ROOT], 0
+        self.blocks, self.block_count = [ROOT], 0
 
     @property
     def queries(self):
@@ -54,8 +58,8 @@ class Chain:
             assert self.stage.ask(SubmitTransfer(raw)) == txid(raw)
 
     def mine(self, *raws):
-        self.made += 1
-        self.blocks.append(forge(NETWORK, f"block {self.made}", self.blocks[-1], list(raws)))
+        self.block_count += 1
+        self.blocks.append(forge(NETWORK, f"block {self.block_count}", self.blocks[-1], list(raws)))
         self.stage.ask_later(SubmitBlock(self.blocks[-1].raw))
 
     def reorganise(self, depth, *raws):
@@ -66,32 +70,36 @@ class Chain:
             self.mine()
         assert self.queries.tip.hash == self.blocks[-1].hash
 
-    def restart(self, how="crash"):
-        if how == "stop":
+    def restart(self, shutdown="crash"):
+        if shutdown == "stop":
             self.stage.feed(Stop())
         self.stage.store.crash()
         self.stage = Stage(NETWORK, store=self.stage.store, config=self.config, wall_s=self.stage.wall_s)
 
-    def pool(self):
+    def mempool(self):
         return [pending.transfer.raw for pending in self.queries.mempool.entries()]
 
     def pending(self, sender):
+        """Returns the sender's pending transfers. They include deferred ones, which the mempool cannot hold yet."""
         return [pending.transfer.raw for pending in self.queries.pending.queue(sender.key)]
 
-    def reason(self, raw):
+    def drop_reason(self, raw):
         dropped = self.queries.dropped(txid(raw))
         return dropped and dropped.reason
 
-    def reported(self):
+    def drop_events(self):
         return [(each.transfer.raw, each.reason) for each in self.stage.events if isinstance(each, TransferDropped)]
 
     def defer_spending(self):
-        """Mine the funding and the spending, and undo both."""
+        """Mine `FUNDING` and `SPENDING`, and disconnect both.
+
+        `SPENDING` is then deferred: it is pending, but stays out of the mempool until it is funded again.
+        """
         for raw in (FUNDING, SPENDING):
             self.submit(raw)
             self.mine(raw)
         self.reorganise(2)
-        assert (self.pool(), self.pending(HOT)) == ([FUNDING], [SPENDING])
+        assert (self.mempool(), self.pending(HOT)) == ([FUNDING], [SPENDING])
 
 
 restarts = pytest.mark.parametrize("restart", [None, "crash", "stop"])
@@ -102,9 +110,9 @@ restarts = pytest.mark.parametrize("restart", [None, "crash", "stop"])
 
 @restarts
 def test_unfunded_transfer_stays_pending_and_returns_with_its_funding(restart):
-    chain = Chain()
+    chain = NodeWithChain()
     chain.defer_spending()
-    assert chain.reported() == []
+    assert chain.drop_events() == []
     if restart:
         chain.restart(restart)
     assert chain.queries.pending.next_sequence(HOT.key) == 1
@@ -114,13 +122,13 @@ def test_unfunded_transfer_stays_pending_and_returns_with_its_funding(restart):
     listener = chain.stage.puppet()
     chain.mine(FUNDING)
     chain.stage.wait(30)
-    assert chain.pool() == [SPENDING]
+    assert chain.mempool() == [SPENDING]
     assert listener.all("inv") == [[TRANSACTION, [txid(SPENDING)]]]
 
 
 @restarts
 def test_transfers_beyond_the_account_limit_return_block_by_block(restart):
-    chain, raws = Chain(), [pay(COLD, sequence) for sequence in range(150)]
+    chain, raws = NodeWithChain(), [pay(COLD, sequence) for sequence in range(150)]
     for start in range(0, 150, 50):
         chain.submit(*raws[start : start + 50])
         chain.mine(*raws[start : start + 50])
@@ -129,15 +137,16 @@ def test_transfers_beyond_the_account_limit_return_block_by_block(restart):
     chain.reorganise(3)
     assert chain.pending(COLD) == raws
     assert chain.queries.pending.next_sequence(COLD.key) == 150
+    # The mempool holds at most 64 transfers of one account.
     for start in (0, 64, 128):
-        assert chain.pool() == raws[start : start + 64]
-        chain.mine(*chain.pool())
-    assert (chain.pending(COLD), chain.reported()) == ([], [])
+        assert chain.mempool() == raws[start : start + 64]
+        chain.mine(*chain.mempool())
+    assert (chain.pending(COLD), chain.drop_events()) == ([], [])
 
 
 @pytest.mark.parametrize(("depth", "is_kept"), [(100, True), (101, False)])
 def test_mined_transfer_is_kept_for_100_blocks(depth, is_kept):
-    chain = Chain()
+    chain = NodeWithChain()
     chain.mine(FUNDING)
     chain.submit(SPENDING)
     chain.mine(SPENDING)
@@ -150,8 +159,8 @@ def test_mined_transfer_is_kept_for_100_blocks(depth, is_kept):
 
 @pytest.mark.parametrize("when", ["in the reorganisation", "in a later block", "in the mempool"])
 def test_funding_conflict_drops_a_transfer_and_its_dependents(when):
-    chain, onward, second = Chain(), pay(SHOP, 0, OTHER, 50_000), pay(HOT, 1, OTHER)
-    for raws in ([FUNDING], [SPENDING], [onward, second]):
+    chain, from_shop, second = NodeWithChain(), pay(SHOP, 0, OTHER, 50_000), pay(HOT, 1, OTHER)
+    for raws in ([FUNDING], [SPENDING], [from_shop, second]):
         chain.submit(*raws)
         chain.mine(*raws)
     double_spend = pay(COLD, 0, OTHER, 500_000, fee=5000)
@@ -159,40 +168,41 @@ def test_funding_conflict_drops_a_transfer_and_its_dependents(when):
         chain.reorganise(3, double_spend)
     else:
         chain.reorganise(3)
-        assert chain.reported() == []
+        assert chain.drop_events() == []
         chain.mine(double_spend) if when == "in a later block" else chain.submit(double_spend)
     expected = {FUNDING: "replaced" if when == "in the mempool" else "conflict"}
-    expected |= dict.fromkeys((SPENDING, second, onward), "bad-tx-balance")
-    assert sorted(chain.reported()) == sorted(expected.items())
+    expected |= dict.fromkeys((SPENDING, second, from_shop), "bad-tx-balance")
+    assert sorted(chain.drop_events()) == sorted(expected.items())
     chain.restart()
-    assert {raw: chain.reason(raw) for raw in expected} == expected
+    assert {raw: chain.drop_reason(raw) for raw in expected} == expected
     chain.mine(pay(OTHER, 0, HOT, 500_000))
     assert (chain.pending(HOT), chain.queries.pending.next_sequence(HOT.key)) == ([], 0)
 
 
 def test_fee_bump_of_the_funding_drops_nothing_else():
-    chain, bumped = Chain(), pay(COLD, 0, HOT, 500_000, fee=5000)
+    chain, bumped = NodeWithChain(), pay(COLD, 0, HOT, 500_000, fee=5000)
     chain.defer_spending()
     chain.submit(bumped)
     chain.mine(bumped)
-    assert (chain.pool(), chain.reported()) == ([SPENDING], [(FUNDING, "replaced")])
+    assert (chain.mempool(), chain.drop_events()) == ([SPENDING], [(FUNDING, "replaced")])
 
 
 @restarts
 @pytest.mark.parametrize(("amount", "recipient"), [(1, HOT), (1, SHOP), (900_000, SHOP)])
 def test_third_party_cannot_get_an_unfunded_transfer_dropped(restart, amount, recipient):
-    chain = Chain()
+    """A third party pays the unfunded account, and then replaces its own payment."""
+    chain = NodeWithChain()
     chain.defer_spending()
     chain.stage.ask(DropTransfer(txid(FUNDING)))
     if restart:
         chain.restart(restart)
     chain.submit(pay(OTHER, 0, HOT, amount), pay(OTHER, 0, recipient, amount, fee=5000))
     chain.mine(FUNDING)
-    assert SPENDING in chain.pool()
+    assert SPENDING in chain.mempool()
 
 
 def test_third_party_payment_does_not_mask_missing_funding():
-    chain = Chain()
+    chain = NodeWithChain()
     chain.defer_spending()
     chain.submit(pay(OTHER, 0, HOT, 900_000))
     chain.stage.ask(DropTransfer(txid(FUNDING)))
@@ -202,7 +212,7 @@ def test_third_party_payment_does_not_mask_missing_funding():
 
 @pytest.mark.parametrize("source", ["a peer", "the saved mempool"])
 def test_conflict_with_reorganised_funding_drops_a_transfer(source):
-    chain = Chain()
+    chain = NodeWithChain()
     chain.mine(FUNDING)
     chain.submit(SPENDING)
     chain.reorganise(1)
@@ -212,12 +222,12 @@ def test_conflict_with_reorganised_funding_drops_a_transfer(source):
     else:
         chain.restart("stop")
     chain.mine(pay(COLD, 0, OTHER))
-    assert chain.reason(SPENDING) == "bad-tx-balance"
+    assert chain.drop_reason(SPENDING) == "bad-tx-balance"
 
 
 @pytest.mark.parametrize("count", [3, 150])
-def test_obstacle_comes_from_the_first_deferred_transfer(count):
-    chain, raws = Chain(max_pending_per_account=200), [pay(HOT, sequence) for sequence in range(count)]
+def test_deferred_transfers_all_report_the_reason_of_the_first_one(count):
+    chain, raws = NodeWithChain(max_pending_per_account=200), [pay(HOT, sequence) for sequence in range(count)]
     chain.mine(FUNDING)
     chain.submit(*raws)
     chain.reorganise(1)
@@ -225,26 +235,26 @@ def test_obstacle_comes_from_the_first_deferred_transfer(count):
 
 
 def test_replacement_of_a_deferred_transfer_releases_the_later_ones():
-    chain, cheaper = Chain(), pay(HOT, 0, fee=2000)
+    chain, cheaper = NodeWithChain(), pay(HOT, 0, fee=2000)
     chain.mine(FUNDING)
     chain.submit(SPENDING, pay(HOT, 1))
     chain.reorganise(1, pay(OTHER, 0, HOT, 10_000))
     chain.submit(cheaper)
-    assert chain.pool() == [FUNDING, cheaper, pay(HOT, 1)]
+    assert chain.mempool() == [FUNDING, cheaper, pay(HOT, 1)]
 
 
 def test_deferred_transfer_is_not_offered_before_the_tip_is_durable():
-    chain = Chain()
+    chain = NodeWithChain()
     chain.defer_spending()
     chain.stage.held_back = (Commit,)
     chain.mine(FUNDING)
-    assert chain.pool() == []
+    assert chain.mempool() == []
     chain.stage.release()
-    assert chain.pool() == [SPENDING]
+    assert chain.mempool() == [SPENDING]
 
 
 def test_deferred_transfer_is_replaced_only_by_a_higher_fee():
-    chain = Chain()
+    chain = NodeWithChain()
     chain.defer_spending()
     chain.mine(pay(OTHER, 0, HOT, 10_000))
     assert chain.stage.ask(SubmitTransfer(pay(HOT, 0))).code == "insufficient-fee"
@@ -252,18 +262,18 @@ def test_deferred_transfer_is_replaced_only_by_a_higher_fee():
     assert refused.code == "bad-tx-sequence-gap"
     assert "keeps sequence 0" in refused.text
     chain.submit(pay(HOT, 0, fee=2000))
-    assert (chain.pending(HOT), chain.reason(SPENDING)) == ([pay(HOT, 0, fee=2000)], "replaced")
+    assert (chain.pending(HOT), chain.drop_reason(SPENDING)) == ([pay(HOT, 0, fee=2000)], "replaced")
 
 
 def test_disconnected_transfer_of_a_peer_returns_with_its_funding():
-    chain = Chain()
+    chain = NodeWithChain()
     chain.mine(FUNDING)
     chain.mine(SPENDING)
     chain.reorganise(2)
     chain.restart("stop")
     assert chain.pending(HOT) == []
     chain.mine(FUNDING)
-    assert chain.pool() == [SPENDING]
+    assert chain.mempool() == [SPENDING]
 
 
 # --- expiry and drops
@@ -271,22 +281,22 @@ def test_disconnected_transfer_of_a_peer_returns_with_its_funding():
 
 @restarts
 def test_deferred_transfer_expires_after_72_hours(restart):
-    chain = Chain()
+    chain = NodeWithChain()
     chain.defer_spending()
-    chain.stage.move_clock(chain.stage.wall_s + 71 * HOURS)
+    chain.stage.move_clock(chain.stage.wall_s + 71 * HOUR_S)
     if restart:
         chain.restart(restart)
     assert chain.pending(HOT) == [SPENDING]
     chain.stage.chain_puppet(chain.blocks[1:])
-    chain.stage.move_clock(chain.stage.wall_s + 2 * HOURS)
-    assert [chain.reason(raw) for raw in (FUNDING, SPENDING)] == ["expired"] * 2
-    assert chain.pending(HOT) == chain.pool() == []
+    chain.stage.move_clock(chain.stage.wall_s + 2 * HOUR_S)
+    assert [chain.drop_reason(raw) for raw in (FUNDING, SPENDING)] == ["expired"] * 2
+    assert chain.pending(HOT) == chain.mempool() == []
 
 
 def restarted_after_four_days(*raws):
-    chain = Chain()
+    chain = NodeWithChain()
     chain.submit(*raws)
-    chain.stage.wall_s += 96 * HOURS
+    chain.stage.wall_s += 96 * HOUR_S
     chain.restart()
     return chain
 
@@ -294,15 +304,15 @@ def restarted_after_four_days(*raws):
 def test_expiry_after_a_start_waits_ten_minutes_for_a_peer():
     chain = restarted_after_four_days(FUNDING)
     chain.stage.wait(599)
-    assert chain.pool() == [FUNDING]
+    assert chain.mempool() == [FUNDING]
     chain.stage.wait(2)
-    assert chain.reason(FUNDING) == "expired"
+    assert chain.drop_reason(FUNDING) == "expired"
 
 
 @pytest.mark.parametrize("seconds_per_block", [0, 50])
 def test_expiry_after_a_start_waits_for_the_end_of_the_sync(seconds_per_block):
-    overlooked = pay(OTHER, 0)
-    chain, blocks = restarted_after_four_days(FUNDING, overlooked), grow(NETWORK, ROOT, 15)
+    never_mined = pay(OTHER, 0)
+    chain, blocks = restarted_after_four_days(FUNDING, never_mined), grow(NETWORK, ROOT, 15)
     peer = chain.stage.chain_puppet([*blocks, forge(NETWORK, "last", blocks[-1], [FUNDING])], ready=False)
     peer.silent = {"want"}
     peer.greet()
@@ -310,69 +320,70 @@ def test_expiry_after_a_start_waits_for_the_end_of_the_sync(seconds_per_block):
         chain.stage.wait(seconds_per_block)
         peer.serve(block.hash)
     chain.stage.wait(1)
-    assert chain.reported() == [(overlooked, "expired")]
+    assert chain.drop_events() == [(never_mined, "expired")]
 
 
 def woken_after_four_days(is_monotonic_clock_stopped, *raws):
     """Returns a node that has slept, and whose only peer has stopped answering in the meantime."""
-    chain = Chain()
+    chain = NodeWithChain()
     chain.stage.chain_puppet().silent = {"get_headers"}
     chain.stage.wait(61)
     chain.submit(*raws)
     if is_monotonic_clock_stopped:
-        chain.stage.wall_s += 96 * HOURS
+        chain.stage.wall_s += 96 * HOUR_S
     else:
-        chain.stage.move_clock(chain.stage.wall_s + 96 * HOURS)
+        chain.stage.move_clock(chain.stage.wall_s + 96 * HOUR_S)
     chain.stage.wait(61)
     return chain
 
 
 @pytest.mark.parametrize("is_monotonic_clock_stopped", [False, True])
 def test_expiry_after_a_sleep_waits_until_the_node_has_caught_up(is_monotonic_clock_stopped):
-    overlooked = pay(OTHER, 0)
-    chain = woken_after_four_days(is_monotonic_clock_stopped, FUNDING, overlooked)
+    never_mined = pay(OTHER, 0)
+    chain = woken_after_four_days(is_monotonic_clock_stopped, FUNDING, never_mined)
     assert chain.queries.peer_outage() is not None
     chain.stage.chain_puppet([forge(NETWORK, "mined meanwhile", ROOT, [FUNDING])])
     chain.stage.wait(1)
-    assert (chain.reported(), chain.queries.peer_outage()) == ([(overlooked, "expired")], None)
+    assert (chain.drop_events(), chain.queries.peer_outage()) == ([(never_mined, "expired")], None)
 
 
 def test_expiry_after_a_sleep_waits_ten_minutes_for_a_peer():
     chain = woken_after_four_days(False, FUNDING)
+    # The helper has waited 61 s already, so the ten minutes end between these two checks.
     chain.stage.wait(530)
-    assert chain.pool() == [FUNDING]
+    assert chain.mempool() == [FUNDING]
     chain.stage.wait(10)
-    assert chain.reason(FUNDING) == "expired"
+    assert chain.drop_reason(FUNDING) == "expired"
 
 
 @pytest.mark.parametrize("origin", ["the API", "a peer"])
 def test_dropped_transfer_does_not_return_from_the_saved_mempool(origin):
-    chain, raws = Chain(), [pay(COLD, sequence) for sequence in range(3)]
+    chain, raws = NodeWithChain(), [pay(COLD, sequence) for sequence in range(3)]
     chain.submit(*raws) if origin == "the API" else chain.stage.puppet().say("txs", raws)
-    chain.stage.wait(61)  # the table of the mempool has them now
+    chain.stage.wait(SAVE_WAIT_S)
     assert chain.stage.ask(DropTransfer(txid(raws[1]))) is None
     chain.restart()
     chain.mine()
-    assert chain.pool() == raws[:1]
-    assert [chain.reason(raw) for raw in raws] == [None, "dropped", "dropped"]
+    assert chain.mempool() == raws[:1]
+    assert [chain.drop_reason(raw) for raw in raws] == [None, "dropped", "dropped"]
     chain.submit(raws[1])
-    assert (chain.pool(), chain.reason(raws[1])) == (raws[:2], None)
+    assert (chain.mempool(), chain.drop_reason(raws[1])) == (raws[:2], None)
 
 
 def test_saved_mempool_does_not_replace_a_newer_local_transfer():
-    chain, evicted, local = Chain(max_bytes=155), pay(COLD, 0, fee=2000), pay(COLD, 0)
+    chain, evicted, local = NodeWithChain(max_bytes=TRANSFER_BYTES), pay(COLD, 0, fee=2000), pay(COLD, 0)
     chain.stage.puppet().say("txs", [evicted])
-    chain.stage.wait(61)
+    chain.stage.wait(SAVE_WAIT_S)
     chain.submit(pay(OTHER, 0, fee=3000))
-    chain.mine(*chain.pool())
+    chain.mine(*chain.mempool())
     chain.submit(local)
     chain.restart()
-    assert chain.pool() == [local]
+    assert chain.mempool() == [local]
 
 
 @restarts
 def test_dropped_transfer_is_relayed_for_a_peer_and_then_stays_pending(restart):
-    chain = Chain()
+    chain = NodeWithChain()
     chain.submit(FUNDING)
     chain.stage.ask(DropTransfer(txid(FUNDING)))
     if restart:
@@ -385,11 +396,11 @@ def test_dropped_transfer_is_relayed_for_a_peer_and_then_stays_pending(restart):
     chain.stage.wait(30)
     assert listener.all("inv") == [[TRANSACTION, [txid(FUNDING)]]]
     chain.restart()
-    assert (chain.pool(), chain.reason(FUNDING)) == ([FUNDING], None)
+    assert (chain.mempool(), chain.drop_reason(FUNDING)) == ([FUNDING], None)
 
 
 def test_dropped_transfer_does_not_return_as_an_orphan():
-    chain = Chain()
+    chain = NodeWithChain()
     chain.mine(FUNDING)
     chain.mine(SPENDING)
     chain.reorganise(2)
@@ -398,74 +409,75 @@ def test_dropped_transfer_does_not_return_as_an_orphan():
     chain.submit(SPENDING)
     chain.stage.ask(DropTransfer(txid(SPENDING)))
     chain.stage.release()
-    assert (chain.pool(), chain.reason(SPENDING)) == ([], "dropped")
+    assert (chain.mempool(), chain.drop_reason(SPENDING)) == ([], "dropped")
 
 
 @pytest.mark.parametrize("request_", [DropTransfer(txid(FUNDING)), DropTransfers(10)], ids=["drop", "revert"])
 def test_discarded_transfer_stays_discarded_despite_a_stale_checkpoint(request_):
-    chain = Chain()
+    chain = NodeWithChain()
     chain.submit(FUNDING)
     chain.mine(FUNDING)
     chain.restart("stop")
     chain.reorganise(1)
     chain.stage.ask(request_)
-    reason = chain.reason(FUNDING)
+    reason = chain.drop_reason(FUNDING)
     for _ in range(2):
         chain.restart()
-        assert (chain.pending(COLD), chain.reason(FUNDING)) == ([], reason)
+        assert (chain.pending(COLD), chain.drop_reason(FUNDING)) == ([], reason)
 
 
 def test_drop_also_removes_the_later_deferred_transfers():
-    chain, later = Chain(), [pay(HOT, sequence) for sequence in (1, 2)]
+    chain, later = NodeWithChain(), [pay(HOT, sequence) for sequence in (1, 2)]
     chain.mine(FUNDING)
     chain.submit(SPENDING, *later)
     chain.reorganise(1)
+    # The totals are the number of transfers, and the sum of their amounts and fees.
     assert chain.queries.pending.totals(HOT.key) == (3, 103_002)
     chain.stage.ask(DropTransfer(txid(later[0])))
-    assert [chain.reason(raw) for raw in (SPENDING, *later)] == [None, "dropped", "dropped"]
+    assert [chain.drop_reason(raw) for raw in (SPENDING, *later)] == [None, "dropped", "dropped"]
     assert chain.queries.pending.totals(HOT.key) == (1, 101_000)
 
 
 @pytest.mark.parametrize("crashes", [False, True])
 def test_replaced_transfer_that_was_mined_after_all_is_kept(crashes):
-    chain, first, second = Chain(), pay(COLD, 0), pay(COLD, 1)
+    chain, first, second = NodeWithChain(), pay(COLD, 0), pay(COLD, 1)
     chain.submit(first, second, pay(COLD, 0, fee=5000))
     chain.mine(first)
     if crashes:
         chain.restart()
-    assert chain.reason(first) is None
+    assert chain.drop_reason(first) is None
     chain.reorganise(1)
-    assert sorted(chain.pool()) == sorted([first, second])
+    assert sorted(chain.mempool()) == sorted([first, second])
     assert chain.pending(COLD) == [first, second]
 
 
 def test_operator_drops_a_deferred_transfer():
-    chain = Chain()
+    chain = NodeWithChain()
     chain.defer_spending()
     assert chain.stage.ask(DropTransfer(txid(SPENDING))) is None
     chain.mine(FUNDING)
-    assert (chain.pool(), chain.reported()) == ([], [(SPENDING, "dropped")])
+    assert (chain.mempool(), chain.drop_events()) == ([], [(SPENDING, "dropped")])
 
 
-def test_revert_forgets_local_transfers_also_after_a_crash():
-    chain = Chain()
+def test_dropping_all_transfers_forgets_local_ones_even_after_a_crash():
+    chain = NodeWithChain()
     chain.defer_spending()
     chain.stage.ask(DropTransfers(10))
     chain.restart()
-    assert chain.pending(HOT) == chain.pool() == []
+    assert chain.pending(HOT) == chain.mempool() == []
     chain.stage.puppet().say("txs", [FUNDING])
-    assert chain.pool() == [FUNDING]
+    assert chain.mempool() == [FUNDING]
 
 
 def test_evicted_transfer_has_its_reason_and_does_not_return():
-    chain, cheap = Chain(max_bytes=155), pay(COLD, 0)
+    chain, cheap = NodeWithChain(max_bytes=TRANSFER_BYTES), pay(COLD, 0)
     chain.submit(cheap, pay(OTHER, 0, fee=2000))
-    chain.mine(*chain.pool())
-    assert (chain.pool(), chain.reason(cheap)) == ([], "mempool-full")
+    chain.mine(*chain.mempool())
+    assert (chain.mempool(), chain.drop_reason(cheap)) == ([], "mempool-full")
 
 
 def test_deferred_transfers_count_against_the_limit():
-    chain = Chain(max_bytes=3 * 155)
+    chain = NodeWithChain(max_bytes=3 * TRANSFER_BYTES)
     chain.defer_spending()
     chain.submit(pay(COLD, 1))
     refused = chain.stage.ask(SubmitTransfer(pay(COLD, 2)))
@@ -479,7 +491,7 @@ def test_deferred_transfers_count_against_the_limit():
 
 @pytest.mark.parametrize("first", ["the API", "a peer", "a peer, behind a forgery"])
 def test_submission_during_the_signature_check_waits_for_it(first):
-    chain = Chain()
+    chain = NodeWithChain()
     chain.stage.held_back = (VerifyTransfers,)
     if "forgery" in first:
         chain.stage.puppet().say("txs", [with_bad_signature(pay(COLD, 0, fee=200))])
@@ -490,7 +502,7 @@ def test_submission_during_the_signature_check_waits_for_it(first):
     chain.stage.release()
     assert {chain.stage.answers[request] for request in requests} == {txid(FUNDING)}
     chain.restart()
-    assert chain.pool() == [FUNDING]
+    assert chain.mempool() == [FUNDING]
 
 
 def with_bad_signature(raw):
@@ -499,7 +511,7 @@ def with_bad_signature(raw):
 
 @pytest.mark.parametrize("code", ["bad-tx-signature", "stopping"])
 def test_repeated_submissions_get_the_same_refusal(code):
-    chain = Chain()
+    chain = NodeWithChain()
     chain.stage.held_back = (VerifyTransfers,)
     requests = [chain.stage.ask_later(SubmitTransfer(with_bad_signature(FUNDING))) for _ in range(3)]
     chain.stage.feed(Stop()) if code == "stopping" else chain.stage.release()
@@ -510,26 +522,26 @@ def test_repeated_submissions_get_the_same_refusal(code):
 
 
 def test_transfer_whose_block_was_lost_in_a_crash_is_pending():
-    chain = Chain()
+    chain = NodeWithChain()
     chain.submit(FUNDING)
     chain.stage.held_back = (Commit,)
     chain.stage.ask_later(SubmitBlock(forge(NETWORK, "lost", ROOT, [FUNDING]).raw))
-    chain.stage.wait(61)
-    assert chain.pool() == []
+    chain.stage.wait(SAVE_WAIT_S)
+    assert chain.mempool() == []
     chain.restart()
-    assert (chain.queries.tip.height, chain.pool()) == (0, [FUNDING])
+    assert (chain.queries.tip.height, chain.mempool()) == (0, [FUNDING])
 
 
 def test_relayed_transfer_becomes_local_when_it_is_submitted():
-    chain = Chain()
+    chain = NodeWithChain()
     chain.stage.puppet().say("txs", [FUNDING, pay(OTHER, 0)])
     chain.submit(FUNDING)
     chain.restart()
-    assert chain.pool() == [FUNDING]
+    assert chain.mempool() == [FUNDING]
 
 
-def test_log_gets_one_write_for_each_turn(monkeypatch):
-    chain, writes = Chain(), []
+def test_transfers_accepted_together_share_one_log_write(monkeypatch):
+    chain, writes = NodeWithChain(), []
     monkeypatch.setattr(chain.stage.store.transfer_log, "append", lambda segment, data: writes.append(data))
     chain.stage.held_back = (VerifyTransfers,)
     for sequence in range(30):
@@ -543,7 +555,7 @@ def test_transfer_that_cannot_be_written_is_refused_and_not_announced(monkeypatc
     def fail(segment, data):
         raise StoreError("the disk is full")
 
-    chain = Chain()
+    chain = NodeWithChain()
     peer = chain.stage.puppet(inbound=False)
     monkeypatch.setattr(chain.stage.store.transfer_log, "append", fail)
     assert isinstance(chain.stage.ask(SubmitTransfer(FUNDING)), Refused)
@@ -552,32 +564,32 @@ def test_transfer_that_cannot_be_written_is_refused_and_not_announced(monkeypatc
 
 @pytest.mark.parametrize("cut", [1, 100, 185])
 def test_truncated_log_keeps_its_complete_records(cut):
-    chain, raws = Chain(), [pay(COLD, sequence) for sequence in range(3)]
+    chain, raws = NodeWithChain(), [pay(COLD, sequence) for sequence in range(3)]
     chain.submit(*raws[:2])
     log = chain.stage.store.transfer_log
     ((number, data),) = log.segments().items()
     log.discard(number + 1)
     log.append(number, data[:-cut])
     chain.restart()
-    assert chain.pool() == raws[:1]
+    assert chain.mempool() == raws[:1]
     assert not [each for each in chain.stage.events if isinstance(each, Notice) and each.level == "warning"]
     chain.submit(*raws[1:])
     chain.restart()
-    assert chain.pool() == raws
+    assert chain.mempool() == raws
 
 
 def test_damaged_log_is_reported():
-    chain = Chain()
+    chain = NodeWithChain()
     chain.submit(FUNDING)
     chain.stage.store.transfer_log.append(0, (5).to_bytes(4, "big") + b"noise")
     chain.restart()
-    assert chain.pool() == [FUNDING]
+    assert chain.mempool() == [FUNDING]
     assert any(isinstance(each, Notice) and "log of local transfers" in each.text for each in chain.stage.events)
 
 
 def test_checkpoints_keep_the_log_short_and_a_stop_empties_it(monkeypatch):
     monkeypatch.setattr(local_table, "MIN_LOG_BYTES", 2000)
-    chain, raws = Chain(), [pay(COLD, sequence) for sequence in range(60)]
+    chain, raws = NodeWithChain(), [pay(COLD, sequence) for sequence in range(60)]
     for raw in raws:
         chain.submit(raw)
         chain.mine(raw)
@@ -590,23 +602,24 @@ def test_checkpoints_keep_the_log_short_and_a_stop_empties_it(monkeypatch):
 
 
 def test_log_stays_until_its_checkpoint_is_durable():
-    chain = Chain()
+    chain = NodeWithChain()
     chain.stage.held_back = (Commit,)
     chain.stage.ask_later(SubmitBlock(grow(NETWORK, ROOT, 1)[0].raw))
     chain.submit(FUNDING)
-    chain.stage.wait(61)
-    chain.stage.step()  # the commit of the block, after which that of the checkpoint is under way
+    chain.stage.wait(SAVE_WAIT_S)
+    chain.stage.step()  # commits the block, so that only the checkpoint's commit is unfinished
     chain.restart()
-    assert chain.pool() == [FUNDING]
+    assert chain.mempool() == [FUNDING]
 
 
 def test_reorganisation_missing_from_the_log_is_detected_at_startup():
-    chain = Chain()
+    chain = NodeWithChain()
     chain.mine(FUNDING)
     chain.submit(SPENDING)
     chain.mine(SPENDING)
     chain.restart("stop")
     chain.reorganise(2)
+    # Discard every segment of the log.
     chain.stage.store.transfer_log.discard(2**32)
     chain.restart()
     chain.stage.wait(1)
@@ -614,32 +627,34 @@ def test_reorganisation_missing_from_the_log_is_detected_at_startup():
 
 
 def test_version_1_table_identifies_the_local_transfers():
-    chain = Chain()
+    chain = NodeWithChain()
     tables = {
         "own": saved.dump(b"pychain own transfers 1\n", [txid(FUNDING)]),
         "mempool": saved.dump(b"pychain mempool 1\n", [FUNDING, pay(OTHER, 0)]),
     }
     chain.stage.store.commit(Batch(tables=tables))
     chain.restart()
-    assert chain.pool() == [FUNDING, pay(OTHER, 0)]
+    assert chain.mempool() == [FUNDING, pay(OTHER, 0)]
     assert list(chain.stage.node._parts.ledger.transfers.local.unmined) == [txid(FUNDING)]
 
 
 @pytest.mark.parametrize("content", [[b"short"], 7, [0, [[b"no transfer", 0]], []], [0, [], [[b"hash", 1, []]]]])
 @pytest.mark.parametrize("version", [1, 2])
-def test_forged_table_raises_decode_error(version, content):
+def test_malformed_table_raises_decode_error(version, content):
     with pytest.raises(DecodeError):
-        Chain().stage.node._parts.tables.local.load(saved.dump(b"pychain own transfers %d\n" % version, content))
+        NodeWithChain().stage.node._parts.tables.local.load(
+            saved.dump(b"pychain own transfers %d\n" % version, content)
+        )
 
 
 # --- random histories
 
 
-class Operator:
+class RandomHistory:
     """Pays, replaces, drops, mines and reorganises at random, with three accounts of which each funds the next."""
 
     def __init__(self, seed):
-        self.random, self.chain = Random(seed), Chain(max_pending_per_account=4)
+        self.random, self.chain = Random(seed), NodeWithChain(max_pending_per_account=4)
         self.accepted = []
 
     def statuses(self):
@@ -677,20 +692,20 @@ class Operator:
         elif action == "drop" and self.accepted:
             chain.stage.ask(DropTransfer(self.random.choice(self.accepted)))
         elif action == "save":
-            chain.stage.wait(61)
+            chain.stage.wait(SAVE_WAIT_S)
 
 
 @pytest.mark.parametrize("seed", range(4))
 def test_statuses_are_the_same_after_a_restart(seed):
-    operator = Operator(seed)
+    history = RandomHistory(seed)
     for _ in range(12):
         for _ in range(6):
-            operator.step()
-        statuses, obstacles = operator.statuses(), operator.obstacles()
+            history.step()
+        statuses, obstacles = history.statuses(), history.obstacles()
         assert None not in statuses
-        how = operator.random.choice(["crash", "crash", "stop"])
-        operator.chain.restart(how)
-        operator.chain.stage.wait(1)
-        assert operator.statuses() == statuses
+        shutdown = history.random.choice(["crash", "crash", "stop"])
+        history.chain.restart(shutdown)
+        history.chain.stage.wait(1)
+        assert history.statuses() == statuses
         # A crash may lose a transfer that is not local, and so leave a gap.
-        assert how == "crash" or operator.obstacles() == obstacles
+        assert shutdown == "crash" or history.obstacles() == obstacles

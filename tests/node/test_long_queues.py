@@ -28,8 +28,8 @@ from tests.support.puppet import Stage, spec_of
 PAYER, SHOP = signer("payer"), signer("shop")
 NETWORK = Network(allocations=((PAYER.key, 10**9),), max_block_bytes=4_000_000)
 ROOT = genesis(NETWORK)
-MOST_PER_TURN = 1_500
-"""No turn may report more transfers than this. The queues below are longer."""
+MAX_EFFECTS_PER_TURN = 1_500
+"""The most effects that one turn of the node may return. The queues below have more transfers than this."""
 EXPIRY_S = 600
 SHORTER, LONGEST = 2_200, 10_000
 
@@ -45,79 +45,79 @@ def payments(count: int) -> list[bytes]:
     return [payment(sequence) for sequence in range(count)]
 
 
-def slices(raws: list[bytes], size: int) -> Iterator[list[bytes]]:
+def batches(raws: list[bytes], size: int) -> Iterator[list[bytes]]:
     return (raws[start : start + size] for start in range(0, len(raws), size))
 
 
-def request(raws: list[bytes]) -> SubmitTransfers:
+def submit_all(raws: list[bytes]) -> SubmitTransfers:
     return SubmitTransfers(tuple(map(SubmitTransfer, raws)))
 
 
-def start(previous: Stage | None = None) -> Stage:
+def start_node(previous: Stage | None = None) -> Stage:
     """Start a node that fails the test if one turn publishes too many events. It takes over the store of `previous`."""
     limits = MempoolLimits(max_pending_per_account=LONGEST, expiry_s=EXPIRY_S)
     store = None if previous is None else previous.store
     stage = Stage(NETWORK, store=store, config=lambda rulebook: NodeConfig(rulebook, mempool=limits))
     handle = stage.node.handle
 
-    def bounded(incoming, now):
+    def handle_and_check(incoming, now):
         effects = handle(incoming, now)
-        assert len(effects) <= MOST_PER_TURN
+        assert len(effects) <= MAX_EFFECTS_PER_TURN
         return effects
 
-    stage.node.handle = bounded
+    stage.node.handle = handle_and_check
     return stage
 
 
-def minable(stage: Stage) -> list[bytes]:
+def template_transfers(stage: Stage) -> list[bytes]:
     return [transfer.raw for transfer in stage.ask(GetTemplate()).transfers]
 
 
 @lengths
 @pytest.mark.parametrize(("peers", "order"), [(1, "reversed"), (3, "shuffled")])
 def test_queue_is_accepted_in_any_order(length: int, peers: int, order: str) -> None:
-    stage, raws = start(), payments(length)
-    puppets, mixed = [stage.puppet() for _ in range(peers)], raws[::-1]
+    stage, raws = start_node(), payments(length)
+    puppets, reordered = [stage.puppet() for _ in range(peers)], raws[::-1]
     if order == "shuffled":
-        Random(1).shuffle(mixed)
-    for number, some in enumerate(slices(mixed, 200)):
-        puppets[number % peers].say("txs", some)
-    assert minable(stage) == raws
+        Random(1).shuffle(reordered)
+    for number, batch in enumerate(batches(reordered, 200)):
+        puppets[number % peers].say("txs", batch)
+    assert template_transfers(stage) == raws
     assert not any(puppet.closed for puppet in puppets)
 
 
 @lengths
 @pytest.mark.parametrize("source", ["api", "peer"])
 def test_queue_survives_a_reorganisation_and_a_restart(length: int, source: str) -> None:
-    stage, raws = start(), payments(length)
+    stage, raws = start_node(), payments(length)
     puppet = stage.puppet()
-    for some in slices(raws, 1_000):
+    for batch in batches(raws, 1_000):
         if source == "api":
-            assert stage.ask(request(some)) == [txid(raw) for raw in some]
+            assert stage.ask(submit_all(batch)) == [txid(raw) for raw in batch]
         else:
-            puppet.say("txs", some)
+            puppet.say("txs", batch)
     mined = length // 4
     stage.ask(SubmitBlock(forge(NETWORK, "mined", ROOT, raws[:mined]).raw))
-    assert minable(stage) == raws[mined:]
+    assert template_transfers(stage) == raws[mined:]
 
     other = forge(NETWORK, "other", ROOT, [])
     for block in (other, forge(NETWORK, "longer", other, [])):
         stage.ask(SubmitBlock(block.raw))
-    assert minable(stage) == raws
+    assert template_transfers(stage) == raws
 
     # A crash loses the transfers of peers, but not those that were submitted here.
     if source == "peer":
         stage.feed(Stop())
     stage.store.crash()
-    assert minable(start(stage)) == raws
+    assert template_transfers(start_node(stage)) == raws
 
 
 @lengths
 def test_queue_expires_with_its_first_transfer(length: int) -> None:
-    stage, raws = start(), payments(length)
-    stage.ask(request(raws[:1]))
+    stage, raws = start_node(), payments(length)
+    stage.ask(submit_all(raws[:1]))
     stage.wait(EXPIRY_S // 2)
-    stage.ask(request(raws[1:]))
+    stage.ask(submit_all(raws[1:]))
     stage.wait(EXPIRY_S // 2 + 120)
     queries = stage.node.queries
     assert queries.pending.totals(PAYER.key) == (0, 0)
@@ -142,14 +142,14 @@ def test_queue_reaches_the_miner_through_several_peers(length: int, seed: int) -
         world.run_until(lambda: len(host.node.queries.mempool) == count, 60)
 
     raws = payments(length)
-    origin.ask(request(raws[: length // 2]))
+    origin.ask(submit_all(raws[: length // 2]))
     for host in (miner, relays[0]):
         wait_for_queue(host, length // 2)
     # One relay mines the first half, but the miner's longer branch lacks it.
     world.cut([origin, *relays], [miner])
     mine(relays[0], 1)
     wait_for_queue(relays[2], 0)
-    origin.ask(request(raws[length // 2 :]))
+    origin.ask(submit_all(raws[length // 2 :]))
     wait_for_queue(relays[2], length - length // 2)
     miner.ask(DropTransfers(1))
     mine(miner, 2)

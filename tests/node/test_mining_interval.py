@@ -22,8 +22,8 @@ from tests.support.networks import quick_spec
 DEV = packaged_spec("dev")
 MINER = dev_key(9).public_key
 ADDRESS = encode_address(DEV.hrp, MINER)
-FAST = 200
-"""Hashes a second: a hundred blocks, at the difficulty of the dev network."""
+HASH_RATE = 200
+"""Hashes a second. At the difficulty of the dev network, this would give a hundred blocks a second."""
 
 
 def single_node(
@@ -31,7 +31,7 @@ def single_node(
 ) -> tuple[World, Host]:
     world = World(Rulebook(spec), seed)
     config = NodeConfig(world.rulebook, mine_interval_s=interval_s)
-    host = world.add("lone", config=config, mine_to=MINER if mine else None, hash_rate=FAST)
+    host = world.add("lone", config=config, mine_to=MINER if mine else None, hash_rate=HASH_RATE)
     world.start()
     return world, host
 
@@ -52,12 +52,12 @@ def solve(host: Host, template: Answer, extra: int = 0) -> bytes:
 
 
 @pytest.mark.parametrize(
-    ("interval_s", "least", "most"), [(None, 90, 110), (1, 70, 130), (5, 8, 35), (0, 1_000, 20_000)]
+    ("interval_s", "min_height", "max_height"), [(None, 90, 110), (1, 70, 130), (5, 8, 35), (0, 1_000, 20_000)]
 )
-def test_built_in_miner_keeps_the_interval(interval_s: float | None, least: int, most: int) -> None:
+def test_built_in_miner_keeps_the_interval(interval_s: float | None, min_height: int, max_height: int) -> None:
     world, host = single_node(interval_s=interval_s)
     world.run_for(100 if interval_s != 0 else 20)
-    assert least <= height(host) <= most
+    assert min_height <= height(host) <= max_height
     assert host.api.call("getmininginfo")["interval"] == (1 if interval_s is None else interval_s or None)
 
 
@@ -71,7 +71,10 @@ def test_several_miners_share_the_interval_and_rarely_fork() -> None:
     world = World(Rulebook(DEV), 3)
     names = [f"n{number}" for number in range(5)]
     config = NodeConfig(world.rulebook)
-    hosts = [world.add(name, names[:at], mine_to=MINER, hash_rate=FAST, config=config) for at, name in enumerate(names)]
+    hosts = [
+        world.add(name, names[:index], mine_to=MINER, hash_rate=HASH_RATE, config=config)
+        for index, name in enumerate(names)
+    ]
     world.start()
     world.run_for(100)
     assert 85 <= height(hosts[0]) <= 117
@@ -101,21 +104,21 @@ def test_generated_blocks_are_not_paced() -> None:
 # --- external miners
 
 
-def test_external_miner_is_held_to_the_interval() -> None:
+def test_external_miner_is_slowed_to_the_interval() -> None:
     world, host = single_node(mine=False)
     times = []
     for _ in range(20):
         template = host.api.call("getblocktemplate")
         assert template["height"] == height(host) + 1
-        request = solve(host, ask(world, host, GetTemplate()))
-        assert host.api.call("submitblock", request.hex()) is None
+        raw_block = solve(host, ask_and_wait(world, host, GetTemplate()))
+        assert host.api.call("submitblock", raw_block.hex()) is None
         times.append(world.heap.now_ns / 1e9)
     gaps = [after - before for before, after in pairwise(times)]
     assert min(gaps) >= 0.9
     assert sum(gaps) / len(gaps) < 1.3
 
 
-def ask(world: World, host: Host, request: GetTemplate | SubmitBlock) -> Answer:
+def ask_and_wait(world: World, host: Host, request: GetTemplate | SubmitBlock) -> Answer:
     answers: list[Answer] = []
     host.ask(request, answers.append)
     world.run_until(lambda: bool(answers), 10)
@@ -127,13 +130,13 @@ def test_blocks_submitted_without_getblocktemplate_are_not_paced() -> None:
     world, host = single_node(mine=False)
     before_ns = world.heap.now_ns
     for _ in range(20):
-        assert host.api.call("submitblock", solve(host, ask(world, host, GetTemplate())).hex()) is None
+        assert host.api.call("submitblock", solve(host, ask_and_wait(world, host, GetTemplate())).hex()) is None
     assert world.heap.now_ns - before_ns < 10**9
 
 
-def test_only_the_first_block_on_a_parent_is_held() -> None:
+def test_only_the_first_block_on_a_parent_is_delayed() -> None:
     world, host = single_node(mine=False)
-    template = ask(world, host, GetTemplate())
+    template = ask_and_wait(world, host, GetTemplate())
     first, second = solve(host, template, 1), solve(host, template, 2)
     answers: dict[str, Answer] = {}
     host.ask(SubmitBlock(first, is_paced=True), lambda answer: answers.update(first=answer))
@@ -145,19 +148,19 @@ def test_only_the_first_block_on_a_parent_is_held() -> None:
     assert height(host) == 1
 
 
-def test_held_block_is_released_when_the_tip_changes() -> None:
+def test_delayed_block_is_answered_when_the_tip_changes() -> None:
     world, host = single_node(mine=False)
     answers: list[Answer] = []
-    host.ask(SubmitBlock(solve(host, ask(world, host, GetTemplate())), is_paced=True), answers.append)
+    host.ask(SubmitBlock(solve(host, ask_and_wait(world, host, GetTemplate())), is_paced=True), answers.append)
     host.api.call("generatetoaddress", 1, ADDRESS)
     world.run_for(0.5)
     assert answers == ["inconclusive"]
 
 
 @pytest.mark.parametrize("end", ["stop", "invalid"])
-def test_held_block_is_always_answered(end: str) -> None:
+def test_delayed_block_is_answered_at_a_stop_or_when_it_is_invalid(end: str) -> None:
     world, host = single_node(mine=False)
-    raw = solve(host, ask(world, host, GetTemplate()))
+    raw = solve(host, ask_and_wait(world, host, GetTemplate()))
     answers: list[Answer] = []
     host.ask(SubmitBlock(raw[:-1] if end == "invalid" else raw, is_paced=True), answers.append)
     assert answers == []

@@ -32,16 +32,20 @@ def pay(network, sequence, recipient=BOB.key, amount=1):
     return ALICE.transfer(network.genesis_hash, sequence, recipient, amount, 1000)
 
 
-def pool(stage):
+def mempool(stage):
     return [pending.transfer.raw for pending in stage.node.queries.mempool.entries()]
 
 
-class Multisig:
-    """A node, a chain that funds a 2-of-2 account, and a transfer that an upgrade or a timelock delays."""
+class MultisigScenario:
+    """A node, a chain that funds a 2-of-2 account, and a transfer from that account in `raw`.
 
-    def __init__(self, obstacle):
-        activation, lock = (FIRST_HEIGHT, (0, 0)) if obstacle == "needs-newer-version" else (1, (1, FIRST_HEIGHT))
-        self.obstacle = obstacle
+    The transfer is valid from `FIRST_HEIGHT` on, because of an upgrade or a timelock. `blocks` ends just below that
+    height. Until then, the node refuses the transfer with `refusal_code`.
+    """
+
+    def __init__(self, refusal_code):
+        activation, lock = (FIRST_HEIGHT, (0, 0)) if refusal_code == "needs-newer-version" else (1, (1, FIRST_HEIGHT))
+        self.refusal_code = refusal_code
         self.network = network = replace(PLAIN, upgrades=({"height": activation, "shared_accounts": True},))
         self.condition = wire.condition(wire.Way(2, (ALICE.key, BOB.key), *lock, b""))
         funding = pay(network, 0, wire.shared_account(self.condition), 100_000)
@@ -66,18 +70,18 @@ class Multisig:
 
 @pytest.fixture(params=["needs-newer-version", "non-final"])
 def multisig(request):
-    return Multisig(request.param)
+    return MultisigScenario(request.param)
 
 
 def test_premature_transfer_is_refused_by_the_api_but_held_from_peers(multisig):
     stage = multisig.stage
     multisig.connect(multisig.blocks[:-1])
-    assert stage.ask(SubmitTransfer(multisig.spend(1))).code == multisig.obstacle
+    assert stage.ask(SubmitTransfer(multisig.spend(1))).code == multisig.refusal_code
     peer = multisig.peer()
     peer.say("txs", [multisig.raw])
-    assert (pool(stage), peer.closed) == ([], None)
+    assert (mempool(stage), peer.closed) == ([], None)
     multisig.connect(multisig.blocks[-1:])
-    assert pool(stage) == [multisig.raw]
+    assert mempool(stage) == [multisig.raw]
 
 
 @pytest.mark.parametrize("was_mined", [False, True])
@@ -88,10 +92,10 @@ def test_transfer_leaves_the_mempool_on_a_rewind_and_returns_later(multisig, was
     if was_mined:
         multisig.connect([forge(network, "mined", multisig.blocks[-1], [multisig.raw])])
     stage.ask(InvalidateBlock(multisig.blocks[-1].hash))
-    assert (pool(stage), stage.node._parts.ledger.mempool.shared) == ([], {})
+    assert (mempool(stage), stage.node._parts.ledger.mempool.shared) == ([], {})
     assert txid(multisig.raw) in stage.node.queries.pending
     multisig.connect([forge(network, "other", multisig.blocks[-2])])
-    assert pool(stage) == [multisig.raw]
+    assert mempool(stage) == [multisig.raw]
 
 
 def test_transfer_is_refused_after_a_rewind_during_its_signature_check(multisig):
@@ -101,10 +105,11 @@ def test_transfer_is_refused_after_a_rewind_during_its_signature_check(multisig)
     request = stage.ask_later(SubmitTransfer(multisig.raw))
     stage.ask(InvalidateBlock(multisig.blocks[-1].hash))
     stage.release()
-    assert (stage.answers[request].code, pool(stage)) == (multisig.obstacle, [])
+    assert (stage.answers[request].code, mempool(stage)) == (multisig.refusal_code, [])
 
 
 def test_every_multisig_signature_counts_towards_the_job_size(multisig, monkeypatch):
+    """A job has room for ten signatures, and each transfer has two."""
     monkeypatch.setattr(signature_checks, "BATCH", 10)
     multisig.connect(multisig.blocks)
     multisig.stage.held_back = (VerifyTransfers,)
@@ -118,59 +123,59 @@ def test_disconnected_transfers_in_transit_are_saved_at_a_stop():
     stage.ask(SubmitBlock(block.raw))
     stage.held_back = (Commit,)
     stage.ask_later(InvalidateBlock(block.hash))
-    assert pool(stage) == []
+    assert mempool(stage) == []
     stage.feed(Stop())
     stage.release()
-    assert pool(Stage(PLAIN, store=stage.store)) == [raw]
+    assert mempool(Stage(PLAIN, store=stage.store)) == [raw]
 
 
 # --- mining
 
 
-def miner():
+def mining_node():
     return Stage(PLAIN, config=lambda rulebook: NodeConfig(rulebook, mine_to=BOB.key))
 
 
-def template(stage):
+def latest_template(stage):
     return [effect for effect in stage.effects if isinstance(effect, StartMining)][-1].template
 
 
 def mine(stage):
-    latest = template(stage)
+    latest = latest_template(stage)
     coinbase = latest.coinbase(BOB.key, bytes(32))
     nonce, _ = native.search(latest.header_prefix(coinbase, latest.time), latest.target, 0, 2**32)
     stage.feed(BlockMined(latest.block(coinbase, latest.time, nonce).raw))
 
 
 def test_relayed_transfer_reaches_the_template_and_the_disk():
-    stage, raw = miner(), pay(PLAIN, 0)
+    stage, raw = mining_node(), pay(PLAIN, 0)
     stage.wait(200)  # nothing is left to save, so the timer for that has stopped
     stage.puppet().say("txs", [raw])
     stage.wait(61)
-    assert [transfer.raw for transfer in template(stage).transfers] == [raw]
-    assert pool(Stage(PLAIN, store=stage.store)) == [raw]
+    assert [transfer.raw for transfer in latest_template(stage).transfers] == [raw]
+    assert mempool(Stage(PLAIN, store=stage.store)) == [raw]
 
 
 def test_transfer_that_invalidates_a_mined_block_is_dropped():
-    stage, good, forged = miner(), pay(PLAIN, 0), pay(PLAIN, 1)[:-64] + bytes(64)
+    stage, good, forged = mining_node(), pay(PLAIN, 0), pay(PLAIN, 1)[:-64] + bytes(64)
     stage.ask(SubmitTransfer(good))
     stage.held_back = (VerifyTransfers,)
     stage.ask_later(SubmitTransfer(forged))
-    stage.feed(TransfersVerified(stage.held.pop().job, (True,)))  # a fault of the runtime
+    stage.feed(TransfersVerified(stage.held.pop().job, (True,)))  # a faulty worker accepts the signature
     stage.wait(3)
-    assert len(template(stage).transfers) == 2
+    assert len(latest_template(stage).transfers) == 2
     mine(stage)
-    assert (stage.node.queries.tip.height, pool(stage)) == (0, [good])
+    assert (stage.node.queries.tip.height, mempool(stage)) == (0, [good])
     assert stage.node.queries.dropped(txid(forged)).reason == "invalid-in-block"
     warnings = [event.text for event in stage.events if isinstance(event, Notice) and event.level == "warning"]
     assert [wire.display_hash(txid(forged)) in text for text in warnings] == [True]
     mine(stage)
-    assert (stage.node.queries.tip.height, pool(stage)) == (1, [])
+    assert (stage.node.queries.tip.height, mempool(stage)) == (1, [])
 
 
 def test_invalid_submitted_block_drops_no_transfer():
-    stage, raw = miner(), pay(PLAIN, 0)
+    stage, raw = mining_node(), pay(PLAIN, 0)
     stage.ask(SubmitTransfer(raw))
     stage.wait(3)
     assert stage.ask(SubmitBlock(forge(PLAIN, "twice", genesis(PLAIN), [raw, pay(PLAIN, 5)]).raw)) == "bad-tx-sequence"
-    assert pool(stage) == [raw]
+    assert mempool(stage) == [raw]

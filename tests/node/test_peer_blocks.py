@@ -1,5 +1,6 @@
-"""Bodies from peers: a wrong body is the sender's fault, an invalid block is invalid from any peer; honest peers are
-never punished, and a block is fetched until it is here.
+"""A wrong body is the fault of its sender, but an invalid block is invalid whoever sends it.
+
+Honest peers are never penalised, and a block is requested until it arrives.
 """
 
 from __future__ import annotations
@@ -26,24 +27,24 @@ def pay(sequence: int, amount: int = 5) -> bytes:
     return ALICE.transfer(NETWORK.genesis_hash, sequence, BOB.key, amount, fee=1000)
 
 
-def claimed(block_height: int, fees: int = 0) -> bytes:
+def coinbase(block_height: int, fees: int = 0) -> bytes:
     return wire.coinbase(block_height, MINER, NETWORK.subsidy(block_height) + fees)
 
 
-FULL = forge(NETWORK, "full", TIP, [pay(0), pay(1)])
+FULL_BLOCK = forge(NETWORK, "full", TIP, [pay(0), pay(1)])
 """A valid block with three transactions, so the last one is duplicated in its merkle tree."""
 BAD_BODIES = {
-    "bad-txnmrklroot": FULL.with_body(FULL.transactions[:2]),
-    "bad-txns-duplicate": FULL.with_body([*FULL.transactions, FULL.transactions[-1]]),
-    "bad-blk-encoding": FULL.raw[:-1],
-    "bad-blk-length": FULL.raw + bytes(NETWORK.max_block_bytes),
+    "bad-txnmrklroot": FULL_BLOCK.with_body(FULL_BLOCK.transactions[:2]),
+    "bad-txns-duplicate": FULL_BLOCK.with_body([*FULL_BLOCK.transactions, FULL_BLOCK.transactions[-1]]),
+    "bad-blk-encoding": FULL_BLOCK.raw[:-1],
+    "bad-blk-length": FULL_BLOCK.raw + bytes(NETWORK.max_block_bytes),
 }
 INVALID_BLOCKS = {
-    # level 2: checked on the block alone
+    # Stateless checks find these.
     "bad-tx-signature": forge(NETWORK, "unsigned", TIP, [pay(0)[:-64] + bytes(64)]),
     "bad-cb-missing": forge(NETWORK, "no coinbase", TIP, transactions=[pay(0)]),
-    "bad-cb-multiple": forge(NETWORK, "two coinbases", TIP, transactions=[claimed(3), claimed(4)]),
-    # level 3: against the state
+    "bad-cb-multiple": forge(NETWORK, "two coinbases", TIP, transactions=[coinbase(3), coinbase(4)]),
+    # Checks against the accounts and the chain find these.
     "bad-cb-amount": forge(NETWORK, "greedy", TIP, claim=NETWORK.subsidy(3) + 1),
     "bad-cb-height": forge(NETWORK, "lost", TIP, height=9),
     "bad-tx-balance": forge(NETWORK, "unfunded", TIP, [pay(0, 10**6)]),
@@ -64,7 +65,7 @@ def tip(stage: Stage) -> bytes:
     return stage.node.queries.tip.hash
 
 
-def points(stage: Stage, peer: Puppet) -> int:
+def misbehaviour_score(stage: Stage, peer: Puppet) -> int:
     return stage.node.queries.points(peer.peer, stage.now)
 
 
@@ -81,12 +82,14 @@ def refusals(stage: Stage) -> list[tuple[bytes, str]]:
 
 
 @pytest.mark.parametrize("code", BAD_BODIES)
-@pytest.mark.parametrize("asked", [True, False])
-def test_wrong_body_disconnects_its_sender_without_invalidating_the_block(stage: Stage, code: str, asked: bool) -> None:
-    if asked:
-        liar: Puppet = stage.chain_puppet([*TRUNK, FULL], ready=False)
+@pytest.mark.parametrize("is_requested", [True, False])
+def test_wrong_body_disconnects_its_sender_without_invalidating_the_block(
+    stage: Stage, code: str, is_requested: bool
+) -> None:
+    if is_requested:
+        liar: Puppet = stage.chain_puppet([*TRUNK, FULL_BLOCK], ready=False)
         assert isinstance(liar, ChainPuppet)
-        liar.swaps[FULL.hash] = BAD_BODIES[code]
+        liar.swaps[FULL_BLOCK.hash] = BAD_BODIES[code]
         liar.greet()
     else:
         liar = stage.puppet()
@@ -94,23 +97,23 @@ def test_wrong_body_disconnects_its_sender_without_invalidating_the_block(stage:
     assert liar.farewell is not None
     assert liar.farewell[0] == "misbehaviour"
     assert code in liar.farewell[1]
-    assert not is_invalid(stage, FULL)
+    assert not is_invalid(stage, FULL_BLOCK)
     assert refusals(stage) == []
     assert tip(stage) == TIP.hash
 
 
 @pytest.mark.parametrize("code", BAD_BODIES)
 def test_block_is_fetched_from_another_peer_after_a_wrong_body(stage: Stage, code: str) -> None:
-    liar = stage.chain_puppet([*TRUNK, FULL], inbound=False, ready=False)
-    liar.swaps[FULL.hash] = BAD_BODIES[code]
+    liar = stage.chain_puppet([*TRUNK, FULL_BLOCK], inbound=False, ready=False)
+    liar.swaps[FULL_BLOCK.hash] = BAD_BODIES[code]
     stage.held_back = (VerifyBlocks,)
     liar.greet()
-    honest = stage.chain_puppet([*TRUNK, FULL])
-    assert liar.served == [FULL.hash]
+    honest = stage.chain_puppet([*TRUNK, FULL_BLOCK])
+    assert liar.served == [FULL_BLOCK.hash]
     assert liar.closed
-    assert honest.served == [FULL.hash]
+    assert honest.served == [FULL_BLOCK.hash]
     stage.release()
-    assert tip(stage) == FULL.hash
+    assert tip(stage) == FULL_BLOCK.hash
 
 
 def test_wrong_body_does_not_hide_a_submitted_block(stage: Stage) -> None:
@@ -118,16 +121,16 @@ def test_wrong_body_does_not_hide_a_submitted_block(stage: Stage) -> None:
     stage.held_back = (VerifyBlocks,)
     liar = stage.puppet()
     liar.say("block", BAD_BODIES["bad-txnmrklroot"])
-    answers = stage.ask_later(SubmitBlock(FULL.raw))
+    request_id = stage.ask_later(SubmitBlock(FULL_BLOCK.raw))
     stage.release()
-    assert stage.answers.pop(answers) is None
-    assert tip(stage) == FULL.hash
+    assert stage.answers.pop(request_id) is None
+    assert tip(stage) == FULL_BLOCK.hash
     assert liar.closed
 
 
 def test_body_shorter_than_a_header_is_a_protocol_error(stage: Stage) -> None:
     peer = stage.puppet()
-    peer.say("block", FULL.raw[:79])
+    peer.say("block", FULL_BLOCK.raw[:79])
     assert peer.farewell is not None
     assert peer.farewell[0] == "protocol_error"
 
@@ -140,7 +143,7 @@ def test_requested_invalid_block_is_marked_without_penalising_its_sender(stage: 
     block = INVALID_BLOCKS[code]
     peer = stage.chain_puppet([*TRUNK, block])
     assert peer.served == [block.hash]
-    assert points(stage, peer) == 0
+    assert misbehaviour_score(stage, peer) == 0
     assert peer.closed is None
     assert is_invalid(stage, block)
     assert refusals(stage) == [(block.hash, code)]
@@ -156,7 +159,7 @@ def test_invalid_block_is_not_refetched_and_its_children_are_refused(stage: Stag
     assert peer.wanted(BLOCK) == []
     assert stage.node.queries.entry(child.hash) is None
     peer.announce(child)
-    assert points(stage, peer) >= 5
+    assert misbehaviour_score(stage, peer) >= 5
     assert tip(stage) == TIP.hash
     honest = forge(NETWORK, "honest", TIP)
     stage.chain_puppet([*TRUNK, honest, forge(NETWORK, "honest child", honest)])
@@ -198,9 +201,9 @@ def test_unrequested_block_failing_state_checks_disconnects_its_sender(stage: St
 
 def test_unrequested_block_with_more_work_is_accepted(stage: Stage) -> None:
     peer = stage.puppet()
-    peer.say("block", FULL.raw)
-    assert tip(stage) == FULL.hash
-    assert points(stage, peer) == 0
+    peer.say("block", FULL_BLOCK.raw)
+    assert tip(stage) == FULL_BLOCK.hash
+    assert misbehaviour_score(stage, peer) == 0
 
 
 def test_unrequested_block_without_more_work_is_dropped(stage: Stage) -> None:
@@ -209,9 +212,9 @@ def test_unrequested_block_without_more_work_is_dropped(stage: Stage) -> None:
     peer.say("block", competing.raw)
     assert stage.node.queries.raw_block(entry_of(stage, competing)) is None
     assert stage.store.body(competing.hash) is None
-    assert points(stage, peer) == 0, "the header was new"
+    assert misbehaviour_score(stage, peer) == 0, "the header was new"
     peer.say("block", competing.raw)
-    assert points(stage, peer) == 2
+    assert misbehaviour_score(stage, peer) == 2
     assert stage.store.body(competing.hash) is None
     assert tip(stage) == TIP.hash
 
@@ -226,15 +229,15 @@ def test_duplicate_block_is_not_penalised(stage: Stage) -> None:
     peer = stage.puppet()
     for block in (ROOT, *TRUNK):
         peer.say("block", block.raw)
-    assert points(stage, peer) == 0
+    assert misbehaviour_score(stage, peer) == 0
 
 
 def test_unrequested_bodies_do_not_pile_up_behind_busy_workers(stage: Stage) -> None:
-    """Unrequested bodies do not queue for workers: only a bounded number is under verification."""
+    """At most 64 unrequested bodies wait for verification at a time."""
     many = grow(NETWORK, TIP, 300, "many")
-    lazy = stage.chain_puppet([*TRUNK, *many], ready=False)
-    lazy.silent = {"want"}
-    lazy.greet()
+    stalling = stage.chain_puppet([*TRUNK, *many], ready=False)
+    stalling.silent = {"want"}
+    stalling.greet()
     stage.held_back = (VerifyBlocks,)
     peer = stage.puppet()
     for block in many:
@@ -249,15 +252,15 @@ def test_unrequested_block_with_unknown_parent_triggers_header_sync(stage: Stage
     peer = stage.chain_puppet([*TRUNK, *more], ready=False)
     peer.greet(work=0)
     peer.say("block", more[-1].raw)
-    assert points(stage, peer) == 5
+    assert misbehaviour_score(stage, peer) == 5
     assert tip(stage) == more[-1].hash
 
 
 def test_late_body_is_accepted_after_its_request_timed_out(stage: Stage) -> None:
-    slow = stage.chain_puppet([*TRUNK, FULL], inbound=False, ready=False)
+    slow = stage.chain_puppet([*TRUNK, FULL_BLOCK], inbound=False, ready=False)
     slow.silent = {"want"}
     slow.greet()
     stage.wait(25)
-    slow.say("block", FULL.raw)
-    assert points(stage, slow) == 0
-    assert tip(stage) == FULL.hash
+    slow.say("block", FULL_BLOCK.raw)
+    assert misbehaviour_score(stage, slow) == 0
+    assert tip(stage) == FULL_BLOCK.hash

@@ -18,11 +18,11 @@ from tests.support.puppet import BLOCK, NO_STOP, TRANSACTION, Puppet, Stage, fra
 NETWORK = Network()
 ROOT = genesis(NETWORK)
 CHAIN = grow(NETWORK, ROOT, 300)
-MANY = [sha256(number.to_bytes(4, "big")).digest() for number in range(20_000)]
+UNKNOWN_HASHES = [sha256(number.to_bytes(4, "big")).digest() for number in range(20_000)]
 
 
 @pytest.fixture(scope="module")
-def store() -> Stage:
+def synced_node() -> Stage:
     """A node that has the whole chain."""
     stage = Stage(NETWORK)
     stage.chain_puppet(CHAIN).leave()
@@ -30,50 +30,52 @@ def store() -> Stage:
 
 
 @pytest.fixture
-def stage(store: Stage) -> Stage:
+def stage(synced_node: Stage) -> Stage:
     """A node that was just started on the chain: its bodies are on disk only."""
-    return Stage(NETWORK, store=store.store)
+    return Stage(NETWORK, store=synced_node.store)
 
 
-def in_thousands(name: str, kind: int, hashes: list[bytes]) -> bytes:
+def batched_messages(name: str, kind: int, hashes: list[bytes]) -> bytes:
+    """Returns messages of type `name` with at most 1,000 hashes each, which is the protocol's limit."""
     return b"".join(message(name, kind, hashes[start : start + 1000]) for start in range(0, len(hashes), 1000))
 
 
-def points(stage: Stage, peer: Puppet) -> int:
+def misbehaviour_score(stage: Stage, peer: Puppet) -> int:
     return stage.node.queries.points(peer.peer, stage.now)
 
 
 # --- rates
 
 
-def small(name: str, *fields: object) -> Callable[[int], bytes]:
+def constant_message(name: str, *fields: object) -> Callable[[int], bytes]:
     return lambda number: message(name, *fields)
 
 
-ENDLESS: dict[str, Callable[[int], bytes]] = {
-    "ping": small("ping", 1),
-    "pong": small("pong", 1),
-    "get_addrs": small("get_addrs"),
-    "addrs": small("addrs", []),
-    "inv": small("inv", TRANSACTION, []),
-    "inv of a known block": small("inv", BLOCK, [ROOT.hash]),
-    "want": small("want", TRANSACTION, []),
-    "missing": small("missing", BLOCK, []),
-    "txs": small("txs", []),
-    "get_headers": small("get_headers", [], NO_STOP),
-    "headers": small("headers", []),
-    "a known header": small("headers", [CHAIN[0].header]),
-    "a known block": small("block", CHAIN[0].raw),
-    "fee_filter": small("fee_filter", 5),
+FLOOD_MESSAGES: dict[str, Callable[[int], bytes]] = {
+    "ping": constant_message("ping", 1),
+    "pong": constant_message("pong", 1),
+    "get_addrs": constant_message("get_addrs"),
+    "addrs": constant_message("addrs", []),
+    "inv": constant_message("inv", TRANSACTION, []),
+    "inv of a known block": constant_message("inv", BLOCK, [ROOT.hash]),
+    "want": constant_message("want", TRANSACTION, []),
+    "missing": constant_message("missing", BLOCK, []),
+    "txs": constant_message("txs", []),
+    "get_headers": constant_message("get_headers", [], NO_STOP),
+    "headers": constant_message("headers", []),
+    "a known header": constant_message("headers", [CHAIN[0].header]),
+    "a known block": constant_message("block", CHAIN[0].raw),
+    "fee_filter": constant_message("fee_filter", 5),
     "unknown types": lambda number: frame(bytes([150 + number % 100])),
 }
 
 
-@pytest.mark.parametrize("name", ENDLESS)
+@pytest.mark.parametrize("name", FLOOD_MESSAGES)
 def test_flood_of_small_messages_disconnects_the_peer(stage: Stage, name: str) -> None:
     """A peer that floods any kind of message is disconnected, and nothing of it is kept."""
     peer = stage.puppet()
-    data = b"".join(ENDLESS[name](number) for number in range(2_100))
+    # The limit for all messages together allows a burst of 2,000.
+    data = b"".join(FLOOD_MESSAGES[name](number) for number in range(2_100))
     peer.send(data)
     assert peer.farewell is not None
     assert peer.farewell[0] == "misbehaviour"
@@ -84,17 +86,18 @@ def test_flood_of_small_messages_disconnects_the_peer(stage: Stage, name: str) -
 def test_honest_message_rate_is_not_penalised(stage: Stage, name: str) -> None:
     peer = stage.puppet()
     for second in range(20):
-        peer.send(b"".join(ENDLESS[name](number) for number in range(90)))
+        peer.send(b"".join(FLOOD_MESSAGES[name](number) for number in range(90)))
         stage.wait(1)
-        assert points(stage, peer) == 0, second
+        assert misbehaviour_score(stage, peer) == 0, second
 
 
 def test_messages_over_the_rate_are_ignored_and_penalised(stage: Stage) -> None:
     peer = stage.puppet()
     for _ in range(70):
         peer.say("ping", 9)
+    # A burst of 60 pings is allowed. Each of the other ten costs two points.
     assert len(peer.all("pong")) == 60
-    assert points(stage, peer) == 2 * 10
+    assert misbehaviour_score(stage, peer) == 2 * 10
     stage.wait(1)
     peer.say("ping", 9)
     assert len(peer.all("pong")) == 61
@@ -104,21 +107,21 @@ def test_messages_over_the_rate_are_ignored_and_penalised(stage: Stage) -> None:
 
 
 def test_tracked_announcements_are_bounded(stage: Stage) -> None:
-    """An inv flood: 256 objects are requested, at most 5,000 tracked, and memory stays constant."""
+    """For one peer, the node requests 256 transactions at a time and tracks at most 5,000."""
     peer = stage.puppet()
-    peer.send(in_thousands("inv", TRANSACTION, MANY[:10_000]))
-    assert peer.wanted(TRANSACTION) == MANY[:256]
+    peer.send(batched_messages("inv", TRANSACTION, UNKNOWN_HASHES[:10_000]))
+    assert peer.wanted(TRANSACTION) == UNKNOWN_HASHES[:256]
     assert len(stage.node._parts.tracker) == 5_000
-    more = [sha256(wanted).digest() for wanted in MANY]
-    assert peak_of(lambda: peer.send(in_thousands("inv", TRANSACTION, more))) < 4_000_000
+    more = [sha256(wanted).digest() for wanted in UNKNOWN_HASHES]
+    assert peak_of(lambda: peer.send(batched_messages("inv", TRANSACTION, more))) < 4_000_000
     assert len(stage.node._parts.tracker) == 5_000
     assert peer.closed is None
 
 
 def test_announcement_flood_does_not_block_other_peers(stage: Stage) -> None:
     for _ in range(12):
-        stage.puppet().send(in_thousands("inv", TRANSACTION, MANY[:5_000]))
-        MANY.append(MANY.pop(0))
+        stage.puppet().send(batched_messages("inv", TRANSACTION, UNKNOWN_HASHES[:5_000]))
+        UNKNOWN_HASHES.append(UNKNOWN_HASHES.pop(0))
     honest = stage.puppet()
     honest.say("inv", TRANSACTION, [wire.sha256d(b"news")])
     assert honest.wanted(TRANSACTION) == [wire.sha256d(b"news")]
@@ -126,7 +129,7 @@ def test_announcement_flood_does_not_block_other_peers(stage: Stage) -> None:
 
 def test_unknown_block_announcements_cause_one_header_request_at_a_time(stage: Stage) -> None:
     peer = stage.puppet()
-    for block_hash in MANY[:200]:
+    for block_hash in UNKNOWN_HASHES[:200]:
         peer.say("inv", BLOCK, [block_hash])
     assert len(peer.all("get_headers")) == 1
     assert peer.wanted(BLOCK) == []
@@ -138,26 +141,27 @@ def test_unknown_block_announcements_cause_one_header_request_at_a_time(stage: S
 def test_wants_for_unknown_objects_get_one_missing_message(stage: Stage) -> None:
     peer = stage.puppet()
     for kind in (TRANSACTION, BLOCK):
-        peer.say("want", kind, MANY[:1000])
-        assert peer.take("missing") == [[kind, MANY[:1000]]]
+        peer.say("want", kind, UNKNOWN_HASHES[:1000])
+        assert peer.take("missing") == [[kind, UNKNOWN_HASHES[:1000]]]
 
 
 def test_wants_beyond_the_queue_limit_are_answered_as_missing(stage: Stage) -> None:
     peer = stage.puppet()
     chain = grow(NETWORK, CHAIN[-1], 4_700)
     stage.chain_puppet([*CHAIN, *chain]).leave()
-    asked = [block.hash for block in (*CHAIN, *chain)]
+    requested = [block.hash for block in (*CHAIN, *chain)]
     stage.held_back = (ReadBlocks,)
-    peer.send(in_thousands("want", BLOCK, asked))
+    peer.send(batched_messages("want", BLOCK, requested))
     refused = [block_hash for fields in peer.all("missing") for block_hash in fields[1]]
-    assert refused == asked[2_000:]
+    # At most 2,000 requested blocks are queued for one peer.
+    assert refused == requested[2_000:]
     stage.release()
-    assert [wire.sha256d(fields[0][:80]) for fields in peer.all("block")] == asked[:2_000]
+    assert [wire.sha256d(fields[0][:80]) for fields in peer.all("block")] == requested[:2_000]
     assert peer.closed is None
 
 
-def test_small_blocks_in_memory_are_served_in_portions(store: Stage) -> None:
-    peer = store.puppet()
+def test_small_blocks_in_memory_are_served_in_portions(synced_node: Stage) -> None:
+    peer = synced_node.puppet()
     peer.reads = False
     peer.say("want", BLOCK, [block.hash for block in CHAIN])
     served = len(peer.all("block"))
@@ -168,19 +172,29 @@ def test_small_blocks_in_memory_are_served_in_portions(store: Stage) -> None:
 
 def test_missing_and_present_blocks_are_answered_in_the_order_asked(stage: Stage) -> None:
     peer = stage.puppet()
-    asked = [MANY[0], CHAIN[0].hash, MANY[1], MANY[2], CHAIN[1].hash, MANY[3]]
-    peer.say("want", BLOCK, asked)
-    answers = [said for said in peer.said if said.name in ("block", "missing")]
-    answered = [[wire.sha256d(said.fields[0][:80])] if said.name == "block" else said.fields[1] for said in answers]
-    assert [block_hash for hashes in answered for block_hash in hashes] == asked
+    requested = [
+        UNKNOWN_HASHES[0],
+        CHAIN[0].hash,
+        UNKNOWN_HASHES[1],
+        UNKNOWN_HASHES[2],
+        CHAIN[1].hash,
+        UNKNOWN_HASHES[3],
+    ]
+    peer.say("want", BLOCK, requested)
+    answers = [received for received in peer.said if received.name in ("block", "missing")]
+    answered = [
+        [wire.sha256d(received.fields[0][:80])] if received.name == "block" else received.fields[1]
+        for received in answers
+    ]
+    assert [block_hash for hashes in answered for block_hash in hashes] == requested
 
 
 def test_missing_blocks_are_split_over_several_messages(stage: Stage) -> None:
     """A thousand unknown blocks, twice, queued behind one that is read from disk."""
     stage.held_back = (ReadBlocks,)
     peer = stage.puppet()
-    peer.say("want", BLOCK, [CHAIN[0].hash, *MANY[:999]])
-    peer.say("want", BLOCK, MANY[1000:2000])
+    peer.say("want", BLOCK, [CHAIN[0].hash, *UNKNOWN_HASHES[:999]])
+    peer.say("want", BLOCK, UNKNOWN_HASHES[1000:2000])
     assert peer.all("missing") == []
     stage.release()
     assert [len(fields[1]) for fields in peer.all("missing")] == [1000, 999]
@@ -190,33 +204,36 @@ def test_missing_blocks_are_split_over_several_messages(stage: Stage) -> None:
 
 
 ALICE = signer("alice")
-BULKY = Network(allocations=((ALICE.key, 10**9),))
-PAUSE = 1024 * 1024
+FUNDED_NETWORK = Network(allocations=((ALICE.key, 10**9),))
+PAUSE_BYTES = 1024 * 1024
 """The number of unsent bytes at which serving a peer pauses (docs/wire.md)."""
 
 
-def bulky_blocks(count: int) -> list[Forged]:
+def large_blocks(count: int) -> list[Forged]:
     """Returns blocks of about 90 KB, filled with memos."""
     blocks: list[Forged] = []
     sequence = 0
     for number in range(count):
-        notes = [
-            ALICE.transfer(BULKY.genesis_hash, sequence + place, ALICE.key, 0, 1, bytes(512)) for place in range(135)
+        transfers = [
+            ALICE.transfer(FUNDED_NETWORK.genesis_hash, sequence + offset, ALICE.key, 0, 1, bytes(512))
+            for offset in range(135)
         ]
-        sequence += len(notes)
-        blocks.append(forge(BULKY, f"bulky {number}", blocks[-1] if blocks else genesis(BULKY), notes))
+        sequence += len(transfers)
+        blocks.append(
+            forge(FUNDED_NETWORK, f"bulky {number}", blocks[-1] if blocks else genesis(FUNDED_NETWORK), transfers)
+        )
     return blocks
 
 
 def test_block_serving_pauses_until_the_peer_reads() -> None:
     """Serving stops at a megabyte; then each block is sent as the peer makes room for it."""
-    blocks = bulky_blocks(20)
-    stage = Stage(BULKY)
+    blocks = large_blocks(20)
+    stage = Stage(FUNDED_NETWORK)
     stage.chain_puppet(blocks).leave()
     peer = stage.puppet()
     peer.reads = False
     peer.say("want", BLOCK, [block.hash for block in blocks])
-    assert PAUSE <= peer.unread < PAUSE + 100_000
+    assert PAUSE_BYTES <= peer.unread < PAUSE_BYTES + 100_000
     served = len(peer.all("block"))
     peer.drain(90_000)
     assert len(peer.all("block")) == served + 1
@@ -228,10 +245,10 @@ def test_block_serving_pauses_until_the_peer_reads() -> None:
 
 
 def test_transactions_are_not_served_to_a_peer_that_does_not_read() -> None:
-    blocks = bulky_blocks(14)
-    stage = Stage(BULKY)
+    blocks = large_blocks(14)
+    stage = Stage(FUNDED_NETWORK)
     stage.chain_puppet(blocks).leave()
-    raw = ALICE.transfer(BULKY.genesis_hash, 14 * 135, ALICE.key, 0, 1000)
+    raw = ALICE.transfer(FUNDED_NETWORK.genesis_hash, 14 * 135, ALICE.key, 0, 1000)
     stage.puppet().say("txs", [raw])
     peer = stage.puppet()
     peer.reads = False
@@ -252,7 +269,8 @@ def test_header_serving_pauses_until_the_peer_reads() -> None:
     for _ in range(40):
         peer.say("get_headers", [ROOT.hash], NO_STOP)
     peer.say("get_headers", [stage.node.queries.tip.hash], NO_STOP)
-    assert PAUSE <= peer.unread < PAUSE + 170_000
+    # One answer with 2,000 headers has about 165,000 bytes.
+    assert PAUSE_BYTES <= peer.unread < PAUSE_BYTES + 170_000
     answered = len(peer.all("headers"))
     assert answered < 10
     peer.read()
@@ -264,21 +282,21 @@ def test_header_serving_pauses_until_the_peer_reads() -> None:
 
 def test_stalled_readers_are_disconnected_to_make_room_for_others() -> None:
     """Forty stalled peers would hold 45 MB. The last ones wait, and after two seconds the others are disconnected."""
-    blocks = bulky_blocks(14)
-    stage = Stage(BULKY)
+    blocks = large_blocks(14)
+    stage = Stage(FUNDED_NETWORK)
     stage.chain_puppet(blocks).leave()
-    asked = [block.hash for block in blocks]
-    silent = [stage.puppet() for _ in range(40)]
-    for peer in silent:
+    requested = [block.hash for block in blocks]
+    stalled = [stage.puppet() for _ in range(40)]
+    for peer in stalled:
         peer.reads = False
-        peer.say("want", BLOCK, asked)
-    assert sum(peer.unread for peer in silent) < 34 * PAUSE
+        peer.say("want", BLOCK, requested)
+    assert sum(peer.unread for peer in stalled) < 34 * PAUSE_BYTES
     honest = stage.puppet()
-    honest.say("want", BLOCK, asked)
+    honest.say("want", BLOCK, requested)
     assert honest.all("block") == []
     stage.wait(5)
     assert [fields[0] for fields in honest.all("block")] == [block.raw for block in blocks]
-    assert all(peer.closed for peer in silent[:30])
+    assert all(peer.closed for peer in stalled[:30])
 
 
 def test_reading_peer_gets_every_header_request_answered() -> None:
@@ -293,7 +311,7 @@ def test_reading_peer_gets_every_header_request_answered() -> None:
 # --- addresses
 
 
-def entries(count: int, net: str = "198.51") -> list[list[object]]:
+def address_entries(count: int, net: str = "198.51") -> list[list[object]]:
     seen = NETWORK.genesis_time + 1_000_000
     return [[f"/ip4/{net}.{number // 250}.{1 + number % 250}/tcp/30700", seen, 0] for number in range(count)]
 
@@ -302,25 +320,27 @@ def test_address_flood_fills_only_part_of_the_table(stage: Stage) -> None:
     dialled = stage.puppet(inbound=False)
     assert dialled.all("get_addrs")
     for _ in range(20):
-        dialled.say("addrs", [entry for group in range(100) for entry in entries(10, f"198.{group}")])
+        dialled.say("addrs", [entry for group in range(100) for entry in address_entries(10, f"198.{group}")])
+    # One source fills at most 8 buckets of 16 addresses. The peer's own address is known too.
     assert 100 <= stage.node.queries.known_addresses() <= 8 * 16 + 1
     assert dialled.closed is None
 
 
 def test_unrequested_addresses_are_limited_to_one_in_ten_seconds(stage: Stage) -> None:
     peer = stage.puppet()
-    peer.say("addrs", entries(1000))
+    peer.say("addrs", address_entries(1000))
     assert stage.node.queries.known_addresses() == 1
     stage.wait(20)
-    peer.say("addrs", entries(1000, "198.52"))
+    peer.say("addrs", address_entries(1000, "198.52"))
     assert stage.node.queries.known_addresses() == 3
 
 
 def test_get_addrs_is_answered_once_and_only_for_inbound_peers(stage: Stage) -> None:
     sender = stage.puppet(inbound=False)
-    sender.say("addrs", [entry for group in range(10) for entry in entries(3, f"198.{group}")])
+    sender.say("addrs", [entry for group in range(10) for entry in address_entries(3, f"198.{group}")])
     requester = stage.puppet()
     requester.say("get_addrs")
+    # The answer has the 30 addresses, and the address of their sender.
     assert [len(fields[0]) for fields in requester.all("addrs")] == [31]
     requester.say("get_addrs")
     assert len(requester.all("addrs")) == 1
@@ -331,7 +351,7 @@ def test_get_addrs_is_answered_once_and_only_for_inbound_peers(stage: Stage) -> 
 def test_dns_local_and_malformed_addresses_are_ignored(stage: Stage) -> None:
     sender = stage.puppet(inbound=False)
     known = stage.node.queries.known_addresses()
-    nonsense = ["/dns/example.org/tcp/1", "/ip4/0.0.0.0/tcp/1", "/ip4/127.0.0.1/tcp/1", "/ip4/10.0.0.1/tcp/1", "", "?"]
-    sender.say("addrs", [[text, 1, 0] for text in nonsense])
+    unusable = ["/dns/example.org/tcp/1", "/ip4/0.0.0.0/tcp/1", "/ip4/127.0.0.1/tcp/1", "/ip4/10.0.0.1/tcp/1", "", "?"]
+    sender.say("addrs", [[text, 1, 0] for text in unusable])
     assert stage.node.queries.known_addresses() == known
     assert sender.closed is None

@@ -67,7 +67,7 @@ SESSION = [
 ]
 """A valid session, from the hello on."""
 
-packed = st.recursive(
+msgpack_values = st.recursive(
     st.none()
     | st.booleans()
     | st.integers(-(2**63), 2**64 - 1)
@@ -85,7 +85,7 @@ headers = st.lists(
 )
 kinds = st.sampled_from([TRANSACTION, BLOCK])
 bodies = st.sampled_from([*(block.raw for block in CHAIN), FULL.raw, FULL.with_body(FULL.transactions[:1])])
-plausible = st.one_of(
+well_formed = st.one_of(
     st.builds(message, st.sampled_from(["inv", "want", "missing"]), kinds, hashes),
     st.builds(message, st.just("get_headers"), hashes, st.sampled_from(HASHES)),
     st.builds(message, st.just("headers"), headers),
@@ -102,13 +102,13 @@ plausible = st.one_of(
 malformed = st.builds(
     lambda number, fields: frame(bytes([number]) + fields),
     st.sampled_from([*TYPES.values(), 0, 13, 14, 15, 99, 255]),
-    packed.map(msgspec.msgpack.encode) | st.binary(max_size=60),
+    msgpack_values.map(msgspec.msgpack.encode) | st.binary(max_size=60),
 )
 """Frames of known and unknown types that hold anything."""
-anything = st.one_of(plausible, plausible, malformed, st.sampled_from(SESSION), st.binary(max_size=80))
+any_input = st.one_of(well_formed, well_formed, malformed, st.sampled_from(SESSION), st.binary(max_size=80))
 
 
-def pieces(data: bytes, cuts: list[int]) -> list[bytes]:
+def split_at(data: bytes, cuts: list[int]) -> list[bytes]:
     """Split the bytes at these positions."""
     edges = [0, *sorted(cut % (len(data) + 1) for cut in cuts), len(data)]
     return [data[start:end] for start, end in pairwise(edges)]
@@ -118,7 +118,7 @@ cuts = st.lists(st.integers(0, 2**16), max_size=5)
 
 
 @pytest.fixture(scope="module")
-def start() -> Stage:
+def synced_node() -> Stage:
     """A node at height 3, for its store."""
     stage = Stage(NETWORK)
     stage.chain_puppet(CHAIN[:3]).leave()
@@ -138,14 +138,14 @@ def assert_still_works(stage: Stage) -> None:
     audit_books(stage.node.queries, stage.store)
 
 
-def fresh(start: Stage) -> Stage:
-    return Stage(NETWORK, store=start.store.copy())
+def copy_node(synced_node: Stage) -> Stage:
+    return Stage(NETWORK, store=synced_node.store.copy())
 
 
 @given(st.lists(st.binary(max_size=300) | malformed | mutants(st.just(HELLO)), max_size=6))
 @settings(max_examples=examples(150))
-def test_node_survives_garbage_before_hello(start: Stage, garbage: list[bytes]) -> None:
-    stage = fresh(start)
+def test_node_survives_garbage_before_hello(synced_node: Stage, garbage: list[bytes]) -> None:
+    stage = copy_node(synced_node)
     peer = stage.puppet(ready=False)
     for data in garbage:
         peer.send(data)
@@ -153,35 +153,37 @@ def test_node_survives_garbage_before_hello(start: Stage, garbage: list[bytes]) 
     assert_still_works(stage)
 
 
-@given(st.lists(anything, max_size=12), cuts, st.booleans())
+@given(st.lists(any_input, max_size=12), cuts, st.booleans())
 @settings(max_examples=examples(300))
 def test_node_survives_garbage_after_hello(
-    start: Stage, garbage: list[bytes], positions: list[int], inbound: bool
+    synced_node: Stage, garbage: list[bytes], positions: list[int], inbound: bool
 ) -> None:
-    stage = fresh(start)
+    stage = copy_node(synced_node)
     peer = stage.puppet(inbound=inbound, ready=False)
     peer.send(HELLO)
-    for data in pieces(b"".join(garbage), positions):
+    for data in split_at(b"".join(garbage), positions):
         peer.send(data)
     assert_still_works(stage)
 
 
 @given(mutants(st.permutations(SESSION[:-1]).map(lambda order: HELLO + b"".join(order))), cuts)
 @settings(max_examples=examples(200))
-def test_node_survives_a_corrupted_session(start: Stage, session: bytes, positions: list[int]) -> None:
-    stage = fresh(start)
+def test_node_survives_a_corrupted_session(synced_node: Stage, session: bytes, positions: list[int]) -> None:
+    stage = copy_node(synced_node)
     peer = stage.puppet(ready=False)
-    for data in pieces(session, positions):
+    for data in split_at(session, positions):
         peer.send(data)
     assert_still_works(stage)
 
 
-@given(st.lists(st.tuples(st.integers(0, 2), anything), max_size=20), st.lists(st.booleans(), min_size=20, max_size=20))
+@given(
+    st.lists(st.tuples(st.integers(0, 2), any_input), max_size=20), st.lists(st.booleans(), min_size=20, max_size=20)
+)
 @settings(max_examples=examples(150))
 def test_node_survives_interleaved_garbage_from_several_peers(
-    start: Stage, garbage: list[tuple[int, bytes]], pauses: list[bool]
+    synced_node: Stage, garbage: list[tuple[int, bytes]], pauses: list[bool]
 ) -> None:
-    stage = fresh(start)
+    stage = copy_node(synced_node)
     peers = [stage.puppet(inbound=number > 0) for number in range(3)]
     for (number, data), pause in zip(garbage, pauses, strict=False):
         peers[number].send(data)
@@ -190,11 +192,12 @@ def test_node_survives_interleaved_garbage_from_several_peers(
     assert_still_works(stage)
 
 
-def reachable(stage: Stage) -> int:
+def count_reachable_objects(stage: Stage) -> int:
     """Returns the number of objects that the node keeps."""
     seen: set[int] = set()
     waiting: list[object] = [stage.node]
-    shared = (type, ModuleType, FunctionType, ChainSpec, Rulebook, MemoryStore, Random)  # it draws values ahead
+    # `Random` is skipped too, because it buffers values in advance.
+    shared = (type, ModuleType, FunctionType, ChainSpec, Rulebook, MemoryStore, Random)
     while waiting:
         found = waiting.pop()
         if id(found) not in seen and not isinstance(found, shared):
@@ -203,21 +206,21 @@ def reachable(stage: Stage) -> int:
     return len(seen)
 
 
-@given(st.lists(anything, max_size=12))
+@given(st.lists(any_input, max_size=12))
 @settings(max_examples=examples(60))
-def test_repeated_garbage_does_not_grow_the_node(start: Stage, garbage: list[bytes]) -> None:
+def test_repeated_garbage_does_not_grow_the_node(synced_node: Stage, garbage: list[bytes]) -> None:
     """Each repetition uses a new connection."""
-    stage = fresh(start)
+    stage = copy_node(synced_node)
 
-    def visit() -> None:
+    def connect_send_and_leave() -> None:
         peer = stage.puppet("203.0.113.5", ready=False)
         peer.send(HELLO + b"".join(garbage))
         peer.leave()
         stage.wait(25)
 
     for _ in range(3):
-        visit()
-    before = reachable(stage)
+        connect_send_and_leave()
+    before = count_reachable_objects(stage)
     for _ in range(6):
-        visit()
-    assert reachable(stage) <= before + 20
+        connect_send_and_leave()
+    assert count_reachable_objects(stage) <= before + 20

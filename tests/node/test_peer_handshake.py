@@ -19,8 +19,8 @@ from tests.support.puppet import Puppet, Stage
 
 NETWORK = Network()
 ROOT = genesis(NETWORK)
-HERE = NETWORK.genesis_hash
-BIG = 4096
+GENESIS_HASH = NETWORK.genesis_hash
+FRAME_LIMIT_BEFORE_HELLO = 4096
 """Payload bytes allowed before hello (docs/wire.md)."""
 
 
@@ -29,51 +29,52 @@ def stage() -> Stage:
     return Stage(NETWORK)
 
 
-def own_nonce(peer: Puppet) -> int:
+def node_nonce(peer: Puppet) -> int:
     """Returns the nonce in the node's hello."""
     return int(peer.all("hello")[0][8])
 
 
-def ups(stage: Stage) -> int:
+def peer_up_count(stage: Stage) -> int:
     return sum(isinstance(event, PeerUp) for event in stage.events)
 
 
 def test_both_sides_send_hello_without_waiting(stage: Stage) -> None:
     peer = stage.puppet(ready=False)
     [fields] = peer.all("hello")
+    # The fields begin with the protocol version, agent, genesis hash, time, tip height and tip work.
     assert fields[:1] == [1]
-    assert fields[2:6] == [HERE, stage.wall_s, 0, puppet.chain_work([ROOT]).to_bytes(32, "big")]
-    assert ups(stage) == 0
+    assert fields[2:6] == [GENESIS_HASH, stage.wall_s, 0, puppet.chain_work([ROOT]).to_bytes(32, "big")]
+    assert peer_up_count(stage) == 0
     peer.greet()
-    assert ups(stage) == 1
+    assert peer_up_count(stage) == 1
     assert peer.all("ping")
 
 
 def test_hello_carries_the_mapped_port(stage: Stage) -> None:
     stage.feed(PortMapped(40_000))
     [fields] = stage.puppet(ready=False).all("hello")
-    assert fields[6] == 40_000
+    assert fields[6] == 40_000  # the listening port
 
 
 def test_hello_carries_the_durable_tip(stage: Stage) -> None:
     blocks = puppet.grow(NETWORK, ROOT, 3)
     stage.chain_puppet(blocks)
     [fields] = stage.puppet(ready=False).all("hello")
-    assert fields[4] == 3
+    assert fields[4] == 3  # the tip's height, which is followed by its work
     assert int.from_bytes(fields[5], "big") == puppet.chain_work([ROOT, *blocks])
 
 
 def test_wrong_network_goodbye_names_both_genesis_hashes(stage: Stage) -> None:
-    there = Network(genesis_message="another chain").genesis_hash
+    other_genesis_hash = Network(genesis_message="another chain").genesis_hash
     peer = stage.puppet(ready=False)
-    peer.send(puppet.hello(there))
+    peer.send(puppet.hello(other_genesis_hash))
     assert peer.farewell is not None
     code, text = peer.farewell
     assert code == "wrong_network"
-    assert wire.display_hash(HERE) in text
-    assert wire.display_hash(there) in text
+    assert wire.display_hash(GENESIS_HASH) in text
+    assert wire.display_hash(other_genesis_hash) in text
     assert peer.closed
-    assert ups(stage) == 0
+    assert peer_up_count(stage) == 0
 
 
 def test_wrong_network_is_reported_before_an_old_protocol(stage: Stage) -> None:
@@ -89,14 +90,14 @@ def test_old_protocol_is_refused_and_a_newer_one_accepted(stage: Stage) -> None:
     assert old.farewell == ("old_protocol", "protocol version 0 is too old, 1 or newer is needed")
     new.greet(protocol=7)
     assert new.closed is None
-    assert ups(stage) == 1
+    assert peer_up_count(stage) == 1
 
 
 def test_self_connection_is_refused_and_not_redialled() -> None:
     own = Endpoint(NetAddress("203.0.113.1", 30700))
     stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, connect=(own,)))
     peer = stage.puppet(own.address.host, inbound=False, ready=False)
-    peer.greet(nonce=own_nonce(peer))
+    peer.greet(nonce=node_nonce(peer))
     assert peer.farewell is not None
     assert peer.farewell[0] == "self_connection"
     dials = stage.effects.count(Dial(own))
@@ -116,9 +117,9 @@ def test_duplicate_dial_keeps_the_first_connection(stage: Stage) -> None:
 
 @pytest.mark.parametrize("theirs_is_greater", [False, True])
 def test_simultaneous_dials_keep_one_connection(stage: Stage, theirs_is_greater: bool) -> None:
-    """The connection dialled by the greater nonce ends, whichever came first."""
+    """The node closes the connection that was dialled by the side with the greater nonce, whichever came first."""
     dialled = stage.puppet("203.0.113.9", inbound=False, ready=False)
-    nonce = own_nonce(dialled) + (1 if theirs_is_greater else -1)
+    nonce = node_nonce(dialled) + (1 if theirs_is_greater else -1)
     dialled.greet(nonce=nonce)
     accepted = stage.puppet("203.0.113.9", inbound=True, ready=False)
     accepted.greet(nonce=nonce)
@@ -148,7 +149,7 @@ def test_missing_hello_times_out_after_ten_seconds(stage: Stage) -> None:
 
 def test_slowly_sent_hello_also_times_out_after_ten_seconds(stage: Stage) -> None:
     peer = stage.puppet(ready=False)
-    for byte in puppet.hello(HERE)[:-1]:
+    for byte in puppet.hello(GENESIS_HASH)[:-1]:
         peer.send(bytes([byte]))
         stage.wait(0.12)
     assert peer.farewell is not None
@@ -156,20 +157,20 @@ def test_slowly_sent_hello_also_times_out_after_ten_seconds(stage: Stage) -> Non
 
 
 def test_missing_pong_disconnects_the_peer(stage: Stage) -> None:
-    deaf = stage.puppet(ready=False)
-    deaf.polite = False
-    deaf.greet()
-    polite = stage.puppet()
+    unresponsive = stage.puppet(ready=False)
+    unresponsive.polite = False
+    unresponsive.greet()
+    responsive = stage.puppet()
     stage.wait(44)
-    assert deaf.closed is None
+    assert unresponsive.closed is None
     stage.wait(2)
-    assert deaf.farewell == ("timeout", "no pong within 45 s")
+    assert unresponsive.farewell == ("timeout", "no pong within 45 s")
     stage.wait(300)
-    assert polite.closed is None
-    assert len(polite.all("ping")) > 10
+    assert responsive.closed is None
+    assert len(responsive.all("ping")) > 10
 
 
-@pytest.mark.parametrize("length", [BIG + 1, 2**31, 2**32 - 1])
+@pytest.mark.parametrize("length", [FRAME_LIMIT_BEFORE_HELLO + 1, 2**31, 2**32 - 1])
 def test_oversized_frame_before_hello_is_refused_at_its_length(stage: Stage, length: int) -> None:
     peer = stage.puppet(ready=False)
     assert peak_of(lambda: peer.send(length.to_bytes(4, "big"))) < 100_000
@@ -197,7 +198,7 @@ def test_partial_frame_uses_memory_only_for_received_bytes(stage: Stage) -> None
 def test_large_frame_may_directly_follow_hello(stage: Stage) -> None:
     peer = stage.puppet(ready=False)
     hashes = [wire.sha256d(bytes([n])) for n in range(200)]
-    peer.send(puppet.hello(HERE) + puppet.message("inv", puppet.TRANSACTION, hashes))
+    peer.send(puppet.hello(GENESIS_HASH) + puppet.message("inv", puppet.TRANSACTION, hashes))
     assert peer.closed is None
     assert peer.wanted(puppet.TRANSACTION) == hashes
 
@@ -239,10 +240,10 @@ def test_goodbye_closes_the_connection_and_its_reason_is_reported(stage: Stage, 
 
 def test_bytes_after_a_refused_hello_are_ignored(stage: Stage) -> None:
     peer = stage.puppet(ready=False)
-    said = puppet.hello(HERE, protocol=0)
-    peer.send(said + puppet.hello(HERE) + puppet.message("ping", 5))
+    refused_hello = puppet.hello(GENESIS_HASH, protocol=0)
+    peer.send(refused_hello + puppet.hello(GENESIS_HASH) + puppet.message("ping", 5))
     assert not peer.all("pong")
-    assert ups(stage) == 0
+    assert peer_up_count(stage) == 0
 
 
 WELL_FORMED: dict[str, bytes] = {

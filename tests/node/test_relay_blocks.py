@@ -21,12 +21,12 @@ def stage() -> Stage:
     return Stage(NETWORK)
 
 
-def headers(peer: Puppet) -> list[bytes]:
+def announced_headers(peer: Puppet) -> list[bytes]:
     """Returns the headers that the node announced, in order."""
     return [raw for fields in peer.all("headers") for raw in fields[0]]
 
 
-def invs(peer: Puppet) -> list[bytes]:
+def announced_hashes(peer: Puppet) -> list[bytes]:
     return [announced for fields in peer.all("inv") if fields[0] == BLOCK for announced in fields[1]]
 
 
@@ -38,8 +38,8 @@ def test_block_is_announced_to_all_peers_except_its_sender(stage: Stage) -> None
     source, others = stage.puppet(), [stage.puppet() for _ in range(4)]
     source.say("block", CHAIN[0].raw)
     for peer in others:
-        assert headers(peer) == [CHAIN[0].header]
-    assert headers(source) == []
+        assert announced_headers(peer) == [CHAIN[0].header]
+    assert announced_headers(source) == []
 
 
 def test_block_is_not_announced_to_a_peer_that_announced_it(stage: Stage) -> None:
@@ -48,13 +48,13 @@ def test_block_is_not_announced_to_a_peer_that_announced_it(stage: Stage) -> Non
     by_hash.say("inv", BLOCK, [CHAIN[0].hash])
     stage.puppet().say("block", CHAIN[0].raw)
     assert stage.node.queries.tip.height == 1
-    assert headers(by_header) == headers(by_hash) == []
+    assert announced_headers(by_header) == announced_headers(by_hash) == []
 
 
 def test_submitted_block_is_announced_to_all_peers(stage: Stage) -> None:
     peers = [stage.puppet() for _ in range(3)]
     assert stage.ask(SubmitBlock(CHAIN[0].raw)) is None
-    assert all(headers(peer) == [CHAIN[0].header] for peer in peers)
+    assert all(announced_headers(peer) == [CHAIN[0].header] for peer in peers)
 
 
 def test_each_block_is_announced_once(stage: Stage) -> None:
@@ -62,25 +62,26 @@ def test_each_block_is_announced_once(stage: Stage) -> None:
     for block in CHAIN[:10]:
         stage.puppet().say("block", block.raw)
         stage.puppet().say("block", block.raw)
-    assert headers(peer) == raw_headers(CHAIN[:10])
+    assert announced_headers(peer) == raw_headers(CHAIN[:10])
 
 
 def test_blocks_are_announced_before_they_are_durable(stage: Stage) -> None:
     peer = stage.puppet()
     stage.held_back = (Commit,)
     stage.chain_puppet(CHAIN[:5])
-    assert headers(peer) == raw_headers(CHAIN[:5])
+    assert announced_headers(peer) == raw_headers(CHAIN[:5])
 
 
 @pytest.mark.parametrize(("count", "by_headers"), [(8, True), (9, False), (30, False)])
 def test_many_new_blocks_are_announced_by_the_tip_hash(stage: Stage, count: int, by_headers: bool) -> None:
+    """Up to eight blocks are announced by their headers. A reorganisation connects all `count` blocks at once."""
     stage.chain_puppet(CHAIN[: count - 1]).leave()
     peer = stage.puppet()
     branch = grow(NETWORK, ROOT, count, "branch")
     stage.chain_puppet(branch)
     assert stage.node.queries.tip.hash == branch[-1].hash
-    assert headers(peer) == (raw_headers(branch) if by_headers else [])
-    assert invs(peer) == ([] if by_headers else [branch[-1].hash])
+    assert announced_headers(peer) == (raw_headers(branch) if by_headers else [])
+    assert announced_hashes(peer) == ([] if by_headers else [branch[-1].hash])
 
 
 def test_reorganisation_is_announced_by_the_new_branchs_headers(stage: Stage) -> None:
@@ -89,7 +90,7 @@ def test_reorganisation_is_announced_by_the_new_branchs_headers(stage: Stage) ->
     branch = grow(NETWORK, CHAIN[3], 3, "branch")
     stage.chain_puppet([*CHAIN[:4], *branch])
     assert stage.node.queries.tip.hash == branch[-1].hash
-    assert headers(peer) == raw_headers(branch)
+    assert announced_headers(peer) == raw_headers(branch)
 
 
 def test_reorganisation_announcement_skips_headers_that_the_peer_has(stage: Stage) -> None:
@@ -98,7 +99,7 @@ def test_reorganisation_announcement_skips_headers_that_the_peer_has(stage: Stag
     peer = stage.puppet()
     peer.announce(*branch[:1])
     stage.chain_puppet([*CHAIN[:4], *branch], inbound=False)
-    assert headers(peer) == raw_headers(branch[1:])
+    assert announced_headers(peer) == raw_headers(branch[1:])
 
 
 def test_tip_lowered_by_invalidateblock_is_not_announced(stage: Stage) -> None:
@@ -106,8 +107,8 @@ def test_tip_lowered_by_invalidateblock_is_not_announced(stage: Stage) -> None:
     peer = stage.puppet()
     assert stage.ask(InvalidateBlock(CHAIN[4].hash)) is None
     assert stage.node.queries.tip.hash == CHAIN[3].hash
-    assert headers(peer) == []
-    assert invs(peer) == []
+    assert announced_headers(peer) == []
+    assert announced_hashes(peer) == []
 
 
 def test_block_inv_triggers_a_header_request(stage: Stage) -> None:
@@ -142,25 +143,30 @@ def test_headers_follow_the_first_known_hash_of_the_locator(stage: Stage) -> Non
     stage.chain_puppet(CHAIN).leave()
     peer = stage.puppet()
     unknown = wire.sha256d(b"unknown")
-    questions = {
+    expected_by_locator = {
         (unknown, CHAIN[9].hash, CHAIN[20].hash): CHAIN[10:],
         (CHAIN[29].hash,): [],
         (unknown,): CHAIN,
         (): CHAIN,
         (ROOT.hash,): CHAIN,
     }
-    for locator, answer in questions.items():
+    for locator, expected in expected_by_locator.items():
         peer.say("get_headers", list(locator), NO_STOP)
-        assert peer.take("headers") == [[raw_headers(answer)]]
+        assert peer.take("headers") == [[raw_headers(expected)]]
 
 
 def test_headers_end_at_the_stop_hash(stage: Stage) -> None:
     stage.chain_puppet(CHAIN).leave()
     peer = stage.puppet()
-    stops = {CHAIN[4].hash: CHAIN[:5], CHAIN[0].hash: CHAIN[:1], CHAIN[29].hash: CHAIN, wire.sha256d(b"?"): CHAIN}
-    for stop, answer in stops.items():
+    expected_by_stop_hash = {
+        CHAIN[4].hash: CHAIN[:5],
+        CHAIN[0].hash: CHAIN[:1],
+        CHAIN[29].hash: CHAIN,
+        wire.sha256d(b"?"): CHAIN,
+    }
+    for stop, expected in expected_by_stop_hash.items():
         peer.say("get_headers", [ROOT.hash], stop)
-        assert peer.take("headers") == [[raw_headers(answer)]]
+        assert peer.take("headers") == [[raw_headers(expected)]]
 
 
 def test_headers_of_a_stale_branch_are_not_served(stage: Stage) -> None:
@@ -173,7 +179,7 @@ def test_headers_of_a_stale_branch_are_not_served(stage: Stage) -> None:
     peer.say("get_headers", [branch[1].hash, branch[0].hash, CHAIN[3].hash, ROOT.hash], NO_STOP)
     assert peer.take("headers") == [[raw_headers(CHAIN[4:6])]]
     peer.say("want", BLOCK, [branch[1].hash])
-    assert peer.take("block") == [[branch[1].raw]], "its blocks are still served"
+    assert peer.take("block") == [[branch[1].raw]], "the blocks of a stale branch are still served"
 
 
 def test_invalid_blocks_are_not_served(stage: Stage) -> None:

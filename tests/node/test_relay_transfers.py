@@ -20,10 +20,10 @@ from pychain.testing.chainspec.network import Network
 from tests.support.puppet import TRANSACTION, Puppet, ReceivedMessage, Stage, grow, message
 
 ALICE, BOB, CAROL = signer("alice"), signer("bob"), signer("carol")
-POOR = signer("poor")
+UNFUNDED = signer("poor")
 NETWORK = Network(allocations=((ALICE.key, 10_000_000), (BOB.key, 10_000_000), (CAROL.key, 10_000_000)))
 ROOT = genesis(NETWORK)
-ASKING_S = 2
+REQUEST_TIMEOUT_S = 2
 """The time that one announcer has to deliver a transaction."""
 
 
@@ -31,7 +31,7 @@ def pay(sender: Signer, sequence: int, fee: int = 1000, amount: int = 1) -> byte
     return sender.transfer(NETWORK.genesis_hash, sequence, BOB.key, amount, fee)
 
 
-def forged(raw: bytes) -> bytes:
+def with_bad_signature(raw: bytes) -> bytes:
     """Returns the same transfer with an invalid signature."""
     return raw[:-64] + bytes(64)
 
@@ -45,12 +45,12 @@ def stage() -> Stage:
     return Stage(NETWORK)
 
 
-def pool(stage: Stage) -> list[bytes]:
+def mempool(stage: Stage) -> list[bytes]:
     """Returns the raw transfers in the mempool, in the order of their arrival."""
     return [pending.transfer.raw for pending in stage.node.queries.mempool.entries()]
 
 
-def points(stage: Stage, peer: Puppet) -> int:
+def misbehaviour_score(stage: Stage, peer: Puppet) -> int:
     return stage.node.queries.points(peer.peer, stage.now)
 
 
@@ -59,45 +59,45 @@ def announced_to(peer: Puppet) -> list[bytes]:
     return [announced for fields in peer.all("inv") if fields[0] == TRANSACTION for announced in fields[1]]
 
 
-class Holder(Puppet):
+class TransferSource(Puppet):
     """Announces transfers and delivers them on request."""
 
     raws: dict[bytes, bytes]
 
-    def on_message(self, said: ReceivedMessage) -> None:
-        if said.name == "want" and said.fields[0] == TRANSACTION:
-            self.say("txs", [self.raws[wanted] for wanted in said.fields[1] if wanted in self.raws])
+    def on_message(self, received: ReceivedMessage) -> None:
+        if received.name == "want" and received.fields[0] == TRANSACTION:
+            self.say("txs", [self.raws[wanted] for wanted in received.fields[1] if wanted in self.raws])
 
-    def offer(self, raws: Sequence[bytes]) -> None:
+    def announce_transfers(self, raws: Sequence[bytes]) -> None:
         self.raws = {txid(raw): raw for raw in raws}
         self.say("inv", TRANSACTION, list(self.raws))
 
 
-def holder(stage: Stage, *, inbound: bool = True) -> Holder:
-    return stage.connect(Holder, inbound=inbound)
+def connect_source(stage: Stage, *, inbound: bool = True) -> TransferSource:
+    return stage.connect(TransferSource, inbound=inbound)
 
 
-# --- asking
+# --- requests
 
 
 def test_announced_transfer_is_requested_accepted_and_relayed(stage: Stage) -> None:
-    source, others = holder(stage), [stage.puppet() for _ in range(5)]
+    source, others = connect_source(stage), [stage.puppet() for _ in range(5)]
     raws = [pay(ALICE, sequence) for sequence in range(20)]
-    source.offer(raws)
-    assert pool(stage) == raws
+    source.announce_transfers(raws)
+    assert mempool(stage) == raws
     stage.wait(20)
     for peer in others:
-        assert announced_to(peer) == [txid(raw) for raw in raws], "each once, an account's in sequence"
+        assert announced_to(peer) == [txid(raw) for raw in raws], "each transfer is announced once, in sequence order"
     assert announced_to(source) == []
 
 
 def test_transfer_refused_for_a_gap_is_requested_when_announced_later(stage: Stage) -> None:
     first, second = pay(ALICE, 0), pay(ALICE, 1)
     assert isinstance(stage.ask(SubmitTransfer(second)), Refused)
-    source = holder(stage)
-    source.offer([first])
-    source.offer([second])
-    assert pool(stage) == [first, second]
+    source = connect_source(stage)
+    source.announce_transfers([first])
+    source.announce_transfers([second])
+    assert mempool(stage) == [first, second]
 
 
 def test_announcers_are_asked_one_at_a_time_until_one_delivers(stage: Stage) -> None:
@@ -105,16 +105,16 @@ def test_announcers_are_asked_one_at_a_time_until_one_delivers(stage: Stage) -> 
     raw = pay(ALICE, 0)
     for peer in silent:
         peer.say("inv", TRANSACTION, [txid(raw)])
-    good = holder(stage)
-    good.offer([raw])
+    honest = connect_source(stage)
+    honest.announce_transfers([raw])
     asked = [peer for peer in silent if peer.wanted(TRANSACTION)]
     assert asked == silent[:1]
-    while not pool(stage):
-        stage.wait(ASKING_S)
+    while not mempool(stage):
+        stage.wait(REQUEST_TIMEOUT_S)
         now_asked = [peer for peer in silent if peer.wanted(TRANSACTION)]
-        assert len(now_asked) == len(asked) + (not pool(stage))
+        assert len(now_asked) == len(asked) + (not mempool(stage))
         asked = now_asked
-    assert pool(stage) == [raw]
+    assert mempool(stage) == [raw]
     stage.wait(60)
     assert [peer for peer in silent if peer.wanted(TRANSACTION)] == asked
 
@@ -124,12 +124,12 @@ def test_next_announcer_is_asked_at_once_after_missing_or_close(stage: Stage) ->
     raw = pay(ALICE, 0)
     for peer in (first, second):
         peer.say("inv", TRANSACTION, [txid(raw)])
-    good = holder(stage)
-    good.offer([raw])
+    honest = connect_source(stage)
+    honest.announce_transfers([raw])
     first.say("missing", TRANSACTION, [txid(raw)])
-    assert bool(second.wanted(TRANSACTION)) != bool(pool(stage)), "one of the others is asked"
+    assert bool(second.wanted(TRANSACTION)) != bool(mempool(stage)), "exactly one of the other two announcers is asked"
     second.leave()
-    assert pool(stage) == [raw]
+    assert mempool(stage) == [raw]
 
 
 def test_outbound_announcer_is_asked_before_inbound_ones(stage: Stage) -> None:
@@ -137,7 +137,7 @@ def test_outbound_announcer_is_asked_before_inbound_ones(stage: Stage) -> None:
     first, inbound, outbound = stage.puppet(), stage.puppet(), stage.puppet(inbound=False)
     for peer in (first, inbound, outbound):
         peer.say("inv", TRANSACTION, [txid(b"x")])
-    stage.wait(ASKING_S)
+    stage.wait(REQUEST_TIMEOUT_S)
     assert outbound.wanted(TRANSACTION)
     assert not inbound.wanted(TRANSACTION)
 
@@ -146,18 +146,18 @@ def test_unrelated_transfer_does_not_satisfy_a_request(stage: Stage) -> None:
     liar = stage.puppet()
     wanted, other = pay(ALICE, 0), pay(CAROL, 0)
     liar.say("inv", TRANSACTION, [txid(wanted)])
-    good = holder(stage)
-    good.offer([wanted])
+    honest = connect_source(stage)
+    honest.announce_transfers([wanted])
     liar.say("txs", [other])
-    assert pool(stage) == [other]
-    stage.wait(ASKING_S)
-    assert pool(stage) == [other, wanted]
+    assert mempool(stage) == [other]
+    stage.wait(REQUEST_TIMEOUT_S)
+    assert mempool(stage) == [other, wanted]
 
 
 def test_burst_is_handled_in_turns_and_its_excess_is_dropped(stage: Stage) -> None:
-    """Two thousand unrequested transfers in one message: the turn is short, and the excess is dropped."""
+    """Two thousand unrequested transfers arrive in one read. The node queues 1,000 and handles 256 in each turn."""
     peer = stage.puppet()
-    raws = [POOR.transfer(NETWORK.genesis_hash, number, BOB.key, 1, 1000) for number in range(50)] * 40
+    raws = [UNFUNDED.transfer(NETWORK.genesis_hash, number, BOB.key, 1, 1000) for number in range(50)] * 40
     queued = []
     stage.watch(lambda: queued.append(stage.node._parts.ledger.transfers._arrived.count(peer.peer)))
     peer.send(message("txs", raws[:1000]) + message("txs", raws[1000:]))
@@ -182,11 +182,11 @@ def test_unfunded_transfer_costs_no_signature_check(stage: Stage) -> None:
         unfunded = Signer(sha256(str(number).encode()).digest())
         peer.say("txs", [unfunded.transfer(NETWORK.genesis_hash, 0, BOB.key, 0, 1000)])
     assert verifications(stage) == []
-    assert points(stage, peer) == 0
+    assert misbehaviour_score(stage, peer) == 0
 
 
 @pytest.mark.parametrize(
-    ("raw", "why"),
+    ("raw", "reason"),
     [
         (pay(ALICE, 0, fee=154), "below the relay fee"),
         (pay(ALICE, 0, amount=10**7), "not covered"),
@@ -194,12 +194,12 @@ def test_unfunded_transfer_costs_no_signature_check(stage: Stage) -> None:
         (pay(ALICE, 1), "waits for its predecessor"),
     ],
 )
-def test_unminable_transfer_costs_no_signature_check(stage: Stage, raw: bytes, why: str) -> None:
+def test_unminable_transfer_costs_no_signature_check(stage: Stage, raw: bytes, reason: str) -> None:
     stage.held_back = (VerifyTransfers,)
     peer = stage.puppet()
-    peer.say("txs", [forged(raw)])
-    assert verifications(stage) == [], why
-    assert points(stage, peer) == 0
+    peer.say("txs", [with_bad_signature(raw)])
+    assert verifications(stage) == [], reason
+    assert misbehaviour_score(stage, peer) == 0
 
 
 def test_balance_must_cover_pending_transfers_before_a_signature_check(stage: Stage) -> None:
@@ -216,42 +216,43 @@ def test_malformed_transfer_disconnects_its_sender(stage: Stage, raw: bytes) -> 
     peer.say("txs", [raw])
     assert peer.farewell is not None
     assert peer.farewell[0] == "misbehaviour"
-    assert pool(stage) == []
+    assert mempool(stage) == []
 
 
 def test_forged_signature_disconnects_its_sender_without_blocking_the_txid(stage: Stage) -> None:
     peer = stage.puppet()
     raw = pay(ALICE, 0)
-    peer.say("txs", [forged(raw)])
+    peer.say("txs", [with_bad_signature(raw)])
     assert peer.farewell is not None
     assert "bad-tx-signature" in peer.farewell[1]
     stage.puppet().say("txs", [raw])
-    assert pool(stage) == [raw]
+    assert mempool(stage) == [raw]
 
 
-@pytest.mark.parametrize("kind", ["peer", "request"])
-def test_forgery_under_check_does_not_hide_the_real_transfer(stage: Stage, kind: str) -> None:
+@pytest.mark.parametrize("origin", ["peer", "request"])
+def test_forgery_being_verified_does_not_hide_the_real_transfer(stage: Stage, origin: str) -> None:
     stage.held_back = (VerifyTransfers,)
     raw = pay(ALICE, 0)
-    stage.puppet().say("txs", [forged(raw)])
-    answer = 0
-    if kind == "peer":
+    stage.puppet().say("txs", [with_bad_signature(raw)])
+    request_id = 0
+    if origin == "peer":
         stage.puppet().say("txs", [raw])
     else:
-        answer = stage.ask_later(SubmitTransfer(raw))
+        request_id = stage.ask_later(SubmitTransfer(raw))
     assert stage.answers == {}
     stage.release()
-    assert pool(stage) == [raw]
-    if kind == "request":
-        assert stage.answers.pop(answer) == txid(raw)
+    assert mempool(stage) == [raw]
+    if origin == "request":
+        assert stage.answers.pop(request_id) == txid(raw)
 
 
 def test_conflicting_submissions_are_bounded_and_all_answered(stage: Stage) -> None:
+    """Twelve transfers have the same sequence. One is verified, eight wait for its result, and three find no room."""
     stage.held_back = (VerifyTransfers,)
     raws = [pay(ALICE, 0, fee=1000 + number) for number in range(12)]
-    asked = [stage.ask_later(SubmitTransfer(raw)) for raw in raws]
+    request_ids = [stage.ask_later(SubmitTransfer(raw)) for raw in raws]
     stage.release()
-    answers = [stage.answers.pop(request) for request in asked]
+    answers = [stage.answers.pop(request) for request in request_ids]
     assert answers[0] == txid(raws[0])
     assert [answer.code for answer in answers if isinstance(answer, Refused)].count("conflict") == 3
     assert [answer.code for answer in answers if isinstance(answer, Refused)].count("insufficient-fee") == 8
@@ -263,10 +264,10 @@ def test_orphan_transfer_is_accepted_when_its_gap_is_filled(stage: Stage) -> Non
     raws = [pay(ALICE, sequence) for sequence in range(5)]
     for raw in reversed(raws[1:]):
         peer.say("txs", [raw])
-    assert pool(stage) == []
-    assert points(stage, peer) == 0
+    assert mempool(stage) == []
+    assert misbehaviour_score(stage, peer) == 0
     stage.puppet().say("txs", [raws[0]])
-    assert pool(stage) == raws
+    assert mempool(stage) == raws
 
 
 def test_block_can_fill_a_sequence_gap(stage: Stage) -> None:
@@ -274,7 +275,7 @@ def test_block_can_fill_a_sequence_gap(stage: Stage) -> None:
     stage.puppet().say("txs", [raws[1]])
     stage.puppet().say("block", forge(NETWORK, "filler", ROOT, [raws[0]]).raw)
     assert stage.node.queries.tip.height == 1
-    assert pool(stage) == [raws[1]]
+    assert mempool(stage) == [raws[1]]
 
 
 def test_orphan_transfer_is_not_requested_again(stage: Stage) -> None:
@@ -288,11 +289,11 @@ def test_forged_orphans_do_not_displace_real_ones(stage: Stage) -> None:
     raws = [pay(ALICE, sequence) for sequence in range(3)]
     forger = stage.puppet()
     for number in range(300):
-        forger.say("txs", [forged(pay(ALICE, 1 + number % 63, fee=2000 + number))])
+        forger.say("txs", [with_bad_signature(pay(ALICE, 1 + number % 63, fee=2000 + number))])
     honest = stage.puppet()
     for raw in reversed(raws):
         honest.say("txs", [raw])
-    assert pool(stage) == raws
+    assert mempool(stage) == raws
     assert forger.closed
     assert len(stage.node._parts.ledger.transfers._held._orphans) <= 256
     assert honest.closed is None
@@ -305,15 +306,15 @@ def test_peer_cannot_evict_the_orphans_of_another_peer(stage: Stage) -> None:
     flooder = stage.puppet()
     for sender in (BOB, CAROL):
         for sequence in range(1, 64):
-            flooder.say("txs", [forged(pay(sender, sequence, fee=3000 + extra)) for extra in range(20)])
+            flooder.say("txs", [with_bad_signature(pay(sender, sequence, fee=3000 + extra)) for extra in range(20)])
     honest.say("txs", [raws[0]])
-    assert pool(stage) == raws
+    assert mempool(stage) == raws
 
 
 def test_sender_of_a_forged_orphan_is_penalised_later(stage: Stage) -> None:
     """The signature is checked when the gap is filled, and the node still knows the sender then."""
     forger = stage.puppet()
-    forger.say("txs", [forged(pay(ALICE, 1))])
+    forger.say("txs", [with_bad_signature(pay(ALICE, 1))])
     assert forger.closed is None
     stage.puppet().say("txs", [pay(ALICE, 0)])
     assert forger.farewell is not None
@@ -335,10 +336,10 @@ def test_set_of_refused_transfers_is_bounded(stage: Stage) -> None:
     peer = stage.puppet()
     stage.wait(0.1)
     for start in range(0, 12_000, 500):
-        peer.say("txs", [pay(POOR, number, fee=1) for number in range(start, start + 500)])
+        peer.say("txs", [pay(UNFUNDED, number, fee=1) for number in range(start, start + 500)])
         stage.wait(0.2)
     assert len(stage.node._parts.ledger.transfers._rejected) <= 20_000
-    assert pool(stage) == []
+    assert mempool(stage) == []
 
 
 # --- announcing
@@ -346,18 +347,18 @@ def test_set_of_refused_transfers_is_bounded(stage: Stage) -> None:
 
 def test_transfer_is_not_announced_to_its_sender(stage: Stage) -> None:
     raw = pay(ALICE, 0)
-    source, announcer, listener = holder(stage), stage.puppet(), stage.puppet()
+    source, announcer, listener = connect_source(stage), stage.puppet(), stage.puppet()
     announcer.say("inv", TRANSACTION, [txid(raw)])
-    source.offer([raw])
-    stage.wait(ASKING_S)
+    source.announce_transfers([raw])
+    stage.wait(REQUEST_TIMEOUT_S)
     stage.wait(20)
     assert announced_to(listener) == [txid(raw)]
     assert announced_to(announcer) == []
     assert announced_to(source) == []
 
 
-def test_new_peer_is_announced_the_mempool(stage: Stage) -> None:
-    holder(stage).offer([pay(ALICE, 0)])
+def test_mempool_is_announced_to_a_new_peer(stage: Stage) -> None:
+    connect_source(stage).announce_transfers([pay(ALICE, 0)])
     stage.wait(20)
     late = stage.puppet()
     stage.wait(20)
@@ -367,11 +368,11 @@ def test_new_peer_is_announced_the_mempool(stage: Stage) -> None:
 def test_replacement_is_announced_and_the_replaced_transfer_not_served(stage: Stage) -> None:
     old, new = pay(ALICE, 0), pay(ALICE, 0, fee=2000)
     listener = stage.puppet()
-    holder(stage).offer([old])
+    connect_source(stage).announce_transfers([old])
     stage.wait(20)
-    holder(stage).offer([new])
+    connect_source(stage).announce_transfers([new])
     stage.wait(20)
-    assert pool(stage) == [new]
+    assert mempool(stage) == [new]
     assert announced_to(listener) == [txid(old), txid(new)]
     listener.say("want", TRANSACTION, [txid(old), txid(new)])
     assert listener.all("txs") == [[[new]]]
@@ -388,13 +389,13 @@ def test_transfer_replaced_before_its_announcement_is_never_announced(stage: Sta
 
 
 def test_transfer_below_a_peers_fee_filter_is_not_announced(stage: Stage) -> None:
-    picky, open_minded = stage.puppet(), stage.puppet()
-    picky.say("fee_filter", 10_000)
+    filtering, unfiltered = stage.puppet(), stage.puppet()
+    filtering.say("fee_filter", 10_000)
     cheap, expensive = pay(ALICE, 0), pay(CAROL, 0, fee=10_000)
-    holder(stage).offer([cheap, expensive])
+    connect_source(stage).announce_transfers([cheap, expensive])
     stage.wait(20)
-    assert announced_to(picky) == [txid(expensive)]
-    assert sorted(announced_to(open_minded)) == sorted([txid(cheap), txid(expensive)])
+    assert announced_to(filtering) == [txid(expensive)]
+    assert sorted(announced_to(unfiltered)) == sorted([txid(cheap), txid(expensive)])
 
 
 def test_fee_filter_sent_to_peers_is_the_relay_fee() -> None:
@@ -403,20 +404,20 @@ def test_fee_filter_sent_to_peers_is_the_relay_fee() -> None:
 
 
 def test_reorganisation_restores_transfers_and_announces_them(stage: Stage) -> None:
-    kept, lost, moved = pay(ALICE, 0), pay(CAROL, 0), pay(BOB, 0)
-    first = forge(NETWORK, "first", ROOT, [kept, lost, moved])
+    kept, conflicted, mined_again = pay(ALICE, 0), pay(CAROL, 0), pay(BOB, 0)
+    first = forge(NETWORK, "first", ROOT, [kept, conflicted, mined_again])
     stage.puppet().say("block", first.raw)
     assert stage.node.queries.tip.hash == first.hash
     listener = stage.puppet()
-    other = CAROL.transfer(NETWORK.genesis_hash, 0, ALICE.key, 9, 1000)
-    fork = forge(NETWORK, "fork", ROOT, [other, moved])
+    conflicting = CAROL.transfer(NETWORK.genesis_hash, 0, ALICE.key, 9, 1000)
+    fork = forge(NETWORK, "fork", ROOT, [conflicting, mined_again])
     stage.chain_puppet([fork, *grow(NETWORK, fork, 1)])
     assert stage.node.queries.tip.height == 2
-    assert pool(stage) == [kept]
+    assert mempool(stage) == [kept]
     stage.wait(20)
     assert announced_to(listener) == [txid(kept)]
     dropped = [event.transfer.txid for event in stage.events if isinstance(event, TransferDropped)]
-    assert dropped == [txid(lost)]
+    assert dropped == [txid(conflicted)]
     listener.say("want", TRANSACTION, [txid(kept)])
     assert listener.all("txs") == [[[kept]]]
 
@@ -428,39 +429,39 @@ def test_disconnected_transfers_return_ahead_of_their_pending_successors(stage: 
     peer.say("block", forge(NETWORK, "first", ROOT, raws[:3]).raw)
     for raw in raws[3:]:
         peer.say("txs", [raw])
-    assert pool(stage) == raws[3:]
+    assert mempool(stage) == raws[3:]
     stage.chain_puppet(grow(NETWORK, ROOT, 2))
     assert stage.node.queries.tip.height == 2
-    assert pool(stage) == raws
+    assert mempool(stage) == raws
 
 
 def test_mined_transfer_is_neither_announced_nor_accepted_again(stage: Stage) -> None:
     raw = pay(ALICE, 0)
     listener = stage.puppet()
-    holder(stage).offer([raw])
+    connect_source(stage).announce_transfers([raw])
     stage.puppet().say("block", forge(NETWORK, "miner", ROOT, [raw]).raw)
-    assert pool(stage) == []
+    assert mempool(stage) == []
     stage.wait(20)
     assert announced_to(listener) == []
     assert not any(isinstance(event, TransferDropped) for event in stage.events)
     stage.puppet().say("txs", [raw])
-    assert pool(stage) == []
+    assert mempool(stage) == []
 
 
 def test_transfers_are_not_requested_during_a_sync(stage: Stage) -> None:
     chain = grow(NETWORK, ROOT, 20)
-    lazy = stage.chain_puppet(chain, ready=False)
-    lazy.silent = {"want"}
-    lazy.greet()
-    source = holder(stage)
-    source.offer([pay(ALICE, 0)])
+    stalling = stage.chain_puppet(chain, ready=False)
+    stalling.silent = {"want"}
+    stalling.greet()
+    source = connect_source(stage)
+    source.announce_transfers([pay(ALICE, 0)])
     assert source.wanted(TRANSACTION) == []
     source.say("txs", [pay(ALICE, 0)])
-    assert pool(stage) == []
+    assert mempool(stage) == []
     for block in chain:
-        lazy.serve(block.hash)
-    source.offer([pay(ALICE, 0)])
-    assert pool(stage) == [pay(ALICE, 0)]
+        stalling.serve(block.hash)
+    source.announce_transfers([pay(ALICE, 0)])
+    assert mempool(stage) == [pay(ALICE, 0)]
 
 
 # --- across a restart
@@ -473,8 +474,8 @@ def test_transfers_awaiting_signature_checks_survive_a_stop(stage: Stage) -> Non
     stage.puppet().say("txs", [pay(ALICE, 1), pay(CAROL, 0)])
     stage.feed(Stop())
     assert stage.stopped is not None
-    again = Stage(NETWORK, store=stage.store)
-    assert pool(again) == [pay(ALICE, 0), pay(ALICE, 1), pay(CAROL, 0)]
+    restarted = Stage(NETWORK, store=stage.store)
+    assert mempool(restarted) == [pay(ALICE, 0), pay(ALICE, 1), pay(CAROL, 0)]
 
 
 def test_saved_mempool_is_restored_completely() -> None:
@@ -482,29 +483,31 @@ def test_saved_mempool_is_restored_completely() -> None:
     senders = [ALICE, CAROL, BOB]
     raws = [pay(sender, sequence) for sequence in range(64) for sender in senders]
     stage.puppet().say("txs", raws)
-    assert len(pool(stage)) == 192
+    assert len(mempool(stage)) == 192
+    # The node saves its mempool once a minute.
     stage.wait(61)
-    again = Stage(NETWORK, store=stage.store)
-    assert sorted(pool(again)) == sorted(raws)
-    assert sum(isinstance(event, TransferAccepted) for event in again.events) == len(raws)
+    restarted = Stage(NETWORK, store=stage.store)
+    assert sorted(mempool(restarted)) == sorted(raws)
+    assert sum(isinstance(event, TransferAccepted) for event in restarted.events) == len(raws)
 
 
 def test_transfer_is_announced_again_after_its_block_is_disconnected(stage: Stage) -> None:
     """The peer may have mined blocks in the meantime, and lost the transfer with them."""
     raw = pay(ALICE, 0)
     listener = stage.puppet()
-    holder(stage).offer([raw])
+    connect_source(stage).announce_transfers([raw])
     stage.wait(20)
     assert announced_to(listener) == [txid(raw)]
     stage.puppet().say("block", forge(NETWORK, "first", ROOT, [raw]).raw)
-    assert pool(stage) == []
+    assert mempool(stage) == []
     stage.chain_puppet(grow(NETWORK, ROOT, 2))
-    assert pool(stage) == [raw]
+    assert mempool(stage) == [raw]
     stage.wait(20)
     assert announced_to(listener) == [txid(raw)] * 2
 
 
 def test_want_from_a_peer_opens_its_announcement_window(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Only one announcement may be unacknowledged here. A `want` from an old peer counts as an acknowledgement."""
     monkeypatch.setattr("pychain.p2p.limits.MAX_UNACKNOWLEDGED", 1)
     monkeypatch.setattr("pychain.p2p.limits.UNREQUESTED_NS", 3600 * 10**9)
     stage = Stage(NETWORK)

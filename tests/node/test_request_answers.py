@@ -47,9 +47,9 @@ MAIN = grow(NETWORK, ROOT, 6)
 FORK = grow(NETWORK, MAIN[2], 5, "fork")
 INVALID = forge(NETWORK, "greedy", MAIN[-1], claim=1)
 UNSOLVED = forge(NETWORK, "unsolved", MAIN[-1], solved=False)
-EARLY = forge(NETWORK, "early", MAIN[-1], time=NETWORK.genesis_time + 1_000_000 + NETWORK.max_future_s + 60)
+FUTURE = forge(NETWORK, "early", MAIN[-1], time=NETWORK.genesis_time + 1_000_000 + NETWORK.max_future_s + 60)
 ORPHAN = forge(NETWORK, "orphan", forge(NETWORK, "unknown", ROOT))
-BLOCKS = [*MAIN, *FORK, INVALID, UNSOLVED, EARLY, ORPHAN]
+BLOCKS = [*MAIN, *FORK, INVALID, UNSOLVED, FUTURE, ORPHAN]
 ADDRESS = NetAddress("203.0.113.77", 30700)
 UNKNOWN = bytes(32)
 
@@ -73,19 +73,19 @@ requests: st.SearchStrategy[Request] = st.one_of(
 Step = Callable[[Stage], object]
 
 
-def ask(request: Request) -> Step:
+def request_step(request: Request) -> Step:
     return lambda stage: stage.ask_later(request)
 
 
-def hold_back(stage: Stage) -> None:
+def hold_back_jobs(stage: Stage) -> None:
     stage.held_back = JOBS
 
 
 steps: st.SearchStrategy[Step] = st.one_of(
-    requests.map(ask),
-    requests.map(ask),
-    requests.map(ask),
-    st.just(hold_back),
+    requests.map(request_step),
+    requests.map(request_step),
+    requests.map(request_step),
+    st.just(hold_back_jobs),
     st.sampled_from(JOBS).map(lambda kind: lambda stage: stage.release(kind)),
     st.just(lambda stage: stage.release(newest_first=True)),
     st.just(lambda stage: stage.wait(1)),
@@ -101,15 +101,15 @@ def all_are_answered(stage: Stage) -> bool:
     return sorted(stage.answers) == stage.asked
 
 
-def check_store(stage: Stage) -> None:
+def assert_store_is_consistent(stage: Stage) -> None:
     """Assert that the store of a stopped node holds the last announced tip, and that a new node continues from there
     with the right balances.
     """
     announced = stage.node.queries.tip
     assert stage.store.tip() == announced.hash
-    again = Stage(NETWORK, store=stage.store)
-    assert again.node.queries.tip.work >= announced.work
-    audit_books(again.node.queries, stage.store)
+    restarted = Stage(NETWORK, store=stage.store)
+    assert restarted.node.queries.tip.work >= announced.work
+    audit_books(restarted.node.queries, stage.store)
 
 
 @given(st.lists(steps, min_size=3, max_size=25))
@@ -126,33 +126,33 @@ def test_every_request_is_answered_once_in_normal_operation(history: list[Step])
 @given(st.lists(steps, min_size=3, max_size=25), st.lists(requests, max_size=3), st.booleans(), st.booleans())
 @settings(max_examples=examples(100))
 def test_every_request_is_answered_once_despite_a_stop(
-    history: list[Step], late: list[Request], newest_first: bool, busy: bool
+    history: list[Step], late_requests: list[Request], newest_first: bool, are_jobs_held: bool
 ) -> None:
-    stage = Stage(NETWORK, held_back=JOBS if busy else ())
+    stage = Stage(NETWORK, held_back=JOBS if are_jobs_held else ())
     for step in history:
         step(stage)
     stage.deliver(Stop())
-    for request in late:
+    for request in late_requests:
         stage.ask_later(request)
     stage.release(newest_first=newest_first)
     assert stage.stopped == Stopped(None)
     assert all_are_answered(stage)
-    for request in late:
+    for request in late_requests:
         stage.ask_later(request)
     assert all_are_answered(stage)
     assert all(puppet.closed for puppet in stage.puppets.values())
-    check_store(stage)
+    assert_store_is_consistent(stage)
 
 
 @given(st.lists(steps, min_size=3, max_size=25), st.lists(requests, max_size=3))
 @settings(max_examples=examples(100))
-def test_every_request_is_answered_once_despite_a_full_disk(history: list[Step], late: list[Request]) -> None:
+def test_every_request_is_answered_once_despite_a_full_disk(history: list[Step], late_requests: list[Request]) -> None:
     stage = Stage(NETWORK, held_back=JOBS)
     for step in history:
         step(stage)
     commits = [effect for effect in stage.held if isinstance(effect, Commit)]
     if not commits:
-        hold_back(stage)
+        hold_back_jobs(stage)
         stage.ask_later(SubmitBlock(forge(NETWORK, "one more", ROOT).raw))
         while not commits:
             stage.release(VerifyBlocks)
@@ -161,7 +161,7 @@ def test_every_request_is_answered_once_despite_a_full_disk(history: list[Step],
     stage.held.clear()
     stage.deliver(CommitFailed(commits[0].job, "no space left on device"))
     assert stage.stopped == Stopped("no space left on device")
-    for request in late:
+    for request in late_requests:
         stage.ask_later(request)
     assert all_are_answered(stage)
     assert stage.node.queries.tip.hash == before

@@ -18,15 +18,15 @@ PAGE = Path(__file__).parents[2] / "docs" / "architecture.md"
 def test_documented_run_loop_drives_a_node() -> None:
     (example,) = re.findall(r"```python\n(.*?)```", PAGE.read_text("utf-8"), re.DOTALL)
     spec, store = packaged_spec("dev"), MemoryStore()
-    names: dict[str, Any] = {"deque": deque, "Start": Start, "Tick": Tick, "Now": Now, "NS": NS, "spec": spec}
-    exec(example, names)
+    namespace: dict[str, Any] = {"deque": deque, "Start": Start, "Tick": Tick, "Now": Now, "NS": NS, "spec": spec}
+    exec(example, namespace)
 
-    def carry(effect: Effect, feed: Any) -> None:
+    def execute_effect(effect: Effect, feed: Any) -> None:
         if isinstance(effect, Commit):
             store.commit(effect.batch)
             store.advance()
             feed(CommitDone(effect.job))
 
     node = Node(NodeConfig(Rulebook(spec)), store, SeededEntropy(1, "loop"))
-    names["run"](node, carry, lambda: store.tip() is not None)
+    namespace["run"](node, execute_effect, lambda: store.tip() is not None)
     assert store.tip() == spec.genesis_hash

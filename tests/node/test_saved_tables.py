@@ -20,27 +20,28 @@ from tests.support.puppet import Stage
 ALICE, BOB, CAROL = signer("alice"), signer("bob"), signer("carol")
 NETWORK = Network(allocations=((ALICE.key, 10_000_000), (BOB.key, 10_000_000), (CAROL.key, 10_000_000)))
 TABLES = {"addresses": 2, "bans": 1, "anchors": 1, "own": 2, "mempool": 1}
+"""The current format version of each table."""
 
 
 @contextmanager
 def newer_version() -> Iterator[None]:
     """Act as a version that has raised the format of every table, and that also reads the present formats."""
 
-    def raised(magic: bytes) -> bytes:
+    def next_format(magic: bytes) -> bytes:
         return magic.replace(b"%d\n" % saved.version(magic), b"%d\n" % (saved.version(magic) + 1))
 
     dump, load = saved.dump, saved.load
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(saved, "dump", lambda magic, table: dump(raised(magic), table))
+        patch.setattr(saved, "dump", lambda magic, table: dump(next_format(magic), table))
         patch.setattr(
             saved,
             "load",
-            lambda magic, data, decoder: load(magic if data.startswith(magic) else raised(magic), data, decoder),
+            lambda magic, data, decoder: load(magic if data.startswith(magic) else next_format(magic), data, decoder),
         )
         yield
 
 
-def run(store: MemoryStore, sender: Signer, banned: str) -> Stage:
+def run_and_stop(store: MemoryStore, sender: Signer, banned: str) -> Stage:
     """Run a node that pays, bans a host and connects to an outbound peer, and then stop it."""
     stage = Stage(NETWORK, store=store)
     stage.ask(SubmitTransfer(sender.transfer(NETWORK.genesis_hash, 0, BOB.key, 1, 1000)))
@@ -50,7 +51,7 @@ def run(store: MemoryStore, sender: Signer, banned: str) -> Stage:
     return stage
 
 
-def kept(stage: Stage) -> tuple[set[bytes], set[str], set[str]]:
+def restored_state(stage: Stage) -> tuple[set[bytes], set[str], set[str]]:
     """Returns the senders in the mempool, the banned subnets and the known hosts."""
     queries = stage.node.queries
     senders = {pending.transfer.sender for pending in queries.mempool.entries()}
@@ -61,45 +62,45 @@ def kept(stage: Stage) -> tuple[set[bytes], set[str], set[str]]:
     )
 
 
-def notices(stage: Stage) -> list[str]:
+def logged_warnings(stage: Stage) -> list[str]:
     return [event.text for event in stage.events if isinstance(event, Notice) and event.level == "warning"]
 
 
 def test_tables_of_a_newer_version_survive_a_downgrade() -> None:
     with newer_version():
-        store = run(MemoryStore(), ALICE, "60.0.0.1").store
+        store = run_and_stop(MemoryStore(), ALICE, "60.0.0.1").store
         written = {name: store.table(name) for name in TABLES}
     stage = Stage(NETWORK, store=store)
-    assert kept(stage) == (set(), set(), set())
-    assert notices(stage) == [
+    assert restored_state(stage) == (set(), set(), set())
+    assert logged_warnings(stage) == [
         f"the table '{name}' is kept and starts empty here: a table written by a newer pychain (format {version + 1})"
         for name, version in TABLES.items()
     ]
-    again = run(store, CAROL, "70.0.0.1")
-    assert kept(Stage(NETWORK, store=store)) == ({CAROL.key}, {"70.0.0.1/32"}, {"70.1.1.1"})
+    downgraded = run_and_stop(store, CAROL, "70.0.0.1")
+    assert restored_state(Stage(NETWORK, store=store)) == ({CAROL.key}, {"70.0.0.1/32"}, {"70.1.1.1"})
     for name, version in TABLES.items():
         assert store.table(f"{name} {version + 1}") == written[name]
     with newer_version():
-        stage = Stage(NETWORK, store=again.store)
+        stage = Stage(NETWORK, store=downgraded.store)
         both = ({ALICE.key, CAROL.key}, {"60.0.0.1/32", "70.0.0.1/32"}, {"60.1.1.1", "70.1.1.1"})
-        assert (kept(stage), notices(stage)) == (both, [])
+        assert (restored_state(stage), logged_warnings(stage)) == (both, [])
         stage.feed(Stop())
         assert not any(store.table(f"{name} {version + 1}") for name, version in TABLES.items())
-        assert kept(Stage(NETWORK, store=store)) == both
+        assert restored_state(Stage(NETWORK, store=store)) == both
 
 
 def test_crash_before_the_first_save_keeps_newer_tables() -> None:
     with newer_version():
-        store = run(MemoryStore(), ALICE, "60.0.0.1").store
+        store = run_and_stop(MemoryStore(), ALICE, "60.0.0.1").store
         before = {name: store.table(name) for name in TABLES}
     Stage(NETWORK, store=store)
     assert {name: store.table(name) for name in TABLES} == before
 
 
 def test_damaged_tables_are_reported_as_unreadable() -> None:
-    store = run(MemoryStore(), ALICE, "60.0.0.1").store
+    store = run_and_stop(MemoryStore(), ALICE, "60.0.0.1").store
     store.commit(Batch(tables=dict.fromkeys(TABLES, b"pychain")))
     store.advance()
-    assert [text.partition(":")[0] for text in notices(Stage(NETWORK, store=store))] == [
+    assert [text.partition(":")[0] for text in logged_warnings(Stage(NETWORK, store=store))] == [
         f"the table '{name}' is unreadable and starts empty" for name in TABLES
     ]

@@ -22,12 +22,12 @@ NETWORK = Network()
 RULEBOOK = Rulebook(quick_spec())
 START_S = RULEBOOK.spec.start_time + 60
 SEEDS = (NetAddress("seed.test", 30700), NetAddress("other.test", 30701))
-ASKED = [Resolve("seed.test", 30700), Resolve("other.test", 30701)]
+SEED_LOOKUPS = [Resolve("seed.test", 30700), Resolve("other.test", 30701)]
 CONFIG = NodeConfig(RULEBOOK, seeds=SEEDS)
 
 
-def asked(node: LoneNode, seconds: int = 0) -> list[Resolve]:
-    """Returns the names that the node resolves within the next `seconds`."""
+def lookups_after(node: LoneNode, seconds: int = 0) -> list[Resolve]:
+    """Advance the clock by `seconds`. Returns the DNS lookups that the node starts then."""
     node.effects.clear()
     node.move_clock(node.wall_s + seconds)
     return [effect for effect in node.effects if isinstance(effect, Resolve)]
@@ -35,10 +35,10 @@ def asked(node: LoneNode, seconds: int = 0) -> list[Resolve]:
 
 def test_node_without_addresses_resolves_seeds_at_once_and_each_minute() -> None:
     node = LoneNode(RULEBOOK, START_S, config=CONFIG)
-    assert node.effects == ASKED
-    assert asked(node, 59) == []
-    assert asked(node, 1) == ASKED
-    assert asked(node, 60) == ASKED
+    assert node.effects == SEED_LOOKUPS
+    assert lookups_after(node, 59) == []
+    assert lookups_after(node, 1) == SEED_LOOKUPS
+    assert lookups_after(node, 60) == SEED_LOOKUPS
 
 
 def test_proxied_node_dials_seeds_by_name_without_resolving() -> None:
@@ -55,11 +55,11 @@ def test_proxied_node_dials_seeds_by_name_without_resolving() -> None:
 def test_node_with_known_addresses_waits_a_minute_before_resolving() -> None:
     first = LoneNode(RULEBOOK, START_S, config=CONFIG)
     first.feed(NameResolved("seed.test", (NetAddress("198.51.100.7", 30700),)))
-    asked(first, 60)  # its tables are saved
+    lookups_after(first, 60)  # its tables are saved
     node = LoneNode(RULEBOOK, first.wall_s, store=first.store, config=CONFIG)
     assert not any(isinstance(effect, Resolve) for effect in node.effects)
-    assert asked(node, 59) == []
-    assert asked(node, 1) == ASKED
+    assert lookups_after(node, 59) == []
+    assert lookups_after(node, 1) == SEED_LOOKUPS
 
 
 @pytest.mark.parametrize(
@@ -68,26 +68,26 @@ def test_node_with_known_addresses_waits_a_minute_before_resolving() -> None:
 def test_node_with_manual_peers_or_no_seeds_resolves_nothing(settings: dict[str, object]) -> None:
     node = LoneNode(RULEBOOK, START_S, config=replace(CONFIG, **settings))  # type: ignore[arg-type]
     assert not any(isinstance(effect, Resolve) for effect in node.effects)
-    assert asked(node, 600) == []
+    assert lookups_after(node, 600) == []
 
 
 def test_node_with_networking_off_resolves_no_seeds() -> None:
     node = LoneNode(RULEBOOK, START_S, config=CONFIG)
     node.ask(SetNetworking(False))
-    assert asked(node, 60) == []
+    assert lookups_after(node, 60) == []
     node.ask(SetNetworking(True))
-    assert asked(node, 60) == ASKED
+    assert lookups_after(node, 60) == SEED_LOOKUPS
 
 
 def test_seeds_are_resolved_only_after_the_last_peer_is_lost() -> None:
     stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, seeds=SEEDS))
     puppet = stage.puppet()
-    assert asked(stage, 60) == []
+    assert lookups_after(stage, 60) == []
     stage.closed(puppet, "gone")
-    assert asked(stage, 60) == ASKED
+    assert lookups_after(stage, 60) == SEED_LOOKUPS
 
 
 def test_connection_without_hello_does_not_count_as_a_peer() -> None:
     stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, seeds=SEEDS))
     stage.puppet(ready=False)
-    assert asked(stage, 60) == ASKED
+    assert lookups_after(stage, 60) == SEED_LOOKUPS

@@ -20,7 +20,7 @@ from pychain.sim.world import World
 from pychain.testing.chainspec.forge import Forged, forge, genesis
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
-from tests.node.test_compact_blocks import give_txs, push
+from tests.node.test_compact_blocks import answer_get_block_txs, push_compact_block
 from tests.support.builder import spec_of
 from tests.support.puppet import BLOCK, Stage, grow
 from tests.support.upgrades import submit, tip
@@ -36,61 +36,62 @@ def chain() -> list[Forged]:
 
 
 @pytest.fixture(autouse=True)
-def offences(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+def fail_on_any_penalty(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Fails the test if any node counts an offence."""
-    counted: list[tuple[Offence, str]] = []
-    offend = Misbehaviour.penalise
+    penalties: list[tuple[Offence, str]] = []
+    penalise = Misbehaviour.penalise
 
-    def noted(self: Misbehaviour, *arguments: object) -> object:
-        counted.append(arguments[1:3])  # type: ignore[arg-type]
-        return offend(self, *arguments)  # type: ignore[arg-type, func-returns-value]
+    def record_and_penalise(self: Misbehaviour, *arguments: object) -> object:
+        penalties.append(arguments[1:3])  # type: ignore[arg-type]
+        return penalise(self, *arguments)  # type: ignore[arg-type, func-returns-value]
 
-    monkeypatch.setattr(Misbehaviour, "penalise", noted)
+    monkeypatch.setattr(Misbehaviour, "penalise", record_and_penalise)
     yield
-    assert counted[:3] == []
+    assert penalties[:3] == []
 
 
-def pair(first: list[Forged]) -> tuple[World, Host, Host]:
+def start_synced_pair(initial_blocks: list[Forged]) -> tuple[World, Host, Host]:
     """Returns a miner with some blocks and its peer, on a fast link."""
     world = World(Rulebook(spec_of(NETWORK)), 1, LinkModel(latency_ns=50_000), start_wall_s=ROOT.time + 1_000_000)
     miner = world.add("miner")
     miner.start()
-    miner.ask(LoadBlocks(tuple([block.raw for block in first])))
-    world.run_until(lambda: miner.node.queries.tip.hash == first[-1].hash, 60)
+    miner.ask(LoadBlocks(tuple([block.raw for block in initial_blocks])))
+    world.run_until(lambda: miner.node.queries.tip.hash == initial_blocks[-1].hash, 60)
     peer = world.add("peer", connect=["miner"])
     world.start()
     world.run_until(world.agree, 60)
     return world, miner, peer
 
 
-def mine(world: World, miner: Host, blocks: list[Forged], interval_s: float) -> None:
+def submit_at_intervals(world: World, miner: Host, blocks: list[Forged], interval_s: float) -> None:
     for block in blocks:
         miner.ask(SubmitBlock(block.raw))
         world.run_for(interval_s)
 
 
 def test_fast_sync_stays_within_the_rates(chain: list[Forged]) -> None:
-    _, _, peer = pair(chain)
+    """The autouse fixture fails the test if either node penalises the other."""
+    _, _, peer = start_synced_pair(chain)
     assert peer.node.queries.tip.hash == chain[-1].hash
 
 
 @pytest.mark.parametrize("interval_s", [0.0005, pytest.param(0.02, marks=pytest.mark.wide)])
 def test_block_burst_stays_within_the_rates(chain: list[Forged], interval_s: float) -> None:
-    world, miner, _ = pair(chain[:1])
-    mine(world, miner, chain[1:5], 1)
-    mine(world, miner, chain[5:3000], interval_s)
+    world, miner, _ = start_synced_pair(chain[:1])
+    submit_at_intervals(world, miner, chain[1:5], 1)
+    submit_at_intervals(world, miner, chain[5:3000], interval_s)
     world.run_until(world.agree, 2)
 
 
 def test_paused_receiver_sees_no_rate_violation(chain: list[Forged]) -> None:
-    world, miner, peer = pair(chain[:1])
-    mine(world, miner, chain[1:5], 1)  # after which the peer has asked for pushed blocks
+    world, miner, peer = start_synced_pair(chain[:1])
+    submit_at_intervals(world, miner, chain[1:5], 1)  # after which the peer has asked for pushed blocks
     peer.pause()
-    mine(world, miner, chain[5:2500], 0.002)
-    mine(world, miner, chain[2500:2550], 0.5)
+    submit_at_intervals(world, miner, chain[5:2500], 0.002)
+    submit_at_intervals(world, miner, chain[2500:2550], 0.5)
     peer.resume()
     world.run_until(world.agree, 5)
-    mine(world, miner, chain[2550:2552], 1)
+    submit_at_intervals(world, miner, chain[2550:2552], 1)
     assert world.agree()
 
 
@@ -98,6 +99,7 @@ def test_pushing_resumes_once_the_peer_has_the_skipped_headers(chain: list[Forge
     stage = Stage(NETWORK)
     listener = stage.puppet()
     listener.say("push_blocks", True)
+    # Twenty blocks at once are announced only by the tip's hash, so the peer lacks their headers.
     assert stage.ask(LoadBlocks(tuple([block.raw for block in chain[:20]]))) is None
     assert listener.all("inv") == [[BLOCK, [chain[19].hash]]]
     listener.take("compact_block")
@@ -109,7 +111,7 @@ def test_pushing_resumes_once_the_peer_has_the_skipped_headers(chain: list[Forge
 
 
 def test_block_burst_is_not_pushed_one_by_one(chain: list[Forged]) -> None:
-    """A peer that withdraws its request counts the pushed blocks that are still on their way."""
+    """A peer that has switched pushing off would count the blocks that are still in transit against its rate limit."""
     stage = Stage(NETWORK)
     listener = stage.puppet()
     listener.say("push_blocks", True)
@@ -135,9 +137,9 @@ def test_block_transaction_requests_stay_within_the_rate() -> None:
     for sequence in range(limits.GET_BLOCK_TXS_RATE.burst + 1):
         blocks.append(forge(NETWORK, "b", blocks[-1], [PAYER.transfer(NETWORK.genesis_hash, sequence, ROOT.hash, 1)]))
         peer.follow(blocks[1:])
-        push(peer, blocks[-1])
+        push_compact_block(peer, blocks[-1])
         if peer.take("get_block_txs"):
-            give_txs(peer, blocks[-1])
+            answer_get_block_txs(peer, blocks[-1])
     assert tip(stage) == blocks[-1].hash
     assert len(peer.all("get_block_txs")) <= limits.GET_BLOCK_TXS_RATE.burst
 
@@ -167,14 +169,17 @@ def test_pruned_node_answers_one_request_with_few_messages(chain: list[Forged]) 
 
 
 def test_requested_blocks_arriving_after_their_timeout_are_not_penalised(chain: list[Forged]) -> None:
-    """A node that was paused first sees the timeout, and then reads the blocks."""
+    """A node that was paused first sees the timeout, and then reads the blocks.
+
+    The autouse fixture fails the test if the peer is penalised.
+    """
     stage = submit(Stage(NETWORK), chain[:40])
     other = grow(NETWORK, ROOT, 41, "other")
     peer = stage.chain_puppet(other, ready=False)
     peer.silent = {"want"}
     peer.greet()
-    asked = peer.wanted(BLOCK)
+    requested = peer.wanted(BLOCK)
     stage.wait(limits.block_timeout_ns(NETWORK.spacing_s) / NS)
-    for block_hash in reversed(asked):
+    for block_hash in reversed(requested):
         peer.serve(block_hash)
-    assert len(asked) == 16
+    assert len(requested) == 16

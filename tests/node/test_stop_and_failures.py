@@ -34,7 +34,7 @@ def tip(stage: Stage) -> bytes:
     return stage.node.queries.tip.hash
 
 
-def tips(stage: Stage) -> list[bytes]:
+def published_tips(stage: Stage) -> list[bytes]:
     return [event.header.hash for event in stage.events if isinstance(event, NewTip)]
 
 
@@ -58,11 +58,11 @@ def test_stop_in_any_phase_leaves_a_consistent_store(stage: Stage, held: tuple[t
     stage.release()
     assert stage.stopped == Stopped(None)
     assert stage.node.deadline() is None
-    again = Stage(NETWORK, store=stage.store)
-    audit_books(again.node.queries, stage.store)
-    assert again.node.queries.tip.work >= stage.node.queries.tip.work
-    again.chain_puppet([*MAIN[:4], *FORK])
-    assert tip(again) == FORK[-1].hash
+    restarted = Stage(NETWORK, store=stage.store)
+    audit_books(restarted.node.queries, stage.store)
+    assert restarted.node.queries.tip.work >= stage.node.queries.tip.work
+    restarted.chain_puppet([*MAIN[:4], *FORK])
+    assert tip(restarted) == FORK[-1].hash
 
 
 def test_stop_sends_every_peer_a_goodbye(stage: Stage) -> None:
@@ -123,9 +123,9 @@ def test_block_committed_during_a_stop_is_answered_as_accepted(stage: Stage) -> 
 def test_transfer_awaiting_its_signature_check_is_answered_at_a_stop(stage: Stage) -> None:
     stage.held_back = (VerifyTransfers,)
     raws = [ALICE.transfer(NETWORK.genesis_hash, 0, BOB.key, 1, 1000 + extra) for extra in range(2)]
-    asked = [stage.ask_later(SubmitTransfer(raw)) for raw in raws]
+    request_ids = [stage.ask_later(SubmitTransfer(raw)) for raw in raws]
     stage.deliver(Stop())
-    assert stage.answers == dict.fromkeys(asked, STOPPING)
+    assert stage.answers == dict.fromkeys(request_ids, STOPPING)
     stage.release()
     assert len(stage.answers) == 2
 
@@ -149,10 +149,10 @@ def test_full_disk_stops_the_node_with_its_durable_tip_intact(stage: Stage, phas
     assert tip(stage) == before
     assert peer.farewell is not None
     assert peer.farewell[0] == "shutting_down"
-    again = Stage(NETWORK, store=stage.store)
-    assert tip(again) == before
-    again.chain_puppet([*MAIN[:4], *FORK])
-    assert tip(again) == FORK[-1].hash
+    restarted = Stage(NETWORK, store=stage.store)
+    assert tip(restarted) == before
+    restarted.chain_puppet([*MAIN[:4], *FORK])
+    assert tip(restarted) == FORK[-1].hash
 
 
 def test_full_disk_during_a_stop_is_reported(stage: Stage) -> None:
@@ -167,32 +167,32 @@ def test_full_disk_during_a_stop_is_reported(stage: Stage) -> None:
 # --- an operator's request in the middle of a reorganisation
 
 
-def reorganising(stage: Stage) -> Stage:
+def node_in_reorganisation(stage: Stage) -> Stage:
     """Returns a node that knows the better branch and waits for the bodies of its own chain."""
     stage.chain_puppet(MAIN).leave()
-    again = Stage(NETWORK, store=stage.store, held_back=(ReadBlocks,))
-    again.chain_puppet([*MAIN[:4], *FORK])
-    assert tip(again) == MAIN[-1].hash
-    assert any(isinstance(effect, ReadBlocks) for effect in again.held)
-    return again
+    restarted = Stage(NETWORK, store=stage.store, held_back=(ReadBlocks,))
+    restarted.chain_puppet([*MAIN[:4], *FORK])
+    assert tip(restarted) == MAIN[-1].hash
+    assert any(isinstance(effect, ReadBlocks) for effect in restarted.held)
+    return restarted
 
 
 def test_invalidating_the_target_cancels_a_pending_reorganisation(stage: Stage) -> None:
-    stage = reorganising(stage)
-    answer = stage.ask_later(InvalidateBlock(FORK[2].hash))
+    stage = node_in_reorganisation(stage)
+    request_id = stage.ask_later(InvalidateBlock(FORK[2].hash))
     stage.release()
-    assert stage.answers.pop(answer) is None
+    assert stage.answers.pop(request_id) is None
     assert tip(stage) == MAIN[-1].hash
-    assert tips(stage) == []
+    assert published_tips(stage) == []
     assert stage.ask(ReconsiderBlock(FORK[2].hash)) is None
     assert tip(stage) == FORK[-1].hash
 
 
 def test_invalidating_the_active_chain_lets_a_pending_reorganisation_finish(stage: Stage) -> None:
-    stage = reorganising(stage)
-    answer = stage.ask_later(InvalidateBlock(MAIN[4].hash))
+    stage = node_in_reorganisation(stage)
+    request_id = stage.ask_later(InvalidateBlock(MAIN[4].hash))
     stage.release()
-    assert stage.answers.pop(answer) is None
+    assert stage.answers.pop(request_id) is None
     assert tip(stage) == FORK[-1].hash
     assert stage.ask(InvalidateBlock(FORK[0].hash)) is None
     assert tip(stage) == MAIN[3].hash
@@ -202,16 +202,16 @@ def test_invalidating_the_active_chain_lets_a_pending_reorganisation_finish(stag
 
 
 def test_invalidating_the_fork_point_during_a_reorganisation_rewinds_the_tip(stage: Stage) -> None:
-    stage = reorganising(stage)
-    answer = stage.ask_later(InvalidateBlock(MAIN[1].hash))
+    stage = node_in_reorganisation(stage)
+    request_id = stage.ask_later(InvalidateBlock(MAIN[1].hash))
     stage.release()
-    assert stage.answers.pop(answer) is None
+    assert stage.answers.pop(request_id) is None
     assert tip(stage) == MAIN[0].hash
     audit_books(stage.node.queries, stage.store)
 
 
 def test_stop_during_a_pending_reorganisation_keeps_the_old_tip(stage: Stage) -> None:
-    stage = reorganising(stage)
+    stage = node_in_reorganisation(stage)
     stage.deliver(Stop())
     stage.release()
     assert stage.stopped == Stopped(None)
@@ -234,7 +234,7 @@ def test_stuck_verification_blocks_nothing_else(stage: Stage) -> None:
 
 
 def test_reorganisation_completes_when_reads_finish_out_of_order(stage: Stage) -> None:
-    stage = reorganising(stage)
+    stage = node_in_reorganisation(stage)
     stage.release(newest_first=True)
     assert tip(stage) == FORK[-1].hash
     audit_books(stage.node.queries, stage.store)
@@ -242,12 +242,12 @@ def test_reorganisation_completes_when_reads_finish_out_of_order(stage: Stage) -
 
 def test_read_for_a_disconnected_peer_is_dropped(stage: Stage) -> None:
     stage.chain_puppet(MAIN).leave()
-    again = Stage(NETWORK, store=stage.store, held_back=(ReadBlocks,))
-    peers = [again.puppet() for _ in range(3)]
+    restarted = Stage(NETWORK, store=stage.store, held_back=(ReadBlocks,))
+    peers = [restarted.puppet() for _ in range(3)]
     for peer in peers:
         peer.say("want", BLOCK, [block.hash for block in MAIN])
     peers[1].leave()
-    again.release(newest_first=True)
+    restarted.release(newest_first=True)
     for peer in (peers[0], peers[2]):
         assert [fields[0] for fields in peer.all("block")] == [block.raw for block in MAIN]
     assert peers[1].all("block") == []
@@ -256,14 +256,14 @@ def test_read_for_a_disconnected_peer_is_dropped(stage: Stage) -> None:
 def test_transfer_mined_during_its_signature_check_is_refused(stage: Stage) -> None:
     stage.held_back = (VerifyTransfers,)
     raw = ALICE.transfer(NETWORK.genesis_hash, 0, BOB.key, 1, 1000)
-    answer = stage.ask_later(SubmitTransfer(raw))
+    request_id = stage.ask_later(SubmitTransfer(raw))
     block = forge(NETWORK, "quick", ROOT, [raw])
     stage.puppet().say("block", block.raw)
     assert tip(stage) == block.hash
     stage.release()
-    answered = stage.answers.pop(answer)
-    assert isinstance(answered, Refused)
-    assert answered.code == "bad-tx-sequence-used"
+    answer = stage.answers.pop(request_id)
+    assert isinstance(answer, Refused)
+    assert answer.code == "bad-tx-sequence-used"
     assert len(stage.node.queries.mempool) == 0
 
 
@@ -271,9 +271,9 @@ def test_block_invalidated_during_verification_stays_invalid(stage: Stage) -> No
     stage.chain_puppet(MAIN[:3])
     stage.held_back = (VerifyBlocks,)
     stage.puppet().say("block", MAIN[3].raw)
-    answer = stage.ask_later(InvalidateBlock(MAIN[3].hash))
+    request_id = stage.ask_later(InvalidateBlock(MAIN[3].hash))
     stage.release()
-    assert stage.answers.pop(answer) is None
+    assert stage.answers.pop(request_id) is None
     assert tip(stage) == MAIN[2].hash
     assert stage.ask(ReconsiderBlock(MAIN[3].hash)) is None
     assert tip(stage) == MAIN[3].hash
@@ -288,4 +288,4 @@ def test_commits_are_batched_while_one_is_in_progress(stage: Stage) -> None:
     assert len(stage.held) == 1
     stage.release()
     assert tip(stage) == MAIN[-1].hash
-    assert wire.sha256d(MAIN[-1].header) == tips(stage)[-1]
+    assert wire.sha256d(MAIN[-1].header) == published_tips(stage)[-1]

@@ -64,7 +64,7 @@ class Greeter(Manager):
         self.on_received()
 
 
-class Registered:
+class GreeterFactory:
     """Makes one greeter per node, and keeps them for the test to inspect."""
 
     def __init__(self) -> None:
@@ -76,24 +76,24 @@ class Registered:
 
 
 def test_subprotocol_runs_between_two_simulated_nodes() -> None:
-    registered = Registered()
+    factory = GreeterFactory()
     world = World(RULEBOOK, seed=1)
-    config = NodeConfig(RULEBOOK, managers=(registered,))
+    config = NodeConfig(RULEBOOK, managers=(factory,))
     world.add("a", config=config)
     world.add("b", ["a"], config=config)
     world.start()
     world.run_for(5)
-    assert [greeter.greetings for greeter in registered.greeters] == [[TEXT], [TEXT]]
+    assert [greeter.greetings for greeter in factory.greeters] == [[TEXT], [TEXT]]
 
 
 def test_node_without_the_subprotocol_ignores_its_messages() -> None:
-    registered = Registered()
+    factory = GreeterFactory()
     world = World(RULEBOOK, seed=1)
-    world.add("a", config=NodeConfig(RULEBOOK, managers=(registered,)))
+    world.add("a", config=NodeConfig(RULEBOOK, managers=(factory,)))
     plain_node = world.add("b", ["a"])
     world.start()
     world.run_for(5)
-    assert registered.greeters[0].greetings == []
+    assert factory.greeters[0].greetings == []
     (peer,) = plain_node.node.queries.peers()
     assert peer.is_open
     assert peer.unknown_messages == 1
@@ -105,14 +105,14 @@ class RealNode:
     def __init__(self, directory: Path, config: NodeConfig, stack: AsyncExitStack) -> None:
         limits = DiskLimits(1 << 20, 0)
         self.transport = Transport(self._feed, 10)
-        self.engine = Engine(directory, config, 1, limits, stack, Meters(), self._carry, DAEMON_TUNING)
+        self.engine = Engine(directory, config, 1, limits, stack, Meters(), self._execute_effect, DAEMON_TUNING)
         stack.push_async_callback(self.engine.workers.close)
-        stack.push_async_callback(self._end)
+        stack.push_async_callback(self._stop)
 
     def _feed(self, event: Input) -> None:
         self.engine.driver.feed(event)
 
-    def _carry(self, effect: Effect) -> None:
+    def _execute_effect(self, effect: Effect) -> None:
         match effect:
             case Send(peer, data):
                 self.transport.send(peer, data)
@@ -121,14 +121,14 @@ class RealNode:
             case Dial(endpoint):
                 self.transport.dial(endpoint)
 
-    async def _end(self) -> None:
+    async def _stop(self) -> None:
         self.engine.driver.feed(Stop())
         await self.engine.driver.ended
         await self.transport.close("the test is over")
 
 
 def test_subprotocol_runs_between_two_real_nodes(run: Run[None], tmp_path: Path) -> None:
-    registered = Registered()
+    factory = GreeterFactory()
 
     async def scenario() -> None:
         async with AsyncExitStack() as stack:
@@ -137,19 +137,19 @@ def test_subprotocol_runs_between_two_real_nodes(run: Run[None], tmp_path: Path)
             events: dict[Greeter, asyncio.Event] = {}
             for name, connect in (("a", ()), ("b", (endpoint,))):
                 (tmp_path / name).mkdir()
-                config = NodeConfig(RULEBOOK, connect=connect, managers=(registered,))
+                config = NodeConfig(RULEBOOK, connect=connect, managers=(factory,))
                 node = RealNode(tmp_path / name, config, stack)
                 if not connect:
                     await node.transport.serve([listener])
-                events[registered.greeters[-1]] = received = asyncio.Event()
-                registered.greeters[-1].on_received = received.set
+                events[factory.greeters[-1]] = received = asyncio.Event()
+                factory.greeters[-1].on_received = received.set
                 node.engine.driver.feed(Start())
             for greeter, received in events.items():
                 if not greeter.greetings:
                     await received.wait()
 
     run(scenario())
-    assert [greeter.greetings for greeter in registered.greeters] == [[TEXT], [TEXT]]
+    assert [greeter.greetings for greeter in factory.greeters] == [[TEXT], [TEXT]]
 
 
 @pytest.mark.parametrize("number", [0, FIRST_PRIVATE_TYPE - 1, 256])

@@ -32,7 +32,7 @@ def height(stage: Stage) -> int:
     return stage.node.queries.tip.height
 
 
-def mute(stage: Stage, chain: list[Forged], *, inbound: bool = True) -> ChainPuppet:
+def stalling_peer(stage: Stage, chain: list[Forged], *, inbound: bool = True) -> ChainPuppet:
     """Returns a peer that serves headers but no blocks."""
     peer = stage.chain_puppet(chain, inbound=inbound, ready=False)
     peer.silent = {"want"}
@@ -40,15 +40,15 @@ def mute(stage: Stage, chain: list[Forged], *, inbound: bool = True) -> ChainPup
     return peer
 
 
-def owed(peer: ChainPuppet) -> list[bytes]:
+def blocks_in_flight(peer: ChainPuppet) -> list[bytes]:
     """Returns the blocks in flight from a peer, in the order of the requests."""
     served = set(peer.served)
     return [block_hash for block_hash in peer.wanted(BLOCK) if block_hash not in served]
 
 
-def serve_all(peer: ChainPuppet) -> None:
+def serve_blocks_in_flight(peer: ChainPuppet) -> None:
     """Deliver the blocks in flight, but none that are requested meanwhile."""
-    for block_hash in owed(peer):
+    for block_hash in blocks_in_flight(peer):
         peer.serve(block_hash)
 
 
@@ -64,28 +64,30 @@ def test_peer_serves_its_chain_after_announcing_a_heavier_one(stage: Stage) -> N
 
 
 def test_chain_is_fetched_from_all_peers_that_have_it(stage: Stage) -> None:
-    peers = [mute(stage, CHAIN) for _ in range(4)]
-    asked = [owed(peer) for peer in peers]
-    assert [len(hashes) for hashes in asked] == [16] * 4
-    assert len({block_hash for hashes in asked for block_hash in hashes}) == 64, "each is asked of one peer"
+    peers = [stalling_peer(stage, CHAIN) for _ in range(4)]
+    requested = [blocks_in_flight(peer) for peer in peers]
+    assert [len(hashes) for hashes in requested] == [16] * 4
+    assert len({block_hash for hashes in requested for block_hash in hashes}) == 64, (
+        "each block is requested from only one peer"
+    )
     while stage.node.queries.sync().in_flight:
         for peer in peers:
-            serve_all(peer)
+            serve_blocks_in_flight(peer)
     assert tip(stage) == CHAIN[-1].hash
     assert sum(len(peer.served) for peer in peers) == len(CHAIN)
     assert all(len(peer.served) > 100 for peer in peers)
 
 
 def test_request_quota_grows_with_deliveries_and_shrinks_with_timeouts(stage: Stage) -> None:
-    peer = mute(stage, CHAIN)
-    asked = []
+    peer = stalling_peer(stage, CHAIN)
+    requested = []
     for _ in range(5):
-        asked.append(len(owed(peer)))
-        serve_all(peer)
-    assert asked == [16, 32, 64, 128, 128]
+        requested.append(len(blocks_in_flight(peer)))
+        serve_blocks_in_flight(peer)
+    assert requested == [16, 32, 64, 128, 128]
     peer.leave()
-    slow = mute(stage, CHAIN)
-    assert len(owed(slow)) == 16
+    slow = stalling_peer(stage, CHAIN)
+    assert len(blocks_in_flight(slow)) == 16
     for quota in (8, 4, 2):
         before = len(slow.wanted(BLOCK))
         stage.wait(TIMEOUT_S)
@@ -94,7 +96,7 @@ def test_request_quota_grows_with_deliveries_and_shrinks_with_timeouts(stage: St
 
 def test_blocks_in_flight_are_bounded(stage: Stage) -> None:
     for _ in range(60):
-        mute(stage, CHAIN)
+        stalling_peer(stage, CHAIN)
     assert 256 <= stage.node.queries.sync().in_flight <= 512
 
 
@@ -103,11 +105,11 @@ def test_unknown_block_sizes_are_assumed_to_be_the_maximum() -> None:
     network = Network(max_block_bytes=4_000_000)
     stage = Stage(network)
     chain = grow(network, genesis(network), 100)
-    peers = [mute(stage, chain) for _ in range(4)]
+    peers = [stalling_peer(stage, chain) for _ in range(4)]
     assert stage.node.queries.sync().in_flight == 16
     while stage.node.queries.sync().in_flight:
         for peer in peers:
-            serve_all(peer)
+            serve_blocks_in_flight(peer)
     assert height(stage) == 100
 
 
@@ -115,6 +117,7 @@ def test_requests_pause_while_the_workers_are_busy(stage: Stage) -> None:
     stage.held_back = (VerifyBlocks,)
     peer = stage.chain_puppet(CHAIN)
     in_flight = stage.node.queries.sync().in_flight
+    # Requests pause when 64 blocks wait for verification, and one peer has at most 128 blocks in flight.
     assert len(stage.held) + in_flight < 64 + 128 + 1
     stage.release()
     assert tip(stage) == CHAIN[-1].hash
@@ -122,48 +125,49 @@ def test_requests_pause_while_the_workers_are_busy(stage: Stage) -> None:
 
 
 def test_blocks_of_a_stalling_peer_are_requested_from_others(stage: Stage) -> None:
-    lazy = mute(stage, CHAIN[:100], inbound=False)
-    kept = owed(lazy)
-    assert len(kept) > 10
-    good = stage.chain_puppet(CHAIN[:100])
+    stalling = stalling_peer(stage, CHAIN[:100], inbound=False)
+    stalled_blocks = blocks_in_flight(stalling)
+    assert len(stalled_blocks) > 10
+    honest = stage.chain_puppet(CHAIN[:100])
     assert height(stage) < 100
     stage.wait(TIMEOUT_S + 1)
     assert tip(stage) == CHAIN[99].hash
-    assert set(kept) <= set(good.served)
+    assert set(stalled_blocks) <= set(honest.served)
 
 
 def test_peer_that_keeps_stalling_is_disconnected(stage: Stage) -> None:
-    lazy = mute(stage, CHAIN[:10])
+    """The limit is four timeouts in a row."""
+    stalling = stalling_peer(stage, CHAIN[:10])
     stage.wait(4 * TIMEOUT_S - 1)
-    assert lazy.closed is None
+    assert stalling.closed is None
     stage.wait(2)
-    assert lazy.farewell is not None
-    assert lazy.farewell[0] == "timeout"
+    assert stalling.farewell is not None
+    assert stalling.farewell[0] == "timeout"
 
 
-@pytest.mark.parametrize("what", ["known", "unasked"])
-def test_unrequested_blocks_do_not_excuse_a_stall(stage: Stage, what: str) -> None:
+@pytest.mark.parametrize("block_kind", ["known", "unasked"])
+def test_unrequested_blocks_do_not_excuse_a_stall(stage: Stage, block_kind: str) -> None:
     """A stalling peer cannot stay connected by sending unrequested blocks."""
     stage.chain_puppet(CHAIN[:5]).leave()
-    lazy = mute(stage, CHAIN[:20])
-    assert len(owed(lazy)) == 15
+    stalling = stalling_peer(stage, CHAIN[:20])
+    assert len(blocks_in_flight(stalling)) == 15
     for number in range(5 * TIMEOUT_S):
         stage.wait(1)
-        if what == "known":
-            lazy.say("block", CHAIN[number % 5].raw)
+        if block_kind == "known":
+            stalling.say("block", CHAIN[number % 5].raw)
         else:
-            lazy.say("block", forge(NETWORK, f"other {number}", CHAIN[4]).raw)
-    assert lazy.farewell is not None
+            stalling.say("block", forge(NETWORK, f"other {number}", CHAIN[4]).raw)
+    assert stalling.farewell is not None
 
 
 def test_peer_that_leaves_during_a_sync_is_replaced(stage: Stage) -> None:
-    leaver = mute(stage, CHAIN, inbound=False)
-    serve_all(leaver)
+    leaver = stalling_peer(stage, CHAIN, inbound=False)
+    serve_blocks_in_flight(leaver)
     assert height(stage) == 16
-    other = mute(stage, CHAIN)
+    other = stalling_peer(stage, CHAIN)
     leaver.leave()
-    while owed(other):
-        serve_all(other)
+    while blocks_in_flight(other):
+        serve_blocks_in_flight(other)
     assert tip(stage) == CHAIN[-1].hash
 
 
@@ -173,7 +177,7 @@ def test_missing_block_is_requested_from_the_next_peer_at_once(stage: Stage) -> 
     first.greet()
     assert height(stage) == 9
     stage.wait(1)
-    assert first.wanted(BLOCK).count(CHAIN[9].hash) == 1, "not requested from it again"
+    assert first.wanted(BLOCK).count(CHAIN[9].hash) == 1, "the peer that lacks the block is not asked again"
     second = stage.chain_puppet(CHAIN[:30])
     assert tip(stage) == CHAIN[29].hash
     assert second.served == [CHAIN[9].hash, CHAIN[10].hash]
@@ -189,7 +193,7 @@ def test_false_work_claim_does_not_delay_the_sync(stage: Stage) -> None:
 
 def test_peer_with_an_already_known_chain_becomes_a_source(stage: Stage) -> None:
     """Its hello claims no more work than we have headers for, but its blocks are needed."""
-    announcer = mute(stage, CHAIN[:40], inbound=False)
+    announcer = stalling_peer(stage, CHAIN[:40], inbound=False)
     announcer.leave()
     assert height(stage) == 0
     assert stage.node.queries.best_header.height == 40
@@ -199,7 +203,7 @@ def test_peer_with_an_already_known_chain_becomes_a_source(stage: Stage) -> None
 
 
 def test_peer_with_part_of_the_chain_serves_that_part(stage: Stage) -> None:
-    mute(stage, CHAIN[:40], inbound=False)
+    stalling_peer(stage, CHAIN[:40], inbound=False)
     peer = stage.chain_puppet(CHAIN[:25])
     stage.wait(TIMEOUT_S + 1)
     assert height(stage) == 25
@@ -208,7 +212,7 @@ def test_peer_with_part_of_the_chain_serves_that_part(stage: Stage) -> None:
 
 def test_peer_on_another_branch_is_not_asked_for_blocks(stage: Stage) -> None:
     other = stage.chain_puppet(grow(NETWORK, ROOT, 5, "other"))
-    mute(stage, CHAIN[:30], inbound=False)
+    stalling_peer(stage, CHAIN[:30], inbound=False)
     stage.wait(3 * TIMEOUT_S)
     assert not set(other.wanted(BLOCK)) & {block.hash for block in CHAIN}
     assert other.closed is None
@@ -250,6 +254,7 @@ def test_peers_are_served_blocks_before_the_commit(stage: Stage) -> None:
     stage.held_back = (Commit,)
     stage.chain_puppet(CHAIN[:10])
     listener = stage.puppet()
+    # Field 4 of `hello` is the tip's height.
     assert listener.all("hello")[0][4] == 10
     listener.say("get_headers", [ROOT.hash], puppet.NO_STOP)
     assert listener.take("headers") == [[[block.header for block in CHAIN[:10]]]]
@@ -275,17 +280,19 @@ def test_invalidateblock_does_not_lose_peers(stage: Stage) -> None:
 
 
 def test_bodies_lost_on_the_disk_are_fetched_again(stage: Stage) -> None:
-    """A reorganisation needs bodies that the disk cannot read: those to connect are fetched again, those to disconnect
-    are disconnected without."""
+    """A reorganisation needs bodies that the disk cannot read.
+
+    The node fetches the bodies of the blocks that it must connect. It disconnects blocks without their bodies.
+    """
     branch = grow(NETWORK, CHAIN[9], 11, "branch")
     stage.chain_puppet(CHAIN[:20]).leave()
     stage.chain_puppet([*CHAIN[:10], *branch[:10]]).leave()
     assert tip(stage) == CHAIN[19].hash
     for block in (branch[3], branch[4], CHAIN[15]):
         del stage.store._bodies[block.hash]
-    again = Stage(NETWORK, store=stage.store)
-    peer = again.chain_puppet([*CHAIN[:10], *branch])
-    assert tip(again) == branch[-1].hash
+    restarted = Stage(NETWORK, store=stage.store)
+    peer = restarted.chain_puppet([*CHAIN[:10], *branch])
+    assert tip(restarted) == branch[-1].hash
     assert peer.served == [branch[10].hash, branch[3].hash, branch[4].hash]
     assert stage.store.body(branch[3].hash) == branch[3].raw
 
@@ -293,15 +300,15 @@ def test_bodies_lost_on_the_disk_are_fetched_again(stage: Stage) -> None:
 def test_blocks_are_served_in_the_requested_order(stage: Stage) -> None:
     stage.chain_puppet(CHAIN[:300])
     reader = stage.puppet()
-    asked = [block.hash for block in CHAIN[100:0:-1]]
-    reader.say("want", BLOCK, asked)
-    assert [wire.sha256d(fields[0][:80]) for fields in reader.all("block")] == asked
+    requested = [block.hash for block in CHAIN[100:0:-1]]
+    reader.say("want", BLOCK, requested)
+    assert [wire.sha256d(fields[0][:80]) for fields in reader.all("block")] == requested
 
 
 def test_blocks_from_the_disk_are_served_in_the_requested_order() -> None:
-    store = Stage(NETWORK)
-    store.chain_puppet(CHAIN[:300])
-    stage = Stage(NETWORK, store=store.store, held_back=(ReadBlocks,))
+    synced = Stage(NETWORK)
+    synced.chain_puppet(CHAIN[:300])
+    stage = Stage(NETWORK, store=synced.store, held_back=(ReadBlocks,))
     reader = stage.puppet()
     reader.say("want", BLOCK, [block.hash for block in CHAIN[:50]])
     reads = []
@@ -316,7 +323,7 @@ def test_blocks_from_the_disk_are_served_in_the_requested_order() -> None:
 
 def test_many_silent_peers_do_not_stop_a_sync(stage: Stage) -> None:
     """A hundred peers announce the chain and deliver none of it; one honest peer is enough."""
-    silent_peers = [mute(stage, CHAIN) for _ in range(100)]
+    silent_peers = [stalling_peer(stage, CHAIN) for _ in range(100)]
     honest = stage.chain_puppet(CHAIN)
     stage.wait(5 * TIMEOUT_S)
     assert tip(stage) == CHAIN[-1].hash
@@ -333,20 +340,20 @@ def test_competing_branches_are_bounded_in_number(stage: Stage) -> None:
         peer.announce(competing)
     assert len(stage.node._parts.sync._competing) <= 128
     assert stage.node.queries.sync().in_flight <= 16
-    giver = stage.puppet()
-    giver.announce(competitors[-1])
-    assert giver.wanted(BLOCK)
+    announcer = stage.puppet()
+    announcer.announce(competitors[-1])
+    assert announcer.wanted(BLOCK)
 
 
 def test_inbound_peers_are_asked_after_outbound_ones(stage: Stage) -> None:
     """Many inbound peers announce a block and do not deliver it; an outbound peer is asked next."""
     block = CHAIN[:1]
-    first, *others = [mute(stage, block) for _ in range(20)]
-    chosen = stage.chain_puppet(block, inbound=False)
-    assert owed(first) == [block[0].hash]
+    first, *others = [stalling_peer(stage, block) for _ in range(20)]
+    outbound = stage.chain_puppet(block, inbound=False)
+    assert blocks_in_flight(first) == [block[0].hash]
     stage.wait(TIMEOUT_S)
     assert tip(stage) == block[0].hash
-    assert chosen.served == [block[0].hash]
+    assert outbound.served == [block[0].hash]
     assert not any(peer.wanted(BLOCK) for peer in others)
 
 
@@ -355,13 +362,13 @@ def test_new_block_is_requested_from_another_peer_each_second(stage: Stage) -> N
     yet.
     """
     stage.chain_puppet(CHAIN[:5]).leave()
-    first, second, third = [mute(stage, CHAIN[:6]) for _ in range(3)]
-    assert [len(owed(peer)) for peer in (first, second, third)] == [1, 0, 0]
+    first, second, third = [stalling_peer(stage, CHAIN[:6]) for _ in range(3)]
+    assert [len(blocks_in_flight(peer)) for peer in (first, second, third)] == [1, 0, 0]
     stage.wait(1)
-    assert [len(owed(peer)) for peer in (first, second, third)] == [1, 1, 0]
+    assert [len(blocks_in_flight(peer)) for peer in (first, second, third)] == [1, 1, 0]
     stage.wait(1)
-    assert [len(owed(peer)) for peer in (first, second, third)] == [1, 1, 1]
-    serve_all(first)
+    assert [len(blocks_in_flight(peer)) for peer in (first, second, third)] == [1, 1, 1]
+    serve_blocks_in_flight(first)
     assert tip(stage) == CHAIN[5].hash
     stage.wait(5 * TIMEOUT_S)
     assert all(peer.closed is None for peer in (first, second, third))
@@ -369,7 +376,7 @@ def test_new_block_is_requested_from_another_peer_each_second(stage: Stage) -> N
 
 def test_block_is_fetched_after_both_asked_peers_leave(stage: Stage) -> None:
     stage.chain_puppet(CHAIN[:5]).leave()
-    first, second = [mute(stage, CHAIN[:6]) for _ in range(2)]
+    first, second = [stalling_peer(stage, CHAIN[:6]) for _ in range(2)]
     stage.wait(1)
     first.leave()
     second.leave()
@@ -378,20 +385,20 @@ def test_block_is_fetched_after_both_asked_peers_leave(stage: Stage) -> None:
 
 
 def test_large_download_in_progress_limits_parallel_requests(stage: Stage) -> None:
-    """On a slow link, more copies would only delay each other."""
+    """The first peer is sending a large frame at 35 kB a second. On a slow link, more copies would delay each other."""
     stage.chain_puppet(CHAIN[:5]).leave()
-    peers = [mute(stage, CHAIN[:6]) for _ in range(12)]
+    peers = [stalling_peer(stage, CHAIN[:6]) for _ in range(12)]
     large = (300_000).to_bytes(4, "big") + bytes(300_000)
     for second in range(8):
         peers[0].send(large[35_000 * second : 35_000 * (second + 1)])
         stage.wait(1)
-    assert [len(owed(peer)) for peer in peers] == [1, 1, *[0] * 10]
+    assert [len(blocks_in_flight(peer)) for peer in peers] == [1, 1, *[0] * 10]
 
 
 def test_many_stalling_peers_delay_a_new_block_only_briefly(stage: Stage) -> None:
     stage.chain_puppet(CHAIN[:5]).leave()
     for _ in range(9):
-        mute(stage, CHAIN[:6])
+        stalling_peer(stage, CHAIN[:6])
     stage.chain_puppet(CHAIN[:6])
     stage.wait(2)
     assert tip(stage) == CHAIN[5].hash
@@ -402,7 +409,7 @@ def send_slowly(stage: Stage, peers: list[ChainPuppet], seconds: int) -> None:
     large = (300_000).to_bytes(4, "big") + bytes(300_000)
     sent = dict.fromkeys(peers, 0)
     for _ in range(seconds):
-        for peer in filter(owed, peers):
+        for peer in filter(blocks_in_flight, peers):
             peer.send(large[sent[peer] : sent[peer] + 35_000])
             sent[peer] += 35_000
         stage.wait(1)
@@ -410,11 +417,12 @@ def send_slowly(stage: Stage, peers: list[ChainPuppet], seconds: int) -> None:
 
 @pytest.mark.parametrize("are_inbound", [True, False])
 @pytest.mark.parametrize("is_honest_inbound", [True, False])
-def test_two_peers_that_keep_sending_do_not_hold_off_a_proven_one(
+def test_two_slow_senders_do_not_delay_the_request_to_a_proven_peer(
     stage: Stage, are_inbound: bool, is_honest_inbound: bool
 ) -> None:
+    """The honest peer has delivered blocks before. The colluders announce block 6 first, and then send it endlessly."""
     honest = stage.chain_puppet(CHAIN[:5], inbound=is_honest_inbound)
-    colluders = [mute(stage, CHAIN[:6], inbound=are_inbound) for _ in range(2)]
+    colluders = [stalling_peer(stage, CHAIN[:6], inbound=are_inbound) for _ in range(2)]
     stage.wait(1)
     honest.follow(CHAIN[:6])
     honest.announce(CHAIN[5])
@@ -422,7 +430,7 @@ def test_two_peers_that_keep_sending_do_not_hold_off_a_proven_one(
     assert tip(stage) == CHAIN[5].hash
 
 
-def test_inbound_crowd_that_keeps_sending_does_not_hold_off_an_outbound_peer(stage: Stage) -> None:
+def test_many_slow_inbound_senders_do_not_delay_the_request_to_an_outbound_peer(stage: Stage) -> None:
     """Each member of the crowd has delivered a block, and is older than the outbound peer."""
     crowd = [stage.chain_puppet(CHAIN[: number + 1]) for number in range(5)]
     for peer in crowd:
@@ -436,6 +444,6 @@ def test_inbound_crowd_that_keeps_sending_does_not_hold_off_an_outbound_peer(sta
 
 def test_large_block_is_downloaded_from_at_most_three_outbound_peers(stage: Stage) -> None:
     stage.chain_puppet(CHAIN[:5]).leave()
-    peers = [mute(stage, CHAIN[:6], inbound=False) for _ in range(8)]
+    peers = [stalling_peer(stage, CHAIN[:6], inbound=False) for _ in range(8)]
     send_slowly(stage, peers, 8)
-    assert [len(owed(peer)) for peer in peers] == [1, 1, 1, *[0] * 5]
+    assert [len(blocks_in_flight(peer)) for peer in peers] == [1, 1, 1, *[0] * 5]

@@ -24,38 +24,38 @@ def height(stage: Stage) -> int:
     return stage.node.queries.tip.height
 
 
-def paused(stage: Stage, count: int) -> ChainPuppet:
-    """Returns a peer that serves this many blocks and then no more."""
+def serve_and_stall(stage: Stage, count: int) -> ChainPuppet:
+    """Connect a peer that serves `count` blocks and then stalls."""
     peer = stage.chain_puppet(CHAIN, ready=False)
     peer.silent = {"want"}
     peer.greet()
     while len(peer.served) < count:
-        owed = [block_hash for block_hash in peer.wanted(BLOCK) if block_hash not in set(peer.served)]
-        for block_hash in owed[: count - len(peer.served)]:
+        in_flight = [block_hash for block_hash in peer.wanted(BLOCK) if block_hash not in set(peer.served)]
+        for block_hash in in_flight[: count - len(peer.served)]:
             peer.serve(block_hash)
     return peer
 
 
 @pytest.mark.parametrize("count", [1, 16, 100, 399])
 def test_sync_continues_after_a_crash(count: int) -> None:
-    first = Stage(NETWORK)
-    before = paused(first, count)
-    assert height(first) == count
-    first.store.crash()
-    second = Stage(NETWORK, store=first.store)
-    assert height(second) == count
-    assert second.node.queries.best_header.height == 400, "the headers are kept too"
-    after = second.chain_puppet(CHAIN)
-    assert tip(second) == CHAIN[-1].hash
-    assert before.served + after.served == [block.hash for block in CHAIN]
-    audit_books(second.node.queries, second.store)
+    crashed = Stage(NETWORK)
+    peer_before = serve_and_stall(crashed, count)
+    assert height(crashed) == count
+    crashed.store.crash()
+    restarted = Stage(NETWORK, store=crashed.store)
+    assert height(restarted) == count
+    assert restarted.node.queries.best_header.height == 400, "the headers are kept too"
+    peer_after = restarted.chain_puppet(CHAIN)
+    assert tip(restarted) == CHAIN[-1].hash
+    assert peer_before.served + peer_after.served == [block.hash for block in CHAIN]
+    audit_books(restarted.node.queries, restarted.store)
 
 
 @pytest.mark.parametrize("missing", [1, 5, 399])
 def test_peer_serves_its_part_of_a_known_longer_chain(missing: int) -> None:
     """The peer answers our header request with no headers, because the locator already covers its whole chain."""
     first = Stage(NETWORK)
-    paused(first, 0).leave()
+    serve_and_stall(first, 0).leave()
     first.store.crash()
     second = Stage(NETWORK, store=first.store)
     assert second.node.queries.best_header.height == 400
@@ -65,51 +65,51 @@ def test_peer_serves_its_part_of_a_known_longer_chain(missing: int) -> None:
 
 def test_uncommitted_blocks_are_fetched_again_after_a_crash() -> None:
     stage = Stage(NETWORK)
-    paused(stage, 50).leave()
+    serve_and_stall(stage, 50).leave()
     stage.held_back = (Commit,)
-    paused(stage, 30)
+    serve_and_stall(stage, 30)
     assert height(stage) == 50
     stage.store.crash()
-    again = Stage(NETWORK, store=stage.store)
-    assert height(again) == 50
-    peer = again.chain_puppet(CHAIN)
-    assert tip(again) == CHAIN[-1].hash
+    restarted = Stage(NETWORK, store=stage.store)
+    assert height(restarted) == 50
+    peer = restarted.chain_puppet(CHAIN)
+    assert tip(restarted) == CHAIN[-1].hash
     assert peer.served == [block.hash for block in CHAIN[50:]]
 
 
 def test_out_of_order_blocks_survive_a_crash() -> None:
     """Bodies above a gap are on the disk: after a restart only those of the gap are missing."""
     stage = Stage(NETWORK)
-    peer = paused(stage, 0)
-    owed = peer.wanted(BLOCK)
-    for block_hash in owed[5:]:
+    peer = serve_and_stall(stage, 0)
+    in_flight = peer.wanted(BLOCK)
+    for block_hash in in_flight[5:]:
         peer.serve(block_hash)
     assert height(stage) == 0
     stage.store.crash()
-    again = Stage(NETWORK, store=stage.store)
-    other = again.chain_puppet(CHAIN)
-    assert tip(again) == CHAIN[-1].hash
-    assert not set(other.served) & set(owed[5:])
-    assert set(owed[:5]) <= set(other.served)
+    restarted = Stage(NETWORK, store=stage.store)
+    other = restarted.chain_puppet(CHAIN)
+    assert tip(restarted) == CHAIN[-1].hash
+    assert not set(other.served) & set(in_flight[5:])
+    assert set(in_flight[:5]) <= set(other.served)
 
 
 def test_stop_during_a_sync_keeps_every_connected_block() -> None:
     stage = Stage(NETWORK)
     stage.held_back = (Commit,)
-    peer = paused(stage, 60)
+    peer = serve_and_stall(stage, 60)
     stage.deliver(Stop())
     stage.release()
     assert stage.stopped is not None
     assert peer.closed
-    again = Stage(NETWORK, store=stage.store)
-    assert height(again) == 60
-    assert again.chain_puppet(CHAIN).served == [block.hash for block in CHAIN[60:]]
+    restarted = Stage(NETWORK, store=stage.store)
+    assert height(restarted) == 60
+    assert restarted.chain_puppet(CHAIN).served == [block.hash for block in CHAIN[60:]]
 
 
 def test_sync_recovers_from_a_crash_at_every_commit() -> None:
     """The crash comes after any number of durable commits, while the next commit is in progress."""
     for commits in range(25):
-        durable = commits
+        commits_left = commits
         stage = Stage(NETWORK, held_back=(Commit,))
         peer = stage.chain_puppet(CHAIN[:12], ready=False)
         peer.silent = {"want"}
@@ -117,17 +117,17 @@ def test_sync_recovers_from_a_crash_at_every_commit() -> None:
         for block in CHAIN[:12]:
             peer.serve(block.hash)
             for _ in range(2):
-                if durable and stage.held:
+                if commits_left and stage.held:
                     stage.step()
-                    durable -= 1
+                    commits_left -= 1
         for commit in stage.held:
             assert isinstance(commit, Commit)
             stage.store.start(commit.batch)
         announced = stage.node.queries.tip
         stage.store.crash()
-        again = Stage(NETWORK, store=stage.store)
-        assert again.node.queries.tip.work >= announced.work
-        again.chain_puppet(CHAIN[:12])
-        assert tip(again) == CHAIN[11].hash
-        audit_books(again.node.queries, again.store)
+        restarted = Stage(NETWORK, store=stage.store)
+        assert restarted.node.queries.tip.work >= announced.work
+        restarted.chain_puppet(CHAIN[:12])
+        assert tip(restarted) == CHAIN[11].hash
+        audit_books(restarted.node.queries, restarted.store)
     assert announced.height == 12

@@ -31,52 +31,52 @@ def long_chain() -> tuple[list[Forged], Stage]:
     return blocks, stage
 
 
-def world_with(seed: int, holders: int) -> tuple[World, list[Host], Host]:
+def world_with_sources(seed: int, source_count: int) -> tuple[World, list[Host], Host]:
     """Returns hosts that have the chain, and one that joins and knows their addresses."""
     rulebook = Rulebook(spec_of(NETWORK))
     world = World(rulebook, seed, start_wall_s=NETWORK.genesis_time + 1_000_000)
-    names = [f"old {number}" for number in range(holders)]
-    old = [world.add(name) for name in names]
-    for host in old:
+    names = [f"old {number}" for number in range(source_count)]
+    sources = [world.add(name) for name in names]
+    for host in sources:
         host.disk.store = long_chain()[1].store.copy()
-    return world, old, world.add("new", names)
+    return world, sources, world.add("new", names)
 
 
-def is_at(host: Host, block: Forged) -> bool:
+def has_tip(host: Host, block: Forged) -> bool:
     return host.is_running and host.node.queries.tip.hash == block.hash
 
 
 @pytest.mark.wide
 def test_new_node_syncs_three_thousand_blocks() -> None:
     blocks, _ = long_chain()
-    world, _, new = world_with(1, 3)
+    world, _, joiner = world_with_sources(1, 3)
     world.start()
-    world.run_until(lambda: is_at(new, blocks[-1]), 60)
-    audit(new)
-    sources = {event.connected[-1] for event in new.events if isinstance(event, NewTip)}
-    assert len(sources) > 5, "the chain was committed in several batches"
+    world.run_until(lambda: has_tip(joiner, blocks[-1]), 60)
+    audit(joiner)
+    committed_tips = {event.connected[-1] for event in joiner.events if isinstance(event, NewTip)}
+    assert len(committed_tips) > 5, "the chain was committed in several batches"
     world.run_for(30)
-    assert all(peer.hello is not None for peer in new.node.queries.peers())
-    assert len(list(new.node.queries.peers())) == 3
+    assert all(peer.hello is not None for peer in joiner.node.queries.peers())
+    assert len(list(joiner.node.queries.peers())) == 3
 
 
 @pytest.mark.parametrize("seed", seeds(3, quick=0))
 def test_sync_survives_crashes_and_a_partition(seed: int) -> None:
     """A crash of the joining node, then a partition from most of its sources, then a crash of one of these."""
     blocks, _ = long_chain()
-    world, old, new = world_with(seed, 3)
+    world, sources, joiner = world_with_sources(seed, 3)
     world.start()
-    world.run_until(lambda: new.node.queries.tip.height > 300, 60)
-    known = new.node.queries.tip.height
-    new.crash()
-    new.start()
-    assert new.node.queries.tip.height >= known
-    world.run_until(lambda: new.node.queries.tip.height > 900, 60)
-    world.cut([new], old[:2])
+    world.run_until(lambda: joiner.node.queries.tip.height > 300, 60)
+    known = joiner.node.queries.tip.height
+    joiner.crash()
+    joiner.start()
+    assert joiner.node.queries.tip.height >= known
+    world.run_until(lambda: joiner.node.queries.tip.height > 900, 60)
+    world.cut([joiner], sources[:2])
     world.run_for(1)
-    old[2].crash()
+    sources[2].crash()
     world.run_for(5)
-    assert not is_at(new, blocks[-1])
+    assert not has_tip(joiner, blocks[-1])
     world.heal()
-    world.run_until(lambda: is_at(new, blocks[-1]), 300)
-    audit(new)
+    world.run_until(lambda: has_tip(joiner, blocks[-1]), 300)
+    audit(joiner)

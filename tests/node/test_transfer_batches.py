@@ -24,8 +24,11 @@ CAROL = signer("carol")
 NETWORK = Network(allocations=tuple((payer.key, 10**9) for payer in (*PAYERS, CAROL)))
 ROOT = genesis(NETWORK)
 BATCH = 256
-MOST_UNCHECKED = 4 * BATCH
+"""The most signatures in one verification job."""
+MAX_UNCHECKED = 4 * BATCH
+"""The number of waiting signatures at which the node stops handling further transfers."""
 PER_TURN = 256
+"""The most transfers that the node handles in one turn."""
 
 
 def pay(sender: Signer, sequence: int, fee: int = 1000) -> bytes:
@@ -43,12 +46,12 @@ def stage() -> Stage:
     return Stage(NETWORK, held_back=(VerifyTransfers,))
 
 
-def jobs(stage: Stage) -> list[int]:
+def job_sizes(stage: Stage) -> list[int]:
     """Returns the sizes of the pending jobs."""
     return [len(effect.transfers) for effect in stage.held if isinstance(effect, VerifyTransfers)]
 
 
-def pooled(stage: Stage) -> int:
+def mempool_size(stage: Stage) -> int:
     return len(stage.node.queries.mempool)
 
 
@@ -62,13 +65,13 @@ def deliver_together(stage: Stage, sent: list[tuple[Puppet, bytes]]) -> None:
 
 
 def test_transfers_are_batched_only_while_a_job_is_running(stage: Stage) -> None:
-    asked = [stage.ask_later(SubmitTransfer(pay(payer, 0))) for payer in PAYERS[:9]]
-    assert jobs(stage) == [1]
+    request_ids = [stage.ask_later(SubmitTransfer(pay(payer, 0))) for payer in PAYERS[:9]]
+    assert job_sizes(stage) == [1]
     stage.step()
-    assert jobs(stage) == [8]
+    assert job_sizes(stage) == [8]
     stage.release()
-    assert [request in stage.answers for request in asked] == [True] * 9
-    assert pooled(stage) == 9
+    assert [request in stage.answers for request in request_ids] == [True] * 9
+    assert mempool_size(stage) == 9
 
 
 def test_large_batch_gets_its_own_job_and_results_stay_ordered(stage: Stage, raws: list[bytes]) -> None:
@@ -79,20 +82,20 @@ def test_large_batch_gets_its_own_job_and_results_stay_ordered(stage: Stage, raw
     )
     stage.deliver(first)
     stage.deliver(second)
-    assert jobs(stage) == [100, 100]
+    assert job_sizes(stage) == [100, 100]
     stage.held.reverse()
     stage.step()
-    assert (pooled(stage), stage.answers) == (0, {})
+    assert (mempool_size(stage), stage.answers) == (0, {})
     stage.release()
     assert stage.answers == {number: wire.sha256d(raw) for number, raw in enumerate(raws[:200])}
-    assert pooled(stage) == 200
+    assert mempool_size(stage) == 200
 
 
 def test_simultaneous_requests_share_one_job_and_are_all_answered(stage: Stage) -> None:
     raws = [pay(payer, 0) for payer in PAYERS[:20]]
     raws[7] = raws[7][:-64] + bytes(64)
     stage.deliver(AskedTogether(tuple([Asked(number, SubmitTransfer(raw)) for number, raw in enumerate(raws)])))
-    assert jobs(stage) == [20]
+    assert job_sizes(stage) == [20]
     stage.release()
     refused = stage.answers.pop(7)
     assert isinstance(refused, Refused)
@@ -113,18 +116,18 @@ def test_job_size_and_unchecked_transfers_are_bounded(stage: Stage, raws: list[b
     peer.send(message("txs", raws[:1000]))
     other = stage.puppet()
     other.send(message("txs", raws[1000:2000]))
-    assert len(jobs(stage)) == 2
+    assert len(job_sizes(stage)) == 2
     intake = stage.node._parts.ledger.transfers
-    assert MOST_UNCHECKED <= len(intake.raws_in_transit()) < MOST_UNCHECKED + PER_TURN
+    assert MAX_UNCHECKED <= len(intake.raws_in_transit()) < MAX_UNCHECKED + PER_TURN
     assert intake._arrived.count(other.peer) > 0
     deadline = stage.node.deadline()
     assert deadline is None or deadline > stage.mono_ns
     for _ in range(4):
         stage.step()
-        assert max(jobs(stage)) <= BATCH
-        assert len(jobs(stage)) <= 2
+        assert max(job_sizes(stage)) <= BATCH
+        assert len(job_sizes(stage)) <= 2
     stage.release()
-    assert pooled(stage) == 2000
+    assert mempool_size(stage) == 2000
 
 
 def test_forged_signature_in_a_batch_affects_only_its_transfer(stage: Stage, raws: list[bytes]) -> None:
@@ -132,7 +135,7 @@ def test_forged_signature_in_a_batch_affects_only_its_transfer(stage: Stage, raw
     forged = pay(CAROL, 0)[:-64] + bytes(64)
     deliver_together(stage, [(honest, message("txs", raws[:400])), (liar, message("txs", [forged]))])
     stage.release()
-    assert pooled(stage) == 400
+    assert mempool_size(stage) == 400
     assert honest.closed is None
     assert liar.closed is not None
 
@@ -143,16 +146,16 @@ def test_forged_signature_in_a_batch_affects_only_its_transfer(stage: Stage, raw
 def test_flood_does_not_starve_another_peer(stage: Stage, raws: list[bytes]) -> None:
     """One peer floods, another sends a single transfer, which is in the mempool after a few jobs."""
     flooder, honest = stage.puppet(), stage.puppet()
-    flood = iter([raws[at : at + 500] for at in range(0, len(raws), 500)])
+    flood = iter([raws[index : index + 500] for index in range(0, len(raws), 500)])
     deliver_together(stage, [(flooder, message("txs", next(flood))) for _ in range(4)])
-    news = pay(CAROL, 0)
-    stage.deliver(BytesReceived(honest.peer, message("txs", [news])))
+    honest_transfer = pay(CAROL, 0)
+    stage.deliver(BytesReceived(honest.peer, message("txs", [honest_transfer])))
     steps = 0
-    while news not in [pending.transfer.raw for pending in stage.node.queries.mempool.entries()]:
+    while honest_transfer not in [pending.transfer.raw for pending in stage.node.queries.mempool.entries()]:
         stage.step()
         deliver_together(stage, [(flooder, message("txs", each)) for each in [next(flood, [])] if each])
         steps += 1
-    assert steps <= MOST_UNCHECKED // BATCH + 3
+    assert steps <= MAX_UNCHECKED // BATCH + 3
 
 
 def test_flood_does_not_delay_answers_to_other_peers(stage: Stage, raws: list[bytes]) -> None:
@@ -170,17 +173,21 @@ def test_turn_handles_a_bounded_number_of_transfers(stage: Stage, raws: list[byt
     puppets = [stage.puppet() for _ in range(3)]
     deliver_together(
         stage,
-        [(puppet, message("txs", raws[at : at + 700])) for at, puppet in zip((0, 700, 1400), puppets, strict=True)],
+        [
+            (puppet, message("txs", raws[index : index + 700]))
+            for index, puppet in zip((0, 700, 1400), puppets, strict=True)
+        ],
     )
-    grown = [after - before for before, after in pairwise(waiting)]
-    assert max(grown) == PER_TURN
+    handled_per_turn = [after - before for before, after in pairwise(waiting)]
+    assert max(handled_per_turn) == PER_TURN
     assert waiting[-1] > 2 * PER_TURN
 
 
 # --- the queue of arrivals
 
 
-def drained(arrivals: Arrivals, budget: int) -> Iterator[tuple[int | None, int]]:
+def drain(arrivals: Arrivals, budget: int) -> Iterator[tuple[int | None, int]]:
+    """Empty the queue. Yields the peer and the size of each batch."""
     while arrivals:
         yield from ((peer, len(raws)) for peer, raws in arrivals.pop_batches(budget))
 
@@ -188,22 +195,22 @@ def drained(arrivals: Arrivals, budget: int) -> Iterator[tuple[int | None, int]]
 @given(st.lists(st.tuples(st.integers(1, 4), st.integers(0, 1500)), max_size=12), st.integers(1, 300))
 def test_arrivals_are_bounded_per_peer_and_popped_round_robin(puts: list[tuple[int, int]], budget: int) -> None:
     arrivals = Arrivals()
-    kept: dict[int, list[bytes]] = {}
+    expected: dict[int, list[bytes]] = {}
     for number, (peer, size) in enumerate(puts):
-        raws = [b"%d %d" % (number, at) for at in range(size)]
+        raws = [b"%d %d" % (number, index) for index in range(size)]
         arrivals.put(raws, peer)
-        kept[peer] = (kept.get(peer, []) + raws)[:MAX_ARRIVED]
-        assert arrivals.count(peer) == len(kept[peer])
-    got: dict[int, list[bytes]] = {}
+        expected[peer] = (expected.get(peer, []) + raws)[:MAX_ARRIVED]
+        assert arrivals.count(peer) == len(expected[peer])
+    popped: dict[int, list[bytes]] = {}
     while arrivals:
-        taken = list(arrivals.pop_batches(budget))
-        assert 0 < sum(len(raws) for _, raws in taken) <= budget
-        for peer, raws in taken:
+        batches = list(arrivals.pop_batches(budget))
+        assert 0 < sum(len(raws) for _, raws in batches) <= budget
+        for peer, raws in batches:
             assert peer is not None
-            others_wait = any(len(got.get(other, [])) < len(kept[other]) for other in kept if other != peer)
+            others_wait = any(len(popped.get(other, [])) < len(expected[other]) for other in expected if other != peer)
             assert len(raws) <= AT_A_TIME or not others_wait
-            got.setdefault(peer, []).extend(raws)
-    assert got == {peer: raws for peer, raws in kept.items() if raws}
+            popped.setdefault(peer, []).extend(raws)
+    assert popped == {peer: raws for peer, raws in expected.items() if raws}
 
 
 def test_light_sender_waits_at_most_one_round() -> None:
@@ -211,7 +218,7 @@ def test_light_sender_waits_at_most_one_round() -> None:
     for peer in range(1, 9):
         arrivals.put([b"flood"] * 1000, peer)
     arrivals.put([b"news"], 99)
-    order = [peer for peer, _ in drained(arrivals, PER_TURN)]
+    order = [peer for peer, _ in drain(arrivals, PER_TURN)]
     assert order.index(99) <= 8
 
 
@@ -222,5 +229,5 @@ def test_local_arrivals_are_unbounded_and_departed_peers_are_forgotten() -> None
     arrivals.forget(7)
     arrivals.forget(8)
     assert list(arrivals.without_peer()) == [b"own"] * 5000
-    assert sum(size for _, size in drained(arrivals, 10**6)) == 5000
+    assert sum(size for _, size in drain(arrivals, 10**6)) == 5000
     assert not arrivals

@@ -15,7 +15,7 @@ from pychain.testing.chainspec.wire import sha256d as txid
 from tests.p2p.recording import digest
 from tests.support.puppet import TRANSACTION, Puppet, Stage, grow
 
-ALICE, BOB, POOR = signer("alice"), signer("bob"), signer("poor")
+ALICE, BOB, UNFUNDED = signer("alice"), signer("bob"), signer("poor")
 NETWORK = Network(allocations=((ALICE.key, 10_000_000), (BOB.key, 10_000_000)))
 ROOT = genesis(NETWORK)
 
@@ -24,26 +24,26 @@ def pay(sender, sequence, recipient=BOB, amount=1):
     return sender.transfer(NETWORK.genesis_hash, sequence, recipient.key, amount, 1000)
 
 
-class Source(Puppet):
+class MempoolPeer(Puppet):
     """A peer of this version that has some transfers, and announces them when it is asked."""
 
     raws = ()
 
-    def on_message(self, said):
-        if said.name == "get_mempool":
+    def on_message(self, received):
+        if received.name == "get_mempool":
             self.say("inv", TRANSACTION, list(map(txid, self.raws)))
-        elif said.name == "want" and said.fields[0] == TRANSACTION:
-            self.say("txs", [raw for raw in self.raws if txid(raw) in said.fields[1]])
+        elif received.name == "want" and received.fields[0] == TRANSACTION:
+            self.say("txs", [raw for raw in self.raws if txid(raw) in received.fields[1]])
 
 
-def source(stage, raws=()):
-    peer = stage.connect(Source, ready=False)
+def connect_mempool_peer(stage, raws=()):
+    peer = stage.connect(MempoolPeer, ready=False)
     peer.raws = raws
     peer.greet(named={"transfer_recovery": True})
     return peer
 
 
-def pool(stage):
+def mempool(stage):
     return [pending.transfer.raw for pending in stage.node.queries.mempool.entries()]
 
 
@@ -58,7 +58,9 @@ def stage():
 
 def test_hello_advertises_recovery_and_old_peers_get_no_recovery_messages(stage):
     old = stage.puppet()
+    # Field 9 of `hello` has the named values.
     assert old.all("hello")[0][9]["transfer_recovery"] is True
+    # With a current peer, the gap would cause a `get_mempool`, and the announcements an `inv_ack`.
     old.say("txs", [pay(ALICE, 1)])
     for start in range(0, 7000, 1000):
         old.say("inv", TRANSACTION, list(map(digest, range(start, start + 1000))))
@@ -66,20 +68,20 @@ def test_hello_advertises_recovery_and_old_peers_get_no_recovery_messages(stage)
     assert old.all("get_mempool") == old.all("inv_ack") == []
 
 
-# --- asking again
+# --- repeated requests
 
 
 def test_gap_triggers_a_mempool_request_to_its_sender_only(stage):
     raws = [pay(ALICE, sequence) for sequence in range(3)]
-    peer, other = source(stage, raws), source(stage)
+    peer, other = connect_mempool_peer(stage, raws), connect_mempool_peer(stage)
     peer.say("txs", raws[2:])
     stage.wait(60)
-    assert pool(stage) == raws
+    assert mempool(stage) == raws
     assert (len(peer.all("get_mempool")), other.all("get_mempool")) == (1, [])
 
 
 def test_gap_that_closes_quickly_triggers_no_request(stage):
-    peer = source(stage)
+    peer = connect_mempool_peer(stage)
     peer.say("txs", [pay(ALICE, 1)])
     stage.wait(1)
     peer.say("txs", [pay(ALICE, 0)])
@@ -89,67 +91,69 @@ def test_gap_that_closes_quickly_triggers_no_request(stage):
 
 def test_announcements_during_a_sync_are_requested_after_it(stage):
     chain, raws = grow(NETWORK, ROOT, 20), [pay(ALICE, 0)]
-    lazy = stage.chain_puppet(chain, ready=False)
-    lazy.silent = {"want"}
-    lazy.greet()
-    peer = source(stage, raws)
+    stalling = stage.chain_puppet(chain, ready=False)
+    stalling.silent = {"want"}
+    stalling.greet()
+    peer = connect_mempool_peer(stage, raws)
     peer.say("inv", TRANSACTION, [txid(raws[0])])
     stage.wait(5)
     assert peer.all("get_mempool") == []
     for block in chain:
-        lazy.serve(block.hash)
+        stalling.serve(block.hash)
     stage.wait(5)
-    assert pool(stage) == raws
+    assert mempool(stage) == raws
 
 
 def test_timed_out_request_is_repeated(stage):
-    peer = source(stage)
+    peer = connect_mempool_peer(stage)
     peer.say("inv", TRANSACTION, [txid(pay(ALICE, 0))])
     peer.raws = [pay(ALICE, 0)]
     stage.wait(10)
-    assert pool(stage) == peer.raws
+    assert mempool(stage) == peer.raws
 
 
 def test_evicted_orphan_is_requested_again(stage):
-    raws = [pay(POOR, 0)]
-    peer = source(stage, raws)
+    raws = [pay(UNFUNDED, 0)]
+    peer = connect_mempool_peer(stage, raws)
+    # The node holds 256 orphans, so the others evict the first transfer.
     peer.say("txs", raws + [pay(signer(f"unfunded {number}"), 0) for number in range(256)])
-    stage.ask(SubmitBlock(forge(NETWORK, "funding", ROOT, [pay(ALICE, 0, POOR, 5000)]).raw))
-    assert pool(stage) == []
+    stage.ask(SubmitBlock(forge(NETWORK, "funding", ROOT, [pay(ALICE, 0, UNFUNDED, 5000)]).raw))
+    assert mempool(stage) == []
     stage.wait(10)
-    assert pool(stage) == raws
+    assert mempool(stage) == raws
 
 
 def test_mempool_requests_are_limited_to_one_in_ten_seconds(stage):
-    peer = source(stage)
+    peer = connect_mempool_peer(stage)
     for sequence in range(1, 61):
         peer.say("txs", [pay(ALICE, sequence)])
         stage.wait(1)
     assert len(peer.all("get_mempool")) == 6
 
 
-# --- checking again
+# --- transfers that become valid later
 
 
 def test_transfer_arriving_before_its_funding_is_accepted_with_it(stage):
-    stage.puppet().say("txs", [pay(POOR, 0), pay(POOR, 1)])
-    stage.ask(SubmitBlock(forge(NETWORK, "funding", ROOT, [pay(ALICE, 0, POOR, 5000)]).raw))
-    assert pool(stage) == [pay(POOR, 0), pay(POOR, 1)]
+    stage.puppet().say("txs", [pay(UNFUNDED, 0), pay(UNFUNDED, 1)])
+    stage.ask(SubmitBlock(forge(NETWORK, "funding", ROOT, [pay(ALICE, 0, UNFUNDED, 5000)]).raw))
+    assert mempool(stage) == [pay(UNFUNDED, 0), pay(UNFUNDED, 1)]
 
 
 def test_transfer_beyond_a_full_queue_is_accepted_after_a_block(stage):
     raws = [pay(ALICE, sequence) for sequence in range(70)]
     stage.puppet().say("txs", raws)
-    assert pool(stage) == raws[:64]
+    assert mempool(stage) == raws[:64]
     stage.ask(SubmitBlock(forge(NETWORK, "some", ROOT, raws[:10]).raw))
-    assert pool(stage) == raws[10:]
+    assert mempool(stage) == raws[10:]
 
 
 # --- acknowledgements
 
 
 def test_announcements_are_acknowledged_once_they_are_resolved(stage):
-    peer, txids = source(stage), list(map(digest, range(2000)))
+    """The node sends `inv_ack` when at least 1,000 announcements have been delivered or reported as missing."""
+    peer, txids = connect_mempool_peer(stage), list(map(digest, range(2000)))
     for start in (0, 1000):
         peer.say("inv", TRANSACTION, txids[start : start + 1000])
     assert peer.all("inv_ack") == []
@@ -160,7 +164,7 @@ def test_announcements_are_acknowledged_once_they_are_resolved(stage):
 
 
 def test_known_transfers_are_acknowledged_at_once(stage):
-    peer = source(stage)
+    peer = connect_mempool_peer(stage)
     peer.say("txs", [pay(ALICE, 0)])
     peer.say("inv", TRANSACTION, [txid(pay(ALICE, 0))] * 1000)
     assert peer.all("inv_ack") == [[1000]]
@@ -168,7 +172,7 @@ def test_known_transfers_are_acknowledged_at_once(stage):
 
 def test_liar_cannot_make_the_node_flood_an_honest_peer(stage):
     """The liar answers `missing` for one transfer at a time, each of which is then requested from the honest peer."""
-    liar, honest = stage.puppet(), stage.connect(Refuser)
+    liar, honest = stage.puppet(), stage.connect(AlwaysMissingPeer)
     for start in range(0, 1500, 250):
         txids = list(map(digest, range(start, start + 250)))
         for peer in (liar, honest):
@@ -180,19 +184,20 @@ def test_liar_cannot_make_the_node_flood_an_honest_peer(stage):
     assert len(honest.wanted(TRANSACTION)) == 1500
 
 
-class Refuser(Puppet):
-    """Answers each request at once."""
+class AlwaysMissingPeer(Puppet):
+    """A peer that answers each `want` at once with `missing`."""
 
-    def on_message(self, said):
-        if said.name == "want":
-            self.say("missing", *said.fields)
+    def on_message(self, received):
+        if received.name == "want":
+            self.say("missing", *received.fields)
 
 
 # --- transfers that a block has left out
 
 
-@pytest.mark.parametrize(("age_s", "has_room", "times"), [(30, True, 2), (10, True, 1), (30, False, 1)])
-def test_old_transfer_left_out_of_a_block_is_announced_again(age_s, has_room, times):
+@pytest.mark.parametrize(("age_s", "has_room", "announcements"), [(30, True, 2), (10, True, 1), (30, False, 1)])
+def test_old_transfer_left_out_of_a_block_is_announced_again(age_s, has_room, announcements):
+    """If a block has room for a transfer that is older than 20 s, its miner probably lacks the transfer."""
     network = Network(allocations=NETWORK.allocations, max_block_bytes=2000)
     stage = Stage(network)
     raw = ALICE.transfer(network.genesis_hash, 0, BOB.key, 1, 1000)
@@ -202,7 +207,7 @@ def test_old_transfer_left_out_of_a_block_is_announced_again(age_s, has_room, ti
     stage.wait(age_s)
     assert stage.ask(SubmitBlock(forge(network, "block", genesis(network), [] if has_room else others).raw)) is None
     stage.wait(60)
-    assert announced_to(listener) == [txid(raw)] * times
+    assert announced_to(listener) == [txid(raw)] * announcements
 
 
 def test_mined_transfer_causes_no_replay(stage):
@@ -221,10 +226,12 @@ def test_empty_blocks_cause_at_most_one_replay_in_twenty_seconds(stage):
     for block in grow(NETWORK, ROOT, 100):
         stage.ask(SubmitBlock(block.raw))
         stage.wait(1)
+    # The first announcement is followed by four replays in 100 s.
     assert len(announced_to(listener)) == 1 + 4
 
 
 def test_evicted_transfer_is_announced_again_when_it_returns():
+    # The mempool has room for one transfer.
     stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, mempool=MempoolLimits(max_bytes=155)))
     listener, peer, cheap = stage.puppet(), stage.puppet(), pay(ALICE, 0)
     expensive = BOB.transfer(NETWORK.genesis_hash, 0, BOB.key, 1, 5000)
@@ -242,6 +249,7 @@ def test_transfer_refused_to_a_slow_reader_is_announced_again(stage):
     stage.puppet().say("txs", [raw])
     stage.wait(5)
     (peer,) = [each for each in stage.node.queries.peers() if each.peer_id == slow.peer]
+    # Make the peer's send queue appear full for one request.
     peer.sent.bytes += limits.UNSENT_PAUSE
     slow.say("want", TRANSACTION, [txid(raw)])
     peer.sent.bytes -= limits.UNSENT_PAUSE

@@ -35,11 +35,11 @@ from tests.support.puppet import NO_STOP, TRANSACTION, Stage, grow, message
 SENDERS = [signer(f"sender {number}") for number in range(200)]
 NETWORK = Network(max_block_bytes=4_000_000, allocations=tuple((sender.key, 10**9) for sender in SENDERS))
 ROOT = genesis(NETWORK)
-BUDGET = 60_000
+MAX_CALLS_PER_TURN = 60_000
 """Python calls of one turn: a few milliseconds on any current machine."""
 
 
-def unsigned(count: int, first: int = 0) -> list[bytes]:
+def unsigned_transfers(count: int, first: int = 0) -> list[bytes]:
     """Returns transfers of all senders in turn, each to a new account. Their signatures are never checked."""
     raws = []
     for number in range(first, first + count):
@@ -50,7 +50,7 @@ def unsigned(count: int, first: int = 0) -> list[bytes]:
     return raws
 
 
-class Trusting(Stage):
+class StageWithoutSignatureChecks(Stage):
     """A stage whose workers accept every signature in a block."""
 
     def _carry(self, effect: Effect) -> None:
@@ -61,7 +61,7 @@ class Trusting(Stage):
 
 
 @contextmanager
-def counted(stage: Stage) -> Iterator[list[int]]:
+def count_calls(stage: Stage) -> Iterator[list[int]]:
     """Count the Python calls of each turn of the node while the context is open."""
     turns: list[int] = []
     handle = stage.node.handle
@@ -85,8 +85,9 @@ def counted(stage: Stage) -> Iterator[list[int]]:
         stage.node.handle = handle  # type: ignore[method-assign]
 
 
-def worst(stage: Stage, action: Callable[[], object]) -> int:
-    with counted(stage) as turns:
+def max_calls_per_turn(stage: Stage, action: Callable[[], object]) -> int:
+    """Run `action`. Returns the number of Python calls in the node's most expensive turn."""
+    with count_calls(stage) as turns:
         action()
     return max(turns)
 
@@ -102,9 +103,9 @@ def test_accounts_of_large_blocks_are_read_in_slices(monkeypatch: pytest.MonkeyP
         return account_rows(self, keys)
 
     monkeypatch.setattr(Overlay, "account_rows", counting)
-    stage = Trusting(NETWORK)
-    first = forge(NETWORK, "large", ROOT, unsigned(4_000))
-    block = forge(NETWORK, "larger", first, unsigned(20_000, 4_000))
+    stage = StageWithoutSignatureChecks(NETWORK)
+    first = forge(NETWORK, "large", ROOT, unsigned_transfers(4_000))
+    block = forge(NETWORK, "larger", first, unsigned_transfers(20_000, 4_000))
     assert len(block.raw) > 3_000_000
     stage.watch(lambda: read.append(0))
     stage.chain_puppet([first, block])
@@ -115,64 +116,64 @@ def test_accounts_of_large_blocks_are_read_in_slices(monkeypatch: pytest.MonkeyP
 
 
 def test_two_thousand_headers_are_checked_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
-    judged = [0]
-    judge = HeaderIntake._check_and_append
+    checked = [0]
+    check_and_append = HeaderIntake._check_and_append
 
     def counting(self: HeaderIntake, header: Header, branch: EntryBranch, wall_s: int) -> None:
-        judged[-1] += 1
-        judge(self, header, branch, wall_s)
+        checked[-1] += 1
+        check_and_append(self, header, branch, wall_s)
 
     monkeypatch.setattr(HeaderIntake, "_check_and_append", counting)
     stage = Stage(NETWORK)
     blocks = grow(NETWORK, ROOT, 2_000)
-    stage.watch(lambda: judged.append(0))
+    stage.watch(lambda: checked.append(0))
     stage.puppet().announce(*blocks)
     assert stage.node.queries.best_header.hash == blocks[-1].hash
-    assert sum(judged) == 2_000
-    assert max(judged) <= 100
+    assert sum(checked) == 2_000
+    assert max(checked) <= 100
 
 
 @pytest.mark.parametrize("count", [2_000, 20_000])
 def test_turn_cost_does_not_grow_with_block_size(count: int) -> None:
-    stage = Trusting(NETWORK)
-    block = forge(NETWORK, "big", ROOT, unsigned(count))
-    assert worst(stage, lambda: stage.chain_puppet([block])) < 15_000
+    stage = StageWithoutSignatureChecks(NETWORK)
+    block = forge(NETWORK, "big", ROOT, unsigned_transfers(count))
+    assert max_calls_per_turn(stage, lambda: stage.chain_puppet([block])) < 15_000
     assert stage.node.queries.tip.hash == block.hash
 
 
-def pending(stage: Stage) -> set[bytes]:
+def mempool_txids(stage: Stage) -> set[bytes]:
     return {entry.transfer.txid for entry in stage.node.queries.mempool.entries()}
 
 
 def test_reorganisation_returns_transfers_in_slices_and_loses_none() -> None:
     """Twelve thousand transfers leave the chain, and five thousand are mined again in the same reorganisation."""
-    raws = unsigned(12_000)
-    stage = Trusting(NETWORK)
+    raws = unsigned_transfers(12_000)
+    stage = StageWithoutSignatureChecks(NETWORK)
     old = [forge(NETWORK, "old 1", ROOT, raws[:6_000])]
     old.append(forge(NETWORK, "old 2", old[0], raws[6_000:]))
     stage.chain_puppet(old).leave()
     new = [forge(NETWORK, "new 1", ROOT, raws[:5_000])]
     new += grow(NETWORK, new[0], 2, "new")
-    assert worst(stage, lambda: stage.chain_puppet(new)) < BUDGET
+    assert max_calls_per_turn(stage, lambda: stage.chain_puppet(new)) < MAX_CALLS_PER_TURN
     assert stage.node.queries.tip.hash == new[-1].hash
-    assert pending(stage) == {wire.sha256d(raw) for raw in raws[5_000:12_000]}
+    assert mempool_txids(stage) == {wire.sha256d(raw) for raw in raws[5_000:12_000]}
 
 
 def test_turn_cost_does_not_grow_with_mempool_size() -> None:
     """Ten thousand pending transfers are mined at once, with fifty peers listening."""
-    raws = unsigned(10_000)
-    stage = Trusting(NETWORK)
+    raws = unsigned_transfers(10_000)
+    stage = StageWithoutSignatureChecks(NETWORK)
     old = [forge(NETWORK, "old", ROOT, raws)]
     stage.chain_puppet(old).leave()
     fork = grow(NETWORK, ROOT, 2, "fork")
     stage.chain_puppet(fork).leave()
-    assert len(pending(stage)) == 10_000
+    assert len(mempool_txids(stage)) == 10_000
     for _ in range(50):
         stage.puppet()
-    again = forge(NETWORK, "again", fork[-1], raws)
-    assert worst(stage, lambda: stage.chain_puppet([*fork, again])) < BUDGET
-    assert stage.node.queries.tip.hash == again.hash
-    assert pending(stage) == set()
+    mined_again = forge(NETWORK, "again", fork[-1], raws)
+    assert max_calls_per_turn(stage, lambda: stage.chain_puppet([*fork, mined_again])) < MAX_CALLS_PER_TURN
+    assert stage.node.queries.tip.hash == mined_again.hash
+    assert mempool_txids(stage) == set()
 
 
 def test_template_transfers_are_selected_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -185,14 +186,14 @@ def test_template_transfers_are_selected_in_slices(monkeypatch: pytest.MonkeyPat
         return chunks_of(queue, start)
 
     monkeypatch.setattr(template, "chunks_of", counting)
-    stage = Trusting(NETWORK)
-    stage.chain_puppet([forge(NETWORK, "old", ROOT, unsigned(10_000))]).leave()
+    stage = StageWithoutSignatureChecks(NETWORK)
+    stage.chain_puppet([forge(NETWORK, "old", ROOT, unsigned_transfers(10_000))]).leave()
     stage.chain_puppet(grow(NETWORK, ROOT, 2, "fork")).leave()
-    assert len(pending(stage)) == 10_000
+    assert len(mempool_txids(stage)) == 10_000
     stage.watch(lambda: ranked.append(0))
     assert len(stage.ask(GetTemplate()).transfers) == 10_000
     assert sum(ranked) == 10_000
-    assert max(ranked) <= 2_500 + 64  # and the rest of the queue at which it ends
+    assert max(ranked) <= 2_500 + 64  # a slice ends only after a whole account's queue
 
 
 @pytest.mark.wide
@@ -200,7 +201,7 @@ def test_deep_reorganisation_is_prepared_in_slices() -> None:
     stage = Stage(NETWORK)
     stage.chain_puppet(grow(NETWORK, ROOT, 2_000)).leave()
     deeper = grow(NETWORK, ROOT, 2_001, "deeper")
-    assert worst(stage, lambda: stage.chain_puppet(deeper)) < BUDGET
+    assert max_calls_per_turn(stage, lambda: stage.chain_puppet(deeper)) < MAX_CALLS_PER_TURN
     assert stage.node.queries.tip.hash == deeper[-1].hash
 
 
@@ -215,7 +216,7 @@ def test_many_stalling_peers_keep_turns_within_the_budget() -> None:
             peer.greet()
         stage.wait(21)
 
-    assert worst(stage, join_and_stall) < BUDGET
+    assert max_calls_per_turn(stage, join_and_stall) < MAX_CALLS_PER_TURN
 
 
 def test_idle_peers_add_no_cost_to_a_turn() -> None:
@@ -249,8 +250,8 @@ def test_duplicate_announcements_from_many_peers_keep_turns_within_budget() -> N
         for _ in range(100):
             stage.puppet().send(announcement)
 
-    assert worst(stage, announce) < BUDGET
-    assert worst(stage, lambda: stage.wait(30)) < BUDGET
+    assert max_calls_per_turn(stage, announce) < MAX_CALLS_PER_TURN
+    assert max_calls_per_turn(stage, lambda: stage.wait(30)) < MAX_CALLS_PER_TURN
 
 
 def test_large_commit_with_many_peers_keeps_turns_within_budget() -> None:
@@ -258,7 +259,7 @@ def test_large_commit_with_many_peers_keeps_turns_within_budget() -> None:
     for _ in range(100):
         stage.puppet()
     stage.chain_puppet(grow(NETWORK, ROOT, 2_000))
-    assert worst(stage, stage.release) < 15_000
+    assert max_calls_per_turn(stage, stage.release) < 15_000
     assert stage.node.queries.tip.height == 2_000
 
 
@@ -274,11 +275,11 @@ FLOODS: dict[str, Callable[[], bytes]] = {
     "questions for headers": lambda: message("get_headers", [ROOT.hash], NO_STOP) * 3_000,
     "long locators": lambda: message("get_headers", [hash_of(n) for n in range(101)], NO_STOP) * 200,
     "wants for unknown blocks": lambda: message("want", 2, [hash_of(n) for n in range(1000)]) * 20,
-    "unfunded transfers": lambda: message("txs", [unfunded(number) for number in range(800)]),
+    "unfunded transfers": lambda: message("txs", [unfunded_transfer(number) for number in range(800)]),
 }
 
 
-def unfunded(number: int) -> bytes:
+def unfunded_transfer(number: int) -> bytes:
     return wire.transfer_body(hash_of(number), 0, ROOT.hash, 1, 1000) + bytes(64)
 
 
@@ -293,4 +294,4 @@ def test_message_flood_keeps_turns_within_the_budget(name: str) -> None:
         for start in range(0, len(data), READ_BYTES):
             peer.send(data[start : start + READ_BYTES])
 
-    assert worst(stage, flood) < BUDGET
+    assert max_calls_per_turn(stage, flood) < MAX_CALLS_PER_TURN

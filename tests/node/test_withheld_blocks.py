@@ -21,7 +21,8 @@ def stage() -> Stage:
     return Stage(NETWORK)
 
 
-def liar_on(stage: Stage, length: int) -> ChainPuppet:
+def withholder_of_new_chain(stage: Stage, length: int) -> ChainPuppet:
+    """Connect a peer that serves the headers of a new chain with `length` blocks, but none of its blocks."""
     liar = stage.chain_puppet(grow(NETWORK, ROOT, length, "withheld"), ready=False)
     liar.silent = {"want"}
     liar.greet()
@@ -31,21 +32,21 @@ def liar_on(stage: Stage, length: int) -> ChainPuppet:
 def test_block_relay_resumes_after_withheld_blocks_time_out(stage: Stage) -> None:
     honest = stage.chain_puppet(TRUNK)
     listener = stage.puppet()
-    liar_on(stage, 30)
+    withholder_of_new_chain(stage, 30)
     assert stage.node.queries.sync().behind
     stage.wait(125)
     assert not stage.node.queries.sync().behind
-    news = forge(NETWORK, "news", TRUNK[-1])
+    new_block = forge(NETWORK, "news", TRUNK[-1])
     listener.take("headers")
-    honest.follow([*TRUNK, news])
-    honest.announce(news)
-    assert stage.node.queries.tip.hash == news.hash
-    assert [news.header] in [said[0] for said in listener.take("headers")]
+    honest.follow([*TRUNK, new_block])
+    honest.announce(new_block)
+    assert stage.node.queries.tip.hash == new_block.hash
+    assert [new_block.header] in [fields[0] for fields in listener.take("headers")]
 
 
 def test_slow_sync_still_counts_as_being_behind(stage: Stage) -> None:
-    """A block every 50 s is on time."""
-    slow = liar_on(stage, 30)
+    """The node stops waiting for a chain after 60 s without a block, so one block every 50 s is enough."""
+    slow = withholder_of_new_chain(stage, 30)
     for block in slow.chain[1:5]:
         stage.wait(50)
         assert stage.node.queries.sync().behind
@@ -57,9 +58,11 @@ def test_slow_sync_still_counts_as_being_behind(stage: Stage) -> None:
 HEAVY = [*TRUNK, *grow(NETWORK, TRUNK[-1], 90, "heavy")]
 LIGHT = [*TRUNK, *grow(NETWORK, TRUNK[-1], 60, "light")]
 TIMEOUT_S = 20
+"""The time after which a block request fails."""
 
 
-def withholder(stage: Stage, chain: Sequence[Forged] = HEAVY) -> ChainPuppet:
+def connect_withholder(stage: Stage, chain: Sequence[Forged] = HEAVY) -> ChainPuppet:
+    """Connect a peer that serves the headers of `chain`, but none of its blocks."""
     peer = stage.chain_puppet(chain, ready=False)
     peer.silent = {"want"}
     peer.greet()
@@ -67,13 +70,13 @@ def withholder(stage: Stage, chain: Sequence[Forged] = HEAVY) -> ChainPuppet:
 
 
 def test_headers_of_a_departed_peer_do_not_block_a_lighter_branch(stage: Stage) -> None:
-    withholder(stage).leave()
+    connect_withholder(stage).leave()
     stage.chain_puppet(LIGHT)
     assert tip(stage) == LIGHT[-1].hash
 
 
 def test_headers_from_before_a_restart_do_not_block_a_lighter_branch(stage: Stage) -> None:
-    withholder(stage)
+    connect_withholder(stage)
     stage = Stage(NETWORK, store=stage.store)
     assert stage.node.queries.best_header.hash == HEAVY[-1].hash
     stage.chain_puppet(LIGHT)
@@ -88,15 +91,15 @@ def test_headers_of_a_pruned_peer_do_not_block_a_lighter_branch(stage: Stage) ->
     assert tip(stage) == LIGHT[-1].hash
     pruned.lacks.clear()
     stage.wait(61)
-    assert tip(stage) == HEAVY[-1].hash, "the heavier branch is still asked for"
+    assert tip(stage) == HEAVY[-1].hash, "the node keeps requesting the heavier branch"
 
 
 def test_reconnecting_withholders_do_not_block_a_lighter_branch(stage: Stage) -> None:
     submit(stage, TRUNK)
-    peers = [withholder(stage)]
+    peers = [connect_withholder(stage)]
     stage.chain_puppet(LIGHT)
     for _ in range(TIMEOUT_S + 2):
-        peers.append(withholder(stage))
+        peers.append(connect_withholder(stage))
         peers.pop(0).leave()
         stage.wait(1)
     assert tip(stage) == LIGHT[-1].hash
@@ -104,8 +107,8 @@ def test_reconnecting_withholders_do_not_block_a_lighter_branch(stage: Stage) ->
 
 def test_several_withheld_branches_do_not_block_a_lighter_branch(stage: Stage) -> None:
     submit(stage, TRUNK)
-    withholder(stage)
-    withholder(stage, [*TRUNK, *grow(NETWORK, TRUNK[-1], 80, "second")])
+    connect_withholder(stage)
+    connect_withholder(stage, [*TRUNK, *grow(NETWORK, TRUNK[-1], 80, "second")])
     stage.chain_puppet(LIGHT)
     stage.wait(2 * TIMEOUT_S + 1)
     assert tip(stage) == LIGHT[-1].hash
@@ -113,16 +116,16 @@ def test_several_withheld_branches_do_not_block_a_lighter_branch(stage: Stage) -
 
 def test_stalled_heavier_branch_is_fetched_once_a_peer_has_it(stage: Stage) -> None:
     submit(stage, TRUNK)
-    withholder(stage).leave()
+    connect_withholder(stage).leave()
     stage.wait(TIMEOUT_S)
-    withholder(stage, LIGHT)
+    connect_withholder(stage, LIGHT)
     stage.chain_puppet(HEAVY)
     stage.wait(1)
     assert stage.node.queries.tip.height > len(TRUNK)
 
 
 def test_pending_header_request_does_not_block_the_lighter_peer(stage: Stage) -> None:
-    withholder(stage).leave()
+    connect_withholder(stage).leave()
     stage.puppet(ready=False).greet(work=MOST_WORK)
     stage.chain_puppet(LIGHT)
     assert tip(stage) == LIGHT[-1].hash
@@ -130,7 +133,7 @@ def test_pending_header_request_does_not_block_the_lighter_peer(stage: Stage) ->
 
 def test_peer_that_switched_to_a_lighter_branch_is_followed(stage: Stage) -> None:
     """Its operator has invalidated the heavier branch, whose blocks this node had not fetched yet."""
-    peer = withholder(stage)
+    peer = connect_withholder(stage)
     peer.silent.clear()
     peer.follow(LIGHT)
     peer.announce(*LIGHT)
@@ -140,7 +143,7 @@ def test_peer_that_switched_to_a_lighter_branch_is_followed(stage: Stage) -> Non
 
 def test_lighter_branch_is_not_fetched_while_the_best_one_arrives(stage: Stage) -> None:
     submit(stage, TRUNK)
-    slow = withholder(stage)
+    slow = connect_withholder(stage)
     light = stage.chain_puppet(LIGHT)
     for block in HEAVY[3:6]:
         stage.wait(TIMEOUT_S - 1)
@@ -149,15 +152,15 @@ def test_lighter_branch_is_not_fetched_while_the_best_one_arrives(stage: Stage) 
 
 
 def test_node_warns_until_the_withheld_blocks_arrive(stage: Stage) -> None:
-    withholder(stage).leave()
+    connect_withholder(stage).leave()
     stage.chain_puppet(LIGHT)
     listener = stage.puppet()
     stage.wait(59)
     assert warnings(stage) == []
     stage.wait(1)
-    (line,) = warnings(stage)
-    assert "up to block 93 have more work than this node's chain, but no peer delivers their block 4 (" in line
-    assert logged_warnings(stage) == [line]
+    (warning,) = warnings(stage)
+    assert "up to block 93 have more work than this node's chain, but no peer delivers their block 4 (" in warning
+    assert logged_warnings(stage) == [warning]
     assert not stage.node.queries.sync().behind
     assert [BLOCK, [LIGHT[-1].hash]] in listener.all("inv"), "the tip is announced when the sync ends"
     stage.chain_puppet(HEAVY)
@@ -167,7 +170,7 @@ def test_node_warns_until_the_withheld_blocks_arrive(stage: Stage) -> None:
 
 
 def test_restarted_node_without_peers_stops_waiting_after_a_minute(stage: Stage) -> None:
-    withholder(stage)
+    connect_withholder(stage)
     stage = Stage(NETWORK, store=stage.store)
     assert stage.node.queries.sync().behind
     stage.wait(60)
@@ -177,8 +180,8 @@ def test_restarted_node_without_peers_stops_waiting_after_a_minute(stage: Stage)
 
 def test_fetching_the_lighter_branch_counts_as_a_sync(stage: Stage) -> None:
     submit(stage, TRUNK)
-    withholder(stage).leave()
+    connect_withholder(stage).leave()
     stage.wait(60)
     assert not stage.node.queries.sync().behind
-    withholder(stage, LIGHT)
+    connect_withholder(stage, LIGHT)
     assert stage.node.queries.sync().behind
