@@ -30,7 +30,7 @@ def at(seconds: float) -> Now:
 
 
 def digest(number: int) -> bytes:
-    """Returns the hash of an object."""
+    """Returns a distinct 32-byte hash for each number. Tests use it as a txid or a block hash."""
     return sha256(number.to_bytes(8, "big")).digest()
 
 
@@ -87,18 +87,18 @@ class RecordingWire:
         """Returns the messages of one class that a peer was sent."""
         return [message for receiver, message in self.sent if receiver == peer_id and isinstance(message, kind)]
 
-    def ended(self) -> list[tuple[int, GoodbyeCode]]:
-        """Returns the disconnected peers, and why."""
+    def goodbye_codes(self) -> list[tuple[int, GoodbyeCode]]:
+        """Returns the id and the goodbye code of each peer that was disconnected."""
         return [(peer_id, code) for peer_id, code, _ in self.hung_up]
 
-    def take_sent(self) -> Sequence[tuple[int, Fields]]:
+    def pop_sent(self) -> Sequence[tuple[int, Fields]]:
         """Returns the messages sent since the last call."""
-        taken, self.sent = self.sent, []
-        return taken
+        popped, self.sent = self.sent, []
+        return popped
 
-    def take_dialled(self) -> list[Endpoint]:
-        taken, self.dialled = self.dialled, []
-        return taken
+    def pop_dialled(self) -> list[Endpoint]:
+        popped, self.dialled = self.dialled, []
+        return popped
 
 
 def make_hello(nonce: int = 1, listen_port: int = 30700, genesis: bytes = GENESIS, protocol: int = 1) -> Hello:

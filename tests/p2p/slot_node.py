@@ -16,8 +16,8 @@ SECRET = bytes(range(32))
 """The key of the address table."""
 
 
-def public(number: int, port: int = 30700) -> NetAddress:
-    """Returns an address in a separate network group."""
+def public_address(number: int, port: int = 30700) -> NetAddress:
+    """Returns a public address. Each number gives a different network group."""
     return NetAddress(f"{20 + number // 256}.{number % 256}.0.1", port)
 
 
@@ -25,7 +25,7 @@ def endpoint_of(target: NetAddress | Endpoint) -> Endpoint:
     return target if isinstance(target, Endpoint) else Endpoint(target)
 
 
-class Node:
+class SlotNode:
     """A slot manager with its collaborators, and the part of the node that dispatches connections."""
 
     def __init__(
@@ -57,42 +57,43 @@ class Node:
         )
         self.count = 0
 
-    def open(self, address: NetAddress, moment: float, *, inbound: bool = False) -> Peer:
+    def open(self, address: NetAddress, time_s: float, *, inbound: bool = False) -> Peer:
         """Open a connection."""
         self.count += 1
-        peer = make_peer(self.count, address.host, address.port, inbound=inbound, now=at(moment), wire=self.wire)
-        self.slots.peer_opened(peer, at(moment))
+        peer = make_peer(self.count, address.host, address.port, inbound=inbound, now=at(time_s), wire=self.wire)
+        self.slots.peer_opened(peer, at(time_s))
         return peer
 
-    def ready(self, peer: Peer, moment: float, nonce: int | None = None, listen_port: int = 30700) -> bool:
+    def complete_handshake(self, peer: Peer, time_s: float, nonce: int | None = None, listen_port: int = 30700) -> bool:
         """Complete the handshake. Returns True if the peer is admitted."""
         peer.accept_hello(make_hello(peer.peer_id if nonce is None else nonce, listen_port))
-        if not self.slots.admit(peer, at(moment)):
+        if not self.slots.admit(peer, at(time_s)):
             return False
-        self.slots.peer_ready(peer, at(moment))
-        self.addresses.peer_ready(peer, at(moment))
+        self.slots.peer_ready(peer, at(time_s))
+        self.addresses.peer_ready(peer, at(time_s))
         return True
 
-    def join(self, address: NetAddress, moment: float, *, inbound: bool = False) -> Peer:
-        peer = self.open(address, moment, inbound=inbound)
+    def connect(self, address: NetAddress, time_s: float, *, inbound: bool = False) -> Peer:
+        """Open a connection, and complete the handshake unless the connection is refused."""
+        peer = self.open(address, time_s, inbound=inbound)
         if peer.is_open:
-            self.ready(peer, moment)
+            self.complete_handshake(peer, time_s)
         return peer
 
-    def close(self, peer: Peer, moment: float) -> None:
+    def close(self, peer: Peer, time_s: float) -> None:
         del self.wire.peers[peer.peer_id]
-        self.slots.peer_closed(peer, at(moment))
-        self.addresses.peer_closed(peer, at(moment))
+        self.slots.peer_closed(peer, at(time_s))
+        self.addresses.peer_closed(peer, at(time_s))
 
-    def run(self, start: float, end: float) -> list[tuple[float, NetAddress]]:
-        """Poll at each deadline until `end`. Returns the dials with their times."""
+    def poll_until(self, start: float, end: float) -> list[tuple[float, NetAddress]]:
+        """Poll at each deadline from `start` to `end`, in seconds. Returns the time and the address of each dial."""
         dials = []
-        moment = start
+        time_s = start
         while True:
-            self.slots.poll(at(moment))
-            dials += [(moment, endpoint.address) for endpoint in self.wire.take_dialled()]
+            self.slots.poll(at(time_s))
+            dials += [(time_s, endpoint.address) for endpoint in self.wire.pop_dialled()]
             deadline = self.slots.deadline()
             if deadline is None or deadline / 1e9 > end:
                 return dials
-            assert deadline / 1e9 > moment, "a deadline that was served must not come again at once"
-            moment = deadline / 1e9 + 1e-6
+            assert deadline / 1e9 > time_s, "a poll must move the deadline into the future"
+            time_s = deadline / 1e9 + 1e-6

@@ -89,18 +89,18 @@ dns_hosts = st.from_regex(r"[a-z][a-z0-9]{0,10}(\.[a-z][a-z0-9]{0,5}){0,3}", ful
 
 
 @st.composite
-def damaged(draw: st.DrawFn, sound: st.SearchStrategy[bytes]) -> bytes:
-    """Draw bytes from `sound` and apply a few mutations: overwrite, insert, delete or truncate."""
-    data = bytearray(draw(sound))
+def damaged(draw: st.DrawFn, valid: st.SearchStrategy[bytes]) -> bytes:
+    """Draw bytes from `valid` and apply a few mutations: overwrite, insert, delete or truncate."""
+    data = bytearray(draw(valid))
     for _ in range(draw(st.integers(1, 4))):
-        place = draw(st.integers(0, len(data)))
+        position = draw(st.integers(0, len(data)))
         match draw(st.sampled_from(("set", "insert", "delete", "cut"))):
             case "set":
-                data[place : place + 1] = bytes((draw(st.integers(0, 255)),))
+                data[position : position + 1] = bytes((draw(st.integers(0, 255)),))
             case "insert":
-                data[place:place] = draw(st.binary(min_size=1, max_size=5))
+                data[position:position] = draw(st.binary(min_size=1, max_size=5))
             case "delete":
-                del data[place : place + 1]
+                del data[position : position + 1]
             case _:
-                del data[place:]
+                del data[position:]
     return bytes(data)

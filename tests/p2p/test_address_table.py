@@ -14,11 +14,12 @@ from pychain.base.errors import DecodeError
 from pychain.p2p import limits, saved
 from pychain.p2p.address_table import AddressTable
 from pychain.p2p.netaddress import NetAddress
-from tests.p2p.slot_node import SECRET, public
+from tests.p2p.slot_node import SECRET, public_address
 
 DAY = 86_400
 NOW_S = 1_800_000_000
-SOURCE_MOST = limits.BUCKETS_A_SOURCE * limits.ADDRESS_BUCKET_SIZE
+MAX_PER_SOURCE = limits.BUCKETS_A_SOURCE * limits.ADDRESS_BUCKET_SIZE
+"""The most addresses that one network group can place in the table."""
 
 
 def make_table(key: bytes = SECRET, seed: int = 1) -> AddressTable:
@@ -37,7 +38,7 @@ def mark_reached(table: AddressTable, address: NetAddress, wall_s: int = NOW_S) 
     table.mark_tried(known, wall_s)
 
 
-def poison(number: int) -> NetAddress:
+def attacker_address(number: int) -> NetAddress:
     return NetAddress(f"{100 + number // 65_536}.{number // 256 % 256}.{number % 256}.1", 30700)
 
 
@@ -47,28 +48,28 @@ def poison(number: int) -> NetAddress:
 def test_single_source_fills_only_a_few_buckets() -> None:
     table = make_table()
     for number in range(20_000):
-        add(table, poison(number), "198.51.0.0/16")
-    assert len(table) <= SOURCE_MOST
+        add(table, attacker_address(number), "198.51.0.0/16")
+    assert len(table) <= MAX_PER_SOURCE
 
 
 def test_poisoning_from_eight_sources_is_limited_to_their_buckets() -> None:
     """This is the attack of Heilman et al. 2015, which fills a table without such limits almost completely."""
     table = make_table()
-    honest = [public(number) for number in range(2_000)]
+    honest = [public_address(number) for number in range(2_000)]
     for address in honest:
         add(table, address)
     for number in range(30_000):
-        add(table, poison(number), f"198.{number % 8}.0.0/16")
+        add(table, attacker_address(number), f"198.{number % 8}.0.0/16")
     kept = {known.address for known in table.rows()}
-    assert len(kept.difference(honest)) <= 8 * SOURCE_MOST
+    assert len(kept.difference(honest)) <= 8 * MAX_PER_SOURCE
     assert len(kept.intersection(honest)) > 0.7 * len(honest)
     drawn = [next(table.draw(tried=False)).address for _ in range(1000)]
-    assert sum(address not in honest for address in drawn) < 400
+    assert sum(address not in honest for address in drawn) < 400, "most draws still give an honest address"
 
 
 def test_repeated_addresses_do_not_change_the_table() -> None:
     table = make_table()
-    flood = [poison(number) for number in range(1000)]
+    flood = [attacker_address(number) for number in range(1000)]
     for address in flood:
         add(table, address, "198.51.0.0/16")
     kept = {known.address for known in table.rows()}
@@ -82,7 +83,7 @@ def test_bucket_placement_depends_on_the_secret_key() -> None:
     for key in (SECRET, bytes(32)):
         table = make_table(key)
         for number in range(1000):
-            add(table, poison(number), "198.51.0.0/16")
+            add(table, attacker_address(number), "198.51.0.0/16")
         kept.append({known.address for known in table.rows()})
     assert kept[0] != kept[1]
 
@@ -108,25 +109,25 @@ def test_recently_tried_addresses_are_not_replaced() -> None:
 
 def test_stale_address_is_evicted_for_a_new_one() -> None:
     table = make_table()
-    old = [poison(number) for number in range(5000)]
+    old = [attacker_address(number) for number in range(5000)]
     for address in old:
         add(table, address, "source", NOW_S - 31 * DAY)
-    assert len(table) == SOURCE_MOST
-    assert all(add(table, public(number), "source") for number in range(20))
+    assert len(table) == MAX_PER_SOURCE
+    assert all(add(table, public_address(number), "source") for number in range(20))
 
 
 def test_address_has_few_new_buckets_and_leaves_them_when_tried() -> None:
     table = make_table()
     for number in range(1000):
-        add(table, public(1), f"source {number}")
+        add(table, public_address(1), f"source {number}")
     (known,) = table.rows()
     assert len(known.buckets) == limits.ADDRESS_BUCKETS
     assert not known.is_tried
-    mark_reached(table, public(1))
+    mark_reached(table, public_address(1))
     assert known.is_tried
     assert list(table.draw(tried=True)) == [known]
     assert list(table.draw(tried=False)) == []
-    assert not add(table, public(1), "another source")
+    assert not add(table, public_address(1), "another source")
 
 
 def test_replaced_tried_address_returns_to_the_new_buckets() -> None:
@@ -136,7 +137,7 @@ def test_replaced_tried_address_returns_to_the_new_buckets() -> None:
         if add(table, address, f"source {number}"):
             mark_reached(table, address, NOW_S + number * limits.TRIED_KEPT_S)
     tried = sum(known.is_tried for known in table.rows())
-    assert tried <= SOURCE_MOST
+    assert tried <= MAX_PER_SOURCE
     assert len(table) > tried
 
 
@@ -146,17 +147,18 @@ def test_demoted_address_does_not_evict_its_replacement(monkeypatch: pytest.Monk
         monkeypatch.setattr(limits, limit, value)
     table = make_table()
     for number in range(60):
-        if add(table, public(number)):
-            mark_reached(table, public(number), NOW_S + number * limits.TRIED_KEPT_S)
-            assert public(number) in [known.address for known in table.draw(tried=True)]
+        if add(table, public_address(number)):
+            mark_reached(table, public_address(number), NOW_S + number * limits.TRIED_KEPT_S)
+            assert public_address(number) in [known.address for known in table.draw(tried=True)]
 
 
 def test_buckets_are_drawn_with_equal_probability() -> None:
+    """One source fills eight buckets. The other has one address in a ninth, and must get at least half of its share."""
     table = make_table()
     for number in range(2000):
-        add(table, poison(number), "a loud source")
-    add(table, public(1), "a quiet source")
-    quiet = sum(next(table.draw(tried=False)).address == public(1) for _ in range(2000))
+        add(table, attacker_address(number), "a loud source")
+    add(table, public_address(1), "a quiet source")
+    quiet = sum(next(table.draw(tried=False)).address == public_address(1) for _ in range(2000))
     assert quiet > 2000 / (2 * (limits.BUCKETS_A_SOURCE + 1))
 
 
@@ -164,7 +166,7 @@ def test_draw_yields_each_address_once() -> None:
     table = make_table()
     for number in range(200):
         for source in ("a", "b", "c"):
-            add(table, public(number), source)
+            add(table, public_address(number), source)
     drawn = [known.address for known in table.draw(tried=False)]
     assert len(drawn) == len(set(drawn)) == len(table)
     assert [known.address for known in islice(table.draw(tried=False), 5)] != drawn[:5]
@@ -173,6 +175,7 @@ def test_draw_yields_each_address_once() -> None:
 # --- persistence
 
 ROW = ["/ip4/192.0.2.1/tcp/1", 0, 0, 0, 0, 0, [3]]
+"""The address, its services, last seen, failures, last try and last success, and its new buckets."""
 MAGIC = b"pychain addresses 2\n"
 
 
@@ -194,7 +197,7 @@ def test_dump_with_impossible_rows_raises_decode_error(rows: object) -> None:
 
 
 def test_forged_dump_cannot_overfill_a_bucket() -> None:
-    rows = [[str(public(number)), *ROW[1:]] for number in range(100)]
+    rows = [[str(public_address(number)), *ROW[1:]] for number in range(100)]
     table = make_table()
     table.load(saved.dump(MAGIC, [SECRET, [*rows, *rows]]))
     assert len(table) == len(list(table.rows())) == limits.ADDRESS_BUCKET_SIZE
@@ -206,15 +209,26 @@ def test_format_1_rows_are_migrated_into_buckets() -> None:
         ["/ip4/127.0.0.1/tcp/1", 1, NOW_S, "", 2, NOW_S - 5, NOW_S - 9],
         ["/dns/node.example/tcp/2", 0, NOW_S - DAY, "", 0, 0, 0],
         ["/dns/node.i2p/tcp/2", 0, NOW_S, "", 0, 0, 0],
-        *[[str(public(number)), 0, NOW_S, "60.1.0.0/16", 0, 0, 0] for number in range(40)],
+        *[[str(public_address(number)), 0, NOW_S, "60.1.0.0/16", 0, 0, 0] for number in range(40)],
     ]
     table = make_table()
     table.load(saved.dump(b"pychain addresses 1\n", rows))
-    met, named, *others = sorted(table.rows(), key=lambda known: (not known.is_tried, known.address.ip is not None))
-    assert (str(met.address), met.is_tried, met.services) == ("/ip4/127.0.0.1/tcp/1", True, 1)
-    assert (met.failures, met.last_seen, met.last_try, met.last_success) == (0, NOW_S, 0, NOW_S - 9)
-    assert (str(named.address), named.last_seen, named.is_tried) == ("/dns/node.example/tcp/2", NOW_S - DAY, False)
-    assert {known.address for known in others} == {public(number) for number in range(40)}
+    tried_row, dns_row, *others = sorted(
+        table.rows(), key=lambda known: (not known.is_tried, known.address.ip is not None)
+    )
+    assert (str(tried_row.address), tried_row.is_tried, tried_row.services) == ("/ip4/127.0.0.1/tcp/1", True, 1)
+    assert (tried_row.failures, tried_row.last_seen, tried_row.last_try, tried_row.last_success) == (
+        0,
+        NOW_S,
+        0,
+        NOW_S - 9,
+    )
+    assert (str(dns_row.address), dns_row.last_seen, dns_row.is_tried) == (
+        "/dns/node.example/tcp/2",
+        NOW_S - DAY,
+        False,
+    )
+    assert {known.address for known in others} == {public_address(number) for number in range(40)}
 
 
 def test_second_dump_is_merged_with_the_first() -> None:
@@ -222,17 +236,17 @@ def test_second_dump_is_merged_with_the_first() -> None:
     first, second = make_table(), make_table(bytes(32))
     for table, numbers in ((first, (1, 2, 3)), (second, (3, 4, 5))):
         for number in numbers:
-            add(table, public(number))
-        mark_reached(table, public(numbers[0]))
+            add(table, public_address(number))
+        mark_reached(table, public_address(numbers[0]))
     table = make_table()
     table.load(first.dump())
     table.load(second.dump())
     assert {known.address: known.is_tried for known in table.rows()} == {
-        public(1): True,
-        public(2): False,
-        public(3): False,
-        public(4): False,
-        public(5): False,
+        public_address(1): True,
+        public_address(2): False,
+        public_address(3): False,
+        public_address(4): False,
+        public_address(5): False,
     }
 
 
@@ -240,7 +254,7 @@ def test_second_dump_is_merged_with_the_first() -> None:
 def test_table_key_survives_a_restart(key: bytes) -> None:
     table = make_table(key)
     for number in range(50):
-        add(table, public(number), "source")
+        add(table, public_address(number), "source")
     restarted = make_table()
     restarted.load(table.dump())
     assert restarted.dump() == table.dump()
@@ -249,7 +263,7 @@ def test_table_key_survives_a_restart(key: bytes) -> None:
 # --- any order of events
 
 
-class Table(RuleBasedStateMachine):
+class TableMachine(RuleBasedStateMachine):
     """The buckets and the index agree, and the same calls give the same table."""
 
     def __init__(self) -> None:
@@ -265,23 +279,23 @@ class Table(RuleBasedStateMachine):
 
     @rule(number=st.integers(0, 40), source=st.sampled_from(("a", "b", "c")), age=st.integers(0, 60))
     def add(self, number: int, source: str, age: int) -> None:
-        results = [add(replica, public(number), source, NOW_S - age * DAY) for replica in self.tables]
+        results = [add(replica, public_address(number), source, NOW_S - age * DAY) for replica in self.tables]
         assert results[0] == results[1]
 
     @rule(number=st.integers(0, 40))
     def forget(self, number: int) -> None:
         for replica in self.tables:
-            replica.forget(public(number))
-            assert public(number) not in replica
+            replica.forget(public_address(number))
+            assert public_address(number) not in replica
 
     @rule(number=st.integers(0, 40), later=st.integers(0, 100_000))
-    def answer(self, number: int, later: int) -> None:
+    def dial_succeeds(self, number: int, later: int) -> None:
         for replica in self.tables:
-            if public(number) in replica:
-                mark_reached(replica, public(number), NOW_S + later)
+            if public_address(number) in replica:
+                mark_reached(replica, public_address(number), NOW_S + later)
 
     @invariant()
-    def agrees(self) -> None:
+    def index_matches_buckets(self) -> None:
         table, replica = self.tables
         rows = {known.address: known for known in table.rows()}
         drawn = [known.address for tried in (False, True) for known in table.draw(tried=tried)]
@@ -292,4 +306,4 @@ class Table(RuleBasedStateMachine):
         assert table.dump() == replica.dump()
 
 
-TestTable = Table.TestCase
+TestTable = TableMachine.TestCase

@@ -7,18 +7,18 @@ import pytest
 from pychain.base.errors import DecodeError
 from pychain.p2p import saved
 from pychain.p2p.slots import Anchors
-from tests.p2p.slot_node import public
+from tests.p2p.slot_node import public_address
 
 
 def test_undialled_anchors_survive_a_second_restart() -> None:
     anchors = Anchors()
-    anchors.add(1, public(1))
-    anchors.add(2, public(2))
+    anchors.add(1, public_address(1))
+    anchors.add(2, public_address(2))
     anchors.remove(1)
     for _ in range(2):
         restarted = Anchors()
         restarted.load(anchors.dump())
-        assert restarted.to_dial == [public(2)]
+        assert restarted.to_dial == [public_address(2)]
         anchors = restarted
 
 

@@ -66,8 +66,8 @@ class ProvingChannel(ChannelBase):
         return self._masked(plaintext)
 
     def output(self) -> bytes:
-        taken, self._output = self._output, b""
-        return taken
+        popped, self._output = self._output, b""
+        return popped
 
     def _masked(self, data: bytes) -> bytes:
         return bytes(byte ^ self._mask for byte in data)
@@ -82,14 +82,14 @@ class NeverEstablished(PlainChannel):
         return b""
 
 
-class End:
+class ConnectionEnd:
     """One end of a connection as a node drives it: its peer, its handshake, and what it sends."""
 
     def __init__(self, channel: Channel, *, inbound: bool, expected: PeerId | None = None, label: str = "") -> None:
         self.peer = make_peer(1, inbound=inbound, secured=False, expected=expected, channel=channel)
         self.handshake = Handshake(self, CountedEntropy(label), LocalHello(GENESIS, "pychain in the open"))
         self.sent = b""
-        self.got: list[Fields | None] = []
+        self.received_messages: list[Fields | None] = []
         self.handshake.peer_opened(self.peer, at(0))
         self._advance()
 
@@ -108,13 +108,13 @@ class End:
         if self.peer.state is PeerState.SECURING:
             self._advance()
         for message in self.peer.receive(plaintext):
-            self.got.append(message)
+            self.received_messages.append(message)
             if isinstance(message, Hello):
                 self.handshake.on_hello(self.peer, message, at(0))
 
-    def take_sent(self) -> bytes:
-        taken, self.sent = self.sent, b""
-        return taken
+    def pop_sent(self) -> bytes:
+        popped, self.sent = self.sent, b""
+        return popped
 
     def _advance(self) -> None:
         self.sent += self.peer.channel_output()
@@ -126,21 +126,23 @@ class End:
                 self.handshake.peer_secured(self.peer, at(0))
 
 
-def a_pair(expected: PeerId | None = None, listener: PeerId = BOB) -> tuple[End, End]:
+def connected_ends(expected: PeerId | None = None, listener: PeerId = BOB) -> tuple[ConnectionEnd, ConnectionEnd]:
     """Returns both ends of a connection that Alice has dialled."""
     dialler, listening = (
         ProvingChannel(ALICE, True, CountedEntropy("dialler")),
         ProvingChannel(listener, False, CountedEntropy("listener")),
     )
-    return End(dialler, inbound=False, expected=expected, label="a"), End(listening, inbound=True, label="b")
+    return ConnectionEnd(dialler, inbound=False, expected=expected, label="a"), ConnectionEnd(
+        listening, inbound=True, label="b"
+    )
 
 
-def carry(ends: tuple[End, End], cuts: list[int]) -> None:
+def exchange(ends: tuple[ConnectionEnd, ConnectionEnd], piece_sizes: list[int]) -> None:
     """Deliver all bytes to the other side, in pieces of these sizes and then whole."""
-    sizes = iter(cuts)
+    sizes = iter(piece_sizes)
     while any(end.sent for end in ends):
         for sender, receiver in (ends, ends[::-1]):
-            data = sender.take_sent()
+            data = sender.pop_sent()
             while data:
                 size = next(sizes, len(data))
                 receiver.receive(data[:size])
@@ -148,24 +150,24 @@ def carry(ends: tuple[End, End], cuts: list[int]) -> None:
 
 
 @given(st.lists(st.integers(1, 60), max_size=60))
-def test_channel_proves_identities_before_hello_is_exchanged(cuts: list[int]) -> None:
-    ends = a_pair(expected=BOB)
-    carry(ends, cuts)
+def test_channel_proves_identities_before_hello_is_exchanged(piece_sizes: list[int]) -> None:
+    ends = connected_ends(expected=BOB)
+    exchange(ends, piece_sizes)
     dialler, listener = ends
     assert dialler.peer.state is listener.peer.state is PeerState.READY
     assert (dialler.peer.identity, listener.peer.identity) == (BOB, ALICE)
     dialler.send(1, Ping(7))
-    carry(ends, cuts)
-    assert listener.got[1:] == [Ping(7)]
+    exchange(ends, piece_sizes)
+    assert listener.received_messages[1:] == [Ping(7)]
     for one, other in (ends, ends[::-1]):
         assert one.peer.sent.bytes == other.peer.received.bytes == one.peer.unsent()
         assert one.peer.sent.messages == other.peer.received.messages
 
 
 def test_hello_waits_until_the_channel_is_established() -> None:
-    dialler, listener = a_pair()
-    assert listener.take_sent() == b"", "the dialler speaks first"
-    greeting = dialler.take_sent()
+    dialler, listener = connected_ends()
+    assert listener.pop_sent() == b"", "the dialler sends first"
+    greeting = dialler.pop_sent()
     assert len(greeting) == dialler.peer.sent.bytes == PROOF_BYTES + len(ALICE)
     listener.receive(greeting[:-1])
     for end in (dialler, listener):
@@ -178,17 +180,17 @@ def test_hello_waits_until_the_channel_is_established() -> None:
     assert listener.peer.state is PeerState.AWAITING_HELLO
     assert listener.peer.can_be_sent_to
     assert sum(listener.peer.sent.messages.values()) == 1
-    dialler.receive(listener.take_sent())
+    dialler.receive(listener.pop_sent())
     assert dialler.peer.state is PeerState.READY, "hello came in the same read as the end of the handshake"
 
 
 def test_all_messages_are_sealed_by_the_channel() -> None:
-    dialler, listener = a_pair()
-    listener.receive(dialler.take_sent())
-    answer = listener.take_sent()
+    dialler, listener = connected_ends()
+    listener.receive(dialler.pop_sent())
+    answer = listener.pop_sent()
     assert b"pychain" not in answer
     dialler.receive(answer)
-    assert b"pychain" not in dialler.take_sent()
+    assert b"pychain" not in dialler.pop_sent()
     channel = dialler.peer.channel
     assert dialler.peer.pack(Ping(7)) == channel.seal(frame(encode(Ping(7))))
     assert dialler.peer.pack(Ping(7)) != frame(encode(Ping(7)))
@@ -200,13 +202,13 @@ def test_all_messages_are_sealed_by_the_channel() -> None:
 
 
 def test_impostor_is_detected_and_receives_only_goodbye() -> None:
-    ends = a_pair(expected=BOB, listener=MALLORY)
-    carry(ends, [])
+    ends = connected_ends(expected=BOB, listener=MALLORY)
+    exchange(ends, [])
     dialler, listener = ends
     assert dialler.peer.is_impostor
     assert dialler.peer.state is PeerState.CLOSING
-    assert listener.got == [Goodbye("wrong_identity", "somebody else answered")]
-    assert dialler.got == [], "what follows is not read"
+    assert listener.received_messages == [Goodbye("wrong_identity", "somebody else answered")]
+    assert dialler.received_messages == [], "the impostor's messages are not read"
 
 
 @pytest.mark.parametrize(
@@ -224,12 +226,12 @@ def test_impostor_means_an_identity_other_than_the_dialled_one(
 
 def test_peer_without_a_proved_identity_is_not_an_impostor() -> None:
     assert not make_peer(1, expected=BOB).is_impostor
-    end = End(ProvingChannel(ALICE, True, CountedEntropy()), inbound=False, expected=BOB)
+    end = ConnectionEnd(ProvingChannel(ALICE, True, CountedEntropy()), inbound=False, expected=BOB)
     assert not end.peer.is_impostor
 
 
 def test_wrong_proof_is_a_protocol_error() -> None:
-    dialler, _ = a_pair()
+    dialler, _ = connected_ends()
     with pytest.raises(DecodeError, match="the proof is wrong"):
         dialler.receive(bytes(PROOF_BYTES) + BOB.encode() + bytes(PROOF_BYTES))
 

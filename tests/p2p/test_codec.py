@@ -35,11 +35,11 @@ class Shout(Fields, frozen=True):
     text: str
 
 
-NUMBER = 200
-CODEC = Codec({NUMBER: Whisper})
+TYPE_NUMBER = 200
+CODEC = Codec({TYPE_NUMBER: Whisper})
 
 
-def received(peer: Peer, message: Fields, codec: Codec = CODEC) -> list[Fields | None]:
+def encode_and_receive(peer: Peer, message: Fields, codec: Codec = CODEC) -> list[Fields | None]:
     return list(peer.receive(peer.unseal(frame(codec.encode(message)))))
 
 
@@ -76,13 +76,13 @@ def test_private_message_survives_encoding_and_decoding(text: str, count: int) -
 @given(st.binary(max_size=50))
 def test_malformed_private_message_error_names_its_type_number(body: bytes) -> None:
     try:
-        message = CODEC.decode(bytes((NUMBER,)) + body)
+        message = CODEC.decode(bytes((TYPE_NUMBER,)) + body)
     except MessageError as error:
         refusal = str(error)
     else:
         assert isinstance(message, Whisper)
         return
-    assert refusal.startswith(f"malformed type_{NUMBER}: ")
+    assert refusal.startswith(f"malformed type_{TYPE_NUMBER}: ")
 
 
 def test_codec_cannot_encode_an_unregistered_type() -> None:
@@ -91,7 +91,7 @@ def test_codec_cannot_encode_an_unregistered_type() -> None:
 
 
 def test_type_name_is_readable_for_known_and_unknown_numbers() -> None:
-    assert [type_name(number) for number in (MessageType.FEE_FILTER, 2, 99, NUMBER)] == [
+    assert [type_name(number) for number in (MessageType.FEE_FILTER, 2, 99, TYPE_NUMBER)] == [
         "fee_filter",
         "ping",
         "type_99",
@@ -104,11 +104,11 @@ def test_type_name_is_readable_for_known_and_unknown_numbers() -> None:
 
 def test_private_message_is_delivered_and_counted_by_its_number() -> None:
     peer = make_peer(1, hello=make_hello(), codec=CODEC)
-    assert received(peer, Whisper("a")) == [Whisper("a")]
-    assert peer.received.messages == {NUMBER: 1}
+    assert encode_and_receive(peer, Whisper("a")) == [Whisper("a")]
+    assert peer.received.messages == {TYPE_NUMBER: 1}
     assert peer.unknown_messages == 0
     assert peer.pack(Whisper("b")) == frame(CODEC.encode(Whisper("b")))
-    assert peer.sent.messages == {NUMBER: 1}
+    assert peer.sent.messages == {TYPE_NUMBER: 1}
 
 
 def test_peer_ignores_an_unregistered_private_message() -> None:
@@ -123,13 +123,13 @@ def test_peer_ignores_an_unregistered_private_message() -> None:
 def test_private_message_before_hello_is_refused(secured: bool) -> None:
     peer = make_peer(1, secured=secured, codec=CODEC)
     state = PeerState.AWAITING_HELLO if secured else PeerState.SECURING
-    with pytest.raises(MessageError, match=f"type_{NUMBER} may not come while {state.value}"):
-        received(peer, Whisper("a"))
+    with pytest.raises(MessageError, match=f"type_{TYPE_NUMBER} may not come while {state.value}"):
+        encode_and_receive(peer, Whisper("a"))
 
 
 def test_unknown_message_type_before_hello_is_refused() -> None:
-    with pytest.raises(MessageError, match=f"message type {NUMBER} came before hello"):
-        received(make_peer(1), Whisper("a"))
+    with pytest.raises(MessageError, match=f"message type {TYPE_NUMBER} came before hello"):
+        encode_and_receive(make_peer(1), Whisper("a"))
 
 
 def test_standard_message_cannot_get_a_private_number() -> None:
@@ -139,17 +139,17 @@ def test_standard_message_cannot_get_a_private_number() -> None:
 
 @given(st.lists(every_message, max_size=6), st.integers(0, 12))
 def test_caching_codec_gives_the_same_results_as_the_standard_one(messages: list[Fields], cut: int) -> None:
-    shared = Codec(remembered=2)
+    caching = Codec(remembered=2)
     for message in messages * 2:
-        data = shared.framers[type(message)](message)
+        data = caching.framers[type(message)](message)
         assert data == frame(STANDARD.encode(message))
-        assert shared.unframe(data) == message
-        assert shared.unframe(data + data) is None
-        assert shared.unframe(data[: min(cut, len(data) - 1)]) is None
+        assert caching.unframe(data) == message
+        assert caching.unframe(data + data) is None
+        assert caching.unframe(data[: min(cut, len(data) - 1)]) is None
 
 
 def test_caching_codec_refuses_a_malformed_frame_every_time() -> None:
-    shared = Codec(remembered=2)
+    caching = Codec(remembered=2)
     for _ in range(2):
         with pytest.raises(MessageError, match="malformed ping"):
-            shared.unframe(frame(bytes((MessageType.PING, 0xC1))))
+            caching.unframe(frame(bytes((MessageType.PING, 0xC1))))

@@ -23,7 +23,7 @@ ABSENT = [sha256(txid).digest() for txid in POOL[:5]]
 HEADER = bytes(80)
 
 
-def partial(txids: list[bytes], nonce: int) -> PartialBlock:
+def partial_block(txids: list[bytes], nonce: int) -> PartialBlock:
     key = sha256(HEADER + nonce.to_bytes(8, "little")).digest()[:16]
     return PartialBlock(CompactBlock(HEADER, nonce, native.short_ids(key, b"".join(txids)), ()))
 
@@ -39,7 +39,7 @@ def test_fill_finds_every_transaction_that_is_in_the_pool(
 ) -> None:
     txids = [POOL[index] for index in indexes] + absent
     random.shuffle(txids)
-    block = partial(txids, nonce)
+    block = partial_block(txids, nonce)
     fetched: list[bytes] = []
 
     def fetch(txid: bytes) -> bytes:
@@ -54,15 +54,19 @@ def test_fill_finds_every_transaction_that_is_in_the_pool(
 
 @pytest.mark.parametrize("pool", [POOL, []])
 def test_duplicate_short_id_makes_fill_fail(pool: list[bytes]) -> None:
-    assert not partial([POOL[0], POOL[1], POOL[0]], 1).fill(b"".join(pool), lambda txid: txid)
+    assert not partial_block([POOL[0], POOL[1], POOL[0]], 1).fill(b"".join(pool), lambda txid: txid)
 
 
 @given(st.sets(st.integers(1, 5)))
-def test_block_is_rebuilt_with_any_set_of_prefilled_transactions(unknown: set[int]) -> None:
+def test_block_is_rebuilt_with_any_set_of_prefilled_transactions(prefilled: set[int]) -> None:
     network = Network()
-    pays = [signer("alice").transfer(network.genesis_hash, sequence, bytes(32), 1) for sequence in range(5)]
-    block = decode_block(forge(network, "b", genesis(network), pays).raw)
-    pool = {each.txid: each.raw for at, each in enumerate(block.transactions) if at and at not in unknown}
-    made = PartialBlock(compact_block(block, 7, sorted(unknown)))
-    assert made.fill(b"".join(pool), pool.get)
-    assert made.block() == block
+    transfers = [signer("alice").transfer(network.genesis_hash, sequence, bytes(32), 1) for sequence in range(5)]
+    block = decode_block(forge(network, "b", genesis(network), transfers).raw)
+    pool = {
+        each.txid: each.raw
+        for position, each in enumerate(block.transactions)
+        if position and position not in prefilled
+    }
+    rebuilt = PartialBlock(compact_block(block, 7, sorted(prefilled)))
+    assert rebuilt.fill(b"".join(pool), pool.get)
+    assert rebuilt.block() == block

@@ -11,10 +11,10 @@ from pychain.p2p.slots import choose_victim
 from tests.p2p.recording import at, make_hello, make_peer
 
 SECRET = 7
-"""Orders the network groups."""
+"""The node's secret, which decides which network groups are protected."""
 
 
-def none_discouraged(peer: Peer) -> bool:
+def never_discouraged(peer: Peer) -> bool:
     return False
 
 
@@ -27,7 +27,7 @@ def inbound_peers(count: int, host: str = "20.{}.0.1") -> list[Peer]:
 
 
 def test_empty_peer_list_has_no_victim() -> None:
-    assert choose_victim([], none_discouraged, SECRET) is None
+    assert choose_victim([], never_discouraged, SECRET) is None
 
 
 def test_youngest_peer_of_the_largest_group_is_evicted() -> None:
@@ -37,26 +37,27 @@ def test_youngest_peer_of_the_largest_group_is_evicted() -> None:
         for number in range(3)
     ]
     peers.append(make_peer(200, "201.1.0.1", inbound=True, now=at(99), hello=make_hello()))
-    victim = choose_victim(peers, none_discouraged, SECRET)
+    victim = choose_victim(peers, never_discouraged, SECRET)
     assert victim is not None
     assert victim.peer_id == 102
 
 
-@pytest.mark.parametrize("merit", ["ping", "block", "transaction"])
-def test_eight_best_peers_by_each_merit_are_protected(merit: str) -> None:
+@pytest.mark.parametrize("criterion", ["ping", "block", "transaction"])
+def test_eight_best_peers_by_each_criterion_are_protected(criterion: str) -> None:
+    """Peers 22 to 29 are the eight youngest. One of them is evicted, unless they are the best by the criterion."""
     peers = inbound_peers(30)
-    before = choose_victim(peers, none_discouraged, SECRET)
+    before = choose_victim(peers, never_discouraged, SECRET)
     assert before is not None
     assert before.peer_id >= 22
     for rank, peer in enumerate(reversed(peers)):  # the youngest are the best, so nothing else protects them
-        match merit:
+        match criterion:
             case "ping":
                 peer.round_trip.add_sample(1000 + rank)
             case "block":
                 peer.last_block_ns = 1000 - rank
             case _:
                 peer.last_transaction_ns = 1000 - rank
-    victim = choose_victim(peers, none_discouraged, SECRET)
+    victim = choose_victim(peers, never_discouraged, SECRET)
     assert victim is not None
     assert victim.peer_id < 22
 
@@ -67,7 +68,7 @@ def test_older_half_is_protected_even_in_the_largest_group() -> None:
         make_peer(100 + number, f"20.{number}.0.1", inbound=True, now=at(100 + number), hello=make_hello())
         for number in range(14)
     ]
-    victim = choose_victim(old + young, none_discouraged, SECRET)
+    victim = choose_victim(old + young, never_discouraged, SECRET)
     assert victim in young
 
 
@@ -76,7 +77,7 @@ def test_protected_network_groups_depend_on_the_secret() -> None:
     peers = inbound_peers(8)
     victims = set()
     for secret in range(100):
-        victim = choose_victim(peers, none_discouraged, secret)
+        victim = choose_victim(peers, never_discouraged, secret)
         assert victim is not None
         victims.add(victim.peer_id)
     assert len(victims) > 3
@@ -93,7 +94,7 @@ def test_local_peers_keep_a_share_of_the_protected_half() -> None:
     evicted = []
     peers = public_peers + local + later
     for _ in range(20):
-        victim = choose_victim(peers, none_discouraged, SECRET)
+        victim = choose_victim(peers, never_discouraged, SECRET)
         assert victim is not None
         evicted.append(victim)
         peers.remove(victim)
@@ -114,6 +115,6 @@ def test_victim_does_not_depend_on_the_order_of_peers(order: list[int]) -> None:
     peers = inbound_peers(6) + [
         make_peer(10 + number, f"200.1.0.{number}", inbound=True, now=at(7), hello=make_hello()) for number in range(6)
     ]
-    assert choose_victim([peers[number] for number in order], none_discouraged, SECRET) is choose_victim(
-        peers, none_discouraged, SECRET
+    assert choose_victim([peers[number] for number in order], never_discouraged, SECRET) is choose_victim(
+        peers, never_discouraged, SECRET
     )

@@ -8,21 +8,22 @@ from pychain.p2p.messages import Addrs, Observed
 from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.peer import Peer
 from tests.p2p.recording import RecordingWire, at, make_hello, make_peer
-from tests.p2p.slot_node import public
+from tests.p2p.slot_node import public_address
 
-HOME = "203.0.113.77"
+PUBLIC_IP = "203.0.113.77"
 
 
 class NatNode:
     """A node behind a NAT, which listens on port 30700."""
 
-    def __init__(self, port: int = 30700, named: tuple[NetAddress, ...] = (), *, learns: bool = True) -> None:
+    def __init__(self, port: int = 30700, configured: tuple[NetAddress, ...] = (), *, learns: bool = True) -> None:
         self.wire = RecordingWire()
         self.ours = LocalHello(bytes(32), "", port)
-        self.external = ExternalAddress(self.wire, self.ours, named, learns=learns)
+        self.external = ExternalAddress(self.wire, self.ours, configured, learns=learns)
         self._on_observed = self.external.handlers()[Observed]
 
-    def receive_report(self, peer: Peer, host: str = HOME) -> None:
+    def receive_report(self, peer: Peer, host: str = PUBLIC_IP) -> None:
+        """Handle an `observed` message, in which the peer reports the host that it sees us at."""
         port = 30700 if peer.inbound else 50_000 + peer.peer_id
         self._on_observed(peer, Observed(f"/ip4/{host}/tcp/{port}"), at(0))
 
@@ -32,7 +33,7 @@ class NatNode:
 
 
 def peer(number: int, *, inbound: bool = False) -> Peer:
-    return make_peer(number, public(number).host, inbound=inbound, hello=make_hello())
+    return make_peer(number, public_address(number).host, inbound=inbound, hello=make_hello())
 
 
 def test_external_address_needs_three_network_groups() -> None:
@@ -41,10 +42,10 @@ def test_external_address_needs_three_network_groups() -> None:
     for each in peers:
         assert node.external.addresses == ()
         node.receive_report(each)
-    assert node.external.addresses == (NetAddress(HOME, 30700),)
+    assert node.external.addresses == (NetAddress(PUBLIC_IP, 30700),)
     for each in peers:
         node.external.peer_closed(each, at(1))
-    assert node.external.addresses == (NetAddress(HOME, 30700),), "the address is kept after the peers leave"
+    assert node.external.addresses == (NetAddress(PUBLIC_IP, 30700),), "the address is kept after the peers leave"
 
 
 def test_new_external_address_replaces_the_old_one() -> None:
@@ -58,7 +59,7 @@ def test_new_external_address_replaces_the_old_one() -> None:
         node.external.peer_closed(each, at(1))
     for number in range(3, 6):
         node.receive_report(peer(number), "203.0.113.88")
-    assert changes == [(NetAddress(HOME, 30700),), (), (NetAddress("203.0.113.88", 30700),)]
+    assert changes == [(NetAddress(PUBLIC_IP, 30700),), (), (NetAddress("203.0.113.88", 30700),)]
 
 
 def test_mapped_port_is_advertised_to_already_connected_peers() -> None:
@@ -68,9 +69,9 @@ def test_mapped_port_is_advertised_to_already_connected_peers() -> None:
         node.external.peer_ready(each, at(0))
         node.receive_report(each)
     assert not node.advertised_to(dialled)
-    node.external.on_port_mapped(NetAddress(HOME, 30701), 30701, at(1))
-    assert node.external.addresses == (NetAddress(HOME, 30701),)
-    assert node.advertised_to(dialled) == node.advertised_to(caller) == [f"/ip4/{HOME}/tcp/30701"]
+    node.external.on_port_mapped(NetAddress(PUBLIC_IP, 30701), 30701, at(1))
+    assert node.external.addresses == (NetAddress(PUBLIC_IP, 30701),)
+    assert node.advertised_to(dialled) == node.advertised_to(caller) == [f"/ip4/{PUBLIC_IP}/tcp/30701"]
     late = peer(4)
     node.external.peer_ready(late, at(2))
     node.receive_report(late)
@@ -90,7 +91,7 @@ def test_unreachable_address_is_not_advertised() -> None:
     node.external.set_reachable(False, at(1))
     assert node.external.addresses == ()
     node.external.set_reachable(True, at(2))
-    assert node.external.addresses == (NetAddress(HOME, 30700),)
+    assert node.external.addresses == (NetAddress(PUBLIC_IP, 30700),)
 
 
 def test_new_external_address_resets_reachability() -> None:
@@ -108,26 +109,26 @@ def test_new_external_address_resets_reachability() -> None:
 
 
 def test_configured_address_overrides_reports_and_port_mappings() -> None:
-    named = NetAddress("203.0.113.99", 4000)
-    node = NatNode(named=(named,))
+    configured = NetAddress("203.0.113.99", 4000)
+    node = NatNode(configured=(configured,))
     peers = [peer(number) for number in range(4)]
     for each in peers:
         node.external.peer_ready(each, at(0))
         node.receive_report(each)
-    node.external.on_port_mapped(NetAddress(HOME, 30701), 30701, at(1))
-    assert node.external.addresses == (named,)
-    assert [node.advertised_to(each) for each in peers] == [[str(named)]] * 4, "the peers observe another address"
+    node.external.on_port_mapped(NetAddress(PUBLIC_IP, 30701), 30701, at(1))
+    assert node.external.addresses == (configured,)
+    assert [node.advertised_to(each) for each in peers] == [[str(configured)]] * 4, "the peers observe another address"
 
 
 def test_node_behind_a_proxy_advertises_only_configured_addresses() -> None:
     """Peers see the proxy's address, and would combine it with the port in our hello."""
-    named = (NetAddress("203.0.113.99", 4000),)
-    for names in ((), named):
-        node = NatNode(port=0, named=names, learns=False)
+    configured = (NetAddress("203.0.113.99", 4000),)
+    for addresses in ((), configured):
+        node = NatNode(port=0, configured=addresses, learns=False)
         for number in range(4):
             node.receive_report(peer(number))
-        assert node.external.addresses == names
-        assert node.ours.port_towards(public(1)) == 0
+        assert node.external.addresses == addresses
+        assert node.ours.port_towards(public_address(1)) == 0
 
 
 def test_reports_from_inbound_peers_are_ignored() -> None:
@@ -162,4 +163,4 @@ def test_observed_address_is_sent_to_all_but_local_peers() -> None:
     node = NatNode()
     node.external.peer_ready(peer(1), at(0))
     node.external.peer_ready(make_peer(2, "127.0.0.1", hello=make_hello()), at(0))
-    assert node.wire.sent == [(1, Observed(str(public(1))))]
+    assert node.wire.sent == [(1, Observed(str(public_address(1))))]

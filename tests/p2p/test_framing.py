@@ -15,19 +15,19 @@ from pychain.p2p.framing import FrameError, FrameReader, frame
 payloads = st.lists(st.binary(min_size=1, max_size=100), max_size=8)
 
 
-def read(reader: FrameReader, pieces: list[bytes]) -> tuple[list[bytes], str | None]:
+def read_frames(reader: FrameReader, pieces: list[bytes]) -> tuple[list[bytes], str | None]:
     """Returns all payloads up to the first error, and that error."""
-    got: list[bytes] = []
+    received: list[bytes] = []
     try:
         for piece in pieces:
             for payload in reader.feed(piece):
-                got.append(payload)
+                received.append(payload)
     except FrameError as error:
-        return got, str(error)
-    return got, None
+        return received, str(error)
+    return received, None
 
 
-def cut(stream: bytes, positions: list[int]) -> list[bytes]:
+def split_at(stream: bytes, positions: list[int]) -> list[bytes]:
     edges = [0, *sorted(position % (len(stream) + 1) for position in positions), len(stream)]
     return [stream[start:end] for start, end in pairwise(edges)]
 
@@ -35,20 +35,20 @@ def cut(stream: bytes, positions: list[int]) -> list[bytes]:
 @given(payloads, st.lists(st.integers(0, 10_000), max_size=20))
 def test_stream_split_anywhere_yields_the_original_frames(sent: list[bytes], positions: list[int]) -> None:
     stream = b"".join(map(frame, sent))
-    assert read(FrameReader(100), cut(stream, positions)) == (sent, None)
+    assert read_frames(FrameReader(100), split_at(stream, positions)) == (sent, None)
 
 
 @given(st.binary(max_size=300), st.lists(st.integers(0, 10_000), max_size=20), st.integers(1, 80))
 def test_garbage_is_read_the_same_however_it_is_split(stream: bytes, positions: list[int], limit: int) -> None:
     reader = FrameReader(limit)
-    assert read(reader, cut(stream, positions)) == read(FrameReader(limit), [stream])
+    assert read_frames(reader, split_at(stream, positions)) == read_frames(FrameReader(limit), [stream])
     assert reader.pending <= min(len(stream), limit + 4)
 
 
 @given(payloads)
 def test_frames_can_be_fed_one_byte_at_a_time(sent: list[bytes]) -> None:
     stream = b"".join(map(frame, sent))
-    assert read(FrameReader(100), [bytes((byte,)) for byte in stream]) == (sent, None)
+    assert read_frames(FrameReader(100), [bytes((byte,)) for byte in stream]) == (sent, None)
 
 
 @pytest.mark.parametrize("kind", [bytes, bytearray, memoryview])
@@ -73,18 +73,18 @@ def test_bad_length_is_refused_at_its_fourth_byte(length: int) -> None:
 
 def test_reader_stays_failed_after_an_error() -> None:
     reader = FrameReader(100)
-    assert read(reader, [frame(b"before") + bytes(4) + frame(b"after")])[0] == [b"before"]
+    assert read_frames(reader, [frame(b"before") + bytes(4) + frame(b"after")])[0] == [b"before"]
     with pytest.raises(FrameError):
         list(reader.feed(frame(b"later")))
 
 
 def test_limit_may_rise_between_two_frames_of_one_read() -> None:
     reader = FrameReader(5)
-    got = []
+    received = []
     for payload in reader.feed(frame(b"hello") + frame(bytes(50))):
-        got.append(payload)
+        received.append(payload)
         reader.limit = 50
-    assert got == [b"hello", bytes(50)]
+    assert received == [b"hello", bytes(50)]
 
 
 @pytest.mark.parametrize("claimed", [2**32 - 1, 64 * 2**20])
@@ -92,7 +92,7 @@ def test_claimed_length_allocates_nothing(claimed: int) -> None:
     reader = FrameReader(64 * 2**20)
     tracemalloc.start()
     try:
-        read(reader, [claimed.to_bytes(4, "big"), b"x"])
+        read_frames(reader, [claimed.to_bytes(4, "big"), b"x"])
         peak = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
@@ -106,7 +106,7 @@ def test_large_frame_in_small_pieces_needs_bounded_memory() -> None:
     reader = FrameReader(len(payload))
     tracemalloc.start()
     try:
-        assert read(reader, pieces) == ([payload], None)
+        assert read_frames(reader, pieces) == ([payload], None)
         peak = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()

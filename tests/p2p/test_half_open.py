@@ -8,9 +8,11 @@ from tests.p2p.recording import RecordingWire, at, make_peer
 
 
 class Listener:
-    def __init__(self, most: int) -> None:
+    """Accepts connections, and closes those that the `HalfOpen` manager drops."""
+
+    def __init__(self, limit: int) -> None:
         self.wire = RecordingWire()
-        self.half_open = HalfOpen(self.wire, most)
+        self.half_open = HalfOpen(self.wire, limit)
         self.count = 0
 
     def open(self, host: str, *, inbound: bool = True) -> Peer:
@@ -24,6 +26,7 @@ class Listener:
 
 
 def test_oldest_connection_of_the_largest_group_is_dropped() -> None:
+    """Ten connections may be half open. The four honest ones stay, which leaves room for six of the flood."""
     listener = Listener(10)
     honest = [listener.open(f"20.{number}.0.1") for number in range(4)]
     flood = [listener.open(f"30.1.{number}.1") for number in range(100)]

@@ -21,18 +21,18 @@ def handshake(wire: RecordingWire) -> Handshake:
     return Handshake(wire, CountedEntropy(), LocalHello(GENESIS, "pychain test"))
 
 
-def secure(handshake: Handshake, peer: Peer, moment: float) -> None:
+def open_and_secure(handshake: Handshake, peer: Peer, time_s: float) -> None:
     """Open a connection and establish its channel at once."""
-    handshake.peer_opened(peer, at(moment))
+    handshake.peer_opened(peer, at(time_s))
     peer.on_secured()
-    handshake.peer_secured(peer, at(moment))
+    handshake.peer_secured(peer, at(time_s))
 
 
 def test_hello_is_sent_at_once_with_the_local_values(wire: RecordingWire, handshake: Handshake) -> None:
     handshake.ours.listen_port = 1234
     handshake.ours.tip_height = 7
     handshake.ours.tip_work = 0x1020
-    secure(handshake, make_peer(1, secured=False, wire=wire), 5)
+    open_and_secure(handshake, make_peer(1, secured=False, wire=wire), 5)
     assert wire.sent == [
         (
             1,
@@ -53,13 +53,13 @@ def test_hello_is_sent_at_once_with_the_local_values(wire: RecordingWire, handsh
 
 def test_valid_hello_makes_the_peer_ready(wire: RecordingWire, handshake: Handshake) -> None:
     peer = make_peer(1, secured=False, wire=wire)
-    secure(handshake, peer, 0)
+    open_and_secure(handshake, peer, 0)
     assert handshake.on_hello(peer, make_hello(nonce=3), at(0))
     assert peer.state is PeerState.READY
     assert peer.hello == make_hello(nonce=3)
     assert handshake.deadline() is None
     handshake.poll(at(1000))
-    assert wire.ended() == []
+    assert wire.goodbye_codes() == []
 
 
 def test_refused_hello_gets_a_goodbye_with_the_reason(wire: RecordingWire, handshake: Handshake) -> None:
@@ -69,35 +69,35 @@ def test_refused_hello_gets_a_goodbye_with_the_reason(wire: RecordingWire, hands
         (make_hello(protocol=0), GoodbyeCode.OLD_PROTOCOL, ["version 0 is too old", "1 or newer"]),
         (make_hello(nonce=handshake.nonce), GoodbyeCode.SELF_CONNECTION, ["itself"]),
     ]
-    for peer_id, (hello, code, words) in enumerate(refused):
+    for peer_id, (hello, code, phrases) in enumerate(refused):
         peer = make_peer(peer_id, secured=False, wire=wire)
-        secure(handshake, peer, 0)
+        open_and_secure(handshake, peer, 0)
         assert not handshake.on_hello(peer, hello, at(0))
         assert peer.state is PeerState.CLOSING
         assert peer.goodbye_sent is not None
         assert peer.goodbye_sent.code == code
-        assert all(word in peer.goodbye_sent.text for word in words), "the text must survive the bound of a goodbye"
+        assert all(phrase in peer.goodbye_sent.text for phrase in phrases), "the reason must fit into a goodbye"
 
 
 def test_newer_protocol_version_is_accepted(wire: RecordingWire, handshake: Handshake) -> None:
     peer = make_peer(1, secured=False, wire=wire)
-    secure(handshake, peer, 0)
+    open_and_secure(handshake, peer, 0)
     assert handshake.on_hello(peer, make_hello(protocol=2**32 - 1), at(0))
 
 
 def test_missing_hello_times_out_after_ten_seconds(wire: RecordingWire, handshake: Handshake) -> None:
     peers = {number: make_peer(number, secured=False, wire=wire) for number in (1, 2, 3)}
-    secure(handshake, peers[1], 0)
-    secure(handshake, peers[2], 4)
-    secure(handshake, peers[3], 4)
+    open_and_secure(handshake, peers[1], 0)
+    open_and_secure(handshake, peers[2], 4)
+    open_and_secure(handshake, peers[3], 4)
     handshake.peer_closed(peers[3], at(4))
     assert handshake.deadline() == at(10).mono_ns
     handshake.poll(at(9.999))
-    assert wire.ended() == []
+    assert wire.goodbye_codes() == []
     handshake.poll(at(10))
-    assert wire.ended() == [(1, GoodbyeCode.TIMEOUT)]
+    assert wire.goodbye_codes() == [(1, GoodbyeCode.TIMEOUT)]
     handshake.poll(at(20))
-    assert wire.ended() == [(1, GoodbyeCode.TIMEOUT), (2, GoodbyeCode.TIMEOUT)]
+    assert wire.goodbye_codes() == [(1, GoodbyeCode.TIMEOUT), (2, GoodbyeCode.TIMEOUT)]
     assert {text for *_, text in wire.hung_up} == {"no hello within 10 s"}
     assert handshake.deadline() is None
 
@@ -107,7 +107,7 @@ def test_unfinished_channel_times_out_without_sending_anything(wire: RecordingWi
     assert wire.sent == []
     assert handshake.deadline() == at(13).mono_ns
     handshake.poll(at(12.999))
-    assert wire.ended() == []
+    assert wire.goodbye_codes() == []
     handshake.poll(at(13))
     assert wire.hung_up == [(1, GoodbyeCode.TIMEOUT, "no secure channel within 10 s")]
     assert wire.sent == []
@@ -121,7 +121,7 @@ def test_hello_timeout_starts_when_the_channel_is_established(wire: RecordingWir
     handshake.peer_secured(peer, at(9))
     assert len(wire.sent_to(1, Hello)) == 1
     handshake.poll(at(18.999))
-    assert wire.ended() == []
+    assert wire.goodbye_codes() == []
     handshake.poll(at(19))
     assert wire.hung_up == [(1, GoodbyeCode.TIMEOUT, "no hello within 10 s")]
 
@@ -132,7 +132,7 @@ def test_peer_that_closes_before_the_channel_is_ready_is_forgotten(wire: Recordi
     handshake.peer_closed(peer, at(1))
     handshake.poll(at(1000))
     assert handshake.deadline() is None
-    assert wire.ended() == []
+    assert wire.goodbye_codes() == []
 
 
 def test_nonces_differ_between_nodes() -> None:

@@ -19,10 +19,10 @@ from tests.p2p.recording import START_S, RecordingWire, at, digest, make_hello, 
 BEST = digest(100)
 """Our best header."""
 TIMEOUT_S = limits.HEADERS_TIMEOUT_NS / NS
-NOTHING = HeaderCheck(answered=True)
+EMPTY_ANSWER = HeaderCheck(answered=True)
 
 
-class View:
+class FakeChainView:
     """A chain view that stores only the work of each header."""
 
     def __init__(self, best_work: int) -> None:
@@ -39,46 +39,47 @@ class View:
         return self.works.get(block_hash, 0)
 
 
-class Sync:
-    """A `HeaderSync` with a recording wire, a chain view and its peers."""
+class SyncHarness:
+    """A `HeaderSync` with a recording wire, a chain view and its peers. Our own chain has a work of 10 by default."""
 
     def __init__(self, *claims: int, best_work: int = 10) -> None:
         """Connect outbound peers 1, 2, ... that claim the given amounts of work."""
         self.wire = RecordingWire()
-        self.view = View(best_work)
+        self.view = FakeChainView(best_work)
         self.sources: dict[int, Source] = {}
         self.busy: dict[int, Source] = {}
         self.headers = HeaderSync(self.wire, self.view, self.sources, self.busy)
         for claim in claims:
-            self.join(claim)
+            self.add_peer(claim)
 
-    def join(self, claim: int, *, inbound: bool = False) -> Source:
+    def add_peer(self, claim: int, *, inbound: bool = False) -> Source:
         peer_id = len(self.sources) + 1
         peer = make_peer(peer_id, inbound=inbound, hello=make_hello(), wire=self.wire)
         source = self.sources[peer_id] = Source(peer, claim)
         self.headers.reconsider()
         return source
 
-    def header(self, number: int, work: int) -> bytes:
-        """Returns a known header of a chain with this much work."""
+    def add_header(self, number: int, work: int) -> bytes:
+        """Add a header whose chain has `work` to the view. Returns its hash."""
         self.view.works[digest(number)] = work
         return digest(number)
 
-    def asked(self) -> list[tuple[int, tuple[bytes, ...]]]:
+    def pop_requests(self) -> list[tuple[int, tuple[bytes, ...]]]:
         """Returns the peers asked since the last call, with the locators."""
-        got = []
-        for peer_id, message in self.wire.take_sent():
+        requests = []
+        for peer_id, message in self.wire.pop_sent():
             assert isinstance(message, GetHeaders)
             assert message.stop == bytes(32)
-            got.append((peer_id, message.locator))
-        return got
+            requests.append((peer_id, message.locator))
+        return requests
 
-    def asks_best(self, moment: float = 0) -> list[int]:
-        self.headers.ask_best(at(moment))
-        return [peer_id for peer_id, _ in self.asked()]
+    def ask_best_peers(self, time_s: float = 0) -> list[int]:
+        """Let the sync choose peers at the time `time_s`. Returns the ids of the peers that it has asked."""
+        self.headers.ask_best(at(time_s))
+        return [peer_id for peer_id, _ in self.pop_requests()]
 
 
-OURS = (BEST, digest(0))
+OUR_LOCATOR = (BEST, digest(0))
 """The locator from our best chain."""
 
 
@@ -120,27 +121,27 @@ def state(source: Source) -> HeaderState:
 
 
 def test_header_request_starts_a_timeout() -> None:
-    sync = Sync(0)
+    sync = SyncHarness(0)
     source = sync.sources[1]
     sync.headers.ask(source, at(3))
     assert source.headers is HeaderState.ASKED
     assert source.headers_due_ns == at(3 + TIMEOUT_S).mono_ns
     assert sync.busy == {1: source}
-    assert sync.asked() == [(1, OURS)]
+    assert sync.pop_requests() == [(1, OUR_LOCATOR)]
 
 
 def test_peer_with_a_pending_request_is_not_asked_again() -> None:
-    sync = Sync(0)
+    sync = SyncHarness(0)
     source = sync.sources[1]
-    for moment in range(3):
-        sync.headers.ask(source, at(moment))
+    for time_s in range(3):
+        sync.headers.ask(source, at(time_s))
     assert source.headers is HeaderState.ASKED
     assert source.headers_due_ns == at(TIMEOUT_S).mono_ns, "the timeout is not extended"
-    assert len(sync.asked()) == 1
+    assert len(sync.pop_requests()) == 1
 
 
 def test_only_the_first_headers_message_counts_as_the_answer() -> None:
-    sync = Sync(0)
+    sync = SyncHarness(0)
     source = sync.sources[1]
     assert not sync.headers.on_response(source)
     assert state(source) is HeaderState.IDLE
@@ -153,56 +154,56 @@ def test_only_the_first_headers_message_counts_as_the_answer() -> None:
 
 
 def test_checked_answer_returns_the_peer_to_idle() -> None:
-    sync = Sync(0)
+    sync = SyncHarness(0)
     source = sync.sources[1]
     sync.headers.ask(source, at(0))
     sync.headers.on_response(source)
-    sync.asked()
-    sync.headers.on_checked(source, NOTHING, at(1))
+    sync.pop_requests()
+    sync.headers.on_checked(source, EMPTY_ANSWER, at(1))
     assert source.headers is HeaderState.IDLE
-    assert sync.asked() == []
+    assert sync.pop_requests() == []
 
 
 @pytest.mark.parametrize("times", [1, 3])
 def test_request_during_a_check_is_sent_once_afterwards(times: int) -> None:
-    sync = Sync(0)
+    sync = SyncHarness(0)
     source = sync.sources[1]
     sync.headers.ask(source, at(0))
     sync.headers.on_response(source)
-    sync.asked()
+    sync.pop_requests()
     for _ in range(times):
         sync.headers.ask(source, at(1))
         assert source.headers is HeaderState.CHECKING_ASK_AGAIN
-    assert not sync.headers.on_response(source), "nothing was asked yet"
-    assert sync.asked() == []
-    sync.headers.on_checked(source, NOTHING, at(2))
+    assert not sync.headers.on_response(source), "the deferred request has not been sent yet"
+    assert sync.pop_requests() == []
+    sync.headers.on_checked(source, EMPTY_ANSWER, at(2))
     assert source.headers is HeaderState.ASKED
     assert source.headers_due_ns == at(2 + TIMEOUT_S).mono_ns
-    assert sync.asked() == [(1, OURS)]
+    assert sync.pop_requests() == [(1, OUR_LOCATOR)]
 
 
-@pytest.mark.parametrize("how", ["full", "resume"])
-def test_deferred_request_is_merged_with_the_follow_up_request(how: str) -> None:
-    sync = Sync(0)
+@pytest.mark.parametrize("answer_kind", ["full", "resume"])
+def test_deferred_request_is_merged_with_the_follow_up_request(answer_kind: str) -> None:
+    sync = SyncHarness(0)
     source = sync.sources[1]
-    last = sync.header(1, 50)
+    last = sync.add_header(1, 50)
     sync.headers.ask(source, at(0))
     sync.headers.on_response(source)
     sync.headers.ask(source, at(0))
-    sync.asked()
+    sync.pop_requests()
     full = HeaderCheck(answered=True, last=last, count=limits.MAX_HEADERS)
     sync.headers.on_checked(
-        source, full if how == "full" else HeaderCheck(answered=True, resume=(last, digest(2))), at(1)
+        source, full if answer_kind == "full" else HeaderCheck(answered=True, resume=(last, digest(2))), at(1)
     )
-    ((_, locator),) = sync.asked()
-    assert locator == ((last, digest(0)) if how == "full" else (digest(2), last, digest(0)))
+    ((_, locator),) = sync.pop_requests()
+    assert locator == ((last, digest(0)) if answer_kind == "full" else (digest(2), last, digest(0)))
     assert source.headers is HeaderState.ASKED
 
 
 def test_timeout_ends_the_request_and_resets_the_claimed_work() -> None:
-    sync = Sync(90, 80)
+    sync = SyncHarness(90, 80)
     first, second = sync.sources.values()
-    assert sync.asks_best() == [1]
+    assert sync.ask_best_peers() == [1]
     sync.headers.expire_request(first, at(TIMEOUT_S - 0.001))
     sync.headers.expire_request(second, at(1000))
     assert state(first) is HeaderState.ASKED
@@ -210,12 +211,12 @@ def test_timeout_ends_the_request_and_resets_the_claimed_work() -> None:
     assert state(first) is HeaderState.IDLE
     assert first.headers_due_ns is None
     assert first.claimed_weight == 0
-    assert not sync.headers.on_response(first), "what comes too late is an announcement"
-    assert sync.asks_best(TIMEOUT_S) == [2]
+    assert not sync.headers.on_response(first), "a late answer counts as an announcement"
+    assert sync.ask_best_peers(TIMEOUT_S) == [2]
 
 
 def test_timeout_is_suspended_while_an_answer_is_checked() -> None:
-    sync = Sync(0)
+    sync = SyncHarness(0)
     source = sync.sources[1]
     sync.headers.ask(source, at(0))
     sync.headers.on_response(source)
@@ -225,66 +226,66 @@ def test_timeout_is_suspended_while_an_answer_is_checked() -> None:
 
 @pytest.mark.parametrize("state", [HeaderState.IDLE, HeaderState.ASKED, HeaderState.CHECKING_ASK_AGAIN])
 def test_checked_announcement_does_not_change_the_state(state: HeaderState) -> None:
-    sync = Sync(0)
+    sync = SyncHarness(0)
     source = sync.sources[1]
     source.headers = state
-    sync.headers.on_checked(source, HeaderCheck(answered=False, last=sync.header(1, 30), count=1), at(0))
+    sync.headers.on_checked(source, HeaderCheck(answered=False, last=sync.add_header(1, 30), count=1), at(0))
     assert source.headers is state
     assert (source.best, source.claimed_weight) == (digest(1), 30), "the announced header still counts"
-    assert sync.asked() == []
+    assert sync.pop_requests() == []
 
 
 def test_unrequested_answer_raises_an_assertion_error() -> None:
-    sync = Sync(0)
+    sync = SyncHarness(0)
     with pytest.raises(AssertionError, match="checked cannot happen"):
-        sync.headers.on_checked(sync.sources[1], NOTHING, at(0))
+        sync.headers.on_checked(sync.sources[1], EMPTY_ANSWER, at(0))
 
 
 # --- results
 
 
-def answer(sync: Sync, peer_id: int, result: HeaderCheck) -> None:
+def deliver_answer(sync: SyncHarness, peer_id: int, result: HeaderCheck) -> None:
     """Deliver and check the answer of a peer that was asked."""
     assert sync.headers.on_response(sync.sources[peer_id])
-    sync.asked()
+    sync.pop_requests()
     sync.headers.on_checked(sync.sources[peer_id], result, at(1))
 
 
 def test_full_answer_continues_from_its_last_header() -> None:
-    sync = Sync(90)
-    sync.asks_best()
-    last = sync.header(1, 50)
-    answer(sync, 1, HeaderCheck(answered=True, last=last, count=limits.MAX_HEADERS))
-    assert sync.asked() == [(1, (last, digest(0)))]
+    sync = SyncHarness(90)
+    sync.ask_best_peers()
+    last = sync.add_header(1, 50)
+    deliver_answer(sync, 1, HeaderCheck(answered=True, last=last, count=limits.MAX_HEADERS))
+    assert sync.pop_requests() == [(1, (last, digest(0)))]
 
 
 def test_unstored_chain_is_resumed_from_its_last_checked_header() -> None:
-    sync = Sync(90)
-    sync.asks_best()
-    answer(sync, 1, HeaderCheck(answered=True, resume=(digest(5), digest(7))))
-    assert sync.asked() == [(1, (digest(7), digest(5), digest(0)))]
+    sync = SyncHarness(90)
+    sync.ask_best_peers()
+    deliver_answer(sync, 1, HeaderCheck(answered=True, resume=(digest(5), digest(7))))
+    assert sync.pop_requests() == [(1, (digest(7), digest(5), digest(0)))]
 
 
 def test_final_answer_lowers_the_claim_to_the_shown_work() -> None:
-    sync = Sync(90)
-    sync.asks_best()
-    answer(sync, 1, HeaderCheck(answered=True, last=sync.header(1, 50), count=3, ended=True))
+    sync = SyncHarness(90)
+    sync.ask_best_peers()
+    deliver_answer(sync, 1, HeaderCheck(answered=True, last=sync.add_header(1, 50), count=3, ended=True))
     assert sync.sources[1].claimed_weight == 50
 
 
 def test_peer_with_more_headers_keeps_its_claim_and_is_asked_again() -> None:
-    sync = Sync(90)
-    sync.asks_best()
-    answer(sync, 1, HeaderCheck(answered=True, last=sync.header(1, 50), count=3))
+    sync = SyncHarness(90)
+    sync.ask_best_peers()
+    deliver_answer(sync, 1, HeaderCheck(answered=True, last=sync.add_header(1, 50), count=3))
     assert sync.sources[1].claimed_weight == 90
-    assert sync.asks_best(2) == [1]
+    assert sync.ask_best_peers(2) == [1]
 
 
 def test_best_header_of_a_peer_is_the_heaviest_shown() -> None:
-    sync = Sync(0)
+    sync = SyncHarness(0)
     source = sync.sources[1]
     for number, work in enumerate((20, 60, 40)):
-        sync.headers.on_checked(source, HeaderCheck(answered=False, last=sync.header(number, work), count=1), at(0))
+        sync.headers.on_checked(source, HeaderCheck(answered=False, last=sync.add_header(number, work), count=1), at(0))
     assert (source.best, source.claimed_weight) == (digest(1), 60)
 
 
@@ -292,122 +293,126 @@ def test_best_header_of_a_peer_is_the_heaviest_shown() -> None:
 
 
 def test_only_the_peer_with_the_greatest_claim_is_asked_first() -> None:
-    sync = Sync(50, 90, 70)
-    assert sync.asks_best() == [2]
-    assert sync.asks_best() == []
+    sync = SyncHarness(50, 90, 70)
+    assert sync.ask_best_peers() == [2]
+    assert sync.ask_best_peers() == []
 
 
 def test_number_of_asked_peers_doubles_each_second_without_answers() -> None:
-    sync = Sync(*range(100, 120))
-    asked = [len(sync.asks_best(second)) for second in range(7)]
+    """The totals are 1, 2, 4, 8 and 16, and then all 20 peers have been asked."""
+    sync = SyncHarness(*range(100, 120))
+    asked = [len(sync.ask_best_peers(second)) for second in range(7)]
     assert asked == [1, 1, 2, 4, 8, 4, 0]
     assert sync.headers.deadline() is None
 
 
-def test_fruitless_answers_delay_other_peers_only_for_a_while() -> None:
-    """A peer that answers in time but shows no better chain is the only one asked for at most half a minute."""
-    sync = Sync(90, 80)
-    assert sync.asks_best() == [1]
-    moment = 0.0
-    while not (others := [peer_id for peer_id in sync.asks_best(moment) if peer_id == 2]):
-        moment += 0.5
+def test_answers_without_a_heavier_chain_delay_other_peers_by_at_most_30_seconds() -> None:
+    """Peer 1 answers every request in time, so its requests never time out."""
+    sync = SyncHarness(90, 80)
+    assert sync.ask_best_peers() == [1]
+    time_s = 0.0
+    while not (others := [peer_id for peer_id in sync.ask_best_peers(time_s) if peer_id == 2]):
+        time_s += 0.5
         assert sync.headers.on_response(sync.sources[1])
         more = HeaderCheck(answered=True, resume=(digest(5), digest(7)))
-        sync.headers.on_checked(sync.sources[1], more, at(moment))
+        sync.headers.on_checked(sync.sources[1], more, at(time_s))
     assert others
-    assert moment == 30
+    assert time_s == 30
 
 
 def test_full_response_with_a_heavier_chain_begins_a_new_round() -> None:
-    sync = Sync(*range(100, 120))
+    """In a new round, the number of peers that are asked at once starts again at one."""
+    sync = SyncHarness(*range(100, 120))
     for second in range(4):
-        sync.asks_best(second)
+        sync.ask_best_peers(second)
     sync.view.best_work = 50
     assert sync.headers.on_response(sync.sources[20])
-    full = HeaderCheck(answered=True, last=sync.header(1, 50), count=limits.MAX_HEADERS)
+    full = HeaderCheck(answered=True, last=sync.add_header(1, 50), count=limits.MAX_HEADERS)
     sync.headers.on_checked(sync.sources[20], full, at(4))
-    assert sync.asks_best(4) == [20]
-    assert len(sync.asks_best(5)) == 1
+    assert sync.ask_best_peers(4) == [20]
+    assert len(sync.ask_best_peers(5)) == 1
 
 
 def test_single_headers_do_not_block_requests_to_other_peers() -> None:
-    sync = Sync(100, 10**9)
-    assert sync.asks_best(0) == [2]
+    sync = SyncHarness(100, 10**9)
+    assert sync.ask_best_peers(0) == [2]
     sync.view.best_work = 11
-    sync.headers.on_checked(sync.sources[2], HeaderCheck(answered=False, last=sync.header(1, 11), count=1), at(0.9))
-    assert sync.asks_best(0.9) == []
-    assert sync.asks_best(1) == [1]
+    sync.headers.on_checked(sync.sources[2], HeaderCheck(answered=False, last=sync.add_header(1, 11), count=1), at(0.9))
+    assert sync.ask_best_peers(0.9) == []
+    assert sync.ask_best_peers(1) == [1]
 
 
 def test_repeated_known_headers_do_not_block_requests_to_other_peers() -> None:
-    sync = Sync(100, 10**9)
-    assert sync.asks_best(0) == [2]
+    sync = SyncHarness(100, 10**9)
+    assert sync.ask_best_peers(0) == [2]
     assert sync.headers.on_response(sync.sources[2])
-    known = HeaderCheck(answered=True, last=sync.header(1, 5), count=limits.MAX_HEADERS)
+    known = HeaderCheck(answered=True, last=sync.add_header(1, 5), count=limits.MAX_HEADERS)
     sync.headers.on_checked(sync.sources[2], known, at(0.9))
-    assert sync.asks_best(1) == [2, 1]
+    assert sync.ask_best_peers(1) == [2, 1]
 
 
 def test_liars_that_replace_each_other_do_not_restart_the_round() -> None:
-    sync = Sync(100, 10**9)
-    assert sync.asks_best(0) == [2]
-    sync.join(10**9)
+    """A second liar replaces the first. The honest peer 1 is still asked one second after the first request."""
+    sync = SyncHarness(100, 10**9)
+    assert sync.ask_best_peers(0) == [2]
+    sync.add_peer(10**9)
     del sync.sources[2]
-    assert sync.asks_best(0.9) == [3]
-    assert sync.asks_best(1) == [1]
+    assert sync.ask_best_peers(0.9) == [3]
+    assert sync.ask_best_peers(1) == [1]
 
 
 def test_pending_request_does_not_block_asking_a_peer_with_equal_work() -> None:
-    sync = Sync(10, 10**9)
-    assert sync.asks_best(0) == [2]
-    assert sync.asks_best(1) == [1]
+    sync = SyncHarness(10, 10**9)
+    assert sync.ask_best_peers(0) == [2]
+    assert sync.ask_best_peers(1) == [1]
 
 
 def test_outbound_peers_are_asked_before_inbound_ones() -> None:
-    sync = Sync()
-    sync.join(10**9, inbound=True)
-    sync.join(50)
-    assert sync.asks_best() == [2]
+    sync = SyncHarness()
+    sync.add_peer(10**9, inbound=True)
+    sync.add_peer(50)
+    assert sync.ask_best_peers() == [2]
 
 
 def test_inbound_peer_is_asked_if_it_alone_claims_more_work() -> None:
-    sync = Sync(10)
-    sync.join(11, inbound=True)
-    assert sync.asks_best() == [2]
+    sync = SyncHarness(10)
+    sync.add_peer(11, inbound=True)
+    assert sync.ask_best_peers() == [2]
 
 
 def test_peers_without_more_work_are_asked_for_their_best_header() -> None:
     """All peers that have shown nothing are asked at once; a claim of no work needs no proof."""
-    sync = Sync(10, 3, 0, 9)
-    sync.sources[2].best = sync.header(2, 3)
-    assert sync.asks_best() == [1, 4]
+    sync = SyncHarness(10, 3, 0, 9)
+    sync.sources[2].best = sync.add_header(2, 3)
+    assert sync.ask_best_peers() == [1, 4]
 
 
 def test_closed_peer_is_not_asked() -> None:
-    sync = Sync(90, 50)
+    sync = SyncHarness(90, 50)
     sync.sources[1].peer.on_closed()
-    assert sync.asks_best() == [2]
+    assert sync.ask_best_peers() == [2]
 
 
 def test_claim_through_an_invalid_block_is_ignored() -> None:
-    sync = Sync(90, 50)
-    sync.sources[1].best = sync.header(1, 0)
-    assert sync.asks_best() == [2]
+    """The view reports a work of 0 for a header on an invalid chain."""
+    sync = SyncHarness(90, 50)
+    sync.sources[1].best = sync.add_header(1, 0)
+    assert sync.ask_best_peers() == [2]
 
 
 @pytest.mark.parametrize("change", ["our work", "a claim"])
 def test_peers_are_rescanned_only_after_a_change(change: str) -> None:
-    sync = Sync(10)
+    sync = SyncHarness(10)
     source = sync.sources[1]
-    source.best = sync.header(1, 10)
-    assert sync.asks_best() == []
+    source.best = sync.add_header(1, 10)
+    assert sync.ask_best_peers() == []
     source.claimed_weight = 90
-    assert sync.asks_best() == [], "no rescan was triggered"
+    assert sync.ask_best_peers() == [], "no rescan was triggered"
     if change == "our work":
         sync.view.best_work = 11
     else:
         sync.headers.reconsider()
-    assert sync.asks_best() == [1]
+    assert sync.ask_best_peers() == [1]
 
 
 steps = st.lists(
@@ -421,25 +426,25 @@ steps = st.lists(
 
 
 @given(steps)
-def test_peer_never_has_two_pending_requests(taken: list[tuple[str, int, int]]) -> None:
+def test_peer_never_has_two_pending_requests(actions: list[tuple[str, int, int]]) -> None:
     """Any order of events follows the transition table."""
-    sync = Sync(30, 20, 0)
-    owed = dict.fromkeys(sync.sources, 0)
+    sync = SyncHarness(30, 20, 0)
+    pending_requests = dict.fromkeys(sync.sources, 0)
     now = Now(0, START_S)
-    for action, number, count in taken:
+    for action, number, count in actions:
         source = sync.sources[number]
         before = source.headers
         match action:
             case "ask":
                 sync.headers.ask(source, now)
             case "answer":
-                owed[number] -= sync.headers.on_response(source)
+                pending_requests[number] -= sync.headers.on_response(source)
             case "announce":
                 sync.headers.on_checked(
-                    source, HeaderCheck(answered=False, last=sync.header(number, count), count=1), now
+                    source, HeaderCheck(answered=False, last=sync.add_header(number, count), count=1), now
                 )
             case "judge" if before in (HeaderState.CHECKING, HeaderState.CHECKING_ASK_AGAIN):
-                last = sync.header(number, count) if count else None
+                last = sync.add_header(number, count) if count else None
                 sync.headers.on_checked(
                     source, HeaderCheck(answered=True, last=last, count=count, ended=count == 1), now
                 )
@@ -450,11 +455,11 @@ def test_peer_never_has_two_pending_requests(taken: list[tuple[str, int, int]]) 
                 for peer_id, each in sync.sources.items():
                     was_asked = each.headers is HeaderState.ASKED
                     sync.headers.expire_request(each, now)
-                    owed[peer_id] -= was_asked and each.headers is HeaderState.IDLE
+                    pending_requests[peer_id] -= was_asked and each.headers is HeaderState.IDLE
             case _:
                 sync.headers.ask_best(now)
-        for peer_id, _ in sync.asked():
-            owed[peer_id] += 1
+        for peer_id, _ in sync.pop_requests():
+            pending_requests[peer_id] += 1
         for peer_id, each in sync.sources.items():
-            assert owed[peer_id] == (each.headers is HeaderState.ASKED)
+            assert pending_requests[peer_id] == (each.headers is HeaderState.ASKED)
             assert (each.headers_due_ns is not None) == (each.headers is HeaderState.ASKED)

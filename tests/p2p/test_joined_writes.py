@@ -15,14 +15,14 @@ from pychain.p2p.limits import unsent_limit
 from pychain.p2p.messages import Block, Fields, Goodbye, GoodbyeCode, Ping, encode
 from pychain.p2p.peers import LARGE_FRAME, Peers
 from pychain.p2p.streams import HangUp, Send
-from tests.p2p.test_secure_channel import complete_handshake, ends
+from tests.p2p.test_secure_channel import channel_pair, complete_handshake
 
 MAX_BLOCK_BYTES = 100_000
 
 
 def connect(peers: Peers, number: int) -> Channel:
     """Add an encrypted peer. Returns the other end of its channel."""
-    ours, theirs = ends(number)
+    ours, theirs = channel_pair(number)
     complete_handshake(ours, theirs)
     peers.add_peer(number, Endpoint.parse("127.0.0.1:1"), False, ours, Now(0, 0)).on_secured()
     return theirs

@@ -14,26 +14,26 @@ from tests.p2p.recording import digest, make_hello, make_peer
 
 HEADER = bytes(80)
 HASH = native.sha256d(HEADER)
-LARGE = frame(encode(messages.Block(bytes(UNASKED_FRAME))))
+LARGE_FRAME = frame(encode(messages.Block(bytes(UNASKED_FRAME))))
 
 
-def accepts_large(peer: Peer) -> bool:
+def accepts_large_frame(peer: Peer) -> bool:
     """Returns True if the peer accepts a large frame now. After a refusal, the peer cannot receive anything more."""
     try:
-        list(peer.receive(LARGE))
+        list(peer.receive(LARGE_FRAME))
     except FrameError:
         return False
     return True
 
 
-def ready() -> Peer:
+def ready_peer() -> Peer:
     return make_peer(1, hello=make_hello())
 
 
 def test_unrequested_large_frame_is_refused() -> None:
-    peer = ready()
+    peer = ready_peer()
     assert len(list(peer.receive(frame(encode(messages.Block(bytes(UNASKED_FRAME - 16))))))) == 1
-    assert not accepts_large(peer)
+    assert not accepts_large_frame(peer)
 
 
 @pytest.mark.parametrize(
@@ -47,22 +47,22 @@ def test_unrequested_large_frame_is_refused() -> None:
     ],
 )
 def test_block_request_allows_large_frames_until_it_is_answered(request_: Fields, answer: Fields) -> None:
-    asked, answered = ready(), ready()
+    asked, answered = ready_peer(), ready_peer()
     for peer in (asked, answered):
         peer.pack(request_)
-    assert accepts_large(asked)
+    assert accepts_large_frame(asked)
     assert list(answered.receive(frame(encode(answer)))) == [answer]
-    assert not accepts_large(answered)
+    assert not accepts_large_frame(answered)
 
 
 def test_pushed_compact_block_does_not_answer_a_full_block_request() -> None:
-    peer = ready()
+    peer = ready_peer()
     peer.pack(Want(Kind.BLOCK, (HASH,)))
     list(peer.receive(frame(encode(CompactBlock(HEADER, 0, b"", ())))))
-    assert accepts_large(peer)
+    assert accepts_large_frame(peer)
 
 
 def test_transaction_request_does_not_allow_large_frames() -> None:
-    peer = ready()
+    peer = ready_peer()
     peer.pack(Want(Kind.TRANSACTION, (digest(1),)))
-    assert not accepts_large(peer)
+    assert not accepts_large_frame(peer)

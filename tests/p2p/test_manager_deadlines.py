@@ -38,37 +38,41 @@ from tests.p2p.slot_node import SECRET
 OUR_NONCE = 1000
 
 
-class Watched:
+class ManagerHarness:
     """A manager with some peers, and the time at which it has asked to be polled."""
 
     def __init__(self) -> None:
         self.wire = RecordingWire()
         self.now = Now(0, START_S)
         self.opened = 0
-        self.armed: int | None = None
+        self.wake_ns: int | None = None
         """The deadline after the last poll, or the earliest wake since."""
-        self.manager = self.make()
+        self.manager = self.make_manager()
         self.manager.wakes_by(self.wake)
-        self.actions: tuple[Callable[[int], None], ...] = (self.join, self.leave, *self.further())
-        """All events that may happen to it; each takes a number that selects a variant."""
+        self.actions: tuple[Callable[[int], None], ...] = (
+            self.connect_peer,
+            self.disconnect_peer,
+            *self.extra_actions(),
+        )
+        """The events that the manager can get. Each has a number as its argument, which selects a variant."""
 
-    def make(self) -> Manager:
+    def make_manager(self) -> Manager:
         raise NotImplementedError
 
-    def further(self) -> Iterable[Callable[[int], None]]:
+    def extra_actions(self) -> Iterable[Callable[[int], None]]:
         raise NotImplementedError
 
     def wake(self, at_ns: int) -> None:
-        self.armed = at_ns if self.armed is None else min(self.armed, at_ns)
+        self.wake_ns = at_ns if self.wake_ns is None else min(self.wake_ns, at_ns)
 
     def wait(self, span_ns: int) -> None:
         """Advance the time, and poll the manager only if it has asked for that."""
         self.now = Now(self.now.mono_ns + span_ns, self.now.wall_s + span_ns // NS)
-        if self.armed is not None and self.armed <= self.now.mono_ns:
+        if self.wake_ns is not None and self.wake_ns <= self.now.mono_ns:
             self.poll()
 
     def poll(self) -> None:
-        self.armed = None
+        self.wake_ns = None
         self.manager.poll(self.now)
         deadline = self.manager.deadline()
         if deadline is not None:
@@ -83,11 +87,11 @@ class Watched:
         self.poll()
         assert (len(self.wire.sent), len(self.wire.hung_up), len(self.wire.dialled)) == before
 
-    def check(self) -> None:
+    def assert_wake_is_in_time(self) -> None:
         deadline = self.manager.deadline()
         if deadline is not None:
-            assert self.armed is not None, "the manager has a deadline but did not ask to be woken"
-            assert self.armed <= max(deadline, self.now.mono_ns), "what is overdue is due now"
+            assert self.wake_ns is not None, "the manager has a deadline but did not ask to be woken"
+            assert self.wake_ns <= max(deadline, self.now.mono_ns), "the manager asked to be woken after its deadline"
 
     # --- peers
 
@@ -100,12 +104,12 @@ class Watched:
         self.opened += 1
         return make_peer(self.opened, inbound=inbound, secured=secured, now=self.now, wire=self.wire)
 
-    def join(self, number: int) -> None:
+    def connect_peer(self, number: int) -> None:
         peer = self.open(inbound=number % 2 == 0)
         peer.accept_hello(make_hello())
         self.manager.peer_ready(peer, self.now)
 
-    def leave(self, number: int) -> None:
+    def disconnect_peer(self, number: int) -> None:
         peer = self.peer(number)
         if peer is not None:
             self.close(peer)
@@ -116,12 +120,12 @@ class Watched:
         self.manager.peer_closed(peer, self.now)
 
 
-class WatchedPing(Watched):
-    def make(self) -> PingManager:
+class PingHarness(ManagerHarness):
+    def make_manager(self) -> PingManager:
         self.ping = PingManager(self.wire, CountedEntropy(), Random(1))
         return self.ping
 
-    def further(self) -> Iterable[Callable[[int], None]]:
+    def extra_actions(self) -> Iterable[Callable[[int], None]]:
         return (self.on_ping, self.on_pong)
 
     def on_ping(self, number: int) -> None:
@@ -136,23 +140,23 @@ class WatchedPing(Watched):
             self.ping.on_pong(peer, Pong(nonce + number % 2), self.now)
 
 
-class WatchedFees(Watched):
-    def make(self) -> FeeFilterManager:
+class FeesHarness(ManagerHarness):
+    def make_manager(self) -> FeeFilterManager:
         self.fees = FeeFilterManager(self.wire)
         return self.fees
 
-    def further(self) -> Iterable[Callable[[int], None]]:
+    def extra_actions(self) -> Iterable[Callable[[int], None]]:
         return (lambda number: self.fees.set_floor(number % 4, self.now),)
 
 
-class WatchedRelay(Watched):
-    def make(self) -> TransferAnnouncer:
+class RelayHarness(ManagerHarness):
+    def make_manager(self) -> TransferAnnouncer:
         pool = {digest(number): pending_with_rate(digest(number), number) for number in range(1100)}
         self.relay = TransferAnnouncer(self.wire, Random(1), pool, lambda peer_id, now: None)
         return self.relay
 
-    def further(self) -> Iterable[Callable[[int], None]]:
-        return (self.announce, self.flood, self.for_one_peer, self.on_fee_filter)
+    def extra_actions(self) -> Iterable[Callable[[int], None]]:
+        return (self.announce, self.flood, self.act_on_one_peer, self.on_fee_filter)
 
     def announce(self, number: int) -> None:
         self.relay.announce([digest(number)], self.now)
@@ -161,7 +165,7 @@ class WatchedRelay(Watched):
         """Announce slightly more or less than fits in one message."""
         self.relay.announce([digest(other) for other in range(990 + number)], self.now)
 
-    def for_one_peer(self, number: int) -> None:
+    def act_on_one_peer(self, number: int) -> None:
         peer = self.peer(number)
         if peer is None:
             return
@@ -181,37 +185,37 @@ class WatchedRelay(Watched):
             self.relay.on_fee_filter(peer, FeeFilter(number), self.now)
 
 
-class WatchedRequests(Watched):
-    def make(self) -> RequestTracker:
+class RequestsHarness(ManagerHarness):
+    def make_manager(self) -> RequestTracker:
         self.tracker = RequestTracker(self.wire, Random(1), 5 * NS)
         return self.tracker
 
-    def further(self) -> Iterable[Callable[[int], None]]:
-        return (self.announced, self.announced, self.received, self.missing)
+    def extra_actions(self) -> Iterable[Callable[[int], None]]:
+        return (self.on_announced, self.on_announced, self.on_received, self.on_missing)
 
-    def announced(self, number: int) -> None:
+    def on_announced(self, number: int) -> None:
         peer = self.peer(number)
         if peer is not None:
             self.tracker.on_announced(peer.peer_id, map(digest, range(number, number + 3)), self.now)
 
-    def received(self, number: int) -> None:
+    def on_received(self, number: int) -> None:
         self.tracker.on_received(map(digest, range(number, number + 2)), self.now)
 
-    def missing(self, number: int) -> None:
+    def on_missing(self, number: int) -> None:
         peer = self.peer(number)
         if peer is not None:
             self.tracker.on_missing(peer.peer_id, map(digest, range(20)), self.now)
 
 
-class WatchedHandshake(Watched):
-    def make(self) -> Handshake:
+class HandshakeHarness(ManagerHarness):
+    def make_manager(self) -> Handshake:
         self.handshake = Handshake(self.wire, CountedEntropy(), LocalHello(GENESIS, ""))
         return self.handshake
 
-    def join(self, number: int) -> None:
+    def connect_peer(self, number: int) -> None:
         self.handshake.peer_opened(self.open(inbound=number % 2 == 0, secured=False), self.now)
 
-    def further(self) -> Iterable[Callable[[int], None]]:
+    def extra_actions(self) -> Iterable[Callable[[int], None]]:
         return (self.secure, self.secure, self.on_hello)
 
     def secure(self, number: int) -> None:
@@ -226,8 +230,8 @@ class WatchedHandshake(Watched):
             self.handshake.on_hello(peer, make_hello(protocol=number % 2), self.now)
 
 
-class WatchedSlots(Watched):
-    def make(self) -> SlotManager:
+class SlotsHarness(ManagerHarness):
+    def make_manager(self) -> SlotManager:
         self.addresses = AddressManager(self.wire, Random(1), SECRET)
         self.slots = SlotManager(
             self.wire,
@@ -241,33 +245,32 @@ class WatchedSlots(Watched):
         )
         return self.slots
 
-    def further(self) -> Iterable[Callable[[int], None]]:
+    def extra_actions(self) -> Iterable[Callable[[int], None]]:
         return (
-            lambda number: void(self.addresses.add(self.address(number), self.now)),
+            lambda number: ignore_result(self.addresses.add(self.address(number), self.now)),
             lambda number: self.addresses.forget(self.address(number)),
             lambda number: self.slots.add_manual(Endpoint(self.address(number)), self.now),
-            lambda number: void(self.slots.remove_manual(self.address(number))),
+            lambda number: ignore_result(self.slots.remove_manual(self.address(number))),
             lambda number: self.slots.dial_once(Endpoint(self.address(number))),
             lambda number: self.slots.set_active(number % 4 != 0),
-            self.answered,
-            self.answered,
-            self.unanswered,
-            self.greet,
+            self.dial_succeeds,
+            self.dial_succeeds,
+            self.dial_fails,
+            self.receive_hello,
         )
 
     def address(self, number: int) -> NetAddress:
         return NetAddress(f"20.{number % 4}.0.1", 30700)
 
-    def join(self, number: int) -> None:
+    def connect_peer(self, number: int) -> None:
         """Open an inbound connection."""
         self.open_connection(NetAddress(self.address(number).host, 50_000 + self.opened), inbound=True)
 
-    def answered(self, number: int) -> None:
-        """A dial of ours succeeds."""
+    def dial_succeeds(self, number: int) -> None:
         if self.wire.dialled:
             self.open_connection(self.wire.dialled.pop(number % len(self.wire.dialled)).address, inbound=False)
 
-    def unanswered(self, number: int) -> None:
+    def dial_fails(self, number: int) -> None:
         if self.wire.dialled:
             self.slots.dial_failed(self.wire.dialled.pop(number % len(self.wire.dialled)).address, self.now)
 
@@ -276,7 +279,7 @@ class WatchedSlots(Watched):
         peer = make_peer(self.opened, address.host, address.port, inbound=inbound, now=self.now, wire=self.wire)
         self.slots.peer_opened(peer, self.now)
 
-    def greet(self, number: int) -> None:
+    def receive_hello(self, number: int) -> None:
         """A hello comes from a node at the host that we dialled, or from ourselves."""
         peer = self.peer(number)
         if peer is None or not peer.is_open or peer.hello is not None:
@@ -291,27 +294,30 @@ class WatchedSlots(Watched):
             self.addresses.peer_ready(peer, self.now)
 
 
-def void(result: object) -> None:
+def ignore_result(result: object) -> None:
     """Ignore a result."""
 
 
 @pytest.mark.parametrize(
-    "kind",
-    [WatchedPing, WatchedFees, WatchedRelay, WatchedRequests, WatchedHandshake, WatchedSlots],
-    ids=lambda kind: kind.__name__.removeprefix("Watched").lower(),
+    "harness_class",
+    [PingHarness, FeesHarness, RelayHarness, RequestsHarness, HandshakeHarness, SlotsHarness],
+    ids=lambda harness_class: harness_class.__name__.removesuffix("Harness").lower(),
 )
 @given(
     steps=st.lists(st.tuples(st.integers(0, 11), st.integers(0, 12), st.sampled_from((0, 0, 1, 3, 40))), max_size=60)
 )
 @example(steps=[(7, 0, 0), (2, 0, 0), (7, 1, 0)]).via("networking was off while the first address came")
-def test_manager_asks_to_be_polled_by_its_deadline(kind: type[Watched], steps: list[tuple[int, int, int]]) -> None:
-    watched = kind()
-    watched.check()
-    for action, number, quarters in steps:
-        watched.wait(quarters * NS // 4)
-        watched.check()
-        watched.actions[action % len(watched.actions)](number)
-        watched.check()
+def test_manager_asks_to_be_polled_by_its_deadline(
+    harness_class: type[ManagerHarness], steps: list[tuple[int, int, int]]
+) -> None:
+    """Each step has the index of an action, the action's argument, and the time that passes before it."""
+    harness = harness_class()
+    harness.assert_wake_is_in_time()
+    for action, number, quarter_seconds in steps:
+        harness.wait(quarter_seconds * NS // 4)
+        harness.assert_wake_is_in_time()
+        harness.actions[action % len(harness.actions)](number)
+        harness.assert_wake_is_in_time()
         if number == 12:
-            watched.poll_too_early()
-            watched.check()
+            harness.poll_too_early()
+            harness.assert_wake_is_in_time()

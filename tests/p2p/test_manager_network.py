@@ -43,13 +43,13 @@ class ManagerNode:
         self.number = number
         self.address = NetAddress("127.0.0.1", 30_000 + number)
         self.peers: dict[int, Peer] = {}
-        self.held: dict[bytes, Pending] = {}
+        self.mempool: dict[bytes, Pending] = {}
         self.now = Now(0, START_S)
         self.addresses = AddressManager(self, random, SECRET)
         self.misbehaviour = Misbehaviour(self)
         self.handshake = Handshake(self, entropy, LocalHello(GENESIS, "talker", self.address.port))
         self.ping = PingManager(self, entropy, random)
-        self.relay = TransferAnnouncer(self, random, self.held, self.ping.ping)
+        self.relay = TransferAnnouncer(self, random, self.mempool, self.ping.ping)
         self.requests = RequestTracker(self, random, 5 * NS)
         nonce = self.handshake.nonce
         self.slots = SlotManager(self, random, self.addresses, self.misbehaviour, nonce=nonce)
@@ -79,16 +79,16 @@ class ManagerNode:
     def send(self, peer_id: int, message: Fields) -> None:
         peer = self.peers.get(peer_id)
         if peer is not None and peer.is_open:
-            self.world.carry(self, peer_id, peer.pack(message))
+            self.world.transmit(self, peer_id, peer.pack(message))
 
     def hang_up(self, peer_id: int, code: GoodbyeCode, text: str) -> None:
         peer = self.peers.get(peer_id)
         if peer is not None and peer.is_open:
-            self.world.carry(self, peer_id, peer.hang_up(code, text))
-            self.world.end(self, peer_id)
+            self.world.transmit(self, peer_id, peer.hang_up(code, text))
+            self.world.close_connection(self, peer_id)
 
     def drop(self, peer_id: int, reason: str) -> None:
-        self.world.end(self, peer_id)
+        self.world.close_connection(self, peer_id)
 
     def dial(self, endpoint: Endpoint) -> None:
         self.world.connect(self, endpoint)
@@ -118,7 +118,7 @@ class ManagerNode:
 
     def on_inv(self, peer: Peer, inv: Inv, now: Now) -> None:
         self.relay.mark_known(peer.peer_id, inv.hashes)
-        self.requests.on_announced(peer.peer_id, [txid for txid in inv.hashes if txid not in self.held], now)
+        self.requests.on_announced(peer.peer_id, [txid for txid in inv.hashes if txid not in self.mempool], now)
 
     def on_want(self, peer: Peer, want: messages.Want, now: Now) -> None:
         self.send(peer.peer_id, messages.Txs(want.hashes))
@@ -129,8 +129,8 @@ class ManagerNode:
             self.accept_transaction(txid)
 
     def accept_transaction(self, txid: bytes) -> None:
-        if txid not in self.held:
-            self.held[txid] = pending_with_rate(txid, 1000)
+        if txid not in self.mempool:
+            self.mempool[txid] = pending_with_rate(txid, 1000)
             self.relay.announce([txid], self.now)
 
     def closed(self, peer_id: int) -> None:
@@ -155,49 +155,49 @@ class World:
         self.serial = count(1)
         self.heap: list[tuple[int, int, ManagerNode, str, tuple[object, ...]]] = []
         self.links: dict[int, tuple[ManagerNode, int]] = {}
-        """One end of a connection -> the node at the other end, and its id there."""
+        """For each connection id, the node at the other end and the connection's id at that node."""
         self.trace = sha256()
         self.mono_ns = 0
         first = NetAddress("127.0.0.1", 30_000)
         self.nodes = [ManagerNode(self, number, first if number else None, seed) for number in range(size)]
         self.by_address = {node.address: node for node in self.nodes}
         for node in self.nodes:
-            self.push(0, node, "poll")
+            self.schedule(0, node, "poll")
 
-    def push(self, delay_ns: int, node: ManagerNode, what: str, *arguments: object) -> None:
-        heappush(self.heap, (self.mono_ns + delay_ns, next(self.serial), node, what, arguments))
+    def schedule(self, delay_ns: int, node: ManagerNode, method_name: str, *arguments: object) -> None:
+        heappush(self.heap, (self.mono_ns + delay_ns, next(self.serial), node, method_name, arguments))
 
     def connect(self, node: ManagerNode, endpoint: Endpoint) -> None:
-        there = self.by_address[endpoint.address]
-        mine, theirs = next(self.serial), next(self.serial)
-        self.links[mine], self.links[theirs] = (there, theirs), (node, mine)
-        here = Endpoint(NetAddress("127.0.0.1", 50_000 + node.number))
-        self.push(NS // 20, node, "opened", mine, endpoint, False)
-        self.push(NS // 20, there, "opened", theirs, here, True)
+        remote = self.by_address[endpoint.address]
+        local_id, remote_id = next(self.serial), next(self.serial)
+        self.links[local_id], self.links[remote_id] = (remote, remote_id), (node, local_id)
+        source = Endpoint(NetAddress("127.0.0.1", 50_000 + node.number))
+        self.schedule(NS // 20, node, "opened", local_id, endpoint, False)
+        self.schedule(NS // 20, remote, "opened", remote_id, source, True)
 
-    def carry(self, node: ManagerNode, peer_id: int, data: bytes) -> None:
+    def transmit(self, node: ManagerNode, peer_id: int, data: bytes) -> None:
         node.peers[peer_id].on_drained(len(data))
-        there, theirs = self.links[peer_id]
+        remote, remote_id = self.links[peer_id]
         while data:
             cut = 1 + self.random.below(len(data))
-            self.push(NS // 20, there, "received", theirs, data[:cut])
+            self.schedule(NS // 20, remote, "received", remote_id, data[:cut])
             data = data[cut:]
 
-    def end(self, node: ManagerNode, peer_id: int) -> None:
-        there, theirs = self.links[peer_id]
-        self.push(NS // 20, there, "closed", theirs)
-        self.push(NS // 20, node, "closed", peer_id)
+    def close_connection(self, node: ManagerNode, peer_id: int) -> None:
+        remote, remote_id = self.links[peer_id]
+        self.schedule(NS // 20, remote, "closed", remote_id)
+        self.schedule(NS // 20, node, "closed", peer_id)
 
     def run(self, until_s: float) -> None:
         while self.heap and self.heap[0][0] <= until_s * NS:
-            self.mono_ns, _, node, what, arguments = heappop(self.heap)
-            self.trace.update(repr((self.mono_ns, node.number, what, arguments)).encode())
+            self.mono_ns, _, node, method_name, arguments = heappop(self.heap)
+            self.trace.update(repr((self.mono_ns, node.number, method_name, arguments)).encode())
             node.now = Now(self.mono_ns, START_S + self.mono_ns // NS)
-            if what != "poll":
-                getattr(node, what)(*arguments)
+            if method_name != "poll":
+                getattr(node, method_name)(*arguments)
             deadline = node.poll()
             if deadline != NEVER:
-                self.push(max(deadline - self.mono_ns, 0), node, "poll")
+                self.schedule(max(deadline - self.mono_ns, 0), node, "poll")
 
 
 def run_network(size: int, seed: int) -> World:
@@ -208,7 +208,7 @@ def run_network(size: int, seed: int) -> World:
     world.run(20)
     for number in range(20):
         world.nodes[-1].accept_transaction(digest(number))
-    world.push(0, world.nodes[-1], "poll")
+    world.schedule(0, world.nodes[-1], "poll")
     world.run(40)
     return world
 
@@ -217,12 +217,13 @@ def run_network(size: int, seed: int) -> World:
 def test_nodes_discover_each_other_and_relay_transactions(seed: int) -> None:
     world = run_network(6, seed)
     for node in world.nodes:
-        assert len(node.held) == 20
-        met = [peer.listen_address for peer in node.peers.values() if peer.hello is not None]
+        assert len(node.mempool) == 20
+        connected = [peer.listen_address for peer in node.peers.values() if peer.hello is not None]
         others = [other.address for other in world.nodes if other is not node]
-        assert sorted((address for address in met if address), key=str) == others, (
-            "each other node once: none twice, no self"
+        assert sorted((address for address in connected if address), key=str) == others, (
+            "a node has exactly one connection to every other node"
         )
+        # A round trip is twice the link's delay of 50 ms.
         assert all(peer.round_trip.last_ns == NS // 10 for peer in node.peers.values())
 
 

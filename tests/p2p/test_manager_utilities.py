@@ -53,7 +53,7 @@ class TimersMachine(RuleBasedStateMachine):
             del self.model[key]
 
     @invariant()
-    def agrees(self) -> None:
+    def matches_the_model(self) -> None:
         assert self.timers.deadline() == min((when[0] for when in self.model.values()), default=None)
         assert len(self.timers) == len(self.model)
         assert all((key in self.timers) == (key in self.model) for key in range(6))
@@ -86,14 +86,14 @@ def test_rescheduled_timers_use_bounded_memory() -> None:
 @given(st.integers(1, 1000), st.integers(1, 10**10), st.integers(0, 100), st.lists(st.integers(0, 10**9), max_size=30))
 def test_token_bucket_yields_exactly_its_rate(tokens: int, period_ns: int, burst: int, steps: list[int]) -> None:
     bucket = TokenBucket(Rate(tokens, period_ns, burst), 0)
-    elapsed = taken = 0
+    elapsed = consumed = 0
     for step in [0, *steps]:
         elapsed += step
         while bucket.take(1, elapsed):
-            taken += 1
-        assert taken <= burst + elapsed * tokens // period_ns
+            consumed += 1
+        assert consumed <= burst + elapsed * tokens // period_ns
     if burst >= 2 and all(step * tokens < period_ns for step in steps):  # drained before it could overflow
-        assert taken == burst + elapsed * tokens // period_ns
+        assert consumed == burst + elapsed * tokens // period_ns
 
 
 def test_token_bucket_refills_to_its_burst_and_caps_additions_at_double() -> None:
@@ -123,12 +123,12 @@ def test_message_cost_is_its_number_of_items(message: Fields, rate: Rate) -> Non
 @given(st.lists(st.tuples(st.integers(0, NS // 2), st.integers(0, 1000)), max_size=300))
 def test_message_must_pass_the_overall_and_the_per_type_bucket(steps: list[tuple[int, int]]) -> None:
     buckets, now_ns = Buckets(), 5 * NS
-    every, invs = TokenBucket(limits.MESSAGE_RATE, now_ns), TokenBucket(limits.INV_RATE, now_ns)
+    overall_bucket, inv_bucket = TokenBucket(limits.MESSAGE_RATE, now_ns), TokenBucket(limits.INV_RATE, now_ns)
     for span_ns, count in steps:
         now_ns += span_ns
         inv = Inv(Kind.TRANSACTION, (bytes(32),) * count)
         for _ in range(100):
-            assert buckets.allow(inv, now_ns) == (every.take(1, now_ns) and invs.take(count, now_ns))
+            assert buckets.allow(inv, now_ns) == (overall_bucket.take(1, now_ns) and inv_bucket.take(count, now_ns))
 
 
 def test_each_message_type_has_its_own_bucket() -> None:
@@ -136,7 +136,7 @@ def test_each_message_type_has_its_own_bucket() -> None:
     allowed = 0
     while buckets.allow(Ping(1), 0):
         allowed += 1
-    assert allowed == 60
+    assert allowed == 60  # the burst of `PING_RATE`
     assert buckets.allow(Inv(Kind.BLOCK, (digest(1),)), 0)
     assert all(buckets.allow(Block(b""), 0) for _ in range(10_000))
     assert buckets.allow_overhead(OVERHEAD_RATE.burst, 0)

@@ -61,11 +61,13 @@ def test_encoding_is_the_type_byte_and_the_fields_in_order(message: Message) -> 
 
 @given(damaged(every_message.map(encode)))
 def test_damaged_messages_raise_only_message_error(data: bytes) -> None:
+    """`decodes` fails the test on any other exception."""
     decodes(data)
 
 
 @given(st.sampled_from(MessageType), st.binary(max_size=200))
 def test_garbage_of_a_known_type_raises_only_message_error(kind: MessageType, body: bytes) -> None:
+    """`decodes` fails the test on any other exception."""
     decodes(bytes((kind,)) + body)
 
 
@@ -111,19 +113,19 @@ def test_bytes_after_the_array_are_refused(message: Message, extra: bytes) -> No
     assert not decodes(encode(message) + extra)
 
 
-HELLO = [1, "agent", HASH, 0, 0, HASH, 0, 0, 0]
+HELLO_FIELDS = [1, "agent", HASH, 0, 0, HASH, 0, 0, 0]
 
-BEYOND = {
-    "protocol of 33 bits": (1, [2**32, *HELLO[1:]]),
-    "negative protocol": (1, [-1, *HELLO[1:]]),
-    "agent of 257 characters": (1, [1, "a" * 257, *HELLO[2:]]),
-    "agent not UTF-8": (1, Raw(msgpack.encode(HELLO).replace(b"\xa5agent", b"\xa5\xff\xfe\xfd\xfc\xfb"))),
-    "short genesis": (1, [*HELLO[:2], HASH[1:], *HELLO[3:]]),
-    "negative time": (1, [*HELLO[:3], -1, *HELLO[4:]]),
-    "time with a fraction": (1, [*HELLO[:3], 1.5, *HELLO[4:]]),
-    "long work": (1, [*HELLO[:5], HASH + b"\0", *HELLO[6:]]),
-    "port of 17 bits": (1, [*HELLO[:6], 2**16, *HELLO[7:]]),
-    "nonce as text": (1, [*HELLO[:8], "1"]),
+OUT_OF_BOUNDS = {
+    "protocol of 33 bits": (1, [2**32, *HELLO_FIELDS[1:]]),
+    "negative protocol": (1, [-1, *HELLO_FIELDS[1:]]),
+    "agent of 257 characters": (1, [1, "a" * 257, *HELLO_FIELDS[2:]]),
+    "agent not UTF-8": (1, Raw(msgpack.encode(HELLO_FIELDS).replace(b"\xa5agent", b"\xa5\xff\xfe\xfd\xfc\xfb"))),
+    "short genesis": (1, [*HELLO_FIELDS[:2], HASH[1:], *HELLO_FIELDS[3:]]),
+    "negative time": (1, [*HELLO_FIELDS[:3], -1, *HELLO_FIELDS[4:]]),
+    "time with a fraction": (1, [*HELLO_FIELDS[:3], 1.5, *HELLO_FIELDS[4:]]),
+    "long work": (1, [*HELLO_FIELDS[:5], HASH + b"\0", *HELLO_FIELDS[6:]]),
+    "port of 17 bits": (1, [*HELLO_FIELDS[:6], 2**16, *HELLO_FIELDS[7:]]),
+    "nonce as text": (1, [*HELLO_FIELDS[:8], "1"]),
     "a map instead of an array": (2, {"nonce": 1}),
     "too many addresses": (5, [[["", 0, 0]] * 1001]),
     "a long address": (5, [[["a" * 129, 0, 0]]]),
@@ -152,11 +154,12 @@ BEYOND = {
     "a long goodbye": (17, ["code", "x" * 257]),
     "a long goodbye code": (17, ["c" * 33, ""]),
 }
+"""For each case, the number of the message type and the fields."""
 
 
-@pytest.mark.parametrize("case", BEYOND)
+@pytest.mark.parametrize("case", OUT_OF_BOUNDS)
 def test_field_outside_its_bounds_is_refused(case: str) -> None:
-    number, fields = BEYOND[case]
+    number, fields = OUT_OF_BOUNDS[case]
     with pytest.raises(MessageError, match=f"malformed {MessageType(number).name.lower()}"):
         decode(payload(number, fields))
 
@@ -209,7 +212,10 @@ def test_deep_nesting_is_a_message_error() -> None:
     "head", [b"\xdd\xff\xff\xff\xff", b"\xdf\xff\xff\xff\xff", b"\xc6\xff\xff\xff\xff", b"\xdb\xff\xff\xff\xff"]
 )
 def test_claimed_count_allocates_nothing(number: MessageType, head: bytes) -> None:
-    """Counts of 2^32 - 1 as the whole body, as the first and as the second field."""
+    """The MessagePack heads of an array, a map, bytes and a string each claim a length of 2^32 - 1.
+
+    The head is the whole body, the first field or the second field.
+    """
     for body in (head, b"\x91" + head, b"\x92" + head, b"\x92\x01" + head):
         tracemalloc.start()
         try:

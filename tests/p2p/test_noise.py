@@ -13,9 +13,9 @@ from tests.support.examples import examples
 
 KEYS = {
     "static of the dialler": "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f",
-    "static of the other": "0102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f20",
+    "static of the responder": "0102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f20",
     "ephemeral of the dialler": "202122232425262728292a2b2c2d2e2f303132333435363738393a3b3c3d3e3f",
-    "ephemeral of the other": "4142434445464748494a4b4c4d4e4f505152535455565758595a5b5c5d5e5f60",
+    "ephemeral of the responder": "4142434445464748494a4b4c4d4e4f505152535455565758595a5b5c5d5e5f60",
 }
 MESSAGES = [
     (
@@ -46,27 +46,27 @@ def key(name: str) -> bytes:
     return bytes.fromhex(KEYS[name])
 
 
-def side(*, dialled: bool, prologue: bytes = b"") -> Handshake:
-    who = "the dialler" if dialled else "the other"
+def make_handshake(*, dialled: bool, prologue: bytes = b"") -> Handshake:
+    role = "the dialler" if dialled else "the responder"
     return Handshake(
-        dialled=dialled, static=key(f"static of {who}"), ephemeral=key(f"ephemeral of {who}"), prologue=prologue
+        dialled=dialled, static=key(f"static of {role}"), ephemeral=key(f"ephemeral of {role}"), prologue=prologue
     )
 
 
 def test_handshake_matches_the_published_vector() -> None:
-    sides = side(dialled=True), side(dialled=False)
-    *handshake, to_other, to_dialler = [tuple(map(bytes.fromhex, pair)) for pair in MESSAGES]
+    sides = make_handshake(dialled=True), make_handshake(dialled=False)
+    *handshake, to_responder, to_dialler = [tuple(map(bytes.fromhex, pair)) for pair in MESSAGES]
     for turn, (payload, message) in enumerate(handshake):
         writer, reader = sides[turn % 2], sides[1 - turn % 2]
         assert writer.writes_next
         assert not reader.writes_next
         assert writer.write(payload) == message
         assert reader.read(message) == payload
-    assert sides[0].remote_static == crypto_scalarmult_base(key("static of the other"))
-    (dialler_out, dialler_in), (other_out, other_in) = (each.ciphers() for each in sides)
-    assert dialler_out.seal(to_other[0]) == to_other[1]
-    assert other_in.open(to_other[1]) == to_other[0]
-    assert other_out.seal(to_dialler[0]) == to_dialler[1]
+    assert sides[0].remote_static == crypto_scalarmult_base(key("static of the responder"))
+    (dialler_out, dialler_in), (responder_out, responder_in) = (each.ciphers() for each in sides)
+    assert dialler_out.seal(to_responder[0]) == to_responder[1]
+    assert responder_in.open(to_responder[1]) == to_responder[0]
+    assert responder_out.seal(to_dialler[0]) == to_dialler[1]
     assert dialler_in.open(to_dialler[1]) == to_dialler[0]
 
 
@@ -75,11 +75,11 @@ def test_handshake_matches_the_published_vector() -> None:
 def test_handshake_interoperates_with_another_noise_implementation(
     dialled: bool, prologue: bytes, payloads: list[bytes]
 ) -> None:
-    ours = side(dialled=dialled, prologue=prologue)
+    ours = make_handshake(dialled=dialled, prologue=prologue)
     theirs = NoiseConnection.from_name(PROTOCOL)
     theirs.set_prologue(prologue)
-    who = "the other" if dialled else "the dialler"
-    theirs.set_keypair_from_private_bytes(Keypair.STATIC, bytes.fromhex(KEYS[f"static of {who}"]))
+    role = "the responder" if dialled else "the dialler"
+    theirs.set_keypair_from_private_bytes(Keypair.STATIC, bytes.fromhex(KEYS[f"static of {role}"]))
     theirs.set_as_responder() if dialled else theirs.set_as_initiator()
     theirs.start_handshake()
     for payload in payloads[:3]:
@@ -88,50 +88,50 @@ def test_handshake_interoperates_with_another_noise_implementation(
         else:
             assert ours.read(bytes(theirs.write_message(payload))) == payload
     assert theirs.handshake_finished
-    seal, open_ = ours.ciphers()
+    sender, receiver = ours.ciphers()
     for payload in payloads:
-        assert theirs.decrypt(seal.seal(payload)) == payload
-        assert open_.open(theirs.encrypt(payload)) == payload
+        assert theirs.decrypt(sender.seal(payload)) == payload
+        assert receiver.open(theirs.encrypt(payload)) == payload
 
 
 def test_different_prologues_fail_the_handshake() -> None:
-    dialler, other = side(dialled=True, prologue=b"one"), side(dialled=False, prologue=b"two")
-    other.read(dialler.write())
+    dialler, responder = make_handshake(dialled=True, prologue=b"one"), make_handshake(dialled=False, prologue=b"two")
+    responder.read(dialler.write())
     with pytest.raises(NoiseError, match="authentic"):
-        dialler.read(other.write())
+        dialler.read(responder.write())
 
 
 @pytest.mark.parametrize("size", [0, 31, 32, 79, 95])
 def test_short_message_is_refused(size: int) -> None:
-    dialler, other = side(dialled=True), side(dialled=False)
+    dialler, responder = make_handshake(dialled=True), make_handshake(dialled=False)
     first = dialler.write()
     if size < len(first):
         with pytest.raises(NoiseError):
-            other.read(first[:size])
+            responder.read(first[:size])
         return
-    other.read(first)
+    responder.read(first)
     with pytest.raises(NoiseError):
-        dialler.read(other.write()[:size])
+        dialler.read(responder.write()[:size])
 
 
 def test_low_order_public_key_is_refused() -> None:
-    other = side(dialled=False)
-    other.read(bytes(32))
+    responder = make_handshake(dialled=False)
+    responder.read(bytes(32))
     with pytest.raises(NoiseError, match="unusable"):
-        other.write()
+        responder.write()
 
 
 def test_messages_cannot_be_repeated_dropped_or_changed() -> None:
-    dialler, other = side(dialled=True), side(dialled=False)
-    other.read(dialler.write())
-    dialler.read(other.write())
-    other.read(dialler.write())
-    seal, _ = dialler.ciphers()
-    sealed = [seal.seal(bytes([number])) for number in range(3)]
+    dialler, responder = make_handshake(dialled=True), make_handshake(dialled=False)
+    responder.read(dialler.write())
+    dialler.read(responder.write())
+    responder.read(dialler.write())
+    sender, _ = dialler.ciphers()
+    sealed = [sender.seal(bytes([number])) for number in range(3)]
     for tampered in ([0, 0], [1], [0, 2]):
-        _, open_ = other.ciphers()
+        _, receiver = responder.ciphers()
         with pytest.raises(NoiseError):
-            [open_.open(sealed[number]) for number in tampered]
-    _, open_ = other.ciphers()
+            [receiver.open(sealed[number]) for number in tampered]
+    _, receiver = responder.ciphers()
     with pytest.raises(NoiseError):
-        open_.open(bytes([sealed[0][0] ^ 1]) + sealed[0][1:])
+        receiver.open(bytes([sealed[0][0] ^ 1]) + sealed[0][1:])

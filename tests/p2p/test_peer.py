@@ -26,7 +26,7 @@ from pychain.p2p.states import ALLOWED_MESSAGES, TRANSITIONS, PeerEvent, PeerSta
 from tests.p2p.recording import make_hello, make_peer
 from tests.p2p.strategies import every_message
 
-LARGE = Headers((bytes(80),) * 100)
+LARGE_MESSAGE = Headers((bytes(80),) * 100)
 """A message that is larger than the limit before hello."""
 
 
@@ -36,12 +36,12 @@ def stream(*messages: Message) -> bytes:
 
 def receive_all(peer: Peer, data: bytes) -> list[Fields | None]:
     """Returns the messages in the peer's bytes, with each hello accepted as it comes."""
-    got: list[Fields | None] = []
+    received: list[Fields | None] = []
     for message in peer.receive(peer.unseal(data)):
         if isinstance(message, Hello):
             peer.accept_hello(message)
-        got.append(message)
-    return got
+        received.append(message)
+    return received
 
 
 def test_every_state_has_transitions_and_allowed_messages() -> None:
@@ -69,13 +69,13 @@ def test_impossible_event_raises_an_assertion_error(state: PeerState, event: Pee
 
 def test_long_message_may_follow_hello_in_the_same_read() -> None:
     peer = make_peer(1)
-    assert receive_all(peer, stream(make_hello(), LARGE)) == [make_hello(), LARGE]
+    assert receive_all(peer, stream(make_hello(), LARGE_MESSAGE)) == [make_hello(), LARGE_MESSAGE]
     assert peer.state is PeerState.READY
 
 
 def test_long_message_before_hello_is_refused() -> None:
     with pytest.raises(FrameError):
-        receive_all(make_peer(1), stream(LARGE))
+        receive_all(make_peer(1), stream(LARGE_MESSAGE))
 
 
 @given(every_message)
@@ -118,11 +118,11 @@ def test_messages_before_a_broken_one_are_delivered() -> None:
 
 def test_messages_after_a_hang_up_are_not_delivered() -> None:
     peer = make_peer(1, hello=make_hello())
-    got = []
+    received = []
     for message in peer.receive(stream(Ping(1), Ping(2))):
-        got.append(message)
+        received.append(message)
         peer.hang_up(GoodbyeCode.MISBEHAVIOUR, "enough")
-    assert got == [Ping(1)]
+    assert received == [Ping(1)]
     assert receive_all(peer, stream(Ping(3))) == []
 
 
@@ -175,6 +175,7 @@ def test_listen_address_comes_from_the_dial_or_from_hello(
 
 
 def test_round_trips_are_smoothed() -> None:
+    """Each sample has a weight of 1/8, so the smoothed value goes from 800 to 900 before the last sample."""
     trip = RoundTrip()
     for measured in (800, 1600, 400):
         trip.add_sample(measured)

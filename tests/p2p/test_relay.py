@@ -9,7 +9,7 @@ from tests.p2p.recording import RecordingWire, at, digest, make_hello, make_peer
 BLOCK = Kind.BLOCK
 
 
-def setup(peers: int = 3) -> tuple[RecordingWire, RelayManager]:
+def make_relay(peers: int = 3) -> tuple[RecordingWire, RelayManager]:
     wire = RecordingWire()
     relay = RelayManager(wire)
     for peer_id in range(1, peers + 1):
@@ -22,7 +22,7 @@ def new_blocks(first: int, count: int) -> list[NewBlock]:
 
 
 def test_new_tip_is_announced_at_once_by_its_header() -> None:
-    wire, relay = setup()
+    wire, relay = make_relay()
     (block,) = new_blocks(1, 1)
     relay.mark_known(1, [block.block_hash])
     relay.announce_blocks([block])
@@ -31,7 +31,7 @@ def test_new_tip_is_announced_at_once_by_its_header() -> None:
 
 
 def test_short_branch_is_announced_by_the_headers_a_peer_lacks() -> None:
-    wire, relay = setup(peers=3)
+    wire, relay = make_relay(peers=3)
     blocks = new_blocks(1, 8)
     relay.mark_known(2, [blocks[1].block_hash])
     relay.mark_known(3, [blocks[7].block_hash])
@@ -42,14 +42,15 @@ def test_short_branch_is_announced_by_the_headers_a_peer_lacks() -> None:
 
 
 def test_long_branch_is_announced_by_its_tip_hash() -> None:
-    wire, relay = setup(peers=1)
+    """At most eight blocks are announced by their headers."""
+    wire, relay = make_relay(peers=1)
     blocks = new_blocks(1, 9)
     relay.announce_blocks(blocks)
     assert wire.sent == [(1, Inv(BLOCK, (blocks[-1].block_hash,)))]
 
 
 def test_closed_peer_is_forgotten() -> None:
-    wire, relay = setup(peers=2)
+    wire, relay = make_relay(peers=2)
     relay.peer_closed(make_peer(1, hello=make_hello()), at(0))
     relay.mark_known(1, [digest(2)])
     relay.announce_blocks(new_blocks(1, 1))

@@ -25,47 +25,47 @@ def identity(number: int) -> Identity:
     return Identity(SigningKey(bytes([number]) * 32), bytes([number + 1]) * 32)
 
 
-def ends(seed: int = 1) -> tuple[Channel, Channel]:
+def channel_pair(seed: int = 1) -> tuple[Channel, Channel]:
     """Returns the channels of the dialler and of the listener."""
     entropy = SeededEntropy(seed, "channel")
     return channels(identity(1))(True, entropy), channels(identity(2))(False, entropy)
 
 
-def complete_handshake(one: Channel, other: Channel) -> None:
+def complete_handshake(dialler: Channel, listener: Channel) -> None:
     """Exchange handshake bytes until neither side has any to send."""
-    while (first := one.output()) or (second := other.output()):
-        assert (other.receive(first) if first else one.receive(second)) == b""
+    while (first := dialler.output()) or (second := listener.output()):
+        assert (listener.receive(first) if first else dialler.receive(second)) == b""
 
 
 def test_both_sides_prove_their_identities() -> None:
-    dialler, other = ends()
+    dialler, listener = channel_pair()
     assert not dialler.established
-    complete_handshake(dialler, other)
+    complete_handshake(dialler, listener)
     assert dialler.established
-    assert other.established
-    assert (dialler.remote, other.remote) == (identity(2).peer_id, identity(1).peer_id)
-    assert other.receive(dialler.seal(b"hello")) == b"hello"
+    assert listener.established
+    assert (dialler.remote, listener.remote) == (identity(2).peer_id, identity(1).peer_id)
+    assert listener.receive(dialler.seal(b"hello")) == b"hello"
 
 
 @settings(max_examples=examples(40), deadline=None)
 @given(st.lists(st.binary(min_size=1, max_size=300) | st.integers(60_000, 200_000).map(bytes), max_size=6), st.data())
 def test_sealed_stream_is_restored_however_it_is_split(pieces: list[bytes], data: st.DataObject) -> None:
-    dialler, other = ends()
-    complete_handshake(dialler, other)
-    stream = b"".join(other.seal(piece) for piece in pieces)
+    dialler, listener = channel_pair()
+    complete_handshake(dialler, listener)
+    stream = b"".join(listener.seal(piece) for piece in pieces)
     received = b""
     while stream:
-        size = data.draw(st.integers(1 + len(stream) // 8, len(stream)))  # a share, so that few cuts are enough
+        size = data.draw(st.integers(1 + len(stream) // 8, len(stream)))  # at least an eighth, to keep the loop short
         received += dialler.receive(stream[:size])
         stream = stream[size:]
     assert received == b"".join(pieces)
 
 
 def test_last_handshake_message_may_arrive_with_the_first_frame() -> None:
-    dialler, other = ends()
-    other.receive(dialler.output())
-    dialler.receive(other.output())
-    assert other.receive(dialler.output() + dialler.seal(b"hello")) == b"hello"
+    dialler, listener = channel_pair()
+    listener.receive(dialler.output())
+    dialler.receive(listener.output())
+    assert listener.receive(dialler.output() + dialler.seal(b"hello")) == b"hello"
 
 
 def test_third_party_implementation_completes_the_handshake() -> None:
@@ -78,42 +78,44 @@ def test_third_party_implementation_completes_the_handshake() -> None:
     key = SigningKey(b"s" * 32)
     static = crypto_scalarmult_base(STATIC)
     signature = key.sign(b"noise-libp2p-static-key:" + static).signature
+    # libp2p's handshake payload is a protobuf message with the Ed25519 public key and the signature.
     proof = b"\x0a\x24\x08\x01\x12\x20" + key.verify_key.encode() + b"\x12\x40" + signature
 
     def framed(message: bytes) -> bytes:
         return len(message).to_bytes(2, "big") + message
 
-    _, other = ends()
-    other.receive(framed(bytes(noise.write_message())))
-    answer = other.output()
+    _, listener = channel_pair()
+    listener.receive(framed(bytes(noise.write_message())))
+    answer = listener.output()
     assert int.from_bytes(answer[:2], "big") == len(answer) - 2
     assert bytes(noise.read_message(answer[2:]))[:6] == proof[:6]
-    other.receive(framed(bytes(noise.write_message(proof))))
-    assert other.remote == peer_id(key.verify_key.encode())
-    sealed = other.seal(b"to a stranger")
+    listener.receive(framed(bytes(noise.write_message(proof))))
+    assert listener.remote == peer_id(key.verify_key.encode())
+    sealed = listener.seal(b"to a stranger")
     assert bytes(noise.decrypt(sealed[2:])) == b"to a stranger"
-    assert other.receive(framed(bytes(noise.encrypt(b"from a stranger")))) == b"from a stranger"
+    assert listener.receive(framed(bytes(noise.encrypt(b"from a stranger")))) == b"from a stranger"
 
 
-@pytest.mark.parametrize("place", [0, 2, 10, 40, 60, 95, 150, 199])
-def test_modified_handshake_byte_is_detected(place: int) -> None:
-    dialler, other = ends()
-    other.receive(dialler.output())
-    answer = bytearray(other.output())
-    answer[place] ^= 1
+@pytest.mark.parametrize("position", [0, 2, 10, 40, 60, 95, 150, 199])
+def test_modified_handshake_byte_is_detected(position: int) -> None:
+    dialler, listener = channel_pair()
+    listener.receive(dialler.output())
+    answer = bytearray(listener.output())
+    answer[position] ^= 1
     with pytest.raises(ChannelError):
+        # The padding completes the message if the changed byte has increased its length.
         dialler.receive(bytes(answer) + bytes(70_000))
 
 
 def test_replayed_or_misplaced_message_is_detected() -> None:
-    dialler, other = ends()
-    complete_handshake(dialler, other)
+    dialler, listener = channel_pair()
+    complete_handshake(dialler, listener)
     first, second = dialler.seal(b"first"), dialler.seal(b"second")
-    assert other.receive(first) == b"first"
+    assert listener.receive(first) == b"first"
     with pytest.raises(ChannelError):
-        other.receive(first)
+        listener.receive(first)
     with pytest.raises(ChannelError):
-        ends(2)[1].receive(second)
+        channel_pair(2)[1].receive(second)
 
 
 @pytest.mark.parametrize(
@@ -122,24 +124,24 @@ def test_replayed_or_misplaced_message_is_detected() -> None:
     ids=["TLS", "HTTP", "libp2p", "another length"],
 )
 def test_other_protocols_are_refused_at_their_second_byte(greeting: bytes) -> None:
-    _, other = ends()
-    assert other.receive(greeting[:1]) == b""
+    _, listener = channel_pair()
+    assert listener.receive(greeting[:1]) == b""
     with pytest.raises(ChannelError, match="secure"):
-        other.receive(greeting[1:2])
-    assert other.output() == b""
+        listener.receive(greeting[1:2])
+    assert listener.output() == b""
 
 
 def test_plaintext_is_used_where_it_is_allowed() -> None:
     entropy = SeededEntropy(1, "channel")
     assert isinstance(channels(identity(1), dials_plain=True)(True, entropy), PlainChannel)
-    accepts = channels(identity(1), accepts_plain=True)
-    other = accepts(False, entropy)
-    assert not other.established, "the dialler sends first"
-    assert other.receive(b"\0") == b""
-    assert other.receive(b"\0\0\x05hello") == b"\0\0\0\x05hello"
-    assert (other.established, other.remote, other.seal(b"x")) == (True, None, b"x")
-    secure = accepts(False, entropy)
-    dialler = accepts(True, entropy)
+    make_channel = channels(identity(1), accepts_plain=True)
+    listener = make_channel(False, entropy)
+    assert not listener.established, "the dialler sends first"
+    assert listener.receive(b"\0") == b""
+    assert listener.receive(b"\0\0\x05hello") == b"\0\0\0\x05hello"
+    assert (listener.established, listener.remote, listener.seal(b"x")) == (True, None, b"x")
+    secure = make_channel(False, entropy)
+    dialler = make_channel(True, entropy)
     complete_handshake(dialler, secure)
     assert secure.remote == identity(1).peer_id
 
@@ -147,7 +149,7 @@ def test_plaintext_is_used_where_it_is_allowed() -> None:
 @pytest.mark.parametrize("dialled", [True, False])
 def test_disallowed_plaintext_is_still_read_and_marked_outdated(dialled: bool) -> None:
     """This lets the node send the other side the reason why the connection ends."""
-    ours = ends()[0 if dialled else 1]
+    ours = channel_pair()[0 if dialled else 1]
     assert len(ours.output()) == (34 if dialled else 0)
     assert ours.receive(b"\0") == b""
     assert not ours.is_outdated
@@ -157,7 +159,7 @@ def test_disallowed_plaintext_is_still_read_and_marked_outdated(dialled: bool) -
 
 
 @pytest.mark.parametrize(
-    "changed",
+    "corrupt",
     [
         lambda proof: b"",
         lambda proof: proof[:-1],
@@ -169,12 +171,12 @@ def test_disallowed_plaintext_is_still_read_and_marked_outdated(dialled: bool) -
         lambda proof: proof + b"\x22\x80\x02" + bytes(128),
     ],
 )
-def test_invalid_identity_proof_is_refused(changed: object) -> None:
+def test_invalid_identity_proof_is_refused(corrupt: object) -> None:
     ours = identity(3)
     static = crypto_scalarmult_base(ours.static)
-    assert verify_identity(ours.proof + b"\x2a\x03new", static).peer_id == ours.peer_id, "fields to come are ignored"
+    assert verify_identity(ours.proof + b"\x2a\x03new", static).peer_id == ours.peer_id, "unknown fields are ignored"
     with pytest.raises(IdentityError):
-        verify_identity(changed(ours.proof), static)  # type: ignore[operator]
+        verify_identity(corrupt(ours.proof), static)  # type: ignore[operator]
     with pytest.raises(IdentityError, match="signature"):
         verify_identity(ours.proof, crypto_scalarmult_base(identity(4).static))
 

@@ -19,7 +19,7 @@ from pychain.p2p.netaddress import AddressError, NetAddress
 from pychain.p2p.peer import Peer
 from pychain.p2p.states import Role
 from tests.p2p.recording import START_S, at, make_hello, make_peer
-from tests.p2p.slot_node import Node, public
+from tests.p2p.slot_node import SlotNode, public_address
 
 BOB = PeerId("B" * 8)
 
@@ -28,152 +28,155 @@ BOB = PeerId("B" * 8)
 
 
 def test_manual_address_is_redialled_with_exponential_backoff() -> None:
-    node = Node(public(1))
-    moments = []
-    moment = 0.0
+    node = SlotNode(public_address(1))
+    dial_times = []
+    time_s = 0.0
     for _ in range(12):
-        ((when, address),) = node.run(moment, moment + 100)
-        assert address == public(1)
-        moments.append(when)
-        moment = when
-        node.slots.dial_failed(public(1), at(moment))
-    pauses = [later - earlier for earlier, later in pairwise(moments)]
+        ((dial_s, address),) = node.poll_until(time_s, time_s + 100)
+        assert address == public_address(1)
+        dial_times.append(dial_s)
+        time_s = dial_s
+        node.slots.dial_failed(public_address(1), at(time_s))
+    pauses = [later - earlier for earlier, later in pairwise(dial_times)]
     for pause, mean in zip(pauses, [1, 2, 4, 8, 16, 30, 30, 30, 30, 30, 30], strict=True):
         assert mean / 2 <= pause <= 1.5 * mean + 0.001
 
 
 def test_long_connection_resets_the_backoff() -> None:
-    node = Node(public(1))
-    node.run(0, 0)
+    """The connection lasts over 30 s, so the next dial follows after the shortest delay, at most 1.5 s."""
+    node = SlotNode(public_address(1))
+    node.poll_until(0, 0)
     for _ in range(8):
-        node.slots.dial_failed(public(1), at(0))
-        node.run(0, 100)
-    peer = node.open(public(1), 100)
+        node.slots.dial_failed(public_address(1), at(0))
+        node.poll_until(0, 100)
+    peer = node.open(public_address(1), 100)
     assert peer.manual
-    node.ready(peer, 100)
+    node.complete_handshake(peer, 100)
     node.close(peer, 131)
-    ((when, _),) = node.run(131, 200)
-    assert when - 131 <= 1.6
+    ((dial_s, _),) = node.poll_until(131, 200)
+    assert dial_s - 131 <= 1.6
 
 
 def test_short_lived_connection_counts_as_a_failure() -> None:
-    node = Node(public(1))
-    moment = 0.0
+    """After six connections that close at once, the backoff has grown far beyond its initial second."""
+    node = SlotNode(public_address(1))
+    time_s = 0.0
     for _ in range(6):
-        ((moment, _),) = node.run(moment, moment + 100)
-        peer = node.open(public(1), moment)
-        node.ready(peer, moment)
-        node.close(peer, moment)
+        ((time_s, _),) = node.poll_until(time_s, time_s + 100)
+        peer = node.open(public_address(1), time_s)
+        node.complete_handshake(peer, time_s)
+        node.close(peer, time_s)
     deadline = node.slots.deadline()
     assert deadline is not None
-    assert deadline / 1e9 - moment > 7
+    assert deadline / 1e9 - time_s > 7
 
 
 def test_manual_backoff_holds_although_the_table_has_the_address() -> None:
-    node = Node(public(1))
-    node.addresses.add(public(1), at(0))
-    node.run(0, 0)
-    node.slots.dial_failed(public(1), at(0))
-    assert node.run(0, 0.49) == []
+    node = SlotNode(public_address(1))
+    node.addresses.add(public_address(1), at(0))
+    node.poll_until(0, 0)
+    node.slots.dial_failed(public_address(1), at(0))
+    # The first redial comes after at least 0.5 s.
+    assert node.poll_until(0, 0.49) == []
 
 
 def test_manual_addresses_can_be_added_and_removed() -> None:
-    node = Node(connect_only=True)
+    node = SlotNode(connect_only=True)
     assert node.slots.deadline() is None
-    node.slots.add_manual(Endpoint(public(1)), at(5))
-    node.slots.add_manual(Endpoint(public(1)), at(5))
-    assert [address for _, address in node.run(5, 5)] == [public(1)]
-    assert node.slots.manual == (Endpoint(public(1)),)
-    peer = node.join(public(1), 5)
+    node.slots.add_manual(Endpoint(public_address(1)), at(5))
+    node.slots.add_manual(Endpoint(public_address(1)), at(5))
+    assert [address for _, address in node.poll_until(5, 5)] == [public_address(1)]
+    assert node.slots.manual == (Endpoint(public_address(1)),)
+    peer = node.connect(public_address(1), 5)
     assert peer.manual
-    assert node.slots.remove_manual(public(1))
-    assert not node.slots.remove_manual(public(1))
+    assert node.slots.remove_manual(public_address(1))
+    assert not node.slots.remove_manual(public_address(1))
     assert not peer.manual
     assert peer.is_open
     node.close(peer, 6)
-    assert node.run(6, 100) == []
+    assert node.poll_until(6, 100) == []
 
 
 def test_adding_a_connected_address_makes_its_peer_manual() -> None:
-    node = Node()
-    inbound = node.join(NetAddress(public(1).host, 5555), 0, inbound=True)
-    node.slots.add_manual(Endpoint(public(1)), at(1))
+    node = SlotNode()
+    inbound = node.connect(NetAddress(public_address(1).host, 5555), 0, inbound=True)
+    node.slots.add_manual(Endpoint(public_address(1)), at(1))
     assert inbound.manual
-    assert node.run(1, 100) == []
+    assert node.poll_until(1, 100) == []
     node.close(inbound, 100)
-    assert [address for _, address in node.run(100, 110)] == [public(1)]
+    assert [address for _, address in node.poll_until(100, 110)] == [public_address(1)]
 
 
 def test_manual_addresses_are_bounded() -> None:
-    node = Node(*map(public, range(64)))
+    node = SlotNode(*map(public_address, range(64)))
     with pytest.raises(AddressError, match="64 manual peers"):
-        node.slots.add_manual(Endpoint(public(99)), at(0))
+        node.slots.add_manual(Endpoint(public_address(99)), at(0))
 
 
 def test_manual_dial_carries_the_expected_peer_id() -> None:
-    endpoint = Endpoint(public(1), BOB)
-    node = Node(endpoint, connect_only=True)
+    endpoint = Endpoint(public_address(1), BOB)
+    node = SlotNode(endpoint, connect_only=True)
     node.slots.poll(at(0))
-    assert node.wire.take_dialled() == [endpoint]
-    node.slots.dial_failed(public(1), at(0))
+    assert node.wire.pop_dialled() == [endpoint]
+    node.slots.dial_failed(public_address(1), at(0))
     node.slots.poll(at(2))
-    assert node.wire.take_dialled() == [endpoint]
+    assert node.wire.pop_dialled() == [endpoint]
     assert node.slots.manual == (endpoint,)
-    assert node.slots.is_manual(public(1))
-    node.slots.add_manual(Endpoint(public(1)), at(2))
-    assert node.slots.manual == (endpoint,), "an address is held once"
+    assert node.slots.is_manual(public_address(1))
+    node.slots.add_manual(Endpoint(public_address(1)), at(2))
+    assert node.slots.manual == (endpoint,), "the same address is not added twice"
 
 
 def test_single_dial_carries_the_expected_peer_id() -> None:
-    node = Node()
-    node.slots.dial_once(Endpoint(public(1), BOB))
-    assert node.wire.take_dialled() == [Endpoint(public(1), BOB)]
+    node = SlotNode()
+    node.slots.dial_once(Endpoint(public_address(1), BOB))
+    assert node.wire.pop_dialled() == [Endpoint(public_address(1), BOB)]
 
 
 def test_single_dial_is_not_repeated() -> None:
-    node = Node()
-    node.slots.dial_once(Endpoint(public(1)))
-    node.slots.dial_once(Endpoint(public(1)))
-    assert node.wire.take_dialled() == [Endpoint(public(1))]
-    node.slots.dial_failed(public(1), at(0))
-    assert node.run(0, 100) == []
+    node = SlotNode()
+    node.slots.dial_once(Endpoint(public_address(1)))
+    node.slots.dial_once(Endpoint(public_address(1)))
+    assert node.wire.pop_dialled() == [Endpoint(public_address(1))]
+    node.slots.dial_failed(public_address(1), at(0))
+    assert node.poll_until(0, 100) == []
 
 
 # --- filling the automatic slots
 
 
 def test_eight_slots_are_filled_quickly_from_distinct_groups() -> None:
-    node = Node()
+    node = SlotNode()
     for number in range(100):
         node.addresses.add(NetAddress(f"20.{number % 12}.0.{number + 1}", 30700), at(0))
-    dials = node.run(0, 10)
+    dials = node.poll_until(0, 10)
     assert len(dials) == 8
     assert dials[-1][0] < 1
     assert len({address.netgroup for _, address in dials}) == 8
     for _, address in dials:
-        node.join(address, 1)
-    assert node.run(1, 1000) == []
+        node.connect(address, 1)
+    assert node.poll_until(1, 1000) == []
 
 
 def test_lost_peer_is_replaced() -> None:
-    node = Node(max_outbound=2)
+    node = SlotNode(max_outbound=2)
     for number in range(10):
-        node.addresses.add(public(number), at(0))
-    peers = [node.join(address, 1) for _, address in node.run(0, 1)]
+        node.addresses.add(public_address(number), at(0))
+    peers = [node.connect(address, 1) for _, address in node.poll_until(0, 1)]
     node.close(peers[0], 5)
-    assert len(node.run(5, 6)) == 1
+    assert len(node.poll_until(5, 6)) == 1
 
 
 def test_slot_is_refilled_when_its_pending_dial_becomes_manual() -> None:
     """A connection stops counting as automatic as soon as it opens as a manual one."""
-    node = Node(max_outbound=1)
+    node = SlotNode(max_outbound=1)
     wakes: list[int] = []
     node.slots.wakes_by(wakes.append)
     for number in (1, 2):
-        node.addresses.add(public(number), at(0))
-    ((_, dialled),) = node.run(0, 0)
+        node.addresses.add(public_address(number), at(0))
+    ((_, dialled),) = node.poll_until(0, 0)
     node.slots.add_manual(Endpoint(dialled), at(0))
-    assert node.run(0, 1) == []
+    assert node.poll_until(0, 1) == []
     wakes.clear()
     assert node.open(dialled, 1).manual
     deadline = node.slots.deadline()
@@ -183,200 +186,205 @@ def test_slot_is_refilled_when_its_pending_dial_becomes_manual() -> None:
 
 
 def test_local_addresses_are_exempt_from_distinct_groups() -> None:
-    node = Node()
+    node = SlotNode()
     for port in range(1, 20):
         node.addresses.add(NetAddress("127.0.0.1", port), at(0))
-    assert len(node.run(0, 10)) == 8
+    assert len(node.poll_until(0, 10)) == 8
 
 
 def test_failed_addresses_are_retried_after_a_pause() -> None:
-    node = Node()
+    node = SlotNode()
     for number in range(8):
-        node.addresses.add(public(number), at(0))
-    for _, address in node.run(0, 5):
+        node.addresses.add(public_address(number), at(0))
+    for _, address in node.poll_until(0, 5):
         node.slots.dial_failed(address, at(5))
-    assert node.run(5, 9.5) == []
-    again = node.run(9.5, 30)
-    assert {address for _, address in again} == {public(number) for number in range(8)}
+    assert node.poll_until(5, 9.5) == []
+    again = node.poll_until(9.5, 30)
+    assert {address for _, address in again} == {public_address(number) for number in range(8)}
 
 
 def test_empty_table_has_no_deadline_until_an_address_arrives() -> None:
-    node = Node()
+    node = SlotNode()
     assert node.slots.deadline() is None
-    node.addresses.add(public(1), at(50))
-    assert [address for _, address in node.run(50, 51)] == [public(1)]
-    node.slots.dial_failed(public(1), at(51))
-    assert node.run(51, 52) == []
-    node.addresses.add(public(2), at(52))
-    assert [address for _, address in node.run(52, 53)] == [public(2)], (
+    node.addresses.add(public_address(1), at(50))
+    assert [address for _, address in node.poll_until(50, 51)] == [public_address(1)]
+    node.slots.dial_failed(public_address(1), at(51))
+    assert node.poll_until(51, 52) == []
+    node.addresses.add(public_address(2), at(52))
+    assert [address for _, address in node.poll_until(52, 53)] == [public_address(2)], (
         "a new address is dialled before the next idle poll"
     )
 
 
 def test_connect_only_dials_nothing_else() -> None:
-    node = Node(public(1), connect_only=True)
+    node = SlotNode(public_address(1), connect_only=True)
     for number in range(10):
-        node.addresses.add(public(number), at(0))
-    assert [address for _, address in node.run(0, 0.5)] == [public(1)]
+        node.addresses.add(public_address(number), at(0))
+    assert [address for _, address in node.poll_until(0, 0.5)] == [public_address(1)]
 
 
 def test_connected_banned_and_discouraged_addresses_are_not_dialled() -> None:
-    node = Node()
-    inbound = node.join(NetAddress(public(1).host, 5555), 0, inbound=True)
-    assert inbound.listen_address == public(1)
+    node = SlotNode()
+    inbound = node.connect(NetAddress(public_address(1).host, 5555), 0, inbound=True)
+    assert inbound.listen_address == public_address(1)
     node.misbehaviour.ban(parse_network("20.2.0.0/16"), START_S + 1000, at(0))
-    node.misbehaviour.penalise(make_peer(99, public(3).host, hello=make_hello()), Offence.INVALID_BLOCK, "", at(0))
+    node.misbehaviour.penalise(
+        make_peer(99, public_address(3).host, hello=make_hello()), Offence.INVALID_BLOCK, "", at(0)
+    )
     for number in range(1, 5):
-        node.addresses.add(public(number), at(0))
-    assert [address for _, address in node.run(0, 5)] == [public(4)]
+        node.addresses.add(public_address(number), at(0))
+    assert [address for _, address in node.poll_until(0, 5)] == [public_address(4)]
 
 
 @pytest.mark.parametrize("detected_by", ["us", "them"])
 def test_own_address_is_dialled_only_once(detected_by: str) -> None:
-    node = Node()
-    node.addresses.add(public(1), at(0))
-    node.run(0, 1)
-    peer = node.open(public(1), 1)
+    node = SlotNode()
+    node.addresses.add(public_address(1), at(0))
+    node.poll_until(0, 1)
+    peer = node.open(public_address(1), 1)
     if detected_by == "us":
         node.wire.hang_up(peer.peer_id, GoodbyeCode.SELF_CONNECTION, "")
     else:
         peer.goodbye_received = Goodbye(GoodbyeCode.SELF_CONNECTION, "")
     node.close(peer, 1)
-    assert public(1) not in node.addresses
-    node.addresses.add(public(1), at(2))
-    assert node.run(2, 10_000) == []
+    assert public_address(1) not in node.addresses
+    node.addresses.add(public_address(1), at(2))
+    assert node.poll_until(2, 10_000) == []
 
 
 def test_manual_self_connection_is_not_redialled() -> None:
-    node = Node(public(1))
-    node.run(0, 0)
-    peer = node.open(public(1), 0)
+    node = SlotNode(public_address(1))
+    node.poll_until(0, 0)
+    peer = node.open(public_address(1), 0)
     node.wire.hang_up(peer.peer_id, GoodbyeCode.SELF_CONNECTION, "")
     node.close(peer, 0)
-    assert node.run(0, 10_000) == []
+    assert node.poll_until(0, 10_000) == []
 
 
 # --- inbound
 
 
-def fill(node: Node, count: int) -> list[Peer]:
+def connect_inbound_peers(node: SlotNode, count: int) -> list[Peer]:
     """Returns inbound peers that delivered nothing, all in different groups."""
-    return [node.join(public(number), number, inbound=True) for number in range(count)]
+    return [node.connect(public_address(number), number, inbound=True) for number in range(count)]
 
 
 def test_full_inbound_slots_evict_one_peer_per_newcomer() -> None:
-    node = Node(max_inbound=20)
-    fill(node, 20)
+    node = SlotNode(max_inbound=20)
+    connect_inbound_peers(node, 20)
     for number in range(100, 110):
-        assert node.join(public(number), number, inbound=True).is_open
-    assert [code for _, code in node.wire.ended()] == [GoodbyeCode.EVICTED] * 10
+        assert node.connect(public_address(number), number, inbound=True).is_open
+    assert [code for _, code in node.wire.goodbye_codes()] == [GoodbyeCode.EVICTED] * 10
     assert sum(peer.is_open for peer in node.wire.peers.values()) == 20
 
 
 def test_oldest_half_is_safe_from_a_flood() -> None:
-    node = Node(max_inbound=20)
-    old = fill(node, 20)
+    node = SlotNode(max_inbound=20)
+    old = connect_inbound_peers(node, 20)
     for number in range(500):
-        node.join(NetAddress(f"200.1.{number // 250}.{number % 250}", 1), 100 + number, inbound=True)
+        node.connect(NetAddress(f"200.1.{number // 250}.{number % 250}", 1), 100 + number, inbound=True)
     assert all(peer.is_open for peer in old[:10])
     assert sum(peer.is_open for peer in old) >= 10
 
 
 def test_banned_hosts_are_refused() -> None:
-    node = Node()
+    node = SlotNode()
     node.misbehaviour.ban(parse_network("20.0.0.0/8"), START_S + 1000, at(0))
-    peer = node.open(public(1), 0, inbound=True)
-    assert node.wire.ended() == [(peer.peer_id, GoodbyeCode.BANNED)]
+    peer = node.open(public_address(1), 0, inbound=True)
+    assert node.wire.goodbye_codes() == [(peer.peer_id, GoodbyeCode.BANNED)]
 
 
 def test_discouraged_hosts_get_only_free_slots_and_are_evicted_first() -> None:
-    node = Node(max_inbound=3)
-    peers = fill(node, 2)
-    node.misbehaviour.penalise(make_peer(99, public(50).host, hello=make_hello()), Offence.INVALID_BLOCK, "", at(0))
+    node = SlotNode(max_inbound=3)
+    peers = connect_inbound_peers(node, 2)
+    node.misbehaviour.penalise(
+        make_peer(99, public_address(50).host, hello=make_hello()), Offence.INVALID_BLOCK, "", at(0)
+    )
     node.wire.hung_up.clear()
-    bad = node.join(public(50), 10, inbound=True)
-    assert bad.is_open
-    node.join(public(60), 11, inbound=True)
-    assert node.wire.ended() == [(bad.peer_id, GoodbyeCode.EVICTED)]
-    worse = node.join(public(50), 12, inbound=True)
-    assert node.wire.ended()[1:] == [(worse.peer_id, GoodbyeCode.TOO_MANY_PEERS)]
+    discouraged = node.connect(public_address(50), 10, inbound=True)
+    assert discouraged.is_open
+    node.connect(public_address(60), 11, inbound=True)
+    assert node.wire.goodbye_codes() == [(discouraged.peer_id, GoodbyeCode.EVICTED)]
+    refused = node.connect(public_address(50), 12, inbound=True)
+    assert node.wire.goodbye_codes()[1:] == [(refused.peer_id, GoodbyeCode.TOO_MANY_PEERS)]
     assert all(peer.is_open for peer in peers)
 
 
 def test_zero_inbound_slots_refuse_peers_with_the_reason() -> None:
-    node = Node(max_inbound=0)
-    peer = node.join(public(1), 0, inbound=True)
+    node = SlotNode(max_inbound=0)
+    peer = node.connect(public_address(1), 0, inbound=True)
     assert node.wire.hung_up == [(peer.peer_id, GoodbyeCode.TOO_MANY_PEERS, "all 0 inbound slots are taken")]
 
 
 # --- blocks-only peers, anchors and feelers
 
 
-def with_addresses(count: int = 40, **settings: Any) -> Node:
-    node = Node(**settings)
+def node_with_addresses(count: int = 40, **settings: Any) -> SlotNode:
+    node = SlotNode(**settings)
     for number in range(count):
-        node.addresses.add(public(number), at(0))
+        node.addresses.add(public_address(number), at(0))
     return node
 
 
 def test_blocks_only_slots_are_filled_after_the_outbound_slots() -> None:
-    node = with_addresses(max_blocks_only=2)
-    dials = node.run(0, 10)
-    peers = [node.join(address, 1) for _, address in dials]
+    node = node_with_addresses(max_blocks_only=2)
+    dials = node.poll_until(0, 10)
+    peers = [node.connect(address, 1) for _, address in dials]
     assert [peer.role for peer in peers] == [Role.OUTBOUND] * 8 + [Role.BLOCKS_ONLY] * 2
     assert len({peer.address.netgroup for peer in peers}) == 10
 
 
 def test_anchors_are_dialled_first_after_a_restart() -> None:
     """An attacker who fills the address table before the restart then cannot choose all our peers."""
-    before = with_addresses(max_blocks_only=2)
-    peers = [before.join(address, 1) for _, address in before.run(0, 10)]
+    before = node_with_addresses(max_blocks_only=2)
+    peers = [before.connect(address, 1) for _, address in before.poll_until(0, 10)]
     anchors = {peer.address for peer in peers if peer.role is Role.BLOCKS_ONLY}
-    restarted = Node(max_blocks_only=2, seed=2)
+    restarted = SlotNode(max_blocks_only=2, seed=2)
     restarted.slots.anchors.load(before.slots.anchors.dump())
     for number in range(100, 200):
-        restarted.addresses.add(public(number), at(0))
-    dials = [address for _, address in restarted.run(0, 10)]
+        restarted.addresses.add(public_address(number), at(0))
+    dials = [address for _, address in restarted.poll_until(0, 10)]
     assert set(dials[:2]) == anchors
-    assert [restarted.join(address, 10).role for address in dials[:2]] == [Role.BLOCKS_ONLY] * 2
+    assert [restarted.connect(address, 10).role for address in dials[:2]] == [Role.BLOCKS_ONLY] * 2
 
 
 def test_anchor_that_does_not_answer_is_replaced() -> None:
-    node = with_addresses(max_blocks_only=1, max_outbound=1)
-    node.slots.anchors.to_dial = [public(500)]
-    dials = node.run(0, 1)
-    assert dials[0][1] == public(500)
-    node.slots.dial_failed(public(500), at(1))
-    assert [address != public(500) for _, address in node.run(1, 3)] == [True]
+    node = node_with_addresses(max_blocks_only=1, max_outbound=1)
+    node.slots.anchors.to_dial = [public_address(500)]
+    dials = node.poll_until(0, 1)
+    assert dials[0][1] == public_address(500)
+    node.slots.dial_failed(public_address(500), at(1))
+    assert [address != public_address(500) for _, address in node.poll_until(1, 3)] == [True]
 
 
 def test_feelers_try_new_addresses_once_all_slots_are_filled() -> None:
-    node = with_addresses(max_outbound=2, feelers=True)
-    for _, address in node.run(0, 10):
-        node.join(address, 1)
+    node = node_with_addresses(max_outbound=2, feelers=True)
+    for _, address in node.poll_until(0, 10):
+        node.connect(address, 1)
     tried = []
-    moment = 10.0
+    time_s = 10.0
     for _ in range(5):
-        ((moment, address),) = islice(dials_from(node, moment), 1)
-        feeler = node.join(address, moment)
+        ((time_s, address),) = islice(dials_from(node, time_s), 1)
+        feeler = node.connect(address, time_s)
         assert feeler.role is Role.FEELER
         assert not feeler.is_open
-        node.close(feeler, moment)
+        node.close(feeler, time_s)
         tried.append(address)
     assert len(set(tried)) == 5
     proven = {known.address for known in node.addresses.known() if known.is_tried}
     assert proven >= set(tried)
-    assert 5 * 60 < moment < 5 * 240
+    # Feelers are 120 s apart on average.
+    assert 5 * 60 < time_s < 5 * 240
 
 
-def dials_from(node: Node, moment: float) -> Iterator[tuple[float, NetAddress]]:
+def dials_from(node: SlotNode, time_s: float) -> Iterator[tuple[float, NetAddress]]:
     """Yield the next dials as each deadline comes."""
     while True:
         deadline = node.slots.deadline()
         assert deadline is not None
-        moment = max(moment, deadline / 1e9 + 1e-6)
-        node.slots.poll(at(moment))
-        yield from ((moment, endpoint.address) for endpoint in node.wire.take_dialled())
+        time_s = max(time_s, deadline / 1e9 + 1e-6)
+        node.slots.poll(at(time_s))
+        yield from ((time_s, endpoint.address) for endpoint in node.wire.pop_dialled())
 
 
 # --- manual peers and identities
@@ -389,24 +397,24 @@ def set_identity(peer: Peer, identity: PeerId) -> None:
 
 
 def test_inbound_peer_is_manual_by_identity_and_not_by_address() -> None:
-    node = Node(Endpoint(public(1), BOB))
+    node = SlotNode(Endpoint(public_address(1), BOB))
     for identity in (BOB, PeerId("M" * 8)):
-        peer = node.open(NetAddress(public(1).host, 5555), 0, inbound=True)
+        peer = node.open(NetAddress(public_address(1).host, 5555), 0, inbound=True)
         set_identity(peer, identity)
-        assert node.ready(peer, 0)
+        assert node.complete_handshake(peer, 0)
         assert peer.manual == (identity == BOB)
 
 
 def test_inbound_peer_cannot_block_a_manual_dial_to_its_host() -> None:
     """The inbound peer claims the listen port of another node on the same host."""
-    node = Node(connect_only=True)
-    liar = node.open(NetAddress(public(1).host, 5555), 0, inbound=True)
+    node = SlotNode(connect_only=True)
+    liar = node.open(NetAddress(public_address(1).host, 5555), 0, inbound=True)
     set_identity(liar, BOB)
-    assert node.ready(liar, 0, listen_port=public(1).port)
-    node.slots.dial_once(Endpoint(public(1)))
-    assert node.wire.take_dialled() == [Endpoint(public(1))]
-    node.slots.add_manual(Endpoint(public(1, 30701)), at(1))
-    assert [address for _, address in node.run(1, 5)] == [public(1, 30701)]
+    assert node.complete_handshake(liar, 0, listen_port=public_address(1).port)
+    node.slots.dial_once(Endpoint(public_address(1)))
+    assert node.wire.pop_dialled() == [Endpoint(public_address(1))]
+    node.slots.add_manual(Endpoint(public_address(1, 30701)), at(1))
+    assert [address for _, address in node.poll_until(1, 5)] == [public_address(1, 30701)]
 
 
 # --- any order of events
@@ -417,34 +425,36 @@ def test_inbound_peer_cannot_block_a_manual_dial_to_its_host() -> None:
     st.integers(0, 2**64 - 1),
 )
 def test_slot_limits_hold_and_runs_are_reproducible(steps: list[tuple[int, int, int]], seed: int) -> None:
+    """Each step has an action, a number that selects an address or a peer, and a delay in tenths of a second."""
+
     def run_steps() -> list[object]:
-        node = Node(public(90), max_inbound=5, max_outbound=3, seed=seed)
+        node = SlotNode(public_address(90), max_inbound=5, max_outbound=3, seed=seed)
         pending: list[NetAddress] = []
-        moment = 0.0
+        time_s = 0.0
         log: list[object] = []
         for action, number, gap in steps:
-            moment += gap / 10
+            time_s += gap / 10
             peers = list(node.wire.peers.values())
             match action:
                 case 0:
-                    node.addresses.add(public(number), at(moment))
+                    node.addresses.add(public_address(number), at(time_s))
                 case 1 if pending:
-                    node.join(pending.pop(number % len(pending)), moment)
+                    node.connect(pending.pop(number % len(pending)), time_s)
                 case 2 if pending:
-                    node.slots.dial_failed(pending.pop(number % len(pending)), at(moment))
+                    node.slots.dial_failed(pending.pop(number % len(pending)), at(time_s))
                 case 3:
-                    node.join(NetAddress(public(number).host, 50_000 + gap), moment, inbound=True)
+                    node.connect(NetAddress(public_address(number).host, 50_000 + gap), time_s, inbound=True)
                 case 4 if peers:
-                    node.close(peers[number % len(peers)], moment)
+                    node.close(peers[number % len(peers)], time_s)
                 case _:
-                    node.slots.poll(at(moment))
-            pending += [endpoint.address for endpoint in node.wire.take_dialled()]
+                    node.slots.poll(at(time_s))
+            pending += [endpoint.address for endpoint in node.wire.pop_dialled()]
             opened = [peer for peer in node.wire.peers.values() if peer.is_open]
             assert sum(peer.inbound for peer in opened) <= 5 + sum(peer.manual for peer in opened)
             automatic = [peer for peer in opened if not peer.inbound and not peer.manual]
-            assert len(automatic) + len([address for address in pending if address != public(90)]) <= 3
+            assert len(automatic) + len([address for address in pending if address != public_address(90)]) <= 3
             assert len(pending) == len(set(pending))
-            log.append((pending.copy(), node.wire.ended(), node.slots.deadline()))
+            log.append((pending.copy(), node.wire.goodbye_codes(), node.slots.deadline()))
         return log
 
     assert run_steps() == run_steps()

@@ -29,7 +29,7 @@ def section(title: str) -> str:
     return DOCUMENT[match.end() :][: following.start() if following else None]
 
 
-def rows(text: str, header: str) -> list[list[str]]:
+def table_rows(text: str, header: str) -> list[list[str]]:
     """Returns the cells of the table whose first line begins with `header`."""
     lines = text.split("\n")
     start = next(number for number, line in enumerate(lines) if line.startswith(f"| {header} |"))
@@ -41,11 +41,14 @@ def rows(text: str, header: str) -> list[list[str]]:
     return table
 
 
-def example(name: str) -> bytes:
-    """Returns the bytes shown in a message's section, or those of another example with another type."""
+def documented_bytes(name: str) -> bytes:
+    """Returns the bytes shown in a message's section.
+
+    A section may instead refer to the example of another message, and give only its own type byte.
+    """
     alike = re.search(r"^The example for \[(\w+)\].* with type (..)", section(name), re.MULTILINE)
     if alike is not None:
-        other = example(alike[1])
+        other = documented_bytes(alike[1])
         return other[:4] + bytes.fromhex(alike[2]) + other[5:]
     block = re.search(r"^```hex\n(.*?)^```", section(name), re.MULTILINE | re.DOTALL)
     assert block is not None
@@ -57,16 +60,16 @@ def number(text: str) -> float:
     return float(text.split()[0].replace(",", ""))
 
 
-def leaves(value: object) -> Iterator[object]:
+def leaf_values(value: object) -> Iterator[object]:
     """Yield the plain values in the order in which they are encoded."""
     if isinstance(value, msgspec.Struct):
         for name in value.__struct_fields__:
-            yield from leaves(getattr(value, name))
+            yield from leaf_values(getattr(value, name))
     elif isinstance(value, tuple | list):
         for item in value:
-            yield from leaves(item)
+            yield from leaf_values(item)
     elif isinstance(value, dict):
-        yield from leaves([*value, *value.values()])
+        yield from leaf_values([*value, *value.values()])
     else:
         yield value
 
@@ -78,7 +81,7 @@ def test_every_message_type_has_an_example() -> None:
 
 @pytest.mark.parametrize("name", EXAMPLES)
 def test_documented_examples_match_the_encoder_and_decoder(name: str) -> None:
-    shown = example(name)
+    shown = documented_bytes(name)
     assert shown == frame(encode(EXAMPLES[name]))
     (payload,) = FrameReader(len(shown)).feed(shown)
     assert decode(payload) == EXAMPLES[name]
@@ -87,7 +90,7 @@ def test_documented_examples_match_the_encoder_and_decoder(name: str) -> None:
 @pytest.mark.parametrize("name", [name for name in EXAMPLES if "```hex" in section(name)])
 def test_example_comments_state_the_encoded_values(name: str) -> None:
     text = section(name)
-    for leaf in leaves(EXAMPLES[name]):
+    for leaf in leaf_values(EXAMPLES[name]):
         if isinstance(leaf, str):
             assert f'"{leaf}"' in text
         elif isinstance(leaf, bool):
@@ -101,23 +104,23 @@ def test_example_comments_state_the_encoded_values(name: str) -> None:
 
 @pytest.mark.parametrize("name", [name for name in EXAMPLES if EXAMPLES[name].__struct_fields__])
 def test_field_tables_name_the_fields_in_order(name: str) -> None:
-    assert [row[0] for row in rows(section(name), "field")] == list(EXAMPLES[name].__struct_fields__)
+    assert [row[0] for row in table_rows(section(name), "field")] == list(EXAMPLES[name].__struct_fields__)
 
 
 def test_documented_message_types_match_the_code() -> None:
-    table = {int(row[0]): row[1] for row in rows(section("Messages"), "type")}
+    table = {int(row[0]): row[1] for row in table_rows(section("Messages"), "type")}
     assert table == {kind: f"[{kind.name.lower()}](#{kind.name.lower()})" for kind in MessageType}
 
 
 def test_documented_goodbye_codes_match_the_code() -> None:
-    assert [row[0].strip("`") for row in rows(section("Goodbye codes"), "code")] == list(GoodbyeCode)
+    assert [row[0].strip("`") for row in table_rows(section("Goodbye codes"), "code")] == list(GoodbyeCode)
 
 
 def test_documented_offence_points_match_the_code() -> None:
-    assert {row[0]: int(row[1]) for row in rows(section("Misbehaviour"), "offence")} == dict(POINTS)
+    assert {row[0]: int(row[1]) for row in table_rows(section("Misbehaviour"), "offence")} == dict(POINTS)
 
 
-LIMITS = [pair for row in rows(section("Limits"), "name") for pair in (row[:2], row[2:]) if pair[0]]
+LIMITS = [pair for row in table_rows(section("Limits"), "name") for pair in (row[:2], row[2:]) if pair[0]]
 
 
 @pytest.mark.parametrize(("name", "value"), LIMITS)
@@ -130,7 +133,7 @@ def test_documented_limits_match_the_code(name: str, value: str) -> None:
 
 def test_documented_rates_match_the_code() -> None:
     documented = {}
-    for names, _, rate, burst in rows(section("Limits"), "message"):
+    for names, _, rate, burst in table_rows(section("Limits"), "message"):
         match = re.fullmatch(r"([\d,]+) / (\d*) ?s", rate)
         assert match is not None
         for name in names.split(", "):
@@ -146,10 +149,10 @@ def test_documented_decoder_reads_every_example() -> None:
     namespace: dict[str, Any] = {}
     exec(compile(program[1], "docs/wire.md", "exec"), namespace)
     read: Callable[[bytes, int], Iterator[tuple[str, list[Any]]]] = namespace["messages"]
-    stream = b"".join(map(example, EXAMPLES))
+    stream = b"".join(map(documented_bytes, EXAMPLES))
     decoded = list(read(stream + frame(b"\x63unknown"), 4096))
     assert [name for name, _ in decoded] == list(EXAMPLES)
     for (_, fields), message in zip(decoded, EXAMPLES.values(), strict=True):
-        assert list(leaves(fields)) == list(leaves(message))
+        assert list(leaf_values(fields)) == list(leaf_values(message))
     with pytest.raises(ValueError, match="a frame of 107 bytes"):
         list(read(stream, 100))

@@ -48,7 +48,7 @@ def test_text_before_the_end_of_the_code_is_incomplete(text: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "expected_message"),
     [
         (MAIL.format(TEXT[:-5]), "damaged"),
         (MAIL.format(f"{TEXT}\n{encode_invitation(BEN)}"), "several"),
@@ -58,8 +58,8 @@ def test_text_before_the_end_of_the_code_is_incomplete(text: str) -> None:
     ],
     ids=["cut", "two members", "longer code", "many beginnings", "too long"],
 )
-def test_unusable_text_is_refused_without_quoting_it(text: str, words: str) -> None:
-    with pytest.raises(InvitationError, match=words) as refused:
+def test_unusable_text_is_refused_without_quoting_it(text: str, expected_message: str) -> None:
+    with pytest.raises(InvitationError, match=expected_message) as refused:
         find_invitation(text)
     assert TEXT[-60:-40] not in str(refused.value)
 

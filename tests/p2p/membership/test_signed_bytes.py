@@ -16,58 +16,64 @@ from tests.support.membership import Card, flip, manifest
 GENESIS = bytes(range(32))
 KEY = NetworkKey(b"n" * 32, b"i" * 32)
 ANNA = KEY.certify(GENESIS, "anna")
-CARD = Card.issue(KEY.seed, GENESIS, "anna", ANNA.secret)
-TEXT = CARD.invitation("192.0.2.1:20000")
+REFERENCE = Card.issue(KEY.seed, GENESIS, "anna", ANNA.secret)
+"""Anna's certificate, as the second implementation builds it."""
+INVITATION_TEXT = REFERENCE.invitation("192.0.2.1:20000")
 
 
 @pytest.mark.parametrize("address", ["192.0.2.1:20000", "[2001:db8::1]:1", "node.example:65535"])
 def test_invitation_text_matches_the_documented_format(address: str) -> None:
     invitation = Invitation(ANNA, NetAddress.parse(address))
-    assert encode_invitation(invitation) == CARD.invitation(address)
-    assert decode_invitation(CARD.invitation(address)) == invitation
+    assert encode_invitation(invitation) == REFERENCE.invitation(address)
+    assert decode_invitation(REFERENCE.invitation(address)) == invitation
 
 
 def test_membership_proof_matches_the_documented_bytes() -> None:
-    assert bytes(ANNA.hello_value(b"k" * 32, 7)["member"]) == msgspec.msgpack.encode(CARD.member(b"k" * 32, 7))
+    assert bytes(ANNA.hello_value(b"k" * 32, 7)["member"]) == msgspec.msgpack.encode(REFERENCE.member(b"k" * 32, 7))
 
 
 def test_member_secrets_differ_by_name_and_are_hidden_from_repr() -> None:
     assert KEY.certify(GENESIS, "anna") == ANNA
     assert KEY.certify(GENESIS, "ben").secret != ANNA.secret
     assert NetworkKey(KEY.seed, b"j" * 32).certify(GENESIS, "anna").secret != ANNA.secret
-    assert repr(ANNA.secret) not in repr(decode_invitation(TEXT))
+    assert repr(ANNA.secret) not in repr(decode_invitation(INVITATION_TEXT))
     assert "nnnn" not in repr(KEY)
 
 
 def test_invitation_parser_ignores_case_and_white_space() -> None:
-    wrapped = "\r\n \t".join(TEXT.upper()[start : start + 7] for start in range(0, len(TEXT), 7))
-    assert decode_invitation(f"\ufeff\u00a0{wrapped}\u200b\n") == decode_invitation(TEXT)
+    wrapped = "\r\n \t".join(INVITATION_TEXT.upper()[start : start + 7] for start in range(0, len(INVITATION_TEXT), 7))
+    assert decode_invitation(f"\ufeff\u00a0{wrapped}\u200b\n") == decode_invitation(INVITATION_TEXT)
 
 
 @pytest.mark.parametrize("form", ["> {}\r\n> {}\r\n", " > > {}\n>>{}", '"{}{}"', "<{}\n{}>", "`{}{}`."])
 def test_invitation_parser_ignores_mail_and_chat_quoting(form: str) -> None:
-    assert decode_invitation(form.format(TEXT[:70], TEXT[70:])) == decode_invitation(TEXT)
+    assert decode_invitation(form.format(INVITATION_TEXT[:70], INVITATION_TEXT[70:])) == decode_invitation(
+        INVITATION_TEXT
+    )
 
 
 def test_invitation_with_one_wrong_character_is_refused() -> None:
-    for position in [*range(TEXT.index("anna"), TEXT.index("@")), *range(TEXT.index("/") + 1, len(TEXT))]:
-        for other in {"a", "7", "1", "=", "é", "", "aa"} - {TEXT[position]}:
+    for position in [
+        *range(INVITATION_TEXT.index("anna"), INVITATION_TEXT.index("@")),
+        *range(INVITATION_TEXT.index("/") + 1, len(INVITATION_TEXT)),
+    ]:
+        for other in {"a", "7", "1", "=", "é", "", "aa"} - {INVITATION_TEXT[position]}:
             with pytest.raises(InvitationError) as refused:
-                decode_invitation(TEXT[:position] + other + TEXT[position + 1 :])
-            assert TEXT[-100:-88] not in str(refused.value)
+                decode_invitation(INVITATION_TEXT[:position] + other + INVITATION_TEXT[position + 1 :])
+            assert INVITATION_TEXT[-100:-88] not in str(refused.value)
 
 
 @pytest.mark.parametrize(
     "text",
     [
         "",
-        TEXT.partition("/")[2],
-        f"{TEXT}\n{TEXT}",
-        TEXT + " " * 5000,
-        CARD.invitation("192.0.2.1"),
-        CARD.invitation("0.0.0.0:1"),
-        CARD._replace(name="ben").invitation("192.0.2.1:1"),
-        CARD._replace(secret=bytes(16)).invitation("192.0.2.1:1"),
+        INVITATION_TEXT.partition("/")[2],
+        f"{INVITATION_TEXT}\n{INVITATION_TEXT}",
+        INVITATION_TEXT + " " * 5000,
+        REFERENCE.invitation("192.0.2.1"),
+        REFERENCE.invitation("0.0.0.0:1"),
+        REFERENCE._replace(name="ben").invitation("192.0.2.1:1"),
+        REFERENCE._replace(secret=bytes(16)).invitation("192.0.2.1:1"),
         Card.issue(KEY.seed, GENESIS, "-anna").invitation("192.0.2.1:1"),
     ],
     ids=["empty", "code", "two", "long", "no port", "no host", "other name", "other secret", "invalid name"],

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from random import Random as Draw
+from random import Random as StandardRandom
 
 import pytest
 from hypothesis import given
@@ -21,25 +21,30 @@ from pychain.p2p.transfers.recovery import hello_value
 from tests.p2p.recording import RecordingWire, digest, make_hello, make_peer, pending_with_rate
 
 
-class Bench:
-    """An announcer with peers 1, 2, ... and a clock. The peers in `acking` acknowledge everything at once."""
+class AnnouncerHarness:
+    """An announcer with peers 1, 2, ... and a clock.
+
+    acking: the peers that acknowledge everything at once. Peers that are `old` do not support acknowledgements.
+    sent_invs: the time, the peer id and the message of each `inv`.
+    """
 
     def __init__(self, peers=1, *, inbound=False, old=False, trickle=1):
         self.wire, self.pool, self.pinged, self.now = RecordingWire(), {}, [], Now(0, 0)
         self.announcer = TransferAnnouncer(
             self.wire, Random(1), self.pool, lambda peer_id, now: self.pinged.append(peer_id), trickle=trickle
         )
-        self.acking, self.totals, self.log = set(), Counter(), []
+        self.acking, self.totals, self.sent_invs = set(), Counter(), []
         for peer_id in range(1, peers + 1):
-            self.join(peer_id, inbound=inbound, old=old)
+            self.add_peer(peer_id, inbound=inbound, old=old)
 
-    def join(self, peer_id, *, inbound=False, old=False):
+    def add_peer(self, peer_id, *, inbound=False, old=False):
         hello = make_hello() if old else structs.replace(make_hello(), named=hello_value())
         self.announcer.peer_ready(make_peer(peer_id, inbound=inbound, hello=hello, wire=self.wire), self.now)
         if not old:
             self.acking.add(peer_id)
 
     def add(self, numbers, rate=1000, *, announce=True):
+        """Add a transaction with the fee rate `rate` to the mempool for each number. Returns the txids."""
         txids = [digest(number) for number in numbers]
         self.pool.update({txid: pending_with_rate(txid, rate) for txid in txids})
         if announce:
@@ -51,8 +56,8 @@ class Bench:
         while (deadline := self.announcer.deadline()) is not None and deadline <= until_ns:
             self.now = Now(max(deadline, self.now.mono_ns), 0)
             self.announcer.poll(self.now)
-            for peer_id, inv in self.wire.take_sent():
-                self.log.append((self.now.mono_ns, peer_id, inv))
+            for peer_id, inv in self.wire.pop_sent():
+                self.sent_invs.append((self.now.mono_ns, peer_id, inv))
                 self.totals[peer_id] += len(inv.hashes)
                 if peer_id in self.acking:
                     self.ack(peer_id, self.totals[peer_id])
@@ -61,141 +66,143 @@ class Bench:
     def ack(self, peer_id, count):
         self.announcer.on_inv_ack(self.wire.peers[peer_id], InvAck(count), self.now)
 
-    def ask(self, peer_id):
+    def request_mempool(self, peer_id):
         self.announcer.on_get_mempool(self.wire.peers[peer_id], GetMempool(), self.now)
 
     def announced_to(self, peer_id):
-        return [txid for _, receiver, inv in self.log if receiver == peer_id for txid in inv.hashes]
+        return [txid for _, receiver, inv in self.sent_invs if receiver == peer_id for txid in inv.hashes]
 
 
 # --- once, and after a delay
 
 
 def test_transaction_is_announced_once_to_each_peer_lacking_it():
-    bench = Bench(3)
-    bench.announcer.mark_known(2, [digest(0)])
+    harness = AnnouncerHarness(3)
+    harness.announcer.mark_known(2, [digest(0)])
     for _ in range(3):
-        txids = bench.add([0])
-        bench.wait()
-    assert [bench.announced_to(peer) for peer in (1, 2, 3)] == [txids, [], txids]
+        txids = harness.add([0])
+        harness.wait()
+    assert [harness.announced_to(peer) for peer in (1, 2, 3)] == [txids, [], txids]
 
 
 def test_announcements_are_delayed_and_batched_in_order():
-    bench = Bench()
-    txids = [bench.add([number])[0] for number in range(50)]
-    bench.wait(0)
-    assert bench.log == []
-    bench.wait()
-    assert [list(inv.hashes) for _, _, inv in bench.log] == [txids]
+    harness = AnnouncerHarness()
+    txids = [harness.add([number])[0] for number in range(50)]
+    harness.wait(0)
+    assert harness.sent_invs == []
+    harness.wait()
+    assert [list(inv.hashes) for _, _, inv in harness.sent_invs] == [txids]
 
 
 def test_full_inv_is_sent_at_once():
-    bench = Bench(2)
-    txids = bench.add(range(999))
-    bench.wait(0)
-    assert bench.log == []
-    txids += bench.add(range(999, 2500))
-    bench.wait(0)
-    assert [len(inv.hashes) for _, peer, inv in bench.log if peer == 1] == [1000, 1000, 500]
-    assert bench.announced_to(1) == bench.announced_to(2) == txids
+    """An `inv` holds at most 1,000 hashes."""
+    harness = AnnouncerHarness(2)
+    txids = harness.add(range(999))
+    harness.wait(0)
+    assert harness.sent_invs == []
+    txids += harness.add(range(999, 2500))
+    harness.wait(0)
+    assert [len(inv.hashes) for _, peer, inv in harness.sent_invs if peer == 1] == [1000, 1000, 500]
+    assert harness.announced_to(1) == harness.announced_to(2) == txids
 
 
 @pytest.mark.parametrize(("trickle", "mean_s"), [(1, 0.2), (10, 2.0)], ids=["usual", "Bitcoin Core's"])
 def test_outbound_peers_get_independent_delays_with_the_documented_mean(trickle, mean_s):
-    bench = Bench(1000, trickle=trickle)
-    bench.add([0])
-    bench.wait(100)
-    waits = {at_ns / NS for at_ns, _, _ in bench.log}
+    harness = AnnouncerHarness(1000, trickle=trickle)
+    harness.add([0])
+    harness.wait(100)
+    waits = {at_ns / NS for at_ns, _, _ in harness.sent_invs}
     assert len(waits) == 1000
     assert abs(sum(waits) / 1000 - mean_s) < 0.19 * mean_s  # six standard errors
 
 
 def test_inbound_peers_share_one_delay_with_the_documented_mean():
-    bench, waits = Bench(3, inbound=True), []
+    harness, waits = AnnouncerHarness(3, inbound=True), []
     for number in range(1000):
-        began_ns = bench.now.mono_ns
-        bench.add([number])
-        bench.wait()
-        (at_ns,) = {at_ns for at_ns, _, _ in bench.log[3 * number :]}
+        began_ns = harness.now.mono_ns
+        harness.add([number])
+        harness.wait()
+        (at_ns,) = {at_ns for at_ns, _, _ in harness.sent_invs[3 * number :]}
         waits.append((at_ns - began_ns) / NS)
-    assert len(bench.log) == 3000
+    assert len(harness.sent_invs) == 3000
     assert abs(sum(waits) / 1000 - 0.5) < 0.19 * 0.5
 
 
 def test_many_inbound_peers_are_served_over_several_turns():
-    bench, sent = Bench(40, inbound=True), []
-    bench.add([0])
-    while (deadline := bench.announcer.deadline()) is not None:
-        bench.announcer.poll(Now(deadline, 0))
-        sent.append(len(bench.wire.sent))
+    """One turn serves at most 16 peers."""
+    harness, sent = AnnouncerHarness(40, inbound=True), []
+    harness.add([0])
+    while (deadline := harness.announcer.deadline()) is not None:
+        harness.announcer.poll(Now(deadline, 0))
+        sent.append(len(harness.wire.sent))
     assert sent == [16, 32, 40]
 
 
 @pytest.mark.parametrize("event", ["the peer announced it", "it left the mempool", "the peer filters it"])
 def test_announcement_is_filtered_at_the_time_of_sending(event):
-    bench = Bench()
-    (first,), second = bench.add([0], 1000), bench.add([1], 1001)
+    harness = AnnouncerHarness()
+    (first,), second = harness.add([0], 1000), harness.add([1], 1001)
     match event:
         case "the peer announced it":
-            bench.announcer.mark_known(1, [first])
+            harness.announcer.mark_known(1, [first])
         case "it left the mempool":
-            del bench.pool[first]
+            del harness.pool[first]
         case _:
-            bench.announcer.on_fee_filter(bench.wire.peers[1], FeeFilter(1001), bench.now)
-    bench.wait()
-    assert bench.announced_to(1) == second
+            harness.announcer.on_fee_filter(harness.wire.peers[1], FeeFilter(1001), harness.now)
+    harness.wait()
+    assert harness.announced_to(1) == second
 
 
 def test_closed_peer_is_forgotten():
-    bench = Bench(2)
-    txids = bench.add([0])
-    bench.announcer.announce_first(1, txids, bench.now)
-    bench.announcer.peer_closed(bench.wire.peers[1], bench.now)
-    bench.announcer.mark_known(1, txids)
-    bench.ask(1)
-    bench.ack(1, 5)
-    bench.wait()
-    assert (bench.announced_to(1), bench.announced_to(2)) == ([], txids)
+    harness = AnnouncerHarness(2)
+    txids = harness.add([0])
+    harness.announcer.announce_first(1, txids, harness.now)
+    harness.announcer.peer_closed(harness.wire.peers[1], harness.now)
+    harness.announcer.mark_known(1, txids)
+    harness.request_mempool(1)
+    harness.ack(1, 5)
+    harness.wait()
+    assert (harness.announced_to(1), harness.announced_to(2)) == ([], txids)
 
 
 def test_first_announcement_to_one_peer_is_not_repeated():
-    bench = Bench(2)
-    txids = bench.add(range(1500), announce=False)
-    assert bench.announcer.announce_first(1, txids, bench.now)
-    assert not bench.announcer.announce_first(3, txids, bench.now), "there is no such peer"
-    bench.wait(0)
-    assert (bench.announced_to(1), bench.announced_to(2)) == (txids, [])
-    bench.announcer.announce(txids, bench.now)
-    bench.wait()
-    assert bench.announced_to(1) == bench.announced_to(2) == txids
+    harness = AnnouncerHarness(2)
+    txids = harness.add(range(1500), announce=False)
+    assert harness.announcer.announce_first(1, txids, harness.now)
+    assert not harness.announcer.announce_first(3, txids, harness.now), "there is no such peer"
+    harness.wait(0)
+    assert (harness.announced_to(1), harness.announced_to(2)) == (txids, [])
+    harness.announcer.announce(txids, harness.now)
+    harness.wait()
+    assert harness.announced_to(1) == harness.announced_to(2) == txids
 
 
 def test_known_latest_transaction_does_not_suppress_earlier_announcements():
-    bench = Bench()
-    earlier, latest = bench.add([0]), bench.add([1])
-    bench.announcer.mark_known(1, latest)
-    bench.wait()
-    assert bench.announced_to(1) == earlier
+    harness = AnnouncerHarness()
+    earlier, latest = harness.add([0]), harness.add([1])
+    harness.announcer.mark_known(1, latest)
+    harness.wait()
+    assert harness.announced_to(1) == earlier
 
 
 @given(st.lists(st.tuples(st.sampled_from(("add", "know", "wait")), st.integers(1, 2), st.integers(0, 3)), max_size=40))
 def test_each_peer_receives_every_unknown_txid_exactly_once(steps):
-    bench, known = Bench(2), {1: set(), 2: set()}
+    harness, known = AnnouncerHarness(2), {1: set(), 2: set()}
     for action, peer_id, number in [*steps, ("wait", 1, 400)]:
         if action == "add":
-            bench.add([number])
+            harness.add([number])
         elif action == "know":
-            bench.announcer.mark_known(peer_id, [digest(number)])
+            harness.announcer.mark_known(peer_id, [digest(number)])
             known[peer_id].add(digest(number))
         else:
-            bench.log.clear()
-            bench.wait(number / 10)
+            harness.sent_invs.clear()
+            harness.wait(number / 10)
             for each in (1, 2):
-                assert len(known[each] | set(bench.announced_to(each))) == len(known[each]) + len(
-                    bench.announced_to(each)
+                assert len(known[each] | set(harness.announced_to(each))) == len(known[each]) + len(
+                    harness.announced_to(each)
                 )
-                known[each].update(bench.announced_to(each))
-    assert known[1] >= set(bench.pool) <= known[2]
+                known[each].update(harness.announced_to(each))
+    assert known[1] >= set(harness.pool) <= known[2]
 
 
 # --- within the receiver's limits
@@ -203,70 +210,74 @@ def test_each_peer_receives_every_unknown_txid_exactly_once(steps):
 
 @pytest.mark.parametrize("inbound", [False, True])
 def test_unacknowledged_announcements_are_bounded_and_none_is_lost(inbound):
-    bench = Bench(2, inbound=inbound)
-    bench.acking.remove(2)
-    txids = bench.add(range(20_000))
-    bench.wait(3600)
-    assert bench.announced_to(1) == txids
-    assert 0 < len(bench.announced_to(2)) <= limits.MAX_ANNOUNCED_BY_PEER
-    bench.acking.add(2)
-    bench.ack(2, len(bench.announced_to(2)))
-    bench.wait()
-    assert bench.announced_to(2) == txids
+    harness = AnnouncerHarness(2, inbound=inbound)
+    harness.acking.remove(2)
+    txids = harness.add(range(20_000))
+    harness.wait(3600)
+    assert harness.announced_to(1) == txids
+    assert 0 < len(harness.announced_to(2)) <= limits.MAX_ANNOUNCED_BY_PEER
+    harness.acking.add(2)
+    harness.ack(2, len(harness.announced_to(2)))
+    harness.wait()
+    assert harness.announced_to(2) == txids
 
 
 def test_acknowledgement_gives_no_credit_for_the_future():
-    bench = Bench()
-    bench.acking.clear()
-    bench.ack(1, 2**64 - 1)
-    bench.add(range(20_000))
-    bench.wait()
-    assert len(bench.announced_to(1)) == limits.MAX_UNACKNOWLEDGED
+    harness = AnnouncerHarness()
+    harness.acking.clear()
+    harness.ack(1, 2**64 - 1)
+    harness.add(range(20_000))
+    harness.wait()
+    assert len(harness.announced_to(1)) == limits.MAX_UNACKNOWLEDGED
 
 
 def test_window_of_an_old_peer_opens_only_on_its_traffic():
-    bench = Bench(old=True)
-    bench.add(range(20_000))
-    bench.wait(40)
-    assert len(bench.announced_to(1)) == 3000
-    assert bench.pinged == [1]
-    bench.announcer.on_requested(1, 256, bench.now)
-    bench.wait(5)
-    assert len(bench.announced_to(1)) == 4000
-    bench.wire.peers[1].received.bytes += 14
-    bench.wait(5)
-    assert len(bench.announced_to(1)) == 7000
+    """An old peer sends no `inv_ack`, so the node stops after 3,000 announcements and pings it.
+
+    A request frees room for one more message, and the pong frees the whole window.
+    """
+    harness = AnnouncerHarness(old=True)
+    harness.add(range(20_000))
+    harness.wait(40)
+    assert len(harness.announced_to(1)) == 3000
+    assert harness.pinged == [1]
+    harness.announcer.on_requested(1, 256, harness.now)
+    harness.wait(5)
+    assert len(harness.announced_to(1)) == 4000
+    harness.wire.peers[1].received.bytes += 14  # any traffic, such as the pong
+    harness.wait(5)
+    assert len(harness.announced_to(1)) == 7000
 
 
 def test_announcements_pause_while_the_peer_does_not_read():
-    bench = Bench()
-    bench.wire.peers[1].sent.bytes = limits.UNSENT_ANNOUNCEMENTS
-    txids = bench.add([0])
-    bench.wait()
-    assert bench.announced_to(1) == []
-    bench.wire.peers[1].on_drained(1)
-    bench.wait()
-    assert bench.announced_to(1) == txids
+    harness = AnnouncerHarness()
+    harness.wire.peers[1].sent.bytes = limits.UNSENT_ANNOUNCEMENTS
+    txids = harness.add([0])
+    harness.wait()
+    assert harness.announced_to(1) == []
+    harness.wire.peers[1].on_drained(1)
+    harness.wait()
+    assert harness.announced_to(1) == txids
 
 
 def test_minute_of_single_announcements_fits_the_receivers_burst():
     """A paused receiver reads all of them at the same moment."""
-    bench, buckets, txids = Bench(), Buckets(), []
+    harness, buckets, txids = AnnouncerHarness(), Buckets(), []
     for number in range(12_000):
-        txids += bench.add([number], announce=False)
-        bench.announcer.announce_first(1, txids[-1:], bench.now)
-        bench.wait(0.005)
-    bench.wait(1)
-    assert bench.announced_to(1) == txids
-    assert all(buckets.allow(inv, 100 * NS) for _, _, inv in bench.log)
+        txids += harness.add([number], announce=False)
+        harness.announcer.announce_first(1, txids[-1:], harness.now)
+        harness.wait(0.005)
+    harness.wait(1)
+    assert harness.announced_to(1) == txids
+    assert all(buckets.allow(inv, 100 * NS) for _, _, inv in harness.sent_invs)
 
 
 def test_large_mempool_is_announced_within_the_receivers_rate():
-    bench, buckets = Bench(), Buckets()
-    txids = bench.add(range(150_000))
-    bench.wait()
-    assert bench.announced_to(1) == txids
-    assert all(buckets.allow(inv, at_ns) for at_ns, _, inv in bench.log)
+    harness, buckets = AnnouncerHarness(), Buckets()
+    txids = harness.add(range(150_000))
+    harness.wait()
+    assert harness.announced_to(1) == txids
+    assert all(buckets.allow(inv, at_ns) for at_ns, _, inv in harness.sent_invs)
 
 
 # --- replays
@@ -274,62 +285,62 @@ def test_large_mempool_is_announced_within_the_receivers_rate():
 
 @pytest.mark.parametrize("old", [False, True])
 def test_new_peer_receives_the_mempool_before_new_transactions(old):
-    bench = Bench(0)
-    txids = bench.add(range(10))
-    del bench.pool[txids.pop(3)]
-    bench.join(1, old=old)
-    txids += bench.add([10])
-    bench.wait()
-    assert bench.announced_to(1) == txids
+    harness = AnnouncerHarness(0)
+    txids = harness.add(range(10))
+    del harness.pool[txids.pop(3)]
+    harness.add_peer(1, old=old)
+    txids += harness.add([10])
+    harness.wait()
+    assert harness.announced_to(1) == txids
 
 
 def test_replay_includes_known_transactions_but_not_withheld_ones():
-    bench = Bench()
-    bench.announcer.mark_known(1, [digest(0)])
-    txids = bench.add([0])
-    bench.add([1], announce=False)
-    bench.ask(1)
-    bench.wait()
-    assert bench.announced_to(1) == txids
+    harness = AnnouncerHarness()
+    harness.announcer.mark_known(1, [digest(0)])
+    txids = harness.add([0])
+    harness.add([1], announce=False)
+    harness.request_mempool(1)
+    harness.wait()
+    assert harness.announced_to(1) == txids
 
 
 def test_mempool_request_does_not_reveal_new_transactions_early():
-    bench = Bench(2, inbound=True)
-    bench.add([0])
-    bench.wait()
+    harness = AnnouncerHarness(2, inbound=True)
+    harness.add([0])
+    harness.wait()
     for number in range(1, 50):
-        bench.add([number])
-        bench.ask(1)
-        bench.wait(0.3)
-    bench.wait()
+        harness.add([number])
+        harness.request_mempool(1)
+        harness.wait(0.3)
+    harness.wait()
     first = {}
-    for at_ns, peer_id, inv in bench.log:
+    for at_ns, peer_id, inv in harness.sent_invs:
         for txid in inv.hashes:
             first.setdefault((peer_id, txid), at_ns)
-    assert all(first[1, txid] == first[2, txid] for txid in bench.pool)
+    assert all(first[1, txid] == first[2, txid] for txid in harness.pool)
 
 
 def test_replay_completes_before_repeated_requests_restart_it():
-    bench = Bench(0)
-    txids = bench.add(range(120_000))
-    bench.join(1)
-    while len(bench.announced_to(1)) < len(txids):
-        bench.ask(1)
-        bench.wait(0.5)
-    bench.wait()
-    assert bench.announced_to(1)[: 2 * len(txids)] == txids * 2
+    harness = AnnouncerHarness(0)
+    txids = harness.add(range(120_000))
+    harness.add_peer(1)
+    while len(harness.announced_to(1)) < len(txids):
+        harness.request_mempool(1)
+        harness.wait(0.5)
+    harness.wait()
+    assert harness.announced_to(1)[: 2 * len(txids)] == txids * 2
 
 
 def test_replays_share_one_rate_and_do_not_delay_new_transactions():
-    bench = Bench(0)
-    bench.add(range(30_000))
+    harness = AnnouncerHarness(0)
+    harness.add(range(30_000))
     for peer_id in range(1, 41):
-        bench.join(peer_id)
-    bench.wait(2)
-    assert len(bench.log) <= limits.REPLAY_RATE.burst + 2 * limits.REPLAY_RATE.tokens
-    (new,) = bench.add([30_000])
-    bench.wait(3)
-    assert all(new in bench.announced_to(peer_id) for peer_id in range(1, 41))
+        harness.add_peer(peer_id)
+    harness.wait(2)
+    assert len(harness.sent_invs) <= limits.REPLAY_RATE.burst + 2 * limits.REPLAY_RATE.tokens
+    (new,) = harness.add([30_000])
+    harness.wait(3)
+    assert all(new in harness.announced_to(peer_id) for peer_id in range(1, 41))
 
 
 # --- the log
@@ -337,12 +348,12 @@ def test_replays_share_one_rate_and_do_not_delay_new_transactions():
 
 @pytest.mark.parametrize("seed", range(3))
 def test_announcement_log_matches_a_dictionary_and_stays_small(seed):
-    draw, pending, order = Draw(seed), {}, {}
+    random, pending, order = StandardRandom(seed), {}, {}
     log = AnnouncementLog(pending)
     for _ in range(400):
-        for txid in draw.sample(list(pending), draw.randrange(len(pending) + 1) // draw.choice((1, 8))):
+        for txid in random.sample(list(pending), random.randrange(len(pending) + 1) // random.choice((1, 8))):
             del pending[txid]
-        added = list(dict.fromkeys(digest(draw.randrange(5000)) for _ in range(draw.randrange(1, 300))))
+        added = list(dict.fromkeys(digest(random.randrange(5000)) for _ in range(random.randrange(1, 300))))
         pending.update(dict.fromkeys(added))
         log.add(added)
         for txid in added:

@@ -19,119 +19,119 @@ from tests.p2p.recording import START_S, RecordingWire, at, digest, make_hello, 
 TIMEOUT_NS = 5 * NS
 
 
-def a_peer(peer_id: int) -> Peer:
+def peer_with_id(peer_id: int) -> Peer:
     """Returns a peer that is inbound if its id is below 100, and outbound otherwise."""
     return make_peer(peer_id, inbound=peer_id < 100, hello=make_hello())
 
 
-def setup(outbound: int = 0, inbound: int = 3) -> tuple[RecordingWire, RequestTracker]:
+def make_tracker(outbound: int = 0, inbound: int = 3) -> tuple[RecordingWire, RequestTracker]:
     """Returns a tracker with inbound peers 1, 2, ... and outbound peers 101, 102, ..."""
     wire = RecordingWire()
     tracker = RequestTracker(wire, Random(1), TIMEOUT_NS)
     for peer_id in range(1, inbound + 1):
-        tracker.peer_ready(a_peer(peer_id), at(0))
+        tracker.peer_ready(peer_with_id(peer_id), at(0))
     for peer_id in range(101, 101 + outbound):
-        tracker.peer_ready(a_peer(peer_id), at(0))
+        tracker.peer_ready(peer_with_id(peer_id), at(0))
     return wire, tracker
 
 
-def asked(wire: RecordingWire) -> list[tuple[int, list[bytes]]]:
+def pop_requests(wire: RecordingWire) -> list[tuple[int, list[bytes]]]:
     """Returns the requests since the last call."""
-    return [(peer_id, list(want.hashes)) for peer_id, want in wire.take_sent() if isinstance(want, Want)]
+    return [(peer_id, list(want.hashes)) for peer_id, want in wire.pop_sent() if isinstance(want, Want)]
 
 
 def test_only_the_first_announcer_is_asked() -> None:
-    wire, tracker = setup()
+    wire, tracker = make_tracker()
     for peer_id in (2, 1, 3):
         tracker.on_announced(peer_id, [digest(0)], at(0))
-    assert asked(wire) == [(2, [digest(0)])]
+    assert pop_requests(wire) == [(2, [digest(0)])]
     tracker.on_received([digest(0)], at(1))
     assert len(tracker) == 0
     assert tracker.deadline() is None
     tracker.poll(at(100))
-    assert asked(wire) == []
+    assert pop_requests(wire) == []
 
 
 def test_answered_request_keeps_no_references() -> None:
     """This must hold without a poll, because a busy node polls only the managers that are due."""
-    wire, tracker = setup()
+    wire, tracker = make_tracker()
     txids = [digest(number) for number in range(1_000)]
     references = [sys.getrefcount(txid) for txid in txids]
     for start in range(0, len(txids), 10):
         tracker.on_announced(1, txids[start : start + 10], at(0))
-        asked(wire)
+        pop_requests(wire)
         tracker.on_received(txids[start : start + 10], at(0))
     assert [sys.getrefcount(txid) for txid in txids] == references
 
 
 def test_duplicate_announcement_is_requested_once() -> None:
-    wire, tracker = setup()
+    wire, tracker = make_tracker()
     tracker.on_announced(1, map(digest, (5, 4, 5, 3)), at(0))
-    assert asked(wire) == [(1, [digest(5), digest(4), digest(3)])]
+    assert pop_requests(wire) == [(1, [digest(5), digest(4), digest(3)])]
 
 
 def test_wants_are_batched_by_peer() -> None:
-    wire, tracker = setup()
+    wire, tracker = make_tracker()
     tracker.on_announced(1, map(digest, range(5)), at(0))
     tracker.on_announced(2, map(digest, range(3, 9)), at(0))
     batches = [(1, range(5)), (2, range(5, 9))]
-    assert wire.take_sent() == [(peer, Want(Kind.TRANSACTION, tuple(map(digest, batch)))) for peer, batch in batches]
+    assert wire.pop_sent() == [(peer, Want(Kind.TRANSACTION, tuple(map(digest, batch)))) for peer, batch in batches]
 
 
 def test_silent_announcer_costs_one_timeout() -> None:
-    wire, tracker = setup()
+    wire, tracker = make_tracker()
     for peer_id in (1, 2, 3):
         tracker.on_announced(peer_id, [digest(0)], at(0))
-    asked(wire)
+    pop_requests(wire)
     assert tracker.deadline() == at(5).mono_ns
     tracker.poll(at(4.999))
-    assert asked(wire) == []
+    assert pop_requests(wire) == []
     tracker.poll(at(5))
-    assert asked(wire) == [(2, [digest(0)])]
+    assert pop_requests(wire) == [(2, [digest(0)])]
     tracker.poll(at(10))
-    assert asked(wire) == [(3, [digest(0)])]
+    assert pop_requests(wire) == [(3, [digest(0)])]
     tracker.poll(at(15))
-    assert asked(wire) == []
+    assert pop_requests(wire) == []
     assert len(tracker) == 0
 
 
-@pytest.mark.parametrize("how", ["missing", "closed"])
-def test_next_announcer_is_asked_at_once_after_missing_or_close(how: str) -> None:
-    wire, tracker = setup()
+@pytest.mark.parametrize("event", ["missing", "closed"])
+def test_next_announcer_is_asked_at_once_after_missing_or_close(event: str) -> None:
+    wire, tracker = make_tracker()
     for peer_id in (1, 2):
         tracker.on_announced(peer_id, [digest(0), digest(1)], at(0))
-    asked(wire)
-    if how == "missing":
+    pop_requests(wire)
+    if event == "missing":
         tracker.on_missing(1, [digest(0), digest(1), digest(7)], at(1))
     else:
-        tracker.peer_closed(a_peer(1), at(1))
-    assert asked(wire) == [(2, [digest(0), digest(1)])]
+        tracker.peer_closed(peer_with_id(1), at(1))
+    assert pop_requests(wire) == [(2, [digest(0), digest(1)])]
     assert tracker.deadline() == at(6).mono_ns
 
 
 def test_outbound_announcers_are_asked_before_inbound_ones() -> None:
-    wire, tracker = setup(outbound=2)
+    wire, tracker = make_tracker(outbound=2)
     for peer_id in (1, 2, 102, 3, 101):
         tracker.on_announced(peer_id, [digest(0)], at(0))
-    order = asked(wire)
+    order = pop_requests(wire)
     for _ in range(4):
         tracker.poll(at(tracker_deadline(tracker)))
-        order += asked(wire)
+        order += pop_requests(wire)
     peer_ids = [peer_id for peer_id, _ in order]
     assert (peer_ids[0], set(peer_ids[1:3]), set(peer_ids[3:])) == (1, {101, 102}, {2, 3})
 
 
 def test_announcer_order_is_random_for_each_transaction() -> None:
     """Announcing early, or over many connections, does not get a peer asked first."""
-    seconds = set()
+    asked_second = set()
     for number in range(20):
-        wire, tracker = setup()
+        wire, tracker = make_tracker()
         for peer_id in (1, 2, 3):
             tracker.on_announced(peer_id, [digest(number)], at(0))
-        asked(wire)
+        pop_requests(wire)
         tracker.poll(at(tracker_deadline(tracker)))
-        seconds.update(peer_id for peer_id, _ in asked(wire))
-    assert seconds == {2, 3}
+        asked_second.update(peer_id for peer_id, _ in pop_requests(wire))
+    assert asked_second == {2, 3}
 
 
 def tracker_deadline(tracker: RequestTracker) -> float:
@@ -141,26 +141,28 @@ def tracker_deadline(tracker: RequestTracker) -> float:
 
 
 def test_announcer_that_let_a_request_expire_is_asked_last() -> None:
-    wire, tracker = setup(outbound=1, inbound=3)
+    wire, tracker = make_tracker(outbound=1, inbound=3)
     liar = 101
     tracker.on_announced(liar, [digest(0)], at(0))
     tracker.poll(at(5))
-    asked(wire)
+    pop_requests(wire)
     for peer_id in (1, liar, 2):
         tracker.on_announced(peer_id, [digest(1)], at(6))
     for reply_s in (7, 8):
-        tracker.on_missing(asked_last(wire, 1), [digest(1)], at(reply_s))
-    assert [peer_id for peer_id, _ in asked(wire)] == [1, 2, liar], "though outbound, and before peer 2"
+        tracker.on_missing(last_peer_asked_for(wire, 1), [digest(1)], at(reply_s))
+    assert [peer_id for peer_id, _ in pop_requests(wire)] == [1, 2, liar], (
+        "the liar is last, although it is outbound and announced earlier"
+    )
     tracker.on_received([digest(1)], at(9), liar)
     for peer_id in (1, 2, liar):
         tracker.on_announced(peer_id, [digest(2)], at(10))
     tracker.on_missing(1, [digest(2)], at(10))
-    assert asked_last(wire, 2) == liar, "a delivery restores its rank"
+    assert last_peer_asked_for(wire, 2) == liar, "a delivery restores its rank"
 
 
 @pytest.mark.parametrize("trick", ["missing", "another peer delivers"])
 def test_liar_cannot_keep_its_rank_without_delivering(trick: str) -> None:
-    wire, tracker = setup(outbound=1, inbound=2)
+    wire, tracker = make_tracker(outbound=1, inbound=2)
     liar = 101
     tracker.on_announced(liar, [digest(0)], at(0))
     if trick == "missing":
@@ -172,116 +174,118 @@ def test_liar_cannot_keep_its_rank_without_delivering(trick: str) -> None:
     for peer_id in (1, liar, 2):
         tracker.on_announced(peer_id, [digest(2)], at(6))
     tracker.on_missing(1, [digest(2)], at(6))
-    assert asked_last(wire, 2) == 2
+    assert last_peer_asked_for(wire, 2) == 2
 
 
-def asked_last(wire: RecordingWire, number: int) -> int:
+def last_peer_asked_for(wire: RecordingWire, number: int) -> int:
     """Returns the last peer asked for an object."""
     return [peer_id for peer_id, want in wire.sent if isinstance(want, Want) and digest(number) in want.hashes][-1]
 
 
 def test_repeated_announcement_does_not_earn_a_second_request() -> None:
-    wire, tracker = setup(outbound=1, inbound=1)
+    wire, tracker = make_tracker(outbound=1, inbound=1)
     tracker.on_announced(101, [digest(0)], at(0))
     tracker.on_announced(1, [digest(0)], at(0))
-    asked(wire)
+    pop_requests(wire)
     tracker.on_missing(101, [digest(0)], at(1))
-    assert asked(wire) == [(1, [digest(0)])]
+    assert pop_requests(wire) == [(1, [digest(0)])]
     tracker.on_announced(101, [digest(0)], at(1))
     tracker.poll(at(6))
-    assert asked(wire) == []
+    assert pop_requests(wire) == []
     assert len(tracker) == 0
 
 
 def test_requests_per_peer_are_bounded_and_continue_as_answers_arrive() -> None:
-    wire, tracker = setup(inbound=1)
+    wire, tracker = make_tracker(inbound=1)
     count = 3 * limits.MAX_REQUESTS_IN_FLIGHT + 7
     tracker.on_announced(1, map(digest, range(count)), at(0))
-    got = 0
+    requested_count = 0
     wants = 0
-    while waves := asked(wire):
-        for _, wave in waves:
-            assert wave == list(map(digest, range(got, got + len(wave))))
-            got += len(wave)
+    while requests := pop_requests(wire):
+        for _, hashes in requests:
+            assert hashes == list(map(digest, range(requested_count, requested_count + len(hashes))))
+            requested_count += len(hashes)
             wants += 1
-            for object_hash in wave:
+            for object_hash in hashes:
                 assert tracker.in_flight(1) <= limits.MAX_REQUESTS_IN_FLIGHT
                 tracker.on_received([object_hash], at(1))
-    assert got == count
-    assert wants < 12, "answers that come one by one do not make wants of one hash"
+    assert requested_count == count
+    assert wants < 12, "requests stay batched although the answers arrive one by one"
 
 
 def test_new_announcements_wait_behind_earlier_ones() -> None:
     """Transfers of one account are announced in their order; out of order they would be orphans."""
-    wire, tracker = setup(inbound=1)
+    wire, tracker = make_tracker(inbound=1)
     in_flight = limits.MAX_REQUESTS_IN_FLIGHT
     tracker.on_announced(1, map(digest, range(2 * in_flight)), at(0))
-    (_, order), *_ = asked(wire)
+    (_, order), *_ = pop_requests(wire)
     tracker.on_received(order[:1], at(1))
     tracker.on_announced(1, map(digest, range(2 * in_flight, 3 * in_flight)), at(1))
     left = order[1:]
     while left:
         tracker.on_received(left, at(2))
-        left = [txid for _, wave in asked(wire) for txid in wave]
+        left = [txid for _, hashes in pop_requests(wire) for txid in hashes]
         order += left
     assert order == list(map(digest, range(3 * in_flight)))
 
 
 def test_requests_beyond_a_peers_limit_go_to_another_peer() -> None:
-    wire, tracker = setup(inbound=2)
+    wire, tracker = make_tracker(inbound=2)
     count = limits.MAX_REQUESTS_IN_FLIGHT + 5
     tracker.on_announced(1, map(digest, range(count)), at(0))
     tracker.on_announced(2, map(digest, range(count)), at(0))
-    assert [(peer, len(hashes)) for peer, hashes in asked(wire)] == [(1, limits.MAX_REQUESTS_IN_FLIGHT), (2, 5)]
+    assert [(peer, len(hashes)) for peer, hashes in pop_requests(wire)] == [(1, limits.MAX_REQUESTS_IN_FLIGHT), (2, 5)]
 
 
 def test_peers_that_become_free_together_are_both_asked(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MAX_REQUESTS_IN_FLIGHT", 2)
-    wire, tracker = setup(inbound=1, outbound=1)
+    wire, tracker = make_tracker(inbound=1, outbound=1)
     tracker.on_announced(1, map(digest, (0, 1)), at(0))
     tracker.on_announced(101, map(digest, (2, 3)), at(0))
     for peer_id in (1, 101):
         tracker.on_announced(peer_id, map(digest, range(4, 8)), at(0))
-    asked(wire)
+    pop_requests(wire)
     tracker.on_received(map(digest, range(4)), at(1))
     assert [tracker.in_flight(peer_id) for peer_id in (1, 101)] == [2, 2]
 
 
 def test_announcements_of_one_peer_are_bounded() -> None:
-    _, tracker = setup(inbound=1)
+    """At most 5,000 announcements are tracked for one peer."""
+    _, tracker = make_tracker(inbound=1)
     tracker.on_announced(1, map(digest, range(6000)), at(0))
     assert len(tracker) == 5000
-    tracker.peer_closed(a_peer(1), at(0))
+    tracker.peer_closed(peer_with_id(1), at(0))
     assert len(tracker) == 0
 
 
 def test_announcement_flood_leaves_other_peers_their_share(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Five liars fill the tracker. The sixth peer may still use its equal share, which is 600 / 6 = 100 objects."""
     monkeypatch.setattr(limits, "MAX_OBJECTS_TRACKED", 600)
-    wire, tracker = setup(inbound=5, outbound=1)
+    wire, tracker = make_tracker(inbound=5, outbound=1)
     for liar in range(1, 6):
         tracker.on_announced(liar, map(digest, range(1000 * liar, 1000 * liar + 400)), at(0))
     assert 600 <= len(tracker) <= 1200
-    asked(wire)
+    pop_requests(wire)
     tracker.on_announced(101, map(digest, range(150)), at(0))
-    assert asked(wire) == [(101, list(map(digest, range(100))))]
+    assert pop_requests(wire) == [(101, list(map(digest, range(100))))]
     tracker.on_received(map(digest, range(100)), at(1))
     tracker.on_announced(101, map(digest, range(100, 150)), at(1))
-    assert asked(wire) == [(101, list(map(digest, range(100, 150))))]
+    assert pop_requests(wire) == [(101, list(map(digest, range(100, 150))))]
 
 
 def test_unknown_peers_and_objects_are_ignored() -> None:
-    wire, tracker = setup(inbound=1)
+    wire, tracker = make_tracker(inbound=1)
     tracker.on_announced(9, [digest(0)], at(0))
     tracker.on_missing(9, [digest(0)], at(0))
     tracker.on_missing(1, [digest(0)], at(0))
     tracker.on_received([digest(0)], at(0))
-    tracker.peer_closed(a_peer(9), at(0))
+    tracker.peer_closed(peer_with_id(9), at(0))
     assert len(tracker) == tracker.in_flight(9) == 0
     assert wire.sent == []
 
 
-class Tracker(RuleBasedStateMachine):
-    """Any order of events, checked from outside: one is asked at a time, and every announcer is asked eventually."""
+class TrackerMachine(RuleBasedStateMachine):
+    """Compares the tracker with a model. One peer is asked at a time, and every announcer is asked eventually."""
 
     PEERS = (1, 2, 3, 101, 102)
     OBJECTS = 12
@@ -294,34 +298,36 @@ class Tracker(RuleBasedStateMachine):
         self.wire = RecordingWire()
         self.tracker = RequestTracker(self.wire, Random(1), TIMEOUT_NS)
         self.now = Now(0, START_S)
-        self.present: dict[int, None] = {}
-        self.could: dict[int, dict[int, None]] = {}
-        """Object -> peers that announced it and have not failed."""
+        self.connected: dict[int, None] = {}
+        self.announcers: dict[int, dict[int, None]] = {}
+        """For each object, the peers that announced it and have not failed."""
         self.failed: dict[int, dict[int, None]] = {}
-        """Object -> peers that did not deliver it, or said that they lack it, while it was wanted."""
+        """For each object, the peers that did not deliver it, or reported it as missing."""
         self.pending: dict[int, tuple[int, int]] = {}
-        """Object -> the peer asked, and until when."""
+        """For each requested object, the peer that was asked and the request's deadline."""
 
     def teardown(self) -> None:
         self.patch.undo()
 
     def check_wants(self) -> None:
-        for peer_id, want in self.wire.take_sent():
+        for peer_id, want in self.wire.pop_sent():
             assert isinstance(want, Want)
             for object_hash in want.hashes:
                 number = NUMBERS[object_hash]
-                assert number not in self.pending, "asked of two at once"
-                assert peer_id in self.could[number], "asked of a peer that never announced it, or has failed"
-                assert peer_id in self.present
+                assert number not in self.pending, "the object is requested from two peers at once"
+                assert peer_id in self.announcers[number], (
+                    "the peer never announced the object, or has failed to deliver it"
+                )
+                assert peer_id in self.connected
                 self.pending[number] = (peer_id, self.now.mono_ns + TIMEOUT_NS)
 
     def drop(self, number: int, peer_id: int) -> None:
         """The object can no longer come from this peer."""
         if self.pending.get(number, (None,))[0] == peer_id:
             del self.pending[number]
-        del self.could[number][peer_id]
-        if not self.could[number]:
-            del self.could[number]
+        del self.announcers[number][peer_id]
+        if not self.announcers[number]:
+            del self.announcers[number]
             self.failed.pop(number, None)
 
     def fail(self, number: int, peer_id: int) -> None:
@@ -330,41 +336,41 @@ class Tracker(RuleBasedStateMachine):
 
     @rule(peer_id=st.sampled_from(PEERS))
     def join(self, peer_id: int) -> None:
-        if peer_id not in self.present:
-            self.present[peer_id] = None
-            self.tracker.peer_ready(a_peer(peer_id), self.now)
+        if peer_id not in self.connected:
+            self.connected[peer_id] = None
+            self.tracker.peer_ready(peer_with_id(peer_id), self.now)
 
     @rule(peer_id=st.sampled_from(PEERS), numbers=st.lists(st.integers(0, OBJECTS - 1), max_size=6))
     def announce(self, peer_id: int, numbers: list[int]) -> None:
-        tracked = {number for number, peers in self.could.items() if peer_id in peers}
+        tracked = {number for number, peers in self.announcers.items() if peer_id in peers}
         for number in numbers:
-            if peer_id in self.present and len(tracked) < 8 and peer_id not in self.failed.get(number, {}):
+            if peer_id in self.connected and len(tracked) < 8 and peer_id not in self.failed.get(number, {}):
                 tracked.add(number)
-                self.could.setdefault(number, {})[peer_id] = None
+                self.announcers.setdefault(number, {})[peer_id] = None
         self.tracker.on_announced(peer_id, map(digest, numbers), self.now)
         self.check_wants()
 
     @rule(numbers=st.lists(st.integers(0, OBJECTS - 1), max_size=4))
     def deliver(self, numbers: list[int]) -> None:
         for number in numbers:
-            for model in (self.could, self.failed, self.pending):
+            for model in (self.announcers, self.failed, self.pending):
                 model.pop(number, None)
         self.tracker.on_received(map(digest, numbers), self.now)
         self.check_wants()
 
     @rule(peer_id=st.sampled_from(PEERS), number=st.integers(0, OBJECTS - 1))
-    def lack(self, peer_id: int, number: int) -> None:
-        if peer_id in self.could.get(number, {}):
+    def report_missing(self, peer_id: int, number: int) -> None:
+        if peer_id in self.announcers.get(number, {}):
             self.fail(number, peer_id)
         self.tracker.on_missing(peer_id, [digest(number)], self.now)
         self.check_wants()
 
     @rule(peer_id=st.sampled_from(PEERS))
     def leave(self, peer_id: int) -> None:
-        self.present.pop(peer_id, None)
-        for number in [number for number, peers in self.could.items() if peer_id in peers]:
+        self.connected.pop(peer_id, None)
+        for number in [number for number, peers in self.announcers.items() if peer_id in peers]:
             self.drop(number, peer_id)
-        self.tracker.peer_closed(a_peer(peer_id), self.now)
+        self.tracker.peer_closed(peer_with_id(peer_id), self.now)
         self.check_wants()
 
     @rule(step_ns=st.integers(0, 6 * NS))
@@ -377,20 +383,20 @@ class Tracker(RuleBasedStateMachine):
         self.check_wants()
 
     @invariant()
-    def agrees(self) -> None:
-        assert len(self.tracker) == len(self.could)
+    def matches_the_model(self) -> None:
+        assert len(self.tracker) == len(self.announcers)
         assert self.tracker.deadline() == min((until for _, until in self.pending.values()), default=None)
-        loads = dict.fromkeys(self.present, 0)
+        loads = dict.fromkeys(self.connected, 0)
         for peer_id, _ in self.pending.values():
             loads[peer_id] += 1
         assert all(load <= 3 for load in loads.values())
         assert all(self.tracker.in_flight(peer_id) == load for peer_id, load in loads.items())
-        for number, peers in self.could.items():
+        for number, peers in self.announcers.items():
             if number not in self.pending:
                 assert all(loads[peer_id] >= 2 for peer_id in peers), "a peer with free capacity could have been asked"
 
 
-NUMBERS = {digest(number): number for number in range(Tracker.OBJECTS)}
+NUMBERS = {digest(number): number for number in range(TrackerMachine.OBJECTS)}
 
 
-TestTracker = Tracker.TestCase
+TestTracker = TrackerMachine.TestCase
