@@ -118,10 +118,12 @@ def test_tracked_announcements_are_bounded(stage: Stage) -> None:
     assert peer.closed is None
 
 
-def test_announcement_flood_does_not_block_other_peers(stage: Stage) -> None:
-    for _ in range(12):
-        stage.puppet().send(batched_messages("inv", TRANSACTION, UNKNOWN_HASHES[:5_000]))
-        UNKNOWN_HASHES.append(UNKNOWN_HASHES.pop(0))
+def test_announcement_flood_does_not_block_other_peers(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Three peers fill the table of announced transactions. A fourth peer still gets its share."""
+    monkeypatch.setattr("pychain.p2p.limits.MAX_OBJECTS_TRACKED", 3_000)
+    for start in range(0, 3_000, 1_000):
+        stage.puppet().send(batched_messages("inv", TRANSACTION, UNKNOWN_HASHES[start : start + 1_000]))
+    assert len(stage.node._parts.tracker) == 3_000
     honest = stage.puppet()
     honest.say("inv", TRANSACTION, [wire.sha256d(b"news")])
     assert honest.wanted(TRANSACTION) == [wire.sha256d(b"news")]

@@ -332,13 +332,11 @@ def test_refused_transfer_is_not_requested_until_the_next_tip(stage: Stage) -> N
     assert announcing_peer.wanted(TRANSACTION) == [txid(raw)]
 
 
-def test_set_of_refused_transfers_is_bounded(stage: Stage) -> None:
-    peer = stage.puppet()
-    stage.wait(0.1)
-    for start in range(0, 12_000, 500):
-        peer.say("txs", [pay(UNFUNDED, number, fee=1) for number in range(start, start + 500)])
-        stage.wait(0.2)
-    assert len(stage.node._parts.ledger.transfers._rejected) <= 20_000
+def test_set_of_refused_transfers_is_bounded(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The set keeps at least `RECENT_REJECTS` txids, and at most twice as many."""
+    monkeypatch.setattr("pychain.ledger.mempool.intake.RECENT_REJECTS", 100)
+    stage.puppet().say("txs", [pay(UNFUNDED, sequence, fee=1) for sequence in range(500)])
+    assert 100 <= len(stage.node._parts.ledger.transfers._rejected) <= 200
     assert mempool(stage) == []
 
 
