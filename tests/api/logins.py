@@ -1,4 +1,4 @@
-"""The logins of browsers without a node, under a clock that a test moves."""
+"""A harness for the browser login routes. It needs no node, and the test controls its clocks."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ ANNA = dev_key(1)
 
 
 class LoginDesk:
-    """`Logins` of a closed network whose only named account is `ANNA`. `slept_s` sums the delays of its answers."""
+    """Runs the `Logins` of a closed network whose only named account is `ANNA`.
+
+    It is also their clock: tests set `mono_s` and `wall_s`, and `slept_s` sums the delays of the responses.
+    """
 
     def __init__(self, seed: int = 0) -> None:
         self.mono_s, self.wall_s, self.slept_s = 0, 1_800_000_000, 0.0
@@ -46,8 +49,8 @@ class LoginDesk:
 
     def log_in(self, challenge: bytes) -> bytes | None:
         """Returns the cookie that `ANNA` gets for signing a challenge, or None if she is refused."""
-        answer = self.post(login_body(challenge))
-        return dict(answer.headers).get(b"set-cookie", b"").partition(b";")[0] or None
+        response = self.post(login_body(challenge))
+        return dict(response.headers).get(b"set-cookie", b"").partition(b";")[0] or None
 
     def accepts(self, cookie: bytes | None) -> bool:
         return self.logins.verify(request(cookie or b"")) is not None

@@ -1,4 +1,4 @@
-"""A real node for the API's tests, called by plain HTTP, so that server and test share no code."""
+"""A real node for the API's tests. It is called by plain HTTP, so that server and test share no code."""
 
 from __future__ import annotations
 
@@ -35,33 +35,33 @@ class Caller:
     path = "/rpc"
 
     def __init__(self, host: str, port: int, authorization: str) -> None:
-        self._where = (host, port, authorization)
+        self._endpoint = (host, port, authorization)
         self.authorization = authorization
         self._connection = http.client.HTTPConnection(host, port, timeout=TIMEOUT_S)
 
     def another(self) -> Caller:
         """Open a second connection, for concurrent calls."""
-        return Caller(*self._where)
+        return Caller(*self._endpoint)
 
     def as_user(self, authorization: str) -> Caller:
         """Open a connection with another user's credentials."""
-        return Caller(*self._where[:2], authorization)
+        return Caller(*self._endpoint[:2], authorization)
 
     def close(self) -> None:
         self._connection.close()
 
     def call(self, method: str, *params: Any, **named: Any) -> Any:
         """Call a method and return its result. Raises ApiError if the node returns an error."""
-        document = {"jsonrpc": "2.0", "id": 1, "method": method, "params": named or params}
-        headers = {"Content-Type": "application/json", "Authorization": self._where[2]}
-        stream = self._connection.sock
-        if stream is not None and select([stream], [], [], 0)[0]:  # the node has closed the idle connection
+        request = {"jsonrpc": "2.0", "id": 1, "method": method, "params": named or params}
+        headers = {"Content-Type": "application/json", "Authorization": self._endpoint[2]}
+        sock = self._connection.sock
+        if sock is not None and select([sock], [], [], 0)[0]:  # the node has closed the idle connection
             self._connection.close()
-        self._connection.request("POST", self.path, json.dumps(document), headers)
-        answer = json.loads(self._connection.getresponse().read())
-        if "error" in answer:
-            raise ApiError(answer["error"]["code"], answer["error"]["message"])
-        return answer["result"]
+        self._connection.request("POST", self.path, json.dumps(request), headers)
+        response = json.loads(self._connection.getresponse().read())
+        if "error" in response:
+            raise ApiError(response["error"]["code"], response["error"]["message"])
+        return response["result"]
 
 
 class ApiNode(Caller):

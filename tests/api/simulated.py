@@ -17,7 +17,7 @@ START = SPEC.genesis_time + 1000
 
 
 def simulated() -> Host:
-    """A host with the settings that a daemon has on a dev network."""
+    """Start a simulated host with the settings that a daemon has on a dev network."""
     rulebook = Rulebook(SPEC)
     world = World(rulebook, seed=1, start_wall_s=START)
     host = world.add("host", config=NodeConfig(rulebook, mempool=MempoolLimits(relay_fee=0)))
@@ -32,7 +32,7 @@ def mine(host: Host, count: int = 1, key: PrivateKey | None = None) -> list[str]
 
 
 def pay(host: Host, payer: int, fee: int = 0, *, amount: int = 1, sequence: int | None = None) -> str:
-    """Send a transfer from one of the funded keys to the next, and return its txid."""
+    """Send a transfer from development key number `payer` to key number `payer + 1`, and return its txid."""
     if sequence is None:
         sequence = host.api.call("getaccount", address(dev_key(payer)))["pending_sequence"]
     payment = Payment(dev_key(payer + 1).public_key, amount, fee)

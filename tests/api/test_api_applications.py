@@ -32,17 +32,19 @@ def node(pychain_network: MakeNetwork) -> Node:
 
 
 def error_code(node: Node, method: str, *params: Any) -> int:
+    """Make a call that must fail, and return its error code (see `pychain.api.errors.Code`)."""
     with pytest.raises(RpcError) as caught:
         node.call(method, *params)
     return caught.value.code
 
 
-def api_of(node: Node) -> Any:
+def simulated_api(node: Node) -> Any:
     assert node.network.simulation is not None
     return node.network.simulation.hosts[f"node{node.index}"].api
 
 
-def note(node: Node, number: int, text: str | None) -> str:
+def send_note(node: Node, number: int, text: str | None) -> str:
+    """Call the action `note` of the application `trouble`, which stores a text under a number. Returns the txid."""
     return str(node.call("dev_callapp", "trouble", "note", {"number": number, "text": text}))
 
 
@@ -67,8 +69,8 @@ def test_voter_without_coins_can_vote_once(node: Node) -> None:
 @pytest.mark.usefixtures("_world")
 def test_receipt_follows_a_call_from_dry_run_to_block(node: Node) -> None:
     sender, arguments = node.wallet(0).address, {"number": 1, "text": "a"}
-    dry = node.call("testappcall", "trouble", sender, "note", arguments)
-    assert dry == {
+    dry_run = node.call("testappcall", "trouble", sender, "note", arguments)
+    assert dry_run == {
         **dict.fromkeys(("txid", "reason", "traceback", "height", "blockhash")),
         "status": "done",
         "result": 1,
@@ -77,17 +79,19 @@ def test_receipt_follows_a_call_from_dry_run_to_block(node: Node) -> None:
         "sender": sender,
         "confirmations": 0,
     }
-    txid = note(node, 1, "a")
-    assert node.call("getappreceipt", "trouble", txid) == dry | {"txid": txid, "status": "pending", "result": None}
+    txid = send_note(node, 1, "a")
+    assert node.call("getappreceipt", "trouble", txid) == dry_run | {"txid": txid, "status": "pending", "result": None}
+    # `note` returns the number of notes. A dry run sees the pending call, so it counts two.
     assert node.call("testappcall", "trouble", sender, "note", {"number": 2, "text": "b"})["result"] == 2
     block, _ = node.mine(2)
-    mined = dry | {"txid": txid, "height": 1, "blockhash": block, "confirmations": 2}
+    mined = dry_run | {"txid": txid, "height": 1, "blockhash": block, "confirmations": 2}
     assert node.call("getappreceipt", "trouble", txid) == mined
     assert error_code(node, "getappreceipt", "ballot", txid) == -5
 
 
 @simulated
 def test_dry_run_behind_a_long_queue_is_skipped(node: Node) -> None:
+    """A dry run executes at most 100 pending calls first. With 101 it is skipped."""
     for count, expected in ((100, "done"), (1, "skipped")):
         send_notes(node.call, Random(1), count)
         assert node.call("testappcall", "trouble", node.wallet(0).address, "act", {"how": ""})["status"] == expected
@@ -97,14 +101,15 @@ def test_dry_run_behind_a_long_queue_is_skipped(node: Node) -> None:
 def test_rows_and_receipts_are_paged(node: Node) -> None:
     txids = []
     for number in range(6):
-        txids.append(note(node, 3 - number, "a"))
+        txids.append(send_note(node, 3 - number, "a"))
+        # Mine after every second call, so that each block has two.
         node.mine(number % 2)
-    for method, names, field in (("getapprows", ["notes"], "rows"), ("listappreceipts", [], "receipts")):
-        first = node.call(method, "trouble", *names, None, 3)
-        second = node.call(method, "trouble", *names, first["next"], 3)
+    for method, table_argument, field in (("getapprows", ["notes"], "rows"), ("listappreceipts", [], "receipts")):
+        first = node.call(method, "trouble", *table_argument, None, 3)
+        second = node.call(method, "trouble", *table_argument, first["next"], 3)
         assert second["next"] is None
-        found = [each.get("txid", each.get("key")) for each in first[field] + second[field]]
-        assert found == (list(range(-2, 4)) if names else txids[::-1])
+        keys_or_txids = [each.get("txid", each.get("key")) for each in first[field] + second[field]]
+        assert keys_or_txids == (list(range(-2, 4)) if table_argument else txids[::-1])
 
 
 @pytest.mark.parametrize(
@@ -130,14 +135,14 @@ def test_rows_and_receipts_are_paged(node: Node) -> None:
 )
 @simulated
 def test_resource_errors_have_their_status_and_code(node: Node, path: str, status: int, code: int) -> None:
-    reply = api_of(node).get(path)
+    reply = simulated_api(node).get(path)
     assert (reply.status, reply.body["error"]["code"]) == (status, code)
     assert node.call("getapp", "trouble")["state"] == "ready"
 
 
 @simulated
 def test_methods_and_resources_agree_and_match_their_schemas(node: Node) -> None:
-    txid, api = note(node, 1, "a"), api_of(node)
+    txid, api = send_note(node, 1, "a"), simulated_api(node)
     node.mine()
     document = node.call("rpc.discover")
     schemas = {method["name"]: method["result"]["schema"] for method in document["methods"]}
@@ -167,6 +172,7 @@ def test_invalid_calls_and_pruning_are_refused(node: Node) -> None:
 
 @simulated
 def test_failed_hook_is_logged(node: Node) -> None:
+    # The payment hook of `trouble` fails for the amount 13.
     txid = node.wallet(0).send(node.wallet(1), 13)
     node.mine()
     assert node.call("getappreceipt", "trouble", txid)["status"] == "failed"
@@ -176,8 +182,10 @@ def test_failed_hook_is_logged(node: Node) -> None:
 @simulated
 def test_stall_lasts_until_its_block_is_disconnected(node: Node) -> None:
     node.mine()
+    # This call imports a module that is not installed, which stalls the application.
     txid = node.call("dev_callapp", "trouble", "act", {"how": "import"})
     node.mine(2)
+    # The second round checks that the stall survives a restart.
     for _ in range(2):
         assert error_code(node, "getapprows", "trouble", "notes") == -10
         assert node.call("getapprows", "ballot", "polls")["height"] == 3
@@ -191,14 +199,16 @@ def test_stall_lasts_until_its_block_is_disconnected(node: Node) -> None:
 
 @simulated
 def test_blocks_precede_reads_and_the_read_queue_is_bounded(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each job takes 3 virtual seconds, five reads may wait, and a read times out after 10 seconds."""
     monkeypatch.setattr(simulated_apps, "JOB_S", 3)
     monkeypatch.setattr(follower, "MAX_WAITING_READS", 5)
     node.network.sleep(1)
-    reads = [api_of(node).begin("getapprows", "trouble", "notes") for _ in range(6)]
+    reads = [simulated_api(node).begin("getapprows", "trouble", "notes") for _ in range(6)]
     with pytest.raises(ApiError, match="too busy") as caught:
         reads.pop().wait()
     assert caught.value.code == -10
     node.mine()
+    # The first read was already running. The new block was executed before the other reads.
     assert [read.wait()["height"] for read in reads[:3]] == [0, 1, 1]
     for read in reads[3:]:
         with pytest.raises(ApiError, match="after 10 seconds"):
@@ -211,16 +221,17 @@ def test_peers_with_a_different_digest_are_counted(pychain_network: MakeNetwork,
     file.write_text(source)
     net = pychain_network(3, apps=[file])
 
-    def differing() -> list[int]:
+    def peers_differing() -> list[int]:
         net.sleep(5)
         return [each.call("getapp", "trouble")["peers_differing"] for each in net.awake]
 
-    note(net[0], 1, "a")
+    send_note(net[0], 1, "a")
     net[0].mine()
-    assert differing() == [0, 0, 0]
+    assert peers_differing() == [0, 0, 0]
+    # Node 2 restarts with a changed application, which gives another digest.
     file.write_text(source.replace("] = text", "] = text.upper()"))
     net[2].restart()
-    assert differing() == [1, 1, 2]
+    assert peers_differing() == [1, 1, 2]
     assert [each.call("getapp", "trouble")["history_changed"] for each in net] == [False, False, True]
     assert "1 peer has a different digest" in net[0].call("getblockchaininfo")["warnings"]
 
@@ -232,9 +243,9 @@ def test_peers_with_a_different_digest_are_counted(pychain_network: MakeNetwork,
     net[2].restart()
     net[0].wallet(0).send(net[0].wallet(1), 5)
     net[0].mine(3)
-    assert differing() == [1, 1, 0]
+    assert peers_differing() == [1, 1, 0]
     net[2].kill()
-    assert differing() == [0, 0]
+    assert peers_differing() == [0, 0]
 
 
 @simulated

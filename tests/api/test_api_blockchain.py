@@ -18,12 +18,12 @@ from pychain.wallet.keys import dev_key
 from tests.api.node import SPEC, ApiError, ApiNode, address
 from tests.daemon.process import TIMEOUT_S
 
-ABSENT = "00" * 31 + "01"
+UNKNOWN_HASH = "00" * 31 + "01"
 
 
 @pytest.fixture(scope="module", autouse=True)
-def _chain(node: ApiNode) -> None:
-    """Twenty blocks, two transfers in the last."""
+def _mine_twenty_blocks(node: ApiNode) -> None:
+    """Mine twenty blocks. The last has two transfers of 1,000 base units, with the fees 5 and 7."""
     node.generate(19)
     for fee in (5, 7):
         node.call("sendrawtransaction", node.transfer(dev_key(0), dev_key(1), 1000, fee))
@@ -60,17 +60,17 @@ def test_getblockheaders_returns_a_range_of_headers(node: ApiNode) -> None:
 def test_verbose_header_matches_its_raw_bytes(node: ApiNode) -> None:
     block_hash = node.call("getblockhash", 7)
     header = decode_header(bytes.fromhex(node.call("getblockheader", block_hash, False)))
-    shown = node.call("getblockheader", block_hash)
-    assert hash_hex(header.hash) == shown["hash"] == block_hash
-    assert (shown["version"], shown["versionHex"]) == (header.version, "00000001")
-    assert (shown["time"], shown["nonce"], int(shown["bits"], 16)) == (header.time, header.nonce, header.bits)
-    assert shown["merkleroot"] == hash_hex(header.merkle_root)
-    assert shown["previousblockhash"] == hash_hex(header.prev_hash) == node.call("getblockhash", 6)
-    assert shown["nextblockhash"] == node.call("getblockhash", 8)
-    assert (shown["height"], shown["confirmations"]) == (7, 14)
-    assert int(shown["target"], 16) == 0x7FFFFF << 232
+    verbose = node.call("getblockheader", block_hash)
+    assert hash_hex(header.hash) == verbose["hash"] == block_hash
+    assert (verbose["version"], verbose["versionHex"]) == (header.version, "00000001")
+    assert (verbose["time"], verbose["nonce"], int(verbose["bits"], 16)) == (header.time, header.nonce, header.bits)
+    assert verbose["merkleroot"] == hash_hex(header.merkle_root)
+    assert verbose["previousblockhash"] == hash_hex(header.prev_hash) == node.call("getblockhash", 6)
+    assert verbose["nextblockhash"] == node.call("getblockhash", 8)
+    assert (verbose["height"], verbose["confirmations"]) == (7, 14)
+    assert int(verbose["target"], 16) == 0x7FFFFF << 232
     # the same bits, and so the same difficulty, as Core's regtest
-    assert shown["difficulty"] == pytest.approx(4.656542373906925e-10)
+    assert verbose["difficulty"] == pytest.approx(4.656542373906925e-10)
 
 
 def test_genesis_has_no_parent_and_the_tip_no_child(node: ApiNode) -> None:
@@ -82,18 +82,19 @@ def test_getblock_is_consistent_across_verbosity_levels(node: ApiNode) -> None:
     block_hash = node.call("getblockhash", 20)
     raw = bytes.fromhex(node.call("getblock", block_hash, 0))
     block = verify_block(SPEC, raw)
-    with_ids, whole = node.call("getblock", block_hash), node.call("getblock", block_hash, 2)
+    with_ids, with_details = node.call("getblock", block_hash), node.call("getblock", block_hash, 2)
     assert (
         with_ids == node.call("getblock", block_hash, 1) == node.call("getblock", blockhash=block_hash, verbosity=True)
     )
     assert node.call("getblock", block_hash, False) == raw.hex()
     txids = [hash_hex(transaction.txid) for transaction in block.transactions]
-    assert with_ids["tx"] == [tx["txid"] for tx in whole["tx"]] == txids
+    assert with_ids["tx"] == [tx["txid"] for tx in with_details["tx"]] == txids
     assert (with_ids["nTx"], with_ids["size"]) == (3, len(raw))
-    assert [tx["type"] for tx in whole["tx"]] == ["coinbase", "transfer", "transfer"]
-    assert bytes.fromhex("".join(tx["hex"] for tx in whole["tx"])) == raw[81:]
-    assert whole["tx"][0]["amount"] == SPEC.initial_subsidy + 12
-    assert {name: whole[name] for name in with_ids if name != "tx"} == {
+    assert [tx["type"] for tx in with_details["tx"]] == ["coinbase", "transfer", "transfer"]
+    # The transactions follow the 80-byte header and a one-byte count.
+    assert bytes.fromhex("".join(tx["hex"] for tx in with_details["tx"])) == raw[81:]
+    assert with_details["tx"][0]["amount"] == SPEC.initial_subsidy + 12  # the fees 5 and 7
+    assert {name: with_details[name] for name in with_ids if name != "tx"} == {
         name: value for name, value in with_ids.items() if name != "tx"
     }
 
@@ -115,6 +116,7 @@ def test_getchainspec_allows_recomputing_the_genesis_hash(node: ApiNode) -> None
 
 
 def test_getblockstats_reports_fees_and_sizes(node: ApiNode) -> None:
+    """Block 20 has two transfers of 155 bytes, with the fees 5 and 7. Fee rates are per 1,000 bytes."""
     stats = node.call("getblockstats", 20)
     assert (stats["txs"], stats["totalfee"], stats["total_out"], stats["subsidy"]) == (
         3,
@@ -140,8 +142,8 @@ def test_verifychain_passes_a_valid_chain(node: ApiNode, level: int, blocks: int
 
 def test_reconsiderblock_undoes_invalidateblock(node: ApiNode) -> None:
     old_tip, fork = node.call("getbestblockhash"), node.call("getblockhash", 18)
-    first_left = node.call("getblockhash", 19)
-    node.call("invalidateblock", first_left)
+    first_invalid = node.call("getblockhash", 19)
+    node.call("invalidateblock", first_invalid)
     assert node.call("getbestblockhash") == fork
     tips = node.call("getchaintips")
     assert tips == [
@@ -149,20 +151,21 @@ def test_reconsiderblock_undoes_invalidateblock(node: ApiNode) -> None:
         {"height": 20, "hash": old_tip, "branchlen": 2, "status": "invalid"},
     ]
     assert node.call("getblockheader", old_tip)["confirmations"] == -1
-    assert "nextblockhash" not in node.call("getblockheader", first_left)
-    assert node.call("getmempoolinfo")["size"] == 2, "its transfers are back"
-    node.call("reconsiderblock", first_left)
+    assert "nextblockhash" not in node.call("getblockheader", first_invalid)
+    assert node.call("getmempoolinfo")["size"] == 2, "the disconnected transfers return to the mempool"
+    node.call("reconsiderblock", first_invalid)
     assert node.call("getbestblockhash") == old_tip
     assert node.call("getmempoolinfo")["size"] == 0
 
 
-def test_wait_returns_at_once_if_the_condition_holds(node: ApiNode) -> None:
+def test_waitfor_methods_return_at_once_if_the_condition_holds(node: ApiNode) -> None:
     tip = {"hash": node.call("getbestblockhash"), "height": node.call("getblockcount")}
     assert node.call("waitforblockheight", tip["height"]) == tip
-    assert node.call("waitfornewblock", 0, ABSENT) == tip
+    assert node.call("waitfornewblock", 0, UNKNOWN_HASH) == tip
 
 
-def test_wait_returns_the_tip_after_its_timeout(node: ApiNode) -> None:
+def test_waitfor_methods_return_the_tip_after_their_timeout(node: ApiNode) -> None:
+    """The timeout is 20 ms."""
     tip = {"hash": node.call("getbestblockhash"), "height": node.call("getblockcount")}
     assert node.call("waitfornewblock", 20) == tip
     assert node.call("waitforblockheight", tip["height"] + 1, 20) == tip
@@ -170,54 +173,55 @@ def test_wait_returns_the_tip_after_its_timeout(node: ApiNode) -> None:
 
 def test_waitforblockheight_returns_the_awaited_block(tmp_path: Path) -> None:
     with ApiNode(tmp_path / "node") as node:
-        other = node.another()
-        found: list[object] = []
-        waiting = threading.Thread(target=lambda: found.append(other.call("waitforblockheight", 3)))
-        waiting.start()
+        second_connection = node.another()
+        results: list[object] = []
+        waiter = threading.Thread(target=lambda: results.append(second_connection.call("waitforblockheight", 3)))
+        waiter.start()
         node.generate(2)
-        assert waiting.is_alive()
+        assert waiter.is_alive()
         last = node.generate(1)[0]
-        waiting.join(TIMEOUT_S)
-        other.close()
-        assert found == [{"hash": last, "height": 3}]
+        waiter.join(TIMEOUT_S)
+        second_connection.close()
+        assert results == [{"hash": last, "height": 3}]
 
 
 @pytest.mark.parametrize(
-    ("method", "params", "code", "line"),
+    ("method", "params", "code", "message"),
     [
         ("getblockhash", [21], -8, "Block height out of range"),
         ("getblockhash", [-1], -8, ">= 0"),
         ("getblockhash", ["0"], -3, "Expected `int`"),
         ("getblockhash", [], -32602, "parameter 'height' is missing"),
-        ("getblockheader", [ABSENT], -5, "Block not found"),
+        ("getblockheader", [UNKNOWN_HASH], -5, "Block not found"),
         ("getblockheader", ["00"], -8, "64 hex digits"),
         ("getblockheader", ["zz" * 32], -8, "64 hex digits"),
-        ("getblock", [ABSENT], -5, "Block not found"),
-        ("getblock", [ABSENT, 4], -8, "<= 3"),
+        ("getblock", [UNKNOWN_HASH], -5, "Block not found"),
+        ("getblock", [UNKNOWN_HASH, 4], -8, "<= 3"),
         ("getchaintxstats", [20], -8, "between 0 and the block's height - 1"),
-        ("getchaintxstats", [None, ABSENT], -5, "Block not found"),
+        ("getchaintxstats", [None, UNKNOWN_HASH], -5, "Block not found"),
         ("getblockstats", [21], -8, "after current tip"),
-        ("getblockstats", [ABSENT], -5, "Block not found"),
+        ("getblockstats", [UNKNOWN_HASH], -5, "Block not found"),
         ("getblockstats", [1, ["nothing"]], -8, "Invalid selected statistic 'nothing'"),
         ("verifychain", [5], -8, "<= 4"),
         ("verifychain", [1, -1], -8, ">= 0"),
-        ("invalidateblock", [ABSENT], -5, "Block not found"),
-        ("reconsiderblock", [ABSENT], -5, "Block not found"),
-        ("preciousblock", [ABSENT], -5, "Block not found"),
+        ("invalidateblock", [UNKNOWN_HASH], -5, "Block not found"),
+        ("reconsiderblock", [UNKNOWN_HASH], -5, "Block not found"),
+        ("preciousblock", [UNKNOWN_HASH], -5, "Block not found"),
         ("invalidateblock", [hash_hex(SPEC.genesis_hash)], -1, "genesis cannot be invalidated"),
         ("waitfornewblock", [-1], -8, ">= 0"),
     ],
 )
 def test_invalid_call_gets_its_code_and_message(
-    node: ApiNode, method: str, params: list[object], code: int, line: str
+    node: ApiNode, method: str, params: list[object], code: int, message: str
 ) -> None:
     with pytest.raises(ApiError) as caught:
         node.call(method, *params)
     assert caught.value.code == code
-    assert line in caught.value.message
+    assert message in caught.value.message
 
 
 def test_miner_account_holds_its_rewards(node: ApiNode) -> None:
+    """Key 9 mined all 20 blocks. The reward of the last block, with 12 base units of fees, is not mature yet."""
     account = node.call("getaccount", address(dev_key(9)))
     allocated = dict(SPEC.allocations)[dev_key(9).public_key]
     assert account["balance"] == allocated + 19 * SPEC.initial_subsidy

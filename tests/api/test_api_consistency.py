@@ -33,17 +33,20 @@ class SlowNode(ApiNode):
 
 
 def poll_during(node: ApiNode, change: Callable[[Caller], object], poll: Callable[[], Any]) -> list[Any]:
-    """Returns what `poll` returns during a commit and once afterwards, without repeated results."""
-    another = node.another()
-    writer = threading.Thread(target=change, args=(another,))
+    """Call `poll` repeatedly while `change` runs in a thread, and once afterwards.
+
+    Returns the results without consecutive repeats.
+    """
+    second_connection = node.another()
+    writer = threading.Thread(target=change, args=(second_connection,))
     writer.start()
     seen = [poll()]
     while writer.is_alive():
         seen.append(poll())
     writer.join()
-    another.close()
+    second_connection.close()
     seen.append(poll())
-    return [answer for answer, _ in groupby(seen)]
+    return [result for result, _ in groupby(seen)]
 
 
 def test_transfer_stays_visible_during_a_slow_commit(tmp_path: Path) -> None:
@@ -53,6 +56,7 @@ def test_transfer_stays_visible_during_a_slow_commit(tmp_path: Path) -> None:
         txid = node.call("sendrawtransaction", node.transfer(dev_key(0), dev_key(1), 1))
 
         def poll() -> tuple[int, str, int, int]:
+            """Returns the confirmations, the search result's kind, the pending sequence and the available balance."""
             account = get(node.base, f"/api/v1/account/{payer}").json
             return (
                 node.call("getrawtransaction", txid, True)["confirmations"],
@@ -61,10 +65,10 @@ def test_transfer_stays_visible_during_a_slow_commit(tmp_path: Path) -> None:
                 account["available"],
             )
 
-        left = SPEC.allocations[0][1] - 1
-        before, after = (0, "transaction", 1, left), (1, "transaction", 1, left)
-        mined = poll_during(node, lambda caller: caller.call("generatetoaddress", 1, address(dev_key(9))), poll)
+        available = SPEC.allocations[0][1] - 1
+        before, after = (0, "transaction", 1, available), (1, "transaction", 1, available)
+        while_mining = poll_during(node, lambda caller: caller.call("generatetoaddress", 1, address(dev_key(9))), poll)
         tip = node.call("getbestblockhash")
-        undone = poll_during(node, lambda caller: caller.call("invalidateblock", tip), poll)
-        assert mined in ([before, after], [after])
-        assert undone in ([after, before], [before])
+        while_disconnecting = poll_during(node, lambda caller: caller.call("invalidateblock", tip), poll)
+        assert while_mining in ([before, after], [after])
+        assert while_disconnecting in ([after, before], [before])

@@ -25,13 +25,14 @@ def host() -> Host:
     return host
 
 
-def refusal(host: Host, method: str, *params: Any) -> tuple[int, str]:
+def call_error(host: Host, method: str, *params: Any) -> tuple[int, str]:
+    """Make a call that must fail, and return the error's code and message."""
     with pytest.raises(RpcError) as caught:
         host.api.call(method, *params)
     return caught.value.code, caught.value.message
 
 
-def signed(fee: int, sequence: int = 0, payer: int = 0) -> str:
+def signed_transfer(fee: int, sequence: int = 0, payer: int = 0) -> str:
     payment = Payment(dev_key(1).public_key, 1, fee)
     return sign_transfer(dev_key(payer), SPEC.genesis_hash, sequence, payment).raw.hex()
 
@@ -62,37 +63,38 @@ def signed(fee: int, sequence: int = 0, payer: int = 0) -> str:
 def test_legacy_and_alternative_arguments_give_the_same_result(
     host: Host, method: str, old: Any, new: list[Any]
 ) -> None:
+    """ "{tip}" and "{coinbase}" are placeholders for the tip's hash and the txid of its coinbase."""
     tip = host.api.call("getbestblockhash")
-    names = {"{tip}": tip, "{coinbase}": host.api.call("getblock", tip)["tx"][0]}
+    placeholders = {"{tip}": tip, "{coinbase}": host.api.call("getblock", tip)["tx"][0]}
 
-    def filled(value: Any) -> Any:
+    def fill_placeholders(value: Any) -> Any:
         if isinstance(value, list):
-            return [filled(each) for each in value]
+            return [fill_placeholders(each) for each in value]
         if isinstance(value, dict):
-            return {name: filled(each) for name, each in value.items()}
-        return names.get(value, value) if isinstance(value, str) else value
+            return {name: fill_placeholders(each) for name, each in value.items()}
+        return placeholders.get(value, value) if isinstance(value, str) else value
 
-    given = filled(old)
-    found = host.api.call(method, **given) if isinstance(given, dict) else host.api.call(method, *given)
-    expected = host.api.call(method, *filled(new))
+    params = fill_placeholders(old)
+    result = host.api.call(method, **params) if isinstance(params, dict) else host.api.call(method, *params)
+    expected = host.api.call(method, *fill_placeholders(new))
     if method == "getblocktemplate":  # each template has a different coinbase
-        found, expected = found["previousblockhash"], expected["previousblockhash"]
-    assert found == expected
+        result, expected = result["previousblockhash"], expected["previousblockhash"]
+    assert result == expected
 
 
 def test_argument_given_twice_is_refused(host: Host) -> None:
-    code, text = refusal_named(host, "getblock", {"args": ["ab" * 32], "blockhash": "ab" * 32})
+    code, text = call_error_named(host, "getblock", {"args": ["ab" * 32], "blockhash": "ab" * 32})
     assert (code, "blockhash specified twice" in text) == (-8, True)
 
 
-def refusal_named(host: Host, method: str, named: dict[str, Any]) -> tuple[int, str]:
+def call_error_named(host: Host, method: str, named: dict[str, Any]) -> tuple[int, str]:
     with pytest.raises(RpcError) as caught:
         host.api.call(method, **named)
     return caught.value.code, caught.value.message
 
 
 def test_getnetworkhashps_refuses_a_window_of_zero_blocks(host: Host) -> None:
-    assert refusal(host, "getnetworkhashps", 0)[0] == -8
+    assert call_error(host, "getnetworkhashps", 0)[0] == -8
 
 
 # --- fees
@@ -100,42 +102,42 @@ def test_getnetworkhashps_refuses_a_window_of_zero_blocks(host: Host) -> None:
 
 @pytest.mark.parametrize("limit", [None, 0, "0", False, True, 0.1, "0.00001", 0.00001])
 def test_fee_below_maxfeerate_is_accepted(host: Host, limit: object) -> None:
-    (found,) = host.api.call("testmempoolaccept", [signed(fee=100)], limit)
-    assert found["allowed"]
+    (result,) = host.api.call("testmempoolaccept", [signed_transfer(fee=100)], limit)
+    assert result["allowed"]
 
 
 @pytest.mark.parametrize(
-    ("more", "is_limited"), [([], True), ([False], True), ([0], False), ([None], False), ([True], False)]
+    ("maxfeerate_args", "is_limited"), [([], True), ([False], True), ([0], False), ([None], False), ([True], False)]
 )
-def test_default_maxfeerate_matches_bitcoin_core(more: list[object], is_limited: bool) -> None:
+def test_default_maxfeerate_matches_bitcoin_core(maxfeerate_args: list[object], is_limited: bool) -> None:
     """The default is 0.1 coins per kilobyte. It protects a client that confuses base units with coins and pays 10^8
     times too much.
     """
     host = simulated()
-    usual, slip = signed(fee=2_000), signed(fee=5_000 * COIN)
-    assert host.api.call("testmempoolaccept", [usual], *more)[0]["allowed"]
-    found = host.api.call("testmempoolaccept", [slip], *more)[0]
+    usual, excessive = signed_transfer(fee=2_000), signed_transfer(fee=5_000 * COIN)
+    assert host.api.call("testmempoolaccept", [usual], *maxfeerate_args)[0]["allowed"]
+    result = host.api.call("testmempoolaccept", [excessive], *maxfeerate_args)[0]
     if is_limited:
-        assert found["reject-reason"] == "max-fee-exceeded"
-        assert refusal(host, "sendrawtransaction", slip, *more)[0] == -25
+        assert result["reject-reason"] == "max-fee-exceeded"
+        assert call_error(host, "sendrawtransaction", excessive, *maxfeerate_args)[0] == -25
         assert host.api.call("getrawmempool") == []
     else:
-        assert found["allowed"]
-        txid = host.api.call("sendrawtransaction", slip, *more)
+        assert result["allowed"]
+        txid = host.api.call("sendrawtransaction", excessive, *maxfeerate_args)
         assert host.api.call("getrawmempool") == [txid]
 
 
 @pytest.mark.parametrize("method", ["sendrawtransaction", "testmempoolaccept"])
 def test_fee_above_maxfeerate_is_refused(host: Host, method: str) -> None:
-    raw = signed(fee=20_000)  # about 0.001 coins per kilobyte
+    raw = signed_transfer(fee=20_000)  # about 0.001 coins per kilobyte
     if method == "testmempoolaccept":
-        (found,) = host.api.call(method, [raw], 0.0001)
-        assert (found["allowed"], found["reject-reason"]) == (False, "max-fee-exceeded")
+        (result,) = host.api.call(method, [raw], 0.0001)
+        assert (result["allowed"], result["reject-reason"]) == (False, "max-fee-exceeded")
     else:
-        code, text = refusal(host, method, raw, "0.0001")
+        code, text = call_error(host, method, raw, "0.0001")
         assert (code, "maxfeerate is 0.0001" in text) == (-25, True)
-    for nonsense in (1, 5000, "a lot", -0.1):
-        assert refusal(host, method, [raw] if method == "testmempoolaccept" else raw, nonsense)[0] == -8
+    for invalid in (1, 5000, "a lot", -0.1):
+        assert call_error(host, method, [raw] if method == "testmempoolaccept" else raw, invalid)[0] == -8
 
 
 # --- the mempool
@@ -154,7 +156,7 @@ def test_mempool_ancestors_and_descendants_follow_the_sequence() -> None:
     assert state["txids"] == host.api.call("getrawmempool")
     pay(host, 4)
     assert host.api.call("getrawmempool", False, True)["mempool_sequence"] > state["mempool_sequence"]
-    assert refusal(host, "getrawmempool", True, True)[0] == -8
+    assert call_error(host, "getrawmempool", True, True)[0] == -8
 
 
 # --- the chain
@@ -168,6 +170,7 @@ def test_getchaintxstats_counts_transactions_over_a_window() -> None:
     (with_transfers,) = mine(host)
     mine(host, 2)
     stats = host.api.call("getchaintxstats", 3)
+    # Each sum is coinbases + transfers. The genesis block has a coinbase too.
     assert (stats["txcount"], stats["window_tx_count"], stats["window_block_count"]) == (8 + 3, 3 + 3, 3)
     assert stats["window_final_block_height"] == 7
     assert stats["txrate"] == pytest.approx(6 / stats["window_interval"])
@@ -175,8 +178,8 @@ def test_getchaintxstats_counts_transactions_over_a_window() -> None:
     assert (older["txcount"], older["window_tx_count"]) == (6 + 3, 1 + 3)
     host.api.call("invalidateblock", with_transfers)
     mine(host, 1)
-    assert host.api.call("getchaintxstats")["txcount"] == 6 + 3, "they are mined again"
-    assert refusal(host, "getchaintxstats", 1, with_transfers)[0] == -8
+    assert host.api.call("getchaintxstats")["txcount"] == 6 + 3, "the three transfers are mined again"
+    assert call_error(host, "getchaintxstats", 1, with_transfers)[0] == -8
     assert "window_interval" not in host.api.call("getchaintxstats", 0)
 
 
@@ -192,7 +195,7 @@ def test_preciousblock_breaks_a_tie_between_equal_blocks() -> None:
         host.api.call("preciousblock", preferred)
         assert host.api.call("getbestblockhash") == preferred
     host.api.call("preciousblock", host.api.call("getblockhash", 1))
-    assert host.api.call("getbestblockhash") == third, "less work is never better"
+    assert host.api.call("getbestblockhash") == third, "preciousblock cannot activate a chain with less work"
     (longer,) = mine(host)
     host.api.call("preciousblock", first)
     assert host.api.call("getbestblockhash") == longer
@@ -202,23 +205,24 @@ def test_submitheader_accepts_a_header_without_its_block() -> None:
     host, other = simulated(), simulated()
     mine(other, 3)
     headers = [other.api.call("getblockheader", other.api.call("getblockhash", height), False) for height in (1, 2, 3)]
-    code, text = refusal(host, "submitheader", headers[1])
+    code, text = call_error(host, "submitheader", headers[1])
     assert (code, "Must submit previous header" in text) == (-25, True)
     for header in (*headers, headers[0]):
         assert host.api.call("submitheader", header) is None
     info = host.api.call("getblockchaininfo")
     assert (info["headers"], info["blocks"]) == (3, 0)
-    early = bytearray.fromhex(headers[0])
-    early[68:72] = bytes(4)
-    assert refusal(host, "submitheader", early.hex())[0] == -25
-    for nonsense in ("", "00" * 79, headers[0] + "00", "zz"):
-        assert refusal(host, "submitheader", nonsense)[0] == -22
+    too_old = bytearray.fromhex(headers[0])
+    too_old[68:72] = bytes(4)  # the timestamp
+    assert call_error(host, "submitheader", too_old.hex())[0] == -25
+    for invalid in ("", "00" * 79, headers[0] + "00", "zz"):
+        assert call_error(host, "submitheader", invalid)[0] == -22
 
 
 # --- proposals (BIP 23)
 
 
-def changed(raw: str, at: int, value: bytes) -> str:
+def overwrite(raw: str, at: int, value: bytes) -> str:
+    """Returns a block in hex with `value` written at the byte offset `at`."""
     block = bytearray.fromhex(raw)
     block[at : at + len(value)] = value
     return block.hex()
@@ -227,27 +231,27 @@ def changed(raw: str, at: int, value: bytes) -> str:
 def test_block_proposal_is_validated_without_changing_the_chain() -> None:
     host = simulated()
     mine(host, 2)
-    raw = signed(fee=50)
+    raw = signed_transfer(fee=50)
     good = host.api.call("generateblock", MINER, [raw], False)["hex"]
 
-    def judge(data: str) -> Any:
+    def propose(data: str) -> Any:
         return host.api.call("getblocktemplate", {"mode": "proposal", "data": data})
 
     parent, merkle_root, time, bits, nonce = 4, 36, 68, 72, 76  # the offsets of the header's fields
-    assert judge(good) is None
-    assert judge(changed(good, nonce, b"\xff" * 4)) is None, "the proof of work does not count"
+    assert propose(good) is None
+    assert propose(overwrite(good, nonce, b"\xff" * 4)) is None, "a proposal needs no proof of work"
     assert host.api.call("getblockcount") == 2
-    assert judge(changed(good, parent, bytes(32))) == "inconclusive-not-best-prevblk"
-    assert judge(changed(good, merkle_root, bytes(32))) == "bad-txnmrklroot"
-    assert judge(changed(good, time, bytes(4))) == "time-too-old"
-    assert judge(changed(good, time, b"\xff" * 4)) == "time-too-new"
-    assert judge(changed(good, bits, bytes(4))) == "bad-diffbits"
-    sibling = host.api.call("generateblock", MINER, [signed(fee=50, payer=0)], False)["hex"]
+    assert propose(overwrite(good, parent, bytes(32))) == "inconclusive-not-best-prevblk"
+    assert propose(overwrite(good, merkle_root, bytes(32))) == "bad-txnmrklroot"
+    assert propose(overwrite(good, time, bytes(4))) == "time-too-old"
+    assert propose(overwrite(good, time, b"\xff" * 4)) == "time-too-new"
+    assert propose(overwrite(good, bits, bytes(4))) == "bad-diffbits"
+    sibling = host.api.call("generateblock", MINER, [signed_transfer(fee=50, payer=0)], False)["hex"]
     host.api.call("submitblock", good)
-    assert judge(good) == "duplicate"
-    assert judge(sibling) == "inconclusive-not-best-prevblk"
-    assert refusal(host, "getblocktemplate", {"mode": "proposal"})[0] == -22
-    assert refusal(host, "getblocktemplate", {"mode": "other"})[0] == -8
+    assert propose(good) == "duplicate"
+    assert propose(sibling) == "inconclusive-not-best-prevblk"
+    assert call_error(host, "getblocktemplate", {"mode": "proposal"})[0] == -22
+    assert call_error(host, "getblocktemplate", {"mode": "other"})[0] == -8
 
 
 def test_getrpcinfo_and_getindexinfo_report_the_current_state(host: Host) -> None:

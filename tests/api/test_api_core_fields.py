@@ -19,6 +19,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiNode]:
 
 @pytest.fixture
 def core(node: ApiNode) -> Iterator[Caller]:
+    """A connection to `POST /`, which responds in Bitcoin Core's formats. The `node` fixture calls `POST /rpc`."""
     caller = node.another()
     caller.path = "/"
     yield caller
@@ -38,7 +39,9 @@ def test_transfer_has_core_fields_while_pending_mined_and_stale(node: ApiNode, c
     assert core.call("getblockheader", block) == header | {"nTx": 2}
     assert core.call("getblockheader", block, False) == node.call("getblockheader", block, False)
     assert core.call("getblockstats", block)["avgfeerate"] == 1000 * 1000 // tested["size"]
-    assert core.call("testmempoolaccept", [raw]) == node.call("testmempoolaccept", [raw]), "refused: no size, no fee"
+    assert core.call("testmempoolaccept", [raw]) == node.call("testmempoolaccept", [raw]), (
+        "a refusal has no extra fields"
+    )
     for each in node.call("getblock", block)["tx"]:
         mined = node.call("getrawtransaction", each, True) | {"time": header["time"]}
         assert core.call("getrawtransaction", txid=each, verbosity=1) == mined
@@ -51,6 +54,7 @@ def test_transfer_has_core_fields_while_pending_mined_and_stale(node: ApiNode, c
 
 
 def test_header_without_its_block_reports_no_transactions(node: ApiNode, core: Caller) -> None:
+    """The revert makes the node forget the block, so that it can be given the header only."""
     snapshot = node.call("dev_snapshot")
     (block,) = node.generate(1)
     header = node.call("getblockheader", block, False)

@@ -17,7 +17,7 @@ from tests.api.web import EventSource
 
 
 @pytest.fixture(autouse=True)
-def _undone(node: ApiNode) -> Iterator[None]:
+def _reset_dev_settings(node: ApiNode) -> Iterator[None]:
     """Turn off whatever a test turned on, so that it does not affect the next test."""
     yield
     node.call("dev_automine", "off")
@@ -25,7 +25,7 @@ def _undone(node: ApiNode) -> Iterator[None]:
     node.call("setnetworkactive", True)
 
 
-def state(node: ApiNode) -> dict[str, Any]:
+def snapshot_state(node: ApiNode) -> dict[str, Any]:
     """Returns all the state that a snapshot covers."""
     return {
         "tip": node.call("getbestblockhash"),
@@ -34,22 +34,22 @@ def state(node: ApiNode) -> dict[str, Any]:
     }
 
 
-def send(node: ApiNode, sender: int, amount: int = 5) -> str:
+def send_transfer(node: ApiNode, sender: int, amount: int = 5) -> str:
     txid: str = node.call("sendrawtransaction", node.transfer(dev_key(sender), dev_key(4), amount, 100))
     return txid
 
 
 def test_revert_restores_blocks_transfers_and_balances(node: ApiNode) -> None:
     node.generate(1)
-    send(node, 0)
-    before = state(node)
+    send_transfer(node, 0)
+    before = snapshot_state(node)
     snapshot = node.call("dev_snapshot")
-    send(node, 1)
+    send_transfer(node, 1)
     node.generate(3)
-    send(node, 2)
-    assert state(node) != before
+    send_transfer(node, 2)
+    assert snapshot_state(node) != before
     assert node.call("dev_revert", snapshot) is True
-    assert state(node) == before
+    assert snapshot_state(node) == before
     node.generate(1)
     assert node.call("getrawmempool") == [], "the pending transfers are mined as if nothing had happened"
 
@@ -67,24 +67,24 @@ def test_revert_consumes_its_snapshot_and_all_later_ones(node: ApiNode) -> None:
 
 def test_revert_can_be_repeated(node: ApiNode) -> None:
     """Each round mines a new branch on the same block and reverts it, as a user's test suite does."""
-    before = state(node)
+    before = snapshot_state(node)
     for length in (3, 1, 2):
         snapshot = node.call("dev_snapshot")
         node.generate(length)
         assert node.call("dev_revert", snapshot) is True
-        assert state(node) == before
+        assert snapshot_state(node) == before
 
 
 def test_revert_undoes_a_reorganisation(node: ApiNode) -> None:
-    before = state(node)
+    before = snapshot_state(node)
     (old,) = node.generate(1)
-    snapshot, at_snapshot = node.call("dev_snapshot"), state(node)
+    snapshot, at_snapshot = node.call("dev_snapshot"), snapshot_state(node)
     node.call("invalidateblock", old)
     node.generate(2)
     assert node.call("dev_revert", snapshot) is True
-    assert state(node) == at_snapshot
+    assert snapshot_state(node) == at_snapshot
     node.call("invalidateblock", old)
-    assert node.call("getbestblockhash") == before["tip"], "the branch since then is forgotten"
+    assert node.call("getbestblockhash") == before["tip"], "the branch mined after the snapshot is gone"
 
 
 def test_revert_restores_the_mock_time(node: ApiNode) -> None:
@@ -114,17 +114,19 @@ def test_revert_turns_networking_off(node: ApiNode, tmp_path_factory: pytest.Tem
         node.process.until(lambda: node.call("getconnectioncount") == 1)
         node.generate(2)
         peer.process.until(lambda: peer.call("getbestblockhash") == node.call("getbestblockhash"))
-        ahead = peer.call("getblockcount")
+        peer_height = peer.call("getblockcount")
         assert node.call("dev_revert", snapshot) is True
         node.process.until(lambda: node.call("getconnectioncount") == 0)
         assert node.call("getnetworkinfo")["networkactive"] is False
         with pytest.raises(ApiError) as refused:
             node.call("addnode", peer.process.p2p, "onetry")
-        assert refused.value.code == -31
+        assert refused.value.code == -31  # the network is disabled
         assert node.call("setnetworkactive", True) is True
         node.call("addnode", peer.process.p2p, "onetry")
         node.process.until(lambda: node.call("getconnectioncount") == 1)
-        node.process.until(lambda: node.call("getblockcount") == ahead)  # the node downloads the reverted blocks again
+        node.process.until(
+            lambda: node.call("getblockcount") == peer_height
+        )  # the node downloads the reverted blocks again
 
 
 def test_automine_mines_each_transfer_on_arrival(node: ApiNode) -> None:
@@ -132,7 +134,7 @@ def test_automine_mines_each_transfer_on_arrival(node: ApiNode) -> None:
     with EventSource(node.base, "?types=tip") as events:
         assert node.call("dev_automine", "transaction", address(dev_key(7)))["mode"] == "transaction"
         for sender in (0, 1):
-            txid = send(node, sender)
+            txid = send_transfer(node, sender)
             events.next("tip")
             node.process.until(lambda: node.call("getrawmempool") == [])
             mined = node.call("getrawtransaction", txid, True)
@@ -140,7 +142,7 @@ def test_automine_mines_each_transfer_on_arrival(node: ApiNode) -> None:
             coinbase = node.call("getblock", mined["blockhash"], 2)["tx"][0]
             assert coinbase["recipient"] == address(dev_key(7))
         assert node.call("dev_automine", False)["mode"] == "off"
-        txid = send(node, 2)
+        txid = send_transfer(node, 2)
     assert node.call("getrawmempool") == [txid]
     assert node.call("dev_automine", True)["mode"] == "transaction"
     node.process.until(lambda: node.call("getrawmempool") == [])
@@ -156,6 +158,7 @@ def test_automine_mines_at_an_interval(node: ApiNode) -> None:
 def test_automine_refuses_an_invalid_mode(node: ApiNode, mode: Any) -> None:
     with pytest.raises(ApiError) as refused:
         node.call("dev_automine", mode)
+    # -3 is a wrong type, and -8 is an invalid value.
     assert refused.value.code in (-3, -8)
 
 
@@ -170,6 +173,7 @@ def test_dev_fund_pays_an_address(node: ApiNode) -> None:
     assert not any(each["mined"] for each in second)
     assert sorted(node.call("getrawmempool")) == sorted(each["txid"] for each in second)
     node.generate(1)
+    # Without an amount, dev_fund pays 100 coins.
     assert node.call("getaccount", to)["balance"] == 700 + 3 * 100 * COIN
     with pytest.raises(ApiError, match="no funded key can pay"):
         node.call("dev_fund", to, 2**62)
@@ -178,12 +182,12 @@ def test_dev_fund_pays_an_address(node: ApiNode) -> None:
 def test_droptransaction_removes_a_transfer_and_its_descendants(node: ApiNode) -> None:
     """The sender's later transfers depend on it and are dropped too, and its sequence can be reused."""
     node.generate(1)
-    kept, first, _, _ = (send(node, sender, amount) for sender, amount in ((1, 1), (0, 2), (0, 3), (0, 4)))
+    kept, first, _, _ = (send_transfer(node, sender, amount) for sender, amount in ((1, 1), (0, 2), (0, 3), (0, 4)))
     assert node.call("dev_droptransaction", first) is None
     assert node.call("getrawmempool") == [kept]
     with pytest.raises(ApiError, match="not in mempool"):
         node.call("dev_droptransaction", first)
-    again = send(node, 0, 2)
+    again = send_transfer(node, 0, 2)
     node.generate(1)
     assert node.call("getrawtransaction", again, True)["confirmations"] == 1
 

@@ -13,7 +13,7 @@ from pychain.api.methods.control import GROUPS
 from pychain.api.reference.describe import method_text, page
 
 METHODS = method_table(GROUPS, dev=True)
-PROMISED = [
+STABLE_METHODS = [
     "getblockchaininfo",
     "getbestblockhash",
     "getblockcount",
@@ -64,8 +64,8 @@ PROMISED = [
 """Names that programs depend on."""
 
 
-@pytest.mark.parametrize("name", PROMISED)
-def test_every_promised_method_exists(name: str) -> None:
+@pytest.mark.parametrize("name", STABLE_METHODS)
+def test_every_stable_method_exists(name: str) -> None:
     assert name in METHODS
 
 

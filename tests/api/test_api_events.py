@@ -51,9 +51,9 @@ def test_types_parameter_filters_the_events(node: ApiNode) -> None:
     with EventSource(node.base, "?types=tx") as events, EventSource(node.base, "?types=tip") as tips:
         txid = node.call("sendrawtransaction", node.transfer(dev_key(2), dev_key(3), 5, 700))
         (block_hash,) = node.generate(1)
-        told = events.next()
-        assert told.kind == "tx"
-        assert (told.data["txid"], told.data["status"], told.data["fee"]) == (txid, "accepted", 700)
+        event = events.next()
+        assert event.kind == "tx"
+        assert (event.data["txid"], event.data["status"], event.data["fee"]) == (txid, "accepted", 700)
         assert tips.next().data["hash"] == block_hash
 
 
@@ -87,11 +87,12 @@ def test_head_request_gets_the_stream_headers_only(node: ApiNode) -> None:
     assert reply.headers["cache-control"] == "no-store"
 
 
-@pytest.mark.parametrize("by", ["greeting", "head"])
-def test_listener_can_resume_before_its_first_event(node: ApiNode, by: str) -> None:
+@pytest.mark.parametrize("id_source", ["greeting", "head"])
+def test_listener_can_resume_before_its_first_event(node: ApiNode, id_source: str) -> None:
+    """The node sends the current event id in the stream's first message and in a response header."""
     with urlopen(f"{node.base}/api/v1/events?types=tip", timeout=TIMEOUT_S) as stream:
-        greeting = dict(line.decode().rstrip().split(": ") for line in iter(stream.readline, b"\n"))
-        last = greeting["id"] if by == "greeting" else stream.headers["last-event-id"]
+        first_message = dict(line.decode().rstrip().split(": ") for line in iter(stream.readline, b"\n"))
+        last = first_message["id"] if id_source == "greeting" else stream.headers["last-event-id"]
     missed = node.generate(2)
     with EventSource(node.base, "?types=tip", last_event_id=last) as events:
         assert [events.next().data["hash"] for _ in missed] == missed
@@ -100,12 +101,12 @@ def test_listener_can_resume_before_its_first_event(node: ApiNode, by: str) -> N
 def test_each_event_is_a_separate_http_chunk(node: ApiNode) -> None:
     """Otherwise the `requests` library would wait for 128 more bytes before it delivers the event."""
     with requests.get(f"{node.base}/api/v1/events?types=tip", stream=True, timeout=TIMEOUT_S) as stream:
-        pieces = iter(stream)
-        assert next(pieces).endswith(b"\n\n")
+        chunks = iter(stream)
+        assert next(chunks).endswith(b"\n\n")
         for block_hash in node.generate(1):
-            event = next(pieces)
+            event = next(chunks)
             while not event.endswith(b"\n\n"):
-                event += next(pieces)
+                event += next(chunks)
             assert block_hash.encode() in event
 
 
@@ -121,7 +122,7 @@ def test_http_1_0_stream_is_not_chunked(node: ApiNode) -> None:
 def _read_until(stream: socket.socket, end: bytes) -> bytes:
     data = b""
     while not data.endswith(end):
-        data += stream.recv(4096) or pytest.fail(f"it ended: {data!r}")
+        data += stream.recv(4096) or pytest.fail(f"the stream ended early: {data!r}")
     return data
 
 

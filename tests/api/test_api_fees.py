@@ -33,7 +33,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiNode]:
         yield api_node
 
 
-def send(node: ApiNode, key_number: int, count: int, fee: int) -> None:
+def send_transfers(node: ApiNode, key_number: int, count: int, fee: int) -> None:
     """Sends `count` transfers of 155 bytes from one account."""
     key = dev_key(key_number)
     first = node.call("getaccount", encode_address("dpyc", key.public_key))["pending_sequence"]
@@ -42,28 +42,31 @@ def send(node: ApiNode, key_number: int, count: int, fee: int) -> None:
         node.call("sendrawtransaction", sign_transfer(key, SPEC.genesis_hash, sequence, payment).raw.hex())
 
 
-def rate(node: ApiNode, target: int) -> int:
-    answer = node.call("estimatesmartfee", target)
-    assert answer["blocks"] == target
-    suggested: int = answer["feerate"]
-    return suggested
+def estimate(node: ApiNode, target: int) -> int:
+    """Returns the estimated fee rate, in base units per 1,000 bytes, for confirmation within `target` blocks."""
+    result = node.call("estimatesmartfee", target)
+    assert result["blocks"] == target
+    fee_rate: int = result["feerate"]
+    return fee_rate
 
 
 @pytest.mark.wide
 def test_estimate_uses_the_mempool_and_recent_blocks(node: ApiNode) -> None:
-    assert rate(node, 1) == 1000, "nobody is there"
+    assert estimate(node, 1) == 1000, "an empty mempool gives the relay fee"
     node.call("generatetoaddress", 2, MINER)
     for number in (1, 2, 3):
-        send(node, number, 15, fee=1550 * number)  # 10,000 base units a kilobyte, times 1 to 3
-    node.process.until(lambda: rate(node, 1) > 1000)  # a scan of the mempool is cached for two seconds
-    assert [rate(node, target) for target in (1, 2, 3)] == [20_001, 10_001, 1000]
+        send_transfers(node, number, 15, fee=1550 * number)  # 10,000 base units a kilobyte, times 1 to 3
+    node.process.until(lambda: estimate(node, 1) > 1000)  # a scan of the mempool is cached for two seconds
+    # The estimate outbids the best transfer that does not fit into `target` blocks.
+    assert [estimate(node, target) for target in (1, 2, 3)] == [20_001, 10_001, 1000]
     node.call("generatetoaddress", 1, MINER)  # the fourteen with the highest fees fit
-    node.process.until(lambda: rate(node, 2) == 1000)
-    assert rate(node, 1) == 30_000, "one block was full of those"
+    node.process.until(lambda: estimate(node, 2) == 1000)
+    assert estimate(node, 1) == 30_000, "the last block was full at this fee rate"
 
 
 @pytest.mark.parametrize("target", [0, -1, 1009, "3", 1.5])
 def test_target_out_of_range_is_refused(node: ApiNode, target: object) -> None:
     with pytest.raises(ApiError) as refused:
         node.call("estimatesmartfee", target)
+    # -8 is an invalid value, and -3 is a wrong type.
     assert refused.value.code in (-8, -3)

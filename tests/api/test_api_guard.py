@@ -1,4 +1,4 @@
-"""Access control: hosts against DNS rebinding, and passwords."""
+"""Access control: the Host check against DNS rebinding, and passwords."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pychain.api.http.guard import MAX_ACCEPTED, BasicAuth, HostGuard, credentia
 from pychain.base.errors import ConfigError
 
 
-def basic(text: str | bytes) -> bytes:
+def basic_header(text: str | bytes) -> bytes:
     raw = text if isinstance(text, bytes) else text.encode()
     return b"Basic " + base64.b64encode(raw)
 
@@ -39,7 +39,7 @@ def basic(text: str | bytes) -> bytes:
 def test_loopback_and_configured_hosts_are_allowed(host: bytes) -> None:
     guard = HostGuard(["node.example", "192.0.2.7", "[2001:db8::7]"])
     assert guard.allows(host)
-    assert guard.allows(host), "and again, when it is known"
+    assert guard.allows(host), "the cached result is the same"
 
 
 @pytest.mark.parametrize(
@@ -79,32 +79,33 @@ AUTH = BasicAuth({"__cookie__": credential("c0ffee"), "zoe": credential("päss:w
 @pytest.mark.parametrize(
     "header",
     [
-        basic("__cookie__:c0ffee"),
-        basic("zoe:päss:word"),
-        b"basic " + basic("__cookie__:c0ffee")[6:],
-        b"Basic  " + basic("__cookie__:c0ffee")[6:],
+        basic_header("__cookie__:c0ffee"),
+        basic_header("zoe:päss:word"),
+        b"basic " + basic_header("__cookie__:c0ffee")[6:],
+        b"Basic  " + basic_header("__cookie__:c0ffee")[6:],
     ],
 )
 def test_valid_credentials_are_accepted(header: bytes) -> None:
     assert AUTH.allows(header)
-    assert AUTH.allows(header), "and again, when they are known"
+    assert AUTH.allows(header), "the cached result is the same"
 
 
 def test_authentication_works_after_its_cache_overflows() -> None:
     auth = BasicAuth({"zoe": credential("secret")})
-    headers = [b"Basic" + b" " * count + basic("zoe:secret")[6:] for count in range(1, 3 * MAX_ACCEPTED)]
+    # Extra spaces give many different valid headers, and each takes an entry in the cache.
+    headers = [b"Basic" + b" " * count + basic_header("zoe:secret")[6:] for count in range(1, 3 * MAX_ACCEPTED)]
     assert all(auth.allows(header) for header in headers)
-    assert not auth.allows(basic("zoe:secre"))
+    assert not auth.allows(basic_header("zoe:secre"))
 
 
 def test_password_is_stored_in_the_rpcauth_format_of_core() -> None:
     # HMAC-SHA256 with the salt's text as the key, as in share/rpcauth/rpcauth.py. This is RFC 4231's second vector.
-    kept = credential("what do ya want for nothing?", salt="Jefe")
-    assert kept.digest == "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843"
-    drawn = credential("secret")
-    assert drawn != credential("secret"), "each has a salt of its own"
-    assert parse_credential(str(drawn)) == drawn
-    assert parse_credential(f"{drawn.salt}${drawn.digest.upper()}") == drawn
+    stored = credential("what do ya want for nothing?", salt="Jefe")
+    assert stored.digest == "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843"
+    salted = credential("secret")
+    assert salted != credential("secret"), "each credential gets a random salt"
+    assert parse_credential(str(salted)) == salted
+    assert parse_credential(f"{salted.salt}${salted.digest.upper()}") == salted
 
 
 @pytest.mark.parametrize("text", ["", "secret", "$", "ab$", "$" + "0" * 64, "ab$" + "0" * 63, "zz$" + "0" * 64])
@@ -122,14 +123,14 @@ def test_malformed_credential_is_refused(text: str) -> None:
         b"Basic !!!",
         b"Basic " + b"=" * 7,
         b"Bearer c0ffee",
-        basic(""),
-        basic(":"),
-        basic("__cookie__"),
-        basic("__cookie__:"),
-        basic("__cookie__:c0ffe"),
-        basic("__cookie__:c0ffee "),
-        basic("zoe:c0ffee"),
-        basic(b"\xff\xfe"),
+        basic_header(""),
+        basic_header(":"),
+        basic_header("__cookie__"),
+        basic_header("__cookie__:"),
+        basic_header("__cookie__:c0ffe"),
+        basic_header("__cookie__:c0ffee "),
+        basic_header("zoe:c0ffee"),
+        basic_header(b"\xff\xfe"),
     ],
 )
 def test_invalid_credentials_are_refused(header: bytes | None) -> None:

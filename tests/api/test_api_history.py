@@ -23,15 +23,15 @@ Pages = Iterator[list[dict[str, Any]]]
 
 @pytest.fixture
 def host() -> Host:
-    """Two blocks with payments to a shop: eight of them, then eight more."""
+    """A host with two blocks, each of which has eight payments to the shop."""
     host = simulated()
     for _ in range(2):
-        deposit(host)
+        send_deposits(host)
         mine(host)
     return host
 
 
-def deposit(host: Host, fees: Callable[[int], int] = lambda payer: payer * 5 % 8) -> list[str]:
+def send_deposits(host: Host, fees: Callable[[int], int] = lambda payer: payer * 5 % 8) -> list[str]:
     """Sends a payment to the shop from each payer. A block orders these payments by fee."""
     return [pay(host, payer, fees(payer)) for payer in PAYERS]
 
@@ -45,6 +45,7 @@ def pay(host: Host, payer: int, fee: int, to: PrivateKey = SHOP, sequence: int |
 
 
 def by_rpc(host: Host, count: int, **options: bool) -> Pages:
+    """Yields the pages of the shop's history from `getaccounthistory`."""
     before = None
     while page := host.api.call("getaccounthistory", address=address(SHOP), count=count, before=before, **options):
         yield page
@@ -52,6 +53,7 @@ def by_rpc(host: Host, count: int, **options: bool) -> Pages:
 
 
 def by_rest(host: Host, count: int, **options: bool) -> Pages:
+    """Yields the pages of the shop's history from the REST resource."""
     query = "".join(f"&{name}=true" for name in options)
     before = ""
     while before is not None:
@@ -64,7 +66,7 @@ def txids(entries: list[dict[str, Any]]) -> list[str]:
     return [entry["txid"] for entry in entries]
 
 
-def mined(host: Host) -> list[str]:
+def mined_txids(host: Host) -> list[str]:
     return txids(host.api.call("getaccounthistory", address(SHOP)))
 
 
@@ -73,17 +75,17 @@ def mined(host: Host) -> list[str]:
 def test_new_blocks_between_pages_neither_hide_nor_repeat_entries(
     host: Host, pages: Callable[..., Pages], fees: Callable[[int], int]
 ) -> None:
-    whole = mined(host)
-    deposit(host, fees)
-    reading = pages(host, 3)
-    found = next(reading)
+    history_before = mined_txids(host)
+    send_deposits(host, fees)
+    pager = pages(host, 3)
+    entries = next(pager)
     mine(host)
-    for page in reading:
-        found += page
-        deposit(host)
+    for page in pager:
+        entries += page
+        send_deposits(host)
         mine(host)
-    assert txids(found) == whole
-    assert all(entry["confirmations"] and entry["height"] and entry["blockhash"] for entry in found)
+    assert txids(entries) == history_before
+    assert all(entry["confirmations"] and entry["height"] and entry["blockhash"] for entry in entries)
 
 
 @pytest.mark.parametrize("pages", [by_rpc, by_rest])
@@ -91,15 +93,15 @@ def test_new_blocks_between_pages_neither_hide_nor_repeat_entries(
 def test_pending_payments_all_appear_on_the_first_page(
     host: Host, pages: Callable[..., Pages], fees: Callable[[int], int]
 ) -> None:
-    whole, pending = mined(host), deposit(host, fees)
-    reading = pages(host, 3, include_pending=True)
-    found = next(reading)
-    assert [entry["confirmations"] for entry in found] == [0] * len(pending) + [1] * 3
+    history_before, pending = mined_txids(host), send_deposits(host, fees)
+    pager = pages(host, 3, include_pending=True)
+    entries = next(pager)
+    assert [entry["confirmations"] for entry in entries] == [0] * len(pending) + [1] * 3
     mine(host)
-    for page in reading:
-        found += page
-    assert sorted(txids(found[: len(pending)])) == sorted(pending)
-    assert txids(found[len(pending) :]) == whole
+    for page in pager:
+        entries += page
+    assert sorted(txids(entries[: len(pending)])) == sorted(pending)
+    assert txids(entries[len(pending) :]) == history_before
 
 
 def test_history_with_only_pending_payments_has_one_page(host: Host) -> None:
@@ -113,7 +115,7 @@ def test_history_with_only_pending_payments_has_one_page(host: Host) -> None:
     assert txids(page()) == [second, first]
     assert page(first) == []
     mine(host)
-    assert len(page()) == 1, "the count is of mined ones"
+    assert len(page()) == 1, "the page size limits only mined entries"
     assert len(page(txids(page())[0])) == 1
 
 
@@ -121,7 +123,7 @@ def test_cursor_that_left_the_chain_is_an_error(host: Host) -> None:
     """The cursor was replaced or disconnected, so its position is unknown. An empty page would look like the end."""
     replaced = pay(host, 0, 1)
     pay(host, 0, 5_000, sequence=host.api.call("getaccount", address(dev_key(0)))["next_sequence"])
-    last = mined(host)[0]
+    last = mined_txids(host)[0]
     host.api.call("invalidateblock", host.api.call("getbestblockhash"))
     assert host.api.call("getrawtransaction", last, True)["confirmations"] == 0
     for before in (replaced, last):
@@ -134,12 +136,12 @@ def test_wallet_of_version_0_2_still_gets_pending_payments(host: Host) -> None:
     """Version 0.2 makes the same call as 0.1, which must not get pending payments. A header distinguishes them."""
     pending = pay(host, 0, 1)
 
-    def found(**headers: str) -> list[str]:
+    def history_txids(**headers: str) -> list[str]:
         call = {"id": 0, "method": "getaccounthistory", "params": [address(dev_key(0)), 20, None], "jsonrpc": "2.0"}
         reply = host.api.request("POST", "/rpc", json.dumps(call).encode(), headers)
         return txids(json.loads(reply.body)["result"])
 
-    assert found(**{"X-Pychain-Operator": "1"}) == [pending, *found()]
+    assert history_txids(**{"X-Pychain-Operator": "1"}) == [pending, *history_txids()]
 
 
 def test_default_history_never_credits_a_replaced_payment(host: Host) -> None:
@@ -155,10 +157,10 @@ def test_default_history_never_credits_a_replaced_payment(host: Host) -> None:
                 credited[entry["txid"]] = entry["amount"]
 
     poll()
-    had = sum(credited.values())
+    credited_before = sum(credited.values())
     pay(host, 0, 1)
     poll()
     pay(host, 0, 9_000, dev_key(0), host.api.call("getaccount", address(dev_key(0)))["next_sequence"])
     mine(host)
     poll()
-    assert sum(credited.values()) == had == host.api.call("getaccount", address(SHOP))["balance"]
+    assert sum(credited.values()) == credited_before == host.api.call("getaccount", address(SHOP))["balance"]

@@ -49,7 +49,7 @@ async def echo(context: Context, value: str, mode: Literal["up", "down"] = "up")
 
 @group.method()
 def fail(context: Context, how: str) -> None:
-    """Fail in some way."""
+    """Raise the kind of error that `how` names."""
     raise {
         "rpc": RpcError(Code.INVALID_ADDRESS_OR_KEY, "no such thing"),
         "input": DecodeError("bad input"),
@@ -60,7 +60,7 @@ def fail(context: Context, how: str) -> None:
 
 @group.method(waits=True)
 async def wait(context: Context) -> str:
-    """Wait for ever."""
+    """Wait until the test sets `context.released`."""
     try:
         await context.released.wait()
     except asyncio.CancelledError:
@@ -85,11 +85,11 @@ class Caller:
         self.waiting_changes.append(waiting)
 
 
-def rpc_of(groups: list[Group], context: Context, *, dev: bool = False) -> JsonRpc:
+def make_rpc(groups: list[Group], context: Context, *, dev: bool = False) -> JsonRpc:
     return JsonRpc(method_table(groups, dev=dev), context, CallMeter(), Clock())
 
 
-def served_by(rpc: JsonRpc, body: bytes, caller: Caller) -> asyncio.Future[Response]:
+def start_serving(rpc: JsonRpc, body: bytes, caller: Caller) -> asyncio.Future[Response]:
     """Serve a body and return the response, awaiting it if necessary."""
     served = rpc.serve(Request(b"POST", b"/", {}, "", caller, body=body))
     if isinstance(served, Response):
@@ -100,30 +100,34 @@ def served_by(rpc: JsonRpc, body: bytes, caller: Caller) -> asyncio.Future[Respo
 
 
 def serve(body: bytes | object, context: Context | None = None, *, dev: bool = True) -> tuple[int, bytes]:
+    """Serve a body with the methods above, and return the HTTP status and the response body."""
     raw = body if isinstance(body, bytes) else json.dumps(body).encode()
 
     async def run() -> tuple[int, bytes]:
-        rpc = rpc_of([group, dev_group], context or Context(), dev=dev)
-        response = await served_by(rpc, raw, Caller())
+        rpc = make_rpc([group, dev_group], context or Context(), dev=dev)
+        response = await start_serving(rpc, raw, Caller())
         return response.status, response.body
 
     return asyncio.run(run())
 
 
-def call(method: str, params: Any = (), **more: Any) -> dict[str, Any]:
+def rpc_call(method: str, params: Any = (), **more: Any) -> dict[str, Any]:
+    """Returns a JSON-RPC 2.0 request object with the id 7. `more` adds or overrides members."""
     return {"jsonrpc": "2.0", "id": 7, "method": method, "params": params, **more}
 
 
-def answer(body: bytes | object, **options: Any) -> Any:
+def ok_response(body: bytes | object, **options: Any) -> Any:
+    """Serve a body, check that the HTTP status is 200, and return the decoded response."""
     status, text = serve(body, **options)
     assert status == HTTPStatus.OK
     return json.loads(text)
 
 
-def error(body: bytes | object, **options: Any) -> dict[str, Any]:
-    found: dict[str, Any] = answer(body, **options)["error"]
-    assert "\n" not in found["message"]
-    return found
+def error_of(body: bytes | object, **options: Any) -> dict[str, Any]:
+    """Serve a body, and return the error object of the response. Its message must be one line."""
+    response: dict[str, Any] = ok_response(body, **options)["error"]
+    assert "\n" not in response["message"]
+    return response
 
 
 # --- version 2.0, after the examples of its specification
@@ -131,25 +135,30 @@ def error(body: bytes | object, **options: Any) -> dict[str, Any]:
 
 def test_positional_and_named_parameters_are_equivalent() -> None:
     expected = {"jsonrpc": "2.0", "result": 42, "id": 7}
-    assert answer(call("add", [23, 19])) == expected
-    assert answer(call("add", {"two": 19, "one": 23})) == expected
+    assert ok_response(rpc_call("add", [23, 19])) == expected
+    assert ok_response(rpc_call("add", {"two": 19, "one": 23})) == expected
 
 
 def test_omitted_or_null_parameter_gets_its_default() -> None:
-    assert answer(call("add", [1]))["result"] == 11
-    assert answer(call("add", [1, None]))["result"] == 11
-    assert answer(call("add", {"one": 1}))["result"] == 11
-    assert answer({"jsonrpc": "2.0", "id": 1, "method": "secret"})["result"] == 42
+    """`add` adds 10 by default, and `secret` has no parameters and returns 42."""
+    assert ok_response(rpc_call("add", [1]))["result"] == 11
+    assert ok_response(rpc_call("add", [1, None]))["result"] == 11
+    assert ok_response(rpc_call("add", {"one": 1}))["result"] == 11
+    assert ok_response({"jsonrpc": "2.0", "id": 1, "method": "secret"})["result"] == 42
 
 
 def test_method_may_be_asynchronous() -> None:
-    assert answer(call("echo", ["Hi", "down"]))["result"] == "hi"
+    assert ok_response(rpc_call("echo", ["Hi", "down"]))["result"] == "hi"
 
 
 @pytest.mark.parametrize("request_id", [0, -1, 1.5, "abc", None, [1], {}, True])
 def test_request_id_is_echoed_unchanged(request_id: object) -> None:
-    assert answer(call("add", [1, 2], id=request_id)) == {"jsonrpc": "2.0", "result": 3, "id": request_id}
-    assert answer({"method": "add", "params": [1], "id": request_id}) == {"result": 11, "error": None, "id": request_id}
+    assert ok_response(rpc_call("add", [1, 2], id=request_id)) == {"jsonrpc": "2.0", "result": 3, "id": request_id}
+    assert ok_response({"method": "add", "params": [1], "id": request_id}) == {
+        "result": 11,
+        "error": None,
+        "id": request_id,
+    }
 
 
 def test_notification_is_executed_and_not_answered() -> None:
@@ -160,43 +169,43 @@ def test_notification_is_executed_and_not_answered() -> None:
 
 
 @pytest.mark.parametrize(
-    ("request_", "code", "line"),
+    ("request_", "code", "message"),
     [
-        (call("nothing"), -32601, "method 'nothing' is unknown"),
-        (call("x" * 100), -32601, "x" * 64 + "'"),
+        (rpc_call("nothing"), -32601, "method 'nothing' is unknown"),
+        (rpc_call("x" * 100), -32601, "x" * 64 + "'"),
         ({"jsonrpc": "2.0", "id": 1}, -32600, "method is missing"),
-        ({**call("add", [1]), "method": 5}, -32600, "method is missing or not a string"),
-        (call("add", []), -32602, "parameter 'one' is missing: add one [two=10]"),
-        (call("add", {"two": 1}), -32602, "parameter 'one' is missing"),
-        (call("add", [1, 2, 3]), -32602, "too many parameters: add one [two=10]"),
-        (call("add", {"one": 1, "three": 3}), -8, "there is no parameter 'three'"),
-        (call("add", ["1"]), -3, "Expected `int`, got `str`"),
-        (call("add", [1, -1]), -8, "Expected `int` >= 0"),
-        (call("echo", ["a", "sideways"]), -8, "Invalid enum value 'sideways'"),
-        (call("add", "text"), -32600, "neither a list nor an object"),
-        (call("add", 5), -32600, "neither a list nor an object"),
-        (call("add", ""), -32600, "neither a list nor an object"),
-        (call("add", False), -32600, "neither a list nor an object"),
-        (call("fail", ["rpc"]), -5, "no such thing"),
-        (call("fail", ["input"]), -1, "bad input"),
-        (call("fail", ["disk"]), -1, "No space left on device"),
+        ({**rpc_call("add", [1]), "method": 5}, -32600, "method is missing or not a string"),
+        (rpc_call("add", []), -32602, "parameter 'one' is missing: add one [two=10]"),
+        (rpc_call("add", {"two": 1}), -32602, "parameter 'one' is missing"),
+        (rpc_call("add", [1, 2, 3]), -32602, "too many parameters: add one [two=10]"),
+        (rpc_call("add", {"one": 1, "three": 3}), -8, "there is no parameter 'three'"),
+        (rpc_call("add", ["1"]), -3, "Expected `int`, got `str`"),
+        (rpc_call("add", [1, -1]), -8, "Expected `int` >= 0"),
+        (rpc_call("echo", ["a", "sideways"]), -8, "Invalid enum value 'sideways'"),
+        (rpc_call("add", "text"), -32600, "neither a list nor an object"),
+        (rpc_call("add", 5), -32600, "neither a list nor an object"),
+        (rpc_call("add", ""), -32600, "neither a list nor an object"),
+        (rpc_call("add", False), -32600, "neither a list nor an object"),
+        (rpc_call("fail", ["rpc"]), -5, "no such thing"),
+        (rpc_call("fail", ["input"]), -1, "bad input"),
+        (rpc_call("fail", ["disk"]), -1, "No space left on device"),
     ],
 )
-def test_errors_have_their_documented_codes(request_: object, code: int, line: str) -> None:
-    found = error(request_)
-    assert found["code"] == code
-    assert line in found["message"]
+def test_errors_have_their_documented_codes(request_: object, code: int, message: str) -> None:
+    response = error_of(request_)
+    assert response["code"] == code
+    assert message in response["message"]
 
 
 def test_internal_error_is_logged_and_hidden_from_the_caller(caplog: pytest.LogCaptureFixture) -> None:
-    found = error(call("fail", ["bug"]))
-    assert found["code"] == -32603
-    assert "secret detail" not in found["message"]
+    response = error_of(rpc_call("fail", ["bug"]))
+    assert response["code"] == -32603
+    assert "secret detail" not in response["message"]
     assert "secret detail" in caplog.text
 
 
 def test_dev_methods_are_unknown_on_other_networks() -> None:
-    assert error(call("secret"), dev=False)["code"] == -32601
+    assert error_of(rpc_call("secret"), dev=False)["code"] == -32601
 
 
 # --- version 1, as Bitcoin Core serves it
@@ -205,11 +214,11 @@ def test_dev_methods_are_unknown_on_other_networks() -> None:
 @pytest.mark.parametrize("version", [{}, {"jsonrpc": "1.0"}, {"version": "1.1"}, {"jsonrpc": 2}])
 def test_version_1_response_has_both_result_and_error(version: dict[str, object]) -> None:
     request = {"id": "x", "method": "add", "params": [1, 2], **version}
-    assert answer(request) == {"result": 3, "error": None, "id": "x"}
+    assert ok_response(request) == {"result": 3, "error": None, "id": "x"}
 
 
 def test_version_1_request_without_an_id_is_answered() -> None:
-    assert answer({"method": "add", "params": [1, 2]}) == {"result": 3, "error": None, "id": None}
+    assert ok_response({"method": "add", "params": [1, 2]}) == {"result": 3, "error": None, "id": None}
 
 
 @pytest.mark.parametrize(
@@ -222,9 +231,9 @@ def test_version_1_request_without_an_id_is_answered() -> None:
     ],
 )
 def test_version_1_errors_set_the_http_status(method: str, params: object, status: int, code: int) -> None:
-    found_status, text = serve({"id": 3, "method": method, "params": params})
-    found = json.loads(text)
-    assert (found_status, found["error"]["code"], found["result"], found["id"]) == (status, code, None, 3)
+    actual_status, text = serve({"id": 3, "method": method, "params": params})
+    response = json.loads(text)
+    assert (actual_status, response["error"]["code"], response["result"], response["id"]) == (status, code, None, 3)
 
 
 # --- batches
@@ -232,38 +241,38 @@ def test_version_1_errors_set_the_http_status(method: str, params: object, statu
 
 def test_batch_is_answered_in_order_without_notifications() -> None:
     batch = [
-        call("add", [1, 2], id="first"),
+        rpc_call("add", [1, 2], id="first"),
         {"jsonrpc": "2.0", "method": "add", "params": [3, 4]},
         5,
-        call("nothing", id="third"),
+        rpc_call("nothing", id="third"),
         {"id": "old", "method": "add", "params": [5, 6]},
     ]
-    found = answer(batch)
-    assert [each["id"] for each in found] == ["first", None, "third", "old"]
-    assert found[0]["result"] == 3
-    assert found[1]["error"]["code"] == -32600
-    assert found[2]["error"]["code"] == -32601
-    assert found[3] == {"result": 11, "error": None, "id": "old"}
+    response = ok_response(batch)
+    assert [each["id"] for each in response] == ["first", None, "third", "old"]
+    assert response[0]["result"] == 3
+    assert response[1]["error"]["code"] == -32600
+    assert response[2]["error"]["code"] == -32601
+    assert response[3] == {"result": 11, "error": None, "id": "old"}
 
 
 def test_batch_of_notifications_is_not_answered() -> None:
-    note = {"jsonrpc": "2.0", "method": "add", "params": [3, 4]}
-    assert serve([note, note]) == (HTTPStatus.NO_CONTENT, b"")
+    notification = {"jsonrpc": "2.0", "method": "add", "params": [3, 4]}
+    assert serve([notification, notification]) == (HTTPStatus.NO_CONTENT, b"")
 
 
 def test_batch_size_is_limited() -> None:
     """In a longer batch, each call gets an error in its own JSON-RPC version, and no call is executed."""
-    assert len(answer([call("add", [1])] * MAX_BATCH_CALLS)) == MAX_BATCH_CALLS
+    assert len(ok_response([rpc_call("add", [1])] * MAX_BATCH_CALLS)) == MAX_BATCH_CALLS
     context = Context()
-    batch = [call("add", [1], id=number) for number in range(MAX_BATCH_CALLS)]
-    found = answer([*batch, {"id": "old", "method": "add", "params": [1]}], context=context)
-    assert [each["id"] for each in found] == [*range(MAX_BATCH_CALLS), "old"]
-    assert {each["error"]["code"] for each in found} == {-32600}
-    assert found[-1]["result"] is None
+    batch = [rpc_call("add", [1], id=number) for number in range(MAX_BATCH_CALLS)]
+    response = ok_response([*batch, {"id": "old", "method": "add", "params": [1]}], context=context)
+    assert [each["id"] for each in response] == [*range(MAX_BATCH_CALLS), "old"]
+    assert {each["error"]["code"] for each in response} == {-32600}
+    assert response[-1]["result"] is None
     assert context.calls == []
 
 
-@pytest.mark.parametrize("batch", [[1] * (MAX_BATCH_CALLS + 1), [call("add", [1])] * (MAX_REFUSED_CALLS + 1)])
+@pytest.mark.parametrize("batch", [[1] * (MAX_BATCH_CALLS + 1), [rpc_call("add", [1])] * (MAX_REFUSED_CALLS + 1)])
 def test_huge_batch_gets_a_single_error(batch: list[object]) -> None:
     context = Context()
     status, text = serve(batch, context=context)
@@ -283,13 +292,13 @@ def test_core_mode_mimics_core_for_malformed_calls() -> None:
         method_table([group], dev=False), Context(), CallMeter(), Clock(), core_help=lambda name: f"help for {name}"
     )
 
-    async def ask(body: object) -> Any:
-        return json.loads((await served_by(rpc, json.dumps(body).encode(), Caller())).body)
+    async def post(body: object) -> Any:
+        return json.loads((await start_serving(rpc, json.dumps(body).encode(), Caller())).body)
 
-    assert asyncio.run(ask([])) == []
+    assert asyncio.run(post([])) == []
     for params in ([], [1, 2, 3]):
-        assert asyncio.run(ask(call("add", params)))["error"] == {"code": -1, "message": "help for add"}
-    assert asyncio.run(ask(call("add", ["1"])))["error"]["code"] == -3
+        assert asyncio.run(post(rpc_call("add", params)))["error"] == {"code": -1, "message": "help for add"}
+    assert asyncio.run(post(rpc_call("add", ["1"])))["error"]["code"] == -3
 
 
 # --- waiting
@@ -299,7 +308,9 @@ def test_long_poll_marks_the_connection_as_waiting_until_cancelled() -> None:
     async def run() -> None:
         context, caller, meter = Context(), Caller(), CallMeter()
         rpc = JsonRpc(method_table([group], dev=False), context, meter, Clock())
-        serving = served_by(rpc, json.dumps([call("add", [1]), call("echo", ["a"]), call("wait")]).encode(), caller)
+        serving = start_serving(
+            rpc, json.dumps([rpc_call("add", [1]), rpc_call("echo", ["a"]), rpc_call("wait")]).encode(), caller
+        )
         for _ in range(5):  # several turns of the loop, so that the earlier calls finish
             await asyncio.sleep(0)
         assert context.calls == ["add", "echo"]
@@ -317,7 +328,7 @@ def test_long_poll_marks_the_connection_as_waiting_until_cancelled() -> None:
 def test_waiting_method_returns_its_result_when_released() -> None:
     async def run() -> None:
         context = Context()
-        serving = served_by(rpc_of([group], context), json.dumps(call("wait")).encode(), Caller())
+        serving = start_serving(make_rpc([group], context), json.dumps(rpc_call("wait")).encode(), Caller())
         await asyncio.sleep(0)
         context.released.set()
         assert json.loads((await serving).body)["result"] == "released"
@@ -337,8 +348,8 @@ def test_waiting_method_returns_its_result_when_released() -> None:
 def test_invalid_body_gets_an_error_object(body: bytes) -> None:
     status, text = serve(body)
     assert status in (HTTPStatus.BAD_REQUEST, HTTPStatus.INTERNAL_SERVER_ERROR)
-    found = json.loads(text)
-    assert found["error"]["code"] in (-32700, -32600)
+    response = json.loads(text)
+    assert response["error"]["code"] in (-32700, -32600)
 
 
 json_values = st.recursive(
@@ -364,7 +375,7 @@ def test_arbitrary_object_is_answered_unless_it_is_a_notification(request: dict[
     if status == HTTPStatus.NO_CONTENT:
         assert (request["jsonrpc"], "id" in request, text) == ("2.0", False, b"")
         return
-    found = json.loads(text)
-    assert ("result" in found) != ("error" in found) or {"result", "error", "id"} == set(found)
-    if found.get("error"):
-        assert found["error"]["code"] in list(Code)
+    response = json.loads(text)
+    assert ("result" in response) != ("error" in response) or {"result", "error", "id"} == set(response)
+    if response.get("error"):
+        assert response["error"]["code"] in list(Code)

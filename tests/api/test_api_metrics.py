@@ -56,8 +56,8 @@ def scrape(node: ApiNode) -> dict[tuple[str, Labels], float]:
     }
 
 
-def labels(**named: str) -> Labels:
-    return tuple(sorted(named.items()))
+def labels(**values: str) -> Labels:
+    return tuple(sorted(values.items()))
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -67,26 +67,27 @@ def initial_metrics(pair: tuple[ApiNode, ApiNode]) -> dict[tuple[str, Labels], f
 
 
 def test_metrics_match_the_activity_of_the_node(initial_metrics: dict[tuple[str, Labels], float]) -> None:
-    found = initial_metrics
-    assert found["pychain_block_height", ()] == 2
-    assert found["pychain_blocks_connected_total", ()] == 4
-    assert found["pychain_blocks_disconnected_total", ()] == 2
-    assert (found["pychain_reorg_depth_blocks_count", ()], found["pychain_reorg_depth_blocks_sum", ()]) == (1, 2)
-    assert found["pychain_mempool_transfers", ()] == found["pychain_transfers_accepted_total", ()] == 1
-    assert found["pychain_mempool_fees", ()] == 700
-    assert found["pychain_peers", labels(direction="inbound")] == 1
-    assert found["pychain_peer_messages_total", labels(direction="received", type="hello")] == 1
-    assert found["pychain_peer_bytes_total", labels(direction="sent")] > 0
-    assert found["pychain_api_request_seconds_count", labels(method="generatetoaddress")] == 1
-    assert found["pychain_api_errors_total", labels(method="getblockhash")] == 1
-    assert found["pychain_api_request_seconds_count", labels(method="GET /status")] == 1
-    assert found["pychain_http_responses_total", labels(code="404")] == 1
-    assert found["pychain_verify_seconds_count", labels(kind="blocks")] == 4
+    """The `pair` fixture mined 4 blocks, invalidated the last 2, sent one transfer and made two failing requests."""
+    metrics = initial_metrics
+    assert metrics["pychain_block_height", ()] == 2
+    assert metrics["pychain_blocks_connected_total", ()] == 4
+    assert metrics["pychain_blocks_disconnected_total", ()] == 2
+    assert (metrics["pychain_reorg_depth_blocks_count", ()], metrics["pychain_reorg_depth_blocks_sum", ()]) == (1, 2)
+    assert metrics["pychain_mempool_transfers", ()] == metrics["pychain_transfers_accepted_total", ()] == 1
+    assert metrics["pychain_mempool_fees", ()] == 700
+    assert metrics["pychain_peers", labels(direction="inbound")] == 1
+    assert metrics["pychain_peer_messages_total", labels(direction="received", type="hello")] == 1
+    assert metrics["pychain_peer_bytes_total", labels(direction="sent")] > 0
+    assert metrics["pychain_api_request_seconds_count", labels(method="generatetoaddress")] == 1
+    assert metrics["pychain_api_errors_total", labels(method="getblockhash")] == 1
+    assert metrics["pychain_api_request_seconds_count", labels(method="GET /status")] == 1
+    assert metrics["pychain_http_responses_total", labels(code="404")] == 1
+    assert metrics["pychain_verify_seconds_count", labels(kind="blocks")] == 4
     for name in ("pychain_commit_seconds", "pychain_turn_seconds", "pychain_loop_lag_seconds"):
-        assert found[f"{name}_count", ()] > 0
-        assert found[f"{name}_bucket", labels(le="+Inf")] == found[f"{name}_count", ()]
-    assert found["process_resident_memory_bytes", ()] > 1_000_000
-    assert found["process_open_fds", ()] > 5
+        assert metrics[f"{name}_count", ()] > 0
+        assert metrics[f"{name}_bucket", labels(le="+Inf")] == metrics[f"{name}_count", ()]
+    assert metrics["process_resident_memory_bytes", ()] > 1_000_000
+    assert metrics["process_open_fds", ()] > 5
 
 
 def test_traffic_counters_keep_the_bytes_of_disconnected_peers(pair: tuple[ApiNode, ApiNode]) -> None:
@@ -127,12 +128,12 @@ def test_promtool_finds_no_problem(pair: tuple[ApiNode, ApiNode], which: int) ->
 
 def test_dashboard_uses_only_existing_metrics(pair: tuple[ApiNode, ApiNode]) -> None:
     text = get(pair[0].base, "/metrics").body.decode()
-    known = set()
+    exported = set()
     for name, kind in re.findall(r"^# TYPE (\S+) (\S+)$", text, re.MULTILINE):
-        known |= {f"{name}_{part}" for part in ("bucket", "count", "sum")} if kind == "histogram" else {name}
-    named = set(re.findall(r"\b(?:pychain|process)_\w+", " ".join(expressions(json.loads(DASHBOARD.read_text())))))
-    assert len(named) > 40
-    assert named <= known
+        exported |= {f"{name}_{part}" for part in ("bucket", "count", "sum")} if kind == "histogram" else {name}
+    referenced = set(re.findall(r"\b(?:pychain|process)_\w+", " ".join(expressions(json.loads(DASHBOARD.read_text())))))
+    assert len(referenced) > 40
+    assert referenced <= exported
 
 
 def expressions(value: Any) -> Iterator[str]:
@@ -169,31 +170,31 @@ def test_prometheus_scrapes_and_answers_the_dashboard_queries(pair: tuple[ApiNod
         server = subprocess.Popen(command, stdout=log, stderr=log)
     try:
 
-        def ask(expression: str) -> list[Any]:
+        def query_prometheus(expression: str) -> list[Any]:
             query = urllib.parse.urlencode({"query": expression})
-            with urllib.request.urlopen(f"http://127.0.0.1:{port}/api/v1/query?{query}", timeout=TIMEOUT_S) as answer:
-                document = json.load(answer)
+            with urllib.request.urlopen(f"http://127.0.0.1:{port}/api/v1/query?{query}", timeout=TIMEOUT_S) as response:
+                document = json.load(response)
             assert document["status"] == "success"
             assert not document.get("warnings")
             result: list[Any] = document["data"]["result"]
             return result
 
-        def count(expression: str) -> int:
+        def count_series(expression: str) -> int:
             try:
-                return len(ask(expression))
+                return len(query_prometheus(expression))
             except OSError:
                 return 0
 
         def has_rates() -> bool:
             assert server.poll() is None, (tmp_path / "log").read_text()
-            return count("rate(pychain_turn_seconds_count[5s])") >= len(pair)
+            return count_series("rate(pychain_turn_seconds_count[5s])") >= len(pair)
 
         wait_until(has_rates)
-        assert [sample["value"][1] for sample in ask("up")] == ["1", "1"]
+        assert [sample["value"][1] for sample in query_prometheus("up")] == ["1", "1"]
         for expression in expressions(json.loads(DASHBOARD.read_text())):
             if expression.startswith(("label_values", "prometheus")):
                 continue
-            ask(expression.replace("$__rate_interval", "5s").replace("$instance", ".*"))
+            query_prometheus(expression.replace("$__rate_interval", "5s").replace("$instance", ".*"))
         log_text = (tmp_path / "log").read_text()
     finally:
         server.terminate()

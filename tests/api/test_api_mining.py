@@ -41,7 +41,7 @@ def solve(template: dict[str, Any]) -> bytes:
         header = head + struct.pack("<I", nonce)
         if int.from_bytes(sha256d(header), "little") <= int(template["target"], 16):
             return header + bytes([len(parts)]) + b"".join(parts)
-    raise AssertionError("no nonce")
+    raise AssertionError("no nonce meets the target")
 
 
 def test_external_miner_builds_a_valid_block_from_the_template(node: ApiNode) -> None:
@@ -73,13 +73,16 @@ def test_submitblock_returns_the_code_of_the_broken_rule(node: ApiNode) -> None:
     assert node.call("submitblock", solve({**template, "bits": "207ffffe"}).hex()) == "bad-diffbits"
     assert node.call("submitblock", solve({**template, "curtime": template["maxtime"] + 60}).hex()) == "time-too-new"
     assert node.call("submitblock", solve({**template, "curtime": template["mintime"] - 1}).hex()) == "time-too-old"
-    dear = bytearray(bytes.fromhex(template["coinbasetxn"]["data"]))
-    dear[37] ^= 1  # the amount's lowest byte
-    assert node.call("submitblock", solve({**template, "coinbasetxn": {"data": dear.hex()}}).hex()) == "bad-cb-amount"
+    wrong_amount = bytearray(bytes.fromhex(template["coinbasetxn"]["data"]))
+    wrong_amount[37] ^= 1  # the amount's lowest byte
+    assert (
+        node.call("submitblock", solve({**template, "coinbasetxn": {"data": wrong_amount.hex()}}).hex())
+        == "bad-cb-amount"
+    )
     unknown = {**template, "previousblockhash": "00" * 31 + "01"}
     assert node.call("submitblock", solve(unknown).hex()) == "prev-blk-not-found"
     wrong_root = bytearray(solve(template))
-    wrong_root[40] ^= 1
+    wrong_root[40] ^= 1  # a byte of the Merkle root, which may also invalidate the proof of work
     assert node.call("submitblock", wrong_root.hex()) in ("bad-txnmrklroot", "high-hash")
 
 
@@ -94,7 +97,7 @@ def test_competing_block_is_stored_but_not_activated(node: ApiNode) -> None:
 
 
 @pytest.mark.parametrize("hexdata", ["", "zz", "00" * 80, "00" * 81 + "ff"])
-def test_undecodable_block_gets_error_22(node: ApiNode, hexdata: str) -> None:
+def test_undecodable_block_gets_a_decode_error(node: ApiNode, hexdata: str) -> None:
     with pytest.raises(ApiError, match="-22: Block decode failed"):
         node.call("submitblock", hexdata)
 
@@ -134,30 +137,30 @@ def test_clock_error_reports_the_blocks_already_mined(node: ApiNode) -> None:
 
 def test_long_poll_ends_with_the_next_block(node: ApiNode) -> None:
     first = node.call("getblocktemplate", {"address": MINER})
-    other = node.another()
-    found: list[Any] = []
+    second_connection = node.another()
+    templates: list[Any] = []
     request = {"address": MINER, "longpollid": first["longpollid"]}
-    waiting = threading.Thread(target=lambda: found.append(other.call("getblocktemplate", request)))
-    waiting.start()
+    waiter = threading.Thread(target=lambda: templates.append(second_connection.call("getblocktemplate", request)))
+    waiter.start()
     block_hash = node.generate(1)[0]
-    waiting.join(TIMEOUT_S)
-    other.close()
-    assert found[0]["previousblockhash"] == block_hash
-    assert found[0]["longpollid"] != first["longpollid"]
+    waiter.join(TIMEOUT_S)
+    second_connection.close()
+    assert templates[0]["previousblockhash"] == block_hash
+    assert templates[0]["longpollid"] != first["longpollid"]
 
 
 def test_long_poll_ends_when_the_tip_is_invalidated(node: ApiNode) -> None:
     block_hash = node.generate(2)[1]
     first = node.call("getblocktemplate", {"address": MINER})
-    other = node.another()
-    found: list[Any] = []
+    second_connection = node.another()
+    templates: list[Any] = []
     request = {"address": MINER, "longpollid": first["longpollid"]}
-    waiting = threading.Thread(target=lambda: found.append(other.call("getblocktemplate", request)))
-    waiting.start()
+    waiter = threading.Thread(target=lambda: templates.append(second_connection.call("getblocktemplate", request)))
+    waiter.start()
     node.call("invalidateblock", block_hash)
-    waiting.join(TIMEOUT_S)
-    other.close()
-    assert found[0]["height"] == first["height"] - 1
+    waiter.join(TIMEOUT_S)
+    second_connection.close()
+    assert templates[0]["height"] == first["height"] - 1
     node.call("reconsiderblock", block_hash)
 
 
@@ -203,6 +206,7 @@ def test_getmininginfo_describes_the_tip_and_the_next_block(node: ApiNode) -> No
         "target": tip["target"],
         "difficulty": tip["difficulty"],
     }
+    # A block takes two hashes on average, and the chain spans at least 100 seconds.
     assert 0 < info["networkhashps"] <= 2 * tip["height"] / 100
     assert (info["threads"], info["hashespersec"]) == (1, 0)
 
@@ -221,25 +225,25 @@ def test_generatetoaddress_stops_after_maxtries(node: ApiNode) -> None:
 
 
 def test_generateblock_includes_exactly_the_given_transactions(node: ApiNode) -> None:
-    kept = node.call("sendrawtransaction", node.transfer(dev_key(2), dev_key(3), 1, 9))
-    chosen = node.call("sendrawtransaction", node.transfer(dev_key(4), dev_key(3), 1, 1))
-    given = node.transfer(dev_key(5), dev_key(3), 1, 2)
+    left_out = node.call("sendrawtransaction", node.transfer(dev_key(2), dev_key(3), 1, 9))
+    by_txid = node.call("sendrawtransaction", node.transfer(dev_key(4), dev_key(3), 1, 1))
+    by_hex = node.transfer(dev_key(5), dev_key(3), 1, 2)
     height = node.call("getblockcount")
-    shown = node.call("generateblock", MINER, [given], False)
-    assert len(decode_block(bytes.fromhex(shown["hex"])).transactions) == 2
-    assert node.call("getblockcount") == height, "it was not submitted"
-    made = node.call("generateblock", MINER, [chosen, given])
-    block = node.call("getblock", made["hash"], 2)
-    assert [tx["txid"] for tx in block["tx"]][1] == chosen
-    assert (block["tx"][2]["hex"], block["tx"][0]["amount"]) == (given, SPEC.initial_subsidy + 3)
-    assert node.call("getrawmempool") == [kept]
+    unsubmitted = node.call("generateblock", MINER, [by_hex], False)
+    assert len(decode_block(bytes.fromhex(unsubmitted["hex"])).transactions) == 2
+    assert node.call("getblockcount") == height, "submit=False leaves the chain unchanged"
+    submitted = node.call("generateblock", MINER, [by_txid, by_hex])
+    block = node.call("getblock", submitted["hash"], 2)
+    assert [tx["txid"] for tx in block["tx"]][1] == by_txid
+    assert (block["tx"][2]["hex"], block["tx"][0]["amount"]) == (by_hex, SPEC.initial_subsidy + 3)
+    assert node.call("getrawmempool") == [left_out]
     node.generate(1)
 
 
 def test_generateblock_refuses_invalid_transactions(node: ApiNode) -> None:
-    late = node.transfer(dev_key(6), dev_key(3), 1, sequence=5)
+    with_sequence_gap = node.transfer(dev_key(6), dev_key(3), 1, sequence=5)
     with pytest.raises(ApiError, match="-25: the block is not valid: bad-tx-sequence"):
-        node.call("generateblock", MINER, [late])
+        node.call("generateblock", MINER, [with_sequence_gap])
     with pytest.raises(ApiError, match=r"-5: Transaction 0+1 not in mempool"):
         node.call("generateblock", MINER, ["00" * 31 + "01"])
     with pytest.raises(ApiError, match="-22: TX decode failed"):
@@ -248,57 +252,59 @@ def test_generateblock_refuses_invalid_transactions(node: ApiNode) -> None:
 
 @pytest.mark.parametrize("method", ["generatetoaddress", "generateblock", "setmining", "getblocktemplate"])
 @pytest.mark.parametrize(
-    ("bad", "line"),
+    ("bad_address", "message"),
     [
         ("nowhere", "Invalid address"),
         ("rpyc1" + MINER[5:], "Invalid address: this is an address of another network, 'race'"),
         ("", "Invalid address"),
     ],
 )
-def test_invalid_mining_address_gets_error_5(node: ApiNode, method: str, bad: str, line: str) -> None:
+def test_invalid_mining_address_is_refused_by_every_method(
+    node: ApiNode, method: str, bad_address: str, message: str
+) -> None:
     params: dict[str, list[Any]] = {
-        "generatetoaddress": [1, bad],
-        "generateblock": [bad, []],
-        "setmining": [bad],
-        "getblocktemplate": [{"address": bad}],
+        "generatetoaddress": [1, bad_address],
+        "generateblock": [bad_address, []],
+        "setmining": [bad_address],
+        "getblocktemplate": [{"address": bad_address}],
     }
     with pytest.raises(ApiError) as caught:
         node.call(method, *params[method])
     assert caught.value.code == -5
-    assert line in caught.value.message
+    assert message in caught.value.message
 
 
 def test_shutdown_ends_a_waiting_call(tmp_path: Path) -> None:
     with ApiNode(tmp_path / "node") as node:
-        other = node.another()
-        ended: list[Exception] = []
+        second_connection = node.another()
+        errors: list[Exception] = []
 
         def wait() -> None:
             try:
-                other.call("waitforblockheight", 1_000_000)
+                second_connection.call("waitforblockheight", 1_000_000)
             except Exception as error:
-                ended.append(error)
+                errors.append(error)
 
-        waiting = threading.Thread(target=wait)
-        waiting.start()
+        waiter = threading.Thread(target=wait)
+        waiter.start()
         node.call("stop")
         assert node.process.wait() == 0
-        waiting.join(TIMEOUT_S)
-        other.close()
-        assert len(ended) == 1
+        waiter.join(TIMEOUT_S)
+        second_connection.close()
+        assert len(errors) == 1
 
 
 def test_shutdown_ends_a_running_generatetoaddress(tmp_path: Path) -> None:
     """A million blocks would take hours."""
     with ApiNode(tmp_path / "node") as node:
-        other = node.another()
-        ended: list[Exception] = []
+        second_connection = node.another()
+        errors: list[Exception] = []
 
         def generate() -> None:
             try:
-                other.call("generatetoaddress", 1_000_000, MINER, 2**62)
+                second_connection.call("generatetoaddress", 1_000_000, MINER, 2**62)
             except Exception as error:
-                ended.append(error)
+                errors.append(error)
 
         mining = threading.Thread(target=generate)
         mining.start()
@@ -306,5 +312,5 @@ def test_shutdown_ends_a_running_generatetoaddress(tmp_path: Path) -> None:
         assert node.call("stop") == "pychain stopping"
         assert node.process.wait() == 0
         mining.join(TIMEOUT_S)
-        other.close()
-        assert len(ended) == 1
+        second_connection.close()
+        assert len(errors) == 1

@@ -28,49 +28,54 @@ def connections(node: ApiNode) -> int:
 
 
 def test_added_peer_is_reported_on_both_sides_and_removed(node: ApiNode, other: ApiNode) -> None:
-    there = other.process.p2p
-    node.call("addnode", there, "add")
+    other_address = other.process.p2p
+    node.call("addnode", other_address, "add")
     wait_until(lambda: connections(node) == connections(other) == 1)
     wait_until(lambda: "pingtime" in node.call("getpeerinfo")[0])
-    [seen], [sees] = node.call("getpeerinfo"), other.call("getpeerinfo")
-    assert (seen["addr"], seen["inbound"], seen["connection_type"], seen["state"]) == (there, False, "manual", "ready")
-    assert (sees["inbound"], sees["connection_type"]) == (True, "inbound")
-    assert seen["subver"] == f"/pychain:{__version__}/"
-    assert (seen["version"], seen["startingheight"], seen["misbehaviour"]) == (1, 0, 0)
-    assert 0 <= seen["minping"] <= seen["pingtime"]
-    assert seen["bytessent"] > 0
-    assert seen["messagessent"]["hello"] == seen["messagesrecv"]["hello"] == 1
+    [outbound], [inbound] = node.call("getpeerinfo"), other.call("getpeerinfo")
+    assert (outbound["addr"], outbound["inbound"], outbound["connection_type"], outbound["state"]) == (
+        other_address,
+        False,
+        "manual",
+        "ready",
+    )
+    assert (inbound["inbound"], inbound["connection_type"]) == (True, "inbound")
+    assert outbound["subver"] == f"/pychain:{__version__}/"
+    assert (outbound["version"], outbound["startingheight"], outbound["misbehaviour"]) == (1, 0, 0)
+    assert 0 <= outbound["minping"] <= outbound["pingtime"]
+    assert outbound["bytessent"] > 0
+    assert outbound["messagessent"]["hello"] == outbound["messagesrecv"]["hello"] == 1
     info = node.call("getnetworkinfo")
-    assert (info["connections_in"], info["connections_out"], info["addednodes"]) == (0, 1, [there])
+    assert (info["connections_in"], info["connections_out"], info["addednodes"]) == (0, 1, [other_address])
     host, _, port = node.process.p2p.rpartition(":")
     assert info["localaddresses"] == [{"address": host, "port": int(port), "score": 0}]
     assert info["version"] == version_number(__version__)
     assert __version__ in info["subversion"]
     assert info["node_id"].startswith("12D3KooW")
-    [added] = node.call("getaddednodeinfo", there)
+    [added] = node.call("getaddednodeinfo", other_address)
     assert added == {
-        "addednode": there,
+        "addednode": other_address,
         "connected": True,
-        "addresses": [{"address": there, "connected": "outbound"}],
+        "addresses": [{"address": other_address, "connected": "outbound"}],
     }
     assert node.call("getaddednodeinfo") == [added]
     known = node.call("getnodeaddresses", 0)
-    assert there in [f"{each['address']}:{each['port']}" for each in known if each["network"] == "ipv4"]
+    assert other_address in [f"{each['address']}:{each['port']}" for each in known if each["network"] == "ipv4"]
     pings = node.call("getpeerinfo")[0]["messagessent"]["ping"]
     node.call("ping")
     wait_until(lambda: node.call("getpeerinfo")[0]["messagessent"]["ping"] > pings)
     with pytest.raises(ApiError, match=r"-23: .* is already kept connected"):
-        node.call("addnode", there, "add")
+        node.call("addnode", other_address, "add")
 
     block_hash = node.generate(1)[0]
     assert other.call("waitforblockheight", 1)["hash"] == block_hash
 
-    node.call("addnode", there, "remove")
-    assert connections(node) == 1, "an open connection stays"
-    node.call("disconnectnode", there)
+    node.call("addnode", other_address, "remove")
+    assert connections(node) == 1, "removing a peer from the list does not disconnect it"
+    node.call("disconnectnode", other_address)
     wait_until(lambda: connections(node) == connections(other) == 0)
     with pytest.raises(ApiError, match=r"-24: .* was not added"):
-        node.call("addnode", there, "remove")
+        node.call("addnode", other_address, "remove")
 
 
 def test_connect_setting_dials_a_peer_behind_a_relay(other: ApiNode, tmp_path: Path) -> None:
@@ -118,7 +123,7 @@ def test_banned_subnet_cannot_connect(node: ApiNode, other: ApiNode) -> None:
     wait_until(lambda: f"{node.process.p2p.rpartition(':')[0]}" in other.process.log and "banned" in other.process.log)
     assert connections(other) == 0
     node.call("setban", "127.0.0.0/8", "add", 2000)
-    assert [ban["ban_duration"] for ban in node.call("listbanned")] == [2000], "a ban is renewed"
+    assert [ban["ban_duration"] for ban in node.call("listbanned")] == [2000], "a second ban replaces the first"
     node.call("setban", "127.0.0.0/8", "remove")
     assert node.call("listbanned") == []
     for subnet in ("192.0.2.1", "198.51.100.0/24"):
@@ -129,7 +134,7 @@ def test_banned_subnet_cannot_connect(node: ApiNode, other: ApiNode) -> None:
 
 
 @pytest.mark.parametrize(
-    ("method", "params", "code", "line"),
+    ("method", "params", "code", "message"),
     [
         ("addnode", ["nowhere", "add", True, "more"], -32602, "too many"),
         ("addnode", ["no where", "add"], -8, "is not an address"),
@@ -160,12 +165,12 @@ def test_banned_subnet_cannot_connect(node: ApiNode, other: ApiNode) -> None:
     ],
 )
 def test_invalid_call_gets_its_code_and_message(
-    node: ApiNode, method: str, params: list[object], code: int, line: str
+    node: ApiNode, method: str, params: list[object], code: int, message: str
 ) -> None:
     with pytest.raises(ApiError) as caught:
         node.call(method, *params)
     assert caught.value.code == code
-    assert line in caught.value.message
+    assert message in caught.value.message
 
 
 def test_unused_account_is_empty(node: ApiNode) -> None:

@@ -21,20 +21,21 @@ def new_key(number: int) -> PrivateKey:
     return PrivateKey(number.to_bytes(32, "big"))
 
 
-def with_stale_blocks(count: int) -> Host:
-    """A chain that has this many stale blocks in its middle, and a few near its tip."""
+def host_with_stale_blocks(count: int) -> Host:
+    """Returns a host with `count` stale blocks at the middle height, and one at each later height."""
     host = simulated()
     for stale in (0,) * (LENGTH // 2) + (count,) + (1,) * (LENGTH // 2):
-        made = [host.api.call("generateblock", address(new_key(100 + each)), [], False) for each in range(stale)]
+        rivals = [host.api.call("generateblock", address(new_key(100 + each)), [], False) for each in range(stale)]
         mine(host)
-        for block in made:
+        for block in rivals:
             host.api.call("submitblock", block["hex"])
     return host
 
 
 @pytest.fixture(scope="module")
 def hosts() -> tuple[Host, Host]:
-    return with_stale_blocks(5), with_stale_blocks(200)
+    """Two hosts that differ only in the number of old stale blocks: 5 and 200."""
+    return host_with_stale_blocks(5), host_with_stale_blocks(200)
 
 
 @pytest.mark.parametrize("target", ["/tree?depth=10", "/tree?depth=10&forks=true"])
@@ -62,9 +63,10 @@ def test_history_entry_cost_is_independent_of_block_size() -> None:
     host = simulated()
     for number in range(100):
         pay(host, number % 5)
+    # Key 50 mines a block with the 100 transfers, and key 51 mines an empty block.
     full, _ = mine(host, key=new_key(50)), mine(host, key=new_key(51))
     targets = [f"/account/{address(new_key(key))}/history" for key in (50, 51)]
-    read(host, targets[0])
+    read(host, targets[0])  # The first request does one-time work, which must not be counted.
     large, small = (operations_of(partial(read, host, target)) for target in targets)
     assert large < small + 50
     block = decode_block(bytes.fromhex(host.api.call("getblock", full[0], 0)))
@@ -75,6 +77,10 @@ def test_history_entry_cost_is_independent_of_block_size() -> None:
 def test_reorganisation_reads_small_blocks_together(
     read_bytes: int, jobs: range, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """`read_bytes` limits one read job.
+
+    With a large limit two jobs are enough, and with one byte each block needs a job.
+    """
     host = simulated()
     hashes = mine(host, LENGTH)
     host.crash()

@@ -18,7 +18,7 @@ from tests.api.visitor import Visitor
 
 FRONT_END = "http://localhost:5173"
 PROXY = "127.0.0.7"
-ALLOW = "access-control-allow-origin"
+ALLOW_ORIGIN = "access-control-allow-origin"
 
 
 @pytest.fixture(scope="module")
@@ -28,61 +28,67 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiNode]:
         yield started
 
 
-class Head(NamedTuple):
+class ResponseHead(NamedTuple):
     """The head of a response. The body is not read, because an event stream never ends."""
 
     status: int
     headers: http.client.HTTPMessage
 
 
-def ask(
+def send_request(
     node: ApiNode, method: str, path: str, origin: str | None = FRONT_END, body: str | None = None, **headers: str
-) -> Head:
+) -> ResponseHead:
     connection = http.client.HTTPConnection(node.base.removeprefix("http://"), timeout=60)
-    given = {name.replace("_", "-"): value for name, value in headers.items()}
-    connection.request(method, path, body, given | ({} if origin is None else {"Origin": origin}))
-    with closing(connection), connection.getresponse() as answer:
-        return Head(answer.status, answer.headers)
+    request_headers = {name.replace("_", "-"): value for name, value in headers.items()}
+    connection.request(method, path, body, request_headers | ({} if origin is None else {"Origin": origin}))
+    with closing(connection), connection.getresponse() as response:
+        return ResponseHead(response.status, response.headers)
 
 
 @pytest.mark.parametrize("path", ["/api/v1/status", "/api/v1/events", "/api/v1/block/99", "/metrics"])
 def test_allowed_origin_may_read(node: ApiNode, path: str) -> None:
-    answer = ask(node, "GET", path)
-    assert (answer.headers.get(ALLOW), answer.headers.get("vary")) == (FRONT_END, "origin")
-    assert answer.headers.get("access-control-allow-credentials") is None
+    response = send_request(node, "GET", path)
+    assert (response.headers.get(ALLOW_ORIGIN), response.headers.get("vary")) == (FRONT_END, "origin")
+    assert response.headers.get("access-control-allow-credentials") is None
 
 
 def test_last_event_id_header_is_exposed_to_allowed_origins(node: ApiNode) -> None:
-    answer = ask(node, "GET", "/api/v1/events")
-    assert answer.headers.get("last-event-id")
-    assert answer.headers.get("access-control-expose-headers") == "last-event-id"
+    response = send_request(node, "GET", "/api/v1/events")
+    assert response.headers.get("last-event-id")
+    assert response.headers.get("access-control-expose-headers") == "last-event-id"
 
 
 @pytest.mark.parametrize("origin", [None, "http://localhost:5174", "https://localhost:5173", "null", "*"])
 def test_other_origins_get_no_cors_headers(node: ApiNode, origin: str | None) -> None:
-    assert ask(node, "GET", "/api/v1/status", origin).headers.get(ALLOW) is None
-    refused = ask(node, "OPTIONS", "/rpc", origin, access_control_request_method="POST")
-    assert (refused.status, refused.headers.get(ALLOW)) == (405, None)
+    assert send_request(node, "GET", "/api/v1/status", origin).headers.get(ALLOW_ORIGIN) is None
+    refused = send_request(node, "OPTIONS", "/rpc", origin, access_control_request_method="POST")
+    assert (refused.status, refused.headers.get(ALLOW_ORIGIN)) == (405, None)
 
 
 def test_allowed_origin_still_needs_the_password_for_calls(node: ApiNode) -> None:
-    asked = {"access_control_request_method": "POST", "access_control_request_headers": "authorization,content-type"}
-    permission = ask(node, "OPTIONS", "/rpc", **asked)
-    assert (permission.status, permission.headers.get(ALLOW)) == (204, FRONT_END)
+    preflight_headers = {
+        "access_control_request_method": "POST",
+        "access_control_request_headers": "authorization,content-type",
+    }
+    preflight = send_request(node, "OPTIONS", "/rpc", **preflight_headers)
+    assert (preflight.status, preflight.headers.get(ALLOW_ORIGIN)) == (204, FRONT_END)
     body = '{"id": 1, "method": "getblockcount", "params": []}'
-    assert ask(node, "POST", "/rpc", body=body, content_type="application/json").status == 401
-    known = {"content_type": "application/json", "authorization": node.authorization}
-    answer = ask(node, "POST", "/rpc", body=body, **known)
-    assert (answer.status, answer.headers.get(ALLOW)) == (200, FRONT_END)
+    assert send_request(node, "POST", "/rpc", body=body, content_type="application/json").status == 401
+    authenticated = {"content_type": "application/json", "authorization": node.authorization}
+    response = send_request(node, "POST", "/rpc", body=body, **authenticated)
+    assert (response.status, response.headers.get(ALLOW_ORIGIN)) == (200, FRONT_END)
 
 
 @pytest.mark.parametrize("site", [None, "same-site", "cross-site", "none"])
 def test_explorer_key_is_refused_to_other_origins(node: ApiNode, site: str | None) -> None:
     """Even an origin that may read everything else does not get the key."""
     headers = {} if site is None else {"sec_fetch_site": site}
-    assert ask(node, "GET", "/dev/key", **headers).status == 403
+    assert send_request(node, "GET", "/dev/key", **headers).status == 403
     call = '{"id": 1, "method": "generatetoaddress", "params": []}'
-    assert ask(node, "POST", "/dev/rpc", body=call, content_type="application/json", x_pychain_page="").status == 403
+    assert (
+        send_request(node, "POST", "/dev/rpc", body=call, content_type="application/json", x_pychain_page="").status
+        == 403
+    )
 
 
 @pytest.mark.parametrize(("source", "status"), [("127.0.0.1", 200), (PROXY, 403)])

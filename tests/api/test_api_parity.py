@@ -90,12 +90,12 @@ class Inputs:
     """A transfer that was replaced by one with a higher fee."""
     stale: str = ""
     """A block that was never active."""
-    left: str = ""
+    disconnected: str = ""
     """A block that was active and then disconnected."""
     mined: str = ""
     """A transaction of the active chain."""
     pending: str = ""
-    spare: str = ""
+    unsent: str = ""
     """A valid transfer, in hex, that no node has."""
 
 
@@ -123,7 +123,7 @@ class InputBuilder:
         return sign_transfer(dev_key(payer), SPEC.genesis_hash, self._sequences[payer] - replacing, payment).raw.hex()
 
     def mine(self, count: int) -> list[str]:
-        """Blocks on the builder's tip, each with the pending transfers."""
+        """Mine blocks with the pending transfers on the builder's tip, and return their hashes."""
         hashes = []
         for _ in range(count):
             self._time += SPACING_S
@@ -159,7 +159,7 @@ def build_inputs() -> Inputs:
     builder.mine(4)
     inputs.stale = builder.branch(STALE_BRANCH, 2)[0]
     builder.mine(DISCONNECTED_BRANCH + 1 - builder.height)
-    inputs.left = builder.block_at(DISCONNECTED_BRANCH)
+    inputs.disconnected = builder.block_at(DISCONNECTED_BRANCH)
     assert builder.branch(DISCONNECTED_BRANCH, 3)[0] == builder.block_at(DISCONNECTED_BRANCH)
     builder.pay(2, 2000)
     builder.mine(HEIGHT - builder.height)
@@ -167,7 +167,7 @@ def build_inputs() -> Inputs:
         inputs.pending = builder.pay(3, fee)
     inputs.replaced = builder.pay(4, 40)
     builder.record("sendrawtransaction", builder.sign(4, 5000, replacing=True))
-    inputs.spare = builder.sign(5, 77)
+    inputs.unsent = builder.sign(5, 77)
     return inputs
 
 
@@ -179,29 +179,29 @@ class NodePair:
         self.host = host
         self.inputs = inputs
         kinds = ("tip", "reorg", "tx")
-        with EventSource(daemon.base, f"?types={','.join(kinds)}") as there, host.api.events(*kinds) as here:
+        with EventSource(daemon.base, f"?types={','.join(kinds)}") as from_daemon, host.api.events(*kinds) as from_host:
             for method, param in inputs.steps:
                 self.call(method, param)
-            self.host_events = [(event.kind, event.data) for event in here]
-            self.daemon_events = [(event.kind, event.data) for event in (there.next() for _ in self.host_events)]
+            self.host_events = [(event.kind, event.data) for event in from_host]
+            self.daemon_events = [(event.kind, event.data) for event in (from_daemon.next() for _ in self.host_events)]
 
     def call(self, method: str, *params: Any, **named: Any) -> tuple[Any, Any]:
-        """A method's results, or its errors, from daemon and host."""
+        """Call a method on both nodes. Returns the daemon's and the host's result or error."""
         return (
-            outcome(lambda: self.daemon.call(method, *params, **named)),
-            outcome(lambda: self.host.api.call(method, *params, **named)),
+            result_or_error(lambda: self.daemon.call(method, *params, **named)),
+            result_or_error(lambda: self.host.api.call(method, *params, **named)),
         )
 
 
-def outcome(call: Callable[[], Any]) -> Any:
+def result_or_error(call: Callable[[], Any]) -> Any:
     try:
         return json.loads(json.dumps(call()))
     except (ApiError, RpcError) as error:
         return {"error": int(error.code), "message": error.message}
 
 
-def is_error(answer: Any) -> bool:
-    return isinstance(answer, dict) and answer.keys() == {"error", "message"}
+def is_error(result: Any) -> bool:
+    return isinstance(result, dict) and result.keys() == {"error", "message"}
 
 
 @pytest.fixture(scope="module")
@@ -221,12 +221,17 @@ def calls(inputs: Inputs) -> dict[str, list[Any]]:
         "getblockcount": [[]],
         "getdifficulty": [[]],
         "getblockhash": [[0], [HEIGHT], [HEIGHT + 1]],
-        "getblockheader": [[inputs.stale], [inputs.left, False], [unknown]],
+        "getblockheader": [[inputs.stale], [inputs.disconnected, False], [unknown]],
         "getblockheaders": [[0], [HEIGHT - 3, 100], [HEIGHT + 1]],
-        "getblock": [[inputs.stale], [inputs.left, 2], [inputs.stale, 0], [unknown]],
+        "getblock": [[inputs.stale], [inputs.disconnected, 2], [inputs.stale, 0], [unknown]],
         "getchaintips": [[]],
-        "getblockstats": [[STALE_BRANCH], [inputs.left], [DISCONNECTED_BRANCH, ["txs", "totalfee"]], [1, ["nothing"]]],
-        "getchaintxstats": [[], [10], [5, inputs.left], {"blockhash": inputs.stale}],
+        "getblockstats": [
+            [STALE_BRANCH],
+            [inputs.disconnected],
+            [DISCONNECTED_BRANCH, ["txs", "totalfee"]],
+            [1, ["nothing"]],
+        ],
+        "getchaintxstats": [[], [10], [5, inputs.disconnected], {"blockhash": inputs.stale}],
         "verifychain": [[level, 0] for level in range(5)],
         "waitfornewblock": [[1], {"current_tip": unknown}],
         "waitforblockheight": [[HEIGHT], [HEIGHT + 1, 1]],
@@ -239,8 +244,8 @@ def calls(inputs: Inputs) -> dict[str, list[Any]]:
             [unknown],
             [unknown, 1, unknown],
         ],
-        "testmempoolaccept": [[[inputs.spare]], [["00"]], [[inputs.spare[:-2] + "00"]]],
-        "decoderawtransaction": [[inputs.spare], ["00"]],
+        "testmempoolaccept": [[[inputs.unsent]], [["00"]], [[inputs.unsent[:-2] + "00"]]],
+        "decoderawtransaction": [[inputs.unsent], ["00"]],
         "getmempoolinfo": [[]],
         "getmempoolentry": [[inputs.pending], [unknown]],
         "gettransferstatus": [[inputs.pending], [unknown]],
@@ -291,7 +296,7 @@ def calls(inputs: Inputs) -> dict[str, list[Any]]:
 
 
 def resources(inputs: Inputs) -> dict[str, list[str]]:
-    """Paths for each resource."""
+    """Returns the URLs to request for each resource."""
     payer, miner, unknown = address(dev_key(0)), address(dev_key(9)), "ab" * 32
     return {
         "/status": ["/status"],
@@ -302,8 +307,10 @@ def resources(inputs: Inputs) -> dict[str, list[str]]:
         "/mining/stratum": ["/mining/stratum"],
         "/mining": ["/mining"],
         "/blocks": ["/blocks", "/blocks?before=45&limit=50", "/blocks?limit=0"],
-        "/block/{block}": [f"/block/{name}" for name in ("0", "tip", inputs.stale, f"{inputs.left}?limit=1", unknown)],
-        "/header/{block}": [f"/header/{name}" for name in ("0", "tip", inputs.left, unknown)],
+        "/block/{block}": [
+            f"/block/{name}" for name in ("0", "tip", inputs.stale, f"{inputs.disconnected}?limit=1", unknown)
+        ],
+        "/header/{block}": [f"/header/{name}" for name in ("0", "tip", inputs.disconnected, unknown)],
         "/block/{block}/raw": ["/block/3/raw", f"/block/{inputs.stale}/raw", f"/block/{unknown}/raw"],
         "/tips": ["/tips"],
         "/tree": ["/tree", "/tree?depth=10&contents=true"],
@@ -338,16 +345,16 @@ def resources(inputs: Inputs) -> dict[str, list[str]]:
     }
 
 
-def without(answer: Any, fields: list[str]) -> Any:
+def without_fields(result: Any, fields: list[str]) -> Any:
     """Returns a result without some of its fields, all of which must be present."""
     for name in fields:
         if not name:
-            return type(answer)
-        del answer[name]
-    return answer
+            return type(result)
+        del result[name]
+    return result
 
 
-READING = [method.name for group in GROUPS for method in group.methods if method.name not in MUTATING]
+READ_METHODS = [method.name for group in GROUPS for method in group.methods if method.name not in MUTATING]
 PATHS = [endpoint.path for section in RESOURCES for endpoint in section.endpoints]
 
 
@@ -359,7 +366,7 @@ def test_parity_tables_cover_every_method_and_resource() -> None:
     assert set(MACHINE_DEPENDENT) <= methods | set(PATHS)
 
 
-def test_test_chain_has_both_forks_and_pending_transfers(pair: NodePair) -> None:
+def test_parity_chain_has_both_forks_and_pending_transfers(pair: NodePair) -> None:
     tips = pair.daemon.call("getchaintips")
     assert [(tip["status"], tip["height"], tip["branchlen"]) for tip in tips] == [
         ("active", HEIGHT, 0),
@@ -369,55 +376,60 @@ def test_test_chain_has_both_forks_and_pending_transfers(pair: NodePair) -> None
     assert pair.daemon.call("getmempoolinfo")["size"] == 4
 
 
-@pytest.mark.parametrize("method", READING)
+@pytest.mark.parametrize("method", READ_METHODS)
 def test_read_methods_agree_between_daemon_and_simulation(pair: NodePair, method: str) -> None:
     for params in calls(pair.inputs)[method]:
-        given = pair.call(method, **params) if isinstance(params, dict) else pair.call(method, *params)
-        machine = [] if is_error(given[0]) else MACHINE_DEPENDENT.get(method, [])
-        there, here = (without(answer, machine) for answer in given)
-        assert there == here, params
+        results = pair.call(method, **params) if isinstance(params, dict) else pair.call(method, *params)
+        ignored = [] if is_error(results[0]) else MACHINE_DEPENDENT.get(method, [])
+        from_daemon, from_host = (without_fields(result, ignored) for result in results)
+        assert from_daemon == from_host, params
 
 
 @pytest.mark.parametrize("path", PATHS)
 def test_resources_agree_between_daemon_and_simulation(pair: NodePair, path: str) -> None:
     for target in resources(pair.inputs)[path]:
-        there, here = get(pair.daemon.base, f"/api/v1{target}"), pair.host.api.request("GET", f"/api/v1{target}")
-        assert there.status == here.status, target
-        assert there.headers["content-type"] == here.headers["content-type"], target
-        machine = MACHINE_DEPENDENT.get(path)
-        if machine is None or there.status != 200:
-            assert there.body == here.body, target
+        from_daemon, from_host = (
+            get(pair.daemon.base, f"/api/v1{target}"),
+            pair.host.api.request("GET", f"/api/v1{target}"),
+        )
+        assert from_daemon.status == from_host.status, target
+        assert from_daemon.headers["content-type"] == from_host.headers["content-type"], target
+        ignored = MACHINE_DEPENDENT.get(path)
+        if ignored is None or from_daemon.status != 200:
+            assert from_daemon.body == from_host.body, target
         else:
-            assert without(there.json, machine) == without(json.loads(here.body), machine), target
+            assert without_fields(from_daemon.json, ignored) == without_fields(json.loads(from_host.body), ignored), (
+                target
+            )
 
 
 def test_reads_have_no_internal_error_after_a_revert() -> None:
     """Caches that still refer to forgotten blocks must not cause an internal error."""
     inputs, host = build_inputs(), simulated()
 
-    def errors() -> list[object]:
+    def internal_errors() -> list[object]:
         found: list[object] = []
-        for method in READING:
+        for method in READ_METHODS:
             for params in [] if method.startswith("waitfor") else calls(inputs)[method]:
                 named = params if isinstance(params, dict) else {}
-                answer = outcome(partial(host.api.call, method, *([] if named else params), **named))
-                if is_error(answer) and answer["error"] == -32603:
-                    found.append((method, params, answer))
+                result = result_or_error(partial(host.api.call, method, *([] if named else params), **named))
+                if is_error(result) and result["error"] == -32603:
+                    found.append((method, params, result))
         targets = [target for path in PATHS for target in resources(inputs)[path]]
         return found + [target for target in targets if host.api.request("GET", f"/api/v1{target}").status == 500]
 
-    with host.api.events("tip", "reorg") as late:
-        half = len(inputs.steps) // 4
-        for method, param in inputs.steps[:half]:
+    with host.api.events("tip", "reorg") as listener:
+        before_snapshot = len(inputs.steps) // 4
+        for method, param in inputs.steps[:before_snapshot]:
             host.api.call(method, param)
         snapshot = host.api.call("dev_snapshot")
-        for method, param in inputs.steps[half:]:
+        for method, param in inputs.steps[before_snapshot:]:
             host.api.call(method, param)
-        assert errors() == []
+        assert internal_errors() == []
         height = host.api.call("getblockcount")
         assert host.api.call("dev_revert", snapshot) is True
-        assert errors() == []
-        events = list(late)
+        assert internal_errors() == []
+        events = list(listener)
     assert [event.kind for event in events[-2:]] == ["reorg", "tip"]
     assert events[-2].data["old_tip"]["height"] == height
     assert events[-1].data["hash"] == host.api.call("getbestblockhash")
@@ -425,9 +437,9 @@ def test_reads_have_no_internal_error_after_a_revert() -> None:
 
 @pytest.mark.parametrize("path", ["/", "/docs", "/openapi.json", "/openrpc.json", "/nothing"])
 def test_pages_agree_between_daemon_and_simulation(pair: NodePair, path: str) -> None:
-    there, here = get(pair.daemon.base, path), pair.host.api.request("GET", path)
-    assert (there.status, there.body) == (here.status, here.body)
-    assert {name: there.headers[name] for name in here.headers} == here.headers
+    from_daemon, from_host = get(pair.daemon.base, path), pair.host.api.request("GET", path)
+    assert (from_daemon.status, from_daemon.body) == (from_host.status, from_host.body)
+    assert {name: from_daemon.headers[name] for name in from_host.headers} == from_host.headers
 
 
 def test_events_agree_between_daemon_and_simulation(pair: NodePair) -> None:
@@ -446,11 +458,11 @@ def test_metrics_agree_between_daemon_and_simulation(pair: NodePair) -> None:
         names = re.findall(r"^# TYPE (\w+)", text.decode(), re.MULTILINE)
         return {name for name in names if not name.startswith(("process_", "python_"))}
 
-    there, here = get(pair.daemon.base, "/metrics").body, pair.host.api.request("GET", "/metrics").body
-    assert families(there) == families(here)
-    about = re.compile(r"pychain_(block|blocks|mempool|transfers|reorg|tip|sync|syncing|header|difficulty)(_|$)")
-    daemon, host = samples(there), samples(here)
-    assert len([name for name in host if about.match(name)]) > 20
-    assert {name: daemon[name] for name in daemon if about.match(name)} == {
-        name: host[name] for name in host if about.match(name)
+    from_daemon, from_host = get(pair.daemon.base, "/metrics").body, pair.host.api.request("GET", "/metrics").body
+    assert families(from_daemon) == families(from_host)
+    chain_metric = re.compile(r"pychain_(block|blocks|mempool|transfers|reorg|tip|sync|syncing|header|difficulty)(_|$)")
+    daemon, host = samples(from_daemon), samples(from_host)
+    assert len([name for name in host if chain_metric.match(name)]) > 20
+    assert {name: daemon[name] for name in daemon if chain_metric.match(name)} == {
+        name: host[name] for name in host if chain_metric.match(name)
     }

@@ -18,7 +18,7 @@ HEIGHT, PRUNED_BELOW = 30, 20
 
 @pytest.fixture(scope="module")
 def host() -> Host:
-    """A node that has mined 30 blocks, and keeps those from 20 on."""
+    """A node that has mined 30 blocks and pruned those below height 20."""
     world = World(Rulebook(packaged_spec("dev")), 1)
     host = world.add("pruned")
     world.start()
@@ -29,7 +29,7 @@ def host() -> Host:
     return host
 
 
-def old(host: Host, height: int = 3) -> str:
+def block_hash_at(host: Host, height: int = 3) -> str:
     block_hash: str = host.api.call("getblockhash", height)
     return block_hash
 
@@ -41,7 +41,12 @@ def test_getblockchaininfo_reports_the_prune_height(host: Host) -> None:
 
 def test_pruned_block_gets_a_pruned_data_error(host: Host) -> None:
     coinbase = next(iter(host.store._visible_rows.chain.values())).txid_list()[0][::-1].hex()
-    calls = [("getblock", old(host)), ("getblock", old(host), 0), ("getblockstats", 3), ("getrawtransaction", coinbase)]
+    calls = [
+        ("getblock", block_hash_at(host)),
+        ("getblock", block_hash_at(host), 0),
+        ("getblockstats", 3),
+        ("getrawtransaction", coinbase),
+    ]
     for method, *params in calls:
         with pytest.raises(RpcError, match="pruned data") as refused:
             host.api.call(method, *params)
@@ -51,12 +56,16 @@ def test_pruned_block_gets_a_pruned_data_error(host: Host) -> None:
 
 
 def test_headers_and_block_lists_include_pruned_blocks(host: Host) -> None:
-    assert host.api.call("getblockheader", old(host))["height"] == 3
+    assert host.api.call("getblockheader", block_hash_at(host))["height"] == 3
     blocks = host.api.get("/blocks?before=21&limit=3").body["blocks"]
     assert [(block["height"], "miner" in block) for block in blocks] == [(20, True), (19, False), (18, False)]
 
 
 def test_history_counts_its_pruned_entries(host: Host) -> None:
+    """Each block pays `ADDRESS`.
+
+    The first page covers the 11 kept blocks and 4 pruned ones, the second the other 15.
+    """
     history = host.api.call("getaccounthistory", ADDRESS)
     assert [entry["height"] for entry in history] == list(range(HEIGHT, PRUNED_BELOW - 1, -1))
     page = host.api.get(f"/account/{ADDRESS}/history?limit=15").body
@@ -73,7 +82,7 @@ def test_verifychain_passes_a_pruned_chain(host: Host, level: int) -> None:
 
 def test_missing_block_above_the_prune_height_fails_verifychain(host: Host) -> None:
     store = host.store.copy()
-    del host.store._bodies[bytes.fromhex(old(host, 25))[::-1]]
+    del host.store._bodies[bytes.fromhex(block_hash_at(host, 25))[::-1]]
     try:
         assert host.api.call("verifychain", 0, 0) is False
     finally:
@@ -82,7 +91,7 @@ def test_missing_block_above_the_prune_height_fails_verifychain(host: Host) -> N
 
 def test_invalidateblock_refuses_a_pruned_block(host: Host) -> None:
     with pytest.raises(RpcError, match="can no longer be disconnected") as refused:
-        host.api.call("invalidateblock", old(host, PRUNED_BELOW - 1))
+        host.api.call("invalidateblock", block_hash_at(host, PRUNED_BELOW - 1))
     assert refused.value.code == Code.MISC_ERROR
     assert host.api.call("getblockcount") == HEIGHT
 

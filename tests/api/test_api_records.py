@@ -16,8 +16,8 @@ def host() -> Host:
     return simulated()
 
 
-def branch(host: Host, depth: int) -> tuple[list[str], list[str]]:
-    """Replace the last blocks with a branch that is one block longer."""
+def reorganise(host: Host, depth: int) -> tuple[list[str], list[str]]:
+    """Mine `depth` blocks, and replace them with a branch that is one block longer. Returns both branches."""
     old = mine(host, depth)
     host.api.call("invalidateblock", old[0])
     new = mine(host, depth + 1, dev_key(8))
@@ -25,13 +25,13 @@ def branch(host: Host, depth: int) -> tuple[list[str], list[str]]:
     return old, new
 
 
-def test_reorganisations_are_remembered(host: Host) -> None:
+def test_reorgs_resource_lists_reorganisations_newest_first(host: Host) -> None:
     mine(host, 3)
     assert read(host, "/reorgs") == []
     host.api.call("setmocktime", 1_900_000_000)
-    old, new = branch(host, 2)
+    old, new = reorganise(host, 2)
     host.api.call("setmocktime", 1_900_000_100)
-    later, _ = branch(host, 1)
+    later, _ = reorganise(host, 1)
     second, first = read(host, "/reorgs")
     assert (first["time"], first["depth"], first["fork"]["height"]) == (1_900_000_000, 2, 3)
     assert [block["hash"] for block in first["disconnected"]] == old
@@ -46,16 +46,17 @@ def test_reorganisation_records_are_bounded(host: Host, monkeypatch: pytest.Monk
     forks = []
     for _ in range(3):
         forks.append(host.api.call("getblockcount"))
-        branch(host, 1)
+        reorganise(host, 1)
+    # The last two reorganisations remain, newest first.
     assert [reorg["fork"]["height"] for reorg in read(host, "/reorgs")] == forks[:0:-1]
 
 
 def test_replaced_transfer_names_its_final_replacement(host: Host) -> None:
     txids = [pay(host, 0, fee=fee, sequence=0) for fee in (1, 5, 9)]
     for txid in txids[:2]:
-        left = read(host, f"/tx/{txid}?include_dropped=true")
-        assert (left["type"], left["dropped"], left["confirmations"]) == ("dropped", "replaced", -1)
-        assert left["replaced_by_txid"] == txids[2]
+        dropped_tx = read(host, f"/tx/{txid}?include_dropped=true")
+        assert (dropped_tx["type"], dropped_tx["dropped"], dropped_tx["confirmations"]) == ("dropped", "replaced", -1)
+        assert dropped_tx["replaced_by_txid"] == txids[2]
     mine(host)
     assert read(host, f"/tx/{txids[0]}?include_dropped=true")["replaced_by_txid"] == txids[2]
     assert read(host, f"/tx/{txids[2]}")["blockindex"] == 1
@@ -71,8 +72,8 @@ def test_conflicting_mined_transfer_is_named_as_the_replacement(host: Host, late
     host.api.call("generateblock", address(dev_key(9)), [raw])
     if later_entries:
         mine(host, later_entries, dev_key(0))
-    left = read(host, f"/tx/{ours}?include_dropped=true")
-    assert (left["dropped"], left["replaced_by_txid"]) == ("conflict", other)
+    dropped_tx = read(host, f"/tx/{ours}?include_dropped=true")
+    assert (dropped_tx["dropped"], dropped_tx["replaced_by_txid"]) == ("conflict", other)
 
 
 def test_disconnected_transfer_is_pending_and_not_dropped(host: Host) -> None:
@@ -84,6 +85,7 @@ def test_disconnected_transfer_is_pending_and_not_dropped(host: Host) -> None:
 
 
 def test_dropped_transfer_records_are_bounded(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each transfer replaces the one before. Of the three dropped transfers, the oldest is forgotten."""
     monkeypatch.setattr(records, "MAX_DROPPED", 2)
     monkeypatch.setattr("pychain.ledger.mempool.local.MAX_DROPPED", 2)
     txids = [pay(host, 0, fee=fee, sequence=0) for fee in range(1, 5)]

@@ -17,11 +17,12 @@ from tests.api.node import SPEC, address
 from tests.api.simulated import mine, pay, simulated
 
 
-def state(host: Host) -> Any:
-    found = host.api.call("getstatehash")
-    assert found["supply"] == found["issued"]
-    assert found["bestblock"] == host.api.call("getbestblockhash")
-    return found
+def checked_state(host: Host) -> Any:
+    """Returns the result of `getstatehash`, after checking that the supply equals the coins that were issued."""
+    state = host.api.call("getstatehash")
+    assert state["supply"] == state["issued"]
+    assert state["bestblock"] == host.api.call("getbestblockhash")
+    return state
 
 
 def balance(host: Host, key: int) -> int:
@@ -33,46 +34,47 @@ def test_dev_reorg_mines_the_same_transactions_again() -> None:
     mine(host, 2)
     txids = [pay(host, 0), pay(host, 1)]
     old = mine(host, 1) + mine(host, 2)
-    before = state(host)
+    before = checked_state(host)
     with host.api.events("reorg", timeout_s=5) as events:
-        done = host.api.call("dev_reorg", 3)
+        result = host.api.call("dev_reorg", 3)
         (event,) = events
     assert [block["hash"] for block in event.data["disconnected"]] == old
-    assert [block["hash"] for block in event.data["connected"]] == done["blocks"]
-    assert len(done["blocks"]) == 4
-    assert done["left_out"] == []
-    assert host.api.call("getblock", done["blocks"][0])["tx"][1:] == txids
-    after = state(host)
+    assert [block["hash"] for block in event.data["connected"]] == result["blocks"]
+    assert len(result["blocks"]) == 4
+    assert result["left_out"] == []
+    assert host.api.call("getblock", result["blocks"][0])["tx"][1:] == txids
+    after = checked_state(host)
     assert after["height"] == before["height"] + 1
     statuses = {tip["hash"]: tip["status"] for tip in host.api.call("getchaintips")}
-    assert statuses == {done["blocks"][-1]: "active", old[-1]: "valid-fork"}, "nothing was marked invalid"
+    assert statuses == {result["blocks"][-1]: "active", old[-1]: "valid-fork"}, "nothing was marked invalid"
 
 
 def test_dropped_transaction_and_its_descendants_return_to_the_mempool() -> None:
     host = simulated()
     first, second, other = pay(host, 0), pay(host, 0), pay(host, 3)
     mine(host, 1)
-    done = host.api.call("dev_reorg", 1, 1, [first])
-    assert done["left_out"] == [first, second]
-    assert host.api.call("getblock", done["blocks"][0])["tx"][1:] == [other]
+    # Replace one block with two, and leave out `first`.
+    result = host.api.call("dev_reorg", 1, 1, [first])
+    assert result["left_out"] == [first, second]
+    assert host.api.call("getblock", result["blocks"][0])["tx"][1:] == [other]
     assert host.api.call("getrawmempool") == [first, second]
     mine(host, 1)
     assert host.api.call("getrawmempool") == []
-    state(host)
+    checked_state(host)
 
 
 def test_dev_reorg_can_confirm_a_double_spend() -> None:
     host = simulated()
     txid = pay(host, 0, amount=1000)
     mine(host, 1)
-    merchant = balance(host, 1)
+    merchant_balance = balance(host, 1)
     payment = Payment(dev_key(2).public_key, 1000)
-    spend = sign_transfer(dev_key(0), SPEC.genesis_hash, 0, payment).raw.hex()
-    done = host.api.call("dev_reorg", depth=1, replace=[spend])
-    assert done["left_out"] == [txid]
-    assert balance(host, 1) == merchant - 1000
-    assert host.api.call("getrawmempool") == [], "its sequence is used: it can never be mined"
-    state(host)
+    double_spend = sign_transfer(dev_key(0), SPEC.genesis_hash, 0, payment).raw.hex()
+    result = host.api.call("dev_reorg", depth=1, replace=[double_spend])
+    assert result["left_out"] == [txid]
+    assert balance(host, 1) == merchant_balance - 1000
+    assert host.api.call("getrawmempool") == [], "the first payment is invalid, because its sequence is used"
+    checked_state(host)
 
 
 def test_rewards_mature_on_the_new_branch() -> None:
@@ -90,8 +92,9 @@ def test_rewards_mature_on_the_new_branch() -> None:
             Payment(dev_key(1).public_key, 10, fee=100_000),
         )
         host.api.call("sendrawtransaction", raw.raw.hex())
+    # Replace 7 blocks with 7 + 2.
     assert len(host.api.call("dev_reorg", 7, 2)["blocks"]) == 9
-    state(host)
+    checked_state(host)
 
 
 @pytest.mark.parametrize("depth", [0, 3, 2000])
@@ -104,10 +107,10 @@ def test_dev_reorg_refuses_a_depth_out_of_range(depth: int) -> None:
 
 def test_state_hash_is_equal_exactly_for_equal_states() -> None:
     one, other = simulated(), simulated()
-    assert state(one) == state(other)
-    empty = state(one)["statehash"]
+    assert checked_state(one) == checked_state(other)
+    empty = checked_state(one)["statehash"]
     pay(one, 0)
     block = one.api.call("getblock", mine(one, 1)[0], 0)
-    assert state(one)["statehash"] != empty
+    assert checked_state(one)["statehash"] != empty
     other.api.call("submitblock", block)
-    assert state(one) == state(other)
+    assert checked_state(one) == checked_state(other)

@@ -11,12 +11,12 @@ from tests.api.node import SPEC, ApiNode, address
 from tests.api.web import Reply, get
 
 
-def ask(node: ApiNode, target: str, method: str = "GET", **headers: str) -> Reply:
+def request_resource(node: ApiNode, target: str, method: str = "GET", **headers: str) -> Reply:
     return get(node.base, f"/api/v1{target}", method, **headers)
 
 
 def read(node: ApiNode, target: str) -> Any:
-    reply = ask(node, target)
+    reply = request_resource(node, target)
     assert reply.status == 200, reply.body
     assert reply.headers["content-type"] == "application/json"
     return reply.json
@@ -36,29 +36,29 @@ def test_blocks_are_paged_newest_first(node: ApiNode) -> None:
     node.generate(5)
     height = node.call("getblockcount")
     page = read(node, "/blocks?limit=2")
-    found = list(page["blocks"])
+    blocks = list(page["blocks"])
     while page["next"] is not None:
         page = read(node, f"/blocks?limit=3&before={page['next']}")
-        found += page["blocks"]
-    assert [block["height"] for block in found] == list(range(height, -1, -1))
-    for block in found[:-1]:
+        blocks += page["blocks"]
+    assert [block["height"] for block in blocks] == list(range(height, -1, -1))
+    for block in blocks[:-1]:
         assert block["hash"] == node.call("getblockhash", block["height"])
         assert block["previousblockhash"] == node.call("getblockhash", block["height"] - 1)
-    assert found[0]["miner"] == address(dev_key(9))
-    assert found[0]["transactions"] == 1
-    assert found[0]["size"] == node.call("getblock", found[0]["hash"])["size"]
+    assert blocks[0]["miner"] == address(dev_key(9))
+    assert blocks[0]["transactions"] == 1
+    assert blocks[0]["size"] == node.call("getblock", blocks[0]["hash"])["size"]
     assert read(node, "/blocks?before=0")["blocks"] == []
 
 
-@pytest.mark.parametrize("how", ["hash", "height", "tip"])
-def test_block_is_found_by_hash_height_or_tip(node: ApiNode, how: str) -> None:
+@pytest.mark.parametrize("identifier", ["hash", "height", "tip"])
+def test_block_is_found_by_hash_height_or_tip(node: ApiNode, identifier: str) -> None:
     (block_hash,) = node.generate(1)
     height = node.call("getblockcount")
-    whole = node.call("getblock", block_hash, 2)
-    shown = read(node, f"/block/{ {'hash': block_hash, 'height': height, 'tip': 'tip'}[how] }")
-    assert shown["tx"] == whole["tx"]
-    assert {name: shown[name] for name in shown if name in whole} == {
-        name: whole[name] for name in shown if name in whole
+    from_rpc = node.call("getblock", block_hash, 2)
+    resource = read(node, f"/block/{ {'hash': block_hash, 'height': height, 'tip': 'tip'}[identifier] }")
+    assert resource["tx"] == from_rpc["tx"]
+    assert {name: resource[name] for name in resource if name in from_rpc} == {
+        name: from_rpc[name] for name in resource if name in from_rpc
     }
     header = node.call("getblockheader", block_hash)
     since_parent = header["time"] - node.call("getblockheader", header["previousblockhash"])["time"]
@@ -69,9 +69,9 @@ def test_block_reports_its_miner_fees_and_reward(node: ApiNode) -> None:
     for payer, fee in ((5, 300), (6, 4_000)):
         node.call("sendrawtransaction", node.transfer(dev_key(payer), dev_key(1), 1, fee))
     (block_hash,) = node.generate(1, dev_key(7))
-    shown, stats = read(node, f"/block/{block_hash}?limit=0"), node.call("getblockstats", block_hash)
-    assert (shown["miner"], shown["fees"]) == (address(dev_key(7)), 4_300)
-    assert shown["reward"] == stats["subsidy"] + stats["totalfee"]
+    resource, stats = read(node, f"/block/{block_hash}?limit=0"), node.call("getblockstats", block_hash)
+    assert (resource["miner"], resource["fees"]) == (address(dev_key(7)), 4_300)
+    assert resource["reward"] == stats["subsidy"] + stats["totalfee"]
 
 
 def test_raw_resources_return_the_serialised_bytes(node: ApiNode) -> None:
@@ -81,7 +81,7 @@ def test_raw_resources_return_the_serialised_bytes(node: ApiNode) -> None:
         (f"/tx/{txid}/raw", node.call("getrawtransaction", txid)),
         (f"/block/{block_hash}/raw", node.call("getblock", block_hash, 0)),
     ):
-        reply = ask(node, target)
+        reply = request_resource(node, target)
         assert reply.headers["content-type"] == "application/octet-stream"
         assert reply.body.hex() == expected
 
@@ -89,12 +89,12 @@ def test_raw_resources_return_the_serialised_bytes(node: ApiNode) -> None:
 def test_tree_reports_the_status_of_each_block(node: ApiNode) -> None:
     """A block of a losing branch has another status than a block of the active chain."""
     fork = node.call("getblockcount")
-    (left,) = node.generate(1)
-    node.call("invalidateblock", left)
+    (stale,) = node.generate(1)
+    node.call("invalidateblock", stale)
     node.generate(2, dev_key(7))
-    node.call("reconsiderblock", left)
+    node.call("reconsiderblock", stale)
     statuses = {block["hash"]: block["status"] for block in read(node, "/tree?depth=3")["blocks"]}
-    assert statuses[left] == "valid-fork"
+    assert statuses[stale] == "valid-fork"
     assert statuses[node.call("getblockhash", fork)] == "active"
 
 
@@ -114,11 +114,11 @@ def test_block_transactions_are_paged(node: ApiNode) -> None:
 
 def test_transaction_is_reported_before_and_after_mining(node: ApiNode) -> None:
     txid = node.call("sendrawtransaction", node.transfer(dev_key(3), dev_key(4), 77, 500))
-    waiting = read(node, f"/tx/{txid}")
-    assert (waiting["confirmations"], waiting["amount"], waiting["fee"]) == (0, 77, 500)
-    pool = read(node, "/mempool")
-    assert pool["total_fee"] == sum(each["fee"] for each in pool["transactions"])
-    assert txid in [each["txid"] for each in pool["transactions"]]
+    unconfirmed = read(node, f"/tx/{txid}")
+    assert (unconfirmed["confirmations"], unconfirmed["amount"], unconfirmed["fee"]) == (0, 77, 500)
+    mempool = read(node, "/mempool")
+    assert mempool["total_fee"] == sum(each["fee"] for each in mempool["transactions"])
+    assert txid in [each["txid"] for each in mempool["transactions"]]
     (block_hash,) = node.generate(1)
     mined = read(node, f"/tx/{txid}")
     assert (mined["confirmations"], mined["blockhash"]) == (1, block_hash)
@@ -128,19 +128,19 @@ def test_transaction_is_reported_before_and_after_mining(node: ApiNode) -> None:
 def test_mempool_is_sorted_by_descending_fee_rate(node: ApiNode) -> None:
     for number, fee in ((5, 100), (6, 9_000), (7, 2_000)):
         node.call("sendrawtransaction", node.transfer(dev_key(number), dev_key(1), 1, fee))
-    pool = read(node, "/mempool")
-    assert [each["fee"] for each in pool["transactions"]] == [9_000, 2_000, 100]
-    assert read(node, "/mempool?offset=1&limit=1")["transactions"] == pool["transactions"][1:2]
-    assert sum(band["count"] for band in pool["bands"]) == pool["size"] == 3
-    assert sum(band["bytes"] for band in pool["bands"]) == pool["bytes"]
-    for band, pending in zip(pool["bands"], reversed(pool["transactions"]), strict=True):
+    mempool = read(node, "/mempool")
+    assert [each["fee"] for each in mempool["transactions"]] == [9_000, 2_000, 100]
+    assert read(node, "/mempool?offset=1&limit=1")["transactions"] == mempool["transactions"][1:2]
+    assert sum(band["count"] for band in mempool["bands"]) == mempool["size"] == 3
+    assert sum(band["bytes"] for band in mempool["bands"]) == mempool["bytes"]
+    for band, pending in zip(mempool["bands"], reversed(mempool["transactions"]), strict=True):
         assert band["feerate"] <= pending["feerate"] < 2 * band["feerate"]
     node.generate(1)
 
 
 def test_account_resource_matches_getaccount(node: ApiNode) -> None:
     assert read(node, f"/account/{address(dev_key(0))}") == node.call("getaccount", address(dev_key(0)))
-    assert ask(node, "/account/nobody").status == 404
+    assert request_resource(node, "/account/nobody").status == 404
 
 
 def test_tips_and_tree_show_an_invalid_branch(node: ApiNode) -> None:
@@ -155,32 +155,32 @@ def test_tips_and_tree_show_an_invalid_branch(node: ApiNode) -> None:
     assert blocks[two]["status"] == blocks[one]["status"] == "invalid"
     assert blocks[other]["previousblockhash"] == blocks[one]["previousblockhash"]
     assert all(block["height"] >= blocks[other]["height"] - 3 for block in tree["blocks"])
-    assert ask(node, f"/block/{one}").json["confirmations"] == -1
+    assert request_resource(node, f"/block/{one}").json["confirmations"] == -1
     node.call("reconsiderblock", one)
 
 
-def test_samples_cover_the_chain_evenly(node: ApiNode) -> None:
+def test_series_samples_cover_the_chain_evenly(node: ApiNode) -> None:
     node.generate(8)
     height = node.call("getblockcount")
     heights = [sample["height"] for sample in read(node, "/series?points=4")["samples"]]
     assert heights == sorted(set(heights))
     assert heights[-1] == height
-    assert len(heights) == 3, "each covers the blocks since the previous point"
-    stretch = [sample["height"] for sample in read(node, "/series?blocks=2")["samples"]]
-    assert stretch == [height - 1, height]
+    assert len(heights) == 3, "four points enclose three intervals, and each has one sample"
+    recent = [sample["height"] for sample in read(node, "/series?blocks=2")["samples"]]
+    assert recent == [height - 1, height]
 
 
 def test_search_finds_blocks_transactions_and_accounts(node: ApiNode) -> None:
     (block_hash,) = node.generate(1)
     height = node.call("getblockcount")
     coinbase = node.call("getblock", block_hash)["tx"][0]
-    found = {"kind": "block", "hash": block_hash, "height": height}
-    assert read(node, f"/search?q={height}") == found
-    assert read(node, f"/search?q=%20{block_hash.upper()}%20") == found
+    block_match = {"kind": "block", "hash": block_hash, "height": height}
+    assert read(node, f"/search?q={height}") == block_match
+    assert read(node, f"/search?q=%20{block_hash.upper()}%20") == block_match
     assert read(node, f"/search?q={coinbase}") == {"kind": "transaction", "txid": coinbase}
     assert read(node, f"/search?q={address(dev_key(1)).upper()}") == {"kind": "account", "address": address(dev_key(1))}
-    for nothing in (height + 1, "9" * 100, "f" * 64, "g" * 64, "", "%3Cscript%3E", f"{SPEC.hrp}1"):
-        assert read(node, f"/search?q={nothing}") == {"kind": "nothing"}
+    for unknown in (height + 1, "9" * 100, "f" * 64, "g" * 64, "", "%3Cscript%3E", f"{SPEC.hrp}1"):
+        assert read(node, f"/search?q={unknown}") == {"kind": "nothing"}
 
 
 @pytest.mark.parametrize(
@@ -209,18 +209,18 @@ def test_search_finds_blocks_transactions_and_accounts(node: ApiNode) -> None:
     ],
 )
 def test_invalid_target_gets_its_error_status(node: ApiNode, target: str, status: int) -> None:
-    assert ask(node, target).status == status
+    assert request_resource(node, target).status == status
 
 
 def test_resources_are_read_only_cacheable_and_same_origin(node: ApiNode) -> None:
-    head, whole = ask(node, "/tips", "HEAD"), ask(node, "/tips")
-    assert (head.body, head.headers["content-length"]) == (b"", str(len(whole.body)))
-    assert ask(node, "/tips", if_none_match=whole.headers["etag"]).status == 304
-    refused = ask(node, "/status", "POST")
+    head, full = request_resource(node, "/tips", "HEAD"), request_resource(node, "/tips")
+    assert (head.body, head.headers["content-length"]) == (b"", str(len(full.body)))
+    assert request_resource(node, "/tips", if_none_match=full.headers["etag"]).status == 304
+    refused = request_resource(node, "/status", "POST")
     assert (refused.status, refused.headers["allow"]) == (405, "GET, HEAD")
-    assert ask(node, "/status", "OPTIONS").status == 405, "no page of another origin may ask"
-    assert "access-control-allow-origin" not in whole.headers
-    assert ask(node, "/status", host="attacker.example").status == 403
+    assert request_resource(node, "/status", "OPTIONS").status == 405, "CORS preflight requests are refused"
+    assert "access-control-allow-origin" not in full.headers
+    assert request_resource(node, "/status", host="attacker.example").status == 403
 
 
 def test_account_history_is_paged(node: ApiNode) -> None:
@@ -228,16 +228,16 @@ def test_account_history_is_paged(node: ApiNode) -> None:
     node.generate(3, key)
     node.call("sendrawtransaction", node.transfer(key, dev_key(1), 3, 900))
     node.generate(1)
-    whole = node.call("getaccounthistory", address(key), 100)
+    from_rpc = node.call("getaccounthistory", address(key), 100)
     page = read(node, f"/account/{address(key)}/history?limit=3")
-    found = list(page["transactions"])
+    entries = list(page["transactions"])
     while page["next"] is not None:
         page = read(node, f"/account/{address(key)}/history?limit=3&before={page['next']}")
-        found += page["transactions"]
-    assert found == whole
-    assert [each["direction"] for each in found] == ["out", "mined", "mined", "mined"]
-    assert ask(node, f"/account/{address(key)}/history?before={'0' * 64}").status == 404
-    assert ask(node, "/account/nobody/history").status == 404
+        entries += page["transactions"]
+    assert entries == from_rpc
+    assert [each["direction"] for each in entries] == ["out", "mined", "mined", "mined"]
+    assert request_resource(node, f"/account/{address(key)}/history?before={'0' * 64}").status == 404
+    assert request_resource(node, "/account/nobody/history").status == 404
 
 
 def test_mining_resources_match_the_rpc_methods(node: ApiNode) -> None:

@@ -13,7 +13,7 @@ from pychain.wallet.payment import Payment, sign_transfer
 from tests.api.node import SPEC, address
 from tests.api.simulated import mine, pay, read, simulated
 
-RICH = 10**12
+LARGE_AMOUNT = 10**12
 
 
 def test_richest_list_follows_the_tip_after_a_cooldown() -> None:
@@ -24,25 +24,27 @@ def test_richest_list_follows_the_tip_after_a_cooldown() -> None:
     balances = [account["balance"] for account in before["richest"]]
     assert balances == sorted(balances, reverse=True)
     assert before["accounts"] == len(balances) == len(SPEC.allocations)
-    pay(host, 3, amount=RICH)
+    pay(host, 3, amount=LARGE_AMOUNT)
     mine(host)
-    assert read(host, "/accounts") == before, "a scan is followed by a pause"
+    assert read(host, "/accounts") == before, "the list is not recomputed during the cooldown"
     host.api.run_for(lambda: False, 2 * richest.MIN_COOLDOWN_NS / NS)
     after = read(host, "/accounts?limit=1")
-    assert after["richest"] == [{"address": address(dev_key(4)), "balance": SPEC.allocations[4][1] + RICH}]
+    assert after["richest"] == [{"address": address(dev_key(4)), "balance": SPEC.allocations[4][1] + LARGE_AMOUNT}]
 
 
 def test_richest_scan_considers_every_account() -> None:
     """The scan sees more accounts than it keeps, in several batches, with the richest in any batch."""
     keys = [number.to_bytes(32, "big") for number in range(5_000)]
-    worth = {key: (number * 7919) % 5_003 for number, key in enumerate(keys)}
+    # Multiplying modulo a prime gives distinct balances in a scrambled order.
+    balances = {key: (number * 7919) % 5_003 for number, key in enumerate(keys)}
     scan = richest._Scan(
-        {key: richest.Account(worth[key], 0) for key in keys[start : start + 600]} for start in range(0, len(keys), 600)
+        {key: richest.Account(balances[key], 0) for key in keys[start : start + 600]}
+        for start in range(0, len(keys), 600)
     )
     while scan.advance():
         pass
     assert scan.accounts == len(keys)
-    assert scan.best == sorted(((balance, key) for key, balance in worth.items()), reverse=True)[: len(scan.best)]
+    assert scan.best == sorted(((balance, key) for key, balance in balances.items()), reverse=True)[: len(scan.best)]
     assert len(scan.best) >= richest.MAX_RICHEST
 
 
@@ -52,24 +54,26 @@ def pending(payer: int, sequence: int, fee: int) -> Pending:
 
 
 def test_projection_orders_by_fee_and_keeps_account_sequences() -> None:
-    room = 80 + 5 + 146 + 2 * TRANSFER_BYTES + 20  # two transfers
+    # Room for the header, the transaction count, the coinbase and two transfers.
+    max_block_bytes = 80 + 5 + 146 + 2 * TRANSFER_BYTES + 20
     entries = [pending(0, 0, 100), pending(1, 0, 900), pending(0, 1, 5_000), pending(2, 0, 10), pending(3, 0, 700)]
-    blocks, places = project(entries, room)
+    blocks, block_numbers = project(entries, max_block_bytes)
+    # The fee of 5,000 pulls the same sender's earlier transfer, with a fee of 100, into the first block.
     assert [(block.transfers, block.fees) for block in blocks] == [(2, 5_100), (2, 1_600), (1, 10)]
     assert blocks[1].least_rate < blocks[1].best_rate
     assert sum(block.size for block in blocks) == 5 * TRANSFER_BYTES
-    assert [places[entry.transfer.txid] for entry in entries] == [1, 2, 1, 3, 2]
-    assert len(project([pending(4, sequence, 1) for sequence in range(40)], room)[0]) == MAX_BLOCKS
-    assert project([], room) == ([], {})
+    assert [block_numbers[entry.transfer.txid] for entry in entries] == [1, 2, 1, 3, 2]
+    assert len(project([pending(4, sequence, 1) for sequence in range(40)], max_block_bytes)[0]) == MAX_BLOCKS
+    assert project([], max_block_bytes) == ([], {})
 
 
 def test_pending_transfer_reports_its_projected_block() -> None:
     host = simulated()
     mine(host, 3)
     txid = pay(host, 0, fee=10)
-    waiting = read(host, f"/mempool/{txid}")
-    assert (waiting["projectedblock"], waiting["fee"]) == (1, 10)
-    assert waiting["seconds"] == read(host, "/mempool")["projected"][0]["seconds"]
+    entry = read(host, f"/mempool/{txid}")
+    assert (entry["projectedblock"], entry["fee"]) == (1, 10)
+    assert entry["seconds"] == read(host, "/mempool")["projected"][0]["seconds"]
     mine(host)
     assert host.api.get(f"/mempool/{txid}").status == 404
 

@@ -34,8 +34,8 @@ def test_openrpc_document_lists_every_method(node: ApiNode, openrpc: Any) -> Non
     assert get(node.base, "/openrpc.json").json == openrpc
 
 
-def calls(node: ApiNode) -> dict[str, list[Any]]:
-    """Arguments for a call of every method that reads."""
+def example_arguments(node: ApiNode) -> dict[str, list[Any]]:
+    """Returns arguments for each read-only method that needs some."""
     (block_hash,) = node.generate(1)
     node.call("sendrawtransaction", node.transfer(dev_key(0), dev_key(1), 7, 100))
     (txid,) = node.call("getrawmempool")
@@ -68,7 +68,7 @@ def calls(node: ApiNode) -> dict[str, list[Any]]:
     }
 
 
-CHANGING = {
+MUTATING = {
     "sendrawtransaction",
     "sendnewtransaction",
     "sendnewtransactions",
@@ -96,7 +96,7 @@ CHANGING = {
     "dev_droptransaction",
     "droptransaction",
 }
-"""Methods that other tests cover."""
+"""Methods that change the node. Other tests cover them."""
 NEED_AN_APPLICATION = {
     "getapp",
     "viewapp",
@@ -110,14 +110,14 @@ NEED_AN_APPLICATION = {
 
 
 def test_every_result_matches_its_schema(node: ApiNode, openrpc: Any) -> None:
-    arguments = calls(node)
-    assert not CHANGING & set(arguments)
+    arguments = example_arguments(node)
+    assert not MUTATING & set(arguments)
     for method in openrpc["methods"]:
-        if method["name"] in CHANGING | NEED_AN_APPLICATION:
+        if method["name"] in MUTATING | NEED_AN_APPLICATION:
             continue
         given = arguments.get(method["name"], [])
         needed = sum(parameter["required"] for parameter in method["params"])
-        assert len(given) >= needed, f"`calls` above lacks arguments for {method['name']}"
+        assert len(given) >= needed, f"`example_arguments` lacks arguments for {method['name']}"
         result = node.call(method["name"], *given)
         validator(openrpc, method["result"]["schema"]).validate(result)
         for parameter, value in zip(method["params"], given, strict=False):
@@ -146,7 +146,7 @@ def test_openapi_document_describes_every_path_parameter(node: ApiNode, openapi:
 
 
 def test_every_openapi_example_gets_the_expected_status(node: ApiNode, openapi: Any) -> None:
-    asked = 0
+    requests_made = 0
     for path, operation in openapi["paths"].items():
         parameters = operation["get"]["parameters"]
         needed = [each for each in parameters if each.get("required")]
@@ -157,8 +157,8 @@ def test_every_openapi_example_gets_the_expected_status(node: ApiNode, openapi: 
         query = f"?{parameter['name']}={parameter['example']}" if parameter["in"] == "query" else ""
         expected = 404 if path.endswith("/mempool/{txid}") else 200  # no transfer is pending on every node
         assert get(node.base, target + query).status == expected
-        asked += 1
-    assert asked >= 6
+        requests_made += 1
+    assert requests_made >= 6
 
 
 def test_schema_references_and_components_match(openapi: Any, openrpc: Any) -> None:

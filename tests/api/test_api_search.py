@@ -20,7 +20,7 @@ BLOCKS = 1_240
 
 
 @dataclass
-class Known:
+class SearchTargets:
     """A node, and the hashes and addresses to search for."""
 
     host: Host
@@ -33,7 +33,7 @@ class Known:
 
 
 @pytest.fixture(scope="module")
-def known() -> Known:
+def targets() -> SearchTargets:
     host = simulated()
     mine(host, BLOCKS - 4)
     mined = pay(host, 0)
@@ -44,19 +44,19 @@ def known() -> Known:
     replaced = pay(host, 1, fee=1)
     pending = pay(host, 1, fee=5, sequence=0)
     block = host.api.call("getblockhash", 1_234)
-    return Known(host, block, stale, mined, pending, replaced, address(dev_key(3)))
+    return SearchTargets(host, block, stale, mined, pending, replaced, address(dev_key(3)))
 
 
-def search(known: Known, text: str) -> Any:
-    return read(known.host, f"/search?q={quote(text)}")
+def search(targets: SearchTargets, text: str) -> Any:
+    return read(targets.host, f"/search?q={quote(text)}")
 
 
 @pytest.mark.parametrize("text", ["1234", " 1,234\n", "1.234", "1'234", "1\u2019234", "#1234", "1 234", "1\u202f234"])
-def test_search_accepts_a_height_with_separators(known: Known, text: str) -> None:
-    assert search(known, text) == {"kind": "block", "hash": known.block, "height": 1_234}
+def test_search_accepts_a_height_with_separators(targets: SearchTargets, text: str) -> None:
+    assert search(targets, text) == {"kind": "block", "hash": targets.block, "height": 1_234}
 
 
-WRITTEN: dict[str, Callable[[str], str]] = {
+PASTED_FORMS: dict[str, Callable[[str], str]] = {
     "whole": lambda name: name,
     "in capitals": str.upper,
     "with 0x": lambda name: "0x" + name,
@@ -68,42 +68,44 @@ WRITTEN: dict[str, Callable[[str], str]] = {
 }
 
 
-@pytest.mark.parametrize("how", WRITTEN)
-def test_search_accepts_pasted_and_abbreviated_identifiers(known: Known, how: str) -> None:
-    written = WRITTEN[how]
-    assert search(known, written(known.block)) == {"kind": "block", "hash": known.block, "height": 1_234}
-    assert search(known, written(known.stale))["hash"] == known.stale
-    for txid in (known.mined, known.pending):
-        assert search(known, written(txid)) == {"kind": "transaction", "txid": txid}
-    if how != "with 0x":
-        assert search(known, written(known.account)) == {"kind": "account", "address": known.account}
+@pytest.mark.parametrize("form", PASTED_FORMS)
+def test_search_accepts_pasted_and_abbreviated_identifiers(targets: SearchTargets, form: str) -> None:
+    paste = PASTED_FORMS[form]
+    assert search(targets, paste(targets.block)) == {"kind": "block", "hash": targets.block, "height": 1_234}
+    assert search(targets, paste(targets.stale))["hash"] == targets.stale
+    for txid in (targets.mined, targets.pending):
+        assert search(targets, paste(txid)) == {"kind": "transaction", "txid": txid}
+    if form != "with 0x":
+        assert search(targets, paste(targets.account)) == {"kind": "account", "address": targets.account}
 
 
-def test_replaced_transfer_is_found_and_names_its_replacement(known: Known) -> None:
-    assert search(known, known.replaced) == {"kind": "transaction", "txid": known.replaced}
-    assert read(known.host, f"/tx/{known.replaced}?include_dropped=true")["replaced_by_txid"] == known.pending
+def test_replaced_transfer_is_found_and_names_its_replacement(targets: SearchTargets) -> None:
+    assert search(targets, targets.replaced) == {"kind": "transaction", "txid": targets.replaced}
+    assert read(targets.host, f"/tx/{targets.replaced}?include_dropped=true")["replaced_by_txid"] == targets.pending
 
 
 @pytest.mark.parametrize("text", ["", "999999", "12345678901234", "abc", "zz", "dpyc1", "tpyc1qqqqqqqq", "ab" * 32])
-def test_search_for_unknown_text_finds_nothing(known: Known, text: str) -> None:
-    assert search(known, text) == {"kind": "nothing"}
+def test_search_for_unknown_text_finds_nothing(targets: SearchTargets, text: str) -> None:
+    assert search(targets, text) == {"kind": "nothing"}
 
 
-def test_ambiguous_prefix_lists_several_matches(known: Known, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ambiguous_prefix_lists_several_matches(targets: SearchTargets, monkeypatch: pytest.MonkeyPatch) -> None:
     """Several of 1,200 hashes match the same short abbreviation."""
     monkeypatch.setattr(search_service, "MIN_HEX_DIGITS", 2)
     monkeypatch.setattr("pychain.api.rest.find.MIN_HEX_DIGITS", 2)
-    found = search(known, "ab")
+    found = search(targets, "ab")
     assert found["kind"] == "several"
     assert 2 <= len(found["matches"]) <= search_service.MAX_MATCHES
     assert all(match["hash"].startswith("ab") for match in found["matches"] if match["kind"] == "block")
 
 
-def test_all_headers_are_searched_in_slices(known: Known, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_prefix_search_finds_a_block_in_any_slice_of_the_headers(
+    targets: SearchTargets, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(search_service, "HEADERS_PER_SLICE", 7)
     for height in (1, 700, BLOCKS - 1):
-        block = known.host.api.call("getblockhash", height)
-        assert search(known, block[:12])["hash"] == block
+        block = targets.host.api.call("getblockhash", height)
+        assert search(targets, block[:12])["hash"] == block
 
 
 def test_pasted_text_is_cleaned() -> None:

@@ -17,20 +17,21 @@ from tests.api.simulated import pay, simulated
 Call = tuple[str, list[Any]]
 
 
-def signed(payer: int, sequence: int, fee: int = 0) -> str:
+def signed_transfer(payer: int, sequence: int, fee: int = 0) -> str:
     payment = Payment(dev_key(9).public_key, 1, fee)
     return sign_transfer(dev_key(payer), SPEC.genesis_hash, sequence, payment).raw.hex()
 
 
-def forged(payer: int, sequence: int) -> str:
-    return signed(payer, sequence)[:-128] + signed(payer, sequence + 1)[-128:]
+def badly_signed_transfer(payer: int, sequence: int) -> str:
+    """Returns a transfer that has the signature of another transfer."""
+    return signed_transfer(payer, sequence)[:-128] + signed_transfer(payer, sequence + 1)[-128:]
 
 
 def post(host: Host, body: object) -> Any:
     return json.loads(host.api.request("POST", "/", json.dumps(body).encode()).body)
 
 
-def requests(calls: list[Call]) -> list[dict[str, Any]]:
+def rpc_requests(calls: list[Call]) -> list[dict[str, Any]]:
     return [{"jsonrpc": "2.0", "id": at, "method": name, "params": params} for at, (name, params) in enumerate(calls)]
 
 
@@ -52,37 +53,64 @@ def test_consecutive_submissions_share_one_signature_job(monkeypatch: pytest.Mon
     host = simulated()
     sizes = record_jobs(host, monkeypatch)
     methods = ("sendrawtransaction", "sendnewtransaction")
-    calls: list[Call] = [(methods[at % 2], [signed(at % 3, at // 3)]) for at in range(30)]
-    answers = post(host, requests([*calls[:20], ("getmempoolinfo", []), *calls[20:]]))
-    assert [answer["id"] for answer in answers] == list(range(31))
-    assert answers[20]["result"]["size"] == 20
-    assert len(host.api.call("sendnewtransactions", [signed(4, at) for at in range(40)])["txids"]) == 40
+    calls: list[Call] = [(methods[at % 2], [signed_transfer(at % 3, at // 3)]) for at in range(30)]
+    responses = post(host, rpc_requests([*calls[:20], ("getmempoolinfo", []), *calls[20:]]))
+    assert [response["id"] for response in responses] == list(range(31))
+    assert responses[20]["result"]["size"] == 20
+    assert len(host.api.call("sendnewtransactions", [signed_transfer(4, at) for at in range(40)])["txids"]) == 40
+    # `getmempoolinfo` splits the batch into two jobs, and `sendnewtransactions` is the third.
     assert sizes == [20, 10, 40]
 
 
 def test_batch_gets_the_same_answers_as_single_calls() -> None:
-    raws = [signed(0, 0), signed(0, 0), signed(0, 2), signed(0, 1), signed(0, 1, fee=9), signed(0, 1, fee=5)]
-    raws += [forged(1, 0), signed(1, 0), signed(1, 1), forged(2, 0), signed(2, 1), "00", "zz", signed(3, 0, 10**9), 7]
+    # Valid transfers, mixed with duplicates, sequence gaps, replacements, bad signatures and malformed input.
+    raws = [
+        signed_transfer(0, 0),
+        signed_transfer(0, 0),
+        signed_transfer(0, 2),
+        signed_transfer(0, 1),
+        signed_transfer(0, 1, fee=9),
+        signed_transfer(0, 1, fee=5),
+    ]
+    raws += [
+        badly_signed_transfer(1, 0),
+        signed_transfer(1, 0),
+        signed_transfer(1, 1),
+        badly_signed_transfer(2, 0),
+        signed_transfer(2, 1),
+        "00",
+        "zz",
+        signed_transfer(3, 0, 10**9),
+        7,
+    ]
     calls: list[Call] = [("sendrawtransaction", [raw]) for raw in raws]
-    calls += [("sendnewtransaction", [raw]) for raw in (signed(0, 0), signed(0, 2), signed(0, 2), signed(0, 2, 50))]
-    body = [*requests([*calls, ("sendrawtransaction", [])])]
+    calls += [
+        ("sendnewtransaction", [raw])
+        for raw in (signed_transfer(0, 0), signed_transfer(0, 2), signed_transfer(0, 2), signed_transfer(0, 2, 50))
+    ]
+    body = [*rpc_requests([*calls, ("sendrawtransaction", [])])]
     single = simulated()
     expected = [post(single, each) for each in body]
-    assert sum("result" in answer for answer in expected) == 7
+    assert sum("result" in response for response in expected) == 7
     assert post(simulated(), body) == expected
 
 
-@pytest.mark.parametrize("refused", [forged(1, 0), signed(1, 5), signed(2, 0), "00", "zz"])
+@pytest.mark.parametrize(
+    "refused", [badly_signed_transfer(1, 0), signed_transfer(1, 5), signed_transfer(2, 0), "00", "zz"]
+)
 def test_sendnewtransactions_stops_at_the_first_refusal(refused: str) -> None:
     host = simulated()
-    earlier = host.api.call("sendrawtransaction", signed(2, 0))
-    result = host.api.call("sendnewtransactions", [signed(0, 0), refused, signed(0, 1), signed(2, 1), signed(3, 0)])
+    earlier = host.api.call("sendrawtransaction", signed_transfer(2, 0))
+    result = host.api.call(
+        "sendnewtransactions",
+        [signed_transfer(0, 0), refused, signed_transfer(0, 1), signed_transfer(2, 1), signed_transfer(3, 0)],
+    )
     assert len(result["txids"]) == 1
-    assert result["error"] == post(host, requests([("sendnewtransaction", [refused])])[0])["error"]
+    assert result["error"] == post(host, rpc_requests([("sendnewtransaction", [refused])])[0])["error"]
     assert host.api.call("getrawmempool") == [earlier, *result["txids"]]
 
 
-def test_long_queue_is_dropped_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_droptransaction_drops_all_descendants_over_several_turns(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(mempool, "DROPPED_PER_TURN", 3)
     host = simulated()
     txids = [pay(host, 0) for _ in range(10)]

@@ -14,12 +14,12 @@ from pychain.wallet.keys import PrivateKey, dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 from tests.api.node import SPEC, ApiError, ApiNode, address
 
-ABSENT = "00" * 31 + "01"
+UNKNOWN_HASH = "00" * 31 + "01"
 
 
 @pytest.fixture(scope="module", autouse=True)
-def _chain(node: ApiNode) -> None:
-    """Two blocks; key 0 has paid once."""
+def _mine_two_blocks(node: ApiNode) -> None:
+    """Mine two blocks. The first has a transfer from key 0, so its sequence 0 is used."""
     node.call("sendrawtransaction", node.transfer(dev_key(0), dev_key(1), 1))
     node.generate(2)
 
@@ -35,13 +35,15 @@ def test_transfer_is_reported_from_submission_to_confirmation(node: ApiNode) -> 
     assert node.call("testmempoolaccept", [transfer]) == [
         {"txid": txid_of(transfer), "allowed": True, "size": 155, "fee": 11}
     ]
-    assert node.call("getmempoolinfo")["size"] == 0, "a test changes nothing"
+    assert node.call("getmempoolinfo")["size"] == 0, "testmempoolaccept does not add the transfer"
 
     txid = node.call("sendrawtransaction", transfer)
-    assert txid == txid_of(transfer) == node.call("sendrawtransaction", transfer), "sent again is no error"
-    waiting = node.call("getrawtransaction", txid, True)
-    assert (waiting["confirmations"], waiting["amount"], waiting["fee"]) == (0, 700, 11)
-    assert "blockhash" not in waiting
+    assert txid == txid_of(transfer) == node.call("sendrawtransaction", transfer), (
+        "sending a pending transfer again is not an error"
+    )
+    unconfirmed = node.call("getrawtransaction", txid, True)
+    assert (unconfirmed["confirmations"], unconfirmed["amount"], unconfirmed["fee"]) == (0, 700, 11)
+    assert "blockhash" not in unconfirmed
     assert node.call("getrawtransaction", txid) == transfer == node.call("getrawtransaction", txid, 0)
     assert node.call("getrawmempool") == [txid]
     entry = node.call("getrawmempool", True)[txid]
@@ -99,9 +101,9 @@ def test_decoderawtransaction_returns_every_field(node: ApiNode) -> None:
         "hex": transfer.raw.hex(),
     }
     coinbase = SPEC.genesis.transactions[0]
-    shown = node.call("decoderawtransaction", coinbase.raw.hex())
-    assert (shown["type"], shown["height"], shown["amount"]) == ("coinbase", 0, 0)
-    assert bytes.fromhex(shown["extra"]) == native.sha256d(SPEC.canonical())
+    decoded = node.call("decoderawtransaction", coinbase.raw.hex())
+    assert (decoded["type"], decoded["height"], decoded["amount"]) == ("coinbase", 0, 0)
+    assert bytes.fromhex(decoded["extra"]) == native.sha256d(SPEC.canonical())
 
 
 def test_coinbase_is_found_by_its_txid(node: ApiNode) -> None:
@@ -121,18 +123,18 @@ def test_stale_transaction_is_found_only_with_its_block_hash(node: ApiNode) -> N
     node.call("reconsiderblock", block_hash)
 
 
-def unsigned(node: ApiNode) -> str:
+def unsigned_transfer(node: ApiNode) -> str:
     sequence = node.call("getaccount", address(dev_key(5)))["next_sequence"]
     body = transfer_body(dev_key(5).public_key, sequence, dev_key(6).public_key, 1, 0, b"")
     return new_transfer(body, bytes(64)).raw.hex()
 
 
-def on_another_chain(node: ApiNode) -> str:
+def transfer_for_another_chain(node: ApiNode) -> str:
     sequence = node.call("getaccount", address(dev_key(5)))["next_sequence"]
     return sign_transfer(dev_key(5), bytes(32), sequence, Payment(dev_key(6).public_key, 1)).raw.hex()
 
 
-def to_a_small_order_key(node: ApiNode) -> str:
+def transfer_to_a_small_order_key(node: ApiNode) -> str:
     sequence = node.call("getaccount", address(dev_key(5)))["next_sequence"]
     body = transfer_body(dev_key(5).public_key, sequence, bytes([1, *[0] * 31]), 1, 0, b"")
     message = b"pychain/transfer/v1" + SPEC.genesis_hash + body
@@ -144,11 +146,12 @@ REFUSED: dict[str, tuple[Callable[[ApiNode], str], int, str]] = {
     "used": (lambda node: node.transfer(dev_key(0), dev_key(6), 1, sequence=0), -26, "bad-tx-sequence-used"),
     "unfunded": (lambda node: node.transfer(dev_key(5), dev_key(6), 2**60), -26, "bad-tx-balance"),
     "nobody": (lambda node: node.transfer(PrivateKey(b"n" * 32), dev_key(6), 1), -26, "bad-tx-balance"),
-    "unsigned": (unsigned, -26, "bad-tx-signature"),
-    "other chain": (on_another_chain, -26, "bad-tx-signature"),
-    "small order": (to_a_small_order_key, -26, "unsafe-recipient"),
+    "unsigned": (unsigned_transfer, -26, "bad-tx-signature"),
+    "other chain": (transfer_for_another_chain, -26, "bad-tx-signature"),
+    "small order": (transfer_to_a_small_order_key, -26, "unsafe-recipient"),
     "coinbase": (lambda node: SPEC.genesis.transactions[0].raw.hex(), -26, "bad-cb-multiple"),
 }
+"""For each case: a function that makes the transaction, the error code and the reject reason."""
 
 
 @pytest.mark.parametrize("name", REFUSED)
@@ -166,17 +169,17 @@ def test_sendrawtransaction_and_testmempoolaccept_give_the_same_reason(node: Api
 
 @pytest.mark.parametrize("hexdata", ["", "00", "zz", "01" * 154, "02" + "00" * 154, "0"])
 @pytest.mark.parametrize("method", ["sendrawtransaction", "decoderawtransaction", "testmempoolaccept"])
-def test_undecodable_transaction_gets_error_22(node: ApiNode, method: str, hexdata: str) -> None:
+def test_undecodable_transaction_gets_a_decode_error(node: ApiNode, method: str, hexdata: str) -> None:
     params: Any = [hexdata] if method == "testmempoolaccept" else hexdata
     with pytest.raises(ApiError, match="-22: TX decode failed"):
         node.call(method, params)
 
 
 @pytest.mark.parametrize(
-    ("method", "params", "code", "line"),
+    ("method", "params", "code", "message"),
     [
-        ("getrawtransaction", [ABSENT], -5, "No such mempool or blockchain transaction"),
-        ("getrawtransaction", [ABSENT, True, ABSENT], -5, "Block not found"),
+        ("getrawtransaction", [UNKNOWN_HASH], -5, "No such mempool or blockchain transaction"),
+        ("getrawtransaction", [UNKNOWN_HASH, True, UNKNOWN_HASH], -5, "Block not found"),
         ("getrawtransaction", ["12"], -8, "64 hex digits"),
         ("getrawtransaction", [12], -3, "Expected `str`"),
         ("testmempoolaccept", [[]], -8, "length >= 1"),
@@ -185,12 +188,12 @@ def test_undecodable_transaction_gets_error_22(node: ApiNode, method: str, hexda
     ],
 )
 def test_invalid_call_gets_its_code_and_message(
-    node: ApiNode, method: str, params: list[object], code: int, line: str
+    node: ApiNode, method: str, params: list[object], code: int, message: str
 ) -> None:
     with pytest.raises(ApiError) as caught:
         node.call(method, *params)
     assert caught.value.code == code
-    assert line in caught.value.message
+    assert message in caught.value.message
 
 
 def test_transaction_is_not_found_in_another_block(node: ApiNode) -> None:
@@ -210,18 +213,21 @@ def test_history_lists_sent_received_and_mined_entries(node: ApiNode) -> None:
     block_hashes += node.generate(1)
     blocks = [node.call("getblock", block_hash) for block_hash in block_hashes]
 
-    def entry(txid: str, direction: str, other: PrivateKey | None, amount: int, fee: int, which: int) -> dict[str, Any]:
+    def entry(
+        txid: str, direction: str, counterparty: PrivateKey | None, amount: int, fee: int, block: int
+    ) -> dict[str, Any]:
+        """Returns the expected history entry. `block` is an index into `blocks`."""
         return {
             "txid": txid,
-            "height": blocks[which]["height"],
-            "blockhash": block_hashes[which],
-            "time": blocks[which]["time"],
+            "height": blocks[block]["height"],
+            "blockhash": block_hashes[block],
+            "time": blocks[block]["time"],
             "direction": direction,
-            "counterparty": None if other is None else address(other),
+            "counterparty": None if counterparty is None else address(counterparty),
             "amount": amount,
             "fee": fee,
             "memo": "",
-            "confirmations": 2 - which,
+            "confirmations": 2 - block,
         }
 
     assert node.call("getaccounthistory", address(payer)) == [
@@ -230,11 +236,11 @@ def test_history_lists_sent_received_and_mined_entries(node: ApiNode) -> None:
         entry(sent[0], "in", key, 1_000, 5, 0),
     ]
     reward = SPEC.initial_subsidy + 5
-    whole = [entry(sent[1], "in", payer, 10, 0, 1), entry(blocks[0]["tx"][0], "mined", None, reward, 0, 0)]
-    assert node.call("getaccounthistory", address(payee)) == whole
-    assert node.call("getaccounthistory", address(payee), 1) == whole[:1]
-    assert node.call("getaccounthistory", address=address(payee), before=whole[0]["txid"]) == whole[1:]
-    assert node.call("getaccounthistory", address(payee), 5, whole[1]["txid"]) == []
+    history = [entry(sent[1], "in", payer, 10, 0, 1), entry(blocks[0]["tx"][0], "mined", None, reward, 0, 0)]
+    assert node.call("getaccounthistory", address(payee)) == history
+    assert node.call("getaccounthistory", address(payee), 1) == history[:1]
+    assert node.call("getaccounthistory", address=address(payee), before=history[0]["txid"]) == history[1:]
+    assert node.call("getaccounthistory", address(payee), 5, history[1]["txid"]) == []
     assert node.call("getaccounthistory", address(PrivateKey(b"nobody" + bytes(26)))) == []
 
 
@@ -247,7 +253,7 @@ def test_history_follows_a_reorganisation(node: ApiNode) -> None:
     node.call("invalidateblock", block_hash)
     assert node.call("getaccounthistory", address(payee)) == []
     (returned,) = node.call("getaccounthistory", address=address(payee), include_pending=True)
-    assert (returned["txid"], returned["confirmations"]) == (txid, 0), "it is pending again"
+    assert (returned["txid"], returned["confirmations"]) == (txid, 0), "the disconnected transfer is pending again"
     node.call("reconsiderblock", block_hash)
     assert node.call("getaccounthistory", address(payee))[0]["txid"] == txid
 
@@ -257,21 +263,21 @@ def test_recipient_sees_incoming_pending_payments(node: ApiNode) -> None:
     payer, payee = dev_key(2), PrivateKey(b"s" * 32)
     node.generate(1, payee)
     first = node.call("sendrawtransaction", node.transfer(payer, payee, 70, 9))
-    old = node.call("sendrawtransaction", node.transfer(payer, payee, 5, 9))
+    replaced = node.call("sendrawtransaction", node.transfer(payer, payee, 5, 9))
     sequence = node.call("getaccount", address(payer))["pending_sequence"] - 1
     replacement = sign_transfer(payer, SPEC.genesis_hash, sequence, Payment(payee.public_key, 6, 5_000, b"more"))
     last = node.call("sendrawtransaction", replacement.raw.hex())
     account = node.call("getaccount", address(payee))
     assert (account["incoming"], account["balance"], account["pending"]) == (76, 0, 0)
-    whole = node.call("getaccounthistory", address=address(payee), include_pending=True)
-    assert whole[2:] == node.call("getaccounthistory", address(payee)), "nobody credits what may never be mined"
-    assert [(each["txid"], each["direction"], each["confirmations"]) for each in whole[:2]] == [
+    history = node.call("getaccounthistory", address=address(payee), include_pending=True)
+    assert history[2:] == node.call("getaccounthistory", address(payee)), "pending payments are omitted by default"
+    assert [(each["txid"], each["direction"], each["confirmations"]) for each in history[:2]] == [
         (last, "in", 0),
         (first, "in", 0),
     ]
-    assert [each["direction"] for each in whole[2:]] == ["mined"]
-    assert old not in [each["txid"] for each in whole]
-    assert whole[0] | {"time": 0} == {
+    assert [each["direction"] for each in history[2:]] == ["mined"]
+    assert replaced not in [each["txid"] for each in history]
+    assert history[0] | {"time": 0} == {
         "txid": last,
         "height": None,
         "blockhash": None,
@@ -294,9 +300,9 @@ def test_getaccountpending_lists_outgoing_pending_transfers(node: ApiNode) -> No
     payer, payee = dev_key(2), dev_key(3)
     assert node.call("getaccountpending", address(payer)) == []
     txids = [node.call("sendrawtransaction", node.transfer(payer, payee, amount, 9)) for amount in (1, 2)]
-    waiting = node.call("getaccountpending", address(payer))
-    assert [(each["txid"], each["amount"]) for each in waiting] == [(txids[0], 1), (txids[1], 2)]
-    assert waiting[0] | {"time": 0} == {
+    pending = node.call("getaccountpending", address(payer))
+    assert [(each["txid"], each["amount"]) for each in pending] == [(txids[0], 1), (txids[1], 2)]
+    assert pending[0] | {"time": 0} == {
         "txid": txids[0],
         "time": 0,
         "sequence": node.call("getaccount", address(payer))["next_sequence"],

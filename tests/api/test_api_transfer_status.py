@@ -1,4 +1,4 @@
-"""`gettransferstatus` is true, names the transfer that has a dropped one's sequence, and survives a crash."""
+"""`gettransferstatus` reports a transfer's state, names the transfer that took its sequence, and survives a crash."""
 
 from __future__ import annotations
 
@@ -14,11 +14,12 @@ def net():
 
 
 def status(node, txid, *fields):
-    found = node.call("gettransferstatus", txid)
-    return tuple(found[field] for field in fields) if fields else found
+    """Returns the result of `gettransferstatus`, or only the values of `fields`."""
+    result = node.call("gettransferstatus", txid)
+    return tuple(result[field] for field in fields) if fields else result
 
 
-CONFLICT = ("status", "reason", "conflict_txid", "conflict_confirmations")
+CONFLICT_FIELDS = ("status", "reason", "conflict_txid", "conflict_confirmations")
 
 
 def mine_rival(node, amount):
@@ -31,9 +32,9 @@ def test_conflict_names_the_other_transfer_and_its_confirmations(net):
     node, other = net
     net.partition([0], [1])
     txid = node.wallet(0).send(node.wallet(1), 500)
-    assert status(node, txid, *CONFLICT) == ("pending", None, None, 0)
+    assert status(node, txid, *CONFLICT_FIELDS) == ("pending", None, None, 0)
     rival = mine_rival(node, 7)
-    assert status(node, txid, *CONFLICT) == ("dropped", "conflict", rival, 1)
+    assert status(node, txid, *CONFLICT_FIELDS) == ("dropped", "conflict", rival, 1)
     node.mine(2)
     before = status(node, txid)
     assert before["conflict_confirmations"] == 3
@@ -45,25 +46,30 @@ def test_conflict_names_the_other_transfer_and_its_confirmations(net):
     other.mine(4)
     net.heal()
     net.wait_converged()
-    assert status(node, txid, *CONFLICT) == ("dropped", "conflict", heavier, 5)
+    assert status(node, txid, *CONFLICT_FIELDS) == ("dropped", "conflict", heavier, 5)
 
 
 def test_replaced_transfer_names_its_replacement(net):
-    node, hot = net[0], net[0].wallet(0)
-    txid = hot.send(node.wallet(1), 500)
-    bumped = node.call("sendrawtransaction", hot.sign(node.wallet(1), 500, fee=50_000, sequence=0))
-    assert status(node, txid, *CONFLICT) == ("dropped", "replaced", bumped, 0)
+    node, payer = net[0], net[0].wallet(0)
+    txid = payer.send(node.wallet(1), 500)
+    bumped = node.call("sendrawtransaction", payer.sign(node.wallet(1), 500, fee=50_000, sequence=0))
+    assert status(node, txid, *CONFLICT_FIELDS) == ("dropped", "replaced", bumped, 0)
     node.mine()
-    assert status(node, txid, *CONFLICT) == ("dropped", "replaced", bumped, 1)
+    assert status(node, txid, *CONFLICT_FIELDS) == ("dropped", "replaced", bumped, 1)
 
 
-def test_orphan_is_unknown_because_the_node_may_still_mine_it(net):
-    node, watcher = net
+def test_unfunded_transfer_is_pending_at_its_origin_and_unknown_to_peers(net):
+    """A reorganisation leaves a transfer unfunded.
+
+    The sender's node keeps it pending. The peer must not report it as dropped, because it can still be mined once it is
+    funded.
+    """
+    node, peer = net
     deposit = node.wallet("deposit")
     funding = node.wallet(0).send(deposit, 10**6)
     node.mine()
     txid = deposit.send(node.wallet(1), 500)
-    net.wait(lambda: txid in watcher.call("getrawmempool"))
+    net.wait(lambda: txid in peer.call("getrawmempool"))
     net.reorg(depth=1, drop=[funding])
     net.wait_converged()
     assert [status(each, txid, "status", "waiting_for") for each in net] == [
@@ -72,7 +78,7 @@ def test_orphan_is_unknown_because_the_node_may_still_mine_it(net):
     ]
 
 
-def test_transfer_that_every_node_has_dropped_reaches_the_miner_when_it_is_sent_again():
+def test_resent_transfer_is_relayed_after_every_node_dropped_it():
     with network(3, world="virtual", topology="line", seed=1) as line:
         first, _, miner = line
         raw = first.wallet(0).sign(first.wallet(1), 500)

@@ -8,7 +8,7 @@ from pychain.api.apps.history import History
 from pychain.api.apps.jobs import Discarded
 from pychain.apps.storage import Head
 
-OLD = [Head(height, b"block %d" % height, b"digest %d" % height) for height in (3, 2, 1)]
+DISCARDED_HEADS = [Head(height, b"block %d" % height, b"digest %d" % height) for height in (3, 2, 1)]
 
 
 @pytest.mark.parametrize(
@@ -21,11 +21,13 @@ OLD = [Head(height, b"block %d" % height, b"digest %d" % height) for height in (
     ],
 )
 def test_digests_are_compared_at_the_newest_common_block(digests: dict[bytes, bytes], has_changed: bool) -> None:
+    """`digests` maps the blocks of the active chain to their digests after the rebuild."""
     warnings: list[str] = []
     history = History(digests.get, warnings.append)
-    history.on_opened(Discarded(OLD, has_new_files=True), None)
+    history.on_opened(Discarded(DISCARDED_HEADS, has_new_files=True), None)
     history.on_moved(2)
     assert history.change is None
+    # The worker restarts and no longer knows the discarded tables. The comparison must still happen, and only once.
     history.on_opened(None, None)
     for height in (3, 4):
         history.on_moved(height)

@@ -1,4 +1,4 @@
-"""A node that runs a version directory, in both worlds of the test kit."""
+"""A node that runs an application with several versions, as a daemon and in the simulation."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ MakeNetwork = Callable[..., Network]
 simulated = pytest.mark.pychain(world="virtual")
 
 
-def send(node: Node, action: str, **arguments: Any) -> str:
+def call_registry(node: Node, action: str, **arguments: Any) -> str:
     txid: str = node.call("dev_callapp", "registry", action, arguments)
     return txid
 
@@ -27,7 +27,7 @@ def receipts(node: Node) -> list[Any]:
     return list(node.call("listappreceipts", "registry")["receipts"])
 
 
-def details(node: Node) -> Any:
+def app_info(node: Node) -> Any:
     receipts(node)  # waits until the application is at the tip
     return node.call("getapp", "registry")
 
@@ -36,33 +36,34 @@ def details(node: Node) -> Any:
 def test_upgrade_keeps_all_earlier_results(pychain_network: MakeNetwork, tmp_path: Path) -> None:
     directory = write_registry(tmp_path / "registry", {1: FIRST})
     node = pychain_network(1, apps=[directory])[0]
-    send(node, "claim", item="a very long name")
-    send(node, "annotate", name="a very long name", note="too early")
+    call_registry(node, "claim", item="a very long name")
+    call_registry(node, "annotate", name="a very long name", note="too early")
     node.mine(2)
-    before = receipts(node), details(node)["digest"]
+    before = receipts(node), app_info(node)["digest"]
     assert [each["status"] for each in before[0]] == ["refused", "done"]
 
     write_registry(directory, {4: SECOND})
     node.restart()
-    assert (receipts(node), details(node)["digest"], details(node)["history_changed"]) == (*before, False)
+    assert (receipts(node), app_info(node)["digest"], app_info(node)["history_changed"]) == (*before, False)
     hashes = [sha256(text.encode()).hexdigest() for text in (FIRST, SECOND)]
-    assert details(node)["versions"] == [
+    assert app_info(node)["versions"] == [
         {"height": 1, "file_sha256": hashes[0]},
         {"height": 4, "file_sha256": hashes[1]},
     ]
-    assert (details(node)["file_sha256"], list(details(node)["actions"])) == (hashes[0], ["claim"])
+    assert (app_info(node)["file_sha256"], list(app_info(node)["actions"])) == (hashes[0], ["claim"])
 
+    # The parameter of `claim` is `item` in the first version, and `name` in the second, which starts at height 4.
     for height, statuses in [(3, ["done", "refused"]), (4, ["refused", "done"])]:
-        txids = [send(node, "claim", item=f"old {height}"), send(node, "claim", name=f"new {height}")]
+        txids = [call_registry(node, "claim", item=f"old {height}"), call_registry(node, "claim", name=f"new {height}")]
         node.mine()
         assert [node.call("getappreceipt", "registry", txid)["status"] for txid in txids] == statuses
-        assert (details(node)["file_sha256"], list(details(node)["actions"])) == (hashes[1], ["claim", "annotate"])
+        assert (app_info(node)["file_sha256"], list(app_info(node)["actions"])) == (hashes[1], ["claim", "annotate"])
 
 
 @simulated
 def test_old_row_has_the_default_of_a_new_field(pychain_network: MakeNetwork, tmp_path: Path) -> None:
     node = pychain_network(1, apps=[write_registry(tmp_path / "registry", {1: FIRST, 3: SECOND})])[0]
-    send(node, "claim", item="old")
+    call_registry(node, "claim", item="old")
     node.mine()
     revision = node.call("getapprows", "registry", "items")["revision"]
     node.mine()
@@ -81,8 +82,8 @@ def test_tables_equal_a_replay_after_reorganisations_and_crashes(pychain_network
     node = pychain_network(1, apps=[directory])[0]
     for number in range(4):
         while node.tip.height < 5:
-            send(node, "claim", **{random.choice(["item", "name"]): str(random.randrange(20))})
-            send(node, "annotate", name=str(random.randrange(20)), note=str(number))
+            call_registry(node, "claim", **{random.choice(["item", "name"]): str(random.randrange(20))})
+            call_registry(node, "annotate", name=str(random.randrange(20)), note=str(number))
             node.mine()
         if number == 2:
             node.kill()
@@ -90,5 +91,5 @@ def test_tables_equal_a_replay_after_reorganisations_and_crashes(pychain_network
         assert assert_equals_replay(node.call, str(directory)) > 0
         # The calls return to the mempool, and get the rules of the block that mines them next.
         node.call("invalidateblock", node.call("getblockhash", 4 - number % 3))
-        assert ("annotate" in details(node)["actions"]) == (node.tip.height == 3)
+        assert ("annotate" in app_info(node)["actions"]) == (node.tip.height == 3)
         assert_equals_replay(node.call, str(directory))

@@ -31,17 +31,17 @@ QUERIES = SimpleNamespace(spec=SimpleNamespace(hrp="dpyc"))
 
 
 class Sink:
-    """A connection that accepts `room` bytes and then pauses its stream."""
+    """A connection that accepts `capacity` bytes and then pauses its stream."""
 
-    def __init__(self, room: int = 10**9) -> None:
-        self.room = room
+    def __init__(self, capacity: int = 10**9) -> None:
+        self.capacity = capacity
         self.data = b""
         self.ended = False
         self.stream: EventStream | None = None
 
     def write(self, data: bytes) -> None:
         self.data += data
-        if len(self.data) > self.room and self.stream is not None:
+        if len(self.data) > self.capacity and self.stream is not None:
             self.stream.on_pause(True)
 
     def close(self) -> None:
@@ -53,11 +53,11 @@ class Sink:
             self.stream.on_close()
 
     @property
-    def events(self) -> int:
+    def event_count(self) -> int:
         return self.data.count(b"event: ")
 
 
-class Stage:
+class Harness:
     """A hub, a broadcaster and its listeners, without sockets."""
 
     def __init__(self) -> None:
@@ -72,8 +72,8 @@ class Stage:
         self.broadcaster = Broadcaster(cast(Any, backend), Ring("run"))
         self.broadcaster.start()
 
-    def listen(self, room: int = 10**9, kinds: tuple[Kind, ...] = KINDS, last_event_id: str | None = None) -> Sink:
-        sink = Sink(room)
+    def listen(self, capacity: int = 10**9, kinds: tuple[Kind, ...] = KINDS, last_event_id: str | None = None) -> Sink:
+        sink = Sink(capacity)
         sink.stream = EventStream(self.broadcaster, kinds, last_event_id)
         sink.stream.on_open(sink)
         return sink
@@ -83,102 +83,102 @@ class Stage:
             self.hub.publish(PeerDown(number, "/ip4/192.0.2.1/tcp/1", "timed out"))
 
 
-def staged(test: Callable[[Stage], Coroutine[Any, Any, None]]) -> None:
+def run_with_harness(test: Callable[[Harness], Coroutine[Any, Any, None]]) -> None:
     async def run() -> None:
-        stage = Stage()
+        harness = Harness()
         try:
-            await test(stage)
+            await test(harness)
         finally:
-            stage.broadcaster.close()
+            harness.broadcaster.close()
 
     asyncio.run(run())
 
 
 def test_each_listener_receives_each_event_once() -> None:
-    async def test(stage: Stage) -> None:
-        sinks = [stage.listen() for _ in range(50)]
-        stage.publish_events(3)
-        await async_wait_until(lambda: all(sink.events == 3 for sink in sinks))
-        late = stage.listen()
-        stage.publish_events()
-        await async_wait_until(lambda: all(sink.events == 4 for sink in sinks))
-        assert late.events == 1
+    async def test(harness: Harness) -> None:
+        sinks = [harness.listen() for _ in range(50)]
+        harness.publish_events(3)
+        await async_wait_until(lambda: all(sink.event_count == 3 for sink in sinks))
+        late = harness.listen()
+        harness.publish_events()
+        await async_wait_until(lambda: all(sink.event_count == 4 for sink in sinks))
+        assert late.event_count == 1
         assert len({sink.data for sink in sinks}) == 1
 
-    staged(test)
+    run_with_harness(test)
 
 
 def test_slow_listener_is_paused_and_catches_up_later() -> None:
-    async def test(stage: Stage) -> None:
-        slow, quick = stage.listen(room=100), stage.listen()
+    async def test(harness: Harness) -> None:
+        slow, fast = harness.listen(capacity=100), harness.listen()
         for _ in range(10):
-            stage.publish_events()
-            await async_wait_until(lambda: quick.events == stage.broadcaster.ring.last)
-        assert 1 <= slow.events < 10
-        before = slow.events
-        slow.room = 10**9
+            harness.publish_events()
+            await async_wait_until(lambda: fast.event_count == harness.broadcaster.ring.last)
+        assert 1 <= slow.event_count < 10
+        before = slow.event_count
+        slow.capacity = 10**9
         assert slow.stream is not None
         slow.stream.on_pause(False)
-        assert slow.events == 10 > before
-        assert slow.data == quick.data
+        assert slow.event_count == 10 > before
+        assert slow.data == fast.data
 
-    staged(test)
+    run_with_harness(test)
 
 
 def test_listener_behind_the_ring_is_disconnected_and_then_reset() -> None:
-    async def test(stage: Stage) -> None:
-        slow, quick = stage.listen(room=0), stage.listen()
-        stage.publish_events()
-        await async_wait_until(lambda: quick.events == 1)
-        stage.publish_events(KEPT["peer"] + 1)
+    async def test(harness: Harness) -> None:
+        slow, fast = harness.listen(capacity=0), harness.listen()
+        harness.publish_events()
+        await async_wait_until(lambda: fast.event_count == 1)
+        harness.publish_events(KEPT["peer"] + 1)
         await async_wait_until(lambda: slow.ended)
-        assert slow.stream not in stage.broadcaster.listeners
-        assert quick.data.count(b"event: reset") == 1, "it all happened before even the quick one was served"
-        stage.publish_events()
-        await async_wait_until(lambda: quick.events == 3)
-        again = stage.listen(last_event_id="run-1")
+        assert slow.stream not in harness.broadcaster.listeners
+        assert fast.data.count(b"event: reset") == 1, "the burst overflowed the ring before any listener was served"
+        harness.publish_events()
+        await async_wait_until(lambda: fast.event_count == 3)
+        again = harness.listen(last_event_id="run-1")
         # An id before the reset would hide the gap if the connection broke between the two.
         assert again.data.partition(b"id: ")[0] == b"retry: 2000\n\n"
         assert b"event: reset" in again.data
-        assert again.events == 1
+        assert again.event_count == 1
 
-    staged(test)
+    run_with_harness(test)
 
 
 def test_stalled_listener_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(broadcast_module, "HEARTBEAT_S", 0.01)
     monkeypatch.setattr("pychain.api.events.stream.STALL_S", 0.05)
 
-    async def test(stage: Stage) -> None:
-        stalled, quick = stage.listen(room=0), stage.listen()
-        stage.publish_events()
+    async def test(harness: Harness) -> None:
+        stalled, fast = harness.listen(capacity=0), harness.listen()
+        harness.publish_events()
         await async_wait_until(lambda: stalled.ended)
-        assert not quick.ended
-        assert b"\n\n:\n\n" in quick.data, "those that read get keep-alives"
+        assert not fast.ended
+        assert b"\n\n:\n\n" in fast.data, "a listener that reads gets keep-alive comments"
 
-    staged(test)
+    run_with_harness(test)
 
 
 def test_failing_listener_does_not_affect_the_others(caplog: pytest.LogCaptureFixture) -> None:
-    async def test(stage: Stage) -> None:
-        broken, sound = stage.listen(), stage.listen()
+    async def test(harness: Harness) -> None:
+        broken, healthy = harness.listen(), harness.listen()
 
         def fail(data: bytes) -> None:
             raise ZeroDivisionError
 
         broken.write = fail  # type: ignore[method-assign]
-        stage.publish_events()
-        await async_wait_until(lambda: sound.events == 1)
+        harness.publish_events()
+        await async_wait_until(lambda: healthy.event_count == 1)
 
-    staged(test)
+    run_with_harness(test)
     assert "internal error in sending events" in caplog.text
 
 
 def test_listeners_above_the_limit_get_503(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(broadcast_module, "MAX_LISTENERS", 1)
 
-    async def test(stage: Stage) -> None:
-        events = Events(stage.broadcaster)
+    async def test(harness: Harness) -> None:
+        events = Events(harness.broadcaster)
 
         request = Request(b"GET", b"/api/v1/events", {}, "", cast(Any, None))
         first = events.serve(request)
@@ -191,7 +191,7 @@ def test_listeners_above_the_limit_get_503(monkeypatch: pytest.MonkeyPatch) -> N
         first.on_close()
         assert isinstance(events.serve(request), EventStream)
 
-    staged(test)
+    run_with_harness(test)
 
 
 # --- a real node
@@ -216,6 +216,7 @@ class Listener(asyncio.Protocol):
 
 
 async def _assert_all_receive(node: ApiNode, count: int) -> None:
+    """Open `count` event streams, mine three blocks, and check that each stream gets the three tips."""
     loop, url = asyncio.get_running_loop(), urlsplit(node.base)
     head = b"GET /api/v1/events?types=tip HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n"
     opened = []
@@ -243,9 +244,9 @@ def test_real_node_serves_many_listeners(node: ApiNode, count: int) -> None:
 
 def test_listener_that_never_reads_blocks_no_other_listener(node: ApiNode) -> None:
     url = urlsplit(node.base)
-    with closing(socket.create_connection((str(url.hostname), url.port or 0), timeout=TIMEOUT_S)) as deaf:
-        deaf.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
-        deaf.sendall(b"GET /api/v1/events HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
+    with closing(socket.create_connection((str(url.hostname), url.port or 0), timeout=TIMEOUT_S)) as unread:
+        unread.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+        unread.sendall(b"GET /api/v1/events HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
         asyncio.run(_assert_all_receive(node, 2))
         node.generate(50)
         assert node.call("getblockcount") >= 50

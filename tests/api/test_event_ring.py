@@ -11,71 +11,74 @@ from hypothesis import strategies as st
 from pychain.api.events.ring import CHUNK_EVENTS, KEPT, Ring
 from pychain.api.events.views import KINDS, Kind, PeerEvent
 
-SHORT: dict[Kind, int] = {"tip": 3, "reorg": 2, "tx": 5, "peer": 1}
+SMALL_CAPACITY: dict[Kind, int] = {"tip": 3, "reorg": 2, "tx": 5, "peer": 1}
 
 
-def peer(number: int) -> PeerEvent:
+def peer_event(number: int) -> PeerEvent:
     return PeerEvent(id=number, addr="192.0.2.1:1", status="up")
 
 
-def numbers(data: bytes) -> list[int]:
-    """The numbers in the ids of rendered events."""
+def event_numbers(data: bytes) -> list[int]:
+    """Returns the numbers in the ids of rendered events."""
     return [int(line.partition(b"-")[2]) for line in data.splitlines() if line.startswith(b"id: ")]
 
 
-def read_on(ring: Ring, since: int, kinds: tuple[Kind, ...]) -> list[int]:
-    """All events after a number, chunk by chunk."""
+def read_since(ring: Ring, since: int, kinds: tuple[Kind, ...]) -> list[int]:
+    """Read all events after the number `since`, chunk by chunk, and return their numbers."""
     found: list[int] = []
     while since < ring.last:
         chunk = ring.chunk(since, kinds)
         assert chunk.last > since
-        found += numbers(chunk.data)
+        found += event_numbers(chunk.data)
         since = chunk.last
     return found
 
 
 @given(
-    happened=st.lists(st.sampled_from(KINDS), max_size=30),
+    published=st.lists(st.sampled_from(KINDS), max_size=30),
     kinds=st.sets(st.sampled_from(KINDS), min_size=1),
     since=st.integers(0, 30),
 )
-def test_ring_returns_kept_events_in_order_and_detects_gaps(happened: list[Kind], kinds: set[Kind], since: int) -> None:
+def test_ring_returns_kept_events_in_order_and_detects_gaps(
+    published: list[Kind], kinds: set[Kind], since: int
+) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("pychain.api.events.ring.KEPT", SHORT)
+        patch.setattr("pychain.api.events.ring.KEPT", SMALL_CAPACITY)
         ring = Ring("run")
-        for number, kind in enumerate(happened, 1):
-            ring.add(kind, lambda number=number: peer(number))  # type: ignore[misc]
+        for number, kind in enumerate(published, 1):
+            ring.add(kind, lambda number=number: peer_event(number))  # type: ignore[misc]
     wanted = tuple(kind for kind in KINDS if kind in kinds)
-    history = {kind: [number for number, each in enumerate(happened, 1) if each == kind] for kind in wanted}
-    covered = all(number <= since for each, listed in history.items() for number in listed[: -SHORT[each]])
+    history = {kind: [number for number, each in enumerate(published, 1) if each == kind] for kind in wanted}
+    # There is no gap if the listener has already seen every event that was evicted.
+    covered = all(number <= since for each, listed in history.items() for number in listed[: -SMALL_CAPACITY[each]])
     assert ring.covers(since, wanted) == covered
     if covered:
         expected = sorted(number for listed in history.values() for number in listed if number > since)
-        assert read_on(ring, since, wanted) == expected
+        assert read_since(ring, since, wanted) == expected
 
 
 def test_event_is_rendered_lazily_and_only_once() -> None:
-    made: list[int] = []
+    renderings: list[int] = []
 
-    def make() -> PeerEvent:
-        made.append(1)
-        return peer(7)
+    def render() -> PeerEvent:
+        renderings.append(1)
+        return peer_event(7)
 
     ring = Ring("run")
-    ring.add("peer", make)
-    assert not made
+    ring.add("peer", render)
+    assert not renderings
     first = ring.chunk(0, ("tip", "peer"))
     assert ring.chunk(0, ("tip", "peer")) is first
-    ring.add("tip", lambda: peer(8))
+    ring.add("tip", lambda: peer_event(8))
     assert ring.chunk(0, ("peer",)).data == first.data
-    assert made == [1]
+    assert renderings == [1]
     assert first.data == b'id: run-1\nevent: peer\ndata: {"id":7,"addr":"192.0.2.1:1","status":"up"}\n\n'
 
 
 def test_event_that_fails_to_render_becomes_a_reset(caplog: pytest.LogCaptureFixture) -> None:
     ring = Ring("run")
     ring.add("reorg", lambda: 1 // 0)  # type: ignore[arg-type,return-value]
-    ring.add("tip", lambda: peer(1))
+    ring.add("tip", lambda: peer_event(1))
     for _ in range(2):
         first, second, _end = ring.chunk(0, ("tip", "reorg")).data.split(b"\n\n")
         assert first.startswith(b"id: run-1\nevent: reset\n")
@@ -85,14 +88,14 @@ def test_event_that_fails_to_render_becomes_a_reset(caplog: pytest.LogCaptureFix
 
 def test_flood_of_one_kind_evicts_no_other_kind() -> None:
     ring = Ring("run")
-    ring.add("tip", lambda: peer(0))
+    ring.add("tip", lambda: peer_event(0))
     for number in range(2 * KEPT["tx"]):
-        ring.add("tx", lambda number=number: peer(number))  # type: ignore[misc]
-    assert read_on(ring, 0, ("tip",)) == [1]
+        ring.add("tx", lambda number=number: peer_event(number))  # type: ignore[misc]
+    assert read_since(ring, 0, ("tip",)) == [1]
     assert not ring.covers(0, ("tip", "tx"))
     behind = ring.last - KEPT["tx"]
-    assert len(numbers(ring.chunk(behind, ("tx",)).data)) == CHUNK_EVENTS
-    assert read_on(ring, behind, ("tx",)) == list(range(behind + 1, ring.last + 1))
+    assert len(event_numbers(ring.chunk(behind, ("tx",)).data)) == CHUNK_EVENTS
+    assert read_since(ring, behind, ("tx",)) == list(range(behind + 1, ring.last + 1))
 
 
 @pytest.mark.parametrize(
@@ -113,8 +116,8 @@ def test_flood_of_one_kind_evicts_no_other_kind() -> None:
 )
 def test_foreign_future_or_malformed_event_id_is_rejected(text: str, number: int | None) -> None:
     ring = Ring("run")
-    ring.add("tip", lambda: peer(1))
-    ring.add("tip", lambda: peer(2))
+    ring.add("tip", lambda: peer_event(1))
+    ring.add("tip", lambda: peer_event(2))
     assert ring.parse_event_id(text) == number
 
 

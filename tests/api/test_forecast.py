@@ -17,7 +17,7 @@ SPEC = spec_of(Network())
 TIP = NewTip(SPEC.genesis.header, 0, (), ())
 
 
-class Syncing:
+class FakeSync:
     """A sync whose clock and progress the test moves."""
 
     def __init__(self) -> None:
@@ -25,60 +25,63 @@ class Syncing:
         self.state = SyncState(headers=1000, blocks=0, in_flight=0, verifying=0, behind=True, progress=0.0)
         self.forecast = SyncForecast(lambda: self.state, lambda: self.now_ns)
 
-    def go(self, seconds: float, progress: float) -> None:
+    def advance(self, seconds: float, progress: float) -> None:
+        """Let time pass, set the progress (0 to 1), and publish a new tip."""
         self.now_ns += int(seconds * NS)
         self.state = replace(self.state, progress=progress)
         self.forecast.on_event(TIP)
 
 
 def test_forecast_is_exact_at_a_constant_speed() -> None:
-    sync = Syncing()
+    sync = FakeSync()
     for percent in range(1, 51):
-        sync.go(1, percent / 100)
+        sync.advance(1, percent / 100)
     assert sync.forecast.seconds_left() == 50
 
 
 def test_forecast_is_absent_without_enough_data() -> None:
-    sync = Syncing()
+    sync = FakeSync()
     assert sync.forecast.seconds_left() is None
     sync.forecast.on_event(Notice("info", "not a tip"))
-    sync.go(1, 0.1)
+    sync.advance(1, 0.1)
     assert sync.forecast.seconds_left() is None
-    sync.go(0.1, 0.2)
+    sync.advance(0.1, 0.2)
     assert sync.forecast.seconds_left() is None
-    sync.go(60, 0.2)
+    sync.advance(60, 0.2)
     assert sync.forecast.seconds_left() is not None
 
 
 def test_forecast_grows_during_a_stall() -> None:
-    sync = Syncing()
-    sync.go(1, 0.1)
-    sync.go(10, 0.2)
+    sync = FakeSync()
+    sync.advance(1, 0.1)
+    sync.advance(10, 0.2)
     before = sync.forecast.seconds_left()
     sync.now_ns += 30 * NS
     after = sync.forecast.seconds_left()
+    # The remaining 80 % take 80 s at 10 % in 10 s, and 320 s at 10 % in 40 s.
     assert before == 80
     assert after == 320
 
 
-def test_old_speed_is_forgotten() -> None:
-    sync = Syncing()
+def test_forecast_uses_only_the_recent_speed() -> None:
+    sync = FakeSync()
     for step in range(1, 601):
-        sync.go(1, step / 10_000)
+        sync.advance(1, step / 10_000)
     for step in range(1, 301):
-        sync.go(1, 0.06 + step / 1000)
+        sync.advance(1, 0.06 + step / 1000)
     left = sync.forecast.seconds_left()
     assert left is not None
+    # The remaining 64 % take 640 s at the recent speed of 0.1 % a second.
     assert abs(left - 640) <= 2
 
 
 def test_forecast_restarts_for_a_longer_chain_and_ends_at_zero() -> None:
-    sync = Syncing()
-    sync.go(1, 0.5)
-    sync.go(10, 0.9)
-    sync.go(1, 0.3)
+    sync = FakeSync()
+    sync.advance(1, 0.5)
+    sync.advance(10, 0.9)
+    sync.advance(1, 0.3)  # the progress falls, because a longer chain was found
     assert sync.forecast.seconds_left() is None
-    sync.go(10, 0.4)
+    sync.advance(10, 0.4)
     assert sync.forecast.seconds_left() == 60
     sync.state = replace(sync.state, behind=False, progress=1.0)
     assert sync.forecast.seconds_left() == 0

@@ -1,4 +1,4 @@
-"""`api_hide_peers`: no answer to another machine names a member, a miner or an address."""
+"""With `api_hide_peers`, no response to another machine names a member, a miner or an address."""
 
 from __future__ import annotations
 
@@ -32,19 +32,19 @@ QUERIES: Any = SimpleNamespace(member="ben", peers=lambda: [SimpleNamespace(peer
         "ben",
     ],
 )
-def test_warning_loses_addresses_and_names(private: str) -> None:
+def test_addresses_and_member_names_are_redacted_from_warnings(private: str) -> None:
     assert without_peers([f"refused by anna-2, last {private}. Ask"], QUERIES) == [
         "refused by (hidden), last (hidden). Ask"
     ]
 
 
-def test_warning_keeps_other_words_and_numbers() -> None:
+def test_redaction_keeps_other_words_and_numbers() -> None:
     line = "application bench: stalled at block 1,204 at 10:15:30, in ballot.py:12: update to 0.5.0"
     assert without_peers([line], cast(Any, QUERIES)) == [line]
 
 
 @pytest.mark.wide
-def test_no_resource_or_metric_shows_a_stranger_who_is_connected(tmp_path: Path) -> None:
+def test_resources_and_metrics_hide_peers_from_remote_clients(tmp_path: Path) -> None:
     flags = {"api_hide_peers": True, "api_allowed_hosts": ["node.test"], "stratum_host": "0.0.0.0", "stratum_port": 0}
     with Office(tmp_path / "node", **flags) as node, Office(tmp_path / "peer", connect=[node.process.p2p]):
         assert node.process.ready is not None
@@ -56,10 +56,10 @@ def test_no_resource_or_metric_shows_a_stranger_who_is_connected(tmp_path: Path)
             node.process.until(lambda: bool(node.call("getstratuminfo")["workers"] and node.call("getconnectioncount")))
             endpoints = [each for section in RESOURCES for each in section.endpoints if not each.path_parameters]
             targets = ["/metrics", *[each.prefix for each in endpoints]]
-            local, stranger = [
+            local, remote = [
                 b"".join(visitor.get(target).body for target in targets)
                 for visitor in (Visitor(node.base), Visitor(node.base, host="node.test"))
             ]
     for private in (b'"admin"', b"127.0.0.1", b"0.0.0.0", b"annas-laptop"):
         assert private in local
-        assert private not in stranger
+        assert private not in remote

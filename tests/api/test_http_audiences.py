@@ -1,4 +1,4 @@
-"""Who gets which route: strangers, this machine, browsers with a cookie, and API users that can only read."""
+"""Access to routes for anonymous remote clients, local clients, browsers with a cookie, and read-only API users."""
 
 from __future__ import annotations
 
@@ -52,12 +52,14 @@ def make_router(*, open_reads: bool, rate: int = 0, proxy: str = PROXY, **option
     return router
 
 
-def ask(router: Router, line: str, source: str = "192.0.2.9", *, is_tls: bool = True, **headers: str) -> Response:
-    method, target = line.encode().split()
-    given = {"host": "node.test", "content_type": "application/json", **headers}
-    sent = {name.replace("_", "-").encode(): value.encode() for name, value in given.items()}
+def send_request(
+    router: Router, request_line: str, source: str = "192.0.2.9", *, is_tls: bool = True, **headers: str
+) -> Response:
+    method, target = request_line.encode().split()
+    all_headers = {"host": "node.test", "content_type": "application/json", **headers}
+    encoded_headers = {name.replace("_", "-").encode(): value.encode() for name, value in all_headers.items()}
     remote = "" if source.startswith("127.") else source
-    request = Request(method, target, sent, remote, cast(Any, None), source=source, is_tls=is_tls)
+    request = Request(method, target, encoded_headers, remote, cast(Any, None), source=source, is_tls=is_tls)
     outcome: Any = router.route(request).serve(request)
     response: Response = outcome if isinstance(outcome, Response) else asyncio.run(outcome)
     return response
@@ -73,6 +75,7 @@ CALLERS: dict[str, dict[str, Any]] = {
     "reader": {"authorization": READER},
     "operator": {"authorization": OPERATOR},
 }
+"""The arguments of `send_request` for each kind of client. A "stranger" is remote and has no credentials."""
 ROUTES = ["GET /PUBLIC", "GET /ACCOUNTS", "GET /READERS", "GET /PEERS", "GET /OPERATOR", "POST /web", "POST /locked"]
 
 
@@ -97,9 +100,16 @@ ROUTES = ["GET /PUBLIC", "GET /ACCOUNTS", "GET /READERS", "GET /PEERS", "GET /OP
     ],
 )
 def test_each_caller_gets_only_the_routes_of_its_audience(reads: str, caller: str, statuses: str) -> None:
+    """`statuses` has the expected HTTP status for each of `ROUTES`, in order.
+
+    Reads are "open" to all, open with the peers "hidden", or "closed" to clients without credentials.
+    """
     router = make_router(open_reads=reads != "closed", hides_peers=reads == "hidden")
-    for _ in range(2):  # The second round meets the caches.
-        assert " ".join(str(ask(router, line, **CALLERS[caller]).status) for line in ROUTES) == statuses
+    for _ in range(2):  # The second round is served from the router's caches.
+        assert (
+            " ".join(str(send_request(router, request_line, **CALLERS[caller]).status) for request_line in ROUTES)
+            == statuses
+        )
 
 
 @pytest.mark.parametrize(
@@ -108,17 +118,17 @@ def test_each_caller_gets_only_the_routes_of_its_audience(reads: str, caller: st
 )
 def test_peers_are_hidden_from_other_machines_without_a_password(reads: str, hidden_from: list[str]) -> None:
     router = make_router(open_reads=True, hides_peers=reads == "hidden")
-    seen = {name: ask(router, "GET /ACCOUNTS", **caller).body for name, caller in CALLERS.items()}
+    seen = {name: send_request(router, "GET /ACCOUNTS", **caller).body for name, caller in CALLERS.items()}
     assert [name for name, body in seen.items() if body == b"without peers"] == hidden_from
 
 
 def test_cookie_does_not_show_peers() -> None:
-    assert ask(make_router(open_reads=False), "GET /ACCOUNTS", cookie="good").body == b"without peers"
+    assert send_request(make_router(open_reads=False), "GET /ACCOUNTS", cookie="good").body == b"without peers"
 
 
-def test_trusted_proxy_on_loopback_is_not_this_machine_whatever_host_it_sends() -> None:
+def test_trusted_proxy_on_loopback_is_not_treated_as_a_local_client() -> None:
     router = make_router(open_reads=True, proxy="127.0.0.1")
-    assert ask(router, "GET /OPERATOR", **CALLERS["local"]).status == 403
+    assert send_request(router, "GET /OPERATOR", **CALLERS["local"]).status == 403
 
 
 @pytest.mark.parametrize(
@@ -135,9 +145,9 @@ def test_trusted_proxy_on_loopback_is_not_this_machine_whatever_host_it_sends() 
     ],
 )
 def test_secure_route_needs_tls_a_trusted_proxy_or_loopback(caller: dict[str, Any], status: int) -> None:
-    answer = ask(make_router(open_reads=True), "POST /web", **{"is_tls": False, **caller})
-    assert answer.status == status
-    assert status == 200 or answer.body.startswith(b'{"error":{"code":-26,"message":"needs-https:')
+    response = send_request(make_router(open_reads=True), "POST /web", **{"is_tls": False, **caller})
+    assert response.status == status
+    assert status == 200 or response.body.startswith(b'{"error":{"code":-26,"message":"needs-https:')
 
 
 @pytest.mark.parametrize(
@@ -150,23 +160,23 @@ def test_secure_route_needs_tls_a_trusted_proxy_or_loopback(caller: dict[str, An
     ],
 )
 def test_challenge_opens_a_password_dialog_only_for_other_clients(caller: dict[str, Any], challenge: bytes) -> None:
-    answer = ask(make_router(open_reads=False), "GET /ACCOUNTS", **caller)
-    assert dict(answer.headers)[b"www-authenticate"].split()[0] == challenge
+    response = send_request(make_router(open_reads=False), "GET /ACCOUNTS", **caller)
+    assert dict(response.headers)[b"www-authenticate"].split()[0] == challenge
 
 
 def test_node_without_logins_always_asks_for_a_password() -> None:
-    answer = ask(make_router(open_reads=False, cookies=None), "GET /ACCOUNTS", authorization="Pychain")
-    assert dict(answer.headers)[b"www-authenticate"].startswith(b"Basic")
+    response = send_request(make_router(open_reads=False, cookies=None), "GET /ACCOUNTS", authorization="Pychain")
+    assert dict(response.headers)[b"www-authenticate"].startswith(b"Basic")
 
 
-def test_route_that_a_cookie_has_opened_is_not_cached() -> None:
+def test_access_by_cookie_is_not_cached_for_requests_without_one() -> None:
     router = make_router(open_reads=False)
-    assert ask(router, "POST /web", cookie="good", **CALLERS["local"]).status == 200
-    assert ask(router, "POST /web", **CALLERS["local"]).status == 401
+    assert send_request(router, "POST /web", cookie="good", **CALLERS["local"]).status == 200
+    assert send_request(router, "POST /web", **CALLERS["local"]).status == 401
 
 
-@pytest.mark.parametrize("line", ["GET /PUBLIC", "POST /web"])
-def test_routes_without_a_password_check_the_host_and_the_rate(line: str) -> None:
+@pytest.mark.parametrize("request_line", ["GET /PUBLIC", "POST /web"])
+def test_routes_without_a_password_check_the_host_and_the_rate(request_line: str) -> None:
     router = make_router(open_reads=True, rate=1)
-    assert ask(router, line, host="attacker.example").status == 403
-    assert 429 in [ask(router, line).status for _ in range(50)]
+    assert send_request(router, request_line, host="attacker.example").status == 403
+    assert 429 in [send_request(router, request_line).status for _ in range(50)]

@@ -24,74 +24,74 @@ from pychain.base.time import NS
 REMOTE = "192.0.2.7"
 
 
-class NobodyWaits:
+class NeverWaitingCaller:
     """A caller for handlers that answer at once."""
 
     def set_waiting(self, waiting: bool) -> None:
-        pytest.fail("this answer is there at once")
+        pytest.fail("the handler must not wait")
 
 
 def request(method: str = "GET", target: str = "/", remote: str = "", **headers: str) -> Request:
     sent = {b"host": b"localhost"} | {
         name.replace("_", "-").encode(): value.encode() for name, value in headers.items()
     }
-    return Request(method.encode(), target.encode(), sent, remote, NobodyWaits())
+    return Request(method.encode(), target.encode(), sent, remote, NeverWaitingCaller())
 
 
 # --- rates
 
 
-class Time:
+class FakeClock:
     """A clock that stands still until it is set."""
 
     def __init__(self, patch: pytest.MonkeyPatch) -> None:
         self.ns = NS
         patch.setattr(limiter_module.time, "monotonic_ns", lambda: self.ns)
 
-    def allowed(self, limiter: RateLimiter, remote: str, tries: int) -> int:
+    def count_allowed(self, limiter: RateLimiter, remote: str, tries: int) -> int:
         return sum(limiter.allows(remote) for _ in range(tries))
 
 
 def test_limiter_allows_a_burst_and_then_the_rate(monkeypatch: pytest.MonkeyPatch) -> None:
-    time, limiter = Time(monkeypatch), RateLimiter(10)
-    assert time.allowed(limiter, REMOTE, 100) == 10 * BURST_S
-    time.ns += NS // 2
-    assert time.allowed(limiter, REMOTE, 100) == 5
-    time.ns += 3600 * NS
-    assert time.allowed(limiter, REMOTE, 100) == 10 * BURST_S, "what was saved up is bounded"
+    clock, limiter = FakeClock(monkeypatch), RateLimiter(10)
+    assert clock.count_allowed(limiter, REMOTE, 100) == 10 * BURST_S
+    clock.ns += NS // 2
+    assert clock.count_allowed(limiter, REMOTE, 100) == 5
+    clock.ns += 3600 * NS
+    assert clock.count_allowed(limiter, REMOTE, 100) == 10 * BURST_S, "idle time earns at most one burst"
 
 
 @given(rate=st.integers(1, 1000), gaps=st.lists(st.integers(0, NS), min_size=1, max_size=60))
 def test_limiter_never_exceeds_the_rate_plus_one_burst(rate: int, gaps: list[int]) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        time, limiter = Time(patch), RateLimiter(rate)
+        clock, limiter = FakeClock(patch), RateLimiter(rate)
         allowed = 0
         for gap in gaps:
-            time.ns += gap
-            allowed += time.allowed(limiter, REMOTE, 5)
+            clock.ns += gap
+            allowed += clock.count_allowed(limiter, REMOTE, 5)
         assert allowed <= rate * BURST_S + sum(gaps[1:]) * rate / NS + 1
 
 
 def test_rate_of_zero_disables_the_limiter(monkeypatch: pytest.MonkeyPatch) -> None:
-    time = Time(monkeypatch)
-    assert time.allowed(RateLimiter(0), REMOTE, 1000) == 1000
+    clock = FakeClock(monkeypatch)
+    assert clock.count_allowed(RateLimiter(0), REMOTE, 1000) == 1000
 
 
 def test_ipv6_addresses_of_one_subnet_share_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    time, limiter = Time(monkeypatch), RateLimiter(1)
-    found = [time.allowed(limiter, f"2001:db8::{number:x}", 1) for number in range(1, 50)]
+    clock, limiter = FakeClock(monkeypatch), RateLimiter(1)
+    found = [clock.count_allowed(limiter, f"2001:db8::{number:x}", 1) for number in range(1, 50)]
     assert sum(found) == BURST_S
-    assert time.allowed(limiter, "2001:db8:0:1::1", 1) == 1
-    assert time.allowed(limiter, "fe80::1%eth0", 1) == 1
+    assert clock.count_allowed(limiter, "2001:db8:0:1::1", 1) == 1
+    assert clock.count_allowed(limiter, "fe80::1%eth0", 1) == 1
 
 
 def test_limiter_table_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limiter_module, "MAX_ADDRESSES", 3)
-    time, limiter = Time(monkeypatch), RateLimiter(1)
+    clock, limiter = FakeClock(monkeypatch), RateLimiter(1)
     for number in range(1, 100):
-        assert time.allowed(limiter, f"192.0.2.{number}", 9) == BURST_S
-    assert time.allowed(limiter, "192.0.2.99", 9) == 0, "the last ones are remembered"
-    assert time.allowed(limiter, "192.0.2.1", 9) == BURST_S
+        assert clock.count_allowed(limiter, f"192.0.2.{number}", 9) == BURST_S
+    assert clock.count_allowed(limiter, "192.0.2.99", 9) == 0, "the most recent addresses stay in the table"
+    assert clock.count_allowed(limiter, "192.0.2.1", 9) == BURST_S
 
 
 # --- allowed hosts
@@ -116,40 +116,40 @@ def test_allowed_host_may_be_a_url(allowed: str, host: bytes) -> None:
 # --- routes
 
 
-def answer(text: str) -> Handler:
+def text_handler(text: str) -> Handler:
     return lambda request: Response(200, text.encode())
 
 
-def router(*, open_reads: bool = True, rate: int = 0) -> Router:
-    made = Router(HostGuard(), BasicAuth({"zoe": credential("secret")}), RateLimiter(rate), open_reads=open_reads)
-    made.mount(
+def make_router(*, open_reads: bool = True, rate: int = 0) -> Router:
+    router = Router(HostGuard(), BasicAuth({"zoe": credential("secret")}), RateLimiter(rate), open_reads=open_reads)
+    router.mount(
         [
-            RouteDef("GET", "/", answer("page")),
-            RouteDef("POST", "/", answer("call"), locked=True, body_limit=10),
-            RouteDef("GET", "/a/", answer("below"), below=True),
-            RouteDef("GET", "/a/b", answer("exact")),
+            RouteDef("GET", "/", text_handler("page")),
+            RouteDef("POST", "/", text_handler("call"), locked=True, body_limit=10),
+            RouteDef("GET", "/a/", text_handler("below"), below=True),
+            RouteDef("GET", "/a/b", text_handler("exact")),
         ]
     )
-    return made
+    return router
 
 
-def ask(made: Router, asked: Request) -> tuple[int, str]:
-    served = made.route(asked).serve(asked)
+def dispatch(router: Router, incoming: Request) -> tuple[int, str]:
+    served = router.route(incoming).serve(incoming)
     if not isinstance(served, Response):
 
-        async def waited() -> Any:
+        async def await_response() -> Any:
             return await served  # type: ignore[misc]
 
-        served = asyncio.run(waited())
+        served = asyncio.run(await_response())
     assert isinstance(served, Response)
     return served.status, served.body.decode()
 
 
-LOGIN = "Basic em9lOnNlY3JldA=="
+LOGIN = "Basic em9lOnNlY3JldA=="  # zoe:secret
 
 
 @pytest.mark.parametrize(
-    ("asked", "expected"),
+    ("incoming", "expected"),
     [
         (request(), (200, "page")),
         (request("HEAD"), (200, "page")),
@@ -169,12 +169,12 @@ LOGIN = "Basic em9lOnNlY3JldA=="
         ),
     ],
 )
-def test_requests_are_routed(asked: Request, expected: tuple[int, str]) -> None:
-    assert ask(router(), asked) == expected
+def test_request_reaches_the_handler_for_its_method_and_path(incoming: Request, expected: tuple[int, str]) -> None:
+    assert dispatch(make_router(), incoming) == expected
 
 
 @pytest.mark.parametrize(
-    ("asked", "status"),
+    ("incoming", "status"),
     [
         (request(target="/a"), 404),
         (request(target="/b"), 404),
@@ -188,33 +188,33 @@ def test_requests_are_routed(asked: Request, expected: tuple[int, str]) -> None:
         (request(host="attacker.example"), 403),
     ],
 )
-def test_unknown_routes_are_refused(asked: Request, status: int) -> None:
-    assert ask(router(), asked)[0] == status
+def test_unroutable_or_unauthorised_requests_are_refused(incoming: Request, status: int) -> None:
+    assert dispatch(make_router(), incoming)[0] == status
 
 
 def test_cached_authorisation_does_not_admit_other_requests() -> None:
     """The router remembers calls that it has allowed."""
-    made = router()
-    right = {"authorization": LOGIN, "content_type": "application/json"}
+    router = make_router()
+    valid = {"authorization": LOGIN, "content_type": "application/json"}
     for _ in range(2):
-        assert ask(made, request("POST", **right)) == (200, "call")
-        assert ask(made, request("POST", **right | {"authorization": "Basic em9lOm90aGVy"}))[0] == 401
-        assert ask(made, request("POST", **right, host="attacker.example"))[0] == 403
-        assert ask(made, request("POST", **right, target="/a/b"))[0] == 405
-        assert ask(made, request("POST", authorization=LOGIN, origin="http://attacker.example"))[0] == 415
+        assert dispatch(router, request("POST", **valid)) == (200, "call")
+        assert dispatch(router, request("POST", **valid | {"authorization": "Basic em9lOm90aGVy"}))[0] == 401
+        assert dispatch(router, request("POST", **valid, host="attacker.example"))[0] == 403
+        assert dispatch(router, request("POST", **valid, target="/a/b"))[0] == 405
+        assert dispatch(router, request("POST", authorization=LOGIN, origin="http://attacker.example"))[0] == 415
 
 
 def test_reads_can_require_a_password() -> None:
-    closed = router(open_reads=False)
-    assert ask(closed, request())[0] == 401
-    assert ask(closed, request(authorization=LOGIN)) == (200, "page")
+    closed = make_router(open_reads=False)
+    assert dispatch(closed, request())[0] == 401
+    assert dispatch(closed, request(authorization=LOGIN)) == (200, "page")
 
 
 def test_remote_clients_are_rate_limited() -> None:
-    held = router(rate=1)
-    found = [ask(held, request(remote=REMOTE))[0] for _ in range(10)]
-    assert found == [200] * BURST_S + [429] * (10 - BURST_S)
-    assert ask(held, request())[0] == 200
+    limited = make_router(rate=1)
+    statuses = [dispatch(limited, request(remote=REMOTE))[0] for _ in range(10)]
+    assert statuses == [200] * BURST_S + [429] * (10 - BURST_S)
+    assert dispatch(limited, request())[0] == 200
 
 
 # --- responses
@@ -259,10 +259,10 @@ def test_assets_are_served_under_their_relative_paths(tmp_path: Path) -> None:
 
 def test_asset_with_a_matching_etag_gets_304() -> None:
     asset = Asset("app.js", b"let x;")
-    whole = asset.serve(request())
-    tag = dict(whole.headers)[b"etag"].decode()
-    for held in (tag, f"W/{tag}", f'"other", {tag}', f'W/"other" ,W/{tag}, "more"', "*"):
-        assert asset.serve(request(if_none_match=held)).status == 304
-    for held in ("", '"other"', 'W/"other", "more"', tag.strip('"'), tag[:-2] + '"'):
-        assert asset.serve(request(if_none_match=held)).status == 200
+    response = asset.serve(request())
+    tag = dict(response.headers)[b"etag"].decode()
+    for header in (tag, f"W/{tag}", f'"other", {tag}', f'W/"other" ,W/{tag}, "more"', "*"):
+        assert asset.serve(request(if_none_match=header)).status == 304
+    for header in ("", '"other"', 'W/"other", "more"', tag.strip('"'), tag[:-2] + '"'):
+        assert asset.serve(request(if_none_match=header)).status == 200
     assert Asset("app.js", b"let y;").serve(request(if_none_match=tag)).status == 200

@@ -30,4 +30,5 @@ def test_waiting_callers_share_one_new_scan_after_a_cancelled_one() -> None:
         first.cancel()
         return await asyncio.gather(*others)
 
+    # The first run was cancelled, so both other callers get the result of the second.
     assert asyncio.run(results()) == [2, 2]

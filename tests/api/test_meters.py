@@ -1,4 +1,4 @@
-"""Meters: distributions against counting by hand, and totals of events."""
+"""The API's meters: histograms compared with direct counts, and totals of events."""
 
 from __future__ import annotations
 
@@ -43,6 +43,7 @@ def test_event_meter_totals_blocks_reorganisations_and_transfers() -> None:
     meter = EventMeter()
     header = new_header(1, bytes(32), bytes(32), 0, 0, 0)
     transfer = new_transfer(transfer_body(bytes(32), 0, bytes(32), 1, 1, b""), bytes(64))
+    # The arguments after the header are the height, the disconnected blocks and the connected blocks.
     meter.on_event(NewTip(header, 1, (), (b"a",)))
     meter.on_event(NewTip(header, 3, (b"a",), (b"b", b"c", b"d")))
     meter.on_event(NewTip(header, 1, (b"d", b"c"), ()))

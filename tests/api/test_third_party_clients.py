@@ -58,29 +58,32 @@ def has_invalid_values(operation: APIOperation) -> bool:
     ],
 )
 def test_every_operation_answers_as_described(node: ApiNode, operation: APIOperation, mode: GenerationMode) -> None:
-    """Statuses, types, schemas; valid calls are accepted, others are refused, and there are no internal errors."""
+    """Generated requests get the statuses, content types and schemas of the OpenAPI document.
+
+    Valid requests are accepted, invalid ones are refused, and none causes an internal error.
+    """
     session = requests.Session()
 
     @given(case=operation.as_strategy(generation_mode=mode))
     @settings(max_examples=EXAMPLES, deadline=None, suppress_health_check=list(HealthCheck), database=None)
-    def ask(case: Case) -> None:
+    def check_case(case: Case) -> None:
         case.call_and_validate(base_url=node.base, session=session)
 
     with session:
-        ask()
+        check_case()
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("which", "examples"), [("--exclude-path", LONG_EXAMPLES), ("--include-path", 3)], ids=["answers", "events"]
+    ("path_option", "examples"), [("--exclude-path", LONG_EXAMPLES), ("--include-path", 3)], ids=["answers", "events"]
 )
-def test_schemathesis_finds_no_failure(node: ApiNode, tmp_path: Path, which: str, examples: int) -> None:
+def test_schemathesis_finds_no_failure(node: ApiNode, tmp_path: Path, path_option: str, examples: int) -> None:
     command = [
         str(Path(sys.executable).with_name("st")),
         "run",
         f"{node.base}/openapi.json",
         f"--max-examples={examples}",
-        f"{which}={EVENTS}",
+        f"{path_option}={EVENTS}",
         "--request-timeout=1",
         "--no-color",
     ]
@@ -93,55 +96,58 @@ def test_schemathesis_finds_no_failure(node: ApiNode, tmp_path: Path, which: str
 
 
 @pytest.fixture
-def bitcoin(node: ApiNode) -> Iterator[Any]:
+def core_client(node: ApiNode) -> Iterator[Any]:
+    """A python-bitcoinrpc client that is connected to the node."""
     cookie = (node.process.datadir / ".cookie").read_text()
     url = urlsplit(node.base)
     with closing(http.client.HTTPConnection(str(url.hostname), url.port, timeout=TIMEOUT_S)) as connection:
         yield AuthServiceProxy(f"http://{cookie}@{url.netloc}", connection=connection)
 
 
-def test_core_client_reads_mines_and_sends(bitcoin: Any, node: ApiNode) -> None:
-    height = bitcoin.getblockcount()
-    hashes = bitcoin.generatetoaddress(2, address(dev_key(9)))
-    assert bitcoin.getblockcount() == height + 2
-    assert bitcoin.getblockhash(height + 2) == bitcoin.getbestblockhash() == hashes[-1]
-    block = bitcoin.getblock(hashes[-1])
+def test_core_client_reads_mines_and_sends(core_client: Any, node: ApiNode) -> None:
+    height = core_client.getblockcount()
+    hashes = core_client.generatetoaddress(2, address(dev_key(9)))
+    assert core_client.getblockcount() == height + 2
+    assert core_client.getblockhash(height + 2) == core_client.getbestblockhash() == hashes[-1]
+    block = core_client.getblock(hashes[-1])
     assert (block["height"], block["previousblockhash"]) == (height + 2, hashes[0])
-    info = bitcoin.getblockchaininfo()
+    info = core_client.getblockchaininfo()
     assert (info["chain"], info["blocks"]) == (SPEC.name, height + 2)
-    assert isinstance(info["difficulty"], Decimal), "it reads numbers with a point as decimals"
-    txid = bitcoin.sendrawtransaction(node.transfer(dev_key(0), dev_key(1), 9, 1000))
-    assert bitcoin.getrawmempool() == [txid]
-    assert bitcoin.getmempoolinfo()["total_fee"] == 1000
-    assert bitcoin.getnetworkinfo()["networkactive"] is True
-    assert bitcoin.help("getblock").startswith("getblock blockhash")
+    assert isinstance(info["difficulty"], Decimal), (
+        "the difficulty is a JSON float, which the client parses as a Decimal"
+    )
+    txid = core_client.sendrawtransaction(node.transfer(dev_key(0), dev_key(1), 9, 1000))
+    assert core_client.getrawmempool() == [txid]
+    assert core_client.getmempoolinfo()["total_fee"] == 1000
+    assert core_client.getnetworkinfo()["networkactive"] is True
+    assert core_client.help("getblock").startswith("getblock blockhash")
 
 
-def test_core_client_gets_core_error_codes(bitcoin: Any) -> None:
+def test_core_client_gets_core_error_codes(core_client: Any) -> None:
     for code, call in (
-        (-5, lambda: bitcoin.getblock("00" * 32)),
-        (-8, lambda: bitcoin.getblockhash(10**6)),
-        (-22, lambda: bitcoin.sendrawtransaction("zz")),
-        (-32601, bitcoin.nosuchmethod),
+        (-5, lambda: core_client.getblock("00" * 32)),
+        (-8, lambda: core_client.getblockhash(10**6)),
+        (-22, lambda: core_client.sendrawtransaction("zz")),
+        (-32601, core_client.nosuchmethod),
     ):
         with pytest.raises(JSONRPCException) as refused:
             call()
         assert refused.value.code == code
 
 
-def test_root_path_uses_core_formats_and_rpc_path_does_not(bitcoin: Any, node: ApiNode) -> None:
+def test_root_path_uses_core_formats_and_rpc_path_does_not(core_client: Any, node: ApiNode) -> None:
     """Bitcoin Core's clients call `/`, and pychain's clients call `/rpc`."""
-    assert bitcoin.getnetworkinfo()["version"] >= 210_000, "below, bitcoin-cli and others refuse the node"
+    assert core_client.getnetworkinfo()["version"] >= 210_000, "bitcoin-cli and other clients refuse older versions"
     assert node.call("getnetworkinfo")["version"] == version_number(__version__)
-    assert "unknown method 'nothing'" in bitcoin.help("nothing")
+    assert "unknown method 'nothing'" in core_client.help("nothing")
     with pytest.raises(JSONRPCException) as refused:
-        bitcoin.getblockhash()
+        core_client.getblockhash()
     assert (refused.value.code, refused.value.message) == (-1, node.call("help", "getblockhash"))
     with pytest.raises(ApiError, match="-32602"):
         node.call("getblockhash")
 
 
-def test_core_client_can_parse_a_refused_batch(bitcoin: Any) -> None:
-    assert bitcoin.batch_([]) == []
+def test_core_client_can_parse_a_refused_batch(core_client: Any) -> None:
+    assert core_client.batch_([]) == []
     with pytest.raises(JSONRPCException, match="at most 1000 calls"):
-        bitcoin.batch_([["getblockcount"] for _ in range(1001)])
+        core_client.batch_([["getblockcount"] for _ in range(1001)])

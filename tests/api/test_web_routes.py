@@ -17,16 +17,17 @@ from pychain.cli.main import run
 from pychain.client import BlockingClient, RefusedError
 from pychain.wallet.keys import dev_key
 from tests.api.node import ApiNode, address
-from tests.api.visitor import BALLOT, Office, Visitor, basic, proof, refusal, transfer
+from tests.api.visitor import BALLOT, Office, Visitor, basic, parse_refusal, signed_login, transfer
 from tests.api.web import EventSource
 from tests.daemon.process import TIMEOUT_S
 
-ANNA, BEN, CARL, STRANGER = map(dev_key, range(1, 5))
+ANNA, BEN, CARL, UNNAMED = map(dev_key, range(1, 5))
 PUBLIC_VIEW = "/api/v1/apps/ballot/views/result"
 
 
 @pytest.fixture(scope="module")
 def office(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Office]:
+    """A closed network's node with the named accounts anna, ben and carl. `balot.result` is misspelt on purpose."""
     root = tmp_path_factory.mktemp("web")
     (root / "site").mkdir()
     (root / "site" / "index.html").write_text("<h1>Lunch</h1>")
@@ -46,14 +47,15 @@ def office(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Office]:
         yield node
 
 
-def secure_base(node: ApiNode) -> str:
+def https_url(node: ApiNode) -> str:
     assert node.process.ready is not None
     return str(node.process.ready["api_tls"])
 
 
 @pytest.fixture
 def anna(office: Office) -> Visitor:
-    visitor = Visitor(secure_base(office), host="node.test")
+    """A browser that has logged in over HTTPS as the named account anna."""
+    visitor = Visitor(https_url(office), host="node.test")
     assert visitor.log_in(ANNA).json == {"name": "anna", "address": address(ANNA)}
     return visitor
 
@@ -62,7 +64,7 @@ def anna(office: Office) -> Visitor:
 
 
 def test_login_sets_a_strict_cookie_that_is_secure_except_on_plain_loopback(office: Office) -> None:
-    visitors = [Visitor(secure_base(office)), Visitor(office.base, "127.0.0.7", host="node.test"), Visitor(office.base)]
+    visitors = [Visitor(https_url(office)), Visitor(office.base, "127.0.0.7", host="node.test"), Visitor(office.base)]
     cookies = [visitor.log_in(ANNA).headers["set-cookie"].split("; ") for visitor in visitors]
     plain = ["Path=/", "SameSite=Strict"]
     assert [cookie[1:] for cookie in cookies] == [[*plain, "Secure"], [*plain, "Secure"], plain]
@@ -74,23 +76,31 @@ def test_login_sets_a_strict_cookie_that_is_secure_except_on_plain_loopback(offi
 def test_login_fails_for_a_wrong_signature_and_for_a_key_without_a_name(office: Office) -> None:
     visitor = Visitor(office.base)
     assert visitor.get("/web/login").json["hrp"] == "dpyc"
-    assert refusal(visitor.request("POST", "/web/login", proof(ANNA, bytes(16)))) == (403, -26, "bad-login")
-    assert refusal(visitor.log_in(STRANGER)) == (403, -26, "unknown-sender")
+    assert parse_refusal(visitor.request("POST", "/web/login", signed_login(ANNA, bytes(16)))) == (
+        403,
+        -26,
+        "bad-login",
+    )
+    assert parse_refusal(visitor.log_in(UNNAMED)) == (403, -26, "unknown-sender")
     assert "cookie" not in visitor.headers
 
 
-def test_request_in_clear_cannot_log_in_send_or_use_the_cookie(office: Office, anna: Visitor) -> None:
-    in_clear = Visitor(office.base, **anna.headers)
-    for reply in (in_clear.get("/web/login"), in_clear.request("POST", "/web/login", {}), in_clear.call("testappcall")):
-        assert refusal(reply) == (403, -26, "needs-https")
-    assert in_clear.get("/api/v1/status").headers["www-authenticate"].startswith("Basic")
-    assert in_clear.get("/api/v1/status", authorization=office.authorization).status == 200
+def test_remote_request_without_tls_cannot_log_in_send_or_use_the_cookie(office: Office, anna: Visitor) -> None:
+    plain_http = Visitor(office.base, **anna.headers)
+    for reply in (
+        plain_http.get("/web/login"),
+        plain_http.request("POST", "/web/login", {}),
+        plain_http.call("testappcall"),
+    ):
+        assert parse_refusal(reply) == (403, -26, "needs-https")
+    assert plain_http.get("/api/v1/status").headers["www-authenticate"].startswith("Basic")
+    assert plain_http.get("/api/v1/status", authorization=office.authorization).status == 200
 
 
 # --- reading
 
 
-def test_cookie_opens_the_resources_but_no_peers_metrics_or_calls(anna: Visitor) -> None:
+def test_cookie_allows_resources_but_not_peers_metrics_or_rpc(anna: Visitor) -> None:
     status = anna.get("/api/v1/status").json
     assert [status[name] for name in ("hrp", "closed", "web", "site")] == ["dpyc", True, True, True]
     for target in ("/api/v1/apps/ballot", "/openrpc.json", "/openapi.json"):
@@ -101,18 +111,18 @@ def test_cookie_opens_the_resources_but_no_peers_metrics_or_calls(anna: Visitor)
         assert (reply.status, reply.headers["www-authenticate"]) == (401, "Pychain")
 
 
-def test_stranger_reads_only_static_files_and_public_views(office: Office) -> None:
-    stranger = Visitor(secure_base(office))
+def test_anonymous_client_reads_only_static_files_and_public_views(office: Office) -> None:
+    anonymous = Visitor(https_url(office))
     for target in ("/", "/js/main.js", "/docs/", "/site/", "/web/pychain.js", f"{PUBLIC_VIEW}?poll=any"):
-        assert stranger.get(target).status == 200
+        assert anonymous.get(target).status == 200
     for target in ("/api/v1/status", "/api/v1/apps/ballot", f"{PUBLIC_VIEW}/../../tables/polls"):
-        assert stranger.get(target).status == 401
-    assert stranger.call("testappcall", "ballot", address(ANNA), "vote").status == 401
+        assert anonymous.get(target).status == 401
+    assert anonymous.call("testappcall", "ballot", address(ANNA), "vote").status == 401
     assert "does not run the application 'balot'" in office.process.log
 
 
 def test_explorer_page_names_the_https_port(office: Office) -> None:
-    visitor, port = Visitor(office.base), secure_base(office).rpartition(":")[2]
+    visitor, port = Visitor(office.base), https_url(office).rpartition(":")[2]
     for target in ("/", "/index.html"):
         assert f'data-web="{port}"' in visitor.get(target).body.decode()
     assert visitor.get("/web/words.txt").body.decode().split() == Mnemonic("english").wordlist
@@ -123,17 +133,17 @@ def test_cookie_gets_no_peer_events(office: Office, tmp_path: Path) -> None:
     visitor = Visitor(office.base)
     visitor.log_in(ANNA)
     with (
-        EventSource(office.base, **visitor.headers) as hers,
+        EventSource(office.base, **visitor.headers) as browser_events,
         EventSource(office.base, authorization=office.authorization) as all_events,
         Office(tmp_path / "member", connect=[office.process.p2p]),
     ):
         all_events.next("peer")
         office.generate(1)
-        assert hers.next("peer", "tip").kind == "tip"
+        assert browser_events.next("peer", "tip").kind == "tip"
 
 
 @pytest.mark.wide
-def test_name_and_its_revocation_count_at_another_node(office: Office, tmp_path: Path) -> None:
+def test_named_account_and_its_revocation_apply_on_another_node(office: Office, tmp_path: Path) -> None:
     key = dev_key(6)
     with Office(tmp_path / "member", connect=[office.process.p2p], web=True, api_open_reads=False) as member:
         visitor = Visitor(member.base)
@@ -157,21 +167,21 @@ def test_revoked_key_cannot_read_send_or_log_in_and_its_stream_ends(office: Offi
         assert b"event: tip" not in stream.read()
     assert carl.get("/api/v1/status").status == 401
     assert carl.call("sendnewtransaction", transfer(CARL, 1)).status == 401
-    assert refusal(carl.log_in(CARL)) == (403, -26, "unknown-sender")
+    assert parse_refusal(carl.log_in(CARL)) == (403, -26, "unknown-sender")
 
 
 @pytest.mark.wide
-def test_revoked_key_stays_out_after_the_network_gets_a_new_key(tmp_path: Path) -> None:
+def test_revocation_survives_a_new_network_key(tmp_path: Path) -> None:
     with Office(tmp_path / "node") as node:
         node.name(anna=ANNA, carl=CARL)
         node.revoke("carl")
     assert run(["network", "close", "--new-key", "--datadir", str(tmp_path / "node")]) == 0
     with Office(tmp_path / "node", web=True, api_open_reads=False) as node:
         visitor = Visitor(node.base)
-        assert refusal(visitor.log_in(CARL)) == (403, -26, "unknown-sender")
+        assert parse_refusal(visitor.log_in(CARL)) == (403, -26, "unknown-sender")
         assert visitor.get("/api/v1/status").status == 401
         assert visitor.log_in(ANNA).status == 200
-        assert refusal(visitor.call("sendnewtransaction", transfer(CARL, 0))) == (200, -26, "unknown-sender")
+        assert parse_refusal(visitor.call("sendnewtransaction", transfer(CARL, 0))) == (200, -26, "unknown-sender")
 
 
 # --- sending
@@ -183,11 +193,14 @@ def test_only_a_named_account_may_be_the_sender(office: Office, anna: Visitor) -
     arguments = {"poll": "lunch", "options": ["soup"]}
     assert anna.call("testappcall", "ballot", address(ANNA), "open", arguments).json["result"]["status"] == "done"
     for caller in (anna, Visitor(office.base, authorization=office.authorization)):
-        assert refusal(caller.call("sendnewtransaction", transfer(STRANGER, 0)))[1:] == (-26, "unknown-sender")
-        assert refusal(caller.call("testappcall", "ballot", address(STRANGER), "open"))[1:] == (-26, "unknown-sender")
+        assert parse_refusal(caller.call("sendnewtransaction", transfer(UNNAMED, 0)))[1:] == (-26, "unknown-sender")
+        assert parse_refusal(caller.call("testappcall", "ballot", address(UNNAMED), "open"))[1:] == (
+            -26,
+            "unknown-sender",
+        )
 
 
-def test_web_route_has_two_methods_no_batch_and_a_small_body(anna: Visitor) -> None:
+def test_web_rpc_refuses_other_methods_batches_and_large_bodies(anna: Visitor) -> None:
     for method in ("stop", "getblockcount", "sendrawtransaction", "sendnewtransactions", "help"):
         assert anna.call(method).json["error"]["code"] == -32601
     call = {"jsonrpc": "2.0", "id": 1, "method": "sendnewtransaction", "params": [transfer(BEN, 5)]}
@@ -207,8 +220,8 @@ def test_page_of_another_site_cannot_post(anna: Visitor, target: str) -> None:
 def test_open_network_accepts_any_sender_but_no_login_in_place_of_a_password(tmp_path: Path) -> None:
     with ApiNode(tmp_path / "node", web=True, api_open_reads=False) as node:
         user = Visitor(node.base, authorization=node.authorization)
-        assert "result" in user.call("sendnewtransaction", node.transfer(STRANGER, ANNA, 1)).json
-        assert refusal(Visitor(node.base).log_in(STRANGER)) == (403, -26, "unknown-sender")
+        assert "result" in user.call("sendnewtransaction", node.transfer(UNNAMED, ANNA, 1)).json
+        assert parse_refusal(Visitor(node.base).log_in(UNNAMED)) == (403, -26, "unknown-sender")
         assert user.get("/site/").status == 404
 
 

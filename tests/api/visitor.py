@@ -1,4 +1,4 @@
-"""A client that does by plain HTTP what a browser does, written from docs/http.md, and a closed network for it."""
+"""A plain HTTP client that behaves like a browser, written from docs/http.md, and a closed network to test it on."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def basic(name: str, password: str) -> str:
 
 
 def trusting_anything() -> ssl.SSLContext:
-    """Returns the context of a person who passes the browser's warning."""
+    """Returns a TLS context that accepts any certificate, like a user who dismisses the browser's warning."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
@@ -39,7 +39,11 @@ def trusting_anything() -> ssl.SSLContext:
 
 
 class Visitor:
-    """Sends each request on a new connection, with the same headers. After `log_in` they include the cookie."""
+    """An HTTP client that behaves like a browser.
+
+    It sends each request on a new connection from the address `source`, with the same headers. After `log_in` they
+    include the cookie.
+    """
 
     def __init__(self, base: str, source: str = "127.0.0.1", **headers: str) -> None:
         self._url, self._source = urlsplit(base), source
@@ -47,18 +51,20 @@ class Visitor:
 
     def request(self, method: str, target: str, body: Any = None, **headers: str) -> Reply:
         """Send a request. A body that is not bytes is sent as JSON."""
-        where: dict[str, Any] = {"timeout": TIMEOUT_S, "source_address": (self._source, 0)}
+        options: dict[str, Any] = {"timeout": TIMEOUT_S, "source_address": (self._source, 0)}
         if self._url.scheme == "https":
-            connection: Any = http.client.HTTPSConnection(self._url.netloc, context=trusting_anything(), **where)
+            connection: Any = http.client.HTTPSConnection(self._url.netloc, context=trusting_anything(), **options)
         else:
-            connection = http.client.HTTPConnection(self._url.netloc, **where)
-        sent = ({} if body is None else {"content_type": "application/json"}) | self.headers | headers
+            connection = http.client.HTTPConnection(self._url.netloc, **options)
+        request_headers = ({} if body is None else {"content_type": "application/json"}) | self.headers | headers
         data = body if body is None or isinstance(body, bytes) else json.dumps(body)
         with closing(connection):
-            connection.request(method, target, data, {name.replace("_", "-"): value for name, value in sent.items()})
+            connection.request(
+                method, target, data, {name.replace("_", "-"): value for name, value in request_headers.items()}
+            )
             response = connection.getresponse()
-            found = {name.lower(): value for name, value in response.getheaders()}
-            return Reply(response.status, found, response.read())
+            response_headers = {name.lower(): value for name, value in response.getheaders()}
+            return Reply(response.status, response_headers, response.read())
 
     def get(self, target: str, **headers: str) -> Reply:
         return self.request("GET", target, **headers)
@@ -68,17 +74,18 @@ class Visitor:
 
     def log_in(self, key: PrivateKey) -> Reply:
         challenge = bytes.fromhex(self.get("/web/login").json["challenge"])
-        reply = self.request("POST", "/web/login", proof(key, challenge))
+        reply = self.request("POST", "/web/login", signed_login(key, challenge))
         if "set-cookie" in reply.headers:
             self.headers["cookie"] = reply.headers["set-cookie"].partition(";")[0]
         return reply
 
 
-def proof(key: PrivateKey, challenge: bytes) -> dict[str, str]:
+def signed_login(key: PrivateKey, challenge: bytes) -> dict[str, str]:
+    """Returns the body of a login request: the public key and its signature of the challenge."""
     return {"public_key": key.public_key.hex(), "signature": key.sign(b"pychain/login/v1" + challenge).hex()}
 
 
-def refusal(reply: Reply) -> tuple[int, int, str]:
+def parse_refusal(reply: Reply) -> tuple[int, int, str]:
     """Returns the HTTP status of an error, its code, and the word that begins its message."""
     error = reply.json["error"]
     return reply.status, error["code"], error["message"].partition(":")[0]
@@ -100,7 +107,7 @@ class Office(ApiNode):
         self._revoked: list[str] = []
 
     def name(self, **keys: PrivateKey) -> None:
-        """Add named accounts."""
+        """Publish a manifest that adds these named accounts."""
         self._accounts |= {name: key.public_key for name, key in keys.items()}
         self._publish()
 

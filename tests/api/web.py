@@ -1,4 +1,4 @@
-"""The read side of a node's API by plain HTTP: resources, and event streams line by line."""
+"""Reads a node's REST resources and event streams by plain HTTP."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.daemon.process import TIMEOUT_S
 
 
 class Reply(NamedTuple):
-    """An answer, read whole; header names in lower case."""
+    """A complete HTTP response. Header names are in lower case."""
 
     status: int
     headers: dict[str, str]
@@ -30,8 +30,8 @@ def get(base: str, target: str, method: str = "GET", **headers: str) -> Reply:
     try:
         connection.request(method, target, headers={name.replace("_", "-"): value for name, value in headers.items()})
         response = connection.getresponse()
-        found = {name.lower(): value for name, value in response.getheaders()}
-        return Reply(response.status, found, response.read())
+        response_headers = {name.lower(): value for name, value in response.getheaders()}
+        return Reply(response.status, response_headers, response.read())
     finally:
         connection.close()
 
@@ -45,13 +45,13 @@ class Event(NamedTuple):
 
 
 class EventSource:
-    """A listener. As a context manager it closes at the end."""
+    """A client for the node's server-sent events. As a context manager it closes the stream at the end."""
 
     def __init__(self, base: str, query: str = "", **headers: str) -> None:
         url = urlsplit(base)
         self._connection = http.client.HTTPConnection(str(url.hostname), url.port, timeout=TIMEOUT_S)
-        sent = {name.replace("_", "-"): value for name, value in headers.items()}
-        self._connection.request("GET", f"/api/v1/events{query}", headers=sent)
+        request_headers = {name.replace("_", "-"): value for name, value in headers.items()}
+        self._connection.request("GET", f"/api/v1/events{query}", headers=request_headers)
         self._response = self._connection.getresponse()
         assert self._response.status == 200, self._response.read()
         assert self._response.getheader("content-type") == "text/event-stream"
