@@ -93,14 +93,14 @@ def test_call_is_pending_until_it_is_mined(node: Node) -> None:
     ],
 )
 def test_unsuccessful_call_raises_in_send_or_in_wait(node: Node, arguments: Any, status: str, reason: str) -> None:
-    with pytest.raises(CallError, match=reason) as tried:
+    with pytest.raises(CallError, match=reason) as dry_run:
         node.app("log").send(node.wallet(0), "add", **arguments)
     assert node.call("getrawmempool") == []
     txid = node.app("log", dry_run=False).send(node.wallet(0), "add", **arguments)
     node.mine()
     with pytest.raises(CallError) as mined:
         node.app("log").wait(txid)
-    assert (mined.value.status, mined.value.reason) == (tried.value.status, tried.value.reason)
+    assert (mined.value.status, mined.value.reason) == (dry_run.value.status, dry_run.value.reason)
     assert mined.value.status == status
     assert mined.value.receipt is not None
     assert mined.value.receipt.traceback == (["log.py:20 in add"] if status == "failed" else None)
@@ -131,7 +131,7 @@ def test_send_many_sends_nothing_to_an_unknown_application(node: Node) -> None:
     assert (refused.value.code, node.call("getrawmempool")) == (-5, [])
 
 
-def test_arguments_may_be_the_numbers_and_arrays_of_a_library(node: Node) -> None:
+def test_arguments_accept_integer_and_array_types_like_numpy_ones(node: Node) -> None:
     class Seven:
         def __index__(self) -> int:
             return 7
@@ -144,7 +144,7 @@ def test_arguments_may_be_the_numbers_and_arrays_of_a_library(node: Node) -> Non
     assert app.rows("points") == [([7, 1], True), ([8, 2], True)]
 
 
-def test_rows_with_tuple_keys_make_a_dict(node: Node) -> None:
+def test_rows_with_tuple_keys_convert_to_a_dict(node: Node) -> None:
     node.app("log").send(node.wallet(0), "mark", point=(1, 2))
     node.mine()
     rows: Any = node.app("log").rows("points")
@@ -152,7 +152,7 @@ def test_rows_with_tuple_keys_make_a_dict(node: Node) -> None:
     assert (rows[0]._fields, repr(rows), json.dumps(rows)) == (("key", "value"), "[([1, 2], True)]", "[[[1, 2], true]]")
 
 
-def test_oversized_call_stops_the_whole_list(node: Node) -> None:
+def test_send_many_sends_nothing_if_a_call_is_oversized(node: Node) -> None:
     with pytest.raises(CallError, match="512"):
         node.app("log").send_many(node.wallet(0), [("add", {"text": "a"}), ("add", {"text": "a" * 512})])
     assert node.call("getrawmempool") == []
@@ -175,6 +175,7 @@ def test_view_accepts_records_and_raises_the_node_error_codes(node: Node) -> Non
 
 
 def test_rows_returns_pages_of_one_consistent_state(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The block is invalidated after the first page, so `rows` starts again and returns the empty table."""
     monkeypatch.setattr(apps_module, "PAGE_ROWS", 2)
     node.app("log").send_many(node.wallet(0), [("add", {"text": text}) for text in "abc"])
     node.mine()
@@ -194,20 +195,24 @@ def test_rows_returns_pages_of_one_consistent_state(node: Node, monkeypatch: pyt
 def test_rows_starts_again_only_if_its_own_table_changes(
     node: Node, monkeypatch: pytest.MonkeyPatch, action: str, arguments: Any, pages: int
 ) -> None:
+    """Three rows need two pages.
+
+    A change after the first page makes `rows` read both again only if it is in `lines`.
+    """
     monkeypatch.setattr(apps_module, "PAGE_ROWS", 2)
     node.app("log").send_many(node.wallet(0), [("add", {"text": text}) for text in "abc"])
     node.mine()
-    read: list[Any] = []
+    pages_read: list[Any] = []
 
     def call(method: str, *params: Any, timeout_s: float) -> Any:
-        read.append(node.call(method, *params))
-        if len(read) == 1:
+        pages_read.append(node.call(method, *params))
+        if len(pages_read) == 1:
             node.app("log").send(node.wallet(0), action, **arguments)
             node.mine()
-        return read[-1]
+        return pages_read[-1]
 
     rows = apps_module.app_over(call, lambda: node.now_s, node.network.sleep, "log").rows("lines")
-    assert (len(read), rows) == (pages, node.app("log").rows("lines"))
+    assert (len(pages_read), rows) == (pages, node.app("log").rows("lines"))
 
 
 def test_wait_returns_from_a_simulated_node_that_is_served_over_http(node: Node) -> None:
@@ -220,14 +225,16 @@ def test_wait_returns_from_a_simulated_node_that_is_served_over_http(node: Node)
         assert waiting.result().height == 1
 
 
-def test_send_many_waits_for_room_and_reports_what_was_sent(file: Path) -> None:
+def test_send_many_waits_at_the_pending_limit_and_reports_what_was_sent(file: Path) -> None:
     with network(1, world="virtual", spec="test", apps=[file]) as net:
         app, calls = net[0].app("log"), [("add", {"text": str(number)}) for number in range(150)]
         with pytest.raises(RefusedError, match="too-many-pending") as full:
             app.send_many(net[0].wallet(0), calls, timeout_s=1)
         assert list(full.value.txids) == net[0].call("getrawmempool")
-        mining = apps_module.app_over(net[0].call, lambda: net[0].now_s, lambda seconds: net[0].mine(), "log")
-        mining.send_many(net[0].wallet(0), calls[64:])
+        # This client mines a block instead of sleeping. The first 64 calls are pending, which is the limit for one
+        # account.
+        mining_client = apps_module.app_over(net[0].call, lambda: net[0].now_s, lambda seconds: net[0].mine(), "log")
+        mining_client.send_many(net[0].wallet(0), calls[64:])
         net[0].mine()
         assert [text for _, text in app.rows("lines")] == [str(number) for number in range(150)]
 
@@ -246,13 +253,14 @@ def mine(datadir: Path) -> None:
         client.call("generatetoaddress", 1, client.address(dev_key(9)))
 
 
-def test_concurrent_lists_keep_their_order_and_survive_a_lost_answer(datadir: Path) -> None:
+def test_concurrent_send_many_keeps_call_order_and_survives_a_lost_response(datadir: Path) -> None:
     def send(name: str) -> None:
         with BlockingClient.connect(datadir=datadir) as client:
             client.app("log").send_many(dev_key(1), [("add", {"text": f"{name} {number}"}) for number in range(250)])
 
     with ThreadPoolExecutor(3) as pool, BlockingClient.connect(datadir=datadir) as client:
         list(pool.map(send, "abc"))
+        # The next submission loses its response, and the one after it gets an error.
         client.call("dev_misbehave", 0, 0, 0, 0, ["drop", "error"], "sendnewtransactions")
         send("d")
         mine(datadir)

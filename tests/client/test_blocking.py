@@ -17,8 +17,11 @@ from pychain.client.transport import run_without_loop
 from tests.daemon.process import TIMEOUT_S
 
 
-class Answering(BaseHTTPRequestHandler):
-    """Responds with the caller's port, and behaves as the name of the called method describes."""
+class ScriptedHandler(BaseHTTPRequestHandler):
+    """Returns the client's TCP port as the result, which identifies the connection.
+
+    The methods "stay silent", "break off" and "close afterwards" misbehave as their names say.
+    """
 
     protocol_version = "HTTP/1.1"
     has_closed = threading.Event()
@@ -36,19 +39,19 @@ class Answering(BaseHTTPRequestHandler):
 
 @pytest.fixture
 def client() -> Iterator[Client]:
-    Answering.has_closed.clear()
-    with ThreadingHTTPServer(("127.0.0.1", 0), Answering) as server:
+    ScriptedHandler.has_closed.clear()
+    with ThreadingHTTPServer(("127.0.0.1", 0), ScriptedHandler) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
-        made = LooplessClient(Endpoint("127.0.0.1", server.server_port))
-        yield made
-        run_without_loop(made.close())
+        loopless = LooplessClient(Endpoint("127.0.0.1", server.server_port))
+        yield loopless
+        run_without_loop(loopless.close())
         server.shutdown()
 
 
 def test_connection_is_reused_until_the_server_closes_it(client: Client) -> None:
     first = run_without_loop(client.call("answer"))
     assert run_without_loop(client.call("close afterwards")) == first
-    assert Answering.has_closed.wait(TIMEOUT_S)
+    assert ScriptedHandler.has_closed.wait(TIMEOUT_S)
     assert run_without_loop(client.call("answer")) != first
 
 

@@ -43,10 +43,10 @@ def datadir(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
         yield node.datadir
 
 
-def ask(endpoint: Endpoint, question: Callable[[Client], Coroutine[Any, Any, Any]]) -> Any:
+def run_with_client(endpoint: Endpoint, scenario: Callable[[Client], Coroutine[Any, Any, Any]]) -> Any:
     async def run() -> Any:
         async with asyncio.timeout(TIMEOUT_S), Client(endpoint) as client:
-            return await question(client)
+            return await scenario(client)
 
     return asyncio.run(run())
 
@@ -55,7 +55,7 @@ def ask(endpoint: Endpoint, question: Callable[[Client], Coroutine[Any, Any, Any
 
 
 def test_results_are_decoded_into_typed_objects(datadir: Path) -> None:
-    async def question(client: Client) -> None:
+    async def scenario(client: Client) -> None:
         [block_hash] = await client.call("generatetoaddress", 1, ADDRESS)
         height = await client.call("getblockcount", result=int)
         info = await client.chain_info()
@@ -79,33 +79,33 @@ def test_results_are_decoded_into_typed_objects(datadir: Path) -> None:
         assert (await client.mempool())[txid].sender == ADDRESS
         assert (await client.mempool_info()).size == 1
 
-    ask(endpoint_of(datadir), question)
+    run_with_client(endpoint_of(datadir), scenario)
 
 
 def test_refusal_carries_its_code(datadir: Path) -> None:
-    async def question(client: Client) -> None:
+    async def scenario(client: Client) -> None:
         with pytest.raises(RefusedError, match="Block height out of range") as caught:
             await client.call("getblockhash", 10**6)
         assert caught.value.code == -8
         assert await client.call_named("getblockhash", {"height": 0}) == hash_hex(SPEC.genesis_hash)
 
-    ask(endpoint_of(datadir), question)
+    run_with_client(endpoint_of(datadir), scenario)
 
 
 def test_batch_keeps_its_order_and_its_refusals(datadir: Path) -> None:
-    async def question(client: Client) -> None:
-        found = await client.batch([Call("getblockhash", [0]), Call("nothing"), Call("getblockhash", {"height": 0})])
-        assert found[0] == found[2] == hash_hex(SPEC.genesis_hash)
-        assert isinstance(found[1], RefusedError)
-        assert found[1].code == -32601
+    async def scenario(client: Client) -> None:
+        results = await client.batch([Call("getblockhash", [0]), Call("nothing"), Call("getblockhash", {"height": 0})])
+        assert results[0] == results[2] == hash_hex(SPEC.genesis_hash)
+        assert isinstance(results[1], RefusedError)
+        assert results[1].code == -32601
         assert await client.batch([Call("uptime")])
 
-    ask(endpoint_of(datadir), question)
+    run_with_client(endpoint_of(datadir), scenario)
 
 
 def test_batch_that_is_refused_as_a_whole_raises_the_refusal(datadir: Path) -> None:
     with pytest.raises(RefusedError, match="4001"):
-        ask(endpoint_of(datadir), lambda client: client.batch([Call("uptime")] * 4_001))
+        run_with_client(endpoint_of(datadir), lambda client: client.batch([Call("uptime")] * 4_001))
 
 
 @pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning")
@@ -121,38 +121,38 @@ def test_client_works_in_one_event_loop_after_another(datadir: Path) -> None:
 
 
 def test_concurrent_calls_all_complete(datadir: Path) -> None:
-    async def question(client: Client) -> None:
+    async def scenario(client: Client) -> None:
         results = await asyncio.gather(*(client.call("getblockhash", 0, result=str) for _ in range(50)))
         assert set(results) == {hash_hex(SPEC.genesis_hash)}
         slow = asyncio.create_task(client.call("waitfornewblock", 50, timeout_s=None))
         assert await client.call("getblockcount", result=int) >= 0
         await slow
 
-    ask(endpoint_of(datadir), question)
+    run_with_client(endpoint_of(datadir), scenario)
 
 
 def test_client_stays_usable_after_a_timeout(datadir: Path) -> None:
-    async def question(client: Client) -> None:
+    async def scenario(client: Client) -> None:
         with pytest.raises(ClientError, match=r"did not answer within 0\.05 s"):
             await client.call("waitfornewblock", 0, timeout_s=0.05)
         assert await client.call("uptime", result=int) >= 0
 
-    ask(endpoint_of(datadir), question)
+    run_with_client(endpoint_of(datadir), scenario)
 
 
 def test_result_of_the_wrong_type_is_an_error(datadir: Path) -> None:
-    async def question(client: Client) -> None:
+    async def scenario(client: Client) -> None:
         with pytest.raises(ClientError, match="has the wrong form"):
             await client.call("getbestblockhash", result=int)
 
-    ask(endpoint_of(datadir), question)
+    run_with_client(endpoint_of(datadir), scenario)
 
 
 def test_wrong_password_raises_unauthorized_error(datadir: Path) -> None:
     endpoint = endpoint_of(datadir)
-    stranger = Endpoint(endpoint.host, endpoint.port, "__cookie__", "guess")
+    wrong_password = Endpoint(endpoint.host, endpoint.port, "__cookie__", "guess")
     with pytest.raises(UnauthorizedError, match="refuses this user and password"):
-        ask(stranger, lambda client: client.chain_info())
+        run_with_client(wrong_password, lambda client: client.chain_info())
 
 
 def test_fixed_endpoint_needs_the_new_cookie_after_a_restart(tmp_path: Path) -> None:
@@ -230,18 +230,18 @@ def test_endpoint_repr_hides_the_password() -> None:
 
 
 @asynccontextmanager
-async def server(answer: bytes | None, seen: list[bytes] | None = None) -> AsyncIterator[Endpoint]:
-    """Answers each connection's first request with these bytes, or (None) with silence."""
+async def canned_server(response: bytes | None, request_heads: list[bytes] | None = None) -> AsyncIterator[Endpoint]:
+    """Serve `response` to the first request of each connection. With None, the server never responds."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             head = await reader.readuntil(b"\r\n\r\n")
-            if seen is not None:
-                seen.append(head)
-            if answer is None:
+            if request_heads is not None:
+                request_heads.append(head)
+            if response is None:
                 await reader.read()
             else:
-                writer.write(answer)
+                writer.write(response)
                 await writer.drain()
         except (asyncio.IncompleteReadError, ConnectionError):
             pass
@@ -253,13 +253,13 @@ async def server(answer: bytes | None, seen: list[bytes] | None = None) -> Async
         yield Endpoint("127.0.0.1", listening.sockets[0].getsockname()[1], "zoe", "secret")
 
 
-def http(body: bytes, status: str = "200 OK") -> bytes:
+def http_response(body: bytes, status: str = "200 OK") -> bytes:
     return b"HTTP/1.1 %b\r\nContent-Length: %d\r\n\r\n%b" % (status.encode(), len(body), body)
 
 
-def against(answer: bytes | None, timeout_s: float = TIMEOUT_S) -> Any:
+def call_canned_server(response: bytes | None, timeout_s: float = TIMEOUT_S) -> Any:
     async def run() -> Any:
-        async with server(answer) as endpoint, Client(endpoint) as client:
+        async with canned_server(response) as endpoint, Client(endpoint) as client:
             return await client.call("anything", timeout_s=timeout_s)
 
     return asyncio.run(run())
@@ -267,62 +267,71 @@ def against(answer: bytes | None, timeout_s: float = TIMEOUT_S) -> Any:
 
 def test_request_is_a_json_post_with_basic_auth() -> None:
     async def run() -> list[bytes]:
-        seen: list[bytes] = []
-        async with server(http(b'{"result": 1, "id": 0}'), seen) as endpoint, Client(endpoint) as client:
+        request_heads: list[bytes] = []
+        async with (
+            canned_server(http_response(b'{"result": 1, "id": 0}'), request_heads) as endpoint,
+            Client(endpoint) as client,
+        ):
             assert await client.call("anything") == 1
-        return seen
+        return request_heads
 
     [head] = asyncio.run(run())
     lines = head.decode().lower().split("\r\n")
     assert lines[0] == "post /rpc http/1.1"
     assert "content-type: application/json" in lines
-    assert "authorization: basic em9lonnly3jlda==" in lines
+    assert "authorization: basic em9lonnly3jlda==" in lines  # zoe:secret in Base64, in lower case
 
 
 @pytest.mark.parametrize(
-    ("answer", "line"),
+    ("response", "message"),
     [
-        (http(b"<html>proxy error</html>", "502 Bad Gateway"), "the answer is not JSON-RPC: <html>proxy error"),
-        (http(b""), "the answer is not JSON-RPC"),
-        (http(b"{}"), "the answer is not JSON-RPC"),
-        (http(b'{"id": 0}'), "the answer is not JSON-RPC"),
-        (http(b'{"message": "Bad Gateway"}', "502 Bad Gateway"), "HTTP status 502"),
-        (http(b'{"error": {"code": 504, "message": "late"}}', "504 Gateway Timeout"), "not JSON-RPC"),
-        (http(b'{"id": 0, "error": {"code": -1, "message": "late"}}', "503 Unavailable"), "not JSON-RPC"),
-        (http(b'{"id": 0, "error": {"code": -32000, "message": "upstream timeout"}}'), "not JSON-RPC"),
-        (http(b"[]"), "the answer is not JSON-RPC"),
-        (http(b'{"error": 5}'), "the answer is not JSON-RPC"),
-        (http(b"\xff"), "the answer is not JSON-RPC"),
+        (
+            http_response(b"<html>proxy error</html>", "502 Bad Gateway"),
+            "the answer is not JSON-RPC: <html>proxy error",
+        ),
+        (http_response(b""), "the answer is not JSON-RPC"),
+        (http_response(b"{}"), "the answer is not JSON-RPC"),
+        (http_response(b'{"id": 0}'), "the answer is not JSON-RPC"),
+        (http_response(b'{"message": "Bad Gateway"}', "502 Bad Gateway"), "HTTP status 502"),
+        (http_response(b'{"error": {"code": 504, "message": "late"}}', "504 Gateway Timeout"), "not JSON-RPC"),
+        (http_response(b'{"id": 0, "error": {"code": -1, "message": "late"}}', "503 Unavailable"), "not JSON-RPC"),
+        (http_response(b'{"id": 0, "error": {"code": -32000, "message": "upstream timeout"}}'), "not JSON-RPC"),
+        (http_response(b"[]"), "the answer is not JSON-RPC"),
+        (http_response(b'{"error": 5}'), "the answer is not JSON-RPC"),
+        (http_response(b"\xff"), "the answer is not JSON-RPC"),
         (b"", "closed the connection"),
         (b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nabc", "closed the connection"),
         (b"SSH-2.0-OpenSSH_9.2\r\n", "closed the connection"),
         (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n", "closed the connection"),
     ],
 )
-def test_malformed_response_gives_one_clear_error(answer: bytes, line: str) -> None:
-    with pytest.raises(ClientError, match=line) as caught:
-        against(answer)
+def test_malformed_response_gives_one_clear_error(response: bytes, message: str) -> None:
+    with pytest.raises(ClientError, match=message) as caught:
+        call_canned_server(response)
     assert len(str(caught.value)) < 400
 
 
 def test_silent_server_causes_a_timeout() -> None:
     with pytest.raises(ClientError, match=r"did not answer within 0\.05 s"):
-        against(None, timeout_s=0.05)
+        call_canned_server(None, timeout_s=0.05)
 
 
 def test_closed_port_raises_unreachable_error() -> None:
     async def run() -> Endpoint:
-        async with server(b"") as endpoint:
+        async with canned_server(b"") as endpoint:
             return endpoint
 
     with pytest.raises(UnreachableError, match=r"cannot connect to the node at 127\.0\.0\.1"):
-        ask(asyncio.run(run()), lambda client: client.chain_info())
+        run_with_client(asyncio.run(run()), lambda client: client.chain_info())
 
 
 def test_batch_responses_may_be_reordered_but_not_missing() -> None:
-    def batch(answers: list[dict[str, object]]) -> Any:
+    def batch(responses: list[dict[str, object]]) -> Any:
         async def run() -> Any:
-            async with server(http(json.dumps(answers).encode())) as endpoint, Client(endpoint) as client:
+            async with (
+                canned_server(http_response(json.dumps(responses).encode())) as endpoint,
+                Client(endpoint) as client,
+            ):
                 return await client.batch([Call("one"), Call("two")])
 
         return asyncio.run(run())

@@ -1,4 +1,4 @@
-"""`events` across broken connections and restarts of the node."""
+"""`Client.events` across broken connections and restarts of the node."""
 
 from __future__ import annotations
 
@@ -34,12 +34,13 @@ async def serve_streams(*streams: bytes, stays_open: bool = False) -> AsyncItera
         yield Client(Endpoint.parse(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/chain/")), targets
 
 
-def test_events_continue_after_the_last_whole_event() -> None:
+def test_event_stream_resumes_after_the_last_complete_event() -> None:
+    """The first stream breaks off inside its second event, and the first reconnection gets a 502."""
     first = HEAD + b"id: a-1\nevent: tip\ndata: 1\n\nid: a-2\nevent: tip\nda"
-    gateway = b"HTTP/1.1 502 Bad Gateway\r\nContent-Length: 0\r\n\r\n"
+    bad_gateway = b"HTTP/1.1 502 Bad Gateway\r\nContent-Length: 0\r\n\r\n"
 
     async def run() -> None:
-        async with serve_streams(first, gateway, HEAD + b"id: a-2\nevent: tip\ndata: 2\n\n") as (client, targets):
+        async with serve_streams(first, bad_gateway, HEAD + b"id: a-2\nevent: tip\ndata: 2\n\n") as (client, targets):
             events = client.events("tip")
             assert [await anext(events), await anext(events)] == [Event("tip", 1), Event("tip", 2)]
             await events.aclose()
@@ -48,7 +49,7 @@ def test_events_continue_after_the_last_whole_event() -> None:
     asyncio.run(run())
 
 
-def test_events_end_if_every_connection_is_closed_at_once() -> None:
+def test_event_stream_raises_if_every_connection_is_closed_at_once() -> None:
     async def run() -> None:
         async with serve_streams(HEAD + b"id: a-1\n\n") as (client, _):
             with pytest.raises(UnreachableError, match="closed the connection"):
@@ -57,7 +58,7 @@ def test_events_end_if_every_connection_is_closed_at_once() -> None:
     asyncio.run(run())
 
 
-def test_events_notice_a_silent_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_event_stream_raises_on_a_silent_connection(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client_module, "SILENCE_S", 0.05)
 
     async def run() -> None:

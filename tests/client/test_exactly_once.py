@@ -1,4 +1,4 @@
-"""A returned txid means one payment of this call: idempotency keys, lost answers, and nodes that may be behind."""
+"""Each call of `pay` pays exactly once, despite lost responses, repeated idempotency keys and nodes that are behind."""
 
 from __future__ import annotations
 
@@ -54,8 +54,12 @@ class Shop(Application):
 """
 
 
-class Program:
-    """Pays with a client's payer on a simulated node, in virtual time. Each of `faults` handles one submission."""
+class PayingClient:
+    """Pays the wallet "shop" through the client's `Payer`, on a simulated node and in virtual time.
+
+    Each of `faults` intercepts one submission, and gets a function that would send it. A payment is 500 base units by
+    default.
+    """
 
     def __init__(self, node: Node, *faults: Callable[[Callable[[], Any]], Any]) -> None:
         self.node, self.faults = node, list(faults)
@@ -74,8 +78,8 @@ class Program:
         return run_without_loop(self.payer.pay(KEY, orders, timeout_s))
 
 
-class ProgramOnOldNode(Program):
-    """Sees its node as one of version 0.4, which has no keys."""
+class PayingClientOnOldNode(PayingClient):
+    """Makes the node look like version 0.4, which has no idempotency keys."""
 
     def call(self, method: str, *params: Any, timeout_s: float | None = None) -> Any:
         if method == "getkeyedtransfer":
@@ -87,13 +91,15 @@ class ProgramOnOldNode(Program):
         return result
 
 
-def lose_answer(submit: Callable[[], Any]) -> None:
+def lose_response(submit: Callable[[], Any]) -> None:
+    """A fault: the node gets the submission, but the client gets no response."""
     submit()
     raise UnreachableError("the answer was lost")
 
 
 def lose_request_while(meanwhile: Callable[[], object]) -> Callable[[Callable[[], Any]], None]:
-    return lambda _: lose_answer(meanwhile)
+    """Returns a fault: the node never gets the submission, and `meanwhile` runs before the client sees the error."""
+    return lambda _: lose_response(meanwhile)
 
 
 @pytest.fixture
@@ -102,7 +108,7 @@ def node() -> Iterator[Node]:
         yield net[0]
 
 
-def mined_total(node: Node) -> int:
+def mine_and_get_shop_balance(node: Node) -> int:
     node.mine()
     return node.wallet("shop").balance()
 
@@ -112,143 +118,154 @@ def mined_total(node: Node) -> int:
 
 @pytest.mark.parametrize("is_mined", [False, True])
 @pytest.mark.parametrize("rival", ["client", "without a key"])
-def test_identical_payment_of_another_caller_is_not_taken_for_ours(node: Node, rival: str, is_mined: bool) -> None:
-    def overtake() -> None:
+def test_identical_payment_of_another_caller_is_not_mistaken_for_ours(node: Node, rival: str, is_mined: bool) -> None:
+    """Our request is lost while another caller sends the same 500 base units. The shop must get both payments."""
+
+    def pay_first() -> None:
         if rival == "client":
-            Program(node).pay(fee=7)
+            PayingClient(node).pay(fee=7)
         else:
             node.wallet(0).send(node.wallet("shop"), 500, fee=7)
-        node.mine(is_mined + 0)
+        node.mine(is_mined + 0)  # one block or none
 
-    Program(node, lose_request_while(overtake)).pay(fee=7)
-    assert mined_total(node) == 1_000
+    PayingClient(node, lose_request_while(pay_first)).pay(fee=7)
+    assert mine_and_get_shop_balance(node) == 1_000
 
 
-def test_request_that_arrives_after_the_payment_was_signed_again_sends_nothing(node: Node) -> None:
+def test_delayed_request_does_not_pay_twice_after_the_payment_was_signed_again(node: Node) -> None:
     late: list[Callable[[], Any]] = []
 
     def delay(submit: Callable[[], Any]) -> None:
         late.append(submit)
-        lose_answer(lambda: node.wallet(0).send(node.wallet(1), 1))
+        lose_response(lambda: node.wallet(0).send(node.wallet(1), 1))
 
-    txid = Program(node, delay).pay()
-    assert (late[0](), mined_total(node)) == (txid, 500)
+    txid = PayingClient(node, delay).pay()
+    assert (late[0](), mine_and_get_shop_balance(node)) == (txid, 500)
 
 
 def test_transfer_that_reached_another_node_is_not_signed_again() -> None:
     with network(2, world="virtual") as net:
-        program = Program(net[0])
+        client = PayingClient(net[0])
 
         def fail_over(submit: Callable[[], Any]) -> None:
             submit()
             net.sleep(30)
-            program.node = net[1]
+            client.node = net[1]
             raise UnreachableError("a load balancer has chosen another node")
 
-        program.faults.append(fail_over)
-        assert [program.pay()] == net[1].call("getrawmempool")
+        client.faults.append(fail_over)
+        assert [client.pay()] == net[1].call("getrawmempool")
 
 
 def test_transfer_that_came_back_from_a_peer_is_recorded_under_the_key() -> None:
     with network(2, world="virtual") as net:
         same = net[0].wallet(0).sign(net[0].wallet("shop"), 500, fee=7)
-        program = Program(net[1], lose_request_while(lambda: (net[0].call("sendrawtransaction", same), net.sleep(30))))
-        txid = program.pay(fee=7, key="order-17")
+        client = PayingClient(
+            net[1], lose_request_while(lambda: (net[0].call("sendrawtransaction", same), net.sleep(30)))
+        )
+        txid = client.pay(fee=7, key="order-17")
         net[1].kill()
         net[1].restart()
         assert net[1].call("gettransferstatus", txid)["status"] == "pending"
-        assert Program(net[1]).pay(fee=7, key="order-17") == txid
+        assert PayingClient(net[1]).pay(fee=7, key="order-17") == txid
 
 
-def test_transfer_whose_key_found_no_room_is_not_signed_again(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_transfer_whose_key_was_evicted_is_not_signed_again(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The node stores only one automatic key, so a second payment of 1 base unit evicts the key of the first."""
     monkeypatch.setattr(idempotency, "MAX_AUTOMATIC_KEYS", 1)
-    Program(node, lambda submit: lose_answer(lambda: (submit(), Program(node).pay(1)))).pay()
-    assert mined_total(node) == 501
+    PayingClient(node, lambda submit: lose_response(lambda: (submit(), PayingClient(node).pay(1)))).pay()
+    assert mine_and_get_shop_balance(node) == 501
 
 
 @pytest.mark.parametrize("is_mined", [False, True])
-def test_program_that_sleeps_until_its_key_has_expired_pays_once(
+def test_client_that_is_suspended_until_its_key_expires_pays_once(
     node: Node, monkeypatch: pytest.MonkeyPatch, is_mined: bool
 ) -> None:
     def sleep_after(submit: Callable[[], Any]) -> None:
         submit()
-        node.mine(is_mined + 0)
+        node.mine(is_mined + 0)  # one block or none
         node.call("dev_shiftclock", 7_200)
         later_s = time.time() + 7_200
         monkeypatch.setattr(time, "time", lambda: later_s)
-        lose_answer(lambda: Program(node).pay(1))
+        lose_response(lambda: PayingClient(node).pay(1))
 
-    Program(node, sleep_after).pay()
-    assert mined_total(node) == 501
+    PayingClient(node, sleep_after).pay()
+    assert mine_and_get_shop_balance(node) == 501
 
 
-def test_replaced_transfer_whose_key_found_no_room_is_not_signed_again(
+def test_replaced_transfer_whose_key_was_evicted_is_not_signed_again(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(idempotency, "MAX_AUTOMATIC_KEYS", 1)
-    program = Program(node, lambda submit: lose_answer(lambda: (submit(), Program(node).pay(fee=5_000, sequence=0))))
+    client = PayingClient(
+        node, lambda submit: lose_response(lambda: (submit(), PayingClient(node).pay(fee=5_000, sequence=0)))
+    )
     with pytest.raises(RefusedError) as caught:
-        program.pay(fee=7)
-    assert (len(caught.value.uncertain_txids), mined_total(node)) == (1, 500)
+        client.pay(fee=7)
+    assert (len(caught.value.uncertain_txids), mine_and_get_shop_balance(node)) == (1, 500)
 
 
-def test_repeated_call_whose_key_found_no_room_is_refused(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_retry_is_refused_if_its_key_was_evicted(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(idempotency, "MAX_AUTOMATIC_KEYS", 1)
     with pytest.raises(UnreachableError) as lost:
-        Program(node, lose_answer).pay(timeout_s=0)
-    Program(node).pay(1)
+        PayingClient(node, lose_response).pay(timeout_s=0)
+    PayingClient(node).pay(1)
     with pytest.raises(RefusedError, match="idempotency-key-forgotten"):
-        Program(node).pay(key=lost.value.idempotency_key)
-    assert mined_total(node) == 501
+        PayingClient(node).pay(key=lost.value.idempotency_key)
+    assert mine_and_get_shop_balance(node) == 501
 
 
-def test_repeated_call_is_refused_if_the_node_had_no_keys_at_the_first(node: Node) -> None:
+def test_retry_is_refused_if_the_first_attempt_went_to_a_node_without_keys(node: Node) -> None:
     with pytest.raises(UnreachableError) as lost:
-        ProgramOnOldNode(node, lose_answer).pay(timeout_s=0)
+        PayingClientOnOldNode(node, lose_response).pay(timeout_s=0)
     with pytest.raises(RefusedError, match="idempotency-key-forgotten"):
-        Program(node).pay(key=lost.value.idempotency_key)
-    assert mined_total(node) == 500
+        PayingClient(node).pay(key=lost.value.idempotency_key)
+    assert mine_and_get_shop_balance(node) == 500
 
 
-def test_repeated_call_with_an_automatic_key_needs_no_room(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_retry_with_an_automatic_key_works_when_the_key_table_is_full(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(idempotency.IdempotencyKeys, "has_room", lambda *_: False)
     with pytest.raises(UnreachableError) as lost:
-        Program(node, lose_request_while(lambda: None)).pay(timeout_s=0)
-    assert [Program(node).pay(key=lost.value.idempotency_key)] == node.call("getrawmempool")
+        PayingClient(node, lose_request_while(lambda: None)).pay(timeout_s=0)
+    assert [PayingClient(node).pay(key=lost.value.idempotency_key)] == node.call("getrawmempool")
 
 
-def test_error_has_the_transfer_and_the_key_that_completes_the_call(node: Node) -> None:
+def test_unreachable_error_has_the_transfer_and_a_key_for_the_retry(node: Node) -> None:
     with pytest.raises(UnreachableError) as caught:
-        Program(node, lose_answer).pay(timeout_s=0)
+        PayingClient(node, lose_response).pay(timeout_s=0)
     error = pickle.loads(pickle.dumps(caught.value))
     assert [error.txid] == error.uncertain_txids == node.call("getrawmempool")
     assert [hash_hex(decode_transfer(raw).txid) for raw in error.uncertain_transfers] == error.uncertain_txids
     node.kill()
     node.restart()
-    assert (Program(node).pay(key=error.idempotency_key), mined_total(node)) == (error.txid, 500)
+    assert (PayingClient(node).pay(key=error.idempotency_key), mine_and_get_shop_balance(node)) == (error.txid, 500)
 
 
-def test_error_of_a_list_names_every_transfer_that_the_node_may_have(node: Node) -> None:
+def test_error_of_a_payment_list_names_every_transfer_that_the_node_may_have(node: Node) -> None:
+    """The 70 orders are submitted as 64 and 6. The first part is mined, and the response to the second is lost."""
     orders = [Order(node.wallet(1).address, 1, b"")] * 70
-    program = Program(node, lambda submit: (submit(), node.mine())[0], lose_answer)
+    client = PayingClient(node, lambda submit: (submit(), node.mine())[0], lose_response)
     with pytest.raises(UnreachableError) as caught:
-        program.pay_all(orders, timeout_s=0)
+        client.pay_all(orders, timeout_s=0)
     assert (len(caught.value.txids), caught.value.uncertain_txids) == (64, node.call("getrawmempool"))
     assert len(caught.value.uncertain_txids) == 6
 
 
 def test_automatic_key_that_may_be_forgotten_is_refused(node: Node) -> None:
+    """An automatic key contains the time of its creation, and this one is from 1970."""
     with pytest.raises(RefusedError, match="idempotency-key-forgotten"):
-        Program(node).pay(key=f"pychain-1000-{'0' * 32}")
+        PayingClient(node).pay(key=f"pychain-1000-{'0' * 32}")
 
 
 def test_node_without_keys_never_gets_a_second_transfer(node: Node) -> None:
-    assert [ProgramOnOldNode(node, lose_answer).pay()] == node.call("getrawmempool")
+    assert [PayingClientOnOldNode(node, lose_response).pay()] == node.call("getrawmempool")
     with pytest.raises(RefusedError, match="sequence-pending"):
-        ProgramOnOldNode(node, lose_request_while(lambda: node.wallet(0).send(node.wallet(1), 1))).pay()
+        PayingClientOnOldNode(node, lose_request_while(lambda: node.wallet(0).send(node.wallet(1), 1))).pay()
     with pytest.raises(RefusedError, match=r"version 0\.5"):
-        ProgramOnOldNode(node).pay(key="order-17")
-    assert mined_total(node) == 500
+        PayingClientOnOldNode(node).pay(key="order-17")
+    assert mine_and_get_shop_balance(node) == 500
 
 
 # --- keys, and dropped transfers
@@ -256,12 +273,12 @@ def test_node_without_keys_never_gets_a_second_transfer(node: Node) -> None:
 
 def test_repeated_key_is_found_before_the_balance_is_checked(node: Node) -> None:
     everything = node.wallet(0).balance() - 10
-    first = Program(node).pay(everything, fee=10, key="close")
+    first = PayingClient(node).pay(everything, fee=10, key="close")
     node.mine()
-    assert Program(node).pay(everything, key="close") == first
+    assert PayingClient(node).pay(everything, key="close") == first
     with pytest.raises(RefusedError, match="idempotency-key-mismatch") as caught:
-        Program(node).pay(1, key="close")
-    assert (caught.value.idempotency_key, mined_total(node)) == ("close", everything)
+        PayingClient(node).pay(1, key="close")
+    assert (caught.value.idempotency_key, mine_and_get_shop_balance(node)) == ("close", everything)
 
 
 def test_key_is_bound_to_sender_recipient_amount_and_memo(node: Node) -> None:
@@ -277,40 +294,40 @@ def test_key_is_bound_to_sender_recipient_amount_and_memo(node: Node) -> None:
 
 
 def test_revert_frees_the_keys_of_reverted_payments(node: Node) -> None:
-    kept, snapshot = Program(node).pay(key="before"), node.snapshot()
-    Program(node).pay(key="after")
+    kept, snapshot = PayingClient(node).pay(key="before"), node.snapshot()
+    PayingClient(node).pay(key="after")
     node.revert(snapshot)
-    Program(node).pay(7, key="after")
-    assert (Program(node).pay(key="before"), mined_total(node)) == (kept, 507)
+    PayingClient(node).pay(7, key="after")
+    assert (PayingClient(node).pay(key="before"), mine_and_get_shop_balance(node)) == (kept, 507)
 
 
 def test_new_payment_never_gets_the_txid_of_a_dropped_one(node: Node) -> None:
     txids = []
     for _ in range(3):
-        txids.append(Program(node).pay(fee=7))
+        txids.append(PayingClient(node).pay(fee=7))
         node.call("droptransaction", txids[-1])
     assert len(set(txids)) == 3
-    assert Program(node).pay(fee=7, sequence=0) == txids[0]
+    assert PayingClient(node).pay(fee=7, sequence=0) == txids[0]
 
 
-def test_new_payment_never_gets_the_txid_of_a_key_whose_drop_is_forgotten(
+def test_new_payment_never_gets_the_txid_of_a_keyed_transfer_whose_drop_is_forgotten(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("pychain.ledger.mempool.local.MAX_DROPPED", 0)
-    first = Program(node).pay(fee=7, key="order-17")
+    first = PayingClient(node).pay(fee=7, key="order-17")
     node.call("droptransaction", first)
     assert node.call("gettransferstatus", first)["status"] != "pending"
-    assert Program(node).pay(fee=7, key="order-18") != first
+    assert PayingClient(node).pay(fee=7, key="order-18") != first
 
 
 def test_chosen_sequence_replaces_a_pending_payment_and_is_never_changed(node: Node) -> None:
-    Program(node).pay(fee=7)
+    PayingClient(node).pay(fee=7)
     with pytest.raises(RefusedError, match="insufficient-fee"):
-        Program(node).pay(1, fee=7, sequence=0)
-    assert [Program(node, lose_answer).pay(1, fee=5_000, sequence=0)] == node.call("getrawmempool")
+        PayingClient(node).pay(1, fee=7, sequence=0)
+    assert [PayingClient(node, lose_response).pay(1, fee=5_000, sequence=0)] == node.call("getrawmempool")
 
 
-def test_send_uses_the_key_unless_the_action_has_such_a_parameter(tmp_path: Path) -> None:
+def test_app_send_passes_idempotency_key_to_an_action_with_that_parameter(tmp_path: Path) -> None:
     (tmp_path / "shop.py").write_text(SHOP_APP)
     with network(1, world="virtual", apps=[tmp_path / "shop.py"]) as net:
         shop = net[0].app("shop")
@@ -325,13 +342,13 @@ def test_send_uses_the_key_unless_the_action_has_such_a_parameter(tmp_path: Path
 
 
 @pytest.mark.parametrize("arguments", [{"item": "hat"}, {"item": "room", "idempotency_key": "a:b"}])
-def test_error_of_send_has_a_key_that_repeats_the_call(
+def test_error_of_app_send_has_a_key_for_the_retry(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, arguments: dict[str, str]
 ) -> None:
     monkeypatch.setattr("pychain.client.apps.WAIT_S", 0)
     (tmp_path / "shop.py").write_text(SHOP_APP)
     with network(1, world="virtual", apps=[tmp_path / "shop.py"]) as net:
-        payer, action = Program(net[0], lose_answer).payer, "book" if "idempotency_key" in arguments else "buy"
+        payer, action = PayingClient(net[0], lose_response).payer, "book" if "idempotency_key" in arguments else "buy"
         tips = TipWatcher(payer.node, payer.scheduler, polls=True)
         shop = AppClient(AsyncAppClient(payer.node, payer.scheduler, payer, tips, "shop", dry_run=True))
         with pytest.raises(UnreachableError) as lost:
@@ -341,7 +358,12 @@ def test_error_of_send_has_a_key_that_repeats_the_call(
 
 
 @pytest.mark.wide
-def test_concurrent_calls_share_a_key_and_the_limit_refuses_only_callers(tmp_path: Path) -> None:
+def test_concurrent_calls_share_a_key_and_the_key_limit_spares_automatic_keys(tmp_path: Path) -> None:
+    """Eight calls use each of four keys.
+
+    The node stores three keys, so it makes three payments and refuses the rest.
+    """
+
     def pay(key: str | None, fee: int) -> str:
         with BlockingClient.connect(datadir=daemon.datadir) as client:
             try:
@@ -357,12 +379,12 @@ def test_concurrent_calls_share_a_key_and_the_limit_refuses_only_callers(tmp_pat
 
 
 def test_wait_reports_a_dropped_payment_and_ends_once_its_sequence_is_lost(node: Node) -> None:
-    program = Program(node)
-    txid, replacement = program.pay(fee=7), program.pay(1, fee=5_000, sequence=0)
-    tips = TipWatcher(program.payer.node, program.payer.scheduler, polls=True)
+    client = PayingClient(node)
+    txid, replacement = client.pay(fee=7), client.pay(1, fee=5_000, sequence=0)
+    tips = TipWatcher(client.payer.node, client.payer.scheduler, polls=True)
 
     def waited_s() -> int:
-        deadline, began_s = program.payer.start(60), node.now_s
+        deadline, began_s = client.payer.start(60), node.now_s
         with pytest.raises(DroppedError, match=replacement) as dropped:
             run_without_loop(wait_for_confirmations(deadline, tips, txid, 1, lambda: locate(deadline, txid)))
         error = pickle.loads(pickle.dumps(dropped.value))
@@ -375,14 +397,14 @@ def test_wait_reports_a_dropped_payment_and_ends_once_its_sequence_is_lost(node:
 
 
 def test_dropped_error_has_the_sequence_with_which_to_pay_again(node: Node) -> None:
-    program = Program(node)
-    program.pay(1)
-    txid = program.pay()
+    client = PayingClient(node)
+    client.pay(1)
+    txid = client.pay()
     node.call("droptransaction", txid)
-    tips, deadline = TipWatcher(program.payer.node, program.payer.scheduler, polls=True), program.payer.start(0)
+    tips, deadline = TipWatcher(client.payer.node, client.payer.scheduler, polls=True), client.payer.start(0)
     with pytest.raises(DroppedError, match="only with the same sequence, 1") as dropped:
         run_without_loop(wait_for_confirmations(deadline, tips, txid, 1, lambda: locate(deadline, txid)))
-    assert program.pay(sequence=pickle.loads(pickle.dumps(dropped.value)).sequence) == txid
+    assert client.pay(sequence=pickle.loads(pickle.dumps(dropped.value)).sequence) == txid
     assert node.call("gettransferstatus", txid)["status"] == "pending"
 
 
@@ -398,64 +420,66 @@ def set_networking(node: Node, *, is_on: bool) -> None:
 def test_pay_waits_until_the_node_has_the_chain_of_its_peer() -> None:
     with network(2, world="virtual") as net:
         set_networking(net[1], is_on=False)
-        january = Program(net[0]).pay(timeout_s=0)
+        earlier_txid = PayingClient(net[0]).pay(timeout_s=0)
         net[0].mine(3)
-        program = Program(net[1])
-        program.payer.scheduler = BlockingScheduler(
+        client = PayingClient(net[1])
+        # The node is reconnected as soon as the client begins to wait.
+        client.payer.scheduler = BlockingScheduler(
             lambda: net[1].now_s, lambda seconds: set_networking(net[1], is_on=True)
         )
-        assert program.pay() != january
-        assert mined_total(net[1]) == 1_000
+        assert client.pay() != earlier_txid
+        assert mine_and_get_shop_balance(net[1]) == 1_000
 
 
 def test_client_waits_once_for_each_outage_and_within_its_timeout() -> None:
     with network(2, world="virtual") as net:
-        program = Program(net[1])
+        client = PayingClient(net[1])
 
         def waited_s(timeout_s: float = 60) -> int:
             began_s = net[1].now_s
-            program.pay(timeout_s=timeout_s)
+            client.pay(timeout_s=timeout_s)
             return round(net[1].now_s - began_s)
 
         for _ in range(2):
             set_networking(net[1], is_on=False)
+            # The client waits 10 s in all for the peers to return: 4 s until its timeout, and then the other 6 s.
             assert [waited_s(4), waited_s(), waited_s()] == [4, 6, 0]
             set_networking(net[1], is_on=True)
 
 
-def test_follow_judges_a_cursor_after_the_wait_for_peers() -> None:
-    async def first_event(program: Program, cursor: str) -> object:
-        payer = program.payer
+def test_follow_rejects_an_unknown_cursor_only_after_waiting_for_peers() -> None:
+    async def first_event(client: PayingClient, cursor: str) -> object:
+        payer = client.payer
         return await anext(follow_chain(Deadline(payer.node, payer.scheduler, 60), payer, cursor))
 
     with network(2, world="virtual") as net:
         set_networking(net[1], is_on=False)
         began_s = net[1].now_s
         with pytest.raises(CursorError, match="may be behind"):
-            run_without_loop(first_event(Program(net[1]), net[0].mine()[0]))
+            run_without_loop(first_event(PayingClient(net[1]), net[0].mine()[0]))
         assert round(net[1].now_s - began_s) == 10
         set_networking(net[1], is_on=True)
         with pytest.raises(CursorError, match="rebuild what the program has stored"):
-            run_without_loop(first_event(Program(net[1]), "11" * 32))
+            run_without_loop(first_event(PayingClient(net[1]), "11" * 32))
 
 
-def test_pay_on_a_silent_node_ends_when_its_time_is_over(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def stay_silent(*_: object, timeout_s: float, **__: object) -> None:
+def test_pay_times_out_on_an_unresponsive_node(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def time_out(*_: object, timeout_s: float, **__: object) -> None:
         node.network.sleep(timeout_s)
         raise UnreachableError("no answer")
 
-    program = Program(node)
-    program.pay()
+    client = PayingClient(node)
+    client.pay()
     for method in ("call", "batch"):
-        monkeypatch.setattr(program.payer.node, method, stay_silent)
+        monkeypatch.setattr(client.payer.node, method, time_out)
     began_s = node.now_s
     with pytest.raises(UnreachableError):
-        program.pay(timeout_s=5)
+        client.pay(timeout_s=5)
     assert round(node.now_s - began_s) == 5
 
 
 @pytest.mark.parametrize("key", ["", "k" * 256, 17, "\ud800"])
 def test_invalid_key_is_refused_before_anything_is_sent(node: Node, key: object) -> None:
     with pytest.raises(ClientError, match="idempotency key"):
-        Program(node).pay(key=key)
+        PayingClient(node).pay(key=key)
     assert node.call("getrawmempool") == []

@@ -63,7 +63,8 @@ def client(node: Node) -> Iterator[BlockingClient]:
         yield client
 
 
-def steps(events: Any) -> list[tuple[str, str, str]]:
+def summarise(events: Any) -> list[tuple[str, str, str]]:
+    """Returns the kind, the block hash and the cursor of each event."""
     return [(event.kind, event.block.hash, event.cursor) for event in events]
 
 
@@ -78,7 +79,7 @@ def test_blocking_client_mirrors_every_async_method() -> None:
 def test_payment_is_sent_awaited_and_read(node: Node, client: BlockingClient) -> None:
     bob = node.wallet("bob")
     txid = client.pay(KEY, bob.address, 700, memo="Miete für Mai")
-    back = client.pay(node.wallet(1), client.address(KEY), 5, fee=9)
+    incoming = client.pay(node.wallet(1), client.address(KEY), 5, fee=9)
     with pytest.raises(ClientError, match=f"{txid} is still not mined"):
         client.wait(txid, timeout_s=0.05)
     first, _ = node.mine(2, to=bob)
@@ -88,12 +89,12 @@ def test_payment_is_sent_awaited_and_read(node: Node, client: BlockingClient) ->
     with pytest.raises(ClientError, match="unknown to the node"):
         client.wait("00" * 32, timeout_s=0)
 
-    block, shown = client.block(1), node.call("getblock", first, 2)
+    block, from_rpc = client.block(1), node.call("getblock", first, 2)
     assert block == client.block(first)
-    assert (block.height, block.time, block.previous_hash) == (1, shown["time"], client.block(0).hash)
-    assert (block.miner, block.reward) == (bob.address, shown["tx"][0]["amount"])
-    assert [each.txid for each in block.transfers] == [each["txid"] for each in shown["tx"][1:]]
-    assert TransferInfo(back, node.wallet(1).address, node.wallet(0).address, 5, 9, 0, b"") in block.transfers
+    assert (block.height, block.time, block.previous_hash) == (1, from_rpc["time"], client.block(0).hash)
+    assert (block.miner, block.reward) == (bob.address, from_rpc["tx"][0]["amount"])
+    assert [each.txid for each in block.transfers] == [each["txid"] for each in from_rpc["tx"][1:]]
+    assert TransferInfo(incoming, node.wallet(1).address, node.wallet(0).address, 5, 9, 0, b"") in block.transfers
     assert "Miete für Mai".encode() in [each.memo for each in block.transfers]
     assert client.block(0).previous_hash is None
 
@@ -126,6 +127,7 @@ def test_pay_waits_while_the_pending_limit_is_reached(node: Node, client: Blocki
         client.pay(KEY, address, 1)
     with pytest.raises(RefusedError, match="too-many-pending"):
         client.pay(KEY, address, 1, timeout_s=0.05)
+    # A block is mined before the second signature, which frees the account's 64 slots.
     signer = CountingSigner(lambda: signer.count == 2 and node.mine())
     assert [client.pay(signer, address, 1)] == node.call("getrawmempool")
 
@@ -156,23 +158,23 @@ def test_sendnewtransactions_stops_at_the_first_refusal(node: Node) -> None:
 
 
 def test_payment_is_signed_again_if_its_sequence_is_taken(node: Node, client: BlockingClient) -> None:
-    """The rival is first pending, and then identical and mined."""
+    """A rival transfer takes the sequence twice. The first rival is pending, and the second is identical and mined."""
     address, rivals = client.address(KEY), []
 
-    def overtake() -> None:
+    def take_sequence() -> None:
         if signer.count <= 2:
             rivals.append(node.wallet(0).send(address, 1, fee=7))
         if signer.count == 2:
             node.mine()
 
-    signer = CountingSigner(overtake)
+    signer = CountingSigner(take_sequence)
     txid = client.pay(signer, address, 1, fee=7)
     assert (signer.count, node.call("getrawmempool")) == (3, [txid])
     assert txid not in rivals
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
-def test_identical_payments_from_threads_and_forked_processes_all_count(node: Node, client: BlockingClient) -> None:
+def test_identical_payments_from_threads_and_forked_processes_are_all_paid(node: Node, client: BlockingClient) -> None:
     bob = node.wallet("bob").address
     client.chain_info()  # the children inherit this idle connection
 
@@ -188,7 +190,7 @@ def test_identical_payments_from_threads_and_forked_processes_all_count(node: No
         child.join(TIMEOUT_S)
     assert [child.exitcode for child in children] == [0, 0, 0]
     node.mine()
-    assert node.wallet("bob").balance() == 60
+    assert node.wallet("bob").balance() == 60  # 15 payments from each of four processes
 
 
 def test_async_client_pays_concurrently_and_follows_blocks(node: Node) -> None:
@@ -205,15 +207,15 @@ def test_async_client_pays_concurrently_and_follows_blocks(node: Node) -> None:
     assert sorted(txids) == sorted(each.txid for each in event.block.transfers)
 
 
-@pytest.mark.parametrize("fates", [["drop"], ["drop", "drop", "error"], ["error"]])
-def test_lost_response_never_causes_a_second_transfer(node: Node, client: BlockingClient, fates: Any) -> None:
-    node.misbehave(next=fates, method="sendnewtransaction")
+@pytest.mark.parametrize("faults", [["drop"], ["drop", "drop", "error"], ["error"]])
+def test_lost_response_never_causes_a_second_transfer(node: Node, client: BlockingClient, faults: Any) -> None:
+    node.misbehave(next=faults, method="sendnewtransaction")
     signer = CountingSigner()
     assert [client.pay(signer, client.address(KEY), 1)] == node.call("getrawmempool")
     assert signer.count == 1
 
 
-def test_transfer_in_doubt_is_signed_again_if_another_takes_its_sequence(node: Node, client: BlockingClient) -> None:
+def test_uncertain_transfer_is_signed_again_if_another_takes_its_sequence(node: Node, client: BlockingClient) -> None:
     node.misbehave(next=["error"], method="sendnewtransaction")
     rivals: list[str] = []
     signer = CountingSigner(lambda: rivals or rivals.append(node.wallet(0).send(node.wallet(1), 5)))
@@ -221,14 +223,14 @@ def test_transfer_in_doubt_is_signed_again_if_another_takes_its_sequence(node: N
     assert (signer.count, node.call("getrawmempool")) == (2, [*rivals, txid])
 
 
-def test_unreachable_error_names_the_transfer_in_doubt(node: Node, client: BlockingClient) -> None:
+def test_unreachable_error_names_the_uncertain_transfer(node: Node, client: BlockingClient) -> None:
     node.misbehave(drop_connections=1, method="sendnewtransaction")
     with pytest.raises(UnreachableError) as lost:
         client.pay(KEY, client.address(KEY), 1, timeout_s=0.2)
     assert [lost.value.txid] == node.call("getrawmempool")
 
 
-def test_every_payment_counts_once_through_a_faulty_api(node: Node, client: BlockingClient) -> None:
+def test_every_payment_is_paid_once_through_a_faulty_api(node: Node, client: BlockingClient) -> None:
     node.misbehave(drop_connections=0.15, rpc_errors=0.1)
     for _ in range(20):
         client.pay(KEY, node.wallet("bob").address, 1)
@@ -236,22 +238,22 @@ def test_every_payment_counts_once_through_a_faulty_api(node: Node, client: Bloc
     assert node.wallet("bob").balance() == 20
 
 
-def test_follow_undoes_a_branch_and_continues_from_any_cursor(node: Node, client: BlockingClient) -> None:
+def test_follow_reports_a_reorganisation_and_resumes_from_any_cursor(node: Node, client: BlockingClient) -> None:
     one, two, three = node.mine(3)
     events = client.follow(timeout_s=0)
-    assert steps(next(events) for _ in range(3)) == [("connected", each, each) for each in (one, two, three)]
+    assert summarise(next(events) for _ in range(3)) == [("connected", each, each) for each in (one, two, three)]
     node.reorg(depth=2)
     new = [node.call("getblockhash", height) for height in range(2, node.tip.height + 1)]
     expected = [("disconnected", three, two), ("disconnected", two, one), *[("connected", each, each) for each in new]]
-    assert steps(events) == expected
+    assert summarise(events) == expected
     for done, (_, _, cursor) in enumerate(expected, 1):
-        assert steps(client.follow(cursor, timeout_s=0)) == expected[done:]
+        assert summarise(client.follow(cursor, timeout_s=0)) == expected[done:]
 
     node.call("invalidateblock", new[-1])
-    assert steps(client.follow(new[-1], timeout_s=0))[0] == ("disconnected", new[-1], new[-2])
+    assert summarise(client.follow(new[-1], timeout_s=0))[0] == ("disconnected", new[-1], new[-2])
 
 
-def test_follow_undoes_nothing_on_a_node_that_is_behind(pychain_network: Any) -> None:
+def test_follow_disconnects_no_block_on_a_node_that_is_behind(pychain_network: Any) -> None:
     net = pychain_network(2)
     net.partition([0], [1])
     hashes = net[0].mine(2)
@@ -272,9 +274,9 @@ def test_unknown_cursor_is_an_error(node: Node, client: BlockingClient) -> None:
 
 def test_wrong_login_is_raised_at_once(node: Node) -> None:
     with BlockingClient.connect(url=node.url, login="nobody:nothing") as client:
-        for ask in (lambda: next(client.follow()), lambda: client.wait("00" * 32)):
+        for call in (lambda: next(client.follow()), lambda: client.wait("00" * 32)):
             with pytest.raises(UnauthorizedError):
-                ask()
+                call()
 
 
 def test_client_reconnects_to_a_restarted_node(tmp_path: Path) -> None:
@@ -291,9 +293,9 @@ def test_client_reconnects_to_a_restarted_node(tmp_path: Path) -> None:
         follower.start()
     with pytest.raises(UnreachableError):
         next(client.follow(timeout_s=0.05))
-    with pytest.raises(UnreachableError) as away:
+    with pytest.raises(UnreachableError) as unreachable:
         client.pay(KEY, address, 1, timeout_s=10 * TIMEOUT_S)
-    assert away.value.txid is None
+    assert unreachable.value.txid is None
     with Daemon(datadir, network="dev").wait_ready(), client:
         txid = client.pay(KEY, address, 1)
         client.call("generatetoaddress", 1, address)
