@@ -48,7 +48,10 @@ def marked_line(file: AppFile) -> int:
 
 
 class Chain:
-    """`file` is an application's file, or the name of one in `files/`."""
+    """A chain whose blocks one application executes.
+
+    `file` is the application's file, or the name of one in `files/`.
+    """
 
     def __init__(
         self, file: AppFile | str, storage: Storage | None = None, on_start: Callable[[bytes], None] | None = None
@@ -59,14 +62,17 @@ class Chain:
         self._sequence = 0
 
     def transfer(self, memo: bytes, sender: bytes = ALICE, to: bytes | None = None, amount: int = 0) -> Transfer:
+        """Returns an unsigned transfer, by default of 0 coins from Alice to herself."""
         self._sequence += 1
         body = transfer_body(sender, self._sequence, to or sender, amount, 0, memo)
         return new_transfer(body, bytes(SIGNATURE_BYTES))
 
     def call(self, action: str, sender: bytes = ALICE, /, **arguments: Any) -> Transfer:
+        """Returns a transfer that calls an action, without mining it."""
         return self.transfer(encode_call(self.executor.definition.name, action, arguments), sender)
 
     def mine(self, *transfers: Transfer) -> list[Receipt]:
+        """Connects a block with these transfers, and returns its receipts."""
         head = self.executor.head
         header = new_header(1, head.blockhash, bytes(32), TIME + head.height, 0, 0)
         return self.executor.connect(block_under(header, head.height + 1, SHOP, transfers)).receipts

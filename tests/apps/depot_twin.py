@@ -63,7 +63,7 @@ WRONG_JSON = (
     canonical(address(ALICE).upper()), canonical(address(ALICE)[:-1] + "x"), canonical(encode_address("pyc", ALICE)),
 )  # fmt: skip
 """Replacements for a value. Some of them are valid for some types."""
-_HOLE = "the hole"
+_PLACEHOLDER = "the hole"
 
 
 def _draw(random: Random, kind: Any) -> Any:
@@ -80,32 +80,32 @@ def _draw(random: Random, kind: Any) -> Any:
     return {name: _draw(random, each) for name, each in kind.items()}
 
 
-def _change_a_part(random: Random, data: Any) -> None:
-    """Removes a member or an item at any depth, or replaces it with the placeholder `_HOLE`."""
+def _corrupt_a_part(random: Random, data: Any) -> None:
+    """Removes a member or an item at any depth, or replaces it with `_PLACEHOLDER`."""
     at = random.choice(list(data) if isinstance(data, dict) else range(len(data)))
     if data[at] and isinstance(data[at], (dict, list)) and random.random() < 0.7:
-        _change_a_part(random, data[at])
+        _corrupt_a_part(random, data[at])
     elif random.random() < 0.2:
         del data[at]
     else:
-        data[at] = _HOLE
+        data[at] = _PLACEHOLDER
 
 
 def draw_memo(random: Random) -> bytes:
     """Returns the memo of a call. About half of them are malformed."""
     name = random.choice(list(ACTIONS))
-    arguments, fate = _draw(random, ACTIONS[name].parameters), random.random()
-    if fate < 0.35:
-        _change_a_part(random, arguments)
-    start, text = (
+    arguments, roll = _draw(random, ACTIONS[name].parameters), random.random()
+    if roll < 0.35:
+        _corrupt_a_part(random, arguments)
+    prefix, text = (
         f"app:depot.{name}".encode(),
-        canonical(arguments).replace(canonical(_HOLE), random.choice(WRONG_JSON)),
+        canonical(arguments).replace(canonical(_PLACEHOLDER), random.choice(WRONG_JSON)),
     )
-    if fate < 0.8:
-        return (start + b" " + text)[:512]
-    first, at = canonical(dict([min(arguments.items())]))[:-1], random.randrange(len(text))
-    texts = (
-        first + b"," + text[1:],  # a duplicate key
+    if roll < 0.8:
+        return (prefix + b" " + text)[:512]
+    first_member, at = canonical(dict([min(arguments.items())]))[:-1], random.randrange(len(text))
+    variants = (
+        first_member + b"," + text[1:],  # a duplicate key
         json.dumps(arguments, separators=(",", ":"), ensure_ascii=False).encode(),
         json.dumps(arguments, separators=(",", ":"), sort_keys=True).encode(),
         json.dumps(arguments, sort_keys=True, ensure_ascii=False).encode(),
@@ -117,5 +117,14 @@ def draw_memo(random: Random) -> bytes:
         text[:at],
         text[:at] + random.randbytes(1) + text[at + 1 :],
     )
-    starts = (b"app:depot.credit ", b"app:depot. ", b"app:depot.\xff ", b"app:depots.add ", b"App:depot.add ", start)
-    return random.choice([*[start + b" " + each for each in texts], *[each + text for each in starts], start])[:512]
+    wrong_prefixes = (
+        b"app:depot.credit ",
+        b"app:depot. ",
+        b"app:depot.\xff ",
+        b"app:depots.add ",
+        b"App:depot.add ",
+        prefix,
+    )
+    return random.choice(
+        [*[prefix + b" " + each for each in variants], *[each + text for each in wrong_prefixes], prefix]
+    )[:512]

@@ -38,12 +38,12 @@ def is_address(text: str, prefix: str) -> bool:
     if data == text or len(data) != 58 or any(each not in CHARSET for each in data):
         return False
     symbols = [CHARSET.index(each) for each in data]
-    check = 1
+    checksum = 1
     for symbol in [ord(each) >> 5 for each in prefix] + [0] + [ord(each) & 31 for each in prefix] + symbols:
-        top, check = check >> 25, (check & 0x1FFFFFF) << 5 ^ symbol
+        top, checksum = checksum >> 25, (checksum & 0x1FFFFFF) << 5 ^ symbol
         for bit, generator in enumerate((0x3B6A57B2, 0x26508E6D, 0x1EA119FA, 0x3D4233DD, 0x2A1462B3)):
-            check ^= generator if top >> bit & 1 else 0
-    return check == 0x2BC830A3 and symbols[51] & 15 == 0
+            checksum ^= generator if top >> bit & 1 else 0
+    return checksum == 0x2BC830A3 and symbols[51] & 15 == 0
 
 
 def has_type(value: Any, kind: Any, prefix: str) -> bool:
@@ -61,10 +61,10 @@ def has_type(value: Any, kind: Any, prefix: str) -> bool:
         case ("many", inner):
             return type(value) is list and all(has_type(each, inner, prefix) for each in value)
         case ("tuple", *parts):
-            fits = type(value) is list and len(value) == len(parts)
-            return fits and all(has_type(each, part, prefix) for each, part in zip(value, parts, strict=True))
-    fits = type(value) is dict and value.keys() == kind.keys()
-    return fits and all(has_type(value[name], kind[name], prefix) for name in kind)
+            is_valid = type(value) is list and len(value) == len(parts)
+            return is_valid and all(has_type(each, part, prefix) for each, part in zip(value, parts, strict=True))
+    is_valid = type(value) is dict and value.keys() == kind.keys()
+    return is_valid and all(has_type(value[name], kind[name], prefix) for name in kind)
 
 
 def parse_call(rest: bytes, actions: dict[str, Action], prefix: str) -> tuple[str, dict[str, Any]] | None:
@@ -78,8 +78,8 @@ def parse_call(rest: bytes, actions: dict[str, Action], prefix: str) -> tuple[st
         return None
     if arguments.keys() - action.parameters.keys() or action.parameters.keys() - arguments.keys() - {*action.defaults}:
         return None
-    fits = all(has_type(value, action.parameters[each], prefix) for each, value in arguments.items())
-    return (name.decode("utf-8"), arguments) if fits else None
+    is_valid = all(has_type(value, action.parameters[each], prefix) for each, value in arguments.items())
+    return (name.decode("utf-8"), arguments) if is_valid else None
 
 
 def key_bytes(table: str, *parts: str | int) -> bytes:
@@ -91,15 +91,15 @@ class Reference:
     """The rows and the digest of one application."""
 
     def __init__(self, name: str, actions: dict[str, Action], genesis_hash: bytes, prefix: str) -> None:
-        self.start, self.actions, self.prefix = f"app:{name}.".encode(), actions, prefix
+        self.memo_prefix, self.actions, self.prefix = f"app:{name}.".encode(), actions, prefix
         self.rows: dict[tuple[Any, ...], Any] = {}
         self.digest = hashlib.sha256(b"pychain/app/v1" + genesis_hash + name.encode()).digest()
 
     def call(self, txid: bytes, sender: str, memo: bytes) -> str | None:
         """Executes a transfer of amount 0 to its sender. Returns its status, "bad-call", or None if it is no call."""
-        if not memo.startswith(self.start):
+        if not memo.startswith(self.memo_prefix):
             return None
-        parsed = parse_call(memo.removeprefix(self.start), self.actions, self.prefix)
+        parsed = parse_call(memo.removeprefix(self.memo_prefix), self.actions, self.prefix)
         if parsed is None:
             return "bad-call"
         action = self.actions[parsed[0]]

@@ -20,14 +20,14 @@ from tests.apps.reference import Reference, canonical, is_address, key_bytes
 def test_random_calls_give_the_same_digests_as_the_reference(seed: int) -> None:
     random, chain, reference = Random(seed), Chain("depot"), Reference("depot", ACTIONS, GENESIS, HRP)
     assert chain.executor.head.digest == reference.digest
-    seen: Counter[str | None] = Counter()
-    while seen.total() < 1000:
+    status_counts: Counter[str | None] = Counter()
+    while status_counts.total() < 1000:
         transfers, expected = [], {}
         for _ in range(random.randrange(8)):
             transfer = chain.transfer(draw_memo(random), random.choice((ALICE, BOB)))
             transfers.append(transfer)
             status = expected[transfer.txid] = reference.call(transfer.txid, address(transfer.sender), transfer.memo)
-            seen[status] += 1
+            status_counts[status] += 1
         text = random.choice(TEXTS)
         payment = chain.transfer(text.encode(), ALICE, BOB, amount=1)
         reference.run(payment.txid, lambda rows, text=text: rows.update({("totals", text): 1}))
@@ -38,22 +38,23 @@ def test_random_calls_give_the_same_digests_as_the_reference(seed: int) -> None:
         assert statuses == {txid: status for txid, status in expected.items() if status is not None}
         assert chain.executor.head.digest == reference.digest
     assert chain.rows() == sorted((key_bytes(*key), canonical(value)) for key, value in reference.rows.items())
-    assert min(seen["done"], seen["bad-call"]) > 200
-    assert min(seen["refused"], seen["failed"], seen[None]) > 1
+    # The random calls must cover every outcome. None counts the memos that are not calls.
+    assert min(status_counts["done"], status_counts["bad-call"]) > 200
+    assert min(status_counts["refused"], status_counts["failed"], status_counts[None]) > 1
 
 
 def test_canonical_json_matches_the_standard_library() -> None:
-    everything = "".join(map(chr, [*range(0xD800), *range(0xE000, 0x110000)]))
+    all_characters = "".join(map(chr, [*range(0xD800), *range(0xE000, 0x110000)]))
     names = dict.fromkeys(["b", "a", "", "aa", "B", "é", "\uffff", "\U00010000", '"', "\n"], -(2**63))
-    data: Any = [everything, names, [[], {}, None, True, False, 0, 2**63 - 1]]
+    data: Any = [all_characters, names, [[], {}, None, True, False, 0, 2**63 - 1]]
     assert canonical_json(data) == canonical(data)
 
 
 @pytest.mark.parametrize("hrp", ["dpyc", "a", "town"])
-def test_fast_address_codec_matches_the_ordinary_one(hrp: str) -> None:
+def test_fast_address_codec_matches_the_plain_encoder_and_the_reference(hrp: str) -> None:
     random = Random(hrp)
-    many = [random.randbytes(32) for _ in range(150)]
-    assert Addresses(hrp).encode_many(many) == [encode_address(hrp, key) for key in many]
+    keys = [random.randbytes(32) for _ in range(150)]
+    assert Addresses(hrp).encode_many(keys) == [encode_address(hrp, key) for key in keys]
     for key in [bytes(32), b"\xff" * 32, *[random.randbytes(32) for _ in range(50)]]:
         text = encode_address(hrp, key)
         assert Addresses(hrp).encode(key) == text

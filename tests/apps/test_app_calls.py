@@ -21,6 +21,7 @@ def test_call_is_encoded_as_canonical_json() -> None:
     memo = encode_call("ballot", "vote", {"poll": "lunch", "option": "soup"})
     assert memo == b'app:ballot.vote {"option":"soup","poll":"lunch"}'
     assert encode_call("a", "b", {"p": Point((1,))}) == 'app:a.b {"p":{"x":"é","y":[1]}}'.encode()
+    # This is the longest call, because a memo has at most 512 bytes.
     assert len(encode_call("a", "b", {"p": "x" * 496})) == 512
 
 
@@ -34,7 +35,7 @@ def test_parse_arguments_keeps_strings_and_decodes_the_rest_as_json() -> None:
     schema = Chain("depot").executor.definition.schemas()["actions"]["note"]
     texts = [("topic", "[1]"), ("page", "7"), ("text", '"a"')]
     assert parse_arguments(schema, texts) == {"topic": "[1]", "page": 7, "text": "a"}
-    for wrong, words in (
+    for invalid, message in (
         (texts[1:], "topic is missing"),
         (texts * 2, "topic is given twice"),
         ([("pag", "1")], "did you mean 'page'"),
@@ -42,5 +43,5 @@ def test_parse_arguments_keeps_strings_and_decodes_the_rest_as_json() -> None:
         ([("page", "[" * 100_000)], "page must be JSON"),
         ([("text", '"\udc80"')], "text must be JSON"),
     ):
-        with pytest.raises(ArgumentError, match=words):
-            parse_arguments(schema, wrong)
+        with pytest.raises(ArgumentError, match=message):
+            parse_arguments(schema, invalid)

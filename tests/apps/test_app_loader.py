@@ -12,10 +12,11 @@ from pychain.apps.loader import AppFile, load_application, read_application
 from pychain.base.errors import ConfigError
 from tests.apps.chain import ALICE, HRP, Chain, address, marked_line, sample
 
-FUTURE = b"from __future__ import annotations\n"
+FUTURE_IMPORT = b"from __future__ import annotations\n"
 
 
-def refusal(file: AppFile) -> str:
+def load_error(file: AppFile) -> str:
+    """Load a file that must be refused, and return the error. It must name the line that ends in `# here`."""
     with pytest.raises(ConfigError) as caught:
         load_application(file, HRP)
     assert str(caught.value).startswith(f"{file.path}:{marked_line(file)}: ")
@@ -23,7 +24,7 @@ def refusal(file: AppFile) -> str:
 
 
 @pytest.mark.parametrize(
-    ("written", "remedy"),
+    ("annotation", "remedy"),
     [
         ("list[str]", "use tuple[T, ...]"),
         ("tuple[typing.List[str], ...]", "use tuple[T, ...]"),
@@ -42,14 +43,14 @@ def refusal(file: AppFile) -> str:
         ("'Missing'", "define or import it"),
     ],
 )
-def test_unsupported_types_are_refused_wherever_they_are_declared(written: str, remedy: str) -> None:
+def test_unsupported_types_are_refused_wherever_they_are_declared(annotation: str, remedy: str) -> None:
     for file in (
-        sample(f"rows: Table[str, {written}]  # here"),
-        sample(f"@action\ndef act(\n    self, tx: Transaction,\n    value: {written},  # here\n): ..."),
-        sample("", f"class Unused(Record):\n    first: int\n    value: {written}  # here"),
+        sample(f"rows: Table[str, {annotation}]  # here"),
+        sample(f"@action\ndef act(\n    self, tx: Transaction,\n    value: {annotation},  # here\n): ..."),
+        sample("", f"class Unused(Record):\n    first: int\n    value: {annotation}  # here"),
     ):
-        assert remedy in refusal(file)
-        assert remedy in refusal(file._replace(content=FUTURE + file.content))
+        assert remedy in load_error(file)
+        assert remedy in load_error(file._replace(content=FUTURE_IMPORT + file.content))
 
 
 @pytest.mark.parametrize(
@@ -89,27 +90,27 @@ def test_unsupported_types_are_refused_wherever_they_are_declared(written: str, 
     ],
 )
 def test_class_error_names_its_line_and_remedy(body: str, remedy: str) -> None:
-    assert remedy in refusal(sample(body))
+    assert remedy in load_error(sample(body))
 
 
 def test_file_error_names_its_line_and_remedy() -> None:
     start = b"from pychain.apps import *\n"
-    assert "add a subclass" in refusal(AppFile("a.py", b"# here"))
-    assert 'add name = "a"' in refusal(AppFile("a.py", start + b"class A(Application): ...  # here"))
-    assert "own file" in refusal(AppFile("a.py", start + b"class A(Application): ...\nclass B(A): ...  # here"))
-    assert "key of another row" in refusal(sample("", "class Node(Record):\n    next: 'Node | None'  # here"))
+    assert "add a subclass" in load_error(AppFile("a.py", b"# here"))
+    assert 'add name = "a"' in load_error(AppFile("a.py", start + b"class A(Application): ...  # here"))
+    assert "own file" in load_error(AppFile("a.py", start + b"class A(Application): ...\nclass B(A): ...  # here"))
+    assert "key of another row" in load_error(sample("", "class Node(Record):\n    next: 'Node | None'  # here"))
 
 
 def test_mutable_record_default_gets_the_right_remedy() -> None:
-    assert "use tuple[T, ...]" in refusal(sample("", "class Box(Record):\n    sizes: list[int] = []  # here"))
-    assert "the default" in refusal(sample("", "class Box(Record):\n    sizes: tuple[int, ...] = []  # here"))
+    assert "use tuple[T, ...]" in load_error(sample("", "class Box(Record):\n    sizes: list[int] = []  # here"))
+    assert "the default" in load_error(sample("", "class Box(Record):\n    sizes: tuple[int, ...] = []  # here"))
 
 
 def test_record_is_immutable_with_or_without_the_dataclass_decorator() -> None:
-    for decorator, words in (("", "replace(record, size=...)"), ("@dataclasses.dataclass(frozen=True)", "Frozen")):
+    for decorator, message in (("", "replace(record, size=...)"), ("@dataclasses.dataclass(frozen=True)", "Frozen")):
         top = f"{decorator}\nclass Box(Record):\n    size: int"
         chain = Chain(sample("@action\ndef act(self, tx, box: Box): box.size = 2", top))
-        assert words in str(chain.run("act", box={"size": 1}).reason)
+        assert message in str(chain.run("act", box={"size": 1}).reason)
 
 
 def test_long_elif_chain_loads() -> None:
@@ -127,7 +128,7 @@ def test_constants_helpers_and_mix_ins_are_allowed() -> None:
     top = "class Owned:\n    owners: Table[str, Address]\n    @view\n    def size(self): return len(self.owners)"
     top += "\nclass Box(Record):\n    SIZES: typing.ClassVar[list[int]] = []\n    NAMES = {}"
     content = sample(body, top).content.replace(b"(Application)", b"(Owned, Application)")
-    for start in (b"", FUTURE):
+    for start in (b"", FUTURE_IMPORT):
         assert Chain(AppFile("a.py", start + content)).view("size") == 0
 
 

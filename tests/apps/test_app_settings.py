@@ -1,4 +1,4 @@
-"""An application's code runs with the same settings of the process, whatever those of its host are."""
+"""Applications run with fixed process settings (time zone, locale, precision and limits), whatever the host uses."""
 
 from __future__ import annotations
 
@@ -39,6 +39,7 @@ def show(self):
     return [AT_LOAD, observe(1_800_000_000)]
 """
 EXPECTED = "Fri Jan 15 08:00:00 2027|UTC|1800000000.0|0|UTF-8|0.6666666666666666666666666667|4001|900"
+"""What `observe` returns under the fixed settings."""
 
 
 def host_settings() -> list[Any]:
@@ -47,7 +48,7 @@ def host_settings() -> list[Any]:
 
 
 @pytest.fixture
-def odd_host() -> Iterator[None]:
+def unusual_host_settings() -> Iterator[None]:
     old_locale, digits, limit = locale.setlocale(locale.LC_ALL), sys.get_int_max_str_digits(), sys.getrecursionlimit()
     with pytest.MonkeyPatch.context() as patch, decimal.localcontext(prec=3), warnings.catch_warnings(action="error"):
         patch.setenv("TZ", "AAA-13")
@@ -62,8 +63,8 @@ def odd_host() -> Iterator[None]:
     sys.setrecursionlimit(limit)
 
 
-@pytest.mark.usefixtures("odd_host")
-def test_settings_of_the_host_neither_reach_the_code_nor_change() -> None:
+@pytest.mark.usefixtures("unusual_host_settings")
+def test_host_settings_do_not_affect_the_application_and_are_restored() -> None:
     before, chain = host_settings(), Chain(sample(BODY, TOP))
     assert chain.view("show") == [EXPECTED, EXPECTED]
     assert chain.executor.dry_run(ALICE, "note", {}, [], TIME).result.decode() == f'"{EXPECTED}"'
@@ -71,14 +72,14 @@ def test_settings_of_the_host_neither_reach_the_code_nor_change() -> None:
     assert host_settings() == before
 
 
-def test_settings_from_the_top_level_apply_only_to_their_own_file() -> None:
+def test_settings_changed_at_import_apply_only_to_that_application() -> None:
     changes = "decimal.getcontext().prec = 2\nos.environ['TZ'] = 'JST-9'\ntime.tzset()\n"
     plain, changed = Chain(sample(BODY, TOP)), Chain(sample(BODY, TOP + changes))
     assert changed.view("show")[1] == "Fri Jan 15 17:00:00 2027|JST|1800000000.0|0|UTF-8|0.67|4001|900"
     assert plain.view("show")[1] == EXPECTED
 
 
-def test_decimal_context_that_a_view_changes_does_not_reach_a_call() -> None:
+def test_decimal_context_changed_by_a_view_does_not_affect_later_calls() -> None:
     chain = Chain(sample(BODY + "@view\ndef spoil(self):\n    decimal.getcontext().prec = 2\n", TOP))
     chain.view("spoil")
     assert chain.run("note").result.decode() == f'"{EXPECTED}"'

@@ -53,6 +53,7 @@ def draw_key(random: Random) -> tuple[int, str]:
 
 
 def draw_items(random: Random) -> str:
+    """Returns a call of `t.items` with a random prefix, bounds, direction and limit."""
     prefix = draw_key(random)[: random.choice((0, 0, 1, 1, 2))]
     bounds: dict[str, object] = {"after": draw_key(random)}
     if len(prefix) < 2:
@@ -63,6 +64,7 @@ def draw_items(random: Random) -> str:
 
 
 def draw_code(random: Random) -> str:
+    """Returns a random Python expression that reads or changes the table `t`."""
     key = draw_key(random)
     writes = [f"t.update({{{key}: {random.randrange(3)}}})", f"t.setdefault({key}, 7)"] * 3
     deletes = [f"t.pop({key}, None)", "t.popitem() if t else None", "t.clear() if len(t) > 12 else None"]
@@ -72,6 +74,7 @@ def draw_code(random: Random) -> str:
 
 @pytest.mark.parametrize("seed", range(3))
 def test_table_behaves_like_a_sorted_dictionary(seed: int) -> None:
+    """Random expressions run on a table and on `Model`. Calls with `keep=False` are rolled back."""
     random, chain, states = Random(seed), Chain(sample(BODY)), [Model()]
     for _ in range(60):
         model, calls, expected = Model(states[-1]), [], []

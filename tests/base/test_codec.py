@@ -66,11 +66,11 @@ def test_compact_size_bytes_round_trip_or_raise_decode_error(data: bytes) -> Non
 
 
 @given(st.integers(0, 2**16 - 1), st.integers(0, 2**32 - 1), u64)
-def test_integers_round_trip_in_little_endian(two: int, four: int, eight: int) -> None:
-    data = codec.u16(two) + codec.u32(four) + codec.u64(eight)
-    assert data == struct.pack("<HIQ", two, four, eight)
+def test_integers_round_trip_in_little_endian(value_16: int, value_32: int, value_64: int) -> None:
+    data = codec.u16(value_16) + codec.u32(value_32) + codec.u64(value_64)
+    assert data == struct.pack("<HIQ", value_16, value_32, value_64)
     reader = Reader(data)
-    assert (reader.u16(), reader.u32(), reader.u64()) == (two, four, eight)
+    assert (reader.u16(), reader.u32(), reader.u64()) == (value_16, value_32, value_64)
     reader.finish()
 
 

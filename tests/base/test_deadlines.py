@@ -17,7 +17,7 @@ class Part:
 
     def __init__(self, number: int, polls: list[int], deadlines: Deadlines) -> None:
         self.number = number
-        self.wanted: int | None = None
+        self.next_deadline: int | None = None
         self.during_poll: list[tuple[Wake, int]] = []
         """The wake functions that the part calls in its next poll, each with its time."""
         self._polls = polls
@@ -25,12 +25,12 @@ class Part:
 
     def poll(self, now: Now) -> None:
         self._polls.append(self.number)
-        woken, self.during_poll = self.during_poll, []
-        for wake, at_ns in woken:
+        wakes, self.during_poll = self.during_poll, []
+        for wake, at_ns in wakes:
             wake(at_ns)
 
     def deadline(self) -> int | None:
-        return self.wanted
+        return self.next_deadline
 
 
 class DeadlinesMachine(RuleBasedStateMachine):
@@ -43,7 +43,7 @@ class DeadlinesMachine(RuleBasedStateMachine):
         self.parts = [Part(number, self.polls, self.deadlines) for number in range(PARTS)]
         self.model: list[int | None] = [None] * PARTS
         """For each part, the earliest of its deadline after the last poll and of its wake times since then."""
-        self.promised: list[tuple[int, int, int]] = []
+        self.planned_wakes: list[tuple[int, int, int]] = []
         """The wakes that parts will make in their next poll, as (waker, woken, time)."""
         self.now_ns = 0
 
@@ -52,9 +52,9 @@ class DeadlinesMachine(RuleBasedStateMachine):
         self.model[number] = at_ns if before is None else min(before, at_ns)
 
     @rule(number=st.integers(0, PARTS - 1), span=st.none() | SPANS)
-    def want(self, number: int, span: int | None) -> None:
+    def set_deadline(self, number: int, span: int | None) -> None:
         """Sets the deadline that the part returns after its next poll."""
-        self.parts[number].wanted = None if span is None else self.now_ns + span
+        self.parts[number].next_deadline = None if span is None else self.now_ns + span
 
     @rule(number=st.integers(0, PARTS - 1), span=SPANS)
     def wake(self, number: int, span: int) -> None:
@@ -70,7 +70,7 @@ class DeadlinesMachine(RuleBasedStateMachine):
     def wake_while_polled(self, waker: int, woken: int, span: int) -> None:
         """Makes a part wake another part, or itself, during its next poll."""
         self.parts[waker].during_poll.append((self.parts[woken].wake, self.now_ns + span))
-        self.promised.append((waker, woken, self.now_ns + span))
+        self.planned_wakes.append((waker, woken, self.now_ns + span))
 
     @rule(span=SPANS)
     def poll(self, span: int) -> None:
@@ -78,19 +78,19 @@ class DeadlinesMachine(RuleBasedStateMachine):
         self.polls.clear()
         self.deadlines.poll(Now(self.now_ns, 0))
         due = [number for number, at_ns in enumerate(self.model) if at_ns is not None and at_ns <= self.now_ns]
-        assert self.polls == due, "all that are due and no others, each once, in the order in which they were added"
+        assert self.polls == due, "exactly the due parts are polled, once each, in the order of adding"
         for number in due:
             self.model[number] = None
         for number in due:
-            for _, woken, at_ns in [each for each in self.promised if each[0] == number]:
+            for _, woken, at_ns in [each for each in self.planned_wakes if each[0] == number]:
                 self.model_wake(woken, at_ns)
-            wanted = self.parts[number].wanted
+            wanted = self.parts[number].next_deadline
             if wanted is not None:
                 self.model_wake(number, wanted)
-        self.promised[:] = [each for each in self.promised if each[0] not in due]
+        self.planned_wakes[:] = [each for each in self.planned_wakes if each[0] not in due]
 
     @invariant()
-    def agrees(self) -> None:
+    def next_deadline_matches_the_model(self) -> None:
         assert self.deadlines.next == min((at_ns for at_ns in self.model if at_ns is not None), default=NEVER)
 
 
@@ -108,7 +108,7 @@ def test_overdue_part_is_polled_once_per_turn() -> None:
     polls: list[int] = []
     deadlines = Deadlines()
     part = Part(7, polls, deadlines)
-    part.wanted = 0
+    part.next_deadline = 0
     part.wake(0)
     for turn in range(1, 4):
         deadlines.poll(Now(turn, 0))

@@ -42,10 +42,10 @@ def test_native_draws_match_the_reference(seed: int) -> None:
 @given(st.integers(0, 2**64 - 1), st.lists(st.integers(0, 40), max_size=4))
 def test_batched_waits_equal_single_waits(seed: int, counts: list[int]) -> None:
     """Other draws between the batches keep their positions in the sequence."""
-    many, single = Random(seed), Random(seed)
+    batched, single = Random(seed), Random(seed)
     for count in counts:
-        assert many.waits(count) == [exponential(single, 1 << WAIT_BITS) for _ in range(count)]
-        assert many.u64() == single.u64()
+        assert batched.waits(count) == [exponential(single, 1 << WAIT_BITS) for _ in range(count)]
+        assert batched.u64() == single.u64()
     assert reference.waits(seed, 50) == native.waits(seed, 50)
 
 

@@ -12,6 +12,8 @@ from pychain.base.registry import Origin, Plugin, Registry, name_of
 
 
 class Tune(ABC):
+    """A sample kind of plugin. `March` is built in, and `Waltz` is supplied by the user."""
+
     name = "silence"
 
     @abstractmethod
@@ -36,15 +38,15 @@ class OtherWaltz(Waltz):
     pass
 
 
-class FalseMarch(March):
+class DuplicateMarch(March):
     pass
 
 
-class Unfinished(Tune):
+class AbstractTune(Tune):
     name = "unfinished"
 
 
-class Unplayable(March):
+class RaisingTune(March):
     name = "unplayable"
 
     def __init__(self) -> None:
@@ -55,7 +57,7 @@ TUNES: Registry[Tune] = Registry("tune", "tests.tunes", Tune, (March(),))
 CLASSES: Registry[type[Tune]] = Registry("class of tunes", "tests.tunes", Tune, (March,), of_classes=True)
 
 
-def install(monkeypatch: pytest.MonkeyPatch, *points: tuple[str, str]) -> None:
+def install_entry_points(monkeypatch: pytest.MonkeyPatch, *points: tuple[str, str]) -> None:
     """Fakes the entry points that installed packages would declare."""
 
     def entry_points(group: str) -> list[EntryPoint]:
@@ -83,7 +85,7 @@ def test_registry_of_classes_creates_no_instances() -> None:
 
 
 def test_plugins_of_another_kind_are_ignored() -> None:
-    for other in (Tune, Unfinished, int, 3, "march", None, test_built_in_and_plugin_names_are_found):
+    for other in (Tune, AbstractTune, int, 3, "march", None, test_built_in_and_plugin_names_are_found):
         assert not TUNES.holds(other)
         assert list(TUNES.all([Plugin(other)])) == ["march"]
 
@@ -96,15 +98,17 @@ def test_unknown_name_error_lists_the_known_names() -> None:
 
 def test_duplicate_name_is_refused() -> None:
     origin = Origin(kind="tune", name="waltz", file="./w.py", attribute="W", digest="")
-    assert TUNES.named("waltz", [Plugin(Waltz), Plugin(Waltz, origin)]).note() == "d", "one thing given twice is one"
+    assert TUNES.named("waltz", [Plugin(Waltz), Plugin(Waltz, origin)]).note() == "d", (
+        "the same plugin twice is no conflict"
+    )
     with pytest.raises(ConfigError, match=r"two of tune 'waltz': \./w\.py:W and .*OtherWaltz"):
         TUNES.named("waltz", [Plugin(Waltz, origin), Plugin(OtherWaltz)])
 
 
 def test_plugin_with_a_built_in_name_fails_every_lookup() -> None:
     for name in ("march", "polka"):
-        with pytest.raises(ConfigError, match=r"tune 'march' of .*FalseMarch has a built-in one's name"):
-            TUNES.named(name, [Plugin(FalseMarch)])
+        with pytest.raises(ConfigError, match=r"tune 'march' of .*DuplicateMarch has a built-in one's name"):
+            TUNES.named(name, [Plugin(DuplicateMarch)])
 
 
 @pytest.mark.parametrize("name", ["", "Waltz", "a b", "../waltz", "a" * 65, "waltz\n", None, 7])
@@ -117,7 +121,7 @@ def test_names_invalid_in_a_chain_spec_are_refused(name: object) -> None:
 
 
 def test_entry_points_of_installed_packages_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    install(monkeypatch, ("waltz", f"{__name__}:Waltz"), ("waltz", f"{__name__}:Waltz"))
+    install_entry_points(monkeypatch, ("waltz", f"{__name__}:Waltz"), ("waltz", f"{__name__}:Waltz"))
     assert TUNES.named("waltz").note() == "d"
     assert list(TUNES.all()) == ["march", "waltz"]
     with pytest.raises(ConfigError, match="two of tune 'waltz', one in the installed package"):
@@ -130,15 +134,15 @@ def test_entry_points_of_installed_packages_are_found(monkeypatch: pytest.Monkey
         ([("march", f"{__name__}:Waltz")], "two of tune 'march', one in the installed package"),
         ([("waltz", f"{__name__}:Waltz"), ("waltz", f"{__name__}:OtherWaltz")], "two packages install tune 'waltz'"),
         ([("waltz", f"{__name__}:March")], "March is not a tune with that name"),
-        ([("waltz", f"{__name__}:Unfinished")], "Unfinished is not a tune with that name"),
+        ([("waltz", f"{__name__}:AbstractTune")], "AbstractTune is not a tune with that name"),
         ([("waltz", f"{__name__}:nothing")], "cannot be loaded: AttributeError"),
         ([("waltz", "no_such_module:x")], "cannot be loaded: ModuleNotFoundError"),
-        ([("waltz", f"{__name__}:Unplayable")], "cannot be loaded: ValueError: too fast"),
+        ([("waltz", f"{__name__}:RaisingTune")], "cannot be loaded: ValueError: too fast"),
     ],
 )
 def test_invalid_entry_points_are_refused(
     monkeypatch: pytest.MonkeyPatch, points: list[tuple[str, str]], message: str
 ) -> None:
-    install(monkeypatch, *points)
+    install_entry_points(monkeypatch, *points)
     with pytest.raises(ConfigError, match=message):
         TUNES.named("waltz")

@@ -18,6 +18,6 @@ def test_rolling_set_contains_at_least_the_latest_items(items: list[int], capaci
         assert all(other in rolling for other in latest)
         assert len(rolling) <= 2 * capacity
     assert all(item not in rolling for item in range(31, 40))
-    together: RollingSet[int] = RollingSet(capacity)
-    together.update(items)
-    assert [item in together for item in range(40)] == [item in rolling for item in range(40)]
+    batched: RollingSet[int] = RollingSet(capacity)
+    batched.update(items)
+    assert [item in batched for item in range(40)] == [item in rolling for item in range(40)]

@@ -121,11 +121,11 @@ def test_bip_350_addresses_with_invalid_data_are_refused(text: str) -> None:
     prefix, symbols = bech32m_decode(text)
     ours = bech32m_encode(prefix, symbols[1:])
     network = "bc" if prefix == "tc" else prefix
-    line = SEGWIT_INVALID[text]
-    if line is None:
+    message = SEGWIT_INVALID[text]
+    if message is None:
         assert len(decode_address(network, ours)) == 32
         return
-    with pytest.raises(DecodeError, match=line):
+    with pytest.raises(DecodeError, match=message):
         decode_address(network, ours)
 
 
@@ -146,6 +146,7 @@ def test_key_symbols_match_a_published_segwit_address() -> None:
 @given(hrps, bytes32)
 def test_address_round_trips_in_either_case(hrp: str, key: bytes) -> None:
     address = encode_address(hrp, key)
+    # The prefix is followed by the separator, 52 symbols of data and 6 of checksum.
     assert len(address) == len(hrp) + 1 + 52 + 6
     assert decode_address(hrp, address) == decode_address(hrp, address.upper()) == key
 
@@ -178,6 +179,7 @@ PASTED = {
     f" {ADDRESS}": "a blank or a line break",
     ADDRESS[:20] + "b" + ADDRESS[21:]: "do not use 'b', character 21",
 }
+"""Texts that users paste instead of an address, each with a part of the expected error."""
 
 
 @pytest.mark.parametrize("text", PASTED)

@@ -204,10 +204,10 @@ def test_allocation_may_name_its_account_by_address() -> None:
 
 def test_allocations_keep_the_order_of_the_file() -> None:
     one, other = (b"\x01" * 32, 5), (b"\x02" * 32, 6)
-    forth = spec_of(replace(PLAIN, allocations=(one, other)))
-    back = spec_of(replace(PLAIN, allocations=(other, one)))
-    assert forth.allocations == (one, other)
-    assert forth.genesis_hash != back.genesis_hash
+    forward = spec_of(replace(PLAIN, allocations=(one, other)))
+    backward = spec_of(replace(PLAIN, allocations=(other, one)))
+    assert forward.allocations == (one, other)
+    assert forward.genesis_hash != backward.genesis_hash
 
 
 def test_start_time_defaults_to_genesis_time() -> None:
@@ -296,7 +296,7 @@ REFUSED: list[tuple[str, Any, str]] = [
 ]
 
 
-def edited(path: str, value: Any) -> str:
+def edited_spec_text(path: str, value: Any) -> str:
     """Returns the file of the plain spec, with one value set or removed."""
     file = tomllib.loads(PLAIN.toml())
     *tables, name = path.split(".")
@@ -310,16 +310,16 @@ def edited(path: str, value: Any) -> str:
     return toml_text(file)
 
 
-@pytest.mark.parametrize(("path", "value", "line"), REFUSED)
-def test_invalid_field_is_refused_with_a_specific_error(path: str, value: Any, line: str) -> None:
+@pytest.mark.parametrize(("path", "value", "message"), REFUSED)
+def test_invalid_field_is_refused_with_a_specific_error(path: str, value: Any, message: str) -> None:
     with pytest.raises(ConfigError) as refused:
-        parse_spec(edited(path, value))
-    assert line in str(refused.value)
+        parse_spec(edited_spec_text(path, value))
+    assert message in str(refused.value)
     assert str(refused.value).isprintable()
     assert str(refused.value).startswith(("chain spec 'story': ", "invalid chain spec: "))
 
 
-def refusal_of(file: dict[str, Any]) -> str:
+def parse_error(file: dict[str, Any]) -> str:
     with pytest.raises(ConfigError) as refused:
         parse_spec(toml_text(file))
     return str(refused.value)
@@ -329,10 +329,10 @@ def test_missing_fields_are_all_named_in_one_error() -> None:
     file = tomllib.loads(PLAIN.toml())
     del file["hrp"], file["maturity"], file["genesis"]["bits"]
     file["upgrades"] = {"max_block_bytes": {}, "retarget": [{"height": 5, "rule": "lwma"}, {}]}
-    line = refusal_of(file)
-    assert "`hrp` (the address prefix)" in line
-    assert line.count("in entry 2") == 2
-    assert set(re.findall("`(.*?)`", line)) == {
+    message = parse_error(file)
+    assert "`hrp` (the address prefix)" in message
+    assert message.count("in entry 2") == 2
+    assert set(re.findall("`(.*?)`", message)) == {
         "hrp",
         "maturity",
         "genesis.bits",
@@ -346,15 +346,15 @@ def test_missing_fields_are_all_named_in_one_error() -> None:
 def test_misspelt_field_is_named_with_the_missing_field() -> None:
     file = tomllib.loads(PLAIN.toml())
     file["spacing"] = file.pop("spacing_s")
-    assert re.findall("`(.*?)`", refusal_of(file)) == ["spacing", "spacing_s"]
+    assert re.findall("`(.*?)`", parse_error(file)) == ["spacing", "spacing_s"]
 
 
 def test_field_missing_from_many_entries_is_named_once() -> None:
     file = tomllib.loads(PLAIN.toml())
     file["genesis"]["allocations"] += [{"key": "02" * 32}] * 100
-    line = refusal_of(file)
-    assert line.count("`genesis.allocations.amount`") == 1
-    assert "entry 2 (and 99 more)" in line
+    message = parse_error(file)
+    assert message.count("`genesis.allocations.amount`") == 1
+    assert "entry 2 (and 99 more)" in message
 
 
 def test_asert_limits_max_future_to_its_half_life() -> None:
@@ -365,7 +365,7 @@ def test_asert_limits_max_future_to_its_half_life() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "line"),
+    ("text", "message"),
     [
         ("", "14 fields are missing"),
         ("spacing_s = ", "is not TOML: Invalid value"),
@@ -376,10 +376,10 @@ def test_asert_limits_max_future_to_its_half_life() -> None:
         ("#" * (MAX_SPEC_BYTES + 1), f"at most {MAX_SPEC_BYTES} characters"),
     ],
 )
-def test_empty_malformed_and_oversized_files_are_refused(text: str, line: str) -> None:
+def test_empty_malformed_and_oversized_files_are_refused(text: str, message: str) -> None:
     with pytest.raises(ConfigError) as refused:
         parse_spec(text)
-    assert line in str(refused.value)
+    assert message in str(refused.value)
     assert str(refused.value).isprintable()
 
 

@@ -33,10 +33,10 @@ NEGATIVE = [0x01FEDCBA, 0x04923456]
 OVERFLOW = [0xFF123456]
 
 
-@pytest.mark.parametrize(("bits", "value", "again"), SET_COMPACT)
-def test_compact_encoding_matches_bitcoin_core_vectors(bits: int, value: int, again: int) -> None:
+@pytest.mark.parametrize(("bits", "value", "canonical_bits"), SET_COMPACT)
+def test_compact_encoding_matches_bitcoin_core_vectors(bits: int, value: int, canonical_bits: int) -> None:
     assert target_from_bits(bits) == value
-    assert bits_from_target(value) == again
+    assert bits_from_target(value) == canonical_bits
 
 
 def test_encoding_never_sets_the_sign_bit() -> None:
@@ -76,13 +76,13 @@ def test_decoding_refuses_the_same_encodings_as_bitcoin_core(bits: int) -> None:
         word >>= 8 * (3 - size)
     negative = word != 0 and bits & 0x800000 != 0
     overflow = word != 0 and (size > 34 or (word > 0xFF and size > 33) or (word > 0xFFFF and size > 32))
-    wrong = word == 0 or negative or overflow
+    is_invalid = word == 0 or negative or overflow
     try:
         target_from_bits(bits)
     except DecodeError:
-        assert wrong
+        assert is_invalid
     else:
-        assert not wrong
+        assert not is_invalid
 
 
 @given(targets)

@@ -103,24 +103,25 @@ def test_arbitrary_bytes_round_trip_or_raise_decode_error(data: bytes) -> None:
         return
     assert transaction.raw == data
     if isinstance(transaction, Coinbase):
-        again = wire.coinbase(transaction.height, transaction.recipient, transaction.amount, transaction.extra)
+        encoded = wire.coinbase(transaction.height, transaction.recipient, transaction.amount, transaction.extra)
     else:
         fields = (transaction.sender, transaction.sequence, transaction.recipient, transaction.amount, transaction.fee)
-        again = wire.transfer_body(*fields, transaction.memo) + transaction.signature
-    assert again == data
+        encoded = wire.transfer_body(*fields, transaction.memo) + transaction.signature
+    assert encoded == data
 
 
 @pytest.mark.parametrize("kind", [3, 127, 255])
 def test_unknown_types_are_framed_but_not_decoded(kind: int) -> None:
     """A node can tell whether a transaction of a later version is complete, but cannot read its content."""
-    whole = wire.later(kind, bytes(152))
-    assert transaction_end(b"\0" + whole + b"\0", 1) == 156
+    complete = wire.later(kind, bytes(152))
+    # The transaction has 155 bytes and begins at offset 1.
+    assert transaction_end(b"\0" + complete + b"\0", 1) == 156
     with pytest.raises(LaterTypeError, match=f"transaction type {kind} needs a newer pychain"):
-        decode_transaction(whole)
+        decode_transaction(complete)
     with pytest.raises(DecodeError, match="with 154 bytes, under 155"):
         decode_transaction(wire.later(kind, bytes(151)) + b"\0")
     with pytest.raises(DecodeError, match="155 bytes expected at offset 0, 154 left"):
-        decode_transaction(whole[:-1])
+        decode_transaction(complete[:-1])
 
 
 def test_inflated_memo_length_allocates_nothing() -> None:
@@ -135,6 +136,7 @@ def test_inflated_memo_length_allocates_nothing() -> None:
 
 def test_transaction_is_always_larger_than_an_inner_merkle_node() -> None:
     """CVE-2017-12842: 64 bytes must never pass as a transaction of a block."""
+    # The smallest transaction is a coinbase, which has 46 bytes and its extra data.
     assert MIN_TRANSACTION_BYTES == 46 + MIN_EXTRA_BYTES == 78 > 64
     assert 46 + MAX_EXTRA_BYTES == 146
 

@@ -32,7 +32,11 @@ NOW = GENESIS_TIME + 3600
 
 @dataclass(frozen=True)
 class StampedChain:
-    """Blocks from height 1 on; the one at `BLOCK` has both stamps among other transfers."""
+    """The blocks from height 1 on.
+
+    Block `BLOCK` has five transactions: the coinbase, a payment, the stamp of `FILE`, a payment with a memo, and the
+    stamp of the tree over `FILES`.
+    """
 
     network: Network
     blocks: tuple[Block, ...]
@@ -81,13 +85,13 @@ def build(network: Network = NETWORK, blocks: int = BLOCKS) -> StampedChain:
     """Mines the stamped chain."""
     builder = ChainBuilder(network)
     genesis = network.genesis_hash
-    made = builder.chain(BLOCK - 1)
+    mined = builder.chain(BLOCK - 1)
     transfers = [
         ALICE.transfer(genesis, 0, ALICE.key, 1),
         stamp_transfer(network, 1, Stamp(Kind.FILE, DIGEST)),
         ALICE.transfer(genesis, 2, ALICE.key, 2, memo=b"pychain"),
         stamp_transfer(network, 3, Stamp(Kind.TREE, root_and_paths(DIGESTS)[0])),
     ]
-    made.append(builder.extend(transfers=transfers))
-    made += builder.chain(blocks - BLOCK, builder.tip)
-    return StampedChain(network, tuple(made))
+    mined.append(builder.extend(transfers=transfers))
+    mined += builder.chain(blocks - BLOCK, builder.tip)
+    return StampedChain(network, tuple(mined))

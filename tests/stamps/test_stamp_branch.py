@@ -62,6 +62,7 @@ def test_index_outside_the_tree_is_refused(index: int, depth: int) -> None:
 @pytest.mark.parametrize(
     ("max_block_bytes", "depth"),
     [
+        # A header has 80 bytes, the transaction count 1, the smallest coinbase 78, and the smallest transfer 155.
         (80 + 1 + 78 + 154, 0),  # only the coinbase
         (80 + 1 + 78 + 155, 1),
         (80 + 1 + 78 + 3 * 155, 2),

@@ -18,7 +18,7 @@ from tests.stamps.forged import BLOCK, BLOCKS, NOW, StampedChain
 from tests.support.builder import ChainBuilder, HeaderBranch
 
 
-def solved(raw: bytes, **changes: int | bytes) -> bytes:
+def remine_header(raw: bytes, **changes: int | bytes) -> bytes:
     """Returns a changed header with new proof of work."""
     header = decode_header(raw)
     fields = {
@@ -35,13 +35,13 @@ def test_verification_reports_confirmations_work_and_median_time(chain: StampedC
     headers = [block.header for block in chain.blocks]
     works = [work_from_bits(header.bits) for header in headers]
     progress: list[int] = []
-    placed = verify_header_chain(chain.rulebook, chain.headers, BLOCK, NOW, progress.append)
-    assert placed.header == headers[BLOCK - 1]
-    assert placed.confirmations == BLOCKS - BLOCK + 1
-    assert placed.work_on_top == sum(works[BLOCK - 1 :])
-    assert placed.work == sum(works) + work_from_bits(chain.network.genesis_bits)
+    inclusion = verify_header_chain(chain.rulebook, chain.headers, BLOCK, NOW, progress.append)
+    assert inclusion.header == headers[BLOCK - 1]
+    assert inclusion.confirmations == BLOCKS - BLOCK + 1
+    assert inclusion.work_on_top == sum(works[BLOCK - 1 :])
+    assert inclusion.work == sum(works) + work_from_bits(chain.network.genesis_bits)
     genesis = decode_header(chain.network.genesis[:80])
-    assert placed.median_time == median_time_past(HeaderBranch([genesis, *headers[:BLOCK]]))
+    assert inclusion.median_time == median_time_past(HeaderBranch([genesis, *headers[:BLOCK]]))
     assert progress == [0, BLOCKS]
 
 
@@ -54,6 +54,7 @@ def test_first_and_last_block_can_be_verified(chain: StampedChain, height: int) 
     ("height", "cut"), [(0, 0), (-1, 0), (BLOCKS + 1, 0), (BLOCK, 80 * 9), (BLOCK, 1), (1, 80 * BLOCKS)]
 )
 def test_headers_that_do_not_reach_the_block_are_refused(chain: StampedChain, height: int, cut: int) -> None:
+    """`cut` bytes are removed from the end of the 80-byte headers."""
     raw = chain.headers[: len(chain.headers) - cut]
     with pytest.raises(StampError, match="do not reach block"):
         verify_header_chain(chain.rulebook, raw, height, NOW)
@@ -74,13 +75,13 @@ def test_header_bits_are_checked_under_every_retarget_rule(rule: str, params: di
     builder = ChainBuilder(network)
     raw = b"".join(block.header.raw for block in builder.chain(blocks))
     assert verify_header_chain(builder.rulebook, raw, 1, NOW).confirmations == blocks
-    easier = solved(raw[-80:], bits=0x207FFFFE)
+    wrong_bits = remine_header(raw[-80:], bits=0x207FFFFE)
     with pytest.raises(StampError, match=f"header {blocks} of the proof breaks a rule: bad-diffbits"):
-        verify_header_chain(builder.rulebook, raw[:-80] + easier, 1, NOW)
+        verify_header_chain(builder.rulebook, raw[:-80] + wrong_bits, 1, NOW)
 
 
 @pytest.mark.parametrize(
-    ("at", "changes", "line"),
+    ("height", "changes", "message"),
     [
         (5, {"prev_hash": bytes(32)}, "header 5 of the proof does not follow header 4"),
         (1, {"prev_hash": bytes(32)}, "header 1 of the proof does not follow the network's genesis"),
@@ -91,11 +92,15 @@ def test_header_bits_are_checked_under_every_retarget_rule(rule: str, params: di
     ],
 )
 def test_error_names_the_header_that_breaks_a_rule(
-    chain: StampedChain, at: int, changes: dict[str, int | bytes], line: str
+    chain: StampedChain, height: int, changes: dict[str, int | bytes], message: str
 ) -> None:
-    start = 80 * (at - 1)
-    raw = chain.headers[:start] + solved(chain.headers[start : start + 80], **changes) + chain.headers[start + 80 :]
-    with pytest.raises(StampError, match=line):
+    start = 80 * (height - 1)
+    raw = (
+        chain.headers[:start]
+        + remine_header(chain.headers[start : start + 80], **changes)
+        + chain.headers[start + 80 :]
+    )
+    with pytest.raises(StampError, match=message):
         verify_header_chain(chain.rulebook, raw, 1, NOW)
 
 
@@ -107,6 +112,7 @@ def test_header_without_proof_of_work_is_refused(chain: StampedChain) -> None:
 
 
 def test_reordered_headers_are_refused(chain: StampedChain) -> None:
+    """Headers 4 and 5 are swapped."""
     raw = chain.headers
     with pytest.raises(StampError, match="header 4 of the proof does not follow"):
         verify_header_chain(chain.rulebook, raw[:240] + raw[320:400] + raw[240:320] + raw[400:], 1, NOW)
@@ -114,9 +120,9 @@ def test_reordered_headers_are_refused(chain: StampedChain) -> None:
 
 def test_chain_below_the_minimum_work_is_refused(chain: StampedChain) -> None:
     work = verify_header_chain(chain.rulebook, chain.headers, 1, NOW).work
-    for least in (work, work + 1):
-        rulebook = Rulebook(replace(chain.rulebook.spec, min_chain_work=least))
-        if least == work:
+    for min_work in (work, work + 1):
+        rulebook = Rulebook(replace(chain.rulebook.spec, min_chain_work=min_work))
+        if min_work == work:
             verify_header_chain(rulebook, chain.headers, 1, NOW)
         else:
             with pytest.raises(StampError, match="less work than the network 'stamps' is known to have"):

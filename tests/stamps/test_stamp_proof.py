@@ -38,14 +38,14 @@ from tests.support.builder import ChainBuilder
 from tests.support.examples import examples
 
 
-def check(chain: StampedChain, proof: Proof, digest: bytes) -> tuple[Stamped, Placed]:
+def verify(chain: StampedChain, proof: Proof, digest: bytes) -> tuple[Stamped, Placed]:
     return check_offline(chain.rulebook, proof, digest, NOW)
 
 
-def refused(chain: StampedChain, proof: Proof, digest: bytes = DIGEST) -> str:
+def verification_error(chain: StampedChain, proof: Proof, digest: bytes = DIGEST) -> str:
     """Asserts that a proof is refused with an error of one line, and returns that line."""
     with pytest.raises(StampError) as error:
-        check(chain, proof, digest)
+        verify(chain, proof, digest)
     assert str(error.value).count("\n") == 0
     return str(error.value)
 
@@ -54,28 +54,28 @@ def refused(chain: StampedChain, proof: Proof, digest: bytes = DIGEST) -> str:
 
 
 def test_proof_of_one_file_verifies(chain: StampedChain) -> None:
-    stamped, placed = check(chain, decode_proof(encode_proof(chain.single)), DIGEST)
+    stamped, inclusion = verify(chain, decode_proof(encode_proof(chain.single)), DIGEST)
     assert stamped.transfer.sender == ALICE.key
-    assert stamped.header == placed.header == chain.blocks[BLOCK - 1].header
-    assert (placed.height, placed.confirmations) == (BLOCK, BLOCKS - BLOCK + 1)
+    assert stamped.header == inclusion.header == chain.blocks[BLOCK - 1].header
+    assert (inclusion.height, inclusion.confirmations) == (BLOCK, BLOCKS - BLOCK + 1)
 
 
-@pytest.mark.parametrize("place", range(len(DIGESTS)))
-def test_proof_of_each_file_in_a_tree_verifies(chain: StampedChain, place: int) -> None:
-    stamped, _ = check(chain, decode_proof(encode_proof(chain.many[place])), DIGESTS[place])
+@pytest.mark.parametrize("file_index", range(len(DIGESTS)))
+def test_proof_of_each_file_in_a_tree_verifies(chain: StampedChain, file_index: int) -> None:
+    stamped, _ = verify(chain, decode_proof(encode_proof(chain.many[file_index])), DIGESTS[file_index])
     assert stamped.transfer == chain.blocks[BLOCK - 1].transactions[4]
 
 
 def test_proof_without_headers_is_checked_up_to_its_block(chain: StampedChain) -> None:
     short = decode_proof(encode_proof(replace(chain.single, headers=None)))
     assert check_content(chain.rulebook.spec, short, DIGEST).header == chain.blocks[BLOCK - 1].header
-    assert "carries no headers" in refused(chain, short)
+    assert "carries no headers" in verification_error(chain, short)
 
 
 def test_proof_that_ends_at_its_block_has_one_confirmation(chain: StampedChain) -> None:
     fewer = replace(chain.single, headers=chain.headers[: BLOCK * 80])
-    _, placed = check(chain, fewer, DIGEST)
-    assert placed.confirmations == 1
+    _, inclusion = verify(chain, fewer, DIGEST)
+    assert inclusion.confirmations == 1
 
 
 # --- changed bytes
@@ -90,7 +90,7 @@ def test_bit_flip_in_any_byte_is_detected(chain: StampedChain) -> None:
         flipped[position] ^= 1 << position % 8
         try:
             proof = decode_proof(bytes(flipped))
-            check(chain, proof, DIGEST)
+            verify(chain, proof, DIGEST)
         except StampError:
             continue
         if proof != chain.single:
@@ -101,15 +101,15 @@ def test_bit_flip_in_any_byte_is_detected(chain: StampedChain) -> None:
 @settings(max_examples=examples(300))
 @given(data=st.data())
 def test_changed_byte_in_a_tree_proof_is_detected(chain: StampedChain, data: st.DataObject) -> None:
-    place = data.draw(st.integers(0, len(DIGESTS) - 1))
-    corrupted = bytearray(encode_proof(chain.many[place]))
+    file_index = data.draw(st.integers(0, len(DIGESTS) - 1))
+    corrupted = bytearray(encode_proof(chain.many[file_index]))
     corrupted[data.draw(st.integers(0, len(corrupted) - 1))] = data.draw(st.integers(0, 255))
     try:
         proof = decode_proof(bytes(corrupted))
-        check(chain, proof, DIGESTS[place])
+        verify(chain, proof, DIGESTS[file_index])
     except StampError:
         return
-    assert proof == chain.many[place]
+    assert proof == chain.many[file_index]
 
 
 @given(cut=st.integers(0, 6000))
@@ -126,17 +126,17 @@ def test_arbitrary_bytes_are_refused(data: bytes) -> None:
 
 
 def test_oversized_file_is_refused_before_parsing() -> None:
-    class Endless(bytes):
+    class Oversized(bytes):
         def __len__(self) -> int:
             return MAX_PROOF_BYTES + 1
 
     with pytest.raises(StampError, match="at most"):
-        decode_proof(Endless())
+        decode_proof(Oversized())
 
 
-def document(proof: Proof) -> dict[str, Any]:
-    parts: dict[str, Any] = msgspec.json.decode(encode_proof(proof))
-    return parts
+def proof_json(proof: Proof) -> dict[str, Any]:
+    fields: dict[str, Any] = msgspec.json.decode(encode_proof(proof))
+    return fields
 
 
 @pytest.mark.parametrize(
@@ -163,7 +163,7 @@ def document(proof: Proof) -> dict[str, Any]:
 )
 def test_malformed_fields_are_refused(chain: StampedChain, change: dict[str, Any]) -> None:
     with pytest.raises(StampError, match="not a stamp's proof"):
-        decode_proof(msgspec.json.encode(document(chain.single) | change))
+        decode_proof(msgspec.json.encode(proof_json(chain.single) | change))
 
 
 # --- changed fields
@@ -171,9 +171,11 @@ def test_malformed_fields_are_refused(chain: StampedChain, change: dict[str, Any
 
 def test_proof_of_another_file_is_refused(chain: StampedChain) -> None:
     other = sha256(b"another contract").digest()
-    assert "the proof is of another file" in refused(chain, chain.single, other)
-    assert "does not match this file" in refused(chain, replace(chain.single, digest=other), other)
-    assert "does not match this file" in refused(chain, replace(chain.many[0], digest=DIGESTS[1]), DIGESTS[1])
+    assert "the proof is of another file" in verification_error(chain, chain.single, other)
+    assert "does not match this file" in verification_error(chain, replace(chain.single, digest=other), other)
+    assert "does not match this file" in verification_error(
+        chain, replace(chain.many[0], digest=DIGESTS[1]), DIGESTS[1]
+    )
 
 
 def test_proof_of_another_network_is_refused(chain: StampedChain) -> None:
@@ -190,29 +192,29 @@ def test_proof_from_a_fabricated_chain_is_refused(chain: StampedChain) -> None:
     """The same stamp on an easier chain: its headers are not the network's."""
     easy = build(replace(NETWORK, genesis_bits=0x207FFFFF), BLOCKS)
     forged = replace(chain.single, headers=easy.headers, header=easy.blocks[BLOCK - 1].header.raw)
-    assert "does not lead" in refused(chain, forged)
-    theirs = replace(easy.single, genesis_hash=NETWORK.genesis_hash)
-    assert "signature is not valid" in refused(chain, theirs)
+    assert "does not lead" in verification_error(chain, forged)
+    relabelled = replace(easy.single, genesis_hash=NETWORK.genesis_hash)
+    assert "signature is not valid" in verification_error(chain, relabelled)
 
 
 def test_block_that_is_not_in_the_chain_is_refused(chain: StampedChain) -> None:
-    """A made-up header over the right transactions, without proof of work."""
+    """A proof is refused if its header, or the height that it claims, differs from its header chain."""
     block = chain.blocks[BLOCK - 1]
-    own = bytearray(block.header.raw)
-    own[76] ^= 1
-    assert f"not the one at height {BLOCK}" in refused(chain, replace(chain.single, header=bytes(own)))
-    assert f"not the one at height {BLOCK + 1}" in refused(chain, replace(chain.single, height=BLOCK + 1))
+    header = bytearray(block.header.raw)
+    header[76] ^= 1  # the nonce
+    assert f"not the one at height {BLOCK}" in verification_error(chain, replace(chain.single, header=bytes(header)))
+    assert f"not the one at height {BLOCK + 1}" in verification_error(chain, replace(chain.single, height=BLOCK + 1))
     for height in (0, BLOCKS + 1, 2**32):
-        assert f"not the one at height {height}" in refused(chain, replace(chain.single, height=height))
+        assert f"not the one at height {height}" in verification_error(chain, replace(chain.single, height=height))
 
 
 @pytest.mark.parametrize("cut", range(1, BLOCKS - BLOCK + 3))
 def test_truncated_chain_loses_confirmations_or_is_refused(chain: StampedChain, cut: int) -> None:
     shorter = replace(chain.single, headers=chain.headers[: -80 * cut])
     if cut <= BLOCKS - BLOCK:
-        assert check(chain, shorter, DIGEST)[1].confirmations == BLOCKS - BLOCK + 1 - cut
+        assert verify(chain, shorter, DIGEST)[1].confirmations == BLOCKS - BLOCK + 1 - cut
     else:
-        assert "not the one at height" in refused(chain, shorter)
+        assert "not the one at height" in verification_error(chain, shorter)
 
 
 def test_inner_merkle_node_does_not_pass_as_a_transaction(chain: StampedChain) -> None:
@@ -222,50 +224,51 @@ def test_inner_merkle_node_does_not_pass_as_a_transaction(chain: StampedChain) -
     branch = chain.single.branch[1:]
     assert fold_branch(native.sha256d(node), 1, branch) == chain.blocks[BLOCK - 1].header.merkle_root
     forged = replace(chain.single, transaction=node, index=1, branch=branch)
-    assert "the proof's transaction is not a transfer" in refused(chain, forged)
+    assert "the proof's transaction is not a transfer" in verification_error(chain, forged)
 
 
 def test_transfer_is_longer_than_an_inner_merkle_node() -> None:
-    """The reverse: no transfer has 64 bytes, so none passes as a node with leaves below it."""
+    """No transfer has 64 bytes, so none passes as an inner node. The smallest has 155, and a stamp's memo adds 49."""
     assert len(stamp_transfer(NETWORK, 0, Stamp(Kind.FILE, DIGEST))) == 155 + 49
     assert len(ALICE.transfer(NETWORK.genesis_hash, 0, ALICE.key, 0)) == 155
 
 
 def test_wrong_position_in_the_block_is_refused(chain: StampedChain) -> None:
-    single, many = chain.single, chain.many[0]
+    file_proof, tree_proof = chain.single, chain.many[0]
     for index in (1, 3, 4, 5, 6, 7):
-        assert "does not lead" in refused(chain, replace(single, index=index))
-    assert "where a block has its coinbase" in refused(chain, replace(single, index=0))
-    assert "is not in a tree of depth 3" in refused(chain, replace(single, index=8))
+        assert "does not lead" in verification_error(chain, replace(file_proof, index=index))
+    assert "where a block has its coinbase" in verification_error(chain, replace(file_proof, index=0))
+    assert "is not in a tree of depth 3" in verification_error(chain, replace(file_proof, index=8))
     for phantom in (5, 6, 7):  # the duplicates of the last of five transactions
-        assert "doubled last node" in refused(chain, replace(many, index=phantom), DIGESTS[0])
+        assert "doubled last node" in verification_error(chain, replace(tree_proof, index=phantom), DIGESTS[0])
 
 
 def test_branch_of_the_wrong_length_is_refused(chain: StampedChain) -> None:
     branch = chain.single.branch
-    assert "does not lead" in refused(chain, replace(chain.single, branch=branch[:-1], index=2))
-    assert "does not lead" in refused(chain, replace(chain.single, branch=(*branch, branch[-1])))
-    assert "is deeper than any block's" in refused(chain, replace(chain.single, branch=branch * 4))
-    alone = replace(chain.single, branch=(), index=0)
-    assert "where a block has its coinbase" in refused(chain, alone)
+    assert "does not lead" in verification_error(chain, replace(chain.single, branch=branch[:-1], index=2))
+    assert "does not lead" in verification_error(chain, replace(chain.single, branch=(*branch, branch[-1])))
+    assert "is deeper than any block's" in verification_error(chain, replace(chain.single, branch=branch * 4))
+    without_branch = replace(chain.single, branch=(), index=0)
+    assert "where a block has its coinbase" in verification_error(chain, without_branch)
 
 
 def test_coinbase_is_refused_as_a_stamp(chain: StampedChain) -> None:
     coinbase = chain.proof(0, DIGEST, None)
-    assert "not a transfer: bad-cb-multiple" in refused(chain, coinbase)
+    assert "not a transfer: bad-cb-multiple" in verification_error(chain, coinbase)
 
 
 def test_transfer_with_another_memo_is_refused(chain: StampedChain) -> None:
-    assert "memo is not a stamp" in refused(chain, chain.proof(1, DIGEST, None))
-    assert "memo is not a stamp" in refused(chain, chain.proof(3, DIGEST, None))
+    # Transactions 1 and 3 of the block are ordinary payments.
+    assert "memo is not a stamp" in verification_error(chain, chain.proof(1, DIGEST, None))
+    assert "memo is not a stamp" in verification_error(chain, chain.proof(3, DIGEST, None))
 
 
 def test_file_stamp_and_tree_stamp_are_not_interchangeable(chain: StampedChain) -> None:
-    """A root as the digest of a file, or a single file's digest as a root."""
+    """A tree's root does not pass as a file's digest, and a file's digest does not pass as a root."""
     root, _ = root_and_paths(DIGESTS)
-    assert "does not match this file" in refused(chain, chain.proof(4, root, None), root)
+    assert "does not match this file" in verification_error(chain, chain.proof(4, root, None), root)
     path = (Step(Side.LEFT, DIGEST),)
-    assert "does not match this file" in refused(chain, chain.proof(2, DIGEST, path))
+    assert "does not match this file" in verification_error(chain, chain.proof(2, DIGEST, path))
 
 
 def test_changed_tree_path_is_refused(chain: StampedChain) -> None:
@@ -277,7 +280,7 @@ def test_changed_tree_path_is_refused(chain: StampedChain) -> None:
         tuple(reversed(proof.path)),
         tuple(Step(Side.LEFT if step.side is Side.RIGHT else Side.RIGHT, step.sibling) for step in proof.path),
     ):
-        assert "does not match this file" in refused(chain, replace(proof, path=path), DIGESTS[1])
+        assert "does not match this file" in verification_error(chain, replace(proof, path=path), DIGESTS[1])
 
 
 def test_forged_sender_is_refused(chain: StampedChain) -> None:
@@ -288,20 +291,21 @@ def test_forged_sender_is_refused(chain: StampedChain) -> None:
     mallory = signer("mallory")
     genesis = NETWORK.genesis_hash
     honest = stamp_transfer(NETWORK, 1, Stamp(Kind.FILE, DIGEST))
-    unsigned = honest[:1] + mallory.key + honest[33:]
+    # Replace the sender's key, and keep Alice's signature.
+    forged = honest[:1] + mallory.key + honest[33:]
     builder = ChainBuilder(NETWORK)
-    block = builder.extend(transfers=[unsigned])
+    block = builder.extend(transfers=[forged])
     proof = replace(chain.proof(1, DIGEST, None, block), genesis_hash=genesis, height=1, headers=block.header.raw)
-    assert "signature is not valid" in refused(chain, proof)
+    assert "signature is not valid" in verification_error(chain, proof)
 
 
 def test_trailing_bytes_after_the_transaction_are_refused(chain: StampedChain) -> None:
     longer = replace(chain.single, transaction=chain.single.transaction + b"\0")
-    assert "not a transfer: bad-tx-encoding" in refused(chain, longer)
+    assert "not a transfer: bad-tx-encoding" in verification_error(chain, longer)
 
 
 def test_hashes_are_written_as_explorers_show_them(chain: StampedChain) -> None:
-    parts = document(chain.single)
-    assert parts["genesis"] == hash_hex(NETWORK.genesis_hash)
-    assert parts["branch"][0] == hash_hex(chain.blocks[BLOCK - 1].transactions[3].txid)
-    assert parts["sha256"] == DIGEST.hex()
+    fields = proof_json(chain.single)
+    assert fields["genesis"] == hash_hex(NETWORK.genesis_hash)
+    assert fields["branch"][0] == hash_hex(chain.blocks[BLOCK - 1].transactions[3].txid)
+    assert fields["sha256"] == DIGEST.hex()

@@ -51,10 +51,10 @@ def test_path_leads_to_the_root_in_logarithmic_steps(files: list[bytes]) -> None
 @given(st.lists(digests, min_size=2, max_size=20, unique=True), st.data())
 def test_path_is_invalid_for_another_digest_or_flipped_sides(files: list[bytes], data: st.DataObject) -> None:
     root, paths = root_and_paths(files)
-    place = data.draw(st.integers(0, len(files) - 1))
-    assert fold_path(data.draw(digests.filter(lambda digest: digest != files[place])), paths[place]) != root
-    turned = tuple(Step(Side.LEFT if step.side is Side.RIGHT else Side.RIGHT, step.sibling) for step in paths[place])
-    assert fold_path(files[place], turned) != root
+    index = data.draw(st.integers(0, len(files) - 1))
+    assert fold_path(data.draw(digests.filter(lambda digest: digest != files[index])), paths[index]) != root
+    flipped = tuple(Step(Side.LEFT if step.side is Side.RIGHT else Side.RIGHT, step.sibling) for step in paths[index])
+    assert fold_path(files[index], flipped) != root
 
 
 def test_inner_node_does_not_pass_as_a_file() -> None:

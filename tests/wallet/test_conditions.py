@@ -21,7 +21,7 @@ HASH = "ab" * 32
 HEIGHT = int(Lock.HEIGHT)
 
 
-def read(text: str, warn: Callable[[str], object] = lambda _: None) -> Condition:
+def parse(text: str, warn: Callable[[str], object] = lambda _: None) -> Condition:
     def key_of(name: str) -> bytes:
         if name not in KEYS:
             raise WalletError(f"nobody is called {name}")
@@ -31,8 +31,9 @@ def read(text: str, warn: Callable[[str], object] = lambda _: None) -> Condition
 
 
 @pytest.mark.parametrize(
-    ("text", "ways"),
+    ("text", "paths"),
     [
+        # A `Way` is a spending path: required signatures, keys, kind of timelock, its height or time, and hash lock.
         ("2 of a, b, c", [Way(2, (A, B, C))]),
         ("2 of a, b and c", [Way(2, (A, B, C))]),
         ("2 OF a, b, AND c", [Way(2, (A, B, C))]),
@@ -48,8 +49,8 @@ def read(text: str, warn: Callable[[str], object] = lambda _: None) -> Condition
         ("a after 1970-01-02T01:00+01:00", [Way(1, (A,), int(Lock.TIME), 86_400)]),
     ],
 )
-def test_condition_text_parses_to_the_expected_paths(text: str, ways: list[Way]) -> None:
-    assert read(text) == payable_condition(ways)
+def test_condition_text_parses_to_the_expected_paths(text: str, paths: list[Way]) -> None:
+    assert parse(text) == payable_condition(paths)
 
 
 @pytest.mark.parametrize(
@@ -63,10 +64,10 @@ def test_condition_text_parses_to_the_expected_paths(text: str, ways: list[Way])
 )
 def test_ambiguous_text_is_refused_with_both_readings(text: str, readings: list[str] | None) -> None:
     with pytest.raises(WalletError, match="ambiguous") as refused:
-        read(text)
+        parse(text)
     if readings is not None:
         assert re.findall("'([^']+)'", str(refused.value)) == readings
-        assert read(readings[0]) != read(readings[1])
+        assert parse(readings[0]) != parse(readings[1])
 
 
 @pytest.mark.parametrize(
@@ -81,12 +82,12 @@ def test_ambiguous_text_is_refused_with_both_readings(text: str, readings: list[
 )
 def test_or_binds_weakest_and_a_warning_shows_both_readings(text: str, readings: list[str]) -> None:
     warnings: list[str] = []
-    assert read(text, warnings.append) == read(readings[0]) != read(readings[1])
+    assert parse(text, warnings.append) == parse(readings[0]) != parse(readings[1])
     assert [re.findall("'([^']+)'", warning) for warning in warnings] == [readings]
 
 
 @pytest.mark.parametrize(
-    ("text", "why"),
+    ("text", "message"),
     [
         ("", "ends where a name should be"),
         ("a or", "ends where a name should be"),
@@ -113,29 +114,29 @@ def test_or_binds_weakest_and_a_warning_shows_both_readings(text: str, readings:
     ],
     ids=lambda text: text[:30],
 )
-def test_invalid_text_is_refused(text: str, why: str) -> None:
-    with pytest.raises(WalletError, match=why):
-        read(text)
+def test_invalid_text_is_refused(text: str, message: str) -> None:
+    with pytest.raises(WalletError, match=message):
+        parse(text)
 
 
 @st.composite
-def ways(draw: st.DrawFn) -> Way:
+def spending_paths(draw: st.DrawFn) -> Way:
     keys = draw(st.lists(st.sampled_from(list(NAMES)), min_size=1, max_size=4, unique=True))
     lock = draw(st.sampled_from(Lock))
     until = draw(st.integers(0, 2**32 - 1)) if lock else 0
     return Way(draw(st.integers(1, len(keys))), tuple(keys), int(lock), until, draw(st.sampled_from([b"", A])))
 
 
-@given(st.lists(ways(), min_size=1, max_size=4))
+@given(st.lists(spending_paths(), min_size=1, max_size=4))
 def test_printed_condition_parses_to_the_same_condition(drawn: list[Way]) -> None:
     condition = payable_condition(drawn)
-    assert read(condition_text(condition, NAMES.__getitem__)) == condition
+    assert parse(condition_text(condition, NAMES.__getitem__)) == condition
 
 
 @given(st.lists(st.sampled_from([*"abcd(),2", "or", "and", "of", "after block 9", '""', "with"]), max_size=14))
 def test_arbitrary_words_are_refused_or_keep_every_member(words: list[str]) -> None:
     try:
-        condition = read(" ".join(words))
+        condition = parse(" ".join(words))
     except WalletError:
         return
     assert {NAMES[key] for key in condition.keys} == set(words) & set("abcd"), "no member is dropped"

@@ -10,10 +10,10 @@ from pychain.wallet.errors import WalletError
 from pychain.wallet.mnemonic import DEFAULT_WORDS, WORD_COUNTS, mnemonic_of, new_mnemonic, parse_mnemonic, seed_of
 from tests.wallet.vectors import BIP39, BIP39_PASSPHRASE
 
-WORDS = BIP39[0][1]
+PHRASE = BIP39[0][1]
 
 
-class Zeros:
+class ZeroEntropy:
     """An entropy source that returns zeros."""
 
     def bytes(self, count: int) -> bytes:
@@ -33,33 +33,33 @@ def test_bip_39_vector_file_is_complete() -> None:
 
 @pytest.mark.parametrize("count", WORD_COUNTS)
 def test_new_phrase_comes_from_the_given_entropy(count: int) -> None:
-    words = new_mnemonic(Zeros(), count)
+    words = new_mnemonic(ZeroEntropy(), count)
     assert words == mnemonic_of(bytes(count * 4 // 3))
     assert len(words.split()) == count
 
 
 def test_new_phrase_has_24_words_by_default() -> None:
-    assert len(new_mnemonic(Zeros()).split()) == DEFAULT_WORDS == 24
+    assert len(new_mnemonic(ZeroEntropy()).split()) == DEFAULT_WORDS == 24
 
 
 @pytest.mark.parametrize("count", [0, 11, 13, 27])
 def test_other_numbers_of_words_are_refused(count: int) -> None:
     with pytest.raises(WalletError, match="12, 15, 18, 21, 24 words"):
-        new_mnemonic(Zeros(), count)
+        new_mnemonic(ZeroEntropy(), count)
     with pytest.raises(WalletError, match=f"not {count}"):
         parse_mnemonic(" ".join(["abandon"] * count))
 
 
 @pytest.mark.parametrize(
-    "typed", [WORDS.upper(), f"  {WORDS}\n", WORDS.replace(" ", "\n"), WORDS.replace(" ", "\u3000")]
+    "typed", [PHRASE.upper(), f"  {PHRASE}\n", PHRASE.replace(" ", "\n"), PHRASE.replace(" ", "\u3000")]
 )
 def test_phrase_is_accepted_in_any_case_and_whitespace(typed: str) -> None:
-    assert parse_mnemonic(typed) == WORDS
+    assert parse_mnemonic(typed) == PHRASE
 
 
 @given(position=st.integers(0, 11), word=st.text("abcdefghij", min_size=9, max_size=12))
 def test_wrong_word_is_reported_by_position_and_never_echoed(position: int, word: str) -> None:
-    words = WORDS.split()
+    words = PHRASE.split()
     words[position] = word
     with pytest.raises(WalletError, match=rf"word {position + 1} of 12$") as refused:
         parse_mnemonic(" ".join(words))
@@ -81,5 +81,5 @@ def test_overlong_text_is_refused() -> None:
 
 
 def test_different_passphrase_gives_a_different_seed() -> None:
-    assert seed_of(WORDS) != seed_of(WORDS, "x")
-    assert seed_of(WORDS, "caf\u00e9") == seed_of(WORDS, "cafe\u0301"), "BIP 39 asks for NFKD"
+    assert seed_of(PHRASE) != seed_of(PHRASE, "x")
+    assert seed_of(PHRASE, "caf\u00e9") == seed_of(PHRASE, "cafe\u0301"), "BIP 39 requires NFKD normalisation"

@@ -33,31 +33,32 @@ def _no_password(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("PYCHAIN_PASSWORD", raising=False)
 
 
-def signed(signer: Any) -> bytes:
+def sign_sample(signer: Any) -> bytes:
+    """Returns a fixed transfer signed by `signer`. Equal results mean equal keys."""
     return sign_transfer(signer, bytes(32), 0, Payment(MAIN.public_key, 1)).raw
 
 
 def test_password_comes_from_the_argument_or_the_environment(datadir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert signed(open_wallet(datadir=str(datadir), password="secret")) == signed(MAIN)
+    assert sign_sample(open_wallet(datadir=str(datadir), password="secret")) == sign_sample(MAIN)
     monkeypatch.setenv("PYCHAIN_PASSWORD", "secret\n")
-    assert signed(open_wallet(datadir=datadir, account="spare")) == signed(SPARE)
+    assert sign_sample(open_wallet(datadir=datadir, account="spare")) == sign_sample(SPARE)
 
 
-def test_agent_is_used_after_the_argument_and_before_the_environment(
+def test_agent_takes_priority_over_the_environment_but_not_over_a_password_argument(
     datadir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     unlock(datadir / "wallets", "default", [MAIN], 300)
     try:
         monkeypatch.setenv("PYCHAIN_PASSWORD", "wrong")
-        monkeypatch.setattr(os, "chdir", lambda path: pytest.fail("other threads would see this"))
+        monkeypatch.setattr(os, "chdir", lambda path: pytest.fail("chdir would affect other threads"))
         signer = open_wallet(datadir=datadir)
-        assert signed(signer) == signed(MAIN)
+        assert sign_sample(signer) == sign_sample(MAIN)
         with pytest.raises(WalletError, match="wrong password"):
             open_wallet(datadir=datadir, password="wrong")
     finally:
         lock(datadir / "wallets", "default")
     with pytest.raises(WalletError, match="locked again"):
-        signed(signer)
+        sign_sample(signer)
 
 
 @pytest.mark.parametrize(

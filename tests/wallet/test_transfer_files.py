@@ -60,7 +60,7 @@ def test_garbage_is_refused_in_one_line(data: bytes) -> None:
 @pytest.mark.parametrize(
     ("data", "cause"), [(b" \n", "the file is empty"), (encode_draft(SPEC, DRAFT)[:90], "its end is")]
 )
-def test_error_says_that_a_file_is_empty_or_truncated(data: bytes, cause: str) -> None:
+def test_empty_or_truncated_file_is_refused_with_its_cause(data: bytes, cause: str) -> None:
     with pytest.raises(WalletError, match=cause):
         decode_draft(SPEC, data)
 
@@ -89,7 +89,11 @@ def test_unsafe_recipient_is_refused() -> None:
 
 
 @pytest.mark.parametrize(
-    ("old", "rate", "wanted", "due"), [(0, 0, 0, 1), (1000, 1000, 0, 1155), (1000, 1000, 5000, 5000), (10, 0, 0, 11)]
+    ("old_fee", "relay_rate", "requested_fee", "expected"),
+    [(0, 0, 0, 1), (1000, 1000, 0, 1155), (1000, 1000, 5000, 5000), (10, 0, 0, 11)],
 )
-def test_replacement_fee_pays_for_its_own_relay(old: int, rate: int, wanted: int, due: int) -> None:
-    assert replacement_fee(old, 155, rate, wanted) == due
+def test_replacement_fee_pays_for_its_own_relay(
+    old_fee: int, relay_rate: int, requested_fee: int, expected: int
+) -> None:
+    """A replacement adds the relay fee for its 155 bytes, and at least 1. The rate is per 1,000 bytes."""
+    assert replacement_fee(old_fee, 155, relay_rate, requested_fee) == expected

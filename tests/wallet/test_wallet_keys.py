@@ -64,11 +64,11 @@ def test_dev_key_index_out_of_range_is_refused(index: int) -> None:
 
 
 def test_generated_key_uses_the_given_entropy() -> None:
-    class Fixed:
+    class FixedEntropy:
         def bytes(self, count: int) -> bytes:
             return bytes(range(count))
 
-    assert PrivateKey.generate(Fixed()).seed == bytes(range(32))
+    assert PrivateKey.generate(FixedEntropy()).seed == bytes(range(32))
 
 
 def test_repr_and_str_do_not_show_the_seed() -> None:

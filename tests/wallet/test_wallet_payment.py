@@ -34,10 +34,10 @@ NOT_CANONICAL = [  # y is p + 3 and p + 4: points, but not in their one canonica
     "f0ffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff7f",
     "f1ffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff7f",
 ]
-NO_POINT = ["0200000000000000000000000000000000000000000000000000000000000000"]
+NOT_ON_CURVE = ["0200000000000000000000000000000000000000000000000000000000000000"]
 
 
-@pytest.mark.parametrize("key", SMALL_ORDER + NOT_CANONICAL + NO_POINT)
+@pytest.mark.parametrize("key", SMALL_ORDER + NOT_CANONICAL + NOT_ON_CURVE)
 def test_keys_that_anybody_or_nobody_could_spend_from_are_refused(key: str) -> None:
     with pytest.raises(WalletError, match="no safe public key"):
         Payment(bytes.fromhex(key), 1)
@@ -76,6 +76,7 @@ def test_signature_is_valid_only_on_its_own_chain() -> None:
 
 @given(position=st.integers(0, 154 + 4 - 64), bit=st.integers(0, 7))
 def test_signature_covers_every_byte_of_the_body(position: int, bit: int) -> None:
+    """The transfer has 155 bytes and a memo of 4. Its last 64 bytes are the signature."""
     transfer = sign_transfer(ALICE, GENESIS, 7, Payment(BOB.public_key, 1, 2, b"memo"))
     raw = bytearray(transfer.raw)
     raw[position] ^= 1 << bit
@@ -87,7 +88,7 @@ def test_signature_covers_every_byte_of_the_body(position: int, bit: int) -> Non
 
 
 @pytest.mark.parametrize(
-    ("amount", "fee", "memo", "line"),
+    ("amount", "fee", "memo", "message"),
     [
         (-1, 0, b"", "must not be negative"),
         (0, -1, b"", "must not be negative"),
@@ -95,8 +96,8 @@ def test_signature_covers_every_byte_of_the_body(position: int, bit: int) -> Non
         (1, 0, bytes(MAX_MEMO_BYTES + 1), "513 bytes"),
     ],
 )
-def test_payment_out_of_bounds_is_refused_in_one_line(amount: int, fee: int, memo: bytes, line: str) -> None:
-    with pytest.raises(WalletError, match=line) as caught:
+def test_payment_out_of_bounds_is_refused_in_one_line(amount: int, fee: int, memo: bytes, message: str) -> None:
+    with pytest.raises(WalletError, match=message) as caught:
         Payment(BOB.public_key, amount, fee, memo)
     assert "\n" not in str(caught.value)
 

@@ -31,30 +31,30 @@ MESSAGE = signing_message(GENESIS, sign_transfer(KEY, GENESIS, 3, PAYMENT).raw[:
 @pytest.fixture
 def directory(tmp_path: Path) -> Iterator[Path]:
     """Yields a directory whose path is too long for a socket address, and stops its agents afterwards."""
-    long = tmp_path / ("x" * 100) / ("y" * 100)
-    long.mkdir(parents=True)
-    yield long
-    for path in long.glob("*.agent"):
-        lock(long, path.stem)
+    long_path = tmp_path / ("x" * 100) / ("y" * 100)
+    long_path.mkdir(parents=True)
+    yield long_path
+    for path in long_path.glob("*.agent"):
+        lock(long_path, path.stem)
 
 
-def agent(timeout_s: float = 60) -> Agent:
+def make_agent(timeout_s: float = 60) -> Agent:
     return Agent({KEY.public_key: KEY}, timeout_s, lambda: None)
 
 
-def ask(server: Agent, request: Request) -> Answer:
+def send_request(server: Agent, request: Request) -> Answer:
     return server.answer(msgspec.json.encode(request) + b"\n")
 
 
-def processes_of(directory: Path) -> list[Path]:
+def agent_processes(directory: Path) -> list[Path]:
     """Returns a directory's running agents. It finds them by their command lines, which any user can see."""
     found = []
     for process in Path("/proc").glob("[0-9]*"):
         try:
-            words = (process / "cmdline").read_bytes().split(b"\0")
+            arguments = (process / "cmdline").read_bytes().split(b"\0")
         except OSError:
             continue
-        if str(directory).encode() in words:
+        if str(directory).encode() in arguments:
             found.append(process)
     return found
 
@@ -64,7 +64,7 @@ def test_agent_signs_exactly_like_the_key(directory: Path) -> None:
     until = unlock(directory, "savings", [KEY], 60)
     assert before + 58 < until <= time.time() + 61
     assert unlocked_until(directory, "savings") == unlocked_until(directory, "savings", KEY.public_key) == until
-    assert unlocked_until(directory, "savings", OTHER.public_key) is None, "an account that was made since"
+    assert unlocked_until(directory, "savings", OTHER.public_key) is None, "the agent does not have this account"
     key = AgentKey(directory, "savings", KEY.public_key)
     transfer = sign_transfer(key, GENESIS, 3, PAYMENT)
     assert transfer == sign_transfer(KEY, GENESIS, 3, PAYMENT)
@@ -80,7 +80,7 @@ def test_agent_signs_exactly_like_the_key(directory: Path) -> None:
 def test_agent_socket_is_private_and_its_process_shows_no_key(directory: Path) -> None:
     unlock(directory, "savings", [KEY], 60)
     assert stat.S_IMODE((directory / "savings.agent").stat().st_mode) == 0o600
-    [process] = processes_of(directory)
+    [process] = agent_processes(directory)
     for file in ("cmdline", "environ"):
         assert KEY.seed.hex().encode() not in (process / file).read_bytes()
 
@@ -89,7 +89,7 @@ def test_agent_socket_is_private_and_its_process_shows_no_key(directory: Path) -
 def test_agent_environment_has_no_password(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PYCHAIN_PASSWORD", "correct horse")
     unlock(directory, "savings", [KEY], 60)
-    [process] = processes_of(directory)
+    [process] = agent_processes(directory)
     assert b"correct horse" not in (process / "environ").read_bytes()
 
 
@@ -103,7 +103,7 @@ def test_second_unlock_replaces_the_first_agent(directory: Path) -> None:
 @pytest.mark.linux("the list of processes in /proc")
 def test_agent_exits_after_its_timeout(directory: Path) -> None:
     unlock(directory, "savings", [KEY], 1)
-    wait_until(lambda: not processes_of(directory))
+    wait_until(lambda: not agent_processes(directory))
     assert not (directory / "savings.agent").exists()
     assert unlocked_until(directory, "savings") is None
 
@@ -111,7 +111,7 @@ def test_agent_exits_after_its_timeout(directory: Path) -> None:
 @pytest.mark.linux("the list of processes in /proc")
 def test_stale_socket_of_a_killed_agent_is_ignored(directory: Path) -> None:
     unlock(directory, "savings", [KEY], 60)
-    [process] = processes_of(directory)
+    [process] = agent_processes(directory)
     os.kill(int(process.name), 9)
     wait_until(lambda: unlocked_until(directory, "savings") is None)
     assert (directory / "savings.agent").exists()
@@ -129,9 +129,9 @@ def test_timeout_out_of_range_is_refused(directory: Path, timeout_s: int) -> Non
 
 
 def test_agent_signs_only_transfers_of_its_own_accounts() -> None:
-    server = agent()
-    own = KEY.public_key.hex()
-    assert ask(server, Sign(own, MESSAGE.hex())).signature == KEY.sign(MESSAGE).hex()
+    server = make_agent()
+    public_key = KEY.public_key.hex()
+    assert send_request(server, Sign(public_key, MESSAGE.hex())).signature == KEY.sign(MESSAGE).hex()
     for message in (
         b"",
         b"anything",
@@ -140,22 +140,22 @@ def test_agent_signs_only_transfers_of_its_own_accounts() -> None:
         b"x" + MESSAGE[1:],  # another domain
         signing_message(GENESIS, sign_transfer(OTHER, GENESIS, 3, PAYMENT).raw[:-64]),  # another account's transfer
     ):
-        answer = ask(server, Sign(own, message.hex()))
+        answer = send_request(server, Sign(public_key, message.hex()))
         assert (answer.signature, answer.error) == ("", "only transfers of the account itself are signed")
-    assert "not among" in ask(server, Sign(OTHER.public_key.hex(), MESSAGE.hex())).error
+    assert "not among" in send_request(server, Sign(OTHER.public_key.hex(), MESSAGE.hex())).error
 
 
 def test_agent_stops_signing_after_its_timeout_or_a_lock() -> None:
-    server = agent(timeout_s=0)
-    assert ask(server, Sign(KEY.public_key.hex(), MESSAGE.hex())).error == "the time is up"
-    server = agent()
-    assert ask(server, Status()).until > time.time()
-    assert ask(server, Lock()) == Answer()
-    assert ask(server, Sign(KEY.public_key.hex(), MESSAGE.hex())).error == "the time is up"
+    server = make_agent(timeout_s=0)
+    assert send_request(server, Sign(KEY.public_key.hex(), MESSAGE.hex())).error == "the time is up"
+    server = make_agent()
+    assert send_request(server, Status()).until > time.time()
+    assert send_request(server, Lock()) == Answer()
+    assert send_request(server, Sign(KEY.public_key.hex(), MESSAGE.hex())).error == "the time is up"
 
 
 @given(line=st.binary(max_size=200) | st.sampled_from([b'{"ask":"sign"}', b'{"ask":"export"}', b"[" * 10_000]))
 def test_garbage_request_gets_an_error(line: bytes) -> None:
-    answer = agent().answer(line)
+    answer = make_agent().answer(line)
     assert answer == Answer(error="not a request")
     assert KEY.seed.hex() not in repr(answer)

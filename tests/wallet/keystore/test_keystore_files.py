@@ -14,7 +14,7 @@ from pychain.wallet.keys import PrivateKey, dev_key
 from pychain.wallet.keystore import KdfCost, Keystore, KeystoreError, OpenWallet, WrongPasswordError, locks
 
 CHEAP = KdfCost(argon2id.OPSLIMIT_MIN, argon2id.MEMLIMIT_MIN)
-HOLD = """
+HOLD_LOCK_SCRIPT = """
 import sys
 from pathlib import Path
 from pychain.wallet.keystore import Keystore
@@ -29,7 +29,7 @@ def wallet_with(key: PrivateKey, label: str = "main") -> OpenWallet:
     return OpenWallet().with_imported(label, key)
 
 
-def add(keystore: Keystore, name: str, password: str, label: str, key: PrivateKey) -> None:
+def import_key(keystore: Keystore, name: str, password: str, label: str, key: PrivateKey) -> None:
     keystore.change(name, password, lambda wallet: wallet.with_imported(label, key))
 
 
@@ -42,7 +42,7 @@ def test_keystore_holds_several_wallets_with_several_accounts(keystore: Keystore
     assert keystore.names() == []
     keystore.create("zoe", "one", wallet_with(dev_key(0)), CHEAP)
     keystore.create("adam", "two", wallet_with(dev_key(1), "rent"), CHEAP)
-    add(keystore, "zoe", "one", "spare", dev_key(2))
+    import_key(keystore, "zoe", "one", "spare", dev_key(2))
     assert keystore.names() == ["adam", "zoe"]
     assert [account.label for account in keystore.load("zoe").accounts] == ["main", "spare"]
     keys = keystore.load("zoe").unlock("one").keys()
@@ -52,7 +52,7 @@ def test_keystore_holds_several_wallets_with_several_accounts(keystore: Keystore
 
 def test_files_are_private_and_no_temporary_file_remains(keystore: Keystore) -> None:
     keystore.create("zoe", "one", wallet_with(dev_key(0)), CHEAP)
-    add(keystore, "zoe", "one", "spare", dev_key(2))
+    import_key(keystore, "zoe", "one", "spare", dev_key(2))
     assert stat.S_IMODE(keystore.directory.stat().st_mode) == 0o700
     assert sorted(path.name for path in keystore.directory.iterdir()) == ["zoe.json", "zoe.lock"]
     for path in keystore.directory.iterdir():
@@ -65,9 +65,9 @@ def test_refused_changes_leave_the_wallet_file_unchanged(keystore: Keystore) -> 
     with pytest.raises(KeystoreError, match="already exists"):
         keystore.create("zoe", "other", wallet_with(dev_key(1)), CHEAP)
     with pytest.raises(KeystoreError, match="already has an account 'main'"):
-        add(keystore, "zoe", "one", "main", dev_key(1))
+        import_key(keystore, "zoe", "one", "main", dev_key(1))
     with pytest.raises(WrongPasswordError):
-        add(keystore, "zoe", "two", "spare", dev_key(1))
+        import_key(keystore, "zoe", "two", "spare", dev_key(1))
     assert (keystore.directory / "zoe.json").read_bytes() == before
 
 
@@ -97,7 +97,7 @@ def test_sequence_lock_is_exclusive_per_account(keystore: Keystore, monkeypatch:
             pass
         again = keystore.sequence_locked(dev_key(0).public_key)
         with pytest.raises(KeystoreError, match="another process holds this account"), again:
-            pytest.fail("it was held twice")
+            pytest.fail("the lock was acquired twice")
     with keystore.sequence_locked(dev_key(0).public_key):
         pass
 
@@ -106,12 +106,12 @@ def test_failed_write_leaves_the_old_file(keystore: Keystore, monkeypatch: pytes
     keystore.create("zoe", "one", wallet_with(dev_key(0)), CHEAP)
     before = (keystore.directory / "zoe.json").read_bytes()
 
-    def full(_descriptor: int) -> None:
+    def fail_with_full_disk(_descriptor: int) -> None:
         raise OSError(28, "No space left on device")
 
-    monkeypatch.setattr("pychain.system.files.sync_file", full)
+    monkeypatch.setattr("pychain.system.files.sync_file", fail_with_full_disk)
     with pytest.raises(OSError, match="No space left"):
-        add(keystore, "zoe", "one", "spare", dev_key(1))
+        import_key(keystore, "zoe", "one", "spare", dev_key(1))
     assert (keystore.directory / "zoe.json").read_bytes() == before
     assert sorted(path.name for path in keystore.directory.iterdir()) == ["zoe.json", "zoe.lock"]
 
@@ -142,7 +142,10 @@ def test_damaged_wallet_error_names_its_path(keystore: Keystore) -> None:
 def test_wallet_lock_excludes_other_processes(keystore: Keystore, monkeypatch: pytest.MonkeyPatch) -> None:
     keystore.create("savings", "one", wallet_with(dev_key(0)), CHEAP)
     with subprocess.Popen(
-        [sys.executable, "-c", HOLD, str(keystore.directory)], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+        [sys.executable, "-c", HOLD_LOCK_SCRIPT, str(keystore.directory)],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
     ) as other:
         assert other.stdin is not None
         assert other.stdout is not None
@@ -150,8 +153,8 @@ def test_wallet_lock_excludes_other_processes(keystore: Keystore, monkeypatch: p
         with monkeypatch.context() as patched:
             patched.setattr(locks, "LOCK_WAIT_S", 0.0)
             with pytest.raises(KeystoreError, match="another process holds wallet 'savings'"):
-                add(keystore, "savings", "one", "spare", dev_key(1))
+                import_key(keystore, "savings", "one", "spare", dev_key(1))
         other.stdin.close()  # the other process now exits while we wait for the lock
-        add(keystore, "savings", "one", "spare", dev_key(1))
+        import_key(keystore, "savings", "one", "spare", dev_key(1))
         assert other.wait() == 0
     assert [account.label for account in keystore.load("savings").accounts] == ["main", "spare"]

@@ -37,19 +37,19 @@ from tests.wallet.vectors import BIP39
 CHEAP = KdfCost(argon2id.OPSLIMIT_MIN, argon2id.MEMLIMIT_MIN)
 """The lowest cost that libsodium allows, because these tests are about the format."""
 PASSWORD = "correct horse"
-WORDS = BIP39[0][1]
-OPEN = (
-    wallet_of(WORDS, "TREZOR", ["main", "savings"])
+PHRASE = BIP39[0][1]
+OPEN_WALLET = (
+    wallet_of(PHRASE, "TREZOR", ["main", "savings"])
     .with_imported("from elsewhere", dev_key(0))
     .with_watched("cold", dev_key(1).public_key)
 )
-WALLET = seal(OPEN, PASSWORD, CHEAP)
-FILE = encode(WALLET)
+SEALED_WALLET = seal(OPEN_WALLET, PASSWORD, CHEAP)
+FILE = encode(SEALED_WALLET)
 VERSION_1 = Path(__file__).with_name("version1.json").read_bytes()
 """A wallet file of format version 1, with dev keys 0 and 1 as `main` and `savings`, and with `PASSWORD`."""
 
 
-def parts() -> Any:
+def file_json() -> Any:
     """Returns the file as JSON, for a test to corrupt."""
     return msgspec.json.decode(FILE)
 
@@ -58,7 +58,7 @@ def seeds(wallet: OpenWallet) -> dict[str, bytes]:
     return {label: key.seed for label, key in wallet.keys().items()}
 
 
-def imported(keys: dict[str, PrivateKey]) -> OpenWallet:
+def wallet_with_keys(keys: dict[str, PrivateKey]) -> OpenWallet:
     wallet = OpenWallet()
     for label, key in keys.items():
         wallet = wallet.with_imported(label, key)
@@ -75,7 +75,7 @@ labels = st.text(st.characters(categories=["L", "N", "P"]), min_size=1, max_size
     password=st.text(min_size=1, max_size=40),
 )
 def test_sealed_wallet_round_trips_through_its_file(keys: dict[str, bytes], password: str) -> None:
-    wallet = imported({label: PrivateKey(seed) for label, seed in keys.items()})
+    wallet = wallet_with_keys({label: PrivateKey(seed) for label, seed in keys.items()})
     again = decode(encode(seal(wallet, password, CHEAP)))
     assert again.accounts == wallet.accounts
     assert [account.label for account in again.accounts] == list(keys)
@@ -91,8 +91,8 @@ def test_derived_imported_and_watched_accounts_round_trip() -> None:
         ("cold", "watched", None),
     ]
     opened = wallet.unlock(PASSWORD)
-    assert (opened.mnemonic, opened.passphrase) == (WORDS, "TREZOR")
-    seed = seed_of(WORDS, "TREZOR")
+    assert (opened.mnemonic, opened.passphrase) == (PHRASE, "TREZOR")
+    seed = seed_of(PHRASE, "TREZOR")
     assert seeds(opened) == {
         "main": account_key(seed, 0).seed,
         "savings": account_key(seed, 1).seed,
@@ -103,18 +103,18 @@ def test_derived_imported_and_watched_accounts_round_trip() -> None:
 
 
 def test_next_account_follows_the_last_derived_account() -> None:
-    assert OPEN.with_derived("third").accounts[-1].path == "m/44'/7371107'/2'"
+    assert OPEN_WALLET.with_derived("third").accounts[-1].path == "m/44'/7371107'/2'"
     with pytest.raises(KeystoreError, match="has no mnemonic"):
-        imported({"main": dev_key(0)}).with_derived("third")
+        wallet_with_keys({"main": dev_key(0)}).with_derived("third")
 
 
 def test_duplicate_label_or_key_is_refused() -> None:
     with pytest.raises(KeystoreError, match="already has an account 'main'"):
-        OPEN.with_derived("main")
+        OPEN_WALLET.with_derived("main")
     with pytest.raises(KeystoreError, match="already in the wallet, as 'from elsewhere'"):
-        OPEN.with_watched("twice", dev_key(0).public_key)
+        OPEN_WALLET.with_watched("twice", dev_key(0).public_key)
     with pytest.raises(KeystoreError, match="already in the wallet, as 'cold'"):
-        OPEN.with_imported("twice", dev_key(1))
+        OPEN_WALLET.with_imported("twice", dev_key(1))
 
 
 def test_watch_only_wallet_is_unencrypted_and_needs_no_password() -> None:
@@ -147,39 +147,39 @@ def test_version_1_file_still_opens() -> None:
 def test_wrong_password_is_refused(password: str) -> None:
     if password != PASSWORD:
         with pytest.raises(WrongPasswordError, match=r"^wrong password$"):
-            WALLET.unlock(password)
+            SEALED_WALLET.unlock(password)
 
 
 def test_password_is_unicode_normalised() -> None:
-    wallet = seal(imported({"main": dev_key(0)}), "caf\u00e9", CHEAP)  # composed
+    wallet = seal(wallet_with_keys({"main": dev_key(0)}), "caf\u00e9", CHEAP)  # composed
     assert seeds(wallet.unlock("cafe\u0301")) == {"main": dev_key(0).seed}  # decomposed
 
 
 def test_password_may_contain_undecodable_bytes() -> None:
     password = b"\xff\xfe".decode("utf-8", "surrogateescape")
-    wallet = seal(imported({"main": dev_key(0)}), password, CHEAP)
+    wallet = seal(wallet_with_keys({"main": dev_key(0)}), password, CHEAP)
     assert seeds(wallet.unlock(password)) == {"main": dev_key(0).seed}
 
 
 def test_file_has_no_plain_secret_and_a_fresh_salt() -> None:
-    again = seal(OPEN, PASSWORD, CHEAP)
+    again = seal(OPEN_WALLET, PASSWORD, CHEAP)
     assert again.box is not None
-    assert WALLET.box is not None
-    assert again.box.salt != WALLET.box.salt
-    assert again.box.sealed != WALLET.box.sealed
-    for secret in (*(seed.hex() for seed in seeds(OPEN).values()), PASSWORD, "TREZOR", "abandon"):
+    assert SEALED_WALLET.box is not None
+    assert again.box.salt != SEALED_WALLET.box.salt
+    assert again.box.sealed != SEALED_WALLET.box.sealed
+    for secret in (*(seed.hex() for seed in seeds(OPEN_WALLET).values()), PASSWORD, "TREZOR", "abandon"):
         assert secret.encode() not in FILE
 
 
 def test_repr_and_str_show_no_secret() -> None:
-    for text in (repr(OPEN), str(OPEN), repr(WALLET)):
-        for secret in (*(seed.hex() for seed in seeds(OPEN).values()), "TREZOR", "abandon"):
+    for text in (repr(OPEN_WALLET), str(OPEN_WALLET), repr(SEALED_WALLET)):
+        for secret in (*(seed.hex() for seed in seeds(OPEN_WALLET).values()), "TREZOR", "abandon"):
             assert secret not in text
 
 
 def test_sealing_without_a_password_or_accounts_is_refused() -> None:
     with pytest.raises(KeystoreError, match="password is empty"):
-        seal(OPEN, "", CHEAP)
+        seal(OPEN_WALLET, "", CHEAP)
     with pytest.raises(KeystoreError, match="at least one account"):
         seal(OpenWallet(), PASSWORD, CHEAP)
 
@@ -198,15 +198,15 @@ def test_largest_wallet_fits_the_file_size_limit() -> None:
 @pytest.mark.parametrize("label", ["", " main", "main ", "two\nlines", "\x1b[31m", "x" * 65, "\u202etxet"])
 def test_unprintable_label_is_refused(label: str) -> None:
     with pytest.raises(KeystoreError, match="printable"):
-        imported({label: dev_key(0)})
-    corrupted = parts()
+        wallet_with_keys({label: dev_key(0)})
+    corrupted = file_json()
     corrupted["accounts"][0]["label"] = label
     with pytest.raises(KeystoreError):
         decode(msgspec.json.encode(corrupted))
 
 
 @pytest.mark.parametrize(
-    ("path", "value", "line"),
+    ("path", "value", "message"),
     [
         (["format"], "bitcoin-wallet", "not a wallet file"),
         (["version"], 4, r"a wallet file written by a newer pychain \(format 4\)"),
@@ -230,15 +230,15 @@ def test_unprintable_label_is_refused(label: str) -> None:
     ],
 )
 def test_corrupted_file_is_refused_before_the_kdf_runs(
-    path: list[str | int], value: object, line: str, monkeypatch: pytest.MonkeyPatch
+    path: list[str | int], value: object, message: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(argon2id, "kdf", lambda *_: pytest.fail("the KDF ran"))
-    corrupted = parts()
+    corrupted = file_json()
     table = corrupted
     for step in path[:-1]:
         table = table[step]
     table[path[-1]] = value
-    with pytest.raises(KeystoreError, match=line) as caught:
+    with pytest.raises(KeystoreError, match=message) as caught:
         decode(msgspec.json.encode(corrupted))
     assert "\n" not in str(caught.value)
 
@@ -246,8 +246,9 @@ def test_corrupted_file_is_refused_before_the_kdf_runs(
 def test_kdf_costs_are_those_that_libsodium_recommends() -> None:
     """The costs are read in a cold process, because tests/support/quick_keys.py lowers them in all others."""
     code = "import sys; sys.modules; from pychain.wallet.keystore.kdf import *; print(*COSTS.values(), DEFAULT_COST)"
-    shown = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
-    costs = [tuple(map(int, pair)) for pair in re.findall(r"operations=(\d+), memory=(\d+)", shown)]
+    output = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
+    costs = [tuple(map(int, pair)) for pair in re.findall(r"operations=(\d+), memory=(\d+)", output)]
+    # libsodium's interactive, moderate and sensitive costs, and then the default, which is the moderate one.
     assert costs == [(2, 64 << 20), (3, 256 << 20), (4, 1 << 30), (3, 256 << 20)]
 
 
@@ -259,7 +260,7 @@ def test_selectable_costs_are_within_the_reader_limits() -> None:
 
 @pytest.mark.parametrize("tampering", ["key", "label", "order", "missing", "path", "watched", "no longer watched"])
 def test_tampered_plaintext_part_is_detected_on_unlock(tampering: str) -> None:
-    corrupted = parts()
+    corrupted = file_json()
     accounts = corrupted["accounts"]
     if tampering == "key":
         accounts[0]["public_key"] = dev_key(7).public_key.hex()
@@ -282,16 +283,16 @@ def test_tampered_plaintext_part_is_detected_on_unlock(tampering: str) -> None:
 @pytest.mark.parametrize("version", [1, 2])
 @pytest.mark.parametrize("content", [b"[1, 2]", b"{}", b'{"accounts": [], "seeds": {"x": 1}}', b"\xff"])
 def test_box_with_malformed_secrets_is_refused(content: bytes, version: int) -> None:
-    assert WALLET.box is not None
-    sealed = SecretBox(argon2id.kdf(32, PASSWORD.encode(), WALLET.box.salt, *CHEAP)).encrypt(content)
-    other = SealedWallet(WALLET.accounts, Box(CHEAP, WALLET.box.salt, bytes(sealed), version))
+    assert SEALED_WALLET.box is not None
+    sealed = SecretBox(argon2id.kdf(32, PASSWORD.encode(), SEALED_WALLET.box.salt, *CHEAP)).encrypt(content)
+    other = SealedWallet(SEALED_WALLET.accounts, Box(CHEAP, SEALED_WALLET.box.salt, bytes(sealed), version))
     with pytest.raises(KeystoreError, match="secrets are malformed"):
         other.unlock(PASSWORD)
 
 
 def test_secrets_that_do_not_derive_the_accounts_are_detected() -> None:
     """Even a box written by hand with the right password cannot make accounts show keys that are not theirs."""
-    wrong = replace(OPEN, passphrase="other")
+    wrong = replace(OPEN_WALLET, passphrase="other")
     with pytest.raises(KeystoreError, match="the file was changed"):
         seal(wrong, PASSWORD, CHEAP).unlock(PASSWORD)
 
@@ -333,4 +334,4 @@ def test_truncated_file_is_refused(cut: int) -> None:
 
 def test_unknown_account_error_lists_the_existing_accounts() -> None:
     with pytest.raises(KeystoreError, match="no account 'spare'; it has main, savings"):
-        WALLET.account("spare")
+        SEALED_WALLET.account("spare")
