@@ -118,8 +118,8 @@ def _find_site(context: Context, url: str | None) -> _Site:
         return _Site(url, is_ours and tls is not None and tls.is_self_signed)
     if not serves_web(context.datadir) or tls is None or tls.remote_url is None:
         raise PychainError(
-            "this node does not serve browsers on other machines. Restart it with --web --api-host 0.0.0.0, or give "
-            "the address of a node that does with --url"
+            "this node does not serve browsers on other machines. Restart it with --web --api-host 0.0.0.0 "
+            "--no-api-open-reads, or give the address of a node that does with --url"
         )
     return _Site(f"{tls.remote_url.rstrip('/')}/", tls.is_self_signed)
 

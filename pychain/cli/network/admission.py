@@ -70,14 +70,14 @@ def restore_administrator(
     write_files(datadir, administrator_files(key, manifest, member_address))
     lines = [
         f"Restored the administrator of the network '{spec.name}' in {datadir}. Next:",
-        f"  `pychain wallet restore --network {spec.name}`",
         f"  `pychain node --network {spec.name}`",
+        f"  `pychain wallet restore --network {spec.name}`, when the node has caught up",
         "The node's options are not restored. If the old node was the only miner, restart the new one with --mine",
         "when it has caught up.",
         *explain_published(manifest),
     ]
     if manifest.accounts:
-        lines.append("If people take part from browsers, the node also needs --web --api-host 0.0.0.0.")
+        lines.append("If people take part from browsers, the node needs --web --api-host 0.0.0.0 --no-api-open-reads.")
     if not lexists(datadir / FAUCET_FILE):
         lines.append(f"If the network has a faucet, copy {FAUCET_FILE} from the backup into that directory.")
     return "\n".join(lines)
