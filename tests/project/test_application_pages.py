@@ -88,7 +88,8 @@ def test_custodian_refunds_a_mistyped_pledge_once(tmp_path: Path) -> None:
 def test_three_machines_compute_the_same_table(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     text = APPLICATIONS.read_text("utf-8")
     for file, code in FILE.findall(text):
-        (tmp_path / Path(file).name).write_text(code)
+        (tmp_path / file).parent.mkdir(exist_ok=True)
+        (tmp_path / file).write_text(code)
     monkeypatch.chdir(tmp_path)
     with internet() as lan, ExitStack() as stack:
         machines = {who: Machine(lan.public(), tmp_path / who, stack) for who in ("Administrator", "Anna", "Ben")}
