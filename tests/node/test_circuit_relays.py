@@ -199,6 +199,7 @@ def test_dial_back_requests_are_rate_limited() -> None:
             client.stage.deliver(DialFailed(dial.endpoint, "refused"))
     assert dialled == DIAL_BACK_RATE.burst
     client.stage.wait(DIAL_BACK_RATE.period_ns / NS + 1)
+    assert client.request_dial_back(f"/ip4/{client.wire.address.host}/tcp/5001"), "one period refills one token"
 
 
 @pytest.mark.parametrize("is_reachable", [True, False])
