@@ -11,8 +11,8 @@ import sys
 from contextlib import ExitStack
 from pathlib import Path
 
+from tests.daemon.process import DaemonProcess
 from tests.support.nat import NatHost
-from tests.support.waiting import wait_until
 
 STEP = re.compile(r"```sh by-hand\n# (\w+)\n(.*?)```\n(?:\n```text\n(.*?)```)?", re.DOTALL)
 """Matches a block's user, its commands, and the output that the page shows."""
@@ -51,11 +51,10 @@ class Machine:
         return self.run(line, terminal).replace(": ", f": {text}", 1)  # A terminal echoes the text after the prompt.
 
     def start_node(self, line: str) -> None:
-        node = subprocess.Popen(self._command(f"{line} --allow-slow"), env=self._environment, stdin=subprocess.DEVNULL)
-        self._stack.callback(node.wait)
-        self._stack.callback(node.kill)
-        wait_until(lambda: node.poll() is not None or any(self._home.rglob("ready.json")))
-        assert node.poll() is None
+        """Run a `pychain node` command until its node is ready. The node's log is next to the home directory."""
+        node = DaemonProcess(self._home, self._command(f"{line} --allow-slow"), env=self._environment)
+        # The command chooses its data directory, somewhere below the home directory.
+        self._stack.enter_context(node).until(lambda: any(self._home.rglob("ready.json")))
 
     def count_peers(self) -> int:
         return int(self.run("pychain getconnectioncount --network office"))
