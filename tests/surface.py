@@ -104,7 +104,7 @@ To record all of them as public:                  python -m tests.surface --reco
 To list the new members of classes as internal:   python -m tests.surface --internal [NAME...]"""
 SHOWN = 40
 """The most items that a report names for one kind of change."""
-HEADING = "### For programs\n\n"
+HEADING = "### Check your programs\n\n"
 CHANGELOG_WIDTH = 140
 
 
@@ -417,7 +417,7 @@ def record(found: Mapping[str, Sequence[str]]) -> None:
 
 
 def with_line(changelog: str, line: str) -> str:
-    """Returns the changelog with `line` added under "For programs" in its newest section."""
+    """Returns the changelog with `line` added under `HEADING` in its newest section."""
     before, newest, rest = re.split(r"^(## .*\n)", changelog, maxsplit=1, flags=re.MULTILINE)
     section, *older = re.split(r"^(?=## )", rest, maxsplit=1, flags=re.MULTILINE)
     if HEADING not in section:
