@@ -54,11 +54,11 @@ def exponential_times() -> Iterator[int]:
 
 def uniform_times() -> Iterator[int]:
     """Yields std::uniform_int_distribution on [-300, 900], which divides the words equally and rejects the rest."""
-    share = 0xFFFFFFFF // 1201
-    return (word // share - 300 for word in mt19937(_SEED) if word < share * 1201)
+    bucket_size = 0xFFFFFFFF // 1201
+    return (word // bucket_size - 300 for word in mt19937(_SEED) if word < bucket_size * 1201)
 
 
-def steps(seconds: int) -> Callable[[], Iterator[int]]:
+def constant_times(seconds: int) -> Callable[[], Iterator[int]]:
     return lambda: iter(lambda: seconds, None)
 
 
@@ -88,36 +88,38 @@ class Run:
     height_step: int = 1
 
     def blocks(self) -> Iterator[tuple[int, int, int]]:
-        """(iteration, height, time) of each row."""
-        time, waits = self.start_time, self.solve_times()
+        """Yields the iteration, height and time of each row."""
+        time, solve_times_left = self.start_time, self.solve_times()
         for iteration in range(1, self.iterations + 1):
             yield iteration, self.anchor_height + 1 + (iteration - 1) * self.height_step, time
-            time += next(waits)
+            time += next(solve_times_left)
 
 
+# Each run has three lines: (number, anchor bits, solve times, start time, iterations), the digest, and (first row, last
+# row).
 RUNS = [
     Run(
-        *(1, 0x1D00FFFF, steps(600), 1200, 10),
+        *(1, 0x1D00FFFF, constant_times(600), 1200, 10),
         "acdb1ecbb9bb5ecaefe12e08dfb35d4d4ff77a7fff848309e84472c6be867c9f",
         *("1 2 1200 0x1d00ffff", "10 11 6600 0x1d00ffff"),
     ),
     Run(
-        *(2, 0x1A2B3C4D, steps(600), 1200, 10),
+        *(2, 0x1A2B3C4D, constant_times(600), 1200, 10),
         "a6865d5781572faf1d2ecb5d192812bdb10662d6ccce2f6c03a99480a9091a93",
         *("1 2 1200 0x1a2b3c4d", "10 11 6600 0x1a2b3c4d"),
     ),
     Run(
-        *(3, 0x01010000, steps(600), 1200, 10),
+        *(3, 0x01010000, constant_times(600), 1200, 10),
         "9b453a955658d4ca4100708916a5abf9bff810e04a635f908c5ea91ed5227607",
         *("1 2 1200 0x01010000", "10 11 6600 0x01010000"),
     ),
     Run(
-        *(4, 0x01010000, steps(600 + HALF_LIFE_S), 174_000, 225),
+        *(4, 0x01010000, constant_times(600 + HALF_LIFE_S), 174_000, 225),
         "3203f2eb025d42dcdd1d967f23b0a5e13a39f35df7493ce86f74cc19e164922d",
         *("1 2 174000 0x01020000", "225 226 39015600 0x1d00ffff"),
     ),
     Run(
-        *(5, 0x1D00FFFF, steps(0), 0, 225),
+        *(5, 0x1D00FFFF, constant_times(0), 0, 225),
         "86f3d5d46768a3b87050e462be63297cdb29a488720db7f3218ca8bfc01ec002",
         *("1 2 0 0x1d00fec5", "225 64514 0 0x01010000"),
         height_step=288,
@@ -138,14 +140,14 @@ RUNS = [
         *("1 2 1200 0x1802aee8", "500 501 7462933 0x1d00ffff"),
     ),
     Run(
-        *(9, RECENT_BITS, steps(300), 1_234_568_190, 10),
+        *(9, RECENT_BITS, constant_times(300), 1_234_568_190, 10),
         "7a2bc4ca29a1c027d0683c9a0d42d358011e96ab8cee256b1c6b97c2aad207ae",
         *("1 2147483643 1234568190 0x1802ae16", "10 2147483652 1234570890 0x1802a6b7"),
         anchor_height=2**31 - 6,
         anchor_parent_time=1_234_567_290,
     ),
     Run(
-        *(10, RECENT_BITS, steps(900), 2_147_484_547, 10),
+        *(10, RECENT_BITS, constant_times(900), 2_147_484_547, 10),
         "fa110660ec9d0d7a63cab89bd90e2b90445a90561dba22712f1a55be063b2e86",
         *("1 9223372036854775803 2147484547 0x1802afbb", "10 9223372036854775812 2147492647 0x1802b73d"),
         anchor_height=2**63 - 6,
@@ -157,7 +159,7 @@ RUNS = [
         *("1 2 1200 0x1802aee8", "1000 1001 293713 0x1800c896"),
     ),
     Run(
-        *(12, RECENT_BITS, steps(-1), 11_200, 10_000),
+        *(12, RECENT_BITS, constant_times(-1), 11_200, 10_000),
         "04dfa99a1669b32cf113353471e36b9a407b06bd2f01d0d3645858e292582c07",
         *("1 2 11200 0x1802aee8", "10000 10001 1201 0x13643f64"),
         anchor_parent_time=10_000,
@@ -182,10 +184,10 @@ def test_asert_target_reproduces_the_published_rows(run: Run) -> None:
     assert sha256("".join(f"{row}\n" for row in rows).encode()).hexdigest() == run.digest
 
 
-ON_OUR_CHAIN = [run for run in RUNS if run.anchor_height == run.height_step == 1]
+RUNS_FROM_BLOCK_1 = [run for run in RUNS if run.anchor_height == run.height_step == 1]
 
 
-@pytest.mark.parametrize("run", ON_OUR_CHAIN, ids=lambda run: f"run{run.number:02}")
+@pytest.mark.parametrize("run", RUNS_FROM_BLOCK_1, ids=lambda run: f"run{run.number:02}")
 def test_rulebook_reproduces_the_published_rows_on_a_branch(run: Run) -> None:
     """Block 1 is the anchor, one spacing after the published parent time.
 

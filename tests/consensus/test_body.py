@@ -17,7 +17,7 @@ from tests.chain.bitcoin import HEADERS, MERKLE_TREES
 leaf_lists = st.lists(st.sampled_from([wire.sha256d(bytes([n])) for n in range(3)]), min_size=1, max_size=12)
 
 
-def doubled(leaves: list[bytes], level: int) -> list[bytes] | None:
+def duplicate_last_node(leaves: list[bytes], level: int) -> list[bytes] | None:
     """Returns the leaves with the last node of a level duplicated, or None if that node already has a sibling."""
     width = 1 << level
     nodes = -(-len(leaves) // width)
@@ -56,19 +56,19 @@ def test_duplicated_tail_is_detected_at_every_size_and_level(count: int) -> None
     root, mutated = native.merkle_root_checked(b"".join(leaves))
     assert (root, mutated) == (merkle_root(leaves), False)
     for level in range(count.bit_length()):
-        mutant = doubled(leaves, level)
+        mutant = duplicate_last_node(leaves, level)
         if mutant is not None:
             assert len(mutant) > len(leaves)
             assert native.merkle_root_checked(b"".join(mutant)) == (root, True)
 
 
 @given(st.lists(st.binary(max_size=3), min_size=1, max_size=9), st.booleans())
-def test_check_body_accepts_only_the_correct_merkle_root(extras: list[bytes], honest: bool) -> None:
-    """A block's transactions are the leaves; a wrong root is the sender's fault, whatever the transactions are."""
+def test_check_body_accepts_only_the_correct_merkle_root(extras: list[bytes], has_correct_root: bool) -> None:
+    """A wrong root is reported as such, whatever the transactions are."""
     transactions = [wire.coinbase(number, bytes(32), 0, extra + bytes(32)) for number, extra in enumerate(extras)]
-    root = wire.root_of(transactions) if honest else bytes(32)
+    root = wire.root_of(transactions) if has_correct_root else bytes(32)
     block = decode_block(wire.block(wire.header(1, bytes(32), root, 0, 0, 0), transactions))
-    if honest:
+    if has_correct_root:
         check_body(block)
     else:
         with pytest.raises(RuleError) as refused:
@@ -77,9 +77,9 @@ def test_check_body_accepts_only_the_correct_merkle_root(extras: list[bytes], ho
 
 
 def test_wrong_root_is_reported_before_mutation() -> None:
-    """If a body has both faults, the wrong root is reported: equal neighbours prove nothing about another block."""
-    twice = [wire.coinbase(1, bytes(32), 0)] * 2
-    block = decode_block(wire.block(wire.header(1, bytes(32), bytes(32), 0, 0, 0), twice))
+    """The body has both faults. With a wrong root, its duplicates prove nothing about the header's real block."""
+    duplicates = [wire.coinbase(1, bytes(32), 0)] * 2
+    block = decode_block(wire.block(wire.header(1, bytes(32), bytes(32), 0, 0, 0), duplicates))
     with pytest.raises(RuleError) as refused:
         check_body(block)
     assert refused.value.rule is Rule.MERKLE_ROOT

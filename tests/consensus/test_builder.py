@@ -32,19 +32,19 @@ def network_of(rule: str) -> Network:
 
 @settings(max_examples=examples(15))
 @given(st.sampled_from(list(RETARGET_RULES.built_in)), st.lists(st.integers(1, 40), min_size=1, max_size=14))
-def test_built_blocks_are_valid_at_any_pace_under_any_rule(rule: str, waits: list[int]) -> None:
+def test_built_blocks_are_valid_at_any_pace_under_any_rule(rule: str, solve_times: list[int]) -> None:
     """The chain accepts bits that follow the blocks' times, and the supply is exact."""
     network = network_of(rule)
     builder = ChainBuilder(network)
     chain = ReferenceChain(network.toml(), network.genesis_time + 1000)
     time = network.genesis_time
-    for sequence, wait in enumerate(waits):
-        time += wait
-        pay = ALICE.transfer(network.genesis_hash, sequence, BOB.key, 1, 2)
-        block = builder.extend(transfers=[pay], time=time)
+    for sequence, solve_time in enumerate(solve_times):
+        time += solve_time
+        transfer = ALICE.transfer(network.genesis_hash, sequence, BOB.key, 1, 2)
+        block = builder.extend(transfers=[transfer], time=time)
         assert chain.submit(block.raw) == ACCEPTED
         assert chain.tip() == builder.tip == block.hash
-    assert total(chain.state()) == supply_at(chain.specification.network, len(waits))
+    assert total(chain.state()) == supply_at(chain.specification.network, len(solve_times))
 
 
 @pytest.mark.parametrize("rule", RETARGET_RULES.built_in)

@@ -22,8 +22,8 @@ def test_driver_passes_the_conformance_case(case: Case, driver: str) -> None:
 
 
 def test_suite_has_at_least_100_uniquely_named_cases() -> None:
-    twice = [name for name, times in Counter(case.name for case in CASES).items() if times > 1]
-    assert twice == []
+    duplicates = [name for name, count in Counter(case.name for case in CASES).items() if count > 1]
+    assert duplicates == []
     assert len(CASES) >= 100
 
 

@@ -40,7 +40,7 @@ DOCUMENT = Document("consensus.md")
 PACKAGED = ("main", "test", "race", "dev")
 
 
-def integer(text: str) -> int:
+def parse_integer(text: str) -> int:
     return int(text.replace(",", ""), 0)
 
 
@@ -81,7 +81,7 @@ def test_hex_comments_name_the_correct_fields_and_values(title: str, record: obj
         if stated.startswith('"'):
             assert stated == f'"{data.decode()}"'
         elif stated:
-            assert integer(stated) == int.from_bytes(data, "little")
+            assert parse_integer(stated) == int.from_bytes(data, "little")
         if hasattr(record, name):
             assert getattr(record, name) in (data, int.from_bytes(data, "little"))
 
@@ -107,12 +107,12 @@ def test_signature_example_verifies() -> None:
 def test_target_table_matches_the_code() -> None:
     for bits, target, work in DOCUMENT.rows("Target and work", "bits", "target"):
         if work:
-            assert f"{target_from_bits(integer(bits)):064x}" == target
-            assert bits_from_target(int(target, 16)) == integer(bits)
-            assert work_from_bits(integer(bits)) == integer(work)
+            assert f"{target_from_bits(parse_integer(bits)):064x}" == target
+            assert bits_from_target(int(target, 16)) == parse_integer(bits)
+            assert work_from_bits(parse_integer(bits)) == parse_integer(work)
         else:
             with pytest.raises(DecodeError, match=target):
-                target_from_bits(integer(bits))
+                target_from_bits(parse_integer(bits))
 
 
 def test_merkle_table_matches_the_code() -> None:
@@ -128,7 +128,7 @@ def test_subsidy_table_matches_the_code() -> None:
     rows = DOCUMENT.rows("Subsidy", "height on `main`")
     assert len(rows) > 3
     for height, amount in rows:
-        assert subsidy(packaged_spec("main"), integer(height)) == integer(amount)
+        assert subsidy(packaged_spec("main"), parse_integer(height)) == parse_integer(amount)
 
 
 def test_next_bits_table_matches_the_code() -> None:
@@ -137,7 +137,7 @@ def test_next_bits_table_matches_the_code() -> None:
     assert [rule for rule, _, _ in rows] == ["asert", "bitcoin", "lwma"]
     for rule, description, expected in rows:
         known = {name: int(value) for name, value in re.findall(r"(spacing|half-life|window) (\d+)", description)}
-        bits = integer(re.findall(r"0x[0-9a-f]{8}", description)[0])
+        bits = parse_integer(re.findall(r"0x[0-9a-f]{8}", description)[0])
         first = int(re.findall(r"times of blocks (\d)", description)[0])
         times = [int(time) for time in description.rpartition(": ")[2].split(", ")]
         network = Network(
@@ -224,6 +224,7 @@ def test_rule_table_matches_the_code() -> None:
 
 @pytest.fixture(scope="module")
 def program() -> dict[str, Any]:
+    """The names that the document's Python example defines."""
     namespace: dict[str, Any] = {}
     exec(compile(DOCUMENT.block("A decoder and a miner", "python"), "docs/consensus.md", "exec"), namespace)
     return namespace
@@ -245,9 +246,10 @@ def test_documented_decoder_reads_the_example_block(program: dict[str, Any]) -> 
 
 
 def test_documented_decoder_skips_unknown_types(program: dict[str, Any]) -> None:
-    later = wire.later(9, bytes(300))
-    _, transactions = program["read_block"](BLOCK[:80] + b"\x03" + BLOCK[81:] + later)
-    assert transactions[2] == {"type": 9, "length": 300, "txid": wire.sha256d(later)}
+    future_transaction = wire.later(9, bytes(300))
+    # Byte 80 is the number of transactions.
+    _, transactions = program["read_block"](BLOCK[:80] + b"\x03" + BLOCK[81:] + future_transaction)
+    assert transactions[2] == {"type": 9, "length": 300, "txid": wire.sha256d(future_transaction)}
 
 
 def test_documented_decoder_reads_multi_byte_counts(program: dict[str, Any]) -> None:
@@ -260,9 +262,9 @@ def test_documented_miner_produces_valid_blocks(program: dict[str, Any]) -> None
     network = Network(maturity=0, allocations=((SENDER.key, 1000),))
     chain = ReferenceChain(network.toml(), network.genesis_time + 1000)
     time = network.genesis_time + 10
-    pay = SENDER.transfer(network.genesis_hash, 0, MINER.key, 5, 7)
-    first = program["mine"](network.genesis_hash, 1, time, network.genesis_bits, MINER.key, 5_000_000_007, [pay])
+    transfer = SENDER.transfer(network.genesis_hash, 0, MINER.key, 5, 7)
+    first = program["mine"](network.genesis_hash, 1, time, network.genesis_bits, MINER.key, 5_000_000_007, [transfer])
     assert chain.submit(first) == ACCEPTED
     second = program["mine"](wire.sha256d(first[:80]), 2, time + 1, network.genesis_bits, MINER.key, 5_000_000_000)
     assert chain.submit(second) == ACCEPTED
-    assert chain.account(MINER.key) == (10_000_000_012, 0)
+    assert chain.account(MINER.key) == (10_000_000_012, 0)  # two subsidies, the fee of 7 and the amount of 5

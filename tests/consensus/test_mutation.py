@@ -22,55 +22,56 @@ from tests.support.transfers import check_transfer
 ALICE, BOB = signer("alice"), signer("bob")
 NETWORK = Network(max_block_bytes=3000, allocations=((ALICE.key, 1000),))
 SPEC = spec_of(NETWORK)
-PAYS = [ALICE.transfer(NETWORK.genesis_hash, sequence, BOB.key, 1, 1, bytes(sequence)) for sequence in range(4)]
-GOOD = forge(NETWORK, "good", genesis(NETWORK), PAYS)
+TRANSFERS = [ALICE.transfer(NETWORK.genesis_hash, sequence, BOB.key, 1, 1, bytes(sequence)) for sequence in range(4)]
+VALID_BLOCK = forge(NETWORK, "good", genesis(NETWORK), TRANSFERS)
 
 
 def test_unmutated_block_is_valid() -> None:
-    block = verify_block(SPEC, GOOD.raw)
-    assert block.raw == GOOD.raw
-    assert [parse_transfer(pay) for pay in PAYS] == list(block.transactions[1:])
+    block = verify_block(SPEC, VALID_BLOCK.raw)
+    assert block.raw == VALID_BLOCK.raw
+    assert [parse_transfer(raw_transfer) for raw_transfer in TRANSFERS] == list(block.transactions[1:])
 
 
-@given(mutants(st.just(GOOD.raw)) | st.binary(max_size=400))
-def test_mutated_block_is_rejected_unless_only_free_fields_changed(data: bytes) -> None:
-    """A mutation that still passes differs only in free fields of the header, and has its own proof of work."""
+@given(mutants(st.just(VALID_BLOCK.raw)) | st.binary(max_size=400))
+def test_mutated_block_is_rejected_unless_only_its_header_changed(data: bytes) -> None:
+    """A mutated block that is still valid has the same merkle root (bytes 36 to 68) and body, and meets its target."""
     rule = broken_rule(lambda: verify_block(SPEC, data))
     if rule is None:
-        assert data[36:68] + data[80:] == GOOD.raw[36:68] + GOOD.raw[80:]
+        assert data[36:68] + data[80:] == VALID_BLOCK.raw[36:68] + VALID_BLOCK.raw[80:]
         assert wire.meets_target(data[:80], wire.target_of(int.from_bytes(data[72:76], "little")))
     else:
         assert rule.level in (Level.STRUCTURE, Level.SEMANTIC)
 
 
-@given(mutants(st.just(GOOD.raw[80:])) | st.binary(max_size=400))
+@given(mutants(st.just(VALID_BLOCK.raw[80:])) | st.binary(max_size=400))
 def test_wrong_body_never_marks_a_block_invalid(body: bytes) -> None:
-    """With a valid header, any bytes other than the true body are only the sender's fault: otherwise the first peer to
-    send garbage could make a valid block permanently invalid.
+    """A wrong body under a valid header is blamed on the sender, not on the block.
+
+    Otherwise the first peer to send garbage could make a valid block permanently invalid.
     """
-    rule = broken_rule(lambda: verify_block(SPEC, GOOD.header + body))
-    if body == GOOD.raw[80:]:
+    rule = broken_rule(lambda: verify_block(SPEC, VALID_BLOCK.header + body))
+    if body == VALID_BLOCK.raw[80:]:
         assert rule is None
     else:
         assert rule is not None
         assert rule.blame is Blame.BODY
 
 
-@given(st.lists(st.sampled_from(GOOD.transactions), max_size=8))
+@given(st.lists(st.sampled_from(VALID_BLOCK.transactions), max_size=8))
 def test_rearranged_transactions_never_mark_a_block_invalid(transactions: list[bytes]) -> None:
-    rule = broken_rule(lambda: verify_block(SPEC, GOOD.with_body(transactions)))
-    if tuple(transactions) == GOOD.transactions:
+    rule = broken_rule(lambda: verify_block(SPEC, VALID_BLOCK.with_body(transactions)))
+    if tuple(transactions) == VALID_BLOCK.transactions:
         assert rule is None
     else:
         assert rule in (Rule.MERKLE_ROOT, Rule.MERKLE_MUTATION, Rule.BLOCK_LENGTH)
 
 
-@given(mutants(st.sampled_from(PAYS)) | st.binary(max_size=300))
+@given(mutants(st.sampled_from(TRANSFERS)) | st.binary(max_size=300))
 def test_mutated_transfer_is_rejected(data: bytes) -> None:
     """A single transfer is malformed, out of bounds or badly signed, unless it is one of the originals."""
 
     rule = broken_rule(lambda: check_transfer(SPEC, data))
-    if data in PAYS:
+    if data in TRANSFERS:
         assert rule is None
     else:
         assert rule is not None
@@ -92,13 +93,13 @@ def test_proof_of_work_check_matches_the_definition(fields: HeaderFields) -> Non
 
 
 def test_oversized_block_is_rejected_before_parsing() -> None:
-    raw = GOOD.raw + bytes(8_000_000)
+    raw = VALID_BLOCK.raw + bytes(8_000_000)
     assert peak_of(lambda: broken_rule(lambda: parse_block(SPEC, raw))) < 65_536
     assert broken_rule(lambda: parse_block(SPEC, raw)) is Rule.BLOCK_LENGTH
 
 
 @given(st.integers(1, 2**64 - 1))
 def test_inflated_transaction_count_allocates_nothing(count: int) -> None:
-    raw = GOOD.header + wire.compact_size(count) + bytes(77)
+    raw = VALID_BLOCK.header + wire.compact_size(count) + bytes(77)
     assert peak_of(lambda: broken_rule(lambda: parse_block(SPEC, raw))) < 65_536
     assert broken_rule(lambda: parse_block(SPEC, raw)) is Rule.BLOCK_ENCODING

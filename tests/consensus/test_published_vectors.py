@@ -27,7 +27,7 @@ from tests.consensus.test_retarget import BITCOIN, CORE_VECTORS
 from tests.native.ed25519_vectors import EDGE_POINTS, ORDER, TAMING, EdgeCase
 from tests.native.vectors import RFC_8032, SMALL_ORDER_ENCODINGS, ZIP_215_MESSAGE
 
-KNOWN = {known.height: read_header(Reader(bytes.fromhex(known.raw))) for known in HEADERS}
+BITCOIN_HEADERS = {known.height: read_header(Reader(bytes.fromhex(known.raw))) for known in HEADERS}
 
 
 class SparseHeaders(Sequence[Header]):
@@ -39,11 +39,11 @@ class SparseHeaders(Sequence[Header]):
     def __len__(self) -> int:
         return max(self._known) + 1
 
-    def __getitem__(self, place: Any) -> Any:
-        return self._known[place if place >= 0 else len(self) + place]
+    def __getitem__(self, index: Any) -> Any:
+        return self._known[index if index >= 0 else len(self) + index]
 
 
-def bare(time: int, bits: int) -> Header:
+def bare_header(time: int, bits: int) -> Header:
     return Header(b"", 1, b"", b"", time, bits, 0)
 
 
@@ -52,7 +52,7 @@ def bare(time: int, bits: int) -> Header:
 
 def test_bitcoin_headers_have_their_hashes_and_valid_work() -> None:
     for known in HEADERS:
-        header = KNOWN[known.height]
+        header = BITCOIN_HEADERS[known.height]
         assert (header.hash[::-1].hex(), header.raw.hex()) == (known.hash, known.raw)
         check_proof_of_work(BITCOIN, header)
         with pytest.raises(BrokenRuleError, match="high-hash"):
@@ -67,26 +67,26 @@ def test_merkle_roots_match_bitcoin_blocks() -> None:
 
 
 def test_compact_targets_match_bitcoin_core_vectors() -> None:
-    for bits, target, again in SET_COMPACT:
+    for bits, target, canonical_bits in SET_COMPACT:
         assert target_of(bits) == target
-        assert bits_of(target) == again
+        assert bits_of(target) == canonical_bits
     for bits in (*ZERO, *ZERO_WITH_SIGN, *NEGATIVE, *OVERFLOW):
         with pytest.raises(BrokenRuleError, match="bad-bits-encoding"):
             target_of(bits)
 
 
 def test_retargeting_matches_bitcoin_core_vectors() -> None:
-    for height, first, last, bits, due in CORE_VECTORS:
-        branch = SparseHeaders({height - 2015: bare(first, bits), height: bare(last, bits)})
-        assert next_bits(BITCOIN, branch) == due
+    for height, first, last, bits, expected_bits in CORE_VECTORS:
+        branch = SparseHeaders({height - 2015: bare_header(first, bits), height: bare_header(last, bits)})
+        assert next_bits(BITCOIN, branch) == expected_bits
 
 
 @pytest.mark.parametrize("first", [0, 30240, 32256, 864864])
 def test_retargeting_matches_bitcoin_history(first: int) -> None:
-    """Real windows, and the bits that the network put into the block after each."""
+    """Each case is a real window of 2,016 blocks. The result must equal the bits of Bitcoin's next block."""
     last = first + 2015
-    branch = SparseHeaders({first: KNOWN[first], last: KNOWN[last]})
-    assert next_bits(BITCOIN, branch) == (KNOWN[last + 1].bits if first else 0x1D00FFFF)
+    branch = SparseHeaders({first: BITCOIN_HEADERS[first], last: BITCOIN_HEADERS[last]})
+    assert next_bits(BITCOIN, branch) == (BITCOIN_HEADERS[last + 1].bits if first else 0x1D00FFFF)
 
 
 # --- aserti3-2d
@@ -102,10 +102,10 @@ def test_asert_reproduces_every_published_row(run: Run) -> None:
         spacing_s=SPACING_S,
         half_life_s=HALF_LIFE_S,
     )
-    anchor = bare(run.anchor_parent_time + SPACING_S, run.anchor_bits)
+    anchor = bare_header(run.anchor_parent_time + SPACING_S, run.anchor_bits)
     rows = []
     for iteration, height, time in run.blocks():
-        branch = SparseHeaders({1: anchor, 1 + height - run.anchor_height: bare(time, 0)})
+        branch = SparseHeaders({1: anchor, 1 + height - run.anchor_height: bare_header(time, 0)})
         rows.append(f"{iteration} {height} {time} 0x{next_bits(network, branch):08x}\n")
     assert sha256("".join(rows).encode()).hexdigest() == run.digest
 

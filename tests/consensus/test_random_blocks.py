@@ -31,13 +31,25 @@ from tests.support.undo import encode_undo
 
 SIGNERS = [signer(f"person {number}") for number in range(6)]
 NETWORKS = [Network(maturity=each, initial_subsidy=5, halving_interval=2, max_block_bytes=3000) for each in range(3)]
-IN_A_TRANSFER = ("sequence", "balance", "last sequence", "overflow", "memo", "signature")
-FAULTS = (*IN_A_TRANSFER, "height", "amount", "extra", "no coinbase", "two coinbases", "type", "root", "cut", "length")
+TRANSFER_FAULTS = ("sequence", "balance", "last sequence", "overflow", "memo", "signature")
+FAULTS = (
+    *TRANSFER_FAULTS,
+    "height",
+    "amount",
+    "extra",
+    "no coinbase",
+    "two coinbases",
+    "type",
+    "root",
+    "cut",
+    "length",
+)
 NATIVE_FUNCTIONS = (
     *("Table", "look_up", "apply_transfers", "transfers_in_bounds"),
     *("transaction_types", "transaction_offsets", "transfer_rows"),
 )
 Result = str | tuple[dict[bytes, Account], bytes]
+"""The code of the broken rule, or the accounts after the block and its undo record."""
 
 
 def random_state(rng: Random, network: Network) -> specified.State:
@@ -56,53 +68,55 @@ def random_transfers(
     """Returns random transfers, the accounts that they name, and the sum of their fees."""
     balances = Counter({key: each.balance for key, each in state.accounts.items()})
     sequences = Counter({key: each.sequence for key, each in state.accounts.items()})
-    faults = [fault] * (fault in IN_A_TRANSFER) + [""] * rng.randrange(5)
-    raws, named, fees = [], [], 0
-    for wrong in rng.sample(faults, len(faults)):
+    faults = [fault] * (fault in TRANSFER_FAULTS) + [""] * rng.randrange(5)
+    raws, touched_keys, fees = [], [], 0
+    for transfer_fault in rng.sample(faults, len(faults)):
         sender, recipient = rng.choice(SIGNERS), rng.choice(SIGNERS).key
-        has, sequence = balances[sender.key], sequences[sender.key]
-        fee = rng.randint(0, has)
-        amount = rng.choice((0, has - fee, rng.randint(0, has - fee)))
+        balance, sequence = balances[sender.key], sequences[sender.key]
+        fee = rng.randint(0, balance)
+        amount = rng.choice((0, balance - fee, rng.randint(0, balance - fee)))
         fields = {
             "sequence": (sequence ^ 1 << rng.choice((0, 32, 63)), recipient, amount, fee),
             "last sequence": (2**64 - 1, recipient, amount, fee),
-            "balance": (sequence, recipient, rng.choice((has + 1, 2**64 - 1)) - fee, fee),
+            "balance": (sequence, recipient, rng.choice((balance + 1, 2**64 - 1)) - fee, fee),
             "overflow": (sequence, recipient, 2**64 - 1 - fee, fee + 1),
-        }.get(wrong, (sequence, recipient, amount, fee))
-        raw = sender.transfer(network.genesis_hash, *fields, bytes(513 if wrong == "memo" else rng.choice((0, 9))))
-        raws.append(raw[:-32] + bytes(32) if wrong == "signature" else raw)
+        }.get(transfer_fault, (sequence, recipient, amount, fee))
+        raw = sender.transfer(
+            network.genesis_hash, *fields, bytes(513 if transfer_fault == "memo" else rng.choice((0, 9)))
+        )
+        raws.append(raw[:-32] + bytes(32) if transfer_fault == "signature" else raw)
         balances[sender.key] -= amount + fee
         balances[recipient] += amount
         sequences[sender.key] += 1
-        named += sender.key, recipient
+        touched_keys += sender.key, recipient
         fees += fee
-    return raws, named, fees
+    return raws, touched_keys, fees
 
 
 def random_block(rng: Random, network: Network, state: specified.State, fault: str) -> tuple[bytes, list[bytes]]:
     """Returns a random block, and the accounts that it touches."""
     raws, touched, fees = random_transfers(rng, network, state, fault)
     height, miner = state.height + 1, rng.choice(SIGNERS).key
-    due = network.subsidy(height) + fees
+    reward_amount = network.subsidy(height) + fees
     extra = bytes(133 if fault == "extra" else 32)
-    raws.insert(0, wire.coinbase(height ^ (fault == "height"), miner, due ^ (fault == "amount"), extra))
+    raws.insert(0, wire.coinbase(height ^ (fault == "height"), miner, reward_amount ^ (fault == "amount"), extra))
     raws = {
         "no coinbase": [SIGNERS[0].transfer(network.genesis_hash, 7, miner, 1), *raws[1:]],
-        "two coinbases": [*raws, wire.coinbase(height, miner, due + 1)],
+        "two coinbases": [*raws, wire.coinbase(height, miner, reward_amount + 1)],
         "type": [*raws, wire.later(9, bytes(152))],
     }.get(fault, raws)
     root = bytes(32) if fault == "root" else wire.root_of(raws)
     raw = wire.block(wire.solve(1, network.genesis_hash, root, GENESIS_TIME, network.genesis_bits), raws)
-    credit = matured(state, network.maturity) if network.maturity else Reward(miner, due)
+    credit = matured_reward(state, network.maturity) if network.maturity else Reward(miner, reward_amount)
     touched += [credit.recipient] if credit and credit.amount else []
     return {"cut": raw[:-1], "length": raw + bytes(3000)}.get(fault, raw), touched
 
 
-def matured(state: specified.State, maturity: int) -> Reward | None:
+def matured_reward(state: specified.State, maturity: int) -> Reward | None:
     return Reward(*state.rewards[0]) if 0 < maturity <= state.height else None
 
 
-def by_specification(network: SpecifiedNetwork, state: specified.State, raw: bytes, touched: list[bytes]) -> Result:
+def specification_result(network: SpecifiedNetwork, state: specified.State, raw: bytes, touched: list[bytes]) -> Result:
     try:
         validate_block(network, raw, state.height + 1)
         after = specified.apply_block(network, state, decode_block(network, raw, state.height + 1))
@@ -112,15 +126,18 @@ def by_specification(network: SpecifiedNetwork, state: specified.State, raw: byt
     return {key: Account(*each) for key, each in after.accounts.items()}, encode_undo(undo)
 
 
-def by_package(spec: ChainSpec, state: specified.State, raw: bytes, *, in_a_row: bool = False) -> Result:
-    """Connects the block with the package. Half of the accounts are in a layer's table, and half in the store below."""
+def package_result(spec: ChainSpec, state: specified.State, raw: bytes, *, as_empty_block: bool = False) -> Result:
+    """Connects the block with the package. Half of the accounts are in a layer's table, and half in the store below.
+
+    With `as_empty_block`, a block without transfers goes through the fast path `EmptyBlocks`.
+    """
     accounts = [(key, Account(*each)) for key, each in state.accounts.items()]
     layer, after = AccountLayer(Accounts(dict(accounts[::2]))), Accounts(dict(accounts))
     layer.changes.update(accounts[1::2])
-    height, reward = state.height + 1, matured(state, spec.maturity)
+    height, reward = state.height + 1, matured_reward(state, spec.maturity)
     try:
         block = verify_block(spec, raw, height)
-        if in_a_row and block.count == 1:
+        if as_empty_block and block.count == 1:
             blocks = EmptyBlocks(spec, layer)
             undo, changes = blocks.connect(block, height, reward), blocks.changes
         else:
@@ -134,19 +151,22 @@ def by_package(spec: ChainSpec, state: specified.State, raw: bytes, *, in_a_row:
 
 @pytest.mark.parametrize("count", [300, pytest.param(100_000, marks=[pytest.mark.long, pytest.mark.timeout(3600)])])
 def test_core_reference_and_specification_agree(count: int) -> None:
+    """Blocks with an even seed are valid, and each of the others has one fault."""
     networks = [(each, spec_of(each), read_network(each.toml())) for each in NETWORKS]
-    seen = Counter[str]()
+    outcomes = Counter[str]()
     for seed in range(count):
         rng = Random(seed)
-        network, spec, written = rng.choice(networks)
+        network, spec, specified_network = rng.choice(networks)
         state = random_state(rng, network)
         raw, touched = random_block(rng, network, state, rng.choice(FAULTS) if seed % 2 else "")
-        expected = by_specification(written, state, raw, touched)
-        assert by_package(spec, state, raw) == by_package(spec, state, raw, in_a_row=True) == expected, seed
+        expected = specification_result(specified_network, state, raw, touched)
+        assert package_result(spec, state, raw) == package_result(spec, state, raw, as_empty_block=True) == expected, (
+            seed
+        )
         with pytest.MonkeyPatch.context() as patch:
             for name in NATIVE_FUNCTIONS:
                 patch.setattr(native, name, getattr(reference, name))
-            assert by_package(spec, state, raw) == expected, seed
-        seen[expected if isinstance(expected, str) else "valid"] += 1
-    assert seen.pop("valid") == count // 2
-    assert len(seen) >= len(FAULTS), seen  # two transfers can also be equal by chance
+            assert package_result(spec, state, raw) == expected, seed
+        outcomes[expected if isinstance(expected, str) else "valid"] += 1
+    assert outcomes.pop("valid") == count // 2
+    assert len(outcomes) >= len(FAULTS), outcomes  # two transfers can also be equal by chance

@@ -21,20 +21,20 @@ CLOCK = NETWORK.genesis_time + 10_000
 
 
 @st.composite
-def trees(draw: st.DrawFn, bad: bool = False) -> list[Forged]:
-    """Generates a tree of blocks, parents first. If `bad` is set, some coinbases claim one unit too much."""
+def trees(draw: st.DrawFn, with_invalid: bool = False) -> list[Forged]:
+    """Generates a tree of blocks, parents first. If `with_invalid` is set, some coinbases claim one unit too much."""
     blocks = [genesis(NETWORK)]
     for number in range(draw(st.integers(1, 12))):
         parent = draw(st.sampled_from(blocks[-4:]))
         claim = None
-        if bad and draw(st.integers(0, 4)) == 0:
+        if with_invalid and draw(st.integers(0, 4)) == 0:
             claim = NETWORK.subsidy(parent.height + 1) + 1
         miner = draw(st.sampled_from([ALICE.key, BOB.key]))
         blocks.append(forge(NETWORK, f"b{number}", parent, miner=miner, claim=claim))
     return blocks[1:]
 
 
-def fresh() -> ReferenceChain:
+def new_chain() -> ReferenceChain:
     return ReferenceChain(NETWORK.toml(), CLOCK)
 
 
@@ -42,7 +42,7 @@ def fresh() -> ReferenceChain:
 @given(trees())
 def test_tip_is_the_first_highest_block_when_parents_arrive_first(blocks: list[Forged]) -> None:
     """Every valid block is accepted; the tip is the highest, the first seen of equals; the supply is exact."""
-    chain = fresh()
+    chain = new_chain()
     best = genesis(NETWORK)
     for block in blocks:
         assert chain.submit(block.raw) == ACCEPTED
@@ -56,7 +56,7 @@ def test_tip_is_the_first_highest_block_when_parents_arrive_first(blocks: list[F
 @given(trees(), st.data())
 def test_tip_is_a_highest_block_in_any_arrival_order(blocks: list[Forged], data: st.DataObject) -> None:
     """In whatever order the blocks arrive, all are accepted in the end."""
-    chain = fresh()
+    chain = new_chain()
     for block in data.draw(st.permutations(blocks)):
         assert chain.submit(block.raw) in (ACCEPTED, pending("prev-blk-not-found"))
     for block in blocks:
@@ -66,15 +66,16 @@ def test_tip_is_a_highest_block_in_any_arrival_order(blocks: list[Forged], data:
 
 
 @settings(max_examples=examples(50))
-@given(trees(bad=True))
+@given(trees(with_invalid=True))
 def test_active_chain_never_contains_an_invalid_block(blocks: list[Forged]) -> None:
     """The tip is the highest block whose ancestors are all valid; children of invalid blocks are rejected."""
-    chain = fresh()
+    chain = new_chain()
     is_valid = {genesis(NETWORK).hash: True}
     best = genesis(NETWORK)
     for block in blocks:
-        claim = int.from_bytes(block.transactions[0][37:45], "little")
+        claim = int.from_bytes(block.transactions[0][37:45], "little")  # the coinbase's amount
         is_valid[block.hash] = is_valid[block.header[4:36]] and claim == NETWORK.subsidy(block.height)
+        # An invalid block may be accepted at first, because its amount is checked only when it is connected.
         verdict = chain.submit(block.raw)
         if is_valid[block.hash]:
             assert verdict == ACCEPTED
@@ -92,19 +93,19 @@ def test_active_chain_never_contains_an_invalid_block(blocks: list[Forged]) -> N
 @settings(max_examples=examples(30))
 @given(trees(), st.data())
 def test_invalidate_then_reconsider_restores_the_tip_and_state(blocks: list[Forged], data: st.DataObject) -> None:
-    chain = fresh()
+    chain = new_chain()
     for block in blocks:
         chain.submit(block.raw)
     tip, state = chain.tip(), chain.state()
-    victim = data.draw(st.sampled_from(blocks))
-    chain.invalidate(victim.hash)
-    assert victim.hash not in {node.header.hash for node in chain.specification.tip.branch()}
-    chain.reconsider(victim.hash)
+    invalidated = data.draw(st.sampled_from(blocks))
+    chain.invalidate(invalidated.hash)
+    assert invalidated.hash not in {node.header.hash for node in chain.specification.tip.branch()}
+    chain.reconsider(invalidated.hash)
     assert (chain.tip(), chain.state()) == (tip, state)
 
 
 def test_future_block_connects_when_the_clock_advances() -> None:
-    chain = fresh()
+    chain = new_chain()
     early = forge(NETWORK, "early", genesis(NETWORK), time=CLOCK + NETWORK.max_future_s + 1)
     assert chain.submit(early.raw) == pending("time-too-new")
     chain.set_clock(CLOCK + 1)
@@ -114,4 +115,4 @@ def test_future_block_connects_when_the_clock_advances() -> None:
 def test_block_of_another_network_does_not_connect() -> None:
     other = replace(NETWORK, genesis_message="another chain")
     block = forge(other, "b", genesis(other))
-    assert fresh().submit(block.raw) == pending("prev-blk-not-found")
+    assert new_chain().submit(block.raw) == pending("prev-blk-not-found")

@@ -26,8 +26,8 @@ BITCOIN = Network(
     retarget="bitcoin", spacing_s=600, genesis_bits=0x1D00FFFF, pow_limit=2**224 - 1, genesis_time=1_231_006_505
 )
 T0 = 1_700_000_000
-EASY = 0x207FFFFF
-MIDDLE = 0x1F0FFFFF
+EASY_BITS = 0x207FFFFF
+MEDIUM_BITS = 0x1F0FFFFF
 
 
 def rulebook_of(network: Network) -> Rulebook:
@@ -39,33 +39,35 @@ def rulebook_of(network: Network) -> Rulebook:
 
 @pytest.mark.parametrize("rule", RETARGET_RULES.built_in)
 def test_block_1_has_the_genesis_bits(rule: str) -> None:
-    network = Network(retarget=rule, genesis_bits=MIDDLE)
+    network = Network(retarget=rule, genesis_bits=MEDIUM_BITS)
     for late in (0, 1, 10**9):
-        assert rulebook_of(network).next_bits(timed_branch([T0 + late], MIDDLE)) == MIDDLE
+        assert rulebook_of(network).next_bits(timed_branch([T0 + late], MEDIUM_BITS)) == MEDIUM_BITS
 
 
 @given(
     st.sampled_from(list(RETARGET_RULES.built_in)),
     st.integers(1, 1000),
     st.lists(st.integers(-7200, 100_000), min_size=1, max_size=14),
-    st.sampled_from([0x01010000, 0x03123456, 0x1D00FFFF, MIDDLE, EASY]),
+    st.sampled_from([0x01010000, 0x03123456, 0x1D00FFFF, MEDIUM_BITS, EASY_BITS]),
 )
-def test_next_bits_are_canonical_and_within_the_limit(rule: str, spacing_s: int, waits: list[int], bits: int) -> None:
+def test_next_bits_are_canonical_and_within_the_limit(
+    rule: str, spacing_s: int, solve_times: list[int], bits: int
+) -> None:
     """For any times, the bits are a canonical encoding of a target from 1 to pow_limit."""
     params = {"window": 4} if rule in ("bitcoin", "lwma", "bip54") else {}
     network = Network(retarget=rule, retarget_params=params, spacing_s=spacing_s, genesis_bits=bits)
     times = [T0]
-    for wait in waits:
-        times.append(max(0, times[-1] + wait))
-    demanded = rulebook_of(network).next_bits(timed_branch(times, bits))
-    assert 1 <= target_from_bits(demanded) <= network.pow_limit
-    assert bits_from_target(target_from_bits(demanded)) == demanded
+    for solve_time in solve_times:
+        times.append(max(0, times[-1] + solve_time))
+    next_bits = rulebook_of(network).next_bits(timed_branch(times, bits))
+    assert 1 <= target_from_bits(next_bits) <= network.pow_limit
+    assert bits_from_target(target_from_bits(next_bits)) == next_bits
 
 
 def test_fixed_rule_never_changes_the_bits() -> None:
-    network = Network(retarget="fixed", genesis_bits=MIDDLE)
+    network = Network(retarget="fixed", genesis_bits=MEDIUM_BITS)
     for times in ([T0], [T0, T0 + 1], [T0, T0 + 10**8, T0 + 2 * 10**8]):
-        assert rulebook_of(network).next_bits(timed_branch(times, MIDDLE)) == MIDDLE
+        assert rulebook_of(network).next_bits(timed_branch(times, MEDIUM_BITS)) == MEDIUM_BITS
 
 
 # --- asert
@@ -81,7 +83,10 @@ def test_fixed_rule_never_changes_the_bits() -> None:
 def test_asert_approximates_the_exponential(
     thousandths: int, height_delta: int, spacing_s: int, half_life_s: int, anchor: int
 ) -> None:
-    """The polynomial is within 0.013 % of 2^x (the specification's bound), the exponent within 2^-16 of x."""
+    """The chain lags its schedule by x half-lives, given in thousandths, so the target should grow by 2^x.
+
+    The polynomial is within 0.013 % of 2^x, which is the specification's bound. The exponent is within 2^-16 of x.
+    """
     schedule = spacing_s * (height_delta + 1)
     lag = thousandths * half_life_s // 1000
     target = asert_target(anchor, schedule + lag, height_delta, spacing_s, half_life_s, 2**256 - 1)
@@ -131,31 +136,31 @@ def test_asert_divides_towards_zero() -> None:
 
 CORE_VECTORS = [
     # Bitcoin Core, src/test/pow_tests.cpp: (height, first time of the window, last time, bits, next bits)
-    (32255, 1261130161, 1262152739, 0x1D00FFFF, 0x1D00D86A),  # no constraint
+    (32255, 1261130161, 1262152739, 0x1D00FFFF, 0x1D00D86A),  # no limit applies
     (2015, 1231006505, 1233061996, 0x1D00FFFF, 0x1D00FFFF),  # pow_limit
-    (68543, 1279008237, 1279297671, 0x1C05A3F4, 0x1C0168FD),  # a fourth of the time at least
-    (46367, 1263163443, 1269211443, 0x1C387F6F, 0x1D00E1FD),  # four times the time at most
+    (68543, 1279008237, 1279297671, 0x1C05A3F4, 0x1C0168FD),  # the timespan is clamped to a quarter
+    (46367, 1263163443, 1269211443, 0x1C387F6F, 0x1D00E1FD),  # the timespan is clamped to four times
 ]
 
 
-@pytest.mark.parametrize(("height", "first", "last", "bits", "demanded"), CORE_VECTORS)
+@pytest.mark.parametrize(("height", "first", "last", "bits", "next_bits"), CORE_VECTORS)
 def test_bitcoin_rule_matches_bitcoin_core_vectors(
-    height: int, first: int, last: int, bits: int, demanded: int
+    height: int, first: int, last: int, bits: int, next_bits: int
 ) -> None:
     branch = SparseBranch({height - 2015: bare_header(first, bits), height: bare_header(last, bits)})
-    assert rulebook_of(BITCOIN).next_bits(branch) == demanded
+    assert rulebook_of(BITCOIN).next_bits(branch) == next_bits
 
 
-KNOWN: dict[int, Header] = {known.height: decode_header(bytes.fromhex(known.raw)) for known in HEADERS}
+BITCOIN_HEADERS: dict[int, Header] = {known.height: decode_header(bytes.fromhex(known.raw)) for known in HEADERS}
 
 
 @pytest.mark.parametrize("first", [0, 30240, 32256, 864864])
 def test_bitcoin_rule_matches_bitcoin_history(first: int) -> None:
-    """Real windows, and the bits that the network put into the block after each."""
+    """Each case is a real window of 2,016 blocks. The result must equal the bits of Bitcoin's next block."""
     last = first + 2015
-    branch = SparseBranch({first: KNOWN[first], last: KNOWN[last]})
-    demanded = rulebook_of(BITCOIN).next_bits(branch)
-    assert demanded == (KNOWN[last + 1].bits if first else 0x1D00FFFF)
+    branch = SparseBranch({first: BITCOIN_HEADERS[first], last: BITCOIN_HEADERS[last]})
+    next_bits = rulebook_of(BITCOIN).next_bits(branch)
+    assert next_bits == (BITCOIN_HEADERS[last + 1].bits if first else 0x1D00FFFF)
 
 
 # --- bip54
@@ -197,25 +202,25 @@ def test_time_warp_attack_works_on_bitcoin_but_not_on_bip54() -> None:
 
 
 def test_lwma_keeps_the_bits_if_blocks_are_on_time() -> None:
-    rulebook = rulebook_of(Network(retarget="lwma", genesis_bits=MIDDLE))
-    assert rulebook.next_bits(timed_branch(range(T0, T0 + 700, 10), MIDDLE)) == MIDDLE
+    rulebook = rulebook_of(Network(retarget="lwma", genesis_bits=MEDIUM_BITS))
+    assert rulebook.next_bits(timed_branch(range(T0, T0 + 700, 10), MEDIUM_BITS)) == MEDIUM_BITS
 
 
 def test_lwma_window_is_60_by_default() -> None:
     """The rule applies from 60 solve times after block 1, and not before; genesis' time does not count."""
-    rulebook = rulebook_of(Network(retarget="lwma", genesis_bits=MIDDLE))
+    rulebook = rulebook_of(Network(retarget="lwma", genesis_bits=MEDIUM_BITS))
     fast = [0, *range(T0, T0 + 61 * 5, 5)]
-    assert rulebook.next_bits(timed_branch(fast[:61], MIDDLE)) == MIDDLE
-    half = bits_from_target(target_from_bits(MIDDLE) // 2)
-    assert rulebook.next_bits(timed_branch(fast, MIDDLE)) == half
+    assert rulebook.next_bits(timed_branch(fast[:61], MEDIUM_BITS)) == MEDIUM_BITS
+    half = bits_from_target(target_from_bits(MEDIUM_BITS) // 2)
+    assert rulebook.next_bits(timed_branch(fast, MEDIUM_BITS)) == half
 
 
 def test_lwma_weights_the_latest_solve_time_most() -> None:
-    rulebook = rulebook_of(Network(retarget="lwma", retarget_params={"window": 3}, genesis_bits=MIDDLE))
-    slow_first = timed_branch([0, T0, T0 + 30, T0 + 40, T0 + 50], MIDDLE)
-    slow_last = timed_branch([0, T0, T0 + 10, T0 + 20, T0 + 50], MIDDLE)
+    rulebook = rulebook_of(Network(retarget="lwma", retarget_params={"window": 3}, genesis_bits=MEDIUM_BITS))
+    slow_first = timed_branch([0, T0, T0 + 30, T0 + 40, T0 + 50], MEDIUM_BITS)
+    slow_last = timed_branch([0, T0, T0 + 10, T0 + 20, T0 + 50], MEDIUM_BITS)
     first, last = (target_from_bits(rulebook.next_bits(branch)) for branch in (slow_first, slow_last))
-    middle = target_from_bits(MIDDLE)
+    middle = target_from_bits(MEDIUM_BITS)
     assert first == target_from_bits(bits_from_target(middle * 80 // 60))  # 1*30 + 2*10 + 3*10
     assert last == target_from_bits(bits_from_target(middle * 120 // 60))  # 1*10 + 2*10 + 3*30
 
@@ -224,7 +229,7 @@ def test_lwma_weights_the_latest_solve_time_most() -> None:
 
 
 @pytest.mark.parametrize(
-    ("rule", "params", "line"),
+    ("rule", "params", "message"),
     [
         ("asert", {"window": 5}, "retarget rule 'asert' takes no parameter 'window'"),
         ("fixed", {"bits": 5}, "retarget rule 'fixed' takes no parameter 'bits'"),
@@ -234,8 +239,8 @@ def test_lwma_weights_the_latest_solve_time_most() -> None:
         ("lwma", {"window": -60}, "retarget parameter window must be at least 2"),
     ],
 )
-def test_invalid_parameters_are_refused(rule: str, params: dict[str, int], line: str) -> None:
-    with pytest.raises(ConfigError, match=line):
+def test_invalid_parameters_are_refused(rule: str, params: dict[str, int], message: str) -> None:
+    with pytest.raises(ConfigError, match=message):
         rulebook_of(Network(retarget=rule, retarget_params=params))
 
 
@@ -243,8 +248,10 @@ def test_bitcoin_window_under_four_seconds_is_refused() -> None:
     """With 2 blocks of 1 s, a window's time could be clamped to 0 s, and the target would be 0."""
     with pytest.raises(ConfigError, match="window times spacing_s must be at least 4 s"):
         rulebook_of(Network(retarget="bitcoin", retarget_params={"window": 2}, spacing_s=1))
-    shortest = rulebook_of(Network(retarget="bitcoin", retarget_params={"window": 4}, spacing_s=1, genesis_bits=MIDDLE))
-    no_time = timed_branch([T0] * 4, MIDDLE)
-    assert target_from_bits(shortest.next_bits(no_time)) == target_from_bits(
-        bits_from_target(target_from_bits(MIDDLE) // 4)
+    shortest = rulebook_of(
+        Network(retarget="bitcoin", retarget_params={"window": 4}, spacing_s=1, genesis_bits=MEDIUM_BITS)
+    )
+    instant_blocks = timed_branch([T0] * 4, MEDIUM_BITS)
+    assert target_from_bits(shortest.next_bits(instant_blocks)) == target_from_bits(
+        bits_from_target(target_from_bits(MEDIUM_BITS) // 4)
     )

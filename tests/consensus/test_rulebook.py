@@ -56,7 +56,7 @@ def shortest(chain_work: int, height: int) -> int:
 
 
 @pytest.fixture(params=[("Double", "Shortest"), ("double_bits", "shortest")], ids=["classes", "functions"])
-def installed(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> None:
+def installed_rules(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> None:
     """Two entry points as an installed package would declare them."""
 
     def entry_points(group: str) -> list[EntryPoint]:
@@ -77,11 +77,11 @@ NETWORK = Network(retarget="double-v1", retarget_params={"base": 500}, fork_choi
 
 
 def check_plugin_rules(rulebook: Rulebook) -> None:
-    assert rulebook.next_bits(timed_branch([1, 2, 3], 0)) == 502
+    assert rulebook.next_bits(timed_branch([1, 2, 3], 0)) == 502  # the parameter `base` plus the height of the tip
     assert rulebook.weight(1000, 7) == -7
 
 
-@pytest.mark.usefixtures("installed")
+@pytest.mark.usefixtures("installed_rules")
 def test_rules_are_loaded_from_installed_packages() -> None:
     check_plugin_rules(Rulebook(spec_of(NETWORK)))
 
@@ -96,7 +96,7 @@ def test_genesis_commits_to_the_name_of_a_plugin_rule() -> None:
     assert b'"rule":"double-v1"' in spec_of(NETWORK).canonical()
 
 
-@pytest.mark.usefixtures("installed")
+@pytest.mark.usefixtures("installed_rules")
 def test_unknown_rule_error_lists_the_known_rules() -> None:
     with pytest.raises(
         ConfigError, match="retarget rule 'dgw' is unknown; there are asert, fixed, bitcoin, lwma, bip54, double-v1"
@@ -115,13 +115,13 @@ def test_built_in_fork_choice_rules_refuse_parameters(rule: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("parameters", "complaint"),
+    ("parameters", "message"),
     [
         ({"bass": 500}, "chain spec 'story': retarget rule 'double-v1' takes no parameter 'bass'"),
         ({"base": 0}, "chain spec 'story': retarget parameter base must be at least 1"),
         ({}, "chain spec 'story': double-v1 needs a base"),
     ],
 )
-def test_parameters_of_a_plugin_rule_are_checked(parameters: dict[str, int], complaint: str) -> None:
-    with pytest.raises(ConfigError, match=complaint):
+def test_parameters_of_a_plugin_rule_are_checked(parameters: dict[str, int], message: str) -> None:
+    with pytest.raises(ConfigError, match=message):
         Rulebook(spec_of(Network(retarget="double-v1", retarget_params=parameters)), PLUGINS)

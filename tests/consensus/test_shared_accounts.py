@@ -37,20 +37,23 @@ def sha256d(data: bytes) -> bytes:
 
 KEYS = [SigningKey(bytes((number,)) * 32) for number in range(1, 5)]
 MEMBERS = [bytes(key.verify_key) for key in KEYS]
-SECRET = bytes(range(32))
+PREIMAGE = bytes(range(32))
 LOCKED_UNTIL = 3
 CONDITION = b"".join(
     [
         b"\0\2",
         b"\2\3" + b"".join(MEMBERS[:3]) + struct.pack("<BIB", 1, LOCKED_UNTIL, 0),  # two of three, from block 3 on
-        b"\1\1" + MEMBERS[3] + struct.pack("<BIB", 0, 0, 1) + sha256(SECRET).digest(),  # the fourth, with the secret
+        b"\1\1"
+        + MEMBERS[3]
+        + struct.pack("<BIB", 0, 0, 1)
+        + sha256(PREIMAGE).digest(),  # the fourth key and a hash lock
     ]
 )
 ACCOUNT = sha256d(b"pychain/condition/v1" + CONDITION)
 
 
 def spend(
-    way: int = 0,
+    path: int = 0,
     signers: tuple[int, ...] = (0, 2),
     keys: tuple[int, ...] | None = None,
     *,
@@ -60,39 +63,43 @@ def spend(
     amount: int = 10,
     bits: int | None = None,
     domain: bytes = b"pychain/conditional/v1",
-    chain: bytes = ADOPTED.genesis_hash,
+    genesis_hash: bytes = ADOPTED.genesis_hash,
 ) -> bytes:
-    """Builds a transfer. `signers` are the key positions that it claims, and `keys` are the keys that actually sign."""
+    """Builds a transfer from the multisig account, which is valid by default.
+
+    `path` is the number of the spending path. `signers` are the key positions that the transfer claims, and `keys` are
+    the keys that actually sign. `bits` overrides the bitmap of the signers.
+    """
     keys = signers if keys is None else keys
-    rest = struct.pack("<Q32sQQH", sequence, ALICE.key, amount, 1, 0) + condition + bytes((way,))
+    rest = struct.pack("<Q32sQQH", sequence, ALICE.key, amount, 1, 0) + condition + bytes((path,))
     body = struct.pack("<BH", 2, len(rest) + 2 + 64 * len(keys) + len(preimage)) + rest
     signer_bits = sum(1 << position for position in signers) if bits is None else bits
-    signatures = [KEYS[key].sign(domain + chain + body).signature for key in keys]
+    signatures = [KEYS[key].sign(domain + genesis_hash + body).signature for key in keys]
     return body + struct.pack("<H", signer_bits) + b"".join(signatures) + preimage
 
 
-def near_misses() -> Iterator[tuple[str, bytes]]:
-    """Yields transfers for block 3 that each have one error, with the code of the rule that each breaks."""
-    good, other = spend(), spend(1, (0,), (3,), preimage=SECRET)
+def invalid_transfers() -> Iterator[tuple[str, bytes]]:
+    """Yields transfers for block 3 that each have one error, with the code of the broken rule. "*" means any code."""
+    multisig_spend, hash_lock_spend = spend(), spend(1, (0,), (3,), preimage=PREIMAGE)
     for position in range(3):
         yield "bad-tx-witness", spend(signers=(position,))
     yield "bad-tx-witness", spend(signers=(0, 1, 2))
     yield "bad-tx-witness", spend(signers=(0, 2), keys=(0, 1, 2))
-    for wrong in ((2, 0), (0, 1), (0, 3), (1, 2), (0, 0)):
-        yield "bad-tx-signature", spend(keys=wrong)
+    for wrong_keys in ((2, 0), (0, 1), (0, 3), (1, 2), (0, 0)):
+        yield "bad-tx-signature", spend(keys=wrong_keys)
     for bits in (0, 0b1, 0b111, 0b1001, 0x8001, 0xFFFF):
         yield "bad-tx-witness", spend(bits=bits)
     yield "bad-tx-signature", spend(bits=0b011)
-    for way in range(2, 9):
-        yield "bad-tx-witness", spend(way)
+    for path in range(2, 9):
+        yield "bad-tx-witness", spend(path)
     yield "bad-tx-witness", spend(1, (0, 2))
     yield "bad-tx-witness", spend(1, (0,), (3,))
     yield "bad-tx-preimage", spend(1, (0,), (3,), preimage=bytes(32))
-    yield "bad-tx-preimage", spend(1, (0,), (3,), preimage=sha256(SECRET).digest())
-    yield "bad-tx-witness", spend(preimage=SECRET)
-    yield "bad-tx-signature", spend(1, (0,), (0,), preimage=SECRET)
+    yield "bad-tx-preimage", spend(1, (0,), (3,), preimage=sha256(PREIMAGE).digest())
+    yield "bad-tx-witness", spend(preimage=PREIMAGE)
+    yield "bad-tx-signature", spend(1, (0,), (0,), preimage=PREIMAGE)
     yield "bad-tx-signature", spend(domain=b"pychain/transfer/v1")
-    yield "bad-tx-signature", spend(chain=bytes(32))
+    yield "bad-tx-signature", spend(genesis_hash=bytes(32))
     yield "bad-tx-sequence", spend(sequence=1)
     yield "bad-tx-balance", spend(amount=1_000)
     yield "bad-tx-sequence-limit", spend(sequence=2**64 - 1)
@@ -101,69 +108,74 @@ def near_misses() -> Iterator[tuple[str, bytes]]:
     yield "bad-tx-condition", spend(condition=b"\0\0" + CONDITION[2:])
     yield "bad-tx-condition", spend(condition=CONDITION[:2] + b"\0" + CONDITION[3:])
     yield "bad-tx-condition", spend(condition=CONDITION[:2] + b"\4" + CONDITION[3:])
-    for payment, last in ((good, 59), (other, 59)):
-        for at in range(3, last, 3):  # a third party changes what was signed: sequence, recipient, amount, fee
-            changed = payment[:at] + bytes((payment[at] ^ 1,)) + payment[at + 1 :]
+    for transfer_bytes, signed_fields_end in ((multisig_spend, 59), (hash_lock_spend, 59)):
+        for offset in range(
+            3, signed_fields_end, 3
+        ):  # a third party changes what was signed: sequence, recipient, amount, fee
+            changed = transfer_bytes[:offset] + bytes((transfer_bytes[offset] ^ 1,)) + transfer_bytes[offset + 1 :]
             yield "*", changed
-    for at in range(len(good) - 128, len(good), 4):
-        yield "bad-tx-signature", good[:at] + bytes((good[at] ^ 4,)) + good[at + 1 :]
+    for offset in range(len(multisig_spend) - 128, len(multisig_spend), 4):
+        yield (
+            "bad-tx-signature",
+            multisig_spend[:offset] + bytes((multisig_spend[offset] ^ 4,)) + multisig_spend[offset + 1 :],
+        )
 
 
-def chain_until(height: int) -> tuple[NodeDriver, Forged]:
+def node_before_height(height: int) -> tuple[NodeDriver, Forged]:
     """Returns a real node whose next block has this height, and its tip. The account's balance is 1,000."""
     node = NodeDriver(ADOPTED.toml(), CLOCK)
     tip = Story(ADOPTED).genesis
-    pays = [ALICE.transfer(ADOPTED.genesis_hash, 0, ACCOUNT, 1_000)]
+    funding = [ALICE.transfer(ADOPTED.genesis_hash, 0, ACCOUNT, 1_000)]
     for number in range(1, height):
-        tip = forge(ADOPTED, f"trunk {number}", tip, pays if number == 1 else ())
+        tip = forge(ADOPTED, f"trunk {number}", tip, funding if number == 1 else ())
         assert node.submit(tip.raw).state == "accepted"
     return node, tip
 
 
-def test_node_accepts_documented_transfers_and_rejects_near_misses() -> None:
-    node, tip = chain_until(LOCKED_UNTIL - 1)
+def test_node_accepts_documented_transfers_and_rejects_each_single_error() -> None:
+    node, tip = node_before_height(LOCKED_UNTIL - 1)
     early = forge(ADOPTED, "early", tip, [spend()])
     assert node.submit(early.raw).code == "bad-txns-nonfinal"
-    node, tip = chain_until(LOCKED_UNTIL)
-    misses = list(near_misses())
-    assert len(misses) >= 100
-    for number, (code, payment) in enumerate(misses):
-        verdict = node.submit(forge(ADOPTED, f"miss {number}", tip, [payment]).raw)
+    node, tip = node_before_height(LOCKED_UNTIL)
+    invalid = list(invalid_transfers())
+    assert len(invalid) >= 100
+    for number, (code, transfer_bytes) in enumerate(invalid):
+        verdict = node.submit(forge(ADOPTED, f"miss {number}", tip, [transfer_bytes]).raw)
         assert verdict.state == "rejected", (number, code)
         assert code in ("*", verdict.code), (number, code, verdict)
-    block = forge(ADOPTED, "good", tip, [spend(), spend(1, (0,), (3,), preimage=SECRET, sequence=1)])
+    block = forge(ADOPTED, "good", tip, [spend(), spend(1, (0,), (3,), preimage=PREIMAGE, sequence=1)])
     assert node.submit(block.raw).state == "accepted"
-    assert node.account(ACCOUNT) == (1_000 - 22, 2)
+    assert node.account(ACCOUNT) == (1_000 - 22, 2)  # two transfers of 10, each with a fee of 1
 
 
 # --- three parsers
 
-ways = st.builds(
+spending_paths = st.builds(
     lambda needed, keys, lock, until, digest: Way(min(needed, len(keys)), tuple(keys), lock, until, digest),
     st.integers(1, 16),
     st.lists(st.sampled_from([bytes((number,)) * 32 for number in range(20)]), min_size=1, max_size=6, unique=True),
     st.integers(0, 2),
     st.integers(0, 2**32 - 1),
-    st.sampled_from([b"", sha256(SECRET).digest()]),
+    st.sampled_from([b"", sha256(PREIMAGE).digest()]),
 )
 conditions = st.builds(
-    lambda salt, ways: (
-        bytes((salt, len(ways)))
+    lambda salt, spending_paths: (
+        bytes((salt, len(spending_paths)))
         + b"".join(
             bytes((way.needed, len(way.keys)))
             + b"".join(way.keys)
             + struct.pack("<BIB", way.lock, way.until, bool(way.digest))
             + way.digest
-            for way in ways
+            for way in spending_paths
         )
     ),
     st.integers(0, 255),
-    st.lists(ways, min_size=1, max_size=9),
+    st.lists(spending_paths, min_size=1, max_size=9),
 )
 
 
 @st.composite
-def payments(draw: st.DrawFn) -> bytes:
+def shared_transfers(draw: st.DrawFn) -> bytes:
     """Generates a transfer whose signatures are zeros, and whose other fields are usually valid."""
     condition = draw(conditions)
     memo = draw(st.binary(max_size=40) | st.just(bytes(512)) | st.just(bytes(513)))
@@ -171,7 +183,7 @@ def payments(draw: st.DrawFn) -> bytes:
     head = struct.pack("<Q32sQQH", 0, bytes(32), 1, 1, len(memo))
     try:
         way = decode_condition(condition).ways[number]
-        needed, preimage, key_count = way.needed, SECRET if way.digest else b"", len(way.keys)
+        needed, preimage, key_count = way.needed, PREIMAGE if way.digest else b"", len(way.keys)
     except (DecodeError, IndexError):
         needed, preimage, key_count = 1, b"", 1
     bits = (1 << needed) - 1 << draw(st.integers(0, max(0, key_count - needed)))
@@ -195,8 +207,9 @@ def parse_results(raw: bytes) -> tuple[object, object, object]:
     return found[0], found[1], specified
 
 
-@given(payments() | mutants(payments()))
+@given(shared_transfers() | mutants(shared_transfers()))
 def test_core_reference_and_specification_parse_alike(raw: bytes) -> None:
+    # The parsers get only correctly framed transactions of type 2, so other mutants are skipped.
     if len(raw) < 155 or raw[0] != 2 or int.from_bytes(raw[1:3], "little") != len(raw) - 3:
         return
     core, fallback, specified = parse_results(raw)
@@ -225,7 +238,7 @@ def test_signatures_are_verified_in_a_mix_of_both_transfer_types(backend: Any) -
     items = [ALICE.transfer(ADOPTED.genesis_hash, 0, ACCOUNT, 5), spend(), spend(keys=(2, 0)), spend(signers=(1, 2))]
     ends = [sum(map(len, items[: number + 1])) for number in range(len(items))]
     valid = backend.verify_transfers(b"".join(items), [0, *ends[:-1]], ends, prefixes[0], shared_prefix=prefixes[1])
-    assert valid == b"\1\1\0\1"
+    assert valid == b"\1\1\0\1", "only the transfer with swapped signatures must fail"
 
 
 def test_account_does_not_depend_on_the_order_of_keys_or_paths() -> None:

@@ -19,41 +19,41 @@ NETWORK = Network(allocations=((ALICE.key, 10**6), (BOB.key, 10**6)))
 SPEC = spec_of(NETWORK)
 
 
-def pay(sequence: int, *, forged: bool = False) -> bytes:
+def signed_transfer(sequence: int, *, forged: bool = False) -> bytes:
     raw = ALICE.transfer(NETWORK.genesis_hash, sequence, BOB.key, 5, 1)
     return raw[:-1] + bytes((raw[-1] ^ 1,)) if forged else raw
 
 
-def block_of(name: str, *pays: bytes) -> Forged:
-    return forge(NETWORK, name, genesis(NETWORK), pays)
+def block_of(name: str, *transfers: bytes) -> Forged:
+    return forge(NETWORK, name, genesis(NETWORK), transfers)
 
 
-GOOD = [block_of(f"good {size}", *(pay(i) for i in range(size))) for size in range(4)]
-BAD = [
-    block_of("bad 1", pay(0, forged=True)),
-    block_of("bad 2 and 3", pay(0), pay(1, forged=True), pay(2, forged=True)),
+VALID_BLOCKS = [block_of(f"good {size}", *(signed_transfer(i) for i in range(size))) for size in range(4)]
+FORGED_BLOCKS = [
+    block_of("bad 1", signed_transfer(0, forged=True)),
+    block_of("bad 2 and 3", signed_transfer(0), signed_transfer(1, forged=True), signed_transfer(2, forged=True)),
 ]
 
 
-@given(st.lists(st.sampled_from([*GOOD, *BAD]), max_size=12))
+@given(st.lists(st.sampled_from([*VALID_BLOCKS, *FORGED_BLOCKS]), max_size=12))
 def test_batch_gives_each_block_its_own_verdict(blocks: list[Forged]) -> None:
     results = verify_blocks(SPEC, [block.raw for block in blocks])
     for block, result in zip(blocks, results, strict=True):
-        if block in GOOD:
+        if block in VALID_BLOCKS:
             assert isinstance(result, Block)
             assert result.raw == block.raw
         else:
             assert isinstance(result, RuleError)
             assert result.rule is Rule.TX_SIGNATURE
-            assert f"transfer {1 if block is BAD[0] else 2} of the block" in str(result)
+            assert f"transfer {1 if block is FORGED_BLOCKS[0] else 2} of the block" in str(result)
 
 
 def test_known_signatures_are_not_checked_again() -> None:
     """A transfer in `known` is not checked, even if it is forged. That is safe, because a txid covers all bytes."""
-    forged, real = BAD[0], GOOD[1]
+    forged, real = FORGED_BLOCKS[0], VALID_BLOCKS[1]
     known = {wire.sha256d(forged.transactions[1])}
-    accepted, fine = verify_blocks(SPEC, [forged.raw, real.raw], known)
+    accepted, also_accepted = verify_blocks(SPEC, [forged.raw, real.raw], known)
     assert isinstance(accepted, Block)
-    assert isinstance(fine, Block)
+    assert isinstance(also_accepted, Block)
     (refused,) = verify_blocks(SPEC, [forged.raw], {wire.sha256d(real.transactions[1])})
     assert isinstance(refused, RuleError)

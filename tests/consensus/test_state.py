@@ -34,11 +34,11 @@ from tests.support.builder import spec_of
 from tests.support.strategies import bytes32, mutants, u64
 from tests.support.undo import encode_undo
 
-PEOPLE = [signer(name) for name in ("alice", "bob", "carol", "dave")]
-BASE = Network(
+SIGNERS = [signer(name) for name in ("alice", "bob", "carol", "dave")]
+NETWORK = Network(
     initial_subsidy=1000,
     halving_interval=3,
-    allocations=((PEOPLE[0].key, 5000), (PEOPLE[1].key, 40)),
+    allocations=((SIGNERS[0].key, 5000), (SIGNERS[1].key, 40)),
 )
 
 
@@ -81,15 +81,15 @@ class PlainLedger:
 @st.composite
 def histories(draw: st.DrawFn) -> tuple[Network, list[Block], list[dict[bytes, Account]], list[int]]:
     """Generates valid blocks with a maturity of 0 to 3, and the plain ledger's accounts and immature sum after each."""
-    network = replace(BASE, maturity=draw(st.integers(0, 3)))
+    network = replace(NETWORK, maturity=draw(st.integers(0, 3)))
     ledger = PlainLedger(network)
     blocks, accounts, immature = [], [], []
     tip = genesis(network)
     for number in range(draw(st.integers(1, 7))):
-        moves, raws = draw(_payments(network, ledger))
-        miner = draw(st.sampled_from(PEOPLE)).key
+        transfer_fields, raws = draw(_payments(network, ledger))
+        miner = draw(st.sampled_from(SIGNERS)).key
         tip = forge(network, f"b{number}", tip, raws, miner=miner)
-        ledger.mine(moves, miner)
+        ledger.mine(transfer_fields, miner)
         blocks.append(decode_block(tip.raw))
         accounts.append(ledger.accounts())
         immature.append(ledger.immature())
@@ -102,22 +102,22 @@ def _payments(
 ) -> tuple[list[tuple[bytes, bytes, int, int]], list[bytes]]:
     """Generates a sequence of funded transfers, including payments to oneself and of zero."""
     balances, sequences = dict(ledger.balances), dict(ledger.sequences)
-    moves, raws = [], []
+    transfer_fields, raws = [], []
     for _ in range(draw(st.integers(0, 5))):
-        sender, recipient = draw(st.sampled_from(PEOPLE)), draw(st.sampled_from(PEOPLE)).key
-        has = balances.get(sender.key, 0)
-        amount = draw(st.sampled_from([0, has]) | st.integers(0, has))
-        fee = draw(st.sampled_from([0, has - amount]) | st.integers(0, has - amount))
+        sender, recipient = draw(st.sampled_from(SIGNERS)), draw(st.sampled_from(SIGNERS)).key
+        balance = balances.get(sender.key, 0)
+        amount = draw(st.sampled_from([0, balance]) | st.integers(0, balance))
+        fee = draw(st.sampled_from([0, balance - amount]) | st.integers(0, balance - amount))
         sequence = sequences.get(sender.key, 0)
         raws.append(sender.transfer(network.genesis_hash, sequence, recipient, amount, fee))
-        moves.append((sender.key, recipient, amount, fee))
-        balances[sender.key] = has - amount - fee
+        transfer_fields.append((sender.key, recipient, amount, fee))
+        balances[sender.key] = balance - amount - fee
         balances[recipient] = balances.get(recipient, 0) + amount
         sequences[sender.key] = sequence + 1
-    return moves, raws
+    return transfer_fields, raws
 
 
-def matured_for(network: Network, blocks: list[Block], height: int) -> Reward | None:
+def reward_maturing_at(network: Network, blocks: list[Block], height: int) -> Reward | None:
     """The reward that matures at `height`."""
     matures = maturing_height(spec_of(network), height)
     if matures is None or matures == height:
@@ -135,11 +135,11 @@ def test_connect_and_undo_match_a_plain_ledger(
     network, blocks, accounts, immature = history
     spec = spec_of(network)
     state = Accounts(genesis_accounts(spec))
-    befores, undos = [], []
+    earlier_states, undos = [], []
     for height, block in enumerate(blocks, 1):
-        befores.append(dict(state.held))
-        connection = connect_block(spec, block, height, state, matured_for(network, blocks, height))
-        assert state.held == befores[-1]  # nothing is written until the caller applies the changes
+        earlier_states.append(dict(state.held))
+        connection = connect_block(spec, block, height, state, reward_maturing_at(network, blocks, height))
+        assert state.held == earlier_states[-1]  # nothing is written until the caller applies the changes
         state.write(connection.changes)
         assert connection.undo_record == encode_undo(connection.undo)
         undos.append(decode_undo(connection.undo_record))
@@ -147,7 +147,7 @@ def test_connect_and_undo_match_a_plain_ledger(
         assert state.held == accounts[height - 1]
         balances = sum(account.balance for account in state.held.values())
         assert balances + immature[height - 1] == supply_at(spec, height)
-    for before, undo in zip(reversed(befores), reversed(undos), strict=True):
+    for before, undo in zip(reversed(earlier_states), reversed(undos), strict=True):
         state.write(dict(undo))
         assert state.held == before
 
@@ -156,11 +156,12 @@ def test_connect_and_undo_match_a_plain_ledger(
 def test_sliced_connection_equals_whole_connection(
     history: tuple[Network, list[Block], list[dict[bytes, Account]], list[int]], data: st.DataObject
 ) -> None:
+    """Connecting a block in several steps with small budgets gives the same result as connecting it at once."""
     network, blocks, accounts, _ = history
     spec = spec_of(network)
     state = Accounts(accounts[-2] if len(blocks) > 1 else genesis_accounts(spec))
     height = len(blocks)
-    arguments = (spec, blocks[-1], height, state, matured_for(network, blocks, height))
+    arguments = (spec, blocks[-1], height, state, reward_maturing_at(network, blocks, height))
     whole = connect_block(*arguments)
     sliced = BlockConnection(*arguments)
     while not sliced.advance(data.draw(st.sampled_from([1, 0, 2, 3]))):
@@ -171,44 +172,44 @@ def test_sliced_connection_equals_whole_connection(
 @pytest.mark.parametrize("budget", [1, 2, 3, 100])
 def test_invalid_transfer_is_found_in_any_slicing(budget: int) -> None:
     """The third transfer has the wrong sequence; wherever the slices end, the state is unchanged."""
-    alice, bob = PEOPLE[:2]
-    pays = [alice.transfer(BASE.genesis_hash, sequence, bob.key, 1) for sequence in (0, 1, 3)]
-    block = decode_block(forge(BASE, "b", genesis(BASE), pays).raw)
-    spec = spec_of(BASE)
+    alice, bob = SIGNERS[:2]
+    transfers = [alice.transfer(NETWORK.genesis_hash, sequence, bob.key, 1) for sequence in (0, 1, 3)]
+    block = decode_block(forge(NETWORK, "b", genesis(NETWORK), transfers).raw)
+    spec = spec_of(NETWORK)
     state = Accounts(genesis_accounts(spec))
     connection = BlockConnection(spec, block, 1, state, None)
     slices = iter(lambda: connection.advance(budget), True)
     with pytest.raises(RuleError, match="transfer 3 has 3, its account is at 2") as refused:
-        deque(slices)
+        deque(slices)  # runs all slices
     assert refused.value.rule is Rule.TX_SEQUENCE
     assert state.held == genesis_accounts(spec)
 
 
 def test_undo_lists_each_account_once_in_order_of_first_use() -> None:
-    alice, bob, carol, dave = PEOPLE
-    network = replace(BASE, maturity=0)
-    pays = [
+    alice, bob, carol, dave = SIGNERS
+    network = replace(NETWORK, maturity=0)
+    transfers = [
         alice.transfer(network.genesis_hash, 0, carol.key, 10),
         carol.transfer(network.genesis_hash, 0, bob.key, 10),
         alice.transfer(network.genesis_hash, 1, alice.key, 10),
     ]
     spec = spec_of(network)
     state = Accounts(genesis_accounts(spec))
-    block = decode_block(forge(network, "b", genesis(network), pays, miner=dave.key).raw)
+    block = decode_block(forge(network, "b", genesis(network), transfers, miner=dave.key).raw)
     undo = connect_block(spec, block, 1, state, None).undo
     assert undo == ((alice.key, Account(5000, 0)), (carol.key, ABSENT), (bob.key, Account(40, 0)), (dave.key, ABSENT))
 
 
 def test_zero_reward_touches_no_account() -> None:
-    network = replace(BASE, initial_subsidy=0, halving_interval=0, maturity=0)
+    network = replace(NETWORK, initial_subsidy=0, halving_interval=0, maturity=0)
     spec = spec_of(network)
     connection = connect_block(spec, decode_block(forge(network, "b", genesis(network)).raw), 1, Accounts({}), None)
     assert (connection.changes, connection.undo) == ({}, ())
 
 
 def test_zero_allocation_creates_no_account() -> None:
-    spec = spec_of(replace(BASE, allocations=((PEOPLE[0].key, 0), (PEOPLE[1].key, 1))))
-    assert genesis_accounts(spec) == {PEOPLE[1].key: Account(1, 0)}
+    spec = spec_of(replace(NETWORK, allocations=((SIGNERS[0].key, 0), (SIGNERS[1].key, 1))))
+    assert genesis_accounts(spec) == {SIGNERS[1].key: Account(1, 0)}
 
 
 @pytest.mark.parametrize(
@@ -216,7 +217,7 @@ def test_zero_allocation_creates_no_account() -> None:
     [(0, 1, 1), (1, 1, None), (1, 2, 1), (3, 3, None), (3, 4, 1), (100, 100, None), (100, 101, 1)],
 )
 def test_maturing_height_is_height_minus_maturity(maturity: int, height: int, matures: int | None) -> None:
-    assert maturing_height(spec_of(replace(BASE, maturity=maturity)), height) == matures
+    assert maturing_height(spec_of(replace(NETWORK, maturity=maturity)), height) == matures
 
 
 undos = st.lists(st.tuples(bytes32, st.builds(Account, u64, u64)), max_size=6, unique_by=lambda row: row[0]).map(tuple)
@@ -243,9 +244,11 @@ def test_corrupted_undo_record_round_trips_or_raises_decode_error(data: bytes) -
 
 def test_forged_block_has_the_requested_fields() -> None:
     """The plain ledger applies the transfers' fields; this checks that the builder sets them as asked."""
-    forged: Forged = forge(BASE, "b", genesis(BASE), [PEOPLE[0].transfer(BASE.genesis_hash, 0, PEOPLE[1].key, 3, 2)])
+    forged: Forged = forge(
+        NETWORK, "b", genesis(NETWORK), [SIGNERS[0].transfer(NETWORK.genesis_hash, 0, SIGNERS[1].key, 3, 2)]
+    )
     coinbase, transfer = decode_block(forged.raw).transactions
     assert isinstance(coinbase, Coinbase)
     assert isinstance(transfer, Transfer)
-    assert (coinbase.height, coinbase.amount) == (1, 1002)
-    assert (transfer.sender, transfer.amount, transfer.fee) == (PEOPLE[0].key, 3, 2)
+    assert (coinbase.height, coinbase.amount) == (1, 1002)  # the subsidy and the fee
+    assert (transfer.sender, transfer.amount, transfer.fee) == (SIGNERS[0].key, 3, 2)

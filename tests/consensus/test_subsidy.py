@@ -37,7 +37,7 @@ def test_subsidy_and_supply_match_brute_force(initial: int, interval: int, heigh
 @given(st.integers(0, 2**62), st.integers(1, 9))
 def test_total_supply_equals_the_supply_after_the_last_subsidy(initial: int, interval: int) -> None:
     spec = spec_of(Network(initial_subsidy=initial, halving_interval=interval))
-    end = 70 * interval
+    end = 70 * interval  # after 70 halvings, every subsidy is zero
     assert total_supply(spec) == supply_at(spec, end) == sum(plain_subsidy(initial, interval, h) for h in range(1, end))
 
 
@@ -58,11 +58,12 @@ def test_packaged_supply_is_the_sum_of_all_eras(name: str) -> None:
 
 def test_supply_is_limited_to_63_bits() -> None:
     """A total of 2^63 - 1 is allowed and more is not, whether it comes only from allocations or also from subsidies."""
-    full = Network(initial_subsidy=0, halving_interval=0, allocations=((KEY, 2**63 - 1),))
-    assert total_supply(Rulebook(spec_of(full)).spec) == 2**63 - 1
-    mixed = Network(initial_subsidy=8, halving_interval=1, allocations=((KEY, 2**63 - 1 - 7),))
-    assert total_supply(Rulebook(spec_of(mixed)).spec) == 2**63 - 1
-    over = replace(full, allocations=((KEY, 2**63 - 1), (b"\x02" * 32, 1)))
-    for network in (over, replace(mixed, initial_subsidy=16)):
+    only_allocations = Network(initial_subsidy=0, halving_interval=0, allocations=((KEY, 2**63 - 1),))
+    assert total_supply(Rulebook(spec_of(only_allocations)).spec) == 2**63 - 1
+    # The subsidies add up to 4 + 2 + 1 = 7.
+    with_subsidies = Network(initial_subsidy=8, halving_interval=1, allocations=((KEY, 2**63 - 1 - 7),))
+    assert total_supply(Rulebook(spec_of(with_subsidies)).spec) == 2**63 - 1
+    too_much = replace(only_allocations, allocations=((KEY, 2**63 - 1), (b"\x02" * 32, 1)))
+    for network in (too_much, replace(with_subsidies, initial_subsidy=16)):
         with pytest.raises(ConfigError, match=r"allocations and subsidies add up to over 2\^63 - 1"):
             Rulebook(spec_of(network))

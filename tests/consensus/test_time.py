@@ -16,13 +16,13 @@ from pychain.testing.chainspec.network import EASY_BITS, GENESIS_TIME, Network
 from tests.support.branches import bare_header, timed_branch
 from tests.support.builder import spec_of
 
-SPAN = 11
+MEDIAN_SPAN = 11
 chain_times = st.integers(1, 30).flatmap(lambda size: st.lists(st.integers(0, 50), min_size=size, max_size=size))
 
 
 @given(chain_times)
 def test_median_time_is_the_median_of_the_last_11_blocks(times: list[int]) -> None:
-    last = times[-SPAN:]
+    last = times[-MEDIAN_SPAN:]
     median = median_time_past(timed_branch(times, EASY_BITS))
     assert median == sorted(last)[len(last) // 2]
     assert sum(time < median for time in last) <= len(last) / 2
@@ -43,13 +43,13 @@ def test_template_time_is_the_earliest_valid_time_from_now(times: list[int], wal
 
 
 @given(st.integers(0, 2**32 - 1), st.integers(-10, 10))
-def test_header_beyond_the_future_limit_is_too_new(wall_s: int, over: int) -> None:
+def test_header_beyond_the_future_limit_is_too_new(wall_s: int, excess_s: int) -> None:
     rulebook = Rulebook(spec_of(Network(max_future_s=120)))
-    header = bare_header(wall_s + 120 + over, EASY_BITS)
-    if over <= 0:
+    header = bare_header(wall_s + 120 + excess_s, EASY_BITS)
+    if excess_s <= 0:
         check_not_too_new(rulebook, header, wall_s)
     else:
-        with pytest.raises(RuleError, match=f"time-too-new: {over} s too early") as refused:
+        with pytest.raises(RuleError, match=f"time-too-new: {excess_s} s too early") as refused:
             check_not_too_new(rulebook, header, wall_s)
         assert refused.value.rule.blame is Blame.NOBODY
 

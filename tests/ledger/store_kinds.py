@@ -1,6 +1,6 @@
 """The stores that the contract tests run on, and how faults are injected into each of them.
 
-To test another store, add one line to KINDS: a class whose objects are a `Kind`.
+To test another store, write a class that implements `StoreHarness`, and add it to `HARNESSES`.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ ROLL_BYTES = 1_000
 """Small files, so that pruning has something to remove."""
 
 
-class Kind(Protocol):
-    """One store of some kind, and the faults that can be injected."""
+class StoreHarness(Protocol):
+    """A store under test, with methods that inject faults."""
 
     @property
     def store(self) -> WritableStore:
@@ -36,7 +36,7 @@ class Kind(Protocol):
         ...
 
     def crash(self) -> None:
-        """The process dies without closing it; reopen it."""
+        """Simulate a crash of the process, which does not close the store, and reopen the store."""
         ...
 
     def crash_in_commit(self, batch: Batch, *, bodies_written: bool) -> None:
@@ -46,22 +46,22 @@ class Kind(Protocol):
         """
         ...
 
-    def damage(self, block_hash: bytes) -> None:
-        """The disk flips a bit in a stored body."""
+    def corrupt_body(self, block_hash: bytes) -> None:
+        """Flip one bit in a stored block body."""
         ...
 
-    def fill(self) -> None:
-        """From now on the disk has no room."""
+    def fill_disk(self) -> None:
+        """Make writes fail as on a full disk, until `free_disk_space` is called."""
         ...
 
-    def make_room(self) -> None: ...
+    def free_disk_space(self) -> None: ...
 
-    def end(self) -> None:
+    def tear_down(self) -> None:
         """Release the store at the end of the test."""
         ...
 
 
-class MemoryKind:
+class MemoryHarness:
     """The store in memory."""
 
     def __init__(self, _: Path) -> None:
@@ -78,31 +78,31 @@ class MemoryKind:
         self.store.start(batch)
         self.store.crash(tuple(batch.bodies) if bodies_written else ())
 
-    def damage(self, block_hash: bytes) -> None:
+    def corrupt_body(self, block_hash: bytes) -> None:
         self.store.damage(block_hash)
 
-    def fill(self) -> None:
+    def fill_disk(self) -> None:
         self.store.full = True
 
-    def make_room(self) -> None:
+    def free_disk_space(self) -> None:
         self.store.full = False
 
-    def end(self) -> None:
+    def tear_down(self) -> None:
         self.store.close()
 
 
-class LmdbKind:
+class LmdbHarness:
     """The store in a directory. A crash is simulated by opening a copy of its directory."""
 
     def __init__(self, directory: Path) -> None:
         self._base = directory
-        self._lives = 0
+        self._crashes = 0
         self._patch = pytest.MonkeyPatch()
         self.store = self._open()
 
     @property
     def _directory(self) -> Path:
-        return self._base / f"life {self._lives}"
+        return self._base / f"life {self._crashes}"
 
     def _open(self) -> LmdbStore:
         return LmdbStore(self._directory, GENESIS, roll_bytes=ROLL_BYTES)
@@ -112,23 +112,23 @@ class LmdbKind:
         self.store = self._open()
 
     def crash(self) -> None:
-        left = self._directory
-        self._lives += 1
-        shutil.copytree(left, self._directory)
+        old_directory = self._directory
+        self._crashes += 1
+        shutil.copytree(old_directory, self._directory)
         self.store.close()
         self.store = self._open()
 
     def crash_in_commit(self, batch: Batch, *, bodies_written: bool) -> None:
         with pytest.MonkeyPatch.context() as patch:
             if bodies_written:
-                patch.setattr(Environment, "_transact", _die)
+                patch.setattr(Environment, "_transact", _raise_crash)
             else:
-                patch.setattr(block_files, "sync_file", _die)
-            with pytest.raises(DeathError):
+                patch.setattr(block_files, "sync_file", _raise_crash)
+            with pytest.raises(SimulatedCrashError):
                 self.store.commit(batch)
         self.crash()
 
-    def damage(self, block_hash: bytes) -> None:
+    def corrupt_body(self, block_hash: bytes) -> None:
         body = self.store.body(block_hash)
         assert body is not None
         for path in sorted((self._directory / "blocks").iterdir(), reverse=True):
@@ -138,30 +138,30 @@ class LmdbKind:
                 return
         raise AssertionError("the body is in no block file")
 
-    def fill(self) -> None:
+    def fill_disk(self) -> None:
         def full(_: int) -> None:
             raise OSError(errno.ENOSPC, "No space left on device")
 
         self._patch.setattr(block_files, "sync_file", full)
 
-    def make_room(self) -> None:
+    def free_disk_space(self) -> None:
         self._patch.undo()
 
-    def end(self) -> None:
+    def tear_down(self) -> None:
         self._patch.undo()
         self.store.close()
 
 
-class DeathError(Exception):
-    """The process is gone, as far as the store is concerned."""
+class SimulatedCrashError(Exception):
+    """Interrupts a commit at the point where the process is meant to crash."""
 
 
-def _die(*_: object) -> None:
-    raise DeathError
+def _raise_crash(*_: object) -> None:
+    raise SimulatedCrashError
 
 
-KINDS: dict[str, Callable[[Path], Kind]] = {
-    "lmdb": LmdbKind,
-    "memory": MemoryKind,
+HARNESSES: dict[str, Callable[[Path], StoreHarness]] = {
+    "lmdb": LmdbHarness,
+    "memory": MemoryHarness,
 }
-"""Name -> factory for a new directory."""
+"""The harness of each store, by name. Each is created with a new directory."""

@@ -1,4 +1,8 @@
-"""Fee estimates: from recent blocks, and from the mempool."""
+"""Fee estimates from recent blocks and from the mempool.
+
+The floor of a block is the fee rate that a transfer needed to get into it. The overtaking rate is the fee rate that
+puts a new transfer ahead of enough pending ones to fit into a given number of bytes.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +15,7 @@ from pychain.chain.header import new_header
 from pychain.chain.transaction import Transfer, new_coinbase, new_transfer, transfer_body
 from pychain.ledger.mempool.pending import Pending
 
-RELAY = 1_000
+RELAY_FEE = 1_000
 
 
 def transfer(fee: int, memo: int = 45) -> Transfer:
@@ -25,27 +29,29 @@ def block(fees: list[int]) -> Block:
 
 
 def test_floor_of_a_block_with_room_is_the_relay_fee() -> None:
-    assert block_floor(block([]), 10_000, RELAY) == RELAY
-    assert block_floor(block([10**6] * 40), 10_000, RELAY) == RELAY
+    assert block_floor(block([]), 10_000, RELAY_FEE) == RELAY_FEE
+    assert block_floor(block([10**6] * 40), 10_000, RELAY_FEE) == RELAY_FEE
 
 
 def test_floor_of_a_full_block_ignores_its_cheapest_twentieth() -> None:
-    fees = [1, 300, *[400 + place for place in range(48)]]
+    fees = [1, 300, *[400 + index for index in range(48)]]
     full = block(fees)
     assert len(full.raw) > 10_000 * 0.9
-    # A twentieth of 50 transfers are two and a half: the third cheapest is the first that counts.
-    assert block_floor(full, 10_000, RELAY) == 400 * 1000 // 200
-    assert block_floor(full, 10_000, 10**6) == 10**6, "and never less than the relay fee"
+    # The cheapest 5 % are 2.5 of 50 transfers, so the third cheapest sets the floor. It pays 400 for 200 bytes.
+    assert block_floor(full, 10_000, RELAY_FEE) == 400 * 1000 // 200
+    assert block_floor(full, 10_000, 10**6) == 10**6, "the floor must not be below the relay fee"
 
 
 def test_recent_rate_falls_as_the_target_grows() -> None:
+    """`floors` has the fee rate that each recent block required. `target` is the number of blocks to wait at most."""
     floors = [5, 9, 7, 2, 3]
     assert [recent_rate(floors, target, 1) for target in (1, 2, 3, 4, 5, 100)] == [9, 7, 5, 2, 2, 2]
-    assert recent_rate([], 3, RELAY) == RELAY
+    assert recent_rate([], 3, RELAY_FEE) == RELAY_FEE
 
 
 @given(st.lists(st.integers(0, 100), min_size=1, max_size=30), st.integers(1, 40))
 def test_recent_rate_is_the_lowest_that_always_met_the_target(floors: list[int], target: int) -> None:
+    """The rate gets into some block of every run of `target` blocks, and no lower rate does."""
     rate = recent_rate(floors, target, 0)
     starts = range(len(floors) - target + 1) if target < len(floors) else [0]
     assert all(any(floor <= rate for floor in floors[start : start + target]) for start in starts)
@@ -54,21 +60,21 @@ def test_recent_rate_is_the_lowest_that_always_met_the_target(floors: list[int],
 
 
 def test_overtaking_rate_is_the_relay_fee_when_everything_fits() -> None:
-    assert overtaking_rate([], 1000, RELAY) == RELAY
-    assert overtaking_rate([RateAndSize(5000, 400), RateAndSize(3000, 600)], 1000, RELAY) == RELAY
+    assert overtaking_rate([], 1000, RELAY_FEE) == RELAY_FEE
+    assert overtaking_rate([RateAndSize(5000, 400), RateAndSize(3000, 600)], 1000, RELAY_FEE) == RELAY_FEE
 
 
 def test_overtaking_rate_exceeds_the_first_transfer_that_does_not_fit() -> None:
-    assert overtaking_rate([RateAndSize(5000, 400), RateAndSize(3000, 601)], 1000, RELAY) == 3001
-    assert overtaking_rate([RateAndSize(500, 400), RateAndSize(300, 601)], 1000, RELAY) == RELAY
+    assert overtaking_rate([RateAndSize(5000, 400), RateAndSize(3000, 601)], 1000, RELAY_FEE) == 3001
+    assert overtaking_rate([RateAndSize(500, 400), RateAndSize(300, 601)], 1000, RELAY_FEE) == RELAY_FEE
 
 
 @given(
     st.lists(st.builds(RateAndSize, st.integers(0, 10**6), st.integers(155, 667)), max_size=50), st.integers(1, 20_000)
 )
-def test_transfers_ahead_of_the_overtaking_rate_fit_the_room(offers: list[RateAndSize], room: int) -> None:
-    rate = overtaking_rate(sorted(offers, reverse=True), room, 0)
-    assert sum(offer.size for offer in offers if offer.rate >= rate) <= room or rate == 0
+def test_transfers_ahead_of_the_overtaking_rate_fit_the_room(pending_rates: list[RateAndSize], room: int) -> None:
+    rate = overtaking_rate(sorted(pending_rates, reverse=True), room, 0)
+    assert sum(each.size for each in pending_rates if each.rate >= rate) <= room or rate == 0
 
 
 def test_rates_and_sizes_are_sorted_best_first() -> None:

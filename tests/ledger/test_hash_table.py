@@ -15,8 +15,11 @@ UNKNOWN = [sha256(number.to_bytes(5, "big")).digest() for number in range(200)]
 
 
 @pytest.fixture(params=["as they fall", "into eight slots", "into one slot"])
-def crowding(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> int:
-    """Returns how many hashes a test may use. If they collide, every lookup takes as many steps as there are rows."""
+def hash_count(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> int:
+    """Makes hashes collide as the parameter says, and returns how many hashes a test may use.
+
+    Colliding hashes make each lookup linear, so those tests use fewer.
+    """
     slots: dict[str, Callable[[bytes], int]] = {
         "into eight slots": lambda block_hash: block_hash[0] & 7,
         "into one slot": lambda block_hash: -1,  # the last slot, so that probing wraps around
@@ -27,43 +30,43 @@ def crowding(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) ->
     return 300
 
 
-def test_rows_are_found_while_the_table_grows(crowding: int) -> None:
+def test_rows_are_found_while_the_table_grows(hash_count: int) -> None:
     table = HashTable(bytearray(b"".join(HASHES)))
-    for row, block_hash in enumerate(HASHES[:crowding]):
+    for row, block_hash in enumerate(HASHES[:hash_count]):
         assert table.find(block_hash) is None
         table.add(block_hash)
         assert table.find(block_hash) == row
         assert table.find(HASHES[row // 2]) == row // 2
-    assert [table.find(block_hash) for block_hash in HASHES[:crowding]] == list(range(crowding))
+    assert [table.find(block_hash) for block_hash in HASHES[:hash_count]] == list(range(hash_count))
     assert [table.find(unknown) for unknown in UNKNOWN] == [None] * len(UNKNOWN)
 
 
 @pytest.mark.parametrize("filled", [0, 1, 127, 128, 129, 255, 256, 257])
-def test_rows_are_found_after_a_bulk_fill_and_later_additions(crowding: int, filled: int) -> None:
+def test_rows_are_found_after_a_bulk_fill_and_later_additions(hash_count: int, filled: int) -> None:
     table = HashTable(bytearray(b"".join(HASHES)))
     table.fill(filled)
-    for block_hash in HASHES[filled:crowding]:
+    for block_hash in HASHES[filled:hash_count]:
         table.add(block_hash)
-    assert [table.find(block_hash) for block_hash in HASHES[:crowding]] == list(range(crowding))
+    assert [table.find(block_hash) for block_hash in HASHES[:hash_count]] == list(range(hash_count))
     assert table.find(UNKNOWN[0]) is None
 
 
 def test_table_growth_is_spread_over_the_additions() -> None:
-    """Counts the rows that are put into a slot, for the first time or again."""
-    placed = 0
+    """No single addition rehashes the whole table. The test counts how often a row is inserted into a slot."""
+    insertions = 0
 
-    class Counted(HashTable):
+    class CountingTable(HashTable):
         def _insert_rows(self, block_hash: bytes, row: int) -> None:
-            nonlocal placed
-            placed += 1
+            nonlocal insertions
+            insertions += 1
             super()._insert_rows(block_hash, row)
 
-    table = Counted(bytearray(b"".join(HASHES)))
+    table = CountingTable(bytearray(b"".join(HASHES)))
     for block_hash in HASHES:
-        before = placed
+        before = insertions
         table.add(block_hash)
-        assert placed - before <= 5
-    assert placed < 3 * len(HASHES)
+        assert insertions - before <= 5
+    assert insertions < 3 * len(HASHES)
 
 
 def test_truncated_rows_free_their_slots() -> None:
@@ -71,14 +74,14 @@ def test_truncated_rows_free_their_slots() -> None:
     hashes = bytearray()
     table = HashTable(hashes)
     known: list[bytes] = []
-    for turn in range(200):
+    for round_number in range(200):
         for number in range(40):
-            known.append(sha256(f"{turn}/{number}".encode()).digest())
+            known.append(sha256(f"{round_number}/{number}".encode()).digest())
             hashes += known[-1]
             table.add(known[-1])
         assert [table.find(each) for each in known] == list(range(len(known)))
-        gone = known[30:]
+        removed = known[30:]
         del known[30:], hashes[32 * 30 :]
         table.truncate(30)
-        assert [table.find(each) for each in gone] == [None] * len(gone)
+        assert [table.find(each) for each in removed] == [None] * len(removed)
     assert len(table._slots) <= 512

@@ -50,14 +50,15 @@ def test_submitted_chain_is_connected_and_stored() -> None:
     events = submit_and_run(ledger, raws)
     assert isinstance(events[-1], NewTip)
     assert (ledger.tip.height, store.tip()) == (250, ledger.tip.hash)
-    again = Ledger(RULEBOOK, store, SeededEntropy(2, "ledger"))
-    assert again.tip.hash == ledger.tip.hash
+    restarted = Ledger(RULEBOOK, store, SeededEntropy(2, "ledger"))
+    assert restarted.tip.hash == ledger.tip.hash
 
 
-@pytest.mark.parametrize(("at", "code"), [(HEADER_BYTES - 1, "high-hash"), (-1, "bad-txnmrklroot")])
-def test_invalid_block_is_reported_and_earlier_blocks_stay(at: int, code: str) -> None:
+@pytest.mark.parametrize(("offset", "code"), [(HEADER_BYTES - 1, "high-hash"), (-1, "bad-txnmrklroot")])
+def test_invalid_block_is_reported_and_earlier_blocks_stay(offset: int, code: str) -> None:
+    """One bit of the fifth block is flipped, either in its nonce or in its last transaction."""
     raws = [bytearray(block.raw) for block in grow(NETWORK, genesis(NETWORK), 5)]
-    raws[4][at] ^= 1
+    raws[4][offset] ^= 1
     ledger = Ledger(RULEBOOK, MemoryStore(), SeededEntropy(1, "ledger"))
     refused = [event for event in submit_and_run(ledger, list(map(bytes, raws))) if isinstance(event, BlockRefused)]
     assert [event.code for event in refused] == [code]
@@ -68,15 +69,16 @@ def test_damaged_body_is_readable_after_it_is_fetched_again() -> None:
     blocks = grow(NETWORK, genesis(NETWORK), 3)
     store = MemoryStore()
     submit_and_run(Ledger(RULEBOOK, store, SeededEntropy(1, "ledger")), [block.raw for block in blocks])
-    ledger = Ledger(RULEBOOK, store, SeededEntropy(2, "ledger"))  # which has no body in memory
+    ledger = Ledger(RULEBOOK, store, SeededEntropy(2, "ledger"))  # a restarted ledger has no body in memory
     entry, bodies = ledger.tip, ledger.bodies
-    for found in (None, decode_block(blocks[-1].raw)):
+    # The first read finds the body damaged (None), and the second read succeeds.
+    for read_result in (None, decode_block(blocks[-1].raw)):
         assert bodies.get_cached(entry.hash) is None
         bodies.prefetch([entry])
         (job,) = ledger.outbox.pop_effects()
         assert isinstance(job, ReadBlocks)
-        assert bodies.on_read(BlocksRead(job.job, (found,)))
-        assert bodies.is_damaged(entry) == (found is None)
+        assert bodies.on_read(BlocksRead(job.job, (read_result,)))
+        assert bodies.is_damaged(entry) == (read_result is None)
         bodies.forget_damage(entry)
     assert bodies.get_cached(entry.hash) is not None
 

@@ -1,4 +1,8 @@
-"""Presync: a long chain must show its work before it is stored, and must be sent identically twice."""
+"""Header presync, as in Bitcoin Core.
+
+A peer sends its headers twice. The first pass proves their work and keeps only small commitments. The second pass must
+match these commitments before its headers are released for storage.
+"""
 
 from __future__ import annotations
 
@@ -25,19 +29,19 @@ WORK_PER_BLOCK = 2
 LATER = NETWORK.genesis_time + 10_000
 
 
-def chain(miner: bytes) -> list[Header]:
-    """Returns headers from block 1 on; another miner makes another chain."""
+def header_chain(miner: bytes) -> list[Header]:
+    """Returns `LENGTH` headers from block 1 on. A different miner gives a different chain."""
     builder = ChainBuilder(NETWORK)
     return [builder.extend(miner=miner).header for _ in range(LENGTH)]
 
 
-def make_presync(required: int, wall_s: int = LATER) -> Presync:
-    return Presync(SPEC, BlockTree(Rulebook(SPEC)).genesis, required, SALT, wall_s)
+def make_presync(required_work: int, wall_s: int = LATER) -> Presync:
+    return Presync(SPEC, BlockTree(Rulebook(SPEC)).genesis, required_work, SALT, wall_s)
 
 
 def test_chain_is_released_after_both_passes_show_its_work() -> None:
-    headers = chain(b"\x01" * 32)
-    presync = make_presync(required=(LENGTH + 1) * WORK_PER_BLOCK)
+    headers = header_chain(b"\x01" * 32)
+    presync = make_presync(required_work=(LENGTH + 1) * WORK_PER_BLOCK)
     presync.process_headers(headers[:25])
     assert not presync.start_second_pass()
     presync.process_headers(headers[25:])
@@ -56,38 +60,38 @@ def test_chain_is_released_after_both_passes_show_its_work() -> None:
 
 
 def test_chain_with_too_little_work_gets_no_second_pass() -> None:
-    presync = make_presync(required=(LENGTH + 2) * WORK_PER_BLOCK)
-    presync.process_headers(chain(b"\x01" * 32))
+    presync = make_presync(required_work=(LENGTH + 2) * WORK_PER_BLOCK)
+    presync.process_headers(header_chain(b"\x01" * 32))
     assert not presync.start_second_pass()
 
 
 def test_different_chain_in_the_second_pass_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
-    """There are forty salted bits, so a different chain passes with a probability of 2^-40."""
+    """Each of the 40 headers has a salted one-bit commitment, so a different chain passes with probability 2^-40."""
     monkeypatch.setattr(presync_module, "COMMITMENT_PERIOD", 1)
-    presync = make_presync(required=LENGTH * WORK_PER_BLOCK)
-    presync.process_headers(chain(b"\x01" * 32))
+    presync = make_presync(required_work=LENGTH * WORK_PER_BLOCK)
+    presync.process_headers(header_chain(b"\x01" * 32))
     assert presync.start_second_pass()
     with pytest.raises(PresyncError, match="differ"):
-        presync.process_headers(chain(b"\x02" * 32))
+        presync.process_headers(header_chain(b"\x02" * 32))
 
 
 def test_headers_are_held_back_until_later_ones_have_matched(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(presync_module, "COMMITMENT_PERIOD", 2)
     monkeypatch.setattr(presync_module, "HELD_BACK", 16)
-    headers = chain(b"\x01" * 32)
-    presync = make_presync(required=(LENGTH + 1) * WORK_PER_BLOCK)
+    headers = header_chain(b"\x01" * 32)
+    presync = make_presync(required_work=(LENGTH + 1) * WORK_PER_BLOCK)
     presync.process_headers(headers)
     assert presync.start_second_pass()
     presync.process_headers(headers[:30])
-    assert presync.ready == 14
+    assert presync.ready == 14  # 30 headers have matched, and the last 16 are held back
     assert list(presync.pop_ready_headers(100)) == headers[:14]
 
 
 def test_second_pass_cannot_be_longer_than_the_first(monkeypatch: pytest.MonkeyPatch) -> None:
-    """More headers with less work each would fill the index."""
+    """Otherwise a peer could fill the index with many headers of little work."""
     monkeypatch.setattr(presync_module, "COMMITMENT_PERIOD", 8)
-    headers = chain(b"\x01" * 32)
-    presync = make_presync(required=0)
+    headers = header_chain(b"\x01" * 32)
+    presync = make_presync(required_work=0)
     presync.process_headers(headers[:8])
     assert presync.start_second_pass()
     with pytest.raises(PresyncError, match="differ"):
@@ -96,21 +100,21 @@ def test_second_pass_cannot_be_longer_than_the_first(monkeypatch: pytest.MonkeyP
 
 def test_commitments_for_ten_years_take_under_half_a_megabyte() -> None:
     """One bit is kept for every 512 headers. The bound is calculated for the highest possible header rate."""
-    most = HEADERS_PER_SECOND * 10 * 365 * 86_400
-    assert most / presync_module.COMMITMENT_PERIOD / 8 < 500_000
+    max_headers = HEADERS_PER_SECOND * 10 * 365 * 86_400
+    assert max_headers / presync_module.COMMITMENT_PERIOD / 8 < 500_000
 
 
 def test_headers_must_form_one_chain() -> None:
-    headers = chain(b"\x01" * 32)
-    presync = make_presync(required=10**9)
+    headers = header_chain(b"\x01" * 32)
+    presync = make_presync(required_work=10**9)
     presync.process_headers(headers[:5])
     with pytest.raises(PresyncError, match="do not continue"):
         presync.process_headers(headers[6:])
 
 
 def test_headers_must_have_proof_of_work() -> None:
-    first = chain(b"\x01" * 32)[0]
-    idle = next(
+    first = header_chain(b"\x01" * 32)[0]
+    without_work = next(
         header
         for nonce in range(100)
         if int.from_bytes(
@@ -119,20 +123,22 @@ def test_headers_must_have_proof_of_work() -> None:
         > SPEC.pow_limit
     )
     with pytest.raises(RuleError) as caught:
-        make_presync(required=10**9).process_headers([idle])
+        make_presync(required_work=10**9).process_headers([without_work])
     assert caught.value.rule is Rule.HIGH_HASH
 
 
 def test_header_count_is_limited_by_the_elapsed_time() -> None:
-    soon = NETWORK.genesis_time - SPEC.max_future_s + 2
-    presync = make_presync(required=10**9, wall_s=soon)
-    headers = chain(b"\x01" * 32)
+    """The clock allows timestamps up to two seconds after genesis, and each second has room for only a few headers."""
+    wall_s = NETWORK.genesis_time - SPEC.max_future_s + 2
+    presync = make_presync(required_work=10**9, wall_s=wall_s)
+    headers = header_chain(b"\x01" * 32)
     presync.process_headers(headers[: 2 * HEADERS_PER_SECOND])
     with pytest.raises(PresyncError, match="time allows"):
         presync.process_headers(headers[2 * HEADERS_PER_SECOND :])
 
 
 def test_threshold_trails_the_tip_by_144_blocks() -> None:
+    """The threshold is the chain work from which headers are stored without presync. `min_chain_work` is its minimum."""
     builder = ChainBuilder(NETWORK)
     tree = BlockTree(Rulebook(SPEC))
     entry = tree.genesis

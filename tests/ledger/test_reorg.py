@@ -6,7 +6,7 @@ import pytest
 
 from pychain.ledger.activation import EXTENSION_STEP, plan_reorg
 from pychain.ledger.tree import BlockTree, Entry
-from tests.ledger.tree_model import BITS, grow, rulebook
+from tests.ledger.tree_model import HEAVY_BITS, LIGHT_BITS, grow, rulebook
 
 
 @pytest.fixture
@@ -21,7 +21,7 @@ def test_plan_to_the_current_tip_is_empty(tree: BlockTree) -> None:
 
 @pytest.mark.parametrize("length", [1, EXTENSION_STEP, EXTENSION_STEP + 1, 200])
 def test_extension_is_planned_in_steps(tree: BlockTree, length: int) -> None:
-    chain = grow(tree, tree.genesis, [BITS[0]] * length, bodies=True)
+    chain = grow(tree, tree.genesis, [LIGHT_BITS] * length, bodies=True)
     connected: list[Entry] = []
     while (target := tree.best_candidate()) is not None:
         plan = plan_reorg(tree, target)
@@ -34,9 +34,10 @@ def test_extension_is_planned_in_steps(tree: BlockTree, length: int) -> None:
 
 
 def test_reorganisation_plan_ends_where_it_outweighs_the_tip(tree: BlockTree) -> None:
-    old = grow(tree, tree.genesis, [BITS[0]] * 5, bodies=True)
+    """The plan disconnects three blocks, so the fourth new block is the first with more work than the old tip."""
+    old = grow(tree, tree.genesis, [LIGHT_BITS] * 5, bodies=True)
     tree.activate(old[-1])
-    new = grow(tree, old[1], [BITS[0]] * 100, nonce=1, bodies=True)
+    new = grow(tree, old[1], [LIGHT_BITS] * 100, nonce=1, bodies=True)
     target = tree.best_candidate()
     assert target is new[-1]
     plan = plan_reorg(tree, target)
@@ -46,17 +47,17 @@ def test_reorganisation_plan_ends_where_it_outweighs_the_tip(tree: BlockTree) ->
 
 
 def test_plan_connects_enough_light_blocks_to_outweigh_heavy_ones(tree: BlockTree) -> None:
-    """The branch passes the tip's work only far beyond the step of a plain extension."""
-    old = grow(tree, tree.genesis, [BITS[1]] * 40, bodies=True)
+    """A heavy block has twice the work, so 81 light blocks are needed. That is more than `EXTENSION_STEP`."""
+    old = grow(tree, tree.genesis, [HEAVY_BITS] * 40, bodies=True)
     tree.activate(old[-1])
-    new = grow(tree, tree.genesis, [BITS[0]] * 100, nonce=1, bodies=True)
+    new = grow(tree, tree.genesis, [LIGHT_BITS] * 100, nonce=1, bodies=True)
     plan = plan_reorg(tree, new[-1])
     assert plan.disconnect == tuple(reversed(old))
     assert plan.connect == tuple(new[:81])
 
 
 def test_plan_after_invalidation_stops_at_the_last_valid_block(tree: BlockTree) -> None:
-    old = grow(tree, tree.genesis, [BITS[0]] * 5, bodies=True)
+    old = grow(tree, tree.genesis, [LIGHT_BITS] * 5, bodies=True)
     tree.activate(old[-1])
     tree.invalidate(old[2])
     target = tree.best_candidate()
@@ -68,10 +69,10 @@ def test_plan_after_invalidation_stops_at_the_last_valid_block(tree: BlockTree) 
 
 
 def test_plan_after_invalidation_keeps_the_first_commit_small(tree: BlockTree) -> None:
-    """A long competing branch: the first commit ends one block beyond what is left of the old chain."""
-    old = grow(tree, tree.genesis, [BITS[0]] * 60, bodies=True)
+    """One block of the competing branch already outweighs the valid rest of the old chain, so the plan ends there."""
+    old = grow(tree, tree.genesis, [LIGHT_BITS] * 60, bodies=True)
     tree.activate(old[-1])
-    new = grow(tree, old[9], [BITS[0]] * 40, nonce=1, bodies=True)
+    new = grow(tree, old[9], [LIGHT_BITS] * 40, nonce=1, bodies=True)
     tree.invalidate(old[10])
     target = tree.best_candidate()
     assert target is new[-1]

@@ -1,4 +1,8 @@
-"""The contract of a `WritableStore`, tested with each of `store_kinds.KINDS`."""
+"""The contract of a `WritableStore`, tested with each store in `store_kinds.HARNESSES`.
+
+`commit` makes a batch durable, and `advance` makes the committed batches visible to reads. A `Series` generates
+numbered batches of one block each. Many tests compare the store with a `MemoryStore` that got the same batches.
+"""
 
 from __future__ import annotations
 
@@ -23,29 +27,29 @@ from pychain.ledger.store import (
     WritableStore,
 )
 from tests.daemon.store.batches import Series, assert_same, assert_same_after
-from tests.ledger.store_kinds import KINDS, Kind
+from tests.ledger.store_kinds import HARNESSES, StoreHarness
 from tests.support.blocks import plain_block, unsigned
 from tests.support.header_index import known, packed, unpacked
 
 U64_MAX = 2**64 - 1
 
 
-@pytest.fixture(params=sorted(KINDS))
-def kind(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Kind]:
-    monkeypatch.setattr("pychain.daemon.store.lmdb_store.QUIET_SWEEP_BYTES", 1)  # so that `tend` moves a few rows too
-    kind = KINDS[request.param](tmp_path / "node")
-    yield kind
-    kind.end()
+@pytest.fixture(params=sorted(HARNESSES))
+def harness(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[StoreHarness]:
+    monkeypatch.setattr("pychain.daemon.store.lmdb_store.QUIET_SWEEP_BYTES", 1)  # `tend` then moves even few rows
+    harness = HARNESSES[request.param](tmp_path / "node")
+    yield harness
+    harness.tear_down()
 
 
 @pytest.fixture
-def store(kind: Kind) -> WritableStore:
-    return kind.store
+def store(harness: StoreHarness) -> WritableStore:
+    return harness.store
 
 
 @pytest.fixture
 def apply(store: WritableStore) -> Callable[[Batch], None]:
-    """Commit a batch and let reads see it."""
+    """Returns a function that commits a batch and makes it visible to reads."""
 
     def commit_and_advance(batch: Batch) -> None:
         store.commit(batch)
@@ -78,7 +82,7 @@ def test_each_part_of_a_batch_is_read_back(store: WritableStore, apply: Callable
     block = header("block")
     record = IndexRecord.of(block, 0, Status.BODY | Status.CONNECTED)
     account, reward = Account(U64_MAX, U64_MAX - 1), Reward(digest("miner"), U64_MAX)
-    joins = plain_block(0, digest("miner"))
+    connected_block = plain_block(0, digest("miner"))
     apply(
         Batch(
             bodies={block.hash: block.raw + b"body"},
@@ -86,7 +90,7 @@ def test_each_part_of_a_batch_is_read_back(store: WritableStore, apply: Callable
             accounts={digest("a"): account},
             undo={block.hash: b"undo"},
             rewards={block.hash: reward},
-            connected={joins.hash: joins},
+            connected={connected_block.hash: connected_block},
             tip=block.hash,
             tables={"addresses": b"\0\1"},
         )
@@ -96,8 +100,8 @@ def test_each_part_of_a_batch_is_read_back(store: WritableStore, apply: Callable
     assert store.account(digest("a")) == account
     assert store.undo(block.hash) == b"undo"
     assert store.reward(block.hash) == reward
-    assert store.transaction(joins.transactions[0].txid) == TransactionPlace(joins.hash, 0)
-    assert store.history(digest("miner"), 9) == [TransactionPlace(joins.hash, 0)]
+    assert store.transaction(connected_block.transactions[0].txid) == TransactionPlace(connected_block.hash, 0)
+    assert store.history(digest("miner"), 9) == [TransactionPlace(connected_block.hash, 0)]
     assert store.tip() == block.hash
     assert store.table("addresses") == b"\0\1"
 
@@ -156,16 +160,16 @@ def test_advance_shows_several_commits_at_once(store: WritableStore) -> None:
     assert_same(store, model, series)
 
 
-def test_commit_is_durable_with_or_without_advance(kind: Kind) -> None:
+def test_commit_is_durable_with_or_without_advance(harness: StoreHarness) -> None:
     series, model = Series(), MemoryStore()
     for number in range(11):
-        kind.store.commit(series.batch(number))
+        harness.store.commit(series.batch(number))
         model.commit(series.batch(number))
         if number < 8:
-            kind.store.advance()
+            harness.store.advance()
     model.advance()
-    kind.reopen()
-    assert_same(kind.store, model, series)
+    harness.reopen()
+    assert_same(harness.store, model, series)
 
 
 def test_index_lists_parents_first_in_any_commit_order(apply: Callable[[Batch], None], store: WritableStore) -> None:
@@ -175,8 +179,12 @@ def test_index_lists_parents_first_in_any_commit_order(apply: Callable[[Batch], 
     heights = {256: tops, 255: middles, 254: roots}  # a little-endian key would sort 256 first
     for height, headers in heights.items():
         apply(Batch(index=tuple(IndexRecord.of(one, height, Status.HEADER) for one in headers)))
-    stored = [header for header, _ in known(store)]
-    assert [set(stored[:3]), set(stored[3:6]), set(stored[6:])] == [set(roots), set(middles), set(tops)]
+    stored_headers = [header for header, _ in known(store)]
+    assert [set(stored_headers[:3]), set(stored_headers[3:6]), set(stored_headers[6:])] == [
+        set(roots),
+        set(middles),
+        set(tops),
+    ]
 
 
 def test_long_index_is_read_back_completely(apply: Callable[[Batch], None], store: WritableStore) -> None:
@@ -194,10 +202,10 @@ def test_index_record_status_is_replaced(apply: Callable[[Batch], None], store: 
 
 
 def test_absent_account_is_removed(apply: Callable[[Batch], None], store: WritableStore) -> None:
-    keep, go, never = digest("keep"), digest("go"), digest("never")
-    apply(Batch(accounts={keep: Account(1, 0), go: Account(0, 1)}))
-    apply(Batch(accounts={go: ABSENT, never: ABSENT}))
-    assert [store.account(key) for key in (keep, go, never)] == [Account(1, 0), ABSENT, ABSENT]
+    kept, removed, unknown = digest("keep"), digest("go"), digest("never")
+    apply(Batch(accounts={kept: Account(1, 0), removed: Account(0, 1)}))
+    apply(Batch(accounts={removed: ABSENT, unknown: ABSENT}))
+    assert [store.account(key) for key in (kept, removed, unknown)] == [Account(1, 0), ABSENT, ABSENT]
 
 
 def test_bulk_account_read_follows_the_order_of_its_keys(store: WritableStore, apply: Callable[[Batch], None]) -> None:
@@ -213,14 +221,15 @@ def test_bulk_account_read_follows_the_order_of_its_keys(store: WritableStore, a
     assert store.accounts(keys) == [Account(7, 7)] * len(keys)
 
 
-def connects(*blocks: Block, instead_of: tuple[Block, ...] = ()) -> Batch:
-    """Returns a batch that connects `blocks` after disconnecting the blocks `instead_of`."""
+def connect_batch(*blocks: Block, disconnected: tuple[Block, ...] = ()) -> Batch:
+    """Returns a batch that disconnects the blocks `disconnected` and then connects `blocks`."""
     return Batch(
-        connected={block.hash: block for block in blocks}, disconnected=tuple(block.hash for block in instead_of)
+        connected={block.hash: block for block in blocks}, disconnected=tuple(block.hash for block in disconnected)
     )
 
 
-def places(*blocks: Block) -> dict[bytes, TransactionPlace]:
+def locations_of(*blocks: Block) -> dict[bytes, TransactionPlace]:
+    """Returns the block and position of each transaction in these blocks, by txid."""
     return {
         transaction.txid: TransactionPlace(block.hash, position)
         for block in blocks
@@ -229,36 +238,37 @@ def places(*blocks: Block) -> dict[bytes, TransactionPlace]:
 
 
 ALICE, BOB, CAROL = (digest(name) for name in ("alice", "bob", "carol"))
-PAID = [unsigned(ALICE, BOB, number) for number in range(4)]
+TRANSFERS = [unsigned(ALICE, BOB, number) for number in range(4)]
 
 
 def test_transactions_move_with_a_reorganisation(apply: Callable[[Batch], None], store: WritableStore) -> None:
     root = plain_block(0, CAROL)
-    old, newer = plain_block(1, CAROL, PAID[:2]), plain_block(2, CAROL, PAID[2:3])
-    new = plain_block(3, CAROL, [PAID[3], PAID[1]])
-    every = places(root, old, newer, new)
+    old, newer = plain_block(1, CAROL, TRANSFERS[:2]), plain_block(2, CAROL, TRANSFERS[2:3])
+    new = plain_block(3, CAROL, [TRANSFERS[3], TRANSFERS[1]])
+    all_locations = locations_of(root, old, newer, new)
 
     def found() -> dict[bytes, TransactionPlace]:
-        return {txid: place for txid in every if (place := store.transaction(txid)) is not None}
+        return {txid: place for txid in all_locations if (place := store.transaction(txid)) is not None}
 
-    apply(connects(root, old))
-    apply(connects(newer))
-    assert found() == places(root, old, newer)
-    apply(connects(new, instead_of=(newer, old)))
-    assert found() == places(root, new)
-    apply(connects(instead_of=(new,)))
-    assert found() == places(root)
-    apply(connects(old, newer))
-    assert found() == places(root, old, newer)
-    apply(connects(old, new, instead_of=(old, newer)))  # a block that leaves and comes back
-    assert found() == places(root, old) | places(new)
-    apply(connects(instead_of=(newer,)))  # this block is not connected
-    assert found() == places(root, old) | places(new)
+    apply(connect_batch(root, old))
+    apply(connect_batch(newer))
+    assert found() == locations_of(root, old, newer)
+    apply(connect_batch(new, disconnected=(newer, old)))
+    assert found() == locations_of(root, new)
+    apply(connect_batch(disconnected=(new,)))
+    assert found() == locations_of(root)
+    apply(connect_batch(old, newer))
+    assert found() == locations_of(root, old, newer)
+    apply(connect_batch(old, new, disconnected=(old, newer)))  # `old` is disconnected and connected again
+    assert found() == locations_of(root, old) | locations_of(new)
+    apply(connect_batch(disconnected=(newer,)))  # `newer` is already disconnected
+    assert found() == locations_of(root, old) | locations_of(new)
 
 
 def test_large_transaction_positions_are_stored_correctly(apply: Callable[[Batch], None], store: WritableStore) -> None:
+    """The positions lie around the limits of one and two bytes."""
     block = plain_block(0, CAROL, [unsigned(ALICE, BOB, number) for number in range(65_537)])
-    apply(connects(block))
+    apply(connect_batch(block))
     for position in (0, 1, 255, 256, 65_535, 65_536, 65_537):
         place = TransactionPlace(block.hash, position)
         assert store.transaction(block.transactions[position].txid) == place
@@ -267,18 +277,18 @@ def test_large_transaction_positions_are_stored_correctly(apply: Callable[[Batch
 
 def test_one_batch_may_connect_many_blocks(apply: Callable[[Batch], None], store: WritableStore) -> None:
     blocks = [plain_block(number, CAROL, [unsigned(ALICE, BOB, number)]) for number in range(41)]
-    apply(connects(*blocks[:40]))
-    apply(connects(blocks[40]))
-    every = places(*blocks)
-    assert {txid: store.transaction(txid) for txid in every} == every
+    apply(connect_batch(*blocks[:40]))
+    apply(connect_batch(blocks[40]))
+    all_locations = locations_of(*blocks)
+    assert {txid: store.transaction(txid) for txid in all_locations} == all_locations
     assert store.history(BOB, 99) == [TransactionPlace(block.hash, 1) for block in reversed(blocks)]
 
 
 def test_history_lists_each_transaction_once_newest_first(apply: Callable[[Batch], None], store: WritableStore) -> None:
     to_bob, to_self, from_bob = unsigned(ALICE, BOB, 0), unsigned(ALICE, ALICE, 1), unsigned(BOB, CAROL, 0)
     first, second = plain_block(0, CAROL, [to_bob, to_self]), plain_block(1, ALICE, [from_bob])
-    apply(connects(first))
-    apply(connects(second))
+    apply(connect_batch(first))
+    apply(connect_batch(second))
     of_first, of_second = ([TransactionPlace(block.hash, i) for i in range(3)] for block in (first, second))
     assert store.history(ALICE, 9) == [of_second[0], of_first[2], of_first[1]]
     assert store.history(BOB, 9) == [of_second[1], of_first[1]]
@@ -293,14 +303,14 @@ def test_history_can_be_read_in_pages(apply: Callable[[Batch], None], store: Wri
         for number in range(25)
     ]
     for first, last in ((0, 10), (10, 11), (11, 25)):
-        apply(connects(*blocks[first:last]))
+        apply(connect_batch(*blocks[first:last]))
     whole = [
         TransactionPlace(block.hash, position)
         for block in reversed(blocks)
         for position in range(len(block.transactions) - 1, 0, -1)
     ]
     assert store.history(ALICE, 10_000) == whole
-    txid = {place: txid for txid, place in places(*blocks).items()}
+    txid = {place: txid for txid, place in locations_of(*blocks).items()}
     for size in (1, 7, 300):
         pages: list[TransactionPlace] = []
         while page := store.history(BOB, size, txid[pages[-1]] if pages else None):
@@ -312,18 +322,23 @@ def test_history_can_be_read_in_pages(apply: Callable[[Batch], None], store: Wri
     assert store.history(BOB, 1, digest("unknown")) == []
 
 
-def test_history_forgets_disconnected_blocks(kind: Kind, apply: Callable[[Batch], None], store: WritableStore) -> None:
-    root = plain_block(0, CAROL, [PAID[0]])
-    old = [plain_block(number, CAROL, [PAID[number]]) for number in (1, 2)]
-    new = [plain_block(number, BOB, [PAID[number - 10]]) for number in (11, 12, 13)]
-    apply(connects(root, *old))
-    for leaving, joining in ((old, new), (new, old), (old, new)):
-        apply(connects(*joining, instead_of=tuple(reversed(leaving))))
-        assert store.history(ALICE, 9) == [TransactionPlace(block.hash, 1) for block in (*reversed(joining), root)]
-        assert store.history(ALICE, 9, leaving[0].transactions[0].txid) == []
-    assert store.history(BOB, 2, PAID[2].txid) == [TransactionPlace(new[1].hash, 0), TransactionPlace(new[0].hash, 1)]
-    kind.reopen()
-    assert kind.store.history(ALICE, 2) == [TransactionPlace(block.hash, 1) for block in (new[2], new[1])]
+def test_history_forgets_disconnected_blocks(
+    harness: StoreHarness, apply: Callable[[Batch], None], store: WritableStore
+) -> None:
+    root = plain_block(0, CAROL, [TRANSFERS[0]])
+    old = [plain_block(number, CAROL, [TRANSFERS[number]]) for number in (1, 2)]
+    new = [plain_block(number, BOB, [TRANSFERS[number - 10]]) for number in (11, 12, 13)]
+    apply(connect_batch(root, *old))
+    for old_branch, new_branch in ((old, new), (new, old), (old, new)):
+        apply(connect_batch(*new_branch, disconnected=tuple(reversed(old_branch))))
+        assert store.history(ALICE, 9) == [TransactionPlace(block.hash, 1) for block in (*reversed(new_branch), root)]
+        assert store.history(ALICE, 9, old_branch[0].transactions[0].txid) == []
+    assert store.history(BOB, 2, TRANSFERS[2].txid) == [
+        TransactionPlace(new[1].hash, 0),
+        TransactionPlace(new[0].hash, 1),
+    ]
+    harness.reopen()
+    assert harness.store.history(ALICE, 2) == [TransactionPlace(block.hash, 1) for block in (new[2], new[1])]
 
 
 def test_batch_without_a_tip_keeps_the_old_tip(apply: Callable[[Batch], None], store: WritableStore) -> None:
@@ -339,162 +354,162 @@ def test_tables_are_replaced_whole(apply: Callable[[Batch], None], store: Writab
     assert store.table("bans") == b"bans"
 
 
-def test_forgotten_blocks_leave_nothing(kind: Kind, apply: Callable[[Batch], None]) -> None:
-    stays, goes, returns = header("stays"), header("goes"), header("returns")
-    records = [IndexRecord.of(each, height, Status.BODY) for height, each in enumerate((stays, goes, returns))]
+def test_forgotten_blocks_leave_nothing(harness: StoreHarness, apply: Callable[[Batch], None]) -> None:
+    kept, forgotten, added_again = header("stays"), header("goes"), header("returns")
+    records = [IndexRecord.of(each, height, Status.BODY) for height, each in enumerate((kept, forgotten, added_again))]
     reward = Reward(digest("miner"), 1)
     apply(
         Batch(
-            bodies={each.hash: each.raw for each in (stays, goes, returns)},
+            bodies={each.hash: each.raw for each in (kept, forgotten, added_again)},
             index=tuple(records),
-            undo={goes.hash: b"undo"},
-            rewards={goes.hash: reward},
+            undo={forgotten.hash: b"undo"},
+            rewards={forgotten.hash: reward},
         )
     )
-    apply(Batch(forgotten=tuple(records[1:]), index=(records[2],), bodies={returns.hash: returns.raw}))
+    apply(Batch(forgotten=tuple(records[1:]), index=(records[2],), bodies={added_again.hash: added_again.raw}))
     for _ in range(2):
-        assert known(kind.store) == [(stays, Status.BODY), (returns, Status.BODY)]
-        assert [kind.store.has_body(each.hash) for each in (stays, goes, returns)] == [True, False, True]
-        assert kind.store.undo(goes.hash) is None
-        assert kind.store.reward(goes.hash) is None
-        kind.reopen()
+        assert known(harness.store) == [(kept, Status.BODY), (added_again, Status.BODY)]
+        assert [harness.store.has_body(each.hash) for each in (kept, forgotten, added_again)] == [True, False, True]
+        assert harness.store.undo(forgotten.hash) is None
+        assert harness.store.reward(forgotten.hash) is None
+        harness.reopen()
 
 
-def test_empty_batch_changes_nothing(kind: Kind, apply: Callable[[Batch], None]) -> None:
+def test_empty_batch_changes_nothing(harness: StoreHarness, apply: Callable[[Batch], None]) -> None:
     series, model = Series(), MemoryStore()
     for batch in (series.batch(0), Batch()):
         model.commit(batch)
         apply(batch)
     model.advance()
-    assert_same(kind.store, model, series)
-    kind.reopen()
-    assert_same(kind.store, model, series)
+    assert_same(harness.store, model, series)
+    harness.reopen()
+    assert_same(harness.store, model, series)
 
 
-def test_body_may_be_stored_again(kind: Kind, apply: Callable[[Batch], None]) -> None:
+def test_body_may_be_stored_again(harness: StoreHarness, apply: Callable[[Batch], None]) -> None:
     block = header("block")
     for _ in range(2):
         apply(Batch(bodies={block.hash: block.raw}))
-    kind.reopen()
-    assert kind.store.body(block.hash) == block.raw
+    harness.reopen()
+    assert harness.store.body(block.hash) == block.raw
 
 
 # --- crashes
 
 
-def grown(kind: Kind, last: int) -> tuple[Series, MemoryStore]:
+def commit_series(harness: StoreHarness, last: int) -> tuple[Series, MemoryStore]:
     """Commit the series up to `last` to the store and to a model. Returns the series and the model."""
     series, model = Series(), MemoryStore()
     for number in range(last + 1):
-        kind.store.commit(series.batch(number))
+        harness.store.commit(series.batch(number))
         model.commit(series.batch(number))
-    kind.store.advance()
+    harness.store.advance()
     model.advance()
     return series, model
 
 
 @pytest.mark.parametrize("advanced", [True, False])
-def test_crash_loses_no_committed_batch(kind: Kind, advanced: bool) -> None:
-    series, model = grown(kind, 7)
-    kind.store.commit(series.batch(8))
+def test_crash_loses_no_committed_batch(harness: StoreHarness, advanced: bool) -> None:
+    series, model = commit_series(harness, 7)
+    harness.store.commit(series.batch(8))
     model.commit(series.batch(8))
     if advanced:
-        kind.store.advance()
-    kind.crash()
+        harness.store.advance()
+    harness.crash()
     model.advance()
-    assert kind.store.damaged == ()
-    assert_same(kind.store, model, series)
+    assert harness.store.damaged == ()
+    assert_same(harness.store, model, series)
 
 
 @pytest.mark.parametrize("bodies_written", [True, False])
-def test_crash_during_a_commit_leaves_no_visible_change(kind: Kind, bodies_written: bool) -> None:
-    """Its bodies may be stored without an index entry; the same batch is then committed again."""
-    series, model = grown(kind, 5)
-    torn = series.batch(6)
-    kind.crash_in_commit(torn, bodies_written=bodies_written)
-    (block_hash,) = torn.bodies
-    assert kind.store.body(block_hash) in (None, torn.bodies[block_hash])
-    assert kind.store.tip() == model.tip()
-    assert known(kind.store) == known(model)
-    assert kind.store.undo(block_hash) is None
+def test_crash_during_a_commit_leaves_no_visible_change(harness: StoreHarness, bodies_written: bool) -> None:
+    """The batch's bodies may be stored without an index entry. The same batch can be committed again afterwards."""
+    series, model = commit_series(harness, 5)
+    interrupted = series.batch(6)
+    harness.crash_in_commit(interrupted, bodies_written=bodies_written)
+    (block_hash,) = interrupted.bodies
+    assert harness.store.body(block_hash) in (None, interrupted.bodies[block_hash])
+    assert harness.store.tip() == model.tip()
+    assert known(harness.store) == known(model)
+    assert harness.store.undo(block_hash) is None
     for number in (6, 7):
-        for store in (kind.store, model):
+        for store in (harness.store, model):
             store.commit(series.batch(number))
             store.advance()
-    assert_same(kind.store, model, series)
+    assert_same(harness.store, model, series)
 
 
-def test_repeated_crashes_change_nothing(kind: Kind) -> None:
-    series, model = grown(kind, 4)
+def test_repeated_crashes_change_nothing(harness: StoreHarness) -> None:
+    series, model = commit_series(harness, 4)
     for _ in range(2):
-        kind.crash()
-        kind.store.commit(Batch())
-    assert_same(kind.store, model, series)
+        harness.crash()
+        harness.store.commit(Batch())
+    assert_same(harness.store, model, series)
 
 
-def test_full_disk_refuses_this_and_all_later_batches(kind: Kind) -> None:
-    series, model = grown(kind, 5)
-    kind.fill()
+def test_full_disk_refuses_this_and_all_later_batches(harness: StoreHarness) -> None:
+    series, model = commit_series(harness, 5)
+    harness.fill_disk()
     with pytest.raises(StoreFullError) as full:
-        kind.store.commit(series.batch(6))
-    kind.make_room()
+        harness.store.commit(series.batch(6))
+    harness.free_disk_space()
     with pytest.raises(StoreError) as again:
-        kind.store.commit(series.batch(6))
+        harness.store.commit(series.batch(6))
     assert str(again.value) == str(full.value)
-    assert kind.store.tend(quiet=True) is False
-    assert kind.store.prune(10**6, 0) == 0
-    kind.store.advance()
-    assert kind.store.tip() == model.tip()
-    kind.reopen()
-    assert_same(kind.store, model, series)
-    assert_same_after(kind.store, model, series, 6)
+    assert harness.store.tend(quiet=True) is False
+    assert harness.store.prune(10**6, 0) == 0
+    harness.store.advance()
+    assert harness.store.tip() == model.tip()
+    harness.reopen()
+    assert_same(harness.store, model, series)
+    assert_same_after(harness.store, model, series, 6)
 
 
 # --- damage
 
 
-def test_damaged_body_raises_an_error_on_every_read(kind: Kind) -> None:
-    series, _ = grown(kind, 20)
+def test_damaged_body_raises_an_error_on_every_read(harness: StoreHarness) -> None:
+    series, _ = commit_series(harness, 20)
     block_hash = series.record(3).hash
-    kind.damage(block_hash)
+    harness.corrupt_body(block_hash)
     for _ in range(2):
         with pytest.raises(DamagedBlockError, match="damaged") as damage:
-            kind.store.body(block_hash)
+            harness.store.body(block_hash)
         assert damage.value.block_hash == block_hash
-    assert kind.store.has_body(block_hash)
-    assert kind.store.body(series.record(4).hash) == series.body(4)
-    assert kind.store.damaged == (), "opening found nothing"
+    assert harness.store.has_body(block_hash)
+    assert harness.store.body(series.record(4).hash) == series.body(4)
+    assert harness.store.damaged == (), "`damaged` must list only what was found when the store was opened"
 
 
-def test_damaged_body_is_repaired_by_committing_it_again(kind: Kind) -> None:
-    series, model = grown(kind, 20)
+def test_damaged_body_is_repaired_by_committing_it_again(harness: StoreHarness) -> None:
+    series, model = commit_series(harness, 20)
     block_hash = series.record(3).hash
-    kind.damage(block_hash)
-    kind.store.commit(Batch(bodies={block_hash: series.body(3)}))
-    assert kind.store.body(block_hash) == series.body(3)
-    kind.reopen()
-    assert_same(kind.store, model, series)
+    harness.corrupt_body(block_hash)
+    harness.store.commit(Batch(bodies={block_hash: series.body(3)}))
+    assert harness.store.body(block_hash) == series.body(3)
+    harness.reopen()
+    assert_same(harness.store, model, series)
 
 
-def test_damaged_newest_body_is_reported_on_opening(kind: Kind) -> None:
-    series, model = grown(kind, 20)
+def test_damaged_newest_body_is_reported_on_opening(harness: StoreHarness) -> None:
+    series, model = commit_series(harness, 20)
     newest = series.record(20).hash
-    kind.damage(newest)
-    for reopen in (kind.crash, kind.reopen):
+    harness.corrupt_body(newest)
+    for reopen in (harness.crash, harness.reopen):
         reopen()
-        assert [damage.block_hash for damage in kind.store.damaged] == [newest]
+        assert [damage.block_hash for damage in harness.store.damaged] == [newest]
         with pytest.raises(DamagedBlockError):
-            kind.store.body(newest)
-    kind.store.commit(Batch(bodies={newest: series.body(20)}))
-    kind.reopen()
-    assert kind.store.damaged == ()
-    assert_same(kind.store, model, series)
+            harness.store.body(newest)
+    harness.store.commit(Batch(bodies={newest: series.body(20)}))
+    harness.reopen()
+    assert harness.store.damaged == ()
+    assert_same(harness.store, model, series)
 
 
-# --- pruning
+# --- pruning. `prune` takes the height from which all blocks are kept, and a limit for the size of the bodies.
 
 
-def stored(store: WritableStore, blocks: list[Block]) -> list[int]:
+def heights_with_bodies(store: WritableStore, blocks: list[Block]) -> list[int]:
     return [height for height, block in enumerate(blocks) if store.has_body(block.hash)]
 
 
@@ -518,33 +533,34 @@ def blocks(store: WritableStore) -> list[Block]:
 
 
 def test_pruning_removes_the_oldest_bodies_until_the_rest_fits(
-    kind: Kind, store: WritableStore, blocks: list[Block]
+    harness: StoreHarness, store: WritableStore, blocks: list[Block]
 ) -> None:
     assert store.pruned_below == 0
-    wanted = sum(len(block.raw) for block in blocks[20:])
-    assert store.prune(10**6, wanted) > 0
-    kept = stored(store, blocks)
-    assert kept == list(range(kept[0], 40)), "the oldest went"
+    size_limit = sum(len(block.raw) for block in blocks[20:])
+    assert store.prune(10**6, size_limit) > 0
+    kept = heights_with_bodies(store, blocks)
+    assert kept == list(range(kept[0], 40)), "pruning must remove the oldest bodies first"
     assert kept[0] > 0
-    assert sum(len(blocks[height].raw) for height in kept) <= wanted
+    assert sum(len(blocks[height].raw) for height in kept) <= size_limit
     assert [store.body(block.hash) for block in blocks] == [None] * kept[0] + [b.raw for b in blocks[kept[0] :]]
     store.advance()
     assert [height for height, block in enumerate(blocks) if store.undo(block.hash)] == kept
-    assert store.prune(10**6, wanted) == 0
+    assert store.prune(10**6, size_limit) == 0
     for _ in range(2):
-        store = kind.store
-        assert stored(store, blocks) == kept
+        store = harness.store
+        assert heights_with_bodies(store, blocks) == kept
+        # These facts must also hold after the store is reopened.
         assert store.pruned_below == kept[0]
         assert len(known(store)) == 40
         assert [store.reward(block.hash) for block in blocks] == [Reward(CAROL, height) for height in range(40)]
         assert len(store.history(ALICE, 99)) == 40
         assert store.tip() == blocks[-1].hash
-        kind.reopen()
+        harness.reopen()
 
 
 def test_pruning_keeps_blocks_above_the_given_height(store: WritableStore, blocks: list[Block]) -> None:
     assert store.prune(15, 0) > 0
-    kept = stored(store, blocks)
+    kept = heights_with_bodies(store, blocks)
     assert 0 < kept[0] <= 15
     assert kept == list(range(kept[0], 40))
     assert store.prune(15, 0) == 0
@@ -552,15 +568,18 @@ def test_pruning_keeps_blocks_above_the_given_height(store: WritableStore, block
 
 def test_pruning_removes_nothing_within_the_size_limit(store: WritableStore, blocks: list[Block]) -> None:
     assert store.prune(10**6, 10**9) == 0
-    assert stored(store, blocks) == list(range(40))
+    assert heights_with_bodies(store, blocks) == list(range(40))
 
 
-def test_pruning_spares_a_body_that_was_stored_again(kind: Kind, store: WritableStore, blocks: list[Block]) -> None:
-    kind.damage(blocks[1].hash)
+def test_pruning_spares_a_body_that_was_stored_again(
+    harness: StoreHarness, store: WritableStore, blocks: list[Block]
+) -> None:
+    """Block 1 is stored again to repair it, so its body is now among the newest."""
+    harness.corrupt_body(blocks[1].hash)
     store.commit(Batch(bodies={blocks[1].hash: blocks[1].raw}))
     store.advance()
     store.prune(30, 0)
-    kept = stored(store, blocks)
+    kept = heights_with_bodies(store, blocks)
     assert kept[:2] == [1, kept[1]]
     assert store.pruned_below == kept[1] > 2
     assert store.body(blocks[1].hash) == blocks[1].raw
@@ -576,22 +595,22 @@ def test_pruned_body_can_be_stored_again(store: WritableStore, blocks: list[Bloc
 # --- maintenance and closing
 
 
-def test_reads_still_work_after_maintenance_and_memory_release(kind: Kind) -> None:
-    series, model = grown(kind, 20)
-    kind.store.prefetch([digest("nobody"), *series.batch(3).accounts])
-    while kind.store.tend(quiet=True):
+def test_reads_still_work_after_maintenance_and_memory_release(harness: StoreHarness) -> None:
+    series, model = commit_series(harness, 20)
+    harness.store.prefetch([digest("nobody"), *series.batch(3).accounts])
+    while harness.store.tend(quiet=True):
         pass
-    kind.store.release_memory()
-    assert_same(kind.store, model, series)
-    assert_same_after(kind.store, model, series, 21)
+    harness.store.release_memory()
+    assert_same(harness.store, model, series)
+    assert_same_after(harness.store, model, series, 21)
 
 
-def test_closed_store_refuses_every_operation(kind: Kind) -> None:
-    series, model = grown(kind, 3)
-    store, block_hash = kind.store, series.record(3).hash
+def test_closed_store_refuses_every_operation(harness: StoreHarness) -> None:
+    series, model = commit_series(harness, 3)
+    store, block_hash = harness.store, series.record(3).hash
     (key, *_) = series.batch(3).accounts
     store.close()
-    reads: dict[str, Callable[[], object]] = {
+    operations: dict[str, Callable[[], object]] = {
         "tip": store.tip,
         "index": lambda: list(store.index()),
         "account": lambda: store.account(key),
@@ -608,11 +627,11 @@ def test_closed_store_refuses_every_operation(kind: Kind) -> None:
         "prefetch": lambda: store.prefetch([key]),
         "release_memory": store.release_memory,
     }
-    for name, read in reads.items():
+    for name, operation in operations.items():
         with pytest.raises(StoreError):
-            print(name, read())
+            print(name, operation())
     assert store.tend(quiet=True) is False
     assert store.prune(10**6, 0) == 0
     store.close()
-    kind.reopen()
-    assert_same(kind.store, model, series)
+    harness.reopen()
+    assert_same(harness.store, model, series)

@@ -15,13 +15,13 @@ from pychain.ledger import tree as tree_module
 from pychain.ledger.entry import EntryBranch, median_time
 from pychain.ledger.packed import PackedHeaders
 from pychain.ledger.tree import BlockTree, Entry
-from tests.ledger.tree_model import BITS, child_header, grow, rulebook
+from tests.ledger.tree_model import BITS, HEAVY_BITS, LIGHT_BITS, child_header, grow, rulebook
 from tests.support.builder import HeaderBranch
 from tests.support.trees import add, is_active
 
 LENGTH = 66_000
-FORKS = (0, 1, 777, 50_000, 65_536, 65_990)
-STEPS = 110
+FORK_HEIGHTS = (0, 1, 777, 50_000, 65_536, 65_990)
+MAX_STEPS = 110
 """In Bitcoin Core's simulations of the same skip list (`GetSkipHeight`), no walk among 2^18 blocks takes more steps."""
 
 
@@ -41,24 +41,26 @@ class CountedHeaders(PackedHeaders):
 
 @pytest.fixture(scope="module", params=["in the base", pytest.param("beyond the base", marks=pytest.mark.wide)])
 def long_tree(request: pytest.FixtureRequest) -> Iterator[BlockTree]:
-    """A chain of 66,000 blocks with branches at some heights. In one variant, two stale blocks come first, which keeps
-    the chain out of the base.
+    """A chain of 66,000 blocks with a branch at each of `FORK_HEIGHTS`.
+
+    The base is the index's initial linear part, in which an ancestor is found in one step. In the second variant two
+    stale blocks come first, so the chain lies beyond the base and lookups use the skip list.
     """
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(tree_module, "PackedHeaders", CountedHeaders)
         tree = BlockTree(rulebook("most-work"))
         if request.param == "beyond the base":
-            grow(tree, tree.genesis, [BITS[0]])
-            grow(tree, tree.genesis, [BITS[0]], nonce=9)
-        entry = grow(tree, tree.genesis, [BITS[0]] * LENGTH, nonce=2)[-1]
-        for fork in FORKS:
-            grow(tree, entry.ancestor(fork), [BITS[0]] * min(2_000, LENGTH - fork), nonce=1)
+            grow(tree, tree.genesis, [LIGHT_BITS])
+            grow(tree, tree.genesis, [LIGHT_BITS], nonce=9)
+        entry = grow(tree, tree.genesis, [LIGHT_BITS] * LENGTH, nonce=2)[-1]
+        for fork in FORK_HEIGHTS:
+            grow(tree, entry.ancestor(fork), [LIGHT_BITS] * min(2_000, LENGTH - fork), nonce=1)
         yield tree
 
 
 @pytest.fixture(scope="module")
 def trunk(long_tree: BlockTree) -> list[Entry]:
-    """The chain of 66,000, by height."""
+    """The main chain of `long_tree`, by height."""
     path = []
     entry: Entry | None = long_tree.best_header
     while entry is not None:
@@ -72,22 +74,22 @@ def trunk(long_tree: BlockTree) -> list[Entry]:
 
 def test_ancestor_lookup_on_a_long_chain_takes_few_steps(long_tree: BlockTree, trunk: list[Entry]) -> None:
     assert len(trunk) == LENGTH + 1
-    most = 0
+    most_steps = 0
     for start in (LENGTH, LENGTH - 1, 65_536, 65_535, 40_000, 17, 1, 0):
         for height in {*range(0, start + 1, 997), *range(min(40, start + 1)), start}:
             CountedHeaders.steps = 0
             assert trunk[start].ancestor(height) is trunk[height]
-            most = max(most, CountedHeaders.steps)
-    assert most <= STEPS
+            most_steps = max(most_steps, CountedHeaders.steps)
+    assert most_steps <= MAX_STEPS
 
 
 def test_fork_point_lookup_on_a_long_chain_takes_few_steps(long_tree: BlockTree, trunk: list[Entry]) -> None:
-    ends = [leaf for leaf in long_tree.leaves() if leaf.header.nonce == 1]
-    for end, fork in zip(ends, FORKS, strict=True):
+    ends = [leaf for leaf in long_tree.leaves() if leaf.header.nonce == 1]  # the tips of the branches
+    for end, fork in zip(ends, FORK_HEIGHTS, strict=True):
         for other in (trunk[-1], trunk[fork], trunk[min(fork + 5, LENGTH)]):
             CountedHeaders.steps = 0
             assert long_tree.fork_point(end, other) is long_tree.fork_point(other, end) is trunk[fork]
-            assert CountedHeaders.steps <= 2 * 4 * STEPS
+            assert CountedHeaders.steps <= 2 * 4 * MAX_STEPS
 
 
 def test_descends_from_is_correct_on_a_long_chain(long_tree: BlockTree, trunk: list[Entry]) -> None:
@@ -120,7 +122,7 @@ def test_median_time_of_an_entry_matches_its_headers(times: list[int]) -> None:
     tree = BlockTree(rulebook("most-work"))
     headers, entry = [tree.genesis.header], tree.genesis
     for nonce, time in enumerate(times):
-        entry = add(tree, new_header(1, entry.hash, bytes(32), time, BITS[0], nonce))
+        entry = add(tree, new_header(1, entry.hash, bytes(32), time, LIGHT_BITS, nonce))
         headers.append(entry.header)
         assert EntryBranch(entry).height == len(headers) - 1
         assert [EntryBranch(entry).header(height) for height in range(len(headers))] == headers
@@ -161,17 +163,18 @@ def test_locator_finds_a_block_near_the_fork_point(long_tree: BlockTree, trunk: 
 # --- fork choice
 
 
-def test_first_linked_of_equal_branches_is_chosen_and_kept() -> None:
-    """
+def test_tie_goes_to_the_branch_whose_bodies_arrived_first() -> None:
+    """Of two branches with equal work, the one whose bodies were all stored first wins.
+
     genesis -> a1
            \\-> b1 -> b2      (b's headers came before c's, its bodies after)
            \\-> c1 -> c2
     """
     tree = BlockTree(rulebook("most-work"))
-    (a1,) = grow(tree, tree.genesis, [BITS[0]], bodies=True)
+    (a1,) = grow(tree, tree.genesis, [LIGHT_BITS], bodies=True)
     tree.activate(a1)
-    b1, b2 = grow(tree, tree.genesis, [BITS[0]] * 2, nonce=1)
-    c1, c2 = grow(tree, tree.genesis, [BITS[0]] * 2, nonce=2)
+    b1, b2 = grow(tree, tree.genesis, [LIGHT_BITS] * 2, nonce=1)
+    c1, c2 = grow(tree, tree.genesis, [LIGHT_BITS] * 2, nonce=2)
     assert tree.best_header is b2
     assert tree.best_candidate() is None
     tree.mark_bodies_stored([c2.row, b1.row, c1.row])
@@ -185,9 +188,10 @@ def test_first_linked_of_equal_branches_is_chosen_and_kept() -> None:
 
 
 def test_branch_of_equal_weight_never_moves_the_tip() -> None:
+    """Under the rule `longest`, three heavy blocks weigh as much as three light ones."""
     tree = BlockTree(rulebook("longest"))
-    tree.activate(grow(tree, tree.genesis, [BITS[0]] * 3, bodies=True)[-1])
-    grow(tree, tree.genesis, [BITS[1]] * 3, nonce=1, bodies=True)
+    tree.activate(grow(tree, tree.genesis, [LIGHT_BITS] * 3, bodies=True)[-1])
+    grow(tree, tree.genesis, [HEAVY_BITS] * 3, nonce=1, bodies=True)
     assert tree.best_candidate() is None
 
 
@@ -196,16 +200,16 @@ def test_longest_and_most_work_rules_choose_different_tips() -> None:
     chosen = {}
     for name in ("longest", "most-work"):
         tree = BlockTree(rulebook(name))
-        light = grow(tree, tree.genesis, [BITS[0]] * 3, bodies=True)[-1]
-        heavy = grow(tree, tree.genesis, [BITS[1]] * 2, nonce=1, bodies=True)[-1]
+        light = grow(tree, tree.genesis, [LIGHT_BITS] * 3, bodies=True)[-1]
+        heavy = grow(tree, tree.genesis, [HEAVY_BITS] * 2, nonce=1, bodies=True)[-1]
         chosen[name] = {light: "light", heavy: "heavy"}[tree.best_candidate() or tree.genesis]
     assert chosen == {"longest": "light", "most-work": "heavy"}
 
 
 def test_invalidating_the_tip_falls_back_and_reconsidering_returns() -> None:
     tree = BlockTree(rulebook("most-work"))
-    a = grow(tree, tree.genesis, [BITS[0]] * 3, bodies=True)
-    b = grow(tree, tree.genesis, [BITS[0]] * 2, nonce=1, bodies=True)
+    a = grow(tree, tree.genesis, [LIGHT_BITS] * 3, bodies=True)
+    b = grow(tree, tree.genesis, [LIGHT_BITS] * 2, nonce=1, bodies=True)
     tree.activate(a[-1])
     tree.pop_changes()
     tree.invalidate(a[0])
@@ -228,9 +232,9 @@ def test_invalidating_the_tip_falls_back_and_reconsidering_returns() -> None:
 
 def test_child_of_an_invalid_block_is_invalid_when_added() -> None:
     tree = BlockTree(rulebook("most-work"))
-    (a1,) = grow(tree, tree.genesis, [BITS[0]], bodies=True)
+    (a1,) = grow(tree, tree.genesis, [LIGHT_BITS], bodies=True)
     tree.invalidate(a1)
-    (a2,) = grow(tree, a1, [BITS[0]], bodies=True)
+    (a2,) = grow(tree, a1, [LIGHT_BITS], bodies=True)
     assert a2.invalid
     assert tree.best_header is tree.genesis
     assert tree.best_candidate() is None
@@ -248,27 +252,28 @@ def test_forgotten_headers_leave_no_trace_in_the_tree(seed: int) -> None:
     random = Random(seed)
     reverted, other = BlockTree(rulebook("most-work")), BlockTree(rulebook("most-work"))
 
-    def branches(trees: list[BlockTree], nonce: int) -> None:
+    def grow_random_branches(trees: list[BlockTree], nonce: int) -> None:
         for number in range(6):
             parent = trees[0].headers.hash(random.randrange(len(trees[0])))
             length = random.randrange(1, 40)
             for tree in trees:
                 entry = tree.get(parent)
                 assert entry is not None
-                grow(tree, entry, [BITS[0]] * length, nonce=100 * nonce + number, bodies=number % 3 > 0)
+                grow(tree, entry, [LIGHT_BITS] * length, nonce=100 * nonce + number, bodies=number % 3 > 0)
 
-    branches([reverted, other], 1)
+    grow_random_branches([reverted, other], 1)
     count = len(other)
-    branches([reverted], 2)
-    gone = [reverted.headers.hash(row) for row in range(count, len(reverted))]
-    assert [record.hash for record in reverted.forget(count)] == gone
-    assert [reverted.get(each) for each in gone] == [None] * len(gone)
+    grow_random_branches([reverted], 2)
+    forgotten = [reverted.headers.hash(row) for row in range(count, len(reverted))]
+    assert [record.hash for record in reverted.forget(count)] == forgotten
+    assert [reverted.get(each) for each in forgotten] == [None] * len(forgotten)
     for nonce in (3, 4):
-        assert described(reverted) == described(other)
-        branches([reverted, other], nonce)
+        assert snapshot(reverted) == snapshot(other)
+        grow_random_branches([reverted, other], nonce)
 
 
-def described(tree: BlockTree) -> object:
+def snapshot(tree: BlockTree) -> object:
+    """Returns everything about a tree that forgotten headers could affect, in a comparable form."""
     rows = range(len(tree))
     best = tree.best_candidate()
     return (

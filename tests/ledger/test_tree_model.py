@@ -16,7 +16,7 @@ from hypothesis.stateful import (
 from pychain.ledger.activation import EXTENSION_STEP, ReorgPlan, plan_reorg
 from pychain.ledger.store import IndexRecord, Status
 from pychain.ledger.tree import BlockTree, Entry
-from tests.ledger.tree_model import BITS, ModelBlock, TreeModel, child_header, rulebook
+from tests.ledger.tree_model import BITS, LIGHT_BITS, ModelBlock, TreeModel, child_header, rulebook
 from tests.support.examples import examples
 from tests.support.header_index import packed
 from tests.support.trees import add, is_active
@@ -30,7 +30,7 @@ class TreeMachine(RuleBasedStateMachine):
     """One tree, its model, and everything that may happen to them."""
 
     @initialize(fork_choice=st.sampled_from(FORK_CHOICES))
-    def begin(self, fork_choice: str) -> None:
+    def create_tree(self, fork_choice: str) -> None:
         self.rulebook = rulebook(fork_choice)
         self.model = TreeModel(self.rulebook)
         self.tree = BlockTree(self.rulebook)
@@ -48,7 +48,7 @@ class TreeMachine(RuleBasedStateMachine):
 
     @rule(
         pick=picks,
-        chain=st.lists(st.sampled_from(BITS), min_size=1, max_size=4) | st.just([BITS[0]] * (EXTENSION_STEP + 2)),
+        chain=st.lists(st.sampled_from(BITS), min_size=1, max_size=4) | st.just([LIGHT_BITS] * (EXTENSION_STEP + 2)),
         bodies=st.sampled_from(["in order", "backwards", "none"]),
     )
     def grow(self, pick: int, chain: list[int], bodies: str) -> None:
@@ -60,22 +60,22 @@ class TreeMachine(RuleBasedStateMachine):
             assert add(self.tree, block.header).header is block.header
             branch.append(block)
         if bodies != "none":
-            self.give_bodies(branch if bodies == "in order" else branch[::-1])
+            self.store_bodies(branch if bodies == "in order" else branch[::-1])
 
     @rule(data=st.data(), count=st.integers(1, 6))
     def bodies_arrive(self, data: st.DataObject, count: int) -> None:
-        lacking = [block for block in self.model.blocks if not block.has_body]
-        if lacking:
-            self.give_bodies(data.draw(st.permutations(lacking))[:count])
+        without_body = [block for block in self.model.blocks if not block.has_body]
+        if without_body:
+            self.store_bodies(data.draw(st.permutations(without_body))[:count])
 
-    def give_bodies(self, blocks: list[ModelBlock]) -> None:
+    def store_bodies(self, blocks: list[ModelBlock]) -> None:
         for block in blocks:
             block.has_body = True
             self.model.relink()
         self.tree.mark_bodies_stored([self.entry(block).row for block in blocks])
 
     @rule(pick=picks)
-    def body_is_lost(self, pick: int) -> None:
+    def lose_body(self, pick: int) -> None:
         """Bodies of the active chain are never reported lost: their undo records are enough."""
         active = self.model.tip.path
         stored = [block for block in self.model.blocks if block.has_body and block not in active]
@@ -95,7 +95,7 @@ class TreeMachine(RuleBasedStateMachine):
 
     @rule(pick=picks)
     def finalize(self, pick: int) -> None:
-        """An active block can no longer be disconnected: it and its ancestors are valid for good."""
+        """Finalize an active block. It and its ancestors then stay valid and can no longer be disconnected."""
         block = self.model.tip.path[pick % len(self.model.tip.path)]
         if self.model.final in block.path:
             self.model.final = block
@@ -117,18 +117,18 @@ class TreeMachine(RuleBasedStateMachine):
     def reconsider(self, pick: int) -> None:
         """As Bitcoin Core's reconsiderblock: clear the invalid marks of the block, its ancestors and descendants."""
         chosen = self.model.blocks[pick % len(self.model.blocks)]
-        family = [block for block in self.model.blocks if block in chosen.path or chosen in block.path]
-        judged = [block for block in family if block.is_invalid]
-        for block in judged:
+        relatives = [block for block in self.model.blocks if block in chosen.path or chosen in block.path]
+        marked_invalid = [block for block in relatives if block.is_invalid]
+        for block in marked_invalid:
             block.is_invalid = False
         self.commit()
         self.tree.reconsider(self.entry(chosen))
-        changed = [record.hash for record in self.changes()]
-        assert sorted(changed) == sorted(block.header.hash for block in judged)
+        changed = [record.hash for record in self.store_changes()]
+        assert sorted(changed) == sorted(block.header.hash for block in marked_invalid)
 
-    @rule(whole=st.booleans())
-    def activate(self, whole: bool) -> None:
-        """Follow the best candidate, one plan or to the end; the connected blocks are valid."""
+    @rule(to_the_end=st.booleans())
+    def activate(self, to_the_end: bool) -> None:
+        """Move towards the best candidate, by one plan or all the way. All blocks connect successfully."""
         while (target := self.tree.best_candidate()) is not None:
             plan = plan_reorg(self.tree, target)
             self.check_plan(plan, target)
@@ -137,7 +137,7 @@ class TreeMachine(RuleBasedStateMachine):
             end = plan.connect[-1] if plan.connect else plan.fork
             self.tree.activate(end)
             self.model.tip = self.block(end)
-            if not whole:
+            if not to_the_end:
                 return
         assert self.model.tip is self.model.valid_tip
 
@@ -152,10 +152,10 @@ class TreeMachine(RuleBasedStateMachine):
 
     @rule()
     def commit(self) -> None:
-        self.changes()
+        self.store_changes()
 
-    def changes(self) -> list[IndexRecord]:
-        """Store the changes; then the store is up to date."""
+    def store_changes(self) -> list[IndexRecord]:
+        """Write the tree's changed records to the fake store, check that the store is complete, and return them."""
         changes = self.tree.pop_changes()
         assert not self.tree.changed
         self.stored |= {record.hash: record for record in changes}
@@ -164,7 +164,7 @@ class TreeMachine(RuleBasedStateMachine):
 
     @rule()
     def restart(self) -> None:
-        """A store returns its records by height and hash."""
+        """Restore the tree from the stored records, which a store returns sorted by height and hash."""
         self.commit()
         index = packed(self.stored.values())
         tip = self.tree.tip.hash
@@ -180,18 +180,18 @@ class TreeMachine(RuleBasedStateMachine):
         fork = self.model.fork_point(tip, goal)
         assert self.block(plan.fork) is fork
         assert [self.block(entry) for entry in plan.disconnect] == tip.path[: fork.height : -1]
-        way = goal.path[fork.height + 1 :]
+        new_branch = goal.path[fork.height + 1 :]
         if fork is tip:
-            due = way[:EXTENSION_STEP]
+            expected = new_branch[:EXTENSION_STEP]
         else:
-            bar = self.model.weight(self.model.valid_tip)
-            lighter = [block for block in way if self.model.weight(block) <= bar]
-            due = way[: len(lighter) + 1]
-        assert [self.block(entry) for entry in plan.connect] == due
-        assert all(block.is_linked and not block.is_on_invalid_branch for block in due)
+            weight_to_beat = self.model.weight(self.model.valid_tip)
+            lighter = [block for block in new_branch if self.model.weight(block) <= weight_to_beat]
+            expected = new_branch[: len(lighter) + 1]
+        assert [self.block(entry) for entry in plan.connect] == expected
+        assert all(block.is_linked and not block.is_on_invalid_branch for block in expected)
 
     @invariant()
-    def entries_are_in_place(self) -> None:
+    def entries_match_the_model(self) -> None:
         assert len(self.tree) == len(self.model.blocks)
         for block in self.model.blocks:
             entry = self.entry(block)
@@ -211,18 +211,18 @@ class TreeMachine(RuleBasedStateMachine):
             assert is_active(self.tree, self.entry(block)) == (block in self.model.tip.path)
 
     @invariant()
-    def the_best_is_chosen(self) -> None:
+    def best_tip_matches_the_model(self) -> None:
         best = self.tree.best_candidate()
         assert best is not self.tree.tip
         assert self.block(best or self.tree.tip) in self.model.best()
         assert not self.tree.best_header.invalid
         assert self.tree.weight(self.tree.best_header) == self.model.heaviest_header_weight()
-        missed, most = self.tree.best_excluded, self.model.heaviest_missed_weight()
-        assert (0 if missed is None else self.tree.weight(missed)) == most
-        assert missed is None or self.tree.is_excluded(missed)
+        excluded, expected_weight = self.tree.best_excluded, self.model.heaviest_excluded_weight()
+        assert (0 if excluded is None else self.tree.weight(excluded)) == expected_weight
+        assert excluded is None or self.tree.is_excluded(excluded)
 
     @invariant()
-    def leaves_end_branches(self) -> None:
+    def leaves_are_the_branch_tips(self) -> None:
         ends = [block for block in self.model.blocks if not self.model.children(block) or block is self.model.tip]
         assert {leaf.hash for leaf in self.tree.leaves()} == {block.header.hash for block in ends}
 

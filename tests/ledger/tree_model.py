@@ -10,8 +10,9 @@ from pychain.testing.chainspec.network import Network
 from tests.support.builder import spec_of
 from tests.support.trees import add
 
-BITS = (0x207FFFFF, 0x203FFFFF)
-"""Blocks with work 2 and 4, so that the sums of branches often tie."""
+LIGHT_BITS, HEAVY_BITS = 0x207FFFFF, 0x203FFFFF
+BITS = (LIGHT_BITS, HEAVY_BITS)
+"""A light block has work 2 and a heavy block has work 4, so branches often tie."""
 
 
 class ToyRulebook(Rulebook):
@@ -33,7 +34,10 @@ def child_header(parent: Header, bits: int, nonce: int) -> Header:
 
 
 def grow(tree: BlockTree, parent: Entry, chain: list[int], *, nonce: int = 0, bodies: bool = False) -> list[Entry]:
-    """Returns a chain of headers on a parent; their bodies too if wanted."""
+    """Add a branch on `parent`, with one header for each bits value in `chain`. Returns the new entries.
+
+    A different `nonce` gives a different branch. With `bodies`, the blocks are also marked as having bodies.
+    """
     branch = []
     for bits in chain:
         parent = add(tree, child_header(parent.header, bits, nonce))
@@ -44,11 +48,11 @@ def grow(tree: BlockTree, parent: Entry, chain: list[int], *, nonce: int = 0, bo
 
 
 class ModelBlock:
-    """A block of the model.
+    """A block of the model. It is linked if it and all its ancestors have bodies.
 
-    `path` lists the blocks from genesis to this one, and `work` is their sum. `moment` is the time at which the block
-    became linked, or None. `preference` is negative if the block is preferred to others of its weight, and lowest for
-    the block that was preferred last.
+    `path` lists the blocks from genesis to this one, and `work` is their total work. `linked_at` is the time at which
+    the block became linked, or None. `preference` is negative if the block is preferred to others of its weight, and
+    lowest for the block that was preferred last.
     """
 
     def __init__(self, header: Header, parent: ModelBlock | None) -> None:
@@ -59,7 +63,7 @@ class ModelBlock:
         self.work = sum(work_from_bits(block.header.bits) for block in self.path)
         self.has_body = False
         self.is_invalid = False
-        self.moment: int | None = None
+        self.linked_at: int | None = None
         self.preference = 0
 
     @property
@@ -77,11 +81,11 @@ class TreeModel:
     def __init__(self, rules: Rulebook) -> None:
         self.rules = rules
         genesis = ModelBlock(rules.spec.genesis.header, None)
-        genesis.has_body, genesis.moment = True, 0
+        genesis.has_body, genesis.linked_at = True, 0
         self.blocks = [genesis]
         self.tip = genesis
         self.final = genesis
-        self._moment = 0
+        self._clock = 0
 
     def weight(self, block: ModelBlock) -> int:
         return self.rules.weight(block.work, block.height)
@@ -93,18 +97,18 @@ class TreeModel:
 
     def relink(self) -> None:
         """After bodies were added or lost: record the moment for blocks that are newly linked."""
-        self._moment += 1
+        self._clock += 1
         for block in self.blocks:
             if not block.is_linked:
-                block.moment = None
-            elif block.moment is None:
-                block.moment = self._moment
+                block.linked_at = None
+            elif block.linked_at is None:
+                block.linked_at = self._clock
 
     def restart(self) -> None:
         """The order of arrival, preferences and finality are not stored on disk."""
         self.final = self.blocks[0]
         for block in self.blocks:
-            block.moment = 0 if block.is_linked else None
+            block.linked_at = 0 if block.is_linked else None
             block.preference = 0
 
     def is_eligible(self, block: ModelBlock) -> bool:
@@ -122,23 +126,21 @@ class TreeModel:
         active chain wins a tie.
         """
         ranks = {
-            block: (-self.weight(block), block.preference, block.moment)
+            block: (-self.weight(block), block.preference, block.linked_at)
             for block in self.blocks
             if block.is_linked and self.is_eligible(block)
         }
         first = min(ranks.values())
         best = [block for block, rank in ranks.items() if rank == first]
-        return [self.valid_tip] if self.valid_tip in best and not self.valid_tip.moment else best
+        return [self.valid_tip] if self.valid_tip in best and not self.valid_tip.linked_at else best
 
     def heaviest_header_weight(self) -> int:
         return max(self.weight(block) for block in self.blocks if self.is_eligible(block))
 
-    def heaviest_missed_weight(self) -> int:
-        """Returns the weight of the heaviest valid header that only finality excludes, or 0 if it is not the
-        heaviest.
-        """
-        missed = [self.weight(block) for block in self.blocks if not block.is_on_invalid_branch]
-        return max(missed) if max(missed) > self.heaviest_header_weight() else 0
+    def heaviest_excluded_weight(self) -> int:
+        """Returns the weight of the heaviest valid header if finality excludes it, and otherwise 0."""
+        excluded = [self.weight(block) for block in self.blocks if not block.is_on_invalid_branch]
+        return max(excluded) if max(excluded) > self.heaviest_header_weight() else 0
 
     def fork_point(self, one: ModelBlock, other: ModelBlock) -> ModelBlock:
         return [a for a, b in zip(one.path, other.path, strict=False) if a is b][-1]

@@ -23,21 +23,24 @@ def key(number: int) -> bytes:
 
 
 def transfer(
-    sender: bytes, sequence: int, fee: int, *, amount: int = 1, memo: int = 0, to: bytes = key(0), mark: int = 0
+    sender: bytes, sequence: int, fee: int, *, amount: int = 1, memo: int = 0, to: bytes = key(0), variant: int = 0
 ) -> Transfer:
-    """Returns a transfer whose signature is empty except for a mark, which makes equal ones different."""
+    """Returns a transfer with a fake signature.
+
+    `memo` is the length of the memo in bytes. `variant` goes into the signature, so that transfers with equal fields
+    can have different txids.
+    """
     body = transfer_body(sender, sequence, to, amount, fee, b"m" * memo)
-    return new_transfer(body, mark.to_bytes(SIGNATURE_BYTES, "little"))
+    return new_transfer(body, variant.to_bytes(SIGNATURE_BYTES, "little"))
 
 
 def rate(transfer: Transfer) -> int:
+    """Returns the fee per 1,000 bytes."""
     return transfer.fee * 1000 // len(transfer.raw)
 
 
-def end_rate(queue: list[Transfer]) -> int:
-    """Returns the rate at which a block template selects the last transfer of a queue, which is the rate of its
-    chunk.
-    """
+def last_chunk_rate(queue: list[Transfer]) -> int:
+    """Returns the fee rate at which a block template selects the last transfer of a queue."""
     _, _, fees, size = chunks_of(tuple(Pending(each, 0) for each in queue))[0]
     return fees * 1000 // size
 
@@ -46,7 +49,7 @@ def cost(transfer: Transfer) -> int:
     return transfer.amount + transfer.fee
 
 
-class Chain:
+class FakeChain:
     """Accounts, and the stack of blocks that produced them. It implements `BulkAccountReader`."""
 
     def __init__(self, balances: Mapping[bytes, int]) -> None:
@@ -68,16 +71,16 @@ class Chain:
     def connect(self, transfers: Iterable[Transfer]) -> list[Transfer]:
         """Apply a block of those transfers that are valid in the given order. Returns the applied transfers."""
         before = dict(self.state)
-        taken = []
+        applied = []
         for transfer in transfers:
             if self.allows(transfer):
                 account = self.state[transfer.sender]
                 self.state[transfer.sender] = Account(account.balance - cost(transfer), account.sequence + 1)
                 recipient = self.state.get(transfer.recipient, ABSENT)
                 self.state[transfer.recipient] = Account(recipient.balance + transfer.amount, recipient.sequence)
-                taken.append(transfer)
-        self.blocks.append((tuple(taken), before))
-        return taken
+                applied.append(transfer)
+        self.blocks.append((tuple(applied), before))
+        return applied
 
     def disconnect(self) -> tuple[Transfer, ...]:
         """Undo the last block. Returns its transfers."""
@@ -89,7 +92,7 @@ class Chain:
 class PoolModel:
     """The pending transfers of each account, in sequence order. The real mempool must agree with this model."""
 
-    chain: Chain
+    chain: FakeChain
     max_bytes: int
     relay_fee: int
     expiry_s: int
@@ -102,8 +105,8 @@ class PoolModel:
     def size(self) -> int:
         return sum(len(transfer.raw) for queue in self.content().values() for transfer in queue)
 
-    def judge(self, new: Transfer) -> str:
-        """Returns the code with which a transfer is rejected, empty if it is accepted."""
+    def rejection_code(self, new: Transfer) -> str:
+        """Returns the code with which a transfer is rejected, or an empty string if it is accepted."""
         account = self.chain.account(new.sender)
         queue = [transfer for transfer, _ in self.queues.get(new.sender, [])]
         relay_cost = -(-self.relay_fee * len(new.raw) // 1000)
@@ -117,13 +120,13 @@ class PoolModel:
             return "too-many-pending"
         if new.sequence > account.sequence + len(queue):
             return "bad-tx-sequence-gap"
-        place = new.sequence - account.sequence
-        if sum(map(cost, [*queue[:place], new, *queue[place + 1 :]])) > account.balance or not account.balance:
+        position = new.sequence - account.sequence
+        if sum(map(cost, [*queue[:position], new, *queue[position + 1 :]])) > account.balance or not account.balance:
             return "bad-tx-balance"
         growth = len(new.raw)
-        if place < len(queue):
-            growth -= len(queue[place].raw)
-            if new.fee < max(queue[place].fee + relay_cost, queue[place].fee + 1):
+        if position < len(queue):
+            growth -= len(queue[position].raw)
+            if new.fee < max(queue[position].fee + relay_cost, queue[position].fee + 1):
                 return "insufficient-fee"
         excess = self.size + growth - self.max_bytes
         if excess > 0:
@@ -133,21 +136,22 @@ class PoolModel:
         return ""
 
     def victims(self, excess: int, exempt: bytes | None = None) -> dict[Transfer, int]:
-        """Returns the transfers to evict to free `excess` bytes, with their rates: always the cheapest end of a
-        queue.
+        """Returns the transfers to evict to free `excess` bytes, with their fee rates.
+
+        Each victim is the last transfer of the cheapest queue. The queue of the sender `exempt` is never chosen.
         """
         queues = {sender: queue[:] for sender, queue in self.content().items() if sender != exempt}
         victims = {}
         while excess > 0 and any(queues.values()):
-            cheapest = min(filter(None, queues.values()), key=lambda queue: (end_rate(queue), queue[-1].txid))
-            victims[cheapest[-1]] = end_rate(cheapest)
+            cheapest = min(filter(None, queues.values()), key=lambda queue: (last_chunk_rate(queue), queue[-1].txid))
+            victims[cheapest[-1]] = last_chunk_rate(cheapest)
             excess -= len(cheapest.pop().raw)
         return victims
 
     def add(self, new: Transfer, wall_s: int) -> None:
         queue = self.queues.setdefault(new.sender, [])
-        place = new.sequence - self.chain.account(new.sender).sequence
-        queue[place : place + 1] = [(new, wall_s)]
+        position = new.sequence - self.chain.account(new.sender).sequence
+        queue[position : position + 1] = [(new, wall_s)]
         self.evict(new.sender)
 
     def evict(self, exempt: bytes | None = None) -> None:

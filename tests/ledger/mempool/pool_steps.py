@@ -7,37 +7,44 @@ import pytest
 from pychain.chain.transaction import Transfer
 from pychain.ledger.mempool import Mempool, Policy, PolicyError
 from pychain.ledger.mempool.account_queue import Unverified
-from tests.ledger.mempool.pool_model import Chain
+from tests.ledger.mempool.pool_model import FakeChain
 
 RICH = 10**12
 """A balance that covers every transfer in these tests."""
-MEMO = 512
-"""The longest memo."""
-WHOLE = 10**9
-"""A budget that is large enough for all work."""
+MAX_MEMO = 512
+"""The length of the longest memo, in bytes."""
+UNLIMITED = 10**9
+"""A work budget so large that one call finishes all work."""
 
 
 def admit(pool: Mempool, *transfers: Transfer, wall_s: int = 0) -> None:
+    """Check each transfer and add it to the mempool. Raises PolicyError if a transfer is rejected."""
     for each in transfers:
         pool.check(each)
         pool.add(each, wall_s)
 
 
 def unverified(*transfers: Transfer) -> Unverified:
-    coming = Unverified()
+    """Returns the transfers as a set whose signatures are still being verified."""
+    batch = Unverified()
     for each in transfers:
-        coming.add(each)
-    return coming
+        batch.add(each)
+    return batch
 
 
-def refusal(pool: Mempool, new: Transfer, coming: dict[int, Transfer] | None = None) -> Policy:
+def rejection_reason(pool: Mempool, new: Transfer, in_verification: dict[int, Transfer] | None = None) -> Policy:
+    """Assert that the mempool rejects `new`, and return the violated policy.
+
+    `in_verification` holds the sender's transfers whose signatures are still being verified, by sequence.
+    """
     with pytest.raises(PolicyError) as caught:
-        pool.check(new, unverified(*coming.values()) if coming else None)
+        pool.check(new, unverified(*in_verification.values()) if in_verification else None)
     assert str(caught.value).startswith(f"{caught.value.policy.value}: ")
     return caught.value.policy
 
 
-def connect(pool: Mempool, chain: Chain, *transfers: Transfer) -> None:
+def connect(pool: Mempool, chain: FakeChain, *transfers: Transfer) -> None:
+    """Mine the transfers in a new block, and notify the mempool. Its queues are stale until they are rebuilt."""
     mined = chain.connect(transfers)
     assert mined == list(transfers)
     pool.rebase([*chain.state], [], [each.txid for each in mined], 0)

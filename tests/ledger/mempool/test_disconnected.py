@@ -1,4 +1,4 @@
-"""The transfers returned from disconnected blocks, compared with a simple model, at any pace."""
+"""Transfers from disconnected blocks return to the mempool as a simple model predicts, for any work budget."""
 
 from __future__ import annotations
 
@@ -15,19 +15,19 @@ from pychain.testing.chainspec.network import Network
 
 ALICE, BOB = signer("alice"), signer("bob")
 NETWORK = Network(allocations=((ALICE.key, 10**6), (BOB.key, 10**6)))
-PAYS = [
+TRANSFERS = [
     ALICE.transfer(NETWORK.genesis_hash, sequence, BOB.key, amount, 1) for sequence in range(4) for amount in (1, 2)
 ]
 
 
-def block_of(name: str, pays: list[bytes]) -> Block:
-    return decode_block(forge(NETWORK, name, genesis(NETWORK), pays).raw)
+def block_of(name: str, transfers: list[bytes]) -> Block:
+    return decode_block(forge(NETWORK, name, genesis(NETWORK), transfers).raw)
 
 
-BLOCKS = [block_of(f"block {i}", PAYS[i % 8 : i % 8 + i % 4]) for i in range(12)]
+BLOCKS = [block_of(f"block {i}", TRANSFERS[i % 8 : i % 8 + i % 4]) for i in range(12)]
 
 
-class Sequences:
+class FakeAccounts:
     """Alice's account has a sequence; no other account has sent anything."""
 
     def __init__(self, sequence: int) -> None:
@@ -40,45 +40,56 @@ class Sequences:
         return [self.account(key) for key in keys]
 
 
-changes = st.lists(
+tip_changes = st.lists(
     st.tuples(st.lists(st.sampled_from(BLOCKS), max_size=3), st.lists(st.sampled_from(BLOCKS), max_size=3)), max_size=6
 )
+"""Tip changes, each a pair of the disconnected blocks and the connected blocks."""
 
 
-def pays_of(block: Block) -> list[Transfer]:
+def transfers_of(block: Block) -> list[Transfer]:
     return [each for each in block.transactions if isinstance(each, Transfer)]
 
 
-@given(changes, st.integers(0, 4), st.integers(1, 9))
+@given(tip_changes, st.integers(0, 4), st.integers(1, 9))
 def test_disconnected_transfers_return_unless_they_were_mined_again(
-    moves: list[tuple[list[Block], list[Block]]], sequence: int, pace: int
+    reorgs: list[tuple[list[Block], list[Block]]], sequence: int, budget: int
 ) -> None:
-    returning = DisconnectedTransfers()
+    pool = DisconnectedTransfers()
     mined: dict[bytes, None] = {}
-    undone: dict[bytes, Block] = {}
-    for left, joined in moves:
-        returning.on_tip_change(left, joined)
-        if not (left or undone):
+    disconnected_blocks: dict[bytes, Block] = {}
+    for disconnected, connected in reorgs:
+        pool.on_tip_change(disconnected, connected)
+        # Connected blocks matter only after some block was disconnected.
+        if not (disconnected or disconnected_blocks):
             continue
-        for block in reversed(left):
-            undone[block.hash] = block
+        for block in reversed(disconnected):
+            disconnected_blocks[block.hash] = block
             for each in block.txid_list():
                 mined.pop(each, None)
-        for block in joined:
+        for block in connected:
             mined |= dict.fromkeys(block.txid_list())
-    over = [pay for block in undone.values() for pay in pays_of(block) if pay.txid not in mined]
-    assert sorted(returning.raws()) == sorted(
-        pay.raw for block, gone in returning._unprocessed_blocks if gone for pay in pays_of(block)
+    unconfirmed = [
+        transfer
+        for block in disconnected_blocks.values()
+        for transfer in transfers_of(block)
+        if transfer.txid not in mined
+    ]
+    assert sorted(pool.raws()) == sorted(
+        transfer.raw
+        for block, is_disconnected in pool._unprocessed_blocks
+        if is_disconnected
+        for transfer in transfers_of(block)
     )
     returned: list[Transfer] = []
-    lost: list[Transfer] = []
+    conflicted: list[Transfer] = []
     for _ in range(1_000):
-        if not returning:
+        if not pool:
             break
-        some, others = returning.pop_transfers(pace, Sequences(sequence))
-        returned += some
-        lost += others
-    assert not returning
-    assert returned == [pay for pay in over if pay.sequence >= sequence]
-    assert lost == [pay for pay in over if pay.sequence < sequence]
-    assert list(returning.raws()) == []
+        valid, conflicting = pool.pop_transfers(budget, FakeAccounts(sequence))
+        returned += valid
+        conflicted += conflicting
+    assert not pool
+    assert returned == [transfer for transfer in unconfirmed if transfer.sequence >= sequence]
+    # A transfer below Alice's current sequence conflicts with a mined transfer.
+    assert conflicted == [transfer for transfer in unconfirmed if transfer.sequence < sequence]
+    assert list(pool.raws()) == []

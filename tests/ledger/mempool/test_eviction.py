@@ -1,4 +1,4 @@
-"""The heap of queue ends agrees with sorting, under random changes of the queues."""
+"""The eviction heap (`QueueEnds`) chooses the same victims as sorting, while account queues change at random."""
 
 from __future__ import annotations
 
@@ -10,68 +10,75 @@ from hypothesis import strategies as st
 from pychain.ledger.mempool.account_queue import AccountQueue
 from pychain.ledger.mempool.eviction import MAX_ENTRIES_PER_ACCOUNT, STEP, QueueEnds, Victim
 from pychain.ledger.mempool.pending import Pending
-from tests.ledger.mempool.pool_model import Chain, PoolModel, key, transfer
+from tests.ledger.mempool.pool_model import FakeChain, PoolModel, key, transfer
 from tests.support.examples import examples
 
 
-class Queues:
-    """Queues that change at random, and their ends."""
+class RandomQueues:
+    """Account queues that change at random, and the eviction heap of their last transfers."""
 
     def __init__(self, seed: int, accounts: int) -> None:
         self.random = Random(seed)
         self.accounts = [key(number) for number in range(accounts)]
-        self.table: dict[bytes, AccountQueue] = {}
-        self.ends = QueueEnds(self.table)
-        self.marks = 0
+        self.by_sender: dict[bytes, AccountQueue] = {}
+        self.ends = QueueEnds(self.by_sender)
+        self.variants = 0
 
-    def change(self) -> None:
-        """An account's queue grows, loses its end or its head, or ends; its new end is pushed."""
+    def mutate(self) -> None:
+        """Append to a random queue, or remove its first, its last or all of its transfers. Then update the heap."""
         sender = self.random.choice(self.accounts)
-        queue = self.table.setdefault(sender, AccountQueue(0))
+        queue = self.by_sender.setdefault(sender, AccountQueue(0))
         kind = self.random.choice(["grow", "grow", "pop", "mined", "gone"])
         if kind == "grow":
-            self.marks += 1
+            self.variants += 1
             size, fee = self.random.choice([0, 0, 100]), self.random.randrange(6) * 100
-            queue.put(Pending(transfer(sender, queue.start + len(queue.items), fee, memo=size, mark=self.marks), 0))
+            queue.put(
+                Pending(transfer(sender, queue.start + len(queue.items), fee, memo=size, variant=self.variants), 0)
+            )
         elif kind == "mined":
             queue.pop_first(1)
         else:
             queue.pop_from(-1 if kind == "pop" else 0)
         if queue.items:
             self.ends.mark_changed(sender)
-            self.ends.catch_up(155)
+            self.ends.catch_up(155)  # the size of a transfer without a memo
         else:
-            del self.table[sender]
+            del self.by_sender[sender]
             self.ends.forget(sender)
 
-    def cheapest(self, excess: int, exempt: bytes | None) -> list[Victim]:
+    def expected_victims(self, excess: int, exempt: bytes | None) -> list[Victim]:
         """Returns the victims that the reference model chooses by sorting."""
-        model = PoolModel(Chain({}), 0, 0, 0)
-        model.queues = {sender: [(each.transfer, 0) for each in queue.items] for sender, queue in self.table.items()}
+        model = PoolModel(FakeChain({}), 0, 0, 0)
+        model.queues = {
+            sender: [(each.transfer, 0) for each in queue.items] for sender, queue in self.by_sender.items()
+        }
         return [Victim(Pending(each, 0), rate) for each, rate in model.victims(excess, exempt).items()]
 
 
 @settings(max_examples=examples(40))
 @given(st.integers(0, 2**32), st.integers(1, 12))
 def test_queue_ends_find_the_cheapest_transfers_after_any_change(seed: int, accounts: int) -> None:
-    queues = Queues(seed, accounts)
+    queues = RandomQueues(seed, accounts)
     for _ in range(400):
-        queues.change()
+        queues.mutate()
         if queues.random.random() < 0.3:
             exempt = queues.random.choice([None, *queues.accounts])
             excess = queues.random.choice([-5, 0, 1, 155, 156, 1_000, 10**6])
-            assert queues.ends.cheapest(excess, exempt) == queues.cheapest(excess, exempt)
+            assert queues.ends.cheapest(excess, exempt) == queues.expected_victims(excess, exempt)
 
 
 def test_heap_size_stays_proportional_to_the_number_of_accounts() -> None:
     """However often queues change and are read, there are few entries per account."""
-    queues = Queues(1, 200)
-    most = 0
-    for turn in range(30_000):
-        queues.change()
-        if turn % 7 == 0:
+    queues = RandomQueues(1, 200)
+    largest_size = 0
+    for step in range(30_000):
+        queues.mutate()
+        if step % 7 == 0:
             queues.ends.cheapest(600)
-        most = max(most, len(queues.ends))
-    # the old heap at its largest, the entries pushed while the new heap is built, and the new heap
-    assert MAX_ENTRIES_PER_ACCOUNT * 200 < most <= (MAX_ENTRIES_PER_ACCOUNT + 1) * 200 + 64 + 2 * (200 // STEP + 1)
-    assert queues.ends.cheapest(10**9) == queues.cheapest(10**9, None)
+        largest_size = max(largest_size, len(queues.ends))
+    # The heap is rebuilt in steps. So the upper bound is the sum of the old heap at its largest, the entries that are
+    # pushed during the rebuild, and the new heap.
+    assert (
+        MAX_ENTRIES_PER_ACCOUNT * 200 < largest_size <= (MAX_ENTRIES_PER_ACCOUNT + 1) * 200 + 64 + 2 * (200 // STEP + 1)
+    )
+    assert queues.ends.cheapest(10**9) == queues.expected_victims(10**9, None)

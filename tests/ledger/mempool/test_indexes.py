@@ -1,4 +1,4 @@
-"""The index of pending transfers by recipient: what it keeps after they have left."""
+"""The index of pending transfers by recipient, which removes stale entries lazily in `sweep`."""
 
 from __future__ import annotations
 
@@ -28,6 +28,7 @@ def test_recipient_index_forgets_removed_transfers() -> None:
 
 
 def test_recipient_index_does_not_sweep_for_a_few_removals() -> None:
+    """The transfer is not in the pool. Its stale entry stays in the index, but queries do not return it."""
     index = Recipients({})
     index.add(Pending(transfer(key(1), 0, 0, to=key(2)), 0))
     index.sweep()
@@ -35,11 +36,12 @@ def test_recipient_index_does_not_sweep_for_a_few_removals() -> None:
 
 
 def test_recipient_index_lists_a_returned_transfer_once_as_the_newest() -> None:
+    """`first` is added again, as after a reorganisation. Queries return the newest transfers first."""
     pool: dict[bytes, Pending] = {}
     index = Recipients(pool)
-    one, other = (Pending(transfer(key(1), number, 0, to=key(2)), 0) for number in range(2))
-    for pending in (one, other, one):
+    first, second = (Pending(transfer(key(1), number, 0, to=key(2)), 0) for number in range(2))
+    for pending in (first, second, first):
         pool[pending.transfer.txid] = pending
         index.add(pending)
-    assert index.paying(key(2), 5) == [one, other]
-    assert index.paying(key(2), 1) == [one]
+    assert index.paying(key(2), 5) == [first, second]
+    assert index.paying(key(2), 1) == [first]

@@ -1,4 +1,4 @@
-"""The orphan pool: what it keeps, in what order it evicts, and that it stays small."""
+"""The orphan pool holds transfers that arrive before their predecessors. These tests cover its limits and eviction."""
 
 from __future__ import annotations
 
@@ -22,20 +22,21 @@ def add(orphans: OrphanPool, each: Transfer, peer: int | None, since: int = NOW)
     return orphans.add(Orphan(each, peer, Policy.SEQUENCE_GAP, since))
 
 
-def popped(orphans: OrphanPool, sender: bytes, sequence: int) -> list[tuple[Transfer, int | None]]:
+def pop_orphans(orphans: OrphanPool, sender: bytes, sequence: int) -> list[tuple[Transfer, int | None]]:
+    """Remove the orphans with this sender and sequence. Returns each with the peer that sent it."""
     return [(orphan.transfer, orphan.peer) for orphan in orphans.pop(sender, sequence)]
 
 
 def test_orphan_is_returned_for_its_sequence() -> None:
     orphans = OrphanPool()
     early = transfer(key(1), 3, 10)
-    add(orphans, early, 7)
+    add(orphans, early, 7)  # from peer 7
     assert early.txid in orphans.by_txid
     assert len(orphans) == 1
     assert orphans.senders() == [key(1)]
-    assert popped(orphans, key(1), 2) == popped(orphans, key(2), 3) == []
-    assert popped(orphans, key(1), 3) == [(early, 7)]
-    assert popped(orphans, key(1), 3) == []
+    assert pop_orphans(orphans, key(1), 2) == pop_orphans(orphans, key(2), 3) == []
+    assert pop_orphans(orphans, key(1), 3) == [(early, 7)]
+    assert pop_orphans(orphans, key(1), 3) == []
     assert early.txid not in orphans.by_txid
     assert (len(orphans), orphans.senders()) == (0, [])
 
@@ -45,13 +46,13 @@ def test_peer_has_one_orphan_for_each_sequence() -> None:
     orphans = OrphanPool()
     competing = [transfer(key(1), 3, fee) for fee in range(MAX_PER_SEQUENCE + 2)]
     add(orphans, competing[0], 1)
-    add(orphans, competing[1], 1)
-    add(orphans, competing[0], 2)
+    add(orphans, competing[1], 1)  # ignored, because peer 1 already has an orphan for this sequence
+    add(orphans, competing[0], 2)  # ignored, because the transfer is known
     for peer, other in enumerate(competing[2:], 2):
         add(orphans, other, peer)
     expected = [(competing[0], 1), (competing[2], 2), (competing[3], 3), (competing[4], 4)]
     assert len(orphans) == len(expected) == MAX_PER_SEQUENCE
-    assert popped(orphans, key(1), 3) == expected
+    assert pop_orphans(orphans, key(1), 3) == expected
 
 
 def test_orphans_without_a_peer_have_only_the_overall_limit() -> None:
@@ -59,18 +60,18 @@ def test_orphans_without_a_peer_have_only_the_overall_limit() -> None:
     for number in range(MAX_TRANSFERS + 1):
         add(orphans, transfer(key(number), 1, 1), None)
     assert len(orphans) == MAX_TRANSFERS
-    assert orphans.senders()[0] == key(1)
+    assert orphans.senders()[0] == key(1), "only the oldest orphan must be evicted"
 
 
 def test_peer_over_its_limit_loses_its_oldest_orphan() -> None:
     orphans = OrphanPool()
-    others = transfer(key(1), 5, 1)
-    add(orphans, others, 2)
+    of_other_peer = transfer(key(1), 5, 1)
+    add(orphans, of_other_peer, 2)
     flood = [transfer(key(number + 10), 1, 1) for number in range(MAX_PER_PEER + 3)]
     for each in flood:
         add(orphans, each, 1)
     assert len(orphans) == MAX_PER_PEER + 1
-    assert others.txid in orphans.by_txid
+    assert of_other_peer.txid in orphans.by_txid
     assert [each.txid in orphans.by_txid for each in flood[:4]] == [False, False, False, True]
 
 
@@ -79,6 +80,7 @@ def test_full_pool_evicts_from_the_peer_with_the_most_orphans() -> None:
     honest = [transfer(key(1), sequence, 1) for sequence in (5, 6)]
     for each in honest:
         add(orphans, each, 1)
+    # Peers 2 to 21 flood the pool, while the honest peer 1 has only two orphans.
     evicted = [add(orphans, transfer(key(number + 10), 1, 1), 2 + number % 20) for number in range(2 * MAX_TRANSFERS)]
     assert len(orphans) == MAX_TRANSFERS
     assert all(each.txid in orphans.by_txid for each in honest)
@@ -86,6 +88,7 @@ def test_full_pool_evicts_from_the_peer_with_the_most_orphans() -> None:
 
 
 def test_disconnected_peers_count_as_one_source() -> None:
+    """An attacker who reconnects for each orphan must not be able to evict an honest peer's orphans."""
     orphans, honest = OrphanPool(), [transfer(key(0), sequence, 1) for sequence in (1, 2)]
     for peer in range(1, MAX_TRANSFERS + 1):
         add(orphans, transfer(key(peer), 1, 1), peer)
@@ -102,6 +105,7 @@ def test_orphans_expire() -> None:
         add(orphans, transfer(key(number), 1, 1), 1, NOW + number)
     orphans.expire(NOW + 1)
     assert orphans.senders() == [key(1), key(2)]
+    # The argument of `has_gap` is a peer. Only peer 1 has sent orphans.
     assert orphans.has_gap(1)
     assert not orphans.has_gap(2)
 
@@ -111,26 +115,30 @@ def test_orphan_pool_agrees_with_a_list(seed: int) -> None:
     """The test stays below the limits per peer and for the pool, which have their own tests."""
     random = Random(seed)
     orphans = OrphanPool()
-    kept: list[tuple[Transfer, int]] = []
-    for mark in range(300):
+    model: list[tuple[Transfer, int]] = []
+    for variant in range(300):
         sender, sequence, peer = key(random.randrange(1, 4)), random.randrange(6), random.randrange(6)
-        places = [(other, of) for other, of in kept if (other.sender, other.sequence) == (sender, sequence)]
+        same_sequence = [
+            (other, source) for other, source in model if (other.sender, other.sequence) == (sender, sequence)
+        ]
         match random.choice(["add", "add", "add", "again", "take", "past"]):
             case "add":
-                new = transfer(sender, sequence, 1, mark=mark)
+                new = transfer(sender, sequence, 1, variant=variant)
                 add(orphans, new, peer)
-                if len(places) < MAX_PER_SEQUENCE and all(of != peer for _, of in places):
-                    kept.append((new, peer))
+                if len(same_sequence) < MAX_PER_SEQUENCE and all(source != peer for _, source in same_sequence):
+                    model.append((new, peer))
             case "again":
-                for other, _ in places:
+                for other, _ in same_sequence:
                     add(orphans, other, peer)
             case "take":
-                assert popped(orphans, sender, sequence) == places
-                kept = [each for each in kept if each not in places]
+                assert pop_orphans(orphans, sender, sequence) == same_sequence
+                model = [each for each in model if each not in same_sequence]
             case "past":
                 for earlier in orphans.sequences_up_to(sender, sequence - 1):
                     orphans.pop(sender, earlier)
-                kept = [(other, of) for other, of in kept if other.sender != sender or other.sequence >= sequence]
-        assert len(orphans) == len(kept)
-        assert all(other.txid in orphans.by_txid for other, _ in kept)
-        assert set(orphans.senders()) == {other.sender for other, _ in kept}
+                model = [
+                    (other, source) for other, source in model if other.sender != sender or other.sequence >= sequence
+                ]
+        assert len(orphans) == len(model)
+        assert all(other.txid in orphans.by_txid for other, _ in model)
+        assert set(orphans.senders()) == {other.sender for other, _ in model}

@@ -1,4 +1,4 @@
-"""The cost of the mempool: work that does not grow with its size, slices that keep to their budget, memory."""
+"""The mempool's work does not grow with its size, keeps to its budget, and needs little memory."""
 
 from __future__ import annotations
 
@@ -11,70 +11,72 @@ import pytest
 
 from pychain.chain.transaction import TRANSFER_BYTES
 from pychain.ledger.mempool import Mempool, MempoolLimits, Policy
-from tests.ledger.mempool.pool_model import Chain, key, transfer
-from tests.ledger.mempool.pool_steps import MEMO, RICH, WHOLE, admit, connect, refusal
+from tests.ledger.mempool.pool_model import FakeChain, key, transfer
+from tests.ledger.mempool.pool_steps import MAX_MEMO, RICH, UNLIMITED, admit, connect, rejection_reason
 from tests.support.operations import operations_of
 
 A, B, POOR = key(1), key(2), key(4)
 
 
-def filled_pool(accounts: int, each: int, max_bytes: int = 10**9) -> tuple[Mempool, Chain, list[bytes]]:
-    """Returns a pool of many accounts with `each` pending transfers, their fees rising from account to account."""
+def filled_pool(accounts: int, per_account: int, max_bytes: int = 10**9) -> tuple[Mempool, FakeChain, list[bytes]]:
+    """Returns a pool of many accounts with `per_account` pending transfers. Fees rise from account to account."""
     keys = [key(number) for number in range(1_000, 1_000 + accounts)]
-    chain = Chain(dict.fromkeys([*keys, A, B], RICH))
+    chain = FakeChain(dict.fromkeys([*keys, A, B], RICH))
     pool = Mempool(MempoolLimits(max_bytes, 0), chain)
-    for place in range(each):
-        admit(pool, *[transfer(sender, place, 100 + number) for number, sender in enumerate(keys)])
+    for sequence in range(per_account):
+        admit(pool, *[transfer(sender, sequence, 100 + number) for number, sender in enumerate(keys)])
     return pool, chain, keys
 
 
 @pytest.mark.parametrize("full", [False, True])
 def test_admission_costs_the_same_in_a_large_pool(full: bool) -> None:
-    """Check and add, with an eviction where the pool is full: operations do not grow with the pool."""
+    """The cost is the number of function calls. If the pool is full, admission includes an eviction."""
 
     def highest_cost(accounts: int) -> int:
         pool, _, _ = filled_pool(accounts, 2, 2 * accounts * TRANSFER_BYTES if full else 10**9)
-        news = [transfer(A, place, 9_999) for place in range(40)]
-        return max(operations_of(partial(admit, pool, new)) for new in news)
+        new_transfers = [transfer(A, place, 9_999) for place in range(40)]
+        return max(operations_of(partial(admit, pool, new)) for new in new_transfers)
 
     assert highest_cost(2_000) <= highest_cost(50) + 40
 
 
-def test_refusals_in_a_full_pool_leave_no_trace() -> None:
+def test_repeated_rejections_in_a_full_pool_do_not_get_slower() -> None:
     pool, _, _ = filled_pool(50, 2)
     pool.limits = MempoolLimits(pool.bytes, 0)
-    judge = partial(refusal, pool, transfer(A, 0, 120, memo=MEMO))
-    costs = [operations_of(judge) for _ in range(500)]
+    reject = partial(rejection_reason, pool, transfer(A, 0, 120, memo=MAX_MEMO))
+    costs = [operations_of(reject) for _ in range(500)]
     assert costs[-1] <= costs[0]
 
 
 def test_rebuild_reads_only_touched_accounts() -> None:
     pool, chain, keys = filled_pool(500, 3)
     chain.connect([transfer(sender, 0, 100 + number) for number, sender in enumerate(keys[:7])])
-    for touched, looked_at in (([*keys[:7], A, POOR], 7), ([A, POOR], 0), (keys, 500)):
+    # A and POOR have no pending transfers, so the mempool need not read their accounts.
+    for touched, expected_reads in (([*keys[:7], A, POOR], 7), ([A, POOR], 0), (keys, 500)):
         pool.rebase(touched, [], [], 0)
         chain.reads = 0
-        pool.rebuild_stale(WHOLE)
-        assert chain.reads == looked_at
+        pool.rebuild_stale(UNLIMITED)
+        assert chain.reads == expected_reads
 
 
 def test_rebuild_keeps_to_its_budget() -> None:
+    """A budget of 50 covers at most 10 accounts with four transfers each."""
     pool, chain, keys = filled_pool(300, 4)
     connect(pool, chain, *[transfer(sender, 0, 100 + number) for number, sender in enumerate(keys)])
-    slices = []
+    reads_per_call = []
     while not pool.is_up_to_date:
         chain.reads = 0
         pool.rebuild_stale(50)
-        slices.append(chain.reads)
-    assert max(slices) <= 10
-    assert sum(slices) == 300
+        reads_per_call.append(chain.reads)
+    assert max(reads_per_call) <= 10
+    assert sum(reads_per_call) == 300
     assert pool.pop_changes() == []
 
 
 def test_pending_transfer_uses_little_memory() -> None:
-    """At most 1,000 bytes including its own, with one transfer per account, which is the most expensive case."""
+    """The limit includes the transfer itself. One transfer per account is the most expensive case."""
     keys = [key(number) for number in range(10_000, 12_000)]
-    chain = Chain(dict.fromkeys(keys, RICH))
+    chain = FakeChain(dict.fromkeys(keys, RICH))
     pool = Mempool(MempoolLimits(10**9, 0), chain)
     tracemalloc.start()
     try:
@@ -87,7 +89,7 @@ def test_pending_transfer_uses_little_memory() -> None:
     assert used / len(pool) <= 1_000
 
 
-def lines_of(call: Callable[[], object]) -> int:
+def count_executed_lines(call: Callable[[], object]) -> int:
     """Returns the number of Python lines that run during `call`."""
     events: list[str] = []
 
@@ -104,35 +106,36 @@ def lines_of(call: Callable[[], object]) -> int:
     return events.count("line")
 
 
-def long_queue(length: int, max_bytes: int = 10**9) -> tuple[Mempool, Chain]:
-    chain = Chain({A: RICH, B: RICH})
+def pool_with_long_queue(length: int, max_bytes: int = 10**9) -> tuple[Mempool, FakeChain]:
+    chain = FakeChain({A: RICH, B: RICH})
     pool = Mempool(MempoolLimits(max_bytes, 0, max_pending_per_account=10_000), chain)
     admit(pool, *[transfer(A, sequence, 100) for sequence in range(length)])
     return pool, chain
 
 
-def test_steps_cost_no_more_in_a_long_queue() -> None:
+def test_queue_operations_cost_the_same_in_a_long_queue() -> None:
     """Lines are counted, because a loop over the queue need not make any calls."""
 
     def costs(length: int) -> list[int]:
-        pool, chain = long_queue(length, (length + 1) * TRANSFER_BYTES)
+        pool, chain = pool_with_long_queue(length, (length + 1) * TRANSFER_BYTES)
 
         def mine() -> None:
             connect(pool, chain, transfer(A, 0, 100))
-            pool.rebuild_stale(WHOLE)
+            pool.rebuild_stale(UNLIMITED)
 
         append = partial(admit, pool, transfer(A, length, 100))
         replace = partial(admit, pool, transfer(A, 5, 200))
         evict = partial(admit, pool, transfer(B, 0, 9_999))
         withdraw = partial(pool.withdraw, transfer(A, length - 2, 100).txid)
-        return [lines_of(step) for step in (append, replace, evict, withdraw, mine)]
+        return [count_executed_lines(step) for step in (append, replace, evict, withdraw, mine)]
 
     assert costs(2_000) == costs(100)
 
 
 def test_high_fee_at_the_end_does_not_protect_a_long_cheap_queue() -> None:
-    pool, _ = long_queue(900, 1_000 * TRANSFER_BYTES)
+    """A's queue is ranked by its average fee, which is (900 * 100 + 100 * 1,000) / 1,000 = 190."""
+    pool, _ = pool_with_long_queue(900, 1_000 * TRANSFER_BYTES)
     admit(pool, *[transfer(A, sequence, 1_000) for sequence in range(900, 1_000)])
-    assert refusal(pool, transfer(B, 0, 190)) is Policy.FULL
+    assert rejection_reason(pool, transfer(B, 0, 190)) is Policy.FULL
     admit(pool, transfer(B, 0, 191))
-    assert pool.totals(A)[0] == 999
+    assert pool.totals(A)[0] == 999, "exactly one of A's transfers must be evicted"

@@ -16,13 +16,13 @@ from hypothesis.stateful import (
 
 from pychain.chain.transaction import Transfer
 from pychain.ledger.mempool import Mempool, MempoolLimits, PolicyError
-from tests.ledger.mempool.pool_model import MAX_PENDING, Chain, PoolModel, cost, key, transfer
+from tests.ledger.mempool.pool_model import MAX_PENDING, FakeChain, PoolModel, cost, key, transfer
 from tests.support.examples import examples
 
 SENDERS = [key(number) for number in range(1, 5)]
 EXPIRY_S = 50
-WHOLE = 10**9
-"""A budget that settles everything."""
+UNLIMITED = 10**9
+"""A work budget so large that one call rebuilds all queues."""
 HISTORIES = examples(60)
 """The number of histories for each machine in the default run, which takes a few seconds."""
 LONG_HISTORIES = 2_000
@@ -33,19 +33,19 @@ senders = st.sampled_from(SENDERS)
 fees = st.integers(0, 8).map(lambda step: step * 155) | st.integers(0, 3_000)
 amounts = st.sampled_from([0, 1, 1, 1_000, 20_000])
 memos = st.sampled_from([0, 0, 45, 512])
-places = st.none() | st.integers(-1, 4) | st.just(MAX_PENDING)
+positions = st.none() | st.integers(-1, 4) | st.just(MAX_PENDING)
 Offer = tuple[bytes, int, int, int, int | None]
 """Sender, fee (above that of the transfer it would replace), amount, memo bytes, and position in the queue (None for
 its end).
 """
-offers = st.tuples(senders, fees, amounts, memos, places)
+offers = st.tuples(senders, fees, amounts, memos, positions)
 
 
 class MempoolMachine(RuleBasedStateMachine):
-    """A pool, its model and a chain.
+    """A mempool, its model and a chain.
 
-    Between two moves of the tip a pool may be partly settled, and transfers offered meanwhile are checked as if it were
-    settled. The order matters only when room is short: then it is settled at once.
+    After a tip change, some queues may be stale. The mempool must check new transfers as if all were rebuilt. In a
+    small mempool the order of rebuilding decides what is evicted, so there the machine rebuilds all queues at once.
     """
 
     @initialize(
@@ -53,24 +53,24 @@ class MempoolMachine(RuleBasedStateMachine):
         relay_fee=st.sampled_from([0, 1_000]),
         balances=st.tuples(*[st.sampled_from([0, 3_000, 30_000, 10**9, 10**9])] * len(SENDERS)),
     )
-    def begin(self, max_bytes: int, relay_fee: int, balances: tuple[int, ...]) -> None:
-        self.chain = Chain({**dict(zip(SENDERS, balances, strict=True)), key(0): 10**12})
+    def create_pool(self, max_bytes: int, relay_fee: int, balances: tuple[int, ...]) -> None:
+        self.chain = FakeChain({**dict(zip(SENDERS, balances, strict=True)), key(0): 10**12})
         self.pool = Mempool(MempoolLimits(max_bytes, relay_fee, EXPIRY_S), self.chain)
         self.model = PoolModel(self.chain, max_bytes, relay_fee, EXPIRY_S)
-        self.is_roomy = max_bytes == 10**6
+        self.never_fills = max_bytes == 10**6
         self.wall_s = 1_000
-        self.marks = 0
+        self.variants = 0
         self.known: dict[bytes, Transfer] = {}
         self.added: set[bytes] = set()
         self.checked: tuple[Transfer, int, int] | None = None
-        """The transfer that was last checked but not added, its position in the queue, and the pool's losses at that
-        time.
-        """
-        self.seen = (self.content(), self.pool.revision)
+        """The arguments of `is_check_current` for the last transfer that was checked but not added."""
+        self.last_snapshot = (self.content(), self.pool.revision)
 
-    def make(self, sender: bytes, sequence: int, fee: int, amount: int, memo: int) -> Transfer:
-        self.marks += 1
-        return transfer(sender, sequence, fee, amount=amount, memo=memo, to=SENDERS[self.marks % 4], mark=self.marks)
+    def new_transfer(self, sender: bytes, sequence: int, fee: int, amount: int, memo: int) -> Transfer:
+        self.variants += 1
+        return transfer(
+            sender, sequence, fee, amount=amount, memo=memo, to=SENDERS[self.variants % 4], variant=self.variants
+        )
 
     def content(self) -> dict[bytes, Transfer]:
         return {pending.transfer.txid: pending.transfer for pending in self.pool.entries()}
@@ -80,19 +80,19 @@ class MempoolMachine(RuleBasedStateMachine):
     @rule(offers=st.lists(offers, min_size=1, max_size=12))
     def offer_some(self, offers: list[Offer]) -> None:
         """Offer transfers at or near the end of a queue, and replacements of pending transfers."""
-        for sender, offered, amount, memo, place in offers:
+        for sender, offered, amount, memo, position in offers:
             start = self.chain.account(sender).sequence
             pending = [tx for tx, _ in self.model.queues.get(sender, [])]
-            sequence = start + len(pending) if place is None else max(0, start + place)
+            sequence = start + len(pending) if position is None else max(0, start + position)
             replaced = start <= sequence < start + len(pending)
             fee = offered + (pending[sequence - start].fee if replaced else 0)
-            self.offer(self.make(sender, sequence, fee, amount, memo))
+            self.offer(self.new_transfer(sender, sequence, fee, amount, memo))
 
     @rule(sender=senders, count=st.integers(1, MAX_PENDING + 1), fee=fees)
     def offer_many(self, sender: bytes, count: int, fee: int) -> None:
         for _ in range(count):
             end = self.chain.account(sender).sequence + len(self.model.queues.get(sender, []))
-            self.offer(self.make(sender, end, fee, 1, 0))
+            self.offer(self.new_transfer(sender, end, fee, 1, 0))
 
     @rule(pick=st.integers(0, 1000))
     def offer_again(self, pick: int) -> None:
@@ -102,16 +102,16 @@ class MempoolMachine(RuleBasedStateMachine):
 
     def offer(self, new: Transfer) -> None:
         self.known[new.txid] = new
-        code = self.verdict(new)
-        assert code == self.model.judge(new)
+        code = self.pool_rejection_code(new)
+        assert code == self.model.rejection_code(new)
         if not code:
             self.pool.add(new, self.wall_s)
             self.added.add(new.txid)
             self.model.add(new, self.wall_s)
             assert self.pool.bytes <= self.pool.limits.max_bytes
 
-    def verdict(self, new: Transfer) -> str:
-        """Returns the code with which the pool rejects a transfer, empty if it accepts it."""
+    def pool_rejection_code(self, new: Transfer) -> str:
+        """Returns the code with which the mempool rejects a transfer, or an empty string if it accepts the transfer."""
         try:
             self.pool.check(new)
         except PolicyError as error:
@@ -119,53 +119,55 @@ class MempoolMachine(RuleBasedStateMachine):
         return ""
 
     @rule(sender=senders, fee=fees, amount=amounts)
-    def only_check(self, sender: bytes, fee: int, amount: int) -> None:
+    def check_without_adding(self, sender: bytes, fee: int, amount: int) -> None:
         """Check a transfer for the end of a queue without adding it, as if its signature were still being verified."""
         end = self.chain.account(sender).sequence + len(self.model.queues.get(sender, []))
-        new = self.make(sender, end, fee, amount, 0)
-        if not self.verdict(new):
+        new = self.new_transfer(sender, end, fee, amount, 0)
+        if not self.pool_rejection_code(new):
             self.checked = new, self.pool.check(new), self.pool.losses
 
     @rule(seconds=st.integers(1, EXPIRY_S + 1), budget=st.integers(1, 4))
-    def time_passes(self, seconds: int, budget: int) -> None:
+    def advance_time(self, seconds: int, budget: int) -> None:
         self.wall_s += seconds
-        self.pool.rebuild_stale(WHOLE)
-        rounds, most = 1, len(SENDERS) + len(self.pool)
+        self.pool.rebuild_stale(UNLIMITED)
+        rounds, max_rounds = 1, len(SENDERS) + len(self.pool)
         while not self.pool.expire(self.wall_s, budget):
             rounds += 1
-        assert rounds <= most
+        assert rounds <= max_rounds
         self.model.expire(self.wall_s)
 
     # --- blocks
 
-    @rule(takes=st.lists(st.tuples(senders, st.integers(1, 4)), max_size=4), competing=st.lists(senders, max_size=2))
-    def block_comes(self, takes: list[tuple[bytes, int]], competing: list[bytes]) -> None:
-        self.move(0, [self.block_of(takes, competing)])
+    @rule(
+        from_pool=st.lists(st.tuples(senders, st.integers(1, 4)), max_size=4), competing=st.lists(senders, max_size=2)
+    )
+    def connect_block(self, from_pool: list[tuple[bytes, int]], competing: list[bytes]) -> None:
+        self.change_tip(0, [self.block_transfers(from_pool, competing)])
 
     @precondition(lambda self: self.chain.blocks)
     @rule(depth=st.integers(1, 3), data=st.data(), length=st.integers(0, 3))
-    def reorganisation(self, depth: int, data: st.DataObject, length: int) -> None:
+    def reorganise(self, depth: int, data: st.DataObject, length: int) -> None:
         """The competing branch has some of the disconnected transfers, some pending ones, and some of its own."""
         depth = min(depth, len(self.chain.blocks))
         undone = [tx for transfers, _ in self.chain.blocks[len(self.chain.blocks) - depth :] for tx in transfers]
         branch: list[list[Transfer]] = []
         for _ in range(length):
-            takes = data.draw(st.lists(st.tuples(senders, st.integers(1, 2)), max_size=2))
+            from_pool = data.draw(st.lists(st.tuples(senders, st.integers(1, 2)), max_size=2))
             competing = data.draw(st.lists(senders, max_size=2))
             again = [tx for tx in undone if data.draw(st.booleans())]
-            branch.append([*self.block_of([], competing), *again, *self.block_of(takes, [])])
-        self.move(depth, branch)
+            branch.append([*self.block_transfers([], competing), *again, *self.block_transfers(from_pool, [])])
+        self.change_tip(depth, branch)
 
-    def block_of(self, takes: list[tuple[bytes, int]], competing: list[bytes]) -> list[Transfer]:
+    def block_transfers(self, from_pool: list[tuple[bytes, int]], competing: list[bytes]) -> list[Transfer]:
         """Returns transfers for a block: first new ones, then the heads of some queues. The chain leaves out those that
         are invalid when applied.
         """
-        unseen = [self.make(sender, self.chain.account(sender).sequence, 0, 2_900, 0) for sender in competing]
-        heads = [tx for sender, count in takes for tx, _ in self.model.queues.get(sender, [])[:count]]
+        unseen = [self.new_transfer(sender, self.chain.account(sender).sequence, 0, 2_900, 0) for sender in competing]
+        heads = [tx for sender, count in from_pool for tx, _ in self.model.queues.get(sender, [])[:count]]
         return unseen + heads
 
-    def move(self, depth: int, branch: list[list[Transfer]]) -> None:
-        self.pool.rebuild_stale(WHOLE)
+    def change_tip(self, depth: int, branch: list[list[Transfer]]) -> None:
+        self.pool.rebuild_stale(UNLIMITED)
         self.changes_account_for_every_difference()
         before = dict(self.chain.state)
         undone = [self.chain.disconnect() for _ in range(depth)]
@@ -174,38 +176,38 @@ class MempoolMachine(RuleBasedStateMachine):
         after = self.chain.state
         touched = [key for key in {**before, **after} if before.get(key) != after.get(key)]
         self.known |= {tx.txid: tx for tx in mined}
-        done = {tx.txid for tx in mined}
+        mined_txids = {tx.txid for tx in mined}
         self.pool.rebase(touched, returned, [tx.txid for tx in mined], self.wall_s)
-        self.model.rebase([tx for tx in returned if tx.txid not in done], self.wall_s)
-        if not self.is_roomy:
-            self.pool.rebuild_stale(WHOLE)
+        self.model.rebase([tx for tx in returned if tx.txid not in mined_txids], self.wall_s)
+        if not self.never_fills:
+            self.pool.rebuild_stale(UNLIMITED)
 
     @rule(budget=st.integers(1, 6))
-    def settle_a_little(self, budget: int) -> None:
+    def rebuild_partly(self, budget: int) -> None:
         self.pool.rebuild_stale(budget)
 
     # --- invariants
 
     @invariant()
     def changes_account_for_every_difference(self) -> None:
-        """Transfers that left were mined or are reported with a reason; returned ones are too; the revision changes."""
+        """Every transfer that left without being mined, or that returned, is reported. Any change raises the revision."""
         content, revision = self.content(), self.pool.revision
-        before, last = self.seen
-        self.seen = content, revision
+        before, last = self.last_snapshot
+        self.last_snapshot = content, revision
         assert revision > last if content.keys() != before.keys() else revision >= last
         changes = self.pool.pop_changes()
-        left = {change.transfer.txid for change in changes if change.why is not None}
-        came = {change.transfer.txid for change in changes if change.why is None}
+        dropped_txids = {change.transfer.txid for change in changes if change.why is not None}
+        returned_txids = {change.transfer.txid for change in changes if change.why is None}
         mined = {tx.txid for transfers, _ in self.chain.blocks for tx in transfers}
-        assert before.keys() - content.keys() <= left | mined
-        assert content.keys() - before.keys() <= came | self.added
-        assert not left & ((content.keys() - self.added) | mined)  # what has left may have been offered again
-        assert not came & self.added
-        assert came <= content.keys() | left
+        assert before.keys() - content.keys() <= dropped_txids | mined
+        assert content.keys() - before.keys() <= returned_txids | self.added
+        assert not dropped_txids & ((content.keys() - self.added) | mined)  # unless it was added again
+        assert not returned_txids & self.added
+        assert returned_txids <= content.keys() | dropped_txids
         self.added.clear()
 
     @invariant()
-    def the_same_transfers_are_pending(self) -> None:
+    def pending_transfers_match_the_model(self) -> None:
         if not self.pool.is_up_to_date:
             return
         content = self.model.content()
@@ -214,23 +216,21 @@ class MempoolMachine(RuleBasedStateMachine):
             assert [(p.transfer, p.since) for p in self.pool.queue(sender)] == self.model.queues.get(sender, [])
 
     @invariant()
-    def every_recipient_sees_what_is_on_its_way(self) -> None:
+    def recipient_index_is_complete(self) -> None:
         arrivals = list(self.pool.entries())[::-1]
         for recipient in SENDERS:
             paying = [pending for pending in arrivals if pending.transfer.recipient == recipient]
-            assert self.pool.paying(recipient, WHOLE) == paying
+            assert self.pool.paying(recipient, UNLIMITED) == paying
             assert self.pool.paying(recipient, 2) == paying[:2]
 
     @invariant()
-    def what_still_fits_needs_no_other_check(self) -> None:
+    def current_check_result_still_holds(self) -> None:
         if self.checked is not None and self.pool.is_check_current(*self.checked):
-            assert self.verdict(self.checked[0]) == ""
+            assert self.pool_rejection_code(self.checked[0]) == ""
 
     @invariant()
-    def queues_are_sound(self) -> None:
-        """Each queue is consecutive from the account's sequence, covered by its balance, and within the length
-        limit.
-        """
+    def queues_are_valid(self) -> None:
+        """Each queue starts at its account's sequence, has no gap, is funded, and is within the length limit."""
         if not self.pool.is_up_to_date:
             return
         for queue in self.pool.queues():
@@ -253,26 +253,29 @@ class MempoolMachine(RuleBasedStateMachine):
             assert self.pool.bytes <= self.pool.limits.max_bytes
 
 
-def run(machine: type[MempoolMachine], histories: int) -> None:
+def run_machine(machine: type[MempoolMachine], histories: int) -> None:
     run_state_machine_as_test(machine, settings=settings(max_examples=histories, stateful_step_count=STEPS))
 
 
-in_both_forms = pytest.mark.parametrize(
-    "histories", [HISTORIES, pytest.param(LONG_HISTORIES, marks=(pytest.mark.long, pytest.mark.timeout(1_800)))]
+short_and_long_runs = pytest.mark.parametrize(
+    "histories",
+    [HISTORIES, pytest.param(LONG_HISTORIES, marks=(pytest.mark.long, pytest.mark.timeout(1_800)))],
 )
 
 
-@in_both_forms
-def test_mempool_agrees_with_lists(histories: int) -> None:
-    run(MempoolMachine, histories)
+@short_and_long_runs
+def test_mempool_agrees_with_its_reference_model(histories: int) -> None:
+    run_machine(MempoolMachine, histories)
 
 
-class HurriedMachine(MempoolMachine):
-    """As above, but tips move faster than the pool is settled. A transfer that fits again when its queue is rebuilt may
-    be kept, so there is more than one correct content.
+class StaleQueueMachine(MempoolMachine):
+    """A machine whose tip changes again before the mempool has rebuilt its queues.
+
+    A transfer that is valid again when its queue is rebuilt may be kept. So more than one content is correct, and the
+    machine checks only the invariants.
     """
 
-    def move(self, depth: int, branch: list[list[Transfer]]) -> None:
+    def change_tip(self, depth: int, branch: list[list[Transfer]]) -> None:
         undone = [self.chain.disconnect() for _ in range(depth)]
         returned = [tx for transfers in reversed(undone) for tx in transfers]
         mined = [tx for transfers in branch for tx in self.chain.connect(transfers)]
@@ -281,19 +284,19 @@ class HurriedMachine(MempoolMachine):
 
     def offer(self, new: Transfer) -> None:
         self.known[new.txid] = new
-        if not self.verdict(new):
+        if not self.pool_rejection_code(new):
             self.pool.add(new, self.wall_s)
             self.added.add(new.txid)
 
     @invariant()
-    def the_same_transfers_are_pending(self) -> None:
-        """Follow the pool: here the model's queues are only used to choose what to replace and to mine."""
+    def pending_transfers_match_the_model(self) -> None:
+        """Copy the mempool's queues into the model. Here they only serve to choose what to replace and to mine."""
         self.model.queues = {
             queue[0].transfer.sender: [(pending.transfer, pending.since) for pending in queue]
             for queue in self.pool.queues()
         }
 
 
-@in_both_forms
+@short_and_long_runs
 def test_mempool_with_stale_queues_keeps_its_invariants(histories: int) -> None:
-    run(HurriedMachine, histories)
+    run_machine(StaleQueueMachine, histories)

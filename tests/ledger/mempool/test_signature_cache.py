@@ -1,4 +1,4 @@
-"""The signature cache: it keeps what was added last, and no more than its bound."""
+"""The signature cache keeps the newest txids, stays within twice its capacity, and has no false positives."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from pychain.ledger.mempool.signature_cache import SignatureCache
 
 @given(st.lists(st.lists(st.binary(min_size=1, max_size=1), max_size=9)), st.integers(1, 20))
 def test_cache_keeps_the_newest_txids(batches: list[list[bytes]], capacity: int) -> None:
-    known = SignatureCache(capacity)
+    cache = SignatureCache(capacity)
     added: list[bytes] = []
     for txids in batches:
-        known.add(txids)
+        cache.add(txids)
         added += txids
-        assert all(txid in known for txid in added[-capacity:])
-        assert len(known) <= 2 * capacity
-    assert not any(txid in known for txid in map(bytes, ([i] for i in range(256))) if txid not in added)
+        assert all(txid in cache for txid in added[-capacity:])
+        assert len(cache) <= 2 * capacity
+    assert not any(txid in cache for txid in map(bytes, ([i] for i in range(256))) if txid not in added)
