@@ -66,7 +66,7 @@ def test_chain_with_too_little_work_gets_no_second_pass() -> None:
 
 
 def test_different_chain_in_the_second_pass_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each of the 40 headers has a salted one-bit commitment, so a different chain passes with probability 2^-40."""
+    """Each of the 40 headers has a salted one-bit commitment, so another chain passes with probability 2^-40."""
     monkeypatch.setattr(presync_module, "COMMITMENT_PERIOD", 1)
     presync = make_presync(required_work=LENGTH * WORK_PER_BLOCK)
     presync.process_headers(header_chain(b"\x01" * 32))
@@ -128,7 +128,7 @@ def test_headers_must_have_proof_of_work() -> None:
 
 
 def test_header_count_is_limited_by_the_elapsed_time() -> None:
-    """The clock allows timestamps up to two seconds after genesis, and each second has room for only a few headers."""
+    """The clock allows timestamps up to two seconds after genesis, and the headers per second are limited."""
     wall_s = NETWORK.genesis_time - SPEC.max_future_s + 2
     presync = make_presync(required_work=10**9, wall_s=wall_s)
     headers = header_chain(b"\x01" * 32)
@@ -138,7 +138,7 @@ def test_header_count_is_limited_by_the_elapsed_time() -> None:
 
 
 def test_threshold_trails_the_tip_by_144_blocks() -> None:
-    """The threshold is the chain work from which headers are stored without presync. `min_chain_work` is its minimum."""
+    """Headers with more chain work than the threshold need no presync. It is never below `min_chain_work`."""
     builder = ChainBuilder(NETWORK)
     tree = BlockTree(Rulebook(SPEC))
     entry = tree.genesis

@@ -15,32 +15,32 @@ class BlackholeProxy:
         self._target = port
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.port: int = self._listener.getsockname()[1]
-        self._ends: list[socket.socket] = []
-        self._is_dead = False
+        self._sockets: list[socket.socket] = []
+        self._drops_traffic = False
         self._start(self._accept)
 
     def drop_traffic(self) -> None:
-        self._is_dead = True
+        self._drops_traffic = True
 
     def close(self) -> None:
-        for end in (self._listener, *self._ends):
+        for sock in (self._listener, *self._sockets):
             with suppress(OSError):
-                end.shutdown(socket.SHUT_RDWR)
-            end.close()
+                sock.shutdown(socket.SHUT_RDWR)
+            sock.close()
 
-    def _start(self, run: Callable[..., None], *ends: socket.socket) -> None:
-        threading.Thread(target=run, args=ends, daemon=True).start()
+    def _start(self, run: Callable[..., None], *sockets: socket.socket) -> None:
+        threading.Thread(target=run, args=sockets, daemon=True).start()
 
     def _accept(self) -> None:
         with suppress(OSError):
-            near, _ = self._listener.accept()
-            far = socket.create_connection(("127.0.0.1", self._target))
-            self._ends += near, far
-            self._start(self._forward, near, far)
-            self._start(self._forward, far, near)
+            client, _ = self._listener.accept()
+            server = socket.create_connection(("127.0.0.1", self._target))
+            self._sockets += client, server
+            self._start(self._forward, client, server)
+            self._start(self._forward, server, client)
 
-    def _forward(self, one: socket.socket, other: socket.socket) -> None:
+    def _forward(self, source: socket.socket, destination: socket.socket) -> None:
         with suppress(OSError):
-            while data := one.recv(65536):
-                if not self._is_dead:
-                    other.sendall(data)
+            while data := source.recv(65536):
+                if not self._drops_traffic:
+                    destination.sendall(data)

@@ -1,8 +1,9 @@
 """Scripted conversations with other libp2p stacks, which cover every protocol that we support.
 
 A conversation runs live against the real program, or is replayed from `records/`, which `python -m tests.libp2p`
-writes. For each turn, a record has the bytes that the other stack sent, the lines that it printed, and a digest of the
-bytes that we sent. A replay can check that digest, because our keys, random numbers and clock are deterministic.
+writes. It consists of turns, in each of which we send our pending bytes and read the response. For each turn, a record
+has the bytes that the other stack sent, the lines that it printed, and a digest of the bytes that we sent. A replay can
+check that digest, because our keys, random numbers and clock are deterministic.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from pychain.libp2p.relay_client import RelayClient, Relayed, Reserved
 from pychain.libp2p.relay_messages import HOP
 from pychain.libp2p.yamux import Ended, Received
 from pychain.node.libp2p.dht import PROTOCOL as DHT
-from tests.libp2p.foreign import DISCOVERING, Foreign, Stack
+from tests.libp2p.foreign import DISCOVERY_STACKS, Foreign, Stack
 from tests.libp2p.pair import ADDRESS, connection, identity
 
 T = TypeVar("T")
@@ -37,12 +38,12 @@ DIALLER, LISTENER = 1, 4
 
 ECHO = "/echo/1.0.0"
 RECORDS = Path(__file__).parent / "records"
-SIZE = 1_000
+ECHO_BYTES = 1_000
 """The number of bytes that a recorded conversation echoes."""
 TURNS_PER_S = 10
 MAX_TURNS = 60 * TURNS_PER_S
 TOPIC = "news"
-THEIRS, OURS = key_of(b"provided by them"), key_of(b"provided by us")
+THEIR_KEY, OUR_KEY = key_of(b"provided by them"), key_of(b"provided by us")
 
 
 class Turn(NamedTuple):
@@ -62,7 +63,7 @@ class Remote(Protocol):
         """Sends bytes, and waits briefly for the response."""
 
 
-class Live:
+class LiveRemote:
     """A running program and a socket to it. Each turn appends a line to `record`."""
 
     def __init__(self, program: Foreign, stream: socket.socket) -> None:
@@ -79,7 +80,7 @@ class Live:
         return Turn(received, printed)
 
 
-class Recorded:
+class RecordedRemote:
     """Replays a record instead of running the program."""
 
     def __init__(self, record: Iterable[str]) -> None:
@@ -119,15 +120,15 @@ class Conversation:
         self._events: list[object] = []
         self.printed: list[str] = []
 
-    def until(self, found: Callable[[], T | None]) -> T:
+    def run_until(self, found: Callable[[], T | None]) -> T:
         """Runs turns until `found` returns a true value, and returns that value."""
         for _ in range(MAX_TURNS):
-            if it := found():
-                return it
+            if result := found():
+                return result
             self._turn()
         raise AssertionError(f"timed out; the last events: {self._events[-3:]} {self.printed[-3:]}")
 
-    def next(self, *kinds: type[T]) -> T:
+    def expect_event(self, *kinds: type[T]) -> T:
         """Returns the next event of one of these types, and skips other events."""
         return self._first(self._events, lambda event: isinstance(event, kinds))
 
@@ -137,7 +138,7 @@ class Conversation:
 
     def _first(self, queue: list[T], wanted: Callable[[T], bool]) -> T:
         while True:
-            self.until(lambda: queue)
+            self.run_until(lambda: queue)
             if wanted(item := queue.pop(0)):
                 return item
 
@@ -147,11 +148,11 @@ class Conversation:
         for _, data in self.gossip.output():
             self._gossip_link.send(data)
         self.dht.poll(self.now_ns)
-        for question in self.dht.output(self.now_ns):
-            if question.receiver.peer == self.connection.remote:
-                self._dht_link.ask(question)
+        for request in self.dht.output(self.now_ns):
+            if request.receiver.peer == self.connection.remote:
+                self._dht_link.ask(request)
             else:
-                self.dht.failed(question.number)
+                self.dht.failed(request.number)
         self.relay.flush()
         received, printed = self._other.turn(self.connection.output())
         self.printed += printed
@@ -170,20 +171,20 @@ class Conversation:
             self._events.append(event)
 
 
-def we_dial(conversation: Conversation, size: int, relayed: str) -> None:
+def run_as_dialler(conversation: Conversation, size: int, relayed: str) -> None:
     """Runs the conversation in which we dial. If the remote is a relay, `relayed` is a peer behind it."""
-    about = conversation.next(Identified).about
+    about = conversation.expect_event(Identified).about
     assert about.record is not None
     assert about.addresses
     conversation.connection.ping()
-    conversation.next(PingAnswered)
+    conversation.expect_event(PingAnswered)
     check_echo(conversation, size)
     check_gossip(conversation)
     if DHT in about.protocols:
         check_dht(conversation)
     if HOP in about.protocols:
         conversation.relay.reserve()
-        conversation.next(Reserved)
+        conversation.expect_event(Reserved)
         check_relay(conversation, PeerId(relayed))
 
 
@@ -194,58 +195,58 @@ def check_echo(conversation: Conversation, size: int) -> None:
     conversation.connection.close(stream)
     received = 0
     while received < size:
-        data = conversation.next(Received).data
+        data = conversation.expect_event(Received).data
         assert not any(data)
         received += len(data)
         conversation.connection.consume(stream, len(data))
-    assert (received, conversation.next(Ended).stream) == (size, stream)
+    assert (received, conversation.expect_event(Ended).stream) == (size, stream)
 
 
 def check_gossip(conversation: Conversation) -> None:
     conversation.gossip.subscribe(TOPIC, conversation.now_ns)
     conversation.send_command("subscribe", TOPIC)
-    conversation.until(lambda: conversation.gossip.meshes.mesh(TOPIC))
+    conversation.run_until(lambda: conversation.gossip.meshes.mesh(TOPIC))
     conversation.gossip.publish(TOPIC, b"from us", conversation.now_ns)
     assert conversation.expect_line("message")[2] == b"from us".hex()
     conversation.send_command("publish", TOPIC, b"from them".hex())
-    assert conversation.next(Arrived).data == b"from them"
+    assert conversation.expect_event(Arrived).data == b"from them"
 
 
 def check_dht(conversation: Conversation) -> None:
     """Checks that each side finds the other's provider record in the DHT."""
-    them = conversation.connection.remote
-    conversation.send_command("provide", THEIRS.hex())
+    remote_peer = conversation.connection.remote
+    conversation.send_command("provide", THEIR_KEY.hex())
     conversation.expect_line("provided")
-    (known,) = conversation.until(lambda: conversation.dht.providers(THEIRS, conversation.now_ns))
-    assert known.peer == them
-    search = conversation.dht.find_providers(THEIRS, conversation.now_ns)
-    (found,) = conversation.until(lambda: [each for each in conversation.dht.results() if each.search == search])
-    assert [contact.peer for contact in found.contacts] == [them]
-    conversation.dht.provide(OURS)
-    conversation.send_command("providers", OURS.hex())
+    (known,) = conversation.run_until(lambda: conversation.dht.providers(THEIR_KEY, conversation.now_ns))
+    assert known.peer == remote_peer
+    search = conversation.dht.find_providers(THEIR_KEY, conversation.now_ns)
+    (found,) = conversation.run_until(lambda: [each for each in conversation.dht.results() if each.search == search])
+    assert [contact.peer for contact in found.contacts] == [remote_peer]
+    conversation.dht.provide(OUR_KEY)
+    conversation.send_command("providers", OUR_KEY.hex())
     assert identity(DIALLER).peer_id in conversation.expect_line("providers")
 
 
 def check_relay(conversation: Conversation, peer: PeerId) -> None:
     """Pings a peer through the relay."""
     conversation.relay.connect(peer)
-    begun = conversation.next(Relayed)
-    assert Connected(peer) in begun.events
-    begun.circuit.connection.ping()
-    while PingAnswered() not in conversation.next(Relayed).events:
+    circuit_opened = conversation.expect_event(Relayed)
+    assert Connected(peer) in circuit_opened.events
+    circuit_opened.circuit.connection.ping()
+    while PingAnswered() not in conversation.expect_event(Relayed).events:
         pass
 
 
-def they_dial(conversation: Conversation, size: int) -> None:
+def run_as_listener(conversation: Conversation, size: int) -> None:
     """Runs the conversation in which the other stack dials us."""
-    assert conversation.next(Identified).about.record is not None
-    conversation.until(lambda: [line for line in conversation.printed if line.startswith("dialled")])
+    assert conversation.expect_event(Identified).about.record is not None
+    conversation.run_until(lambda: [line for line in conversation.printed if line.startswith("dialled")])
     conversation.send_command("ping")
     conversation.expect_line("pong")
     conversation.send_command("echo", size)
-    stream = conversation.next(StreamReady)
+    stream = conversation.expect_event(StreamReady)
     assert stream.protocol == ECHO
-    while isinstance(event := conversation.next(Received, Ended), Received):
+    while isinstance(event := conversation.expect_event(Received, Ended), Received):
         conversation.connection.send(stream.stream, event.data)
         conversation.connection.consume(stream.stream, len(event.data))
     assert event == Ended(stream.stream)
@@ -253,21 +254,21 @@ def they_dial(conversation: Conversation, size: int) -> None:
     assert conversation.expect_line("echoed") == [str(size)]
 
 
-def run_live(stack: Stack, size: int = SIZE) -> dict[str, list[str]]:
+def run_live(stack: Stack, size: int = ECHO_BYTES) -> dict[str, list[str]]:
     """Runs both conversations with the real programs, and returns their records."""
-    with ExitStack() as open_things:
-        enter = open_things.enter_context
-        relays = stack in DISCOVERING
+    with ExitStack() as resources:
+        enter = resources.enter_context
+        relays = stack in DISCOVERY_STACKS
         program = enter(stack.start("relay") if relays else stack.start())
         relayed = enter(stack.start(f"via={program.address}")).address.rpartition("/")[2] if relays else ""
         _, _, host, _, port, *_ = program.address.split("/")
-        dialled = Live(program, enter(socket.create_connection((host, int(port)))))
-        we_dial(Conversation(dialled, dials=True), size, relayed)
+        dialled = LiveRemote(program, enter(socket.create_connection((host, int(port)))))
+        run_as_dialler(Conversation(dialled, dials=True), size, relayed)
         listener = enter(socket.create_server((host, 0)))
         us = identity(LISTENER).peer_id
         program.send_command("dial", f"/ip4/{host}/tcp/{listener.getsockname()[1]}/p2p/{us}")
-        dialling = Live(program, enter(listener.accept()[0]))
-        they_dial(Conversation(dialling, dials=False), size)
+        dialling = LiveRemote(program, enter(listener.accept()[0]))
+        run_as_listener(Conversation(dialling, dials=False), size)
     return {"dialled": [relayed, *dialled.record], "dialling": dialling.record}
 
 
@@ -276,6 +277,6 @@ def replay(name: str) -> None:
     record = (RECORDS / name).read_text().splitlines()
     if name.endswith("dialled"):
         relayed, *record = record
-        we_dial(Conversation(Recorded(record), dials=True), SIZE, relayed)
+        run_as_dialler(Conversation(RecordedRemote(record), dials=True), ECHO_BYTES, relayed)
     else:
-        they_dial(Conversation(Recorded(record), dials=False), SIZE)
+        run_as_listener(Conversation(RecordedRemote(record), dials=False), ECHO_BYTES)

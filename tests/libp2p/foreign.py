@@ -28,7 +28,7 @@ TIMEOUT_S = 120.0
 
 
 class Foreign:
-    """A running program. `address` is the multiaddr where it listens."""
+    """A running program of a third-party libp2p stack. `address` is the multiaddr where it listens."""
 
     def __init__(self, command: Sequence[str]) -> None:
         self._process = subprocess.Popen(
@@ -73,7 +73,7 @@ class Foreign:
                 line = self._lines.get(timeout=TIMEOUT_S)
             except queue.Empty:
                 raise AssertionError(f"no {name!r} within {TIMEOUT_S:.0f} s: {''.join(self._errors)[-2000:]}") from None
-            assert line is not None, f"it ended: {''.join(self._errors)[-2000:]}"
+            assert line is not None, f"the program exited: {''.join(self._errors)[-2000:]}"
             word, *words = line.split()
             assert word != "failed", f"{line}{''.join(self._errors)[-2000:]}"
             if word == name:
@@ -83,7 +83,7 @@ class Foreign:
         """Returns the lines that the program has printed since the last call."""
         lines = []
         while not self._lines.empty():
-            line = self._lines.get() or "failed: it ended"
+            line = self._lines.get() or "failed: the program exited"
             assert not line.startswith("failed"), f"{line}{''.join(self._errors)[-2000:]}"
             lines.append(line.strip())
         return lines
@@ -91,7 +91,7 @@ class Foreign:
     def poll_event(self, name: str) -> list[str] | None:
         """Returns the arguments of the next event with this name, or None if none has arrived. Skips other events."""
         while not self._lines.empty():
-            line = self._lines.get() or "failed: it ended"
+            line = self._lines.get() or "failed: the program exited"
             word, *words = line.split()
             assert not word.startswith("failed"), f"{line}{''.join(self._errors)[-2000:]}"
             if word == name:
@@ -99,7 +99,7 @@ class Foreign:
         return None
 
     def ask(self, answer: str, *words: object) -> list[str]:
-        """Sends a command, and waits for the event named `answer`."""
+        """Sends the command `words`, waits for the event named `answer`, and returns that event's arguments."""
         self.send_command(*words)
         return self.event(answer)
 
@@ -188,11 +188,11 @@ RUST = Stack(
     lambda folder: [str(folder / "peer")],
 )
 STACKS = (JS, PY, GO)
-DISCOVERING = (JS, GO)
+DISCOVERY_STACKS = (JS, GO)
 """The stacks that the DHT and multicast DNS are tested with. py-libp2p is used only for connections and gossip."""
 
 
-def case(*stacks: Stack) -> ParameterSet:
+def stack_param(*stacks: Stack) -> ParameterSet:
     """Returns the stacks as test parameters with their marks. Rust is `long`, because it takes minutes to build."""
     marker = pytest.mark.long if RUST in stacks else pytest.mark.foreign
     needs = pytest.mark.needs(*[program for stack in stacks for program in stack.needs])

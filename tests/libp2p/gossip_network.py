@@ -21,14 +21,15 @@ TOPIC = "news"
 LATENCY_NS = seconds(0.005)
 
 
-def by_data(message: Message) -> bytes:
+def id_from_data(message: Message) -> bytes:
+    """Returns a message id that depends only on the message's data."""
     return sha256(message.data).digest()
 
 
 @dataclass
 class Host:
     router: Gossipsub
-    name: PeerId
+    peer_id: PeerId
     accepted: dict[bytes, int] = field(default_factory=dict)
     """The time at which each message was accepted."""
     received: Counter[bytes] = field(default_factory=Counter)
@@ -36,45 +37,45 @@ class Host:
 
 
 class GossipNetwork:
-    """A fully connected network of hosts. `verdict` validates each message, which takes `judging_ns`."""
+    """A fully connected network of hosts. `verdict` validates each message, which takes `validation_ns`."""
 
-    def __init__(self, size: int, *, judging_ns: int = 0) -> None:
+    def __init__(self, size: int, *, validation_ns: int = 0) -> None:
         self.now_ns = seconds(1)
-        self.judging_ns = judging_ns
+        self.validation_ns = validation_ns
         self.verdict: Callable[[Arrived], Verdict] = lambda arrived: Verdict.ACCEPT
         self._events: list[tuple[int, int, Callable[[], None]]] = []
         self._order = count()
         self.hosts: dict[PeerId, Host] = {}
         for number in range(size):
-            who = identity(10 + number)
-            router = Gossipsub(who, Random(number), by_data, floods=False)
-            self.hosts[who.peer_id] = Host(router, who.peer_id)
-        names = list(self.hosts)
-        for index, one in enumerate(names):
-            for other in names[index + 1 :]:
+            host_identity = identity(10 + number)
+            router = Gossipsub(host_identity, Random(number), id_from_data, floods=False)
+            self.hosts[host_identity.peer_id] = Host(router, host_identity.peer_id)
+        peer_ids = list(self.hosts)
+        for index, one in enumerate(peer_ids):
+            for other in peer_ids[index + 1 :]:
                 self.connect(one, other)
         for host in self.hosts.values():
             host.router.subscribe(TOPIC, self.now_ns)
-            self.after(0, lambda host=host: self.beat(host))
+            self.schedule(0, lambda host=host: self.heartbeat(host))
         self.run(5)
 
     def connect(self, dialler: PeerId, other: PeerId) -> None:
         for one, two, outbound in ((dialler, other, True), (other, dialler, False)):
             self.hosts[one].router.connected(two, f"host of {two}", PROTOCOLS[0], outbound=outbound)
 
-    def after(self, delay_ns: int, do: Callable[[], None]) -> None:
-        heappush(self._events, (self.now_ns + delay_ns, next(self._order), do))
+    def schedule(self, delay_ns: int, action: Callable[[], None]) -> None:
+        heappush(self._events, (self.now_ns + delay_ns, next(self._order), action))
 
-    def beat(self, host: Host) -> None:
+    def heartbeat(self, host: Host) -> None:
         host.router.poll(self.now_ns)
         self.flush(host)
         due = host.router.deadline()
         assert due is not None
-        self.after(due - self.now_ns, lambda: self.beat(host))
+        self.schedule(due - self.now_ns, lambda: self.heartbeat(host))
 
     def flush(self, host: Host) -> None:
         for receiver, data in host.router.output():
-            self.after(LATENCY_NS, lambda to=self.hosts[receiver], data=data: self.deliver(to, host.name, data))
+            self.schedule(LATENCY_NS, lambda to=self.hosts[receiver], data=data: self.deliver(to, host.peer_id, data))
 
     def deliver(self, host: Host, sender: PeerId, data: bytes) -> None:
         position = 0
@@ -85,10 +86,10 @@ class GossipNetwork:
             host.received.update(decode_rpc(rpc).messages)
             for event in host.router.receive(sender, rpc, self.now_ns):
                 if isinstance(event, Arrived):
-                    self.after(self.judging_ns, lambda event=event: self.judge(host, event))
+                    self.schedule(self.validation_ns, lambda event=event: self.validate(host, event))
         self.flush(host)
 
-    def judge(self, host: Host, arrived: Arrived) -> None:
+    def validate(self, host: Host, arrived: Arrived) -> None:
         verdict = self.verdict(arrived)
         if verdict is Verdict.ACCEPT:
             host.accepted[arrived.data] = self.now_ns
@@ -101,18 +102,18 @@ class GossipNetwork:
         self.flush(host)
 
     def run(self, duration_s: float) -> None:
-        """Let virtual time pass."""
+        """Advance the virtual time, and run the actions that become due."""
         until = self.now_ns + seconds(duration_s)
         while self._events and self._events[0][0] <= until:
-            self.now_ns, _, do = heappop(self._events)
-            do()
+            self.now_ns, _, action = heappop(self._events)
+            action()
         self.now_ns = until
 
     def mean_degree(self) -> float:
         return sum(len(host.router.meshes.mesh(TOPIC)) for host in self.hosts.values()) / len(self.hosts)
 
-    def duplicates(self) -> float:
+    def mean_duplicates(self) -> float:
         """Returns the average number of duplicate copies that a host received per message."""
         copies = sum(host.received.total() for host in self.hosts.values())
-        firsts = sum(len(host.received) for host in self.hosts.values())
-        return (copies - firsts) / firsts
+        distinct = sum(len(host.received) for host in self.hosts.values())
+        return (copies - distinct) / distinct

@@ -17,7 +17,7 @@ from tests.libp2p.pair import ADDRESS, identity
 HOST = "127.0.0.1"
 
 
-async def meet(program: Foreign) -> None:
+async def discover_each_other(program: Foreign) -> None:
     found: asyncio.Queue[list[str]] = asyncio.Queue()
     ours = identity(1).peer_id
     peers = LocalPeers([HOST], [f"{ADDRESS}/p2p/{ours}"], found.put_nowait)
@@ -33,4 +33,4 @@ async def meet(program: Foreign) -> None:
 if __name__ == "__main__":
     (stack,) = [stack for stack in STACKS if stack.name == sys.argv[1]]
     with stack.start("mdns") as foreign:
-        asyncio.run(meet(foreign))
+        asyncio.run(discover_each_other(foreign))

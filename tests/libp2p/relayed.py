@@ -11,6 +11,7 @@ from pychain.libp2p.relay_server import RelayServer
 from tests.libp2p.pair import ADDRESS, Pair, connection, identity
 
 RELAY = 9
+"""The number of the relay's identity."""
 WALL_S = 1_000_000
 
 
@@ -22,15 +23,15 @@ class Program:
         self.number = number
         self.network = network
         self.pair = Pair(connection(number, True, STOP), connection(RELAY, False, HOP))
-        self.shown = number
+        self.presented_identity = number
         """The number of the identity that the client uses on relayed connections."""
         self.listens = ADDRESS
         """The listen address that the client advertises on relayed connections."""
-        self.client = RelayClient(self.pair.one, self._end)
+        self.client = RelayClient(self.pair.one, self._new_relayed_connection)
         self.events: list[RelayEvent] = []
 
-    def _end(self, dialled: bool) -> Connection:
-        return connection(self.shown, dialled, PROTOCOL, address=self.listens)
+    def _new_relayed_connection(self, dialled: bool) -> Connection:
+        return connection(self.presented_identity, dialled, PROTOCOL, address=self.listens)
 
     def events_of(self, kind: type) -> list:  # type: ignore[type-arg]
         return [each for each in self.events if isinstance(each, kind)]
@@ -45,12 +46,14 @@ class Relay:
         self.now = Now(0, WALL_S)
 
     def add(self, number: int, network: str = "") -> Program:
+        """Connects a client with the identity `number`. `network` is the subnet by which the relay limits clients."""
         program = Program(self, number, network)
         self.clients.append(program)
         self.carry()
         return program
 
     def wait(self, duration_s: int) -> None:
+        """Advances the relay's clock."""
         self.now = Now(self.now.mono_ns + seconds(duration_s), self.now.wall_s + duration_s)
         self.server.poll(self.now.mono_ns)
         self.carry()
@@ -71,6 +74,7 @@ class Relay:
             busy = busy or bool(self.server.take_touched())
 
     def leave(self, program: Program) -> None:
+        """Closes a client's connection to the relay."""
         self.clients.remove(program)
         self.server.closed(program.pair.other)
         self.carry()

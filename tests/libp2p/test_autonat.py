@@ -12,8 +12,9 @@ from pychain.libp2p.yamux import Received
 from tests.libp2p.pair import ADDRESS, Pair, identity
 
 NONCE = b"\x07" * NONCE_BYTES
+# AutoNAT v2's status codes for the request, and for the dial-back.
 ACCEPTED, REFUSED = 200, 101
-DIALLED, FAILED = 200, 100
+DIAL_OK, DIAL_ERROR = 200, 100
 
 
 @pytest.mark.parametrize(
@@ -22,16 +23,17 @@ DIALLED, FAILED = 200, 100
 def test_dial_request_gets_the_server_result(status: Status, reached: bool | None) -> None:
     pair = Pair.supporting(PROTOCOL)
     pair.carry()
-    asker, server = AutonatLink(pair.one), AutonatLink(pair.other)
-    asker.ask(identity(1).peer_id, (ADDRESS,))
+    client, server = AutonatLink(pair.one), AutonatLink(pair.other)
+    client.ask(identity(1).peer_id, (ADDRESS,))
     (asked,) = [result for event in pair.carry()[1] for result in server.take(event) or ()]
     assert isinstance(asked, DialAsked)
     assert asked.addresses == (ADDRESS,)
     server.answer(asked.stream, status, ADDRESS)
-    assert [result for event in pair.carry()[0] for result in asker.take(event) or ()] == [DialTried(reached)]
+    assert [result for event in pair.carry()[0] for result in client.take(event) or ()] == [DialTried(reached)]
 
 
 def test_verdict_needs_several_agreeing_answers() -> None:
+    """A verdict needs three equal results in a row. `add` returns True if the verdict changed."""
     votes = ReachabilityVotes()
     answers = (False, False, True, False, False, False, False, True, True, True)
     changes = [votes.add("one", reached) for reached in answers]
@@ -41,21 +43,22 @@ def test_verdict_needs_several_agreeing_answers() -> None:
 
 @pytest.mark.parametrize(("servers", "needed"), [(2, 2), (4, 4), (9, 4)])
 def test_single_server_cannot_decide_if_others_exist(servers: int, needed: int) -> None:
+    """All servers must agree, but four are always enough. One server's repeated results count once."""
     votes = ReachabilityVotes()
     for _ in range(9):
         assert not votes.add("0", False, servers)
     changes = [votes.add(str(number), False, servers) for number in range(1, servers)]
-    assert changes.index(True) + 2 == needed
+    assert changes.index(True) + 2 == needed  # `changes` begins with the second server
 
 
-class Server:
+class ScriptedServer:
     """A scripted AutoNAT v2 server."""
 
     def __init__(self) -> None:
         self.pair = Pair.supporting(REQUEST, BACK)
         self.pair.carry()
-        self.backs = DialBacks()
-        self.link = AutonatV2Link(self.pair.one, self.backs)
+        self.dial_backs = DialBacks()
+        self.link = AutonatV2Link(self.pair.one, self.dial_backs)
         self.link.ask((ADDRESS,), NONCE)
         (asked,) = [event for event in self.pair.carry()[1] if isinstance(event, Received)]
         self.stream = asked.stream
@@ -74,7 +77,7 @@ class Server:
         self.pair.other.send(self.stream, add_length_prefix(blob(2, response)))
         return self.results()
 
-    def want_data(self, count: int) -> int:
+    def request_dial_data(self, count: int) -> int:
         """Requests dial data, and returns the number of bytes received."""
         self.pair.other.send(self.stream, add_length_prefix(blob(3, number(2, count))))
         self.results()
@@ -89,17 +92,19 @@ class Server:
 
 
 def test_only_the_correct_nonce_proves_a_dial_back() -> None:
-    liar, server = Server(), Server()
-    liar.dial_back(bytes(NONCE_BYTES))
+    """`DialTried` holds True if we were reached, False if we were not, and None if the result proves nothing."""
+    lying_server, server = ScriptedServer(), ScriptedServer()
+    lying_server.dial_back(bytes(NONCE_BYTES))
     server.dial_back(NONCE)
-    assert liar.answer(ACCEPTED, DIALLED) == [DialTried(None)]
-    assert server.answer(ACCEPTED, DIALLED) == [DialTried(True)]
-    assert Server().answer(ACCEPTED, FAILED) == [DialTried(False)]
-    assert Server().answer(REFUSED, 0) == [DialTried(None)]
+    assert lying_server.answer(ACCEPTED, DIAL_OK) == [DialTried(None)]
+    assert server.answer(ACCEPTED, DIAL_OK) == [DialTried(True)]
+    assert ScriptedServer().answer(ACCEPTED, DIAL_ERROR) == [DialTried(False)]
+    assert ScriptedServer().answer(REFUSED, 0) == [DialTried(None)]
 
 
 def test_dial_data_is_sent_once_and_limited() -> None:
-    server = Server()
-    assert server.want_data(30_000) >= 30_000
-    assert server.want_data(1) == 0
-    assert Server().want_data(MAX_DIAL_DATA + 1) == 0
+    """A server may demand dial data before it dials, which prevents amplification attacks."""
+    server = ScriptedServer()
+    assert server.request_dial_data(30_000) >= 30_000
+    assert server.request_dial_data(1) == 0
+    assert ScriptedServer().request_dial_data(MAX_DIAL_DATA + 1) == 0

@@ -22,29 +22,29 @@ CHAT = "/chat/1"
 
 def test_handshake_identifies_both_sides() -> None:
     pair = Pair.supporting(CHAT)
-    ones, others = pair.carry()
-    assert (ones[0], others[0]) == (Connected(identity(2).peer_id), Connected(identity(1).peer_id))
+    dialler_events, listener_events = pair.carry()
+    assert (dialler_events[0], listener_events[0]) == (Connected(identity(2).peer_id), Connected(identity(1).peer_id))
     assert (pair.one.about.agent, pair.other.about.agent) == ("test/2", "test/1")
     assert pair.one.about.protocols == (*SERVICES, CHAT)
-    assert [type(event) for event in ones] == [Connected, Identified]
+    assert [type(event) for event in dialler_events] == [Connected, Identified]
 
 
 @settings(max_examples=examples(20), deadline=None)
 @given(st.integers(1, 500), st.lists(st.binary(min_size=1, max_size=3000), min_size=1, max_size=5))
 def test_stream_data_is_intact_under_any_fragmentation(size: int, pieces: list[bytes]) -> None:
     pair = Pair.supporting(CHAT)
-    pair.cut = lambda data: [data[start : start + size] for start in range(0, len(data), size)]
+    pair.fragment = lambda data: [data[start : start + size] for start in range(0, len(data), size)]
     pair.carry()
     stream = pair.one.open(CHAT)
     assert stream is not None
     for piece in pieces:  # sent before the other side has accepted the protocol
         pair.one.send(stream, piece)
     pair.one.close(stream)
-    ones, others = pair.carry()
-    assert ones == [StreamReady(stream, CHAT, False)]
-    assert others[0] == StreamReady(stream, CHAT, True)
-    assert others[-1] == Ended(stream)
-    assert b"".join([event.data for event in others if isinstance(event, Received)]) == b"".join(pieces)
+    dialler_events, listener_events = pair.carry()
+    assert dialler_events == [StreamReady(stream, CHAT, False)]
+    assert listener_events[0] == StreamReady(stream, CHAT, True)
+    assert listener_events[-1] == Ended(stream)
+    assert b"".join([event.data for event in listener_events if isinstance(event, Received)]) == b"".join(pieces)
     pair.other.send(stream, b"half-closed")
     pair.other.close(stream)
     assert pair.carry()[0] == [Received(stream, b"half-closed"), Ended(stream)]
@@ -61,9 +61,9 @@ def test_unsupported_protocol_is_refused() -> None:
     pair = Pair.supporting()
     pair.carry()
     stream = pair.one.open("/plaintext/2.0.0", "/secio/1.0.0")
-    ones, others = pair.carry()
-    assert ones == [Reset(stream)]
-    assert others == []
+    dialler_events, listener_events = pair.carry()
+    assert dialler_events == [Reset(stream)]
+    assert listener_events == []
 
 
 def test_pings_are_answered() -> None:
@@ -156,6 +156,7 @@ def test_unread_stream_applies_backpressure() -> None:
 
 
 def test_protocol_overhead_is_counted() -> None:
+    """Opening and resetting a stream each count as overhead. Reading the counter resets it."""
     pair = Pair.supporting(CHAT)
     pair.carry()
     pair.other.take_overhead()
@@ -183,6 +184,7 @@ def test_finished_streams_are_removed() -> None:
 
 
 def test_keep_alive_detects_a_silent_peer() -> None:
+    """`poll` sends a ping after an idle period, and returns False once a ping has timed out."""
     pair = Pair.supporting()
     pair.carry()
     one = pair.one
@@ -197,7 +199,7 @@ def test_keep_alive_detects_a_silent_peer() -> None:
     assert one.poll(due)
     due += limits.KEEP_ALIVE_NS
     assert one.poll(due)
-    assert one.output(), "a ping that nobody answers"
+    assert one.output(), "a second ping must be sent, which the test leaves unanswered"
     assert not one.poll(due + limits.KEEP_ALIVE_TIMEOUT_NS)
 
 

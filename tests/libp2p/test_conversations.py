@@ -5,17 +5,17 @@ from __future__ import annotations
 import pytest
 
 from tests.libp2p.conversation import RECORDS, replay, run_live
-from tests.libp2p.foreign import RUST, STACKS, Stack, case
+from tests.libp2p.foreign import RUST, STACKS, Stack, stack_param
 from tests.support.programs import INSTALL_TIMEOUT_S
 
-SIZE = 1_000_000
+ECHO_BYTES = 1_000_000
 """About four times yamux's initial window."""
 
 
 @pytest.mark.timeout(INSTALL_TIMEOUT_S)
-@pytest.mark.parametrize("stack", [case(stack) for stack in (*STACKS, RUST)])
+@pytest.mark.parametrize("stack", [stack_param(stack) for stack in (*STACKS, RUST)])
 def test_conversation_with_a_live_stack_succeeds(stack: Stack) -> None:
-    run_live(stack, SIZE)
+    run_live(stack, ECHO_BYTES)
 
 
 @pytest.mark.parametrize("name", sorted([path.name for path in RECORDS.iterdir()]))

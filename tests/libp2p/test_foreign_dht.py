@@ -15,22 +15,22 @@ from pychain.libp2p.multiaddr import Multiaddr
 from pychain.libp2p_host import Dht, Host
 from pychain.node.libp2p.dht import PROTOCOL, network_name
 from tests.api.node import ApiNode
-from tests.libp2p.foreign import DISCOVERING, GO, Foreign, Stack, case
+from tests.libp2p.foreign import DISCOVERY_STACKS, GO, Foreign, Stack, stack_param
 from tests.support.programs import INSTALL_TIMEOUT_S
 from tests.support.waiting import async_wait_until
 
-THEIRS, OURS = b"provided by them", b"provided by us"
+THEIR_KEY, OUR_KEY = b"provided by them", b"provided by us"
 ATTEMPTS, RETRY_S = 60, 0.5
 
 pytestmark = pytest.mark.timeout(INSTALL_TIMEOUT_S)
 
 
-async def ask(program: Foreign, answer: str, *words: object) -> list[str]:
-    """Sends a command in a thread, because the program needs our host to respond meanwhile."""
+async def send_and_wait(program: Foreign, answer: str, *words: object) -> list[str]:
+    """Sends the command `words` and waits for the event `answer`, in a thread so that our host can respond."""
     return await asyncio.to_thread(program.ask, answer, *words)
 
 
-async def addresses_found(program: Foreign, peer: object) -> list[str]:
+async def find_peer_with_retries(program: Foreign, peer: object) -> list[str]:
     """Let a program search for a peer until it finds it.
 
     A first search may fail, because a program that has just started can announce its DHT protocol late, and because it
@@ -38,67 +38,69 @@ async def addresses_found(program: Foreign, peer: object) -> list[str]:
     """
     for _ in range(ATTEMPTS - 1):
         try:
-            return await ask(program, "found", "find", peer)
+            return await send_and_wait(program, "found", "find", peer)
         except AssertionError as error:
             if "not found" not in str(error).lower():
                 raise
         await asyncio.sleep(RETRY_S)
-    return await ask(program, "found", "find", peer)
+    return await send_and_wait(program, "found", "find", peer)
 
 
-@pytest.fixture(params=[case(stack) for stack in DISCOVERING])
-def two(request: pytest.FixtureRequest) -> Iterator[tuple[Foreign, Foreign]]:
+@pytest.fixture(params=[stack_param(stack) for stack in DISCOVERY_STACKS])
+def two_programs(request: pytest.FixtureRequest) -> Iterator[tuple[Foreign, Foreign]]:
     """Two programs of one stack that do not know each other."""
     stack: Stack = request.param
     with stack.start() as one, stack.start() as other:
         yield one, other
 
 
-def test_peers_and_providers_are_found_in_both_directions(two: tuple[Foreign, Foreign]) -> None:
-    one, other = two
+def test_peers_and_providers_are_found_in_both_directions(two_programs: tuple[Foreign, Foreign]) -> None:
+    one, other = two_programs
     address = Multiaddr.parse(other.address.partition("/p2p/")[0])
 
-    async def meet() -> None:
+    async def check() -> None:
         async with Host() as host:
             dht = Dht(host, PROTOCOL)
             await host.listen()
             first, second = await host.connect(one.address), await host.connect(other.address)
-            assert str(address) in await addresses_found(one, second)  # they know only us, and find each other
-            dht.provide(OURS)
-            while host.peer_id not in await ask(one, "providers", "providers", key_of(OURS).hex()):
+            # The two programs know only our host, and find each other through it.
+            assert str(address) in await find_peer_with_retries(one, second)
+            dht.provide(OUR_KEY)
+            while host.peer_id not in await send_and_wait(one, "providers", "providers", key_of(OUR_KEY).hex()):
                 pass
-            await ask(one, "provided", "provide", key_of(THEIRS).hex())
-            while first not in await ask(other, "providers", "providers", key_of(THEIRS).hex()):
+            await send_and_wait(one, "provided", "provide", key_of(THEIR_KEY).hex())
+            while first not in await send_and_wait(other, "providers", "providers", key_of(THEIR_KEY).hex()):
                 pass
-            assert first in [each.peer for each in await dht.find_providers(THEIRS)]
+            assert first in [each.peer for each in await dht.find_providers(THEIR_KEY)]
         async with Host() as newcomer:
             dht = Dht(newcomer, PROTOCOL)
             await newcomer.connect(one.address)
             found = await async_wait_until(lambda: dht.find_peer(second))
             assert [address in contact.addresses for contact in found] == [True]
 
-    asyncio.run(meet())
+    asyncio.run(check())
 
 
-@pytest.mark.parametrize("stack", [case(GO)])
+@pytest.mark.parametrize("stack", [stack_param(GO)])
 def test_answer_with_thousands_of_providers_is_used(stack: Stack) -> None:
     async def search(program: Foreign) -> int:
         async with Host() as host:
             dht = Dht(host, PROTOCOL)
             await host.connect(program.address)
-            return len(await dht.find_providers(THEIRS))
+            return len(await dht.find_providers(THEIR_KEY))
 
     with stack.start() as program:
-        program.ask("crowd", "crowd", key_of(THEIRS).hex(), 5000)
+        # The program stores 5,000 provider records for the key.
+        program.ask("crowd", "crowd", key_of(THEIR_KEY).hex(), 5000)
         assert asyncio.run(search(program)) == MAX_PROVIDERS
 
 
-def test_nodes_find_each_other_through_a_bootstrap_peer(two: tuple[Foreign, Foreign], tmp_path: Path) -> None:
-    bootstrap, _ = two
-    nodes = key_of(network_name(packaged_spec("dev").genesis_hash).encode()).hex()
+def test_nodes_find_each_other_through_a_bootstrap_peer(two_programs: tuple[Foreign, Foreign], tmp_path: Path) -> None:
+    bootstrap, _ = two_programs
+    network_key = key_of(network_name(packaged_spec("dev").genesis_hash).encode()).hex()
     with ApiNode(tmp_path / "one", bootstrap=[bootstrap.address]) as one:
         first = one.call("getnetworkinfo")["node_id"]
-        one.process.until(lambda: first in bootstrap.ask("providers", "providers", nodes))
+        one.process.until(lambda: first in bootstrap.ask("providers", "providers", network_key))
         with ApiNode(tmp_path / "other", bootstrap=[bootstrap.address]) as other:
             other.process.until(lambda: any(peer["state"] == "ready" for peer in other.call("getpeerinfo")))
             assert first in {peer.get("peerid") for peer in other.call("getpeerinfo")}

@@ -8,18 +8,18 @@ from pathlib import Path
 import pytest
 
 from tests.api.node import ApiNode
-from tests.libp2p.foreign import DISCOVERING, Foreign, Stack, case
+from tests.libp2p.foreign import DISCOVERY_STACKS, Foreign, Stack, stack_param
 from tests.support.programs import INSTALL_TIMEOUT_S
 
 pytestmark = pytest.mark.timeout(INSTALL_TIMEOUT_S)
 
 
-def behind(relay: str, peer: str) -> str:
+def circuit_address(relay: str, peer: str) -> str:
     """The address of a peer behind a relay."""
     return f"{relay}/p2p-circuit/p2p/{peer}"
 
 
-@pytest.fixture(scope="module", params=[case(stack) for stack in DISCOVERING])
+@pytest.fixture(scope="module", params=[stack_param(stack) for stack in DISCOVERY_STACKS])
 def stack(request: pytest.FixtureRequest) -> Stack:
     found: Stack = request.param
     return found
@@ -42,7 +42,7 @@ def test_foreign_peer_reaches_a_node_through_a_foreign_relay(program: Foreign, r
     with ApiNode(tmp_path / "node", relay=[relay.address]) as node:
         node.process.until(lambda: node.call("getnetworkinfo")["relayedaddresses"])
         (address,) = node.call("getnetworkinfo")["relayedaddresses"]
-        assert address == behind(relay.address, node.call("getnetworkinfo")["node_id"])
+        assert address == circuit_address(relay.address, node.call("getnetworkinfo")["node_id"])
         program.ask("dialled", "dial", address)
         program.ask("pong", "ping")
 
@@ -50,8 +50,8 @@ def test_foreign_peer_reaches_a_node_through_a_foreign_relay(program: Foreign, r
 def test_foreign_peers_connect_through_a_node_as_relay(stack: Stack, program: Foreign, tmp_path: Path) -> None:
     with ApiNode(tmp_path / "node", relay_server=True) as node:
         assert node.process.ready is not None
-        (where,) = node.process.ready["multiaddrs"]
-        with stack.start(f"via={where}") as target:
+        (node_address,) = node.process.ready["multiaddrs"]
+        with stack.start(f"via={node_address}") as target:
             peer = target.address.rpartition("/")[2]
-            assert program.ask("dialled", "dial", behind(where, peer)) == [peer]
+            assert program.ask("dialled", "dial", circuit_address(node_address, peer)) == [peer]
             program.ask("pong", "ping")

@@ -24,7 +24,7 @@ class Listener:
         self.router.subscribe(TOPIC, 0)
         self.link = GossipLink(self.pair.other, self.router, "host", outbound=False)
 
-    def settle(self) -> None:
+    def deliver_all(self) -> None:
         while events := self.pair.carry()[1]:
             for event in events:
                 self.link.take(event, 0)
@@ -39,23 +39,25 @@ class Listener:
 
 def test_peer_may_send_before_our_stream_is_open() -> None:
     listener = Listener()
-    early = listener.pair.carry()[1]
+    handshake_events = listener.pair.carry()[1]
     listener.send_from_peer(add_length_prefix(Rpc(subscriptions=[(TOPIC, True)]).encode()))
-    for event in listener.pair.carry()[1] + early:
+    # The link gets the peer's subscription before the events of the handshake.
+    for event in listener.pair.carry()[1] + handshake_events:
         listener.link.take(event, 0)
-    listener.settle()
+    listener.deliver_all()
     assert listener.router.meshes.subscribers(TOPIC) == [identity(1).peer_id]
 
 
 def test_oversized_rpc_resets_only_its_stream() -> None:
     listener = Listener()
-    listener.settle()
+    listener.deliver_all()
+    # The peer sends a malformed RPC, and then the length prefix of an oversized one.
     stream = listener.send_from_peer(add_length_prefix(b"\xff") + varint(MAX_RPC + 1))
-    listener.settle()
+    listener.deliver_all()
     listener.pair.one.ping()
-    listener.settle()
+    listener.deliver_all()
     assert Reset(stream) in listener.pair.events[0]
     assert PingAnswered() in listener.pair.events[0]
     listener.send_from_peer(add_length_prefix(Rpc(subscriptions=[(TOPIC, True)]).encode()))
-    listener.settle()
+    listener.deliver_all()
     assert listener.router.meshes.subscribers(TOPIC) == [identity(1).peer_id]

@@ -20,7 +20,7 @@ from pychain.libp2p.multiaddr import Multiaddr
 from pychain.libp2p.protobuf import blob, read_varint
 from pychain.libp2p.pubsub import Prune, PubsubError, Rpc, check_signature, decode_message, decode_rpc, new_message
 from pychain.libp2p.records import seal_record
-from tests.libp2p.gossip_network import TOPIC, GossipNetwork, by_data
+from tests.libp2p.gossip_network import TOPIC, GossipNetwork, id_from_data
 from tests.libp2p.pair import identity
 from tests.support.examples import examples
 
@@ -36,33 +36,34 @@ def test_mesh_of_twenty_delivers_every_message_with_few_duplicates() -> None:
         network.publish(host, f"message {number}".encode())
         network.run(0.3)
     assert all(len(host.accepted) == 20 for host in network.hosts.values())
-    assert network.duplicates() <= network.mean_degree() - 2 + 1 / 20
+    # A host gets at most one copy from each mesh peer, and no host sends a message back to where it came from.
+    assert network.mean_duplicates() <= network.mean_degree() - 2 + 1 / 20
 
 
 def test_large_messages_have_fewer_than_three_duplicates() -> None:
     """A message of 4 KB takes 50 ms to validate. Meanwhile each host sends IDONTWANT to its mesh."""
-    network = GossipNetwork(20, judging_ns=seconds(0.05))
+    network = GossipNetwork(20, validation_ns=seconds(0.05))
     for number, host in enumerate(network.hosts.values()):
         network.publish(host, bytes([number]) * 4096)
         network.run(1)
     assert all(len(host.accepted) == 20 for host in network.hosts.values())
-    assert network.duplicates() < 3
+    assert network.mean_duplicates() < 3
 
 
 def test_invalid_messages_are_not_forwarded_and_their_sender_is_pruned() -> None:
     network = GossipNetwork(8)
     network.verdict = lambda arrived: Verdict.REJECT
-    liar, *others = network.hosts.values()
+    attacker, *others = network.hosts.values()
     for number in range(3):
-        network.publish(liar, f"lie {number}".encode())
+        network.publish(attacker, f"lie {number}".encode())
         network.run(1)
-    assert all(liar.name not in host.router.meshes.mesh(TOPIC) for host in others)
-    assert network.duplicates() == 0, "only the liar sent it"
+    assert all(attacker.peer_id not in host.router.meshes.mesh(TOPIC) for host in others)
+    assert network.mean_duplicates() == 0, "no host may forward an invalid message"
 
 
 def new_router(*, signed: bool = True) -> Gossipsub:
     """Returns a router with one peer that is subscribed to the topic."""
-    router = Gossipsub(identity(2) if signed else None, Random(1), by_data)
+    router = Gossipsub(identity(2) if signed else None, Random(1), id_from_data)
     router.connected(PEER.peer_id, "192.0.2.1", PROTOCOLS[0], outbound=False)
     router.subscribe(TOPIC, NOW)
     router.receive(PEER.peer_id, Rpc(subscriptions=[(TOPIC, True)]).encode(), NOW)
@@ -71,29 +72,31 @@ def new_router(*, signed: bool = True) -> Gossipsub:
 
 
 def sent_rpc(router: Gossipsub) -> Rpc:
-    """Returns all of the router's pending output, merged into one RPC."""
-    whole = Rpc()
+    """Removes all of the router's pending output, and returns it merged into one RPC."""
+    merged = Rpc()
     for _, data in router.output():
         position = 0
         while (found := read_varint(data, position)) is not None:
             position = found[1] + found[0]
             rpc = decode_rpc(data[found[1] : position])
             for name in Rpc.__slots__:
-                getattr(whole, name).extend(getattr(rpc, name))
-    return whole
+                getattr(merged, name).extend(getattr(rpc, name))
+    return merged
 
 
 def receive(router: Gossipsub, rpc: Rpc, now_ns: int = NOW) -> list[object]:
+    """Delivers an RPC from `PEER` to the router, and returns the resulting events."""
     return list(router.receive(PEER.peer_id, rpc.encode(), now_ns))
 
 
 def test_announced_messages_are_requested_and_served() -> None:
+    """IHAVE is answered with IWANT only for our topics, and a peer's repeated IWANT is served only a few times."""
     router = new_router()
     receive(router, Rpc(have=[(TOPIC, [b"one", b"two"]), ("other", [b"three"])]))
     assert sorted(sent_rpc(router).want) == [b"one", b"two"]
     router.publish(TOPIC, b"ours", NOW)
     sent_rpc(router)
-    identifier = by_data(new_message(TOPIC, b"ours"))
+    identifier = id_from_data(new_message(TOPIC, b"ours"))
     for _ in range(5):
         receive(router, Rpc(want=[identifier] * 5))
     assert len(sent_rpc(router).messages) == limits.MAX_IWANT_REPEATS
@@ -119,7 +122,7 @@ def test_ihave_for_many_topics_in_one_rpc_counts_once() -> None:
 
 
 def test_time_in_the_mesh_begins_when_we_subscribe() -> None:
-    """This holds even if the peer subscribed first. The monotonic clock may have started days ago."""
+    """The score for time in the mesh must not count from the clock's zero, even if the peer subscribed first."""
     router = Gossipsub(identity(2), Random(1))
     router.connected(PEER.peer_id, "192.0.2.1", PROTOCOLS[0], outbound=True)
     router.receive(PEER.peer_id, Rpc(subscriptions=[(TOPIC, True)]).encode(), NOW)
@@ -130,14 +133,14 @@ def test_time_in_the_mesh_begins_when_we_subscribe() -> None:
 
 def test_idontwant_suppresses_a_message_for_three_heartbeats() -> None:
     router = new_router()
-    identifier = by_data(new_message(TOPIC, b"large"))
+    identifier = id_from_data(new_message(TOPIC, b"large"))
     receive(router, Rpc(dont_want=[identifier]))
     assert router.publish(TOPIC, b"large", NOW) == 0
-    for beat in range(4):
+    for heartbeat in range(4):
         sent_rpc(router)
-        receive(router, Rpc(want=[identifier]), NOW + seconds(beat))
-        assert len(sent_rpc(router).messages) == (beat == 3)
-        router.poll(NOW + seconds(beat))
+        receive(router, Rpc(want=[identifier]), NOW + seconds(heartbeat))
+        assert len(sent_rpc(router).messages) == (heartbeat == 3)
+        router.poll(NOW + seconds(heartbeat))
 
 
 def test_large_rpc_is_split_below_the_size_limit() -> None:
@@ -153,10 +156,11 @@ def test_large_rpc_is_split_below_the_size_limit() -> None:
 
 
 def test_bogus_announcements_lower_the_score() -> None:
+    """The peer never delivers the messages that it announces. Below the gossip threshold, its IHAVE is ignored."""
     router = new_router()
     now = NOW
-    for beat in range(12):
-        receive(router, Rpc(have=[(TOPIC, [f"bogus {beat} {number}".encode()]) for number in range(5)]), now)
+    for heartbeat in range(12):
+        receive(router, Rpc(have=[(TOPIC, [f"bogus {heartbeat} {number}".encode()]) for number in range(5)]), now)
         now += seconds(4)
         router.poll(now)
     assert router.scores.score(PEER.peer_id) < router.scores.weights.gossip
@@ -183,14 +187,16 @@ def test_graft_during_backoff_is_refused_and_penalised() -> None:
     assert router.meshes.mesh(TOPIC) == [identity(3).peer_id]
     refusals = sent_rpc(router).prune
     assert refusals
-    assert not any(prune.peers for prune in refusals), "such a peer gets no peer exchange"
+    assert not any(prune.peers for prune in refusals), "a peer that violates its backoff must get no peer exchange"
     assert router.scores.score(PEER.peer_id) < router.scores.weights.graylist
-    assert receive(router, Rpc(messages=[new_message(TOPIC, b"x", PEER, 1).raw])) == [], "its messages are ignored now"
+    assert receive(router, Rpc(messages=[new_message(TOPIC, b"x", PEER, 1).raw])) == [], (
+        "messages of a graylisted peer must be ignored"
+    )
 
 
 def test_subscriber_joins_a_small_mesh_at_once() -> None:
     """The subscriber may publish as soon as it receives a message, and without a mesh it would not send it."""
-    router = Gossipsub(identity(2), Random(1), by_data)
+    router = Gossipsub(identity(2), Random(1), id_from_data)
     router.subscribe(TOPIC, NOW)
     router.connected(PEER.peer_id, "192.0.2.1", PROTOCOLS[0], outbound=False)
     router.receive(PEER.peer_id, Rpc(subscriptions=[(TOPIC, True), ("unknown", True)]).encode(), NOW)
@@ -198,6 +204,7 @@ def test_subscriber_joins_a_small_mesh_at_once() -> None:
 
 
 def test_new_subscriber_gets_ihave_for_recent_messages_once() -> None:
+    """The new peer subscribes and unsubscribes 99 times, which must not multiply the announcements."""
     router = new_router()
     router.poll(NOW)
     router.publish(TOPIC, b"news", NOW)
@@ -208,9 +215,9 @@ def test_new_subscriber_gets_ihave_for_recent_messages_once() -> None:
     assert identity(3).peer_id in router.meshes.mesh(TOPIC)
     assert not sent_rpc(router).have
     router.poll(NOW + seconds(1))
-    assert sent_rpc(router).have == [(TOPIC, [by_data(new_message(TOPIC, b"news"))])]
+    assert sent_rpc(router).have == [(TOPIC, [id_from_data(new_message(TOPIC, b"news"))])]
     router.poll(NOW + seconds(2))
-    assert not sent_rpc(router).have, "once"
+    assert not sent_rpc(router).have, "the IHAVE must not be repeated"
 
 
 def test_peer_is_grafted_again_after_its_backoff() -> None:
@@ -237,13 +244,13 @@ def test_message_must_be_signed_by_its_author() -> None:
     router = new_router()
     message = new_message(TOPIC, b"news", PEER, 7)
     (arrived,) = receive(router, Rpc(messages=[message.raw]))
-    assert arrived == Arrived(by_data(message), TOPIC, b"news", PEER.peer_id)
+    assert arrived == Arrived(id_from_data(message), TOPIC, b"news", PEER.peer_id)
     forged = message.raw.replace(b"news", b"lies")
     assert receive(router, Rpc(messages=[forged, new_message(TOPIC, b"unsigned").raw])) == []
     assert router.scores.score(PEER.peer_id) < 0
 
 
-def signed(author: bytes, sign: Callable[[bytes], bytes], *parts: bytes, sequence: bytes = bytes(8)) -> bytes:
+def signed_message(author: bytes, sign: Callable[[bytes], bytes], *parts: bytes, sequence: bytes = bytes(8)) -> bytes:
     """Builds a signed message by hand. `parts` are the data field and any unknown fields, all of which are signed."""
     data, *unknown = parts
     covered = blob(1, author) + data + blob(3, sequence) + blob(4, TOPIC.encode())
@@ -257,22 +264,23 @@ def sign_for_identity_point(message: bytes) -> bytes:
     return crypto_scalarmult_ed25519_base_noclamp(number) + number
 
 
-WEAK = PublicKey(KeyType.ED25519, (1).to_bytes(32, "little")).multihash
+SMALL_ORDER_AUTHOR = PublicKey(KeyType.ED25519, (1).to_bytes(32, "little")).multihash
 AUTHOR = PEER.public_key.multihash
 
 
 @pytest.mark.parametrize(
     ("raw", "data"),
     [
-        (signed(WEAK, sign_for_identity_point, blob(2, b"x")), b"x"),
-        (signed(AUTHOR, PEER.sign, b""), b""),
-        (signed(AUTHOR, PEER.sign, blob(2, b"")), b""),
-        (signed(AUTHOR, PEER.sign, blob(2, b"x"), blob(9, b"new")), None),
-        (signed(AUTHOR, PEER.sign, blob(2, b"x"), sequence=bytes(4)), None),
+        (signed_message(SMALL_ORDER_AUTHOR, sign_for_identity_point, blob(2, b"x")), b"x"),
+        (signed_message(AUTHOR, PEER.sign, b""), b""),
+        (signed_message(AUTHOR, PEER.sign, blob(2, b"")), b""),
+        (signed_message(AUTHOR, PEER.sign, blob(2, b"x"), blob(9, b"new")), None),
+        (signed_message(AUTHOR, PEER.sign, blob(2, b"x"), sequence=bytes(4)), None),
     ],
     ids=["a key of small order", "no data", "empty data", "an unknown field", "a short number"],
 )
 def test_unusual_messages_are_handled_like_go_and_js_without_penalty(raw: bytes, data: bytes | None) -> None:
+    """`data` is what the router must deliver and forward, or None if it must ignore the message."""
     router = new_router()
     router.connected(identity(3).peer_id, "192.0.2.3", PROTOCOLS[0], outbound=False)
     router.receive(identity(3).peer_id, Rpc(subscriptions=[(TOPIC, True)]).encode(), NOW)
@@ -290,17 +298,21 @@ def test_unusual_messages_are_handled_like_go_and_js_without_penalty(raw: bytes,
 
 def test_malformed_part_does_not_affect_the_rest_of_an_rpc() -> None:
     router = new_router()
-    long = "x" * (limits.MAX_TOPIC + 1)
+    overlong_topic = "x" * (limits.MAX_TOPIC + 1)
     good = new_message(TOPIC, b"good", PEER, 9).raw
-    subscriptions = [(long, True), ("", True), ("other", True)]
-    odd = Rpc(subscriptions, [b"\xff", good], have=[(long, [b"1"]), (TOPIC, [bytes(999), b"2"])], graft=["", TOPIC])
-    assert len(receive(router, odd)) == 1
+    subscriptions = [(overlong_topic, True), ("", True), ("other", True)]
+    partly_malformed = Rpc(
+        subscriptions, [b"\xff", good], have=[(overlong_topic, [b"1"]), (TOPIC, [bytes(999), b"2"])], graft=["", TOPIC]
+    )
+    assert len(receive(router, partly_malformed)) == 1
     assert sent_rpc(router).want == [b"2"]
     assert router._peers[PEER.peer_id].topics == {TOPIC: None, "other": None}
     assert router.scores.score(PEER.peer_id) >= 0
-    router.subscribe(long, NOW)
-    receive(router, Rpc(subscriptions=[(long, True)]))
-    assert router.meshes.subscribers(long) == [PEER.peer_id], "subscribers of our own topics are tracked"
+    router.subscribe(overlong_topic, NOW)
+    receive(router, Rpc(subscriptions=[(overlong_topic, True)]))
+    assert router.meshes.subscribers(overlong_topic) == [PEER.peer_id], (
+        "an overlong topic must be tracked if we subscribe to it"
+    )
 
 
 def test_signed_message_is_refused_under_the_no_sign_policy() -> None:
@@ -325,6 +337,7 @@ def test_congested_peer_gets_no_messages() -> None:
 
 
 def test_peer_exchange_is_accepted_only_from_high_scoring_peers() -> None:
+    """The offer has one valid record, and the same record under another peer's id."""
     router = new_router()
     other = identity(7)
     record = seal_record(other, 1, [Multiaddr.parse("/ip4/192.0.2.7/tcp/1")])

@@ -20,19 +20,19 @@ from pychain.wallet.keys import dev_key
 from tests.api.node import ApiNode
 from tests.libp2p.blackhole import BlackholeProxy
 from tests.libp2p.conversation import ECHO
-from tests.libp2p.foreign import GO, JS, RUST, STACKS, Foreign, Stack, case
+from tests.libp2p.foreign import GO, JS, RUST, STACKS, Foreign, Stack, stack_param
 from tests.support.programs import INSTALL_TIMEOUT_S
 from tests.support.puppet import hello
 from tests.support.waiting import async_wait_until, wait_until
 
-EVERY = [case(stack) for stack in (*STACKS, RUST)]
+ALL_STACKS = [stack_param(stack) for stack in (*STACKS, RUST)]
 
 TOPIC = "news"
 
 pytestmark = pytest.mark.timeout(INSTALL_TIMEOUT_S)  # the first run on a machine installs the other stacks
 
 
-@pytest.fixture(scope="module", params=EVERY)
+@pytest.fixture(scope="module", params=ALL_STACKS)
 def foreign(request: pytest.FixtureRequest) -> Iterator[Foreign]:
     stack: Stack = request.param
     with stack.start() as program:
@@ -57,7 +57,7 @@ def test_foreign_stack_becomes_a_full_peer_of_a_node(node: ApiNode, foreign: For
     assert ECHO in peer["protocols"]
 
 
-@pytest.mark.parametrize("stack", EVERY)
+@pytest.mark.parametrize("stack", ALL_STACKS)
 def test_gossipsub_peer_receives_blocks_and_submits_transactions(node: ApiNode, stack: Stack) -> None:
     assert node.process.ready is not None
     (address,) = node.process.ready["multiaddrs"]
@@ -85,7 +85,7 @@ DELIVERY_TIMEOUT_S = 45
 """The time limit for a block that may have been sent on a dead connection. Correct delivery takes milliseconds."""
 
 
-@pytest.mark.parametrize("stack", [case(JS), case(GO)])
+@pytest.mark.parametrize("stack", [stack_param(JS), stack_param(GO)])
 def test_peer_that_reconnects_after_a_dead_link_gets_the_next_block(node: ApiNode, stack: Stack) -> None:
     """The peer reconnects ten times.
 
@@ -95,7 +95,7 @@ def test_peer_that_reconnects_after_a_dead_link_gets_the_next_block(node: ApiNod
     _, _, host, _, port, *rest = node.process.ready["multiaddrs"][0].split("/")
     blocks, _ = topics(packaged_spec("dev").genesis_hash)
     proxies: list[BlackholeProxy] = []
-    with ExitStack() as opened, stack.start() as program:
+    with ExitStack() as cleanup, stack.start() as program:
         program.ask("subscribed", "subscribe", blocks)
 
         def has_received(header: str) -> bool:
@@ -105,7 +105,7 @@ def test_peer_that_reconnects_after_a_dead_link_gets_the_next_block(node: ApiNod
             for proxy in proxies[-1:]:
                 proxy.drop_traffic()
             proxies.append(BlackholeProxy(int(port)))
-            opened.callback(proxies[-1].close)
+            cleanup.callback(proxies[-1].close)
             program.drain_events()
             program.send_command(command, "/".join(["", "ip4", host, "tcp", str(proxies[-1].port), *rest]))
             program.event("identified")
@@ -120,7 +120,7 @@ async def next_message(program: Foreign) -> str:
     return (await asyncio.to_thread(program.event, "message"))[2]
 
 
-@pytest.mark.parametrize(("first", "second"), [case(*pair) for pair in (*combinations(STACKS, 2), (RUST, JS))])
+@pytest.mark.parametrize(("first", "second"), [stack_param(*pair) for pair in (*combinations(STACKS, 2), (RUST, JS))])
 def test_gossip_is_forwarded_between_two_unconnected_stacks(first: Stack, second: Stack) -> None:
     async def relay(one: Foreign, other: Foreign) -> None:
         async with Host() as host:

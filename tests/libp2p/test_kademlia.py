@@ -34,13 +34,13 @@ def contact(number: int) -> Contact:
 
 
 @dataclass
-class Network:
-    """Members that reach each other at once, unless they are `dead`."""
+class DhtNetwork:
+    """DHT members that reach each other without latency. Requests to members in `dead` fail."""
 
     size: int
     now_ns: int = seconds(1)
     dead: dict[PeerId, None] = field(default_factory=dict)
-    questions: int = 0
+    requests: int = 0
 
     def __post_init__(self) -> None:
         self.contacts = [contact(number) for number in range(self.size)]
@@ -48,10 +48,10 @@ class Network:
             each.peer: Kademlia(each.peer, Random(number), each.addresses) for number, each in enumerate(self.contacts)
         }
         for number, each in enumerate(self.contacts[1:], 1):  # each member starts with one earlier member
-            self.meet(each, self.contacts[number // 2])
+            self.connect(each, self.contacts[number // 2])
             self.run(self.members[each.peer])
 
-    def meet(self, one: Contact, other: Contact) -> None:
+    def connect(self, one: Contact, other: Contact) -> None:
         self.members[one.peer].connected(other, serves=True)
         self.members[other.peer].connected(one, serves=True)
 
@@ -59,13 +59,13 @@ class Network:
         """Delivers a member's requests and their responses until it has none left. Returns its results."""
         member.poll(self.now_ns)
         (ours,) = [each for each in self.contacts if self.members[each.peer] is member]
-        while questions := member.output(self.now_ns):
-            for number, receiver, message in questions:
-                self.questions += 1
+        while requests := member.output(self.now_ns):
+            for number, receiver, message in requests:
+                self.requests += 1
                 if receiver.peer in self.dead:
                     member.failed(number)
                     continue
-                self.meet(ours, receiver)
+                self.connect(ours, receiver)
                 answer = self.members[receiver.peer].answer(ours.peer, "", message, self.now_ns)
                 if answer is not None:
                     member.answered(number, answer)
@@ -73,28 +73,29 @@ class Network:
 
 
 @pytest.fixture(scope="module")
-def network() -> Network:
-    return Network(150)
+def network() -> DhtNetwork:
+    return DhtNetwork(150)
 
 
-def found(network: Network, member: Kademlia, search: int | None) -> tuple[Contact, ...]:
+def run_search(network: DhtNetwork, member: Kademlia, search: int | None) -> tuple[Contact, ...]:
+    """Runs a member's requests to their end, and returns the contacts that this search found."""
     results = {result.search: result.contacts for result in network.run(member)}
     assert search is not None
     return results[search]
 
 
-def test_find_peer_finds_any_member_in_few_requests(network: Network) -> None:
+def test_find_peer_finds_any_member_in_few_requests(network: DhtNetwork) -> None:
     for number in (0, 30, 149):
         member = network.members[network.contacts[number].peer]
         for wanted in network.contacts[10::60]:
-            before = network.questions
-            assert found(network, member, member.find_peer(wanted.peer)) == (wanted,)
-            assert network.questions - before < 3 * BUCKET
+            before = network.requests
+            assert run_search(network, member, member.find_peer(wanted.peer)) == (wanted,)
+            assert network.requests - before < 3 * BUCKET
     unknown = contact(9999).peer
-    assert found(network, member, member.find_peer(unknown)) == ()
+    assert run_search(network, member, member.find_peer(unknown)) == ()
 
 
-def test_providers_are_found_after_half_their_holders_fail(network: Network) -> None:
+def test_providers_are_found_after_half_their_holders_fail(network: DhtNetwork) -> None:
     for number in (3, 77):
         provider = network.members[network.contacts[number].peer]
         provider.provide(KEY)
@@ -103,13 +104,13 @@ def test_providers_are_found_after_half_their_holders_fail(network: Network) -> 
     closest = sorted(network.members, key=lambda peer: peer_position(peer) ^ key_position(KEY))[:BUCKET]
     assert len(set(holders) & set(closest)) >= BUCKET - 2  # the two providers may be among the closest themselves
     network.dead = dict.fromkeys(holders[: len(holders) // 2])
-    asking = network.members[network.contacts[120].peer]
-    providers = found(network, asking, asking.find_providers(KEY, network.now_ns))
+    searcher = network.members[network.contacts[120].peer]
+    providers = run_search(network, searcher, searcher.find_providers(KEY, network.now_ns))
     assert {each.peer for each in providers} == {network.contacts[3].peer, network.contacts[77].peer}
     network.dead = {}
 
 
-def test_unresponsive_peer_is_dropped_after_a_timeout(network: Network) -> None:
+def test_unresponsive_peer_is_dropped_after_a_timeout(network: DhtNetwork) -> None:
     member = Kademlia(contact(500).peer, Random(1))
     member.connected(contact(1), serves=True)
     search = member.find_peer(contact(2).peer)
@@ -131,7 +132,7 @@ def test_poll_announces_keys_and_schedules_a_refresh() -> None:
     member.connected(contact(1), serves=True)
     assert member.deadline() == 0
     member.poll(seconds(1))
-    kinds = [question.message.kind for question in member.output(seconds(1))]
+    kinds = [request.message.kind for request in member.output(seconds(1))]
     assert kinds == [Kind.FIND_NODE] * 3  # our own id, a random id, and the key
     for number in range(1, 10):
         member.answered(number, DhtMessage(Kind.FIND_NODE))
@@ -149,12 +150,13 @@ def test_poll_announces_keys_and_schedules_a_refresh() -> None:
 def test_full_bucket_evicts_no_peer_and_limits_each_network() -> None:
     ours = contact(0).peer
     table = RoutingTable(ours)
-    half = 1 << 255
-    far = [each for each in map(contact, range(1, 200)) if (peer_position(each.peer) ^ peer_position(ours)) & half]
+    top_bit = 1 << 255
+    # All these peers differ from us in the top bit, so they share one bucket.
+    far = [each for each in map(contact, range(1, 200)) if (peer_position(each.peer) ^ peer_position(ours)) & top_bit]
     assert [table.add(each) for each in far[: BUCKET + 5]] == [True] * BUCKET + [False] * 5
     table.remove(far[0].peer)
-    crowd = [table.add(each, "a network") for each in far[BUCKET : BUCKET + 5]]
-    assert crowd == [True] + [False] * 4
+    same_network = [table.add(each, "a network") for each in far[BUCKET : BUCKET + 5]]
+    assert same_network == [True] + [False] * 4
     assert not table.add(contact(0))
     other = RoutingTable(ours)
     assert sum([other.add(each, "a network") for each in far]) == MAX_OF_NETWORK
@@ -169,6 +171,7 @@ def test_providers_are_bounded_and_expire() -> None:
     assert len(known) == limits.MAX_PROVIDERS
     assert contact(1) in known
     assert providers.get(KEY, VALID_NS) == ()
+    # One key more than the limit evicts the oldest key.
     for number in range(limits.MAX_PROVIDED_KEYS + 1):
         providers.add(key_of(number.to_bytes(4, "big")), contact(1), "", 0)
     assert providers.get(key_of(bytes(4)), 0) == ()
@@ -194,8 +197,8 @@ def test_unsupported_and_keyless_requests_are_refused(message: DhtMessage) -> No
 def test_dht_messages_round_trip_within_limits() -> None:
     message = DhtMessage(Kind.GET_PROVIDERS, KEY, (contact(1), contact(2)), (contact(3),))
     assert DhtMessage.decode(message.encode()) == message
-    crowd = DhtMessage(Kind.FIND_NODE, KEY, tuple(map(contact, range(limits.MAX_CONTACTS + 9))))
-    assert len(DhtMessage.decode(crowd.encode()).closer) == limits.MAX_CONTACTS
+    oversized = DhtMessage(Kind.FIND_NODE, KEY, tuple(map(contact, range(limits.MAX_CONTACTS + 9))))
+    assert len(DhtMessage.decode(oversized.encode()).closer) == limits.MAX_CONTACTS
     with pytest.raises(DecodeError):
         DhtMessage.decode(DhtMessage(Kind.FIND_NODE, bytes(limits.MAX_DHT_KEY + 1)).encode())
 
@@ -228,8 +231,8 @@ class LinkedMembers:
             for event in events:
                 link.take(event, 0)
                 yield True
-            for question in member.output(0):
-                link.ask(question)
+            for request in member.output(0):
+                link.ask(request)
                 yield True
 
 
@@ -239,11 +242,12 @@ def test_link_sends_and_answers_requests() -> None:
     assert identity(2).peer_id in one.table
     search = one.find_peer(identity(2).peer_id)
     other.provide(KEY)
-    providing = one.find_providers(KEY, 0)
+    provider_search = one.find_providers(KEY, 0)
     linked.carry()
     results = {result.search: result.contacts for result in one.results()}
     assert [each.peer for each in results[search or 0]] == [identity(2).peer_id]
-    assert results[providing or 0] == ()  # the provider has no address of its own
+    assert results[provider_search or 0] == ()  # the provider has no address of its own
+    # A peer stays in the routing table after its connection has closed.
     linked.links[0].closed()
     assert identity(2).peer_id in one.table
 
@@ -253,8 +257,8 @@ def test_long_answer_is_used_and_our_answers_stay_short() -> None:
     linked = LinkedMembers()
     member = linked.members[0]
     search = member.find_providers(KEY, 0)
-    (question,) = member.output(0)
-    linked.links[0].ask(question)
+    (request,) = member.output(0)
+    linked.links[0].ask(request)
     theirs = linked.pair.other
     (ready, *_) = linked.pair.carry()[1]
     assert isinstance(ready, StreamReady)
@@ -266,7 +270,7 @@ def test_long_answer_is_used_and_our_answers_stay_short() -> None:
     (result,) = member.results()
     assert result.search == search
     assert [each.peer for each in result.contacts] == [each.peer for each in many[: limits.MAX_PROVIDERS]]
-    assert not theirs.unsent, "nobody waits for the rest"
+    assert not theirs.unsent, "the sender must not be blocked by the part that we discard"
     assert identity(2).peer_id in member.table
     ours = DhtMessage(Kind.GET_PROVIDERS, KEY, tuple(many[:20]), tuple(many)).encode()
     assert limits.MAX_DHT_MESSAGE - 100 < len(ours) <= limits.MAX_DHT_MESSAGE

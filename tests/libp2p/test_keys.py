@@ -204,9 +204,9 @@ def test_unknown_record_type_does_not_invalidate_identify() -> None:
     """rust-libp2p uses its own names for the record's type, and other stacks may add new types."""
     ours, address = identity(1), Multiaddr.parse("/ip4/192.0.2.1/tcp/30700")
     payload = Fields(seal_record(ours, 7, (address,))).blob(3) or b""
-    rusty = seal_envelope(ours, b"libp2p-routing-state", b"/libp2p/routing-state-record", payload)
-    assert open_record(rusty).addresses == (address,)
-    for envelope, has_record in ((rusty, True), (seal_envelope(ours, b"something", b"new", payload), False)):
+    rust_envelope = seal_envelope(ours, b"libp2p-routing-state", b"/libp2p/routing-state-record", payload)
+    assert open_record(rust_envelope).addresses == (address,)
+    for envelope, has_record in ((rust_envelope, True), (seal_envelope(ours, b"something", b"new", payload), False)):
         message = encode_about(About(agent="it"), ours.public_key, envelope)
         about = decode_about(message, ours.peer_id)
         assert (about.agent, about.record is not None) == ("it", has_record)

@@ -58,6 +58,7 @@ def test_peer_with_a_reservation_is_reached_through_the_relay() -> None:
 
 
 def test_relay_uses_the_newest_open_connection_of_a_peer() -> None:
+    """The peer with identity 3 has three connections to the relay, which are closed from newest to oldest."""
     relay = Relay()
     caller, *connections = relay.add(1), relay.add(3), relay.add(3), relay.add(3)
     for program in connections:
@@ -78,27 +79,29 @@ def test_relay_uses_the_newest_open_connection_of_a_peer() -> None:
 def test_hole_punching_ends_agree_on_the_dial_time() -> None:
     relay = Relay()
     caller, target = connect_through(relay)
-    sides = {program: HolePuncher(ends(program)[0], (ADDRESS,)) for program in (caller, target)}
+    punchers = {program: HolePuncher(ends(program)[0], (ADDRESS,)) for program in (caller, target)}
     for attempt in range(2):
-        begun_ns = attempt * 1000
-        sides[target].begin(begun_ns)
+        start_ns = attempt * 1000
+        punchers[target].begin(start_ns)
         punches: dict[Program, list[Punch]] = {caller: [], target: []}
-        for program in sides:
+        for program in punchers:
             program.events.clear()
-        for now_ns in range(begun_ns + 100, begun_ns + 800, 100):  # each leg takes 100 ns
-            for program, puncher in sides.items():
+        for now_ns in range(start_ns + 100, start_ns + 800, 100):  # each leg takes 100 ns
+            for program, puncher in punchers.items():
                 relayed, program.events = program.events_of(Relayed), []
                 for event in [event for each in relayed for event in each.events]:
                     punch = puncher.take(event, now_ns)
                     punches[program] += [] if punch is None else [punch]
                 program.client.flush()
             relay.carry()
+        # Each side must get exactly one instruction to dial, with the other's addresses and a time.
         ((addresses, first_ns),), ((_, second_ns),) = punches.values()
         assert addresses == (ADDRESS,)
         assert abs(first_ns - second_ns) <= 100
 
 
 def test_peer_without_a_current_reservation_is_not_reached() -> None:
+    """The first attempt comes before the reservation, and the second after it has expired."""
     relay = Relay()
     caller, target = relay.add(1), relay.add(3)
     caller.client.connect(identity(3).peer_id)
@@ -117,7 +120,7 @@ def test_relay_cannot_substitute_another_peer() -> None:
     caller, target = relay.add(1), relay.add(3)
     target.client.reserve()
     relay.carry()
-    target.shown = 5
+    target.presented_identity = 5
     caller.client.connect(identity(3).peer_id)
     relay.carry()
     assert not any(isinstance(event, Identified) for each in caller.events_of(Relayed) for event in each.events)
@@ -146,21 +149,21 @@ def test_circuit_ends_at_its_time_limit_or_byte_limit() -> None:
 
 def test_reservations_per_network_and_circuits_per_peer_are_limited() -> None:
     relay = Relay()
-    crowd = [relay.add(10 + number, network="one") for number in range(limits.MAX_RESERVATIONS_OF_NETWORK + 1)]
-    for program in crowd:
+    same_subnet = [relay.add(10 + number, network="one") for number in range(limits.MAX_RESERVATIONS_OF_NETWORK + 1)]
+    for program in same_subnet:
         program.client.reserve()
     relay.carry()
-    assert refusals(crowd[-1]) == ["the relay refused: reservation refused"]
+    assert refusals(same_subnet[-1]) == ["the relay refused: reservation refused"]
     assert relay.server.reservations(relay.now) == limits.MAX_RESERVATIONS_OF_NETWORK
-    crowd[0].client.reserve()  # this renews its existing reservation
+    same_subnet[0].client.reserve()  # this renews its existing reservation
     relay.carry()
-    assert len(crowd[0].events_of(Reserved)) == 2
+    assert len(same_subnet[0].events_of(Reserved)) == 2
     caller = relay.add(1)
-    for program in crowd:
+    for program in same_subnet:
         caller.client.connect(identity(program.number).peer_id)
         relay.carry()
     assert relay.server.circuits == limits.MAX_CIRCUITS_OF_PEER
-    relay.leave(crowd[0])
+    relay.leave(same_subnet[0])
     assert relay.server.reservations(relay.now) == limits.MAX_RESERVATIONS_OF_NETWORK - 1
 
 
@@ -182,6 +185,7 @@ def test_total_reservations_and_circuits_are_limited(monkeypatch: pytest.MonkeyP
 
 @pytest.mark.parametrize(
     "sent",
+    # An invalid length prefix, an unknown message type, a response instead of a request, and an oversized message.
     [b"\xff" * 16, add_length_prefix(b"\x08\x09"), add_length_prefix(b"\x08\x02"), add_length_prefix(bytes(5000))],
 )
 def test_malformed_request_is_refused(sent: bytes) -> None:

@@ -26,28 +26,28 @@ class FakeRedis(socketserver.ThreadingTCPServer):
     daemon_threads = True
 
     def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), Client)
+        super().__init__(("127.0.0.1", 0), RedisHandler)
         self.lists: defaultdict[str, queue.Queue[str]] = defaultdict(queue.Queue)
 
 
-class Client(socketserver.StreamRequestHandler):
+class RedisHandler(socketserver.StreamRequestHandler):
     server: FakeRedis
 
     def handle(self) -> None:
         while head := self.rfile.readline():
-            name, key, value = [self._word() for _ in range(int(head[1:]))]
+            name, key, value = [self._read_bulk_string() for _ in range(int(head[1:]))]
             if name == "RPUSH":
                 self.server.lists[key].put(value)
                 self.wfile.write(b":1\r\n")
             else:
                 assert name == "BLPOP"
-                self._answer(key, self.server.lists[key].get(timeout=float(value)))
+                self._write_array(key, self.server.lists[key].get(timeout=float(value)))
 
-    def _word(self) -> str:
+    def _read_bulk_string(self) -> str:
         size = int(self.rfile.readline()[1:])
         return self.rfile.read(size + 2)[:-2].decode()
 
-    def _answer(self, *words: str) -> None:
+    def _write_array(self, *words: str) -> None:
         self.wfile.write(b"*%d\r\n" % len(words))
         for word in words:
             self.wfile.write(b"$%d\r\n%s\r\n" % (len(word), word.encode()))
@@ -63,7 +63,7 @@ def redis() -> Iterator[str]:
         thread.join()
 
 
-def start(redis: str, *, dials: bool, **changed: str) -> subprocess.Popen[str]:
+def start_program(redis: str, *, dials: bool, **changed: str) -> subprocess.Popen[str]:
     settings = {"REDIS_ADDR": redis, "TEST_KEY": "a5b50d5e", "IS_DIALER": str(dials).lower(), "LISTENER_IP": "0.0.0.0"}
     choice = {"TRANSPORT": "tcp", "SECURE_CHANNEL": "noise", "MUXER": "yamux", "DEBUG": "false"}
     environment = {**os.environ, **settings, **choice, **changed}
@@ -72,7 +72,7 @@ def start(redis: str, *, dials: bool, **changed: str) -> subprocess.Popen[str]:
 
 
 def test_dialler_pings_the_listener_and_prints_the_latency(redis: str) -> None:
-    with start(redis, dials=False) as listener, start(redis, dials=True) as dialler:
+    with start_program(redis, dials=False) as listener, start_program(redis, dials=True) as dialler:
         try:
             output, errors = dialler.communicate(timeout=TIMEOUT_S)
             assert dialler.returncode == 0, errors
@@ -84,7 +84,7 @@ def test_dialler_pings_the_listener_and_prints_the_latency(redis: str) -> None:
 
 
 def test_unsupported_muxer_fails(redis: str) -> None:
-    with start(redis, dials=True, MUXER="mplex") as dialler:
+    with start_program(redis, dials=True, MUXER="mplex") as dialler:
         _, errors = dialler.communicate(timeout=TIMEOUT_S)
         assert dialler.returncode != 0
         assert "mplex" in errors

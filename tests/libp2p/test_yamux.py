@@ -1,4 +1,4 @@
-"""yamux frame by frame: flow control, ends, limits, and a peer that breaks the rules."""
+"""Tests of yamux frame by frame: flow control, closing, limits, and a peer that breaks the rules."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ DATA, WINDOW, PING, GO_AWAY = range(4)
 
 
 def frame(kind: int, flags: int, stream: int, length: int, data: bytes = b"") -> bytes:
+    """Returns a yamux frame. `length` is the size of the data, the window increase or the ping's number."""
     return pack(">BBHII", 0, kind, flags, stream, length) + data
 
 
@@ -81,26 +82,27 @@ def test_protocol_violations_are_refused(frames: bytes) -> None:
 
 
 def test_streams_beyond_the_limit_are_reset() -> None:
+    """The dialler's streams have odd ids. When it resets one stream, it may open another."""
     other = Yamux(dialled=False)
     for number in range(limits.MAX_STREAMS):
         other.receive(frame(WINDOW, SYN, 2 * number + 1, 0))
     other.output()
-    next_one = 2 * limits.MAX_STREAMS + 1
-    assert other.receive(frame(DATA, SYN, next_one, 3, b"abc")) == []
-    assert other.output() == frame(WINDOW, RST, next_one, 0)
+    extra_stream = 2 * limits.MAX_STREAMS + 1
+    assert other.receive(frame(DATA, SYN, extra_stream, 3, b"abc")) == []
+    assert other.output() == frame(WINDOW, RST, extra_stream, 0)
     other.receive(frame(WINDOW, RST, 1, 0))
-    assert other.receive(frame(WINDOW, SYN, next_one + 2, 0)) == [Opened(next_one + 2)]
+    assert other.receive(frame(WINDOW, SYN, extra_stream + 2, 0)) == [Opened(extra_stream + 2)]
 
 
 def test_unread_bytes_are_bounded_over_all_streams() -> None:
     other = Yamux(dialled=False)
-    most = 0
+    peak_unread = 0
     reset = []
     for number in range(1, 2 * limits.MAX_STREAMS, 2):
         full = frame(DATA, SYN, number, limits.INITIAL_WINDOW, bytes(limits.INITIAL_WINDOW))
         reset += [event for event in other.receive(full) if isinstance(event, Reset)]
-        most = max(most, other.unread)
-    assert most <= limits.MAX_UNREAD
+        peak_unread = max(peak_unread, other.unread)
+    assert peak_unread <= limits.MAX_UNREAD
     assert len(reset) == limits.MAX_STREAMS - limits.MAX_UNREAD // limits.INITIAL_WINDOW
 
 
@@ -111,13 +113,13 @@ def test_go_away_prevents_new_streams() -> None:
     assert one.open() is None
 
 
-class TwoSides(RuleBasedStateMachine):
+class YamuxMachine(RuleBasedStateMachine):
     """In any order of sends, closes, resets and deliveries, each stream delivers a prefix of what was sent."""
 
     def __init__(self) -> None:
         super().__init__()
         self.sides = Yamux(True), Yamux(False)
-        self.wires = [b"", b""]
+        self.in_flight = [b"", b""]
         self.sent: tuple[dict[int, bytes], dict[int, bytes]] = ({}, {})
         self.arrived: tuple[dict[int, bytes], dict[int, bytes]] = ({}, {})
         self.reset: dict[int, None] = {}
@@ -132,7 +134,7 @@ class TwoSides(RuleBasedStateMachine):
 
     @rule(side=st.integers(0, 1), pick=st.integers(0, 9), size=st.integers(1, 200_000))
     def send(self, side: int, pick: int, size: int) -> None:
-        stream = self.pick(side, pick)
+        stream = self.choose_stream(side, pick)
         if stream is not None and stream not in self.ended[side] and stream in self.sides[side]:
             data = bytes([len(self.sent[side][stream]) % 251]) * size
             self.sides[side].send(stream, data)
@@ -140,23 +142,23 @@ class TwoSides(RuleBasedStateMachine):
 
     @rule(side=st.integers(0, 1), pick=st.integers(0, 9))
     def close(self, side: int, pick: int) -> None:
-        stream = self.pick(side, pick)
+        stream = self.choose_stream(side, pick)
         if stream is not None:
             self.sides[side].close(stream)
             self.ended[side][stream] = None
 
     @rule(side=st.integers(0, 1), pick=st.integers(0, 9))
-    def drop(self, side: int, pick: int) -> None:
-        stream = self.pick(side, pick)
+    def reset_stream(self, side: int, pick: int) -> None:
+        stream = self.choose_stream(side, pick)
         if stream is not None:
             self.sides[side].reset(stream)
             self.reset[stream] = None
 
-    @rule(side=st.integers(0, 1), share=st.integers(1, 100))
-    def deliver(self, side: int, share: int) -> None:
-        self.wires[side] += self.sides[side].output()
-        size = -(-len(self.wires[side]) * share // 100)
-        data, self.wires[side] = self.wires[side][:size], self.wires[side][size:]
+    @rule(side=st.integers(0, 1), percent=st.integers(1, 100))
+    def deliver(self, side: int, percent: int) -> None:
+        self.in_flight[side] += self.sides[side].output()
+        size = -(-len(self.in_flight[side]) * percent // 100)
+        data, self.in_flight[side] = self.in_flight[side][:size], self.in_flight[side][size:]
         self.handle(1 - side, self.sides[1 - side].receive(data))
 
     def handle(self, side: int, events: list[Event]) -> None:
@@ -165,20 +167,20 @@ class TwoSides(RuleBasedStateMachine):
                 self.arrived[side][event.stream] += event.data
                 self.sides[side].consume(event.stream, len(event.data))
 
-    def pick(self, side: int, pick: int) -> int | None:
+    def choose_stream(self, side: int, pick: int) -> int | None:
         """Returns one of the streams that this side knows."""
         known = [stream for stream in self.sent[0] if stream in self.sides[side]]
         return known[pick % len(known)] if known else None
 
     @invariant()
-    def nothing_is_changed(self) -> None:
+    def received_data_is_a_prefix_of_sent_data(self) -> None:
         for side in (0, 1):
             for stream, arrived in self.arrived[1 - side].items():
                 assert self.sent[side][stream].startswith(arrived)
 
     def teardown(self) -> None:
         """After all frames are delivered, every stream that was not reset has delivered all its data."""
-        while any(self.wires) or self.pending():
+        while any(self.in_flight) or self.has_frames_in_flight():
             self.deliver(0, 100)
             self.deliver(1, 100)
         for side in (0, 1):
@@ -187,11 +189,11 @@ class TwoSides(RuleBasedStateMachine):
                     assert self.arrived[1 - side][stream] == sent
             assert self.sides[side].unread == 0
 
-    def pending(self) -> bool:
+    def has_frames_in_flight(self) -> bool:
         for number, side in enumerate(self.sides):
-            self.wires[number] += side.output()
-        return any(self.wires)
+            self.in_flight[number] += side.output()
+        return any(self.in_flight)
 
 
-TestTwoSides = TwoSides.TestCase
-TestTwoSides.settings = settings(max_examples=examples(60), stateful_step_count=30, deadline=None)
+TestYamuxStreamsDeliverWhatWasSent = YamuxMachine.TestCase
+TestYamuxStreamsDeliverWhatWasSent.settings = settings(max_examples=examples(60), stateful_step_count=30, deadline=None)

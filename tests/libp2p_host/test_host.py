@@ -17,17 +17,19 @@ from tests.libp2p.blackhole import BlackholeProxy
 from tests.libp2p.pair import identity
 from tests.support.waiting import async_wait_until
 
-ECHO, DEAF = "/echo/1.0.0", "/deaf/1.0.0"
+ECHO, TEST_PROTOCOL = "/echo/1.0.0", "/deaf/1.0.0"
 
 
-def on_a_loop(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
+def async_test(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
+    """Runs an async test in a new event loop, with a timeout."""
+
     @wraps(test)
     def run(*arguments: object, **named: object) -> None:
-        async def within() -> None:
+        async def with_timeout() -> None:
             async with asyncio.timeout(60):
                 await test(*arguments, **named)
 
-        asyncio.run(within())
+        asyncio.run(with_timeout())
 
     return run
 
@@ -53,7 +55,7 @@ def port_of(address: str) -> int:
     return int(address.split("/")[4])
 
 
-@on_a_loop
+@async_test
 async def test_streams_open_in_both_directions_on_one_connection() -> None:
     async with Host() as one, Host() as other:
         for each in (one, other):
@@ -65,17 +67,17 @@ async def test_streams_open_in_both_directions_on_one_connection() -> None:
         assert 0 < await one.ping(other.peer_id) < 60
 
 
-@on_a_loop
+@async_test
 async def test_writer_is_blocked_while_the_reader_does_not_read() -> None:
     resume = asyncio.Event()
 
-    async def late(reader: StreamReader, writer: StreamWriter) -> None:
+    async def read_after_resume(reader: StreamReader, writer: StreamWriter) -> None:
         await resume.wait()
         writer.write(b"%d" % len(await reader.read(-1)))
 
     async with Host() as one, Host() as other:
-        other.handle(DEAF, late)
-        reader, writer = await one.open(await other.listen(), DEAF)
+        other.handle(TEST_PROTOCOL, read_after_resume)
+        reader, writer = await one.open(await other.listen(), TEST_PROTOCOL)
         writer.write(bytes(2 * link.MAX_WAITING))
         drained = asyncio.create_task(writer.drain())
         await one.ping(other.peer_id)
@@ -86,23 +88,23 @@ async def test_writer_is_blocked_while_the_reader_does_not_read() -> None:
         assert await reader.read(-1) == b"%d" % (2 * link.MAX_WAITING)
 
 
-@on_a_loop
+@async_test
 async def test_aborted_stream_raises_instead_of_ending() -> None:
-    async def half(reader: StreamReader, writer: StreamWriter) -> None:
+    async def abort_midway(reader: StreamReader, writer: StreamWriter) -> None:
         writer.write(b"half")
         await reader.readexactly(1)
         writer.transport.abort()
 
     async with Host() as one, Host() as other:
-        other.handle(DEAF, half)
-        reader, writer = await one.open(await other.listen(), DEAF)
+        other.handle(TEST_PROTOCOL, abort_midway)
+        reader, writer = await one.open(await other.listen(), TEST_PROTOCOL)
         assert await reader.readexactly(4) == b"half"
         writer.write(b".")
         with pytest.raises(ConnectionResetError):
             await reader.read()
 
 
-@on_a_loop
+@async_test
 async def test_protocol_is_refused_until_it_has_a_handler() -> None:
     async with Host() as one, Host() as other:
         await one.connect(await other.listen())
@@ -112,7 +114,7 @@ async def test_protocol_is_refused_until_it_has_a_handler() -> None:
         assert await echo_request(one, other.peer_id, b"now") == b"now"
 
 
-@on_a_loop
+@async_test
 async def test_peer_behind_a_dead_link_is_dialled_again(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(link, "TIMEOUT_S", 0.5)
     async with Host() as one, Host() as other:
@@ -123,41 +125,44 @@ async def test_peer_behind_a_dead_link_is_dialled_again(monkeypatch: pytest.Monk
             await one.connect(address.replace(f"/{port_of(address)}/", f"/{proxy.port}/"))
             assert await echo_request(one, other.peer_id, b"before") == b"before"
             proxy.drop_traffic()
-            assert await echo_request(one, other.peer_id, b"after") == b"after", "at the address from identify"
+            assert await echo_request(one, other.peer_id, b"after") == b"after", (
+                "the host must redial the address that it learned from identify"
+            )
         finally:
             proxy.close()
 
 
-@on_a_loop
+@async_test
 async def test_newest_connection_is_used_and_an_older_one_is_the_fallback() -> None:
-    async with Host(identity(1)) as peer, Host(identity(2)) as one, Host(identity(2)) as again:
-        for each in (one, again):
+    """`one` and `newer` have the same identity, so `peer` sees them as two connections of one peer."""
+    async with Host(identity(1)) as peer, Host(identity(2)) as one, Host(identity(2)) as newer:
+        for each in (one, newer):
             each.handle(ECHO, echo)
         address = await peer.listen()
         await one.connect(address)
-        await again.connect(address)
-        await again.ping(peer.peer_id)
+        await newer.connect(address)
+        await newer.ping(peer.peer_id)
         assert len(peer._links[one.peer_id]) == 2
         assert await echo_request(peer, one.peer_id, b"to the newest") == b"to the newest"
-        await again.close()
+        await newer.close()
         assert await echo_request(peer, one.peer_id, b"to the older") == b"to the older"
 
 
-@on_a_loop
+@async_test
 async def test_kept_peer_is_redialled_whenever_it_returns(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(host, "FIRST_PAUSE_S", 0.05)
     async with Host() as one:
-        where = "/ip4/127.0.0.1/tcp/0"
+        listen_address = "/ip4/127.0.0.1/tcp/0"
         for _ in range(2):
             async with Host(identity(2)) as other:
-                address = await other.listen(where)
-                where = address.partition("/p2p/")[0]
+                address = await other.listen(listen_address)
+                listen_address = address.partition("/p2p/")[0]
                 one.keep(address)
                 await async_wait_until(lambda other=other: one.peer_id in other.peers)
             await async_wait_until(lambda: not one.peers)
 
 
-@on_a_loop
+@async_test
 async def test_inbound_connections_are_limited() -> None:
     async with Host(max_connections=1) as full, Host() as first, Host() as second:
         address = await full.listen()
@@ -167,13 +172,13 @@ async def test_inbound_connections_are_limited() -> None:
         assert full.peers == (first.peer_id,)
 
 
-@on_a_loop
+@async_test
 async def test_connect_checks_the_address_and_the_peer_id() -> None:
     async with Host() as one, Host() as other:
-        where = (await other.listen()).partition("/p2p/")[0]
+        listen_address = (await other.listen()).partition("/p2p/")[0]
         with pytest.raises(ConnectionError, match="answered"):
-            await one.connect(f"{where}/p2p/{one.peer_id}")
-        assert await one.connect(where) == other.peer_id
+            await one.connect(f"{listen_address}/p2p/{one.peer_id}")
+        assert await one.connect(listen_address) == other.peer_id
         with pytest.raises(ConnectionError, match="no address"):
             await one.connect(identity(5).peer_id)
         for wrong in ("nobody", "/ip4/127.0.0.1/udp/4001/quic-v1", "/ip4/127.0.0.1"):
@@ -192,16 +197,16 @@ async def connect_in_chain(first: Host, middle: Host, last: Host) -> None:
         await outer.connect(f"{middle.addresses[0].with_peer(middle.peer_id)}")
 
 
-@on_a_loop
+@async_test
 async def test_gossip_is_forwarded_from_host_to_host() -> None:
     async with Host() as first, Host() as middle, Host() as last:
         received: asyncio.Queue[bytes] = asyncio.Queue()
 
-        def judge(arrived: Arrived) -> Verdict:
+        def validate(arrived: Arrived) -> Verdict:
             received.put_nowait(arrived.data)
             return Verdict.ACCEPT
 
-        publisher, *others = Gossip(first, judge), Gossip(middle, judge), Gossip(last, judge)
+        publisher, *others = Gossip(first, validate), Gossip(middle, validate), Gossip(last, validate)
         await connect_in_chain(first, middle, last)
         for gossip in (publisher, *others):
             gossip.subscribe("news")
@@ -212,7 +217,7 @@ async def test_gossip_is_forwarded_from_host_to_host() -> None:
         await async_wait_until(lambda: len(others[0].router.meshes.mesh("news")) == 1)
 
 
-@on_a_loop
+@async_test
 async def test_hosts_find_each_other_in_a_dht() -> None:
     async with Host() as first, Host() as middle, Host() as last:
         members = [Dht(each, "/test/kad/1.0.0") for each in (first, middle, last)]

@@ -46,7 +46,7 @@ def _short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pool_module, "SOLVED_WAIT_S", 0.2)
 
 
-class Events:
+class EventRecorder:
     """Records a miner's events, and lets a test wait for them."""
 
     def __init__(self) -> None:
@@ -66,14 +66,17 @@ class Events:
         return received
 
 
-def mining(
-    pool: Pool, check: Callable[[PoolMiner, Events], Coroutine[Any, Any, None]], threads: int = 1, user: str = "rig"
+def run_with_miner(
+    pool: Pool,
+    check: Callable[[PoolMiner, EventRecorder], Coroutine[Any, Any, None]],
+    threads: int = 1,
+    user: str = "rig",
 ) -> None:
     """Run a check while a miner works for a pool."""
 
     async def run() -> None:
         async with asyncio.timeout(TIMEOUT_S), pool:
-            events = Events()
+            events = EventRecorder()
             miner = PoolMiner(Server("127.0.0.1", pool.port, user), threads, events.record)
             task = asyncio.create_task(miner.run(patient=False))
             try:
@@ -90,23 +93,23 @@ def mining(
 def test_shares_of_bitcoin_jobs_pass_an_independent_check(mask: int | None) -> None:
     pool = Pool(mask=mask)
 
-    async def check(miner: PoolMiner, events: Events) -> None:
+    async def check(miner: PoolMiner, events: EventRecorder) -> None:
         await events.wait("share", 40)
         assert pool.refused == []
         assert miner.tally.accepted >= 40
         assert miner.tally.rejected == 0
         versions = {(await pool.shares.get())[1] for _ in range(40)}
-        assert (len(versions) > 1) == bool(mask), "versions are rolled where that was agreed, and only there"
+        assert (len(versions) > 1) == bool(mask), "versions must be rolled only if the pool agreed"
         assert miner.hash_rate() > 0
         assert summary(miner, 5.0)["connected"] is True
 
-    mining(pool, check, threads=2)
+    run_with_miner(pool, check, threads=2)
 
 
 def test_miner_switches_to_a_new_job_and_drops_old_shares() -> None:
     pool = Pool()
 
-    async def check(miner: PoolMiner, events: Events) -> None:
+    async def check(miner: PoolMiner, events: EventRecorder) -> None:
         await events.wait("share", 3)
         pool.difficulty = 2.0**-18
         pool.notify(b"\x22" * 32)
@@ -116,13 +119,14 @@ def test_miner_switches_to_a_new_job_and_drops_old_shares() -> None:
         assert pool.refused == []
         assert miner.tally.jobs == 2
 
-    mining(pool, check)
+    run_with_miner(pool, check)
 
 
 def test_unresponsive_server_is_not_flooded() -> None:
+    """The pool stops answering shares, so the miner must stop sending them after `MAX_UNANSWERED`."""
     pool = Pool(difficulty=2.0**-30)
 
-    async def check(miner: PoolMiner, events: Events) -> None:
+    async def check(miner: PoolMiner, events: EventRecorder) -> None:
         await events.wait("connected")
         pool.answers = False
         await pool.shares.get()
@@ -133,14 +137,14 @@ def test_unresponsive_server_is_not_flooded() -> None:
                 received += 1
         assert received < 2 * MAX_UNANSWERED + len(await events.wait("connected"))
 
-    mining(pool, check, threads=2)
+    run_with_miner(pool, check, threads=2)
 
 
 def test_miner_waits_briefly_for_a_new_job_after_a_block() -> None:
-    """Every second hash is a block of this chain."""
+    """Every second hash is a block. After a block, the miner resumes on a new job or after `SOLVED_WAIT_S`."""
     pool = Pool(difficulty=2.0**-31, bits=0x207FFFFF)
 
-    async def check(miner: PoolMiner, events: Events) -> None:
+    async def check(miner: PoolMiner, events: EventRecorder) -> None:
         first = await events.wait("share")
         assert first[0]["block"] is True
         for number in range(5):
@@ -151,13 +155,13 @@ def test_miner_waits_briefly_for_a_new_job_after_a_block() -> None:
         await events.wait("share", before + 1)  # without a new job
         assert miner.tally.blocks == miner.tally.accepted >= 7
 
-    mining(pool, check)
+    run_with_miner(pool, check)
 
 
 def test_miner_reconnects_after_a_lost_connection() -> None:
     pool = Pool()
 
-    async def check(miner: PoolMiner, events: Events) -> None:
+    async def check(miner: PoolMiner, events: EventRecorder) -> None:
         await events.wait("share", 2)
         pool.hang_up()
         await events.wait("disconnected")
@@ -170,12 +174,12 @@ def test_miner_reconnects_after_a_lost_connection() -> None:
         await events.wait("connected", 3)
         assert pool.refused == []
 
-    mining(pool, check)
+    run_with_miner(pool, check)
 
 
 def test_miner_reconnects_after_a_server_restart() -> None:
     async def run() -> None:
-        events = Events()
+        events = EventRecorder()
         async with Pool() as pool:
             miner = PoolMiner(Server("127.0.0.1", pool.port, "rig"), 1, events.record)
             task = asyncio.create_task(miner.run(patient=False))
@@ -197,7 +201,7 @@ def test_refused_user_stops_the_miner() -> None:
     async def run() -> None:
         async with Pool(users={"somebody"}) as pool:
             with pytest.raises(RefusedUserError, match="who is that"):
-                await PoolMiner(Server("127.0.0.1", pool.port, "nobody"), 1, Events().record).run(patient=True)
+                await PoolMiner(Server("127.0.0.1", pool.port, "nobody"), 1, EventRecorder().record).run(patient=True)
 
     asyncio.run(run())
 
@@ -205,11 +209,11 @@ def test_refused_user_stops_the_miner() -> None:
 def test_unreachable_server_fails_or_is_retried_if_patient() -> None:
     async def run() -> None:
         async with Pool() as pool:
-            free = pool.port
-        events = Events()
+            closed_port = pool.port
+        events = EventRecorder()
         with pytest.raises(UnreachableServerError, match="refused"):
-            await PoolMiner(Server("127.0.0.1", free), 1, events.record).run(patient=False)
-        task = asyncio.create_task(PoolMiner(Server("127.0.0.1", free), 1, events.record).run(patient=True))
+            await PoolMiner(Server("127.0.0.1", closed_port), 1, events.record).run(patient=False)
+        task = asyncio.create_task(PoolMiner(Server("127.0.0.1", closed_port), 1, events.record).run(patient=True))
         await events.wait("disconnected")
         task.cancel()
         with suppress(asyncio.CancelledError):
@@ -227,7 +231,7 @@ def test_exception_on_a_search_thread_is_raised(monkeypatch: pytest.MonkeyPatch)
     async def run() -> None:
         async with Pool() as pool:
             with pytest.raises(ZeroDivisionError):
-                await PoolMiner(Server("127.0.0.1", pool.port, "rig"), 1, Events().record).run(patient=False)
+                await PoolMiner(Server("127.0.0.1", pool.port, "rig"), 1, EventRecorder().record).run(patient=False)
 
     asyncio.run(run())
 
@@ -237,6 +241,7 @@ def test_distinct_rejection_reasons_are_limited() -> None:
     for number in range(3 * MAX_REASONS):
         tally.reject(str(number))
     assert tally.rejected == 3 * MAX_REASONS
+    # One more entry counts all further reasons together.
     assert len(tally.refusals) == MAX_REASONS + 1
 
 
@@ -244,23 +249,23 @@ def test_live_view_shows_the_server_rejections_and_escaped_events(monkeypatch: p
     pool = Pool()
     monkeypatch.setattr("pychain.system.terminal.screen.Screen.draw", lambda screen: None)
 
-    async def check(miner: PoolMiner, events: Events) -> None:
+    async def check(miner: PoolMiner, events: EventRecorder) -> None:
         reporter = LiveReporter()
         assert reporter.sections(80, 24) == []
         reporter.report("share", "share \x1b[2Jaccepted", {})
-        watching = asyncio.create_task(reporter.display(miner))
+        display_task = asyncio.create_task(reporter.display(miner))
         await events.wait("share", 3)
         pool.excuse = "closed on Fridays"
         shares = len(await events.wait("share"))
         await events.wait("share", shares + MAX_UNANSWERED)  # shares already in flight were still accepted
-        watching.cancel()
+        display_task.cancel()
         shown = "\n".join(fit_sections(Console(width=120), reporter.sections(120, 24), 24))
         assert miner.server.host_port in shown
         assert "closed on Fridays (code 20))" in shown
-        assert "on average" in shown, "how long a block takes"
+        assert "on average" in shown, "the view must show the expected time per block"
         assert "\\x1b[2Jaccepted" in shown
 
-    mining(pool, check)
+    run_with_miner(pool, check)
 
 
 @pytest.mark.parametrize(
@@ -317,6 +322,7 @@ def test_miner_command_mines_at_a_node_and_exits_cleanly(tmp_path: Path) -> None
 
 
 def test_miner_command_reports_each_failure_in_one_line(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """The first argument of `fails` is the expected exit code."""
     shell = Shell(capsys)
     error = shell.fails(3, "miner", "127.0.0.1:1", "--user", "x")
     assert error == "pychain: cannot reach 127.0.0.1:1: connection refused\n"
@@ -338,7 +344,7 @@ def test_pool_is_reached_through_a_proxy() -> None:
     async def run() -> None:
         async with asyncio.timeout(TIMEOUT_S), pool:
             with SocksServer({("pool.invalid", 7): ("127.0.0.1", pool.port)}) as socks:
-                events = Events()
+                events = EventRecorder()
                 proxy = ProxyClient(Proxy.parse(socks.url))
                 task = asyncio.create_task(
                     PoolMiner(Server("pool.invalid", 7, "rig"), 1, events.record, proxy).run(patient=False)

@@ -40,6 +40,7 @@ class ScriptedPool:
         self.collect(self.session.open())
 
     def collect(self, events: list[Event]) -> list[Event]:
+        """Records the messages that the session sends, and returns its other events."""
         self.requests += [json.loads(event.line) for event in events if isinstance(event, Send)]
         return [event for event in events if not isinstance(event, Send)]
 
@@ -54,6 +55,7 @@ class ScriptedPool:
         return self.collect(self.session.receive(json.dumps(message).encode()))
 
     def log_in(self, mask: str | None = None, size: int = 4) -> ScriptedPool:
+        """Answers the session's login. `mask` is the version mask to grant, and `size` is the size of extranonce2."""
         if mask is not None:
             self.respond({"version-rolling": True, "version-rolling.mask": mask})
         elif self.session.state is ClientState.CONFIGURING:
@@ -62,7 +64,7 @@ class ScriptedPool:
         assert self.respond(True) == [LoggedIn()]
         return self
 
-    def work(self, job: Job = JOB) -> Assignment:
+    def send_job(self, job: Job = JOB) -> Assignment:
         [event] = self.notify("mining.notify", *job.params())
         assert isinstance(event, NewWork)
         return event.assignment
@@ -77,22 +79,22 @@ def test_login_configures_subscribes_and_authorizes_in_order() -> None:
     assert (pool.requests[-1]["method"], pool.requests[-1]["params"]) == ("mining.authorize", ["rig", "x"])
     pool.respond(True)
     assert pool.session.state is ClientState.WORKING
-    assert len({ask["id"] for ask in pool.requests}) == 3
+    assert len({request["id"] for request in pool.requests}) == 3
 
 
 def test_assignment_has_everything_that_a_search_needs() -> None:
     pool = ScriptedPool().log_in(mask="00ffe000", size=8)
     pool.notify("mining.set_difficulty", 512)
-    work = pool.work()
+    work = pool.send_job()
     assert work.job == JOB
     assert (work.extranonce1, work.extranonce2_bytes) == (bytes.fromhex("f000000f"), 8)
     assert (work.difficulty, work.version_mask) == (512, 0x00FFE000)
     assert work.block_target == target_from_bits(JOB.bits)
     pool.notify("mining.set_extranonce", "aabb", 3)
     assert pool.notify("mining.set_version_mask", "00004000") == [NewWork(replace(work, version_mask=0x4000))], (
-        "at once"
+        "a new version mask must apply to the current job at once"
     )
-    later = pool.work()
+    later = pool.send_job()
     assert (later.extranonce1, later.extranonce2_bytes, later.version_mask) == (b"\xaa\xbb", 3, 0x4000)
 
 
@@ -100,15 +102,15 @@ def test_search_target_is_never_harder_than_a_block() -> None:
     pool = ScriptedPool().log_in()
     pool.notify("mining.set_difficulty", 1024)
     easy = Job("1", b"\x11" * 32, b"", b"", (), 1, bits_from_target(2**250), 5, False)
-    assert pool.work(easy).target == target_from_bits(easy.bits)
+    assert pool.send_job(easy).target == target_from_bits(easy.bits)
     pool.notify("mining.set_difficulty", 0.001)
-    assert pool.work(JOB).target == search_target(0.001)
+    assert pool.send_job(JOB).target == search_target(0.001)
 
 
 @pytest.mark.parametrize("mask", [None, "1fffe000"])
 def test_share_is_submitted_in_the_standard_format(mask: str | None) -> None:
     pool = ScriptedPool().log_in(mask)
-    share = Share(pool.work(), b"\x00\x00\x00\x07", 0x65A00000, 0xDEADBEEF, 0x20004000, False)
+    share = Share(pool.send_job(), b"\x00\x00\x00\x07", 0x65A00000, 0xDEADBEEF, 0x20004000, False)
     assert pool.collect(pool.session.submit(share)) == []
     params = ["rig", "1f", "00000007", "65a00000", "deadbeef"]
     assert (pool.requests[-1]["method"], pool.requests[-1]["params"]) == (
@@ -116,7 +118,7 @@ def test_share_is_submitted_in_the_standard_format(mask: str | None) -> None:
         params if mask is None else [*params, "00004000"],
     )
     assert pool.respond(True) == [ShareResult(share, None)]
-    assert pool.respond(True) == [], "nobody asked for a second answer"
+    assert pool.respond(True) == [], "a second response to the same request must be ignored"
 
 
 @pytest.mark.parametrize(
@@ -133,7 +135,7 @@ def test_share_is_submitted_in_the_standard_format(mask: str | None) -> None:
 )
 def test_rejections_are_parsed_in_every_format(result: Any, error: Any, reason: str) -> None:
     pool = ScriptedPool().log_in()
-    share = Share(pool.work(), b"\x00\x00\x00\x07", 0x65A00000, 0xDEADBEEF, 0x20004000, False)
+    share = Share(pool.send_job(), b"\x00\x00\x00\x07", 0x65A00000, 0xDEADBEEF, 0x20004000, False)
     pool.collect(pool.session.submit(share))
     assert pool.respond(result, error) == [ShareResult(share, reason)]
 
@@ -163,7 +165,7 @@ def test_job_may_precede_authorization_but_not_subscription() -> None:
     assert isinstance(lost, Lost)
     pool = ScriptedPool(roll_versions=False)
     pool.respond([[], "f000000f", 4])
-    assert pool.work().extranonce1 == bytes.fromhex("f000000f")
+    assert pool.send_job().extranonce1 == bytes.fromhex("f000000f")
 
 
 @pytest.mark.parametrize(
@@ -211,7 +213,7 @@ def test_arbitrary_server_input_gives_only_events(lines: list[bytes], logged_in:
     pool = ScriptedPool()
     if logged_in:
         pool.log_in()
-        pool.work()
+        pool.send_job()
     for each in lines:
         for event in pool.session.receive(each):
             assert isinstance(event, (Send, LoggedIn, NewWork, ShareResult, ServerNotice, Lost))

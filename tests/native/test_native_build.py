@@ -120,7 +120,7 @@ setup(name="small", cmdclass={"build_ext": BuildCore}, ext_modules=[core])
 
 
 @pytest.fixture
-def small(tmp_path: Path) -> list[str]:
+def build_command(tmp_path: Path) -> list[str]:
     """Writes the small module's sources into `tmp_path`, and returns the command that builds it."""
     (tmp_path / "setup.py").write_text(SETUP)
     module = 'static PyModuleDef small = {PyModuleDef_HEAD_INIT, "small"};'
@@ -132,10 +132,10 @@ def small(tmp_path: Path) -> list[str]:
 
 
 @pytest.mark.skipif(not has_compiler(), reason="no C compiler here: nothing was built")
-def test_build_fails_if_the_module_cannot_be_loaded(tmp_path: Path, small: list[str]) -> None:
+def test_build_fails_if_the_module_cannot_be_loaded(tmp_path: Path, build_command: list[str]) -> None:
     """The linker accepts an undefined symbol, because Python's own symbols are resolved only at load time."""
     (tmp_path / "part0.c").write_text("")
-    done = subprocess.run(small, cwd=tmp_path, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+    done = subprocess.run(build_command, cwd=tmp_path, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
     assert done.returncode == 1
     last = done.stderr.strip().splitlines()[-1]
     assert last.startswith("the C core was built, but cannot be loaded: ")
@@ -144,8 +144,8 @@ def test_build_fails_if_the_module_cannot_be_loaded(tmp_path: Path, small: list[
 
 @pytest.mark.wide
 @pytest.mark.skipif(not has_compiler(), reason="no C compiler here: nothing was built")
-def test_concurrent_builds_wait_for_each_other(tmp_path: Path, small: list[str]) -> None:
-    builds = [subprocess.Popen(small, cwd=tmp_path, stdout=subprocess.DEVNULL) for _ in range(4)]
+def test_concurrent_builds_wait_for_each_other(tmp_path: Path, build_command: list[str]) -> None:
+    builds = [subprocess.Popen(build_command, cwd=tmp_path, stdout=subprocess.DEVNULL) for _ in range(4)]
     assert [build.wait(TIMEOUT_S) for build in builds] == [0] * 4
     assert run_python("import small", cwd=tmp_path).returncode == 0
 

@@ -22,7 +22,7 @@ HERE = Path(__file__).resolve().parent
 CSRC = HERE.parents[1] / "csrc"
 SHA256 = {*CSRC.glob("*.c")}
 ED25519 = {*CSRC.glob("ed25519/*.c")}
-WIDE = {CSRC / "sha256_avx512.c", CSRC / "ed25519" / "ifma.c"}
+AVX512_SOURCES = {CSRC / "sha256_avx512.c", CSRC / "ed25519" / "ifma.c"}
 CORE_CHECK, ED25519_CHECK = HERE / "core_check.c", HERE / "ed25519_check.c"
 TIMEOUT_S = 280
 WARNINGS = ("-std=c11", "-Wall", "-Wextra", "-Wpedantic", "-Wshadow", "-Werror", f"-I{CSRC}", "-pthread")
@@ -52,7 +52,8 @@ def build(folder: Path, compiler: str, flags: Iterable[str], sources: Iterable[P
     return [folder / check.stem for check in checks]
 
 
-def agreement(kernels: Iterable[str]) -> list[str]:
+def expected_output(kernels: Iterable[str]) -> list[str]:
+    """Returns the lines that the C check programs print if each of these kernels gives correct results."""
     return sorted(f"{name} agrees" for name in kernels)
 
 
@@ -61,9 +62,9 @@ def agreement(kernels: Iterable[str]) -> list[str]:
 def test_kernels_pass_address_and_undefined_behaviour_sanitizers(tmp_path: Path) -> None:
     sources = SHA256 | ED25519
     if not any("avx512" in feature for feature in native.cpu().features):
-        sources = sources - WIDE | {HERE / "absent.c"}
+        sources = sources - AVX512_SOURCES | {HERE / "absent.c"}
     programs = build(tmp_path, COMPILERS[0], SANITIZERS, sources, CORE_CHECK, ED25519_CHECK)
-    assert sorted("".join(map(run, programs)).splitlines()) == agreement(KERNELS)
+    assert sorted("".join(map(run, programs)).splitlines()) == expected_output(KERNELS)
 
 
 @needs_compiler
@@ -91,14 +92,14 @@ def test_threads_have_no_data_race(tmp_path: Path) -> None:
     """The core starts its own threads only to verify signatures."""
     sources = SHA256 | ED25519
     (program,) = build(tmp_path, COMPILERS[0], ("-O1", "-g1", "-fsanitize=thread"), sources, ED25519_CHECK)
-    assert sorted(run(program, "513").splitlines()) == agreement(ED25519_KERNELS)
+    assert sorted(run(program, "513").splitlines()) == expected_output(ED25519_KERNELS)
 
 
 @pytest.mark.wide
 @pytest.mark.parametrize("compiler", COMPILERS[1:])
 def test_kernels_agree_when_built_with_other_compilers(compiler: str, tmp_path: Path) -> None:
     programs = build(tmp_path, compiler, ["-O1"], SHA256 | ED25519, CORE_CHECK, ED25519_CHECK)
-    assert sorted("".join(map(run, programs)).splitlines()) == agreement(KERNELS)
+    assert sorted("".join(map(run, programs)).splitlines()) == expected_output(KERNELS)
 
 
 @pytest.mark.wide

@@ -1,4 +1,7 @@
-"""Tests of each Ed25519 kernel against the reference: edge cases, corrupted signatures, torsion components, batches."""
+"""Tests of each Ed25519 kernel against the reference: edge cases, corrupted signatures, torsion components, batches.
+
+As in RFC 8032, A is the public key, R and S are the two halves of a signature, and L (`ORDER`) is the group order.
+"""
 
 from __future__ import annotations
 
@@ -26,12 +29,12 @@ from .kernels import ED25519_KERNELS
 from .vectors import RFC_8032, SMALL_ORDER_ENCODINGS
 
 TORSION = [point for point in map(ed25519.decompress, SMALL_ORDER_ENCODINGS[:8]) if point is not None]
-ORDINARY_TOTAL, LONG_TOTAL, PART = 20_000, 1_000_000, 2_500
+DEFAULT_TOTAL, LONG_TOTAL, CASES_PER_PART = 20_000, 1_000_000, 2_500
 REFERENCE_SAMPLE = 25  # signatures per part that the slow reference also verifies
 CHUNK = 512  # signatures that the core sums together
 
 
-class Signed(NamedTuple):
+class SignedMessage(NamedTuple):
     public_key: bytes
     message: bytes
     signature: bytes
@@ -46,78 +49,78 @@ def kernel(request: pytest.FixtureRequest) -> Iterator[str]:
     native.use(before[0])
 
 
-def verify_batch(batch: list[Signed], entropy: Entropy = None, threads: int = 0) -> list[bool]:
+def verify_batch(batch: list[SignedMessage], entropy: Entropy = None, threads: int = 0) -> list[bool]:
     keys, messages, signatures = zip(*batch, strict=True) if batch else ((), (), ())
     return native.verify_batch(keys, messages, signatures, entropy, threads)
 
 
-def sign(rng: random.Random, message: bytes, seed: bytes | None = None) -> Signed:
+def sign(rng: random.Random, message: bytes, seed: bytes | None = None) -> SignedMessage:
     public_key, secret_key = crypto_sign_seed_keypair(rng.randbytes(32) if seed is None else seed)
-    return Signed(public_key, message, crypto_sign(message, secret_key)[:64])
+    return SignedMessage(public_key, message, crypto_sign(message, secret_key)[:64])
 
 
-def with_s(signed: Signed, s: int) -> Signed:
+def with_s(signed: SignedMessage, s: int) -> SignedMessage:
     return signed._replace(signature=signed.signature[:32] + s.to_bytes(32, "little"))
 
 
-def s_of(signed: Signed) -> int:
+def s_of(signed: SignedMessage) -> int:
     return int.from_bytes(signed.signature[32:], "little")
 
 
 @cache
-def multiples() -> list[tuple[int, ed25519.Point]]:
+def base_point_multiples() -> list[tuple[int, ed25519.Point]]:
     """Returns scalars with their multiples of the base point. Keys and nonces reuse them, because each is slow."""
     rng = random.Random("multiples")
     scalars = [rng.randrange(1, ORDER) for _ in range(64)]
     return [(scalar, ed25519.double_multiply(scalar, ed25519.BASE, 0, ed25519.IDENTITY)) for scalar in scalars]
 
 
-def twisted(rng: random.Random, message: bytes, *parts: ed25519.Point) -> Signed:
+def sign_with_torsion(rng: random.Random, message: bytes, *parts: ed25519.Point) -> SignedMessage:
     """Returns a signature with these small-order components in A and R. The cofactored equation accepts it."""
-    (secret, a), (nonce, r) = rng.choice(multiples()), rng.choice(multiples())
-    key, start = (ed25519.compress(ed25519.add(*pair)) for pair in zip((a, r), parts, strict=True))
-    s = (nonce + ed25519.challenge(start, key, message) * secret) % ORDER
-    return Signed(key, message, start + s.to_bytes(32, "little"))
+    (secret, a), (nonce, r) = rng.choice(base_point_multiples()), rng.choice(base_point_multiples())
+    key, encoded_r = (ed25519.compress(ed25519.add(*pair)) for pair in zip((a, r), parts, strict=True))
+    s = (nonce + ed25519.challenge(encoded_r, key, message) * secret) % ORDER
+    return SignedMessage(key, message, encoded_r + s.to_bytes(32, "little"))
 
 
-def damaged(rng: random.Random, signed: Signed) -> Signed:
-    """One bit of the key, of the message or of the signature is flipped."""
+def flip_one_bit(rng: random.Random, signed: SignedMessage) -> SignedMessage:
+    """Returns a copy with one bit flipped in the key, the message or the signature."""
     parts = list(signed)
     which = rng.randrange(3) if signed.message else rng.choice((0, 2))
     part = bytearray(parts[which])
     bit = rng.randrange(8 * len(part))
     part[bit // 8] ^= 1 << bit % 8
     parts[which] = bytes(part)
-    return Signed(*parts)
+    return SignedMessage(*parts)
 
 
 @cache
-def edge_cases() -> list[tuple[Signed, bool]]:
+def edge_cases() -> list[tuple[SignedMessage, bool]]:
     """Returns signatures with extreme keys, R and S, each with the reference's verdict."""
     rng = random.Random("edges")
     points = EDGE_POINTS + SMALL_ORDER_ENCODINGS
     cases = [
-        Signed(rng.choice(points), b"edge", rng.choice(points) + rng.choice(EDGE_SCALARS).to_bytes(32, "little"))
+        SignedMessage(rng.choice(points), b"edge", rng.choice(points) + rng.choice(EDGE_SCALARS).to_bytes(32, "little"))
         for _ in range(200)
     ]
     return [(signed, reference.verify(*signed)) for signed in cases]
 
 
-def mixture(rng: random.Random) -> tuple[Signed, bool]:
-    """Returns a random honest, corrupted, twisted or edge-case signature, and whether it is valid."""
+def random_case(rng: random.Random) -> tuple[SignedMessage, bool]:
+    """Returns a random honest, corrupted, torsion or edge-case signature, and whether it is valid."""
     message = rng.randbytes(rng.choice((0, 1, 32, 47, 48, 142, 175, 176, 300)))
     kind = rng.randrange(10)
     if kind == 0:
         return rng.choice(edge_cases())
-    signed = twisted(rng, message, *rng.choices(TORSION, k=2)) if kind < 4 else sign(rng, message)
-    return (signed, True) if kind % 2 else (damaged(rng, signed), False)
+    signed = sign_with_torsion(rng, message, *rng.choices(TORSION, k=2)) if kind < 4 else sign(rng, message)
+    return (signed, True) if kind % 2 else (flip_one_bit(rng, signed), False)
 
 
 # --- published and constructed cases
 
 
 def test_rfc_8032_vectors_are_valid(kernel: str) -> None:
-    vectors = [Signed(*vector) for vector in RFC_8032]
+    vectors = [SignedMessage(*vector) for vector in RFC_8032]
     assert all(native.verify(*vector) for vector in vectors)
     for copies in (1, 3, 60):
         assert verify_batch(vectors * copies) == [True] * len(vectors) * copies
@@ -130,8 +133,8 @@ def test_taming_the_many_eddsas_cases_get_their_expected_verdicts(
     _, message, public_key, signature, valid = case
     assert reference.verify(public_key, message, signature) is valid
     assert native.verify(public_key, message, signature) is valid
-    honest = Signed(*RFC_8032[1])
-    batch = [honest, Signed(public_key, message, signature), honest]
+    honest = SignedMessage(*RFC_8032[1])
+    batch = [honest, SignedMessage(public_key, message, signature), honest]
     for copies in (1, 30):
         assert verify_batch(batch * copies) == [True, valid, True] * copies
 
@@ -140,7 +143,7 @@ def test_small_order_pairs_are_valid_only_with_s_zero(kernel: str) -> None:
     """ZIP-215: any two encodings of points of small order are a valid A and R with S = 0, and with no other S."""
     pairs = list(itertools.product(SMALL_ORDER_ENCODINGS, repeat=2))
     for s, valid in ((0, True), (1, False), (ORDER, False)):
-        batch = [Signed(a, b"Zcash", r + s.to_bytes(32, "little")) for a, r in pairs]
+        batch = [SignedMessage(a, b"Zcash", r + s.to_bytes(32, "little")) for a, r in pairs]
         assert [native.verify(*signed) for signed in batch] == [valid] * len(pairs)
         assert verify_batch(batch) == [valid] * len(pairs)
 
@@ -148,7 +151,7 @@ def test_small_order_pairs_are_valid_only_with_s_zero(kernel: str) -> None:
 def test_edge_encodings_get_the_reference_verdict(kernel: str) -> None:
     """Combines all edge values of A and R with edge values of S, and verifies them singly and in one batch."""
     batch = [
-        Signed(a, b"edge", r + s.to_bytes(32, "little"))
+        SignedMessage(a, b"edge", r + s.to_bytes(32, "little"))
         for i, (a, r) in enumerate(itertools.product(EDGE_POINTS, repeat=2))
         for s in ((0, 1, ORDER - 1)[i % 3], ORDER, ORDER + 1)
     ]
@@ -156,14 +159,14 @@ def test_edge_encodings_get_the_reference_verdict(kernel: str) -> None:
     points = {encoding: ed25519.decompress(encoding) for encoding in EDGE_POINTS}
     assert 8 < sum(point is not None for point in points.values()) < len(EDGE_POINTS)
 
-    def expected(signed: Signed) -> bool:
+    def expected(signed: SignedMessage) -> bool:
         possible = points[signed.public_key] and points[signed.signature[:32]] and s_of(signed) < ORDER
         return bool(possible) and reference.verify(*signed)
 
-    answers = [expected(signed) for signed in batch]
-    assert 0 < sum(answers) < len(answers)
-    assert [native.verify(*signed) for signed in batch] == answers
-    assert verify_batch(batch) == answers
+    verdicts = [expected(signed) for signed in batch]
+    assert 0 < sum(verdicts) < len(verdicts)
+    assert [native.verify(*signed) for signed in batch] == verdicts
+    assert verify_batch(batch) == verdicts
 
 
 @pytest.mark.parametrize("limb", range(5))
@@ -189,7 +192,7 @@ def test_s_is_valid_only_below_the_group_order(kernel: str) -> None:
         a = SMALL_ORDER_ENCODINGS[4]
         r = ed25519.compress(ed25519.double_multiply(s, ed25519.BASE, 0, ed25519.IDENTITY))
         for more, valid in ((0, True), (ORDER, False), (2 * ORDER, False)):
-            signed = Signed(a, message, r + (s + more).to_bytes(32, "little"))
+            signed = SignedMessage(a, message, r + (s + more).to_bytes(32, "little"))
             assert reference.verify(*signed) is valid
             assert native.verify(*signed) is valid
             assert verify_batch([signed] * 20) == [valid] * 20
@@ -198,10 +201,10 @@ def test_s_is_valid_only_below_the_group_order(kernel: str) -> None:
 # --- random cases
 
 
-def check_against_the_oracle(part: int) -> None:
+def check_against_the_reference(part: int) -> None:
     rng = random.Random(f"oracle {part}")
-    batch, expected = map(list, zip(*[mixture(rng) for _ in range(PART)], strict=True))
-    assert PART // 4 < sum(expected) < 3 * PART // 4
+    batch, expected = map(list, zip(*[random_case(rng) for _ in range(CASES_PER_PART)], strict=True))
+    assert CASES_PER_PART // 4 < sum(expected) < 3 * CASES_PER_PART // 4
     assert [reference.verify(*signed) for signed in batch[:REFERENCE_SAMPLE]] == expected[:REFERENCE_SAMPLE]
     for name in ED25519_KERNELS:
         native.use(name)
@@ -219,16 +222,16 @@ def restore_kernels() -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("restore_kernels")
-@pytest.mark.parametrize("part", seeds(ORDINARY_TOTAL // PART))
+@pytest.mark.parametrize("part", seeds(DEFAULT_TOTAL // CASES_PER_PART))
 def test_random_signatures_get_the_reference_verdict(part: int) -> None:
-    check_against_the_oracle(part)
+    check_against_the_reference(part)
 
 
 @pytest.mark.long
 @pytest.mark.usefixtures("restore_kernels")
-@pytest.mark.parametrize("part", range(ORDINARY_TOTAL // PART, LONG_TOTAL // PART))
+@pytest.mark.parametrize("part", range(DEFAULT_TOTAL // CASES_PER_PART, LONG_TOTAL // CASES_PER_PART))
 def test_million_random_signatures_get_the_reference_verdict(part: int) -> None:
-    check_against_the_oracle(part)
+    check_against_the_reference(part)
 
 
 def check_against_libsodium(name: str, total: int, seed: int) -> None:
@@ -242,13 +245,13 @@ def check_against_libsodium(name: str, total: int, seed: int) -> None:
         for _ in range(min(2_000, total - done)):
             public_key, secret_key = rng.choice(keys)
             message = rng.randbytes(rng.randrange(200))
-            signed = Signed(public_key, message, crypto_sign(message, secret_key)[:64])
+            signed = SignedMessage(public_key, message, crypto_sign(message, secret_key)[:64])
             kind = rng.randrange(8)
             if kind == 0:
                 signed = with_s(signed, s_of(signed) + ORDER)
             elif kind < 4:
-                _, message, signature = damaged(rng, signed)
-                signed = Signed(public_key, message, signature)
+                _, message, signature = flip_one_bit(rng, signed)
+                signed = SignedMessage(public_key, message, signature)
             batch.append(signed)
         expected = [native.verify_strict(*signed) for signed in batch]
         assert verify_batch(batch, threads=1) == expected
@@ -272,41 +275,45 @@ def test_million_verdicts_on_honest_keys_match_libsodium(name: str) -> None:
 
 # --- batches
 
-POOL_RNG = random.Random("pool")
-POOL = [sign(POOL_RNG, POOL_RNG.randbytes(length)) for length in range(160)]
+SIGNATURES_RNG = random.Random("pool")
+VALID_SIGNATURES = [sign(SIGNATURES_RNG, SIGNATURES_RNG.randbytes(length)) for length in range(160)]
 
 
 @given(
-    st.lists(st.tuples(st.integers(0, len(POOL) - 1), st.booleans()), max_size=150), st.binary(min_size=32, max_size=32)
+    st.lists(st.tuples(st.integers(0, len(VALID_SIGNATURES) - 1), st.booleans()), max_size=150),
+    st.binary(min_size=32, max_size=32),
 )
 @settings(max_examples=examples(60), deadline=None)
 def test_batch_finds_exactly_the_bad_signatures(kernel: str, picks: list[tuple[int, bool]], seed: bytes) -> None:
-    """The batch has any number of signatures from the pool, possibly repeated, and any of them may be bad."""
-    batch = [POOL[i] if good else with_s(POOL[i], (s_of(POOL[i]) + 1) % ORDER) for i, good in picks]
+    """Each pick is the index of a signature and whether it stays valid. Signatures may be repeated."""
+    batch = [
+        VALID_SIGNATURES[i] if good else with_s(VALID_SIGNATURES[i], (s_of(VALID_SIGNATURES[i]) + 1) % ORDER)
+        for i, good in picks
+    ]
     assert verify_batch(batch, seed) == [good for _, good in picks]
 
 
 @pytest.mark.parametrize("size", [2, 3, 5, 6, 7, 8, 9, 63, 64, 65, CHUNK - 1, CHUNK, CHUNK + 1, 1000, 2 * CHUNK + 1])
 def test_batch_finds_one_bad_signature_at_any_position(kernel: str, size: int) -> None:
     rng = random.Random(size)
-    batch = [POOL[rng.randrange(len(POOL))] for _ in range(size)]
+    batch = [VALID_SIGNATURES[rng.randrange(len(VALID_SIGNATURES))] for _ in range(size)]
     for threads, bad in ((0, None), (1, 0), (2, size - 1), (3, rng.randrange(size))):
         expected = [i != bad for i in range(size)]
-        trial = [signed if good else with_s(signed, 0) for signed, good in zip(batch, expected, strict=True)]
-        assert verify_batch(trial, threads=threads) == expected
+        tampered = [signed if good else with_s(signed, 0) for signed, good in zip(batch, expected, strict=True)]
+        assert verify_batch(tampered, threads=threads) == expected
 
 
 @pytest.mark.parametrize("share", [0.01, 0.1, 0.5, 0.9, 1.0])
 def test_batch_finds_many_bad_signatures(kernel: str, share: float) -> None:
     rng = random.Random(share)
     good = [rng.random() > share for _ in range(1200)]
-    batch = [POOL[i % len(POOL)] for i in range(len(good))]
-    trial = [signed if valid else damaged(rng, signed) for signed, valid in zip(batch, good, strict=True)]
-    assert verify_batch(trial) == good
+    batch = [VALID_SIGNATURES[i % len(VALID_SIGNATURES)] for i in range(len(good))]
+    tampered = [signed if valid else flip_one_bit(rng, signed) for signed, valid in zip(batch, good, strict=True)]
+    assert verify_batch(tampered) == good
 
 
 def test_merging_repeated_keys_keeps_senders_apart(kernel: str) -> None:
-    """Few senders with many transfers each, one of them bad: folding terms must not mix up the senders."""
+    """The batch merges the terms of equal keys. Only the signature that gets another sender's key must fail."""
     rng = random.Random("senders")
     seeds = [rng.randbytes(32) for _ in range(7)]
     batch = [sign(rng, rng.randbytes(40), rng.choice(seeds)) for _ in range(700)]
@@ -325,14 +332,14 @@ def test_keys_that_collide_in_the_table_are_verified_correctly(kernel: str) -> N
         candidate = word + bytes(8) + word + rng.randbytes(7) + bytes([len(keys)])  # word ^ word is 0 for all
         if ed25519.decompress(candidate) is not None:
             keys.append(candidate)
-    batch = [Signed(key, b"", EDGE_POINTS[2] + bytes(32)) for key in keys]
-    batch += [signed for pair in zip(POOL[:40], batch, strict=True) for signed in pair]
+    batch = [SignedMessage(key, b"", EDGE_POINTS[2] + bytes(32)) for key in keys]
+    batch += [signed for pair in zip(VALID_SIGNATURES[:40], batch, strict=True) for signed in pair]
     assert verify_batch(batch) == [reference.verify(*signed) for signed in batch]
 
 
 def test_errors_that_cancel_under_equal_weights_are_found(kernel: str) -> None:
     """S + 1 in one signature and S - 1 in another leave the unweighted sum of all equations unchanged."""
-    batch = POOL[:64]
+    batch = VALID_SIGNATURES[:64]
     batch = [with_s(batch[0], s_of(batch[0]) + 1), with_s(batch[1], s_of(batch[1]) - 1), *batch[2:]]
     total = ed25519.IDENTITY
     for signed in batch:
@@ -347,7 +354,7 @@ def test_errors_that_cancel_under_equal_weights_are_found(kernel: str) -> None:
         assert verify_batch(batch) == [False, False, *[True] * 62]
 
 
-def weights(seed: bytes, count: int) -> list[int]:
+def batch_weights(seed: bytes, count: int) -> list[int]:
     """Returns the weights of a chunk that begins with signature 0, as docs/signatures.md defines them."""
     drawn = b"".join(sha512(seed + bytes(8) + i.to_bytes(8, "little")).digest() for i in range(-(-count // 4)))
     return [int.from_bytes(drawn[16 * i : 16 * i + 16], "little") for i in range(count)]
@@ -356,14 +363,16 @@ def weights(seed: bytes, count: int) -> list[int]:
 def test_errors_cancel_only_under_the_seed_they_were_made_for(kernel: str) -> None:
     """An attacker who knows the weights can make two errors cancel. That is why they come from a random seed."""
     seed, other = bytes(range(32)), bytes(range(1, 33))
-    first, second = weights(seed, 64)[:2]
+    first, second = batch_weights(seed, 64)[:2]
     error = 12345
     batch = [
-        with_s(POOL[0], (s_of(POOL[0]) + error * pow(first, -1, ORDER)) % ORDER),
-        with_s(POOL[1], (s_of(POOL[1]) - error * pow(second, -1, ORDER)) % ORDER),
-        *POOL[2:64],
+        with_s(VALID_SIGNATURES[0], (s_of(VALID_SIGNATURES[0]) + error * pow(first, -1, ORDER)) % ORDER),
+        with_s(VALID_SIGNATURES[1], (s_of(VALID_SIGNATURES[1]) - error * pow(second, -1, ORDER)) % ORDER),
+        *VALID_SIGNATURES[2:64],
     ]
-    assert verify_batch(batch, seed) == [True] * 64, "these weights are not those that were expected"
+    assert verify_batch(batch, seed) == [True] * 64, (
+        "the errors must cancel, or else the core's weights differ from the documented ones"
+    )
     assert verify_batch(batch, other) == [False, False, *[True] * 62]
     assert verify_batch(batch) == [False, False, *[True] * 62]
 
@@ -376,18 +385,18 @@ def test_entropy_is_requested_once_per_batch(kernel: str) -> None:
         return bytes([len(requested)]) * count
 
     for _ in range(3):
-        assert verify_batch(POOL, source) == [True] * len(POOL)
+        assert verify_batch(VALID_SIGNATURES, source) == [True] * len(VALID_SIGNATURES)
     assert requested == [32, 32, 32]
 
 
 def test_batches_from_several_python_threads_are_independent(kernel: str) -> None:
     """Batches from several threads at once, each on several threads of its own."""
-    batches = [[POOL[(i * j) % len(POOL)] for j in range(600)] for i in range(1, 7)]
+    batches = [[VALID_SIGNATURES[(i * j) % len(VALID_SIGNATURES)] for j in range(600)] for i in range(1, 7)]
     for i, batch in enumerate(batches):
         batch[i] = with_s(batch[i], 5)
     with ThreadPoolExecutor(6) as pool:
-        for i, answers in enumerate(pool.map(lambda batch: verify_batch(batch, threads=3), batches)):
-            assert answers == [j != i for j in range(600)]
+        for i, verdicts in enumerate(pool.map(lambda batch: verify_batch(batch, threads=3), batches)):
+            assert verdicts == [j != i for j in range(600)]
 
 
 def test_long_and_unequal_messages_are_verified_correctly(kernel: str) -> None:
@@ -424,7 +433,7 @@ def test_bad_arguments_raise_a_clear_value_error(call: Callable[[], object], mes
 
 
 def test_bytes_like_arguments_are_accepted(kernel: str) -> None:
-    public_key, message, signature = POOL[9]
+    public_key, message, signature = VALID_SIGNATURES[9]
     assert native.verify(bytearray(public_key), memoryview(message), bytearray(signature))
     batch = ([memoryview(public_key)] * 20, [bytearray(message)] * 20, [memoryview(signature)] * 20)
     assert native.verify_batch(*batch) == [True] * 20

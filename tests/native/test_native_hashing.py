@@ -19,7 +19,7 @@ from .vectors import BITCOIN_BLOCKS, BLOCK_100000_TXIDS, SHA256_EXAMPLES, Bitcoi
 EDGE_LENGTHS = sorted({64 * blocks + edge for blocks in range(9) for edge in (0, 1, 8, 31, 32, 54, 55, 56, 57, 63)})
 
 
-def some_bytes(size: int) -> bytes:
+def random_bytes(size: int) -> bytes:
     return random.Random(size).randbytes(size)
 
 
@@ -40,7 +40,7 @@ def test_merkle_root_matches_a_bitcoin_block(kernel: str) -> None:
 
 def test_sha256d_matches_the_reference_at_padding_boundaries(kernel: str) -> None:
     for size in EDGE_LENGTHS:
-        data = some_bytes(size)
+        data = random_bytes(size)
         assert native.sha256d(data) == reference.sha256d(data), size
 
 
@@ -64,7 +64,7 @@ def test_sha256d_many_matches_the_reference(kernel: str, messages: list[bytes]) 
 
 
 def test_sha256d_many_mixes_lengths_in_any_order(kernel: str) -> None:
-    messages = [some_bytes(size) for size in EDGE_LENGTHS * 2]
+    messages = [random_bytes(size) for size in EDGE_LENGTHS * 2]
     random.Random(1).shuffle(messages)
     offsets = [7]  # the first message need not begin at 0, nor the last end with the buffer
     for message in messages:
@@ -79,14 +79,14 @@ def test_empty_batches_give_empty_output(kernel: str) -> None:
 
 
 @given(st.integers(1, 200), st.integers(0, 40), st.randoms(use_true_random=False))
-def test_sha256d_records_matches_the_reference(kernel: str, size: int, count: int, source: random.Random) -> None:
-    buffer = source.randbytes(size * count)
+def test_sha256d_records_matches_the_reference(kernel: str, size: int, count: int, rng: random.Random) -> None:
+    buffer = rng.randbytes(size * count)
     assert native.sha256d_records(buffer, size) == reference.sha256d_records(buffer, size)
 
 
 @pytest.mark.parametrize("count", [*range(1, 70), 127, 128, 129, 255, 256, 257, 300, 511, 640, 1000, 2049, 4113])
 def test_merkle_root_matches_the_reference(kernel: str, count: int) -> None:
-    leaves = some_bytes(32 * count)
+    leaves = random_bytes(32 * count)
     assert native.merkle_root_checked(leaves) == reference.merkle_root_checked(leaves)
     assert native.merkle_root_checked(leaves)[1] is False
     assert native.merkle_root(leaves) == native.merkle_root_checked(leaves)[0]
@@ -101,26 +101,38 @@ def test_merkle_mutation_flag_matches_the_reference(kernel: str, leaves: list[by
 
 @pytest.mark.parametrize("count", [48, 256, 257, 600, 777])
 def test_equal_siblings_are_flagged_at_every_height(kernel: str, count: int) -> None:
-    """The equal subtrees are either among those that lanes compute whole, or among the remaining nodes."""
-    source = random.Random(count)
+    """One subtree is copied over its sibling: the first, a random and the last pair of each height.
+
+    That covers the subtrees that SIMD lanes compute whole, and the remaining nodes.
+    """
+    rng = random.Random(count)
     for height in range((count // 2).bit_length()):
         width = 32 << height
-        leaves = bytearray(source.randbytes(32 * count))
-        for first in {0, source.randrange(len(leaves) // (2 * width)), len(leaves) // (2 * width) - 1}:
+        leaves = bytearray(rng.randbytes(32 * count))
+        for first in {0, rng.randrange(len(leaves) // (2 * width)), len(leaves) // (2 * width) - 1}:
             at = 2 * width * first
             changed = leaves[: at + width] + leaves[at : at + width] + leaves[at + 2 * width :]
             assert native.merkle_root_checked(changed) == reference.merkle_root_checked(changed)
             assert native.merkle_root_checked(changed)[1] is True
 
 
-@pytest.mark.parametrize("same", range(4, 32, 4))
-def test_partly_equal_siblings_are_not_a_mutation(kernel: str, same: int) -> None:
-    source = random.Random(same)
-    for left, right in (((0, same), (same, 32)), ((32 - same, 32), (0, 32 - same))):
-        leaves = bytearray(source.randbytes(32 * 300))
+@pytest.mark.parametrize("equal_bytes", range(4, 32, 4))
+def test_partly_equal_siblings_are_not_a_mutation(kernel: str, equal_bytes: int) -> None:
+    """Siblings share their first or their last bytes, so a comparison of only some words would flag them."""
+    rng = random.Random(equal_bytes)
+    for equal_range, different_range in (
+        ((0, equal_bytes), (equal_bytes, 32)),
+        ((32 - equal_bytes, 32), (0, 32 - equal_bytes)),
+    ):
+        leaves = bytearray(rng.randbytes(32 * 300))
         for first in range(0, len(leaves), 64):
-            leaves[first + 32 + left[0] : first + 32 + left[1]] = leaves[first + left[0] : first + left[1]]
-            assert leaves[first + right[0] : first + right[1]] != leaves[first + 32 + right[0] : first + 32 + right[1]]
+            leaves[first + 32 + equal_range[0] : first + 32 + equal_range[1]] = leaves[
+                first + equal_range[0] : first + equal_range[1]
+            ]
+            assert (
+                leaves[first + different_range[0] : first + different_range[1]]
+                != leaves[first + 32 + different_range[0] : first + 32 + different_range[1]]
+            )
         assert native.merkle_root_checked(leaves) == (reference.merkle_root(leaves), False)
 
 

@@ -32,7 +32,7 @@ TAG = re.compile(r"\b(?:struct|enum) \w+")
 NAME = re.compile(r"(?<![\w.>])[A-Za-z_]\w*")
 
 
-def reach(graph: Graph, begin: Iterable[str]) -> set[str]:
+def transitive_closure(graph: Graph, begin: Iterable[str]) -> set[str]:
     """Returns the files of `begin` and all their transitive dependencies."""
     seen: set[str] = set()
     queue = list(begin)
@@ -53,7 +53,7 @@ def find_cycle(graph: Graph) -> list[str]:
     return []
 
 
-class Core:
+class SourceTree:
     """What the files under a folder include, declare, define and use."""
 
     def __init__(self, root: Path) -> None:
@@ -87,7 +87,9 @@ class Core:
         return definers
 
     def _used_files(self, file: str) -> set[str]:
-        bodies = (PUBLIC_LINE.sub(" ", TAG.sub("tag", self.code[part])) for part in reach(self.includes, [file]))
+        bodies = (
+            PUBLIC_LINE.sub(" ", TAG.sub("tag", self.code[part])) for part in transitive_closure(self.includes, [file])
+        )
         names = {name for body in bodies for name in NAME.findall(body)}
         return {definer for name in names & self.definers.keys() for definer in self.definers[name]} - {file}
 
@@ -96,38 +98,40 @@ class Core:
         wrong = []
         for header in self.declared.keys() - {PUBLIC_HEADER}:
             own = {file for name in self.declared[header] for file in self.definers[name]}
-            between = reach(self.uses, own) - own
-            wrong += [f"{header}, around {file}" for file in sorted(between) if reach(self.uses, [file]) & own]
+            between = transitive_closure(self.uses, own) - own
+            wrong += [
+                f"{header}, around {file}" for file in sorted(between) if transitive_closure(self.uses, [file]) & own
+            ]
         return sorted(wrong)
 
 
 @pytest.fixture(scope="module")
-def core() -> Core:
-    return Core(CSRC)
+def core() -> SourceTree:
+    return SourceTree(CSRC)
 
 
-def test_includes_have_no_cycle(core: Core) -> None:
+def test_includes_have_no_cycle(core: SourceTree) -> None:
     assert find_cycle(core.includes) == []
 
 
-def test_file_dependencies_have_no_cycle(core: Core) -> None:
+def test_file_dependencies_have_no_cycle(core: SourceTree) -> None:
     assert find_cycle(core.uses) == []
 
 
-def test_header_declares_names_of_only_one_layer(core: Core) -> None:
+def test_header_declares_names_of_only_one_layer(core: SourceTree) -> None:
     assert core.headers_of_several_layers() == []
 
 
-def test_public_name_is_declared_in_a_header_and_defined_once(core: Core) -> None:
+def test_public_name_is_declared_in_a_header_and_defined_once(core: SourceTree) -> None:
     assert {name: files for name, files in core.definers.items() if len(files) != 1} == {}
     for file in core.sources:
         assert {*FUNCTION.findall(core.code[file])} <= core.definers.keys(), file
 
 
-def write_core(root: Path, files: dict[str, str]) -> Core:
+def write_core(root: Path, files: dict[str, str]) -> SourceTree:
     for name, code in files.items():
         (root / name).write_text(code, "utf-8")
-    return Core(root)
+    return SourceTree(root)
 
 
 def test_checker_finds_an_include_cycle(tmp_path: Path) -> None:

@@ -45,7 +45,7 @@ def test_sort_records_handles_any_length_and_order(count: int, order: str) -> No
 
 @pytest.mark.parametrize("backend", [native, reference])
 @pytest.mark.parametrize(
-    ("data", "size", "line"),
+    ("data", "size", "message"),
     [
         (bytes(7), 2, "a part of 7 bytes is not records of 2 bytes each"),
         (b"", 0, "size 0 is not within"),
@@ -53,27 +53,28 @@ def test_sort_records_handles_any_length_and_order(count: int, order: str) -> No
         ("text", 1, "a part must be bytes, not str"),
     ],
 )
-def test_sort_records_refuses_invalid_arguments(backend: ModuleType, data: bytes, size: int, line: str) -> None:
-    with pytest.raises(ValueError, match=line):
+def test_sort_records_refuses_invalid_arguments(backend: ModuleType, data: bytes, size: int, message: str) -> None:
+    with pytest.raises(ValueError, match=message):
         backend.sort_records([data], size)
 
 
 @given(st.lists(st.sampled_from([b"aa", b"ab", b"b\0"]), max_size=60).map(sorted), st.integers(1, 5))
-def test_runs_share_a_key_and_respect_the_length_limit(keys: list[bytes], longest: int) -> None:
+def test_runs_share_a_key_and_respect_the_length_limit(keys: list[bytes], max_length: int) -> None:
+    """`record_runs` splits sorted records into runs with equal keys. Here a record has 3 bytes, and its key has 2."""
     data = b"".join([key + bytes((number,)) for number, key in enumerate(keys)])
-    starts = native.record_runs(data, 3, 2, longest)
-    assert starts == reference.record_runs(data, 3, 2, longest)
+    starts = native.record_runs(data, 3, 2, max_length)
+    assert starts == reference.record_runs(data, 3, 2, max_length)
     runs = [keys[start:end] for start, end in pairwise((*starts, len(keys)))]
     assert [key for run in runs for key in run] == keys
-    assert all(len(set(run)) == 1 and len(run) <= longest for run in runs)
-    assert all(left[0] != right[0] or len(left) == longest for left, right in pairwise(runs))
+    assert all(len(set(run)) == 1 and len(run) <= max_length for run in runs)
+    assert all(left[0] != right[0] or len(left) == max_length for left, right in pairwise(runs))
 
 
 @given(st.binary(max_size=600), st.integers(1, 12), st.data())
 def test_record_fields_extracts_the_slices(data: bytes, size: int, draw: st.DataObject) -> None:
     data = data[: len(data) // size * size]
-    places = st.tuples(st.integers(0, size), st.integers(0, size)).map(sorted)
-    fields = draw.draw(st.lists(places, max_size=4))
+    ranges = st.tuples(st.integers(0, size), st.integers(0, size)).map(sorted)
+    fields = draw.draw(st.lists(ranges, max_size=4))
     records = [data[at : at + size] for at in range(0, len(data), size)]
     expected = b"".join([record[begin:end] for record in records for begin, end in fields])
     assert native.record_fields(data, size, *map(tuple, fields)) == expected
@@ -82,7 +83,7 @@ def test_record_fields_extracts_the_slices(data: bytes, size: int, draw: st.Data
 
 @pytest.mark.parametrize("backend", [native, reference])
 @pytest.mark.parametrize(
-    ("size", "field", "line"),
+    ("size", "field", "message"),
     [
         (4, (0, 1), "buffer must be a multiple of 4 bytes, not 6"),
         (3, (0, 4), "the end of a field 4 is not within 0 to 3"),
@@ -90,33 +91,38 @@ def test_record_fields_extracts_the_slices(data: bytes, size: int, draw: st.Data
         (3, (-1, 1), "the start of a field -1 is not within 0 to 1"),
     ],
 )
-def test_fields_outside_a_record_are_refused(backend: ModuleType, size: int, field: tuple[int, int], line: str) -> None:
-    with pytest.raises(ValueError, match=line):
+def test_fields_outside_a_record_are_refused(
+    backend: ModuleType, size: int, field: tuple[int, int], message: str
+) -> None:
+    with pytest.raises(ValueError, match=message):
         backend.record_fields(bytes(6), size, field)
 
 
 @given(st.lists(st.one_of(st.integers(-3, 3), st.integers(-(2**63), 2**63 - 1)), max_size=60), st.integers(0, 2))
-def test_filled_slots_are_reachable_by_linear_probing(hashes: list[int], room: int) -> None:
-    size = 1 << len(hashes).bit_length() + room
+def test_filled_slots_are_reachable_by_linear_probing(hashes: list[int], extra_doublings: int) -> None:
+    """`filled_slots` builds a hash table. A slot holds the number of an item, from 1 on, or 0 if it is empty."""
+    size = 1 << len(hashes).bit_length() + extra_doublings
     slots = native.filled_slots(array("q", hashes), size)
     assert slots == reference.filled_slots(array("q", hashes), size)
     assert sorted(filter(None, slots)) == list(range(1, len(hashes) + 1))
     for number, item in enumerate(hashes, 1):
-        place = slots.index(number)
-        assert all(slots[(item + step) % size] for step in range((place - item) % size))
+        slot = slots.index(number)
+        assert all(slots[(item + step) % size] for step in range((slot - item) % size))
 
 
 @pytest.mark.parametrize("backend", [native, reference])
 @pytest.mark.parametrize(
-    ("hashes", "size", "line"),
+    ("hashes", "size", "message"),
     [
         (array("q", [1, 2]), 2, "size 2 is not within 3"),
         (array("q", [1, 2]), 6, "size 6 is not a power of two"),
         (array("I", [1, 2]), 4, "hashes must be an array"),
     ],
 )
-def test_tables_without_room_are_refused(backend: ModuleType, hashes: array[int], size: int, line: str) -> None:
-    with pytest.raises(ValueError, match=line):
+def test_filled_slots_refuses_invalid_sizes_and_hashes(
+    backend: ModuleType, hashes: array[int], size: int, message: str
+) -> None:
+    with pytest.raises(ValueError, match=message):
         backend.filled_slots(hashes, size)
 
 
@@ -124,7 +130,8 @@ pairs = st.lists(st.tuples(st.integers(0, 3), st.integers(0, 3)), max_size=30)
 
 
 @given(pairs, st.sampled_from([0, 1, 2**32, 2**63]))
-def test_touches_name_senders_and_recipients(pairs: list[tuple[int, int]], first: int) -> None:
+def test_touches_has_a_record_for_each_sender_and_recipient(pairs: list[tuple[int, int]], first: int) -> None:
+    """A touch is a record of the history index: an account's key and the number of a transaction that involves it."""
     keys = [bytes((number,)) * 32 for number in range(4)]
     senders, recipients = [sender for sender, _ in pairs], [recipient for _, recipient in pairs]
     expected = [
@@ -138,7 +145,7 @@ def test_touches_name_senders_and_recipients(pairs: list[tuple[int, int]], first
 
 @pytest.mark.parametrize("backend", [native, reference])
 @pytest.mark.parametrize(
-    ("keys", "senders", "recipients", "first", "line"),
+    ("keys", "senders", "recipients", "first", "message"),
     [
         (bytes(33), [0], [0], 0, "buffer must be a multiple of 32 bytes, not 33"),
         (bytes(32), [0], [], 0, "as many senders as recipients, not 1 and 0"),
@@ -148,17 +155,17 @@ def test_touches_name_senders_and_recipients(pairs: list[tuple[int, int]], first
         (bytes(32), [0], [0], 2**64 - 1, "first 18446744073709551615 is not within"),
     ],
 )
-def test_touches_of_unknown_keys_are_refused(
-    backend: ModuleType, keys: bytes, senders: list[int], recipients: list[int], first: int, line: str
+def test_touches_refuses_invalid_arguments(
+    backend: ModuleType, keys: bytes, senders: list[int], recipients: list[int], first: int, message: str
 ) -> None:
-    with pytest.raises(ValueError, match=line):
+    with pytest.raises(ValueError, match=message):
         backend.touches(keys, senders, recipients, first)
 
 
 @pytest.mark.parametrize("backend", [native, reference])
-@pytest.mark.parametrize(("key", "longest", "line"), [(0, 1, "key 0"), (4, 1, "key 4"), (1, 0, "longest 0")])
+@pytest.mark.parametrize(("key", "max_length", "message"), [(0, 1, "key 0"), (4, 1, "key 4"), (1, 0, "longest 0")])
 def test_record_runs_refuses_invalid_key_sizes_and_limits(
-    backend: ModuleType, key: int, longest: int, line: str
+    backend: ModuleType, key: int, max_length: int, message: str
 ) -> None:
-    with pytest.raises(ValueError, match=line):
-        backend.record_runs(bytes(6), 3, key, longest)
+    with pytest.raises(ValueError, match=message):
+        backend.record_runs(bytes(6), 3, key, max_length)

@@ -1,4 +1,8 @@
-"""The nonce search, kernel by kernel: real blocks found again, exact targets, range edges, the stop flag."""
+"""Tests of the nonce search on each kernel: real blocks, exact targets, the edges of ranges, and the stop flag.
+
+A search takes a header, a target, the first nonce and the number of nonces. It returns what it found, and the number of
+hashes that it tried.
+"""
 
 from __future__ import annotations
 
@@ -20,28 +24,31 @@ from .vectors import BITCOIN_BLOCKS, BitcoinBlock
 NONCES = 2**32
 LONG_RANGES = 8
 LONG_RANGE = -(-(2**20) // (LONG_RANGES * len(SHA256_KERNELS)))  # so that all kernels together try 2^20 nonces
-EVERY = 2**256 - 1  # the target that any hash meets
+MAX_TARGET = 2**256 - 1  # the target that any hash meets
 HEADER = BITCOIN_BLOCKS[0].header
 
 headers = st.binary(min_size=80, max_size=80)
 # All sizes of target: from nearly every hash down to one in about 2^12, and none.
 targets = st.one_of(
-    st.integers(0, EVERY),
-    st.builds(lambda bits, low: (1 << bits) | low % (1 << bits), st.integers(244, 255), st.integers(0, EVERY)),
+    st.integers(0, MAX_TARGET),
+    st.builds(lambda bits, low: (1 << bits) | low % (1 << bits), st.integers(244, 255), st.integers(0, MAX_TARGET)),
 )
 
 
-def hash_number(header: bytes, nonce: int) -> int:
+def hash_as_int(header: bytes, nonce: int) -> int:
     return int.from_bytes(reference.sha256d(header[:76] + nonce.to_bytes(4, "little")), "little")
 
 
 @pytest.mark.parametrize("block", BITCOIN_BLOCKS, ids=lambda block: f"block-{block.height}")
-@pytest.mark.parametrize("before", [0, 1, 15, 16, 17, 1000])
-def test_search_finds_the_nonces_of_bitcoin_blocks(kernel: str, block: BitcoinBlock, before: int) -> None:
-    start = block.nonce - before
-    assert native.search(block.header, block.target, start, before + 500) == (block.nonce, before + 1)
-    assert native.search_all(block.header, block.target, start, before + 500) == ([block.nonce], before + 500)
-    assert native.search(block.header, block.target, start, before) == (None, before)
+@pytest.mark.parametrize("nonces_before", [0, 1, 15, 16, 17, 1000])
+def test_search_finds_the_nonces_of_bitcoin_blocks(kernel: str, block: BitcoinBlock, nonces_before: int) -> None:
+    start = block.nonce - nonces_before
+    assert native.search(block.header, block.target, start, nonces_before + 500) == (block.nonce, nonces_before + 1)
+    assert native.search_all(block.header, block.target, start, nonces_before + 500) == (
+        [block.nonce],
+        nonces_before + 500,
+    )
+    assert native.search(block.header, block.target, start, nonces_before) == (None, nonces_before)
 
 
 @given(headers, targets, st.integers(0, NONCES - 1), st.integers(0, 300))
@@ -57,17 +64,17 @@ def test_target_comparison_is_exact_to_the_last_bit(
 ) -> None:
     """A nonce is a hit if the target equals its hash, and is not a hit if the target is one less."""
     nonce = start + data.draw(st.integers(0, count - 1))
-    target = hash_number(header, nonce)
+    target = hash_as_int(header, nonce)
     assert nonce in native.search_all(header, target, start, count)[0]
     assert nonce not in native.search_all(header, target - 1, start, count)[0]
 
 
 def test_target_comparison_uses_all_eight_words(kernel: str) -> None:
     """Around the hash of one nonce, each of the eight words of the target is raised and lowered by one."""
-    number = hash_number(HEADER, 5)
+    number = hash_as_int(HEADER, 5)
     for word in range(8):
         step = 1 << 32 * word
-        assert native.search(HEADER, min(number + step, EVERY), 5, 1) == (5, 1)
+        assert native.search(HEADER, min(number + step, MAX_TARGET), 5, 1) == (5, 1)
         assert native.search(HEADER, max(number - step, 0), 5, 1) == (None, 1)
 
 
@@ -75,13 +82,13 @@ def test_target_comparison_uses_all_eight_words(kernel: str) -> None:
 def test_short_ranges_are_exact_at_both_ends_of_the_nonces(kernel: str, count: int) -> None:
     for start in (0, 1, 16, NONCES - count):
         expected = (start, 1) if count else (None, 0)
-        assert native.search(HEADER, EVERY, start, count) == expected
-        assert native.search_all(HEADER, EVERY, start, count) == ([*range(start, start + count)], count)
+        assert native.search(HEADER, MAX_TARGET, start, count) == expected
+        assert native.search_all(HEADER, MAX_TARGET, start, count) == ([*range(start, start + count)], count)
         assert native.search(HEADER, 0, start, count) == (None, count)
 
 
 def test_search_ignores_the_nonce_in_the_header(kernel: str) -> None:
-    target = EVERY >> 3
+    target = MAX_TARGET >> 3
     expected = reference.search_all(HEADER, target, 0, 100)
     assert native.search_all(HEADER[:76] + b"\xff\xff\xff\xff", target, 0, 100) == expected
 
@@ -89,17 +96,17 @@ def test_search_ignores_the_nonce_in_the_header(kernel: str) -> None:
 def test_search_all_returns_every_hit_in_order(kernel: str) -> None:
     """There are more hits than one call of the core returns."""
     count = 20_000
-    expected = [nonce for nonce in range(count) if hash_number(HEADER, nonce) <= EVERY // 2]
-    assert native.search_all(HEADER, EVERY // 2, 0, count) == (expected, count)
+    expected = [nonce for nonce in range(count) if hash_as_int(HEADER, nonce) <= MAX_TARGET // 2]
+    assert native.search_all(HEADER, MAX_TARGET // 2, 0, count) == (expected, count)
 
 
 @cache
 def hits_of_a_long_range(seed: int) -> tuple[bytes, int, int, list[int]]:
     """A random header, a target, the start of a range, and its hits by hashlib; computed once for all kernels."""
-    source = random.Random(seed)
-    header, start = source.randbytes(80), source.randrange(NONCES - LONG_RANGE)
-    target = EVERY >> source.randrange(6, 14)
-    hits = [nonce for nonce in range(start, start + LONG_RANGE) if hash_number(header, nonce) <= target]
+    rng = random.Random(seed)
+    header, start = rng.randbytes(80), rng.randrange(NONCES - LONG_RANGE)
+    target = MAX_TARGET >> rng.randrange(6, 14)
+    hits = [nonce for nonce in range(start, start + LONG_RANGE) if hash_as_int(header, nonce) <= target]
     return header, target, start, hits
 
 
@@ -135,7 +142,7 @@ def test_rolling_search_finds_the_correct_version_and_nonce(kernel: str) -> None
 def test_rolling_search_counts_hashes_in_whole_nonces(kernel: str) -> None:
     stop = StopFlag()
     stop.set()
-    assert native.search_rolling(HEADER, [1, 2], EVERY, 0, NONCES, stop) == (None, 0)
+    assert native.search_rolling(HEADER, [1, 2], MAX_TARGET, 0, NONCES, stop) == (None, 0)
     stop.clear()
     assert native.search_rolling(HEADER, [1, 2], 0, 0, 5000, stop) == (None, 10_000)
 
@@ -144,11 +151,11 @@ def test_stop_flag_ends_a_search_before_it_starts(kernel: str) -> None:
     stop = StopFlag()
     stop.set()
     assert stop.is_set()
-    assert native.search(HEADER, EVERY, 0, NONCES, stop) == (None, 0)
-    assert native.search_all(HEADER, EVERY, 0, NONCES, stop) == ([], 0)
+    assert native.search(HEADER, MAX_TARGET, 0, NONCES, stop) == (None, 0)
+    assert native.search_all(HEADER, MAX_TARGET, 0, NONCES, stop) == ([], 0)
     stop.clear()
     assert not stop.is_set()
-    assert native.search(HEADER, EVERY, 0, NONCES, stop) == (0, 1)
+    assert native.search(HEADER, MAX_TARGET, 0, NONCES, stop) == (0, 1)
 
 
 def test_running_search_is_stopped_from_another_thread(kernel: str) -> None:

@@ -19,7 +19,9 @@ SIPHASH_VECTORS = {  # the paper's appendix A, and the first ones of the authors
     bytes(range(8)): 0x93F5F5799A932462,
     bytes(range(15)): 0xA129CA6149BE45E5,
 }
-BOTH = pytest.mark.parametrize("backend", [pytest.param(native, id="native"), pytest.param(reference, id="reference")])
+both_backends = pytest.mark.parametrize(
+    "backend", [pytest.param(native, id="native"), pytest.param(reference, id="reference")]
+)
 
 
 def txids(count: int, start: int = 0) -> bytes:
@@ -37,8 +39,9 @@ def test_short_ids_match_the_reference(key: bytes, hashes: list[bytes]) -> None:
     assert native.short_ids(key, joined) == reference.short_ids(key, joined)
 
 
-@BOTH
+@both_backends
 def test_short_ids_match_their_txids(backend: ModuleType) -> None:
+    """The result has the index in the pool for each short id, or -1 if no txid matches."""
     pool = txids(300)
     wanted = backend.short_ids(KEY, txids(40, 280))
     assert backend.match_short_ids(wanted, KEY, bytearray(pool)) == [*range(280, 300), *[-1] * 20]
@@ -46,11 +49,14 @@ def test_short_ids_match_their_txids(backend: ModuleType) -> None:
     assert backend.match_short_ids(wanted, KEY, b"") == [-1] * 40
 
 
-@BOTH
+@both_backends
 def test_colliding_short_ids_do_not_match(backend: ModuleType) -> None:
+    """A short id that matches two different txids gives -2. Two equal short ids in a block give None."""
     pool = txids(5)
     ids = backend.short_ids(KEY, pool)
-    assert backend.match_short_ids(ids, KEY, pool + pool[:32]) == [0, 1, 2, 3, 4], "the same txid again is no collision"
+    assert backend.match_short_ids(ids, KEY, pool + pool[:32]) == [0, 1, 2, 3, 4], (
+        "a repeated txid must not count as a collision"
+    )
     colliding = [number.to_bytes(32, "big") for number in (17_209, 27_193_522)]
     (short_id,) = {backend.short_ids(KEY, txid) for txid in colliding}
     assert backend.match_short_ids(short_id + ids, KEY, b"".join(colliding) + pool) == [-2, 2, 3, 4, 5, 6]

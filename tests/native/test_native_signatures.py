@@ -18,14 +18,14 @@ from tests.support.examples import examples
 from .vectors import RFC_8032, SMALL_ORDER_ENCODINGS, ZIP_215_MESSAGE
 
 BACKENDS = [pytest.param(native, id="native"), pytest.param(reference, id="reference")]
-PAIRS = list(itertools.product(SMALL_ORDER_ENCODINGS, repeat=2))
+SMALL_ORDER_PAIRS = list(itertools.product(SMALL_ORDER_ENCODINGS, repeat=2))
 ORDER = 2**252 + 27742317777372353535851937790883648493
 TORSION = SMALL_ORDER_ENCODINGS[6]  # a point of order 8
 
 seeds = st.binary(min_size=32, max_size=32)
 
 
-def signed(seed: bytes, message: bytes) -> tuple[bytes, bytes]:
+def sign(seed: bytes, message: bytes) -> tuple[bytes, bytes]:
     public_key, secret_key = crypto_sign_seed_keypair(seed)
     return public_key, crypto_sign(message, secret_key)[:64]
 
@@ -47,12 +47,14 @@ def test_rfc_8032_vectors_are_valid_only_for_their_message(backend: ModuleType) 
 @pytest.mark.parametrize("backend", BACKENDS)
 def test_small_order_pairs_are_valid_except_under_the_strict_rule(backend: ModuleType) -> None:
     assert len(set(SMALL_ORDER_ENCODINGS)) == 14
-    for public_key, r in PAIRS:
+    for public_key, r in SMALL_ORDER_PAIRS:
         assert backend.verify(public_key, ZIP_215_MESSAGE, r + bytes(32))
         assert not backend.verify_strict(public_key, ZIP_215_MESSAGE, r + bytes(32))
-    keys = [public_key for public_key, _ in PAIRS]
-    signatures = [r + bytes(32) for _, r in PAIRS]
-    assert backend.verify_batch(keys, [ZIP_215_MESSAGE] * len(PAIRS), signatures) == [True] * len(PAIRS)
+    keys = [public_key for public_key, _ in SMALL_ORDER_PAIRS]
+    signatures = [r + bytes(32) for _, r in SMALL_ORDER_PAIRS]
+    assert backend.verify_batch(keys, [ZIP_215_MESSAGE] * len(SMALL_ORDER_PAIRS), signatures) == [True] * len(
+        SMALL_ORDER_PAIRS
+    )
 
 
 @pytest.mark.parametrize("backend", BACKENDS)
@@ -85,7 +87,7 @@ def test_encoding_that_is_not_a_point_is_refused(backend: ModuleType) -> None:
 @given(seeds, st.binary(max_size=100))
 @settings(max_examples=examples(30))
 def test_honest_signatures_are_valid(seed: bytes, message: bytes) -> None:
-    public_key, signature = signed(seed, message)
+    public_key, signature = sign(seed, message)
     assert native.verify_strict(public_key, message, signature)
     assert reference.verify(public_key, message, signature)
     assert native.is_canonical_large_order(public_key)
@@ -94,7 +96,7 @@ def test_honest_signatures_are_valid(seed: bytes, message: bytes) -> None:
 @given(seeds, st.binary(max_size=40), st.integers(0, 8 * 64 - 1))
 @settings(max_examples=examples(50))
 def test_corrupted_signatures_are_invalid(seed: bytes, message: bytes, bit: int) -> None:
-    public_key, signature = signed(seed, message)
+    public_key, signature = sign(seed, message)
     damaged = bytearray(signature)
     damaged[bit // 8] ^= 1 << bit % 8
     assert not native.verify(public_key, message, damaged)

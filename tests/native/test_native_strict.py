@@ -14,10 +14,10 @@ from pychain.native.reference import ed25519
 
 from .ed25519_vectors import EDGE_POINTS, EDGE_SCALARS, TAMING
 from .kernels import ED25519_KERNELS
-from .test_native_ed25519 import TORSION, Signed, mixture, sign, twisted
+from .test_native_ed25519 import TORSION, SignedMessage, random_case, sign, sign_with_torsion
 from .vectors import RFC_8032, SMALL_ORDER_ENCODINGS
 
-MIXED = 4_000
+MIXED_BATCH_SIZE = 4_000
 
 
 @pytest.fixture(scope="module", params=ED25519_KERNELS)
@@ -29,73 +29,73 @@ def kernel(request: pytest.FixtureRequest) -> Iterator[str]:
 
 
 @pytest.fixture
-def libsodium_calls(monkeypatch: pytest.MonkeyPatch) -> list[Signed]:
+def libsodium_calls(monkeypatch: pytest.MonkeyPatch) -> list[SignedMessage]:
     """Records the signatures that libsodium verifies one by one."""
-    found: list[Signed] = []
+    calls: list[SignedMessage] = []
 
     def verify_strict(public_key: bytes, message: bytes, signature: bytes) -> bool:
-        found.append(Signed(public_key, message, signature))
+        calls.append(SignedMessage(public_key, message, signature))
         return _libsodium.verify_strict(public_key, message, signature)
 
     monkeypatch.setattr(signatures, "verify_strict", verify_strict)
-    return found
+    return calls
 
 
-def check(batch: list[Signed], threads: int = 0) -> list[bool]:
+def verify_like_libsodium(batch: list[SignedMessage], threads: int = 0) -> list[bool]:
     """Verifies a batch strictly, asserts that the verdicts equal libsodium's, and returns them."""
-    answers = native.verify_strict_batch(*zip(*batch, strict=True), threads=threads)
-    assert answers == [_libsodium.verify_strict(*signed) for signed in batch]
-    return answers
+    verdicts = native.verify_strict_batch(*zip(*batch, strict=True), threads=threads)
+    assert verdicts == [_libsodium.verify_strict(*signed) for signed in batch]
+    return verdicts
 
 
 def test_published_cases_match_libsodium(kernel: str) -> None:
-    batch = [Signed(*vector) for vector in RFC_8032]
-    batch += [Signed(case.public_key, case.message, case.signature) for case in TAMING]
-    assert check(batch)[: len(RFC_8032)] == [True] * len(RFC_8032)
+    batch = [SignedMessage(*vector) for vector in RFC_8032]
+    batch += [SignedMessage(case.public_key, case.message, case.signature) for case in TAMING]
+    assert verify_like_libsodium(batch)[: len(RFC_8032)] == [True] * len(RFC_8032)
     for copies in (2, 40):
-        check(batch * copies)
+        verify_like_libsodium(batch * copies)
 
 
 def test_small_order_pairs_are_all_refused(kernel: str) -> None:
     """Valid by ZIP-215 with S = 0, and all refused by libsodium."""
     pairs = itertools.product(SMALL_ORDER_ENCODINGS, repeat=2)
-    batch = [Signed(a, b"Zcash", r + bytes(32)) for a, r in pairs]
+    batch = [SignedMessage(a, b"Zcash", r + bytes(32)) for a, r in pairs]
     assert all(native.verify_batch(*zip(*batch, strict=True)))
-    assert not any(check(batch))
+    assert not any(verify_like_libsodium(batch))
 
 
 def test_edge_encodings_match_libsodium(kernel: str) -> None:
     rng = random.Random(1)
     honest = sign(rng, b"edge")
     batch = [
-        Signed(a, b"edge", r + s.to_bytes(32, "little"))
+        SignedMessage(a, b"edge", r + s.to_bytes(32, "little"))
         for a, r in itertools.product((*EDGE_POINTS, honest.public_key), (*EDGE_POINTS, honest.signature[:32]))
         for s in (*EDGE_SCALARS, int.from_bytes(honest.signature[32:], "little"))
     ]
-    assert check(batch).count(True) == 1
+    assert verify_like_libsodium(batch).count(True) == 1, "only the honest key, R and S together may be valid"
 
 
-def test_torsion_components_are_decided_by_libsodium(kernel: str, libsodium_calls: list[Signed]) -> None:
+def test_torsion_components_are_decided_by_libsodium(kernel: str, libsodium_calls: list[SignedMessage]) -> None:
     """libsodium must be called for exactly the signatures that have a torsion component in A or R."""
     rng = random.Random(2)
     pairs = [pair for pair in itertools.product(TORSION, repeat=2) for _ in range(4)]
-    batch = [twisted(rng, rng.randbytes(142), *pair) for pair in pairs]
-    answers = check(batch)
+    batch = [sign_with_torsion(rng, rng.randbytes(142), *pair) for pair in pairs]
+    verdicts = verify_like_libsodium(batch)
     assert libsodium_calls == [
         signed for pair, signed in zip(pairs, batch, strict=True) if not all(map(ed25519.is_identity, pair))
     ]
-    twisted_keys = [
+    torsion_key_verdicts = [
         answer
-        for (a, r), answer in zip(pairs, answers, strict=True)
+        for (a, r), answer in zip(pairs, verdicts, strict=True)
         if not ed25519.is_identity(a) and ed25519.is_identity(r)
     ]
-    assert any(twisted_keys)  # k times the torsion component of A is sometimes zero
-    assert not all(twisted_keys)
+    assert any(torsion_key_verdicts)  # k times the torsion component of A is sometimes zero
+    assert not all(torsion_key_verdicts)
 
 
 @pytest.mark.parametrize("count", [1, 2, 5, 6, 63, 512, 1_300])
 def test_honest_signatures_are_verified_without_libsodium(
-    kernel: str, count: int, libsodium_calls: list[Signed]
+    kernel: str, count: int, libsodium_calls: list[SignedMessage]
 ) -> None:
     rng = random.Random(count)
     seeds = [rng.randbytes(32) for _ in range(max(1, count // 5))]
@@ -107,8 +107,8 @@ def test_honest_signatures_are_verified_without_libsodium(
 
 def test_mixed_batch_matches_libsodium(kernel: str) -> None:
     rng = random.Random(3)
-    answers = check([mixture(rng)[0] for _ in range(MIXED)])
-    assert MIXED // 5 < answers.count(True) < MIXED
+    verdicts = verify_like_libsodium([random_case(rng)[0] for _ in range(MIXED_BATCH_SIZE)])
+    assert MIXED_BATCH_SIZE // 5 < verdicts.count(True) < MIXED_BATCH_SIZE
 
 
 def test_small_batches_match_libsodium(kernel: str) -> None:
@@ -116,14 +116,14 @@ def test_small_batches_match_libsodium(kernel: str) -> None:
     assert native.verify_strict_batch([], [], []) == []
     for count in range(1, 9):
         for _ in range(20):
-            check([mixture(rng)[0] for _ in range(count)])
+            verify_like_libsodium([random_case(rng)[0] for _ in range(count)])
 
 
 def test_fallback_without_the_core_matches_libsodium(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(signatures, "_in_core", lambda: False)
     rng = random.Random(5)
-    batch = [mixture(rng)[0] for _ in range(50)]
-    check(batch)
+    batch = [random_case(rng)[0] for _ in range(50)]
+    verify_like_libsodium(batch)
     for key in (*SMALL_ORDER_ENCODINGS, batch[0].public_key):
         assert native.is_canonical_large_order(key) is reference.is_canonical_large_order(key)
 
@@ -131,8 +131,8 @@ def test_fallback_without_the_core_matches_libsodium(monkeypatch: pytest.MonkeyP
 def test_payable_key_check_matches_the_reference(kernel: str) -> None:
     """Covers all edge encodings, random bytes, and keys with a torsion component, which are payable."""
     rng = random.Random(6)
-    mixed = [twisted(rng, b"", part, ed25519.IDENTITY).public_key for part in TORSION]
+    mixed = [sign_with_torsion(rng, b"", part, ed25519.IDENTITY).public_key for part in TORSION]
     keys = [*EDGE_POINTS, *SMALL_ORDER_ENCODINGS, *mixed, *(rng.randbytes(32) for _ in range(200))]
-    answers = [native.is_canonical_large_order(key) for key in keys]
-    assert answers == [reference.is_canonical_large_order(key) for key in keys]
-    assert len(set(answers)) == 2
+    verdicts = [native.is_canonical_large_order(key) for key in keys]
+    assert verdicts == [reference.is_canonical_large_order(key) for key in keys]
+    assert len(set(verdicts)) == 2

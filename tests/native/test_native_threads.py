@@ -19,11 +19,11 @@ from .vectors import RFC_8032
 pytestmark = pytest.mark.skipif(not native.compiled, reason=native.fallback_reason or "")
 
 COPIES = 120  # copies of five signatures, which is enough for four threads
-CHILD_S = 60
-LISTS = [list(column) * COPIES for column in zip(*RFC_8032, strict=True)]
-BAD = 321
+CHILD_TIMEOUT_S = 60
+BATCH_COLUMNS = [list(column) * COPIES for column in zip(*RFC_8032, strict=True)]
+BAD_INDEX = 321
 
-HELPERS_AND_THEIR_SIGNALS = """
+PRINT_HELPER_SIGNAL_MASKS = """
 import os
 from pathlib import Path
 from pychain import native
@@ -38,10 +38,10 @@ for task in sorted(set(os.listdir("/proc/self/task")) - before):
 
 def verifies_correctly(threads: int) -> bool:
     """Returns True if a batch with one bad signature gets the correct verdicts."""
-    keys, messages, signatures = LISTS
-    signatures = [*signatures[:BAD], bytes(64), *signatures[BAD + 1 :]]
-    answers = native.verify_batch(keys, messages, signatures, threads=threads)
-    return [i for i, valid in enumerate(answers) if not valid] == [BAD]
+    keys, messages, signatures = BATCH_COLUMNS
+    signatures = [*signatures[:BAD_INDEX], bytes(64), *signatures[BAD_INDEX + 1 :]]
+    verdicts = native.verify_batch(keys, messages, signatures, threads=threads)
+    return [i for i, valid in enumerate(verdicts) if not valid] == [BAD_INDEX]
 
 
 def verify_in_child() -> int:
@@ -51,7 +51,7 @@ def verify_in_child() -> int:
     """
     child = os.fork()
     if child == 0:
-        signal.alarm(CHILD_S)
+        signal.alarm(CHILD_TIMEOUT_S)
         os._exit(0 if verifies_correctly(3) else 1)
     return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
 
@@ -67,12 +67,12 @@ def test_forked_child_starts_its_own_helpers() -> None:
 def test_fork_during_a_batch_does_not_hang_the_child() -> None:
     """A child that is forked while other threads verify inherits neither their tasks nor their threads."""
     ended = threading.Event()
-    wrong: list[int] = []
+    failures: list[int] = []
 
     def work() -> None:
         while not ended.is_set():
             if not verifies_correctly(3):
-                wrong.append(1)
+                failures.append(1)
 
     workers = [threading.Thread(target=work) for _ in range(2)]
     for worker in workers:
@@ -82,28 +82,29 @@ def test_fork_during_a_batch_does_not_hang_the_child() -> None:
     for worker in workers:
         worker.join()
     assert codes == [0] * 15
-    assert wrong == []
+    assert failures == []
 
 
 @pytest.mark.parametrize("callers", [1, 2, 7])
 def test_concurrent_callers_share_the_helpers(callers: int) -> None:
-    answers: list[bool] = []
+    verdicts: list[bool] = []
     work = [
-        threading.Thread(target=lambda: answers.extend(verifies_correctly(4) for _ in range(5))) for _ in range(callers)
+        threading.Thread(target=lambda: verdicts.extend(verifies_correctly(4) for _ in range(5)))
+        for _ in range(callers)
     ]
     for thread in work:
         thread.start()
     for thread in work:
         thread.join()
-    assert answers == [True] * 5 * callers
+    assert verdicts == [True] * 5 * callers
 
 
 @pytest.mark.parametrize("threads", [2, 3, 5, 7])
 def test_chunks_cover_every_signature(threads: int) -> None:
     """For any batch size and number of threads, no verdict is left over from an earlier batch."""
-    source = random.Random(threads)
+    rng = random.Random(threads)
     for count in (128 * threads, 128 * threads + 1, 512 * threads - 1, 512 * threads, 512 * threads + 1, 3000):
-        expected = [source.random() < 0.99 for _ in range(count)]
+        expected = [rng.random() < 0.99 for _ in range(count)]
         picks = [i % len(RFC_8032) for i in range(count)]
         keys, messages, signatures = zip(*(RFC_8032[i] for i in picks), strict=True)
         trial = [good if valid else bytes(64) for good, valid in zip(signatures, expected, strict=True)]
@@ -115,15 +116,15 @@ def test_helpers_persist_and_block_all_signals() -> None:
     """Signals must reach the program's own threads, because one of them may be waiting for a signal."""
     root = Path(__file__).resolve().parents[2]
     done = subprocess.run(
-        [sys.executable, "-c", HELPERS_AND_THEIR_SIGNALS],
+        [sys.executable, "-c", PRINT_HELPER_SIGNAL_MASKS],
         cwd=root,
         capture_output=True,
         text=True,
-        timeout=CHILD_S,
+        timeout=CHILD_TIMEOUT_S,
         check=False,
     )
     assert done.returncode == 0, done.stderr
     masks = [int(line, 16) for line in done.stdout.split()]
-    assert len(masks) == 3
+    assert len(masks) == 3, "four threads are the caller and three helpers"
     blocked = sum(1 << (number - 1) for number in (signal.SIGINT, signal.SIGTERM, signal.SIGCHLD, signal.SIGALRM))
     assert all(mask & blocked == blocked for mask in masks)

@@ -28,8 +28,8 @@ def transfer(sender: int, recipient: int, sequence: int, memo: bytes = b"") -> b
 
 TRANSFERS = [transfer(i % 4, (i * i + 1) % 7, i, bytes(i % 5)) for i in range(40)]
 COINBASE = wire.coinbase(7, dev_signer(0).key, 50, bytes(40))
-LATER = [wire.later(2, bytes(152)), wire.later(255, bytes(range(200)))]
-BODY = b"".join([COINBASE, *TRANSFERS, *LATER])
+FUTURE_TRANSACTIONS = [wire.later(2, bytes(152)), wire.later(255, bytes(range(200)))]
+BODY = b"".join([COINBASE, *TRANSFERS, *FUTURE_TRANSACTIONS])
 
 bodies = st.just(BODY) | mutants(st.just(BODY)) | st.binary(max_size=400)
 
@@ -53,8 +53,12 @@ def test_offsets_stop_before_an_incomplete_transaction() -> None:
 
 @pytest.mark.parametrize("backend", [native, reference])
 def test_unknown_type_is_framed_by_its_length_prefix(backend: ModuleType) -> None:
-    assert list(backend.transaction_offsets(b"".join(LATER), 0, 9)) == [0, 155, 155 + 203]
-    for broken in (wire.later(2, bytes(151)) + bytes(9), LATER[0][:-1], b"\2\xff\xff" + bytes(300)):
+    assert list(backend.transaction_offsets(b"".join(FUTURE_TRANSACTIONS), 0, 9)) == [
+        0,
+        155,
+        155 + 203,
+    ]  # each has a prefix of 3 bytes
+    for broken in (wire.later(2, bytes(151)) + bytes(9), FUTURE_TRANSACTIONS[0][:-1], b"\2\xff\xff" + bytes(300)):
         assert list(backend.transaction_offsets(broken, 0, 1)) == [0]
 
 
@@ -65,6 +69,7 @@ def test_rows_match_the_reference(items: list[bytes]) -> None:
     assert (rows, keys) == reference.transfer_rows(b"".join(items), offsets)
     assert len(rows) == 32 * len(items)
     accounts = [keys[start : start + 32] for start in range(0, len(keys), 32)]
+    # Bytes 1 to 33 of a transfer are its sender, and bytes 41 to 73 are its recipient.
     assert accounts == list(dict.fromkeys(key for item in items for key in (item[1:33], item[41:73])))
 
 
@@ -94,7 +99,7 @@ def test_error_names_the_item_that_is_not_a_transfer(backend: ModuleType) -> Non
 @pytest.mark.parametrize("backend", [native, reference])
 def test_signatures_are_verified_in_place(backend: ModuleType) -> None:
     items = TRANSFERS[:12]
-    bad = {3: 40, 7: -1, 11: 1}  # the recipient, the signature, the sender
+    bad = {3: 40, 7: -1, 11: 1}  # for each corrupted transfer, the offset of the flipped byte
     broken = [
         item
         if i not in bad

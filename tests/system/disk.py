@@ -1,4 +1,4 @@
-"""A disk on which one step of writing fails, or is followed by Ctrl-C."""
+"""A fake disk that injects an I/O error or Ctrl-C at a chosen step of writing a file."""
 
 from __future__ import annotations
 
@@ -19,14 +19,15 @@ FAULTS = (errno.EINVAL, errno.EIO, errno.ENOSPC, signal.SIGINT)
 
 
 class Disk:
-    """Replaces the module `os` in the code that writes files.
+    """Replaces the module `os` in the code that writes files, and records each step in `steps`.
 
-    Step number `at` fails, or a signal follows it. Nothing is really synced, to save time.
+    Step number `at` fails with the errno `fault`. If `fault` is SIGINT, the step succeeds and the signal follows it.
+    Nothing is really synced, to save time.
     """
 
     def __init__(self, at: int = -1, fault: int = 0) -> None:
         self.steps: list[str] = []
-        self._at = at
+        self._failing_step = at
         self._fault = fault
 
     def install(self, patch: pytest.MonkeyPatch) -> None:
@@ -62,12 +63,12 @@ class Disk:
     def replace(self, part: Path, path: Path) -> None:
         self.step("rename", lambda: os.replace(part, path), part)
 
-    def step(self, name: str, act: Callable[[], Any], *paths: Path) -> Any:
+    def step(self, name: str, operation: Callable[[], Any], *paths: Path) -> Any:
         self.steps.append(name)
-        if len(self.steps) - 1 != self._at:
-            return act()
+        if len(self.steps) - 1 != self._failing_step:
+            return operation()
         if self._fault != signal.SIGINT:
             raise OSError(self._fault, os.strerror(self._fault), *map(str, paths))
-        done = act()
+        done = operation()
         signal.raise_signal(signal.SIGINT)
         return done

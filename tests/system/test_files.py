@@ -14,11 +14,11 @@ import pytest
 
 from pychain.system.files import atomic_replace, make_directory, open_input, open_internal, open_output, write_whole
 
-ROOT = os.geteuid() == 0
+IS_ROOT = os.geteuid() == 0
 
 
 @pytest.fixture
-def umask() -> Iterator[None]:
+def permissive_umask() -> Iterator[None]:
     """Sets the most permissive umask."""
     before = os.umask(0)
     yield
@@ -62,13 +62,13 @@ def test_write_follows_symlinks_and_keeps_them(tmp_path: Path) -> None:
 
 
 def test_write_to_a_named_pipe_keeps_the_pipe(tmp_path: Path) -> None:
-    pipe, got = tmp_path / "pipe", []
+    pipe, received = tmp_path / "pipe", []
     os.mkfifo(pipe)
-    reader = threading.Thread(target=lambda: got.append(pipe.read_bytes()))
+    reader = threading.Thread(target=lambda: received.append(pipe.read_bytes()))
     reader.start()
     write_whole(pipe, b"through")
     reader.join()
-    assert got == [b"through"]
+    assert received == [b"through"]
     assert stat.S_ISFIFO(pipe.stat().st_mode)
 
 
@@ -118,7 +118,7 @@ def test_descriptor_is_read_from_its_current_position() -> None:
             assert source.read() == b"bytes"
 
 
-@pytest.mark.usefixtures("umask")
+@pytest.mark.usefixtures("permissive_umask")
 def test_permissions_are_private_by_default_and_otherwise_kept(tmp_path: Path) -> None:
     write_whole(tmp_path / "secret", b"")
     assert mode(tmp_path / "secret") == 0o600
@@ -126,12 +126,12 @@ def test_permissions_are_private_by_default_and_otherwise_kept(tmp_path: Path) -
     assert mode(tmp_path / "open") == 0o666
     (tmp_path / "open").chmod(0o640)
     write_whole(tmp_path / "open", b"again", private=False)
-    assert mode(tmp_path / "open") == 0o640, "as its owner has set it"
+    assert mode(tmp_path / "open") == 0o640, "a replaced file must keep its permissions"
     make_directory(tmp_path / "one" / "two")
     assert mode(tmp_path / "one") == mode(tmp_path / "one" / "two") == 0o700
 
 
-@pytest.mark.skipif(not ROOT, reason="only root can write the files of others")
+@pytest.mark.skipif(not IS_ROOT, reason="only root can write the files of others")
 def test_file_replaced_by_root_keeps_its_owner(tmp_path: Path) -> None:
     path = tmp_path / "theirs"
     path.touch()
@@ -158,7 +158,7 @@ def test_sync_on_macos_flushes_the_drive_cache(tmp_path: Path, monkeypatch: pyte
     calls: list[str] = []
 
     def full_sync(_descriptor: int, command: int) -> None:
-        assert command == 51
+        assert command == 51  # the value of F_FULLFSYNC on macOS
         calls.append("F_FULLFSYNC")
         if volume == "exFAT":
             raise OSError(errno.ENOTSUP, os.strerror(errno.ENOTSUP))
@@ -168,18 +168,20 @@ def test_sync_on_macos_flushes_the_drive_cache(tmp_path: Path, monkeypatch: pyte
     monkeypatch.setattr("fcntl.fcntl", full_sync)
     monkeypatch.setattr("os.fsync", lambda _descriptor: calls.append("fsync"))
     write_whole(tmp_path / "file", b"durable")
-    assert calls == ["F_FULLFSYNC", "fsync"] + ["fsync"] * (volume == "exFAT"), "the last one is the directory's"
+    assert calls == ["F_FULLFSYNC", "fsync"] + ["fsync"] * (volume == "exFAT"), (
+        "the file must be synced first, and then its directory"
+    )
 
 
 def test_retried_rename_that_had_succeeded_is_not_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """NFS repeats a request if its response was lost, and the repeated rename then fails."""
     rename = os.replace
 
-    def repeated(part: Path, path: Path) -> None:
+    def rename_twice(part: Path, path: Path) -> None:
         rename(part, path)
         rename(part, path)
 
-    monkeypatch.setattr("os.replace", repeated)
+    monkeypatch.setattr("os.replace", rename_twice)
     write_whole(tmp_path / "file", b"first")
     write_whole(tmp_path / "file", b"second")
     assert (tmp_path / "file").read_bytes() == b"second"

@@ -16,7 +16,7 @@ from pychain.system.files import write_whole
 
 WALLET = json.dumps({"accounts": ["x" * 100_000], "format": "pychain-wallet", "version": 9})
 PHRASE = "abandon amount liar amount expire adjust cage candy arch gather drum buyer"
-NAMES = ["R&D $(date)", "../up", "it's", "-rf", "x\x1b]0;T\a", "caf\udce9", "..", "\U0001f511" * 64]
+HOSTILE_NAMES = ["R&D $(date)", "../up", "it's", "-rf", "x\x1b]0;T\a", "caf\udce9", "..", "\U0001f511" * 64]
 
 
 @pytest.mark.parametrize(
@@ -52,7 +52,7 @@ def test_other_files_are_replaced(tmp_path: Path, content: bytes) -> None:
     assert (tmp_path / "file").read_bytes() == b"output"
 
 
-@pytest.mark.parametrize("name", NAMES, ids=range(len(NAMES)))
+@pytest.mark.parametrize("name", HOSTILE_NAMES, ids=range(len(HOSTILE_NAMES)))
 def test_hostile_name_is_safe_in_shell_commands_and_file_names(name: str) -> None:
     quoted = shell_path(name)
     assert is_safe_line(quoted)
@@ -60,6 +60,7 @@ def test_hostile_name_is_safe_in_shell_commands_and_file_names(name: str) -> Non
     assert echoed.removeprefix(b"./") == name.encode("utf-8", "surrogateescape")
     stem = file_stem(name)
     assert (Path(stem).name, is_safe_line(stem), stem[0] in ".-") == (stem, True, False)
+    # Even with a long suffix, the name must fit the file system's limit.
     assert len(f"{stem}-{2**64}-99.json.part".encode()) <= 255
 
 

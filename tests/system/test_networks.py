@@ -1,4 +1,7 @@
-"""Finding a network by its name, its data directory or its spec."""
+"""Tests of finding a network by its name, its data directory or its spec.
+
+The first three fields of `locate`'s result are the network's name, its data directory and the path of its spec.
+"""
 
 from __future__ import annotations
 
@@ -33,11 +36,15 @@ def test_data_directory_gives_the_network_unless_one_is_chosen(tmp_path: Path) -
 
 
 def test_named_network_prefers_the_spec_in_the_chosen_directory(tmp_path: Path) -> None:
-    own = make_datadir(data_directory(None, "office"), "office")
-    same, other = make_datadir(tmp_path / "same", "office"), make_datadir(tmp_path / "other", "lab")
-    assert locate(environ={"PYCHAIN_NETWORK": "office"})[:3] == ("office", own, own / "spec.toml")
-    assert locate("office", same, environ={})[:3] == ("office", same, same / "spec.toml")
-    assert locate("office", other, environ={})[:3] == ("office", other, own / "spec.toml")
+    default_directory = make_datadir(data_directory(None, "office"), "office")
+    same_network, other_network = make_datadir(tmp_path / "same", "office"), make_datadir(tmp_path / "other", "lab")
+    assert locate(environ={"PYCHAIN_NETWORK": "office"})[:3] == (
+        "office",
+        default_directory,
+        default_directory / "spec.toml",
+    )
+    assert locate("office", same_network, environ={})[:3] == ("office", same_network, same_network / "spec.toml")
+    assert locate("office", other_network, environ={})[:3] == ("office", other_network, default_directory / "spec.toml")
     assert locate(environ={}).name == "main"
 
 
@@ -49,6 +56,7 @@ def test_unknown_network_error_lists_the_known_networks(name: str) -> None:
 
 
 def test_other_networks_are_suggested_only_if_none_was_chosen() -> None:
+    """The second argument of `other_networks` selects the data directories that may be suggested."""
     office = make_datadir(data_directory(None, "office"), "office")
     assert known_networks()[-1] == "office"
     assert other_networks(locate(environ={}), office.__eq__) == ["office"]

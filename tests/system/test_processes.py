@@ -22,22 +22,25 @@ from pychain.wallet.keystore.unlocked import lock, unlock
 from tests.support.waiting import wait_until
 
 TIMEOUT_S = 60.0
-HOSTILE = ("msgspec", "json", "struct", "multiprocessing", "sitecustomize", "usercustomize", "pychain", "nacl")
+HOSTILE_MODULES = ("msgspec", "json", "struct", "multiprocessing", "sitecustomize", "usercustomize", "pychain", "nacl")
 
 
 @pytest.fixture
 def import_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """Puts hostile modules into the working directory and PYTHONPATH, and yields the file in which they log imports."""
+    """Puts hostile modules into the working directory and PYTHONPATH, and yields the file in which they log imports.
+
+    After the test, the fixture asserts that none of them was imported.
+    """
     log, trap = tmp_path / "caught", tmp_path / "trap"
     trap.mkdir()
-    for name in HOSTILE:
+    for name in HOSTILE_MODULES:
         (trap / f"{name}.py").write_text(f"open({str(log)!r}, 'a').write('{name} ')\n")
     monkeypatch.chdir(trap)
     monkeypatch.setenv("PYTHONPATH", str(trap))
     monkeypatch.setenv("PYTHONSTARTUP", str(trap / "json.py"))
     log.touch()
     subprocess.run([sys.executable, "-m", "json"], check=True)
-    assert log.read_text().startswith("sitecustomize "), "the trap works"
+    assert log.read_text().startswith("sitecustomize "), "a process without isolation must import the hostile modules"
     log.write_text("")
     yield log
     assert log.read_text() == ""
@@ -74,7 +77,9 @@ def test_process_with_secrets_gets_a_minimal_environment(monkeypatch: pytest.Mon
     monkeypatch.setenv("LD_LIBRARY_PATH", "/tmp/evil")
     assert bare_environment() == {}
     monkeypatch.setenv("LD_LIBRARY_PATH", f"/tmp/evil:{sys.base_prefix}/lib")
-    assert bare_environment() == {"LD_LIBRARY_PATH": f"{sys.base_prefix}/lib"}, "without it some Pythons do not start"
+    assert bare_environment() == {"LD_LIBRARY_PATH": f"{sys.base_prefix}/lib"}, (
+        "Python's own library path must be kept, because some builds need it to start"
+    )
 
 
 def test_user_site_installation_is_found(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

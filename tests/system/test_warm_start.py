@@ -1,4 +1,7 @@
-"""A process that the tests start warm is indistinguishable from a cold start of the same command."""
+"""A warm process is indistinguishable from a normal (cold) start of the same command.
+
+The tests start processes warm by forking them from a server that has already imported pychain (tests/support/warm.py).
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ import pytest
 from tests.cli.terminal import Terminal
 from tests.support import warm
 
-FACTS = """
+PRINT_PROCESS_STATE = """
 import json, os, pychain, signal, sys
 from pathlib import Path
 streams = [[s.name, s.encoding, s.errors, s.line_buffering, s.isatty()] for s in (sys.stdin, sys.stdout, sys.stderr)]
@@ -34,9 +37,9 @@ sys.exit(int(sys.argv[1]))
 """
 
 
-def process_facts(popen: type[subprocess.Popen[Any]], folder: Path, **options: Any) -> dict[str, Any]:
+def process_state(popen: type[subprocess.Popen[Any]], folder: Path, **options: Any) -> dict[str, Any]:
     """Starts a process, and returns what it reports about itself."""
-    argv = [sys.executable, "-c", FACTS, "3", "a word", "ü"]
+    argv = [sys.executable, "-c", PRINT_PROCESS_STATE, "3", "a word", "ü"]
     with popen(
         argv,
         stdin=subprocess.PIPE,
@@ -48,15 +51,15 @@ def process_facts(popen: type[subprocess.Popen[Any]], folder: Path, **options: A
     ) as process:
         out, _ = process.communicate(b"typed")
     assert process.returncode == 3
-    facts: dict[str, Any] = json.loads(out)
-    return facts
+    state: dict[str, Any] = json.loads(out)
+    return state
 
 
 @pytest.mark.linux("starting processes warm")
 @pytest.mark.parametrize("options", [{}, {"start_new_session": True, "umask": 0o77}])
 def test_warm_process_has_the_same_state_as_a_cold_process(tmp_path: Path, options: dict[str, Any]) -> None:
-    cold = process_facts(warm.ColdPopen, tmp_path, **options)
-    assert process_facts(warm.WarmPopen, tmp_path, **options) == cold
+    cold = process_state(warm.ColdPopen, tmp_path, **options)
+    assert process_state(warm.WarmPopen, tmp_path, **options) == cold
     assert cold["parent"] == os.getpid()
     assert cold["read"] == "typed"
 

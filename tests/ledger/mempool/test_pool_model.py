@@ -190,7 +190,7 @@ class MempoolMachine(RuleBasedStateMachine):
 
     @invariant()
     def changes_account_for_every_difference(self) -> None:
-        """Every transfer that left without being mined, or that returned, is reported. Any change raises the revision."""
+        """Every transfer that returned, or left without being mined, is reported. Any change raises the revision."""
         content, revision = self.content(), self.pool.revision
         before, last = self.last_snapshot
         self.last_snapshot = content, revision

@@ -71,7 +71,7 @@ class Device:
             case _:
                 raise AssertionError(message)
 
-    def find(self, work: Work, version: int) -> int:
+    def find_nonce(self, work: Work, version: int) -> int:
         """Returns the first nonce of the job that is a share."""
         header = work.header(self.extranonce1, bytes.fromhex(self.extranonce2), work.time, 0, version)[:76]
         for nonce in range(self.first_nonce, 2**32):
@@ -85,16 +85,16 @@ class Device:
 
     def mine(self, shares: int) -> None:
         """Sends one share for each new job, and asserts that all are accepted."""
-        worked: set[str] = set()
-        while len(worked) < shares:
-            while not self.jobs or self.jobs[-1].job_id in worked:
+        finished_jobs: set[str] = set()
+        while len(finished_jobs) < shares:
+            while not self.jobs or self.jobs[-1].job_id in finished_jobs:
                 self.read()
             work = self.jobs[-1]
             message_id = self.submit(work)
             while message_id not in self.results:
                 self.read()
             assert self.results[message_id] is True
-            worked.add(work.job_id)
+            finished_jobs.add(work.job_id)
 
 
 class Bitaxe(Device):
@@ -117,8 +117,9 @@ class Bitaxe(Device):
         self.send(f'{{"id":{self.next_id()},"method":"mining.extranonce.subscribe","params":[]}}\n')
 
     def submit(self, work: Work) -> int:
+        # The device rolls the lowest bit of the mask.
         bits = self.mask & -self.mask
-        nonce, message_id = self.find(work, work.version | bits), self.next_id()
+        nonce, message_id = self.find_nonce(work, work.version | bits), self.next_id()
         self.send(
             f'{{"id":{message_id},"method":"mining.submit","params":["{self.user}","{work.job_id}","{self.extranonce2}",'
             f'"{work.time:08x}","{nonce:08x}","{bits:08x}"]}}\n'
@@ -144,7 +145,7 @@ class NerdMiner(Device):
         self.send(f'{{"id":{self.next_id()},"method":"mining.suggest_difficulty","params":[0.00015]}}\n')
 
     def submit(self, work: Work) -> int:
-        nonce, message_id = self.find(work, work.version), self.next_id()
+        nonce, message_id = self.find_nonce(work, work.version), self.next_id()
         self.send(
             f'{{"id":{message_id},"method":"mining.submit","params":["{self.user}","{work.job_id}","{self.extranonce2}",'
             f'"{work.time:08x}","{nonce:x}"]}}\n'

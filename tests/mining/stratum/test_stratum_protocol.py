@@ -32,7 +32,7 @@ from pychain.mining.stratum.messages import (
 from tests.support.stratum import Work
 
 hashes = st.binary(min_size=32, max_size=32)
-words = st.integers(0, 2**32 - 1)
+uint32s = st.integers(0, 2**32 - 1)
 jobs = st.builds(
     Job,
     job_id=st.integers(1, 2**40).map(lambda number: f"{number:x}"),
@@ -40,9 +40,9 @@ jobs = st.builds(
     coinb1=st.binary(max_size=200),
     coinb2=st.binary(max_size=200),
     branch=st.lists(hashes, max_size=14).map(tuple),
-    version=words,
-    bits=words,
-    time=words,
+    version=uint32s,
+    bits=uint32s,
+    time=uint32s,
     clean=st.booleans(),
 )
 difficulties = st.floats(MIN_DIFFICULTY, MAX_DIFFICULTY)
@@ -83,10 +83,10 @@ def test_line_decodes_to_a_message_or_raises_decode_error(line: bytes) -> None:
 
 
 def test_request_ids_are_echoed_verbatim() -> None:
-    for written in (b"4", b'"four"', b"1e400", b"12345678901234567890123", b'{"a":[1]}', b"null"):
-        message = decode_message(b'{"method":"m","params":[1],"id":' + written + b',"jsonrpc":"2.0"}')
-        assert message == Call(written, "m", [1])
-        assert written in encode_result(message.id, True)
+    for raw_id in (b"4", b'"four"', b"1e400", b"12345678901234567890123", b'{"a":[1]}', b"null"):
+        message = decode_message(b'{"method":"m","params":[1],"id":' + raw_id + b',"jsonrpc":"2.0"}')
+        assert message == Call(raw_id, "m", [1])
+        assert raw_id in encode_result(message.id, True)
     assert json.loads(encode_refusal(b"7", ErrorCode.STALE, "stale")) == {
         "id": 7,
         "result": False,
@@ -99,9 +99,10 @@ def test_request_ids_are_echoed_verbatim() -> None:
 
 @given(difficulties)
 def test_search_target_never_exceeds_the_accepted_target(difficulty: float) -> None:
+    """A miner searches with Bitcoin's target. The server accepts the slightly easier target 2^224 / difficulty."""
     searched, accepted = search_target(difficulty), accepted_target(difficulty)
     assert 0 < searched <= accepted <= MAX_TARGET
-    assert accepted - searched <= accepted >> 15, "65535 / 65536"
+    assert accepted - searched <= accepted >> 15, "the targets may differ only by the factor 65535 / 65536"
 
 
 def test_known_difficulties_have_their_known_targets() -> None:

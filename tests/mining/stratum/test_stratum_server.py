@@ -13,9 +13,10 @@ import pytest
 
 from pychain.wallet.keys import dev_key
 from tests.api.node import SPEC, ApiNode, address
+from tests.mining.stratum.error_codes import STALE, UNAUTHORIZED
 from tests.support.stratum import Miner, StratumError, Work
 
-ONE, OTHER = address(dev_key(6)), address(dev_key(7))
+ALICE, BOB = address(dev_key(6)), address(dev_key(7))
 
 
 @pytest.fixture(scope="module")
@@ -32,7 +33,7 @@ def pool(node: ApiNode) -> str:
     return host_port
 
 
-def at_tip(node: ApiNode, miner: Miner) -> Work:
+def wait_for_job_on_tip(node: ApiNode, miner: Miner) -> Work:
     """Waits for a job on the node's tip, and returns it."""
     tip = bytes.fromhex(node.call("getbestblockhash"))[::-1]
     work = miner.wait_work()
@@ -41,7 +42,7 @@ def at_tip(node: ApiNode, miner: Miner) -> Work:
     return work
 
 
-def info_of(node: ApiNode, user: str) -> dict[str, Any]:
+def share_stats(node: ApiNode, user: str) -> dict[str, Any]:
     [worker] = [each for each in node.call("getstratuminfo")["workers"] if each["user"] == user]
     shares: dict[str, Any] = worker["shares"]
     return shares
@@ -49,8 +50,8 @@ def info_of(node: ApiNode, user: str) -> dict[str, Any]:
 
 def test_independent_miner_mines_blocks_with_transfers(node: ApiNode, pool: str) -> None:
     height = node.call("getblockcount")
-    with Miner(pool, f"{ONE}.rig").log_in() as miner:
-        at_tip(node, miner)
+    with Miner(pool, f"{ALICE}.rig").log_in() as miner:
+        wait_for_job_on_tip(node, miner)
         txid = node.call("sendrawtransaction", node.transfer(dev_key(0), dev_key(1), 5, 3))
         block_hash = [miner.mine_block() for _ in range(3)][-1]
         node.call("waitforblockheight", height + 3)
@@ -61,30 +62,30 @@ def test_independent_miner_mines_blocks_with_transfers(node: ApiNode, pool: str)
         for txid in node.call("getblock", node.call("getblockhash", at))["tx"]
     ]
     assert txid in mined
-    assert info_of(node, f"{ONE}.rig")["blocks"] == 3
-    assert node.call("getaccount", ONE)["immature"] >= SPEC.initial_subsidy
+    assert share_stats(node, f"{ALICE}.rig")["blocks"] == 3
+    assert node.call("getaccount", ALICE)["immature"] >= SPEC.initial_subsidy
 
 
 @pytest.mark.wide
 def test_miners_with_different_addresses_are_both_paid(node: ApiNode, pool: str) -> None:
-    def paid(user: str) -> int:
+    def total_balance(user: str) -> int:
         account = node.call("getaccount", user)
         return int(account["balance"] + account["immature"])
 
-    before = [paid(user) for user in (ONE, OTHER)]
-    with Miner(pool, ONE).log_in() as one, Miner(pool, OTHER).log_in() as other:
+    before = [total_balance(user) for user in (ALICE, BOB)]
+    with Miner(pool, ALICE).log_in() as one, Miner(pool, BOB).log_in() as other:
         for miner in (one, other, one):
-            at_tip(node, miner)
+            wait_for_job_on_tip(node, miner)
             height = node.call("getblockcount")
             miner.mine_block()
             node.call("waitforblockheight", height + 1)
-    assert paid(ONE) - before[0] == 2 * SPEC.initial_subsidy
-    assert paid(OTHER) - before[1] == SPEC.initial_subsidy
+    assert total_balance(ALICE) - before[0] == 2 * SPEC.initial_subsidy
+    assert total_balance(BOB) - before[1] == SPEC.initial_subsidy
 
 
 def test_versions_are_rolled_if_agreed(node: ApiNode, pool: str) -> None:
-    with Miner(pool, ONE).log_in(roll=True) as miner:
-        at_tip(node, miner)
+    with Miner(pool, ALICE).log_in(roll=True) as miner:
+        wait_for_job_on_tip(node, miner)
         height = node.call("getblockcount")
         block_hash = miner.mine_block(roll=True)
         node.call("waitforblockheight", height + 1)
@@ -93,50 +94,52 @@ def test_versions_are_rolled_if_agreed(node: ApiNode, pool: str) -> None:
 
 
 def test_new_tip_sends_a_clean_job_and_makes_old_shares_stale(node: ApiNode, pool: str) -> None:
-    with Miner(pool, ONE).log_in() as miner:
-        at_tip(node, miner)
+    with Miner(pool, ALICE).log_in() as miner:
+        wait_for_job_on_tip(node, miner)
         old = miner.client.search()
         node.generate(1)
-        assert at_tip(node, miner).clean
+        assert wait_for_job_on_tip(node, miner).clean
         with pytest.raises(StratumError) as refused:
             miner.submit(old)
-        assert refused.value.code == 21
-    assert info_of(node, ONE)["rejected"]["stale"] == 1
+        assert refused.value.code == STALE
+    assert share_stats(node, ALICE)["rejected"]["stale"] == 1
 
 
 def test_user_without_a_valid_address_gets_no_work(pool: str) -> None:
     with Miner(pool, "rpyc1qqqq.rig") as miner:
         with pytest.raises(StratumError, match="ADDRESS") as refused:
             miner.log_in()
-        assert refused.value.code == 24
+        assert refused.value.code == UNAUTHORIZED
         with pytest.raises(StratumError) as refused:
             miner.call("mining.submit", "rpyc1qqqq.rig", "1", "00000000", "00000000", "00000000")
-        assert refused.value.code == 24
+        assert refused.value.code == UNAUTHORIZED
 
 
-@pytest.mark.parametrize(("crowd", "active"), [(60, 5), pytest.param(500, 20, marks=pytest.mark.wide)])
-def test_server_holds_many_idle_and_active_connections(node: ApiNode, pool: str, crowd: int, active: int) -> None:
+@pytest.mark.parametrize(("idle_count", "active_count"), [(60, 5), pytest.param(500, 20, marks=pytest.mark.wide)])
+def test_server_holds_many_idle_and_active_connections(
+    node: ApiNode, pool: str, idle_count: int, active_count: int
+) -> None:
     """Half of the idle miners are logged in, and the other half never send anything."""
-    idle = [Miner(pool, f"{ONE}.idle{number}") for number in range(crowd)]
+    idle = [Miner(pool, f"{ALICE}.idle{number}") for number in range(idle_count)]
     for miner in idle[::2]:
         miner.log_in()
     height = node.call("getblockcount")
-    start = threading.Barrier(active)
+    start = threading.Barrier(active_count)
 
     def work(number: int) -> bytes:
-        with Miner(pool, f"{OTHER}.busy{number}").log_in() as miner:
+        with Miner(pool, f"{BOB}.busy{number}").log_in() as miner:
             start.wait()
             return miner.mine_block()  # only one, because each block means a new job for all other miners
 
-    with ThreadPoolExecutor(active) as threads:
-        found = list(threads.map(work, range(active)))
-    assert len(set(found)) == active
+    with ThreadPoolExecutor(active_count) as threads:
+        found = list(threads.map(work, range(active_count)))
+    assert len(set(found)) == active_count
     node.call("waitforblockheight", height + 1)
     on_chain = {node.call("getblockhash", at) for at in range(height + 1, node.call("getblockcount") + 1)}
     assert on_chain <= {block_hash[::-1].hex() for block_hash in found}
-    assert len(node.call("getstratuminfo")["connections"]) >= crowd
+    assert len(node.call("getstratuminfo")["connections"]) >= idle_count
     for miner in idle:
-        assert miner.call("mining.subscribe")[1], "it is still there, and served"
+        assert miner.call("mining.subscribe")[1], "an idle miner must stay connected and be served"
         miner.close()
 
 
@@ -150,8 +153,8 @@ def test_garbage_closes_only_its_own_connection(node: ApiNode, pool: str) -> Non
         miner.send(b'{"id":1,"method":"' + b"a" * 5000)
         with pytest.raises(ConnectionError):
             miner.read_line()
-    with Miner(pool, ONE).log_in() as miner:
-        at_tip(node, miner)
+    with Miner(pool, ALICE).log_in() as miner:
+        wait_for_job_on_tip(node, miner)
 
 
 def test_server_is_off_without_a_port(tmp_path: Path) -> None:
@@ -165,7 +168,7 @@ def test_server_is_off_without_a_port(tmp_path: Path) -> None:
 def test_stopping_node_disconnects_its_miners(tmp_path: Path) -> None:
     with ApiNode(tmp_path / "node", stratum_port=0) as node:
         assert node.process.ready is not None
-        with Miner(node.process.ready["stratum"], ONE).log_in() as miner:
+        with Miner(node.process.ready["stratum"], ALICE).log_in() as miner:
             miner.wait_work()
             assert node.process.stop() == 0
             with pytest.raises(ConnectionError):

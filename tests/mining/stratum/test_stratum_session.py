@@ -35,6 +35,7 @@ from pychain.sim.entropy import SeededEntropy
 from pychain.testing.chainspec.network import GENESIS_TIME, Network
 from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, sign_transfer
+from tests.mining.stratum.error_codes import DUPLICATE, LOW_DIFFICULTY, NOT_SUBSCRIBED, OTHER_ERROR, STALE, UNAUTHORIZED
 from tests.support.builder import spec_of
 from tests.support.examples import examples
 from tests.support.stratum import Found, MinerClient, StratumError
@@ -43,7 +44,7 @@ SPEC = spec_of(Network())
 MINER, OTHER = (encode_address(SPEC.hrp, dev_key(number).public_key) for number in (1, 2))
 HARD_BITS = bits_from_target(2**224)
 """Difficulty 1, at which no test finds a block."""
-EASY = 2.0**-28
+EASY_DIFFICULTY = 2.0**-28
 """A difficulty at which a share takes 16 hashes on average."""
 BITCOIN_ADDRESS = "bc1qw508d6qejxtdg4y5r3zarvary0c5xw7kv8f3t4"
 NOW = Now(NS, GENESIS_TIME + 20)
@@ -54,6 +55,7 @@ def transfer(sequence: int) -> Transfer:
 
 
 def template(bits: int = HARD_BITS, parent: bytes = b"\x11" * 32, transfers: int = 0) -> BlockTemplate:
+    """Returns a block template on the block `parent`, with this number of transfers."""
     return BlockTemplate(
         height=7,
         prev_hash=parent,
@@ -76,10 +78,10 @@ class MinerHarness:
         self.session = Session(SPEC, self.jobs, self.registry, "192.0.2.1:5", extranonce1, NOW)
         self.client = MinerClient()
         self.solved: list[Solved] = []
-        self.ended: list[str] = []
+        self.close_reasons: list[str] = []
         self.now = NOW
 
-    def perform(self, effects: list[Effect]) -> list[dict[str, Any]]:
+    def apply_effects(self, effects: list[Effect]) -> list[dict[str, Any]]:
         """Performs the session's effects, and returns the messages that the miner received."""
         lines = []
         for effect in effects:
@@ -89,12 +91,12 @@ class MinerHarness:
                 self.solved.append(effect)
                 lines.append(effect.answer)
             else:
-                self.ended.append(effect.reason)
+                self.close_reasons.append(effect.reason)
         assert all(line.endswith(b"\n") and line.count(b"\n") == 1 for line in lines)
         return [self.client.take(line) for line in lines]
 
     def send_line(self, line: bytes) -> list[dict[str, Any]]:
-        return self.perform(self.session.receive(line, self.now))
+        return self.apply_effects(self.session.receive(line, self.now))
 
     def call(self, method: str, *params: Any) -> Any:
         call_id, line = self.client.request(method, *params)
@@ -103,7 +105,7 @@ class MinerHarness:
             raise StratumError(*answer["error"][:2])
         return answer["result"]
 
-    def refuses(self, method: str, *params: Any) -> int:
+    def call_error(self, method: str, *params: Any) -> int:
         """Makes a call that must fail, and returns its error code."""
         with pytest.raises(StratumError) as refused:
             self.call(method, *params)
@@ -114,21 +116,26 @@ class MinerHarness:
         assert self.call("mining.authorize", user, password) is True
         return self
 
-    def renew(self, made: BlockTemplate) -> MinerHarness:
-        self.jobs.set_template(made)
-        self.perform(self.session.send_current_work(self.now))
+    def set_new_template(self, block_template: BlockTemplate) -> MinerHarness:
+        """Gives the server a new template, and sends its job to the miner. Another parent means a new tip."""
+        self.jobs.set_template(block_template)
+        self.apply_effects(self.session.send_current_work(self.now))
         return self
 
     def submit(self, found: Found, user: str = MINER) -> Any:
         return self.call("mining.submit", user, *found.params)
 
-    def refuses_share(self, found: Found, user: str = MINER) -> int:
-        return self.refuses("mining.submit", user, *found.params)
+    def share_error(self, found: Found, user: str = MINER) -> int:
+        """Submits a share that must be rejected, and returns the error code."""
+        return self.call_error("mining.submit", user, *found.params)
 
 
-def ready(password: str = f"x,d={EASY}", made: BlockTemplate | None = None) -> MinerHarness:
+def logged_in_miner(
+    password: str = f"x,d={EASY_DIFFICULTY}", block_template: BlockTemplate | None = None
+) -> MinerHarness:
+    """Returns a miner that is logged in and has a job. A password of `d=NUMBER` fixes the share difficulty."""
     miner = MinerHarness()
-    miner.jobs.set_template(made or template())
+    miner.jobs.set_template(block_template or template())
     return miner.log_in(password=password)
 
 
@@ -145,22 +152,22 @@ def test_work_is_sent_after_subscribe_and_authorize_in_any_order(authorize_first
     miner = MinerHarness()
     miner.jobs.set_template(template())
     share = ("mining.submit", MINER, "1", "00000000", "00000000", "00000000")
-    assert miner.refuses(*share) == 25
+    assert miner.call_error(*share) == NOT_SUBSCRIBED
     if authorize_first:
         assert miner.call("mining.authorize", MINER) is True
-        assert miner.refuses(*share) == 25
+        assert miner.call_error(*share) == NOT_SUBSCRIBED
         assert miner.client.told == []
         miner.client.subscribed(miner.call("mining.subscribe"))
     else:
         miner.client.subscribed(miner.call("mining.subscribe"))
-        assert miner.refuses(*share) == 24
+        assert miner.call_error(*share) == UNAUTHORIZED
         assert miner.client.told == []
         assert miner.call("mining.authorize", MINER) is True
     assert [method for method, _ in miner.client.told] == ["mining.set_difficulty", "mining.notify"]
-    assert miner.refuses(*share) == 21, "no such job"
+    assert miner.call_error(*share) == STALE, "a share for an unknown job must be stale"
 
 
-def test_subscription_has_four_bytes_of_each_extra_nonce() -> None:
+def test_subscription_returns_extranonce1_and_the_size_of_extranonce2() -> None:
     miner = MinerHarness(extranonce1=b"\xde\xad\xbe\xef")
     result = miner.call("mining.subscribe", "cpuminer/2.5.1", "an old session")
     assert result[1:] == ["deadbeef", 4]
@@ -184,35 +191,37 @@ def test_subscription_has_four_bytes_of_each_extra_nonce() -> None:
 )
 def test_user_must_be_an_address_of_this_network(user: object) -> None:
     miner = MinerHarness()
-    assert miner.refuses("mining.authorize", user) == 24
-    assert miner.refuses("mining.authorize") == 24
+    assert miner.call_error("mining.authorize", user) == UNAUTHORIZED
+    assert miner.call_error("mining.authorize") == UNAUTHORIZED
     assert miner.registry.workers == []
 
 
 def test_connection_can_have_several_workers_of_one_address() -> None:
-    miner = ready()
+    miner = logged_in_miner()
     assert miner.call("mining.authorize", f"{MINER}.two") is True
-    assert miner.refuses("mining.authorize", OTHER) == 24
+    assert miner.call_error("mining.authorize", OTHER) == UNAUTHORIZED
     miner.submit(miner.client.search())
     miner.submit(miner.client.search(), user=f"{MINER}.two")
-    assert miner.refuses_share(miner.client.search(), user=f"{MINER}.three") == 24
+    assert miner.share_error(miner.client.search(), user=f"{MINER}.three") == UNAUTHORIZED
     assert {worker.user: worker.tally.accepted for worker in miner.registry.workers} == {MINER: 1, f"{MINER}.two": 1}
     for number in range(MAX_USERS_A_CONNECTION - 2):
         miner.call("mining.authorize", f"{MINER}.{number}")
-    assert miner.refuses("mining.authorize", f"{MINER}.toomany") == 24
+    assert miner.call_error("mining.authorize", f"{MINER}.toomany") == UNAUTHORIZED
     miner.session.close()
     assert {worker.connections for worker in miner.registry.workers} == {0}
 
 
 def test_extra_workers_are_refused_only_when_the_server_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pychain.mining.stratum.server.registry.MAX_WORKERS", 3)
-    miner = ready()
+    miner = logged_in_miner()
     assert [miner.call("mining.authorize", f"{MINER}.{number}") for number in range(2)] == [True, True]
-    assert miner.refuses("mining.authorize", f"{MINER}.2") == 24
+    assert miner.call_error("mining.authorize", f"{MINER}.2") == UNAUTHORIZED
     other = MinerHarness(miner.jobs)
     other.registry = other.session._registry = miner.registry
     other.log_in()
-    assert other.refuses("mining.authorize", f"{MINER}.3") == 24, "only a connection's first worker is always admitted"
+    assert other.call_error("mining.authorize", f"{MINER}.3") == UNAUTHORIZED, (
+        "only a connection's first worker is always admitted"
+    )
     miner.session.close()
     assert other.call("mining.authorize", f"{MINER}.3") is True
 
@@ -221,7 +230,7 @@ def test_whitespace_around_a_user_name_is_ignored() -> None:
     miner = MinerHarness()
     miner.jobs.set_template(template())
     miner.client.subscribed(miner.call("mining.subscribe"))
-    assert miner.call("mining.authorize", f" {MINER}.rig\n", f"x d={EASY}") is True
+    assert miner.call("mining.authorize", f" {MINER}.rig\n", f"x d={EASY_DIFFICULTY}") is True
     assert miner.submit(miner.client.search(), user=f"{MINER}.rig ") is True
     assert [worker.user for worker in miner.registry.workers] == [f"{MINER}.rig"]
 
@@ -231,7 +240,7 @@ def test_proxy_gets_a_larger_extra_nonce(agent: str) -> None:
     miner = MinerHarness()
     miner.jobs.set_template(template(bits=bits_from_target(2**252)))
     assert miner.call("mining.subscribe", "minerd/2.5.1")[2] == 4
-    miner.call("mining.authorize", MINER, f"d={EASY}")
+    miner.call("mining.authorize", MINER, f"d={EASY_DIFFICULTY}")
     miner.client.subscribed(miner.call("mining.subscribe", agent))
     assert miner.client.extranonce2_size == 8
     assert miner.submit(miner.client.search(target=2**252)) is True
@@ -242,13 +251,13 @@ def test_proxy_gets_a_larger_extra_nonce(agent: str) -> None:
 def test_connection_without_login_times_out() -> None:
     miner = MinerHarness()
     miner.call("mining.subscribe")
-    assert miner.perform(miner.session.tick(Now(NS + LOGIN_TIMEOUT_NS - 1, 0))) == []
-    assert [message["method"] for message in miner.perform(miner.session.tick(Now(NS + LOGIN_TIMEOUT_NS, 0)))] == [
-        "client.show_message"
-    ]
-    assert len(miner.ended) == 1
+    assert miner.apply_effects(miner.session.tick(Now(NS + LOGIN_TIMEOUT_NS - 1, 0))) == []
+    assert [
+        message["method"] for message in miner.apply_effects(miner.session.tick(Now(NS + LOGIN_TIMEOUT_NS, 0)))
+    ] == ["client.show_message"]
+    assert len(miner.close_reasons) == 1
     assert miner.send_line(b'{"id":1,"method":"mining.subscribe","params":[]}') == [], (
-        "and further messages are ignored"
+        "messages after the timeout must be ignored"
     )
 
 
@@ -256,7 +265,7 @@ def test_connection_without_login_times_out() -> None:
 
 
 def test_job_coinbase_is_valid_and_pays_the_user() -> None:
-    miner = ready(made=template(transfers=3))
+    miner = logged_in_miner(block_template=template(transfers=3))
     work = miner.client.work
     assert work is not None
     assert len(work.branch) == 2
@@ -267,7 +276,7 @@ def test_job_coinbase_is_valid_and_pays_the_user() -> None:
 
 
 def test_solution_is_a_valid_block_submitted_before_its_answer() -> None:
-    miner = ready(made=template(bits=bits_from_target(2**250), transfers=5))
+    miner = logged_in_miner(block_template=template(bits=bits_from_target(2**250), transfers=5))
     found = miner.client.search(target=2**250)
     assert miner.submit(found) is True
     [solved] = miner.solved
@@ -280,34 +289,36 @@ def test_solution_is_a_valid_block_submitted_before_its_answer() -> None:
 
 def test_block_on_the_previous_tip_is_submitted_although_stale() -> None:
     """The block may still win the race."""
-    miner = ready(made=template(bits=bits_from_target(2**252)))
+    miner = logged_in_miner(block_template=template(bits=bits_from_target(2**252)))
     late, later = miner.client.search(target=2**252), miner.client.search(target=2**252)
-    miner.renew(template(parent=b"\x22" * 32))
-    assert miner.refuses_share(late) == 21
+    miner.set_new_template(template(parent=b"\x22" * 32))
+    assert miner.share_error(late) == STALE
     [solved] = miner.solved
-    assert (solved.block.hash, json.loads(solved.answer)["error"][0]) == (late.hash, 21)
-    assert miner.refuses_share(later) == 21
-    assert len(miner.solved) == 1, "a second one on that parent cannot win"
+    assert (solved.block.hash, json.loads(solved.answer)["error"][0]) == (late.hash, STALE)
+    assert miner.share_error(later) == STALE
+    assert len(miner.solved) == 1, "a second block on the old tip must not be submitted"
 
 
 def test_only_one_block_per_parent_is_submitted_unless_refused_or_reorganised() -> None:
-    miner = ready(made=template(bits=bits_from_target(2**252)))
+    """Every share here is a block. The server passes only the first for each parent on to the node."""
+    miner = logged_in_miner(block_template=template(bits=bits_from_target(2**252)))
 
-    def found() -> int:
+    def solve_and_count() -> int:
         assert miner.submit(miner.client.search(target=2**252)) is True
         return len(miner.solved)
 
-    assert [found(), found()] == [1, 1]
+    assert [solve_and_count(), solve_and_count()] == [1, 1]
+    # The server calls this when the node has refused a block.
     miner.jobs.cancel_reservation(miner.solved[0].block.header.prev_hash)
-    assert [found(), found()] == [2, 2]
-    miner.renew(template(bits=bits_from_target(2**252), parent=b"\x22" * 32))
-    assert found() == 3
-    miner.renew(template(bits=bits_from_target(2**252)))
-    assert found() == 4
+    assert [solve_and_count(), solve_and_count()] == [2, 2]
+    miner.set_new_template(template(bits=bits_from_target(2**252), parent=b"\x22" * 32))
+    assert solve_and_count() == 3
+    miner.set_new_template(template(bits=bits_from_target(2**252)))  # the first parent is the tip again
+    assert solve_and_count() == 4
 
 
 def test_share_that_is_not_a_block_is_only_counted() -> None:
-    miner = ready()
+    miner = logged_in_miner()
     found = miner.client.search()
     assert miner.submit(found) is True
     assert miner.solved == []
@@ -316,42 +327,42 @@ def test_share_that_is_not_a_block_is_only_counted() -> None:
 
 
 def test_job_is_clean_after_a_new_tip_but_not_a_refresh() -> None:
-    miner = ready()
+    miner = logged_in_miner()
     first = miner.client.work
     assert first is not None
     assert first.clean
     kept = miner.client.search()
-    miner.renew(template(transfers=1))
+    miner.set_new_template(template(transfers=1))
     second = miner.client.work
     assert second is not None
     assert not second.clean
     assert second.job_id != first.job_id
-    assert miner.submit(kept) is True, "its parent is still the tip"
+    assert miner.submit(kept) is True, "a share for an older job on the same tip must be accepted"
     late = miner.client.search()
-    miner.renew(template(parent=b"\x22" * 32))
+    miner.set_new_template(template(parent=b"\x22" * 32))
     assert miner.client.work is not None
     assert miner.client.work.clean
-    assert miner.refuses_share(late) == 21
-    assert miner.refuses_share(kept) == 22, "duplicate is the more specific error"
+    assert miner.share_error(late) == STALE
+    assert miner.share_error(kept) == DUPLICATE, "duplicate is the more specific error"
 
 
 def test_share_on_an_old_tip_is_stale_before_the_new_job() -> None:
-    miner = ready()
+    miner = logged_in_miner()
     found = miner.client.search()
     miner.jobs.set_template(template(parent=b"\x22" * 32))
-    assert miner.refuses_share(found) == 21
+    assert miner.share_error(found) == STALE
     miner.jobs.set_template(None)
-    assert miner.refuses_share(found) == 21
+    assert miner.share_error(found) == STALE
 
 
 def test_oldest_job_is_dropped_first() -> None:
-    miner = ready()
+    miner = logged_in_miner()
     first = miner.client.search()
     for _ in range(MAX_SENT_JOBS - 1):
-        miner.renew(template())
+        miner.set_new_template(template())
     assert miner.submit(first) is True
-    miner.renew(template())
-    assert miner.refuses_share(first) == 21
+    miner.set_new_template(template())
+    assert miner.share_error(first) == STALE
     ids = [params[0] for method, params in miner.client.told if method == "mining.notify"]
     assert len(set(ids)) == len(ids) == MAX_SENT_JOBS + 1
     assert all(int(job_id, 16) > 0 for job_id in ids)
@@ -376,7 +387,7 @@ def test_connections_never_get_the_same_header() -> None:
 def test_miner_gets_work_once_a_template_exists() -> None:
     miner = MinerHarness().log_in()
     assert miner.client.work is None
-    miner.renew(template())
+    miner.set_new_template(template())
     assert miner.client.work is not None
 
 
@@ -384,16 +395,16 @@ def test_miner_gets_work_once_a_template_exists() -> None:
 
 
 def test_duplicate_share_is_refused() -> None:
-    miner = ready()
+    miner = logged_in_miner()
     found = miner.client.search()
     assert miner.submit(found) is True
-    assert miner.refuses_share(found) == 22
+    assert miner.share_error(found) == DUPLICATE
     assert miner.registry.total.accepted == 1
 
 
 def test_difficulty_change_gives_a_job_with_new_headers() -> None:
     """A miner that starts every job at nonce zero would otherwise repeat its shares."""
-    miner = ready(password="x")
+    miner = logged_in_miner(password="x")
     roots = set()
     for exponent in range(20, 25):
         miner.call("mining.suggest_difficulty", 2.0**-exponent)
@@ -406,29 +417,30 @@ def test_difficulty_change_gives_a_job_with_new_headers() -> None:
 
 @pytest.mark.parametrize("spelling", [str.upper, lambda text: text.lstrip("0") or "0"])
 def test_hex_numbers_are_accepted_in_any_case_and_padding(spelling: Callable[[str], str]) -> None:
-    miner = ready()
+    miner = logged_in_miner()
     job_id, extranonce2, time, nonce = miner.client.search().params
     assert miner.call("mining.submit", MINER, job_id, extranonce2.upper(), spelling(time), spelling(nonce)) is True
-    assert miner.refuses("mining.submit", MINER, job_id, extranonce2, time, nonce, "0") == 22
+    assert miner.call_error("mining.submit", MINER, job_id, extranonce2, time, nonce, "0") == DUPLICATE
 
 
 def test_low_difficulty_share_is_refused() -> None:
-    miner = ready()
+    miner = logged_in_miner()
     work = miner.client.work
     assert work is not None
-    found = miner.client.search(target=2**256, above=int(2**224 / EASY))
-    assert [miner.refuses_share(found), miner.refuses_share(found)] == [23, 23]
+    found = miner.client.search(target=2**256, above=int(2**224 / EASY_DIFFICULTY))
+    assert [miner.share_error(found), miner.share_error(found)] == [LOW_DIFFICULTY, LOW_DIFFICULTY]
 
 
 def test_share_for_the_rounded_difficulty_1_target_is_accepted() -> None:
     """Some miners search for the target 2^224 / d instead of 0xFFFF * 2^208 / d."""
-    miner = ready(password=f"d={2.0**-31}")
+    miner = logged_in_miner(password=f"d={2.0**-31}")
     found = miner.client.search(target=2**255, above=miner.client.work.share_target if miner.client.work else 0)
     assert miner.submit(found) is True
 
 
 @pytest.mark.parametrize(
     ("index", "value"),
+    # The share's parameters are job id (0), extranonce2 (1), time (2) and nonce (3).
     [
         (1, "zz"),
         (1, "000000"),
@@ -446,27 +458,27 @@ def test_share_for_the_rounded_difficulty_1_target_is_accepted() -> None:
     ],
 )
 def test_malformed_or_mistimed_share_is_refused(index: int, value: object) -> None:
-    miner = ready()
+    miner = logged_in_miner()
     params: list[Any] = list(miner.client.search().params)
     params[index] = value
-    assert miner.refuses("mining.submit", MINER, *params) == 20
-    assert miner.refuses("mining.submit", MINER, *params[:3]) == 20
-    assert miner.refuses("mining.submit", MINER, *params, "00000000", "00000000") == 20
+    assert miner.call_error("mining.submit", MINER, *params) == OTHER_ERROR
+    assert miner.call_error("mining.submit", MINER, *params[:3]) == OTHER_ERROR
+    assert miner.call_error("mining.submit", MINER, *params, "00000000", "00000000") == OTHER_ERROR
 
 
 def test_time_may_be_rolled_within_the_consensus_limits() -> None:
-    miner = ready()
+    miner = logged_in_miner()
     work = miner.client.work
     assert work is not None
     for time, code in [
         (NOW.wall_s + SPEC.max_future_s, None),
-        (NOW.wall_s + SPEC.max_future_s + 1, 20),
+        (NOW.wall_s + SPEC.max_future_s + 1, OTHER_ERROR),
         (GENESIS_TIME + 1, None),
-        (GENESIS_TIME, 20),
+        (GENESIS_TIME, OTHER_ERROR),
     ]:
         miner.client.work = replace(work, time=time)
         found = miner.client.search()
-        assert (miner.refuses_share(found) if code else miner.submit(found)) == (code or True)
+        assert (miner.share_error(found) if code else miner.submit(found)) == (code or True)
 
 
 # --- versions (BIP 310)
@@ -487,19 +499,20 @@ def test_versions_are_rolled_inside_the_agreed_mask() -> None:
         "info": False,
         "a-novelty": False,
     }
-    miner.log_in(password=f"d={EASY}")
+    miner.log_in(password=f"d={EASY_DIFFICULTY}")
     miner.client.mask = 0x00FFE000
     assert miner.submit(miner.client.search(rolled=0x00A00000, target=2**252)) is True
     assert miner.solved[0].block.header.version == 0x00A00001
-    assert miner.submit(miner.client.search()) is True, "the sixth parameter may be missing"
-    assert miner.refuses_share(miner.client.search(rolled=0x01000000)) == 20
-    assert miner.refuses_share(miner.client.search(rolled=0x00000001)) == 20
+    assert miner.submit(miner.client.search()) is True, "a share without version bits must be accepted"
+    # These two bits are outside the agreed mask.
+    assert miner.share_error(miner.client.search(rolled=0x01000000)) == OTHER_ERROR
+    assert miner.share_error(miner.client.search(rolled=0x00000001)) == OTHER_ERROR
 
 
 def test_version_rolling_is_refused_without_an_agreed_mask() -> None:
-    miner = ready()
+    miner = logged_in_miner()
     miner.client.mask = 0x1FFFE000
-    assert miner.refuses_share(miner.client.search(rolled=0x2000)) == 20
+    assert miner.share_error(miner.client.search(rolled=0x2000)) == OTHER_ERROR
     for mask in ("00000fff", "no mask", 5):
         granted = miner.call("mining.configure", ["version-rolling"], {"version-rolling.mask": mask})
         assert granted["version-rolling"] is False
@@ -511,43 +524,43 @@ def test_version_rolling_is_refused_without_an_agreed_mask() -> None:
 
 
 def test_share_is_never_harder_than_a_block() -> None:
-    miner = ready(password="x", made=template(bits=bits_from_target(2**239)))
+    miner = logged_in_miner(password="x", block_template=template(bits=bits_from_target(2**239)))
     work = miner.client.work
     assert work is not None
     assert work.difficulty < START_DIFFICULTY
     assert work.network_target <= work.share_target <= work.network_target * 1.001
-    miner.renew(template(bits=bits_from_target(2**240)))
+    miner.set_new_template(template(bits=bits_from_target(2**240)))
     assert miner.client.work is not None
     assert miner.client.work.difficulty == pytest.approx(work.difficulty / 2)
 
 
 def test_share_difficulty_has_a_floor_when_blocks_are_trivial() -> None:
-    miner = ready(password="x", made=template(bits=0x207FFFFF))
+    miner = logged_in_miner(password="x", block_template=template(bits=0x207FFFFF))
     assert miner.client.difficulty == START_DIFFICULTY / BUSY_FACTOR
     block = miner.client.search(target=2**254, above=2**253)
-    assert miner.submit(block) is True, "but a block counts"
+    assert miner.submit(block) is True, "a block must be accepted although it misses the share target"
     assert [solved.block.hash for solved in miner.solved] == [block.hash]
 
 
 def test_difficulty_is_sent_before_its_job() -> None:
-    miner = ready(password="x")
+    miner = logged_in_miner(password="x")
     assert miner.client.difficulty == START_DIFFICULTY
     miner.call("mining.suggest_difficulty", 2.0**-20)
     assert [method for method, _ in miner.client.told[-2:]] == ["mining.set_difficulty", "mining.notify"]
     assert miner.client.work is not None
     assert (miner.client.work.difficulty, miner.client.work.clean) == (2.0**-20, False)
-    assert miner.refuses("mining.suggest_difficulty", "hard") == 20
-    assert miner.refuses("mining.suggest_difficulty") == 20
+    assert miner.call_error("mining.suggest_difficulty", "hard") == OTHER_ERROR
+    assert miner.call_error("mining.suggest_difficulty") == OTHER_ERROR
 
 
 def test_share_is_checked_against_the_difficulty_of_its_job() -> None:
-    miner = ready(password="x")
-    miner.call("mining.suggest_difficulty", EASY)
+    miner = logged_in_miner(password="x")
+    miner.call("mining.suggest_difficulty", EASY_DIFFICULTY)
     easy = miner.client.search()
     miner.call("mining.suggest_difficulty", 2.0**-14)
     assert miner.submit(easy) is True
     hard = miner.client.search(target=2**256, above=int(2**224 * 2.0**14))
-    assert miner.refuses_share(hard) == 23
+    assert miner.share_error(hard) == LOW_DIFFICULTY
 
 
 def test_whole_difficulties_are_written_without_a_fraction() -> None:
@@ -590,7 +603,7 @@ def test_configured_minimum_difficulty_is_applied() -> None:
 
 def test_requested_difficulty_applies_even_if_blocks_are_easier() -> None:
     easiest = template(bits=0x207FFFFF)
-    assert ready(password="d=2048", made=easiest).client.difficulty == 2048
+    assert logged_in_miner(password="d=2048", block_template=easiest).client.difficulty == 2048
     miner = MinerHarness()
     miner.jobs.set_template(easiest)
     miner.call("mining.configure", ["minimum-difficulty"], {"minimum-difficulty.value": 2048})
@@ -598,10 +611,10 @@ def test_requested_difficulty_applies_even_if_blocks_are_easier() -> None:
 
 
 def test_idle_miners_get_an_easier_job() -> None:
-    miner = ready(password="x")
+    miner = logged_in_miner(password="x")
     later = Now(NS + RETARGET_WINDOW_S * NS, NOW.wall_s + RETARGET_WINDOW_S)
     before = miner.client.work
-    miner.perform(miner.session.tick(later))
+    miner.apply_effects(miner.session.tick(later))
     assert miner.client.difficulty < START_DIFFICULTY
     assert miner.client.work is not before
 
@@ -610,40 +623,41 @@ def test_idle_miners_get_an_easier_job() -> None:
 
 
 def test_garbage_is_tolerated_up_to_the_fault_limit() -> None:
-    miner = ready()
+    miner = logged_in_miner()
     for _ in range(MAX_FAULTS - 1):
         assert miner.send_line(b"GET / HTTP/1.1") == []
-    assert miner.ended == []
+    assert miner.close_reasons == []
     miner.send_line(b"{}}")
-    assert len(miner.ended) == 1
+    assert len(miner.close_reasons) == 1
     assert miner.session.receive(b'{"id":1,"method":"mining.subscribe","params":[]}', NOW) == []
 
 
 def test_unknown_methods_never_close_the_connection() -> None:
     """Some miners ask for the transactions of every job."""
-    miner = ready()
+    miner = logged_in_miner()
     for _ in range(10 * MAX_FAULTS):
-        assert miner.refuses("mining.get_transactions", "1") == 20
+        assert miner.call_error("mining.get_transactions", "1") == OTHER_ERROR
     assert miner.submit(miner.client.search()) is True
 
 
 def test_named_parameters_are_refused_with_a_reason() -> None:
     [answer] = MinerHarness().send_line(b'{"id":3,"method":"mining.subscribe","params":{"agent":"x"}}')
-    assert (answer["id"], answer["error"][:2]) == (3, [20, "the parameters must be a list"])
+    assert (answer["id"], answer["error"][:2]) == (3, [OTHER_ERROR, "the parameters must be a list"])
 
 
 def test_consecutive_invalid_shares_close_the_connection() -> None:
-    miner = ready()
-    easy = miner.client.search(target=2**256, above=int(2**224 / EASY))
+    """An accepted share resets the count, and stale shares do not count."""
+    miner = logged_in_miner()
+    easy = miner.client.search(target=2**256, above=int(2**224 / EASY_DIFFICULTY))
     for _ in range(MAX_BAD_SHARES - 1):
-        assert miner.refuses_share(easy) == 23
+        assert miner.share_error(easy) == LOW_DIFFICULTY
     assert miner.submit(miner.client.search()) is True
     for _ in range(2 * MAX_BAD_SHARES):
-        assert miner.refuses("mining.submit", MINER, "0", "00000000", "00000000", "00000000") == 21
+        assert miner.call_error("mining.submit", MINER, "0", "00000000", "00000000", "00000000") == STALE
     for _ in range(MAX_BAD_SHARES):
-        assert miner.ended == []
-        assert miner.refuses_share(easy) == 23
-    assert len(miner.ended) == 1
+        assert miner.close_reasons == []
+        assert miner.share_error(easy) == LOW_DIFFICULTY
+    assert len(miner.close_reasons) == 1
 
 
 def test_notifications_are_handled_but_not_answered() -> None:
@@ -683,7 +697,7 @@ calls = st.builds(
 @settings(max_examples=examples(100), deadline=None)
 @given(st.lists(calls | st.binary(max_size=60), max_size=12), st.booleans())
 def test_arbitrary_input_gets_only_well_formed_answers(lines: list[bytes], logged_in: bool) -> None:
-    miner = ready() if logged_in else MinerHarness()
+    miner = logged_in_miner() if logged_in else MinerHarness()
     for each in lines:
         for message in miner.send_line(each):
             assert "method" in message or set(message) == {"id", "result", "error"}

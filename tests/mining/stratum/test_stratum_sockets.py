@@ -39,40 +39,40 @@ EASY_BITS = 0x207FFFFF
 class FakeNode:
     """A fake node behind the server, which serves templates and receives blocks."""
 
-    def __init__(self, room: int = 100) -> None:
-        self.made = template(bits=EASY_BITS)
+    def __init__(self, max_connections: int = 100) -> None:
+        self.block_template = template(bits=EASY_BITS)
         self.refusal: Refused | None = None
         """The answer to requests for templates, if they are refused."""
         self.behind = False
-        self.ended = False
-        self.verdict: str | None = None
+        self.has_stopped = False
+        self.submit_result: str | None = None
         self.submitted: list[bytes] = []
-        self.templates = 0
+        self.template_requests = 0
         self.clock = Clock()
-        self.clock.mock(self.made.time)
+        self.clock.mock(self.block_template.time)
         self.events = EventHub(LoopSignal)
         queries: Any = SimpleNamespace(spec=SPEC, sync=lambda: SimpleNamespace(behind=self.behind))
-        self.server = StratumServer(queries, self.ask, self.events, self.clock, room)
+        self.server = StratumServer(queries, self.handle_request, self.events, self.clock, max_connections)
 
     def info(self) -> StratumInfo:
         return stratum_info(self.server, self.clock.now())
 
-    async def ask(self, request: Request) -> Answer:
-        if self.ended:
+    async def handle_request(self, request: Request) -> Answer:
+        if self.has_stopped:
             raise NodeEndedError("the node has stopped")
         if isinstance(request, GetTemplate):
-            self.templates += 1
-            return self.refusal or self.made
+            self.template_requests += 1
+            return self.refusal or self.block_template
         assert isinstance(request, SubmitBlock)
         self.submitted.append(request.raw)
-        return self.verdict
+        return self.submit_result
 
     def move_tip(self, parent: bytes) -> None:
-        self.made = replace(self.made, prev_hash=parent)
+        self.block_template = replace(self.block_template, prev_hash=parent)
         self.events.publish(NewTip(SPEC.genesis.header, 1, (), ()))
 
 
-class Client:
+class SocketMiner:
     """A miner's end of a connection."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -88,18 +88,19 @@ class Client:
             if message["id"] == call_id:
                 return message["result"]
 
-    async def log_in(self, user: str = MINER) -> Client:
+    async def log_in(self, user: str = MINER) -> SocketMiner:
         self.client.subscribed(await self.call("mining.subscribe"))
         assert await self.call("mining.authorize", user, "x") is True
         return self
 
-    async def work(self, after: Work | None = None) -> Work:
+    async def wait_for_job(self, after: Work | None = None) -> Work:
+        """Returns the current job. Waits if there is none, or if it is still `after`."""
         while self.client.work is None or self.client.work is after:
             self.client.take(await self.reader.readuntil())
         return self.client.work
 
-    async def gone(self) -> bool:
-        """Wait until the connection is closed."""
+    async def wait_closed(self) -> bool:
+        """Waits until the server closes the connection, and returns True."""
         try:
             while await self.reader.read(65536):
                 pass
@@ -109,17 +110,17 @@ class Client:
 
 
 @asynccontextmanager
-async def serving(node: FakeNode) -> AsyncIterator[Callable[[], Coroutine[Any, Any, Client]]]:
+async def running_server(node: FakeNode) -> AsyncIterator[Callable[[], Coroutine[Any, Any, SocketMiner]]]:
     """A server on a free port of loopback; yields a function that connects to it."""
     [listener] = bind_listeners(("127.0.0.1",), 0)
     host, port = listener.getsockname()
     await node.server.start(listener)
     writers: list[asyncio.StreamWriter] = []
 
-    async def connect() -> Client:
+    async def connect() -> SocketMiner:
         reader, writer = await asyncio.open_connection(host, port)
         writers.append(writer)
-        return Client(reader, writer)
+        return SocketMiner(reader, writer)
 
     try:
         yield connect
@@ -132,18 +133,18 @@ async def serving(node: FakeNode) -> AsyncIterator[Callable[[], Coroutine[Any, A
 def test_job_is_sent_for_each_tip_and_periodically(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
     async def check() -> None:
         node = FakeNode()
-        async with serving(node) as connect:
+        async with running_server(node) as connect:
             miner = await (await connect()).log_in()
-            first = await miner.work()
+            first = await miner.wait_for_job()
             assert first.clean
             node.move_tip(b"\x33" * 32)
-            second = await miner.work(after=first)
+            second = await miner.wait_for_job(after=first)
             assert second.clean
             assert second.prev_hash == b"\x33" * 32
             monkeypatch.setattr(server_module, "REFRESH_S", 0.01)
             node.move_tip(b"\x44" * 32)  # from here on, templates are refreshed quickly
-            third = await miner.work(after=second)
-            fourth = await miner.work(after=third)
+            third = await miner.wait_for_job(after=second)
+            fourth = await miner.wait_for_job(after=third)
             assert not fourth.clean
             assert len({first.job_id, second.job_id, third.job_id, fourth.job_id}) == 4
 
@@ -156,15 +157,15 @@ def test_node_gets_no_requests_while_nobody_mines(run: Run[None], monkeypatch: p
 
     async def check() -> None:
         node = FakeNode()
-        async with serving(node) as connect:
+        async with running_server(node) as connect:
             idle = await connect()
             await idle.call("mining.subscribe")
             node.move_tip(b"\x33" * 32)
             await asyncio.sleep(0.05)
-            assert node.templates == 0
+            assert node.template_requests == 0
             miner = await (await connect()).log_in()
-            await miner.work()
-            assert node.templates > 0
+            await miner.wait_for_job()
+            assert node.template_requests > 0
 
     run(check())
 
@@ -177,17 +178,17 @@ def test_work_is_withheld_while_the_node_cannot_mine(
 
     async def check() -> None:
         node = FakeNode()
-        good = node.made
+        good = node.block_template
         node.behind = not ahead
         if ahead:
             node.refusal = Refused("time-too-new", "the clock is behind the chain")
-        async with serving(node) as connect:
+        async with running_server(node) as connect:
             miner = await (await connect()).log_in()
             await asyncio.sleep(0.05)
             assert await miner.call("mining.extranonce.subscribe") is True
             assert miner.client.work is None
             node.behind, node.refusal = False, None
-            assert (await miner.work()).prev_hash == good.prev_hash
+            assert (await miner.wait_for_job()).prev_hash == good.prev_hash
 
     run(check())
 
@@ -195,9 +196,9 @@ def test_work_is_withheld_while_the_node_cannot_mine(
 def test_block_is_submitted_and_the_next_job_precedes_its_answer(run: Run[None]) -> None:
     async def check() -> None:
         node = FakeNode()
-        async with serving(node) as connect:
+        async with running_server(node) as connect:
             miner = await (await connect()).log_in()
-            work = await miner.work()
+            work = await miner.wait_for_job()
             found = miner.client.search()
             call_id, line = miner.client.request("mining.submit", MINER, *found.params)
             miner.writer.write(line)
@@ -219,10 +220,10 @@ def test_block_is_submitted_and_the_next_job_precedes_its_answer(run: Run[None])
 def test_block_that_the_node_refuses_is_still_a_share(run: Run[None]) -> None:
     async def check() -> None:
         node = FakeNode()
-        node.verdict = "inconclusive"
-        async with serving(node) as connect:
+        node.submit_result = "inconclusive"
+        async with running_server(node) as connect:
             miner = await (await connect()).log_in()
-            await miner.work()
+            await miner.wait_for_job()
             assert await miner.call("mining.submit", MINER, *miner.client.search().params) is True
             info = node.info()
             assert (info.shares.accepted, info.shares.blocks) == (1, 0)
@@ -241,10 +242,10 @@ def test_server_survives_a_stopped_node(run: Run[None], monkeypatch: pytest.Monk
 
     async def check() -> None:
         node = FakeNode()
-        async with serving(node) as connect:
+        async with running_server(node) as connect:
             miner = await (await connect()).log_in()
-            await miner.work()
-            node.ended = True
+            await miner.wait_for_job()
+            node.has_stopped = True
             found = miner.client.search()
             miner.writer.write(miner.client.request("mining.submit", MINER, *found.params)[1])
             node.move_tip(b"\x33" * 32)
@@ -259,14 +260,14 @@ def test_flood_is_throttled_without_loss_and_others_are_served(run: Run[None], m
     hosts = itertools.count()
     monkeypatch.setattr(connection_module, "subscriber_network", lambda _: str(next(hosts)))  # as if on four machines
 
-    async def flood(client: Client) -> None:
+    async def flood(client: SocketMiner) -> None:
         calls = [client.client.request("mining.extranonce.subscribe") for _ in range(40)]
         client.writer.write(b"".join(line for _, line in calls))
         for call_id, _ in calls:
             assert client.client.take(await client.reader.readuntil())["id"] == call_id
 
     async def check() -> None:
-        async with serving(FakeNode()) as connect:
+        async with running_server(FakeNode()) as connect:
             honest = await connect()
             floods = [asyncio.create_task(flood(await connect())) for _ in range(3)]
             for _ in range(10):
@@ -278,6 +279,7 @@ def test_flood_is_throttled_without_loss_and_others_are_served(run: Run[None], m
 
 
 def test_client_that_does_not_read_is_dropped(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
+    """The server sends jobs without pause, until the stalled client's small buffers overflow and it is dropped."""
     monkeypatch.setattr(server_module, "REFRESH_S", 0.0)
 
     def small_buffers(tcp: socket.socket) -> None:
@@ -287,18 +289,18 @@ def test_client_that_does_not_read_is_dropped(run: Run[None], monkeypatch: pytes
 
     async def check() -> None:
         node = FakeNode()
-        async with serving(node) as connect:
-            reads = await (await connect()).log_in()
+        async with running_server(node) as connect:
+            reading_miner = await (await connect()).log_in()
             stalled = socket.socket()
             stalled.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
             try:
-                stalled.connect(reads.writer.get_extra_info("peername"))
+                stalled.connect(reading_miner.writer.get_extra_info("peername"))
                 client = MinerClient()
                 stalled.sendall(client.request("mining.subscribe")[1] + client.request("mining.authorize", MINER)[1])
                 while len(node.info().connections) < 2:
-                    await reads.work(after=reads.client.work)
+                    await reading_miner.wait_for_job(after=reading_miner.client.work)
                 while len(node.info().connections) == 2:
-                    await reads.work(after=reads.client.work)
+                    await reading_miner.wait_for_job(after=reading_miner.client.work)
             finally:
                 stalled.close()
 
@@ -307,20 +309,22 @@ def test_client_that_does_not_read_is_dropped(run: Run[None], monkeypatch: pytes
 
 def test_full_server_evicts_the_least_useful_connection(run: Run[None]) -> None:
     async def check() -> None:
-        node = FakeNode(room=3)
-        async with serving(node) as connect:
+        node = FakeNode(max_connections=3)
+        async with running_server(node) as connect:
             silent = await connect()
             await silent.call("mining.extranonce.subscribe")
-            idle, *works = [await (await connect()).log_in() for _ in range(3)]
-            assert await silent.gone(), "it had not logged in"
-            for miner in works:
-                await miner.work()
+            idle, *working = [await (await connect()).log_in() for _ in range(3)]
+            assert await silent.wait_closed(), "the connection that has not logged in must be evicted first"
+            for miner in working:
+                await miner.wait_for_job()
                 assert await miner.call("mining.submit", MINER, *miner.client.search().params) is True
-            works.append(await (await connect()).log_in())
-            assert await idle.gone(), "it had sent no share"
-            await works[-1].work()
-            assert await works[-1].call("mining.submit", MINER, *works[-1].client.search().params) is True
-            assert await (await connect()).gone(), "all others work"
+            working.append(await (await connect()).log_in())
+            assert await idle.wait_closed(), "the miner without a share must be evicted next"
+            await working[-1].wait_for_job()
+            assert await working[-1].call("mining.submit", MINER, *working[-1].client.search().params) is True
+            assert await (await connect()).wait_closed(), (
+                "a new connection must be refused if all miners have sent shares"
+            )
             assert len(node.info().connections) == 3
 
     run(check())
@@ -328,7 +332,7 @@ def test_full_server_evicts_the_least_useful_connection(run: Run[None]) -> None:
 
 def test_tls_client_hello_is_disconnected_at_once(run: Run[None]) -> None:
     async def check() -> None:
-        async with serving(FakeNode()) as connect:
+        async with running_server(FakeNode()) as connect:
             tls = await connect()
             tls.writer.write(b"\x16\x03\x01\x02\x00\x01")
             assert await tls.reader.read() == b""
@@ -341,9 +345,9 @@ def test_connection_without_login_is_closed_after_the_timeout(run: Run[None], mo
     monkeypatch.setattr("pychain.mining.stratum.server.session.LOGIN_TIMEOUT_NS", NS // 20)
 
     async def check() -> None:
-        async with serving(FakeNode()) as connect:
+        async with running_server(FakeNode()) as connect:
             miner = await (await connect()).log_in()
-            assert await (await connect()).gone()
+            assert await (await connect()).wait_closed()
             assert await miner.call("mining.extranonce.subscribe") is True
 
     run(check())

@@ -28,22 +28,22 @@ from tests.support.examples import examples
 TICK_S = 2.0
 
 
-def mine(
+def simulate_miner(
     vardiff: VarDiff,
     hash_rate: float,
     seconds: float,
     seed: int,
     meter: ShareMeter | None = None,
-    least: float = 0,
+    min_difficulty: float = 0,
 ) -> int:
     """Simulates a miner with this hash rate, and returns its number of shares.
 
-    `least` is the lowest difficulty that the device reports.
+    `min_difficulty` is the lowest difficulty that the device reports.
     """
     random, now, next_tick, shares = Random(seed), 0.0, TICK_S, 0
     while now < seconds:
-        searched = max(vardiff.difficulty, least)
-        now += -math.log(1 - random.unit()) * searched * HASHES_PER_DIFFICULTY / hash_rate
+        search_difficulty = max(vardiff.difficulty, min_difficulty)
+        now += -math.log(1 - random.unit()) * search_difficulty * HASHES_PER_DIFFICULTY / hash_rate
         if now >= next_tick:  # a search is memoryless, so it can restart here
             now, next_tick = next_tick, next_tick + TICK_S
             vardiff.tick(round(now * NS))
@@ -51,18 +51,20 @@ def mine(
         shares += 1
         if meter is not None:
             meter.add(vardiff.difficulty, round(now * NS))
-        vardiff.add_share(vardiff.difficulty, searched / (1 - random.unit()), round(now * NS))
+        vardiff.add_share(vardiff.difficulty, search_difficulty / (1 - random.unit()), round(now * NS))
     return shares
 
 
 @settings(max_examples=examples(40), deadline=None)
 @given(st.floats(3.5, 14), st.integers(0, 2**32))
 def test_difficulty_converges_for_any_hash_rate(exponent: float, seed: int) -> None:
-    """One miner in 1,500 is off at the end because of an unlucky window, so the test uses the median of five."""
+    """One miner in 1,500 misses the range because of an unlucky window, so the test uses the median of five."""
     hash_rate = 10**exponent
     vardiffs = [VarDiff(0) for _ in range(5)]
-    shares = [mine(vardiff, hash_rate, 1200, seed + number) for number, vardiff in enumerate(vardiffs)]
-    assert max(shares) < 10 * RETARGET_SHARES + 1200 / SHARE_PERIOD_S * 3, "no flood on the way there"
+    shares = [simulate_miner(vardiff, hash_rate, 1200, seed + number) for number, vardiff in enumerate(vardiffs)]
+    assert max(shares) < 10 * RETARGET_SHARES + 1200 / SHARE_PERIOD_S * 3, (
+        "the miner must not flood the server while its difficulty converges"
+    )
     ideal = max(hash_rate * SHARE_PERIOD_S / HASHES_PER_DIFFICULTY, MIN_AUTO_DIFFICULTY)
     assert ideal / 4 <= median([vardiff.difficulty for vardiff in vardiffs]) <= 4 * ideal
     assert all(math.log2(vardiff.difficulty).is_integer() for vardiff in vardiffs)
@@ -84,7 +86,7 @@ def test_idle_windows_lower_the_difficulty_to_its_minimum() -> None:
 def test_difficulty_converges_in_minutes_for_an_asic_with_a_floor(hash_rate: float, seed: int) -> None:
     """A Bitaxe's chip reports no hash below difficulty 256, which is about one share in two seconds."""
     vardiff = VarDiff(0)
-    mine(vardiff, hash_rate, 240, seed, least=256)
+    simulate_miner(vardiff, hash_rate, 240, seed, min_difficulty=256)
     ideal = hash_rate * SHARE_PERIOD_S / HASHES_PER_DIFFICULTY
     assert ideal / 4 <= vardiff.difficulty <= 4 * ideal
 
@@ -92,10 +94,10 @@ def test_difficulty_converges_in_minutes_for_an_asic_with_a_floor(hash_rate: flo
 @given(st.lists(st.tuples(st.floats(2.0**-32, 2.0**64), st.integers(0, 200 * NS)), max_size=100))
 def test_difficulty_steps_stay_within_their_limits(shares: list[tuple[float, int]]) -> None:
     vardiff, now = VarDiff(0), 0
-    for difficulty, later in shares:
-        now += later
+    for difficulty, elapsed_ns in shares:
+        now += elapsed_ns
         before = vardiff.difficulty
-        changed = vardiff.add_share(difficulty, vardiff.difficulty, now) if later % 2 else vardiff.tick(now)
+        changed = vardiff.add_share(difficulty, vardiff.difficulty, now) if elapsed_ns % 2 else vardiff.tick(now)
         assert changed == (vardiff.difficulty != before)
         assert before / MAX_RETARGET_FACTOR <= vardiff.difficulty <= before * MAX_RETARGET_FACTOR
         assert min(MIN_AUTO_DIFFICULTY, before) <= vardiff.difficulty <= MAX_DIFFICULTY
@@ -118,19 +120,19 @@ def test_suggested_fixed_and_minimum_difficulties_are_respected() -> None:
     for window in range(1, 20):
         for each in (suggested, fixed, floored):
             each.tick(window * RETARGET_WINDOW_S * NS)
-    assert suggested.difficulty == MIN_AUTO_DIFFICULTY, "a suggestion is where it begins"
+    assert suggested.difficulty == MIN_AUTO_DIFFICULTY, "a suggestion must set only the initial difficulty"
     assert fixed.difficulty == 0.7
     assert floored.difficulty == 4
     low = VarDiff(0)
     low.suggest(2.0**-30, 0)
     low.tick(RETARGET_WINDOW_S * NS)
-    assert low.difficulty == 2.0**-30, "an idle miner's own low choice is not raised"
+    assert low.difficulty == 2.0**-30, "an idle miner's own low difficulty must not be raised to the automatic minimum"
 
 
 @pytest.mark.parametrize("seed", range(3))
 def test_share_meter_approximates_the_true_hash_rate(seed: int) -> None:
     meter = ShareMeter(0)
-    mine(VarDiff(0), 1e7, 1000, seed, meter)
+    simulate_miner(VarDiff(0), 1e7, 1000, seed, meter)
     assert meter.rate(1000 * NS) == pytest.approx(1e7, rel=0.6)
     assert meter.rate(4000 * NS) < 1e3
 
@@ -144,9 +146,9 @@ def test_new_meter_averages_over_its_age() -> None:
 
 def test_registry_evicts_the_longest_disconnected_workers_first() -> None:
     registry = Registry(0)
-    stays = registry.log_in("stays", b"", 0)
+    connected_worker = registry.log_in("stays", b"", 0)
     for number in range(2 * MAX_WORKERS):
         registry.log_out(registry.log_in(f"w{number}", b"", number))
     assert len(registry.workers) == MAX_WORKERS
-    assert registry.workers[0] is stays
+    assert registry.workers[0] is connected_worker
     assert registry.workers[-1].user == f"w{2 * MAX_WORKERS - 1}"

@@ -52,7 +52,7 @@ number = 7
 
 
 @pytest.fixture
-def file(tmp_path: Path) -> str:
+def rules_file(tmp_path: Path) -> str:
     path = tmp_path / "rules.py"
     path.write_text(RULES)
     return str(path)
@@ -72,34 +72,36 @@ def test_plain_names_are_not_references(text: str) -> None:
     assert not is_reference(text)
 
 
-def test_reference_without_a_name_loads_all_definitions(file: str) -> None:
-    plugins = load_plugins([file], RETARGET_RULES, FORK_CHOICE_RULES)
+def test_reference_without_a_name_loads_all_definitions(rules_file: str) -> None:
+    plugins = load_plugins([rules_file], RETARGET_RULES, FORK_CHOICE_RULES)
     assert names(plugins) == ["steady-v1", "steadier-v1", "shortest-v1"]
     assert [plugin.origin.attribute for plugin in plugins if plugin.origin] == ["Steady", "Steadier", "Shortest"]
-    assert names(load_plugins([file], FORK_CHOICE_RULES)) == ["shortest-v1"]
+    assert names(load_plugins([rules_file], FORK_CHOICE_RULES)) == ["shortest-v1"]
 
 
-def test_reference_with_a_name_loads_only_that_definition(file: str) -> None:
-    assert names(load_plugins([f"{file}:Steady"], RETARGET_RULES, FORK_CHOICE_RULES)) == ["steady-v1"]
+def test_reference_with_a_name_loads_only_that_definition(rules_file: str) -> None:
+    assert names(load_plugins([f"{rules_file}:Steady"], RETARGET_RULES, FORK_CHOICE_RULES)) == ["steady-v1"]
     kind: Registry[ForkChoiceRule] = Registry("rule", "tests.rules", ForkChoiceRule, ())
-    assert names(load_plugins([f"{file}:Longest"], kind)) == ["longest"], "one that the file imports may be meant too"
+    assert names(load_plugins([f"{rules_file}:Longest"], kind)) == ["longest"], (
+        "a name that the file only imports must be loadable too"
+    )
 
 
-def test_plugin_named_twice_is_loaded_once(file: str) -> None:
-    plugins = load_plugins([f"{file}:Steady", file, f"{file}:Steady"], RETARGET_RULES)
+def test_plugin_named_twice_is_loaded_once(rules_file: str) -> None:
+    plugins = load_plugins([f"{rules_file}:Steady", rules_file, f"{rules_file}:Steady"], RETARGET_RULES)
     assert names(plugins) == ["steady-v1", "steadier-v1"]
 
 
-def test_load_one_requires_exactly_one_match(file: str) -> None:
-    assert load_one(file, FORK_CHOICE_RULES).name == "shortest-v1"
-    assert load_one(f"{file}:Steadier", RETARGET_RULES).name == "steadier-v1"
+def test_load_one_requires_exactly_one_match(rules_file: str) -> None:
+    assert load_one(rules_file, FORK_CHOICE_RULES).name == "shortest-v1"
+    assert load_one(f"{rules_file}:Steadier", RETARGET_RULES).name == "steadier-v1"
     with pytest.raises(ConfigError, match=r"rules\.py has more than one retarget rule: .* among Steady, Steadier"):
-        load_one(file, RETARGET_RULES)
+        load_one(rules_file, RETARGET_RULES)
 
 
-def test_rules_from_a_file_work_in_a_rulebook(file: str) -> None:
+def test_rules_from_a_file_work_in_a_rulebook(rules_file: str) -> None:
     network = Network(retarget="steadier-v1", fork_choice="shortest-v1")
-    rulebook = Rulebook(spec_of(network), load_plugins([file], RETARGET_RULES, FORK_CHOICE_RULES))
+    rulebook = Rulebook(spec_of(network), load_plugins([rules_file], RETARGET_RULES, FORK_CHOICE_RULES))
     assert rulebook.next_bits(timed_branch([1, 2, 3], 0)) == 0x1F0FFFFF
     assert rulebook.weight(1000, 7) == -7
 
@@ -124,25 +126,25 @@ def test_annotations_in_a_plugin_file_resolve(tmp_path: Path) -> None:
     assert len(load_plugins([str(path)], RETARGET_RULES)) == 2
 
 
-def test_reload_refuses_a_changed_or_missing_file(file: str) -> None:
-    plugin = load_one(f"{file}:Steady", RETARGET_RULES)
+def test_reload_refuses_a_changed_or_missing_file(rules_file: str) -> None:
+    plugin = load_one(f"{rules_file}:Steady", RETARGET_RULES)
     assert plugin.origin is not None
     assert reload_plugin(plugin.origin, FORK_CHOICE_RULES, RETARGET_RULES) == plugin
-    Path(file).write_text(RULES + "\n")
+    Path(rules_file).write_text(RULES + "\n")
     with pytest.raises(ConfigError, match=r"rules\.py has changed since .*rules\.py:Steady was loaded from it"):
         reload_plugin(plugin.origin, RETARGET_RULES)
-    Path(file).unlink()
+    Path(rules_file).unlink()
     with pytest.raises(ConfigError, match=r"there is no file .*rules\.py"):
         reload_plugin(plugin.origin, RETARGET_RULES)
 
 
-def test_same_name_in_two_files_is_refused(file: str, tmp_path: Path) -> None:
+def test_same_name_in_two_files_is_refused(rules_file: str, tmp_path: Path) -> None:
     other = tmp_path / "other.py"
     other.write_text(RULES)
     with pytest.raises(
         ConfigError, match=r"two of retarget rule 'steady-v1': .*rules\.py:Steady and .*other\.py:Steady"
     ):
-        load_plugins([f"{file}:Steady", f"{other}:Steady"], RETARGET_RULES)
+        load_plugins([f"{rules_file}:Steady", f"{other}:Steady"], RETARGET_RULES)
 
 
 def test_plugin_with_a_built_in_name_is_refused(tmp_path: Path) -> None:
@@ -153,7 +155,7 @@ def test_plugin_with_a_built_in_name_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("source", "name", "line"),
+    ("source", "name", "line_and_error"),
     [
         ("x = 1\nclass (", "", "2: SyntaxError: invalid syntax"),
         ("if x:\npass", "", "2: IndentationError: expected an indented block"),
@@ -173,13 +175,13 @@ def test_plugin_with_a_built_in_name_is_refused(tmp_path: Path) -> None:
     ],
 )
 def test_broken_file_gives_one_line_with_its_location(
-    tmp_path: Path, source: str | bytes, name: str, line: str
+    tmp_path: Path, source: str | bytes, name: str, line_and_error: str
 ) -> None:
     path = tmp_path / "broken.py"
     path.write_bytes(source if isinstance(source, bytes) else source.encode())
     with pytest.raises(ConfigError) as refused:
         load_plugins([f"{path}:{name}" if name else str(path)], RETARGET_RULES, FORK_CHOICE_RULES)
-    assert str(refused.value).startswith(f"{path}:{line}")
+    assert str(refused.value).startswith(f"{path}:{line_and_error}")
     assert "\n" not in str(refused.value)
 
 
@@ -193,11 +195,9 @@ def test_failed_file_is_not_cached(tmp_path: Path) -> None:
     assert names(load_plugins([str(path)], RETARGET_RULES)) == ["steady-v1", "steadier-v1"]
 
 
-@pytest.mark.parametrize(
-    ("path", "complaint"), [("nowhere.py", "there is no file nowhere.py"), ("a\0.py", "not a path")]
-)
-def test_missing_file_and_invalid_path_are_refused(path: str, complaint: str) -> None:
-    with pytest.raises(ConfigError, match=complaint):
+@pytest.mark.parametrize(("path", "message"), [("nowhere.py", "there is no file nowhere.py"), ("a\0.py", "not a path")])
+def test_missing_file_and_invalid_path_are_refused(path: str, message: str) -> None:
+    with pytest.raises(ConfigError, match=message):
         load_one(path, RETARGET_RULES)
 
 

@@ -16,7 +16,8 @@ from pychain.sim.registries import REGISTRIES
 from pychain.system.plugins import load_one, load_plugins, reload_plugin
 
 
-def read(tmp_path: Path, text: str) -> Any:
+def load_table(tmp_path: Path, text: str) -> Any:
+    """Writes the text to a CSV file, and loads it as the kind of simulator table that its columns suggest."""
     (tmp_path / "table.csv").write_bytes(text.encode())
     return load_plugins([str(tmp_path / "table.csv")], *REGISTRIES)[0].value
 
@@ -41,27 +42,31 @@ def read(tmp_path: Path, text: str) -> Any:
     ],
 )
 def test_trace_is_read_in_any_spreadsheet_format(text: str, tmp_path: Path) -> None:
-    assert read(tmp_path, text).steps == [(1200, 0.5)]
+    """Each text is a hash rate trace with one step, at second 1200 to the factor 0.5."""
+    assert load_table(tmp_path, text).steps == [(1200, 0.5)]
 
 
 def test_comma_separated_file_uses_decimal_points(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    assert read(tmp_path, "second,factor\n5,1.250\n10,2.500\n").steps == [(5, 1.25), (10, 2.5)]
+    """The number 1.250 could also mean 1250, so the log reports once how it was read."""
+    assert load_table(tmp_path, "second,factor\n5,1.250\n10,2.500\n").steps == [(5, 1.25), (10, 2.5)]
     assert [record.getMessage().count("'1.250' is read as 1.25") for record in caplog.records] == [1]
 
 
 @pytest.mark.parametrize("text", ["second,factor\n1,1.125\n", "second;factor\n1;1,125\n", "second\tfactor\n1.0\t1.125"])
 def test_three_decimals_are_read_if_the_separator_is_unambiguous(text: str, tmp_path: Path) -> None:
-    assert read(tmp_path, text).steps == [(1, 1.125)]
+    assert load_table(tmp_path, text).steps == [(1, 1.125)]
 
 
 @pytest.mark.parametrize("rows", ["40,5\n59,5", '"40,5"\n"59,5"', "40.5%\n59.5%", "40,5 %\n59,5 %"])
 def test_single_column_accepts_decimal_commas_and_percentages(rows: str, tmp_path: Path) -> None:
-    assert read(tmp_path, f"Hash share\n{rows}").shares(2) == [40.5, 59.5]
+    assert load_table(tmp_path, f"Hash share\n{rows}").shares(2) == [40.5, 59.5]
 
 
 def test_columns_are_found_by_name(tmp_path: Path) -> None:
-    assert read(tmp_path, "Dialled,Dials\n0,1\n1,2\n").links(3, Random(0)) == [[], [0], [1]]
-    regions = read(tmp_path, "name,ms_to_1,ms_to_0,down_mbit,up_mbit,share\nA,90,12,50,20,75%\nB,30,90,20,5,25%\n")
+    assert load_table(tmp_path, "Dialled,Dials\n0,1\n1,2\n").links(3, Random(0)) == [[], [0], [1]]
+    regions = load_table(
+        tmp_path, "name,ms_to_1,ms_to_0,down_mbit,up_mbit,share\nA,90,12,50,20,75%\nB,30,90,20,5,25%\n"
+    )
     assert (regions.round_trip_ms, regions.up_mbit, regions.share) == (((12, 90), (90, 30)), (20, 5), (7500, 2500))
 
 
@@ -97,12 +102,12 @@ def test_columns_are_found_by_name(tmp_path: Path) -> None:
 )
 def test_ambiguous_or_invalid_table_is_refused(text: str, message: str, tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=re.escape(message)):
-        read(tmp_path, text)
+        load_table(tmp_path, text)
 
 
 def test_table_with_columns_of_two_kinds_needs_an_explicit_kind(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="give each table its own file"):
-        read(tmp_path, "second,factor,hash_share\n1,2,3\n")
+        load_table(tmp_path, "second,factor,hash_share\n1,2,3\n")
     origin = load_one(str(tmp_path / "table.csv"), HASH_TRACES).origin
     assert origin is not None
     assert reload_plugin(origin, *REGISTRIES).origin == origin
@@ -111,6 +116,6 @@ def test_table_with_columns_of_two_kinds_needs_an_explicit_kind(tmp_path: Path) 
 def test_geography_creates_only_the_links_in_use(tmp_path: Path) -> None:
     header = "share,up_mbit,down_mbit," + ",".join(f"ms_to_{number}" for number in range(50))
     rows = ["1,1,1," + ",".join(str(one + other) for other in range(50)) for one in range(50)]
-    geography = Geography(read(tmp_path, "\n".join([header, *rows])), seed=1)
+    geography = Geography(load_table(tmp_path, "\n".join([header, *rows])), seed=1)
     assert geography.link("a", "b") is geography.link("b", "a")
     assert len(geography._links) == 1

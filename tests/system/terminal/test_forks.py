@@ -12,8 +12,9 @@ from pychain.system.terminal.forks import Block, Row, draw_fork_tree
 from pychain.system.terminal.layout import Section, facts, fit_sections, title
 
 
-def row(height: int, signs: str, label: str = "") -> Row:
-    return Row(height, [Block(sign) for sign in signs], label)
+def row(height: int, symbols: str, label: str = "") -> Row:
+    """Returns a branch that starts at this height, with one block for each character of `symbols`."""
+    return Row(height, [Block(sign) for sign in symbols], label)
 
 
 def test_branches_are_drawn_below_their_fork_points() -> None:
@@ -31,7 +32,7 @@ def test_branches_are_drawn_below_their_fork_points() -> None:
 
 
 def test_long_branches_are_truncated_on_the_left() -> None:
-    """A branch that lies further left gets only a label, and only if it is some node's active chain."""
+    """A branch that ends left of the visible heights gets only a label, and only if it is some node's active chain."""
     branches = [row(3, "1" * 295, "b"), row(5, "2", "c")._replace(is_used=True), row(6, "2", "stale")]
     lines = draw_fork_tree(row(1, "0" * 300, "a"), branches, 30, most=5).plain.split("\n")
     assert lines == ["0─0─0─0─0─0─0  a", "…              c", "1─1─1─1        b"]
@@ -49,6 +50,7 @@ def test_labels_are_aligned_in_any_tree(branches: list[tuple[int, int]], columns
     assert len({line.index("|") for line in lines.split("\n")}) == 1
 
 
+# The first argument of a section is its rank. Sections with a higher number are dropped first.
 SECTIONS = [
     title("pychain", "Ctrl-C ends", 30),
     Section(0, Text("first")),

@@ -15,10 +15,10 @@ from pychain.system.terminal.layout import Section
 from pychain.system.terminal.screen import Screen
 from tests.cli.terminal import Terminal
 
-ENTERED, LEFT = "\x1b[?1049h", "\x1b[?25h\x1b[?1049l"
+ENTER_ALT_SCREEN, LEAVE_ALT_SCREEN = "\x1b[?1049h", "\x1b[?25h\x1b[?1049l"
 CTRL_C, CTRL_S, CTRL_Z = "\x03", "\x13", "\x1a"
 PROGRAM = [sys.executable, "-m", __name__]
-INTERRUPTED = f"""
+INTERRUPTED_PROGRAM = f"""
 import os
 from {__name__} import main
 
@@ -46,22 +46,22 @@ def main() -> None:
 def test_screen_follows_resizes_and_resumes_after_ctrl_z() -> None:
     with Terminal("--norc", "-i", program=["bash"]) as terminal:
         terminal.type(shlex.join(PROGRAM))
-        terminal.wait_for(ENTERED)
+        terminal.wait_for(ENTER_ALT_SCREEN)
         terminal.wait_for("80 by 24")
         terminal.resize(40, 10)
         terminal.wait_for("40 by 10")
         terminal.press(CTRL_Z)
-        terminal.wait_for(LEFT)
+        terminal.wait_for(LEAVE_ALT_SCREEN)
         terminal.wait_for("Stopped")
         terminal.type("bg")
         terminal.type("echo still $((40 + 2))")
-        between = terminal.wait_for("still 42")
-        assert ENTERED not in between, "the shell has the terminal"
+        background_output = terminal.wait_for("still 42")
+        assert ENTER_ALT_SCREEN not in background_output, "a program in the background must not draw"
         terminal.type("fg")
-        terminal.wait_for(ENTERED)
+        terminal.wait_for(ENTER_ALT_SCREEN)
         terminal.wait_for("40 by 10")
         terminal.press(CTRL_C)
-        terminal.wait_for(LEFT)
+        terminal.wait_for(LEAVE_ALT_SCREEN)
         terminal.wait_for("KeyboardInterrupt")
         terminal.type("exit")
         terminal.end()
@@ -73,7 +73,7 @@ def test_unknown_terminal_size_defaults_to_80_by_24(monkeypatch: pytest.MonkeyPa
     with Terminal(program=PROGRAM) as terminal:
         terminal.wait_for("80 by 24")
         terminal.resize(1, 1)
-        terminal.wait_for("8 by 1")
+        terminal.wait_for("8 by 1")  # the smallest size that the screen uses
         terminal.resize(0, 0)
         terminal.wait_for("80 by 24")
 
@@ -81,22 +81,22 @@ def test_unknown_terminal_size_defaults_to_80_by_24(monkeypatch: pytest.MonkeyPa
 @pytest.mark.parametrize("number", [signal.SIGHUP, signal.SIGQUIT, signal.SIGTERM])
 def test_screen_is_restored_when_a_signal_ends_the_program(number: signal.Signals) -> None:
     with Terminal(program=PROGRAM) as terminal:
-        terminal.wait_for(ENTERED)
+        terminal.wait_for(ENTER_ALT_SCREEN)
         terminal.send(number)
         assert terminal.end() == -number
-        assert terminal.seen.endswith(LEFT)
+        assert terminal.seen.endswith(LEAVE_ALT_SCREEN)
 
 
 def test_screen_is_restored_after_ctrl_c_during_the_first_frame() -> None:
-    with Terminal(program=[sys.executable, "-c", INTERRUPTED]) as terminal:
-        terminal.wait_for(ENTERED)
-        terminal.wait_for(LEFT)
+    with Terminal(program=[sys.executable, "-c", INTERRUPTED_PROGRAM]) as terminal:
+        terminal.wait_for(ENTER_ALT_SCREEN)
+        terminal.wait_for(LEAVE_ALT_SCREEN)
         assert terminal.end() == -signal.SIGINT
 
 
 def test_paused_terminal_does_not_block_termination() -> None:
     with Terminal(program=PROGRAM) as terminal:
-        terminal.wait_for(ENTERED)
+        terminal.wait_for(ENTER_ALT_SCREEN)
         terminal.press(CTRL_S)
         terminal.send(signal.SIGTERM)
         assert terminal.end() == -signal.SIGTERM

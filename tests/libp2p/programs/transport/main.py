@@ -29,23 +29,23 @@ class Redis:
         self.our_host: str = self._stream.getsockname()[0]
 
     def push(self, key: str, value: str) -> None:
-        self._ask("RPUSH", key, value)
+        self._command("RPUSH", key, value)
 
     def wait_for(self, key: str, timeout_s: float) -> str:
-        answer = self._ask("BLPOP", key, f"{timeout_s:.0f}")
-        assert isinstance(answer, list), f"nobody has set {key}"
-        return str(answer[1])
+        reply = self._command("BLPOP", key, f"{timeout_s:.0f}")
+        assert isinstance(reply, list), f"the listener has not published its address under {key}"
+        return str(reply[1])
 
-    def _ask(self, *words: str) -> object:
+    def _command(self, *words: str) -> object:
         parts = [b"$%d\r\n%s\r\n" % (len(word.encode()), word.encode()) for word in words]
         self._stream.sendall(b"*%d\r\n%s" % (len(parts), b"".join(parts)))
-        return self._answer()
+        return self._read_reply()
 
-    def _answer(self) -> object:
+    def _read_reply(self) -> object:
         kind, *rest = self._file.readline().decode().rstrip("\r\n")
         text = "".join(rest)
         if kind == "*":
-            return [self._answer() for _ in range(int(text))] if int(text) >= 0 else None
+            return [self._read_reply() for _ in range(int(text))] if int(text) >= 0 else None
         if kind == "$":
             return self._file.read(int(text) + 2)[:-2].decode() if int(text) >= 0 else None
         assert kind != "-", text
