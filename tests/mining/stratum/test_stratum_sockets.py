@@ -31,6 +31,7 @@ from pychain.wallet.keys import dev_key
 from tests.conftest import Run
 from tests.mining.stratum.test_stratum_session import SPEC, template
 from tests.support.stratum import MinerClient, Work
+from tests.support.waiting import async_wait_until
 
 MINER = encode_address(SPEC.hrp, dev_key(1).public_key)
 EASY_BITS = 0x207FFFFF
@@ -193,7 +194,11 @@ def test_work_is_withheld_while_the_node_cannot_mine(
     run(check())
 
 
-def test_block_is_submitted_and_the_next_job_precedes_its_answer(run: Run[None]) -> None:
+def test_block_is_submitted_and_the_next_job_precedes_its_answer(
+    run: Run[None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(server_module, "NEXT_JOB_S", 60.0)  # a busy machine must not end the wait for the next job
+
     async def check() -> None:
         node = FakeNode()
         async with running_server(node) as connect:
@@ -202,7 +207,8 @@ def test_block_is_submitted_and_the_next_job_precedes_its_answer(run: Run[None])
             found = miner.client.search()
             call_id, line = miner.client.request("mining.submit", MINER, *found.params)
             miner.writer.write(line)
-            tip_timer = asyncio.get_running_loop().call_later(0.02, node.move_tip, found.hash)
+            await async_wait_until(lambda: node.submitted)
+            node.move_tip(found.hash)
             while (message := miner.client.take(await miner.reader.readuntil()))["id"] != call_id:
                 assert message["id"] is None
             assert message["result"] is True
@@ -212,7 +218,6 @@ def test_block_is_submitted_and_the_next_job_precedes_its_answer(run: Run[None])
                 work.header(miner.client.extranonce1, bytes(4), work.time, int(found.params[3], 16), work.version)
             ]
             assert node.info().shares.blocks == 1
-            tip_timer.cancel()
 
     run(check())
 
@@ -342,11 +347,12 @@ def test_tls_client_hello_is_disconnected_at_once(run: Run[None]) -> None:
 
 def test_connection_without_login_is_closed_after_the_timeout(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server_module, "SWEEP_S", 0.01)
-    monkeypatch.setattr("pychain.mining.stratum.server.session.LOGIN_TIMEOUT_NS", NS // 20)
 
     async def check() -> None:
         async with running_server(FakeNode()) as connect:
             miner = await (await connect()).log_in()
+            # The timeout is shortened only now, so that the first miner's login does not race against it.
+            monkeypatch.setattr("pychain.mining.stratum.server.session.LOGIN_TIMEOUT_NS", NS // 20)
             assert await (await connect()).wait_closed()
             assert await miner.call("mining.extranonce.subscribe") is True
 
