@@ -43,10 +43,7 @@ CONDITION = b"".join(
     [
         b"\0\2",
         b"\2\3" + b"".join(MEMBERS[:3]) + struct.pack("<BIB", 1, LOCKED_UNTIL, 0),  # two of three, from block 3 on
-        b"\1\1"
-        + MEMBERS[3]
-        + struct.pack("<BIB", 0, 0, 1)
-        + sha256(PREIMAGE).digest(),  # the fourth key and a hash lock
+        b"\1\1" + MEMBERS[3] + struct.pack("<BIB", 0, 0, 1) + sha256(PREIMAGE).digest(),  # one key and a hash lock
     ]
 )
 ACCOUNT = sha256d(b"pychain/condition/v1" + CONDITION)
@@ -109,11 +106,11 @@ def invalid_transfers() -> Iterator[tuple[str, bytes]]:
     yield "bad-tx-condition", spend(condition=CONDITION[:2] + b"\0" + CONDITION[3:])
     yield "bad-tx-condition", spend(condition=CONDITION[:2] + b"\4" + CONDITION[3:])
     for transfer_bytes, signed_fields_end in ((multisig_spend, 59), (hash_lock_spend, 59)):
-        for offset in range(
-            3, signed_fields_end, 3
-        ):  # a third party changes what was signed: sequence, recipient, amount, fee
+        # A third party changes a signed field: the sequence, the recipient, the amount or the fee.
+        for offset in range(3, signed_fields_end, 3):
             changed = transfer_bytes[:offset] + bytes((transfer_bytes[offset] ^ 1,)) + transfer_bytes[offset + 1 :]
             yield "*", changed
+    # The last 128 bytes are the two signatures.
     for offset in range(len(multisig_spend) - 128, len(multisig_spend), 4):
         yield (
             "bad-tx-signature",

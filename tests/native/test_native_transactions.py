@@ -53,11 +53,8 @@ def test_offsets_stop_before_an_incomplete_transaction() -> None:
 
 @pytest.mark.parametrize("backend", [native, reference])
 def test_unknown_type_is_framed_by_its_length_prefix(backend: ModuleType) -> None:
-    assert list(backend.transaction_offsets(b"".join(FUTURE_TRANSACTIONS), 0, 9)) == [
-        0,
-        155,
-        155 + 203,
-    ]  # each has a prefix of 3 bytes
+    # Each transaction has 3 bytes for its type and length, and then 152 or 200 bytes.
+    assert list(backend.transaction_offsets(b"".join(FUTURE_TRANSACTIONS), 0, 9)) == [0, 155, 155 + 203]
     for broken in (wire.later(2, bytes(151)) + bytes(9), FUTURE_TRANSACTIONS[0][:-1], b"\2\xff\xff" + bytes(300)):
         assert list(backend.transaction_offsets(broken, 0, 1)) == [0]
 
