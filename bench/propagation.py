@@ -30,7 +30,7 @@ from peer import TransferSender
 from pychain.chain.spec import ChainSpec, parse_spec
 from pychain.client import Client, endpoint_of
 from pychain.devnet.control import RelayProcess, set_links
-from pychain.devnet.link_bytes import IDEAL, Link, Quality
+from pychain.devnet.links import IDEAL, Link, Quality
 
 NODES = 4
 HERE = Path(__file__).resolve().parent.parent
