@@ -33,7 +33,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
 
 @pytest.fixture
 def online(capsys: pytest.CaptureFixture[str], node: Daemon, monkeypatch: pytest.MonkeyPatch) -> Shell:
-    """A shell on the node's own data directory."""
+    """A shell on the data directory of the running node `node`."""
     monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
     return Shell(capsys, "--network", "dev", "--datadir", str(node.datadir))
 

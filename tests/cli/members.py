@@ -14,7 +14,7 @@ from tests.daemon.process import Daemon
 
 
 class Member:
-    """One person with a new wallet. `has_keys=False` leaves the data directory without a wallet."""
+    """A wallet user with a new wallet. `has_keys=False` leaves the data directory without a wallet."""
 
     def __init__(
         self,
@@ -31,28 +31,29 @@ class Member:
         self._shell = Shell(capsys, *self.options)
         if node is not None:
             self.connect(node)
-        made = self.json("create", "--kdf", "interactive") if has_keys else {}
-        self.address: str = made.get("address", "")
-        self.mnemonic: str = made.get("mnemonic", "")
+        created = self.json("create", "--kdf", "interactive") if has_keys else {}
+        self.address: str = created.get("address", "")
+        self.mnemonic: str = created.get("mnemonic", "")
 
     def connect(self, node: Daemon) -> None:
+        """Lets this user's commands reach the node, by copying its address and cookie."""
         for name in ("ready.json", ".cookie"):
             shutil.copy(node.datadir / name, self.datadir)
 
-    def __call__(self, *words: object) -> Result:
+    def __call__(self, *args: object) -> Result:
         """Runs a wallet command in this person's folder."""
         with chdir(self.folder):
-            return self._shell("wallet", *map(str, words))
+            return self._shell("wallet", *map(str, args))
 
-    def json(self, *words: object) -> Any:
+    def json(self, *args: object) -> Any:
         """Returns the result of a wallet command that must succeed."""
-        result = self(*words, "--json")
+        result = self(*args, "--json")
         assert result.code == 0, result.err
         return result.json
 
-    def refused(self, *words: object) -> str:
+    def refused(self, *args: object) -> str:
         """Returns standard error of a wallet command that must be refused."""
-        result = self(*words)
+        result = self(*args)
         assert result.code in (1, 2), result
         return result.err
 

@@ -20,6 +20,7 @@ def mine(node: Daemon) -> None:
 
 
 def fund(node: Daemon, address: str, coins: int) -> None:
+    """Pays coins from dev key 0 to the address, and mines the payment."""
     account = node.rpc("getaccount", encode_address(SPEC.hrp, dev_key(0).public_key))
     payment = Payment(decode_address(SPEC.hrp, address), coins * 10**8, 1000)
     transfer = sign_transfer(dev_key(0), SPEC.genesis_hash, account["pending_sequence"], payment)
@@ -27,8 +28,8 @@ def fund(node: Daemon, address: str, coins: int) -> None:
     mine(node)
 
 
-def funded(shell: Shell, node: Daemon, name: str, coins: int = 10) -> str:
+def create_funded_wallet(shell: Shell, node: Daemon, name: str, coins: int = 10) -> str:
     """Creates a wallet, funds it, and returns its address."""
-    made: str = shell.ok("wallet", "create", name, "--kdf", "interactive", "--json").json["address"]
-    fund(node, made, coins)
-    return made
+    address: str = shell.ok("wallet", "create", name, "--kdf", "interactive", "--json").json["address"]
+    fund(node, address, coins)
+    return address

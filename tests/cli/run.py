@@ -11,7 +11,7 @@ from pychain.cli.main import run
 
 
 class Result(NamedTuple):
-    """The outcome of a command line."""
+    """The exit code, standard output and standard error of a command."""
 
     code: int
     out: str
@@ -23,26 +23,26 @@ class Result(NamedTuple):
 
 
 class Shell:
-    """Runs command lines, and appends the same options to each."""
+    """Runs `pychain` command lines in this process, and appends the same options to each."""
 
     def __init__(self, capsys: pytest.CaptureFixture[str], *options: str) -> None:
         self._capsys = capsys
         self._options = options
 
-    def __call__(self, *words: str) -> Result:
+    def __call__(self, *args: str) -> Result:
         self._capsys.readouterr()
-        code = run([*words, *self._options])
+        code = run([*args, *self._options])
         return Result(code, *self._capsys.readouterr())
 
-    def ok(self, *words: str) -> Result:
-        """Runs a command line that must succeed."""
-        result = self(*words)
+    def ok(self, *args: str) -> Result:
+        """Runs a command line that must exit with 0 and leave standard error empty."""
+        result = self(*args)
         assert (result.code, result.err) == (0, ""), result.err
         return result
 
-    def fails(self, code: int, *words: str) -> str:
+    def fails(self, code: int, *args: str) -> str:
         """Runs a command line that must fail with `code`. Returns the one line of standard error."""
-        result = self(*words)
+        result = self(*args)
         assert result.code == code, result
         assert "Traceback" not in result.err
         assert result.err.startswith("pychain: ")

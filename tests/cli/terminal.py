@@ -26,22 +26,22 @@ PYCHAIN = (sys.executable, "-m", "pychain")
 class Terminal:
     """Runs `pychain`, or another program, with these arguments. Leaving the context kills the process."""
 
-    def __init__(self, *words: str, program: Sequence[str] = PYCHAIN) -> None:
+    def __init__(self, *args: str, program: Sequence[str] = PYCHAIN) -> None:
         self.seen = ""
-        """All that was printed, and what the terminal echoed."""
-        self._read = 0
-        self._terminal, its = os.openpty()
+        """The output that has been read so far, including the terminal's echo of the input."""
+        self._consumed = 0
+        self._terminal, child_end = os.openpty()
         self.resize(80, 24)
         self._process = subprocess.Popen(
-            [*program, *words],
-            stdin=its,
-            stdout=its,
-            stderr=its,
+            [*program, *args],
+            stdin=child_end,
+            stdout=child_end,
+            stderr=child_end,
             env={**os.environ, "TERM": "xterm"},
             start_new_session=True,
-            preexec_fn=take_terminal,  # noqa: PLW1509 - a single call of the system
+            preexec_fn=take_terminal,  # noqa: PLW1509 - it makes only one system call
         )
-        os.close(its)
+        os.close(child_end)
 
     def __enter__(self) -> Terminal:
         return self
@@ -55,16 +55,16 @@ class Terminal:
 
     def wait_for(self, text: str) -> str:
         """Reads until `text` appears. Returns the output since the previous match, including `text`."""
-        while (found := self.seen.find(text, self._read)) < 0:
-            assert self._more(), f"{text!r} did not come:\n{self.seen}"
-        since, self._read = self.seen[self._read : found + len(text)], found + len(text)
+        while (found := self.seen.find(text, self._consumed)) < 0:
+            assert self._read_chunk(), f"{text!r} was not printed:\n{self.seen}"
+        since, self._consumed = self.seen[self._consumed : found + len(text)], found + len(text)
         return since
 
     def number(self, after: str = "") -> int:
         """Returns the first number in the output after the text `after`."""
         self.wait_for(after)
-        while not (found := re.compile(r"(\d+)\D").match(self.seen, self._read)):
-            assert self._more(), self.seen
+        while not (found := re.compile(r"(\d+)\D").match(self.seen, self._consumed)):
+            assert self._read_chunk(), self.seen
         return int(found[1])
 
     def type(self, text: str) -> None:
@@ -79,13 +79,13 @@ class Terminal:
         """Presses Ctrl-C at a prompt, and returns the exit code. It presses again if nothing happens, because Python
         misses a Ctrl-C that arrives just before it waits for input.
         """
-        give_up = time.monotonic() + PATIENCE_S
-        while time.monotonic() < give_up:
+        deadline = time.monotonic() + PATIENCE_S
+        while time.monotonic() < deadline:
             self.press("\x03")
             while select.select([self._terminal], [], [], 1.0)[0]:
-                if not self._more():
+                if not self._read_chunk():
                     return self._process.wait()
-        raise AssertionError(f"it goes on:\n{self.seen}")
+        raise AssertionError(f"the process did not exit after Ctrl-C:\n{self.seen}")
 
     def resize(self, columns: int, rows: int) -> None:
         """Changes the size of the terminal."""
@@ -96,7 +96,7 @@ class Terminal:
         os.kill(self._process.pid, number)
 
     def hang_up(self) -> None:
-        """Close the window."""
+        """Closes the terminal, as when the user closes its window."""
         os.close(self._terminal)
         self._terminal = os.open(os.devnull, os.O_RDWR)
 
@@ -106,15 +106,15 @@ class Terminal:
 
     def end(self) -> int:
         """Reads all remaining output, and returns the exit code."""
-        while self._more():
+        while self._read_chunk():
             pass
         return self._process.wait()
 
-    def _more(self) -> bool:
+    def _read_chunk(self) -> bool:
         """Reads the next chunk of output. Returns False at the end of the output."""
         deadline = time.monotonic() + PATIENCE_S
         while not select.select([self._terminal], [], [], 1.0)[0]:
-            assert time.monotonic() < deadline, f"nothing more came:\n{self.seen}"
+            assert time.monotonic() < deadline, f"the process printed nothing more and did not exit:\n{self.seen}"
         try:
             chunk = os.read(self._terminal, 4096)
         except OSError:  # the process has closed the terminal

@@ -52,8 +52,8 @@ def mine(client: BlockingClient) -> None:
 
 
 @contextmanager
-def mining(client: BlockingClient) -> Iterator[None]:
-    """Mines the pending transfers while the block runs."""
+def background_miner(client: BlockingClient) -> Iterator[None]:
+    """Mines pending transfers in a thread until the `with` block ends."""
     stop = threading.Event()
 
     def run() -> None:
@@ -71,6 +71,7 @@ def mining(client: BlockingClient) -> Iterator[None]:
 
 
 def import_visits(shell: Shell, text: str, *options: str) -> tuple[int, Any]:
+    """Imports CSV text as calls of the action `land.visit`. Returns the exit code and the JSON report or error."""
     Path("visits.csv").write_text(text)
     result = shell("app", "import", "land", "visit", "visits.csv", "--json", *options)
     return result.code, json.loads(result.out or result.err)
@@ -90,6 +91,7 @@ def test_receipts_are_filtered_and_newest_first(shell: Shell, client: BlockingCl
     def list_txids(*options: str) -> list[str]:
         return [each["txid"] for each in shell.ok("app", "receipts", "land", *options, "--json").json]
 
+    # The first call divides by zero, the second is refused for its empty name, and the other 20 succeed.
     calls = [("visit", {"name": "a", "parts": 0}), ("visit", {"name": ""}), *[("visit", {"name": "a"})] * 20]
     failed, refused, *done = client.app("land").send_many(dev_key(0), calls)
     assert (list_txids(), list_txids("--status=pending", "--limit=2")) == ([], done[:-3:-1])
@@ -144,11 +146,12 @@ def test_import_skips_one_row_for_each_done_or_pending_call(shell: Shell, client
     import_visits(shell, "name,parts\na,\n,1\nb,0", "--dev-key=0")
     mine(client)
     import_visits(shell, "name,parts\nb,\n,2", "--dev-key=0")
+    # Dev key 0 now has one successful call (`a,`) and two pending ones (`b,` and `,2`), so three rows are skipped.
     text = "name,parts\n,2\na,\na,\n,1\nb,0\nb,\nc,"
     assert import_visits(shell, text, "--dev-key=0") == (0, {"rows": 7, "skipped": 3, "sent": 4, "unsuccessful": []})
     code, result = import_visits(shell, text, "--dev-key=0", "--wait", "--timeout=0.05")
     assert (code, result["sent"], {row["status"] for row in result["unsuccessful"]}) == (1, 0, {"pending"})
-    with mining(client):
+    with background_miner(client):
         code, result = import_visits(shell, text, "--dev-key=0", "--wait")
     unsuccessful = [(row["line"], row["status"]) for row in result["unsuccessful"]]
     assert (code, unsuccessful) == (1, [(2, "refused"), (5, "refused"), (6, "failed")])
@@ -156,15 +159,15 @@ def test_import_skips_one_row_for_each_done_or_pending_call(shell: Shell, client
     assert import_visits(shell, text, "--dev-key=0", "--again")[1]["sent"] == 7
 
 
-def test_import_asks_once_with_the_total_fee(
+def test_import_prompts_once_with_the_total_fee(
     shell: Shell, client: BlockingClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    questions: list[str] = []
+    prompts: list[str] = []
     monkeypatch.setattr("pychain.cli.confirming.is_interactive", lambda: True)
-    monkeypatch.setattr("click.confirm", lambda question, **_: questions.append(question))
+    monkeypatch.setattr("click.confirm", lambda prompt, **_: prompts.append(prompt))
     Path("visits.csv").write_text("name\na\nb\nc")
     code, _, error = shell("app", "import", "land", "visit", "visits.csv", "--dev-key=0", "--fee=0.01")
-    assert (code, len(questions), "0.03" in error, client.call("getrawmempool")) == (1, 1, True, [])
+    assert (code, len(prompts), "0.03" in error, client.call("getrawmempool")) == (1, 1, True, [])
     assert "--max-fee" in shell.fails(1, "app", "import", "land", "visit", "visits.csv", "--dev-key=0", "--fee=1")
 
 
@@ -175,11 +178,11 @@ def test_import_signs_with_a_wallet_and_with_a_multisig_account(
     monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
     shell("wallet", "create", "--kdf", "interactive")
     own, other = shell.ok("wallet", "address").out.strip(), client.address(dev_key(5))
-    for label, needed in (("either", "1"), ("both", "2")):
-        assert shell("wallet", "shared", "create", label, "--of", needed, own, other).code == 0
+    for label, threshold in (("either", "1"), ("both", "2")):
+        assert shell("wallet", "shared", "create", label, "--of", threshold, own, other).code == 0
     assert import_visits(shell, "name\na\nb", "--fee=0.01")[0] == 1
     assert "other members" in import_visits(shell, "name\na\nb", "--account=both")[1]["error"]["message"]
-    with mining(client):
+    with background_miner(client):
         for options in ([], ["--account=either"], ["--account=either"]):
             assert import_visits(shell, "name\na\nb", "--wait", *options)[0] == 0
     assert client.app("land").rows("visits") == [("a", 2), ("b", 2)]
@@ -192,20 +195,20 @@ def test_import_that_is_killed_and_run_again_sends_each_row_once(
     names = [f"name {number % 900}" for number in range(1000)]
     monkeypatch.chdir(tmp_path)
     Path("visits.csv").write_text("\n".join(["name", *names]))
-    words = ["app", "import", "land", "visit", "visits.csv", "--dev-key=0", "--datadir=data"]
+    args = ["app", "import", "land", "visit", "visits.csv", "--dev-key=0", "--datadir=data"]
     # On this network an account may have only 64 pending transfers, so the import must wait for blocks.
     Path("spec.toml").write_text(dev_copy_text(packaged_spec("test")))
     daemon = Daemon(tmp_path / "data", network=str(tmp_path / "spec.toml"), apps=[str(FILES / "land.py")])
     with daemon.wait_ready(), BlockingClient.connect(datadir="data") as client:
-        with subprocess.Popen([sys.executable, "-m", "pychain", *words]) as first:
+        with subprocess.Popen([sys.executable, "-m", "pychain", *args]) as first:
             try:
                 wait_until(lambda: client.call("getmempoolinfo")["size"] == 64)
                 mine(client)
                 wait_until(lambda: client.call("getmempoolinfo")["size"] == 64)
             finally:
                 first.kill()
-        with mining(client):
-            result = Shell(capsys).ok(*words, "--wait", "--json").json
+        with background_miner(client):
+            result = Shell(capsys).ok(*args, "--wait", "--json").json
         assert result == {"rows": 1000, "skipped": 128, "sent": 872, "unsuccessful": []}
         receipts = client.call("listappreceipts", "land", None, 1000)
         assert ([each["arguments"]["name"] for each in receipts["receipts"]], receipts["next"]) == (names[::-1], None)

@@ -16,7 +16,7 @@ from tests.daemon.process import Daemon
 from tests.support.applications import FIRST, SECOND, write_office_spec
 
 SIGNER = PrivateKey(bytes(range(32)))
-EXITING = FIRST.replace(
+EXITS_ON_ITEM_B = FIRST.replace(
     "        require(item", "        if item == 'b':\n            os._exit(3)\n        require(item"
 )
 
@@ -28,13 +28,13 @@ def mine_calls(node: Daemon, *calls: tuple[str, dict[str, Any]]) -> list[str]:
     return txids
 
 
-def state(node: Daemon) -> Any:
+def app_status(node: Daemon) -> Any:
     node.rpc("listappreceipts", "registry")  # waits until the application is at the tip
     return node.rpc("getapp", "registry")
 
 
 @pytest.fixture(scope="module")
-def history(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Daemon, list[str]]]:
+def node_and_txids(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Daemon, list[str]]]:
     """A node with three blocks of calls to the first version, and the txids of these calls."""
     folder = tmp_path_factory.mktemp("diff")
     (folder / "registry.py").write_text(FIRST)
@@ -43,43 +43,45 @@ def history(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Daemon, 
         for arguments in ({"item": "b"}, {"name": "c"}, None):
             mine_calls(node)
             txids += [node.rpc("dev_callapp", "registry", "claim", arguments)] if arguments else []
-        state(node)
+        app_status(node)
         yield node, txids
 
 
 @pytest.fixture
-def shell(history: tuple[Daemon, list[str]], capsys: pytest.CaptureFixture[str], offline: Shell) -> Shell:
-    return Shell(capsys, "--datadir", str(history[0].datadir))
+def shell(node_and_txids: tuple[Daemon, list[str]], capsys: pytest.CaptureFixture[str], offline: Shell) -> Shell:
+    return Shell(capsys, "--datadir", str(node_and_txids[0].datadir))
 
 
-def diff(shell: Shell, text: str, *options: str) -> tuple[int, Any]:
+def run_diff(shell: Shell, text: str, *options: str) -> tuple[int, Any]:
+    """Runs `app diff` with `text` as the new source. Returns the exit code and the report."""
     Path("new.py").write_text(text)
     result = shell("app", "diff", "new.py", "--json", *options)
     return result.code, result.json
 
 
-def test_diff_reports_the_rows_and_statuses_of_the_new_list(shell: Shell, history: tuple[Daemon, list[str]]) -> None:
-    node, txids = history
+def test_diff_reports_changed_rows_and_call_statuses(shell: Shell, node_and_txids: tuple[Daemon, list[str]]) -> None:
+    """From height 2 on, the second version refuses the claim of item b and accepts the refused claim of item c."""
+    node, txids = node_and_txids
     old = node.rpc("getapprows", "registry", "items")["rows"][0]["value"]
     new = old | {"note": "none"}
-    code, found = diff(shell, SECOND, "--height", "2")
-    assert (code, found["height"], found["first_height"], found["history_changed"]) == (1, 3, 2, True)
+    code, report = run_diff(shell, SECOND, "--height", "2")
+    assert (code, report["height"], report["first_height"], report["history_changed"]) == (1, 3, 2, True)
     examples = [
         {"key": key, "before": b, "after": a} for key, b, a in [("a", old, new), ("b", old, None), ("c", None, new)]
     ]
-    assert found["tables"] == {"items": {"added": 1, "removed": 1, "changed": 1, "examples": examples}}
-    assert [(each["before"], each["after"], each["count"]) for each in found["calls"]] == [
+    assert report["tables"] == {"items": {"added": 1, "removed": 1, "changed": 1, "examples": examples}}
+    assert [(each["before"], each["after"], each["count"]) for each in report["calls"]] == [
         ("done", "refused", 1),
         ("refused", "done", 1),
     ]
-    assert found["calls"][1]["examples"] == [{"txid": txids[2], "height": 3, "reason": None}]
+    assert report["calls"][1]["examples"] == [{"txid": txids[2], "height": 3, "reason": None}]
     assert len(node.rpc("getapp", "registry")["versions"]) == 1
 
 
 @pytest.mark.wide
 def test_diff_finds_nothing_in_a_comment_or_a_later_version(shell: Shell) -> None:
-    for code, found in (diff(shell, FIRST + "# a comment\n"), diff(shell, SECOND, "--height", "9")):
-        assert (code, found["first_height"], found["calls"], found["error"]) == (0, None, [], None)
+    for code, report in (run_diff(shell, FIRST + "# a comment\n"), run_diff(shell, SECOND, "--height", "9")):
+        assert (code, report["first_height"], report["calls"], report["error"]) == (0, None, [], None)
 
 
 @pytest.mark.wide
@@ -90,10 +92,12 @@ def test_diff_without_a_height_names_the_height_that_keeps_the_history(shell: Sh
 
 
 @pytest.mark.wide
-def test_diff_ends_before_a_stall(shell: Shell, history: tuple[Daemon, list[str]]) -> None:
-    code, found = diff(shell, "import os\n" + EXITING)
-    assert (code, found["height"], found["tables"]["items"]["removed"], found["calls"]) == (1, 1, 0, [])
-    assert history[1][1] in found["error"]
+def test_diff_stops_before_the_block_that_stalls_the_new_version(
+    shell: Shell, node_and_txids: tuple[Daemon, list[str]]
+) -> None:
+    code, report = run_diff(shell, "import os\n" + EXITS_ON_ITEM_B)
+    assert (code, report["height"], report["tables"]["items"]["removed"], report["calls"]) == (1, 1, 0, [])
+    assert node_and_txids[1][1] in report["error"]
 
 
 @pytest.mark.wide
@@ -112,7 +116,7 @@ def test_diff_refuses_a_file_that_cannot_run(shell: Shell, text: str, options: t
 
 
 @pytest.mark.wide
-def test_node_keeps_the_previous_files_until_their_results_are_back(
+def test_node_keeps_the_previous_app_files_while_the_new_results_differ(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     datadir, file, gate = tmp_path / "data", tmp_path / "registry.py", tmp_path / "gate"
@@ -120,34 +124,35 @@ def test_node_keeps_the_previous_files_until_their_results_are_back(
     shell.ok("network", "close", "--network", str(write_office_spec(tmp_path)))
 
     def start(text: str | None) -> Daemon:
+        """Starts the node with this source as its application, or with the kept previous files if `text` is None."""
         file.write_text(text or "")
         return Daemon(datadir, apps=[str(file if text else previous)]).wait_ready()
 
     with start(FIRST) as node:
         mine_calls(node, ("claim", {"item": "a"}))
-        digest = state(node)["digest"]
+        digest = app_status(node)["digest"]
     with start(FIRST + "# a comment\n") as node:
-        assert (state(node)["previous"], previous.exists()) == (None, False)
+        assert (app_status(node)["previous"], previous.exists()) == (None, False)
 
-    # The rebuild with this file waits in block 1 for as long as the gate exists.
-    waiting = (
+    # The rebuild with this file waits in block 1 while the file `gate` exists, so the node is killed mid-rebuild.
+    wait_at_gate = (
         f"        print('rebuilding')\n        while os.path.exists({str(gate)!r}):\n            pass\n        require("
     )
-    emptying = "import os\n" + FIRST.replace("        require(", waiting + "False and ")
+    refuses_all_calls = "import os\n" + FIRST.replace("        require(", wait_at_gate + "False and ")
     gate.touch()
-    with start(emptying) as node:
+    with start(refuses_all_calls) as node:
         node.until(lambda: "rebuilding" in node.log)
     gate.unlink()
-    with start(emptying) as node:
-        assert (state(node)["previous"], state(node)["history_changed"]) == (str(previous), True)
+    with start(refuses_all_calls) as node:
+        assert (app_status(node)["previous"], app_status(node)["history_changed"]) == (str(previous), True)
     with start(SECOND) as node:
-        assert (state(node)["previous"], state(node)["history_changed"]) == (str(previous), False)
+        assert (app_status(node)["previous"], app_status(node)["history_changed"]) == (str(previous), False)
         assert str(previous) in node.rpc("getblockchaininfo")["warnings"]
         assert f"`pychain app diff {previous} --datadir {datadir}`" in shell("app", "list").err
         assert "1 call was refused and would be done" in shell("app", "diff", str(previous)).out
     with start(None) as node:
-        assert (state(node)["digest"], state(node)["previous"], previous.exists()) == (digest, None, True)
+        assert (app_status(node)["digest"], app_status(node)["previous"], previous.exists()) == (digest, None, True)
     with start(SECOND) as node:
-        assert state(node)["previous"] == str(previous)
+        assert app_status(node)["previous"] == str(previous)
         shutil.rmtree(previous)
-        assert (state(node)["previous"], "previous" in node.rpc("getblockchaininfo")["warnings"]) == (None, False)
+        assert (app_status(node)["previous"], "previous" in node.rpc("getblockchaininfo")["warnings"]) == (None, False)

@@ -22,7 +22,7 @@ from pychain.p2p.membership.manifest import sign_manifest
 from pychain.p2p.membership.signing import Change
 from pychain.wallet import PrivateKey
 from tests.cli.run import Result, Shell
-from tests.daemon.apps.test_children import children
+from tests.daemon.apps.test_children import app_processes
 from tests.daemon.process import Daemon, RpcFailedError
 from tests.support.applications import FIRST, SECOND, write_office_spec
 
@@ -51,34 +51,38 @@ class Office:
         return self._stack.enter_context(Daemon(Path(member).absolute(), **settings)).wait_ready()
 
     def publish(self, text: str, *options: str) -> Result:
+        """Publishes `text` as the source of the application `registry`."""
         Path("registry.py").write_text(text)
         return self.shell()("app", "publish", "registry.py", "--json", "--no-check", *options)
 
-    def agree(self, *nodes: Daemon) -> Any:
+    def wait_for_agreement(self, *nodes: Daemon) -> Any:
         """Waits until the nodes have the administrator's versions, block and digest. Returns that state."""
-        expected = state(self.admin)
+        expected = app_status(self.admin)
         for node in nodes:
-            node.until(lambda node=node: list(map(essence, node.rpc("listapps"))) == [essence(expected)])
+            node.until(lambda node=node: list(map(agreed_fields, node.rpc("listapps"))) == [agreed_fields(expected)])
         return expected
 
 
-def essence(app: Any) -> list[Any]:
+def agreed_fields(app: Any) -> list[Any]:
+    """Returns the fields of an application's status that must be equal on all nodes."""
     return [app[name] for name in ("versions", "state", "blockhash", "digest")]
 
 
-def state(node: Daemon) -> Any:
+def app_status(node: Daemon) -> Any:
+    """Waits until the application `registry` is ready or stalled, and returns the result of `getapp`."""
     node.until(lambda: [app["state"] for app in node.rpc("listapps")] in (["ready"], ["stalled"]))
     return node.rpc("getapp", "registry")
 
 
 def mine(node: Daemon, *calls: dict[str, Any], blocks: int = 1) -> None:
+    """Sends one `registry.claim` call for each dictionary of arguments, and then mines blocks."""
     with BlockingClient.connect(datadir=node.datadir) as client:
         for arguments in calls:
             client.app("registry", dry_run=False).send(SIGNER, "claim", **arguments)
         client.call("generatetoaddress", blocks, client.address(SIGNER))
 
 
-def keys(node: Daemon) -> list[str]:
+def item_keys(node: Daemon) -> list[str]:
     return [row["key"] for row in node.rpc("getapprows", "registry", "items")["rows"]]
 
 
@@ -90,6 +94,7 @@ def office(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pyte
 
 
 def test_published_application_runs_and_is_upgraded_without_a_restart(office: Office) -> None:
+    """The action `claim` takes `item` in the first version and `name` in the second, which activates at height 3."""
     assert "`pychain app publish FILE --datadir admin`" in office.shell().ok("app", "list").out
     first = office.publish(FIRST).json
     digest = sha256(FIRST.encode()).hexdigest()
@@ -99,8 +104,8 @@ def test_published_application_runs_and_is_upgraded_without_a_restart(office: Of
     assert office.publish(SECOND).json["height"] == 3
     mine(office.admin, {"item": "old"}, {"name": "early"})
     mine(office.admin, {"item": "late"}, {"name": "new"})
-    assert keys(office.admin) == ["a very long name", "new", "old"]
-    found = state(office.admin)
+    assert item_keys(office.admin) == ["a very long name", "new", "old"]
+    found = app_status(office.admin)
     assert (found["published"], found["history_changed"], found["previous"]) == (True, False, None)
 
 
@@ -113,7 +118,7 @@ def test_all_members_reach_the_digest_of_the_administrator(office: Office) -> No
     assert "--published-apps" in office.join("ben")
     ben = office.start("ben")
     mine(office.admin, {"item": "old"})
-    office.agree(anna, ben)
+    office.wait_for_agreement(anna, ben)
 
     # Ben is cut off, and mines a call under the old rules after the new version has begun.
     ben.kill()
@@ -123,22 +128,26 @@ def test_all_members_reach_the_digest_of_the_administrator(office: Office) -> No
     mine(office.admin, blocks=2)
     mine(ben, blocks=2)
     mine(ben, {"item": "stale"})
-    assert keys(ben) == ["old", "stale"]
+    assert item_keys(ben) == ["old", "stale"]
     mine(office.admin, {"name": "new"}, blocks=3)
     ben.rpc("addnode", office.admin.p2p, "onetry")
     office.join("carl")
-    final = office.agree(anna, ben, office.start("carl"))
-    assert (keys(ben), final["history_changed"], state(anna)["history_changed"]) == (["new", "old"], False, False)
+    final = office.wait_for_agreement(anna, ben, office.start("carl"))
+    assert (item_keys(ben), final["history_changed"], app_status(anna)["history_changed"]) == (
+        ["new", "old"],
+        False,
+        False,
+    )
 
     exported = office.shell("ben").ok("app", "export", "registry", "history", "--json").json
     assert exported == {"directory": "history", "files": ["history/registry@1.py", "history/registry@3.py"]}
     ben.kill()
     ben = office.start("ben", apps=["history"])
-    office.agree(ben)
-    assert (state(ben)["published"], "differ" in ben.rpc("getblockchaininfo")["warnings"]) == (False, False)
+    office.wait_for_agreement(ben)
+    assert (app_status(ben)["published"], "differ" in ben.rpc("getblockchaininfo")["warnings"]) == (False, False)
     ben.kill()
     ben = office.start("ben", apps=["history/registry@1.py"], published_apps=False)
-    assert state(ben)["digest"] != final["digest"]
+    assert app_status(ben)["digest"] != final["digest"]
     assert "differ from the published ones" in office.shell("ben")("status").out
 
 
@@ -146,7 +155,7 @@ def test_all_members_reach_the_digest_of_the_administrator(office: Office) -> No
 def test_node_without_the_setting_never_executes_a_published_file(office: Office) -> None:
     marker = Path("marker").absolute()
     office.publish(f"open({str(marker)!r}, 'w').close()\n{FIRST}")
-    state(office.admin)
+    app_status(office.admin)
     marker.unlink()
     office.join("anna")
     anna, shell = office.start("anna", published_apps=False), office.shell("anna")
@@ -163,19 +172,19 @@ def test_node_without_the_setting_never_executes_a_published_file(office: Office
 
 @pytest.mark.wide
 def test_restore_names_the_options_that_the_new_node_needs(office: Office) -> None:
-    words = ("network", "restore", "admin/network.key", "--manifest", "admin/manifest.json")
+    args = ("network", "restore", "admin/network.key", "--manifest", "admin/manifest.json")
     options = ("--mine", "--published-apps", "--web")
-    text = office.shell("plain")(*words).out
+    text = office.shell("plain")(*args).out
     assert [option for option in options if option in text] == ["--mine"]
     office.publish(FIRST)
     assert office.shell()("network", "link", "carla", "--url", "https://office.example").code == 0
-    text = office.shell("new")(*words).out
+    text = office.shell("new")(*args).out
     assert all(option in text for option in options)
 
 
 @pytest.mark.wide
 @pytest.mark.linux("/proc")
-def test_publish_protects_the_history(office: Office) -> None:
+def test_publish_refuses_unsafe_versions_and_needs_a_flag_to_rewrite_history(office: Office) -> None:
     def refused(code: int, text: str, *options: str) -> str:
         result = office.publish(text, *options)
         assert result.code == code, result
@@ -189,6 +198,7 @@ def test_publish_protects_the_history(office: Office) -> None:
     assert office.publish(FIRST).json["changed"] is False
     assert "registry.py:8: Item.note has no default" in refused(2, SECOND.replace(' = "none"', ""))
     assert "pychain app diff" in refused(1, SECOND, "--height", "2")
+    # This file is so large that the manifest would have no room left for revocations.
     assert "revocations" in refused(1, f"{SECOND}# {Random(1).randbytes(210_000).hex()}\n")
     Path("registry.py").write_text(
         "import time\n" + SECOND.replace("Item(tx.sender)", "Item(tx.sender, str(time.time()))")
@@ -197,13 +207,13 @@ def test_publish_protects_the_history(office: Office) -> None:
     assert office.publish(SECOND, "--height", "50").json["dropped"] == []
     assert office.publish(SECOND + "# corrected\n").json["dropped"] == [50]
 
-    state(office.admin)
+    app_status(office.admin)
     assert office.shell()("app", "unpublish", "registry", "--json").json == {"name": "registry", "dropped": [1, 4]}
-    assert (office.admin.rpc("listapps"), children(office.admin)) == ([], [])
+    assert (office.admin.rpc("listapps"), app_processes(office.admin)) == ([], [])
     assert office.shell()("app", "unpublish", "registry").code == 2
     assert "--rewrite" in refused(1, SECOND)
     assert office.publish(SECOND, "--rewrite").json["height"] == 1
-    assert (keys(office.admin), state(office.admin)["history_changed"]) == ([], True)
+    assert (item_keys(office.admin), app_status(office.admin)["history_changed"]) == ([], True)
 
 
 @pytest.mark.wide
@@ -220,7 +230,7 @@ def test_first_version_must_be_the_file_that_the_node_runs(office: Office) -> No
     "fault",
     [pytest.param("import absent", marks=pytest.mark.wide), pytest.param("while True: pass", marks=pytest.mark.long)],
 )
-def test_options_in_the_error_repair_a_stall_on_all_nodes(office: Office, fault: str) -> None:
+def test_publish_with_the_options_from_the_stall_error_repairs_all_nodes(office: Office, fault: str) -> None:
     office.join("anna")
     anna = office.start("anna")
     office.publish(
@@ -229,10 +239,10 @@ def test_options_in_the_error_repair_a_stall_on_all_nodes(office: Office, fault:
     mine(office.admin, {"item": "good"})
     mine(office.admin, {"item": "bad"}, blocks=2)
     anna.until(lambda: [app["state"] for app in anna.rpc("listapps")] == ["stalled"])
-    assert "--height 2 --rewrite" in state(anna)["error"]
+    assert "--height 2 --rewrite" in app_status(anna)["error"]
     assert office.publish(FIRST, "--height", "2").code == 1
     assert office.publish(FIRST, "--height", "2", "--rewrite").code == 0
-    assert (office.agree(anna)["state"], keys(anna)) == ("ready", ["bad", "good"])
+    assert (office.wait_for_agreement(anna)["state"], item_keys(anna)) == ("ready", ["bad", "good"])
 
 
 @pytest.mark.wide
@@ -247,19 +257,24 @@ def test_version_that_does_not_load_stalls_only_that_node(office: Office, monkey
     office.publish(FIRST)
     office.publish(f"import os\nexec(os.environ.get('FAULT', ''))\n{SECOND}", "--height", "3")
     anna.until(lambda: any("registry@3.py:2: " in (app["error"] or "") for app in anna.rpc("listapps")))
-    assert state(anna)["state"] == "ready"
+    assert app_status(anna)["state"] == "ready"
     mine(office.admin, {"item": "a"}, blocks=2)
-    anna.until(lambda: state(anna)["state"] == "stalled")
-    assert (state(anna)["height"], state(anna)["actions"], state(office.admin)["state"]) == (2, {}, "ready")
+    anna.until(lambda: app_status(anna)["state"] == "stalled")
+    assert (app_status(anna)["height"], app_status(anna)["actions"], app_status(office.admin)["state"]) == (
+        2,
+        {},
+        "ready",
+    )
     with pytest.raises(RpcFailedError, match="stalled"):
-        keys(anna)
+        item_keys(anna)
 
+    # Each pair is the code that the second version runs when it loads, and the height that the application reaches.
     for fault, height in [("", 4), ("1 / 0", 2), ("os._exit(3)", 0)]:
         anna.kill()
         anna = start_anna(fault)
         mine(anna, blocks=2)
-        anna.until(lambda anna=anna, height=height: state(anna)["height"] == height)
-        assert state(anna)["state"] == ("stalled" if fault else "ready")
+        anna.until(lambda anna=anna, height=height: app_status(anna)["height"] == height)
+        assert app_status(anna)["state"] == ("stalled" if fault else "ready")
 
 
 @pytest.mark.wide
@@ -268,13 +283,13 @@ def test_first_version_that_no_longer_loads_stalls_at_block_0(office: Office) ->
     data.touch()
     office.publish(f"open({str(data)!r})\n{FIRST}")
     mine(office.admin, {"item": "a"}, blocks=2)
-    state(office.admin)
+    app_status(office.admin)
     office.admin.kill()
     data.unlink()
     node = office.start("admin", connect=[])
     assert "is stalled" in office.shell().fails(1, "app", "table", "registry", "items")
-    node.until(lambda: state(node)["height"] == 0)
-    assert "--height 1 --rewrite" in state(node)["error"]
+    node.until(lambda: app_status(node)["height"] == 0)
+    assert "--height 1 --rewrite" in app_status(node)["error"]
 
 
 @pytest.mark.parametrize(("closed", "flags"), [(False, ()), (True, ("--prune-mb", "100"))])
@@ -288,7 +303,7 @@ def test_published_apps_flag_needs_a_closed_network_without_pruning(
 
 
 @pytest.mark.long
-def test_outdated_copy_of_the_administrator_takes_no_version_back(office: Office) -> None:
+def test_change_from_an_outdated_admin_backup_keeps_newer_app_versions(office: Office) -> None:
     office.join("anna")
     office.publish(FIRST)
     office.admin.stop()
@@ -296,7 +311,7 @@ def test_outdated_copy_of_the_administrator_takes_no_version_back(office: Office
     office.admin = office.start("admin", connect=[])
     anna = office.start("anna")
     office.publish(SECOND, "--height", "9")
-    versions = office.agree(anna)["versions"]
+    versions = office.wait_for_agreement(anna)["versions"]
     office.admin.stop()
 
     backup = office.start("backup", connect=[], connect_only=True, listen=[])
@@ -304,17 +319,18 @@ def test_outdated_copy_of_the_administrator_takes_no_version_back(office: Office
     assert office.shell("backup")("network", "revoke", "eve").code == 0
     backup.rpc("addnode", anna.p2p, "onetry")
     anna.until(lambda: office.shell("anna")("network", "show", "--json").json["revoked"] == ["eve"])
-    assert state(anna)["versions"] == versions
+    assert app_status(anna)["versions"] == versions
 
 
 @pytest.mark.wide
 @pytest.mark.parametrize("size", [0, 100_000_000])
 def test_malformed_applications_cause_a_warning_and_leave_revocations_valid(office: Office, size: int) -> None:
+    # The field is either a zip bomb or not zlib data at all.
     apps = zlib.compress(bytes(size)) if size else b"garbage"
-    member, held = read_membership(Path("admin"))
+    member, manifest = read_membership(Path("admin"))
     key = read_own_network_key(Path("admin"), member)
     signed = sign_manifest(
-        key, held.network.genesis, int(time.time()), held.spec_text, ["eve"], held.newest, {"apps": apps}
+        key, manifest.network.genesis, int(time.time()), manifest.spec_text, ["eve"], manifest.newest, {"apps": apps}
     )
     office.admin.rpc("submitmanifest", signed.message.body.hex(), signed.message.signature.hex())
     assert "`apps` is malformed" in office.admin.rpc("getblockchaininfo")["warnings"]
@@ -323,6 +339,7 @@ def test_malformed_applications_cause_a_warning_and_leave_revocations_valid(offi
 
 @pytest.mark.wide
 def test_full_manifest_has_room_for_revocations(office: Office) -> None:
+    """Random bytes do not compress, so this application fills nearly all the space that applications may use."""
     assert office.publish(f"{FIRST}# {Random(1).randbytes(197_000).hex()}\n").code == 0
     assert len(read_manifest(Path("admin")).message.body) > 220 * 1024
     names = [f"{number:032}" for number in range(500)]
@@ -332,6 +349,7 @@ def test_full_manifest_has_room_for_revocations(office: Office) -> None:
 
 @pytest.mark.long
 def test_node_warns_about_applications_beyond_its_limit(office: Office) -> None:
+    """A node runs at most 32 applications. This one has a local application and 32 published ones."""
     Path("own.py").write_text(FIRST)
     office.admin.kill()
     office.admin = office.start("admin", connect=[], apps=["own.py"])

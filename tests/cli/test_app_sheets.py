@@ -16,8 +16,10 @@ PAIR = "class Pair(Record):\n    a: str\n    b: int | None = 7"
 PLAIN = 'name,area\nZoë,12\n"Smith, J; ""Jo""",-3\n'
 
 
-def read(parameters: str, content: str | bytes) -> list[Any]:
-    """Returns the arguments of each correct row, and `LINE: MESSAGE` for each mistake."""
+def parse_csv(parameters: str, content: str | bytes) -> list[Any]:
+    """Reads CSV as calls of an action with these parameters. Returns the arguments of each valid row, and `LINE:
+    MESSAGE` for each invalid row.
+    """
     definition = Chain(sample(f"@action\ndef act(self, tx, {parameters}): pass", PAIR)).executor.definition
     fields = read_fields(definition.actions["act"].schema())
     rows = read_sheet(content if isinstance(content, bytes) else content.encode(), "sample", "act", fields)
@@ -27,7 +29,8 @@ def read(parameters: str, content: str | bytes) -> list[Any]:
     ]
 
 
-def write(types: str, rows: list[tuple[Any, Any]]) -> bytes:
+def export_csv(types: str, rows: list[tuple[Any, Any]]) -> bytes:
+    """Returns the CSV export of a table with these key and value types."""
     definition = Chain(sample(f"rows: Table[{types}]", PAIR)).executor.definition
     return write_sheet(read_fields(definition.tables["rows"].schema()), rows)
 
@@ -54,7 +57,7 @@ def test_types_are_read_back_from_their_schemas(name: str) -> None:
     ],
 )
 def test_file_saved_another_way_gives_the_same_calls(content: str) -> None:
-    assert read("name: str, area: int", content) == [
+    assert parse_csv("name: str, area: int", content) == [
         {"name": "Zoë", "area": 12},
         {"name": 'Smith, J; "Jo"', "area": -3},
     ]
@@ -63,7 +66,7 @@ def test_file_saved_another_way_gives_the_same_calls(content: str) -> None:
 @pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-32", "cp1252"])
 def test_file_in_another_encoding_is_refused(encoding: str) -> None:
     with pytest.raises(DecodeError, match="CSV UTF-8"):
-        read("name: str, area: int", PLAIN.encode(encoding))
+        parse_csv("name: str, area: int", PLAIN.encode(encoding))
 
 
 @pytest.mark.parametrize(
@@ -85,7 +88,7 @@ def test_file_in_another_encoding_is_refused(encoding: str) -> None:
     ],
 )
 def test_cell_becomes_an_argument(declared: str, cell: str, arguments: dict[str, Any]) -> None:
-    assert read(f"n: int, x: {declared}", f"n;x\n1;{cell}") == [{"n": 1} | arguments]
+    assert parse_csv(f"n: int, x: {declared}", f"n;x\n1;{cell}") == [{"n": 1} | arguments]
 
 
 @pytest.mark.parametrize(
@@ -102,20 +105,26 @@ def test_cell_becomes_an_argument(declared: str, cell: str, arguments: dict[str,
     ids=lambda value: value[:20],
 )
 def test_cell_of_another_type_is_a_mistake(declared: str, cell: str) -> None:
-    (mistake,) = read(f"n: int, x: {declared}", f"n;x\n1;{cell}")
+    (mistake,) = parse_csv(f"n: int, x: {declared}", f"n;x\n1;{cell}")
     assert mistake.startswith("2: x")
 
 
 def test_record_has_a_column_for_each_field() -> None:
     content = "n,p.A,p.b\n1,x,2\n2,,\n"
-    assert [row["p"] for row in read("n: int, p: Pair", content)] == [{"a": "x", "b": 2}, {"a": "", "b": None}]
-    assert read("n: int, p: Pair | None", content)[1] == {"n": 2, "p": None}
-    assert read("n: int, p: Pair = Pair('d')", content)[1] == read("n: int, p: Pair = Pair('d')", "n\n2")[0] == {"n": 2}
-    assert read("n: int, p: Pair = Pair('d')", "n,p.a\n1,x") == ["1: the column p.b is missing"]
+    assert [row["p"] for row in parse_csv("n: int, p: Pair", content)] == [{"a": "x", "b": 2}, {"a": "", "b": None}]
+    assert parse_csv("n: int, p: Pair | None", content)[1] == {"n": 2, "p": None}
+    assert (
+        parse_csv("n: int, p: Pair = Pair('d')", content)[1]
+        == parse_csv("n: int, p: Pair = Pair('d')", "n\n2")[0]
+        == {"n": 2}
+    )
+    assert parse_csv("n: int, p: Pair = Pair('d')", "n,p.a\n1,x") == ["1: the column p.b is missing"]
 
 
 def test_file_with_one_column_has_no_separator() -> None:
-    assert read("name: str", 'name\nSmith, J\na;b\n"c,d"\n') == [{"name": name} for name in ("Smith, J", "a;b", "c,d")]
+    assert parse_csv("name: str", 'name\nSmith, J\na;b\n"c,d"\n') == [
+        {"name": name} for name in ("Smith, J", "a;b", "c,d")
+    ]
 
 
 @pytest.mark.parametrize(
@@ -133,18 +142,20 @@ def test_file_with_one_column_has_no_separator() -> None:
     ids=lambda value: value[:20],
 )
 def test_mistake_names_the_line_in_which_its_row_begins(content: str, mistake: str) -> None:
-    assert read("name: str, area: int", content)[-1].startswith(mistake)
+    assert parse_csv("name: str, area: int", content)[-1].startswith(mistake)
 
 
 def test_export_has_the_columns_of_keys_and_records() -> None:
     rows = [(["-a", -1], {"a": "é,", "b": None}), (["", 2], None)]
     expected = '\ufeffkey.1,key.2,value.a,value.b\r\n\'-a,-1,"é,",\r\n,2,,\r\n'
-    assert write("tuple[str, int], Pair | None", rows) == expected.encode()
-    assert write("int, tuple[str, bool]", [(1, ["é", True])]).endswith('key,value\r\n1,"[""é"",true]"\r\n'.encode())
+    assert export_csv("tuple[str, int], Pair | None", rows) == expected.encode()
+    assert export_csv("int, tuple[str, bool]", [(1, ["é", True])]).endswith(
+        'key,value\r\n1,"[""é"",true]"\r\n'.encode()
+    )
 
 
 def test_text_survives_an_export_and_an_import() -> None:
     texts = ["=1+1", "'x", "''", "'=", "+", "-1", "@a", "\tb", "\rc", "\nd", " e ", 'f"\r\n;,', "sep=;", "\u2028", ""]
-    content = write("int, str", list(enumerate(texts)))
+    content = export_csv("int, str", list(enumerate(texts)))
     assert b",'=1+1\r\n" in content
-    assert [row["value"] for row in read("key: int, value: str", content)] == texts
+    assert [row["value"] for row in parse_csv("key: int, value: str", content)] == texts

@@ -32,9 +32,9 @@ def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytes
     """The administrator's shell."""
     monkeypatch.chdir(tmp_path)
     Path("office.toml").write_text(packaged_text("dev").replace('name = "dev"', 'name = "office"'))
-    made = Shell(capsys, "--datadir", "admin")
-    made.ok("network", "close", "--network", "./office.toml")
-    return made
+    admin = Shell(capsys, "--datadir", "admin")
+    admin.ok("network", "close", "--network", "./office.toml")
+    return admin
 
 
 def names_in(content: bytes, column: str | None = None) -> list[str]:
@@ -42,7 +42,7 @@ def names_in(content: bytes, column: str | None = None) -> list[str]:
 
 
 @pytest.mark.parametrize("form", FILES)
-def test_each_form_gives_the_same_names(form: str) -> None:
+def test_list_gives_the_same_names_in_every_file_format(form: str) -> None:
     assert names_in(FILES[form]) == ["anna", "ben"]
 
 
@@ -58,7 +58,7 @@ def test_column_is_found_by_its_heading() -> None:
 
 
 @pytest.mark.parametrize(
-    ("content", "words"),
+    ("content", "message"),
     [
         (b"name\n", "no names"),
         (b"PK\x03\x04\x14\x00\x06\x00", "save it as CSV"),
@@ -67,18 +67,19 @@ def test_column_is_found_by_its_heading() -> None:
     ],
     ids=["empty", "xlsx", "key file", "too many"],
 )
-def test_other_file_is_refused_with_the_cause(content: bytes, words: str) -> None:
-    with pytest.raises(ConfigError, match=words):
+def test_file_that_is_no_name_list_is_refused_with_the_cause(content: bytes, message: str) -> None:
+    with pytest.raises(ConfigError, match=message):
         names_in(content)
 
 
-def test_file_gives_the_same_output_as_names(shell: Shell) -> None:
+def test_invite_prints_the_same_for_a_file_and_for_arguments(shell: Shell) -> None:
     Path("class.csv").write_bytes(FILES["csv"])
     for more in ((), ("--json",)):
         assert shell.ok(*INVITE, "--from", "class.csv", *more).out == shell.ok(*INVITE, "anna", "ben", *more).out
 
 
 def test_all_problems_are_reported_before_anybody_is_invited(shell: Shell) -> None:
+    """Each invalid, repeated or reserved name is reported with its line number and a suggested replacement."""
     Path("class.txt").write_text("max\nDora Lee\njosé\nmax\nmax2\nemil@example.org\nadmin\n", "utf-8")
     result = shell(*INVITE, "--from", "class.txt", "--output-dir", "out")
     assert (result.code, result.out) == (2, "")

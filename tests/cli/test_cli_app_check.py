@@ -18,7 +18,7 @@ from pychain.cli.app.checking.machine import find_machine_uses
 from tests.apps.chain import FILES, HRP, marked_line, sample
 from tests.cli.run import Shell
 
-TOP = "CALLS = []\nCACHE = {}\n"
+MODULE_GLOBALS = "CALLS = []\nCACHE = {}\n"
 HELPERS = """
 rows: Table[tuple[str, str], str]
 def remember(self, key, seen=[]):
@@ -28,7 +28,7 @@ def remember(self, key, seen=[]):
 def first_value(self, key):
     return self.rows.get(("lru_cache", key), "")
 """
-PLANTED = {
+NONDETERMINISTIC_VALUES = {
     "counter": "CALLS.append(key) or len(CALLS)",
     "cache": "CACHE.setdefault(key, tx.sender)",
     "lru_cache": "self.first_value(key) + 'x'",
@@ -39,38 +39,45 @@ PLANTED = {
     "random_number": "random.randrange(1)",
     "environment": "os.environ.get('HOME')",
 }
-"""The name of an action, and the value that it writes."""
+"""The nondeterministic expression that each action stores, by the action's name."""
 
 
-def planted(*names: str) -> str:
+def body_with_actions(*names: str) -> str:
+    """Returns the body of an application with these actions. The action `innocent` is deterministic."""
     write = "@action\ndef {0}(self, tx, key: str):\n    self.rows['{0}', key] = str({1})\n"
-    return HELPERS + "".join(write.format(name, (PLANTED | {"innocent": "len(self.rows)"})[name]) for name in names)
+    return HELPERS + "".join(
+        write.format(name, (NONDETERMINISTIC_VALUES | {"innocent": "len(self.rows)"})[name]) for name in names
+    )
 
 
-def check(shell: Shell, body: str, top: str = TOP, *options: str) -> dict[str, Any]:
-    Path("sample.py").write_bytes(sample(body, top).content)
+def run_check(shell: Shell, body: str, module_code: str = MODULE_GLOBALS, *options: str) -> dict[str, Any]:
+    """Runs `app check` on an application with this class body and module-level code. Returns the report."""
+    Path("sample.py").write_bytes(sample(body, module_code).content)
     result = shell("app", "check", "sample.py", "--json", *options)
     report: dict[str, Any] = json.loads(result.out)
     assert (result.code, result.err) == (0 if report["ok"] else 1, "")
     return report
 
 
-def kinds(report: dict[str, Any]) -> set[tuple[str, str | None]]:
+def problem_kinds(report: dict[str, Any]) -> set[tuple[str, str | None]]:
+    """Returns the kind and the action of each reported problem."""
     return {(problem["kind"], problem["action"]) for problem in report["problems"]}
 
 
-def test_check_blames_each_planted_mistake_on_its_action(offline: Shell) -> None:
+def test_check_names_each_nondeterministic_action(offline: Shell) -> None:
     names = "counter", "set_order", "environment"
-    report = check(offline, planted(*names, "innocent"))
-    assert kinds(report) == {("nondeterministic", name) for name in names}
+    report = run_check(offline, body_with_actions(*names, "innocent"))
+    assert problem_kinds(report) == {("nondeterministic", name) for name in names}
     assert not report["ok"]
     assert all(problem["message"].startswith("sample.py:") for problem in report["problems"])
 
 
 @pytest.mark.wide
-@pytest.mark.parametrize("name", PLANTED)
-def test_check_finds_each_planted_mistake_in_isolation(offline: Shell, name: str) -> None:
-    assert kinds(check(offline, planted(name), TOP, "--seed", "7")) == {("nondeterministic", name)}
+@pytest.mark.parametrize("name", NONDETERMINISTIC_VALUES)
+def test_check_finds_each_kind_of_nondeterminism_in_isolation(offline: Shell, name: str) -> None:
+    assert problem_kinds(run_check(offline, body_with_actions(name), MODULE_GLOBALS, "--seed", "7")) == {
+        ("nondeterministic", name)
+    }
 
 
 @pytest.mark.parametrize("name", ["ballot", pytest.param("shop", marks=pytest.mark.wide)])
@@ -83,7 +90,7 @@ def test_check_finds_no_problem_in_a_correct_application(offline: Shell, name: s
 
 @pytest.mark.wide
 def test_check_lists_exceptions_but_passes(offline: Shell) -> None:
-    """The exception is behind constants of the file, and the address has another network's prefix."""
+    """The exception is reached only with a constant from the file, which is an address of another network."""
     body = f"""
     @on_payment
     def paid(self, tx):
@@ -94,8 +101,8 @@ def test_check_lists_exceptions_but_passes(offline: Shell) -> None:
     def never(self, tx):
         require(False, "not at all")
     """
-    report = check(offline, body)
-    assert (report["ok"], kinds(report), len(report["problems"])) == (True, {("exception", "paid")}, 1)
+    report = run_check(offline, body)
+    assert (report["ok"], problem_kinds(report), len(report["problems"])) == (True, {("exception", "paid")}, 1)
     assert "No generated call of never succeeded" in offline.ok("app", "check", "sample.py").out
 
 
@@ -121,15 +128,15 @@ def buy(self, tx):
         "tx.memo == b'one ticket please'",
     ],
 )
-def test_check_reaches_a_hook_behind_its_memo(offline: Shell, condition: str) -> None:
+def test_check_generates_the_memo_that_a_payment_hook_requires(offline: Shell, condition: str) -> None:
     body = RAFFLE.format(condition=condition, value="random.randrange(9)")
-    assert kinds(check(offline, body, "import re\nKIND = 'ticket'")) == {("nondeterministic", "buy")}
+    assert problem_kinds(run_check(offline, body, "import re\nKIND = 'ticket'")) == {("nondeterministic", "buy")}
 
 
 def test_check_warns_of_unreached_code_and_of_data_files(offline: Shell) -> None:
     Path("prices.csv").write_text("1")
-    top = "import pathlib, tomllib\nPRICE = int(pathlib.Path('prices.csv').read_text())"
-    file = sample(RAFFLE.format(condition="len(tx.text) == 333", value="PRICE"), top)
+    module_code = "import pathlib, tomllib\nPRICE = int(pathlib.Path('prices.csv').read_text())"
+    file = sample(RAFFLE.format(condition="len(tx.text) == 333", value="PRICE"), module_code)
     Path("sample.py").write_bytes(file.content)
     *_, counts, hook, lines, data, verdict = offline.ok("app", "check", "sample.py").out.splitlines()
     assert counts.split() == ["buy", "0", "0", "0"]
@@ -151,12 +158,12 @@ def test_check_warns_of_unreached_code_and_of_data_files(offline: Shell) -> None
     ],
 )
 def test_check_reports_code_that_would_stall_a_node(offline: Shell, statement: str, kind: str) -> None:
-    report = check(offline, f"@action\ndef act(self, tx):\n    {statement}")
-    assert (report["ok"], kinds(report)) == (False, {(kind, "act")})
+    report = run_check(offline, f"@action\ndef act(self, tx):\n    {statement}")
+    assert (report["ok"], problem_kinds(report)) == (False, {(kind, "act")})
 
 
 def test_check_reports_an_environment_read_at_load_time(offline: Shell) -> None:
-    assert kinds(check(offline, "", "HOME = os.environ['HOME']")) == {("nondeterministic", None)}
+    assert problem_kinds(run_check(offline, "", "HOME = os.environ['HOME']")) == {("nondeterministic", None)}
 
 
 @pytest.mark.parametrize(
@@ -191,6 +198,7 @@ def test_new_writes_three_files_and_overwrites_nothing(offline: Shell) -> None:
 def test_new_prints_the_steps_that_work_in_this_installation(
     offline: Shell, monkeypatch: pytest.MonkeyPatch, programs: str, modules: str, steps: str
 ) -> None:
+    """`programs` are the executables on PATH, and `modules` are the installed modules."""
     for program in map(Path, programs.split()):
         program.parent.mkdir(exist_ok=True)
         program.touch(0o755)
@@ -243,7 +251,7 @@ def close(found: Poll | None) -> Poll:
     assert len(errors) == sum("wrong.py" in line for line in errors) == len(wrong), done.stdout
 
 
-def test_uses_of_the_machine_are_found_under_any_name() -> None:
+def test_machine_dependent_names_are_found_under_any_import_alias() -> None:
     source = """import os.path, sys as system, msgspec, urllib.request, urllib.parse, json
 from os import environ as variables
 from zoneinfo import ZoneInfo
@@ -252,6 +260,7 @@ os.path.join("a", "b"), urllib.parse.quote("a"), json.name, name
 variables.get("A"), system.platform
 ZoneInfo("Asia/Tokyo"), urllib.request.urlopen, os.environ, __file__
 """
+    # Each name maps to the line of its first use.
     expected = {"msgspec": 1, "os.environ": 6, "sys.platform": 6, "zoneinfo": 7, "urllib.request": 7, "__file__": 7}
     assert find_machine_uses(ast.parse(source)) == expected
 

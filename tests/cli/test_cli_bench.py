@@ -26,13 +26,14 @@ def shell(capsys: pytest.CaptureFixture[str]) -> Shell:
 
 
 def kernels(prefix: str) -> list[str]:
+    """Returns the names of the C core's kernels that begin with `prefix`."""
     return [name for name in native.kernels() if name.startswith(prefix)] if native.compiled else []
 
 
 @pytest.mark.wide
 def test_report_has_its_documented_fields_and_rows(shell: Shell, tmp_path: Path) -> None:
-    before, picture = native.kernel, tmp_path / "all.svg"
-    report = shell.ok("bench", "--json", "--plot", str(picture)).json
+    before, chart = native.kernel, tmp_path / "all.svg"
+    report = shell.ok("bench", "--json", "--plot", str(chart)).json
     assert native.kernel == before
     assert list(report) == ["cpu", "features", "compiler", "load", "rows"]
     assert report["cpu"] == native.cpu().name
@@ -61,14 +62,14 @@ def test_report_has_its_documented_fields_and_rows(shell: Shell, tmp_path: Path)
             else ("hashlib", "python")
         )
         ratios = {f"ratio_to_{library}"} | ({"ratio_to_python"} if row["unit"] != "leaves/s" else set())
-        searches = row["benchmark"].startswith("mining") and native.kernels().count(row["name"])
-        bound = {"cycles", "share_of_bound"} if searches and native.search_bound(row["name"]) else set()
+        is_mining_kernel = row["benchmark"].startswith("mining") and native.kernels().count(row["name"])
+        bound = {"cycles", "share_of_bound"} if is_mining_kernel and native.search_bound(row["name"]) else set()
         assert set(row) == {"benchmark", "name", "unit", "median", "min", "max"} | ratios | bound
         assert row["name"] != library or row[f"ratio_to_{library}"] == 1
         assert row["name"] != python or row["ratio_to_python"] == 1
-    drawn = picture.read_text(encoding="utf-8")
+    svg = chart.read_text(encoding="utf-8")
     for text in ("Python fallback", "fallback without the C core", "logarithmic scale", *sha256, *ed25519):
-        assert text in drawn
+        assert text in svg
 
 
 def test_suites_can_be_chosen(shell: Shell) -> None:
@@ -114,19 +115,19 @@ def test_progress_is_shown_only_on_a_terminal(shell: Shell) -> None:
 
 
 @pytest.mark.parametrize(
-    ("path", "complaint"),
+    ("path", "message"),
     [
         ("rates.txt", "the file name must end in"),
         ("rates", "the file name must end in"),
         ("nowhere/rates.png", "no such directory"),
     ],
 )
-def test_invalid_plot_path_is_refused_before_measuring(shell: Shell, tmp_path: Path, path: str, complaint: str) -> None:
+def test_invalid_plot_path_is_refused_before_measuring(shell: Shell, tmp_path: Path, path: str, message: str) -> None:
     pictures = tmp_path / "pictures"
     pictures.mkdir()
     result = shell("bench", "--plot", str(pictures / path))
     assert result.code == 2
-    assert complaint in result.err
+    assert message in result.err
     assert result.out == ""
     assert list(pictures.iterdir()) == []
 
@@ -140,7 +141,7 @@ def test_plot_without_matplotlib_names_the_extra_to_install(shell: Shell, monkey
 
 
 def test_rate_counts_whole_calls_however_long_they_take() -> None:
-    """Each call is one of 1,000 units and takes all the available time."""
+    """One call does 1,000 units of work in 2 ms of CPU time, which exceeds the time budget of 1 ms."""
     calls: list[int] = []
 
     def work(count: int) -> None:

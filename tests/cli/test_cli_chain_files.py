@@ -41,13 +41,15 @@ def shell(capsys: pytest.CaptureFixture[str]) -> Shell:
 
 @pytest.fixture
 def exported(shell: Shell, node: Daemon, tmp_path: Path) -> Path:
+    """The export of the node's chain."""
     file = tmp_path / "chain.dat"
     report = shell.ok("chain", "export", str(file), "--datadir", str(node.datadir), "--json").json
     assert report == {"height": 30, "bytes": file.stat().st_size, "file": str(file)}
     return file
 
 
-def state_in(directory: Path) -> tuple[bytes | None, list[tuple[int, int]]]:
+def read_chain_state(directory: Path) -> tuple[bytes | None, list[tuple[int, int]]]:
+    """Returns the tip and the accounts of the ten dev keys in the store of a data directory."""
     store = LmdbStore(directory, SPEC.genesis_hash, read_only=True)
     try:
         return store.tip(), [astuple(account) for account in store.accounts([dev_key(i).public_key for i in range(10)])]
@@ -67,7 +69,7 @@ def test_empty_chain_can_be_exported_and_imported(shell: Shell, exported: Path, 
 def test_import_reproduces_the_exported_chain_state(shell: Shell, node: Daemon, exported: Path, tmp_path: Path) -> None:
     copy = tmp_path / "copy"
     assert shell.ok("chain", "import", str(exported), "--datadir", str(copy)).out == "the chain ends at height 30 now\n"
-    assert state_in(copy) == state_in(node.datadir)
+    assert read_chain_state(copy) == read_chain_state(node.datadir)
     assert shell.ok("chain", "import", str(exported), "--datadir", str(copy), "--json").json == {
         "height": 30,
         "best": True,
@@ -75,7 +77,7 @@ def test_import_reproduces_the_exported_chain_state(shell: Shell, node: Daemon, 
 
 
 @pytest.mark.parametrize(
-    ("damage", "fault", "height"),
+    ("damage", "pattern", "height"),
     [
         (lambda data: data[:5_000], r"the file ends within record 16 \(at byte [0-9,]+\)", 15),
         (lambda data: data[:-1], r"the file ends within record 30 ", 29),
@@ -84,13 +86,13 @@ def test_import_reproduces_the_exported_chain_state(shell: Shell, node: Daemon, 
     ids=["cut", "without its last byte", "with zeros behind"],
 )
 def test_import_keeps_the_good_blocks_of_a_damaged_file(
-    shell: Shell, exported: Path, tmp_path: Path, damage: Callable[[bytes], bytes], fault: str, height: int
+    shell: Shell, exported: Path, tmp_path: Path, damage: Callable[[bytes], bytes], pattern: str, height: int
 ) -> None:
     copy, bad = tmp_path / "copy", tmp_path / "bad.dat"
     bad.write_bytes(damage(exported.read_bytes()))
     for _ in range(2):
-        line = shell.fails(1, "chain", "import", str(bad), "--datadir", str(copy))
-        assert re.search(f"{fault}.*; the blocks before it are imported, up to height {height}$", line.strip())
+        error = shell.fails(1, "chain", "import", str(bad), "--datadir", str(copy))
+        assert re.search(f"{pattern}.*; the blocks before it are imported, up to height {height}$", error.strip())
     shell.ok("chain", "import", str(exported), "--datadir", str(copy))
 
 
@@ -110,7 +112,7 @@ def test_export_can_be_piped_into_import(node: Daemon, tmp_path: Path) -> None:
         assert export.stderr is not None
         assert export.stderr.read() == b"wrote 30 blocks to /dev/stdout\n"
     assert (done.returncode, done.stdout, done.stderr) == (0, "the chain ends at height 30 now\n", "")
-    assert state_in(tmp_path / "copy") == state_in(node.datadir)
+    assert read_chain_state(tmp_path / "copy") == read_chain_state(node.datadir)
 
 
 def test_import_names_an_invalid_block_and_keeps_earlier_blocks(shell: Shell, exported: Path, tmp_path: Path) -> None:
@@ -118,9 +120,9 @@ def test_import_names_an_invalid_block_and_keeps_earlier_blocks(shell: Shell, ex
     changed = bytearray(exported.read_bytes())
     changed[-10] ^= 1  # This changes the last transfer's signature, and so the block's merkle root.
     bad.write_bytes(changed)
-    line = shell.fails(1, "chain", "import", str(bad), "--datadir", str(copy))
-    assert "the block after height 29 is refused" in line
-    assert "bad-txnmrklroot" in line
+    error = shell.fails(1, "chain", "import", str(bad), "--datadir", str(copy))
+    assert "the block after height 29 is refused" in error
+    assert "bad-txnmrklroot" in error
     assert shell.ok("chain", "import", str(exported), "--datadir", str(copy), "--json").json == {
         "height": 30,
         "best": True,

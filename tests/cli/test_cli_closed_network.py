@@ -29,18 +29,18 @@ from tests.cli.run import Shell
 from tests.cli.terminal import Terminal
 from tests.daemon.process import TIMEOUT_S, Daemon, DaemonProcess
 
-TEXT = packaged_text("dev").replace('name = "dev"', 'name = "office"')
-SPEC = parse_spec(TEXT)
+SPEC_TEXT = packaged_text("dev").replace('name = "dev"', 'name = "office"')
+SPEC = parse_spec(SPEC_TEXT)
 ADDRESS = encode_address(SPEC.hrp, dev_key(0).public_key)
 UPGRADE = "\n[upgrades]\nmax_block_bytes = {{ height = {}, value = 2000000 }}\n"
-LOCAL = ("--listen", "127.0.0.1", "--p2p-port", "0", "--api-port", "0")
+LOOPBACK_OPTIONS = ("--listen", "127.0.0.1", "--p2p-port", "0", "--api-port", "0")
 
 
 @pytest.fixture
 def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Shell:
     """A shell in a directory that has the spec `office.toml`."""
     monkeypatch.chdir(tmp_path)
-    Path("office.toml").write_text(TEXT)
+    Path("office.toml").write_text(SPEC_TEXT)
     return Shell(capsys)
 
 
@@ -48,7 +48,7 @@ def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytes
 def admin(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
     """The administrator's node of a network that the tests of this file share."""
     spec = tmp_path_factory.mktemp("office") / "office.toml"
-    spec.write_text(TEXT)
+    spec.write_text(SPEC_TEXT)
     assert run(["network", "close", "--network", str(spec), "--datadir", str(spec.parent / "admin")]) == 0
     with Daemon(spec.parent / "admin").wait_ready() as daemon:
         yield daemon
@@ -58,62 +58,62 @@ def invite(shell: Shell, datadir: Path | str, name: str, host: str = "127.0.0.1"
     return shell.ok("network", "invite", name, "--datadir", str(datadir), "--host", host).out.strip()
 
 
-def files(directory: Path) -> dict[Path, bytes]:
+def read_tree(directory: Path) -> dict[Path, bytes]:
     return {path: path.read_bytes() if path.is_file() else b"" for path in directory.rglob("*")}
 
 
-def refused(shell: Shell, code: int, *words: str) -> str:
+def fails_without_changes(shell: Shell, code: int, *args: str) -> str:
     """Run `pychain network ...`, which must fail with one line and change no file of this test."""
-    before = files(Path.cwd())
-    line = shell.fails(code, "network", *words)
-    assert files(Path.cwd()) == before
-    return line
+    before = read_tree(Path.cwd())
+    error = shell.fails(code, "network", *args)
+    assert read_tree(Path.cwd()) == before
+    return error
 
 
 # --- without a node
 
 
 def test_create_writes_the_keys_and_show_reports_the_network(shell: Shell, home: Path) -> None:
-    made = shell.ok("network", "create", "lab", "--port", "23456", "--json").json
-    datadir = Path(made["datadir"])
+    created = shell.ok("network", "create", "lab", "--port", "23456", "--json").json
+    datadir = Path(created["datadir"])
     assert datadir.is_relative_to(home)
-    assert made == shell.ok("network", "show", "--network", "lab", "--json").json
-    assert {**made, "address": None} == {
+    assert created == shell.ok("network", "show", "--network", "lab", "--json").json
+    assert {**created, "address": None} == {
         "network": "lab",
         "genesis": parse_spec((datadir / "spec.toml").read_text()).genesis_hash[::-1].hex(),
         "datadir": str(datadir),
         "spec": str(datadir / "spec.toml"),
         "closed": True,
         "member": "admin",
-        "network_key": bytes.fromhex(made["network_key"])[:32].hex(),
-        "serial": int(made["serial"]),
+        "network_key": bytes.fromhex(created["network_key"])[:32].hex(),
+        "serial": int(created["serial"]),
         "revoked": [],
         "invited": [],
         "accounts": [],
         "apps": [],
         "address": None,
     }
-    assert made["address"] is None or made["address"].endswith(":23456")
+    assert created["address"] is None or created["address"].endswith(":23456")
     for name in ("network.key", "faucet.key", "member.key"):
         assert stat.S_IMODE((datadir / name).stat().st_mode) == 0o600
-    refused(shell, 1, "create", "lab")
-    refused(shell, 1, "close", "--network", "lab")
-    refused(shell, 2, "show", "--network", "nowhere")
-    line = shell.fails(2, "node", "--network", "lab", "--datadir", "other", *LOCAL)
-    assert "join" in line
+    fails_without_changes(shell, 1, "create", "lab")
+    fails_without_changes(shell, 1, "close", "--network", "lab")
+    fails_without_changes(shell, 2, "show", "--network", "nowhere")
+    error = shell.fails(2, "node", "--network", "lab", "--datadir", "other", *LOOPBACK_OPTIONS)
+    assert "join" in error
     assert not Path("other").exists()
 
 
 def test_open_network_has_no_members(shell: Shell) -> None:
-    made = shell.ok("network", "create", "lab", "--open", "--datadir", "lab", "--json").json
-    assert [made[name] for name in ("closed", "member", "network_key", "serial")] == [False, None, None, None]
+    created = shell.ok("network", "create", "lab", "--open", "--datadir", "lab", "--json").json
+    assert [created[name] for name in ("closed", "member", "network_key", "serial")] == [False, None, None, None]
     assert shell.ok("network", "show", "--network", "test", "--json").json["spec"] is None
-    for words in (("invite", "anna"), ("revoke", "anna"), ("publish", "office.toml")):
-        assert "no network key" in refused(shell, 1, *words, "--datadir", "lab")
+    for args in (("invite", "anna"), ("revoke", "anna"), ("publish", "office.toml")):
+        assert "no network key" in fails_without_changes(shell, 1, *args, "--datadir", "lab")
 
 
 @pytest.mark.parametrize(
-    "words",
+    "args",
     [
         "create main",
         "create Lab",
@@ -134,43 +134,43 @@ def test_open_network_has_no_members(shell: Shell) -> None:
         "join --invitation-file office.toml",
     ],
 )
-def test_invalid_arguments_exit_with_2_and_change_no_file(shell: Shell, words: str) -> None:
-    refused(shell, 2, *words.split())
+def test_invalid_arguments_exit_with_2_and_change_no_file(shell: Shell, args: str) -> None:
+    fails_without_changes(shell, 2, *args.split())
 
 
 def test_invite_repeats_its_codes_and_revoke_needs_a_node(shell: Shell) -> None:
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
-    words = ("network", "invite", "zoe", "anna", "--datadir", "a", "--host", "[::1]:7")
-    lines = shell.ok(*words).out.splitlines()
+    args = ("network", "invite", "zoe", "anna", "--datadir", "a", "--host", "[::1]:7")
+    lines = shell.ok(*args).out.splitlines()
     assert [line.partition("/")[0] for line in lines] == ["pychain:zoe@[::1]:7", "pychain:anna@[::1]:7"]
-    assert shell.ok(*words, "--json").json == {
+    assert shell.ok(*args, "--json").json == {
         "invitations": [{"member": "zoe", "invitation": lines[0]}, {"member": "anna", "invitation": lines[1]}]
     }
     assert shell.ok("network", "show", "--datadir", "a", "--json").json["invited"] == ["anna", "zoe"]
-    assert "ben" in refused(shell, 1, "revoke", "anna", "ben", "--datadir", "a")
-    refused(shell, 3, "revoke", "anna", "--datadir", "a")
-    refused(shell, 3, "publish", "office.toml", "--datadir", "a")
+    assert "ben" in fails_without_changes(shell, 1, "revoke", "anna", "ben", "--datadir", "a")
+    fails_without_changes(shell, 3, "revoke", "anna", "--datadir", "a")
+    fails_without_changes(shell, 3, "publish", "office.toml", "--datadir", "a")
 
 
 def test_join_error_shows_the_format_of_an_invitation(shell: Shell) -> None:
-    assert "pychain:NAME@HOST:PORT/CODE" in refused(shell, 2, "join", "nonsense")
+    assert "pychain:NAME@HOST:PORT/CODE" in fails_without_changes(shell, 2, "join", "nonsense")
 
 
 @pytest.mark.parametrize("line_break", [" ", "\r\n", "\n> "])
 def test_errors_hide_every_line_of_a_wrapped_invitation(shell: Shell, line_break: str) -> None:
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
     lines = textwrap.wrap(invite(shell, "a", "anna", "127.0.0.1:9"), 72)
-    for words in (["network"], ["network", "publish"], ["network", "join", "--host"], ["node", "--network"]):
-        error = shell.fails(2, *words, line_break.join(lines))
+    for args in (["network"], ["network", "publish"], ["network", "join", "--host"], ["node", "--network"]):
+        error = shell.fails(2, *args, line_break.join(lines))
         assert not [line for line in lines[1:] if line[:16] in error]
 
 
 def test_errors_never_show_an_invitation_code(shell: Shell) -> None:
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
-    text = invite(shell, "a", "anna", "127.0.0.1:9")
-    code = text.partition("/")[2]
-    for secret in (text, code.upper()):
-        for words in (
+    invitation = invite(shell, "a", "anna", "127.0.0.1:9")
+    code = invitation.partition("/")[2]
+    for secret in (invitation, code.upper()):
+        for args in (
             [secret],
             ["network", secret],
             ["network", "show", secret],
@@ -187,10 +187,10 @@ def test_errors_never_show_an_invitation_code(shell: Shell) -> None:
             ["node", "--connect", secret],
         ):
             for extra in ([], ["--json"]):
-                result = shell(*words, *extra)
+                result = shell(*args, *extra)
                 assert result.code in (1, 2)
                 # The first 102 characters are the genesis hash and the public key.
-                assert code[103:115] not in (result.out + result.err).lower(), words
+                assert code[103:115] not in (result.out + result.err).lower(), args
 
 
 @pytest.mark.parametrize(
@@ -205,9 +205,9 @@ def test_errors_never_show_an_invitation_code(shell: Shell) -> None:
     ],
 )
 def test_closed_node_refuses_settings_that_would_open_it(shell: Shell, flags: str) -> None:
-    Path("office.toml").write_text(TEXT.replace("[node]", "[node]\nplain = true"))
+    Path("office.toml").write_text(SPEC_TEXT.replace("[node]", "[node]\nplain = true"))
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
-    assert "closed network" in shell.fails(2, "node", "--datadir", "a", *LOCAL, *flags.split())
+    assert "closed network" in shell.fails(2, "node", "--datadir", "a", *LOOPBACK_OPTIONS, *flags.split())
 
 
 @pytest.mark.parametrize("name", ["member.key", "manifest.json", "network.key"])
@@ -226,14 +226,15 @@ def test_damaged_membership_file_is_reported_and_new_key_repairs_it(shell: Shell
     elif damage == "foreign":
         shutil.copy(Path("other", name), path)
     else:
+        # This changes the fifth character of the value.
         changed = json.dumps(document | {field: value[:4] + "AB"[value[4] == "A"] + value[5:]})
         path.write_text("" if damage == "empty" else changed)
-    line = refused(shell, 1, "invite", "anna", "--datadir", "a", "--host", "127.0.0.1:9")
-    assert value[6:16] not in line
+    error = fails_without_changes(shell, 1, "invite", "anna", "--datadir", "a", "--host", "127.0.0.1:9")
+    assert value[6:16] not in error
     if name != "network.key":
-        line = shell.fails(1, "node", "--datadir", "a", *LOCAL)
-        assert "network join" in line
-        assert "close --new-key" in line
+        error = shell.fails(1, "node", "--datadir", "a", *LOOPBACK_OPTIONS)
+        assert "network join" in error
+        assert "close --new-key" in error
     shell.ok("network", "close", "--new-key", "--datadir", "a")
     invite(shell, "a", "anna", "127.0.0.1:9")
 
@@ -243,15 +244,17 @@ def test_file_of_a_newer_version_is_refused_and_kept(shell: Shell, name: str) ->
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
     path = Path("a", name)
     path.write_text(json.dumps(json.loads(path.read_text()) | {"version": 2}))
-    assert "newer pychain" in refused(shell, 1, "invite", "anna", "--datadir", "a", "--host", "127.0.0.1:9")
+    assert "newer pychain" in fails_without_changes(
+        shell, 1, "invite", "anna", "--datadir", "a", "--host", "127.0.0.1:9"
+    )
 
 
 def test_close_refuses_a_directory_with_another_network(shell: Shell) -> None:
     shell.ok("network", "create", "lab", "--open", "--datadir", "spec")
     LmdbStore(Path("chain"), bytes(32)).close()
     for datadir in ("spec", "chain"):
-        assert "genesis" in refused(shell, 1, "close", "--network", "./office.toml", "--datadir", datadir)
-        refused(shell, 1, "create", "office", "--datadir", datadir)
+        assert "genesis" in fails_without_changes(shell, 1, "close", "--network", "./office.toml", "--datadir", datadir)
+        fails_without_changes(shell, 1, "create", "office", "--datadir", datadir)
 
 
 def test_closed_node_may_expose_api_and_stratum_explicitly(shell: Shell) -> None:
@@ -265,6 +268,7 @@ def test_closed_node_may_expose_api_and_stratum_explicitly(shell: Shell) -> None
 
 def test_failed_write_changes_no_file(tmp_path: Path) -> None:
     (tmp_path / "first").write_bytes(b"old")
+    # A directory with the name of the temporary file makes the second write fail.
     (tmp_path / "last.part").mkdir()
     with pytest.raises(OSError, match="last"):
         write_files(tmp_path, {"first": b"new", "last": b"new"})
@@ -275,71 +279,73 @@ def test_join_gives_up_when_no_node_answers(shell: Shell, monkeypatch: pytest.Mo
     monkeypatch.setattr(fetch, "JOIN_TIMEOUT_S", 0.05)
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
     with socket.create_server(("127.0.0.1", 0)) as silent:
-        refused(shell, 3, "join", invite(shell, "a", "anna", f"127.0.0.1:{silent.getsockname()[1]}"))
+        fails_without_changes(shell, 3, "join", invite(shell, "a", "anna", f"127.0.0.1:{silent.getsockname()[1]}"))
 
 
 # --- with the administrator's node
 
 
 def test_member_joins_and_is_locked_out_after_revocation(shell: Shell, admin: Daemon, home: Path) -> None:
-    text, here = invite(shell, admin.datadir, "anna"), ("--datadir", str(admin.datadir))
-    assert text.startswith(f"pychain:anna@{admin.p2p}/")
-    Path("anna.txt").write_text(f"{text[:70]}\r\n{text[70:].upper()}\n", "utf-8-sig")
+    invitation, on_admin = invite(shell, admin.datadir, "anna"), ("--datadir", str(admin.datadir))
+    assert invitation.startswith(f"pychain:anna@{admin.p2p}/")
+    Path("anna.txt").write_text(f"{invitation[:70]}\r\n{invitation[70:].upper()}\n", "utf-8-sig")
     joined = shell.ok("network", "join", "--invitation-file", "anna.txt", "--json").json
     assert (joined["member"], joined["invited"]) == ("anna", [])
     assert Path(joined["datadir"]).is_relative_to(home)
-    assert Path(joined["spec"]).read_text() == TEXT
-    refused(shell, 1, "invite", "ben", "--network", "office")
+    assert Path(joined["spec"]).read_text() == SPEC_TEXT
+    fails_without_changes(shell, 1, "invite", "ben", "--network", "office")
     with Daemon(Path(joined["datadir"]), network="office").wait_ready() as anna:
-        admin.until(lambda: "anna" in shell.ok("peers", "list", *here).out)
-        assert "a node runs" in shell.fails(1, "network", "join", text)
+        admin.until(lambda: "anna" in shell.ok("peers", "list", *on_admin).out)
+        assert "a node runs" in shell.fails(1, "network", "join", invitation)
         assert "a node runs" in shell.fails(1, "network", "close", "--new-key", "--network", "office")
         shell.ok("network", "join", invite(shell, admin.datadir, "ben"), "--host", anna.p2p, "--datadir", "ben")
-        revoked = shell("network", "revoke", "anna", *here, "--json")
+        revoked = shell("network", "revoke", "anna", *on_admin, "--json")
         assert ("anna" in revoked.json["revoked"], revoked.json["reached"]) == (True, 0)
         assert "0 members" in revoked.err
         anna.until(lambda: "revoked" in anna.rpc("getnetworkinfo")["warnings"])
 
-        # Anna's node has not seen the newest manifest, and must not replace it.
+        # Anna's node has an older manifest, so joining through it must not replace Ben's newer manifest.
         ben = invite(shell, admin.datadir, "ben")
         serial = shell.ok("network", "join", ben, "--datadir", "ben", "--json").json["serial"]
         assert serial > joined["serial"]
         assert (
             shell.ok("network", "join", ben, "--host", anna.p2p, "--datadir", "ben", "--json").json["serial"] == serial
         )
-    assert "revoked" in refused(shell, 1, "join", text, "--datadir", "again")
-    assert "revoked" in refused(shell, 1, "invite", "carl", "anna", *here)
-    assert text[-100:] not in admin.log + anna.log
+    assert "revoked" in fails_without_changes(shell, 1, "join", invitation, "--datadir", "again")
+    assert "revoked" in fails_without_changes(shell, 1, "invite", "carl", "anna", *on_admin)
+    assert invitation[-100:] not in admin.log + anna.log
 
 
 def test_join_refuses_a_conflicting_data_directory(shell: Shell, admin: Daemon) -> None:
-    text = invite(shell, admin.datadir, "dora")
+    invitation = invite(shell, admin.datadir, "dora")
     shell.ok("network", "create", "lab", "--open", "--datadir", "lab")
-    assert "genesis" in refused(shell, 1, "join", text, "--datadir", "lab", "--replace")
-    assert "lab" in refused(shell, 1, "join", text, "--network", "lab")
+    assert "genesis" in fails_without_changes(shell, 1, "join", invitation, "--datadir", "lab", "--replace")
+    assert "lab" in fails_without_changes(shell, 1, "join", invitation, "--network", "lab")
     Path("copy").mkdir()
     for name in ("network.key", "member.key", "manifest.json"):
         shutil.copy(admin.datadir / name, "copy")
-    assert "secret key" in refused(shell, 1, "join", text, "--datadir", "copy", "--replace")
+    assert "secret key" in fails_without_changes(shell, 1, "join", invitation, "--datadir", "copy", "--replace")
 
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "old")
-    assert "not_member" in refused(shell, 1, "join", invite(shell, "old", "dora", admin.p2p), "--datadir", "new")
-    assert "--replace" in refused(shell, 1, "join", text, "--datadir", "old")
-    assert shell.ok("network", "join", text, "--datadir", "old", "--replace", "--json").json["member"] == "dora"
+    assert "not_member" in fails_without_changes(
+        shell, 1, "join", invite(shell, "old", "dora", admin.p2p), "--datadir", "new"
+    )
+    assert "--replace" in fails_without_changes(shell, 1, "join", invitation, "--datadir", "old")
+    assert shell.ok("network", "join", invitation, "--datadir", "old", "--replace", "--json").json["member"] == "dora"
     assert not Path("old/network.key").exists()
 
     Path("old/manifest.json").write_text("damaged")
-    shell.ok("network", "join", text, "--datadir", "old")
+    shell.ok("network", "join", invitation, "--datadir", "old")
     shell.ok("network", "show", "--datadir", "old")
 
 
 @pytest.mark.wide
 def test_join_reads_a_wrapped_invitation_from_the_terminal(shell: Shell, admin: Daemon) -> None:
-    text = invite(shell, admin.datadir, "eve")
+    invitation = invite(shell, admin.datadir, "eve")
     with Terminal("network", "join") as terminal:
         terminal.wait_for("invitation")
-        for start in range(0, len(text), 100):
-            terminal.type(text[start : start + 100])
+        for start in range(0, len(invitation), 100):
+            terminal.type(invitation[start : start + 100])
         terminal.wait_for("Joined the network 'office' as 'eve'")
         assert terminal.wait() == 0
 
@@ -348,9 +354,9 @@ def test_join_reads_a_wrapped_invitation_from_the_terminal(shell: Shell, admin: 
 def test_join_refuses_a_packaged_name_and_an_open_node(shell: Shell, tmp_path: Path) -> None:
     Administrator(SPEC, packaged_text("dev"), seed=1).write_directory(tmp_path / "a", 0)
     with Daemon(tmp_path / "a").wait_ready() as closed, Daemon(tmp_path / "o", network="dev").wait_ready() as other:
-        text = invite(shell, "a", "anna", closed.p2p)
-        assert "packaged" in shell.fails(1, "network", "join", text, "--datadir", "b")
-        assert "not a member" in shell.fails(1, "network", "join", text, "--datadir", "b", "--host", other.p2p)
+        invitation = invite(shell, "a", "anna", closed.p2p)
+        assert "packaged" in shell.fails(1, "network", "join", invitation, "--datadir", "b")
+        assert "not a member" in shell.fails(1, "network", "join", invitation, "--datadir", "b", "--host", other.p2p)
     assert not Path("b").exists()
 
 
@@ -358,29 +364,31 @@ def test_join_refuses_a_packaged_name_and_an_open_node(shell: Shell, tmp_path: P
 def test_published_spec_applies_from_the_next_start(shell: Shell, tmp_path: Path) -> None:
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
 
-    def publish(text: str) -> tuple[str, ...]:
+    def publish_args(text: str) -> tuple[str, ...]:
         Path("new.toml").write_text(text)
         return ("network", "publish", "new.toml", "--datadir", "a")
 
     with Daemon(tmp_path / "a").wait_ready() as node:
         node.rpc("generatetoaddress", 3, ADDRESS)
-        shell.fails(1, *publish(TEXT.replace('"office"', '"other"')))
-        shell.fails(1, *publish(packaged_text("test").replace('name = "test"', 'name = "office"')))
-        shell.fails(1, *publish(TEXT + UPGRADE.format(3)))
-        shell.fails(2, *publish(TEXT + '\n[upgrades]\nretarget = { height = 9, rule = "unknown" }\n'))
-        assert shell(*publish(TEXT + UPGRADE.format(4))).code == 0
+        # These specs have another name, another genesis block, an upgrade at a mined height, and an unknown rule.
+        shell.fails(1, *publish_args(SPEC_TEXT.replace('"office"', '"other"')))
+        shell.fails(1, *publish_args(packaged_text("test").replace('name = "test"', 'name = "office"')))
+        shell.fails(1, *publish_args(SPEC_TEXT + UPGRADE.format(3)))
+        shell.fails(2, *publish_args(SPEC_TEXT + '\n[upgrades]\nretarget = { height = 9, rule = "unknown" }\n'))
+        assert shell(*publish_args(SPEC_TEXT + UPGRADE.format(4))).code == 0
         assert "restart" in node.rpc("getblockchaininfo")["warnings"]
-        assert Path("a/spec.toml").read_text() == TEXT
+        assert Path("a/spec.toml").read_text() == SPEC_TEXT
         shell.ok("network", "join", invite(shell, "a", "anna"), "--datadir", "b")
-        assert Path("b/spec.toml").read_text() == TEXT + UPGRADE.format(4)
+        assert Path("b/spec.toml").read_text() == SPEC_TEXT + UPGRADE.format(4)
 
     with Daemon(tmp_path / "a", network="./office.toml").wait_ready() as node:
-        assert Path("a/spec.toml").read_text() == TEXT + UPGRADE.format(4)
+        assert Path("a/spec.toml").read_text() == SPEC_TEXT + UPGRADE.format(4)
         shell.ok("network", "join", invite(shell, "a", "anna"), "--datadir", "b")
         (warning,) = node.rpc("getblockchaininfo")["warnings"].split("; ")
         assert "office.toml differs" in warning
         node.rpc("generatetoaddress", 2, ADDRESS)
-        shell.fails(1, *publish(TEXT + UPGRADE.format(100)))
+        # The upgrade is active now, so it cannot be postponed.
+        shell.fails(1, *publish_args(SPEC_TEXT + UPGRADE.format(100)))
         assert node.stop() == 0
 
     # The store remembers that it is closed, also after a block under upgraded rules.
@@ -397,18 +405,20 @@ def test_close_keeps_the_chain_of_an_earlier_release(
     shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
-    old = [os.environ["RELEASED_PYCHAIN"], "--network", "./office.toml", "--datadir"]
+    old_command = [os.environ["RELEASED_PYCHAIN"], "--network", "./office.toml", "--datadir"]
 
-    def call_old(*words: str) -> str:
-        return subprocess.run([*old, "a", *words], capture_output=True, text=True, check=True, timeout=TIMEOUT_S).stdout
+    def run_old_release(*args: str) -> str:
+        return subprocess.run(
+            [*old_command, "a", *args], capture_output=True, text=True, check=True, timeout=TIMEOUT_S
+        ).stdout
 
-    with DaemonProcess(tmp_path / "a", [*old, "a", "node", *LOCAL]).wait_ready() as node:
-        call_old("wallet", "create")
-        address = json.loads(call_old("wallet", "address", "--json"))["address"]
-        call_old("faucet", address, "7")
-        call_old("mine", "20")
-        questions = [("rpc", "getblockhash", "0"), ("rpc", "getbestblockhash"), ("wallet", "balance", "--json")]
-        before = [call_old(*words) for words in questions]
+    with DaemonProcess(tmp_path / "a", [*old_command, "a", "node", *LOOPBACK_OPTIONS]).wait_ready() as node:
+        run_old_release("wallet", "create")
+        address = json.loads(run_old_release("wallet", "address", "--json"))["address"]
+        run_old_release("faucet", address, "7")
+        run_old_release("mine", "20")
+        queries = [("rpc", "getblockhash", "0"), ("rpc", "getbestblockhash"), ("wallet", "balance", "--json")]
+        before = [run_old_release(*args) for args in queries]
         assert "a node runs" in shell.fails(1, "network", "close", "--network", "./office.toml", "--datadir", "a")
         assert node.stop() == 0
     shutil.copytree("a", "b")
@@ -418,12 +428,14 @@ def test_close_keeps_the_chain_of_an_earlier_release(
         shell.ok("network", "join", invite(shell, "a", "anna"), "--datadir", "b")
         with Daemon(tmp_path / "b", connect_only=True).wait_ready():
             for datadir in ("a", "b"):
-                after = [shell.ok(*words, "--datadir", datadir).out for words in questions]
+                after = [shell.ok(*args, "--datadir", datadir).out for args in queries]
                 assert after[:2] == before[:2]
                 (account,) = json.loads(after[2])
                 assert account.items() >= json.loads(before[2])[0].items()
         assert admin.rpc("verifychain") is True
         assert admin.stop() == 0
-    again = subprocess.run([*old, "a", "node", *LOCAL], capture_output=True, text=True, check=False, timeout=TIMEOUT_S)
+    again = subprocess.run(
+        [*old_command, "a", "node", *LOOPBACK_OPTIONS], capture_output=True, text=True, check=False, timeout=TIMEOUT_S
+    )
     assert again.returncode == 1
     assert "newer pychain" in again.stderr

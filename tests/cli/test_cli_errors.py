@@ -19,7 +19,7 @@ def shell(capsys: pytest.CaptureFixture[str]) -> Shell:
     return Shell(capsys)
 
 
-MISTAKES: list[tuple[list[str], str]] = [
+USAGE_ERRORS: list[tuple[list[str], str]] = [
     (["nonsense"], "there is no command 'nonsense'; see `pychain --help`"),
     (["chain", "nonsense"], "no such command 'nonsense'; see `pychain chain --help`"),
     (["chain", "block"], "missing argument 'HEIGHT|HASH|tip'; see `pychain chain block --help`"),
@@ -43,32 +43,32 @@ MISTAKES: list[tuple[list[str], str]] = [
 ]
 
 
-@pytest.mark.parametrize(("words", "line"), MISTAKES)
-def test_usage_error_exits_with_2(shell: Shell, words: list[str], line: str) -> None:
-    assert line in shell.fails(2, *words)
+@pytest.mark.parametrize(("args", "message"), USAGE_ERRORS)
+def test_usage_error_exits_with_2(shell: Shell, args: list[str], message: str) -> None:
+    assert message in shell.fails(2, *args)
 
 
-@pytest.mark.parametrize(("words", "line"), MISTAKES)
-def test_json_flag_turns_errors_into_json(shell: Shell, words: list[str], line: str) -> None:
+@pytest.mark.parametrize(("args", "message"), USAGE_ERRORS)
+def test_json_flag_turns_errors_into_json(shell: Shell, args: list[str], message: str) -> None:
     """The flag works in any position, even if the command line cannot be parsed."""
-    for line_of_words in (["--json", *words], [*words, "--json"]):
-        result = shell(*line_of_words)
+    for command_line in (["--json", *args], [*args, "--json"]):
+        result = shell(*command_line)
         assert (result.code, result.out) == (2, "")
         error = json.loads(result.err)["error"]
         assert error["code"] == 2
-        assert line in error["message"]
+        assert message in error["message"]
 
 
-@pytest.mark.parametrize("words", [[], ["chain"]])
-def test_missing_command_prints_the_help(shell: Shell, words: list[str]) -> None:
-    result = shell(*words)
+@pytest.mark.parametrize("args", [[], ["chain"]])
+def test_missing_command_prints_the_help(shell: Shell, args: list[str]) -> None:
+    result = shell(*args)
     assert (result.code, result.out) == (2, "")
-    assert result.err.startswith(f"Usage: {' '.join(['pychain', *words])}")
-    assert "missing command" in json.loads(shell(*words, "--json").err)["error"]["message"]
+    assert result.err.startswith(f"Usage: {' '.join(['pychain', *args])}")
+    assert "missing command" in json.loads(shell(*args, "--json").err)["error"]["message"]
 
 
 @pytest.mark.parametrize(
-    ("words", "meant"),
+    ("args", "suggestion"),
     [
         (["chian"], "`pychain chain`"),
         (["getblockhsh", "1"], "`pychain getblockhash`"),
@@ -82,18 +82,18 @@ def test_missing_command_prints_the_help(shell: Shell, words: list[str]) -> None
         (["sim", "run", "hashrate", "--retarget", "asrt"], "'asert'"),
     ],
 )
-def test_mistyped_names_get_a_suggestion(shell: Shell, words: list[str], meant: str) -> None:
-    line = shell.fails(2, *words)
-    assert f"did you mean {meant}" in line
+def test_mistyped_names_get_a_suggestion(shell: Shell, args: list[str], suggestion: str) -> None:
+    error = shell.fails(2, *args)
+    assert f"did you mean {suggestion}" in error
 
 
-@pytest.mark.parametrize("words", [["chain", "info"], ["peers", "list"], ["mempool"], ["rpc", "uptime"], ["status"]])
-def test_missing_node_exits_with_3(shell: Shell, words: list[str], tmp_path: Path) -> None:
-    assert "no node runs in" in shell.fails(3, *words)
-    place = ["--network", "dev", "--datadir", str(tmp_path / "my node")]
+@pytest.mark.parametrize("args", [["chain", "info"], ["peers", "list"], ["mempool"], ["rpc", "uptime"], ["status"]])
+def test_missing_node_exits_with_3(shell: Shell, args: list[str], tmp_path: Path) -> None:
+    assert "no node runs in" in shell.fails(3, *args)
+    options = ["--network", "dev", "--datadir", str(tmp_path / "my node")]
     advice = f"`pychain node --network dev --datadir '{tmp_path / 'my node'}'` starts one"
-    assert advice in shell.fails(3, *words, *place), "the advice repeats the options"
-    error = json.loads(shell(*words, *place, "--json").err)["error"]
+    assert advice in shell.fails(3, *args, *options), "the advice repeats the options"
+    error = json.loads(shell(*args, *options, "--json").err)["error"]
     assert (error["code"], advice in error["message"]) == (3, True)
 
 
@@ -109,7 +109,7 @@ def test_silent_listener_on_a_stale_port_counts_as_no_node(
 
 
 @pytest.mark.parametrize(
-    "words",
+    "args",
     [
         ["wallet", "send", "dpyc1x", "1", "--memo", "\udcff"],
         ["rpc", "getblock", "\udcff"],
@@ -121,9 +121,9 @@ def test_silent_listener_on_a_stale_port_counts_as_no_node(
         ["stamp", "\udcff"],
     ],
 )
-def test_non_utf8_argument_gives_a_one_line_error(tmp_path: Path, words: list[str]) -> None:
+def test_non_utf8_argument_gives_a_one_line_error(tmp_path: Path, args: list[str]) -> None:
     result = subprocess.run(
-        [sys.executable, "-m", "pychain", *map(os.fsencode, words)],
+        [sys.executable, "-m", "pychain", *map(os.fsencode, args)],
         capture_output=True,
         check=False,
         timeout=120,

@@ -36,21 +36,21 @@ def all_commands() -> list[tuple[str, ...]]:
         if isinstance(command, click.Group):
             ctx = click.Context(command)
             for name in command.list_commands(ctx):
-                below = command.get_command(ctx, name)
-                assert below is not None
-                walk(below, (*words, name))
+                subcommand = command.get_command(ctx, name)
+                assert subcommand is not None
+                walk(subcommand, (*words, name))
 
     walk(cli, ())
     return found
 
 
-def leaf(words: tuple[str, ...]) -> click.Command:
+def find_command(words: tuple[str, ...]) -> click.Command:
     command: click.Command = cli
     for word in words:
         assert isinstance(command, click.Group)
-        below = command.get_command(click.Context(command), word)
-        assert below is not None
-        command = below
+        subcommand = command.get_command(click.Context(command), word)
+        assert subcommand is not None
+        command = subcommand
     return command
 
 
@@ -72,16 +72,18 @@ def test_every_command_prints_its_help(shell: Shell, words: tuple[str, ...]) -> 
     assert "Traceback" not in result.out
 
 
-@pytest.mark.parametrize("words", [words for words in all_commands() if not isinstance(leaf(words), click.Group)])
+@pytest.mark.parametrize(
+    "words", [words for words in all_commands() if not isinstance(find_command(words), click.Group)]
+)
 def test_every_command_accepts_the_common_options(words: tuple[str, ...]) -> None:
-    options = {option for parameter in leaf(words).params for option in parameter.opts}
+    options = {option for parameter in find_command(words).params for option in parameter.opts}
     assert {"--network", "--datadir", "--config", "--json"} <= options
 
 
 @pytest.mark.parametrize("words", [words for words in all_commands() if words], ids=" ".join)
 def test_every_help_text_has_an_example(words: tuple[str, ...]) -> None:
     line = " ".join(["pychain", *words])
-    assert re.search(rf"(^|: ) *{re.escape(line)}\b", leaf(words).help or "", re.MULTILINE)
+    assert re.search(rf"(^|: ) *{re.escape(line)}\b", find_command(words).help or "", re.MULTILINE)
 
 
 def test_version_flag_prints_the_version(shell: Shell) -> None:
@@ -89,7 +91,7 @@ def test_version_flag_prints_the_version(shell: Shell) -> None:
 
 
 @pytest.mark.parametrize(
-    ("options", "line"),
+    ("options", "message"),
     [
         (["--network", "nowhere"], "network 'nowhere' is unknown; there are main, test, race, dev, or a file's path"),
         (["--network", "./missing.toml"], "there is no file missing.toml"),
@@ -97,9 +99,9 @@ def test_version_flag_prints_the_version(shell: Shell) -> None:
         (["--network", ""], "--network"),
     ],
 )
-def test_invalid_setting_exits_with_2(shell: Shell, options: list[str], line: str) -> None:
-    assert line in shell.fails(2, "chain", "info", *options)
-    assert line in shell.fails(2, *options, "chain", "info")
+def test_invalid_setting_exits_with_2(shell: Shell, options: list[str], message: str) -> None:
+    assert message in shell.fails(2, "chain", "info", *options)
+    assert message in shell.fails(2, *options, "chain", "info")
 
 
 def test_tilde_is_expanded_after_an_equals_sign(shell: Shell, home: Path) -> None:
@@ -107,17 +109,17 @@ def test_tilde_is_expanded_after_an_equals_sign(shell: Shell, home: Path) -> Non
     home.mkdir()
     (home / "pychain.toml").write_text('network = "dev"\n')
     Keystore(home / "wallets").create("default", "", OpenWallet().with_watched("rent", dev_key(1).public_key))
-    words = ("--config=~/pychain.toml", "--datadir=~")
-    address = shell.ok("wallet", "address", *words).out.strip()
+    options = ("--config=~/pychain.toml", "--datadir=~")
+    address = shell.ok("wallet", "address", *options).out.strip()
     pay = ("wallet", "send", address, "1", "--offline", "--sequence=0", "--fee=0.1", "--output=~/draft")
-    shell.ok(*pay, *words)
+    shell.ok(*pay, *options)
     assert (home / "draft").is_file()
 
 
 def test_repeated_option_uses_its_last_value(shell: Shell, tmp_path: Path) -> None:
     assert "unknown" not in shell.fails(3, "--network", "nowhere", "chain", "info", "--network", "dev")
-    line = shell.fails(3, "--datadir", str(tmp_path / "one"), "chain", "info", "--datadir", str(tmp_path / "two"))
-    assert str(tmp_path / "two") in line
+    error = shell.fails(3, "--datadir", str(tmp_path / "one"), "chain", "info", "--datadir", str(tmp_path / "two"))
+    assert str(tmp_path / "two") in error
 
 
 def test_settings_are_read_from_the_environment(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -126,8 +128,8 @@ def test_settings_are_read_from_the_environment(shell: Shell, tmp_path: Path, mo
 
 
 def test_errors_escape_terminal_control_characters(shell: Shell) -> None:
-    line = shell.fails(2, "--network", "\x1b[31mred\nnext", "chain", "info")
-    assert "\\x1b[31mred\\nnext" in line
+    error = shell.fails(2, "--network", "\x1b[31mred\nnext", "chain", "info")
+    assert "\\x1b[31mred\\nnext" in error
 
 
 @pytest.mark.parametrize("name", ["bash", "zsh", "fish"])
@@ -135,7 +137,7 @@ def test_completion_prints_a_script_for_each_shell(shell: Shell, name: str) -> N
     assert "_PYCHAIN_COMPLETE" in shell.ok("completion", name).out
 
 
-def python(*arguments: str, stdin: str = "", **environment: str) -> subprocess.CompletedProcess[str]:
+def run_pychain(*arguments: str, stdin: str = "", **environment: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         [sys.executable, "-m", "pychain", *arguments],
         input=stdin,
@@ -148,35 +150,35 @@ def python(*arguments: str, stdin: str = "", **environment: str) -> subprocess.C
 
 
 def test_python_m_pychain_runs_the_same_command() -> None:
-    assert python("--version").stdout == f"pychain {__version__}\n"
-    assert python("chain", "info").returncode == 3
+    assert run_pychain("--version").stdout == f"pychain {__version__}\n"
+    assert run_pychain("chain", "info").returncode == 3
 
 
 def test_command_names_are_completed() -> None:
-    result = python(_PYCHAIN_COMPLETE="bash_complete", COMP_WORDS="pychain wal", COMP_CWORD="1")
+    result = run_pychain(_PYCHAIN_COMPLETE="bash_complete", COMP_WORDS="pychain wal", COMP_CWORD="1")
     assert "plain,wallet" in result.stdout
 
 
 @pytest.fixture
-def completed(tmp_path: Path) -> Callable[[str], list[str]]:
+def complete_line(tmp_path: Path) -> Callable[[str], list[str]]:
     """Completes the last word of a line as bash does."""
 
     def complete(line: str) -> list[str]:
         environment = {"PYCHAIN_DATADIR": str(tmp_path), "PYCHAIN_NETWORK": "dev", "_PYCHAIN_COMPLETE": "bash_complete"}
-        result = python(COMP_WORDS=line, COMP_CWORD=str(len(line.split(" ")) - 1), **environment)
+        result = run_pychain(COMP_WORDS=line, COMP_CWORD=str(len(line.split(" ")) - 1), **environment)
         assert result.stderr == ""
         return result.stdout.split()
 
     return complete
 
 
-def test_wallets_and_their_accounts_are_completed(tmp_path: Path, completed: Callable[[str], list[str]]) -> None:
+def test_wallets_and_their_accounts_are_completed(tmp_path: Path, complete_line: Callable[[str], list[str]]) -> None:
     keystore = Keystore(tmp_path / "wallets")
     keystore.create("savings", "", OpenWallet().with_watched("cold", dev_key(0).public_key))
-    assert completed("pychain wallet balance --wallet sa") == ["plain,savings"]
-    assert completed("pychain wallet history --wallet savings --account c") == ["plain,cold"]
-    assert completed("pychain wallet history --wallet nobodys --account c") == []
-    assert completed("pychain stamp con") == ["file,con"]
+    assert complete_line("pychain wallet balance --wallet sa") == ["plain,savings"]
+    assert complete_line("pychain wallet history --wallet savings --account c") == ["plain,cold"]
+    assert complete_line("pychain wallet history --wallet nobodys --account c") == []
+    assert complete_line("pychain stamp con") == ["file,con"]
 
 
 @pytest.mark.parametrize(
@@ -195,9 +197,9 @@ def test_wallets_and_their_accounts_are_completed(tmp_path: Path, completed: Cal
     ],
 )
 def test_methods_networks_and_scenarios_are_completed(
-    completed: Callable[[str], list[str]], line: str, expected: list[str]
+    complete_line: Callable[[str], list[str]], line: str, expected: list[str]
 ) -> None:
-    assert completed(line) == expected
+    assert complete_line(line) == expected
 
 
 def test_closed_output_pipe_causes_no_traceback() -> None:

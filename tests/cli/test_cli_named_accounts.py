@@ -21,8 +21,8 @@ from pychain.wallet.mnemonic import mnemonic_of, seed_of
 from tests.cli.run import Shell
 from tests.daemon.process import Daemon
 
-TEXT = packaged_text("dev").replace('name = "dev"', 'name = "office"')
-HRP = parse_spec(TEXT).hrp
+SPEC_TEXT = packaged_text("dev").replace('name = "dev"', 'name = "office"')
+HRP = parse_spec(SPEC_TEXT).hrp
 URL = ("--url", "https://node.test:8443")
 APP = """
 from pychain.apps import Address, Application, Transaction, action, view
@@ -47,7 +47,7 @@ def address(number: int) -> str:
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
     directory = tmp_path_factory.mktemp("named")
-    (directory / "office.toml").write_text(TEXT)
+    (directory / "office.toml").write_text(SPEC_TEXT)
     (directory / "echo.py").write_text(APP)
     assert (
         run(["network", "close", "--network", str(directory / "office.toml"), "--datadir", str(directory / "a")]) == 0
@@ -62,7 +62,7 @@ def shell(node: Daemon, capsys: pytest.CaptureFixture[str], tmp_path: Path, monk
     return Shell(capsys, "--datadir", str(node.datadir))
 
 
-def names(node: Daemon) -> dict[str, str]:
+def named_addresses(node: Daemon) -> dict[str, str]:
     return {each["name"]: each["address"] for each in node.rpc("listnames")}
 
 
@@ -76,17 +76,17 @@ def test_link_holds_the_key_of_the_named_account(shell: Shell, node: Daemon) -> 
         secret = each["link"].removeprefix("https://node.test:8443/#/key/")
         key = account_key(seed_of(mnemonic_of(bytes.fromhex(secret))), 0)
         assert (len(secret), secret.encode() in stored) == (32, False)
-        assert encode_address(HRP, key.public_key) == each["address"] == names(node)[each["name"]]
+        assert encode_address(HRP, key.public_key) == each["address"] == named_addresses(node)[each["name"]]
         assert each["link"] in sheet
         assert qr_code(each["link"]).decode() in sheet
     assert not re.search(r"src=|href=|url\(|<script", sheet)
     assert CERTIFICATE_ADVICE not in sheet
     assert stat.S_IMODE(Path("cards.html").stat().st_mode) == 0o600
     assert shell.ok("network", "show", "--json").json["accounts"] == node.rpc("listnames")
-    assert [*names(node)] == sorted(names(node))
+    assert [*named_addresses(node)] == sorted(named_addresses(node))
 
 
-def test_card_explains_the_warning_about_the_nodes_own_certificate(shell: Shell, node: Daemon) -> None:
+def test_sheet_explains_the_browser_warning_for_a_self_signed_certificate(shell: Shell, node: Daemon) -> None:
     assert node.ready is not None
     assert shell("network", "link", "tls", "--url", node.ready["api_tls"], "--sheet", "cards.html").code == 0
     assert CERTIFICATE_ADVICE in Path("cards.html").read_text()
@@ -97,9 +97,9 @@ def test_refused_link_or_name_changes_nothing(shell: Shell, node: Daemon) -> Non
     shell.ok("network", "name", "gone", address(2))
     assert shell("network", "revoke", "gone").code == 0
     Path("old.html").write_text("old")
-    before, url = names(node), " ".join(URL)
+    before, url = named_addresses(node), " ".join(URL)
     assert "gone" not in before
-    for code, words in (
+    for code, args in (
         (2, f"link admin {url}"),
         (2, f"link Anna {url}"),
         (2, f"link new new {url}"),
@@ -117,22 +117,24 @@ def test_refused_link_or_name_changes_nothing(shell: Shell, node: Daemon) -> Non
         (1, f"name new {address(1)}"),
         (1, f"name taken {address(3)}"),
     ):
-        shell.fails(code, "network", *words.split())
-    assert names(node) == before
+        shell.fails(code, "network", *args.split())
+    assert named_addresses(node) == before
     assert {path.name: path.read_text() for path in Path.cwd().glob("*.html")} == {"old.html": "old"}
 
 
 def test_commands_accept_and_show_a_name(shell: Shell, node: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A name is resolved only for parameters of type Address, and a local contact overrides the network's name."""
     shell.ok("network", "name", "dora", address(4))
     shell.ok("network", "name", "eve", address(5))
     shell.ok("wallet", "contacts", "add", "eve", address(6))
-    words = ("app", "view", "echo", "echo", "who=dora", 'others=["eve", "Dora"]', "text=dora")
-    assert shell.ok(*words).json == [address(4), address(6), address(4), "dora"]
+    args = ("app", "view", "echo", "echo", "who=dora", 'others=["eve", "Dora"]', "text=dora")
+    assert shell.ok(*args).json == [address(4), address(6), address(4), "dora"]
     Path("voters.csv").write_text("voter\ndora\n")
     assert shell("app", "import", "echo", "admit", "voters.csv", "--dev-key", "0", "--json").json["sent"] == 1
     (receipt,) = shell.ok("app", "receipts", "echo", "--status", "pending", "--json").json
     assert receipt["arguments"] == {"voter": address(4)}
     txid = shell.ok("faucet", "dora", "1", "--json").json["txid"]
     assert "dora" not in shell.ok("chain", "tx", txid).out
+    # Names are shown only on a terminal.
     monkeypatch.setattr(recipients, "screen_width", lambda: 200)
     assert f"{address(4)} (dora)" in shell.ok("chain", "tx", txid).out

@@ -24,30 +24,30 @@ from tests.cli.run import Shell
 from tests.daemon.process import Daemon
 
 DOCS = Path(__file__).parents[2] / "docs"
-TEXT = packaged_text("dev").replace('name = "dev"', 'name = "office"')
-SPEC = parse_spec(TEXT)
+SPEC_TEXT = packaged_text("dev").replace('name = "dev"', 'name = "office"')
+SPEC = parse_spec(SPEC_TEXT)
 ADDRESS = encode_address(SPEC.hrp, dev_key(0).public_key)
-UPGRADED = TEXT + "\n[upgrades]\nmax_block_bytes = {{ height = {}, value = {} }}\n"
-BACKUP = ["faucet.key", "network.key"]
+UPGRADED = SPEC_TEXT + "\n[upgrades]\nmax_block_bytes = {{ height = {}, value = {} }}\n"
+BACKUP_FILES = ["faucet.key", "network.key"]
 
 
 @pytest.fixture
 def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Shell:
     monkeypatch.chdir(tmp_path)
-    Path("office.toml").write_text(TEXT)
+    Path("office.toml").write_text(SPEC_TEXT)
     return Shell(capsys)
 
 
 @pytest.fixture(scope="module")
-def lost(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
-    """The node of a network from `create`. It stands for any member, and its directory for the one that was lost."""
+def original(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
+    """The node of the original administrator. Tests restore keys from its directory, and use the node as a member."""
     datadir = tmp_path_factory.mktemp("lost") / "office"
     assert run(["network", "create", "office", "--datadir", str(datadir)]) == 0
     with Daemon(datadir).wait_ready() as daemon:
         yield daemon
 
 
-def copy(source: Path, target: str, *names: str) -> None:
+def copy_files(source: Path, target: str, *names: str) -> None:
     Path(target).mkdir()
     for name in names:
         shutil.copy(source / name, target)
@@ -58,6 +58,7 @@ def invite(shell: Shell, datadir: Path | str, host: str) -> str:
 
 
 def write_key_of_0_4(source: Path, target: str) -> None:
+    """Writes the network key in the format of 0.4, which has no genesis hash."""
     document = json.loads((source / "network.key").read_text())
     fields = ("format", "version", "seed", "invitation_key")
     Path(target).write_text(json.dumps({name: document[name] for name in fields}))
@@ -65,86 +66,88 @@ def write_key_of_0_4(source: Path, target: str) -> None:
 
 def test_both_guides_name_the_files_of_the_backup() -> None:
     section = (DOCS / "private-network.md").read_text().partition("## Keys and backups")[2].partition("\n#")[0]
-    assert sorted(re.findall(r"^\| `(.+?)`", section, re.MULTILINE)) == BACKUP
+    assert sorted(re.findall(r"^\| `(.+?)`", section, re.MULTILINE)) == BACKUP_FILES
     rows = re.findall(r"^\| (.+?) \|.*private network.*back it up", (DOCS / "operations/README.md").read_text(), re.M)
-    assert sorted(row.strip("`") for row in rows) == BACKUP
+    assert sorted(row.strip("`") for row in rows) == BACKUP_FILES
 
 
-def test_restore_needs_only_the_backup_and_a_member(shell: Shell, lost: Daemon) -> None:
-    copy(lost.datadir, "backup", *BACKUP)
-    restored = shell.ok("network", "restore", "backup/network.key", "--host", lost.p2p, "--json").json
+def test_restore_needs_only_the_backup_and_a_member(shell: Shell, original: Daemon) -> None:
+    copy_files(original.datadir, "backup", *BACKUP_FILES)
+    restored = shell.ok("network", "restore", "backup/network.key", "--host", original.p2p, "--json").json
     assert restored == shell.ok("network", "show", "--network", "office", "--json").json
-    assert (restored["member"], restored["serial"]) == ("admin", read_manifest(lost.datadir).serial)
+    assert (restored["member"], restored["serial"]) == ("admin", read_manifest(original.datadir).serial)
     datadir = Path(restored["datadir"])
-    assert all((datadir / name).read_bytes() == (lost.datadir / name).read_bytes() for name in BACKUP)
-    assert invite(shell, datadir, lost.p2p) == invite(shell, lost.datadir, lost.p2p)
+    assert all((datadir / name).read_bytes() == (original.datadir / name).read_bytes() for name in BACKUP_FILES)
+    assert invite(shell, datadir, original.p2p) == invite(shell, original.datadir, original.p2p)
     with Daemon(datadir).wait_ready() as node:
         node.until(lambda: [peer.get("member") for peer in node.rpc("getpeerinfo")] == ["admin"])
-        assert "never invited" in shell.fails(1, "network", "revoke", "zoe", "--datadir", str(lost.datadir))
+        assert "never invited" in shell.fails(1, "network", "revoke", "zoe", "--datadir", str(original.datadir))
         revoked = shell("network", "revoke", "zoe", "--network", "office", "--json")
     assert (revoked.code, revoked.json["reached"], "'zoe'" in revoked.err) == (0, 1, True)
-    assert "zoe" in read_manifest(lost.datadir).revoked
+    assert "zoe" in read_manifest(original.datadir).revoked
 
 
-def test_key_of_0_4_gets_the_genesis_hash_from_a_member(shell: Shell, lost: Daemon) -> None:
-    write_key_of_0_4(lost.datadir, "old.key")
+def test_key_of_0_4_gets_the_genesis_hash_from_a_member(shell: Shell, original: Daemon) -> None:
+    write_key_of_0_4(original.datadir, "old.key")
     assert "port" in shell.fails(2, "network", "restore", "old.key", "--host", "127.0.0.1")
-    shell.ok("network", "restore", "old.key", "--host", lost.p2p, "--datadir", "new")
-    assert Path("new/network.key").read_bytes() == (lost.datadir / "network.key").read_bytes()
+    shell.ok("network", "restore", "old.key", "--host", original.p2p, "--datadir", "new")
+    assert Path("new/network.key").read_bytes() == (original.datadir / "network.key").read_bytes()
 
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "other")
     write_key_of_0_4(Path("other"), "other.key")
-    line = shell.fails(1, "network", "restore", "other.key", "--host", lost.p2p, "--datadir", "no")
-    assert "another network key" in line
+    error = shell.fails(1, "network", "restore", "other.key", "--host", original.p2p, "--datadir", "no")
+    assert "another network key" in error
     assert not Path("no").exists()
 
 
 def test_member_of_0_4_needs_a_copy_of_the_manifest(
-    shell: Shell, lost: Daemon, monkeypatch: pytest.MonkeyPatch
+    shell: Shell, original: Daemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse(*arguments: object) -> bytes:
         raise OldMemberError
 
     monkeypatch.setattr(fetch, "fetch_genesis", refuse)
-    write_key_of_0_4(lost.datadir, "old.key")
-    words = ("network", "restore", "old.key", "--host", lost.p2p, "--datadir", "new")
-    assert "0.4" in shell.fails(1, *words)
-    shell.ok(*words, "--manifest", str(lost.datadir / "manifest.json"))
-    shutil.copy(lost.datadir / "manifest.json", ".")
-    shell.ok(*words)
+    write_key_of_0_4(original.datadir, "old.key")
+    args = ("network", "restore", "old.key", "--host", original.p2p, "--datadir", "new")
+    assert "0.4" in shell.fails(1, *args)
+    shell.ok(*args, "--manifest", str(original.datadir / "manifest.json"))
+    shutil.copy(original.datadir / "manifest.json", ".")
+    shell.ok(*args)
 
 
-def test_restore_refuses_other_files_and_directories(shell: Shell, lost: Daemon) -> None:
+def test_restore_refuses_other_files_and_directories(shell: Shell, original: Daemon) -> None:
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "other")
-    copy(lost.datadir, "backup", *BACKUP)
-    for words in (
+    copy_files(original.datadir, "backup", *BACKUP_FILES)
+    for args in (
         "backup/network.key",
-        f"missing.key --host {lost.p2p}",
-        f"backup/faucet.key --host {lost.p2p}",
+        f"missing.key --host {original.p2p}",
+        f"backup/faucet.key --host {original.p2p}",
         "backup/network.key --manifest other/manifest.json",
         "backup/network.key --manifest office.toml",
     ):
-        shell.fails(2, "network", "restore", *words.split(), "--datadir", "new")
+        shell.fails(2, "network", "restore", *args.split(), "--datadir", "new")
     assert "not a network key" in shell.fails(2, "network", "restore", "backup/faucet.key")
-    shell.fails(1, "network", "restore", "backup/network.key", "--host", lost.p2p, "--datadir", "other")
+    shell.fails(1, "network", "restore", "backup/network.key", "--host", original.p2p, "--datadir", "other")
     assert not Path("new").exists()
 
 
-def test_member_key_is_derived_from_the_network_key(shell: Shell, lost: Daemon) -> None:
-    copy(lost.datadir, "new", "network.key", "spec.toml", "manifest.json")
-    assert invite(shell, "new", lost.p2p) == invite(shell, lost.datadir, lost.p2p)
+def test_member_key_is_derived_from_the_network_key(shell: Shell, original: Daemon) -> None:
+    copy_files(original.datadir, "new", "network.key", "spec.toml", "manifest.json")
+    assert invite(shell, "new", original.p2p) == invite(shell, original.datadir, original.p2p)
     assert Path("new/member.key").exists()
 
 
-def test_join_restores_a_directory_with_only_the_keys(shell: Shell, lost: Daemon) -> None:
-    copy(lost.datadir, "new", *BACKUP)
-    words = ("network", "join", invite(shell, lost.datadir, lost.p2p), "--datadir", "new")
-    assert shell.ok(*words, "--json").json["member"] == "admin"
-    assert "secret key" in shell.fails(1, *words)
+def test_join_restores_a_directory_with_only_the_keys(shell: Shell, original: Daemon) -> None:
+    copy_files(original.datadir, "new", *BACKUP_FILES)
+    args = ("network", "join", invite(shell, original.datadir, original.p2p), "--datadir", "new")
+    assert shell.ok(*args, "--json").json["member"] == "admin"
+    assert "secret key" in shell.fails(1, *args)
 
 
 @pytest.mark.wide
 def test_resolve_merges_what_an_old_backup_has_published(shell: Shell, tmp_path: Path) -> None:
+    """The administrator and an old backup each publish changes. `network resolve` merges the two manifests."""
+
     def publish(datadir: str, height: int) -> int:
         Path("new.toml").write_text(UPGRADED.format(height, 2_000_000 + height))
         return shell("network", "publish", "new.toml", "--datadir", datadir).code
@@ -179,7 +182,7 @@ def test_resolve_merges_what_an_old_backup_has_published(shell: Shell, tmp_path:
 def test_resolve_keeps_the_upgrade_that_the_members_have_followed(shell: Shell, tmp_path: Path, resolver: str) -> None:
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
     shutil.copytree("a", "backup")
-    # The other copy signs first, or has a slow clock.
+    # The backup's manifest has the earlier timestamp, because it was signed first or with a slow clock.
     for datadir, wall_s, height in (("backup", 0, 200), ("a", 2**32, 3)):
         directory, change = Path(datadir), Change(spec_text=UPGRADED.format(height, 2_000_000 + height))
         signed = sign_change(read_network_key(directory), read_manifest(directory), wall_s, change)
@@ -222,7 +225,7 @@ def test_revoke_accepts_a_member_that_another_copy_has_invited(shell: Shell, tmp
 
 
 @pytest.mark.wide
-def test_revocation_crosses_a_hard_fork(shell: Shell, tmp_path: Path) -> None:
+def test_revocation_reaches_a_member_on_the_other_side_of_a_hard_fork(shell: Shell, tmp_path: Path) -> None:
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
     Path("new.toml").write_text(UPGRADED.format(3, 2_000_000))
     with Daemon(tmp_path / "a").wait_ready() as admin:
@@ -258,7 +261,9 @@ def test_node_keeps_its_spec_if_the_published_one_lacks_an_active_upgrade(shell:
     datadir = tmp_path / "a"
     with Daemon(datadir).wait_ready() as node:
         node.rpc("generatetoaddress", 4, ADDRESS)
-    late = sign_manifest(read_network_key(datadir), SPEC.genesis_hash, 0, TEXT, ["carl"], read_manifest(datadir).newest)
+    late = sign_manifest(
+        read_network_key(datadir), SPEC.genesis_hash, 0, SPEC_TEXT, ["carl"], read_manifest(datadir).newest
+    )
     write_files(datadir, manifest_file(ManifestSet((late,))))
     with Daemon(datadir).wait_ready() as node:
         assert "lacks an upgrade" in node.rpc("getnetworkinfo")["warnings"]

@@ -64,27 +64,28 @@ def test_network_is_found_by_name_and_by_data_directory(shell: Shell, office: Da
 
 
 def test_faucet_pays_many_recipients_without_waiting_for_a_block(shell: Shell, office: Daemon) -> None:
-    pupils = [encode_address("officenet", dev_key(number).public_key) for number in range(10)]
-    paid = [shell.ok("faucet", each, "2.5", "--network", "office", "--json").json for each in pupils * 3]
+    recipients = [encode_address("officenet", dev_key(number).public_key) for number in range(10)]
+    paid = [shell.ok("faucet", each, "2.5", "--network", "office", "--json").json for each in recipients * 3]
     assert {(each["amount"], each["mined"]) for each in paid} == {(250_000_000, False)}
     assert sorted(office.rpc("getrawmempool")) == sorted(each["txid"] for each in paid)
-    refusal = shell.fails(1, "faucet", pupils[0], "1000000", "--network", "office")
+    refusal = shell.fails(1, "faucet", recipients[0], "1000000", "--network", "office")
+    # The faucet began with 1,000,000 coins, and has paid 75 coins and the fees.
     assert "999924" in refusal
     faucet = refusal.partition("pychain wallet send ")[2].split()[0]
     assert faucet in (office.datadir / "spec.toml").read_text()
     assert faucet in shell.ok("network", "show", "--network", "office").out
 
     (office.datadir / "faucet.key").unlink()
-    assert "wallet send" in shell.fails(2, "faucet", pupils[0], "--network", "office")
+    assert "wallet send" in shell.fails(2, "faucet", recipients[0], "--network", "office")
 
 
 @pytest.mark.wide
 def test_concurrent_faucet_commands_all_pay(office: Daemon) -> None:
-    pupil = encode_address("officenet", dev_key(0).public_key)
-    command = [sys.executable, "-m", "pychain", "faucet", pupil, "--network", "office"]
+    recipient = encode_address("officenet", dev_key(0).public_key)
+    command = [sys.executable, "-m", "pychain", "faucet", recipient, "--network", "office"]
     running = [subprocess.Popen(command, stdout=subprocess.DEVNULL) for _ in range(12)]
     assert [each.wait(120) for each in running] == [0] * 12
-    assert office.rpc("getaccount", pupil)["incoming"] == 12 * 100 * 10**8
+    assert office.rpc("getaccount", recipient)["incoming"] == 12 * 100 * 10**8
 
 
 def test_genesis_allocation_is_the_oldest_history_entry(online: Shell, node: Daemon) -> None:
@@ -97,15 +98,17 @@ def test_genesis_allocation_is_the_oldest_history_entry(online: Shell, node: Dae
     assert allocation["txid"] == node.rpc("getblock", node.rpc("getblockhash", 0))["tx"][0]
     assert allocation["amount"] == 1_000_000 * 10**8
 
-    def page(*arguments: object) -> list[str]:
+    def history_txids(*arguments: object) -> list[str]:
         return [each["txid"] for each in node.rpc("getaccounthistory", address, *arguments)]
 
-    assert page() == page(1, None, False, True) == [mined["txid"]]
-    assert page(1, mined["txid"], False, True) == [allocation["txid"]]
-    assert page(1, allocation["txid"], False, True) == []
+    # The arguments are the count, the txid to continue after, and whether to include pending transfers and the
+    # allocation.
+    assert history_txids() == history_txids(1, None, False, True) == [mined["txid"]]
+    assert history_txids(1, mined["txid"], False, True) == [allocation["txid"]]
+    assert history_txids(1, allocation["txid"], False, True) == []
 
 
-def test_status_warns_when_blocks_come_too_fast(shell: Shell, office: Daemon) -> None:
+def test_status_warns_after_100_blocks_that_came_too_fast(shell: Shell, office: Daemon) -> None:
     miner = encode_address("officenet", dev_key(0).public_key)
     office.rpc("generatetoaddress", 99, miner, 10**9)
     assert "too fast" not in office.rpc("getblockchaininfo")["warnings"]

@@ -66,7 +66,7 @@ def test_chain_block_accepts_a_height_hash_or_alias(shell: Shell, node: Daemon) 
 def test_chain_tx_shows_transfers_and_coinbases(shell: Shell, node: Daemon) -> None:
     [txid] = node.rpc("getrawmempool")
     assert "1.5 coins" in shell.ok("chain", "tx", txid).out
-    assert "00ff" in shell.ok("chain", "tx", txid).out, "a memo that is no text is shown in hex"
+    assert "00ff" in shell.ok("chain", "tx", txid).out, "a binary memo must be shown in hex"
     assert shell.ok("chain", "tx", txid, "--json").json["amount"] == 150_000_000
     assert shell.ok("chain", "tx", txid, "--raw").out.strip() == node.rpc("getrawtransaction", txid)
     coinbase = node.rpc("getblock", node.rpc("getblockhash", 1))["tx"][0]
@@ -84,6 +84,7 @@ def test_mempool_lists_pending_transfers(shell: Shell, node: Daemon) -> None:
 
 
 def test_mempool_fetches_only_the_rows_it_shows() -> None:
+    # Only the order of the entries matters. A page has at most 500 entries.
     entries = [PagedEntry(1, 1, 1, 1, "", number, txid=str(number)) for number in range(1200)]
     node = Mock(spec=Client)
     node.mempool_page = AsyncMock(
@@ -130,16 +131,16 @@ def test_bans_can_be_added_listed_and_lifted(shell: Shell, node: Daemon) -> None
 
 
 @pytest.mark.parametrize(
-    ("words", "expected"),
+    ("args", "expected"),
     [
         (["getblockhash", "0"], hash_hex(SPEC.genesis_hash)),
         (["--named", "getblockhash", "height=0"], hash_hex(SPEC.genesis_hash)),
         (["getblockheader", hash_hex(SPEC.genesis_hash), "false"], SPEC.genesis.header.raw.hex()),
     ],
 )
-def test_rpc_accepts_positional_and_named_arguments(shell: Shell, words: list[str], expected: str) -> None:
-    assert shell.ok("rpc", *words).out.strip() == expected
-    assert shell.ok("rpc", *words, "--json").json == expected
+def test_rpc_accepts_positional_and_named_arguments(shell: Shell, args: list[str], expected: str) -> None:
+    assert shell.ok("rpc", *args).out.strip() == expected
+    assert shell.ok("rpc", *args, "--json").json == expected
 
 
 def test_rpc_formats_a_result_by_its_type(shell: Shell) -> None:
@@ -156,9 +157,9 @@ def test_rpc_reports_why_a_call_failed(shell: Shell) -> None:
     assert shell("rpc", "--named", "getblockhash", "0").code == 2
 
 
-@pytest.mark.parametrize("words", [["validateaddress", "123"], ["--named", "validateaddress", "address=true"]])
-def test_rpc_passes_literals_as_strings_to_string_parameters(shell: Shell, words: list[str]) -> None:
-    assert shell.ok("rpc", *words).json["isvalid"] is False
+@pytest.mark.parametrize("args", [["validateaddress", "123"], ["--named", "validateaddress", "address=true"]])
+def test_rpc_passes_literals_as_strings_to_string_parameters(shell: Shell, args: list[str]) -> None:
+    assert shell.ok("rpc", *args).json["isvalid"] is False
 
 
 def test_rpc_reads_arguments_from_standard_input(node: Daemon) -> None:
@@ -176,10 +177,10 @@ def test_rpc_reads_arguments_from_standard_input(node: Daemon) -> None:
 # --- pychain node
 
 
-def start_node(datadir: Path, *words: str, log: Path | None = None) -> DaemonProcess:
+def start_node(datadir: Path, *args: str, log: Path | None = None) -> DaemonProcess:
     """Start `pychain node` on the dev network and free ports."""
     options = ("--datadir", str(datadir), "--network", "dev", "--p2p-port", "0", "--api-port", "0")
-    return DaemonProcess(datadir, [sys.executable, "-m", "pychain", "node", *options, *words], log)
+    return DaemonProcess(datadir, [sys.executable, "-m", "pychain", "node", *options, *args], log)
 
 
 def test_node_runs_until_it_is_interrupted(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -212,7 +213,7 @@ def test_node_mines_to_the_default_wallet(
 def test_mining_needs_a_wallet_or_a_valid_address(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     shell = Shell(capsys, "--network", "race", "--datadir", str(tmp_path / "node"))
     assert "`pychain wallet create --network race --datadir" in shell.fails(2, "node", "--mine")
-    assert "mine: " in shell.fails(2, "node", "--mine", MINER), "an address of another network"
+    assert "mine: " in shell.fails(2, "node", "--mine", MINER), "an address of another network must be refused"
 
 
 def test_locked_directory_or_used_port_gives_one_error_line(
@@ -227,4 +228,4 @@ def test_locked_directory_or_used_port_gives_one_error_line(
         assert third.wait() == 1
         assert f"cannot listen on 127.0.0.1:{port}: address already in use" in third.log
         assert third.log.count("\n") == 1
-    assert node.rpc("uptime") >= 0, "the first one goes on"
+    assert node.rpc("uptime") >= 0, "the first node must keep running"

@@ -21,7 +21,7 @@ from tests.daemon.process import Daemon
 
 SPEC = packaged_spec("dev")
 ALICE = encode_address(SPEC.hrp, bytes.fromhex("d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a"))
-"""RFC 8032's first key."""
+"""The address of the first test key of RFC 8032."""
 
 
 @pytest.fixture(scope="module")
@@ -58,7 +58,7 @@ def test_faucet_pays_the_requested_amount(shell: Shell, node: Daemon) -> None:
     bob = encode_address(SPEC.hrp, dev_key(3).public_key)
     before = node.rpc("getaccount", bob)["balance"]
     assert "sent 2.5 coins" in shell.ok("faucet", bob, "2.5").out
-    assert node.rpc("getaccount", bob)["balance"] == before + 250_000_000, "it is confirmed"
+    assert node.rpc("getaccount", bob)["balance"] == before + 250_000_000, "the payment must be confirmed"
     report = shell.ok("faucet", bob, "--json").json
     assert (report["amount"], report["mined"]) == (10_000_000_000, True)
     node.rpc("dev_automine", "transaction")
@@ -83,7 +83,7 @@ def test_network_flag_must_match_the_data_directory(shell: Shell) -> None:
 
 
 def test_logs_prints_and_follows_the_last_lines(shell: Shell, node: Daemon) -> None:
-    # the start-up banner is logged
+    # Wait until the start-up banner is in the log.
     node.until(lambda: "explorer and API" in shell.ok("logs", "-n", "1000").out and node.height >= 0)
     first = shell.ok("logs", "-n", "1000").out.splitlines()
     assert any("explorer and API: http://" in line for line in first)
@@ -93,7 +93,7 @@ def test_logs_prints_and_follows_the_last_lines(shell: Shell, node: Daemon) -> N
         terminal.wait_for(first[-1])
         node.rpc("generatetoaddress", 1, ALICE)
         terminal.wait_for(node.tip)
-        terminal.press("\x03")
+        terminal.press("\x03")  # Ctrl-C
         assert terminal.end() == 0
 
 
@@ -105,7 +105,7 @@ def test_explorer_prints_its_url_and_opens_it_on_request(
     assert node.ready is not None
     url = f"{node.ready['api']}/"
     assert shell.ok("explorer").out == f"{url}\n"
-    assert opened == [], "in a pipe it is only printed"
+    assert opened == [], "no browser may open if the output is piped"
     assert shell.ok("explorer", "--open", "--json").json == {"explorer": url, "remote": None}
     assert opened == [url]
     monkeypatch.setenv("DISPLAY", ":0")
@@ -124,7 +124,7 @@ def test_console_completes_names_and_hides_tracebacks(node: Daemon) -> None:
         assert "Traceback" not in terminal.wait_for(">>> ")
         terminal.type("node.getblock_count()")
         assert "did you mean 'getblockcount'?" in terminal.wait_for(">>> ")
-        terminal.press("\x04")
+        terminal.press("\x04")  # Ctrl-D
         assert terminal.end() == 0
 
 
@@ -168,4 +168,4 @@ def test_stop_ends_the_node_and_keeps_its_log(capsys: pytest.CaptureFixture[str]
         assert shell.ok("stop").out == "stopped\n"
         assert daemon.wait() == 0
         assert "no node runs" in shell.fails(3, "stop")
-        assert "stopping" in shell.ok("logs", "-n", "1").out, "the log remains"
+        assert "stopping" in shell.ok("logs", "-n", "1").out, "the log must be readable after the stop"

@@ -19,7 +19,10 @@ from tests.cli.run import Shell
 ADDRESS = "dpyc14lnfnq3sfzn9h8kxulzsy37mcfjnmu2y0s5z7g4nhqz2j499mcjs84tjsq"
 GENESIS = "6c5749cddf3dc01ef62850d0c8259d7a6aa0f880d9faa741058098e22aeff13f"
 ANSWERS = json.loads(Path(__file__).with_name("answers_0_1_0.json").read_text())
-TOO_MANY = {"code": -32602, "message": "too many parameters: getaccounthistory address [count=100] [before=null]"}
+TOO_MANY_PARAMETERS = {
+    "code": -32602,
+    "message": "too many parameters: getaccounthistory address [count=100] [before=null]",
+}
 
 
 class OldNode(BaseHTTPRequestHandler):
@@ -28,9 +31,9 @@ class OldNode(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
 
     def do_POST(self) -> None:
-        asked = json.loads(self.rfile.read(int(self.headers["content-length"])))
-        answers = [self._answer(each) for each in (asked if isinstance(asked, list) else [asked])]
-        body = json.dumps(answers if isinstance(asked, list) else answers[0]).encode()
+        received = json.loads(self.rfile.read(int(self.headers["content-length"])))
+        answers = [self._answer(each) for each in (received if isinstance(received, list) else [received])]
+        body = json.dumps(answers if isinstance(received, list) else answers[0]).encode()
         self.send_response(200)
         self.send_header("content-length", str(len(body)))
         self.end_headers()
@@ -40,7 +43,7 @@ class OldNode(BaseHTTPRequestHandler):
         params = request["params"]
         assert isinstance(params, list)
         if request["method"] == "getaccounthistory" and len(params) > 3:
-            return {"id": request["id"], "error": TOO_MANY}
+            return {"id": request["id"], "error": TOO_MANY_PARAMETERS}
         return {"id": request["id"], "result": ANSWERS[str(request["method"])]}
 
     def log_message(self, *_: object) -> None:

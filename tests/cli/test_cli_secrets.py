@@ -19,7 +19,7 @@ from pychain.wallet.keystore.kdf import KdfCost
 from pychain.wallet.keystore.unlocked import lock
 from pychain.wallet.mnemonic import seed_of
 from tests.cli.run import Shell
-from tests.cli.test_cli_main import all_commands, leaf
+from tests.cli.test_cli_main import all_commands, find_command
 from tests.daemon.process import Daemon
 
 SPEC = packaged_spec("dev")
@@ -55,13 +55,13 @@ def test_wallet_commands_leak_no_secret_to_output_logs_or_files(
     with Daemon(datadir, network="dev", log_level="debug").wait_ready() as node:
         shell = Shell(capsys, "--network", "dev", "--datadir", str(datadir))
         monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
-        made = shell.ok("wallet", "create", "--kdf", "interactive", "--json").json
-        mnemonic = made["mnemonic"]
+        created = shell.ok("wallet", "create", "--kdf", "interactive", "--json").json
+        mnemonic = created["mnemonic"]
         seed = account_key(seed_of(mnemonic), 0).seed
-        node.rpc("generatetoaddress", 2, made["address"])
-        said = []
+        node.rpc("generatetoaddress", 2, created["address"])
+        outputs = []
         try:
-            for words in (
+            for args in (
                 ["wallet", "list"],
                 ["wallet", "address", "--new", "rent"],
                 ["wallet", "address", "--new", "rent"],
@@ -80,15 +80,15 @@ def test_wallet_commands_leak_no_secret_to_output_logs_or_files(
                 ["stamp", "wrong", "--no-wait"],
                 ["rpc", "sendrawtransaction", seed.hex()[:20]],
             ):
-                result = shell(*words)
+                result = shell(*args)
                 assert "Traceback" not in result.err
-                said.append(result.out + result.err)
+                outputs.append(result.out + result.err)
         finally:
             lock(datadir / "wallets", "default")
         assert node.stop() == 0
-        said.append(node.log)
+        outputs.append(node.log)
     secrets = [PASSWORD, "battery staple", seed.hex(), mnemonic, " ".join(mnemonic.split()[:2])]
-    for text in said:
+    for text in outputs:
         assert not [secret for secret in secrets if secret in text], text
     for path in [*datadir.rglob("*"), tmp_path / "transfer-1.json"]:
         if path.is_file():
@@ -108,35 +108,36 @@ def test_error_messages_never_repeat_a_secret(
     for name, content in BAD_FILES.items():
         Path(name).write_bytes(content)
 
-    def said(*words: str) -> str:
-        result = shell(*words)
-        assert SECRET not in result.out + result.err, words
-        assert "Traceback" not in result.err, words
+    def run_without_leak(*args: str) -> str:
+        result = shell(*args)
+        assert SECRET not in result.out + result.err, args
+        assert "Traceback" not in result.err, args
         return result.err
 
-    extra = files = 0
+    extra_argument_errors = file_options = 0
     for name in all_commands():
-        command = leaf(name)
+        command = find_command(name)
         if isinstance(command, click.Group):
             continue
         arguments = [each for each in command.params if isinstance(each, click.Argument)]
-        words = [*name, *(ARGUMENTS.get(each.name or "", "latin-1") for each in arguments)]
+        args = [*name, *(ARGUMENTS.get(each.name or "", "latin-1") for each in arguments)]
         if all(each.nargs == 1 for each in arguments):
-            extra += "unexpected extra argument" in said(*words, SECRET)
+            extra_argument_errors += "unexpected extra argument" in run_without_leak(*args, SECRET)
         for option in [each.opts[0] for each in command.params if each.opts[0].endswith("-file")]:
-            files += 1
+            file_options += 1
             for file in (SECRET, *BAD_FILES):
-                said(*words, option, file)
+                run_without_leak(*args, option, file)
             monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(BAD_FILES["latin-1"]), "utf-8"))
-            said(*words, option, "-")
-    assert (extra, files) > (40, 15)
+            run_without_leak(*args, option, "-")
+    # The loop must have covered most commands.
+    assert (extra_argument_errors, file_options) > (40, 15)
     monkeypatch.setenv("PYCHAIN_PASSWORD", f"{SECRET}\udcfc")
-    said("wallet", "export")
+    run_without_leak("wallet", "export")
     key = dev_key(3).seed.hex()
     assert key not in shell.fails(2, "wallet", "import", key, "--dev-key", "3")
     for command in ("unlock", "lock", "password"):
-        said("wallet", command, SECRET)
-    said("miner", f"http://me:{SECRET}@127.0.0.1:1")
+        run_without_leak("wallet", command, SECRET)
+    run_without_leak("miner", f"http://me:{SECRET}@127.0.0.1:1")
     for line in (f'proxy = "socks5://me:{SECRET}@"', f'api_users = ["zoe:{SECRET}"]', f'api_users = ["{SECRET}'):
         Path("pychain.toml").write_text(line)
-        said("wallet", "list")
+        run_without_leak("wallet", "list")

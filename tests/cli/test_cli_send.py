@@ -13,16 +13,17 @@ from pychain.chain.address import encode_address
 from pychain.wallet.document import Draft, encode_draft
 from pychain.wallet.keys import PrivateKey, dev_key
 from pychain.wallet.payment import Payment
-from tests.cli.payer import MINER, PASSWORD, PAYEE, SPEC, fund, funded, mine
+from tests.cli.payer import MINER, PASSWORD, PAYEE, SPEC, create_funded_wallet, fund, mine
 from tests.cli.run import Shell
 from tests.daemon.process import Daemon
 
 
 def test_send_moves_coins_and_records_the_memo(online: Shell, node: Daemon) -> None:
-    payer = funded(online, node, "payer")
+    payer = create_funded_wallet(online, node, "payer")
     payee = encode_address(SPEC.hrp, PrivateKey(b"p" * 32).public_key)
     txid = online.ok("wallet", "send", payee, "2.5", "--wallet", "payer", "--memo", "invoice 17").out.strip()
     [balance] = online.ok("wallet", "balance", "--wallet", "payer", "--json").json
+    # The fee is one unit per byte, and the transfer has 155 bytes plus a memo of 10.
     assert (balance["address"], balance["balance"], balance["available"]) == (payer, 10 * 10**8, 75 * 10**7 - 165)
     assert (balance["pending"], balance["pending_sequence"], balance["label"]) == (1, 1, "main")
     assert "7.49999835" in online.ok("wallet", "balance", "--wallet", "payer").out
@@ -36,11 +37,11 @@ def test_send_moves_coins_and_records_the_memo(online: Shell, node: Daemon) -> N
 
 
 def test_consecutive_payments_get_consecutive_sequences(online: Shell, node: Daemon) -> None:
-    funded(online, node, "steady")
+    create_funded_wallet(online, node, "steady")
     payee = encode_address(SPEC.hrp, dev_key(7).public_key)
     sent = [online.ok("wallet", "send", payee, "1", "--wallet", "steady", "--json").json for _ in range(3)]
     assert [each["sequence"] for each in sent] == [0, 1, 2]
-    dear = online.ok(
+    high_fee = online.ok(
         "wallet",
         "send",
         payee,
@@ -55,23 +56,23 @@ def test_consecutive_payments_get_consecutive_sequences(online: Shell, node: Dae
         "00ff",
         "--json",
     )
-    assert dear.json["fee"] == 5 * 10**7
-    assert node.rpc("getrawtransaction", dear.json["txid"], True)["memo"] == "00ff"
+    assert high_fee.json["fee"] == 5 * 10**7
+    assert node.rpc("getrawtransaction", high_fee.json["txid"], True)["memo"] == "00ff"
 
 
 def test_send_refuses_more_than_the_available_balance(
     online: Shell, node: Daemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    funded(online, node, "poor", coins=1)
+    create_funded_wallet(online, node, "poor", coins=1)
     payee = encode_address(SPEC.hrp, dev_key(7).public_key)
     monkeypatch.delenv("PYCHAIN_PASSWORD")  # the refusal comes before the password prompt
-    line = online.fails(1, "wallet", "send", payee, "1.5", "--wallet", "poor")
-    assert "1.50000155 coins are needed, account 'main' has 1 available" in line
-    assert "has 1 available" in online.fails(1, "wallet", "send", payee, "1", "--wallet", "poor"), "and the fee"
+    message = online.fails(1, "wallet", "send", payee, "1.5", "--wallet", "poor")
+    assert "1.50000155 coins are needed, account 'main' has 1 available" in message
+    assert "has 1 available" in online.fails(1, "wallet", "send", payee, "1", "--wallet", "poor"), "the fee counts too"
 
 
 @pytest.mark.parametrize(
-    ("words", "code", "line"),
+    ("args", "code", "message"),
     [
         (["nowhere", "1"], 2, "this is not an address"),
         (["rpyc1w", "1"], 2, "an address"),
@@ -85,16 +86,16 @@ def test_send_refuses_more_than_the_available_balance(
         (["{payee}", "1", "--account", "spare"], 1, "has no account 'spare'; it has main"),
     ],
 )
-def test_invalid_payment_is_refused(online: Shell, node: Daemon, words: list[str], code: int, line: str) -> None:
+def test_invalid_payment_is_refused(online: Shell, node: Daemon, args: list[str], code: int, message: str) -> None:
     if "strict" not in online.ok("wallet", "list").out:
-        funded(online, node, "strict")
-    places = {
+        create_funded_wallet(online, node, "strict")
+    addresses = {
         "payee": encode_address(SPEC.hrp, dev_key(7).public_key),
         "zero": encode_address(SPEC.hrp, bytes(32)),
     }
-    result = online("wallet", "send", *(word.format(**places) for word in words), "--wallet", "strict")
+    result = online("wallet", "send", *(word.format(**addresses) for word in args), "--wallet", "strict")
     assert result.code == code
-    assert line in result.err
+    assert message in result.err
     assert "Traceback" not in result.err
 
 
@@ -115,12 +116,12 @@ def test_send_refuses_a_node_on_another_chain(
 
 
 def test_concurrent_sends_never_reuse_a_sequence(online: Shell, node: Daemon) -> None:
-    """Sending from one wallet in several processes at once: every payment is accepted."""
-    funded(online, node, "shared")
+    """Four processes send from one wallet at once, and every payment is accepted."""
+    create_funded_wallet(online, node, "shared")
     payee = encode_address(SPEC.hrp, dev_key(7).public_key)
-    words = ["wallet", "send", payee, "0.001", "--wallet", "shared", "--network", "dev", "--datadir", str(node.datadir)]
+    args = ["wallet", "send", payee, "0.001", "--wallet", "shared", "--network", "dev", "--datadir", str(node.datadir)]
     senders = [
-        subprocess.Popen([sys.executable, "-m", "pychain", *words], stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+        subprocess.Popen([sys.executable, "-m", "pychain", *args], stdout=subprocess.PIPE, stderr=subprocess.PIPE)
         for _ in range(4)
     ]
     results = [sender.communicate(timeout=120) for sender in senders]
@@ -134,9 +135,9 @@ def test_wallets_with_the_same_account_never_reuse_a_sequence(online: Shell, nod
     (tmp_path / "words").write_text(made["mnemonic"])
     online.ok("wallet", "restore", "second", "--kdf", "interactive", "--mnemonic-file", str(tmp_path / "words"))
     fund(node, made["address"], 10)
-    words = ["wallet", "send", PAYEE, "0.001", "--network", "dev", "--datadir", str(node.datadir), "--json"]
+    args = ["wallet", "send", PAYEE, "0.001", "--network", "dev", "--datadir", str(node.datadir), "--json"]
     senders = [
-        subprocess.Popen([sys.executable, "-m", "pychain", *words, "--wallet", name], stdout=subprocess.PIPE)
+        subprocess.Popen([sys.executable, "-m", "pychain", *args, "--wallet", name], stdout=subprocess.PIPE)
         for name in ("first", "second", "first", "second")
     ]
     sent = [json.loads(sender.communicate(timeout=120)[0]) for sender in senders]
@@ -148,41 +149,43 @@ def test_wallets_with_the_same_account_never_reuse_a_sequence(online: Shell, nod
 
 
 def test_default_fee_follows_the_node_estimate(online: Shell, node: Daemon) -> None:
-    funded(online, node, "default-fee")
+    create_funded_wallet(online, node, "default-fee")
     rate = node.rpc("estimatesmartfee", 3)["feerate"]
     assert rate >= 1000
     sent = online.ok("wallet", "send", PAYEE, "1", "--wallet", "default-fee", "--json").json
+    # The rate is per 1,000 bytes, the transfer has 155 bytes, and the fee is rounded up.
     assert sent["fee"] == -(-155 * rate // 1000)
 
 
 def test_bump_replaces_a_pending_payment(online: Shell, node: Daemon) -> None:
     mine(node)
-    funded(online, node, "hasty")
-    words = ("wallet", "send", PAYEE, "1", "--wallet", "hasty", "--memo", "urgent", "--fee", "0.00001", "--json")
-    first = online.ok(*words).json
+    create_funded_wallet(online, node, "hasty")
+    args = ("wallet", "send", PAYEE, "1", "--wallet", "hasty", "--memo", "urgent", "--fee", "0.00001", "--json")
+    first = online.ok(*args).json
     second = online.ok("wallet", "send", PAYEE, "2", "--wallet", "hasty", "--json").json
     bumped = online.ok("wallet", "bump", first["txid"], "--wallet", "hasty", "--json").json
     assert (bumped["sequence"], bumped["amount"], bumped["replaces"]) == (0, 10**8, first["txid"])
+    # A replacement pays the old fee plus one unit for each of its 161 bytes.
     assert bumped["fee"] >= 1000 + 161
-    more = online.ok("wallet", "bump", bumped["txid"], "--wallet", "hasty", "--fee", "0.01", "--json").json
-    assert more["fee"] == 10**6
+    bumped_again = online.ok("wallet", "bump", bumped["txid"], "--wallet", "hasty", "--fee", "0.01", "--json").json
+    assert bumped_again["fee"] == 10**6
     pool = node.rpc("getrawmempool")
-    assert more["txid"] in pool
-    assert second["txid"] in pool, "what follows it stays"
+    assert bumped_again["txid"] in pool
+    assert second["txid"] in pool, "the payment with the next sequence must stay"
     assert not {first["txid"], bumped["txid"]} & set(pool)
-    assert node.rpc("getrawtransaction", more["txid"], True)["memo"] == b"urgent".hex()
-    least = "a replacement must pay at least 0.01000161 coins"
-    assert least in online.fails(1, "wallet", "bump", more["txid"], "--wallet", "hasty", "--fee", "0.01")
-    rash = ("wallet", "bump", more["txid"], "--wallet", "hasty", "--fee", "9")
-    assert "a fee of 9 coins is above the limit of 0.1; --max-fee 9 allows it" in online.fails(1, *rash)
-    assert "8.99 coins are needed" in online.fails(1, *rash, "--max-fee", "9")
+    assert node.rpc("getrawtransaction", bumped_again["txid"], True)["memo"] == b"urgent".hex()
+    message = "a replacement must pay at least 0.01000161 coins"
+    assert message in online.fails(1, "wallet", "bump", bumped_again["txid"], "--wallet", "hasty", "--fee", "0.01")
+    excessive_fee = ("wallet", "bump", bumped_again["txid"], "--wallet", "hasty", "--fee", "9")
+    assert "a fee of 9 coins is above the limit of 0.1; --max-fee 9 allows it" in online.fails(1, *excessive_fee)
+    assert "8.99 coins are needed" in online.fails(1, *excessive_fee, "--max-fee", "9")
     mine(node)
-    assert "is mined already" in online.fails(1, "wallet", "bump", more["txid"], "--wallet", "hasty")
+    assert "is mined already" in online.fails(1, "wallet", "bump", bumped_again["txid"], "--wallet", "hasty")
 
 
 def test_bump_refuses_a_foreign_or_unknown_transfer(online: Shell, node: Daemon) -> None:
-    funded(online, node, "mine")
-    funded(online, node, "theirs")
+    create_funded_wallet(online, node, "mine")
+    create_funded_wallet(online, node, "theirs")
     theirs = online.ok("wallet", "send", PAYEE, "1", "--wallet", "theirs").out.strip()
     assert "not from an account of wallet 'mine'" in online.fails(1, "wallet", "bump", theirs, "--wallet", "mine")
     assert "No such mempool" in online.fails(1, "wallet", "bump", "00" * 32, "--wallet", "mine")
@@ -197,9 +200,9 @@ def test_payment_signed_offline_is_broadcast_from_another_machine(
 ) -> None:
     cold = offline.ok("wallet", "create", "--kdf", "interactive", "--json").json["address"]
     fund(node, cold, 10)
-    words = ["wallet", "send", PAYEE, "2.5", "--memo", "cold", "--offline"]
-    assert "no node runs" in offline.fails(3, *words), "what is not given has to be asked for"
-    shown = offline.ok(*words, "--sequence", "0", "--fee", "0.0001", "--json").json
+    args = ["wallet", "send", PAYEE, "2.5", "--memo", "cold", "--offline"]
+    assert "no node runs" in offline.fails(3, *args), "without --sequence and --fee the command needs a node"
+    shown = offline.ok(*args, "--sequence", "0", "--fee", "0.0001", "--json").json
     assert (shown["file"], shown["signed"], shown["amount"], shown["fee"]) == (
         "transfer-0.json",
         True,
@@ -211,10 +214,10 @@ def test_payment_signed_offline_is_broadcast_from_another_machine(
     assert (document["sender"], document["recipient"], document["sequence"]) == (cold, PAYEE, 0)
     txid = online.ok("wallet", "broadcast", str(file)).out.strip()
     assert txid == shown["txid"]
-    assert online.ok("wallet", "broadcast", str(file)).out.strip() == txid, "sending it again changes nothing"
+    assert online.ok("wallet", "broadcast", str(file)).out.strip() == txid, "a broadcast must be idempotent"
     mine(node)
     assert node.rpc("getrawtransaction", txid, True)["confirmations"] == 1
-    printed = offline.ok(*words, "--nonce", "1", "--fee", "0", "--output", "-").out
+    printed = offline.ok(*args, "--nonce", "1", "--fee", "0", "--output", "-").out
     assert json.loads(printed)["sequence"] == 1
 
 
@@ -224,23 +227,23 @@ def test_watch_only_account_pays_through_a_file_signed_offline(
     cold = offline.ok("wallet", "create", "--kdf", "interactive", "--json").json["address"]
     fund(node, cold, 10)
     online.ok("wallet", "watch", "cold", cold, "--wallet", "watching")
-    pays = ("wallet", "send", PAYEE, "1", "--wallet", "watching", "--account", "cold")
-    assert "sign it where the key is" in online.fails(1, *pays)
+    send_args = ("wallet", "send", PAYEE, "1", "--wallet", "watching", "--account", "cold")
+    assert "sign it where the key is" in online.fails(1, *send_args)
     file = tmp_path / "payment.json"
-    shown = online.ok(*pays, "--offline", "--output", str(file), "--json").json
+    shown = online.ok(*send_args, "--offline", "--output", str(file), "--json").json
     assert (shown["signed"], shown["sequence"], "txid" in shown) == (False, 0, False)
     assert "not signed yet" in online.fails(1, "wallet", "broadcast", str(file))
-    assert "not in wallet 'default'" in other_wallet(offline, file)
+    assert "not in wallet 'default'" in sign_with_foreign_sender(offline, file)
     signed = tmp_path / "signed.json"
     offline.ok("wallet", "sign", str(file), "--output", str(signed), "--yes")
     assert json.loads(file.read_text())["signature"] is None
     txid = online.ok("wallet", "broadcast", str(signed)).out.strip()
     assert txid in node.rpc("getrawmempool")
     offline.ok("wallet", "sign", str(file), "--yes")
-    assert file.read_text() == signed.read_text(), "without --output the file itself is signed"
+    assert file.read_text() == signed.read_text(), "without --output the file must be signed in place"
 
 
-def other_wallet(shell: Shell, file: Path) -> str:
+def sign_with_foreign_sender(shell: Shell, file: Path) -> str:
     """Changes the file's sender to an account outside the wallet, and returns the error of `wallet sign`."""
     document = json.loads(file.read_text())
     other = file.with_name("other.json")
@@ -259,7 +262,7 @@ def test_sign_needs_a_confirmation(offline: Shell, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("change", "line"),
+    ("change", "message"),
     [
         ({"amount": 10**8 + 1}, "the file was changed after signing"),
         ({"sequence": 1}, "the file was changed after signing"),
@@ -276,19 +279,19 @@ def test_sign_needs_a_confirmation(offline: Shell, tmp_path: Path) -> None:
     ],
 )
 def test_broadcast_refuses_a_modified_transfer_file(
-    online: Shell, node: Daemon, tmp_path: Path, change: dict[str, object], line: str
+    online: Shell, node: Daemon, tmp_path: Path, change: dict[str, object], message: str
 ) -> None:
     key = dev_key(1)
     draft = Draft(key.public_key, 0, Payment(dev_key(7).public_key, 10**8)).with_signature(key, SPEC.genesis_hash)
     changed = tmp_path / "changed.json"
     changed.write_text(json.dumps(json.loads(encode_draft(SPEC, draft)) | change))
-    assert line in online.fails(1, "wallet", "broadcast", str(changed))
+    assert message in online.fails(1, "wallet", "broadcast", str(changed))
 
 
 def test_offline_options_need_the_offline_flag(offline: Shell) -> None:
     offline.ok("wallet", "create", "--kdf", "interactive")
-    for words in (["--sequence", "1"], ["--output", "x"]):
-        result = offline("wallet", "send", PAYEE, "1", *words)
+    for args in (["--sequence", "1"], ["--output", "x"]):
+        result = offline("wallet", "send", PAYEE, "1", *args)
         assert result.code == 2
         assert "are for --offline" in result.err
 
@@ -297,7 +300,7 @@ def test_offline_options_need_the_offline_flag(offline: Shell) -> None:
 
 
 def test_history_lists_received_sent_and_pending_transfers(online: Shell, node: Daemon) -> None:
-    own = funded(online, node, "past")
+    own = create_funded_wallet(online, node, "past")
     faucet = encode_address(SPEC.hrp, dev_key(0).public_key)
     assert "10" in online.ok("wallet", "history", "--wallet", "past").out
     sent = online.ok("wallet", "send", PAYEE, "2.5", "--wallet", "past", "--memo", "rent", "--json").json

@@ -36,7 +36,7 @@ def shell(capsys: pytest.CaptureFixture[str]) -> Shell:
     return Shell(capsys)
 
 
-def done(result: Result) -> Result:
+def assert_succeeded(result: Result) -> Result:
     """Asserts that a run succeeded and reported its speed on standard error."""
     assert result.code == 0, result.err
     assert result.err.count("\n") == 1
@@ -50,12 +50,12 @@ class Fragile(Parameters, frozen=True, kw_only=True):
 
 
 def fail_above(stage: Stage, fragile: Fragile) -> Figures:
-    """A race that fails from the seed `limit` on, and also raises for higher seeds."""
-    figures = play_race(stage, Race(nodes=fragile.nodes, blocks=2, transfers=0))
+    """Runs a race that fails for seeds from `limit` on, and that also raises for seeds above `limit`."""
+    metrics = play_race(stage, Race(nodes=fragile.nodes, blocks=2, transfers=0))
     if stage.seed >= fragile.limit:
         stage.fail("too high a seed")
     assert stage.seed <= fragile.limit, "much too high"
-    return figures
+    return metrics
 
 
 FRAGILE = Scenario("fragile", "fails", Fragile, fail_above, ("height",))
@@ -83,43 +83,43 @@ def test_list_names_every_scenario_and_parameter(shell: Shell) -> None:
 
 
 def test_run_reports_its_metrics(shell: Shell) -> None:
-    report = done(shell("sim", "run", "race", "--seed", "7", *SMALL, "--json")).json
+    report = assert_succeeded(shell("sim", "run", "race", "--seed", "7", *SMALL, "--json")).json
     assert report["scenario"] == "race"
     assert report["seed"] == 7
     assert report["parameters"]["nodes"] == 3
     assert report["failures"] == []
     assert report["figures"]["height"] >= 5
-    shown = done(shell("sim", "run", "race", "--seed", "7", *SMALL)).out
+    shown = assert_succeeded(shell("sim", "run", "race", "--seed", "7", *SMALL)).out
     assert report["digest"] in shown
     assert "all passed" in shown
 
 
 def test_reported_command_reproduces_the_run(shell: Shell) -> None:
-    report = done(shell("sim", "run", "race", "--seed", "7", *SMALL, "--json")).json
-    words = shlex.split(report["command"])
-    assert words[0] == "pychain"
-    assert done(shell(*words[1:], "--json")).json == report
+    report = assert_succeeded(shell("sim", "run", "race", "--seed", "7", *SMALL, "--json")).json
+    args = shlex.split(report["command"])
+    assert args[0] == "pychain"
+    assert assert_succeeded(shell(*args[1:], "--json")).json == report
 
 
 def test_replay_of_a_trace_is_identical(shell: Shell, tmp_path: Path) -> None:
     trace = tmp_path / "race.trace"
-    report = done(shell("sim", "run", "race", *SMALL, "--trace", str(trace), "--json")).json
-    assert done(shell("sim", "replay", str(trace))).out == "identical\n"
-    output = done(shell("sim", "replay", str(trace), "--json")).json
+    report = assert_succeeded(shell("sim", "run", "race", *SMALL, "--trace", str(trace), "--json")).json
+    assert assert_succeeded(shell("sim", "replay", str(trace))).out == "identical\n"
+    output = assert_succeeded(shell("sim", "replay", str(trace), "--json")).json
     assert output == {"identical": True, "difference": None, "digest": report["digest"]}
 
 
 def test_diverging_replay_reports_the_virtual_time(shell: Shell, tmp_path: Path) -> None:
     trace = tmp_path / "race.trace"
-    done(shell("sim", "run", "race", *SMALL, "--trace", str(trace)))
+    assert_succeeded(shell("sim", "run", "race", *SMALL, "--trace", str(trace)))
     lines = trace.read_text("utf-8").splitlines()
-    mark = json.loads(lines[100])
-    lines[100] = json.dumps({**mark, "digest": "0" * 16})
+    checkpoint = json.loads(lines[100])
+    lines[100] = json.dumps({**checkpoint, "digest": "0" * 16})
     trace.write_text("\n".join(lines))
     result = shell("sim", "replay", str(trace), "--json")
     assert result.code == 1
     assert result.json["identical"] is False
-    assert f"{mark['virtual_ns'] / 1e9:.6f} s of virtual time" in result.json["difference"]
+    assert f"{checkpoint['virtual_ns'] / 1e9:.6f} s of virtual time" in result.json["difference"]
     error = json.loads(result.err.splitlines()[-1])["error"]
     assert error == {"code": 1, "message": f"the run diverged {result.json['difference']}"}
 
@@ -154,14 +154,14 @@ def test_exception_in_a_scenario_fails_the_run(shell: Shell) -> None:
 @pytest.mark.usefixtures("fragile")
 def test_sweep_lists_its_failures(shell: Shell, tmp_path: Path) -> None:
     table = tmp_path / "runs.csv"
-    words = ("sim", "sweep", "fragile", "--seeds", "3..6", "--nodes", "1,2", "--jobs", "1", "--csv", str(table))
-    result = shell(*words)
+    args = ("sim", "sweep", "fragile", "--seeds", "3..6", "--nodes", "1,2", "--jobs", "1", "--csv", str(table))
+    result = shell(*args)
     assert result.code == 1
     commands = [f"pychain sim run fragile --seed {seed}{more}" for more in (" --set nodes=1", "") for seed in (5, 6)]
     for command in commands:
         assert command in result.out
     assert result.err.splitlines()[-1] == f"pychain: 4 of 8 runs failed; the first: {commands[0]}"
-    output = shell(*words, "--json").json
+    output = shell(*args, "--json").json
     assert [failure["command"] for failure in output["failures"]] == commands
     assert [(row["parameters"], row["runs"], row["failed"]) for row in output["rows"]] == [
         ({"nodes": 1}, 4, 2),
@@ -181,7 +181,7 @@ def test_sweep_lists_its_failures(shell: Shell, tmp_path: Path) -> None:
 def test_sweep_reports_medians_and_ranges(shell: Shell, tmp_path: Path) -> None:
     table, picture = tmp_path / "runs.csv", tmp_path / "runs.svg"
     options = ("--set", "blocks=4,8", "--nodes", "2,3", "--csv", str(table), "--plot", str(picture))
-    sweep = done(shell("sim", "sweep", "race", "--seeds", "1..3", "--jobs", "1", *options, "--json")).json
+    sweep = assert_succeeded(shell("sim", "sweep", "race", "--seeds", "1..3", "--jobs", "1", *options, "--json")).json
     assert (sweep["scenario"], sweep["seeds"]) == ("race", [1, 3])
     assert [row["parameters"] for row in sweep["rows"]] == [
         {"nodes": nodes, "blocks": blocks} for nodes in (2, 3) for blocks in (4, 8)
@@ -196,22 +196,22 @@ def test_sweep_reports_medians_and_ranges(shell: Shell, tmp_path: Path) -> None:
 
 
 def test_digest_is_independent_of_hash_seed_and_process(shell: Shell, tmp_path: Path) -> None:
-    """This includes the worker processes of a sweep."""
+    """The digest is also the same in the worker processes of a sweep."""
     digests = set()
     for hash_seed in ("1", "2"):
-        words = [sys.executable, "-m", "pychain", "sim", "run", "churn", "--seed", "3", *SMALL, "--json"]
+        args = [sys.executable, "-m", "pychain", "sim", "run", "churn", "--seed", "3", *SMALL, "--json"]
         environment = {**os.environ, "PYTHONHASHSEED": hash_seed}
-        output = subprocess.run(words, env=environment, capture_output=True, check=True, timeout=120).stdout
+        output = subprocess.run(args, env=environment, capture_output=True, check=True, timeout=120).stdout
         digests.add(json.loads(output)["digest"])
     table = tmp_path / "runs.csv"
-    done(shell("sim", "sweep", "churn", "--seeds", "2..3", *SMALL, "--jobs", "2", "--csv", str(table)))
+    assert_succeeded(shell("sim", "sweep", "churn", "--seeds", "2..3", *SMALL, "--jobs", "2", "--csv", str(table)))
     with table.open(newline="") as file:
         digests.add(next(row["digest"] for row in csv.DictReader(file) if row["seed"] == "3"))
     assert len(digests) == 1
 
 
 @pytest.mark.parametrize(
-    ("words", "complaint"),
+    ("args", "message"),
     [
         (("run", "war"), "scenario 'war' is unknown"),
         (("run", "race", "--set", "colour=red"), "no parameter 'colour'"),
@@ -233,11 +233,11 @@ def test_digest_is_independent_of_hash_seed_and_process(shell: Shell, tmp_path: 
         (("sweep", "race", "--seeds", "1", "--plot", "x.txt"), "the file name must end in"),
     ],
 )
-def test_usage_error_exits_with_2(shell: Shell, words: tuple[str, ...], complaint: str) -> None:
-    result = shell("sim", *words)
+def test_usage_error_exits_with_2(shell: Shell, args: tuple[str, ...], message: str) -> None:
+    result = shell("sim", *args)
     assert result.code == 2
     assert result.out == ""
-    assert complaint in result.err
+    assert message in result.err
     assert "Traceback" not in result.err
 
 
@@ -270,8 +270,8 @@ def test_ctrl_c_ends_a_sweep_with_its_processes() -> None:
 
 def test_workers_exit_when_the_sweep_is_killed() -> None:
     """A killed sweep cannot notify its workers."""
-    words = ("-m", "pychain", "sim", "sweep", "race", "--seeds", "1..500", "--set", "blocks=100000", "--jobs", "2")
-    with subprocess.Popen([sys.executable, *words], stderr=subprocess.DEVNULL) as sweep:
+    args = ("-m", "pychain", "sim", "sweep", "race", "--seeds", "1..500", "--set", "blocks=100000", "--jobs", "2")
+    with subprocess.Popen([sys.executable, *args], stderr=subprocess.DEVNULL) as sweep:
         try:
             parent = psutil.Process(sweep.pid)
             wait_until(lambda: len(parent.children(recursive=True)) >= 2, "the sweep started no workers")
@@ -294,7 +294,9 @@ def test_sweep_reports_a_killed_worker(shell: Shell, monkeypatch: pytest.MonkeyP
 
 
 def test_scenario_names_are_completed() -> None:
-    asked = {"_PYCHAIN_COMPLETE": "bash_complete", "COMP_WORDS": "pychain sim run ch", "COMP_CWORD": "3"}
-    words = [sys.executable, "-m", "pychain"]
-    output = subprocess.run(words, env={**os.environ, **asked}, capture_output=True, text=True, check=True, timeout=60)
+    completion_request = {"_PYCHAIN_COMPLETE": "bash_complete", "COMP_WORDS": "pychain sim run ch", "COMP_CWORD": "3"}
+    args = [sys.executable, "-m", "pychain"]
+    output = subprocess.run(
+        args, env={**os.environ, **completion_request}, capture_output=True, text=True, check=True, timeout=60
+    )
     assert output.stdout == "plain,churn\n"

@@ -73,9 +73,9 @@ def test_cluster_sweep_gives_the_same_table_as_one_process(
     """The scenario's file exists only on this machine, and a worker dies in the middle of its runs."""
     monkeypatch.chdir(tmp_path)
     Path("star.py").write_text(STAR)
-    words = ("sim", *SWEEP, "--set", "topology=star-v1", "--plugin", "./star.py")
-    assert shell(*words, "--jobs", "1", "--table", "one.csv").code == 0
-    with Terminal(*words, "--scheduler", cluster.address, "--table", "many.csv") as terminal:
+    args = ("sim", *SWEEP, "--set", "topology=star-v1", "--plugin", "./star.py")
+    assert shell(*args, "--jobs", "1", "--table", "one.csv").code == 0
+    with Terminal(*args, "--scheduler", cluster.address, "--table", "many.csv") as terminal:
         while not terminal.number("run "):  # a fast cluster finishes several runs between two lines
             pass
         cluster.kill_worker()
@@ -103,21 +103,21 @@ def test_workers_of_another_version_are_refused(
 def test_ctrl_c_ends_the_runs_on_the_cluster(cluster: DaskCluster) -> None:
     from distributed import Client
 
-    def running(dask_worker: Worker) -> int:
-        """Returns the number of runs that a worker is executing, including cancelled ones. The worker cannot import
-        this module.
+    def count_running(dask_worker: Worker) -> int:
+        """Returns the number of runs that a worker is executing, including cancelled ones. This function is nested
+        because the worker cannot import this module.
         """
         return dask_worker.state.executing_count
 
-    words = ("sim", "sweep", "race", "--seeds", "1..9", "--set", "blocks=100000", "--scheduler", cluster.address)
-    with Client(cluster.address, set_as_default=False) as client, Terminal(*words) as terminal:
+    args = ("sim", "sweep", "race", "--seeds", "1..9", "--set", "blocks=100000", "--scheduler", cluster.address)
+    with Client(cluster.address, set_as_default=False) as client, Terminal(*args) as terminal:
         terminal.wait_for("run 0 of 9")
         wait_until(lambda: any(client.processing().values()))
         terminal.type("\x03")
         terminal.wait_for("pychain: interrupted")
         assert terminal.end() == 1
         assert "Traceback" not in terminal.seen
-        wait_until(lambda: not any(client.run(running).values()))
+        wait_until(lambda: not any(client.run(count_running).values()))
 
 
 def test_unreachable_or_empty_cluster_is_reported(
@@ -127,10 +127,10 @@ def test_unreachable_or_empty_cluster_is_reported(
 
     with socket.socket() as closed, monkeypatch.context() as patch:
         closed.bind(("127.0.0.1", 0))
-        nowhere = f"tcp://127.0.0.1:{closed.getsockname()[1]}"
+        closed_address = f"tcp://127.0.0.1:{closed.getsockname()[1]}"
         patch.setattr(cluster_module, "CONNECT_S", 1)
-        error = shell.fails(1, "sim", "sweep", "race", "--seeds", "1..2", "--scheduler", nowhere)
-    assert f"no Dask scheduler answers at {nowhere}" in error
+        error = shell.fails(1, "sim", "sweep", "race", "--seeds", "1..2", "--scheduler", closed_address)
+    assert f"no Dask scheduler answers at {closed_address}" in error
     empty = DaskCluster(tmp_path)
     try:
         error = shell.fails(1, "sim", "sweep", "race", "--seeds", "1..2", "--scheduler", empty.address)
@@ -138,12 +138,12 @@ def test_unreachable_or_empty_cluster_is_reported(
         empty.close()
     assert "has no workers" in error
     assert "needs tcp://HOST:PORT" in shell.fails(2, "sim", "sweep", "race", "--seeds", "1", "--scheduler", "here")
-    both = ("sim", "sweep", "race", "--seeds", "1..2", "--scheduler", nowhere, "--jobs", "2")
+    both = ("sim", "sweep", "race", "--seeds", "1..2", "--scheduler", closed_address, "--jobs", "2")
     assert "--jobs cannot be used" in shell.fails(2, *both)
 
 
 @pytest.mark.parametrize(
-    ("lose", "expected"),
+    ("kill", "expected"),
     [
         (DaskCluster.kill_worker, "the last worker of the Dask cluster has died after 0 of 2 runs"),
         (DaskCluster.kill_scheduler, "no Dask scheduler answers at"),
@@ -151,19 +151,19 @@ def test_unreachable_or_empty_cluster_is_reported(
     ids=["worker", "scheduler"],
 )
 def test_sweep_fails_when_it_loses_its_cluster(
-    tmp_path: Path, lose: Callable[[DaskCluster], None], expected: str
+    tmp_path: Path, kill: Callable[[DaskCluster], None], expected: str
 ) -> None:
     from distributed import Client
 
     cluster = DaskCluster(tmp_path)
     try:
         cluster.add_worker()
-        words = ("sim", "sweep", "race", "--seeds", "1..2", "--set", "blocks=100000", "--scheduler", cluster.address)
+        args = ("sim", "sweep", "race", "--seeds", "1..2", "--set", "blocks=100000", "--scheduler", cluster.address)
         with Client(cluster.address, set_as_default=False) as client:
-            sweep = subprocess.Popen([sys.executable, "-m", "pychain", *words], stderr=subprocess.PIPE, text=True)
+            sweep = subprocess.Popen([sys.executable, "-m", "pychain", *args], stderr=subprocess.PIPE, text=True)
             wait_until(lambda: any(client.processing().values()))
         try:
-            lose(cluster)
+            kill(cluster)
             _, error = sweep.communicate(timeout=PATIENCE_S)
         finally:
             sweep.kill()

@@ -69,8 +69,8 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def test_rule_is_loaded_from_a_file(shell: Shell) -> None:
     """Every way to name the rule, on the command line or in Python, gives the same run."""
     reports = [
-        shell("sim", "run", "race", *SMALL, *words, "--json").json
-        for words in (
+        shell("sim", "run", "race", *SMALL, *args, "--json").json
+        for args in (
             ("--retarget", "./rules.py"),
             ("--retarget", "./rules.py:Steady"),
             ("--set", "retarget=rules.py:Steady"),
@@ -80,8 +80,8 @@ def test_rule_is_loaded_from_a_file(shell: Shell) -> None:
     assert all(report["failures"] == [] for report in reports)
     assert all(report["parameters"]["retarget"] == NAME for report in reports)
     plugins = load_plugins(["rules.py:Steady"], *REGISTRIES)
-    given = {"blocks": 5, "nodes": 2, "retarget": NAME}
-    report = play(SCENARIOS.named("race"), 0, given, plugins=plugins).report
+    parameters = {"blocks": 5, "nodes": 2, "retarget": NAME}
+    report = play(SCENARIOS.named("race"), 0, parameters, plugins=plugins).report
     assert {report.digest} == {each["digest"] for each in reports}
     assert report.digest != shell("sim", "run", "race", *SMALL, "--json").json["digest"]
 
@@ -106,19 +106,19 @@ def test_scenario_is_loaded_from_a_file(shell: Shell) -> None:
 
 def test_reported_command_reproduces_a_run_with_plugins(shell: Shell) -> None:
     report = shell("sim", "run", "./duel.py", "--set", "rule=rules.py", "--seed", "4", "--json").json
-    words = shlex.split(report["command"])
+    args = shlex.split(report["command"])
     files = ["--plugin", "./duel.py:DUEL", "--plugin", "rules.py:Steady"]
-    assert words == ["pychain", "sim", "run", "duel", "--seed", "4", *files, "--set", f"rule={NAME}"]
-    assert shell(*words[1:], "--json").json == report
+    assert args == ["pychain", "sim", "run", "duel", "--seed", "4", *files, "--set", f"rule={NAME}"]
+    assert shell(*args[1:], "--json").json == report
 
 
 @pytest.mark.wide
 def test_sweep_loads_plugin_files_in_its_workers(shell: Shell) -> None:
-    words = ("sim", "sweep", "./duel.py:DUEL", "--seeds", "1..2", "--set", "rule=fixed,rules.py", "--json")
-    alone, together = (shell(*words, "--jobs", jobs).json for jobs in ("1", "2"))
-    assert alone == together
-    assert [row["parameters"] for row in alone["rows"]] == [{"rule": "fixed"}, {"rule": NAME}]
-    assert [(row["runs"], row["failed"]) for row in alone["rows"]] == [(2, 0), (2, 0)]
+    args = ("sim", "sweep", "./duel.py:DUEL", "--seeds", "1..2", "--set", "rule=fixed,rules.py", "--json")
+    serial, parallel = (shell(*args, "--jobs", jobs).json for jobs in ("1", "2"))
+    assert serial == parallel
+    assert [row["parameters"] for row in serial["rows"]] == [{"rule": "fixed"}, {"rule": NAME}]
+    assert [(row["runs"], row["failed"]) for row in serial["rows"]] == [(2, 0), (2, 0)]
 
 
 @pytest.fixture
@@ -130,17 +130,17 @@ def trace(shell: Shell) -> str:
 
 
 def test_participant_is_loaded_from_a_file(shell: Shell, folder: Path) -> None:
-    """It works in a run, a replay and a sweep. This participant never announces blocks, so it earns nothing."""
+    """The participant works in a run, a replay and a sweep. It never announces blocks, so it earns nothing."""
     (folder / "mute.py").write_text(PARTICIPANT)
-    words = ("attack", "--participant", "./mute.py:Mute", "--set", "blocks=20", "--set", "alpha=0.4")
-    report = shell("sim", "run", *words, "--trace", "mute.trace", "--json").json
+    args = ("attack", "--participant", "./mute.py:Mute", "--set", "blocks=20", "--set", "alpha=0.4")
+    report = shell("sim", "run", *args, "--trace", "mute.trace", "--json").json
     assert (report["failures"], report["parameters"]["participant"]) == ([], "mute-v1")
     assert (report["figures"]["revenue"], report["figures"]["found_share"] > 0) == (0, True)
     assert shell("sim", "replay", "mute.trace").out == "identical\n"
-    rows = shell("sim", "sweep", *words, "--seeds", "0..1", "--jobs", "2", "--json").json["rows"]
+    rows = shell("sim", "sweep", *args, "--seeds", "0..1", "--jobs", "2", "--json").json["rows"]
     assert rows[0]["figures"]["revenue"]["most"] == 0
     (folder / "mute.py").write_text(PARTICIPANT.replace('    name = "mute-v1"\n', ""))
-    assert "participant 'honest' of ./mute.py:Mute has a built-in one's name" in shell.fails(2, "sim", "run", *words)
+    assert "participant 'honest' of ./mute.py:Mute has a built-in one's name" in shell.fails(2, "sim", "run", *args)
 
 
 def test_exception_in_a_participant_fails_the_run(shell: Shell, folder: Path) -> None:
@@ -180,7 +180,7 @@ def test_replay_refuses_a_changed_plugin_unless_it_is_named(shell: Shell, trace:
 
 
 @pytest.mark.parametrize(
-    ("words", "complaint"),
+    ("args", "message"),
     [
         (("run", "./nowhere.py"), "there is no file ./nowhere.py"),
         (("run", "rules.py"), "rules.py:22: the file defines no scenario"),
@@ -199,26 +199,26 @@ def test_replay_refuses_a_changed_plugin_unless_it_is_named(shell: Shell, trace:
     ],
 )
 def test_invalid_plugin_file_gives_one_error_line(
-    shell: Shell, folder: Path, words: tuple[str, ...], complaint: str
+    shell: Shell, folder: Path, args: tuple[str, ...], message: str
 ) -> None:
     rules = (folder / "rules.py").read_text()
     (folder / "copy.py").write_text(rules)
     (folder / "asert.py").write_text(rules.replace(NAME, "asert"))
     (folder / "broken.py").write_text("x = 1\n\n1 / 0\n")
     (folder / "open.py").write_text(SCENARIO.replace(" = 5", ""))
-    assert complaint in shell.fails(2, "sim", *words)
+    assert message in shell.fails(2, "sim", *args)
 
 
 @pytest.mark.parametrize(
-    ("play", "failure"),
+    ("body", "failure"),
     [
         ("    return 1 / 0", "ZeroDivisionError in bad.py:20: division by zero"),
         ("    return None", "the scenario returned None, no figures"),
     ],
 )
-def test_faulty_scenario_fails_the_run(shell: Shell, folder: Path, play: str, failure: str) -> None:
+def test_faulty_scenario_fails_the_run(shell: Shell, folder: Path, body: str, failure: str) -> None:
     lines = SCENARIO.splitlines()
-    lines[19] = play
+    lines[19] = body  # the body of the scenario's function `play`
     (folder / "bad.py").write_text("\n".join(lines))
     result = shell("sim", "run", "bad.py", "--json")
     assert (result.code, result.json["failures"], result.json["figures"]) == (1, [failure], None)
@@ -239,7 +239,7 @@ class Impure(Participant):
 
 
 @pytest.mark.parametrize(
-    ("imports", "delay", "complaint"),
+    ("imports", "delay", "message"),
     [
         ("import random", "random.random()", "random.random uses system randomness: use `host.random`"),
         ("from random import uniform", "uniform(1, 5)", "random.uniform uses system randomness"),
@@ -259,14 +259,14 @@ class Impure(Participant):
     ],
 )
 def test_participant_using_system_randomness_or_time_fails_with_its_line(
-    shell: Shell, folder: Path, imports: str, delay: str, complaint: str
+    shell: Shell, folder: Path, imports: str, delay: str, message: str
 ) -> None:
     (folder / "impure.py").write_text(IMPURE.format(imports=imports, delay=delay))
-    words = ("sim", "run", "attack", "--participant", "./impure.py", "--set", "blocks=10", "--json")
-    result = shell(*words)
+    args = ("sim", "run", "attack", "--participant", "./impure.py", "--set", "blocks=10", "--json")
+    result = shell(*args)
     assert result.code == 1
     [failure] = result.json["failures"]
-    assert failure.startswith(f"./impure.py:10: {complaint}")
+    assert failure.startswith(f"./impure.py:10: {message}")
 
 
 @pytest.mark.parametrize(
@@ -280,5 +280,5 @@ def test_participant_using_system_randomness_or_time_fails_with_its_line(
 )
 def test_participant_may_use_deterministic_library_calls(shell: Shell, folder: Path, imports: str, delay: str) -> None:
     (folder / "pure.py").write_text(IMPURE.format(imports=imports, delay=delay))
-    words = ("sim", "run", "attack", "--participant", "./pure.py", "--set", "blocks=10", "--json")
-    assert shell(*words).json["failures"] == []
+    args = ("sim", "run", "attack", "--participant", "./pure.py", "--set", "blocks=10", "--json")
+    assert shell(*args).json["failures"] == []

@@ -14,7 +14,7 @@ from tests.cli.run import Shell
 
 ATTACK = ("sim", "sweep", "attack", "--set", "blocks=10", "--set", "alpha=0.4", "--jobs", "1")
 
-SETS = """
+SET_ORDER_PLUGIN = """
 from pychain.sim import Participant
 
 
@@ -34,10 +34,10 @@ def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytes
     return Shell(capsys)
 
 
-def test_values_are_compared_seed_by_seed(shell: Shell) -> None:
+def test_against_reports_differences_paired_by_seed(shell: Shell) -> None:
     """Each difference comes from two runs that can be repeated separately."""
-    words = ("--seeds", "3..5", "--set", "participant=honest,block-withholder", "--against", "participant=honest")
-    reference, other = shell(*ATTACK, *words, "--json").json["rows"]
+    args = ("--seeds", "3..5", "--set", "participant=honest,block-withholder", "--against", "participant=honest")
+    reference, other = shell(*ATTACK, *args, "--json").json["rows"]
     assert (reference["parameters"], other["parameters"]) == (
         {"participant": "honest"},
         {"participant": "block-withholder"},
@@ -52,10 +52,10 @@ def test_values_are_compared_seed_by_seed(shell: Shell) -> None:
         ]
         for each in ("honest", "block-withholder")
     ]
-    differences = [late - honest for honest, late in zip(*revenues, strict=True)]
+    differences = [withheld - honest for honest, withheld in zip(*revenues, strict=True)]
     assert other["difference"]["revenue"]["mean"] == pytest.approx(sum(differences) / 3)
     assert other["difference"]["revenue"]["least"] == pytest.approx(min(differences))
-    table = shell(*ATTACK, *words).out.splitlines()
+    table = shell(*ATTACK, *args).out.splitlines()
     assert "difference" in table[0]
 
 
@@ -68,31 +68,35 @@ def test_against_compares_with_the_default_value(shell: Shell) -> None:
 
 
 def test_until_stops_the_sweep_at_the_target_precision(shell: Shell) -> None:
-    words = ("--participant", "honest", "--json")
-    plenty = shell(*ATTACK, "--seeds", "1..50", "--until", "0.9", *words)
-    assert plenty.json["seeds"] == [1, FIRST_SEEDS]
-    hopeless = shell(*ATTACK, "--set", "participant=selfish", "--seeds", "1..12", "--until", "1e-9", "--json")
-    assert hopeless.json["seeds"] == [1, 12]
-    assert "revenue is known to ±" in hopeless.err
-    assert "after 12 seeds; try 48" in hopeless.err
+    args = ("--participant", "honest", "--json")
+    loose = shell(*ATTACK, "--seeds", "1..50", "--until", "0.9", *args)
+    assert loose.json["seeds"] == [1, FIRST_SEEDS]
+    unreachable = shell(*ATTACK, "--set", "participant=selfish", "--seeds", "1..12", "--until", "1e-9", "--json")
+    assert unreachable.json["seeds"] == [1, 12]
+    assert "revenue is known to ±" in unreachable.err
+    assert "after 12 seeds; try 48" in unreachable.err
 
 
 @pytest.mark.parametrize(("margin", "seeds"), [(0.01, 10), (0.009, 10), (0.015, 25), (0.0101, 12), (1, 40)])
 def test_seeds_needed_follows_from_the_current_margin(margin: float, seeds: int) -> None:
+    """After 10 seeds the margin is `margin`, and the target is 0.01. The seeds grow by a factor of at most 4."""
     assert seeds_needed(10, margin, 0.01) == seeds
 
 
 def test_control_variate_intervals_have_their_stated_coverage() -> None:
-    """The metric depends partly on luck, and the luck of a sample differs from its expected value."""
+    """The 95% interval must contain the true mean 0.5. The metric is linear in a control variate with mean 0.4."""
     random = Random(1)
 
     def noise() -> float:
+        """Returns a nearly standard normal number, as a sum of 12 uniform numbers."""
         return sum([random.below(1000) for _ in range(12)]) / 1000 - 6
 
     covered = 0
     for _ in range(2_000):
-        lucks = [0.4 + noise() / 20 for _ in range(8)]
-        measure = apply_control_variate([0.5 + 2 * (luck - 0.4) + noise() / 100 for luck in lucks], lucks, 0.4)
+        controls = [0.4 + noise() / 20 for _ in range(8)]
+        measure = apply_control_variate(
+            [0.5 + 2 * (control - 0.4) + noise() / 100 for control in controls], controls, 0.4
+        )
         assert measure.margin is not None
         covered += abs(measure.mean - 0.5) <= measure.margin
     assert 0.935 <= covered / 2_000 <= 0.965
@@ -100,7 +104,7 @@ def test_control_variate_intervals_have_their_stated_coverage() -> None:
 
 @pytest.mark.parametrize(("wait", "is_repeatable"), [("min(waits)", True), ("next(iter(waits))", False)])
 def test_sweep_refuses_a_plugin_that_depends_on_set_order(shell: Shell, wait: str, is_repeatable: bool) -> None:
-    Path("sets.py").write_text(SETS.replace("WAIT", wait))
+    Path("sets.py").write_text(SET_ORDER_PLUGIN.replace("WAIT", wait))
     result = shell(*ATTACK, "--seeds", "1..2", "--participant", "./sets.py")
     assert (result.code == 0) is is_repeatable
     if not is_repeatable:

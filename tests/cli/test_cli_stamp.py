@@ -45,7 +45,7 @@ def shell(capsys: pytest.CaptureFixture[str], node: Daemon, tmp_path: Path, monk
 
 
 @pytest.fixture
-def elsewhere(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> Shell:
+def no_node(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> Shell:
     """A machine without a node and without wallets."""
     return Shell(capsys, "--network", "dev", "--datadir", str(tmp_path / "nothing"))
 
@@ -54,7 +54,7 @@ def mine(node: Daemon, count: int = 1) -> None:
     node.rpc("generatetoaddress", count, MINER)
 
 
-def stamped(shell: Shell, node: Daemon, *names: str) -> str:
+def stamp_and_mine(shell: Shell, node: Daemon, *names: str) -> str:
     """Stamps the files, writes their proofs, and returns the txid."""
     txid: str = shell.ok("stamp", *names, "--no-wait", "--json").json["txid"]
     mine(node)
@@ -63,11 +63,11 @@ def stamped(shell: Shell, node: Daemon, *names: str) -> str:
 
 
 def test_stamp_of_one_file_verifies_online_and_offline(
-    shell: Shell, elsewhere: Shell, node: Daemon, tmp_path: Path
+    shell: Shell, no_node: Shell, node: Daemon, tmp_path: Path
 ) -> None:
     (tmp_path / "contract.pdf").write_bytes(b"we agree")
     digest = hashlib.sha256(b"we agree").hexdigest()
-    txid = stamped(shell, node, "contract.pdf")
+    txid = stamp_and_mine(shell, node, "contract.pdf")
     mine(node, 4)
     assert node.rpc("getrawtransaction", txid, True)["memo"] == b"pychain/stamp/v1".hex() + "00" + digest
     report = shell.ok("verify", "contract.pdf", "contract.pdf.proof", "--json").json
@@ -79,41 +79,42 @@ def test_stamp_of_one_file_verifies_online_and_offline(
         header["time"],
         header["mediantime"],
     )
+    # Each of the five blocks has a work of 2 on the dev network.
     assert int(report["work_on_top"], 16) == 5 * 2
-    alone = elsewhere.ok("verify", "contract.pdf", "--offline", "--json").json
-    assert alone == report | {"offline": True, "confirmations": 1, "work_on_top": f"{2:064x}"}
-    shown = elsewhere.ok("verify", "contract.pdf", "--offline").out
+    offline_report = no_node.ok("verify", "contract.pdf", "--offline", "--json").json
+    assert offline_report == report | {"offline": True, "confirmations": 1, "work_on_top": f"{2:064x}"}
+    shown = no_node.ok("verify", "contract.pdf", "--offline").out
     assert report["sender"] in shown
     assert "less than a second" in shown
 
 
-def test_rewritten_proof_has_more_confirmations(shell: Shell, elsewhere: Shell, node: Daemon, tmp_path: Path) -> None:
+def test_rewritten_proof_has_more_confirmations(shell: Shell, no_node: Shell, node: Daemon, tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"1")
-    txid = stamped(shell, node, "file")
-    assert (tmp_path / "file.proof").stat().st_mode == (tmp_path / "file").stat().st_mode, "it is made to be shared"
+    txid = stamp_and_mine(shell, node, "file")
+    assert (tmp_path / "file.proof").stat().st_mode == (tmp_path / "file").stat().st_mode, "a proof is not private"
     mine(node, 2)
     assert "file.proof already exists" in shell.fails(1, "stamp", "file", "--txid", txid)
     shell.ok("stamp", "file", "--txid", txid, "--force")
-    assert elsewhere.ok("verify", "file", "--offline", "--json").json["confirmations"] == 3
+    assert no_node.ok("verify", "file", "--offline", "--json").json["confirmations"] == 3
 
 
 def test_many_files_share_one_transfer_with_a_proof_each(
-    shell: Shell, elsewhere: Shell, node: Daemon, tmp_path: Path
+    shell: Shell, no_node: Shell, node: Daemon, tmp_path: Path
 ) -> None:
     names = [f"photo {number}.jpg" for number in range(5)]
     for name in names:
         (tmp_path / name).write_bytes(name.encode())
-    txid = stamped(shell, node, *names)
+    txid = stamp_and_mine(shell, node, *names)
     for name in names:
         assert shell.ok("verify", name, "--json").json["txid"] == txid
-        assert elsewhere.ok("verify", name, "--offline", "--json").json["txid"] == txid
-    assert "proof is of another file" in elsewhere.fails(1, "verify", names[0], f"{names[1]}.proof", "--offline")
-    fewer = shell.fails(1, "stamp", *names[:4], "--txid", txid, "--force")
-    assert "does not match this file" in fewer, "a proof is checked before it is written"
+        assert no_node.ok("verify", name, "--offline", "--json").json["txid"] == txid
+    assert "proof is of another file" in no_node.fails(1, "verify", names[0], f"{names[1]}.proof", "--offline")
+    error = shell.fails(1, "stamp", *names[:4], "--txid", txid, "--force")
+    assert "does not match this file" in error, "a proof is checked before it is written"
 
 
 def test_proofs_that_would_be_too_large_share_their_headers(
-    shell: Shell, elsewhere: Shell, node: Daemon, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    shell: Shell, no_node: Shell, node: Daemon, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     names = ["one", "two"]
     for name in names:
@@ -124,52 +125,52 @@ def test_proofs_that_would_be_too_large_share_their_headers(
     assert "next to the proofs" in shell("stamp", *names, "--txid", txid).err
     for name in names:
         assert (tmp_path / f"{name}.proof").stat().st_size < 2000
-        assert elsewhere.ok("verify", name, "--offline", "--json").json["txid"] == txid
+        assert no_node.ok("verify", name, "--offline", "--json").json["txid"] == txid
     headers = tmp_path / "dev.headers"
     assert headers.stat().st_size == node.height * HEADER_BYTES
     headers.write_bytes(headers.read_bytes()[HEADER_BYTES:])
-    assert "the block's header is not the one at height" in elsewhere.fails(1, "verify", "one", "--offline")
+    assert "the block's header is not the one at height" in no_node.fails(1, "verify", "one", "--offline")
     headers.unlink()
-    assert "carries no headers" in elsewhere.fails(1, "verify", "one", "--offline")
+    assert "carries no headers" in no_node.fails(1, "verify", "one", "--offline")
     monkeypatch.setattr("pychain.stamps.fetch.MAX_HEADERS", 1)
     assert "need a node to check" in shell("stamp", *names, "--txid", txid, "--force").err
     assert shell.ok("verify", "one", "--json").json["txid"] == txid
 
 
-def test_proof_is_self_contained_on_a_long_chain(shell: Shell, elsewhere: Shell, node: Daemon, tmp_path: Path) -> None:
+def test_proof_is_self_contained_on_a_long_chain(shell: Shell, no_node: Shell, node: Daemon, tmp_path: Path) -> None:
     names = [f"f{number}.txt" for number in range(50)]
     for name in names:
         Path(name).write_text(name)
     mine(node, 300)
-    txid = stamped(shell, node, *names)
+    txid = stamp_and_mine(shell, node, *names)
     (tmp_path / "away").mkdir()
     for name in ("f1.txt", "f1.txt.proof"):
         Path(name).rename(tmp_path / "away" / name)
-    assert elsewhere.ok("verify", "away/f1.txt", "--offline", "--json").json["txid"] == txid
+    assert no_node.ok("verify", "away/f1.txt", "--offline", "--json").json["txid"] == txid
     assert not Path("dev.headers").exists()
 
 
 def test_flags_choose_where_the_headers_are(shell: Shell, node: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
     Path("file").write_text("flags")
-    again = ("stamp", "file", "--force", "--txid", stamped(shell, node, "file"))
+    rewrite_args = ("stamp", "file", "--force", "--txid", stamp_and_mine(shell, node, "file"))
     Path("dev.headers").write_bytes(bytes(HEADER_BYTES))
-    assert "of another chain" in shell.fails(1, *again, "--shared-headers")
+    assert "of another chain" in shell.fails(1, *rewrite_args, "--shared-headers")
     Path("dev.headers").unlink()
-    assert shell(*again, "--shared-headers").code == 0
+    assert shell(*rewrite_args, "--shared-headers").code == 0
     assert json.loads(Path("file.proof").read_text())["headers"] is None
     monkeypatch.setattr("pychain.cli.stamp.MAX_REPEATED_BYTES", 100)
-    shell.ok(*again, "--whole-proofs")
+    shell.ok(*rewrite_args, "--whole-proofs")
     assert json.loads(Path("file.proof").read_text())["headers"]
-    assert "cannot be used together" in shell.fails(2, *again, "--whole-proofs", "--no-headers")
+    assert "cannot be used together" in shell.fails(2, *rewrite_args, "--whole-proofs", "--no-headers")
     Path("new").write_text("new")
     unsent = shell("stamp", "new", "--wallet", "nobody")
-    assert (unsent.code, "will share the file dev.headers" in unsent.err) == (1, True), "it is said before sending"
+    assert (unsent.code, "will share the file dev.headers" in unsent.err) == (1, True), "the notice comes first"
 
 
 def test_restamping_a_folder_keeps_the_earlier_proofs(shell: Shell, node: Daemon) -> None:
     for name in ("same", "changed"):
         Path(name).write_text(name)
-    first = stamped(shell, node, "same", "changed")
+    first = stamp_and_mine(shell, node, "same", "changed")
     before = {name: Path(f"{name}.proof").read_bytes() for name in ("same", "changed")}
     unsent = shell("stamp", "same", "changed", "--force", "--json")
     assert (unsent.code, unsent.json["txid"], node.rpc("getrawmempool")) == (0, first, [])
@@ -188,7 +189,8 @@ def test_restamping_a_folder_keeps_the_earlier_proofs(shell: Shell, node: Daemon
 
 def test_proof_is_replaced_after_its_block_is_reorganised_away(shell: Shell, node: Daemon) -> None:
     Path("file").write_text("moved")
-    txid = stamped(shell, node, "file")
+    txid = stamp_and_mine(shell, node, "file")
+    # This replaces the last block with a branch that does not contain the stamp.
     node.rpc("dev_reorg", 1, 1, [txid])
     mine(node)
     shell.ok("stamp", "file", "--txid", txid, "--force")
@@ -196,19 +198,21 @@ def test_proof_is_replaced_after_its_block_is_reorganised_away(shell: Shell, nod
 
 
 @pytest.mark.parametrize("name", ["caf\udce9.txt", "x\x1b]0;T\a.txt"])
-def test_any_file_name_can_be_shown(shell: Shell, node: Daemon, name: str) -> None:
+def test_file_name_with_control_or_non_utf8_bytes_is_printed_safely(shell: Shell, node: Daemon, name: str) -> None:
     Path(name).write_text(ascii(name))
-    again = ("stamp", name, "--force", "--txid", stamped(shell, node, name))
-    assert "\x1b" not in shell.ok(*again).out
-    assert shell.ok(*again, "--json").json["proofs"][0]["file"] == shell.ok("verify", name, "--json").json["file"]
+    rewrite_args = ("stamp", name, "--force", "--txid", stamp_and_mine(shell, node, name))
+    assert "\x1b" not in shell.ok(*rewrite_args).out
+    assert (
+        shell.ok(*rewrite_args, "--json").json["proofs"][0]["file"] == shell.ok("verify", name, "--json").json["file"]
+    )
 
 
 def test_stamp_waits_for_the_requested_confirmations(shell: Shell, node: Daemon, tmp_path: Path) -> None:
     """The command runs in another process while the node mines. It first prints how to resume an interrupted wait."""
     (tmp_path / "file").write_bytes(b"patience")
-    words = ["stamp", "file", "--confirmations", "2", "--network", "dev", "--datadir", str(node.datadir), "--json"]
+    args = ["stamp", "file", "--confirmations", "2", "--network", "dev", "--datadir", str(node.datadir), "--json"]
     with subprocess.Popen(
-        [sys.executable, "-m", "pychain", *words], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+        [sys.executable, "-m", "pychain", *args], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
     ) as process:
         assert process.stderr is not None
         notice = process.stderr.readline()
@@ -226,19 +230,19 @@ def test_stamp_waits_for_the_requested_confirmations(shell: Shell, node: Daemon,
     assert shell.ok("verify", "file", "--json").json["confirmations"] >= 2
 
 
-def test_proof_without_headers_needs_a_node(shell: Shell, elsewhere: Shell, node: Daemon, tmp_path: Path) -> None:
+def test_proof_without_headers_needs_a_node(shell: Shell, no_node: Shell, node: Daemon, tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"small")
     txid = shell.ok("stamp", "file", "--no-wait", "--json").json["txid"]
     mine(node)
     shell.ok("stamp", "file", "--txid", txid, "--no-headers")
     assert (tmp_path / "file.proof").stat().st_size < 2000
     assert shell.ok("verify", "file", "--json").json["txid"] == txid
-    assert "carries no headers" in elsewhere.fails(1, "verify", "file", "--offline")
+    assert "carries no headers" in no_node.fails(1, "verify", "file", "--offline")
 
 
 def test_verify_refuses_a_block_outside_the_best_chain(shell: Shell, node: Daemon, tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"reorganised")
-    stamped(shell, node, "file")
+    stamp_and_mine(shell, node, "file")
     block = node.tip
     node.rpc("invalidateblock", block)
     try:
@@ -253,18 +257,18 @@ def test_verify_names_the_network_of_a_foreign_proof(
     capsys: pytest.CaptureFixture[str], shell: Shell, node: Daemon, tmp_path: Path
 ) -> None:
     (tmp_path / "file").write_bytes(b"where")
-    stamped(shell, node, "file")
+    stamp_and_mine(shell, node, "file")
     for network in ("test", "main"):
         other = Shell(capsys, "--network", network, "--datadir", str(tmp_path / "nothing"))
-        line = other.fails(1, "verify", "file", "--offline")
-        assert f"the proof is for the network 'dev', not for '{network}'; select it with --network" in line
+        error = other.fails(1, "verify", "file", "--offline")
+        assert f"the proof is for the network 'dev', not for '{network}'; select it with --network" in error
     unknown = json.loads((tmp_path / "file.proof").read_text()) | {"genesis": "ab" * 32}
     (tmp_path / "unknown").write_text(json.dumps(unknown))
     assert f"is for the chain of genesis {'ab' * 32}, not for 'dev'" in shell.fails(1, "verify", "file", "unknown")
 
 
 @pytest.mark.parametrize(
-    ("words", "code", "line"),
+    ("args", "code", "message"),
     [
         (["stamp", "missing"], 1, "missing: No such file"),
         (["stamp", "file", "--wallet", "nobody"], 1, "there is no wallet 'nobody'"),
@@ -277,20 +281,20 @@ def test_verify_names_the_network_of_a_foreign_proof(
     ],
 )
 def test_stamp_and_verify_errors_name_their_cause(
-    shell: Shell, tmp_path: Path, words: list[str], code: int, line: str
+    shell: Shell, tmp_path: Path, args: list[str], code: int, message: str
 ) -> None:
     (tmp_path / "file").write_bytes(b"any")
-    result = shell(*words)
+    result = shell(*args)
     assert result.code == code
-    assert line in result.err
+    assert message in result.err
     assert "Traceback" not in result.err
 
 
-def test_missing_node_exits_with_3(shell: Shell, elsewhere: Shell, node: Daemon, tmp_path: Path) -> None:
+def test_missing_node_exits_with_3(shell: Shell, no_node: Shell, node: Daemon, tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"alone")
-    stamped(shell, node, "file")
-    assert "no node runs" in elsewhere.fails(3, "verify", "file")
-    assert "no node runs" in elsewhere.fails(3, "stamp", "file", "--txid", "00" * 32, "--force")
+    stamp_and_mine(shell, node, "file")
+    assert "no node runs" in no_node.fails(3, "verify", "file")
+    assert "no node runs" in no_node.fails(3, "stamp", "file", "--txid", "00" * 32, "--force")
 
 
 def test_ordinary_payment_is_not_accepted_as_a_stamp(shell: Shell, node: Daemon, tmp_path: Path) -> None:

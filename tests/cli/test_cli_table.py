@@ -18,30 +18,30 @@ TABLE = (
 )
 
 
-def lines(width: int | None) -> list[str]:
+def render(width: int | None) -> list[str]:
     return [click.unstyle(line) for line in table_lines(TABLE, width)]
 
 
 def test_piped_row_stays_on_one_line() -> None:
-    heading, first, second = lines(None)
+    heading, first, second = render(None)
     assert heading.split() == ["coins", "txid", "agent", "since", "memo"]
     assert first.split() == ["12.5", TXID, "pychain:1.0/", "2026-11-20", "12:00"]
     assert second.startswith(f"    1  {TXID}  ")
 
 
 def test_narrow_table_shortens_then_moves_then_drops_columns() -> None:
-    assert shorten(TXID, 19) in lines(100)[1]
-    assert lines(100)[2].endswith("second floor"), "shorter ids are enough"
-    assert lines(70)[3].split() == ["memo", *TABLE[4].cells[1].split()], "the note is below its row"
-    assert "2026-11-20" in lines(70)[1]
-    assert "since" not in lines(40)[0]
-    assert "agent" in lines(40)[0]
-    assert lines(24)[:2] == ["coins  12.5", f"txid   {TXID[:17]}"], "a fact in each line"
+    assert shorten(TXID, 19) in render(100)[1]
+    assert render(100)[2].endswith("second floor"), "at this width only the ids must be shortened"
+    assert render(70)[3].split() == ["memo", *TABLE[4].cells[1].split()], "the memo must move below its row"
+    assert "2026-11-20" in render(70)[1]
+    assert "since" not in render(40)[0]
+    assert "agent" in render(40)[0]
+    assert render(24)[:2] == ["coins  12.5", f"txid   {TXID[:17]}"], "each cell must get its own line"
 
 
 @pytest.mark.parametrize("width", range(24, 200, 4))
 def test_lines_fit_the_width_and_have_no_trailing_spaces(width: int) -> None:
-    for line in lines(width):
+    for line in render(width):
         assert cell_len(line) <= width
         assert line == line.rstrip()
 

@@ -21,8 +21,8 @@ from tests.wallet.vectors import BIP39
 
 SPEC = packaged_spec("dev")
 PASSWORD = "correct horse"
-WORDS = BIP39[2][1]
-CHEAP = ("--kdf", "interactive")
+MNEMONIC = BIP39[2][1]
+FAST_KDF = ("--kdf", "interactive")
 
 
 @pytest.fixture
@@ -32,26 +32,26 @@ def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytes
     return Shell(capsys, "--network", "dev", "--datadir", str(tmp_path / "node"))
 
 
-def address_at(index: int, words: str = WORDS, passphrase: str = "") -> str:
+def address_at(index: int, mnemonic: str = MNEMONIC, passphrase: str = "") -> str:
     """Returns the expected address of the account with this index."""
-    return encode_address(SPEC.hrp, account_key(seed_of(words, passphrase), index).public_key)
+    return encode_address(SPEC.hrp, account_key(seed_of(mnemonic, passphrase), index).public_key)
 
 
 def test_created_wallets_and_accounts_are_listed(shell: Shell, tmp_path: Path) -> None:
     assert "No wallets yet" in shell.ok("wallet", "list").out
-    made = shell.ok("wallet", "create", *CHEAP, "--json").json
-    assert (made["wallet"], made["account"], made["path"]) == ("default", "main", "m/44'/7371107'/0'")
-    assert made["address"] == address_at(0, made["mnemonic"])
-    assert len(made["mnemonic"].split()) == 24
+    created = shell.ok("wallet", "create", *FAST_KDF, "--json").json
+    assert (created["wallet"], created["account"], created["path"]) == ("default", "main", "m/44'/7371107'/0'")
+    assert created["address"] == address_at(0, created["mnemonic"])
+    assert len(created["mnemonic"].split()) == 24
     assert (tmp_path / "node" / "wallets" / "default.json").stat().st_mode & 0o777 == 0o600
-    assert shell.ok("wallet", "address").out == made["address"] + "\n"
+    assert shell.ok("wallet", "address").out == created["address"] + "\n"
     rent = shell.ok("wallet", "address", "--new", "rent").out.strip()
-    assert rent == shell.ok("wallet", "address", "--account", "rent").out.strip() == address_at(1, made["mnemonic"])
-    other = shell.ok("wallet", "create", "savings", "--account", "nest egg", "--words", "12", *CHEAP, "--json").json
+    assert rent == shell.ok("wallet", "address", "--account", "rent").out.strip() == address_at(1, created["mnemonic"])
+    other = shell.ok("wallet", "create", "savings", "--account", "nest egg", "--words", "12", *FAST_KDF, "--json").json
     assert len(other["mnemonic"].split()) == 12
     listed = shell.ok("wallet", "list", "--json").json
     assert [(row["wallet"], row["account"], row["address"], row["kind"]) for row in listed] == [
-        ("default", "main", made["address"], "derived"),
+        ("default", "main", created["address"], "derived"),
         ("default", "rent", rent, "derived"),
         ("savings", "nest egg", other["address"], "derived"),
     ]
@@ -60,10 +60,10 @@ def test_created_wallets_and_accounts_are_listed(shell: Shell, tmp_path: Path) -
 
 
 def test_unreadable_wallet_does_not_hide_the_others(shell: Shell, tmp_path: Path) -> None:
-    shell.ok("wallet", "create", *CHEAP)
+    shell.ok("wallet", "create", *FAST_KDF)
     (tmp_path / "node" / "wallets" / "a.json").write_text('{"format": "pychain-wallet", "version": 4}')
-    for words in (["--json"], []):
-        code, out, err = shell("wallet", "list", *words)
+    for args in (["--json"], []):
+        code, out, err = shell("wallet", "list", *args)
         assert (code, "default" in out) == (0, True)
         assert err.endswith("a.json: a wallet file written by a newer pychain (format 4)\n")
     (tmp_path / "node" / "wallets" / "default.json").unlink()
@@ -71,54 +71,56 @@ def test_unreadable_wallet_does_not_hide_the_others(shell: Shell, tmp_path: Path
 
 
 def test_mnemonic_is_shown_once_and_restores_the_wallet(shell: Shell, tmp_path: Path) -> None:
-    shown = shell.ok("wallet", "create", *CHEAP).out
-    [words] = [line.removeprefix("mnemonic").strip() for line in shown.splitlines() if line.startswith("mnemonic")]
-    parse_mnemonic(words)
+    shown = shell.ok("wallet", "create", *FAST_KDF).out
+    [mnemonic] = [line.removeprefix("mnemonic").strip() for line in shown.splitlines() if line.startswith("mnemonic")]
+    parse_mnemonic(mnemonic)
     rent = shell.ok("wallet", "address", "--new", "rent").out.strip()
-    (tmp_path / "words.txt").write_text(words + "\n")
-    back = ["restore", "again", "--mnemonic-file", str(tmp_path / "words.txt"), "--accounts", "2", *CHEAP]
-    accounts = shell.ok("wallet", *back, "--json").json
+    (tmp_path / "words.txt").write_text(mnemonic + "\n")
+    restore_args = ["restore", "again", "--mnemonic-file", str(tmp_path / "words.txt"), "--accounts", "2", *FAST_KDF]
+    accounts = shell.ok("wallet", *restore_args, "--json").json
     assert [(row["account"], row["address"]) for row in accounts] == [
-        ("main", address_at(0, words)),
+        ("main", address_at(0, mnemonic)),
         ("account-2", rent),
     ]
-    assert words not in shell.ok("wallet", "list").out
+    assert mnemonic not in shell.ok("wallet", "list").out
 
 
 def test_passphrase_derives_a_different_wallet(shell: Shell, tmp_path: Path) -> None:
-    (tmp_path / "words.txt").write_text(WORDS)
+    (tmp_path / "words.txt").write_text(MNEMONIC)
     (tmp_path / "passphrase.txt").write_text("TREZOR\n")
-    words = ["restore", "--mnemonic-file", str(tmp_path / "words.txt"), *CHEAP]
-    assert address_at(0) in shell.ok("wallet", *words, "plain").out
-    hidden = shell.ok("wallet", *words, "hidden", "--passphrase-file", str(tmp_path / "passphrase.txt"))
+    args = ["restore", "--mnemonic-file", str(tmp_path / "words.txt"), *FAST_KDF]
+    assert address_at(0) in shell.ok("wallet", *args, "plain").out
+    hidden = shell.ok("wallet", *args, "hidden", "--passphrase-file", str(tmp_path / "passphrase.txt"))
     assert address_at(0, passphrase="TREZOR") in hidden.out
     assert shell.ok("wallet", "export", "--wallet", "hidden", "--json").json == {
         "wallet": "hidden",
-        "mnemonic": WORDS,
+        "mnemonic": MNEMONIC,
         "passphrase": "TREZOR",
     }
 
 
 @pytest.mark.parametrize(
-    ("typed", "line"),
+    ("typed", "message"),
     [
-        (WORDS.rsplit(" ", 1)[0], "words, not 11"),
-        (WORDS.replace("cage", "cagey", 1), "word 3 of 12"),
-        (WORDS.replace("cage above", "above cage"), "checksum"),
+        (MNEMONIC.rsplit(" ", 1)[0], "words, not 11"),
+        (MNEMONIC.replace("cage", "cagey", 1), "word 3 of 12"),
+        (MNEMONIC.replace("cage above", "above cage"), "checksum"),
         ("", "is empty"),
     ],
 )
-def test_invalid_mnemonic_is_refused_without_being_echoed(shell: Shell, tmp_path: Path, typed: str, line: str) -> None:
+def test_invalid_mnemonic_is_refused_without_being_echoed(
+    shell: Shell, tmp_path: Path, typed: str, message: str
+) -> None:
     (tmp_path / "words.txt").write_text(typed)
-    result = shell("wallet", "restore", "--mnemonic-file", str(tmp_path / "words.txt"), *CHEAP)
+    result = shell("wallet", "restore", "--mnemonic-file", str(tmp_path / "words.txt"), *FAST_KDF)
     assert result.code in (1, 2)
-    assert line in result.err
+    assert message in result.err
     assert not any(word in result.err for word in ("letter", "advice", "cagey", "doctor"))
     assert "No wallets yet" in shell.ok("wallet", "list").out
 
 
 def test_keys_can_be_imported_and_exported(shell: Shell, tmp_path: Path) -> None:
-    shell.ok("wallet", "create", *CHEAP)
+    shell.ok("wallet", "create", *FAST_KDF)
     faucet = shell.ok("wallet", "import", "faucet", "--dev-key", "3", "--json").json
     assert faucet == {
         "wallet": "default",
@@ -131,37 +133,37 @@ def test_keys_can_be_imported_and_exported(shell: Shell, tmp_path: Path) -> None
     out = tmp_path / "main.key"
     assert shell.ok("wallet", "export", "--account", "main", "--output", str(out)).out == ""
     assert out.stat().st_mode & 0o777 == 0o600
-    assert "File exists" in shell.fails(1, "wallet", "export", "--output", str(out)), "nothing is written over"
-    shell.ok("wallet", "create", "other", *CHEAP)
-    back = shell.ok("wallet", "import", "back", "--wallet", "other", "--key-file", str(out), "--json").json
-    assert back["address"] == shell.ok("wallet", "address").out.strip()
+    assert "File exists" in shell.fails(1, "wallet", "export", "--output", str(out)), "the file must be kept"
+    shell.ok("wallet", "create", "other", *FAST_KDF)
+    restored = shell.ok("wallet", "import", "back", "--wallet", "other", "--key-file", str(out), "--json").json
+    assert restored["address"] == shell.ok("wallet", "address").out.strip()
     assert "already in the wallet, as 'faucet'" in shell.fails(1, "wallet", "import", "again", "--dev-key", "3")
     assert "already has an account 'main'" in shell.fails(1, "wallet", "import", "main", "--dev-key", "4")
 
 
 @pytest.mark.parametrize("text", ["zz" * 32, "00" * 31, "00 " * 33])
 def test_invalid_private_key_is_refused_without_being_echoed(shell: Shell, tmp_path: Path, text: str) -> None:
-    shell.ok("wallet", "create", *CHEAP)
+    shell.ok("wallet", "create", *FAST_KDF)
     (tmp_path / "key").write_text(text)
-    line = shell.fails(1, "wallet", "import", "key", "--key-file", str(tmp_path / "key"))
-    assert line == "pychain: a private key is 64 hex digits\n"
+    message = shell.fails(1, "wallet", "import", "key", "--key-file", str(tmp_path / "key"))
+    assert message == "pychain: a private key is 64 hex digits\n"
 
 
 def test_account_can_be_watched_without_its_key(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     cold, other = (encode_address(SPEC.hrp, dev_key(number).public_key) for number in (4, 5))
-    monkeypatch.delenv("PYCHAIN_PASSWORD")  # a watch-only wallet has none
-    made = shell.ok("wallet", "watch", "cold", cold, "--wallet", "watched", "--json").json
-    assert (made["address"], made["kind"]) == (cold, "watched")
+    monkeypatch.delenv("PYCHAIN_PASSWORD")  # a watch-only wallet has no password
+    created = shell.ok("wallet", "watch", "cold", cold, "--wallet", "watched", "--json").json
+    assert (created["address"], created["kind"]) == (cold, "watched")
     shell.ok("wallet", "watch", "other", other, "--wallet", "watched")
     assert shell.ok("wallet", "address", "--wallet", "watched", "--account", "other").out.strip() == other
     assert "already in the wallet, as 'cold'" in shell.fails(1, "wallet", "watch", "again", cold, "--wallet", "watched")
     assert "has no recovery phrase" in shell.fails(1, "wallet", "export", "--wallet", "watched")
-    words = ("wallet", "export", "--wallet", "watched", "--account", "cold")
-    assert "is watch-only" in shell.fails(1, *words)
+    args = ("wallet", "export", "--wallet", "watched", "--account", "cold")
+    assert "is watch-only" in shell.fails(1, *args)
     assert "is watch-only" in shell.fails(1, "wallet", "unlock", "watched")
     assert shell("wallet", "watch", "x", "nowhere", "--wallet", "watched").code == 2
     monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
-    shell.ok("wallet", "create", *CHEAP)
+    shell.ok("wallet", "create", *FAST_KDF)
     shell.ok("wallet", "watch", "cold", cold)
     assert [row["kind"] for row in shell.ok("wallet", "list", "--json").json] == ["derived", "watched"] + [
         "watched"
@@ -169,7 +171,7 @@ def test_account_can_be_watched_without_its_key(shell: Shell, monkeypatch: pytes
 
 
 def test_password_can_be_changed(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    shell.ok("wallet", "create", *CHEAP)
+    shell.ok("wallet", "create", *FAST_KDF)
     new = tmp_path / "new.txt"
     assert "a new password is needed" in shell.fails(2, "wallet", "password")
     new.write_text("battery staple\n")
@@ -183,7 +185,7 @@ def test_password_can_be_changed(shell: Shell, tmp_path: Path, monkeypatch: pyte
 def test_unlocked_wallet_signs_without_a_password(
     shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    shell.ok("wallet", "create", *CHEAP)
+    shell.ok("wallet", "create", *FAST_KDF)
     assert shell.ok("wallet", "lock").out == "Wallet 'default' was not unlocked.\n"
     try:
         until = shell.ok("wallet", "unlock", "--timeout", "100", "--json").json["unlocked_until"]
@@ -191,18 +193,18 @@ def test_unlocked_wallet_signs_without_a_password(
         shell.ok("wallet", "import", "added", "--dev-key", "0")
         monkeypatch.delenv("PYCHAIN_PASSWORD")
         payee = encode_address(SPEC.hrp, dev_key(7).public_key)
-        words = ("send", payee, "1", "--offline", "--sequence", "0", "--fee", "0", "--output", str(tmp_path / "file"))
+        args = ("send", payee, "1", "--offline", "--sequence", "0", "--fee", "0", "--output", str(tmp_path / "file"))
         for account in ("main", "added"):
-            assert shell.ok("wallet", *words, "--account", account, "--json").json["signed"] is True
+            assert shell.ok("wallet", *args, "--account", account, "--json").json["signed"] is True
             (tmp_path / "file").unlink()
-        assert "a password is needed" in shell.fails(2, "wallet", "export"), "for everything else"
+        assert "a password is needed" in shell.fails(2, "wallet", "export"), "only signing works without the password"
     finally:
         assert lock(tmp_path / "node" / "wallets", "default")
-    assert "a password is needed" in shell.fails(2, "wallet", *words)
+    assert "a password is needed" in shell.fails(2, "wallet", *args)
 
 
 @pytest.mark.parametrize(
-    ("words", "line"),
+    ("args", "message"),
     [
         (["wallet", "address"], "there is no wallet 'default' (there is none yet)"),
         (["wallet", "address", "--new", "rent"], "there is no wallet 'default'"),
@@ -210,8 +212,8 @@ def test_unlocked_wallet_signs_without_a_password(
         (["wallet", "create", "a/b"], "'a/b' is not a wallet name"),
     ],
 )
-def test_missing_wallet_or_invalid_name_gives_one_error_line(shell: Shell, words: list[str], line: str) -> None:
-    assert line in shell.fails(1, *words)
+def test_missing_wallet_or_invalid_name_gives_one_error_line(shell: Shell, args: list[str], message: str) -> None:
+    assert message in shell.fails(1, *args)
 
 
 def test_create_refuses_an_existing_wallet_before_asking_for_a_password(
@@ -246,9 +248,9 @@ def test_password_must_be_supplied_when_there_is_no_terminal(shell: Shell, monke
 
 
 def test_password_is_read_from_standard_input(tmp_path: Path) -> None:
-    words = ["wallet", "create", "--kdf", "interactive", "--password-file", "-", "--network", "dev"]
+    args = ["wallet", "create", "--kdf", "interactive", "--password-file", "-", "--network", "dev"]
     result = subprocess.run(
-        [sys.executable, "-m", "pychain", *words, "--datadir", str(tmp_path / "node")],
+        [sys.executable, "-m", "pychain", *args, "--datadir", str(tmp_path / "node")],
         input="piped\n",
         capture_output=True,
         text=True,
@@ -259,8 +261,8 @@ def test_password_is_read_from_standard_input(tmp_path: Path) -> None:
 
 
 def test_create_on_a_terminal_confirms_the_recovery_phrase(tmp_path: Path) -> None:
-    words = ["wallet", "create", *CHEAP, "--network", "test", "--datadir", str(tmp_path / "node")]
-    with Terminal(*words) as terminal:
+    args = ["wallet", "create", *FAST_KDF, "--network", "test", "--datadir", str(tmp_path / "node")]
+    with Terminal(*args) as terminal:
         for prompt in ("Password of the new wallet: ", "Repeat for confirmation: "):
             terminal.wait_for(prompt)
             terminal.type("typed")
@@ -270,23 +272,23 @@ def test_create_on_a_terminal_confirms_the_recovery_phrase(tmp_path: Path) -> No
         terminal.type(mnemonic[terminal.number() - 1])
         terminal.type(mnemonic[terminal.number("To confirm, word ") - 1])
         assert terminal.end() == 0, terminal.seen
-    assert "typed" not in terminal.seen, "passwords are not shown"
-    # the checksum differs by network
+    assert "typed" not in terminal.seen, "the password must not be echoed"
+    # Only the key's 52 characters are compared, because the prefix and the checksum differ between networks.
     assert address_at(0, " ".join(mnemonic)).removeprefix(SPEC.hrp)[:52] in terminal.seen
 
 
 def test_create_on_dev_skips_the_phrase_confirmation(tmp_path: Path) -> None:
-    words = ["wallet", "create", *CHEAP, "--network", "dev", "--datadir", str(tmp_path / "node")]
+    args = ["wallet", "create", *FAST_KDF, "--network", "dev", "--datadir", str(tmp_path / "node")]
     (tmp_path / "password").write_text("secret")
-    with Terminal(*words, "--password-file", str(tmp_path / "password")) as terminal:
+    with Terminal(*args, "--password-file", str(tmp_path / "password")) as terminal:
         assert terminal.end() == 0
     assert "mnemonic" in terminal.seen
 
 
 def test_phrase_confirmation_retries_and_ctrl_c_creates_no_wallet(tmp_path: Path) -> None:
-    words = ["wallet", "create", *CHEAP, "--network", "test", "--datadir", str(tmp_path / "node")]
+    args = ["wallet", "create", *FAST_KDF, "--network", "test", "--datadir", str(tmp_path / "node")]
     (tmp_path / "password").write_text("secret")
-    with Terminal(*words, "--password-file", str(tmp_path / "password")) as terminal:
+    with Terminal(*args, "--password-file", str(tmp_path / "password")) as terminal:
         number = terminal.number("To confirm, word ")
         terminal.type("nonsense")
         terminal.wait_for(f"That is not word {number}.")
@@ -298,23 +300,23 @@ def test_phrase_confirmation_retries_and_ctrl_c_creates_no_wallet(tmp_path: Path
 
 def test_restore_prompts_again_after_a_mistyped_mnemonic(tmp_path: Path) -> None:
     (tmp_path / "password").write_text("secret")
-    words = ("wallet", "restore", *CHEAP, "--network", "dev", "--datadir", str(tmp_path / "node"))
-    with Terminal(*words, "--password-file", str(tmp_path / "password")) as terminal:
+    args = ("wallet", "restore", *FAST_KDF, "--network", "dev", "--datadir", str(tmp_path / "node"))
+    with Terminal(*args, "--password-file", str(tmp_path / "password")) as terminal:
         terminal.wait_for("Recovery phrase: ")
-        terminal.type(WORDS.replace("cage", "cagey", 1))
+        terminal.type(MNEMONIC.replace("cage", "cagey", 1))
         terminal.wait_for("word 3 of 12. Try again.")
         terminal.wait_for("Recovery phrase: ")
-        terminal.type(WORDS)
+        terminal.type(MNEMONIC)
         assert terminal.end() == 0
     assert address_at(0) in terminal.seen
 
 
 def test_password_prompt_allows_three_attempts(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    shell.ok("wallet", "create", *CHEAP)
+    shell.ok("wallet", "create", *FAST_KDF)
     monkeypatch.delenv("PYCHAIN_PASSWORD")
-    words = ("wallet", "export", "--network", "dev", "--datadir", str(tmp_path / "node"))
+    args = ("wallet", "export", "--network", "dev", "--datadir", str(tmp_path / "node"))
     for typed, code in (["battery staple", PASSWORD], 0), (["battery staple"] * 3, 1):
-        with Terminal(*words) as terminal:
+        with Terminal(*args) as terminal:
             for password in typed:
                 terminal.wait_for("Password: ")
                 terminal.type(password)
@@ -324,7 +326,7 @@ def test_password_prompt_allows_three_attempts(shell: Shell, tmp_path: Path, mon
 
 def test_backup_file_restores_the_wallet(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    shell.ok("wallet", "create", *CHEAP)
+    shell.ok("wallet", "create", *FAST_KDF)
     shell.ok("wallet", "import", "old", "--dev-key", "3")
     before = shell.ok("wallet", "list", "--json").json
     assert "pychain-dev-default.json" in shell.ok("wallet", "backup").out
@@ -333,8 +335,8 @@ def test_backup_file_restores_the_wallet(shell: Shell, tmp_path: Path, monkeypat
     assert file.stat().st_mode & 0o777 == 0o600
     assert "File exists" in shell.fails(1, "wallet", "backup")
     assert "already exists" in shell.fails(1, "wallet", "restore", file.name)
-    back = shell.ok("wallet", "restore", str(file), "again", "--json").json
-    assert [row["address"] for row in back] == [row["address"] for row in before]
+    restored = shell.ok("wallet", "restore", str(file), "again", "--json").json
+    assert [row["address"] for row in restored] == [row["address"] for row in before]
     assert len(shell.ok("wallet", "export", "--wallet", "again", "--json").json["mnemonic"].split()) == 24
     file.write_bytes(file.read_bytes()[:-20])
     assert f"{file}: not a wallet file" in shell.fails(1, "wallet", "restore", str(file), "cut")
@@ -344,15 +346,15 @@ def test_backup_file_restores_the_wallet(shell: Shell, tmp_path: Path, monkeypat
 
 
 def test_colours_are_used_only_on_a_terminal(shell: Shell, tmp_path: Path) -> None:
-    shell.ok("wallet", "create", *CHEAP)
-    words = ["wallet", "list", "--network", "dev", "--datadir", str(tmp_path / "node")]
+    shell.ok("wallet", "create", *FAST_KDF)
+    args = ["wallet", "list", "--network", "dev", "--datadir", str(tmp_path / "node")]
     assert "\x1b" not in shell.ok("wallet", "list").out
-    with Terminal(*words) as terminal:
+    with Terminal(*args) as terminal:
         assert terminal.end() == 0
     assert "\x1b[1m" in terminal.seen
-    piped = subprocess.run([sys.executable, "-m", "pychain", *words], capture_output=True, check=True, timeout=120)
+    piped = subprocess.run([sys.executable, "-m", "pychain", *args], capture_output=True, check=True, timeout=120)
     assert b"\x1b" not in piped.stdout
-    assert len(piped.stdout.splitlines()) == 2, "and a row is a line"
+    assert len(piped.stdout.splitlines()) == 2, "each row must be one line"
 
 
 def test_secrets_cannot_be_passed_on_the_command_line(shell: Shell) -> None:
@@ -372,21 +374,21 @@ def test_first_imported_key_creates_the_wallet(shell: Shell) -> None:
 
 
 def test_dev_key_cannot_be_imported_on_main(shell: Shell, tmp_path: Path) -> None:
-    shell.ok("wallet", "create", *CHEAP)
-    own = Shell(shell._capsys, "--network", "main", "--datadir", str(tmp_path / "node"))
-    assert "everybody knows" in own.fails(2, "wallet", "import", "faucet", "--dev-key", "5")
+    shell.ok("wallet", "create", *FAST_KDF)
+    on_main = Shell(shell._capsys, "--network", "main", "--datadir", str(tmp_path / "node"))
+    assert "everybody knows" in on_main.fails(2, "wallet", "import", "faucet", "--dev-key", "5")
 
 
 def test_import_creates_the_default_wallet_even_if_others_exist(shell: Shell) -> None:
-    shell.ok("wallet", "create", "savings", *CHEAP)
+    shell.ok("wallet", "create", "savings", *FAST_KDF)
     shell.ok("wallet", "import", "faucet", "--dev-key", "0")
     assert [each["wallet"] for each in shell.ok("wallet", "list", "--json").json] == ["default", "savings"]
 
 
 def test_restore_is_idempotent_but_never_replaces_another_wallet(shell: Shell, tmp_path: Path) -> None:
-    for name, words in (("same", WORDS), ("other", " ".join(["abandon"] * 11 + ["about"]))):
-        (tmp_path / name).write_text(words)
-    restore = ("wallet", "restore", *CHEAP, "--mnemonic-file")
+    for name, mnemonic in (("same", MNEMONIC), ("other", " ".join(["abandon"] * 11 + ["about"]))):
+        (tmp_path / name).write_text(mnemonic)
+    restore = ("wallet", "restore", *FAST_KDF, "--mnemonic-file")
     first = shell.ok(*restore, str(tmp_path / "same"), "--json").json
     assert shell.ok(*restore, str(tmp_path / "same"), "--json").json == first
     assert "already exists" in shell.fails(1, *restore, str(tmp_path / "other"))

@@ -26,21 +26,22 @@ from tests.cli.run import Result, Shell
 from tests.daemon.store.test_full_disk import small_disk
 from tests.system.disk import FAULTS, Disk
 
-CHEAP = KdfCost(argon2id.OPSLIMIT_MIN, argon2id.MEMLIMIT_MIN)
+FAST_KDF = KdfCost(argon2id.OPSLIMIT_MIN, argon2id.MEMLIMIT_MIN)
 
 
 class Case:
-    """A command, the file that it changes, and whether that file has the change."""
+    """A command, the file that it changes, a check that the file has the change, and how its error message begins."""
 
-    def __init__(self, words: str, file: str, is_made: Callable[[Path, Result], bool], failed: str = "") -> None:
-        """`failed` is the beginning of the error message."""
-        self.words = words.split()
+    def __init__(
+        self, args: str, file: str, has_change: Callable[[Path, Result], bool], error_prefix: str = ""
+    ) -> None:
+        self.args = args.split()
         self.file = file
-        self.is_made = is_made
-        self.failed = f"pychain: {failed}"
+        self.has_change = has_change
+        self.error_prefix = f"pychain: {error_prefix}"
 
 
-def _opens(label: str, password: str = PASSWORD) -> Callable[[Path, Result], bool]:
+def _has_account(label: str, password: str = PASSWORD) -> Callable[[Path, Result], bool]:
     """Returns a check that the wallet opens, has this account, and has the recovery phrase that was printed."""
 
     def check(path: Path, result: Result) -> bool:
@@ -51,16 +52,16 @@ def _opens(label: str, password: str = PASSWORD) -> Callable[[Path, Result], boo
 
 
 CASES = {
-    "create": Case("wallet create new", "cold/wallets/new.json", _opens("main")),
+    "create": Case("wallet create new", "cold/wallets/new.json", _has_account("main")),
     "create on a terminal": Case(
         "wallet create new",
         "cold/wallets/new.json",
         lambda path, result: path.exists() and "mnemonic" not in result.out,
         "no wallet was created, so discard this recovery phrase: ",
     ),
-    "import": Case("wallet import old --dev-key 3", "cold/wallets/default.json", _opens("old")),
+    "import": Case("wallet import old --dev-key 3", "cold/wallets/default.json", _has_account("old")),
     "password": Case(
-        "wallet password --new-password-file new.txt", "cold/wallets/default.json", _opens("first", "other")
+        "wallet password --new-password-file new.txt", "cold/wallets/default.json", _has_account("first", "other")
     ),
     "backup": Case(
         "wallet backup copy.json",
@@ -76,11 +77,11 @@ CASES = {
 
 
 @pytest.fixture
-def prepared(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    monkeypatch.setattr(create, "COSTS", {"moderate": CHEAP})
+def initial_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setattr(create, "COSTS", {"moderate": FAST_KDF})
     before = tmp_path / "before"
     Keystore(before / "cold" / "wallets").create(
-        "default", PASSWORD, OpenWallet().with_imported("first", dev_key(0)), CHEAP
+        "default", PASSWORD, OpenWallet().with_imported("first", dev_key(0)), FAST_KDF
     )
     (before / "new.txt").write_text("other\n")
     return before
@@ -89,55 +90,56 @@ def prepared(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 @pytest.mark.parametrize("name", CASES)
 def test_command_reports_success_exactly_if_the_file_changed(
     name: str,
-    prepared: Path,
+    initial_files: Path,
     tmp_path: Path,
     offline: Shell,
     monkeypatch: pytest.MonkeyPatch,
     caplog: pytest.LogCaptureFixture,
 ) -> None:
+    """A first run records the command's disk operations. Then each fault is injected at each operation."""
     case = CASES[name]
     if "terminal" in name:  # a terminal shows the phrase first, except on dev networks
         monkeypatch.setattr(offline, "_options", ("--network", "test", *offline._options[2:]))
         monkeypatch.setattr("sys.stdin", SimpleNamespace(isatty=lambda: True))
         monkeypatch.setattr(create, "_confirm_phrase_backup", lambda _mnemonic: None)
 
-    def attempt(disk: Disk) -> Result:
+    def run_on(disk: Disk) -> Result:
         disk.install(monkeypatch)
         caplog.clear()
-        return offline(*case.words)
+        return offline(*case.args)
 
-    def begin() -> None:
+    def reset_files() -> None:
         for each in (tmp_path / "cold", tmp_path / "copy.json"):
             shutil.rmtree(each) if each.is_dir() else each.unlink(missing_ok=True)
-        shutil.copytree(prepared, tmp_path, dirs_exist_ok=True)
+        shutil.copytree(initial_files, tmp_path, dirs_exist_ok=True)
 
-    begin()
+    reset_files()
     file = tmp_path / case.file
     disk = Disk()
-    assert attempt(disk).code == 0
+    assert run_on(disk).code == 0
     steps = disk.steps
     assert steps[-5:] == ["create", "write", "sync the file", "rename", "sync the directory"]
-    for at, step in enumerate(steps):
+    for index, step in enumerate(steps):
         for fault in FAULTS:
-            begin()
+            reset_files()
             before = file.read_bytes() if file.exists() else None
-            result = attempt(Disk(at, fault))
+            result = run_on(Disk(index, fault))
             after = file.read_bytes() if file.exists() else None
-            about = f"{step}, {fault!r}: {result}"
-            assert (result.code == 0) == (after != before), about
-            assert not list(tmp_path.rglob("*.part")), about
+            context = f"{step}, {fault!r}: {result}"
+            assert (result.code == 0) == (after != before), context
+            assert not list(tmp_path.rglob("*.part")), context
             if result.code == 0:
-                assert case.is_made(file, result), about
-                assert ("may not survive a power cut" in caplog.text) == (fault in (errno.EIO, errno.ENOSPC)), about
+                assert case.has_change(file, result), context
+                assert ("may not survive a power cut" in caplog.text) == (fault in (errno.EIO, errno.ENOSPC)), context
             elif fault == signal.SIGINT:
-                assert result.err.strip() == f"{case.failed}interrupted", about
+                assert result.err.strip() == f"{case.error_prefix}interrupted", context
             else:
-                assert result.err.startswith(case.failed), about
-                assert re.search(f"{os.strerror(fault)}(; nothing was changed)?: .*try ", result.err), about
-                assert str(file.with_suffix("")) in result.err or file.name in result.err, about
+                assert result.err.startswith(case.error_prefix), context
+                assert re.search(f"{os.strerror(fault)}(; nothing was changed)?: .*try ", result.err), context
+                assert str(file.with_suffix("")) in result.err or file.name in result.err, context
             if result.code:
-                assert attempt(Disk()).code == 0, about
-                assert file.read_bytes() != before, about
+                assert run_on(Disk()).code == 0, context
+                assert file.read_bytes() != before, context
 
 
 def test_create_reports_a_full_disk_and_an_unwritable_output(tmp_path: Path) -> None:

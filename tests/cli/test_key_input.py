@@ -31,7 +31,7 @@ from tests.cli.terminal import Terminal
 from tests.support.examples import examples
 
 SPEC = packaged_spec("dev")
-CHEAP = ("--kdf", "interactive")
+FAST_KDF = ("--kdf", "interactive")
 
 
 def phrase_with_valid_prefix() -> list[str]:
@@ -50,11 +50,11 @@ WORDS = phrase_with_valid_prefix()
 ADDRESS = encode_address(SPEC.hrp, account_key(seed_of(" ".join(WORDS)), 0).public_key)
 
 
-def numbered(draw: st.DrawFn, words: list[str]) -> str:
+def numbered_columns(draw: st.DrawFn, words: list[str]) -> str:
     """Returns numbered words in one or more columns, each of which reads from top to bottom."""
     columns = draw(st.sampled_from([1, 2, 3]))
-    sign = draw(st.sampled_from([" ", ". ", ") ", ": ", "\t"]))
-    cells = [f"{number:2}{sign}{word}" for number, word in enumerate(words, 1)]
+    separator = draw(st.sampled_from([" ", ". ", ") ", ": ", "\t"]))
+    cells = [f"{number:2}{separator}{word}" for number, word in enumerate(words, 1)]
     rows = len(cells) // columns
     return "\n".join("   ".join(cells[row::rows]) for row in range(rows))
 
@@ -66,7 +66,7 @@ def layouts(draw: st.DrawFn, words: list[str]) -> str:
     spelled = [draw(st.sampled_from([str, str.upper, str.title]))(word) for word in spelled]
     kind = draw(st.sampled_from(["rows", "numbered", "across", "numbered rows", "printed", "json"]))
     if kind == "numbered":
-        text = numbered(draw, spelled)
+        text = numbered_columns(draw, spelled)
     elif kind == "across":
         text = "  ".join(f"{number}.{word}" for number, word in enumerate(spelled, 1))
     elif kind == "numbered rows":
@@ -173,7 +173,7 @@ def test_private_key_is_read_correctly_in_every_layout(seed: bytes, group: int, 
 
 def restore(tmp_path: Path, text: str, *more: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-m", "pychain", "wallet", "restore", *CHEAP, *more],
+        [sys.executable, "-m", "pychain", "wallet", "restore", *FAST_KDF, *more],
         env={**os.environ, "PYCHAIN_NETWORK": "dev", "PYCHAIN_DATADIR": str(tmp_path / "node")},
         input=text,
         capture_output=True,
@@ -195,22 +195,22 @@ def test_restore_reads_a_multiline_phrase_from_standard_input(tmp_path: Path) ->
 
 def test_restore_accepts_rows_pasted_or_typed_in_turn(tmp_path: Path) -> None:
     (tmp_path / "password").write_text("secret")
-    words = ("wallet", "restore", *CHEAP, "--network", "dev", "--password-file", str(tmp_path / "password"))
-    with Terminal(*words, "pasted", "--datadir", str(tmp_path / "node")) as terminal:
+    args = ("wallet", "restore", *FAST_KDF, "--network", "dev", "--password-file", str(tmp_path / "password"))
+    with Terminal(*args, "pasted", "--datadir", str(tmp_path / "node")) as terminal:
         terminal.wait_for("Recovery phrase: ")
         terminal.press(f"{' '.join(WORDS[:12])}\n{' '.join(WORDS[12:])}")  # the last row has no newline yet
         terminal.wait_for(WORDS[-1])
         terminal.press("\n")
         assert terminal.end() == 0
     assert ADDRESS in terminal.seen
-    with Terminal(*words, "typed", "--datadir", str(tmp_path / "node")) as terminal:
+    with Terminal(*args, "typed", "--datadir", str(tmp_path / "node")) as terminal:
         for start, expected in ((0, "words, not 8. Try again."), (8, "Try again."), (16, ADDRESS)):
             terminal.wait_for("Recovery phrase: ")
             terminal.type(" ".join(WORDS[start : start + 8]))
             terminal.wait_for(expected)
 
 
-def save(tmp_path: Path, content: bytes) -> str:
+def write_secret_file(tmp_path: Path, content: bytes) -> str:
     path = tmp_path / "secret"
     path.write_bytes(content)
     return str(path)
@@ -218,19 +218,19 @@ def save(tmp_path: Path, content: bytes) -> str:
 
 @pytest.mark.parametrize("form", ["{}", "\ufeff{}\r\n", "\n{}\nanother line"])
 def test_passphrase_file_ignores_bom_and_line_ends(tmp_path: Path, form: str) -> None:
-    assert get_passphrase(save(tmp_path, form.format("Z\u00fcrich").encode())) == "Z\u00fcrich"
+    assert get_passphrase(write_secret_file(tmp_path, form.format("Z\u00fcrich").encode())) == "Z\u00fcrich"
 
 
 def test_trailing_space_in_a_passphrase_is_kept_with_a_warning(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert get_passphrase(save(tmp_path, b"Zurich \n")) == "Zurich "
+    assert get_passphrase(write_secret_file(tmp_path, b"Zurich \n")) == "Zurich "
     assert "has a blank" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("coding", ["latin-1", "utf-16"])
 def test_encoding_error_does_not_show_the_secret(tmp_path: Path, coding: str) -> None:
-    file = save(tmp_path, "geheim f\u00fcr Z\u00fcrich".encode(coding))
+    file = write_secret_file(tmp_path, "geheim f\u00fcr Z\u00fcrich".encode(coding))
     for read in (
         get_passphrase,
         lambda path: validate_secret(read_line(path, "password"), "password"),
@@ -244,24 +244,29 @@ def test_encoding_error_does_not_show_the_secret(tmp_path: Path, coding: str) ->
 @settings(max_examples=5, phases=[Phase.reuse, Phase.generate])  # each takes most of a second
 @given(
     entropy=entropies,
-    phrase=st.sampled_from(["caf\u00e9 noir", "Z\u00fcrich", "\u5bc6\u7801"]),
-    before=st.sampled_from(["", "\ufeff", "\n"]),
-    after=st.sampled_from(["", "\n", "\r\n"]),
-    form=st.sampled_from(["NFC", "NFD"]),
+    passphrase=st.sampled_from(["caf\u00e9 noir", "Z\u00fcrich", "\u5bc6\u7801"]),
+    prefix=st.sampled_from(["", "\ufeff", "\n"]),
+    suffix=st.sampled_from(["", "\n", "\r\n"]),
+    normal_form=st.sampled_from(["NFC", "NFD"]),
     data=st.data(),
 )
 def test_restore_and_export_accept_secrets_however_they_were_saved(
-    entropy: bytes, phrase: str, before: str, after: str, form: str, data: st.DataObject
+    entropy: bytes, passphrase: str, prefix: str, suffix: str, normal_form: str, data: st.DataObject
 ) -> None:
     """The passphrase and the password are saved with different line ends, byte order marks and normal forms."""
     words = mnemonic_of(entropy)
-    saved = f"{before}{unicodedata.normalize(form, phrase)}{after}"
+    saved = f"{prefix}{unicodedata.normalize(normal_form, passphrase)}{suffix}"
     with TemporaryDirectory() as folder:
-        files = {"words": data.draw(layouts(words.split())), "plain": phrase, "saved": saved, "blanks": f"{saved} \n"}
+        files = {
+            "words": data.draw(layouts(words.split())),
+            "plain": passphrase,
+            "saved": saved,
+            "blanks": f"{saved} \n",
+        }
         for name, text in files.items():
             (Path(folder) / name).write_bytes(text.encode())
 
-        def run_on(*line: str) -> dict[str, str]:
+        def run_wallet(*line: str) -> dict[str, str]:
             with redirect_stdout(StringIO()) as out:
                 paths = [f"{folder}/{word}" if word in files else word for word in line]
                 assert run(["wallet", *paths, "--network", "dev", "--datadir", folder, "--json"]) == 0
@@ -270,7 +275,7 @@ def test_restore_and_export_accept_secrets_however_they_were_saved(
 
         restore = (
             "restore",
-            *CHEAP,
+            *FAST_KDF,
             "--mnemonic-file",
             "words",
             "--passphrase-file",
@@ -278,17 +283,17 @@ def test_restore_and_export_accept_secrets_however_they_were_saved(
             "--password-file",
             "plain",
         )
-        assert run_on(*restore)["address"] == encode_address(
-            SPEC.hrp, account_key(seed_of(words, phrase), 0).public_key
+        assert run_wallet(*restore)["address"] == encode_address(
+            SPEC.hrp, account_key(seed_of(words, passphrase), 0).public_key
         )
-        assert run_on("export", "--password-file", "blanks")["mnemonic"] == words
+        assert run_wallet("export", "--password-file", "blanks")["mnemonic"] == words
 
 
 def test_blank_password_is_refused(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
-    file = save(tmp_path, b"  \n")
-    for code, *words in ((2, "rpc-auth", "zoe"), (1, "wallet", "import", "x", "--dev-key", "1", "--network", "dev")):
+    file = write_secret_file(tmp_path, b"  \n")
+    for code, *args in ((2, "rpc-auth", "zoe"), (1, "wallet", "import", "x", "--dev-key", "1", "--network", "dev")):
         assert "is empty" in Shell(capsys, "--datadir", str(tmp_path)).fails(
-            int(code), *map(str, words), "--password-file", file
+            int(code), *map(str, args), "--password-file", file
         )
 
 
@@ -300,9 +305,9 @@ def test_password_saved_by_earlier_versions_still_opens_the_wallet(tmp_path: Pat
     from pychain.wallet.keystore.sealed import seal
 
     for content in (b"\xef\xbb\xbfpw\n", b"pw \n", b"caf\xe9\n", b"x" * 5000):
-        before = content.decode("utf-8", "surrogateescape").rstrip("\n")[:4096]
-        wallet = seal(OpenWallet().with_imported("x", dev_key(0)), before, COSTS["interactive"])
-        assert decrypt_wallet(wallet, save(tmp_path, content))[1] == before
+        old_password = content.decode("utf-8", "surrogateescape").rstrip("\n")[:4096]
+        wallet = seal(OpenWallet().with_imported("x", dev_key(0)), old_password, COSTS["interactive"])
+        assert decrypt_wallet(wallet, write_secret_file(tmp_path, content))[1] == old_password
 
 
 def test_restore_explains_how_to_derive_further_accounts(
@@ -310,7 +315,7 @@ def test_restore_explains_how_to_derive_further_accounts(
 ) -> None:
     monkeypatch.setenv("PYCHAIN_PASSWORD", "secret")
     shell = Shell(capsys, "--network", "dev", "--datadir", str(tmp_path / "node"))
-    words = ("wallet", "restore", *CHEAP, "--mnemonic-file", save(tmp_path, " ".join(WORDS).encode()))
-    assert "`pychain wallet address --new LABEL --wallet default --network dev" in shell.ok(*words).out
-    assert shell.ok(*words, "json", "--json").json["address"] == ADDRESS
-    assert "more accounts" not in shell.ok(*words, "two", "--accounts", "2").out
+    args = ("wallet", "restore", *FAST_KDF, "--mnemonic-file", write_secret_file(tmp_path, " ".join(WORDS).encode()))
+    assert "`pychain wallet address --new LABEL --wallet default --network dev" in shell.ok(*args).out
+    assert shell.ok(*args, "json", "--json").json["address"] == ADDRESS
+    assert "more accounts" not in shell.ok(*args, "two", "--accounts", "2").out

@@ -40,12 +40,12 @@ def shell(capsys: pytest.CaptureFixture[str], admin: Daemon) -> Shell:
     return Shell(capsys, "--datadir", str(admin.datadir))
 
 
-def test_member_with_a_wrong_clock_is_named_and_knows_it(
+def test_wrong_clock_of_a_member_is_reported_on_both_nodes(
     shell: Shell, admin: Daemon, capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
     invitation = shell.ok("network", "invite", "anna", "ben", "--host", admin.p2p).out.split()[0]
-    annas = Shell(capsys, "--datadir", str(tmp_path / "anna"))
-    annas.ok("network", "join", invitation)
+    anna_shell = Shell(capsys, "--datadir", str(tmp_path / "anna"))
+    anna_shell.ok("network", "join", invitation)
     with Daemon(tmp_path / "anna").wait_ready() as anna:
         anna.until(lambda: anna.rpc("getconnectioncount") == 1)
         anna.rpc("dev_shiftclock", -7200)
@@ -59,9 +59,9 @@ def test_member_with_a_wrong_clock_is_named_and_knows_it(
         assert "never seen" in table
         assert "Another clock: anna." in table
 
-        assert "done" not in annas.ok("status").out
-        assert annas.ok("status", "--json").json["synced"] is False
-        assert "WRONG  peers' clocks" in annas("doctor").out
+        assert "done" not in anna_shell.ok("status").out
+        assert anna_shell.ok("status", "--json").json["synced"] is False
+        assert "WRONG  peers' clocks" in anna_shell("doctor").out
         assert shell.ok("faucet", PAYEE).err == ""
     admin.until(lambda: admin.rpc("getconnectioncount") == 0)
     assert "last seen" in shell.ok("network", "members").out
@@ -89,7 +89,8 @@ def test_sending_warns_if_the_only_peer_has_stopped_answering(
         admin.until(lambda: "pingwait" not in admin.rpc("getpeerinfo")[0])
 
 
-def test_pasted_mail_leaves_nothing_for_the_shell(shell: Shell, admin: Daemon, tmp_path: Path) -> None:
+def test_join_consumes_a_whole_pasted_email(shell: Shell, admin: Daemon, tmp_path: Path) -> None:
+    """The shell would execute any pasted text that the command leaves unread."""
     invitation = shell.ok("network", "invite", "carl", "--host", admin.p2p).out
     keyboard, terminal = os.openpty()
     try:
@@ -105,7 +106,7 @@ def test_pasted_mail_leaves_nothing_for_the_shell(shell: Shell, admin: Daemon, t
         os.close(terminal)
 
 
-def test_file_of_another_user_is_answered_with_chown(admin: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_error_for_a_file_of_another_user_suggests_chown(admin: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
     """The other user is simulated, because only root could create the file, and root may read any."""
 
     def refuse(path: Path, max_bytes: int) -> bytes:

@@ -20,8 +20,8 @@ from tests.cli.run import Shell
 
 KEY = bytes(range(32))
 ADDRESS = encode_address("dpyc", KEY)
-WIDE = "".join(chr(ord(each) + 0xFEE0) for each in ADDRESS)
-DEV = (get_data("pychain.chain", "networks/dev.toml") or b"").decode()
+FULL_WIDTH_ADDRESS = "".join(chr(ord(each) + 0xFEE0) for each in ADDRESS)
+DEV_SPEC = (get_data("pychain.chain", "networks/dev.toml") or b"").decode()
 
 
 @pytest.fixture
@@ -31,24 +31,24 @@ def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytes
 
 
 def test_pasted_address_in_full_width_letters_is_read() -> None:
-    assert decode_address("dpyc", clean_pasted(WIDE)) == KEY
+    assert decode_address("dpyc", clean_pasted(FULL_WIDTH_ADDRESS)) == KEY
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "message"),
     [
-        (WIDE, "position 1 it has the character U+FF44 (fullwidth latin small letter d)"),
+        (FULL_WIDTH_ADDRESS, "position 1 it has the character U+FF44 (fullwidth latin small letter d)"),
         (ADDRESS.replace("p", "\u0440", 1), "position 2 it has the character U+0440 (cyrillic small letter er)"),
         (ADDRESS + "\u200b", "U+200B (zero width space)"),
     ],
 )
-def test_address_error_names_a_foreign_character(text: str, says: str) -> None:
-    with pytest.raises(DecodeError, match=re.escape(says)):
+def test_address_error_names_a_foreign_character(text: str, message: str) -> None:
+    with pytest.raises(DecodeError, match=re.escape(message)):
         decode_address("dpyc", text)
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "message"),
     [
         ("a =\u00a01", "U+00A0 (no-break space)"),
         ("a = \u201cb\u201d", "U+201C (left double quotation mark)"),
@@ -63,8 +63,8 @@ def test_address_error_names_a_foreign_character(text: str, says: str) -> None:
     ],
     ids=range(10),
 )
-def test_toml_error_names_its_cause(text: str, says: str) -> None:
-    with pytest.raises(DecodeError, match=re.escape(says)):
+def test_toml_error_names_its_cause(text: str, message: str) -> None:
+    with pytest.raises(DecodeError, match=re.escape(message)):
         parse_toml(text)
 
 
@@ -74,8 +74,8 @@ def test_dots_in_strings_and_comments_are_not_key_parts() -> None:
     assert parse_toml(text) == tomllib.loads(text)
 
 
-def test_wrong_bits_of_an_upgrade_are_not_blamed_on_genesis() -> None:
-    text = re.sub(r"(?m)^\[upgrades\].*$", "", DEV).replace("shared_accounts", "# ")
+def test_error_for_invalid_upgrade_bits_names_the_upgrade() -> None:
+    text = re.sub(r"(?m)^\[upgrades\].*$", "", DEV_SPEC).replace("shared_accounts", "# ")
     with pytest.raises(ConfigError, match=r"^chain spec 'dev': upgrades.retarget.bits 0x2100ffff allow a target"):
         Rulebook(parse_spec(text + "\n[upgrades.retarget]\nheight = 9\nrule = 'fixed'\nbits = 0x2100ffff\n"))
 

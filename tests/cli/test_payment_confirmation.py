@@ -6,17 +6,17 @@ import pytest
 
 from pychain.chain.address import encode_address
 from pychain.wallet.keys import PrivateKey, dev_key
-from tests.cli.payer import PASSWORD, PAYEE, SPEC, funded, mine
+from tests.cli.payer import PASSWORD, PAYEE, SPEC, create_funded_wallet, mine
 from tests.cli.run import Shell
 from tests.cli.terminal import Terminal
 from tests.daemon.process import Daemon
 
 
 def test_send_asks_for_confirmation_on_a_terminal(online: Shell, node: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
-    own = funded(online, node, "asked")
+    own = create_funded_wallet(online, node, "asked")
     monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
-    words = ("wallet", "send", "--wallet", "asked", "--network", "dev", "--datadir", str(node.datadir))
-    pay = (*words, PAYEE, "2.5", "--fee", "0.01", "--memo", "rent")
+    args = ("wallet", "send", "--wallet", "asked", "--network", "dev", "--datadir", str(node.datadir))
+    pay = (*args, PAYEE, "2.5", "--fee", "0.01", "--memo", "rent")
     with Terminal(*pay) as terminal:
         shown = terminal.wait_for("Send this payment? [Y/n]")
         for line in (PAYEE, "2.5 coins", "0.01 coins", "2.51 coins", "rent", "7.49 coins"):
@@ -24,7 +24,7 @@ def test_send_asks_for_confirmation_on_a_terminal(online: Shell, node: Daemon, m
         terminal.type("n")
         assert terminal.end() == 1
     assert "nothing was sent" in terminal.seen
-    with Terminal(*words, own, "1") as terminal:
+    with Terminal(*args, own, "1") as terminal:
         assert "pays the account itself" in terminal.wait_for("Send this payment? [y/N]")
         terminal.type("")
         assert terminal.end() == 1, "with a warning, Enter means no"
@@ -41,20 +41,21 @@ def test_send_asks_for_confirmation_on_a_terminal(online: Shell, node: Daemon, m
 
 
 def test_fee_above_the_limit_needs_max_fee(online: Shell, node: Daemon) -> None:
-    funded(online, node, "thrifty")
+    create_funded_wallet(online, node, "thrifty")
     pay = ("wallet", "send", PAYEE, "--wallet", "thrifty")
-    line = "a fee of 0.11 coins is above the limit of 0.1; --max-fee 0.11 allows it"
-    assert line in online.fails(1, *pay, "1", "--fee", "0.11")
+    message = "a fee of 0.11 coins is above the limit of 0.1; --max-fee 0.11 allows it"
+    assert message in online.fails(1, *pay, "1", "--fee", "0.11")
     offline = ("--offline", "--sequence", "0", "--output", "-")
-    assert line in online.fails(1, *pay, "1", "--fee", "0.11", *offline)
+    assert message in online.fails(1, *pay, "1", "--fee", "0.11", *offline)
+    # The limit grows with the amount, so a larger payment may have a larger fee.
     online.ok(*pay, "2", "--fee", "0.2")
     online.ok(*pay, "1", "--fee", "0.11", "--max-fee", "0.11")
-    assert "above the limit of 0;" in online.fails(1, *pay, "1", "--max-fee", "0"), "also an estimated one"
+    assert "above the limit of 0;" in online.fails(1, *pay, "1", "--max-fee", "0"), "an estimated fee has the limit too"
     mine(node)
 
 
 def test_send_all_pays_the_balance_minus_the_fee(online: Shell, node: Daemon) -> None:
-    own = funded(online, node, "leaving")
+    own = create_funded_wallet(online, node, "leaving")
     sent = online.ok("wallet", "send", PAYEE, "all", "--wallet", "leaving", "--json").json
     assert sent["amount"] + sent["fee"] == 10 * 10**8
     assert node.rpc("getaccount", own)["available"] == 0
@@ -63,14 +64,14 @@ def test_send_all_pays_the_balance_minus_the_fee(online: Shell, node: Daemon) ->
 
 
 def test_zero_amount_is_sent_with_a_warning(online: Shell, node: Daemon) -> None:
-    funded(online, node, "odd")
+    create_funded_wallet(online, node, "odd")
     result = online("wallet", "send", PAYEE, "0", "--wallet", "odd")
     assert (result.code, result.err) == (0, "warning: the amount is zero, so only the fee is spent\n")
     mine(node)
 
 
 def test_recipient_sees_a_payment_before_it_is_mined(online: Shell, node: Daemon) -> None:
-    funded(online, node, "sender")
+    create_funded_wallet(online, node, "sender")
     theirs = online.ok("wallet", "create", "receiver", "--kdf", "interactive", "--json").json["address"]
     txid = online.ok("wallet", "send", theirs, "3", "--wallet", "sender", "--memo", "soon").out.strip()
     [balance] = online.ok("wallet", "balance", "--wallet", "receiver", "--json").json
@@ -79,7 +80,7 @@ def test_recipient_sees_a_payment_before_it_is_mined(online: Shell, node: Daemon
     assert (entry["txid"], entry["direction"], entry["confirmations"]) == (txid, "in", 0)
     heading, row = online.ok("wallet", "history", "--wallet", "receiver").out.splitlines()
     assert "pending" in row
-    assert txid in row, "whole in a pipe"
+    assert txid in row, "a txid must not be shortened in a pipe"
     assert heading == heading.rstrip()
     mine(node)
 
@@ -88,16 +89,16 @@ def test_recipient_sees_a_payment_before_it_is_mined(online: Shell, node: Daemon
 
 
 def test_contacts_and_own_accounts_are_paid_by_name(online: Shell, node: Daemon) -> None:
-    funded(online, node, "rich")
+    create_funded_wallet(online, node, "rich")
     friend = encode_address(SPEC.hrp, PrivateKey(b"f" * 32).public_key)
     online.ok("wallet", "contacts", "add", "friend", f" {friend} ")
     assert online.ok("wallet", "contacts", "list", "--json").json == [{"name": "friend", "address": friend}]
     assert friend in online.ok("wallet", "contacts", "list").out
     assert online.ok("wallet", "send", "friend", "1", "--wallet", "rich", "--json").json["to"] == friend
     online.ok("wallet", "contacts", "add", "landlady", friend)
-    words = ("wallet", "send", "landlady", "1", "--wallet", "rich", "--network", "dev")
-    with Terminal(*words, "--datadir", str(node.datadir)) as terminal:
-        assert "(landlady)" in terminal.wait_for("[Y/n]"), "the name that was typed, of two"
+    args = ("wallet", "send", "landlady", "1", "--wallet", "rich", "--network", "dev")
+    with Terminal(*args, "--datadir", str(node.datadir)) as terminal:
+        assert "(landlady)" in terminal.wait_for("[Y/n]"), "the prompt must show the name that was typed"
         terminal.type("n")
     rent = online.ok("wallet", "address", "--wallet", "rich", "--new", "rent").out.strip()
     assert online.ok("wallet", "send", "rent", "1", "--wallet", "rich", "--json").json["to"] == rent
@@ -113,7 +114,7 @@ def test_contacts_and_own_accounts_are_paid_by_name(online: Shell, node: Daemon)
 
 
 @pytest.mark.parametrize(
-    ("words", "code", "line"),
+    ("args", "code", "message"),
     [
         (["add", "tpyc1friend", PAYEE], 1, "looks like an address"),
         (["add", PAYEE, PAYEE], 1, "looks like an address"),
@@ -126,9 +127,9 @@ def test_contacts_and_own_accounts_are_paid_by_name(online: Shell, node: Daemon)
         (["remove", "nobody"], 1, "there is no contact 'nobody'"),
     ],
 )
-def test_misleading_or_invalid_contact_is_refused(offline: Shell, words: list[str], code: int, line: str) -> None:
+def test_misleading_or_invalid_contact_is_refused(offline: Shell, args: list[str], code: int, message: str) -> None:
     offline.ok("wallet", "watch", "main", PAYEE, "--wallet", "watched")
     offline.ok("wallet", "contacts", "add", "taken", PAYEE)
-    result = offline("wallet", "contacts", *words)
+    result = offline("wallet", "contacts", *args)
     assert result.code == code
-    assert line in result.err
+    assert message in result.err

@@ -27,7 +27,7 @@ from tests.stamps.forged import FILE, NETWORK, StampedChain, build
 
 SPEC = packaged_spec("dev")
 KEY = dev_key(1).public_key
-NAMES = {
+EXPECTED_TEXT = {
     "pychain.toml": "threads=3",
     "chain.toml": "name='dev'",
     "faults.toml": "stop=True",
@@ -77,10 +77,10 @@ def readers(
     (tmp_path / "file.proof").write_bytes(encode_proof(chain.single))
     Keystore(tmp_path).create("backup", "", OpenWallet().with_watched("rent", KEY))
 
-    def table(name: str) -> object:
+    def load_csv(name: str) -> object:
         return vars(load_plugins([name], *REGISTRIES)[0].value)
 
-    def restored() -> object:
+    def restore_backup() -> object:
         (tmp_path / "cold" / "wallets" / "rent.json").unlink(missing_ok=True)
         return shell("wallet", "restore", "backup.json", "rent", "--network", "dev")
 
@@ -88,12 +88,12 @@ def readers(
         "pychain.toml": lambda: load_settings({}, {}, Path("pychain.toml")).options,
         "chain.toml": lambda: load_spec("chain.toml"),
         "faults.toml": lambda: read_schedule(Path("faults.toml")),
-        "links.csv": lambda: table("links.csv"),
-        "hashes.csv": lambda: table("hashes.csv"),
+        "links.csv": lambda: load_csv("links.csv"),
+        "hashes.csv": lambda: load_csv("hashes.csv"),
         "contacts.json": Contacts(tmp_path).load,
         "transfer.json": lambda: shell("wallet", "broadcast", "transfer.json", "--network", "dev"),
         "file.proof": lambda: shell("verify", "file", "--offline", "--network", "stamps.toml"),
-        "backup.json": restored,
+        "backup.json": restore_backup,
     }
 
 
@@ -105,16 +105,16 @@ def test_csv_with_decimal_commas_is_read(text: str, tmp_path: Path) -> None:
     assert own.steps == theirs.steps
 
 
-@pytest.mark.parametrize("name", [*NAMES])
+@pytest.mark.parametrize("name", [*EXPECTED_TEXT])
 def test_saved_variant_is_read_the_same_or_refused_clearly(name: str, readers: dict[str, Callable[[], object]]) -> None:
     path, read = Path(name), readers[name]
     plain, expected = path.read_bytes(), read()
-    assert NAMES[name] in str(expected)
-    for variant, saved in HARMLESS_VARIANTS.items():
-        path.write_bytes(saved(plain))
+    assert EXPECTED_TEXT[name] in str(expected)
+    for variant, convert in HARMLESS_VARIANTS.items():
+        path.write_bytes(convert(plain))
         assert read() == expected, variant
-    for variant, (saved, line) in REFUSED_VARIANTS.items():
-        path.write_bytes(saved(plain))
+    for variant, (convert, expected_error) in REFUSED_VARIANTS.items():
+        path.write_bytes(convert(plain))
         if variant == "a title" and name.endswith(".csv"):  # spreadsheets often have a title row
             assert read() == expected
             continue
@@ -123,4 +123,4 @@ def test_saved_variant_is_read_the_same_or_refused_clearly(name: str, readers: d
         except PychainError as error:
             message = str(error)
         assert name in message, variant
-        assert line in message, variant
+        assert expected_error in message, variant

@@ -1,4 +1,4 @@
-"""The commands pay exactly once: beside programs, with idempotency keys, and when an answer is lost."""
+"""Commands pay exactly once, even if a program uses the same account, a command is repeated or a response is lost."""
 
 from __future__ import annotations
 
@@ -56,16 +56,16 @@ def alice(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, n
 def run(alice: Member, capsys: pytest.CaptureFixture[str]) -> Iterator[Run]:
     """Runs any command with Alice's data directory."""
     with chdir(alice.folder):
-        yield lambda *words: Shell(capsys, *alice.options)(*map(str, words), "--json")
+        yield lambda *args: Shell(capsys, *alice.options)(*map(str, args), "--json")
 
 
-def on_submission(
+def intercept_call(
     monkeypatch: pytest.MonkeyPatch,
     before: Callable[[], object],
     after: Callable[[], object],
     name: str = "sendnewtransaction",
 ) -> None:
-    """Runs two functions around each call of the method `name` by a command."""
+    """Calls `before` and `after` around each request for the RPC method `name` that a command makes."""
     call = LooplessClient.call
 
     async def wrapped(self: LooplessClient, method: str, *params: Any, **options: Any) -> Any:
@@ -83,24 +83,25 @@ def on_submission(
 def test_send_never_replaces_the_payment_of_a_program(
     alice: Member, node: Daemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """A client program pays from the same account just before the command submits its payment."""
     alice.json("import", "shop", "--dev-key", 4)
     txids: list[str] = []
     with BlockingClient.connect(datadir=node.datadir) as program:
-        on_submission(monkeypatch, lambda: txids or txids.append(program.pay(dev_key(4), PAYEE, 5)), lambda: None)
+        intercept_call(monkeypatch, lambda: txids or txids.append(program.pay(dev_key(4), PAYEE, 5)), lambda: None)
         sent = alice.json("send", PAYEE, 1, "--account", "shop", "--fee", "0.001")
     assert (node.rpc("getrawmempool"), sent["sequence"]) == ([*txids, sent["txid"]], 1)
 
 
 @pytest.mark.parametrize("error", [UnreachableError("closed"), KeyboardInterrupt()])
-def test_lost_answer_names_the_payment(
+def test_error_after_a_lost_response_names_the_pending_payment(
     alice: Member, node: Daemon, monkeypatch: pytest.MonkeyPatch, error: BaseException
 ) -> None:
-    def lose_answer() -> None:
+    def lose_response() -> None:
         raise error
 
     with monkeypatch.context() as patch:
         patch.setattr(sending, "RETRY_S", 0)
-        on_submission(patch, lambda: None, lose_answer)
+        intercept_call(patch, lambda: None, lose_response)
         lost = alice("send", PAYEE, 1)
     [txid] = node.rpc("getrawmempool")
     assert (lost.code != 0, f"may have the payment {txid}" in lost.err) == (True, True)
@@ -109,7 +110,7 @@ def test_lost_answer_names_the_payment(
         assert alice.json("send", PAYEE, 1, "--idempotency-key", key)["txid"] == txid
 
 
-def test_repeated_send_of_all_shows_the_first_payment(alice: Member, node: Daemon) -> None:
+def test_send_all_repeated_with_its_idempotency_key_returns_the_first_payment(alice: Member, node: Daemon) -> None:
     first = alice.json("send", PAYEE, "all", "--idempotency-key", "close")
     mine(node)
     assert alice.json("send", PAYEE, "all", "--idempotency-key", "close") == first
@@ -123,7 +124,9 @@ def test_repeated_send_of_all_shows_the_first_payment(alice: Member, node: Daemo
     [("faucet", PAYEE, 1), ("stamp", "a.txt", "--no-wait"), ("app", "call", "board", "say", "text=hi")],
     ids=lambda command: command[0],
 )
-def test_repeated_command_sends_nothing(run: Run, node: Daemon, command: tuple[object, ...]) -> None:
+def test_command_repeated_with_its_idempotency_key_sends_nothing(
+    run: Run, node: Daemon, command: tuple[object, ...]
+) -> None:
     Path("a.txt").write_text("a")
     first = run(*command, "--idempotency-key", command[0])
     mine(node)
@@ -133,22 +136,21 @@ def test_repeated_command_sends_nothing(run: Run, node: Daemon, command: tuple[o
 
 
 def test_send_with_a_key_never_gets_the_txid_of_a_dropped_payment(alice: Member, node: Daemon) -> None:
+    """The second payment would equal the first, so its fee is one unit higher to change the txid."""
     first = alice.json("send", PAYEE, 1, "--idempotency-key", "order-17")
     node.rpc("droptransaction", first["txid"])
     second = alice.json("send", PAYEE, 1, "--idempotency-key", "order-18")
     assert (node.rpc("getrawmempool").count(first["txid"]), second["fee"]) == (0, first["fee"] + 1)
 
 
-def test_development_faucet_pays_once_after_a_lost_answer(
-    run: Run, node: Daemon, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_dev_faucet_pays_once_after_a_lost_response(run: Run, node: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
     faults = [UnreachableError("closed")]
 
-    def lose_first_answer() -> None:
+    def lose_first_response() -> None:
         if faults:
             raise faults.pop()
 
-    on_submission(monkeypatch, lambda: None, lose_first_answer, "dev_fund")
+    intercept_call(monkeypatch, lambda: None, lose_first_response, "dev_fund")
     mine(node)
     before = node.rpc("getaccount", PAYEE)["balance"]
     assert (run("faucet", PAYEE, 1).code, faults) == (0, [])
@@ -174,7 +176,7 @@ def test_multisig_account_calls_an_application(alice: Member, run: Run, node: Da
     assert bytes.fromhex(drafted["memo"]).startswith(b"app:board.say")
 
 
-def test_corrected_payment_takes_the_plain_file_name(alice: Member) -> None:
+def test_corrected_offline_payment_gets_the_default_file_name_and_keeps_older_files(alice: Member) -> None:
     for amount in (1, 2, 3):
         alice.json("send", PAYEE, amount, *OFFLINE)
     alice.json("import", "other", "--dev-key", 5)
@@ -191,6 +193,7 @@ def test_corrected_payment_takes_the_plain_file_name(alice: Member) -> None:
 
 
 def test_commands_wait_once_for_each_outage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """All commands share one wait of 10 s for each outage. "first" and "second" identify two outages."""
     file = tmp_path / sending.OUTAGE_FILE
     monkeypatch.setattr(sending.time, "time", lambda: 1_000.0)
     assert sending._grant_wait_s(file, "first") == 10

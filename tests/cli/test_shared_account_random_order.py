@@ -20,7 +20,7 @@ from tests.daemon.process import Daemon
 
 STEPS = 130
 COINS = 1_000
-PAYMENT = ("sender", "sequence", "recipient", "amount", "fee")
+PAYMENT_FIELDS = ("sender", "sequence", "recipient", "amount", "fee")
 
 
 class Team:
@@ -28,10 +28,10 @@ class Team:
 
     def __init__(self, members: list[Member], node: Daemon, seed: int) -> None:
         self.members, self.node, self.random = members, node, Random(seed)
-        self.needed = 1 + seed % 3
+        self.threshold = 1 + seed % 3
         self.address = ""
-        self.seen: dict[Member, set[str]] = {}
-        """The confirmations that each member who has the account has been shown."""
+        self.confirmations: dict[Member, set[str]] = {}
+        """For each member who has added the account, the addresses whose confirmations that member has received."""
         self.payees: list[str] = []
         self.sent: dict[str, dict[str, Any]] = {}
         """The payments that were reported as sent and not as replaced, by txid."""
@@ -42,17 +42,18 @@ class Team:
         return {name: document for name, document in found.items() if document["format"] == f"pychain-{kind}"}
 
     def signatures(self) -> set[tuple[Any, ...]]:
-        """Every confirmation and signature, with the member who holds it and what it is for."""
+        """Returns every confirmation and signature, with the member who holds it and what it signs."""
         held: set[tuple[Any, ...]] = set()
         for member in self.members:
             for name, document in self.documents(member, "shared-account").items():
                 held |= {(member, name, key) for key, signature in document["members"].items() if signature}
             # A corrected payment renames the older file, so the name of a transfer's file may change.
             for document in self.documents(member, "transfer").values():
-                held |= {(member, key, *map(document.get, PAYMENT)) for key in document["signatures"]}
+                held |= {(member, key, *map(document.get, PAYMENT_FIELDS)) for key in document["signatures"]}
         return held
 
     def step(self) -> None:
+        """Lets a random member do a random action, and checks that no signature is lost. The numbers are weights."""
         actions = {self.create: 1, self.copy: 5, self.confirm: 2, self.draft: 2, self.sign: 5, self.broadcast: 4}
         [action] = self.random.choices([*actions, self.bump, self.mine], [*actions.values(), 1, 0.5])
         before = self.signatures()
@@ -61,94 +62,95 @@ class Team:
 
     def create(self, member: Member) -> None:
         addresses = self.random.sample([each.address for each in self.members], 3)
-        self.joined(member, member.json("shared", "create", "pot", "--of", self.needed, *addresses), set())
+        self.check_account(member, member.json("shared", "create", "pot", "--of", self.threshold, *addresses), set())
 
     def confirm(self, member: Member) -> None:
         if files := self.documents(member, "shared-account"):
             name = self.random.choice([*files])
-            self.joined(member, member.json("shared", "add", name), self.confirmed(files[name]))
+            self.check_account(member, member.json("shared", "add", name), self.confirmed_by(files[name]))
 
-    def confirmed(self, document: dict[str, Any]) -> set[str]:
+    def confirmed_by(self, document: dict[str, Any]) -> set[str]:
         return {encode_address(SPEC.hrp, bytes.fromhex(key)) for key, signed in document["members"].items() if signed}
 
-    def joined(self, member: Member, result: dict[str, Any], shown: set[str]) -> None:
+    def check_account(self, member: Member, result: dict[str, Any], shown: set[str]) -> None:
+        """Checks that the member's account file has every confirmation so far. The first call funds the account."""
         if not self.address:
             self.address = result["address"]
             fund(self.node, self.address, COINS)
         assert result["address"] == self.address
-        self.seen[member] = self.seen.get(member, set()) | shown | {member.address}
-        assert self.confirmed(self.documents(member, "shared-account")[result["file"]]) >= self.seen[member]
-        self.seen[member] = self.confirmed(self.documents(member, "shared-account")[result["file"]])
-        assert member.json("shared", "show", "pot")["agreed"] == (len(self.seen[member]) == 3)
+        self.confirmations[member] = self.confirmations.get(member, set()) | shown | {member.address}
+        assert self.confirmed_by(self.documents(member, "shared-account")[result["file"]]) >= self.confirmations[member]
+        self.confirmations[member] = self.confirmed_by(self.documents(member, "shared-account")[result["file"]])
+        assert member.json("shared", "show", "pot")["agreed"] == (len(self.confirmations[member]) == 3)
 
     def copy(self, member: Member) -> None:
         sender = self.random.choice([each for each in self.members if each is not member])
-        for names in ([*self.documents(sender, "shared-account")], self.live(sender)):
+        for names in ([*self.documents(sender, "shared-account")], self.unmined_payments(sender)):
             if names:
-                member.receive(sender, self.pick(names), self.fresh())
+                member.receive(sender, self.pick(names), self.new_copy_name())
 
     def pick(self, names: list[str]) -> str:
         return names[0] if self.random.random() < 0.7 else self.random.choice(names)
 
-    def fresh(self) -> str:
+    def new_copy_name(self) -> str:
         self.copies += 1
         return f"copy-{self.copies:03}.json"
 
-    def live(self, member: Member) -> list[str]:
-        """The member's payments whose sequence is not mined yet, those with the most signatures first."""
+    def unmined_payments(self, member: Member) -> list[str]:
+        """Returns the member's payment files whose sequence is not mined yet, most signatures first."""
         mined = self.node.rpc("getaccount", self.address)["next_sequence"] if self.address else 0
         files = {name: each for name, each in self.documents(member, "transfer").items() if each["sequence"] >= mined}
         return sorted(files, key=lambda name: (-len(files[name]["signatures"]), -files[name]["sequence"]))
 
     def draft(self, member: Member) -> None:
-        if member in self.seen:
+        if member in self.confirmations:
             self.payees.append(encode_address(SPEC.hrp, PrivateKey(self.random.randbytes(32)).public_key))
             fee = f"0.000{self.random.randint(1, 9)}"
             offline = ["--offline"] * self.random.randint(0, 1)
             result = member("send", self.payees[-1], 1, "--account", "pot", "--fee", fee, *offline, "--json")
             assert result.code == 0, result.err
-            self.reported(result)
+            self.record_payment(result)
 
-    def some_copies(self, member: Member) -> tuple[list[str], set[str]]:
-        """Some of the member's copies of one payment, and the keys that have signed any of them."""
+    def pick_copies(self, member: Member) -> tuple[list[str], set[str]]:
+        """Returns some of the member's copies of one payment, and the keys that have signed any of them."""
         files = self.documents(member, "transfer")
         if not files:
             return [], set()
-        first = self.pick((self.random.random() < 0.9 and self.live(member)) or [*files])
-        same = [name for name in files if all(files[name][key] == files[first][key] for key in PAYMENT)]
+        first = self.pick((self.random.random() < 0.9 and self.unmined_payments(member)) or [*files])
+        same = [name for name in files if all(files[name][key] == files[first][key] for key in PAYMENT_FIELDS)]
         chosen = self.random.sample(same, self.random.choice([1, len(same)]))
         return chosen, {key for name in chosen for key in files[name]["signatures"]}
 
     def sign(self, member: Member) -> None:
-        files, signers = self.some_copies(member)
+        files, signers = self.pick_copies(member)
         if files:
             result = member("sign", *files, "--yes")
             assert result.code == 0 or re.search("signed already|all required signatures", result.err), result.err
             after = set(self.documents(member, "transfer")[files[0]]["signatures"])
             assert after >= signers
             own = self.node.rpc("validateaddress", member.address)["public_key"]
-            assert own in after or len(after) >= self.needed
+            assert own in after or len(after) >= self.threshold
 
     def broadcast(self, member: Member) -> None:
-        files, signers = self.some_copies(member)
+        files, signers = self.pick_copies(member)
         if files:
             result = member("broadcast", *files, "--json")
-            assert ("must sign" in result.err) == (len(signers) < self.needed), result.err
-            self.reported(result)
+            assert ("must sign" in result.err) == (len(signers) < self.threshold), result.err
+            self.record_payment(result)
 
     def bump(self, member: Member) -> None:
-        if member in self.seen and (pending := self.node.rpc("getaccountpending", self.address)):
+        if member in self.confirmations and (pending := self.node.rpc("getaccountpending", self.address)):
             txid = self.random.choice(pending)["txid"]
             result = member("bump", txid, "--json")
             assert result.code == 0, result.err
             if "replaces" in result.json:
                 del self.sent[txid]
-            self.reported(result)
+            self.record_payment(result)
 
     def mine(self, member: Member) -> None:
         mine(self.node)
 
-    def reported(self, result: Result) -> None:
+    def record_payment(self, result: Result) -> None:
         if result.code != 0 or "file" in result.json:
             return
         for txid in re.findall(r"warning: this replaces the pending payment (\w+)", result.err):
@@ -161,9 +163,9 @@ class Team:
         self.create(first)
         first.json("send", first.address, "all", "--account", "pot", "--offline", "--output", "last.json")
         copies = []
-        for other in self.members[1 : self.needed]:
+        for other in self.members[1 : self.threshold]:
             other.json("sign", other.receive(first, "last.json"), "--yes")
-            copies.append(first.receive(other, "last.json", self.fresh()))
+            copies.append(first.receive(other, "last.json", self.new_copy_name()))
         first.json("broadcast", "last.json", *copies)
         mine(self.node)
 
@@ -177,11 +179,11 @@ def test_random_member_actions_lose_no_signature_or_payment(
     for _ in range(STEPS):
         team.step()
     mine(node)
-    made = Counter(payment["to"] for payment in team.sent.values())
-    assert made or seed >= 3, "the default seeds send something"
-    assert set(made.values()) <= {1}
+    payment_counts = Counter(payment["to"] for payment in team.sent.values())
+    assert payment_counts or seed >= 3, "each default seed must send a payment"
+    assert set(payment_counts.values()) <= {1}
     assert {payee: node.rpc("getaccount", payee)["balance"] for payee in team.payees} == {
-        payee: made[payee] * 10**8 for payee in team.payees
+        payee: payment_counts[payee] * 10**8 for payee in team.payees
     }
     team.empty_the_account()
     assert node.rpc("getaccount", team.address)["balance"] == 0

@@ -18,13 +18,15 @@ from tests.cli.members import Member
 from tests.cli.payer import MINER, PASSWORD, PAYEE, fund, mine
 from tests.daemon.process import Daemon
 
-People = Callable[..., Member]
+MemberFactory = Callable[..., Member]
 OFFLINE = ("--offline", "--sequence", 0, "--fee", "0.0001")
 DEV_SPEC = files("pychain.chain").joinpath("networks/dev.toml").read_text()
 
 
 @pytest.fixture
-def person(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, node: Daemon, tmp_path: Path) -> People:
+def new_member(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, node: Daemon, tmp_path: Path
+) -> MemberFactory:
     monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
 
     def new(name: str, *, network: str = "dev", has_keys: bool = True) -> Member:
@@ -33,10 +35,10 @@ def person(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, 
     return new
 
 
-def shared(node: Daemon, owner: Member, needed: int, *others: Member, name: str = "pot") -> str:
-    """Makes a shared account with 10 coins, and returns its address."""
+def create_multisig(node: Daemon, owner: Member, threshold: int, *others: Member, name: str = "pot") -> str:
+    """Creates a multisig account with 10 coins, and returns its address."""
     members = [owner.address, *(other.address for other in others)]
-    address: str = owner.json("shared", "create", name, "--of", needed, *members)["address"]
+    address: str = owner.json("shared", "create", name, "--of", threshold, *members)["address"]
     fund(node, address, 10)
     return address
 
@@ -44,9 +46,9 @@ def shared(node: Daemon, owner: Member, needed: int, *others: Member, name: str 
 # --- the chain
 
 
-def test_chain_without_shared_accounts_refuses_payments_to_them(person: People, tmp_path: Path) -> None:
+def test_chain_without_shared_accounts_refuses_payments_to_them(new_member: MemberFactory, tmp_path: Path) -> None:
     (tmp_path / "office.toml").write_text(DEV_SPEC.replace("dev = true", ""))
-    alice, bob = person("alice"), person("bob", network=str(tmp_path / "office.toml"))
+    alice, bob = new_member("alice"), new_member("bob", network=str(tmp_path / "office.toml"))
     assert "shared_accounts = HEIGHT" in bob.refused("shared", "create", "pot", "main", MINER)
     assert len(bob.json("list")) == 1
     alice.json("shared", "create", "pot", "main", bob.address)
@@ -58,18 +60,19 @@ def test_chain_without_shared_accounts_refuses_payments_to_them(person: People, 
     assert "[upgrades]" in bob.refused("send", "pot", 1, *OFFLINE, "--wallet", "watching")
 
 
-def test_warning_names_the_activation_height_until_it_is_reached(person: People, tmp_path: Path) -> None:
+def test_warning_names_the_activation_height_until_it_is_reached(new_member: MemberFactory, tmp_path: Path) -> None:
     spec = tmp_path / "office.toml"
     spec.write_text(
         f"{DEV_SPEC}\n[upgrades]\nshared_accounts = 4\nmax_block_bytes = {{ height = 9, value = 500000 }}\n"
     )
-    alice = person("alice", network=str(spec))
+    alice = new_member("alice", network=str(spec))
     assert "before block 4" in alice("shared", "create", "pot", "main").err
     with Daemon(tmp_path / "node", network=str(spec)).wait_ready() as office:
         upgrades = {"shared_accounts": 4, "max_block_bytes": [{"height": 9, "value": 500_000}], "retarget": []}
         assert office.rpc("getchainspec")["upgrades"] == upgrades
         alice.connect(office)
         alice.json("import", "rich", "--dev-key", 0)
+        # Each round mines a block, so the fourth payment is the first that goes into block 4.
         for is_early in (True, True, True, False):
             paid = alice("send", "pot", 1, "--account", "rich")
             assert (paid.code, "before block 4" in paid.err) == (0, is_early)
@@ -78,20 +81,20 @@ def test_warning_names_the_activation_height_until_it_is_reached(person: People,
 
 
 @pytest.mark.parametrize(
-    ("lock", "warning"),
+    ("timelock", "warning"),
     [("2020-01-01", "already passed"), ("block 1", "already passed"), ("2105-01-01", "years ahead"),
      ("block 1800000000", "years ahead"), ("block 5000", "")],
 )  # fmt: skip
-def test_past_or_distant_timelock_gets_a_warning(person: People, lock: str, warning: str) -> None:
-    made = person("alice")("shared", "create", "pot", "--if", f"main or ({MINER} after {lock})", "--json")
-    assert (made.code, warning in made.err, bool(made.err)) == (0, True, bool(warning))
+def test_past_or_distant_timelock_gets_a_warning(new_member: MemberFactory, timelock: str, warning: str) -> None:
+    created = new_member("alice")("shared", "create", "pot", "--if", f"main or ({MINER} after {timelock})", "--json")
+    assert (created.code, warning in created.err, bool(created.err)) == (0, True, bool(warning))
 
 
 # --- options and names
 
 
-def test_conflicting_or_ineffective_options_are_reported(person: People, node: Daemon) -> None:
-    alice = person("alice")
+def test_conflicting_or_ineffective_options_are_reported(new_member: MemberFactory, node: Daemon) -> None:
+    alice = new_member("alice")
     assert "--of cannot be used with --if" in alice.refused("shared", "create", "pot", "--of", 2, "--if", "main")
     assert "--of 3 is more than the 2 members" in alice.refused("shared", "create", "pot", "--of", 3, "main", MINER)
     alice.json("backup", "copy.json")
@@ -106,40 +109,40 @@ def test_conflicting_or_ineffective_options_are_reported(person: People, node: D
     assert "does not match" in alice.refused(*pay)
 
 
-def test_private_key_is_refused_as_a_member(person: People) -> None:
-    alice = person("alice")
+def test_private_key_is_refused_as_a_member(new_member: MemberFactory) -> None:
+    alice = new_member("alice")
     alice.json("import", "old", "--dev-key", 3)
     refusal = alice.refused("shared", "create", "pot", "main", dev_key(3).seed.hex())
     assert "the private key of 'old'" in refusal
     assert dev_key(3).seed.hex() not in refusal
 
 
-def test_duplicate_shared_account_reports_its_existing_name(person: People) -> None:
-    alice = person("alice")
+def test_duplicate_shared_account_reports_its_existing_name(new_member: MemberFactory) -> None:
+    alice = new_member("alice")
     first = alice.json("shared", "create", "rent", "main", MINER)
     second = alice("shared", "create", "holiday", MINER, "main", "--json")
     assert (second.json["account"], second.json["address"], "'rent'" in second.err) == ("rent", first["address"], True)
 
 
 @pytest.mark.parametrize("name", ["../up", "R&D $(date)/ops", "-rf", "."])
-def test_account_name_cannot_inject_a_path_or_command(person: People, tmp_path: Path, name: str) -> None:
-    alice = person("alice")
+def test_account_name_cannot_inject_a_path_or_command(new_member: MemberFactory, tmp_path: Path, name: str) -> None:
+    alice = new_member("alice")
     alice.json("shared", "create", "pot", "main", MINER, "--output", "theirs.json")
-    bob = person("bob")
+    bob = new_member("bob")
     (bob.folder / "theirs.json").write_text(
         json.dumps(json.loads((alice.folder / "theirs.json").read_text()) | {"name": name})
     )
     bob.json("shared", "add", "theirs.json")
     drafted = bob("send", MINER, 1, f"--account={name}", *OFFLINE)
-    words = shlex.split(drafted.err.split("`")[-2])
-    assert (words[:3], len(words)) == (["pychain", "wallet", "sign"], 4)
+    args = shlex.split(drafted.err.split("`")[-2])
+    assert (args[:3], len(args)) == (["pychain", "wallet", "sign"], 4)
     assert sorted(tmp_path.glob("*.json")) == []
-    assert (bob.folder / words[3]).parent == bob.folder
-    assert alice.json("sign", bob.folder / words[3], "--yes")["signed by"] == "main"
+    assert (bob.folder / args[3]).parent == bob.folder
+    assert alice.json("sign", bob.folder / args[3], "--yes")["signed by"] == "main"
 
 
-def test_failed_create_changes_no_wallet(person: People) -> None:
-    alice = person("alice")
+def test_failed_create_changes_no_wallet(new_member: MemberFactory) -> None:
+    alice = new_member("alice")
     alice.refused("shared", "create", "pot", "main", MINER, "--output", "missing/pot.json")
     assert "no coins" in alice.refused("shared", "create", "pot", "main", MINER, "--publish")
     assert len(alice.json("list")) == 1
@@ -148,10 +151,10 @@ def test_failed_create_changes_no_wallet(person: People) -> None:
 # --- sequences
 
 
-def test_parallel_payments_of_a_shared_account_are_all_made(person: People, node: Daemon) -> None:
-    alice = person("alice")
-    shared(node, alice, 1, person("bob"))
-    words = [
+def test_parallel_payments_of_a_shared_account_are_all_made(new_member: MemberFactory, node: Daemon) -> None:
+    alice = new_member("alice")
+    create_multisig(node, alice, 1, new_member("bob"))
+    args = [
         sys.executable,
         "-m",
         "pychain",
@@ -165,7 +168,7 @@ def test_parallel_payments_of_a_shared_account_are_all_made(person: People, node
         "--json",
     ]
     runs = [
-        subprocess.Popen([*words, "--fee", f"0.000{fee}"], stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+        subprocess.Popen([*args, "--fee", f"0.000{fee}"], stdout=subprocess.PIPE, stderr=subprocess.PIPE)
         for fee in range(1, 5)
     ]
     outputs = [run.communicate(timeout=120) for run in runs]
@@ -173,8 +176,8 @@ def test_parallel_payments_of_a_shared_account_are_all_made(person: People, node
     assert sorted(json.loads(out)["sequence"] for out, _ in outputs) == [0, 1, 2, 3]
 
 
-def test_transfer_file_warns_when_it_would_replace_a_payment(person: People, node: Daemon) -> None:
-    alice = person("alice")
+def test_transfer_file_warns_when_it_would_replace_a_payment(new_member: MemberFactory, node: Daemon) -> None:
+    alice = new_member("alice")
     fund(node, alice.address, 10)
     for name, fee in (("low", "0.00001"), ("high", "0.001")):
         alice.json("send", MINER, 2, "--offline", "--fee", fee, "--output", name)
@@ -189,9 +192,9 @@ def test_transfer_file_warns_when_it_would_replace_a_payment(person: People, nod
 
 
 @pytest.mark.parametrize("account", ["main", "pot"])
-def test_bump_lowers_the_amount_only_of_a_send_all(person: People, node: Daemon, account: str) -> None:
-    alice = person("alice")
-    shared(node, alice, 1)
+def test_bump_lowers_the_amount_only_of_a_send_all(new_member: MemberFactory, node: Daemon, account: str) -> None:
+    alice = new_member("alice")
+    create_multisig(node, alice, 1)
     fund(node, alice.address, 10)
     txid = alice.json("send", PAYEE, "9.9999", "--fee", "0.0001", "--account", account)["txid"]
     assert "coins are needed" in alice.refused("bump", txid, "--fee", "0.001")
@@ -208,9 +211,14 @@ def test_bump_lowers_the_amount_only_of_a_send_all(person: People, node: Daemon,
 # --- copies and files
 
 
-def test_watch_only_wallet_drafts_and_merges_signed_copies(person: People, node: Daemon) -> None:
-    bob, carol, dave, clerk = person("bob"), person("carol"), person("dave"), person("clerk", has_keys=False)
-    shared(node, bob, 2, carol, dave)
+def test_watch_only_wallet_drafts_and_merges_signed_copies(new_member: MemberFactory, node: Daemon) -> None:
+    bob, carol, dave, clerk = (
+        new_member("bob"),
+        new_member("carol"),
+        new_member("dave"),
+        new_member("clerk", has_keys=False),
+    )
+    create_multisig(node, bob, 2, carol, dave)
     clerk.json("watch", "bob", bob.address)
     clerk.json("shared", "add", clerk.receive(bob, "pot.json"))
     assert clerk.json("send", PAYEE, 2, "--account", "pot")["signed by"] == "nobody"
@@ -221,26 +229,27 @@ def test_watch_only_wallet_drafts_and_merges_signed_copies(person: People, node:
     clerk.json("send", PAYEE, 3, "--account", "pot", "--output", "other")
     assert "different payments" in clerk.refused("broadcast", "b", "other")
     txid = clerk.json("broadcast", "b", "c", "d")["txid"]
+    # Any two of the files b, c and d give the same transfer.
     assert {clerk.json("broadcast", *pair)["txid"] for pair in ("bc", "cd", "bd")} == {txid}
     assert clerk.json("sign", "c", "--output", "b")["signed"] is True
 
 
-def test_collected_signatures_are_overwritten_only_after_broadcast(person: People, node: Daemon) -> None:
-    alice, bob = person("alice"), person("bob")
-    shared(node, alice, 2, bob)
+def test_collected_signatures_are_overwritten_only_after_broadcast(new_member: MemberFactory, node: Daemon) -> None:
+    alice, bob = new_member("alice"), new_member("bob")
+    create_multisig(node, alice, 2, bob)
     draft = ("send", PAYEE, "--account", "pot", "--fee", "0.001", "--output", "pay.json")
     alice.json(*draft, 1)
     alice.json(*draft, 2)
     bob.json("sign", alice.folder / "pay.json", "--yes")
     assert "signatures of members" in alice.refused(*draft, 3)
     assert "signatures of members" in alice.refused("shared", "show", "pot", "--output", "pay.json")
-    assert alice.json(*draft, 2)["signed"] is True, "the same payment again keeps them"
+    assert alice.json(*draft, 2)["signed"] is True, "drafting the same payment again must keep the signatures"
     alice.json("broadcast", "pay.json")
     assert alice.json(*draft, 3)["sequence"] == 1
 
 
-def test_output_never_overwrites_an_irreplaceable_file(person: People) -> None:
-    alice, bob = person("alice"), person("bob")
+def test_output_never_overwrites_an_irreplaceable_file(new_member: MemberFactory) -> None:
+    alice, bob = new_member("alice"), new_member("bob")
     alice.json("shared", "create", "pot", "main", bob.address)
     alice.json("shared", "create", "other", "main")
     bob.json("shared", "add", alice.folder / "pot.json")
@@ -259,8 +268,8 @@ def test_output_never_overwrites_an_irreplaceable_file(person: People) -> None:
     assert alice.json("send", MINER, 3, *OFFLINE, "--output", "transfer-0.json")["amount"] == 3 * 10**8
 
 
-def test_transfer_with_a_duplicate_json_key_is_not_signed(person: People) -> None:
-    alice = person("alice")
+def test_transfer_with_a_duplicate_json_key_is_not_signed(new_member: MemberFactory) -> None:
+    alice = new_member("alice")
     path = alice.folder / alice.json("send", MINER, 1, *OFFLINE)["file"]
     path.write_text(path.read_text().replace('"signature"', '"amount": 2000000000, "signature"'))
     assert "the key 'amount' appears twice" in alice.refused("sign", path, "--yes")

@@ -46,14 +46,14 @@ class RpcFailedError(Exception):
     """The API answered with an error object."""
 
 
-def _call(method: str, *params: Any) -> dict[str, Any]:
+def _request(method: str, *params: Any) -> dict[str, Any]:
     return {"jsonrpc": "2.0", "id": 1, "method": method, "params": params}
 
 
-def _result(answer: dict[str, Any]) -> Any:
-    if "error" in answer:
-        raise RpcFailedError(answer["error"]["message"])
-    return answer["result"]
+def _unwrap_result(response: dict[str, Any]) -> Any:
+    if "error" in response:
+        raise RpcFailedError(response["error"]["message"])
+    return response["result"]
 
 
 class DaemonApi:
@@ -78,11 +78,11 @@ class DaemonApi:
         return address
 
     def rpc(self, method: str, *params: Any) -> Any:
-        return _result(self._post(_call(method, *params)))
+        return _unwrap_result(self._post(_request(method, *params)))
 
     def batch(self, calls: Sequence[Sequence[Any]]) -> list[Any]:
         """Returns the results of a JSON-RPC batch. Each call is a method and its parameters."""
-        return [_result(answer) for answer in self._post([_call(*call) for call in calls])]
+        return [_unwrap_result(response) for response in self._post([_request(*call) for call in calls])]
 
     def _post(self, content: Any) -> Any:
         assert self.ready is not None

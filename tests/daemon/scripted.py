@@ -1,4 +1,4 @@
-"""Test doubles for the daemon's shell: a node that follows a script, and a listener that records inputs."""
+"""Test doubles for the daemon's I/O layer: a node that follows a script, and a listener that records inputs."""
 
 from __future__ import annotations
 
@@ -14,18 +14,20 @@ Kind = TypeVar("Kind", bound=Input)
 
 
 class ScriptedNode:
-    """A `StateMachine`: records its inputs, answers by `script`, and has the deadline `due_ns`."""
+    """A `StateMachine` that records its inputs, returns the effects that `script` gives, and has the deadline `due_ns`.
+    `max_depth` is above 1 if `handle` was re-entered.
+    """
 
     def __init__(self, script: Callable[[Input, Now], list[Effect]] = lambda event, now: []) -> None:
         self.script = script
         self.due_ns: int | None = None
         self.handled: list[tuple[Input, Now]] = []
         self.depth = 0
-        self.deepest = 0
+        self.max_depth = 0
 
     def handle(self, event: Input, now: Now) -> list[Effect]:
         self.depth += 1
-        self.deepest = max(self.deepest, self.depth)
+        self.max_depth = max(self.max_depth, self.depth)
         self.handled.append((event, now))
         effects = self.script(event, now)
         self.depth -= 1

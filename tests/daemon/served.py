@@ -1,4 +1,4 @@
-"""Routes on the daemon's HTTP server and event loop, on a thread of the test's process."""
+"""Serves routes with the daemon's HTTP server and event loop, on a thread of the test's process."""
 
 from __future__ import annotations
 

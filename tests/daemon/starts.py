@@ -25,7 +25,9 @@ PORTS = ("--listen", "127.0.0.1", "--p2p-port", "0", "--api-port", "0")
 
 
 def start(datadir: Path, disk: Disk, fault: int = 0) -> dict[str, Any]:
-    """Run a node until it serves, or until a signal ends it."""
+    """Runs a node until it is ready, or until a signal ends it. Returns its exit code, its standard error, whether it
+    had written its ready file, and the files that it left.
+    """
     served = []
     wait = Daemon.wait_for_stop
 
@@ -34,12 +36,12 @@ def start(datadir: Path, disk: Disk, fault: int = 0) -> dict[str, Any]:
         if fault == SIGINT:
             await asyncio.wait_for(wait(daemon), TIMEOUT_S)
 
-    with pytest.MonkeyPatch.context() as patch, redirect_stderr(StringIO()) as said:
+    with pytest.MonkeyPatch.context() as patch, redirect_stderr(StringIO()) as stderr:
         disk.install(patch)
         patch.setattr(Daemon, "wait_for_stop", wait_for_stop)
         code = run(["node", "--network", "dev", "--allow-slow", "--no-live", "--datadir", str(datadir), *PORTS])
-    left = [path.name for path in datadir.rglob("*")]
-    return {"code": code, "said": said.getvalue(), "served": served, "left": left}
+    files = [path.name for path in datadir.rglob("*")]
+    return {"code": code, "stderr": stderr.getvalue(), "served": served, "files": files}
 
 
 def main(directory: Path, *faults: int) -> None:
@@ -50,11 +52,11 @@ def main(directory: Path, *faults: int) -> None:
     for at in range(len(disk.steps)):
         for fault in faults:
             datadir = directory / f"{at}-{fault}"
-            broken = Disk(at, fault)
-            found = start(datadir, broken, fault)
-            found |= {"step": broken.steps[at], "fault": fault}
-            found["again"] = start(datadir, Disk()) if found["code"] else None
-            print(json.dumps(found))
+            failing_disk = Disk(at, fault)
+            report = start(datadir, failing_disk, fault)
+            report |= {"step": failing_disk.steps[at], "fault": fault}
+            report["restart"] = start(datadir, Disk()) if report["code"] else None
+            print(json.dumps(report))
             shutil.rmtree(datadir)
 
 

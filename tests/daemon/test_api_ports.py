@@ -14,23 +14,23 @@ from pychain.client import UnreachableError, endpoint_of
 from tests.api.visitor import Visitor
 from tests.daemon.process import TIMEOUT_S, Daemon
 
-ALONE = ["unshare", "--net", "--map-root-user"]
-OLD, NEW = "198.51.100.1", "198.51.100.2"
+IN_OWN_NAMESPACE = ["unshare", "--net", "--map-root-user"]
+OLD_IP, NEW_IP = "198.51.100.1", "198.51.100.2"
 
 
 def test_cookie_is_not_sent_to_an_address_that_this_machine_has_lost(tmp_path: Path) -> None:
     (tmp_path / ".cookie").write_text("__cookie__:secret")
-    (tmp_path / "ready.json").write_text(json.dumps({"api": f"http://{OLD}:4000"}))
-    with pytest.raises(UnreachableError, match=OLD):
+    (tmp_path / "ready.json").write_text(json.dumps({"api": f"http://{OLD_IP}:4000"}))
+    with pytest.raises(UnreachableError, match=OLD_IP):
         endpoint_of(tmp_path)
 
 
 @pytest.mark.wide
 @pytest.mark.needs("unshare", "ip")
 def test_node_stays_reachable_on_loopback_when_its_address_changes(tmp_path: Path) -> None:
-    if subprocess.run([*ALONE, "ip", "link", "add", "lan", "type", "veth"], check=False).returncode != 0:
+    if subprocess.run([*IN_OWN_NAMESPACE, "ip", "link", "add", "lan", "type", "veth"], check=False).returncode != 0:
         pytest.skip("no network namespace can be made here")
-    program = [*ALONE, sys.executable, "-m", __name__, str(tmp_path)]
+    program = [*IN_OWN_NAMESPACE, sys.executable, "-m", __name__, str(tmp_path)]
     root = Path(__file__).parents[2]
     done = subprocess.run(program, cwd=root, capture_output=True, text=True, check=False, timeout=2 * TIMEOUT_S)
     assert done.returncode == 0, done.stderr
@@ -41,38 +41,43 @@ def ip(*commands: str) -> None:
         subprocess.run(["ip", *command.split()], check=True)
 
 
-def change_address(root: Path) -> None:
-    """Runs in a network namespace of its own."""
+def check_address_change(root: Path) -> None:
+    """Changes the machine's address under a node that is bound to it and a node that is bound to 0.0.0.0. This function
+    runs in its own network namespace.
+    """
     ip(
         "link set lo up",
         "link add lan type veth peer name switch",
         "link set lan up",
         "link set switch up",
-        f"addr add {OLD}/24 dev lan",
+        f"addr add {OLD_IP}/24 dev lan",
     )
     with (
+        # This port is in use on loopback, so the first node must choose another port there.
         socket.create_server(("127.0.0.1", 4000)),
-        Daemon(root / "one", network="dev", api_host=OLD, api_port=4000, web=True).wait_ready() as one,
-        Daemon(root / "all", network="dev", api_host="0.0.0.0", api_port=5000, web=True).wait_ready() as everywhere,
+        Daemon(root / "one", network="dev", api_host=OLD_IP, api_port=4000, web=True).wait_ready() as specific,
+        Daemon(root / "all", network="dev", api_host="0.0.0.0", api_port=5000, web=True).wait_ready() as wildcard,
     ):
-        ready = one.ready or {}
-        assert (ready["api_remote"], ready["api_tls_remote"]) == (f"http://{OLD}:4000/", f"https://{OLD}:4001/")
+        ready = specific.ready or {}
+        assert (ready["api_remote"], ready["api_tls_remote"]) == (f"http://{OLD_IP}:4000/", f"https://{OLD_IP}:4001/")
         assert (ready["api"].rpartition(":")[0], ready["api_tls"]) == ("http://127.0.0.1", "https://127.0.0.1:4001")
-        assert Visitor(ready["api_tls_remote"], OLD).get("/web/login").status == 200
-        assert Visitor(ready["api_remote"], OLD).get("/web/login").status == 403
-        # A node of version 0.4 names its LAN address.
+        assert Visitor(ready["api_tls_remote"], OLD_IP).get("/web/login").status == 200
+        assert Visitor(ready["api_remote"], OLD_IP).get("/web/login").status == 403
+        # A node of version 0.4 writes its LAN address into the ready file, and a client must still accept it.
         (root / ".cookie").write_text("__cookie__:secret")
         (root / "ready.json").write_text(json.dumps({"api": ready["api_remote"]}))
-        assert endpoint_of(root).host == OLD
-        ip(f"addr del {OLD}/24 dev lan", f"addr add {NEW}/24 dev lan")
-        assert f"no longer has the address {OLD}" in one.rpc("getblockchaininfo")["warnings"]
-        one.until(lambda: (one.ready or {})["api_remote"] is None and "no longer has the address" in one.log)
-        everywhere.until(lambda: (everywhere.ready or {})["api_tls_remote"] == f"https://{NEW}:5001/")
-        ip(f"addr add {OLD}/24 dev lan")
-        one.until(lambda: one.ready == ready)
-        assert "address" not in one.rpc("getblockchaininfo")["warnings"]
-        assert (one.stop(), everywhere.stop()) == (0, 0)
+        assert endpoint_of(root).host == OLD_IP
+        ip(f"addr del {OLD_IP}/24 dev lan", f"addr add {NEW_IP}/24 dev lan")
+        assert f"no longer has the address {OLD_IP}" in specific.rpc("getblockchaininfo")["warnings"]
+        specific.until(
+            lambda: (specific.ready or {})["api_remote"] is None and "no longer has the address" in specific.log
+        )
+        wildcard.until(lambda: (wildcard.ready or {})["api_tls_remote"] == f"https://{NEW_IP}:5001/")
+        ip(f"addr add {OLD_IP}/24 dev lan")
+        specific.until(lambda: specific.ready == ready)
+        assert "address" not in specific.rpc("getblockchaininfo")["warnings"]
+        assert (specific.stop(), wildcard.stop()) == (0, 0)
 
 
 if __name__ == "__main__":
-    change_address(Path(sys.argv[1]))
+    check_address_change(Path(sys.argv[1]))

@@ -36,19 +36,19 @@ QUICK_MINER = encode_address(QUICK.hrp, bytes(range(32)))
 
 
 @pytest.fixture
-def quick(tmp_path: Path) -> str:
-    """The path of a network on which blocks cost nothing."""
+def quick_spec(tmp_path: Path) -> str:
+    """The path of a chain spec on which blocks need almost no work."""
     path = tmp_path / "quick.toml"
     path.write_text(QUICK.toml())
     return str(path)
 
 
-def addresses(ready_address: str) -> tuple[str, int]:
+def host_and_port(ready_address: str) -> tuple[str, int]:
     host, _, port = ready_address.rpartition(":")
     return host, int(port)
 
 
-def announced(node: Daemon) -> list[tuple[int, str]]:
+def logged_tips(node: Daemon) -> list[tuple[int, str]]:
     """Returns the height and hash of each tip in the complete log lines of the processes on this directory."""
     return [(int(height), tip) for height, tip in re.findall(r"new tip at height (\d+).*: ([0-9a-f]{64})\n", node.log)]
 
@@ -56,8 +56,8 @@ def announced(node: Daemon) -> list[tuple[int, str]]:
 # --- starting and stopping
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_node_writes_its_ready_file_and_stops_cleanly(tmp_path: Path, number: signal.Signals) -> None:
+@pytest.mark.parametrize("stop_signal", [signal.SIGTERM, signal.SIGINT])
+def test_node_writes_its_ready_file_and_stops_cleanly(tmp_path: Path, stop_signal: signal.Signals) -> None:
     with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
         ready = node.ready
         assert ready is not None
@@ -65,14 +65,14 @@ def test_node_writes_its_ready_file_and_stops_cleanly(tmp_path: Path, number: si
         assert ready["genesis"] == node.tip
         assert ready["node_id"].startswith("12D3KooW")
         assert (ready["stratum"], ready["libp2p"]) == (None, None)
-        host, port = addresses(ready["p2p"])
+        host, port = host_and_port(ready["p2p"])
         assert f"/ip4/{host}/tcp/{port}/p2p/{ready['node_id']}" in ready["multiaddrs"]
         cookie = node.datadir / ".cookie"
         assert cookie.read_text().startswith("__cookie__:")
         assert cookie.stat().st_mode & 0o777 == 0o600
-        with socket.create_connection(addresses(ready["p2p"])):
+        with socket.create_connection(host_and_port(ready["p2p"])):
             pass
-        assert node.stop(number) == 0
+        assert node.stop(stop_signal) == 0
         assert not (node.datadir / "ready.json").exists()
         assert not cookie.exists()
         assert "Traceback" not in node.log
@@ -85,6 +85,7 @@ def test_api_can_stop_a_node(tmp_path: Path) -> None:
 
 
 def test_second_signal_kills_a_hanging_node(tmp_path: Path) -> None:
+    """The prelude makes the node ignore the request to stop."""
     prelude = """
 from pychain.node.node import Node
 from pychain.node.inputs import Stop
@@ -97,16 +98,17 @@ Node.handle = lambda node, event, now: [] if isinstance(event, Stop) else handle
         assert node.stop(signal.SIGINT) == -signal.SIGINT
 
 
-def test_identity_and_chain_survive_a_restart(tmp_path: Path, quick: str) -> None:
-    with Daemon(tmp_path / "node", network=quick, mine=QUICK_MINER).wait_ready() as node:
+def test_identity_and_chain_survive_a_restart(tmp_path: Path, quick_spec: str) -> None:
+    with Daemon(tmp_path / "node", network=quick_spec, mine=QUICK_MINER).wait_ready() as node:
         node.until(lambda: node.height >= 20)
         assert node.ready is not None
         identity = node.ready["node_id"]
         assert node.stop() == 0
-    height, tip = announced(node)[-1]
-    with Daemon(tmp_path / "node", network=quick).wait_ready() as node:
+    height, tip = logged_tips(node)[-1]
+    with Daemon(tmp_path / "node", network=quick_spec).wait_ready() as node:
         assert node.rpc("getblockhash", height) == tip
-        assert node.height - height in (0, 1)  # the last may have been found as it stopped: stored, and connected now
+        # A block that was found during the shutdown is stored, and is connected only at this start.
+        assert node.height - height in (0, 1)
         assert node.ready is not None
         assert node.ready["node_id"] == identity
         assert node.stop() == 0
@@ -115,7 +117,7 @@ def test_identity_and_chain_survive_a_restart(tmp_path: Path, quick: str) -> Non
 # --- an invalid setup gives a one-line error
 
 
-def refusal(node: Daemon) -> str:
+def startup_error(node: Daemon) -> str:
     """Returns the output of a node that did not start, and asserts that it is exactly one line."""
     assert node.wait() == 1
     (line,) = node.log.splitlines()
@@ -128,9 +130,9 @@ def test_second_node_on_a_directory_is_refused_without_harm(tmp_path: Path) -> N
         line_count = len(first.log.splitlines())
         with Daemon(tmp_path / "node", network="dev") as second:
             assert second.wait() == 1
-        said = [line for line in first.log.splitlines()[line_count:] if line.startswith("pychain: ")]
+        errors = [line for line in first.log.splitlines()[line_count:] if line.startswith("pychain: ")]
         holder = f"another node (pid {first.process.pid}) is using {first.datadir}"
-        assert said == [f"pychain: {holder}; stop it with `pychain stop`"]
+        assert errors == [f"pychain: {holder}; stop it with `pychain stop`"]
         assert "Traceback" not in first.log
         assert (first.datadir / "ready.json").read_bytes() == ready
         assert first.height == 0
@@ -142,27 +144,29 @@ def test_port_in_use_gives_a_one_line_error(tmp_path: Path, setting: str) -> Non
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         with Daemon(tmp_path / "node", network="dev", **{setting: port}) as node:
-            assert refusal(node).startswith(f"pychain: cannot listen on 127.0.0.1:{port}: address already in use. If")
+            assert startup_error(node).startswith(
+                f"pychain: cannot listen on 127.0.0.1:{port}: address already in use. If"
+            )
     assert sorted(path.name for path in (tmp_path / "node").iterdir() if path.name in ("ready.json", ".cookie")) == []
 
 
 def test_directory_of_another_chain_is_refused(tmp_path: Path) -> None:
     with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
         assert node.stop() == 0
-    said = len(node.log.splitlines())
+    earlier_lines = len(node.log.splitlines())
     with Daemon(tmp_path / "node", network="race") as node:
         assert node.wait() == 1
-    (line,) = node.log.splitlines()[said:]
+    (line,) = node.log.splitlines()[earlier_lines:]
     assert line.startswith(f"pychain: {node.datadir} holds the chain of genesis ")
 
 
 def test_file_as_data_directory_is_refused(tmp_path: Path) -> None:
     (tmp_path / "node").write_text("not a directory")
     with Daemon(tmp_path / "node", network="dev") as node:
-        assert refusal(node).startswith(f"pychain: {node.datadir} cannot be the data directory")
+        assert startup_error(node).startswith(f"pychain: {node.datadir} cannot be the data directory")
 
 
-# --- agreeing
+# --- syncing between nodes
 
 
 @pytest.mark.wide
@@ -179,26 +183,26 @@ def test_two_mining_nodes_agree(tmp_path: Path) -> None:
         assert "shutting_down" in a.log
 
 
-def test_new_node_catches_up_and_follows_the_miner(tmp_path: Path, quick: str) -> None:
-    with Daemon(tmp_path / "old", network=quick).wait_ready() as old:
+def test_new_node_catches_up_and_follows_the_miner(tmp_path: Path, quick_spec: str) -> None:
+    with Daemon(tmp_path / "old", network=quick_spec).wait_ready() as old:
         old.rpc("generatetoaddress", 100, QUICK_MINER)
-        with Daemon(tmp_path / "new", network=quick, connect=[old.p2p]).wait_ready() as new:
+        with Daemon(tmp_path / "new", network=quick_spec, connect=[old.p2p]).wait_ready() as new:
             new.until(lambda: new.height == 100)
             old.rpc("generatetoaddress", 20, QUICK_MINER)
             new.until(lambda: new.height == 120)
             assert new.stop() == 0
-        height, tip = announced(new)[-1]
+        height, tip = logged_tips(new)[-1]
         assert height == 120
         assert old.rpc("getblockhash", height) == tip
         assert old.stop() == 0
 
 
-WITHOUT_CORE = "sys.modules['pychain.native._core'] = None"
+HIDE_C_CORE = "sys.modules['pychain.native._core'] = None"
 
 
-def test_missing_c_core_is_reported_in_the_log_and_the_api(tmp_path: Path, quick: str) -> None:
-    prelude = f"sys.modules['uvloop'] = None; {WITHOUT_CORE}"
-    with Daemon(tmp_path / "node", prelude, network=quick, mine=QUICK_MINER, threads=2).wait_ready() as node:
+def test_missing_c_core_is_reported_in_the_log_and_the_api(tmp_path: Path, quick_spec: str) -> None:
+    prelude = f"sys.modules['uvloop'] = None; {HIDE_C_CORE}"
+    with Daemon(tmp_path / "node", prelude, network=quick_spec, mine=QUICK_MINER, threads=2).wait_ready() as node:
         node.until(lambda: node.height >= 5)
         assert "warning the C core is not available" in node.log
         for method in ("getblockchaininfo", "getnetworkinfo"):
@@ -206,22 +210,22 @@ def test_missing_c_core_is_reported_in_the_log_and_the_api(tmp_path: Path, quick
         assert node.stop() == 0
 
 
-def test_missing_c_core_needs_allow_slow_outside_dev_networks(tmp_path: Path, quick: str) -> None:
-    with Daemon(tmp_path / "node", WITHOUT_CORE, network=quick, allow_slow=False) as refused:
+def test_missing_c_core_needs_allow_slow_outside_dev_networks(tmp_path: Path, quick_spec: str) -> None:
+    with Daemon(tmp_path / "node", HIDE_C_CORE, network=quick_spec, allow_slow=False) as refused:
         assert refused.wait() == 1
         (line,) = refused.log.splitlines()
         assert "the C core is not available" in line
         assert "install a C compiler" in line
         assert "--allow-slow" in line
-    with Daemon(tmp_path / "dev", WITHOUT_CORE, network="dev", allow_slow=False).wait_ready() as dev:
+    with Daemon(tmp_path / "dev", HIDE_C_CORE, network="dev", allow_slow=False).wait_ready() as dev:
         assert dev.stop() == 0
 
 
 @pytest.mark.parametrize(("limit", "value"), [("AS", 200_000_000), ("AS", 1_000_000_000), ("NOFILE", 40)])
 def test_node_runs_under_low_resource_limits(tmp_path: Path, limit: str, value: int) -> None:
     """The directory was created by a node without limits."""
-    with Daemon(tmp_path / "node", network="dev").wait_ready() as free:
-        assert free.stop() == 0
+    with Daemon(tmp_path / "node", network="dev").wait_ready() as unlimited:
+        assert unlimited.stop() == 0
     prelude = f"import resource; resource.setrlimit(resource.RLIMIT_{limit}, ({value}, {value}))"
     settings = {"network": "dev", "mine": DEV_MINER, "mine_interval_s": 0.1, "threads": 2}
     with Daemon(tmp_path / "node", prelude, **settings).wait_ready() as node:
@@ -233,18 +237,18 @@ def test_node_runs_under_low_resource_limits(tmp_path: Path, limit: str, value: 
 # --- crashes
 
 
-def test_killed_node_restarts_with_every_announced_tip(tmp_path: Path, quick: str) -> None:
+def test_killed_node_restarts_with_every_announced_tip(tmp_path: Path, quick_spec: str) -> None:
     """The node is killed at seeded random moments, while blocks are mined as fast as they can be committed."""
-    draw = Random(20261120)
+    rng = Random(20261120)
     for _ in range(3):
-        with Daemon(tmp_path / "node", network=quick, mine=QUICK_MINER) as node:
-            tips_before = len(announced(node))
-            for height, tip in announced(node.wait_ready())[:tips_before][-20:]:
+        with Daemon(tmp_path / "node", network=quick_spec, mine=QUICK_MINER) as node:
+            tips_before = len(logged_tips(node))
+            for height, tip in logged_tips(node.wait_ready())[:tips_before][-20:]:
                 assert node.rpc("getblockhash", height) == tip
-            node.until(lambda count=tips_before: len(announced(node)) > count + 1)  # type: ignore[misc]
-            time.sleep(draw.unit() / 4)
+            node.until(lambda count=tips_before: len(logged_tips(node)) > count + 1)  # type: ignore[misc]
+            time.sleep(rng.unit() / 4)
             node.kill()
-    tips = announced(node)
+    tips = logged_tips(node)
     assert len(tips) > 3
     assert [height for height, _ in tips] == sorted({height for height, _ in tips})
     assert "reorganised" not in node.log
@@ -271,13 +275,13 @@ def test_full_disk_stops_the_node_and_keeps_its_tip(tmp_path: Path) -> None:
     lines = node.log.splitlines()
     assert lines[-1].startswith("pychain: ")
     assert "Traceback" not in node.log
-    last = announced(node)[-1]
+    last = logged_tips(node)[-1]
     with Daemon(tmp_path / "node", network=str(spec)).wait_ready() as node:
         assert (node.height, node.tip) == last
         assert node.stop() == 0
 
 
-def test_bug_in_the_node_stops_it_and_keeps_its_tip(tmp_path: Path, quick: str) -> None:
+def test_bug_in_the_node_stops_it_and_keeps_its_tip(tmp_path: Path, quick_spec: str) -> None:
     prelude = """
 from pychain.ledger.mining import Mining
 from pychain.node.node import Node
@@ -287,12 +291,12 @@ def broken(mining, outcomes, now):
     follow(mining, outcomes, now)
 Mining.on_outcomes = broken
 """
-    with Daemon(tmp_path / "node", prelude, network=quick, mine=QUICK_MINER) as node:
+    with Daemon(tmp_path / "node", prelude, network=quick_spec, mine=QUICK_MINER) as node:
         assert node.wait() == 1
     assert "Traceback" in node.log
     assert node.log.splitlines()[-1].startswith("pychain: internal error: AssertionError: a bug for the test")
-    height, tip = announced(node)[-1]
-    with Daemon(tmp_path / "node", network=quick).wait_ready() as node:
+    height, tip = logged_tips(node)[-1]
+    with Daemon(tmp_path / "node", network=quick_spec).wait_ready() as node:
         assert node.height >= height
         assert node.rpc("getblockhash", height) == tip
         assert node.stop() == 0
@@ -304,6 +308,7 @@ Mining.on_outcomes = broken
 def test_oversized_frame_gets_a_goodbye_and_a_close(tmp_path: Path) -> None:
     with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
         with WireClient(node.p2p) as client:
+            # The length prefix announces a frame of 4 GiB.
             client.send((2**32 - 1).to_bytes(4, "big") + random.Random(1).randbytes(10_000))
             *_, last = client.messages()
         assert last.name == "goodbye"
@@ -323,7 +328,7 @@ def test_oversized_frame_gets_a_goodbye_and_a_close(tmp_path: Path) -> None:
 )
 def test_invalid_channel_greeting_gets_only_a_close(tmp_path: Path, greeting: bytes) -> None:
     with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
-        with socket.create_connection(addresses(node.p2p), timeout=TIMEOUT_S) as client:
+        with socket.create_connection(host_and_port(node.p2p), timeout=TIMEOUT_S) as client:
             client.sendall(greeting)
             with suppress(ConnectionResetError):
                 assert client.recv(4096) == b""
@@ -332,7 +337,7 @@ def test_invalid_channel_greeting_gets_only_a_close(tmp_path: Path, greeting: by
 
 def test_plaintext_hello_is_refused_with_the_reason(tmp_path: Path) -> None:
     with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
-        with socket.create_connection(addresses(node.p2p), timeout=TIMEOUT_S) as client:
+        with socket.create_connection(host_and_port(node.p2p), timeout=TIMEOUT_S) as client:
             client.sendall(hello(bytes.fromhex(node.tip)[::-1]))
             assert b"speaks only encrypted" in client.recv(4096)
         assert node.stop() == 0
@@ -344,7 +349,8 @@ def test_documented_wire_client_completes_the_handshake(tmp_path: Path) -> None:
     namespace: dict[str, Any] = {}
     exec(compile(program, "docs/wire.md", "exec"), namespace)
     with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
-        channel = namespace["Channel"](*addresses(node.p2p), SigningKey.generate())
+        channel = namespace["Channel"](*host_and_port(node.p2p), SigningKey.generate())
+        # Bytes 6 to 37 of the proof are the node's public key.
         assert peer_id(channel.node_proof[6:38]) == node.ready["node_id"]
         channel.send(hello(bytes.fromhex(node.tip)[::-1]))
         (payload, *_) = FrameReader(2**20).feed(channel.receive())
@@ -357,7 +363,7 @@ def test_network_spec_can_allow_plaintext(tmp_path: Path) -> None:
     path = tmp_path / "plain.toml"
     path.write_text(QUICK.toml() + "[node]\nplain = true\n")
     with Daemon(tmp_path / "node", network=str(path)).wait_ready() as node:
-        with socket.create_connection(addresses(node.p2p), timeout=TIMEOUT_S) as client:
+        with socket.create_connection(host_and_port(node.p2p), timeout=TIMEOUT_S) as client:
             client.sendall(hello(bytes.fromhex(node.tip)[::-1]))
             (payload, *_) = FrameReader(2**20).feed(client.recv(4096))
         assert isinstance(decode(payload), Hello)
@@ -383,9 +389,9 @@ def test_garbage_from_peers_does_not_harm_the_node(tmp_path: Path) -> None:
 # --- on a terminal
 
 
-def test_terminal_shows_the_live_view_and_logs_to_a_file(tmp_path: Path, quick: str) -> None:
+def test_terminal_shows_the_live_view_and_logs_to_a_file(tmp_path: Path, quick_spec: str) -> None:
     datadir = tmp_path / "node"
-    command = daemon_command(datadir, network=quick, listen=[], mine=QUICK_MINER)
+    command = daemon_command(datadir, network=quick_spec, listen=[], mine=QUICK_MINER)
     environment = {**os.environ, "TERM": "xterm", "COLUMNS": "120", "LINES": "40"}
     master, slave = pty.openpty()
     process = DaemonProcess(datadir, command, stdin=slave, stdout=slave, stderr=slave, env=environment).process
@@ -412,7 +418,7 @@ def test_terminal_shows_the_live_view_and_logs_to_a_file(tmp_path: Path, quick: 
         os.close(master)
     for word in (b"pychain", b"quick", b"height", b"peers", b"mempool", b"mining", b"Ctrl-C"):
         assert word in shown
-    assert shown.rindex(b"\x1b[?25h") > shown.rindex(b"\x1b[?25l")  # the cursor is back
+    assert shown.rindex(b"\x1b[?25h") > shown.rindex(b"\x1b[?25l")  # the cursor is visible again
     log = (datadir / "node.log").read_text()
     assert "is ready" in log
     assert "stopping" in log

@@ -25,7 +25,7 @@ READY = Ready(
     p2p="127.0.0.1:1",
     api="http://127.0.0.1:2",
 )
-HOLDER = """
+LOCK_HOLDER_PROGRAM = """
 import sys, pathlib
 from pychain.daemon.datadir import DataDirectory, Ready
 from pychain.daemon.log import set_up_log
@@ -41,10 +41,13 @@ def mode(path: Path) -> int:
     return stat.S_IMODE(path.stat().st_mode)
 
 
-def hold(directory: Path) -> subprocess.Popen[str]:
-    """Another process that has the directory and serves."""
+def start_lock_holder(directory: Path) -> subprocess.Popen[str]:
+    """Starts a process that locks the directory and writes the cookie and the ready file, as a node does."""
     holder = subprocess.Popen(
-        [sys.executable, "-c", HOLDER, str(directory)], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+        [sys.executable, "-c", LOCK_HOLDER_PROGRAM, str(directory)],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
     )
     assert holder.stdout is not None
     assert holder.stdout.readline() == "held\n"
@@ -58,7 +61,7 @@ def test_directory_is_private_to_its_owner(tmp_path: Path) -> None:
 
 
 def test_second_node_is_refused_with_the_pid_of_the_first(tmp_path: Path) -> None:
-    with hold(tmp_path) as holder:
+    with start_lock_holder(tmp_path) as holder:
         assert holder.stdin is not None
         for _ in range(2):
             with pytest.raises(DirectoryInUseError) as caught:
@@ -66,7 +69,7 @@ def test_second_node_is_refused_with_the_pid_of_the_first(tmp_path: Path) -> Non
             assert (
                 str(caught.value) == f"another node (pid {holder.pid}) is using {tmp_path}; stop it with `pychain stop`"
             )
-        assert (tmp_path / "ready.json").exists(), "a refused node removed the file of the one that serves"
+        assert (tmp_path / "ready.json").exists(), "the refused node removed the running node's ready file"
         assert (tmp_path / ".cookie").exists()
         holder.stdin.close()
     assert holder.returncode == 0
@@ -90,7 +93,7 @@ def test_lock_holds_without_a_valid_pid(tmp_path: Path, content: bytes) -> None:
 
 
 def test_stale_files_of_a_killed_node_are_removed(tmp_path: Path) -> None:
-    with hold(tmp_path) as holder:
+    with start_lock_holder(tmp_path) as holder:
         os.kill(holder.pid, signal.SIGKILL)
     assert (tmp_path / "ready.json").exists()
     directory = DataDirectory(tmp_path)

@@ -28,21 +28,21 @@ from tests.support.waiting import async_wait_until
 ENDPOINT = Endpoint(NetAddress("127.0.0.1", 1))
 
 
-def driver_of(node: ScriptedNode, carried: list[Effect] | None = None, **options: object) -> Driver:
-    effects: list[Effect] = [] if carried is None else carried
+def make_driver(node: ScriptedNode, executed: list[Effect] | None = None, **options: object) -> Driver:
+    effects: list[Effect] = [] if executed is None else executed
     parts = {"execute_effect": effects.append, "advance": lambda: None, **options}
     return Driver(node, Clock(), **parts)  # type: ignore[arg-type]
 
 
-def spin(span_ns: int) -> None:
-    """Hold the loop for a while."""
+def block_loop(span_ns: int) -> None:
+    """Blocks the event loop for this many nanoseconds."""
     until_ns = time.monotonic_ns() + span_ns
     while time.monotonic_ns() < until_ns:
         pass
 
 
 def test_effects_run_in_order_before_the_inputs_they_cause(run: Run[None]) -> None:
-    """A send that drains at once feeds the driver while it carries effects out: the node must not be re-entered."""
+    """A send that drains at once feeds the driver while it executes effects. The node must not be re-entered."""
 
     async def scenario() -> None:
         trace: list[str] = []
@@ -59,19 +59,19 @@ def test_effects_run_in_order_before_the_inputs_they_cause(run: Run[None]) -> No
                 driver.feed(BytesDrained(1, len(effect.data)))
 
         node = ScriptedNode(script)
-        driver = driver_of(node, execute_effect=execute_effect)
+        driver = make_driver(node, execute_effect=execute_effect)
         driver.feed(BytesReceived(1, b"hello"))
         assert trace == ["BytesReceived", "Send", "Send", "Dial", "BytesDrained", "BytesDrained"]
         assert [event.count for event in node.inputs if isinstance(event, BytesDrained)] == [3, 5]
-        assert node.deepest == 1
+        assert node.max_depth == 1
 
     run(scenario())
 
 
 def test_clock_is_read_for_each_input(run: Run[None]) -> None:
     async def scenario() -> None:
-        node = ScriptedNode(lambda event, now: spin(1_000_000) or [])
-        driver = driver_of(node)
+        node = ScriptedNode(lambda event, now: block_loop(1_000_000) or [])
+        driver = make_driver(node)
         before_ns = time.monotonic_ns()
         driver.feed(Tick())
         driver.feed(Tick())
@@ -87,7 +87,7 @@ def test_long_queue_yields_to_the_event_loop(run: Run[None]) -> None:
         handled_when_others_ran: list[int] = []
 
         def script(event: Input, now: Now) -> list[Effect]:
-            spin(SLICE_NS // 4)
+            block_loop(SLICE_NS // 4)
             if len(node.handled) == 1:
                 for _ in range(100):
                     driver.feed(BytesReceived(1, b"x"))
@@ -95,11 +95,11 @@ def test_long_queue_yields_to_the_event_loop(run: Run[None]) -> None:
             return []
 
         node = ScriptedNode(script)
-        driver = driver_of(node)
+        driver = make_driver(node)
         driver.feed(BytesReceived(1, b"first"))
         await async_wait_until(lambda: len(node.handled) == 101)
         assert handled_when_others_ran[0] < 101
-        assert node.deepest == 1
+        assert node.max_depth == 1
 
     run(scenario())
 
@@ -115,7 +115,7 @@ def test_congestion_is_signalled_once_and_ends_with_the_queue(run: Run[None]) ->
             return []
 
         node = ScriptedNode(script)
-        driver = driver_of(node, on_congestion=lambda congested: signals.append((congested, len(node.handled))))
+        driver = make_driver(node, on_congestion=lambda congested: signals.append((congested, len(node.handled))))
         driver.feed(BytesReceived(1, b"first"))
         await async_wait_until(lambda: len(signals) == 2)
         assert signals == [(True, 1), (False, 2 * CONGESTED_INPUTS + 1)]
@@ -136,7 +136,7 @@ def test_deadline_causes_one_tick_and_never_early(run: Run[None]) -> None:
             return []
 
         node = ScriptedNode(script)
-        driver = driver_of(node)
+        driver = make_driver(node)
         due_ns = node.due_ns = time.monotonic_ns() + seconds(0.03)
         driver.feed(BytesReceived(1, b"x"))
         await ticked.wait()
@@ -157,7 +157,7 @@ def test_earlier_deadline_replaces_a_later_one(run: Run[None]) -> None:
             return []
 
         node = ScriptedNode(script)
-        driver = driver_of(node)
+        driver = make_driver(node)
         node.due_ns = time.monotonic_ns() + 3600 * NS
         driver.feed(BytesReceived(1, b"x"))
         node.due_ns = time.monotonic_ns() + seconds(0.01)
@@ -173,7 +173,7 @@ def test_immediate_deadline_yields_to_the_event_loop(run: Run[None]) -> None:
     async def scenario() -> None:
         turns = 0
 
-        async def other() -> None:
+        async def count_loop_turns() -> None:
             nonlocal turns
             while True:
                 turns += 1
@@ -184,8 +184,8 @@ def test_immediate_deadline_yields_to_the_event_loop(run: Run[None]) -> None:
             return []
 
         node = ScriptedNode(script)
-        driver = driver_of(node)
-        task = asyncio.get_running_loop().create_task(other())
+        driver = make_driver(node)
+        task = asyncio.get_running_loop().create_task(count_loop_turns())
         driver.feed(BytesReceived(1, b"x"))
         await async_wait_until(lambda: len(node.handled) == 50)
         assert turns >= 40
@@ -197,7 +197,7 @@ def test_immediate_deadline_yields_to_the_event_loop(run: Run[None]) -> None:
 def test_ticks_are_not_starved_by_a_queue_that_never_empties(run: Run[None]) -> None:
     async def scenario() -> None:
         def script(event: Input, now: Now) -> list[Effect]:
-            spin(SLICE_NS // 8)
+            block_loop(SLICE_NS // 8)
             if isinstance(event, Tick):
                 node.due_ns = None
                 driver.feed(Stop())
@@ -208,7 +208,7 @@ def test_ticks_are_not_starved_by_a_queue_that_never_empties(run: Run[None]) -> 
             return []
 
         node = ScriptedNode(script)
-        driver = driver_of(node)
+        driver = make_driver(node)
         node.due_ns = time.monotonic_ns()
         driver.feed(BytesReceived(1, b"x"))
         assert await driver.ended is None
@@ -218,22 +218,22 @@ def test_ticks_are_not_starved_by_a_queue_that_never_empties(run: Run[None]) -> 
 
 def test_requests_are_matched_with_their_replies(run: Run[None]) -> None:
     async def scenario() -> None:
-        asked: list[Asked] = []
+        requests: list[Asked] = []
 
         def script(event: Input, now: Now) -> list[Effect]:
             assert isinstance(event, AskedTogether)
-            asked.extend(event.asked)
-            return [Reply(each.request_id, f"answer {each.request_id}") for each in reversed(asked)]
+            requests.extend(event.asked)
+            return [Reply(each.request_id, f"answer {each.request_id}") for each in reversed(requests)]
 
-        driver = driver_of(ScriptedNode(script))
+        driver = make_driver(ScriptedNode(script))
         first, second = await asyncio.gather(driver.ask(GetTemplate()), driver.ask(TryPeer(ENDPOINT)))
-        assert [each.request for each in asked] == [GetTemplate(), TryPeer(ENDPOINT)]
-        assert [first, second] == [f"answer {each.request_id}" for each in asked]
+        assert [each.request for each in requests] == [GetTemplate(), TryPeer(ENDPOINT)]
+        assert [first, second] == [f"answer {each.request_id}" for each in requests]
 
     run(scenario())
 
 
-def answer_all(sizes: list[int], event: Input, now: Now) -> list[Effect]:
+def reply_to_all(sizes: list[int], event: Input, now: Now) -> list[Effect]:
     """A node script that answers every request, and records how many requests each input has."""
     asked = event.asked if isinstance(event, AskedTogether) else (event,)
     sizes.append(len(asked))
@@ -243,7 +243,7 @@ def answer_all(sizes: list[int], event: Input, now: Now) -> list[Effect]:
 def test_simultaneous_requests_are_batched_up_to_a_limit(run: Run[None]) -> None:
     async def scenario() -> None:
         sizes: list[int] = []
-        driver = driver_of(ScriptedNode(partial(answer_all, sizes)))
+        driver = make_driver(ScriptedNode(partial(reply_to_all, sizes)))
         assert await asyncio.gather(*(driver.ask(GetTemplate()) for _ in range(150))) == ["done"] * 150
         assert await driver.ask(GetTemplate()) == "done"
         assert sizes == [64, 64, 22, 1]
@@ -254,7 +254,7 @@ def test_simultaneous_requests_are_batched_up_to_a_limit(run: Run[None]) -> None
 def test_requests_are_batched_while_each_loop_turn_brings_more(run: Run[None]) -> None:
     async def scenario() -> None:
         sizes: list[int] = []
-        driver = driver_of(ScriptedNode(partial(answer_all, sizes)))
+        driver = make_driver(ScriptedNode(partial(reply_to_all, sizes)))
 
         async def call(turns: int) -> object:
             for _ in range(turns):
@@ -264,7 +264,8 @@ def test_requests_are_batched_while_each_loop_turn_brings_more(run: Run[None]) -
         await asyncio.gather(*(call(turns) for turns in range(10)))
         assert sizes == [10]
         await asyncio.gather(*(call(turns) for turns in range(100)))
-        assert sizes == [10, 64, 36], "no batch is larger than the bound"
+        assert sizes == [10, 64, 36], "a batch must have at most 64 requests"
+        # A loop turn without a new request ends the batch.
         await asyncio.gather(*(call(turns) for turns in (0, 10, 20)))
         assert sizes == [10, 64, 36, 1, 1, 1]
 
@@ -281,7 +282,7 @@ def test_reply_to_a_cancelled_request_is_dropped(run: Run[None]) -> None:
                 return []
             return [Reply(request_id, "late") for request_id in pending]
 
-        driver = driver_of(ScriptedNode(script))
+        driver = make_driver(ScriptedNode(script))
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(driver.ask(GetTemplate()), 0.01)
         driver.feed(Tick())
@@ -302,7 +303,9 @@ def test_store_advances_just_before_commit_done_is_handled(run: Run[None]) -> No
             driver.feed(BytesReceived(1, b"before"))
             driver.feed(CommitDone(7))
 
-        driver = driver_of(ScriptedNode(script), execute_effect=execute_effect, advance=lambda: trace.append("advance"))
+        driver = make_driver(
+            ScriptedNode(script), execute_effect=execute_effect, advance=lambda: trace.append("advance")
+        )
         driver.feed(Tick())
         assert trace == ["Tick", "BytesReceived", "advance", "CommitDone"]
 
@@ -313,7 +316,7 @@ def test_store_advances_just_before_commit_done_is_handled(run: Run[None]) -> No
 def test_stopped_node_ends_the_driver(run: Run[None], fault: str | None) -> None:
     async def scenario() -> None:
         node = ScriptedNode(lambda event, now: [Stopped(fault)] if isinstance(event, Stop) else [])
-        driver = driver_of(node)
+        driver = make_driver(node)
         unanswered = asyncio.get_running_loop().create_task(driver.ask(GetTemplate()))
         await asyncio.sleep(0)
         driver.feed(Stop())
@@ -339,7 +342,7 @@ def test_exception_ends_the_driver_and_logs_a_traceback(
         node = ScriptedNode(broken if where == "node" else lambda event, now: [Dial(ENDPOINT)])
         if where == "deadline":
             node.deadline = broken  # type: ignore[method-assign, assignment]
-        driver = driver_of(node, execute_effect=broken if where == "execute_effect" else lambda effect: None)
+        driver = make_driver(node, execute_effect=broken if where == "execute_effect" else lambda effect: None)
         if where == "job":
             driver.fail(KeyError("a bug"))
         driver.feed(Tick())

@@ -20,8 +20,8 @@ def test_flood_of_peer_events_logs_a_bounded_number_of_lines(caplog: pytest.LogC
     lines = [record.getMessage() for record in caplog.records]
     assert 100 < len(lines) < 200
     assert lines[-1] == "our own lines have no budget"
-    left_out = sum(int(line.split()[0]) for line in lines if "suppressed" in line)
-    assert 57_000 < left_out < 60_000
+    suppressed = sum(int(line.split()[0]) for line in lines if "suppressed" in line)
+    assert 57_000 < suppressed < 60_000
 
 
 def test_slow_peer_events_are_all_logged(caplog: pytest.LogCaptureFixture) -> None:

@@ -18,8 +18,8 @@ from tests.daemon.process import Daemon
 
 
 def test_configured_external_addresses_are_advertised(tmp_path: Path) -> None:
-    named = ["203.0.113.9", "node.example:4000"]
-    with Daemon(tmp_path / "node", network="dev", external=named).wait_ready() as node:
+    configured = ["203.0.113.9", "node.example:4000"]
+    with Daemon(tmp_path / "node", network="dev", external=configured).wait_ready() as node:
         port = int(node.p2p.rpartition(":")[2])
         advertised = [(each["address"], each["port"]) for each in node.rpc("getnetworkinfo")["localaddresses"]]
         assert advertised[1:] == [("203.0.113.9", port), ("node.example", 4000)]
@@ -27,29 +27,29 @@ def test_configured_external_addresses_are_advertised(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("outward", "has_external", "expected"),
+    ("outward_host", "has_external", "expected"),
     [("192.168.1.5", False, ["192.168.1.5"]), (None, False, ["127.0.0.1"]), ("192.168.1.5", True, [])],
 )
 def test_wildcard_is_never_reported_as_an_address(
-    monkeypatch: pytest.MonkeyPatch, outward: str | None, has_external: bool, expected: list[str]
+    monkeypatch: pytest.MonkeyPatch, outward_host: str | None, has_external: bool, expected: list[str]
 ) -> None:
-    monkeypatch.setattr(libp2p, "outward_host", lambda wildcard: outward)
+    monkeypatch.setattr(libp2p, "outward_host", lambda wildcard: outward_host)
     parts = dict.fromkeys(DaemonProcess.__struct_fields__)
     machine = DaemonProcess(**parts | {"bound": (NetAddress("0.0.0.0", 30700),), "has_external": has_external})
     assert machine.addresses == tuple(NetAddress(host, 30700) for host in expected)
 
 
 def test_change_of_the_machines_addresses_is_reported_once(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
-    here, there = (NetAddress("192.168.1.5", 30700),), (NetAddress("10.9.9.9", 30700),)
-    found = iter((here, here, there))
+    old_addresses, new_addresses = (NetAddress("192.168.1.5", 30700),), (NetAddress("10.9.9.9", 30700),)
+    poll_results = iter((old_addresses, old_addresses, new_addresses))
     monkeypatch.setattr(service, "ADDRESS_POLL_S", 0.0)
-    monkeypatch.setattr(service, "local_addresses", lambda bound: next(found, there))
+    monkeypatch.setattr(service, "local_addresses", lambda bound: next(poll_results, new_addresses))
 
     async def scenario() -> None:
         inputs: asyncio.Queue[Input] = asyncio.Queue()
         async with AsyncExitStack() as stack:
-            await service.follow_addresses(here, inputs.put_nowait, stack)
-            assert await inputs.get() == Moved(there)
+            await service.follow_addresses(old_addresses, inputs.put_nowait, stack)
+            assert await inputs.get() == Moved(new_addresses)
             for _ in range(5):
                 await asyncio.sleep(0)
             assert inputs.empty()

@@ -19,23 +19,26 @@ from tests.support.nat import PORT
 from tests.support.programs import INSTALL_TIMEOUT_S
 from tests.support.puppet import hello
 
-LISTENS = r"peers connect to (\S+)"
-THROUGH = r"through a relay: (\S+)"
+LISTEN_ADDRESS_PATTERN = r"peers connect to (\S+)"
+RELAY_ADDRESS_PATTERN = r"through a relay: (\S+)"
 
 pytestmark = [pytest.mark.timeout(INSTALL_TIMEOUT_S), pytest.mark.needs("ip", "nft")]
 
-Places = tuple[nat.NatHost, nat.NatHost, nat.NatHost]
+Hosts = tuple[nat.NatHost, nat.NatHost, nat.NatHost]
 
 
 @pytest.fixture(scope="module")
-def places() -> Iterator[Places]:
+def hosts() -> Iterator[Hosts]:
+    """One public host, and two hosts behind separate NATs."""
     with nat.internet() as made:
         yield made.public(), made.behind(), made.behind()
 
 
-def node(place: nat.NatHost, directory: Path, **flags: object) -> Daemon:
-    listen = [place.address]
-    return Daemon(directory / place.name, inside=place.inside, network="dev", listen=listen, p2p_port=PORT, **flags)
+def start_node(nat_host: nat.NatHost, directory: Path, **flags: object) -> Daemon:
+    listen = [nat_host.address]
+    return Daemon(
+        directory / nat_host.name, inside=nat_host.inside, network="dev", listen=listen, p2p_port=PORT, **flags
+    )
 
 
 def wait_for_log(daemon: Daemon, pattern: str) -> str:
@@ -46,7 +49,7 @@ def wait_for_log(daemon: Daemon, pattern: str) -> str:
     return found[1]
 
 
-def connects(source: nat.NatHost, host: str) -> bool:
+def can_connect(source: nat.NatHost, host: str) -> bool:
     """Returns True if a plain TCP connection succeeds."""
     attempt = f"import socket; socket.create_connection(({host!r}, {PORT}), 1)"
     return (
@@ -56,31 +59,40 @@ def connects(source: nat.NatHost, host: str) -> bool:
 
 
 @pytest.mark.foreign
-def test_two_nodes_behind_nats_become_peers(places: Places, tmp_path: Path) -> None:
-    public, home, other = places
-    with node(public, tmp_path, relay_server=True).wait_ready() as relay:
-        address = wait_for_log(relay, LISTENS)
-        with node(home, tmp_path, relay=[address]) as target, node(other, tmp_path).wait_ready() as caller:
-            through = wait_for_log(target, THROUGH)
-            assert connects(public, public.address)
-            assert not connects(public, home.outer)
-            command = [sys.executable, "-m", "pychain", "peers", "add", through, "--datadir", str(caller.datadir)]
+def test_two_nodes_behind_nats_become_peers(hosts: Hosts, tmp_path: Path) -> None:
+    public, home, other = hosts
+    with start_node(public, tmp_path, relay_server=True).wait_ready() as relay:
+        address = wait_for_log(relay, LISTEN_ADDRESS_PATTERN)
+        with start_node(home, tmp_path, relay=[address]) as target, start_node(other, tmp_path).wait_ready() as caller:
+            relayed_address = wait_for_log(target, RELAY_ADDRESS_PATTERN)
+            assert can_connect(public, public.address)
+            assert not can_connect(public, home.outer)
+            command = [
+                sys.executable,
+                "-m",
+                "pychain",
+                "peers",
+                "add",
+                relayed_address,
+                "--datadir",
+                str(caller.datadir),
+            ]
             subprocess.run([*other.inside, *command], check=True, capture_output=True)
-            peer = wait_for_log(caller, r"connected to (\S+)/p2p/" + through.rpartition("/")[2])
+            peer = wait_for_log(caller, r"connected to (\S+)/p2p/" + relayed_address.rpartition("/")[2])
             assert peer == f"/ip4/{home.outer}/tcp/{PORT}"
 
 
 @pytest.mark.long
 @pytest.mark.needs(*GO.needs)
 @pytest.mark.parametrize("version", [1, 2])
-def test_node_detects_whether_it_can_be_dialled(places: Places, tmp_path: Path, version: int) -> None:
-    """The node asks three times, which takes over a minute."""
-    public, home, _ = places
+def test_node_detects_whether_it_can_be_dialled(hosts: Hosts, tmp_path: Path, version: int) -> None:
+    """The node makes three AutoNAT requests, which takes over a minute. `version` is that of AutoNAT."""
+    public, home, _ = hosts
     options = ["relay", "public", f"listen=/ip4/{public.address}/tcp/4001", *(["autonat2"] if version == 2 else [])]
     with (
         GO.start(*options, inside=public.inside) as server,
-        node(home, tmp_path, bootstrap=[server.address]) as hidden,
-        node(public, tmp_path, bootstrap=[server.address]) as open_node,
+        start_node(home, tmp_path, bootstrap=[server.address]) as hidden,
+        start_node(public, tmp_path, bootstrap=[server.address]) as open_node,
     ):
         assert wait_for_log(hidden, "(others cannot) connect to this node")
         assert wait_for_log(hidden, "through a relay: (.*)").startswith(server.address)
@@ -89,30 +101,30 @@ def test_node_detects_whether_it_can_be_dialled(places: Places, tmp_path: Path, 
 
 @pytest.mark.foreign
 @pytest.mark.needs(*GO.needs)
-def test_go_peer_connects_through_a_go_relay(places: Places, tmp_path: Path) -> None:
-    public, home, other = places
+def test_go_peer_connects_through_a_go_relay(hosts: Hosts, tmp_path: Path) -> None:
+    public, home, other = hosts
     listen = f"listen=/ip4/{{}}/tcp/{PORT}"
     with (
         GO.start("relay", "public", listen.format(public.address), inside=public.inside) as relay,
-        node(home, tmp_path, relay=[relay.address]) as target,
+        start_node(home, tmp_path, relay=[relay.address]) as target,
         GO.start("punch", listen.format(other.address), inside=other.inside) as caller,
     ):
-        caller.ask("dialled", "dial", wait_for_log(target, THROUGH))
+        caller.ask("dialled", "dial", wait_for_log(target, RELAY_ADDRESS_PATTERN))
         assert caller.ask("direct", "direct") == [f"/ip4/{home.outer}/tcp/{PORT}"]
         assert_becomes_peer(caller)
 
 
 @pytest.mark.foreign
 @pytest.mark.needs(*JS.needs)
-def test_public_js_peer_is_dialled_back(places: Places, tmp_path: Path) -> None:
-    """js-libp2p cannot punch holes over TCP, and need not where it can be dialled."""
-    public, home, _ = places
+def test_public_js_peer_is_dialled_back(hosts: Hosts, tmp_path: Path) -> None:
+    """js-libp2p cannot punch holes over TCP. It has a public address here, so the node dials it directly."""
+    public, home, _ = hosts
     with (
-        node(public, tmp_path, relay_server=True).wait_ready() as relay,
-        node(home, tmp_path, relay=[wait_for_log(relay, LISTENS)]) as target,
+        start_node(public, tmp_path, relay_server=True).wait_ready() as relay,
+        start_node(home, tmp_path, relay=[wait_for_log(relay, LISTEN_ADDRESS_PATTERN)]) as target,
         JS.start(f"listen=/ip4/{public.address}/tcp/4001", inside=public.inside) as caller,
     ):
-        caller.ask("dialled", "dial", wait_for_log(target, THROUGH))
+        caller.ask("dialled", "dial", wait_for_log(target, RELAY_ADDRESS_PATTERN))
         caller.ask("direct", "direct")
         assert_becomes_peer(caller)
 

@@ -18,33 +18,36 @@ from tests.support.wire_client import WireClient
 BOOTSTRAP = ["/ip4/192.0.2.7/tcp/4001"]
 
 
-def network(tmp_path: Path) -> str:
+def write_spec_without_libp2p(tmp_path: Path) -> str:
     """Returns a chain spec that switches libp2p off."""
     path = tmp_path / "quick.toml"
     path.write_text(QUICK.toml() + "[node]\nlibp2p = false\n")
     return str(path)
 
 
-def greeted(daemon: Daemon) -> bytes:
-    """Returns the answer to a libp2p dialler, empty where the connection is closed."""
+def negotiate_libp2p(daemon: Daemon) -> bytes:
+    """Proposes Noise by multistream-select. Returns the response, which is empty if the node closes the connection."""
     host, _, port = daemon.p2p.rpartition(":")
     with socket.create_connection((host, int(port)), TIMEOUT_S) as stream:
         stream.sendall(encode_line(HEADER) + encode_line(NOISE))
         return stream.recv(4096)
 
 
-@pytest.mark.parametrize("off", [None, "option", "network"])
-def test_node_answers_libp2p_unless_it_is_switched_off(off: str | None, tmp_path: Path) -> None:
-    flags: dict[str, Any] = {"network": network(tmp_path) if off == "network" else "dev", "libp2p": off != "option"}
+@pytest.mark.parametrize("disabled_by", [None, "option", "network"])
+def test_node_answers_libp2p_unless_it_is_switched_off(disabled_by: str | None, tmp_path: Path) -> None:
+    flags: dict[str, Any] = {
+        "network": write_spec_without_libp2p(tmp_path) if disabled_by == "network" else "dev",
+        "libp2p": disabled_by != "option",
+    }
     with Daemon(tmp_path / "node", **flags).wait_ready() as node:
-        assert greeted(node) == (encode_line(HEADER) + encode_line(NOISE) if off is None else b"")
+        assert negotiate_libp2p(node) == (encode_line(HEADER) + encode_line(NOISE) if disabled_by is None else b"")
         with WireClient(node.p2p) as peer:  # the node's own protocol works in every case
-            assert peer.until("hello").fields[7] == (off is None), "the service bit of libp2p"
+            assert peer.until("hello").fields[7] == (disabled_by is None), "the libp2p service bit is wrong"
 
 
 def test_bootstrap_peer_needs_libp2p(tmp_path: Path) -> None:
-    place = {"datadir": str(tmp_path), "bootstrap": BOOTSTRAP}
-    assert [str(each) for each in load_settings(place, {}).bootstrap] == BOOTSTRAP
-    for off in ({"libp2p": False}, {"network": network(tmp_path)}):
+    flags = {"datadir": str(tmp_path), "bootstrap": BOOTSTRAP}
+    assert [str(each) for each in load_settings(flags, {}).bootstrap] == BOOTSTRAP
+    for disabling in ({"libp2p": False}, {"network": write_spec_without_libp2p(tmp_path)}):
         with pytest.raises(ConfigError, match="bootstrap: libp2p is switched off"):
-            load_settings({**place, **off}, {})
+            load_settings({**flags, **disabling}, {})

@@ -27,15 +27,15 @@ from tests.cli.terminal import Terminal
 HEADER = new_header(1, bytes(32), bytes(32), 1_700_000_000, 0x207FFFFF, 0)
 
 
-class Pool:
+class FakeMempool:
     bytes = 4567
 
     def __len__(self) -> int:
         return 89
 
 
-def context(hub: EventHub | None = None, **changes: Any) -> Any:
-    """Returns the values of a node's API that the view reads, as a table."""
+def fake_context(hub: EventHub | None = None, **changes: Any) -> Any:
+    """Returns a fake of the API context that the view reads. `changes` replace its default values."""
     parts = {
         "tip": SimpleNamespace(height=1234, hash=HEADER.hash, header=HEADER),
         "sync": SyncState(headers=1234, blocks=1234, in_flight=0, verifying=0, behind=False, progress=1.0),
@@ -52,7 +52,7 @@ def context(hub: EventHub | None = None, **changes: Any) -> Any:
     }
     queries = SimpleNamespace(
         tip=parts["tip"],
-        mempool=Pool(),
+        mempool=FakeMempool(),
         sync=lambda: parts["sync"],
         peers=lambda: parts["peers"],
         other_tips=lambda min_height: parts["tips"],
@@ -74,24 +74,24 @@ def context(hub: EventHub | None = None, **changes: Any) -> Any:
 READY = Ready(1, "1.0", "race", "", "", "", "http://127.0.0.1:8", "127.0.0.1:9")
 
 
-def live(parts: Any, interval_s: float = 0) -> LiveView:
+def make_view(parts: Any, interval_s: float = 0) -> LiveView:
     return LiveView(parts, READY, Path("/data/node.log"), interval_s)
 
 
-def shown(view: LiveView, columns: int = 120, rows: int = 40) -> str:
+def render(view: LiveView, columns: int = 120, rows: int = 40) -> str:
     lines = fit_sections(Console(width=columns), view.sections(columns, rows), rows)
     assert all(len(line) <= columns for line in lines)
     return "\n".join(lines)
 
 
 def test_synced_node_shows_its_chain_peers_and_mining() -> None:
-    up = SimpleNamespace(hello=object(), inbound=True)
-    coming = SimpleNamespace(hello=None, inbound=True)
-    out = SimpleNamespace(hello=object(), inbound=False)
-    text = shown(
-        live(
-            context(
-                peers=[up, up, out, coming],
+    inbound = SimpleNamespace(hello=object(), inbound=True)
+    handshaking = SimpleNamespace(hello=None, inbound=True)
+    outbound = SimpleNamespace(hello=object(), inbound=False)
+    text = render(
+        make_view(
+            fake_context(
+                peers=[inbound, inbound, outbound, handshaking],
                 bound=(NetAddress("127.0.0.1", 7),),
                 template=SimpleNamespace(height=1235, target=2**226),
             )
@@ -116,42 +116,44 @@ def test_synced_node_shows_its_chain_peers_and_mining() -> None:
 
 
 def test_warnings_are_shown() -> None:
-    assert "! [bold]mind the gap" in shown(live(context(warnings=["[bold]mind the gap"])))
+    assert "! [bold]mind the gap" in render(make_view(fake_context(warnings=["[bold]mind the gap"])))
 
 
 def test_syncing_node_shows_its_progress() -> None:
     state = SyncState(headers=10_000, blocks=2_500, in_flight=8, verifying=4, behind=True, progress=0.25)
-    text = shown(live(context(sync=state)))
+    text = render(make_view(fake_context(sync=state)))
     assert "syncing" in text
     assert "2,500 of 10,000" in text
     assert "left" not in text
-    assert "25%, 2,500 of 10,000 blocks, 5 min left" in shown(live(context(sync=state, seconds_left=300)))
+    assert "25%, 2,500 of 10,000 blocks, 5 min left" in render(make_view(fake_context(sync=state, seconds_left=300)))
 
 
 @pytest.mark.parametrize(("mining_to", "word"), [(None, "off"), (bytes(32), "waiting")])
 def test_inactive_mining_shows_its_reason(mining_to: bytes | None, word: str) -> None:
-    assert f"mining     {word}" in shown(live(context(mining_to=mining_to)))
+    assert f"mining     {word}" in render(make_view(fake_context(mining_to=mining_to)))
 
 
 def test_mining_interval_is_shown_as_an_average() -> None:
-    assert "mining     a block every 5 s on average" in shown(live(context(mining_to=bytes(32)), interval_s=5))
+    assert "mining     a block every 5 s on average" in render(
+        make_view(fake_context(mining_to=bytes(32)), interval_s=5)
+    )
 
 
 def test_side_branches_are_drawn_beside_the_chain() -> None:
-    """The next block, which is about to be the tip, is no branch."""
+    """The block at height 1,235 extends the tip, so it is not drawn as a branch."""
 
     def tip(height: int, length: int) -> Any:
         return ChainTip(SimpleNamespace(height=height), length, "valid-fork")  # type: ignore[arg-type]
 
-    text = shown(live(context(tips=[tip(1235, 1), tip(1233, 2)])))
+    text = render(make_view(fake_context(tips=[tip(1235, 1), tip(1233, 2)])))
     assert "■─■─■─■  height 1,234, active" in text
     assert "└─□─□    height 1,233, 2 blocks, valid-fork" in text
     assert "1,235" not in text
 
 
 def test_ports_and_dev_accounts_are_shown_if_there_is_room() -> None:
-    view = live(context(spec=packaged_spec("dev"), stratum=SimpleNamespace(sessions=[1, 2])))
-    tall, usual, small = shown(view, 120, 50), shown(view, 80, 24), shown(view, 40, 10)
+    view = make_view(fake_context(spec=packaged_spec("dev"), stratum=SimpleNamespace(sessions=[1, 2])))
+    tall, usual, small = render(view, 120, 50), render(view, 80, 24), render(view, 40, 10)
     assert (tall.count("dev key"), usual.count("dev key"), small.count("dev key")) == (10, 1, 0)
     assert "127.0.0.1:9, 2 connected" in usual
     assert "height     1,234, 90 s old" in small
@@ -159,12 +161,12 @@ def test_ports_and_dev_accounts_are_shown_if_there_is_room() -> None:
 
 def test_reorganisations_are_counted_and_event_text_is_escaped() -> None:
     hub = EventHub(LoopSignal)
-    view = live(context(hub))
+    view = make_view(fake_context(hub))
     hub.publish(NewTip(HEADER, 7, (b"a" * 32, b"b" * 32), (HEADER.hash,)))
     hub.publish(NewTip(HEADER, 8, (b"a" * 32,), (HEADER.hash,)))
     hub.publish(PeerUp(1, "/ip4/192.0.2.1/tcp/1", True, "/[bold]evil\x1b[2J/"))
     hub.publish(Notice("warning", "mind the gap"))
-    text = shown(view)
+    text = render(view)
     assert "2, the deepest of 2 blocks" in text
     assert r"/[bold]evil\x1b[2J/" in text
     assert "mind the gap" in text
@@ -184,12 +186,12 @@ def test_hash_rates_are_formatted_with_units() -> None:
 def test_terminal_is_restored_when_the_node_stops(tmp_path: Path, end: str | signal.Signals) -> None:
     ports = ("--p2p-port", "0", "--api-port", "0")
     with Terminal("node", "--network", "dev", "--datadir", str(tmp_path / "node"), *ports) as terminal:
-        terminal.wait_for("\x1b[?1049h")
+        terminal.wait_for("\x1b[?1049h")  # enters the alternate screen
         terminal.wait_for("explorer")
         if isinstance(end, signal.Signals):
             terminal.send(end)
         else:
             terminal.press("\x03")
-        terminal.wait_for("\x1b[?1049l")
+        terminal.wait_for("\x1b[?1049l")  # leaves the alternate screen
         assert terminal.end() == 0
         assert terminal.seen.endswith(f"stopping at height 0; the log is in {tmp_path}/node/node.log\n")

@@ -29,6 +29,7 @@ def submit(node: Daemon, count: int) -> None:
     [(3000, 0), pytest.param(12_000, 3, marks=pytest.mark.wide), pytest.param(12_000, 30, marks=pytest.mark.long)],
 )
 def test_peer_receives_every_transfer_and_stays_connected(tmp_path, count, pause_s):
+    """The receiving peer is suspended for `pause_s`, so that the sender has to queue its announcements."""
     spec = tmp_path / "busy.toml"
     spec.write_text(NETWORK.toml())
     with (

@@ -40,7 +40,7 @@ from pychain.node.events import (
 
 HEADER = new_header(1, bytes(32), bytes(32), 1_700_000_000, 0x207FFFFF, 0)
 HASH = bytes(range(32))
-SHOWN = HASH[::-1].hex()
+HASH_HEX = HASH[::-1].hex()
 TRANSFER = new_transfer(transfer_body(HASH, 0, HASH, 1, 2, b""), bytes(64))
 EVENTS: list[tuple[Event, str, str]] = [
     (NewTip(HEADER, 7, (), (HEADER.hash,)), "info", f"new tip at height 7: {HEADER.hash[::-1].hex()}"),
@@ -50,7 +50,7 @@ EVENTS: list[tuple[Event, str, str]] = [
         "info",
         f"reorganised to height 7, 1 blocks disconnected, 2 connected: {HEADER.hash[::-1].hex()}",
     ),
-    (BlockRefused(HASH, "high-hash", "too high"), "warning", f"block {SHOWN} refused: high-hash (too high)"),
+    (BlockRefused(HASH, "high-hash", "too high"), "warning", f"block {HASH_HEX} refused: high-hash (too high)"),
     (TransferAccepted(TRANSFER), "debug", f"transfer {TRANSFER.txid[::-1].hex()} accepted"),
     (TransferDropped(TRANSFER, "expired"), "debug", f"transfer {TRANSFER.txid[::-1].hex()} dropped: expired"),
     (PeerUp(3, "/ip4/192.0.2.1/tcp/1", True, "/x:1/"), "info", "peer 3 connected from /ip4/192.0.2.1/tcp/1, /x:1/"),
@@ -89,9 +89,9 @@ def test_every_kind_of_event_is_described() -> None:
 def test_text_lines_have_utc_time_level_and_message(log_file: Path) -> None:
     log_event(Notice("warning", "mind the gap"))
     line = log_file.read_text().splitlines()[-1]
-    moment, level, text = line.split(maxsplit=2)
-    assert moment.endswith("Z")
-    assert len(moment) == len("2026-11-20T12:00:00.000Z")
+    timestamp, level, text = line.split(maxsplit=2)
+    assert timestamp.endswith("Z")
+    assert len(timestamp) == len("2026-11-20T12:00:00.000Z")
     assert (level, text) == ("warning", "mind the gap")
 
 

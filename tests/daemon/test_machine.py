@@ -1,4 +1,4 @@
-"""The daemon's use of the machine: clock, descriptors, priorities, identity, and a watch on its own loop."""
+"""The daemon's use of the machine: clock, descriptors, priorities, identity, and the event loop's watchdog."""
 
 from __future__ import annotations
 
@@ -78,19 +78,19 @@ def test_lowering_priority_affects_only_the_calling_thread() -> None:
     results: list[tuple[str | None, int | None]] = []
 
     def lower() -> None:
-        how = lower_priority()
-        results.append((how, os.sched_getscheduler(0) if hasattr(os, "sched_getscheduler") else None))
+        method = lower_priority()
+        results.append((method, os.sched_getscheduler(0) if hasattr(os, "sched_getscheduler") else None))
 
     thread = threading.Thread(target=lower)
     thread.start()
     thread.join()
-    ((how, policy),) = results
+    ((method, policy),) = results
     if sys.platform.startswith("linux"):
-        assert how in ("idle", "nice")
-        assert how != "idle" or policy == os.SCHED_IDLE
+        assert method in ("idle", "nice")
+        assert method != "idle" or policy == os.SCHED_IDLE
         assert os.sched_getscheduler(0) != os.SCHED_IDLE
     else:
-        assert how is None
+        assert method is None
 
 
 @pytest.mark.linux("the names of threads in /proc")
@@ -105,15 +105,15 @@ def test_thread_name_is_visible_to_the_system() -> None:
         thread = threading.Thread(target=callback, name=name)
         thread.start()
         thread.join()
-    assert seen == ["mine-0", "a-very-long-nam"]
+    assert seen == ["mine-0", "a-very-long-nam"]  # Linux keeps 15 characters
 
 
 def test_cpu_temperature_is_that_of_the_hottest_cpu_sensor(tmp_path: Path) -> None:
     assert cpu_temperature(tmp_path) is None
-    for place, (driver, *millidegrees) in enumerate(
+    for index, (driver, *millidegrees) in enumerate(
         [("nvme", "99000"), ("k10temp", "61125", "58000"), ("coretemp", "no number")]
     ):
-        folder = tmp_path / f"hwmon{place}"
+        folder = tmp_path / f"hwmon{index}"
         folder.mkdir()
         (folder / "name").write_text(f"{driver}\n")
         for number, each in enumerate(millidegrees, 1):
@@ -124,7 +124,7 @@ def test_cpu_temperature_is_that_of_the_hottest_cpu_sensor(tmp_path: Path) -> No
 def test_node_identity_is_persistent_and_private(tmp_path: Path) -> None:
     first, second = (load_identity(tmp_path, SystemEntropy()) for _ in range(2))
     assert first.peer_id == second.peer_id
-    assert first.proof != second.proof, "the key of the handshake lives as long as the process"
+    assert first.proof != second.proof, "each start must use a new handshake key"
     assert (tmp_path / KEY_FILE).stat().st_mode & 0o777 == 0o600
     assert first.peer_id.startswith("12D3KooW")
     assert [path.name for path in tmp_path.iterdir()] == [KEY_FILE]
@@ -136,7 +136,7 @@ def test_damaged_identity_file_gives_a_clear_error(tmp_path: Path) -> None:
         load_identity(tmp_path, SystemEntropy())
 
 
-def work(seconds: float) -> None:
+def block_loop(seconds: float) -> None:
     """Block the loop for that much CPU time, however busy the machine is."""
     until = time.thread_time() + seconds
     while time.thread_time() < until:
@@ -147,7 +147,7 @@ def test_watchdog_detects_a_stalled_loop(run: Run[None]) -> None:
     async def scenario() -> None:
         watchdog = LoopWatchdog(asyncio.get_running_loop())
         watchdog.start()
-        work(3 * STALL_S)
+        block_loop(3 * STALL_S)
         await asyncio.sleep(5 * PERIOD_S)
         assert watchdog.stalls >= 1
         assert watchdog.worst_s > STALL_S
@@ -172,7 +172,7 @@ def test_watchdog_polls_less_often_while_the_loop_is_idle(run: Run[None]) -> Non
         await idle.wait()
         checks_before = watchdog.checks
         while watchdog.checks == checks_before:
-            work(PERIOD_S)
+            block_loop(PERIOD_S)
             await asyncio.sleep(0)
         assert watchdog.period_s == PERIOD_S
         watchdog.stop()

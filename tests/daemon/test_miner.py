@@ -29,8 +29,8 @@ from tests.support.waiting import wait_until
 
 SPEC = spec_of(Network())
 RECIPIENT = b"\x07" * 32
-HOPELESS_BITS = bits_from_target(1)
-"""No hash meets it within the life of a test."""
+IMPOSSIBLE_BITS = bits_from_target(1)
+"""A target that no hash meets while a test runs."""
 TIMEOUT_S = 60.0
 
 
@@ -60,8 +60,10 @@ class MinerHarness:
 
 
 @pytest.fixture(params=["native", "reference"])
-def mine(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[int], MinerHarness]]:
-    """Makes miners on each implementation of the search; whatever they do, they must end without a bug."""
+def make_miner(
+    request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[Callable[[int], MinerHarness]]:
+    """Creates miners with a given number of threads, on each search implementation. They must all end cleanly."""
     if request.param == "reference":
         stand_in = SimpleNamespace(search_rolling=reference.search_rolling, compiled=False)
         monkeypatch.setattr(threads_module, "native", stand_in)
@@ -78,8 +80,8 @@ def mine(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Ite
     assert [thread.name for thread in threading.enumerate() if thread.name.startswith("mine-")] == []
 
 
-def test_mined_blocks_are_valid_and_pay_the_recipient(mine: Callable[[int], MinerHarness]) -> None:
-    harness = mine(2)
+def test_mined_blocks_are_valid_and_pay_the_recipient(make_miner: Callable[[int], MinerHarness]) -> None:
+    harness = make_miner(2)
     hashes = set()
     for height in range(1, 20):
         harness.miner.start(template(height=height), RECIPIENT)
@@ -87,28 +89,28 @@ def test_mined_blocks_are_valid_and_pay_the_recipient(mine: Callable[[int], Mine
         semantic.verify_block(SPEC, block.raw)
         coinbase = semantic.coinbase_of(block)
         assert (coinbase.height, coinbase.recipient, coinbase.amount) == (height, RECIPIENT, 5_000_000_000)
-        assert block.header.time == GENESIS_TIME + 100  # the clock's, which is past the template's
+        assert block.header.time == GENESIS_TIME + 100  # the clock is ahead of the template's time
         hashes.add(block.hash)
     assert len(hashes) == 19
 
 
-def test_template_yields_only_one_block(mine: Callable[[int], MinerHarness]) -> None:
-    harness = mine(4)
+def test_template_yields_only_one_block(make_miner: Callable[[int], MinerHarness]) -> None:
+    harness = make_miner(4)
     harness.miner.start(template(), RECIPIENT)
     harness.found.get(timeout=TIMEOUT_S)
     time.sleep(0.05)
     assert harness.found.empty()
 
 
-def test_header_is_never_older_than_its_template(mine: Callable[[int], MinerHarness]) -> None:
-    harness = mine(1)
+def test_header_is_never_older_than_its_template(make_miner: Callable[[int], MinerHarness]) -> None:
+    harness = make_miner(1)
     harness.miner.start(template(time=GENESIS_TIME + 500), RECIPIENT)
     assert harness.found.get(timeout=TIMEOUT_S).header.time == GENESIS_TIME + 500
 
 
-def test_new_template_replaces_the_current_search(mine: Callable[[int], MinerHarness]) -> None:
-    harness = mine(2)
-    harness.miner.start(template(HOPELESS_BITS), RECIPIENT)
+def test_new_template_replaces_the_current_search(make_miner: Callable[[int], MinerHarness]) -> None:
+    harness = make_miner(2)
+    harness.miner.start(template(IMPOSSIBLE_BITS), RECIPIENT)
     wait_until(lambda: harness.miner.hashes > 10_000)
     assert harness.miner.hash_rate() > 0
     harness.miner.start(template(height=2), RECIPIENT)
@@ -116,9 +118,9 @@ def test_new_template_replaces_the_current_search(mine: Callable[[int], MinerHar
     assert coinbase.height == 2
 
 
-def test_miner_can_be_stopped_and_started_again(mine: Callable[[int], MinerHarness]) -> None:
-    harness = mine(2)
-    harness.miner.start(template(HOPELESS_BITS), RECIPIENT)
+def test_miner_can_be_stopped_and_started_again(make_miner: Callable[[int], MinerHarness]) -> None:
+    harness = make_miner(2)
+    harness.miner.start(template(IMPOSSIBLE_BITS), RECIPIENT)
     wait_until(lambda: harness.miner.hashes > 0)
     harness.miner.stop()
     assert harness.miner.template is None
@@ -129,12 +131,12 @@ def test_miner_can_be_stopped_and_started_again(mine: Callable[[int], MinerHarne
 
 def test_threads_share_the_work_without_overlap(monkeypatch: pytest.MonkeyPatch) -> None:
     """Every search is recorded, and no header may be searched twice with the same nonce."""
-    tried: list[tuple[bytes, int, int]] = []
+    searches: list[tuple[bytes, int, int]] = []
 
     def search(
         header: bytes, versions: Sequence[int], target: int, start: int, count: int, stop: object
     ) -> tuple[None, int]:
-        tried.append((header[:76], start, start + count))
+        searches.append((header[:76], start, start + count))
         time.sleep(0.0005)
         return None, count * len(versions)
 
@@ -142,28 +144,29 @@ def test_threads_share_the_work_without_overlap(monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setattr(threads_module, "NONCES", 20_000)  # so that threads run through many coinbases
     harness, other = MinerHarness(3), MinerHarness(1)
     for each in (harness, other):  # two nodes that mine to one key on one parent
-        each.miner.start(template(HOPELESS_BITS), RECIPIENT)
-    wait_until(lambda: len(tried) > 500)
+        each.miner.start(template(IMPOSSIBLE_BITS), RECIPIENT)
+    wait_until(lambda: len(searches) > 500)
     for each in (harness, other):
         each.miner.close()
         assert each.failures.empty()
-    spans: dict[bytes, list[tuple[int, int]]] = {}
-    for header, start, end in tried:
-        spans.setdefault(header, []).append((start, end))
-    assert len(spans) > 20
-    for header_spans in spans.values():
-        header_spans.sort()
-        for (_, end), (start, _) in pairwise(header_spans):
+    ranges: dict[bytes, list[tuple[int, int]]] = {}
+    for header, start, end in searches:
+        ranges.setdefault(header, []).append((start, end))
+    assert len(ranges) > 20
+    for header_ranges in ranges.values():
+        header_ranges.sort()
+        for (_, end), (start, _) in pairwise(header_ranges):
             assert end <= start
-    assert max(end for _, _, end in tried) == 20_000
+    assert max(end for _, _, end in searches) == 20_000
 
 
 def test_slice_size_adapts_to_its_duration_within_the_nonce_range() -> None:
+    """The arguments are the nonces tried, the time taken and the current slice size. A slice should take 250 ms."""
     assert threads_module._next_slice(1 << 12, NS // 1000, 1 << 12) == 1 << 14
     assert threads_module._next_slice(1 << 20, NS // 4, 1 << 20) == 1 << 20
     assert threads_module._next_slice(1 << 20, NS, 1 << 20) == 1 << 18
     assert threads_module._next_slice(NONCES, 1, NONCES) == NONCES
-    assert threads_module._next_slice(10, NS, 1 << 20) == 1 << 20  # stopped early: nothing learnt
+    assert threads_module._next_slice(10, NS, 1 << 20) == 1 << 20  # an interrupted slice changes nothing
 
 
 def test_exception_on_a_mining_thread_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:

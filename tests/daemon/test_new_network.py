@@ -18,12 +18,13 @@ from pychain.wallet.keystore.faucet import read_faucet_key
 
 
 def test_closed_network_spec_has_the_expected_defaults(tmp_path: Path) -> None:
-    made = new_network("class-7b_of-chemistry", block_time_s=20, hash_rate=5e6)
-    spec = Rulebook(parse_spec(made.spec_text)).spec
-    (tmp_path / "faucet.key").write_bytes(made.faucet_file)
+    network = new_network("class-7b_of-chemistry", block_time_s=20, hash_rate=5e6)
+    spec = Rulebook(parse_spec(network.spec_text)).spec
+    (tmp_path / "faucet.key").write_bytes(network.faucet_file)
     assert spec.allocations == ((read_faucet_key(tmp_path / "faucet.key").public_key, 1_000_000 * COIN),)
     assert (spec.hrp, spec.spacing_s, spec.initial_subsidy) == ("classbofchemnet", 20, 50 * COIN)
     assert (spec.retarget, spec.retarget_params, spec.upgrades.shared_accounts) == ("lwma", {"window": 30}, 1)
+    # The work of a block is the hash rate times the mining load times the block time.
     assert work_from_bits(spec.genesis_bits) == pytest.approx(5e6 * 0.1 * 20, rel=0.001)
     assert spec.pow_limit == 256 * target_from_bits(spec.genesis_bits)
     assert (spec.mine_load, spec.free_transfers, spec.max_pending_per_account) == (0.1, True, 10_000)
@@ -37,11 +38,12 @@ def test_open_network_has_no_free_transfers_and_a_measured_difficulty() -> None:
 
 
 @pytest.mark.parametrize(
-    "wrong", [{"name": "dev"}, {"name": "Office"}, {"name": "a\n"}, {"block_time_s": 601}, {"port": 65535}, {"port": 0}]
+    "arguments",
+    [{"name": "dev"}, {"name": "Office"}, {"name": "a\n"}, {"block_time_s": 601}, {"port": 65535}, {"port": 0}],
 )
-def test_invalid_arguments_are_refused(wrong: dict[str, Any]) -> None:
+def test_invalid_arguments_are_refused(arguments: dict[str, Any]) -> None:
     with pytest.raises(ConfigError):
-        new_network(**{"name": "office", **wrong})
+        new_network(**{"name": "office", **arguments})
 
 
 @pytest.mark.parametrize("line", ["mine_load = 0", "mine_load = nan", "max_pending_per_account = 10001"])

@@ -28,10 +28,10 @@ from tests.daemon.process import Daemon
 SPEC = packaged_spec("dev")
 PAYER, PAYEE, MINER = (encode_address(SPEC.hrp, dev_key(number).public_key) for number in (0, 1, 2))
 
-PAID = bytes(range(32))
+WATCHED_KEY = bytes(range(32))
 
 
-def lines(path: Path) -> list[str]:
+def read_words(path: Path) -> list[str]:
     return path.read_text().split() if path.exists() else []
 
 
@@ -41,14 +41,15 @@ def test_commands_run_for_each_tip_and_each_watched_transaction(tmp_path: Path) 
     with Daemon(tmp_path / "node", network="dev", watch=[PAYEE, MINER], **settings).wait_ready() as node:
         paid = Payment(dev_key(1).public_key, 5, 0)
         txid = node.rpc("sendrawtransaction", sign_transfer(dev_key(0), SPEC.genesis_hash, 0, paid).raw.hex())
-        node.until(lambda: lines(transactions) == [txid])
+        node.until(lambda: read_words(transactions) == [txid])
         (mined,) = node.rpc("generatetoaddress", 1, MINER)
-        node.until(lambda: lines(blocks) == [mined])
+        node.until(lambda: read_words(blocks) == [mined])
         coinbase = node.rpc("getblock", mined)["tx"][0]
-        node.until(lambda: sorted(lines(transactions)) == sorted([txid, txid, coinbase]))
-        (unseen,) = node.rpc("generatetoaddress", 1, PAYER)
-        node.until(lambda: lines(blocks) == [mined, unseen])
-        assert len(lines(transactions)) == 3
+        # The transfer is notified twice: when it enters the mempool, and when it is mined.
+        node.until(lambda: sorted(read_words(transactions)) == sorted([txid, txid, coinbase]))
+        (unwatched_block,) = node.rpc("generatetoaddress", 1, PAYER)
+        node.until(lambda: read_words(blocks) == [mined, unwatched_block])
+        assert len(read_words(transactions)) == 3
         assert node.stop() == 0
 
 
@@ -62,10 +63,10 @@ def test_failing_command_is_logged(tmp_path: Path) -> None:
 def test_hanging_commands_do_not_block_others(tmp_path: Path) -> None:
     output = tmp_path / "told"
     hanging = {"blocknotify": f"echo %s >> '{output}'; sleep 600", "notify_timeout_s": 1}
-    impatient = "from pychain.daemon import notify; notify.SLOW_S = 0.05"
-    with Daemon(tmp_path / "node", impatient, network="dev", **hanging).wait_ready() as node:
+    short_warning_delay = "from pychain.daemon import notify; notify.SLOW_S = 0.05"
+    with Daemon(tmp_path / "node", short_warning_delay, network="dev", **hanging).wait_ready() as node:
         mined = node.rpc("generatetoaddress", 2 * MAX_RUNNING, MINER)
-        node.until(lambda: sorted(lines(output)) == sorted(mined))
+        node.until(lambda: sorted(read_words(output)) == sorted(mined))
         node.until(lambda: node.log.count("timed out after 1 s") == len(mined))
         assert node.log.count("is still running after 0.05 s") == len(mined)
         assert node.stop() == 0
@@ -81,16 +82,18 @@ def test_log_names_the_setting_of_a_hanging_command(tmp_path: Path) -> None:
         assert node.stop() == 0
 
 
-def commands(monkeypatch: pytest.MonkeyPatch, payments: Sequence[Transfer], *, behind: bool, age_s: int) -> list[str]:
+def commands_for_block(
+    monkeypatch: pytest.MonkeyPatch, payments: Sequence[Transfer], *, behind: bool, age_s: int
+) -> list[str]:
     """Returns the commands that are run for a block with these payments, without starting any process.
 
     `behind` is True if the node is syncing. `age_s` is the age of its tip when it started.
     """
     header = new_header(1, bytes(32), bytes(32), 1_700_000_000, 0x207FFFFF, 0)
-    begun: list[str] = []
+    started: list[str] = []
 
-    async def begin(command: str) -> Mock:
-        begun.append(command)
+    async def start_command(command: str) -> Mock:
+        started.append(command)
         return Mock(wait=AsyncMock(return_value=0))
 
     async def run_notifier() -> None:
@@ -101,30 +104,35 @@ def commands(monkeypatch: pytest.MonkeyPatch, payments: Sequence[Transfer], *, b
         backend.clock.now.return_value.wall_s = header.time + age_s
         backend.body = AsyncMock(return_value=new_block(header, payments).raw)
         backend.run_in_thread = AsyncMock(side_effect=lambda work: work())
-        Notifier(backend, "block", "%s", [PAID], 3600)
+        Notifier(backend, "block", "%s", [WATCHED_KEY], 3600)
         (listener,) = backend.listen.call_args.args
         listener(NewTip(header, 8, (), (header.hash,)))
-        for task in tasks:  # each may begin others
+        for task in tasks:  # a task may add more tasks
             await task
 
-    monkeypatch.setattr(notify, "start_command", begin)
+    monkeypatch.setattr(notify, "start_command", start_command)
     asyncio.run(run_notifier())
-    return begun
+    return started
 
 
-def payments(count: int) -> list[Transfer]:
-    return [new_transfer(transfer_body(bytes(32), number, PAID, 1, 0, b""), bytes(64)) for number in range(count)]
+def make_payments(count: int) -> list[Transfer]:
+    return [
+        new_transfer(transfer_body(bytes(32), number, WATCHED_KEY, 1, 0, b""), bytes(64)) for number in range(count)
+    ]
 
 
 def test_every_payment_of_a_full_block_is_notified(monkeypatch: pytest.MonkeyPatch) -> None:
-    paid = payments(3000)
-    assert commands(monkeypatch, paid, behind=False, age_s=0) == ["block", *(hash_hex(each.txid) for each in paid)]
+    paid = make_payments(3000)
+    assert commands_for_block(monkeypatch, paid, behind=False, age_s=0) == [
+        "block",
+        *(hash_hex(each.txid) for each in paid),
+    ]
 
 
 def test_sync_notifies_payments_only_after_a_short_downtime(monkeypatch: pytest.MonkeyPatch) -> None:
-    paid = payments(1)
-    assert commands(monkeypatch, paid, behind=True, age_s=86_400) == [hash_hex(paid[0].txid)]
-    assert commands(monkeypatch, paid, behind=True, age_s=86_400 * 365) == []
+    paid = make_payments(1)
+    assert commands_for_block(monkeypatch, paid, behind=True, age_s=86_400) == [hash_hex(paid[0].txid)]
+    assert commands_for_block(monkeypatch, paid, behind=True, age_s=86_400 * 365) == []
 
 
 def test_whole_wallet_can_be_watched() -> None:

@@ -20,12 +20,12 @@ from tests.daemon.process import Daemon, DaemonProcess, daemon_command
 ROOT = Path(__file__).parents[2]
 COMMITS = {"0.1": "4330133", "0.2": "f4a4d80", "0.4": "566d809b"}
 """The commit of each release that these tests check out."""
-FIRST, SECOND = "0.1", "0.2"
+RELEASE_0_1, RELEASE_0_2 = "0.1", "0.2"
 PRELUDE = """
 import os
 sys.path.insert(0, os.environ["PYTHONPATH"])  # before the working directory
 settings = json.loads(sys.argv[1])
-del settings["allow_slow"]  # which the first release does not know, and none needs on this network
+del settings["allow_slow"]  # 0.1 does not know this setting, and no release needs it on this network
 sys.argv[1] = json.dumps(settings)
 """
 
@@ -33,7 +33,7 @@ Start = Callable[..., DaemonProcess]
 
 
 @pytest.fixture(scope="module")
-def trees(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
+def source_trees(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
     """The source of each release."""
     found = {}
     for version, commit in COMMITS.items():
@@ -48,7 +48,7 @@ def trees(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
 
 
 @pytest.fixture
-def start(trees: dict[str, Path], tmp_path: Path) -> Any:
+def start(source_trees: dict[str, Path], tmp_path: Path) -> Any:
     """Returns a function that starts a node of a release, or a current node, on a directory with the given name."""
     with ExitStack() as stack:
 
@@ -58,7 +58,7 @@ def start(trees: dict[str, Path], tmp_path: Path) -> Any:
                 return stack.enter_context(Daemon(datadir, network=network, **flags)).wait_ready()
             # Only an environment that differs from this process's prevents a warm start with today's code.
             environment = {key: value for key, value in os.environ.items() if not key.startswith("PYCHAIN_")}
-            environment["PYTHONPATH"] = str(trees[release])
+            environment["PYTHONPATH"] = str(source_trees[release])
             command = daemon_command(datadir, PRELUDE, network=network, **flags)
             return stack.enter_context(DaemonProcess(datadir, command, env=environment)).wait_ready()
 
@@ -69,27 +69,27 @@ def start(trees: dict[str, Path], tmp_path: Path) -> Any:
 @pytest.mark.parametrize("old_dials", [True, False])
 def test_release_0_1_learns_that_its_peer_is_newer(start: Start, old_dials: bool) -> None:
     if old_dials:
-        today = start("today")
-        old = start("old", FIRST, connect=[today.p2p])
+        current = start("today")
+        old = start("old", RELEASE_0_1, connect=[current.p2p])
     else:
-        old = start("old", FIRST)
-        today = start("today", connect=[old.p2p])
+        old = start("old", RELEASE_0_1)
+        current = start("today", connect=[old.p2p])
     old.until(lambda: "peer said old_protocol: this node runs a newer version" in old.log)
-    [warning] = today.rpc("getblockchaininfo")["warnings"].split("; ")
+    [warning] = current.rpc("getblockchaininfo")["warnings"].split("; ")
     assert "run an older version" in warning
     assert "/pychain:0.1." in warning
-    assert warning in today.log
+    assert warning in current.log
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("old_dials", [True, False])
 def test_release_0_2_exchanges_blocks_with_the_current_version(start: Start, old_dials: bool) -> None:
-    first = start("first", SECOND if not old_dials else None)
-    second = start("second", SECOND if old_dials else None, connect=[first.p2p])
-    key = "dpyc14lnfnq3sfzn9h8kxulzsy37mcfjnmu2y0s5z7g4nhqz2j499mcjs84tjsq"
+    first = start("first", RELEASE_0_2 if not old_dials else None)
+    second = start("second", RELEASE_0_2 if old_dials else None, connect=[first.p2p])
+    address = "dpyc14lnfnq3sfzn9h8kxulzsy37mcfjnmu2y0s5z7g4nhqz2j499mcjs84tjsq"
     for node, other in ((first, second), (second, first)):
         node.until(lambda node=node: node.rpc("getconnectioncount") == 1)  # type: ignore[misc]
-        (mined,) = node.rpc("generatetoaddress", 1, key)
+        (mined,) = node.rpc("generatetoaddress", 1, address)
         other.until(lambda other=other, mined=mined: other.rpc("getbestblockhash") == mined)  # type: ignore[misc]
         (peer,) = other.rpc("getpeerinfo")
         assert peer["misbehaviour"] == 0
@@ -97,7 +97,7 @@ def test_release_0_2_exchanges_blocks_with_the_current_version(start: Start, old
 
 @pytest.mark.long
 def test_nodes_of_release_0_1_reconnect_after_an_upgrade(start: Start) -> None:
-    before = [start("a", FIRST), start("b", FIRST)]
+    before = [start("a", RELEASE_0_1), start("b", RELEASE_0_1)]
     ports = [int(node.p2p.rpartition(":")[2]) for node in before]
     before[0].rpc("addnode", before[1].p2p, "onetry")
     before[0].until(lambda: before[0].rpc("getconnectioncount") == 1)
@@ -112,14 +112,14 @@ def test_release_0_2_is_warned_before_an_upgrade_activates(start: Start, tmp_pat
     spec = tmp_path / "dev.toml"
     packaged = (ROOT / "pychain" / "chain" / "networks" / "dev.toml").read_text("utf-8")
     spec.write_text(f"{packaged}\n[upgrades]\nmax_block_bytes = {{ height = 500, value = 8000000 }}\n")
-    today = start("today", network=str(spec))
-    old = start("old", SECOND, connect=[today.p2p])
+    current = start("today", network=str(spec))
+    old = start("old", RELEASE_0_2, connect=[current.p2p])
     old.until(lambda: "the rules of this network change at block 500, in 500 blocks: get its new chain spec" in old.log)
-    assert today.rpc("getblockcount") == 0
+    assert current.rpc("getblockcount") == 0
 
 
 @pytest.mark.wide
-def test_named_account_works_at_a_member_behind_a_node_of_release_0_4(start: Start, tmp_path: Path) -> None:
+def test_named_account_and_its_revocation_are_relayed_by_a_0_4_node(start: Start, tmp_path: Path) -> None:
     key = dev_key(1)
     for index, name in enumerate(["old", "member"], 1):
         ADMIN.write_directory(tmp_path / name, index)

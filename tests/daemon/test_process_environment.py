@@ -26,32 +26,32 @@ NODE = (*PYCHAIN, "node", "--no-live", *OPTIONS)
 MINER = encode_address(packaged_spec("dev").hrp, dev_key(2).public_key)
 
 
-def shell(line: str) -> tuple[str, ...]:
+def shell_prefix(line: str) -> tuple[str, ...]:
     """Returns a command prefix that starts another command through this shell line."""
     return "sh", "-c", line, "sh"
 
 
 def test_inherited_ignored_signals_do_not_stop_the_node(tmp_path: Path) -> None:
-    background = shell('trap "" INT HUP; exec "$@"')  # as `nohup` and the background jobs of scripts
+    background = shell_prefix('trap "" INT HUP; exec "$@"')  # like `nohup` or a background job
     with Daemon(tmp_path / "node", inside=background, network="dev").wait_ready() as node:
         node.process.send_signal(signal.SIGINT)
         node.process.send_signal(signal.SIGHUP)
         assert node.height == 0
-        assert node.stop() == 0, "a second signal would have ended it at once"
+        assert node.stop() == 0, "SIGTERM would have killed the node if an earlier signal had counted"
 
 
 def test_node_that_hangs_while_stopping_exits_after_a_timeout(tmp_path: Path) -> None:
-    hanging = """
+    deadlock_on_close = """
 from pychain.daemon import supervisor
 from pychain.daemon.store import LmdbStore
 supervisor.MAX_STOP_S = 1
 LmdbStore.close = lambda store: store._write_lock.acquire() and store._write_lock.acquire()
 """
-    with Daemon(tmp_path / "node", hanging, network="dev").wait_ready() as node:
+    with Daemon(tmp_path / "node", deadlock_on_close, network="dev").wait_ready() as node:
         (mined,) = node.rpc("generatetoaddress", 1, MINER)
         assert node.stop() == 1
         log = (node.datadir / "node.log").read_text()
-        assert log.startswith("Timeout (0:00:01)!", log.index("Timeout")), "the stacks of the threads follow"
+        assert log.startswith("Timeout (0:00:01)!", log.index("Timeout")), "the log must have the thread stacks"
     with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
         assert node.tip == mined
 
@@ -80,7 +80,7 @@ def test_node_outlives_its_terminal(tmp_path: Path) -> None:
     assert "new tip at height 1" in (datadir / "node.log").read_text()
 
 
-def unread() -> tuple[int, int]:
+def blocked_pipe() -> tuple[int, int]:
     """Returns both ends of a pipe that is full because nobody reads it."""
     read, write = os.pipe()
     os.set_blocking(write, False)
@@ -91,19 +91,21 @@ def unread() -> tuple[int, int]:
     return write, read
 
 
-def abandoned() -> tuple[int]:
+def closed_pipe() -> tuple[int]:
     """Returns the end of a pipe whose reader is gone."""
     read, write = os.pipe()
     os.close(read)
     return (write,)
 
 
-def full() -> tuple[int]:
+def full_device() -> tuple[int]:
     """Returns a descriptor that behaves like a full disk."""
     return (os.open("/dev/full", os.O_WRONLY),)
 
 
-@pytest.mark.parametrize("output", [unread, abandoned, pytest.param(full, marks=pytest.mark.linux("/dev/full"))])
+@pytest.mark.parametrize(
+    "output", [blocked_pipe, closed_pipe, pytest.param(full_device, marks=pytest.mark.linux("/dev/full"))]
+)
 def test_node_runs_when_its_output_is_blocked_closed_or_full(
     tmp_path: Path, output: Callable[[], Sequence[int]]
 ) -> None:
@@ -116,20 +118,20 @@ def test_node_runs_when_its_output_is_blocked_closed_or_full(
 
 
 def test_node_runs_with_closed_standard_streams(tmp_path: Path) -> None:
-    closed = shell('exec "$@" <&- >&- 2>&-')
+    closed = shell_prefix('exec "$@" <&- >&- 2>&-')
     datadir = tmp_path / "node"
     with DaemonProcess(datadir, [*closed, *NODE, "--datadir", datadir]) as node:
         assert node.wait_ready().stop() == 0
 
 
 def test_service_manager_is_notified_and_can_rotate_the_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    with TemporaryDirectory() as short, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
-        manager.bind(f"{short}/notify")
+    with TemporaryDirectory() as short_path, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+        manager.bind(f"{short_path}/notify")
         manager.settimeout(TIMEOUT_S)
-        monkeypatch.setenv(VARIABLE, f"{short}/notify")
-        impatient = "from pychain.daemon import supervisor; supervisor.EXTEND_EVERY_S = 0.001"
+        monkeypatch.setenv(VARIABLE, f"{short_path}/notify")
+        frequent_extensions = "from pychain.daemon import supervisor; supervisor.EXTEND_EVERY_S = 0.001"
         env_file = tmp_path / "told"
-        with Daemon(tmp_path / "node", impatient, network="dev", blocknotify=f"env > {env_file}") as node:
+        with Daemon(tmp_path / "node", frequent_extensions, network="dev", blocknotify=f"env > {env_file}") as node:
             while (state := manager.recv(1024)) != b"READY=1":
                 assert state.startswith(b"EXTEND_TIMEOUT_USEC=")
             node.wait_ready()

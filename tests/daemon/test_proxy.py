@@ -71,18 +71,18 @@ def test_proxied_node_listens_only_on_configured_hosts(tmp_path: Path) -> None:
     assert load_settings({"network": "main", "listen": ["192.0.2.1"], **flags}, {}).listen == ("192.0.2.1",)
 
 
-def outbound(node: Daemon) -> list[str]:
+def outbound_addresses(node: Daemon) -> list[str]:
     return [peer["addr"] for peer in node.rpc("getpeerinfo") if not peer["inbound"]]
 
 
 def test_onion_services_are_dialled_by_name_and_with_the_login(tmp_path: Path) -> None:
     with Daemon(tmp_path / "other", network="dev").wait_ready() as other:
-        place = ("127.0.0.1", int(other.p2p.rpartition(":")[2]))
+        target = ("127.0.0.1", int(other.p2p.rpartition(":")[2]))
         with (
-            SocksServer({(ONION, 8): place}, login=("zoe", "pass")) as proxy,
+            SocksServer({(ONION, 8): target}, login=("zoe", "pass")) as proxy,
             Daemon(tmp_path / "node", network="dev", connect=[f"{ONION}:8"], proxy=proxy.url).wait_ready() as node,
         ):
-            node.until(lambda: outbound(node) == [f"{ONION}:8"])
+            node.until(lambda: outbound_addresses(node) == [f"{ONION}:8"])
             assert node.stop() == 0
         assert set(proxy.asked) == {(ONION, 8)}
         assert proxy.faults == []
@@ -104,19 +104,19 @@ def test_seed_is_dialled_through_the_proxy(tmp_path: Path) -> None:
     spec = tmp_path / "seeded.toml"
     spec.write_text(QUICK.toml() + '[node]\nseeds = ["seed.invalid:9"]\n')
     with Daemon(tmp_path / "seed", network=str(spec)).wait_ready() as seed:
-        place = ("127.0.0.1", int(seed.p2p.rpartition(":")[2]))
+        target = ("127.0.0.1", int(seed.p2p.rpartition(":")[2]))
         with (
-            SocksServer({("seed.invalid", 9): place}) as proxy,
+            SocksServer({("seed.invalid", 9): target}) as proxy,
             Daemon(tmp_path / "node", network=str(spec), proxy=proxy.url).wait_ready() as node,
         ):
-            node.until(lambda: outbound(node) == ["seed.invalid:9"])
+            node.until(lambda: outbound_addresses(node) == ["seed.invalid:9"])
             assert node.stop() == 0
         assert proxy.asked[0] == ("seed.invalid", 9)
         assert proxy.faults == []
 
 
 def test_node_dials_nothing_while_the_proxy_is_down(tmp_path: Path) -> None:
-    """The address could be reached directly, and must not be."""
+    """The peer is reachable without the proxy, but the node must not connect to it directly."""
     with socket.create_server(("127.0.0.1", 0)) as taken, socket.create_server(("127.0.0.1", 0)) as target:
         closed = f"socks5://127.0.0.1:{taken.getsockname()[1]}"
         taken.close()
@@ -168,5 +168,5 @@ def test_node_connects_through_microsocks(tmp_path: Path, options: tuple[str, ..
     ):
         url = f"socks5://{login}127.0.0.1:{port}"
         with Daemon(tmp_path / "node", network="dev", connect=[other.p2p], proxy=url).wait_ready() as node:
-            node.until(lambda: outbound(node) == [other.p2p])
+            node.until(lambda: outbound_addresses(node) == [other.p2p])
             assert node.stop() == 0

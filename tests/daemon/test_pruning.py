@@ -19,11 +19,11 @@ from tests.daemon.process import Daemon, RpcFailedError
 NETWORK = Network()
 SPEC = packaged_spec("dev")
 MINER = encode_address(SPEC.hrp, dev_key(9).public_key)
-ROLL = 1_000
-"""Bytes of a file: three or four empty blocks."""
+FILE_BYTES = 1_000
+"""The size of a block file, which holds three or four empty blocks."""
 
 
-def chain(length: int) -> list[Block]:
+def forge_chain(length: int) -> list[Block]:
     blocks: list[Forged] = [genesis(NETWORK)]
     for number in range(length):
         blocks.append(forge(NETWORK, f"b{number}", blocks[-1]))
@@ -32,52 +32,52 @@ def chain(length: int) -> list[Block]:
 
 @pytest.fixture
 def store(tmp_path: Path) -> LmdbStore:
-    return LmdbStore(tmp_path, NETWORK.genesis_hash, roll_bytes=ROLL)
+    return LmdbStore(tmp_path, NETWORK.genesis_hash, roll_bytes=FILE_BYTES)
 
 
-def fill(store: LmdbStore, blocks: list[Block]) -> None:
+def commit_blocks(store: LmdbStore, blocks: list[Block]) -> None:
     for block in blocks:
         store.commit(Batch(bodies={block.hash: block.raw}, undo={block.hash: b"undo"}, tip=block.hash))
     store.advance()
 
 
-def kept(store: LmdbStore, blocks: list[Block]) -> list[int]:
+def stored_heights(store: LmdbStore, blocks: list[Block]) -> list[int]:
     return [height for height, block in enumerate(blocks) if store.body(block.hash) is not None]
 
 
 def test_oldest_files_are_removed_until_the_rest_fits(store: LmdbStore, tmp_path: Path) -> None:
-    blocks = chain(60)
-    fill(store, blocks)
+    blocks = forge_chain(60)
+    commit_blocks(store, blocks)
     sizes = {path: path.stat().st_size for path in sorted((tmp_path / "blocks").iterdir())}
-    removed = store.prune(below=10**6, keep_bytes=5 * ROLL)
+    removed = store.prune(below=10**6, keep_bytes=5 * FILE_BYTES)
     assert sorted((tmp_path / "blocks").iterdir()) == list(sizes)[removed:]
-    assert sum(list(sizes.values())[removed:]) <= 5 * ROLL < sum(list(sizes.values())[removed - 1 :])
-    left = kept(store, blocks)
+    assert sum(list(sizes.values())[removed:]) <= 5 * FILE_BYTES < sum(list(sizes.values())[removed - 1 :])
+    left = stored_heights(store, blocks)
     assert left == list(range(left[0], 61))
     store.advance()
     assert [height for height, block in enumerate(blocks) if store.undo(block.hash) is not None] == left
-    assert store.prune(below=10**6, keep_bytes=5 * ROLL) == 0
+    assert store.prune(below=10**6, keep_bytes=5 * FILE_BYTES) == 0
     store.close()
 
 
 def test_recent_blocks_are_kept_despite_the_size_limit(store: LmdbStore) -> None:
-    blocks = chain(60)
-    fill(store, blocks)
+    blocks = forge_chain(60)
+    commit_blocks(store, blocks)
     store.prune(below=30, keep_bytes=0)
-    left = kept(store, blocks)
+    left = stored_heights(store, blocks)
     assert left[-1] == 60
     assert 20 < left[0] <= 30
     store.prune(below=0, keep_bytes=0)
-    assert kept(store, blocks) == left
+    assert stored_heights(store, blocks) == left
     store.prune(below=10**6, keep_bytes=0)
-    assert kept(store, blocks)[-1] == 60, "the file that is being written stays"
+    assert stored_heights(store, blocks)[-1] == 60, "the file that is being written must be kept"
     store.close()
 
 
 def test_rewritten_block_survives_pruning_of_its_old_file(store: LmdbStore) -> None:
-    """A damaged body is fetched again and is in a later file: its row no longer belongs to the old file."""
-    blocks = chain(30)
-    fill(store, blocks)
+    """A damaged block is downloaded again and stored in a later file, so it no longer belongs to the old file."""
+    blocks = forge_chain(30)
+    commit_blocks(store, blocks)
     store.commit(Batch(bodies={blocks[1].hash: blocks[1].raw}))
     store.prune(below=25, keep_bytes=0)
     assert store.body(blocks[1].hash) == blocks[1].raw
@@ -85,30 +85,30 @@ def test_rewritten_block_survives_pruning_of_its_old_file(store: LmdbStore) -> N
 
 
 def test_file_left_by_a_crash_is_removed_by_the_next_pruning(store: LmdbStore, tmp_path: Path) -> None:
-    blocks = chain(30)
-    fill(store, blocks)
+    blocks = forge_chain(30)
+    commit_blocks(store, blocks)
     first = tmp_path / "blocks" / "blk00000.dat"
     content = first.read_bytes()
     store.prune(below=25, keep_bytes=0)
     first.write_bytes(content)  # as if the node had died before it could delete the file
     store.close()
-    again = LmdbStore(tmp_path, NETWORK.genesis_hash, roll_bytes=ROLL)
-    assert kept(again, blocks)[0] > 0
-    again.prune(below=25, keep_bytes=0)
+    reopened = LmdbStore(tmp_path, NETWORK.genesis_hash, roll_bytes=FILE_BYTES)
+    assert stored_heights(reopened, blocks)[0] > 0
+    reopened.prune(below=25, keep_bytes=0)
     assert not first.exists()
-    again.close()
+    reopened.close()
 
 
-SMALL = """
+SMALL_DISK_LIMITS = """
 from pychain.daemon import daemon, engine
 engine.MIN_ROLL_BYTES = 4_000
 daemon.disk_limits = lambda options: engine.DiskLimits(64 << 20, 20_000)
 """
-"""Bounds that some hundred empty blocks exceed."""
+"""A prelude with disk limits that a few hundred empty blocks exceed."""
 
 
 def test_pruned_node_follows_the_chain_and_reports_pruned_data(tmp_path: Path) -> None:
-    with Daemon(tmp_path / "node", SMALL, network="dev", prune_mb=1).wait_ready() as node:
+    with Daemon(tmp_path / "node", SMALL_DISK_LIMITS, network="dev", prune_mb=1).wait_ready() as node:
         info = node.rpc("getblockchaininfo")
         assert (info["pruned"], info["pruneheight"]) == (True, 0)
         snapshot = node.rpc("dev_snapshot")
@@ -120,9 +120,10 @@ def test_pruned_node_follows_the_chain_and_reports_pruned_data(tmp_path: Path) -
         node.until(lambda: not (node.datadir / "blocks" / "blk00000.dat").exists())
         with pytest.raises(RpcFailedError, match="can no longer be disconnected"):
             node.rpc("dev_revert", snapshot)
-        assert node.rpc("getnetworkinfo")["networkactive"] is True, "nothing has changed"
+        assert node.rpc("getnetworkinfo")["networkactive"] is True, "the failed revert must change nothing"
         assert node.stop() == 0
-    with Daemon(tmp_path / "node", SMALL, network="dev", prune_mb=1).wait_ready() as node:  # nothing is in memory now
+    # After a restart, no pruned block is in a cache.
+    with Daemon(tmp_path / "node", SMALL_DISK_LIMITS, network="dev", prune_mb=1).wait_ready() as node:
         with pytest.raises(RpcFailedError, match="pruned data"):
             node.rpc("getblock", old)
         assert node.rpc("getblock", new)["height"] == 140
@@ -136,7 +137,7 @@ def test_pruned_node_follows_the_chain_and_reports_pruned_data(tmp_path: Path) -
         assert node.rpc("verifychain", 4, 0) is True
         node.rpc("generatetoaddress", 1, MINER)
         assert node.rpc("getblockcount") == 422
-        assert lowest - 1 <= node.rpc("pruneblockchain", 400) < 422 - 288, "the newest blocks stay"
-    with Daemon(tmp_path / "node", SMALL, network="dev").wait_ready() as node:  # it keeps all from now on
+        assert lowest - 1 <= node.rpc("pruneblockchain", 400) < 422 - 288, "the newest 288 blocks must be kept"
+    with Daemon(tmp_path / "node", SMALL_DISK_LIMITS, network="dev").wait_ready() as node:  # without prune_mb
         info = node.rpc("getblockchaininfo")
         assert (info["pruned"], info["pruneheight"]) == (True, lowest)

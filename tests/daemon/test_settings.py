@@ -24,7 +24,7 @@ from pychain.daemon.settings import (
 from pychain.system.networks import CONFIG_FILE, MAX_CONFIG_BYTES
 from pychain.testing.chainspec.network import Network
 
-NAMES = [field.name for field in msgspec.structs.fields(Options)]
+OPTION_NAMES = [field.name for field in msgspec.structs.fields(Options)]
 PEER_ID = "12D3KooWPjceQrSwdWXPyLLeABRXmuqt69Rg3sBYbU1Nft9HyQ6X"
 RELAYED = f"/ip4/192.0.2.1/tcp/1/p2p/{PEER_ID}/p2p-circuit/p2p/{PEER_ID}"
 KEY = bytes(range(32))
@@ -123,8 +123,11 @@ def test_list_variable_may_contain_blanks() -> None:
 
 
 def test_rpcauth_line_of_bitcoin_conf_is_accepted_as_a_user() -> None:
-    kept = f"ab${'0' * 64}"
-    assert [*load_settings({"api_users": [f"rpcauth=zoe:{kept}", f" max:{kept}"]}, {}).api_users] == ["zoe", "max"]
+    salted_hash = f"ab${'0' * 64}"
+    assert [*load_settings({"api_users": [f"rpcauth=zoe:{salted_hash}", f" max:{salted_hash}"]}, {}).api_users] == [
+        "zoe",
+        "max",
+    ]
 
 
 def test_config_paths_are_relative_to_the_config_file(tmp_path: Path) -> None:
@@ -162,7 +165,7 @@ def test_mistyped_variables_are_named() -> None:
 
 
 @pytest.mark.parametrize(
-    ("flags", "environ", "line"),
+    ("flags", "environ", "message"),
     [
         ({"network": "nope"}, {}, "network 'nope' is unknown"),
         ({"network": "nope.toml"}, {}, "there is no file nope.toml"),
@@ -193,15 +196,15 @@ def test_mistyped_variables_are_named() -> None:
     ],
 )
 def test_invalid_setting_error_names_the_problem_and_its_source(
-    flags: dict[str, object], environ: dict[str, str], line: str, tmp_path: Path
+    flags: dict[str, object], environ: dict[str, str], message: str, tmp_path: Path
 ) -> None:
     with pytest.raises(ConfigError) as caught:
         load_settings({"datadir": str(tmp_path), **flags}, environ)
-    assert line in str(caught.value)
+    assert message in str(caught.value)
 
 
 @pytest.mark.parametrize(
-    ("text", "line"),
+    ("text", "message"),
     [
         ("p2p_prot = 1\n", "p2p_prot is not a setting"),
         ('p2p_port = "1"\n', "p2p_port: a number is expected, written like 12"),
@@ -212,12 +215,12 @@ def test_invalid_setting_error_names_the_problem_and_its_source(
         (b"#" * (MAX_CONFIG_BYTES + 1), "is larger than"),
     ],
 )
-def test_invalid_config_file_is_named_in_the_error(text: str | bytes, line: str, tmp_path: Path) -> None:
+def test_invalid_config_file_is_named_in_the_error(text: str | bytes, message: str, tmp_path: Path) -> None:
     path = write_config(tmp_path, text)
     with pytest.raises(ConfigError) as caught:
         load_settings({}, {}, path)
     assert str(path) in str(caught.value)
-    assert line in str(caught.value)
+    assert message in str(caught.value)
 
 
 def test_directory_as_config_file_gives_a_clear_error(tmp_path: Path) -> None:
@@ -229,29 +232,29 @@ def test_directory_as_config_file_gives_a_clear_error(tmp_path: Path) -> None:
 
 SCALARS = st.none() | st.booleans() | st.integers() | st.floats() | st.text() | st.sampled_from(["dev", "main", "0"])
 VALUES = SCALARS | st.lists(SCALARS, max_size=3) | st.dictionaries(st.text(), SCALARS, max_size=2)
-FLAGS = st.dictionaries(st.sampled_from(NAMES) | st.text(), VALUES, max_size=4)
-ENVIRON = st.dictionaries(st.sampled_from([f"PYCHAIN_{name.upper()}" for name in NAMES]), st.text(), max_size=3)
+FLAGS = st.dictionaries(st.sampled_from(OPTION_NAMES) | st.text(), VALUES, max_size=4)
+ENVIRON = st.dictionaries(st.sampled_from([f"PYCHAIN_{name.upper()}" for name in OPTION_NAMES]), st.text(), max_size=3)
 
 
 @pytest.fixture(scope="module")
-def place(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return tmp_path_factory.mktemp("settings")
 
 
-def load_or_refuse(flags: dict[str, Any], environ: dict[str, str], config: Path | None) -> None:
-    line = ""
+def assert_loads_or_gives_one_line(flags: dict[str, Any], environ: dict[str, str], config: Path | None) -> None:
+    message = ""
     try:
         load_settings(flags, environ, config)
     except ConfigError as error:
-        line = str(error)
-    assert line.isprintable()
+        message = str(error)
+    assert message.isprintable()
 
 
 @given(flags=FLAGS, environ=ENVIRON)
 def test_arbitrary_values_give_settings_or_a_one_line_error(
-    place: Path, flags: dict[str, Any], environ: dict[str, str]
+    directory: Path, flags: dict[str, Any], environ: dict[str, str]
 ) -> None:
-    load_or_refuse({"datadir": str(place), **flags}, environ, None)
+    assert_loads_or_gives_one_line({"datadir": str(directory), **flags}, environ, None)
 
 
 GOOD_FILE = """
@@ -269,14 +272,14 @@ live = false
 """
 
 
-def test_base_file_of_the_mutations_is_valid(place: Path) -> None:
-    settings = load_settings({}, {}, write_config(place, GOOD_FILE))
+def test_base_file_of_the_mutations_is_valid(directory: Path) -> None:
+    settings = load_settings({}, {}, write_config(directory, GOOD_FILE))
     assert settings.options.log_format == "json"
     assert len(settings.connect) == 2
 
 
 @given(data=st.data())
-def test_mutated_file_gives_settings_or_a_one_line_error(place: Path, data: st.DataObject) -> None:
+def test_mutated_file_gives_settings_or_a_one_line_error(directory: Path, data: st.DataObject) -> None:
     content = bytearray(GOOD_FILE.encode())
     for _ in range(data.draw(st.integers(1, 4))):
         at = data.draw(st.integers(0, len(content) - 1))
@@ -287,9 +290,9 @@ def test_mutated_file_gives_settings_or_a_one_line_error(place: Path, data: st.D
             content.insert(at, data.draw(st.integers(0, 255)))
         else:
             content[at] = data.draw(st.integers(0, 255))
-    load_or_refuse({}, {}, write_config(place, bytes(content)))
+    assert_loads_or_gives_one_line({}, {}, write_config(directory, bytes(content)))
 
 
 @given(content=st.binary(max_size=200))
-def test_random_file_gives_settings_or_a_one_line_error(place: Path, content: bytes) -> None:
-    load_or_refuse({}, {}, write_config(place, content))
+def test_random_file_gives_settings_or_a_one_line_error(directory: Path, content: bytes) -> None:
+    assert_loads_or_gives_one_line({}, {}, write_config(directory, content))

@@ -37,14 +37,14 @@ def site(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def base(site: Path) -> Iterator[str]:
+def base_url(site: Path) -> Iterator[str]:
     with serving(SiteFiles(site).routes()) as served:
         yield served.base
 
 
-def test_path_with_a_slash_serves_the_index_under_the_site_policy(site: Path, base: str) -> None:
+def test_path_with_a_slash_serves_the_index_under_the_site_policy(site: Path, base_url: str) -> None:
     write(site / "help" / "index.html", b"help")
-    visitor = Visitor(base)
+    visitor = Visitor(base_url)
     assert [visitor.get(target).body for target in ("/site/", "/site/?a=b", "/site/help/")] == [
         b"home",
         b"home",
@@ -56,24 +56,26 @@ def test_path_with_a_slash_serves_the_index_under_the_site_policy(site: Path, ba
     assert (moved.status, moved.headers["location"]) == (301, "/site/?poll=lunch")
 
 
-def test_file_is_read_again_for_each_request(site: Path, base: str) -> None:
-    visitor = Visitor(base)
-    tag = visitor.get("/site/").headers["etag"]
-    assert visitor.get("/site/", if_none_match=tag).status == 304
+def test_file_is_read_again_for_each_request(site: Path, base_url: str) -> None:
+    visitor = Visitor(base_url)
+    etag = visitor.get("/site/").headers["etag"]
+    assert visitor.get("/site/", if_none_match=etag).status == 304
     write(site / "index.html", b"HOME")
-    assert visitor.get("/site/", if_none_match=tag).body == b"HOME"
+    assert visitor.get("/site/", if_none_match=etag).body == b"HOME"
 
 
-def test_pictures_modules_and_unusual_names_are_served(site: Path, base: str) -> None:
+def test_pictures_modules_and_unusual_names_are_served(site: Path, base_url: str) -> None:
     types = {"a.jpg": "image/jpeg", "IMG.JPEG": "image/jpeg", "a.gif": "image/gif", "a.webp": "image/webp"}
     for name, expected in (types | {"a.mjs": "text/javascript; charset=utf-8"}).items():
         write(site / name)
-        assert Visitor(base).get(f"/site/{name}").headers["content-type"] == expected
+        assert Visitor(base_url).get(f"/site/{name}").headers["content-type"] == expected
     (site / "link.txt").symlink_to(write(site / "café menu.txt"))
-    assert [Visitor(base).get(f"/site/{name}").body for name in ("caf%C3%A9%20menu.txt", "link.txt")] == [b"text"] * 2
+    assert [Visitor(base_url).get(f"/site/{name}").body for name in ("caf%C3%A9%20menu.txt", "link.txt")] == [
+        b"text"
+    ] * 2
 
 
-def test_nothing_else_is_served(site: Path, base: str) -> None:
+def test_hidden_special_oversized_and_outside_files_give_404(site: Path, base_url: str) -> None:
     outside = write(site.parent / "outside.txt")
     for name in (".hidden.txt", ".git/config.txt", "ballot.py", "txt", "folder.txt/a.py"):
         write(site / name)
@@ -101,32 +103,35 @@ def test_nothing_else_is_served(site: Path, base: str) -> None:
     ]
     names += ["../outside.txt", "..%2foutside.txt", "%2e%2e/site-2/a.txt", str(outside), "up/outside.txt", "/", *links]
     names += ["missing.txt", "a%00.txt", "%ff.txt", "a" * 5_000 + ".txt", "index.html/"]
-    assert {name: Visitor(base).get(f"/site/{name}").status for name in names} == dict.fromkeys(names, 404)
+    assert {name: Visitor(base_url).get(f"/site/{name}").status for name in names} == dict.fromkeys(names, 404)
 
 
-def test_private_file_is_not_served_and_is_logged_once(site: Path, base: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_private_file_is_not_served_and_is_logged_once(
+    site: Path, base_url: str, caplog: pytest.LogCaptureFixture
+) -> None:
     write(site / "cards.html", mode=0o600)
     write(site / "data" / "invited.json").parent.chmod(0o700)
     for name in ("cards.html", "cards.html", "data/invited.json"):
-        assert Visitor(base).get(f"/site/{name}").status == 404
+        assert Visitor(base_url).get(f"/site/{name}").status == 404
     first, second = caplog.messages
     assert str(site / "cards.html") in first
     assert str(site / "data") in second
 
 
 @pytest.mark.parametrize("size", [0, PIECE_BYTES, PIECE_BYTES + 1, MAX_FILE_BYTES])
-def test_file_of_any_allowed_size_arrives_whole(site: Path, base: str, size: int) -> None:
+def test_file_of_any_allowed_size_arrives_whole(site: Path, base_url: str, size: int) -> None:
     content = os.urandom(size)
     write(site / "a.png", content)
-    reply = Visitor(base).get("/site/a.png")
+    reply = Visitor(base_url).get("/site/a.png")
     assert reply.body == content
-    assert Visitor(base).get("/site/a.png", if_none_match=reply.headers["etag"]).status == 304
+    assert Visitor(base_url).get("/site/a.png", if_none_match=reply.headers["etag"]).status == 304
 
 
-def test_long_file_is_read_at_the_client_pace_and_cut_if_it_changes(site: Path, base: str) -> None:
+def test_download_is_aborted_if_the_file_changes_while_it_streams(site: Path, base_url: str) -> None:
     os.truncate(write(site / "a.png"), MAX_FILE_BYTES)
-    with closing(http.client.HTTPConnection(base.removeprefix("http://"))) as connection:
+    with closing(http.client.HTTPConnection(base_url.removeprefix("http://"))) as connection:
         connection.connect()
+        # With a small receive buffer, the server is still reading the file when it changes.
         connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65_536)
         connection.request("GET", "/site/a.png")
         response = connection.getresponse()
@@ -135,7 +140,7 @@ def test_long_file_is_read_at_the_client_pace_and_cut_if_it_changes(site: Path, 
             response.read()
 
 
-def test_directory_needs_an_index(site: Path) -> None:
+def test_site_directory_needs_an_index_page(site: Path) -> None:
     check_site(site)
     with pytest.raises(ConfigError, match=r"has no index\.html"):
         check_site(site.parent)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tests.daemon.process import Daemon
 
-NOT_FOR_ALL = {
+OPTIONAL_MODULES = {
     "pychain.daemon.stratum": "only where miners are served",
     "pychain.mining.stratum.server.session": "only where miners are served",
     "pychain.system.plugins": "only under rules from users' files",
@@ -25,13 +25,13 @@ NOT_FOR_ALL = {
     "pychain.daemon.site_files": "only where browsers are served",
     "pychain.daemon.live": "only on a terminal",
     "rich": "only on a terminal",
-    "pychain.api.metrics.exposition": "when Prometheus asks first",
-    "prometheus_client": "when Prometheus asks first",
+    "pychain.api.metrics.exposition": "at the first request for metrics",
+    "prometheus_client": "at the first request for metrics",
     "pychain.daemon.discovery.forwarding": "on request",
     "pychain.daemon.discovery.mdns": "on request",
     "zeroconf": "on request",
     "python_socks": "only behind a proxy",
-    "segno": "when somebody asks first for a QR code",
+    "segno": "at the first request for a QR code",
     "pychain.api.__main__": "writes a document",
     "pychain.daemon.chain_export": "other commands",
     "pychain.daemon.chain_import": "other commands",
@@ -49,7 +49,7 @@ NOT_FOR_ALL = {
     "pytest": "tests",
     "setuptools": "builds",
 }
-"""Module -> its users."""
+"""Each module, and when or by whom it is needed."""
 
 DUMP_MODULES = """
 import atexit, json, pathlib
@@ -57,7 +57,7 @@ atexit.register(lambda: pathlib.Path({path!r}).write_text(json.dumps(list(sys.mo
 """
 
 
-def unwanted(modules: list[str], names: dict[str, str]) -> list[str]:
+def modules_within(modules: list[str], names: dict[str, str]) -> list[str]:
     """Returns the modules that are in `names`, or in a package that is in `names`."""
     return [module for module in modules if any(module == name or module.startswith(f"{name}.") for name in names)]
 
@@ -68,7 +68,7 @@ def test_default_node_imports_no_optional_modules(tmp_path: Path) -> None:
         assert node.stop() == 0
     modules: list[str] = json.loads(listing.read_text())
     assert "pychain.daemon.daemon" in modules
-    assert unwanted(modules, NOT_FOR_ALL) == []
+    assert modules_within(modules, OPTIONAL_MODULES) == []
 
 
 def test_node_with_stratum_imports_the_stratum_server(tmp_path: Path) -> None:
@@ -90,11 +90,11 @@ def test_query_commands_import_no_event_loop_keys_or_chain_code(tmp_path: Path) 
     libraries = ["asyncio", "ssl", "logging", "rich", "nacl", "lmdb", "difflib"]
     own = ["api.method", "chain.spec", "consensus", "daemon.settings", "ledger", "native", "node", "p2p", "wallet"]
     slow = dict.fromkeys([*libraries, *[f"pychain.{name}" for name in own]], "")
-    assert unwanted(json.loads(listing.read_text()), slow) == []
+    assert modules_within(json.loads(listing.read_text()), slow) == []
 
 
 def test_simulator_does_not_import_the_api_until_it_is_used() -> None:
     program = "import json, sys; import pychain.sim.world; print(json.dumps(list(sys.modules)))"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, check=True, timeout=60)
-    found = unwanted(json.loads(done.stdout), {"pychain.api": "", "asyncio": "", "socket": ""})
+    found = modules_within(json.loads(done.stdout), {"pychain.api": "", "asyncio": "", "socket": ""})
     assert found == []

@@ -31,7 +31,7 @@ from tests.daemon.process import TIMEOUT_S
 from tests.daemon.served import serving
 from tests.support.waiting import wait_until
 
-FILES = {"api_tls_cert": "a.crt", "api_tls_key": "a.key"}
+CERTIFICATE_FLAGS = {"api_tls_cert": "a.crt", "api_tls_key": "a.key"}
 
 
 # --- settings
@@ -49,7 +49,7 @@ FILES = {"api_tls_cert": "a.crt", "api_tls_key": "a.key"}
         ({"web_views": ["ballot.result"], "api_host": "::", "api_port": 0}, 0),
         ({"api_tls_port": 0}, 0),
         ({"api_tls_port": 8443}, 8443),
-        (FILES, 4001),
+        (CERTIFICATE_FLAGS, 4001),
     ],
 )
 def test_tls_is_on_if_it_is_set_or_browsers_need_it(tmp_path: Path, flags: dict[str, Any], port: int | None) -> None:
@@ -57,31 +57,33 @@ def test_tls_is_on_if_it_is_set_or_browsers_need_it(tmp_path: Path, flags: dict[
 
 
 @pytest.mark.parametrize(
-    ("flags", "named"),
+    ("flags", "expected_text"),
     [
         ({"api_tls_cert": "a.crt"}, "api_tls_key"),
         ({"api_tls_key": "a.key"}, "api_tls_cert"),
         ({"api_port": 4000, "api_tls_port": 4000}, "4000"),
-        ({"api_port": 65_535, **FILES}, "65535"),
+        ({"api_port": 65_535, **CERTIFICATE_FLAGS}, "65535"),
         ({"api_trusted_proxies": ["192.0.2.0/24"]}, "192.0.2.0/24"),
         ({"web_views": ["result"]}, "APP.VIEW"),
         ({"api_users": [f"zoe:ab${'0' * 64}"], "api_readers": [f"zoe:ab${'1' * 64}"]}, "zoe"),
     ],
 )
-def test_invalid_setting_is_refused(tmp_path: Path, flags: dict[str, Any], named: str) -> None:
-    with pytest.raises(ConfigError, match=named):
+def test_invalid_setting_is_refused(tmp_path: Path, flags: dict[str, Any], expected_text: str) -> None:
+    with pytest.raises(ConfigError, match=expected_text):
         load_settings({"datadir": str(tmp_path), **flags}, {})
 
 
-def test_unusable_files_end_the_start_with_exit_code_2(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_unusable_certificate_or_site_makes_the_node_exit_with_2(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     for name in "ab":
         (tmp_path / name).mkdir()
         own_certificate(tmp_path / name, [])
     certificate, key = tmp_path / "a" / "api.crt", tmp_path / "a" / "api.key"
-    locked = serialization.load_pem_private_key(key.read_bytes(), None).private_bytes(
+    encrypted_key = serialization.load_pem_private_key(key.read_bytes(), None).private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.BestAvailableEncryption(b"pass")
     )
-    (tmp_path / "locked").write_bytes(locked)
+    (tmp_path / "locked").write_bytes(encrypted_key)
     (tmp_path / "wide").write_text(certificate.read_text(), "utf-16")
     shell = Shell(capsys, "--network", "dev", "--datadir", str(tmp_path / "node"))
     for files, reason in (
@@ -98,11 +100,11 @@ def test_unusable_files_end_the_start_with_exit_code_2(tmp_path: Path, capsys: p
 
 
 def test_operator_files_may_have_a_bom_and_crlf(tmp_path: Path) -> None:
-    made = own_certificate(tmp_path, [])
+    original = own_certificate(tmp_path, [])
     files = tmp_path / "api.crt", tmp_path / "api.key"
     for file in files:
         file.write_text(file.read_text(), "utf-8-sig", newline="\r\n")
-    assert load_certificate(*files).fingerprint == made.fingerprint
+    assert load_certificate(*files).fingerprint == original.fingerprint
 
 
 # --- the node's own certificate
@@ -149,12 +151,12 @@ def test_expired_certificate_causes_a_warning(tmp_path: Path) -> None:
 # --- the server
 
 
-async def _slow(request: Request) -> Response:
+async def _report_scheme(request: Request) -> Response:
     await asyncio.sleep(0.05)
     return Response(200, b"tls" if request.is_tls else b"plain")
 
 
-ROUTES = [RouteDef("GET", "/", _slow)]
+ROUTES = [RouteDef("GET", "/", _report_scheme)]
 
 
 def is_closed_by_peer(client: socket.socket) -> bool:
@@ -249,14 +251,14 @@ def test_doctor_checks_the_https_port(tmp_path: Path, capsys: pytest.CaptureFixt
 def test_client_trusts_only_the_given_certificate_under_any_name(
     node: ApiNode, tmp_path: Path, is_blocking: bool
 ) -> None:
-    async def ask(**where: Any) -> Any:
-        async with Client.connect(**where) as client:
+    async def async_height(**options: Any) -> Any:
+        async with Client.connect(**options) as client:
             return await client.call("getblockcount")
 
-    def height(**where: Any) -> Any:
+    def height(**options: Any) -> Any:
         if not is_blocking:
-            return asyncio.run(ask(**where))
-        with BlockingClient.connect(**where) as client:
+            return asyncio.run(async_height(**options))
+        with BlockingClient.connect(**options) as client:
             return client.call("getblockcount")
 
     ready, datadir = node.process.ready, node.process.datadir

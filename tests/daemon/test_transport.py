@@ -30,7 +30,7 @@ NO_SUCH_OPTION = 9999
 
 @asynccontextmanager
 async def listening(max_inbound: int = 100) -> AsyncIterator[tuple[Transport, Inbox, Endpoint]]:
-    """Yield a transport on a free port, the inbox of its reports, and its address."""
+    """Yields a transport on a free port, the inbox that records its events, and its address."""
     inbox = Inbox()
     transport = Transport(inbox.feed, max_inbound)
     listeners = bind_listeners([LOOPBACK], 0)
@@ -63,7 +63,7 @@ async def read_all(client: socket.socket) -> bytes:
 
 
 def reset(client: socket.socket) -> None:
-    """Close with a reset instead of an end."""
+    """Closes the socket with RST instead of FIN."""
     client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
     client.close()
 
@@ -89,14 +89,14 @@ def test_bytes_arrive_complete_and_in_order_however_they_are_split(run: Run[None
 
 
 def test_socket_that_refuses_options_is_still_reported(monkeypatch: pytest.MonkeyPatch) -> None:
-    """macOS refuses them after a reset. A node that never learned of the connection would not dial that peer again."""
+    """macOS refuses socket options after a reset. Without a report, the node would never dial that peer again."""
 
     async def scenario() -> None:
-        async with listening() as (_, at_alice, address), listening() as (bob, at_bob, _):
+        async with listening() as (_, alice_inbox, address), listening() as (bob, bob_inbox, _):
             monkeypatch.setattr(socket, "TCP_NODELAY", NO_SUCH_OPTION)
             bob.dial(address)
-            await at_alice.opened()
-            await at_bob.opened()
+            await alice_inbox.opened()
+            await bob_inbox.opened()
 
     monkeypatch.setattr(asyncio.base_events, "_set_nodelay", lambda _: None)  # asyncio's own use of the option
     asyncio.run(asyncio.wait_for(scenario(), TIMEOUT_S))
@@ -104,21 +104,21 @@ def test_socket_that_refuses_options_is_still_reported(monkeypatch: pytest.Monke
 
 def test_two_transports_exchange_data_and_count_every_byte(run: Run[None]) -> None:
     async def scenario() -> None:
-        async with listening() as (alice, at_alice, address), listening() as (bob, at_bob, _):
+        async with listening() as (alice, alice_inbox, address), listening() as (bob, bob_inbox, _):
             bob.dial(address)
-            (alices,), (bobs,) = await at_alice.opened(), await at_bob.opened()
-            assert at_bob.of(PeerOpened)[0].endpoint == address
-            assert not at_bob.of(PeerOpened)[0].inbound
-            there, back = os.urandom(3 * MIB), os.urandom(5 * MIB)
-            for start in range(0, len(there), 100_003):
-                bob.send(bobs, there[start : start + 100_003])
-            alice.send(alices, back)
-            await at_alice.until(lambda: len(at_alice.received(alices)) == len(there))
-            await at_bob.until(lambda: len(at_bob.received(bobs)) == len(back))
-            assert at_alice.received(alices) == there
-            assert at_bob.received(bobs) == back
-            await at_alice.until(lambda: at_alice.drained(alices) == len(back))
-            await at_bob.until(lambda: at_bob.drained(bobs) == len(there))
+            (bob_id,), (alice_id,) = await alice_inbox.opened(), await bob_inbox.opened()
+            assert bob_inbox.of(PeerOpened)[0].endpoint == address
+            assert not bob_inbox.of(PeerOpened)[0].inbound
+            to_alice, to_bob = os.urandom(3 * MIB), os.urandom(5 * MIB)
+            for start in range(0, len(to_alice), 100_003):
+                bob.send(alice_id, to_alice[start : start + 100_003])
+            alice.send(bob_id, to_bob)
+            await alice_inbox.until(lambda: len(alice_inbox.received(bob_id)) == len(to_alice))
+            await bob_inbox.until(lambda: len(bob_inbox.received(alice_id)) == len(to_bob))
+            assert alice_inbox.received(bob_id) == to_alice
+            assert bob_inbox.received(alice_id) == to_bob
+            await alice_inbox.until(lambda: alice_inbox.drained(bob_id) == len(to_bob))
+            await bob_inbox.until(lambda: bob_inbox.drained(alice_id) == len(to_alice))
 
     run(scenario())
 
@@ -132,17 +132,17 @@ def test_many_small_sends_arrive_in_order(run: Run[None]) -> None:
             for message in messages:
                 transport.send(peer, message)
             expected = b"".join(messages)
-            got = b""
-            while len(got) < len(expected):
-                got += await asyncio.get_running_loop().sock_recv(client, MIB)
-            assert got == expected
+            received = b""
+            while len(received) < len(expected):
+                received += await asyncio.get_running_loop().sock_recv(client, MIB)
+            assert received == expected
             await inbox.until(lambda: inbox.drained(peer) == len(expected))
             client.close()
 
     run(scenario())
 
 
-def test_slow_reader_is_reported_to_drain_in_steps(run: Run[None]) -> None:
+def test_drained_bytes_are_reported_in_steps_for_a_slow_reader(run: Run[None]) -> None:
     async def scenario() -> None:
         async with listening() as (transport, inbox, address):
             client = await connect(address)
@@ -153,13 +153,13 @@ def test_slow_reader_is_reported_to_drain_in_steps(run: Run[None]) -> None:
             total = len(data) + len(b"the end")
             await asyncio.sleep(0.05)
             assert inbox.drained(peer) < total  # the kernel's buffers do not hold so much
-            at_first = len(inbox.of(BytesDrained))
-            got = bytearray()
-            while len(got) < total:
-                got += await asyncio.get_running_loop().sock_recv(client, 64 * 1024)
-            assert got == data + b"the end"
+            early_reports = len(inbox.of(BytesDrained))
+            received = bytearray()
+            while len(received) < total:
+                received += await asyncio.get_running_loop().sock_recv(client, 64 * 1024)
+            assert received == data + b"the end"
             await inbox.until(lambda: inbox.drained(peer) == total)
-            assert len(inbox.of(BytesDrained)) - at_first >= 3
+            assert len(inbox.of(BytesDrained)) - early_reports >= 3
             client.close()
 
     run(scenario())
@@ -200,7 +200,7 @@ def test_only_the_close_is_reported_after_a_hang_up(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_flood_that_goes_on_after_hanging_up_is_cut_off(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_peer_that_keeps_flooding_after_a_hang_up_is_reset(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario() -> None:
         async with listening() as (transport, inbox, address):
             client = await connect(address)
@@ -278,7 +278,7 @@ def test_inbound_limit_is_enforced_and_ids_are_not_reused(run: Run[None]) -> Non
             first, second = await connect(address), await connect(address)
             peers = await inbox.opened(2)
             third = await connect(address)
-            with suppress(ConnectionResetError):  # closed in order or reset
+            with suppress(ConnectionResetError):  # the connection may be closed or reset
                 assert await read_all(third) == b""
             assert transport.refused == 1
             first.close()
@@ -293,23 +293,23 @@ def test_inbound_limit_is_enforced_and_ids_are_not_reused(run: Run[None]) -> Non
 
 
 def test_dial_can_use_the_listening_port_as_its_source(run: Run[None]) -> None:
-    """A second dial to the same address cannot, so it uses another port."""
+    """A second dial to the same address cannot use that port too, so it uses another port."""
 
     async def scenario() -> None:
-        async with listening() as (transport, at_home, home), listening() as (_, elsewhere, address):
+        async with listening() as (transport, own_inbox, own_address), listening() as (_, remote_inbox, address):
             transport.dial(address, from_listener=True)
-            await elsewhere.opened(1)
+            await remote_inbox.opened(1)
             transport.dial(address, from_listener=True, as_listener=True)
-            await elsewhere.opened(2)
-            first, second = [event.endpoint for event in elsewhere.of(PeerOpened)]
-            assert first == home
-            assert second != home
-            await at_home.opened(2)
-            assert [event.inbound for event in at_home.of(PeerOpened)] == [False, True]
+            await remote_inbox.opened(2)
+            first, second = [event.endpoint for event in remote_inbox.of(PeerOpened)]
+            assert first == own_address
+            assert second != own_address
+            await own_inbox.opened(2)
+            assert [event.inbound for event in own_inbox.of(PeerOpened)] == [False, True]
             with pytest.raises(OSError, match="address already in use"):
-                bind_listeners([LOOPBACK], home.address.port)
-            client = await connect(home)
-            await at_home.opened(3)
+                bind_listeners([LOOPBACK], own_address.address.port)
+            client = await connect(own_address)
+            await own_inbox.opened(3)
             client.close()
 
     run(scenario())
@@ -317,10 +317,10 @@ def test_dial_can_use_the_listening_port_as_its_source(run: Run[None]) -> None:
 
 def test_inbound_limit_does_not_block_outbound_dials(run: Run[None]) -> None:
     async def scenario() -> None:
-        async with listening(max_inbound=1) as (transport, inbox, address), listening() as (_, _, elsewhere):
+        async with listening(max_inbound=1) as (transport, inbox, address), listening() as (_, _, remote_address):
             client = await connect(address)
             await inbox.opened()
-            transport.dial(elsewhere)
+            transport.dial(remote_address)
             await inbox.opened(2)
             assert [event.inbound for event in inbox.of(PeerOpened)] == [True, False]
             client.close()
@@ -365,7 +365,7 @@ def test_dial_to_a_closed_port_fails_with_a_reason(run: Run[None]) -> None:
 
 
 def test_dial_that_is_not_answered_times_out(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
-    """A listener whose queue is full and never emptied leaves newcomers waiting."""
+    """The listener's accept queue is full and is never emptied, so new connections get no answer."""
 
     async def scenario() -> None:
         inbox = Inbox()
@@ -415,7 +415,7 @@ def test_reading_pauses_while_the_node_is_congested(run: Run[None]) -> None:
             sending = asyncio.get_running_loop().create_task(asyncio.get_running_loop().sock_sendall(client, data))
             await inbox.until(lambda: inbox.received(peer) != b"")
             await asyncio.sleep(0.05)
-            assert len(inbox.of(BytesReceived)) == 1  # the one read after which it stopped
+            assert len(inbox.of(BytesReceived)) == 1  # reading pauses after the first read
             transport.set_congested(False)
             await sending
             await inbox.until(lambda: len(inbox.received(peer)) == len(data))

@@ -38,22 +38,22 @@ def test_node_mines_under_a_plugin_rule(tmp_path: Path, shell: Shell) -> None:
 
 def test_missing_rule_error_explains_how_to_load_it(tmp_path: Path, shell: Shell) -> None:
     network = str(write_network(tmp_path))
-    words = ("node", "--network", network, "--datadir", str(tmp_path / "node"))
-    line = shell.fails(2, *words)
-    assert line.startswith(f"pychain: chain spec 'steady': retarget rule '{NAME}' is unknown; there are asert, ")
-    assert line.endswith("--plugin FILE.py loads your own\n")
+    args = ("node", "--network", network, "--datadir", str(tmp_path / "node"))
+    error = shell.fails(2, *args)
+    assert error.startswith(f"pychain: chain spec 'steady': retarget rule '{NAME}' is unknown; there are asert, ")
+    assert error.endswith("--plugin FILE.py loads your own\n")
     assert not (tmp_path / "node").exists()
 
 
 @pytest.mark.parametrize(
-    ("source", "line"),
+    ("source", "message"),
     [("1 / 0", "1: ZeroDivisionError: division by zero"), ("x = (", "1: SyntaxError: '(' was never")],
 )
-def test_broken_plugin_file_gives_a_one_line_error(tmp_path: Path, shell: Shell, source: str, line: str) -> None:
+def test_broken_plugin_file_gives_a_one_line_error(tmp_path: Path, shell: Shell, source: str, message: str) -> None:
     rules = tmp_path / "rules.py"
     rules.write_text(source)
-    words = ("--network", str(write_network(tmp_path)), "--datadir", str(tmp_path / "node"), "--plugin", str(rules))
-    assert shell.fails(2, "node", *words).startswith(f"pychain: {rules}:{line}")
+    args = ("--network", str(write_network(tmp_path)), "--datadir", str(tmp_path / "node"), "--plugin", str(rules))
+    assert shell.fails(2, "node", *args).startswith(f"pychain: {rules}:{message}")
 
 
 def test_plugins_can_be_set_by_config_file_or_environment(tmp_path: Path) -> None:
@@ -69,5 +69,5 @@ def test_plugins_can_be_set_by_config_file_or_environment(tmp_path: Path) -> Non
 def test_commands_that_need_no_rules_execute_no_files(tmp_path: Path, shell: Shell) -> None:
     rules = tmp_path / "rules.py"
     rules.write_text("1 / 0")
-    words = ("--network", str(write_network(tmp_path)), "--datadir", str(tmp_path / "node"), "--plugin", str(rules))
-    shell.ok("wallet", "list", *words)
+    args = ("--network", str(write_network(tmp_path)), "--datadir", str(tmp_path / "node"), "--plugin", str(rules))
+    shell.ok("wallet", "list", *args)

@@ -42,15 +42,15 @@ NETWORK = Network()
 
 
 class FaultyStore(MemoryStore):
-    """A store whose reads and commits first call the test."""
+    """A store whose commits call `on_commit`, and whose reads return or raise what is in `bodies`."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.before: Callable[[Batch], None] = lambda batch: None
+        self.on_commit: Callable[[Batch], None] = lambda batch: None
         self.bodies: dict[bytes, bytes | Exception] = {}
 
     def commit(self, batch: Batch) -> None:
-        self.before(batch)
+        self.on_commit(batch)
 
     def body(self, block_hash: bytes) -> bytes | None:
         body = self.bodies.get(block_hash)
@@ -60,7 +60,7 @@ class FaultyStore(MemoryStore):
 
 
 class WorkerHarness:
-    """Workers, their store, and their results by thread."""
+    """Workers with a fake store. The harness records their results, and the threads that delivered them."""
 
     def __init__(self, verifiers: int = 2) -> None:
         self.chain = ChainBuilder(NETWORK)
@@ -102,16 +102,16 @@ def test_block_results_are_returned_under_their_job_ids(run: Run[None]) -> None:
         for job, block in enumerate(blocks):
             harness.workers.verify_blocks(VerifyBlocks(job, (block.raw,)))
         broken = bytearray(blocks[0].raw)
-        broken[36] ^= 1  # the merkle root, and with it the proof of work or the body
+        broken[36] ^= 1  # this changes the merkle root, which may also invalidate the proof of work
         harness.workers.verify_blocks(VerifyBlocks(99, (bytes(broken), blocks[1].raw, b"no block")))
         results = {event.job: event.results for event in await harness.results(21) if isinstance(event, BlocksVerified)}
         assert [results[job] for job in range(20)] == [(block,) for block in blocks]
-        changed, whole, none = results[99]
+        changed, valid, undecodable = results[99]
         assert isinstance(changed, RuleError)
         assert changed.rule in (Rule.HIGH_HASH, Rule.MERKLE_ROOT)
-        assert whole == blocks[1]
-        assert isinstance(none, RuleError)
-        assert none.rule is Rule.BLOCK_ENCODING
+        assert valid == blocks[1]
+        assert isinstance(undecodable, RuleError)
+        assert undecodable.rule is Rule.BLOCK_ENCODING
         await harness.workers.close()
 
     run(scenario())
@@ -134,16 +134,16 @@ def test_each_transfer_gets_its_own_verification_result(run: Run[None], copies: 
 
 
 def test_verified_signatures_are_cached_for_block_verification(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
-    given: list[KnownTxids | None] = []
+    caches: list[KnownTxids | None] = []
     check = workers_module.verify_block_signatures
 
-    def counting(
+    def record_cache(
         spec: ChainSpec, results: Sequence[Block | RuleError], known: KnownTxids | None = None
     ) -> list[Block | RuleError]:
-        given.append(known)
+        caches.append(known)
         return check(spec, results, known)
 
-    monkeypatch.setattr(workers_module, "verify_block_signatures", counting)
+    monkeypatch.setattr(workers_module, "verify_block_signatures", record_cache)
 
     async def scenario() -> None:
         harness = WorkerHarness()
@@ -152,7 +152,7 @@ def test_verified_signatures_are_cached_for_block_verification(run: Run[None], m
         harness.workers.verify_transfers(1, (good, bad))
         harness.workers.verify_blocks(VerifyBlocks(2, (forge(NETWORK, "b", genesis(NETWORK), [good.raw]).raw,)))
         await harness.results(2)
-        (known,) = given
+        (known,) = caches
         assert known is not None
         assert good.txid in known
         assert bad.txid not in known
@@ -165,6 +165,7 @@ def test_block_reads_return_raw_decoded_or_missing_blocks(run: Run[None], caplog
     async def scenario() -> None:
         harness = WorkerHarness()
         block = harness.chain.extend()
+        # The hashes of "d", "m" and "t" stand for a damaged, a missing and a truncated block.
         damaged = DamagedBlockError(b"d" * 32, "its bytes are damaged")
         harness.store.bodies = {block.hash: block.raw, b"t" * 32: block.raw[:-1], b"d" * 32: damaged}
         harness.workers.read_blocks(ReadBlocks(0, (block.hash, b"d" * 32, b"m" * 32), decoded=False, most_bytes=2**20))
@@ -188,7 +189,7 @@ def test_commits_run_in_order_on_one_thread(run: Run[None]) -> None:
     async def scenario() -> None:
         harness = WorkerHarness(verifiers=4)
         order: list[tuple[bytes | None, str]] = []
-        harness.store.before = lambda batch: order.append((batch.tip, threading.current_thread().name))
+        harness.store.on_commit = lambda batch: order.append((batch.tip, threading.current_thread().name))
         tips = [bytes((number,)) * 32 for number in range(50)]
         for job, tip in enumerate(tips):
             harness.workers.commit(job, Batch(tip=tip))
@@ -213,7 +214,7 @@ def test_disk_error_is_reported_as_commit_failed(run: Run[None], error: OSError,
             raise error
 
         harness = WorkerHarness()
-        harness.store.before = full
+        harness.store.on_commit = full
         harness.workers.commit(3, Batch())
         assert await harness.results(1) == [CommitFailed(3, reason)]
         await harness.workers.close()
@@ -227,7 +228,7 @@ def test_job_exception_is_reported_on_the_loop_thread(run: Run[None]) -> None:
             raise ZeroDivisionError
 
         harness = WorkerHarness()
-        harness.store.before = broken
+        harness.store.on_commit = broken
         harness.workers.commit(3, Batch())
         await harness.failed.wait()
         assert [type(error) for error in harness.failures] == [ZeroDivisionError]
@@ -240,23 +241,23 @@ def test_job_exception_is_reported_on_the_loop_thread(run: Run[None]) -> None:
 
 def test_close_finishes_the_running_commit_and_drops_queued_ones(run: Run[None]) -> None:
     async def scenario() -> None:
-        under_way, go_on = threading.Event(), threading.Event()
+        started, may_finish = threading.Event(), threading.Event()
         committed: list[bytes | None] = []
 
         def slow(batch: Batch) -> None:
-            under_way.set()
-            assert go_on.wait(30)
+            started.set()
+            assert may_finish.wait(30)
             committed.append(batch.tip)
 
         harness = WorkerHarness()
-        harness.store.before = slow
+        harness.store.on_commit = slow
         harness.workers.commit(1, Batch(tip=b"1" * 32))
         harness.workers.commit(2, Batch(tip=b"2" * 32))
-        await asyncio.to_thread(under_way.wait, 30)
+        await asyncio.to_thread(started.wait, 30)
         closing = asyncio.get_running_loop().create_task(harness.workers.close())
         await asyncio.sleep(0.01)
         assert not closing.done()
-        go_on.set()
+        may_finish.set()
         await closing
         assert committed == [b"1" * 32]
 

@@ -25,7 +25,7 @@ from pychain.devnet.keys import node_address
 from tests.apps.chain import sample
 from tests.apps.test_app_settings import BODY, EXPECTED, TOP
 from tests.daemon.process import TIMEOUT_S, Daemon, RpcFailedError
-from tests.daemon.test_pruning import SMALL
+from tests.daemon.test_pruning import SMALL_DISK_LIMITS
 from tests.support.applications import (
     BALLOT,
     DEV,
@@ -39,10 +39,10 @@ from tests.support.applications import (
 from tests.support.waiting import wait_until
 
 MINER = node_address(DEV, 20)
-with_proc = pytest.mark.linux("/proc")
+needs_proc = pytest.mark.linux("/proc")
 
 
-def start(datadir: Path, *apps: object) -> Daemon:
+def start_node(datadir: Path, *apps: object) -> Daemon:
     return Daemon(datadir, network="dev", apps=[str(each) for each in apps]).wait_ready()
 
 
@@ -50,11 +50,12 @@ def mine(node: Daemon, blocks: int = 1) -> list[str]:
     return list(node.rpc("generatetoaddress", blocks, MINER))
 
 
-def status(node: Daemon, number: int = 0) -> Any:
+def app_status(node: Daemon, number: int = 0) -> Any:
     return node.rpc("listapps")[number]
 
 
-def children(node: Daemon) -> list[int]:
+def app_processes(node: Daemon) -> list[int]:
+    """Returns the process ids of the node's application children."""
     pid = node.process.pid
     found = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
     return [int(each) for each in found if b"pychain.daemon.apps.child" in Path(f"/proc/{each}/cmdline").read_bytes()]
@@ -68,7 +69,7 @@ def is_running(pid: int) -> bool:
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
-    with start(tmp_path_factory.mktemp("apps") / "node", TROUBLE, BALLOT) as daemon:
+    with start_node(tmp_path_factory.mktemp("apps") / "node", TROUBLE, BALLOT) as daemon:
         yield daemon
 
 
@@ -84,11 +85,12 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
     ],
 )
 def test_call_that_cannot_finish_stalls_only_its_application(node: Daemon, how: str, reason: str) -> None:
+    """`how` selects how the application `trouble` misbehaves. The application `ballot` must keep running."""
     before = node.height
     txid = node.rpc("dev_callapp", "trouble", "act", {"how": how})
     first, *_ = mine(node, 3)
-    node.until(lambda: status(node)["state"] == "stalled")
-    stalled = status(node)
+    node.until(lambda: app_status(node)["state"] == "stalled")
+    stalled = app_status(node)
     assert stalled["height"] == before
     assert txid in stalled["error"]
     assert re.search(reason, stalled["error"])
@@ -98,12 +100,13 @@ def test_call_that_cannot_finish_stalls_only_its_application(node: Daemon, how: 
     mine(node)
     assert node.rpc("viewapp", "ballot", "result", {"poll": "lunch"})["height"] == before + 4
 
+    # Removing the call from the chain and the mempool ends the stall.
     node.rpc("invalidateblock", first)
     node.rpc("droptransaction", txid)
     send_notes(node.rpc, Random(1), 2, key=1)
     mine(node)
     assert assert_equals_replay(node.rpc) >= 2
-    assert (status(node)["state"], status(node)["error"]) == ("ready", None)
+    assert (app_status(node)["state"], app_status(node)["error"]) == ("ready", None)
 
 
 @pytest.mark.parametrize(
@@ -120,7 +123,7 @@ def test_failing_view_or_dry_run_does_not_stall_the_application(node: Daemon, ho
     with pytest.raises(RpcFailedError, match=reason):
         node.rpc("testappcall", "trouble", MINER, "act", {"how": how})
     assert node.rpc("viewapp", "trouble", "join", {"name": "well"})["result"] == "well"
-    assert status(node)["error"] is None
+    assert app_status(node)["error"] is None
 
 
 def test_child_has_a_fixed_hash_seed_and_logs_its_output(node: Daemon) -> None:
@@ -131,11 +134,11 @@ def test_child_has_a_fixed_hash_seed_and_logs_its_output(node: Daemon) -> None:
 
 
 @pytest.mark.wide
-def test_child_ignores_the_zone_and_the_locale_of_the_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_child_ignores_the_time_zone_and_locale_of_the_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "sample.py").write_bytes(sample(BODY, TOP).content)
     for name, value in {"TZ": "AAA-13", "LC_ALL": "POSIX", "PYTHONINTMAXSTRDIGITS": "640"}.items():
         monkeypatch.setenv(name, value)
-    with start(tmp_path / "node", tmp_path / "sample.py") as node:
+    with start_node(tmp_path / "node", tmp_path / "sample.py") as node:
         assert node.rpc("viewapp", "sample", "show")["result"] == [EXPECTED, EXPECTED]
 
 
@@ -148,8 +151,9 @@ def test_import_failure_of_the_child_is_not_blamed_on_the_file(tmp_path: Path, m
         load_in_child(read_versions(BALLOT), DEV.hrp)
 
 
-@with_proc
+@needs_proc
 def test_memory_limit_counts_from_the_size_of_the_interpreter() -> None:
+    """After mapping 1 GiB and setting a limit of 256 MiB, a process can allocate 16 MiB but not 512 MiB."""
     code = "import mmap, pychain.system.processes as p; m = mmap.mmap(-1, 2**30); p.limit_memory(2**28); bytearray({})"
     runs = [subprocess.run([sys.executable, "-c", code.format(size)], check=False) for size in (2**24, 2**29)]
     assert [each.returncode for each in runs] == [0, 1]
@@ -158,12 +162,12 @@ def test_memory_limit_counts_from_the_size_of_the_interpreter() -> None:
 @pytest.mark.wide
 def test_development_node_watches_a_whole_version_directory(tmp_path: Path) -> None:
     directory = write_registry(tmp_path / "registry", {1: FIRST})
-    with start(tmp_path / "node", directory) as node:
+    with start_node(tmp_path / "node", directory) as node:
         (directory / "registry@09.py").write_text(SECOND)
-        node.until(lambda: "registry@09.py" in (status(node)["error"] or ""))
+        node.until(lambda: "registry@09.py" in (app_status(node)["error"] or ""))
         (directory / "registry@09.py").rename(directory / "registry@9.py")
-        node.until(lambda: [each["height"] for each in status(node)["versions"]] == [1, 9])
-        assert status(node)["error"] is None
+        node.until(lambda: [each["height"] for each in app_status(node)["versions"]] == [1, 9])
+        assert app_status(node)["error"] is None
 
 
 def test_concurrent_calls_of_one_key_are_all_sent(node: Daemon) -> None:
@@ -174,8 +178,8 @@ def test_concurrent_calls_of_one_key_are_all_sent(node: Daemon) -> None:
 
 
 @pytest.mark.wide
-def test_pruned_data_directory_is_refused(tmp_path: Path) -> None:
-    with Daemon(tmp_path / "node", SMALL, network="dev", prune_mb=1).wait_ready() as node:
+def test_application_cannot_start_on_a_pruned_data_directory(tmp_path: Path) -> None:
+    with Daemon(tmp_path / "node", SMALL_DISK_LIMITS, network="dev", prune_mb=1).wait_ready() as node:
         for count in (200, 200, 1, 20):
             mine(node, count)
         node.until(lambda: node.rpc("getblockchaininfo")["pruneheight"] > 0)
@@ -185,22 +189,22 @@ def test_pruned_data_directory_is_refused(tmp_path: Path) -> None:
         assert "has pruned blocks" in node.log
 
 
-@with_proc
+@needs_proc
 def test_busy_child_ends_with_a_killed_node(tmp_path: Path) -> None:
-    with start(tmp_path / "node", TROUBLE) as node:
+    with start_node(tmp_path / "node", TROUBLE) as node:
         node.rpc("dev_callapp", "trouble", "act", {"how": "busy"})
         node.rpc("dev_callapp", "trouble", "act", {"how": "native"})
         mine(node)
         node.until(lambda: "behaved as busy" in node.log)
-        (child,) = children(node)
+        (child,) = app_processes(node)
         os.kill(child, signal.SIGSTOP)  # so that its own time limit cannot end it
     wait_until(lambda: not is_running(child), "the child outlived its node")
 
 
-@with_proc
+@needs_proc
 @pytest.mark.parametrize("kills", [pytest.param(6, marks=pytest.mark.wide), pytest.param(50, marks=pytest.mark.long)])
 def test_tables_equal_a_replay_after_random_kills(tmp_path: Path, kills: int) -> None:
-    random, node = Random(kills), start(tmp_path / "node", TROUBLE)
+    random, node = Random(kills), start_node(tmp_path / "node", TROUBLE)
     try:
         for _ in range(kills):
             send_notes(node.rpc, random, 15, key=random.randrange(10))
@@ -209,11 +213,11 @@ def test_tables_equal_a_replay_after_random_kills(tmp_path: Path, kills: int) ->
             node.rpc("dev_reorg", random.randrange(1, node.height + 1))
             time.sleep(random.random() ** 3 / 50)
             if random.random() < 0.5:
-                for child in children(node):
+                for child in app_processes(node):
                     os.kill(child, signal.SIGKILL)
             else:
                 node.kill()
-                node = start(tmp_path / "node", TROUBLE)
+                node = start_node(tmp_path / "node", TROUBLE)
             assert assert_equals_replay(node.rpc) > 0
         assert "is damaged" not in node.log
     finally:
@@ -225,24 +229,24 @@ def test_changed_file_rebuilds_the_tables(tmp_path: Path) -> None:
     file.write_text(source)
 
     def change(node: Daemon, text: str) -> Any:
-        before = status(node)["file_sha256"]
+        before = app_status(node)["file_sha256"]
         file.write_text(text)
-        node.until(lambda: status(node)["file_sha256"] != before and status(node)["state"] == "ready")
-        return status(node)
+        node.until(lambda: app_status(node)["file_sha256"] != before and app_status(node)["state"] == "ready")
+        return app_status(node)
 
-    with start(tmp_path / "node", file) as node:
+    with start_node(tmp_path / "node", file) as node:
         node.rpc("dev_callapp", "trouble", "note", {"number": 1, "text": "a"})
         mine(node)
         assert assert_equals_replay(node.rpc, str(file)) == 1
         file.write_text("import os\nos.nothing\n")
-        node.until(lambda: f"{file}:2: " in (status(node)["error"] or ""))
+        node.until(lambda: f"{file}:2: " in (app_status(node)["error"] or ""))
         assert node.rpc("viewapp", "trouble", "join", {"name": "", "view": [1]})["result"] == "a"
         file.write_text("print('looping')\nwhile True:\n    pass\n")
         node.until(lambda: "looping" in node.log)
 
         changed = change(node, source.replace("] = text", "] = text.upper()"))
         assert (changed["history_changed"], changed["error"]) == (True, None)
-        assert "CPU time" not in node.log, "the version with the loop was given up"
+        assert "CPU time" not in node.log, "the looping version must be abandoned before its time limit"
         assert "other results" in node.rpc("getblockchaininfo")["warnings"]
         assert node.rpc("viewapp", "trouble", "join", {"name": "", "view": [1]})["result"] == "A"
         assert change(node, file.read_text() + "# a comment\n")["history_changed"] is False
@@ -251,7 +255,7 @@ def test_changed_file_rebuilds_the_tables(tmp_path: Path) -> None:
 @pytest.mark.wide
 def test_restart_keeps_a_valid_cache_and_rebuilds_an_invalid_one(tmp_path: Path) -> None:
     file, datadir = Path(shutil.copy(TROUBLE, tmp_path)), tmp_path / "node"
-    with start(datadir, file) as node:
+    with start_node(datadir, file) as node:
         node.rpc("dev_callapp", "trouble", "act", {"how": "counted"})
         node.rpc("dev_callapp", "trouble", "note", {"number": 1, "text": "a"})
         mine(node)
@@ -259,9 +263,10 @@ def test_restart_keeps_a_valid_cache_and_rebuilds_an_invalid_one(tmp_path: Path)
         assert node.stop() == 0
 
     def restart() -> tuple[int, bool]:
-        with start(datadir, file) as node:
+        """Restarts the node. Returns how often the "counted" call has been executed in all, and `history_changed`."""
+        with start_node(datadir, file) as node:
             assert assert_equals_replay(node.rpc, str(file)) == 2
-            history_changed = status(node)["history_changed"]
+            history_changed = app_status(node)["history_changed"]
             assert node.stop() == 0
         return node.log.count("behaved as counted"), history_changed
 

@@ -20,7 +20,7 @@ GENESIS = bytes(32)
 FIRST, SECOND = ([Version(1, "app.py", digit * 64)] for digit in "12")
 
 
-def draw_block(random: Random, storage: Storage) -> BlockChanges:
+def random_block(random: Random, storage: Storage) -> BlockChanges:
     head = storage.head()
     height = 1 if head is None else head.height + 1
     receipts = [
@@ -34,6 +34,7 @@ def draw_block(random: Random, storage: Storage) -> BlockChanges:
 
 
 def contents(storage: Storage) -> list[object]:
+    """Returns the results of every kind of read, so that two storages can be compared."""
     receipts = storage.receipts(None, 1000)
     return [
         storage.head(),
@@ -47,7 +48,7 @@ def contents(storage: Storage) -> list[object]:
     ]
 
 
-def fill(path: Path) -> MemoryStorage:
+def fill_randomly(path: Path) -> MemoryStorage:
     """Append and remove random blocks. Returns a storage in memory to which the same was done."""
     random, model = Random(1), MemoryStorage()
     with closing(open_storage(path, GENESIS, FIRST)) as storage:
@@ -57,7 +58,7 @@ def fill(path: Path) -> MemoryStorage:
                     model.pop()
                     storage.pop()
                 else:
-                    block = draw_block(random, model)
+                    block = random_block(random, model)
                     model.append(block)
                     storage.append(block)
             assert contents(storage) == contents(model)
@@ -70,7 +71,7 @@ def test_receipt_of_release_0_4_has_no_traceback() -> None:
 
 
 def test_storage_keeps_only_complete_transactions(tmp_path: Path) -> None:
-    model = fill(tmp_path / "app")
+    model = fill_randomly(tmp_path / "app")
     storage = open_storage(tmp_path / "app", GENESIS, FIRST)
     with closing(storage), suppress(KeyError), storage.transaction():
         storage.pop()
@@ -82,7 +83,7 @@ def test_storage_keeps_only_complete_transactions(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(("genesis", "is_comparable"), [(GENESIS, True), (b"\x01" * 32, False)])
 def test_tables_of_another_file_or_network_are_discarded(tmp_path: Path, genesis: bytes, is_comparable: bool) -> None:
-    model = fill(tmp_path / "app")
+    model = fill_randomly(tmp_path / "app")
     storage = open_storage(tmp_path / "app", genesis, SECOND)
     with closing(storage):
         assert storage.head() is None
@@ -90,13 +91,14 @@ def test_tables_of_another_file_or_network_are_discarded(tmp_path: Path, genesis
 
 
 def test_discarded_heads_are_stored_until_the_rebuild_reaches_them(tmp_path: Path) -> None:
-    heads, random = last_heads(fill(tmp_path / "app")), Random(3)
+    """The old heads are kept across restarts and a renamed file, so that the rebuild can be compared with them."""
+    heads, random = last_heads(fill_randomly(tmp_path / "app")), Random(3)
     renamed = [Version(1, "other.py", SECOND[0].file_sha256)]
     for versions, blocks in [(SECOND, 2), (SECOND, 2), (renamed, heads[0].height - 1), (renamed, 1)]:
         with closing(open_storage(tmp_path / "app", GENESIS, versions)) as storage, storage.transaction():
             assert storage.discarded == Discarded(heads, has_new_files=True)
             for _ in range(blocks):
-                storage.append(draw_block(random, storage))
+                storage.append(random_block(random, storage))
     with closing(open_storage(tmp_path / "app", GENESIS, renamed)) as storage:
         assert (last_heads(storage)[0].height, storage.discarded) == (heads[0].height, None)
 
@@ -110,14 +112,14 @@ def test_discarded_heads_are_stored_until_the_rebuild_reaches_them(tmp_path: Pat
     ids=["another Python", "release 0.4"],
 )
 def test_tables_of_another_runtime_are_rebuilt_and_compared(tmp_path: Path, script: str) -> None:
-    heads = last_heads(fill(tmp_path / "app"))
+    heads = last_heads(fill_randomly(tmp_path / "app"))
     with closing(sqlite3.connect(tmp_path / "app", isolation_level=None)) as database:
         database.executescript(script)
     with closing(open_storage(tmp_path / "app", GENESIS, FIRST)) as storage:
         assert (storage.head(), storage.discarded) == (None, Discarded(heads, has_new_files=False))
 
 
-def test_log_shrinks_after_a_large_block(tmp_path: Path) -> None:
+def test_write_ahead_log_shrinks_after_a_large_block(tmp_path: Path) -> None:
     receipts = [Receipt(bytes(32), "done", None, b"null", "note", b"{}", "sender", 1, 1)]
     large = BlockChanges(Head(1, GENESIS, GENESIS), {b"key": bytes(2 * MAX_LOG_BYTES)}, {b"key": b""}, receipts)
     with closing(open_storage(tmp_path / "app", GENESIS, FIRST)) as storage:
@@ -140,7 +142,7 @@ def test_log_shrinks_after_a_large_block(tmp_path: Path) -> None:
     ],
 )
 def test_modified_record_discards_the_tables(tmp_path: Path, statement: str) -> None:
-    fill(tmp_path / "app")
+    fill_randomly(tmp_path / "app")
     with closing(sqlite3.connect(tmp_path / "app", isolation_level=None)) as database:
         database.execute(statement)
     with closing(open_storage(tmp_path / "app", GENESIS, FIRST)) as storage:
@@ -149,11 +151,13 @@ def test_modified_record_discards_the_tables(tmp_path: Path, statement: str) -> 
 
 def test_damaged_bytes_never_change_what_is_read(tmp_path: Path) -> None:
     path, random = tmp_path / "app", Random(2)
-    allowed = [contents(fill(path)), contents(MemoryStorage())]
-    whole = path.read_bytes()
-    used = [index for index, byte in enumerate(whole) if byte]
-    flipped = [whole[:at] + bytes([whole[at] ^ 4]) + whole[at + 1 :] for at in random.sample(used, 40)]
-    for damaged in [b"", b"garbage" * 999, whole[: len(whole) // 2], *flipped]:
+    allowed = [contents(fill_randomly(path)), contents(MemoryStorage())]
+    original = path.read_bytes()
+    nonzero_offsets = [index for index, byte in enumerate(original) if byte]
+    flipped = [
+        original[:at] + bytes([original[at] ^ 4]) + original[at + 1 :] for at in random.sample(nonzero_offsets, 40)
+    ]
+    for damaged in [b"", b"garbage" * 999, original[: len(original) // 2], *flipped]:
         path.write_bytes(damaged)
         with closing(open_storage(path, GENESIS, FIRST)) as storage:
             assert contents(storage) in allowed
@@ -163,6 +167,6 @@ def test_damaged_bytes_never_change_what_is_read(tmp_path: Path) -> None:
 def test_paths_of_the_wrong_file_type_are_replaced(tmp_path: Path, obstacle: str) -> None:
     (tmp_path / obstacle).parent.mkdir(parents=True, exist_ok=True)
     (tmp_path / obstacle).write_text("damage")
-    model = fill(tmp_path / "apps" / "app")
+    model = fill_randomly(tmp_path / "apps" / "app")
     with closing(open_storage(tmp_path / "apps" / "app", GENESIS, FIRST)) as storage:
         assert contents(storage) == contents(model)

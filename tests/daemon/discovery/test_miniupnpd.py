@@ -35,24 +35,24 @@ enable_upnp=yes
 uuid=00000000-0000-0000-0000-000000000001
 allow 1024-65535 0.0.0.0/0 1024-65535
 """
-OFTEN = "from pychain.daemon.discovery import forwarding; forwarding.RENEWAL_S = 1.0"
+RENEW_EVERY_SECOND = "from pychain.daemon.discovery import forwarding; forwarding.RENEWAL_S = 1.0"
 """A prelude that renews the mapping every second, so that the test need not wait a minute."""
 
 
 PACKAGES = "miniupnpd-nftables", "libc6", "libmnl0", "libnftnl11"
 
 
-def install(place: Path) -> None:
-    unpack(place, "stable", *PACKAGES)
+def install(directory: Path) -> None:
+    unpack(directory, "stable", *PACKAGES)
 
 
 @contextmanager
-def mapping(place: NatHost, directory: Path, pcp: str) -> Iterator[None]:
-    """Run miniupnpd on the router of `place`. `pcp` is `no` for a router that supports only UPnP."""
+def running_miniupnpd(host: NatHost, directory: Path, pcp: str) -> Iterator[None]:
+    """Run miniupnpd on the router of `host`. `pcp` is `no` for a router that supports only UPnP."""
     program = command(installed("debian-miniupnpd", [Path(__file__)], install), "usr/sbin/miniupnpd")
     settings = directory / "miniupnpd.conf"
     settings.write_text(SETTINGS.format(pcp=pcp))
-    inside = ["ip", "netns", "exec", place.router]
+    inside = ["ip", "netns", "exec", host.router]
     subprocess.run([*inside, "nft", "-f", "-"], input=CHAINS, text=True, check=True)
     with (directory / "miniupnpd.log").open("ab") as log:
         options = ["-d", "-f", str(settings), "-P", str(directory / "miniupnpd.pid")]
@@ -71,11 +71,11 @@ def mapping(place: NatHost, directory: Path, pcp: str) -> Iterator[None]:
 def test_mapped_node_is_reachable_and_notices_a_router_restart(tmp_path: Path, pcp: str) -> None:
     with internet() as net:
         home, caller = net.behind(), net.public()
-        with NatNode(home, tmp_path, OFTEN, map_port=True) as node:
-            with mapping(home, tmp_path, pcp):
-                node.until("it knows its address", lambda: home.outer in node.advertised)
+        with NatNode(home, tmp_path, RENEW_EVERY_SECOND, map_port=True) as node:
+            with running_miniupnpd(home, tmp_path, pcp):
+                node.until("the node advertises its address", lambda: home.outer in node.advertised)
                 with NatNode(caller, tmp_path, connect=[node.multiaddr]) as other:
-                    other.until("it is reached", lambda: home.outer in other.peers)
+                    other.until("the caller is connected", lambda: home.outer in other.peers)
             home.move("5.200.0.1")
-            with mapping(home, tmp_path, pcp):
-                node.until("it knows its new address", lambda: home.outer in node.advertised)
+            with running_miniupnpd(home, tmp_path, pcp):
+                node.until("the node advertises its new address", lambda: home.outer in node.advertised)

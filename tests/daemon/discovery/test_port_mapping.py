@@ -17,32 +17,32 @@ from pychain.daemon.discovery.forwarding import Forwarding
 from pychain.daemon.discovery.mapping import Mapping, MappingError
 from pychain.daemon.discovery.router import Router, default_router
 from tests.conftest import Run
-from tests.daemon.discovery.gateway import HOST, Gateway
+from tests.daemon.discovery.gateway import EXTERNAL_IP, Gateway
 
-OWN = 30700
+PORT = 30700
 
 
-@pytest.mark.parametrize("old", [False, True])
-def test_port_is_mapped_renewed_and_released(run: Run[None], old: bool) -> None:
+@pytest.mark.parametrize("natpmp_only", [False, True])
+def test_port_is_mapped_renewed_and_released(run: Run[None], natpmp_only: bool) -> None:
     async def scenario() -> None:
-        gateway = Gateway(old=old, deaf=1, shift=5)
-        router = Router(OWN, "127.0.0.1", await gateway.start())
-        assert await router.map(OWN, 7200) == Mapping(HOST, OWN + 5, 7200)
-        assert gateway.mapped == {OWN + 5: OWN}
-        assert (await router.map(OWN + 5, 7200)).port == OWN + 5, "renewed"
-        await router.map(OWN + 5, 0)
+        gateway = Gateway(natpmp_only=natpmp_only, drop_first=1, port_offset=5)
+        router = Router(PORT, "127.0.0.1", await gateway.start())
+        assert await router.map(PORT, 7200) == Mapping(EXTERNAL_IP, PORT + 5, 7200)
+        assert gateway.mapped == {PORT + 5: PORT}
+        assert (await router.map(PORT + 5, 7200)).port == PORT + 5, "a renewal must keep the port"
+        await router.map(PORT + 5, 0)  # a lifetime of 0 releases the mapping
         assert gateway.mapped == {}
         gateway.transport.close()
 
     run(scenario())
 
 
-@pytest.mark.parametrize("old", [False, True])
-def test_router_refusal_raises_a_mapping_error(run: Run[None], old: bool) -> None:
+@pytest.mark.parametrize("natpmp_only", [False, True])
+def test_router_refusal_raises_a_mapping_error(run: Run[None], natpmp_only: bool) -> None:
     async def scenario() -> None:
-        gateway = Gateway(old=old, result=2)
+        gateway = Gateway(natpmp_only=natpmp_only, result=2)
         with pytest.raises(MappingError, match="not authorised"):
-            await Router(OWN, "127.0.0.1", await gateway.start()).map(OWN, 7200)
+            await Router(PORT, "127.0.0.1", await gateway.start()).map(PORT, 7200)
         gateway.transport.close()
 
     run(scenario())
@@ -55,19 +55,19 @@ def test_router_without_the_service_raises_a_mapping_error(run: Run[None]) -> No
         gateway.transport.close()
         await asyncio.sleep(0)
         with pytest.raises(MappingError, match="PCP or NAT-PMP"):
-            await Router(OWN, "127.0.0.1", port).map(OWN, 7200)
+            await Router(PORT, "127.0.0.1", port).map(PORT, 7200)
 
     run(scenario())
 
 
-class Unreachable:
+class FailingProtocol:
     """A mapping protocol that always fails."""
 
     def __init__(self) -> None:
-        self.asked = asyncio.Event()
+        self.was_called = asyncio.Event()
 
     async def map(self, external_port: int, lifetime_s: int) -> Mapping:
-        self.asked.set()
+        self.was_called.set()
         raise MappingError("there is no such router")
 
 
@@ -75,17 +75,17 @@ def test_mapping_is_renewed_until_the_node_stops(run: Run[None], monkeypatch: py
     monkeypatch.setattr(forwarding_module, "RENEWAL_S", 0.0)
 
     async def scenario() -> None:
-        gateway, reported = Gateway(lifetime=0, shift=1), []
-        protocols = (Unreachable(), Router(OWN, "127.0.0.1", await gateway.start()))
-        forwarding = Forwarding(OWN, protocols, lambda host, port: reported.append((host, port)))
+        gateway, reported = Gateway(lifetime=0, port_offset=1), []
+        protocols = (FailingProtocol(), Router(PORT, "127.0.0.1", await gateway.start()))
+        forwarding = Forwarding(PORT, protocols, lambda host, port: reported.append((host, port)))
         forwarding.start()
         while len(gateway.requests) < 4:
             gateway.changed.clear()
             await gateway.changed.wait()
-        assert gateway.mapped == {OWN + 1: OWN}
+        assert gateway.mapped == {PORT + 1: PORT}
         await forwarding.close()
         assert gateway.mapped == {}
-        assert reported == [(HOST, OWN + 1)], "only changes are reported"
+        assert reported == [(EXTERNAL_IP, PORT + 1)], "only changes are reported"
         gateway.transport.close()
 
     run(scenario())
@@ -100,12 +100,12 @@ def test_router_restart_is_detected(run: Run[None], monkeypatch: pytest.MonkeyPa
 
         def __init__(self) -> None:
             self.answers: list[str | None] = ["5.1.1.1", "5.1.1.1", None, "5.1.1.1", None, None, None, "5.2.2.2"]
-            self.over = asyncio.Event()
+            self.exhausted = asyncio.Event()
 
         async def map(self, external_port: int, lifetime_s: int) -> Mapping:
             await asyncio.sleep(0)
             if not self.answers:
-                self.over.set()
+                self.exhausted.set()
                 raise MappingError("the test is over")
             host = self.answers.pop(0)
             if host is None:
@@ -113,11 +113,12 @@ def test_router_restart_is_detected(run: Run[None], monkeypatch: pytest.MonkeyPa
             return Mapping(host, external_port, lifetime_s)
 
     async def scenario() -> None:
-        line, reported = ScriptedRouter(), []
-        forwarding = Forwarding(OWN, (line,), lambda host, port: reported.append((host, port)))
+        router, reported = ScriptedRouter(), []
+        forwarding = Forwarding(PORT, (router,), lambda host, port: reported.append((host, port)))
         forwarding.start()
-        await line.over.wait()
-        assert reported == [("5.1.1.1", OWN), ("", OWN), ("5.2.2.2", OWN)]
+        await router.exhausted.wait()
+        # One missed answer is tolerated. After several, the mapping is reported as lost, with an empty host.
+        assert reported == [("5.1.1.1", PORT), ("", PORT), ("5.2.2.2", PORT)]
         await forwarding.close()
 
     run(scenario())
@@ -125,14 +126,14 @@ def test_router_restart_is_detected(run: Run[None], monkeypatch: pytest.MonkeyPa
 
 def test_missing_router_is_reported_in_the_log(run: Run[None], caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
-        last = Unreachable()
-        forwarding = Forwarding(OWN, (Unreachable(), last), lambda host, port: None)
+        last = FailingProtocol()
+        forwarding = Forwarding(PORT, (FailingProtocol(), last), lambda host, port: None)
         forwarding.start()
-        await last.asked.wait()
+        await last.was_called.wait()
         await forwarding.close()
         reason = "there is no such router"
         assert [record.getMessage() for record in caplog.records] == [
-            f"port {OWN} is not forwarded: {reason}; {reason}"
+            f"port {PORT} is not forwarded: {reason}; {reason}"
         ]
 
     run(scenario())
@@ -141,8 +142,8 @@ def test_missing_router_is_reported_in_the_log(run: Run[None], caplog: pytest.Lo
 @given(st.binary(max_size=80))
 def test_arbitrary_response_raises_only_documented_errors(data: bytes) -> None:
     reads: list[Any] = [
-        lambda: pcp.decode_map_response(data, bytes(12), OWN),
-        lambda: natpmp.decode_map_response(data, OWN),
+        lambda: pcp.decode_map_response(data, bytes(12), PORT),
+        lambda: natpmp.decode_map_response(data, PORT),
         lambda: natpmp.decode_address_response(data),
     ]
     for read in reads:

@@ -13,7 +13,8 @@ from pychain.daemon.discovery.mapping import Mapping, MappingError
 from pychain.daemon.discovery.upnp import UpnpRouter
 from tests.conftest import Run
 
-HOST = "8.8.4.4"  # miniupnpc distrusts routers whose external address is not a public one; nothing is sent there
+EXTERNAL_IP = "8.8.4.4"
+"""miniupnpc distrusts routers whose external address is not public. Nothing is sent to this address."""
 WAN = "urn:schemas-upnp-org:service:WANIPConnection:1"
 COMMON = "urn:schemas-upnp-org:service:WANCommonInterfaceConfig:1"
 DESCRIPTION = f"""<?xml version="1.0"?>
@@ -27,41 +28,41 @@ DESCRIPTION = f"""<?xml version="1.0"?>
 </service></serviceList></device></deviceList></device></deviceList></device></root>"""
 
 
-class RefusalError(Exception):
-    """An error of UPnP, with its number."""
+class UpnpError(Exception):
+    """A UPnP error with its code."""
 
 
 class Igd(ThreadingHTTPServer):
     """An Internet Gateway Device.
 
     `mapped`: the arguments of the request for each external port.
-    `permanent`: it supports only mappings without a lease.
-    `conceals`: it does not report its mappings.
+    `permanent_only`: it supports only mappings without a lease.
+    `hides_mappings`: it does not report its mappings.
     """
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), Handler)
         self.mapped: dict[str, dict[str, str]] = {}
-        self.permanent = self.conceals = False
+        self.permanent_only = self.hides_mappings = False
 
-    def act(self, action: str, arguments: dict[str, str]) -> str:
+    def handle_action(self, action: str, arguments: dict[str, str]) -> str:
         """Returns the arguments of the answer."""
         match action:
             case "GetStatusInfo":
                 return "<NewConnectionStatus>Connected</NewConnectionStatus><NewUptime>9</NewUptime>"
             case "GetExternalIPAddress":
-                return f"<NewExternalIPAddress>{HOST}</NewExternalIPAddress>"
+                return f"<NewExternalIPAddress>{EXTERNAL_IP}</NewExternalIPAddress>"
             case "AddPortMapping":
                 before = self.mapped.get(arguments["NewExternalPort"], arguments)
-                if self.permanent and arguments["NewLeaseDuration"] != "0":
-                    raise RefusalError(725)
+                if self.permanent_only and arguments["NewLeaseDuration"] != "0":
+                    raise UpnpError(725)  # OnlyPermanentLeasesSupported
                 if before["NewInternalPort"] != arguments["NewInternalPort"]:
-                    raise RefusalError(718)
+                    raise UpnpError(718)  # ConflictInMappingEntry
                 self.mapped[arguments["NewExternalPort"]] = arguments
             case "GetSpecificPortMappingEntry":
-                entry = {} if self.conceals else self.mapped.get(arguments["NewExternalPort"], {})
+                entry = {} if self.hides_mappings else self.mapped.get(arguments["NewExternalPort"], {})
                 if not entry:
-                    raise RefusalError(714)
+                    raise UpnpError(714)  # NoSuchEntryInArray
                 names = ("InternalPort", "InternalClient", "Enabled", "PortMappingDescription", "LeaseDuration")
                 return "".join([f"<New{name}>{entry[f'New{name}']}</New{name}>" for name in names])
             case "DeletePortMapping":
@@ -80,9 +81,9 @@ class Handler(BaseHTTPRequestHandler):
         action = self.headers["SOAPAction"].strip('"').partition("#")[2]
         arguments = dict(re.findall(r"<(New\w+)>([^<]*)</", body))
         try:
-            content = self.server.act(action, arguments)
+            content = self.server.handle_action(action, arguments)
             status, answer = 200, f'<u:{action}Response xmlns:u="{WAN}">{content}</u:{action}Response>'
-        except RefusalError as error:
+        except UpnpError as error:
             code = f'<UPnPError xmlns="urn:schemas-upnp-org:control-1-0"><errorCode>{error}</errorCode></UPnPError>'
             status, answer = 500, f"<s:Fault><faultstring>UPnPError</faultstring><detail>{code}</detail></s:Fault>"
         head = '<?xml version="1.0"?><s:Envelope xmlns:s="http://schemas.xmlsoap.org/soap/envelope/"><s:Body>'
@@ -111,10 +112,10 @@ def igd() -> Iterator[Igd]:
 def test_port_is_mapped_and_released(run: Run[None], igd: Igd) -> None:
     async def scenario() -> None:
         router = UpnpRouter(30700, f"http://127.0.0.1:{igd.server_port}/description.xml")
-        assert await router.map(30701, 7200) == Mapping(HOST, 30701, 7200)
-        asked = igd.mapped["30701"]
-        assert (asked["NewInternalClient"], asked["NewInternalPort"]) == ("127.0.0.1", "30700")
-        assert (asked["NewProtocol"], asked["NewLeaseDuration"]) == ("TCP", "7200")
+        assert await router.map(30701, 7200) == Mapping(EXTERNAL_IP, 30701, 7200)
+        request = igd.mapped["30701"]
+        assert (request["NewInternalClient"], request["NewInternalPort"]) == ("127.0.0.1", "30700")
+        assert (request["NewProtocol"], request["NewLeaseDuration"]) == ("TCP", "7200")
         await router.map(30701, 0)
         assert igd.mapped == {}
 
@@ -123,10 +124,10 @@ def test_port_is_mapped_and_released(run: Run[None], igd: Igd) -> None:
 
 def test_router_without_leases_gets_a_permanent_mapping(run: Run[None], igd: Igd) -> None:
     async def scenario() -> None:
-        igd.permanent = True
+        igd.permanent_only = True
         router = UpnpRouter(30700, f"http://127.0.0.1:{igd.server_port}/description.xml")
         for _ in range(2):
-            assert await router.map(30700, 7200) == Mapping(HOST, 30700, 7200)
+            assert await router.map(30700, 7200) == Mapping(EXTERNAL_IP, 30700, 7200)
         assert igd.mapped["30700"]["NewLeaseDuration"] == "0"
         await router.map(30700, 0)
         assert igd.mapped == {}
@@ -134,20 +135,20 @@ def test_router_without_leases_gets_a_permanent_mapping(run: Run[None], igd: Igd
     run(scenario())
 
 
-@pytest.mark.parametrize("conceals", [False, True])
-def test_second_node_gets_another_port(run: Run[None], igd: Igd, conceals: bool) -> None:
+@pytest.mark.parametrize("hides_mappings", [False, True])
+def test_second_node_gets_another_port(run: Run[None], igd: Igd, hides_mappings: bool) -> None:
     async def scenario() -> None:
-        igd.conceals = conceals
+        igd.hides_mappings = hides_mappings
         first, second = [
             UpnpRouter(port, f"http://127.0.0.1:{igd.server_port}/description.xml") for port in (30700, 30702)
         ]
         await first.map(30700, 7200)
-        given = (await second.map(30700, 7200)).port
-        assert given != 30700
-        assert (await second.map(given, 7200)).port == given, "renewed"
+        assigned = (await second.map(30700, 7200)).port
+        assert assigned != 30700
+        assert (await second.map(assigned, 7200)).port == assigned, "a renewal must keep the port"
         assert {port: each["NewInternalPort"] for port, each in igd.mapped.items()} == {
             "30700": "30700",
-            str(given): "30702",
+            str(assigned): "30702",
         }
 
     run(scenario())

@@ -28,12 +28,12 @@ COUNTER = "counter"
 
 _TRANSFERS = 12
 _READ_HISTORIES = 4
-"""Accounts whose newest transactions are compared."""
+"""The number of accounts whose history is compared."""
 _KNOWN = Status.BODY | Status.VERIFIED | Status.CONNECTED
 
 
 class Series:
-    """Batches 0, 1, 2, ... and what all of them together ever touched."""
+    """Builds the batches 0, 1, 2, ..., and the blocks, bodies and transactions in them."""
 
     def __init__(self) -> None:
         self.headers: list[Header] = []
@@ -42,7 +42,7 @@ class Series:
     def record(self, number: int, status: Status = _KNOWN) -> IndexRecord:
         while len(self.headers) <= number:
             this = len(self.headers)
-            parent = this - 2 if _forks(this) else this - 1
+            parent = this - 2 if _is_fork(this) else this - 1
             prev_hash = self.headers[parent].hash if this else bytes(32)
             self.headers.append(new_header(1, prev_hash, sha256(b"root %d" % this).digest(), this, 0x207FFFFF, this))
             self._heights.append(self._heights[parent] + 1 if this else 0)
@@ -57,7 +57,7 @@ class Series:
         return self.record(number).raw + draw.digest(int.from_bytes(draw.digest(4), "little") % 20_000)
 
     def block(self, number: int) -> Block:
-        """Returns the block that connects as `number`; not the one stored as its body."""
+        """Returns the block that batch `number` connects. It differs from the random body that the batch stores."""
         record = self.record(number)
         return block_under(decode_header(record.raw), record.height, ACCOUNTS[number % 7], self.transfers(number))
 
@@ -70,7 +70,7 @@ class Series:
             unsigned(_account(draw[4 * i : 4 * i + 2]), _account(draw[4 * i + 2 : 4 * i + 4]), number << 8 | i)
             for i in range(_TRANSFERS)
         ]
-        return self.transfers(number - 1)[:3] + own if _forks(number) else own
+        return self.transfers(number - 1)[:3] + own if _is_fork(number) else own
 
     def txids(self, number: int) -> list[bytes]:
         return [transaction.txid for transaction in self.block(number).transactions]
@@ -82,7 +82,7 @@ class Series:
         keys = [_account(draw[i : i + 2]) for i in range(0, 80, 2)]
         accounts = {key: ABSENT if key[0] % 7 == number % 7 else Account(number * 1_000, number) for key in keys}
         index: tuple[IndexRecord, ...] = (record,)
-        if _forks(number):
+        if _is_fork(number):
             index = (*index, self.record(number - 1, _KNOWN | Status.INVALID))
         return Batch(
             bodies={block_hash: self.body(number)},
@@ -90,7 +90,7 @@ class Series:
             accounts=accounts,
             undo={block_hash: b"undo" + draw * (number % 90)},
             rewards={block_hash: Reward(keys[0], number)},
-            disconnected=(self.record(number - 1).hash,) if _forks(number) else (),
+            disconnected=(self.record(number - 1).hash,) if _is_fork(number) else (),
             connected={block_hash: self.block(number)},
             tip=block_hash,
             tables={COUNTER: b"%d" % number, "mempool": draw * (number % 50)},
@@ -101,7 +101,7 @@ def _account(drawn: bytes) -> bytes:
     return ACCOUNTS[int.from_bytes(drawn, "little") % len(ACCOUNTS)]
 
 
-def _forks(number: int) -> bool:
+def _is_fork(number: int) -> bool:
     return number > 0 and number % 5 == 0
 
 
@@ -120,7 +120,9 @@ def assert_same_after(store: WritableStore, model: WritableStore, series: Series
 
 
 def assert_same(store: WritableStore, model: WritableStore, series: Series, first: int = 0) -> None:
-    """Every read of data written by the batches from `first` to the one after the model's gives the same from both."""
+    """Asserts that both stores give the same results for all data of the batches from `first` on. This includes the
+    next batch, which neither store may have.
+    """
     last = counter(model)
     assert store.tip() == model.tip()
     assert known(store) == known(model)

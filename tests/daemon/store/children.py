@@ -1,6 +1,6 @@
 """Processes that the tests start, limit and kill: `python -m tests.daemon.store.children NAME ARGUMENTS`.
 
-Each prints lines: numbers of commits that returned, or one JSON object with its findings.
+Each prints lines: numbers of commits that returned, or one JSON object with its report.
 """
 
 from __future__ import annotations
@@ -30,11 +30,18 @@ from tests.support.header_index import known
 
 ROOT = Path(__file__).parents[3]
 CRASHED = 86
-"""Exit code of a process that died at the given gap."""
+"""The exit code of a child that died at its crash point."""
 
-GAPS = ("half of the body", "before the sync", "before the directory", "before the index", "before the commit", "done")
+CRASH_POINTS = (
+    "half of the body",
+    "before the sync",
+    "before the directory",
+    "before the index",
+    "before the commit",
+    "done",
+)
 ROWS_PER_STEP = 50
-"""Few, so that sweeps have many steps."""
+"""A small number, so that sweeps have many steps."""
 _MIB = 1 << 20
 
 
@@ -42,16 +49,16 @@ def command(name: str, *arguments: object) -> list[str]:
     return [sys.executable, "-m", "tests.daemon.store.children", name, *map(str, arguments)]
 
 
-def run(name: str, *arguments: object, before: Sequence[str] = ()) -> subprocess.CompletedProcess[str]:
+def run(name: str, *arguments: object, prefix: Sequence[str] = ()) -> subprocess.CompletedProcess[str]:
     """Run a child to its end."""
     return subprocess.run(
-        [*before, *command(name, *arguments)], cwd=ROOT, capture_output=True, text=True, timeout=120, check=False
+        [*prefix, *command(name, *arguments)], cwd=ROOT, capture_output=True, text=True, timeout=120, check=False
     )
 
 
-def findings(name: str, *arguments: object, before: Sequence[str] = ()) -> dict[str, Any]:
-    """Returns the findings of a child that must succeed."""
-    done = run(name, *arguments, before=before)
+def run_for_report(name: str, *arguments: object, prefix: Sequence[str] = ()) -> dict[str, Any]:
+    """Runs a child that must succeed, and returns its JSON report."""
+    done = run(name, *arguments, prefix=prefix)
     assert done.returncode == 0, done.stderr
     result: dict[str, Any] = json.loads(done.stdout)
     return result
@@ -78,7 +85,7 @@ def keep_committing(directory: str) -> None:
 
 
 def keep_forking(directory: str) -> None:
-    """For each line read, fork a process that keeps committing, print its pid, and `gone` when it is."""
+    """For each input line, forks a process that keeps committing. Prints its pid, and `gone` when it has exited."""
     for _ in sys.stdin:
         pid = os.fork()
         if pid == 0:
@@ -88,8 +95,8 @@ def keep_forking(directory: str) -> None:
         os.write(sys.stdout.fileno(), b"gone\n")
 
 
-def crash(directory: str, gap: str) -> None:
-    """Make one more commit, and die at a gap of it without any further instruction. Each body has its own file."""
+def crash(directory: str, crash_point: str) -> None:
+    """Makes one more commit, and exits abruptly at the crash point. Each body has its own file."""
     store, series = LmdbStore(Path(directory), GENESIS, roll_bytes=1), Series()
     batch = series.batch(counter(store) + 1)
 
@@ -106,15 +113,15 @@ def crash(directory: str, gap: str) -> None:
     def write_and_die(environment: Environment, apply: Callable[[lmdb.Transaction[bytes]], Any]) -> None:
         write(environment, lambda transaction: die(apply(transaction)))
 
-    if gap == "half of the body":
+    if crash_point == "half of the body":
         block_files.sync_file = die_in_the_middle
-    elif gap == "before the sync":
+    elif crash_point == "before the sync":
         block_files.sync_file = die
-    elif gap == "before the directory":
+    elif crash_point == "before the directory":
         block_files.sync_directory = die
-    elif gap == "before the index":
+    elif crash_point == "before the index":
         Environment._transact = die
-    elif gap == "before the commit":
+    elif crash_point == "before the commit":
         Environment._transact = write_and_die
     store.commit(batch)
     die()
@@ -159,7 +166,7 @@ def die_in_sweeps(directory: str) -> None:
 
 
 def _sweep_and_die(directory: Path, writes: int) -> None:
-    """Sweep all that waits; die at a write, for even numbers before it is committed, for odd ones after."""
+    """Sweeps the journal and dies at write `writes // 2`: before its commit if `writes` is even, else after it."""
     store = LmdbStore(directory, GENESIS)
     write, count = Environment._transact, itertools.count()
 
@@ -175,26 +182,26 @@ def _sweep_and_die(directory: Path, writes: int) -> None:
     os._exit(0)
 
 
-def fill(directory: str, what: str) -> None:
+def fill(directory: str, filled: str) -> None:
     """Commit until there is no room (a limit on file sizes, unless the disk is full first) and report."""
     store, series = LmdbStore(Path(directory), GENESIS), Series()
-    if what != "the disk":
+    if filled != "the disk":
         for number in range(20):
             store.commit(series.batch(number))
         store.advance()
         largest = max(path.stat().st_size for path in Path(directory).glob("*/*"))
         resource.setrlimit(resource.RLIMIT_FSIZE, (largest + 3 * _MIB, resource.RLIM_INFINITY))
-    print(json.dumps(_commit_until_full(store, series, what)))
+    print(json.dumps(_commit_until_full(store, series, filled)))
 
 
-def fill_and_go_on(directory: str) -> None:
+def fill_and_recover(directory: str) -> None:
     """Fill the disk, with a ballast file on it; then open, remove the ballast and continue."""
     path = Path(directory)
     ballast = path / "ballast"
     ballast.write_bytes(bytes(2 * _MIB))
     store, series, model = LmdbStore(path, GENESIS), Series(), MemoryStore()
-    found = _commit_until_full(store, series, "the disk")
-    last = found["committed"]
+    report = _commit_until_full(store, series, "the disk")
+    last = report["committed"]
     for number in range(last + 1):
         model.commit(series.batch(number))
     model.advance()
@@ -210,22 +217,22 @@ def fill_and_go_on(directory: str) -> None:
     model.advance()
     assert_same(store, model, series)
     store.close()
-    print(json.dumps(found))
+    print(json.dumps(report))
 
 
-def _commit_until_full(store: LmdbStore, series: Series, what: str) -> dict[str, Any]:
+def _commit_until_full(store: LmdbStore, series: Series, filled: str) -> dict[str, Any]:
     number = counter(store)
     while True:
         batch = series.batch(number + 1)
-        if what == "accounts":
+        if filled == "accounts":
             undo = {block_hash: bytes(100_000) for block_hash in batch.undo}
             batch = Batch(accounts=batch.accounts, undo=undo, tables=batch.tables)
-        elif what == "bodies":  # a large stale block, so that the block file reaches the limit before the index does
+        elif filled == "bodies":  # a large stale block, so that the block file reaches the limit before the index does
             batch = replace(batch, bodies={**batch.bodies, b"%32d" % number: bytes(100_000)})
         try:
             store.commit(batch)
         except StoreFullError as error:
-            line = str(error)
+            message = str(error)
             break
         number += 1
         store.advance()
@@ -233,10 +240,10 @@ def _commit_until_full(store: LmdbStore, series: Series, what: str) -> dict[str,
         store.commit(Batch(tables={"more": b"x"}))
     except StoreError as error:
         refused = str(error)
-    return {"committed": number, "line": line, "refused": refused, "shown": counter(store)}
+    return {"committed": number, "error": message, "next_error": refused, "visible": counter(store)}
 
 
-def little_address_space(directory: str) -> None:
+def exhaust_address_space(directory: str) -> None:
     """Open a map with hardly any address space to spare, and write until it cannot grow."""
     with open("/proc/self/statm") as statm:
         used = int(statm.read().split()[0]) * resource.getpagesize()
@@ -249,9 +256,9 @@ def little_address_space(directory: str) -> None:
             environment.write(lambda transaction: transaction.put(keys[-1], value, db=database))
             keys.append(b"%d" % len(keys))
     except StoreFullError as error:
-        line = str(error)
+        message = str(error)
     kept = [environment.newest.get(database, key) == value for key in keys[:-1]]
-    print(json.dumps({"first": first, "last": environment.map_bytes(), "kept": kept, "line": line}))
+    print(json.dumps({"first": first, "last": environment.map_bytes(), "kept": kept, "error": message}))
 
 
 def read_only(directory: str) -> None:
@@ -271,7 +278,16 @@ def read_only(directory: str) -> None:
         print(error)
 
 
-_CHILDREN = (keep_committing, keep_forking, crash, die_in_sweeps, fill, fill_and_go_on, little_address_space, read_only)
+_CHILDREN = (
+    keep_committing,
+    keep_forking,
+    crash,
+    die_in_sweeps,
+    fill,
+    fill_and_recover,
+    exhaust_address_space,
+    read_only,
+)
 
 if __name__ == "__main__":
     {child.__name__: child for child in _CHILDREN}[sys.argv[1]](*sys.argv[2:])

@@ -19,12 +19,12 @@ from pychain.daemon.store.environment import Environment
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.store import Batch
 from tests.daemon.store.batches import GENESIS, Series, assert_same, counter
-from tests.daemon.store.children import CRASHED, GAPS, ROOT, command, findings, run
+from tests.daemon.store.children import CRASH_POINTS, CRASHED, ROOT, command, run, run_for_report
 
 ROUNDS, LONG_ROUNDS = 30, 1_000
 RECORD_HEAD_BYTES = 12
-LONGEST_LIFE_S = 0.06
-"""The longest life of a child after its start, or after its first commit: some are killed while opening the store."""
+MAX_KILL_DELAY_S = 0.06
+"""The delay counts from a child's first commit, or from its start, so that some are killed while opening the store."""
 
 
 class Model:
@@ -42,46 +42,48 @@ class Model:
         return self.store
 
 
-def grow_to(directory: Path, last: int, **options: int) -> None:
+def commit_up_to(directory: Path, last: int, **options: int) -> None:
     store, series = LmdbStore(directory, GENESIS, **options), Series()
     for number in range(counter(store) + 1, last + 1):
         store.commit(series.batch(number))
     store.close()
 
 
-def leave(path: Path) -> None:
-    """The kernel survives: all written bytes are there."""
+def keep_file(path: Path) -> None:
+    """Models a crash of the process only, after which all written bytes are still there."""
 
 
-def lose(path: Path) -> None:
+def delete_file(path: Path) -> None:
     path.unlink(missing_ok=True)
 
 
-def zero(path: Path) -> None:
+def zero_file(path: Path) -> None:
     if path.exists():
         path.write_bytes(bytes(path.stat().st_size))
 
 
-def garble(path: Path) -> None:
+def garble_file(path: Path) -> None:
     if path.exists():
         path.write_bytes(random.Random(7).randbytes(path.stat().st_size + 999))
 
 
-@pytest.mark.parametrize("gap", GAPS)
-@pytest.mark.parametrize("lose_power", [leave, lose, zero, garble], ids=lambda harm: harm.__name__)
+@pytest.mark.parametrize("crash_point", CRASH_POINTS)
+@pytest.mark.parametrize(
+    "lose_power", [keep_file, delete_file, zero_file, garble_file], ids=lambda damage: damage.__name__
+)
 def test_crash_at_any_point_of_a_commit_leaves_a_consistent_store(
-    tmp_path: Path, gap: str, lose_power: Callable[[Path], None]
+    tmp_path: Path, crash_point: str, lose_power: Callable[[Path], None]
 ) -> None:
     """A body that was not synced at a power failure may be there completely, partly, as zeros or not at all."""
     last = 11
-    grow_to(tmp_path, last, roll_bytes=1)
-    died = run("crash", tmp_path, gap)
+    commit_up_to(tmp_path, last, roll_bytes=1)
+    died = run("crash", tmp_path, crash_point)
     assert died.returncode == CRASHED, died.stderr
-    if gap in ("half of the body", "before the sync"):
+    if crash_point in ("half of the body", "before the sync"):
         lose_power(BlockFiles(tmp_path / "blocks").path(last + 1))
-    model, reached = Model(), last + 1 if gap == "done" else last
+    model, reached = Model(), last + 1 if crash_point == "done" else last
     for number in (reached, last + 1, last + 2):
-        grow_to(tmp_path, number, roll_bytes=1)
+        commit_up_to(tmp_path, number, roll_bytes=1)
         store = LmdbStore(tmp_path, GENESIS, roll_bytes=1)
         store.advance()
         assert store.damaged == ()
@@ -95,7 +97,7 @@ def test_crash_at_any_point_of_a_commit_leaves_a_consistent_store(
 
 def test_crash_at_any_point_of_a_sweep_leaves_a_consistent_store(tmp_path: Path) -> None:
     """The journal is written to the tables step by step, however often a sweep was interrupted before."""
-    assert findings("die_in_sweeps", tmp_path)["deaths"] > 30
+    assert run_for_report("die_in_sweeps", tmp_path)["deaths"] > 30
 
 
 def test_bodies_are_synced_before_the_index_commit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -122,7 +124,7 @@ def test_bodies_are_synced_before_the_index_commit(tmp_path: Path, monkeypatch: 
 
 def test_damaged_newest_body_is_detected_on_opening_and_repairable(tmp_path: Path) -> None:
     model = Model()
-    grow_to(tmp_path, 20)
+    commit_up_to(tmp_path, 20)
     (newest,) = model.series.batch(20).bodies
     path = tmp_path / "blocks" / "blk00000.dat"
     good = path.read_bytes()
@@ -144,7 +146,7 @@ def test_damaged_newest_body_is_detected_on_opening_and_repairable(tmp_path: Pat
 def test_deleted_block_file_is_reported_and_the_store_keeps_working(tmp_path: Path) -> None:
     """The newest block file was deleted: its bodies are reported as damaged, and the store keeps working."""
     model = Model()
-    grow_to(tmp_path, 9, roll_bytes=1)
+    commit_up_to(tmp_path, 9, roll_bytes=1)
     BlockFiles(tmp_path / "blocks").path(9).unlink()
     store = LmdbStore(tmp_path, GENESIS, roll_bytes=1)
     assert [damage.block_hash for damage in store.damaged] == [model.series.record(9).hash]
@@ -162,7 +164,7 @@ def test_random_sigkill_loses_no_reported_commit(tmp_path: Path, rounds: int) ->
     """A process that commits continuously is killed; all reported commits are there, and the store is consistent."""
     seed = int(os.environ.get("PYCHAIN_SEED") or random.SystemRandom().getrandbits(32))
     print(f"PYCHAIN_SEED={seed}")
-    moments, model, seen = random.Random(seed), Model(), -1
+    rng, model, last_checked = random.Random(seed), Model(), -1
     with subprocess.Popen(
         command("keep_forking", tmp_path), cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
     ) as parent:
@@ -171,24 +173,26 @@ def test_random_sigkill_loses_no_reported_commit(tmp_path: Path, rounds: int) ->
         for _ in range(rounds):
             print("go", file=parent.stdin, flush=True)
             _, pid = parent.stdout.readline().split()
-            reported = [seen, int(parent.stdout.readline())] if moments.random() < 0.7 else [seen]
-            time.sleep(moments.uniform(0, LONGEST_LIFE_S))
+            reported = [last_checked, int(parent.stdout.readline())] if rng.random() < 0.7 else [last_checked]
+            time.sleep(rng.uniform(0, MAX_KILL_DELAY_S))
             os.kill(int(pid), signal.SIGKILL)
             reported += [int(line) for line in iter(parent.stdout.readline, "gone\n")]
-            seen = check_after_death(tmp_path, model, reported[-1], max(seen, 0))
+            last_checked = check_after_kill(tmp_path, model, reported[-1], max(last_checked, 0))
         parent.stdin.close()
     store = LmdbStore(tmp_path, GENESIS)
-    assert_same(store, model.at(seen), model.series)
+    assert_same(store, model.at(last_checked), model.series)
     store.close()
     shutil.rmtree(tmp_path)
 
 
-def check_after_death(directory: Path, model: Model, reported: int, seen: int) -> int:
-    """Open the store of a killed process; returns its batch. Blocks before `seen` were compared in other rounds."""
+def check_after_kill(directory: Path, model: Model, reported: int, last_checked: int) -> int:
+    """Checks the store of a killed process, and returns the number of its last batch. Earlier rounds have compared the
+    batches before `last_checked`.
+    """
     store = LmdbStore(directory, GENESIS)
     number = counter(store)
     assert number in (reported, reported + 1)
     assert store.damaged == ()
-    assert_same(store, model.at(number), model.series, seen)
+    assert_same(store, model.at(number), model.series, last_checked)
     store.close()
     return number

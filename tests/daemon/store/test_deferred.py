@@ -10,7 +10,7 @@ from pychain.daemon.store.deferred import MAX_DEFERRED_BYTES
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.store import Batch, DamagedStoreError
 from tests.daemon.store.batches import GENESIS, Series, assert_same
-from tests.daemon.store.test_lmdb_store import edit, flip
+from tests.daemon.store.test_lmdb_store import edit_row, flip_last_bit
 
 
 def copy_as_after_a_kill(directory, name):
@@ -64,7 +64,7 @@ def test_large_commit_is_not_hidden_by_an_older_deferred_row(store):
 def test_flipped_bit_in_a_deferred_row_is_reported_as_damage(store, tmp_path):
     store.commit(Series().batch(0))
     killed = copy_as_after_a_kill(tmp_path / "node", "killed")
-    edit(killed, "deferred", flip)
+    edit_row(killed, "deferred", flip_last_bit)
     with pytest.raises(DamagedStoreError, match="a deferred row is damaged"):
         LmdbStore(killed, GENESIS)
 

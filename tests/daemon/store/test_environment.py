@@ -134,7 +134,7 @@ def test_reader_threads_see_consistent_snapshots_while_the_map_grows(
 
 
 def test_reader_slots_are_released(environment: Environment, database: lmdb._Database) -> None:
-    """LMDB has 126 of them."""
+    """LMDB has only 126 reader slots, so these reads would fail if a slot leaked."""
     for number in range(300):
         put(environment, database, b"k", b"%d" % number)
         environment.advance()
@@ -192,11 +192,16 @@ def test_unused_trailing_pages_may_be_missing(tmp_path: Path) -> None:
     """LMDB does not write pages at the end of the file that one transaction has both allocated and freed."""
     with lmdb.open(str(tmp_path), map_size=MIB, max_dbs=1) as plain:
         database = plain.open_db(b"db")
-        for come, go in [((0, 200), (0, 0)), ((0, 0), (0, 100)), ((0, 0), (100, 150)), ((200, 600), (150, 599))]:
+        for inserted, deleted in [
+            ((0, 200), (0, 0)),
+            ((0, 0), (0, 100)),
+            ((0, 0), (100, 150)),
+            ((200, 600), (150, 599)),
+        ]:
             with plain.begin(write=True, db=database) as transaction:
-                for number in range(*come):
+                for number in range(*inserted):
                     transaction.put(number.to_bytes(2, "big"), bytes(1000))
-                for number in range(*go):
+                for number in range(*deleted):
                     transaction.delete(number.to_bytes(2, "big"))
     size = (tmp_path / "data.mdb").stat().st_size
     assert len(read_all(tmp_path, read_only=True)) == len(read_all(tmp_path, read_only=False)) == 1

@@ -15,34 +15,34 @@ from pychain.daemon.store import LmdbStore
 from pychain.daemon.store.environment import SMALL_MAP_BYTES
 from pychain.ledger.memory_store import MemoryStore
 from tests.daemon.store.batches import GENESIS, Series, assert_same, counter
-from tests.daemon.store.children import findings
+from tests.daemon.store.children import run_for_report
 
 DISK_MIB = 7
 
 
 @pytest.mark.parametrize(
-    ("what", "line"),
+    ("filled", "pattern"),
     [
         ("bodies", r"cannot write blocks in .*: File too large"),
         ("accounts", r"cannot write the index in .*/state: (File too large|No space left on device)"),
     ],
 )
-def test_file_size_limit_fails_the_commit_and_keeps_the_store(tmp_path: Path, what: str, line: str) -> None:
-    found = findings("fill", tmp_path, what)
-    assert re.fullmatch(line, found["line"])
-    assert found["refused"] == found["line"]
-    assert found["shown"] == found["committed"]
+def test_file_size_limit_fails_the_commit_and_keeps_the_store(tmp_path: Path, filled: str, pattern: str) -> None:
+    report = run_for_report("fill", tmp_path, filled)
+    assert re.fullmatch(pattern, report["error"])
+    assert report["next_error"] == report["error"]
+    assert report["visible"] == report["committed"]
     store, series = LmdbStore(tmp_path, GENESIS), Series()
-    assert counter(store) == found["committed"]
-    if what == "bodies":
+    assert counter(store) == report["committed"]
+    if filled == "bodies":
         model = MemoryStore()
-        for number in range(found["committed"] + 1):
+        for number in range(report["committed"] + 1):
             model.commit(series.batch(number))
         model.advance()
         assert_same(store, model, series)
-    store.commit(series.batch(found["committed"] + 1))
+    store.commit(series.batch(report["committed"] + 1))
     store.advance()
-    assert counter(store) == found["committed"] + 1
+    assert counter(store) == report["committed"] + 1
     store.close()
 
 
@@ -62,18 +62,18 @@ def small_disk(directory: Path) -> list[str]:
 
 
 def test_full_disk_fails_the_commit_and_keeps_the_store(tmp_path: Path) -> None:
-    found = findings("fill_and_go_on", tmp_path, before=small_disk(tmp_path))
-    assert found["committed"] > 10
-    assert re.fullmatch(r"cannot write (blocks|the index) in .*: No space left on device", found["line"])
-    assert found["refused"] == found["line"]
+    report = run_for_report("fill_and_recover", tmp_path, prefix=small_disk(tmp_path))
+    assert report["committed"] > 10
+    assert re.fullmatch(r"cannot write (blocks|the index) in .*: No space left on device", report["error"])
+    assert report["next_error"] == report["error"]
 
 
 @pytest.mark.linux("/proc and an enforced RLIMIT_AS")
 def test_exhausted_address_space_raises_store_full_error(tmp_path: Path) -> None:
     """If the first map is too large, a small one grows as far as possible; written data stays readable."""
-    found = findings("little_address_space", tmp_path)
-    assert found["first"] == SMALL_MAP_BYTES
-    assert found["last"] > SMALL_MAP_BYTES
-    assert len(found["kept"]) * 4 > SMALL_MAP_BYTES >> 20
-    assert all(found["kept"])
-    assert re.fullmatch(r"no address space is left to map more than \d+ bytes of .*", found["line"])
+    report = run_for_report("exhaust_address_space", tmp_path)
+    assert report["first"] == SMALL_MAP_BYTES
+    assert report["last"] > SMALL_MAP_BYTES
+    assert len(report["kept"]) * 4 > SMALL_MAP_BYTES >> 20  # each value has 4 MiB
+    assert all(report["kept"])
+    assert re.fullmatch(r"no address space is left to map more than \d+ bytes of .*", report["error"])

@@ -25,13 +25,14 @@ changes = st.dictionaries(st.sampled_from(KEYS), st.builds(Account, u64, u64))
 transfers = st.lists(st.tuples(st.sampled_from(KEYS), st.sampled_from(KEYS)), max_size=6)
 
 
-def keyed(rows: list[bytes], first: int = 0) -> list[tuple[bytes, bytes]]:
+def with_row_keys(rows: list[bytes], first: int = 0) -> list[tuple[bytes, bytes]]:
     return [(row_key(number), row) for number, row in enumerate(rows, first)]
 
 
-def block(number: int, pairs: list[tuple[bytes, bytes]]) -> tuple[BlockAccounts, bytes]:
-    made = plain_block(number, KEYS[0], [unsigned(*pair, i) for i, pair in enumerate(pairs)])
-    return collect_block_accounts(number, made), made.txids
+def journal_block(number: int, pairs: list[tuple[bytes, bytes]]) -> tuple[BlockAccounts, bytes]:
+    """Returns the accounts and the txids of a block with a transfer for each pair of sender and recipient."""
+    built = plain_block(number, KEYS[0], [unsigned(*pair, i) for i, pair in enumerate(pairs)])
+    return collect_block_accounts(number, built), built.txids
 
 
 @given(commits=st.lists(st.tuples(changes, st.lists(transfers, max_size=3)), max_size=4), first=st.integers(0, 2**40))
@@ -42,11 +43,11 @@ def test_rows_are_read_back(
     accounts: dict[bytes, Account] = {}
     blocks: list[tuple[BlockAccounts, bytes]] = []
     for changed, connected in commits:
-        made = [block(len(blocks) + i, pairs) for i, pairs in enumerate(connected)]
-        rows += [*account_rows(changed), *block_rows(made)]
+        new_blocks = [journal_block(len(blocks) + i, pairs) for i, pairs in enumerate(connected)]
+        rows += [*account_rows(changed), *block_rows(new_blocks)]
         accounts |= changed
-        blocks += made
-    layer = replay(keyed(rows, first))
+        blocks += new_blocks
+    layer = replay(with_row_keys(rows, first))
     assert layer.accounts == accounts
     assert layer.blocks == [block_accounts for block_accounts, _ in blocks]
     assert layer.end == (first + len(rows) if rows else 0)
@@ -58,12 +59,13 @@ def test_rows_are_read_back(
 
 
 def test_block_accounts_give_the_positions_of_each_account() -> None:
-    block_accounts, _ = block(3, [(KEYS[1], KEYS[2]), (KEYS[2], KEYS[2]), (KEYS[3], KEYS[0])])
+    """Position 0 is the coinbase, which pays `KEYS[0]`. Positions are listed newest first."""
+    block_accounts, _ = journal_block(3, [(KEYS[1], KEYS[2]), (KEYS[2], KEYS[2]), (KEYS[3], KEYS[0])])
     assert [block_accounts.positions(key) for key in KEYS[:5]] == [[3, 0], [1], [2, 1], [3], []]
 
 
 def test_history_records_match_the_account_positions() -> None:
-    block_accounts, _ = block(3, [(KEYS[1], KEYS[2]), (KEYS[2], KEYS[2]), (KEYS[3], KEYS[0])])
+    block_accounts, _ = journal_block(3, [(KEYS[1], KEYS[2]), (KEYS[2], KEYS[2]), (KEYS[3], KEYS[0])])
     joined = block_accounts.history_records()
     history = {joined[at : at + 40] for at in range(0, len(joined), 40)}
     assert len(joined) == 40 * len(history)
@@ -80,21 +82,23 @@ def test_account_search_ignores_matches_across_two_keys() -> None:
 
 def test_large_changes_are_split_into_rows() -> None:
     accounts = {sha256(b"account %d" % number).digest(): Account(number, 0) for number in range(10_000)}
-    blocks = [block(number, [(KEYS[1], KEYS[2])] * 400) for number in range(20)]
+    blocks = [journal_block(number, [(KEYS[1], KEYS[2])] * 400) for number in range(20)]
     rows = [*account_rows(accounts), *block_rows(blocks)]
     assert len(rows) > 5
     longest = max(len(row) for row in block_rows(blocks[:1]))
     assert max(map(len, rows)) < ROW_BYTES + longest
-    layer = replay(keyed(rows))
+    layer = replay(with_row_keys(rows))
     assert layer.accounts == accounts
     assert [block_accounts.number for block_accounts in layer.blocks] == list(range(20))
 
 
-ROWS = keyed([*account_rows({KEYS[0]: Account(1, 2)}), *block_rows([block(0, [(KEYS[0], KEYS[1])])])], 7)
+ROWS = with_row_keys(
+    [*account_rows({KEYS[0]: Account(1, 2)}), *block_rows([journal_block(0, [(KEYS[0], KEYS[1])])])], 7
+)
 
 
 def test_missing_row_is_reported_as_damage() -> None:
-    (first,), (second,) = ROWS[:1], keyed([ROWS[1][1]], 9)
+    (first,), (second,) = ROWS[:1], with_row_keys([ROWS[1][1]], 9)
     with pytest.raises(DamagedStoreError, match="found row 9 of the journal instead of row 8"):
         replay([first, second])
     with pytest.raises(DamagedStoreError, match="the journal is damaged"):
@@ -122,4 +126,4 @@ def test_checksummed_garbage_raises_only_damaged_store_error(content: bytes) -> 
 def test_out_of_range_account_index_is_reported_as_damage() -> None:
     wrong = BlockAccounts(0, KEYS[0], array("I", (1,)), array("I", (0,)))
     with pytest.raises(DamagedStoreError, match="account index"):
-        replay(keyed([*block_rows([(wrong, KEYS[5])])]))
+        replay(with_row_keys([*block_rows([(wrong, KEYS[5])])]))

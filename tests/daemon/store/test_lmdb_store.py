@@ -31,20 +31,20 @@ from tests.support.blocks import plain_block, unsigned
 from tests.support.examples import examples
 
 MIB = 1 << 20
-LAST = 11
+LAST_BATCH = 11
 
 
 @pytest.fixture
-def written(tmp_path: Path) -> Path:
-    """The directory of a store at batch `LAST`."""
+def store_directory(tmp_path: Path) -> Path:
+    """The directory of a store at batch `LAST_BATCH`."""
     store, series = LmdbStore(tmp_path, GENESIS), Series()
-    for number in range(LAST + 1):
+    for number in range(LAST_BATCH + 1):
         store.commit(series.batch(number))
     store.close()
     return tmp_path
 
 
-def edit(directory: Path, database: str, change: Callable[[bytes, bytes], bytes], prefix: bytes = b"") -> None:
+def edit_row(directory: Path, database: str, change: Callable[[bytes, bytes], bytes], prefix: bytes = b"") -> None:
     """Change the first row after a prefix, as a fault would."""
     with lmdb.open(str(directory / "state"), max_dbs=16) as raw, raw.begin(write=True) as transaction:
         handle = raw.open_db(database.encode(), txn=transaction)
@@ -53,56 +53,59 @@ def edit(directory: Path, database: str, change: Callable[[bytes, bytes], bytes]
         transaction.put(cursor.key(), change(cursor.key(), cursor.value()), db=handle)
 
 
-def flip(key: bytes, row: bytes) -> bytes:
+def flip_last_bit(key: bytes, row: bytes) -> bytes:
     return row[:-1] + bytes((row[-1] ^ 1,))
 
 
 # --- which directory
 
 
-def test_store_files_are_private_to_their_owner(written: Path) -> None:
-    assert all(path.stat().st_mode & 0o077 == 0 for path in written.rglob("*"))
+def test_store_files_are_private_to_their_owner(store_directory: Path) -> None:
+    assert all(path.stat().st_mode & 0o077 == 0 for path in store_directory.rglob("*"))
 
 
-def test_other_chain_is_refused_with_both_genesis_hashes(written: Path) -> None:
+def test_other_chain_is_refused_with_both_genesis_hashes(store_directory: Path) -> None:
     other = sha256(b"another genesis").digest()
     with pytest.raises(StoreRefusedError) as caught:
-        LmdbStore(written, other)
+        LmdbStore(store_directory, other)
     assert isinstance(caught.value, ConfigError)
-    assert str(caught.value) == f"{written} holds the chain of genesis {hash_hex(GENESIS)}, not of {hash_hex(other)}"
+    assert (
+        str(caught.value)
+        == f"{store_directory} holds the chain of genesis {hash_hex(GENESIS)}, not of {hash_hex(other)}"
+    )
 
 
 @pytest.mark.parametrize(("row", "name"), [(struct.pack("<I", 1), "1"), (struct.pack("<I", 0), "0"), (b"?", "unknown")])
-def test_unsupported_store_format_is_refused(written: Path, row: bytes, name: str) -> None:
-    edit(written, "meta", lambda key, _: row, prefix=b"schema")
+def test_unsupported_store_format_is_refused(store_directory: Path, row: bytes, name: str) -> None:
+    edit_row(store_directory, "meta", lambda key, _: row, prefix=b"schema")
     for _ in range(2):  # refusing must not change it either
         with pytest.raises(StoreRefusedError, match=f"store format {name}; .* formats 4 to {SCHEMA}"):
-            LmdbStore(written, GENESIS)
+            LmdbStore(store_directory, GENESIS)
 
 
-def test_newer_store_format_is_refused_with_its_number(written: Path) -> None:
-    edit(written, "meta", lambda key, _: struct.pack("<I", SCHEMA + 1), prefix=b"schema")
+def test_newer_store_format_is_refused_with_its_number(store_directory: Path) -> None:
+    edit_row(store_directory, "meta", lambda key, _: struct.pack("<I", SCHEMA + 1), prefix=b"schema")
     for _ in range(2):
         with pytest.raises(StoreRefusedError, match=rf"written by a newer pychain \(format {SCHEMA + 1}\)"):
-            LmdbStore(written, GENESIS)
+            LmdbStore(store_directory, GENESIS)
 
 
-def test_block_files_without_an_index_are_refused_and_kept(written: Path) -> None:
-    blocks = {path: path.read_bytes() for path in (written / "blocks").iterdir()}
-    shutil.rmtree(written / "state")
+def test_block_files_without_an_index_are_refused_and_kept(store_directory: Path) -> None:
+    blocks = {path: path.read_bytes() for path in (store_directory / "blocks").iterdir()}
+    shutil.rmtree(store_directory / "state")
     for _ in range(2):
         with pytest.raises(StoreRefusedError, match="block files without their index"):
-            LmdbStore(written, GENESIS)
-    assert {path: path.read_bytes() for path in (written / "blocks").iterdir()} == blocks
+            LmdbStore(store_directory, GENESIS)
+    assert {path: path.read_bytes() for path in (store_directory / "blocks").iterdir()} == blocks
 
 
-@pytest.mark.parametrize("made", [(), ("state",), ("state", "blocks")])
-def test_read_only_open_of_an_empty_directory_is_refused(tmp_path: Path, made: tuple[str, ...]) -> None:
-    for name in made:
+@pytest.mark.parametrize("subdirectories", [(), ("state",), ("state", "blocks")])
+def test_read_only_open_of_an_empty_directory_is_refused(tmp_path: Path, subdirectories: tuple[str, ...]) -> None:
+    for name in subdirectories:
         (tmp_path / name).mkdir()
     with pytest.raises(StoreRefusedError, match="holds no store"):
         LmdbStore(tmp_path, GENESIS, read_only=True)
-    assert sorted(path.name for path in tmp_path.rglob("*")) == sorted(made)
+    assert sorted(path.name for path in tmp_path.rglob("*")) == sorted(subdirectories)
 
 
 @pytest.mark.parametrize("name", ["state", "blocks"])
@@ -117,11 +120,11 @@ def test_file_in_place_of_a_directory_gives_a_clear_error(tmp_path: Path, name: 
 
 
 @pytest.mark.parametrize("database", ["headers", "undo", "tables"])
-def test_flipped_bit_in_a_checksummed_row_is_reported_as_damage(written: Path, database: str) -> None:
+def test_flipped_bit_in_a_checksummed_row_is_reported_as_damage(store_directory: Path, database: str) -> None:
     series = Series()
-    first_undo = min(series.record(number).hash for number in range(LAST + 1))
-    edit(written, database, lambda key, row: bytes((row[0] ^ 1,)) + row[1:])
-    store = LmdbStore(written, GENESIS)
+    first_undo = min(series.record(number).hash for number in range(LAST_BATCH + 1))
+    edit_row(store_directory, database, lambda key, row: bytes((row[0] ^ 1,)) + row[1:])
+    store = LmdbStore(store_directory, GENESIS)
     reads: dict[str, Callable[[], object]] = {
         "headers": lambda: list(store.index()),
         "undo": lambda: store.undo(first_undo),
@@ -133,7 +136,7 @@ def test_flipped_bit_in_a_checksummed_row_is_reported_as_damage(written: Path, d
 
 
 @pytest.mark.parametrize("database", ["accounts", "rewards", "bodies"])
-def test_row_of_the_wrong_size_is_reported_as_damage(written: Path, database: str) -> None:
+def test_row_of_the_wrong_size_is_reported_as_damage(store_directory: Path, database: str) -> None:
     key = b""
 
     def cut(row_key: bytes, row: bytes) -> bytes:
@@ -141,8 +144,8 @@ def test_row_of_the_wrong_size_is_reported_as_damage(written: Path, database: st
         key = row_key
         return row[:-1]
 
-    edit(written, database, cut)
-    store = LmdbStore(written, GENESIS)
+    edit_row(store_directory, database, cut)
+    store = LmdbStore(store_directory, GENESIS)
     read = {"accounts": store.account, "rewards": store.reward, "bodies": store.body}
     with pytest.raises(DamagedStoreError, match="is damaged: its row has"):
         read[database](key)
@@ -155,15 +158,15 @@ def test_flipped_bit_in_the_journal_is_reported_as_damage(tmp_path: Path) -> Non
     store.commit(Batch(accounts={sha256(b"%d" % n).digest(): Account(1, 1) for n in range(1_000)}))
     shutil.copytree(tmp_path / "running", tmp_path, dirs_exist_ok=True)  # a copy whose journal has not been swept
     store.close()
-    edit(tmp_path, "journal", flip)
+    edit_row(tmp_path, "journal", flip_last_bit)
     with pytest.raises(DamagedStoreError, match=r"^row 0 of the journal is damaged: its checksum"):
         LmdbStore(tmp_path, GENESIS)
 
 
 @pytest.mark.parametrize("database", ["transaction_runs", "history_runs"])
-def test_index_row_of_another_size_is_reported_as_damage(written: Path, database: str) -> None:
-    edit(written, database, lambda key, row: row + b"?")
-    store = LmdbStore(written, GENESIS)
+def test_index_row_of_another_size_is_reported_as_damage(store_directory: Path, database: str) -> None:
+    edit_row(store_directory, database, lambda key, row: row + b"?")
+    store = LmdbStore(store_directory, GENESIS)
     reads = {"transaction_runs": store.transaction, "history_runs": lambda key: store.history(key, 1)}
     with pytest.raises(DamagedStoreError, match="the transaction index is damaged"):
         reads[database](bytes(32))
@@ -248,15 +251,15 @@ def test_commit_after_close_is_refused(tmp_path: Path) -> None:
 def test_unswept_journal_is_replayed_on_opening(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pychain.daemon.store.lmdb_store.CLOSE_S", 0)
     store, model, series = LmdbStore(tmp_path, GENESIS), MemoryStore(), Series()
-    for number in range(LAST + 1):
+    for number in range(LAST_BATCH + 1):
         store.commit(series.batch(number))
         model.commit(series.batch(number))
     store.close()
     model.advance()
-    again = LmdbStore(tmp_path, GENESIS)
-    assert again._state.memtable.size > 0
-    assert_same(again, model, series)
-    again.close()
+    reopened = LmdbStore(tmp_path, GENESIS)
+    assert reopened._state.memtable.size > 0
+    assert_same(reopened, model, series)
+    reopened.close()
 
 
 # --- comparison with the store in memory
@@ -273,28 +276,30 @@ batches = st.builds(
     tip=st.one_of(st.none(), keys),
     tables=st.dictionaries(st.sampled_from(["one", "two"]), st.binary(max_size=5_000)),
 )
-moves = st.tuples(st.integers(0, 3), st.lists(st.tuples(keys, keys), max_size=3))
+reorgs = st.tuples(st.integers(0, 3), st.lists(st.tuples(keys, keys), max_size=3))
 """The number of blocks to disconnect, and one transfer for each block to connect."""
-steps = st.lists(st.one_of(batches, moves, st.sampled_from(["advance", "sweep", "sweep on", "reopen"])), max_size=24)
+steps = st.lists(st.one_of(batches, reorgs, st.sampled_from(["advance", "sweep", "sweep on", "reopen"])), max_size=24)
 
 
 class Chain:
-    """Turns moves into batches; nothing is on the chain twice."""
+    """Turns reorganisations into batches, and keeps every block at most once in the active chain."""
 
     def __init__(self) -> None:
         self.blocks: list[Block] = []
-        self.made: list[Block] = []
+        self.all_blocks: list[Block] = []
 
-    def move(self, leaving: int, transfers: list[tuple[bytes, bytes]]) -> Batch:
-        kept = max(0, len(self.blocks) - leaving)
-        left, self.blocks = self.blocks[kept:][::-1], self.blocks[:kept]
-        joins = [*left[:1]] if len(left) > 1 else []  # one may come back
+    def reorganise(self, depth: int, transfers: list[tuple[bytes, bytes]]) -> Batch:
+        kept = max(0, len(self.blocks) - depth)
+        disconnected, self.blocks = self.blocks[kept:][::-1], self.blocks[:kept]
+        connected = [*disconnected[:1]] if len(disconnected) > 1 else []  # the old tip may be connected again
         for sender, recipient in transfers:
-            number = len(self.made)
-            self.made.append(plain_block(number, KEYS[0], [unsigned(sender, recipient, number)]))
-            joins.append(self.made[-1])
-        self.blocks += joins
-        return Batch(disconnected=[block.hash for block in left], connected={block.hash: block for block in joins})
+            number = len(self.all_blocks)
+            self.all_blocks.append(plain_block(number, KEYS[0], [unsigned(sender, recipient, number)]))
+            connected.append(self.all_blocks[-1])
+        self.blocks += connected
+        return Batch(
+            disconnected=[block.hash for block in disconnected], connected={block.hash: block for block in connected}
+        )
 
 
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture], max_examples=examples(50))
@@ -310,14 +315,14 @@ def test_lmdb_store_agrees_with_the_memory_store(
     store, model = LmdbStore(tmp_path, GENESIS, roll_bytes=100), MemoryStore()
     for step in steps:
         if isinstance(step, (Batch, tuple)):
-            batch = step if isinstance(step, Batch) else chain.move(*step)
+            batch = step if isinstance(step, Batch) else chain.reorganise(*step)
             store.commit(batch)
             model.commit(batch)
         elif step == "advance":
             store.advance()
             model.advance()
         elif step == "sweep":
-            store.tend(quiet=True)  # a row of it
+            store.tend(quiet=True)  # one step, which sweeps one row
         elif step == "sweep on":
             while store.tend(quiet=True):
                 pass
@@ -325,14 +330,14 @@ def test_lmdb_store_agrees_with_the_memory_store(
             store.close()
             store = LmdbStore(tmp_path, GENESIS, roll_bytes=100)
             model.crash()
-        store.prefetch(KEYS[: len(chain.made) % len(KEYS)])
+        store.prefetch(KEYS[: len(chain.all_blocks) % len(KEYS)])
         for key in KEYS:
             assert store.account(key) == model.account(key)
             assert store.accounts([key]) == model.accounts([key])
             assert store.undo(key) == model.undo(key)
             assert store.history(key, 9) == model.history(key, 9)
             assert store.body(key) == model.body(key)
-        for block in chain.made:
+        for block in chain.all_blocks:
             for transaction in block.transactions:
                 assert store.transaction(transaction.txid) == model.transaction(transaction.txid)
         assert store.tip() == model.tip()

@@ -51,8 +51,8 @@ def test_rows_are_read_back(balance: int, sequence: int, height: int, status: in
     assert records.decode_number_key(records.number_key(number)) == number
     entry = records.pack_tx_number(number, position)
     assert records.decode_tx_number(struct.pack(">II", number, position)) == entry
-    place, end = BodyLocation(number, balance, position, height), Position(number, balance)
-    assert records.decode_body_location(records.encode_body_location(place)) == place
+    location, end = BodyLocation(number, balance, position, height), Position(number, balance)
+    assert records.decode_body_location(records.encode_body_location(location)) == location
     assert records.decode_end(records.encode_end(end, [KEY, KEY[::-1]])) == (end, [KEY, KEY[::-1]])
 
 

@@ -39,22 +39,22 @@ def assert_has_exactly(index, records, before=MAX_TX_NUMBER, limit=10_000):
 
 @pytest.mark.parametrize("seed", [1, 2, *[pytest.param(seed, marks=pytest.mark.wide) for seed in range(3, 12)]])
 def test_index_keeps_every_record_through_interrupted_merges_and_duplicates(environment, seed):
-    draw, records = random.Random(seed), []
+    rng, records = random.Random(seed), []
     index = open_index(environment)
     merge = index.merge_full_levels()
     for _ in range(60):
         # Few numbers, so that records repeat as they do after a sweep that was interrupted.
-        added = [(draw.choice(KEYS[1:]), draw.randrange(60)) for _ in range(draw.choice((1, 2, 9, 20)))]
+        added = [(rng.choice(KEYS[1:]), rng.randrange(60)) for _ in range(rng.choice((1, 2, 9, 20)))]
         add_run(index, added)
         records += added
-        if draw.random() < 0.2:  # a crash abandons the merge in progress
+        if rng.random() < 0.2:  # a crash abandons the merge in progress
             index = open_index(environment)
             merge = index.merge_full_levels()
-        for _ in range(draw.randrange(4)):
+        for _ in range(rng.randrange(4)):
             if next(merge, "done") == "done":
                 merge = index.merge_full_levels()
             assert_has_exactly(index, records)
-        assert_has_exactly(index, records, before=draw.randrange(62), limit=draw.randrange(1, 9))
+        assert_has_exactly(index, records, before=rng.randrange(62), limit=rng.randrange(1, 9))
 
 
 def test_chunk_of_duplicates_does_not_replace_the_chunk_before_it(environment):
@@ -69,5 +69,5 @@ def test_merges_keep_the_number_of_runs_logarithmic(environment):
         add_run(index, [record])
         for _ in index.merge_full_levels():
             pass
-    assert [run[0] for run in index._runs()] == [0, 2, 2]
+    assert [run[0] for run in index._runs()] == [0, 2, 2]  # the level of each run
     assert_has_exactly(index, records)
