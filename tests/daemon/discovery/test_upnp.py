@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import socket
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -154,9 +155,13 @@ def test_second_node_gets_another_port(run: Run[None], igd: Igd, hides_mappings:
     run(scenario())
 
 
-def test_missing_router_raises_a_mapping_error(run: Run[None], igd: Igd) -> None:
+def test_missing_router_raises_a_mapping_error(run: Run[None]) -> None:
     async def scenario() -> None:
-        with pytest.raises(MappingError, match="no router maps the port by UPnP"):
-            await UpnpRouter(30700, f"http://127.0.0.1:{igd.server_port}0/none.xml").map(30700, 7200)
+        # No other program can use the port while it is bound, and nothing listens on it.
+        with socket.socket() as reserved:
+            reserved.bind(("127.0.0.1", 0))
+            router = UpnpRouter(30700, f"http://127.0.0.1:{reserved.getsockname()[1]}/description.xml")
+            with pytest.raises(MappingError, match="no router maps the port by UPnP"):
+                await router.map(30700, 7200)
 
     run(scenario())
