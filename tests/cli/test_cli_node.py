@@ -21,7 +21,7 @@ from pychain.client.results import MempoolPage, PagedEntry
 from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 from tests.cli.run import Shell
-from tests.daemon.process import TIMEOUT_S, Daemon, DaemonProcess
+from tests.daemon.process import RAISE_MINER_PRIORITY, TIMEOUT_S, Daemon, DaemonProcess
 
 SPEC = packaged_spec("dev")
 MINER = encode_address(SPEC.hrp, dev_key(9).public_key)
@@ -180,7 +180,8 @@ def test_rpc_reads_arguments_from_standard_input(node: Daemon) -> None:
 def start_node(datadir: Path, *args: str, log: Path | None = None) -> DaemonProcess:
     """Start `pychain node` on the dev network and free ports."""
     options = ("--datadir", str(datadir), "--network", "dev", "--p2p-port", "0", "--api-port", "0")
-    return DaemonProcess(datadir, [sys.executable, "-m", "pychain", "node", *options, *args], log)
+    program = f"{RAISE_MINER_PRIORITY}\nfrom pychain.cli import begin\nbegin()"
+    return DaemonProcess(datadir, [sys.executable, "-c", program, "node", *options, *args], log)
 
 
 def test_node_runs_until_it_is_interrupted(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -38,8 +38,11 @@ from pychain.daemon.settings import load_settings
 fault = run(load_settings(json.loads(sys.argv[1])))
 sys.exit(fault and "pychain: " + fault)
 """
-_RAISE_MINER_PRIORITY = f"import runpy; runpy.run_path({miner_priority.__file__!r})['install']()"
-"""A process that is not forked from the warm server needs this line, and cannot import the package `tests`."""
+RAISE_MINER_PRIORITY = f"import runpy; runpy.run_path({miner_priority.__file__!r})['install']()"
+"""Python code that keeps a node's miner running on a busy machine, even if the warm server did not fork the node.
+
+It loads the file by its path, because the process may be unable to import the package `tests`.
+"""
 
 
 class RpcFailedError(Exception):
@@ -175,7 +178,7 @@ def daemon_command(datadir: Path, prelude: str = "", **flags: Any) -> list[str]:
     settings = {"datadir": str(datadir), "listen": ["127.0.0.1"], "p2p_port": 0, "api_port": 0}
     settings |= {"allow_slow": True, **flags}  # the tests also run where there is no C compiler
     if "mine" in flags:
-        prelude += f"\n{_RAISE_MINER_PRIORITY}"
+        prelude += f"\n{RAISE_MINER_PRIORITY}"
     return [sys.executable, "-c", _PROGRAM.format(prelude=prelude), json.dumps(settings)]
 
 
