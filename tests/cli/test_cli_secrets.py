@@ -130,7 +130,8 @@ def test_error_messages_never_repeat_a_secret(
             monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(BAD_FILES["latin-1"]), "utf-8"))
             run_without_leak(*args, option, "-")
     # The loop must have covered most commands.
-    assert (extra_argument_errors, file_options) > (40, 15)
+    assert extra_argument_errors > 40
+    assert file_options > 15
     monkeypatch.setenv("PYCHAIN_PASSWORD", f"{SECRET}\udcfc")
     run_without_leak("wallet", "export")
     key = dev_key(3).seed.hex()
