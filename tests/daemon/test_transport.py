@@ -328,7 +328,7 @@ def test_inbound_limit_does_not_block_outbound_dials(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_closing_connection_frees_its_inbound_slot_at_once(run: Run[None]) -> None:
+def test_closing_connection_frees_its_inbound_slot_at_once(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
     """A peer that is disconnected but does not close uses no slot, and only a limited number of such peers may
     linger.
     """
@@ -347,6 +347,7 @@ def test_closing_connection_frees_its_inbound_slot_at_once(run: Run[None]) -> No
             for client in clients:
                 client.close()
 
+    monkeypatch.setattr(connection_module, "GRACE_S", 3600.0)  # only the limit may end a lingering connection
     run(scenario())
 
 
