@@ -20,7 +20,6 @@ from tests.support.programs import INSTALL_TIMEOUT_S
 from tests.support.waiting import async_wait_until
 
 THEIR_KEY, OUR_KEY = b"provided by them", b"provided by us"
-ATTEMPTS, RETRY_S = 60, 0.5
 
 pytestmark = pytest.mark.timeout(INSTALL_TIMEOUT_S)
 
@@ -30,20 +29,27 @@ async def send_and_wait(program: Foreign, answer: str, *words: object) -> list[s
     return await asyncio.to_thread(program.ask, answer, *words)
 
 
-async def find_peer_with_retries(program: Foreign, peer: object) -> list[str]:
-    """Let a program search for a peer until it finds it.
+async def search_peer(program: Foreign, peer: object) -> list[str]:
+    """Let a program search for a peer. Returns the addresses that it found, if any.
 
     A first search may fail, because a program that has just started can announce its DHT protocol late, and because it
     adds a peer to its routing table only after a probe.
     """
-    for _ in range(ATTEMPTS - 1):
-        try:
-            return await send_and_wait(program, "found", "find", peer)
-        except AssertionError as error:
-            if "not found" not in str(error).lower():
-                raise
-        await asyncio.sleep(RETRY_S)
-    return await send_and_wait(program, "found", "find", peer)
+    try:
+        return await send_and_wait(program, "found", "find", peer)
+    except AssertionError as error:
+        if "not found" not in str(error).lower():
+            raise
+        return []
+
+
+async def wait_for_provider(program: Foreign, key: bytes, provider: str) -> None:
+    """Let a program search for the providers of `key` until it finds `provider`."""
+
+    async def is_found() -> bool:
+        return provider in await send_and_wait(program, "providers", "providers", key_of(key).hex())
+
+    await async_wait_until(is_found, f"{provider} was not found as a provider of {key!r}")
 
 
 @pytest.fixture(params=[stack_param(stack) for stack in DISCOVERY_STACKS])
@@ -64,13 +70,11 @@ def test_peers_and_providers_are_found_in_both_directions(two_programs: tuple[Fo
             await host.listen()
             first, second = await host.connect(one.address), await host.connect(other.address)
             # The two programs know only our host, and find each other through it.
-            assert str(address) in await find_peer_with_retries(one, second)
+            assert str(address) in await async_wait_until(lambda: search_peer(one, second))
             dht.provide(OUR_KEY)
-            while host.peer_id not in await send_and_wait(one, "providers", "providers", key_of(OUR_KEY).hex()):
-                pass
+            await wait_for_provider(one, OUR_KEY, host.peer_id)
             await send_and_wait(one, "provided", "provide", key_of(THEIR_KEY).hex())
-            while first not in await send_and_wait(other, "providers", "providers", key_of(THEIR_KEY).hex()):
-                pass
+            await wait_for_provider(other, THEIR_KEY, first)
             assert first in [each.peer for each in await dht.find_providers(THEIR_KEY)]
         async with Host() as newcomer:
             dht = Dht(newcomer, PROTOCOL)

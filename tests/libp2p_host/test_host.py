@@ -116,7 +116,18 @@ async def test_protocol_is_refused_until_it_has_a_handler() -> None:
 
 @async_test
 async def test_peer_behind_a_dead_link_is_dialled_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(link, "TIMEOUT_S", 0.5)
+    """The host gives up on the dead link, then on a new dial through the proxy, and then dials the peer directly.
+
+    Only the first two get a short timeout, because the direct dial must also succeed on a busy machine.
+    """
+    abort, aborted = link.Link.abort, set()
+
+    def abort_and_count(dead_link: link.Link) -> None:
+        aborted.add(dead_link)
+        if len(aborted) == 2:
+            monkeypatch.undo()
+        abort(dead_link)
+
     async with Host() as one, Host() as other:
         other.handle(ECHO, echo)
         address = await other.listen()
@@ -125,6 +136,8 @@ async def test_peer_behind_a_dead_link_is_dialled_again(monkeypatch: pytest.Monk
             await one.connect(address.replace(f"/{port_of(address)}/", f"/{proxy.port}/"))
             assert await echo_request(one, other.peer_id, b"before") == b"before"
             proxy.drop_traffic()
+            monkeypatch.setattr(link, "TIMEOUT_S", 0.05)
+            monkeypatch.setattr(link.Link, "abort", abort_and_count)
             assert await echo_request(one, other.peer_id, b"after") == b"after", (
                 "the host must redial the address that it learned from identify"
             )
