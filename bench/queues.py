@@ -59,7 +59,7 @@ def fill(node: TimedNode, raws: list[bytes]) -> list[float]:
     times = []
     for raw in raws:
         began_ns = time.thread_time_ns()
-        answer = node.ask(SubmitTransfer(raw))
+        answer = node.request(SubmitTransfer(raw))
         times.append((time.thread_time_ns() - began_ns) / 1e3)
         assert isinstance(answer, bytes), answer
     return times
@@ -67,16 +67,16 @@ def fill(node: TimedNode, raws: list[bytes]) -> list[float]:
 
 def mine_and_undo(node: TimedNode, recipient: bytes) -> dict[str, float]:
     """Mine the whole queue and disconnect that block. Returns the longest event-loop stall of each step, in ms."""
-    template = node.ask(GetTemplate())
+    template = node.request(GetTemplate())
     assert isinstance(template, BlockTemplate)
     turns = {"template": node.pop_longest_turn_ms()}
     coinbase = template.coinbase(recipient, bytes(32))
     blocks = (template.block(coinbase, template.time, nonce) for nonce in range(1_000))
     block = next(block for block in blocks if int.from_bytes(block.hash, "little") <= template.target)
-    node.ask(SubmitBlock(block.raw))
+    node.request(SubmitBlock(block.raw))
     assert len(node.node.queries.mempool) == 0
     turns["block"] = node.pop_longest_turn_ms()
-    node.ask(InvalidateBlock(block.hash))
+    node.request(InvalidateBlock(block.hash))
     assert len(node.node.queries.mempool) == LENGTH
     return turns | {"reorganisation": node.pop_longest_turn_ms()}
 

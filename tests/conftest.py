@@ -12,7 +12,7 @@ import pytest
 
 from pychain.devnet.stores import release_semaphores
 from tests.support import collecting, examples, miner_priority, quick_keys, warm
-from tests.support.programs import need, need_linux
+from tests.support.programs import need_linux, skip_unless_installed
 from tests.support.waiting import TIMEOUT_S
 
 quick_keys.lower_costs()
@@ -76,7 +76,7 @@ else:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     for mark in item.iter_markers("needs"):
-        need(*mark.args)
+        skip_unless_installed(*mark.args)
     for mark in item.iter_markers("linux"):
         need_linux(*mark.args)
 

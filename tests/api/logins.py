@@ -16,7 +16,7 @@ from pychain.wallet.keys import dev_key
 ANNA = dev_key(1)
 
 
-class LoginDesk:
+class LoginHarness:
     """Runs the `Logins` of a closed network whose only named account is `ANNA`.
 
     It is also their clock: tests set `mono_s` and `wall_s`, and `slept_s` sums the delays of the responses.

@@ -92,6 +92,6 @@ def test_getpeerinfo_reports_the_synced_headers_and_blocks(node: ApiNode, core: 
     with ApiNode(tmp_path / "peer", connect=[node.process.p2p]) as peer:
         peer.call("waitforblockheight", height)
         (block,) = peer.generate(1)
-        node.process.until(lambda: synced() == [(height + 1, height + 1)])
+        node.process.wait_until(lambda: synced() == [(height + 1, height + 1)])
         node.call("invalidateblock", block)
         assert synced() == [(height + 1, height)]

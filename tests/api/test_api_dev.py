@@ -111,20 +111,20 @@ def test_shiftclock_moves_block_times_ahead(node: ApiNode) -> None:
 def test_revert_turns_networking_off(node: ApiNode, tmp_path_factory: pytest.TempPathFactory) -> None:
     snapshot = node.call("dev_snapshot")
     with ApiNode(tmp_path_factory.mktemp("peer") / "node", connect=[node.process.p2p]) as peer:
-        node.process.until(lambda: node.call("getconnectioncount") == 1)
+        node.process.wait_until(lambda: node.call("getconnectioncount") == 1)
         node.generate(2)
-        peer.process.until(lambda: peer.call("getbestblockhash") == node.call("getbestblockhash"))
+        peer.process.wait_until(lambda: peer.call("getbestblockhash") == node.call("getbestblockhash"))
         peer_height = peer.call("getblockcount")
         assert node.call("dev_revert", snapshot) is True
-        node.process.until(lambda: node.call("getconnectioncount") == 0)
+        node.process.wait_until(lambda: node.call("getconnectioncount") == 0)
         assert node.call("getnetworkinfo")["networkactive"] is False
         with pytest.raises(ApiError) as refused:
             node.call("addnode", peer.process.p2p, "onetry")
         assert refused.value.code == -31  # the network is disabled
         assert node.call("setnetworkactive", True) is True
         node.call("addnode", peer.process.p2p, "onetry")
-        node.process.until(lambda: node.call("getconnectioncount") == 1)
-        node.process.until(
+        node.process.wait_until(lambda: node.call("getconnectioncount") == 1)
+        node.process.wait_until(
             lambda: node.call("getblockcount") == peer_height
         )  # the node downloads the reverted blocks again
 
@@ -136,7 +136,7 @@ def test_automine_mines_each_transfer_on_arrival(node: ApiNode) -> None:
         for sender in (0, 1):
             txid = send_transfer(node, sender)
             events.next("tip")
-            node.process.until(lambda: node.call("getrawmempool") == [])
+            node.process.wait_until(lambda: node.call("getrawmempool") == [])
             mined = node.call("getrawtransaction", txid, True)
             assert mined["confirmations"] == 1
             coinbase = node.call("getblock", mined["blockhash"], 2)["tx"][0]
@@ -145,13 +145,13 @@ def test_automine_mines_each_transfer_on_arrival(node: ApiNode) -> None:
         txid = send_transfer(node, 2)
     assert node.call("getrawmempool") == [txid]
     assert node.call("dev_automine", True)["mode"] == "transaction"
-    node.process.until(lambda: node.call("getrawmempool") == [])
+    node.process.wait_until(lambda: node.call("getrawmempool") == [])
 
 
 def test_automine_mines_at_an_interval(node: ApiNode) -> None:
     height = node.call("getblockcount")
     assert node.call("dev_automine", 0.05) == {"mode": "interval", "interval": 0.05, "address": address(dev_key(0))}
-    node.process.until(lambda: node.call("getblockcount") >= height + 3)
+    node.process.wait_until(lambda: node.call("getblockcount") >= height + 3)
 
 
 @pytest.mark.parametrize("mode", ["often", 0, -1, 1e9, [], {}])

@@ -56,11 +56,11 @@ def test_estimate_uses_the_mempool_and_recent_blocks(node: ApiNode) -> None:
     node.call("generatetoaddress", 2, MINER)
     for number in (1, 2, 3):
         send_transfers(node, number, 15, fee=1550 * number)  # 10,000 base units a kilobyte, times 1 to 3
-    node.process.until(lambda: estimate(node, 1) > 1000)  # a scan of the mempool is cached for two seconds
+    node.process.wait_until(lambda: estimate(node, 1) > 1000)  # a scan of the mempool is cached for two seconds
     # The estimate outbids the best transfer that does not fit into `target` blocks.
     assert [estimate(node, target) for target in (1, 2, 3)] == [20_001, 10_001, 1000]
     node.call("generatetoaddress", 1, MINER)  # the fourteen with the highest fees fit
-    node.process.until(lambda: estimate(node, 2) == 1000)
+    node.process.wait_until(lambda: estimate(node, 2) == 1000)
     assert estimate(node, 1) == 30_000, "the last block was full at this fee rate"
 
 

@@ -41,7 +41,7 @@ def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[ApiNode, Ap
             one.call("getblockhash", 99)
         get(one.base, "/api/v1/status")
         get(one.base, "/nothing")
-        two.process.until(lambda: two.call("getblockcount") >= 2)
+        two.process.wait_until(lambda: two.call("getblockcount") >= 2)
         yield one, two
 
 
@@ -95,7 +95,7 @@ def test_traffic_counters_keep_the_bytes_of_disconnected_peers(pair: tuple[ApiNo
     before = scrape(one)
     (peer,) = one.call("getpeerinfo")
     one.call("disconnectnode", peer["addr"])
-    one.process.until(lambda: all(each["id"] != peer["id"] for each in one.call("getpeerinfo")))
+    one.process.wait_until(lambda: all(each["id"] != peer["id"] for each in one.call("getpeerinfo")))
     after = scrape(one)
     for direction in ("sent", "received"):
         key = ("pychain_peer_bytes_total", labels(direction=direction))

@@ -14,7 +14,7 @@ from pychain.api.http.origins import parse_origin
 from pychain.base.errors import ConfigError
 from pychain.daemon.settings import Options, resolve
 from tests.api.node import ApiNode
-from tests.api.visitor import Visitor
+from tests.api.visitor import BrowserClient
 
 FRONT_END = "http://localhost:5173"
 PROXY = "127.0.0.7"
@@ -95,7 +95,7 @@ def test_explorer_key_is_refused_to_other_origins(node: ApiNode, site: str | Non
 def test_explorer_key_is_refused_behind_a_local_proxy_that_replaces_the_host(
     node: ApiNode, source: str, status: int
 ) -> None:
-    assert Visitor(node.base, source).get("/dev/key", sec_fetch_site="same-origin").status == status
+    assert BrowserClient(node.base, source).get("/dev/key", sec_fetch_site="same-origin").status == status
 
 
 @pytest.mark.parametrize(

@@ -38,15 +38,15 @@ class StoredChain:
         self.driver = LoneNode(Rulebook(SPEC), SPEC.genesis_time + 1000)
         for sequence in range(BLOCKS):
             transfer = sign_transfer(PAYER, SPEC.genesis_hash, sequence, Payment(PAYEE.public_key, 5, 1000))
-            assert self.driver.ask(SubmitTransfer(transfer.raw)) == transfer.txid
+            assert self.driver.request(SubmitTransfer(transfer.raw)) == transfer.txid
             self.mine()
 
     def mine(self) -> None:
-        template = self.driver.ask(GetTemplate())
+        template = self.driver.request(GetTemplate())
         assert isinstance(template, BlockTemplate)
         block, _ = search(SystemEntropy(), template, MINER.public_key, 1000, native.StopFlag())
         assert block is not None
-        assert self.driver.ask(SubmitBlock(block.raw)) is None
+        assert self.driver.request(SubmitBlock(block.raw)) is None
 
     def hash_at(self, height: int) -> bytes:
         entry = self.driver.node.queries.at(height)
@@ -149,12 +149,12 @@ def test_verifychain_survives_one_tip_change_but_not_endless_ones(chain: StoredC
     changes = iter([True])
 
     def mine() -> None:
-        template = chain.driver.ask(GetTemplate())
+        template = chain.driver.request(GetTemplate())
         assert isinstance(template, BlockTemplate)
         coinbase = template.coinbase(MINER.public_key, bytes(32))
         blocks = (template.block(coinbase, template.time, nonce) for nonce in range(1000))
         found = next(block for block in blocks if int.from_bytes(block.hash, "little") <= template.target)
-        assert chain.driver.ask(SubmitBlock(found.raw)) is None
+        assert chain.driver.request(SubmitBlock(found.raw)) is None
 
     assert chain.verify(4, before_body=lambda: mine() if next(changes, False) else None)
     with pytest.raises(RpcError, match="the tip changed during the check"):

@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 
 from pychain.api.http.message import FAILED_LOGIN_DELAY_S
-from tests.api.logins import LoginDesk, request
+from tests.api.logins import LoginHarness, request
 
 HOUR_S = 3_600
 
 
 @pytest.mark.parametrize("clock", ["mono_s", "wall_s"])
 def test_challenge_rotates_hourly_and_expires_with_its_cookies_after_two_hours(clock: str) -> None:
-    harness = LoginDesk()
+    harness = LoginHarness()
     first, began_s = harness.challenge(), getattr(harness, clock)
     cookie = harness.log_in(first)
     assert cookie is not None
@@ -30,14 +30,14 @@ def test_challenge_rotates_hourly_and_expires_with_its_cookies_after_two_hours(c
 
 
 def test_cookie_and_challenge_are_refused_after_a_restart() -> None:
-    before, after = LoginDesk(1), LoginDesk(2)
+    before, after = LoginHarness(1), LoginHarness(2)
     assert after.challenge() != before.challenge()
     assert not after.accepts(before.log_in(before.challenge()))
     assert after.log_in(before.challenge()) is None
 
 
 def test_cookie_is_refused_if_any_character_changes() -> None:
-    harness = LoginDesk()
+    harness = LoginHarness()
     cookie = harness.log_in(harness.challenge())
     assert cookie is not None
     # The valid cookie is found among others, even after a forged cookie with the same name.
@@ -48,7 +48,7 @@ def test_cookie_is_refused_if_any_character_changes() -> None:
 
 @pytest.mark.parametrize("body", [b"", b"[]", b'{"public_key": "00"}', b"\xff", b"[" * 1_000])
 def test_malformed_login_is_delayed_like_a_wrong_password(body: bytes) -> None:
-    harness = LoginDesk()
+    harness = LoginHarness()
     response = harness.post(body)
     assert (response.status, harness.slept_s) == (403, FAILED_LOGIN_DELAY_S)
     assert b'"bad-login:' in response.body

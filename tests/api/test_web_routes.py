@@ -17,7 +17,7 @@ from pychain.cli.main import run
 from pychain.client import BlockingClient, RefusedError
 from pychain.wallet.keys import dev_key
 from tests.api.node import ApiNode, address
-from tests.api.visitor import BALLOT, Office, Visitor, basic, parse_refusal, signed_login, transfer
+from tests.api.visitor import BALLOT, BrowserClient, ClosedNetworkNode, basic, parse_refusal, signed_login, transfer
 from tests.api.web import EventSource
 from tests.daemon.process import TIMEOUT_S
 
@@ -26,13 +26,13 @@ PUBLIC_VIEW = "/api/v1/apps/ballot/views/result"
 
 
 @pytest.fixture(scope="module")
-def office(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Office]:
+def office(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClosedNetworkNode]:
     """A closed network's node with the named accounts anna, ben and carl. `balot.result` is misspelt on purpose."""
     root = tmp_path_factory.mktemp("web")
     (root / "site").mkdir()
     (root / "site" / "index.html").write_text("<h1>Lunch</h1>")
     (root / "site" / "index.html").chmod(0o644)
-    with Office(
+    with ClosedNetworkNode(
         root / "node",
         apps=[BALLOT],
         web_dir=str(root / "site"),
@@ -53,9 +53,9 @@ def https_url(node: ApiNode) -> str:
 
 
 @pytest.fixture
-def anna(office: Office) -> Visitor:
+def anna(office: ClosedNetworkNode) -> BrowserClient:
     """A browser that has logged in over HTTPS as the named account anna."""
-    visitor = Visitor(https_url(office), host="node.test")
+    visitor = BrowserClient(https_url(office), host="node.test")
     assert visitor.log_in(ANNA).json == {"name": "anna", "address": address(ANNA)}
     return visitor
 
@@ -63,8 +63,12 @@ def anna(office: Office) -> Visitor:
 # --- logging in
 
 
-def test_login_sets_a_strict_cookie_that_is_secure_except_on_plain_loopback(office: Office) -> None:
-    visitors = [Visitor(https_url(office)), Visitor(office.base, "127.0.0.7", host="node.test"), Visitor(office.base)]
+def test_login_sets_a_strict_cookie_that_is_secure_except_on_plain_loopback(office: ClosedNetworkNode) -> None:
+    visitors = [
+        BrowserClient(https_url(office)),
+        BrowserClient(office.base, "127.0.0.7", host="node.test"),
+        BrowserClient(office.base),
+    ]
     cookies = [visitor.log_in(ANNA).headers["set-cookie"].split("; ") for visitor in visitors]
     plain = ["Path=/", "SameSite=Strict"]
     assert [cookie[1:] for cookie in cookies] == [[*plain, "Secure"], [*plain, "Secure"], plain]
@@ -73,8 +77,8 @@ def test_login_sets_a_strict_cookie_that_is_secure_except_on_plain_loopback(offi
     assert value.startswith(ANNA.public_key.hex())
 
 
-def test_login_fails_for_a_wrong_signature_and_for_a_key_without_a_name(office: Office) -> None:
-    visitor = Visitor(office.base)
+def test_login_fails_for_a_wrong_signature_and_for_a_key_without_a_name(office: ClosedNetworkNode) -> None:
+    visitor = BrowserClient(office.base)
     assert visitor.get("/web/login").json["hrp"] == "dpyc"
     assert parse_refusal(visitor.request("POST", "/web/login", signed_login(ANNA, bytes(16)))) == (
         403,
@@ -85,8 +89,10 @@ def test_login_fails_for_a_wrong_signature_and_for_a_key_without_a_name(office: 
     assert "cookie" not in visitor.headers
 
 
-def test_remote_request_without_tls_cannot_log_in_send_or_use_the_cookie(office: Office, anna: Visitor) -> None:
-    plain_http = Visitor(office.base, **anna.headers)
+def test_remote_request_without_tls_cannot_log_in_send_or_use_the_cookie(
+    office: ClosedNetworkNode, anna: BrowserClient
+) -> None:
+    plain_http = BrowserClient(office.base, **anna.headers)
     for reply in (
         plain_http.get("/web/login"),
         plain_http.request("POST", "/web/login", {}),
@@ -100,7 +106,7 @@ def test_remote_request_without_tls_cannot_log_in_send_or_use_the_cookie(office:
 # --- reading
 
 
-def test_cookie_allows_resources_but_not_peers_metrics_or_rpc(anna: Visitor) -> None:
+def test_cookie_allows_resources_but_not_peers_metrics_or_rpc(anna: BrowserClient) -> None:
     status = anna.get("/api/v1/status").json
     assert [status[name] for name in ("hrp", "closed", "web", "site")] == ["dpyc", True, True, True]
     for target in ("/api/v1/apps/ballot", "/openrpc.json", "/openapi.json"):
@@ -111,8 +117,8 @@ def test_cookie_allows_resources_but_not_peers_metrics_or_rpc(anna: Visitor) -> 
         assert (reply.status, reply.headers["www-authenticate"]) == (401, "Pychain")
 
 
-def test_anonymous_client_reads_only_static_files_and_public_views(office: Office) -> None:
-    anonymous = Visitor(https_url(office))
+def test_anonymous_client_reads_only_static_files_and_public_views(office: ClosedNetworkNode) -> None:
+    anonymous = BrowserClient(https_url(office))
     for target in ("/", "/js/main.js", "/docs/", "/site/", "/web/pychain.js", f"{PUBLIC_VIEW}?poll=any"):
         assert anonymous.get(target).status == 200
     for target in ("/api/v1/status", "/api/v1/apps/ballot", f"{PUBLIC_VIEW}/../../tables/polls"):
@@ -121,21 +127,21 @@ def test_anonymous_client_reads_only_static_files_and_public_views(office: Offic
     assert "does not run the application 'balot'" in office.process.log
 
 
-def test_explorer_page_names_the_https_port(office: Office) -> None:
-    visitor, port = Visitor(office.base), https_url(office).rpartition(":")[2]
+def test_explorer_page_names_the_https_port(office: ClosedNetworkNode) -> None:
+    visitor, port = BrowserClient(office.base), https_url(office).rpartition(":")[2]
     for target in ("/", "/index.html"):
         assert f'data-web="{port}"' in visitor.get(target).body.decode()
     assert visitor.get("/web/words.txt").body.decode().split() == Mnemonic("english").wordlist
 
 
 @pytest.mark.wide
-def test_cookie_gets_no_peer_events(office: Office, tmp_path: Path) -> None:
-    visitor = Visitor(office.base)
+def test_cookie_gets_no_peer_events(office: ClosedNetworkNode, tmp_path: Path) -> None:
+    visitor = BrowserClient(office.base)
     visitor.log_in(ANNA)
     with (
         EventSource(office.base, **visitor.headers) as browser_events,
         EventSource(office.base, authorization=office.authorization) as all_events,
-        Office(tmp_path / "member", connect=[office.process.p2p]),
+        ClosedNetworkNode(tmp_path / "member", connect=[office.process.p2p]),
     ):
         all_events.next("peer")
         office.generate(1)
@@ -143,20 +149,20 @@ def test_cookie_gets_no_peer_events(office: Office, tmp_path: Path) -> None:
 
 
 @pytest.mark.wide
-def test_named_account_and_its_revocation_apply_on_another_node(office: Office, tmp_path: Path) -> None:
+def test_named_account_and_its_revocation_apply_on_another_node(office: ClosedNetworkNode, tmp_path: Path) -> None:
     key = dev_key(6)
-    with Office(tmp_path / "member", connect=[office.process.p2p], web=True, api_open_reads=False) as member:
-        visitor = Visitor(member.base)
+    with ClosedNetworkNode(tmp_path / "member", connect=[office.process.p2p], web=True, api_open_reads=False) as member:
+        visitor = BrowserClient(member.base)
         office.name(dora=key)
-        member.process.until(lambda: visitor.log_in(key).status == 200)
+        member.process.wait_until(lambda: visitor.log_in(key).status == 200)
         txid = visitor.call("sendnewtransaction", transfer(key, 0)).json["result"]
-        office.process.until(lambda: txid in office.call("getrawmempool"))
+        office.process.wait_until(lambda: txid in office.call("getrawmempool"))
         office.revoke("dora")
-        member.process.until(lambda: visitor.get("/api/v1/status").status == 401)
+        member.process.wait_until(lambda: visitor.get("/api/v1/status").status == 401)
 
 
-def test_revoked_key_cannot_read_send_or_log_in_and_its_stream_ends(office: Office) -> None:
-    carl = Visitor(office.base)
+def test_revoked_key_cannot_read_send_or_log_in_and_its_stream_ends(office: ClosedNetworkNode) -> None:
+    carl = BrowserClient(office.base)
     carl.log_in(CARL)
     assert "result" in carl.call("sendnewtransaction", transfer(CARL, 0)).json
     with closing(http.client.HTTPConnection(office.base.removeprefix("http://"), timeout=TIMEOUT_S)) as connection:
@@ -172,12 +178,12 @@ def test_revoked_key_cannot_read_send_or_log_in_and_its_stream_ends(office: Offi
 
 @pytest.mark.wide
 def test_revocation_survives_a_new_network_key(tmp_path: Path) -> None:
-    with Office(tmp_path / "node") as node:
+    with ClosedNetworkNode(tmp_path / "node") as node:
         node.name(anna=ANNA, carl=CARL)
         node.revoke("carl")
     assert run(["network", "close", "--new-key", "--datadir", str(tmp_path / "node")]) == 0
-    with Office(tmp_path / "node", web=True, api_open_reads=False) as node:
-        visitor = Visitor(node.base)
+    with ClosedNetworkNode(tmp_path / "node", web=True, api_open_reads=False) as node:
+        visitor = BrowserClient(node.base)
         assert parse_refusal(visitor.log_in(CARL)) == (403, -26, "unknown-sender")
         assert visitor.get("/api/v1/status").status == 401
         assert visitor.log_in(ANNA).status == 200
@@ -187,12 +193,12 @@ def test_revocation_survives_a_new_network_key(tmp_path: Path) -> None:
 # --- sending
 
 
-def test_only_a_named_account_may_be_the_sender(office: Office, anna: Visitor) -> None:
+def test_only_a_named_account_may_be_the_sender(office: ClosedNetworkNode, anna: BrowserClient) -> None:
     txid = anna.call("sendnewtransaction", transfer(ANNA, 0)).json["result"]
     assert txid in office.call("getrawmempool")
     arguments = {"poll": "lunch", "options": ["soup"]}
     assert anna.call("testappcall", "ballot", address(ANNA), "open", arguments).json["result"]["status"] == "done"
-    for caller in (anna, Visitor(office.base, authorization=office.authorization)):
+    for caller in (anna, BrowserClient(office.base, authorization=office.authorization)):
         assert parse_refusal(caller.call("sendnewtransaction", transfer(UNNAMED, 0)))[1:] == (-26, "unknown-sender")
         assert parse_refusal(caller.call("testappcall", "ballot", address(UNNAMED), "open"))[1:] == (
             -26,
@@ -200,7 +206,7 @@ def test_only_a_named_account_may_be_the_sender(office: Office, anna: Visitor) -
         )
 
 
-def test_web_rpc_refuses_other_methods_batches_and_large_bodies(anna: Visitor) -> None:
+def test_web_rpc_refuses_other_methods_batches_and_large_bodies(anna: BrowserClient) -> None:
     for method in ("stop", "getblockcount", "sendrawtransaction", "sendnewtransactions", "help"):
         assert anna.call(method).json["error"]["code"] == -32601
     call = {"jsonrpc": "2.0", "id": 1, "method": "sendnewtransaction", "params": [transfer(BEN, 5)]}
@@ -211,7 +217,7 @@ def test_web_rpc_refuses_other_methods_batches_and_large_bodies(anna: Visitor) -
 
 
 @pytest.mark.parametrize("target", ["/web/rpc", "/web/login"])
-def test_page_of_another_site_cannot_post(anna: Visitor, target: str) -> None:
+def test_page_of_another_site_cannot_post(anna: BrowserClient, target: str) -> None:
     assert anna.request("POST", target, {}, origin="https://other.test", content_type="text/plain").status == 415
     assert anna.request("POST", target, {}, host="other.test").status == 403
 
@@ -219,14 +225,14 @@ def test_page_of_another_site_cannot_post(anna: Visitor, target: str) -> None:
 @pytest.mark.wide
 def test_open_network_accepts_any_sender_but_no_login_in_place_of_a_password(tmp_path: Path) -> None:
     with ApiNode(tmp_path / "node", web=True, api_open_reads=False) as node:
-        user = Visitor(node.base, authorization=node.authorization)
+        user = BrowserClient(node.base, authorization=node.authorization)
         assert "result" in user.call("sendnewtransaction", node.transfer(UNNAMED, ANNA, 1)).json
-        assert parse_refusal(Visitor(node.base).log_in(UNNAMED)) == (403, -26, "unknown-sender")
+        assert parse_refusal(BrowserClient(node.base).log_in(UNNAMED)) == (403, -26, "unknown-sender")
         assert user.get("/site/").status == 404
 
 
 def test_node_without_web_has_none_of_its_routes(node: ApiNode) -> None:
-    visitor = Visitor(node.base)
+    visitor = BrowserClient(node.base)
     for target in ("/web/login", "/web/pychain.js", "/web/words.txt", "/site/", "/site"):
         assert visitor.get(target).status == 404
     assert visitor.call("testappcall").status == 404
@@ -238,8 +244,8 @@ def test_node_without_web_has_none_of_its_routes(node: ApiNode) -> None:
 # --- users that can only read
 
 
-def test_read_only_user_reads_everything_and_changes_nothing(office: Office) -> None:
-    reader = Visitor(office.base, authorization=basic("projector", "lamp"))
+def test_read_only_user_reads_everything_and_changes_nothing(office: ClosedNetworkNode) -> None:
+    reader = BrowserClient(office.base, authorization=basic("projector", "lamp"))
     for target in ("/api/v1/status", "/api/v1/peers", "/metrics"):
         assert reader.get(target).status == 200
     for path in ("/rpc", "/"):
@@ -252,7 +258,7 @@ def test_read_only_user_reads_everything_and_changes_nothing(office: Office) -> 
     assert reader.call("generatetoaddress", 1, address(BEN), path="/dev/rpc").status == 403
 
 
-def test_python_client_reports_the_refusal_of_a_read_only_user(office: Office) -> None:
+def test_python_client_reports_the_refusal_of_a_read_only_user(office: ClosedNetworkNode) -> None:
     with BlockingClient.connect(url=office.base, login="projector:lamp") as client:
         assert client.call("getblockcount") >= 0
         with pytest.raises(RefusedError, match="can only read"):

@@ -30,7 +30,7 @@ def basic(name: str, password: str) -> str:
     return "Basic " + base64.b64encode(f"{name}:{password}".encode()).decode()
 
 
-def trusting_anything() -> ssl.SSLContext:
+def unverified_tls_context() -> ssl.SSLContext:
     """Returns a TLS context that accepts any certificate, like a user who dismisses the browser's warning."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
@@ -38,7 +38,7 @@ def trusting_anything() -> ssl.SSLContext:
     return context
 
 
-class Visitor:
+class BrowserClient:
     """An HTTP client that behaves like a browser.
 
     It sends each request on a new connection from the address `source`, with the same headers. After `log_in` they
@@ -53,7 +53,7 @@ class Visitor:
         """Send a request. A body that is not bytes is sent as JSON."""
         options: dict[str, Any] = {"timeout": TIMEOUT_S, "source_address": (self._source, 0)}
         if self._url.scheme == "https":
-            connection: Any = http.client.HTTPSConnection(self._url.netloc, context=trusting_anything(), **options)
+            connection: Any = http.client.HTTPSConnection(self._url.netloc, context=unverified_tls_context(), **options)
         else:
             connection = http.client.HTTPConnection(self._url.netloc, **options)
         request_headers = ({} if body is None else {"content_type": "application/json"}) | self.headers | headers
@@ -96,7 +96,7 @@ def transfer(key: PrivateKey, sequence: int, amount: int = 1) -> str:
     return sign_transfer(key, SPEC.genesis_hash, sequence, Payment(dev_key(9).public_key, amount)).raw.hex()
 
 
-class Office(ApiNode):
+class ClosedNetworkNode(ApiNode):
     """The administrator's node of a closed network, in which the dev keys have coins."""
 
     def __init__(self, datadir: Path, **flags: Any) -> None:

@@ -17,7 +17,7 @@ from types import TracebackType
 
 from tests.support.warm import take_terminal
 
-PATIENCE_S = 120.0
+TIMEOUT_S = 120.0
 
 
 PYCHAIN = (sys.executable, "-m", "pychain")
@@ -27,7 +27,7 @@ class Terminal:
     """Runs `pychain`, or another program, with these arguments. Leaving the context kills the process."""
 
     def __init__(self, *args: str, program: Sequence[str] = PYCHAIN) -> None:
-        self.seen = ""
+        self.output = ""
         """The output that has been read so far, including the terminal's echo of the input."""
         self._consumed = 0
         self._terminal, child_end = os.openpty()
@@ -55,16 +55,16 @@ class Terminal:
 
     def wait_for(self, text: str) -> str:
         """Reads until `text` appears. Returns the output since the previous match, including `text`."""
-        while (found := self.seen.find(text, self._consumed)) < 0:
-            assert self._read_chunk(), f"{text!r} was not printed:\n{self.seen}"
-        since, self._consumed = self.seen[self._consumed : found + len(text)], found + len(text)
+        while (found := self.output.find(text, self._consumed)) < 0:
+            assert self._read_chunk(), f"{text!r} was not printed:\n{self.output}"
+        since, self._consumed = self.output[self._consumed : found + len(text)], found + len(text)
         return since
 
-    def number(self, after: str = "") -> int:
+    def read_number(self, after: str = "") -> int:
         """Returns the first number in the output after the text `after`."""
         self.wait_for(after)
-        while not (found := re.compile(r"(\d+)\D").match(self.seen, self._consumed)):
-            assert self._read_chunk(), self.seen
+        while not (found := re.compile(r"(\d+)\D").match(self.output, self._consumed)):
+            assert self._read_chunk(), self.output
         return int(found[1])
 
     def type(self, text: str) -> None:
@@ -79,19 +79,19 @@ class Terminal:
         """Presses Ctrl-C at a prompt, and returns the exit code. It presses again if nothing happens, because Python
         misses a Ctrl-C that arrives just before it waits for input.
         """
-        deadline = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + TIMEOUT_S
         while time.monotonic() < deadline:
             self.press("\x03")
             while select.select([self._terminal], [], [], 1.0)[0]:
                 if not self._read_chunk():
                     return self._process.wait()
-        raise AssertionError(f"the process did not exit after Ctrl-C:\n{self.seen}")
+        raise AssertionError(f"the process did not exit after Ctrl-C:\n{self.output}")
 
     def resize(self, columns: int, rows: int) -> None:
         """Changes the size of the terminal."""
         fcntl.ioctl(self._terminal, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))
 
-    def send(self, number: signal.Signals) -> None:
+    def send_signal(self, number: signal.Signals) -> None:
         """Send a signal to the program."""
         os.kill(self._process.pid, number)
 
@@ -102,9 +102,9 @@ class Terminal:
 
     def wait(self) -> int:
         """Waits for the process to exit without reading its output. Returns the exit code."""
-        return self._process.wait(PATIENCE_S)
+        return self._process.wait(TIMEOUT_S)
 
-    def end(self) -> int:
+    def read_until_exit(self) -> int:
         """Reads all remaining output, and returns the exit code."""
         while self._read_chunk():
             pass
@@ -112,12 +112,12 @@ class Terminal:
 
     def _read_chunk(self) -> bool:
         """Reads the next chunk of output. Returns False at the end of the output."""
-        deadline = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + TIMEOUT_S
         while not select.select([self._terminal], [], [], 1.0)[0]:
-            assert time.monotonic() < deadline, f"the process printed nothing more and did not exit:\n{self.seen}"
+            assert time.monotonic() < deadline, f"the process printed nothing more and did not exit:\n{self.output}"
         try:
             chunk = os.read(self._terminal, 4096)
         except OSError:  # the process has closed the terminal
             return False
-        self.seen += chunk.decode(errors="replace").replace("\r\n", "\n")
+        self.output += chunk.decode(errors="replace").replace("\r\n", "\n")
         return bool(chunk)

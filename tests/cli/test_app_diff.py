@@ -141,7 +141,7 @@ def test_node_keeps_the_previous_app_files_while_the_new_results_differ(
     refuses_all_calls = "import os\n" + FIRST.replace("        require(", wait_at_gate + "False and ")
     gate.touch()
     with start(refuses_all_calls) as node:
-        node.until(lambda: "rebuilding" in node.log)
+        node.wait_until(lambda: "rebuilding" in node.log)
     gate.unlink()
     with start(refuses_all_calls) as node:
         assert (app_status(node)["previous"], app_status(node)["history_changed"]) == (str(previous), True)

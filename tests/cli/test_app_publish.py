@@ -59,7 +59,9 @@ class Office:
         """Waits until the nodes have the administrator's versions, block and digest. Returns that state."""
         expected = app_status(self.admin)
         for node in nodes:
-            node.until(lambda node=node: list(map(agreed_fields, node.rpc("listapps"))) == [agreed_fields(expected)])
+            node.wait_until(
+                lambda node=node: list(map(agreed_fields, node.rpc("listapps"))) == [agreed_fields(expected)]
+            )
         return expected
 
 
@@ -70,7 +72,7 @@ def agreed_fields(app: Any) -> list[Any]:
 
 def app_status(node: Daemon) -> Any:
     """Waits until the application `registry` is ready or stalled, and returns the result of `getapp`."""
-    node.until(lambda: [app["state"] for app in node.rpc("listapps")] in (["ready"], ["stalled"]))
+    node.wait_until(lambda: [app["state"] for app in node.rpc("listapps")] in (["ready"], ["stalled"]))
     return node.rpc("getapp", "registry")
 
 
@@ -160,7 +162,7 @@ def test_node_without_the_setting_never_executes_a_published_file(office: Office
     office.join("anna")
     anna, shell = office.start("anna", published_apps=False), office.shell("anna")
     mine(office.admin, {"item": "a"})
-    anna.until(lambda: anna.height == 1)
+    anna.wait_until(lambda: anna.height == 1)
     assert shell.ok("network", "show", "--json").json["apps"][0]["name"] == "registry"
     shell.ok("app", "export", "registry", "history")
     assert "registry. With --published-apps" in shell.ok("app", "list").out
@@ -238,7 +240,7 @@ def test_publish_with_the_options_from_the_stall_error_repairs_all_nodes(office:
     )
     mine(office.admin, {"item": "good"})
     mine(office.admin, {"item": "bad"}, blocks=2)
-    anna.until(lambda: [app["state"] for app in anna.rpc("listapps")] == ["stalled"])
+    anna.wait_until(lambda: [app["state"] for app in anna.rpc("listapps")] == ["stalled"])
     assert "--height 2 --rewrite" in app_status(anna)["error"]
     assert office.publish(FIRST, "--height", "2").code == 1
     assert office.publish(FIRST, "--height", "2", "--rewrite").code == 0
@@ -256,10 +258,10 @@ def test_version_that_does_not_load_stalls_only_that_node(office: Office, monkey
     anna = start_anna("1 / 0")
     office.publish(FIRST)
     office.publish(f"import os\nexec(os.environ.get('FAULT', ''))\n{SECOND}", "--height", "3")
-    anna.until(lambda: any("registry@3.py:2: " in (app["error"] or "") for app in anna.rpc("listapps")))
+    anna.wait_until(lambda: any("registry@3.py:2: " in (app["error"] or "") for app in anna.rpc("listapps")))
     assert app_status(anna)["state"] == "ready"
     mine(office.admin, {"item": "a"}, blocks=2)
-    anna.until(lambda: app_status(anna)["state"] == "stalled")
+    anna.wait_until(lambda: app_status(anna)["state"] == "stalled")
     assert (app_status(anna)["height"], app_status(anna)["actions"], app_status(office.admin)["state"]) == (
         2,
         {},
@@ -273,7 +275,7 @@ def test_version_that_does_not_load_stalls_only_that_node(office: Office, monkey
         anna.kill()
         anna = start_anna(fault)
         mine(anna, blocks=2)
-        anna.until(lambda anna=anna, height=height: app_status(anna)["height"] == height)
+        anna.wait_until(lambda anna=anna, height=height: app_status(anna)["height"] == height)
         assert app_status(anna)["state"] == ("stalled" if fault else "ready")
 
 
@@ -288,7 +290,7 @@ def test_first_version_that_no_longer_loads_stalls_at_block_0(office: Office) ->
     data.unlink()
     node = office.start("admin", connect=[])
     assert "is stalled" in office.shell().fails(1, "app", "table", "registry", "items")
-    node.until(lambda: app_status(node)["height"] == 0)
+    node.wait_until(lambda: app_status(node)["height"] == 0)
     assert "--height 1 --rewrite" in app_status(node)["error"]
 
 
@@ -318,7 +320,7 @@ def test_change_from_an_outdated_admin_backup_keeps_newer_app_versions(office: O
     office.shell("backup").ok("network", "invite", "eve", "--host", "127.0.0.1")
     assert office.shell("backup")("network", "revoke", "eve").code == 0
     backup.rpc("addnode", anna.p2p, "onetry")
-    anna.until(lambda: office.shell("anna")("network", "show", "--json").json["revoked"] == ["eve"])
+    anna.wait_until(lambda: office.shell("anna")("network", "show", "--json").json["revoked"] == ["eve"])
     assert app_status(anna)["versions"] == versions
 
 

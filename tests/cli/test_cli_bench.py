@@ -111,7 +111,7 @@ def test_progress_is_shown_only_on_a_terminal(shell: Shell) -> None:
     with Terminal("bench", "mining", "--seconds", "0.005") as terminal:
         terminal.wait_for("mining: hashlib")
         terminal.wait_for("Python fallback")
-        assert terminal.end() == 0
+        assert terminal.read_until_exit() == 0
 
 
 @pytest.mark.parametrize(

@@ -295,14 +295,14 @@ def test_member_joins_and_is_locked_out_after_revocation(shell: Shell, admin: Da
     assert Path(joined["spec"]).read_text() == SPEC_TEXT
     fails_without_changes(shell, 1, "invite", "ben", "--network", "office")
     with Daemon(Path(joined["datadir"]), network="office").wait_ready() as anna:
-        admin.until(lambda: "anna" in shell.ok("peers", "list", *on_admin).out)
+        admin.wait_until(lambda: "anna" in shell.ok("peers", "list", *on_admin).out)
         assert "a node runs" in shell.fails(1, "network", "join", invitation)
         assert "a node runs" in shell.fails(1, "network", "close", "--new-key", "--network", "office")
         shell.ok("network", "join", invite(shell, admin.datadir, "ben"), "--host", anna.p2p, "--datadir", "ben")
         revoked = shell("network", "revoke", "anna", *on_admin, "--json")
         assert ("anna" in revoked.json["revoked"], revoked.json["reached"]) == (True, 0)
         assert "0 members" in revoked.err
-        anna.until(lambda: "revoked" in anna.rpc("getnetworkinfo")["warnings"])
+        anna.wait_until(lambda: "revoked" in anna.rpc("getnetworkinfo")["warnings"])
 
         # Anna's node has an older manifest, so joining through it must not replace Ben's newer manifest.
         ben = invite(shell, admin.datadir, "ben")

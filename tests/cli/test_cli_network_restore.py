@@ -80,7 +80,7 @@ def test_restore_needs_only_the_backup_and_a_member(shell: Shell, original: Daem
     assert all((datadir / name).read_bytes() == (original.datadir / name).read_bytes() for name in BACKUP_FILES)
     assert invite(shell, datadir, original.p2p) == invite(shell, original.datadir, original.p2p)
     with Daemon(datadir).wait_ready() as node:
-        node.until(lambda: [peer.get("member") for peer in node.rpc("getpeerinfo")] == ["admin"])
+        node.wait_until(lambda: [peer.get("member") for peer in node.rpc("getpeerinfo")] == ["admin"])
         assert "never invited" in shell.fails(1, "network", "revoke", "zoe", "--datadir", str(original.datadir))
         revoked = shell("network", "revoke", "zoe", "--network", "office", "--json")
     assert (revoked.code, revoked.json["reached"], "'zoe'" in revoked.err) == (0, 1, True)
@@ -163,7 +163,7 @@ def test_resolve_merges_what_an_old_backup_has_published(shell: Shell, tmp_path:
         assert publish("backup", 200) == shell("network", "revoke", "dora", "--datadir", "backup").code == 0
         admin.rpc("addnode", anna.p2p, "add")
         for node in (admin, anna):
-            node.until(lambda node=node: "network resolve" in node.rpc("getnetworkinfo")["warnings"])  # type: ignore[misc]
+            node.wait_until(lambda node=node: "network resolve" in node.rpc("getnetworkinfo")["warnings"])  # type: ignore[misc]
         kept = read_manifest(anna.datadir)
         assert (kept.revoked, kept.spec_text) == ({"dora"}, UPGRADED.format(100, 2_000_100))
         assert publish("backup", 300) == 1
@@ -191,10 +191,10 @@ def test_resolve_keeps_the_upgrade_that_the_members_have_followed(shell: Shell, 
         first.rpc("generatetoaddress", 4, ADDRESS)
         shell.ok("network", "join", invite(shell, "a", first.p2p), "--datadir", "anna")
         with Daemon(tmp_path / "anna").wait_ready() as anna, Daemon(tmp_path / "backup").wait_ready() as second:
-            anna.until(lambda: anna.rpc("getblockcount") == 4)
+            anna.wait_until(lambda: anna.rpc("getblockcount") == 4)
             second.rpc("addnode", anna.p2p, "onetry")
-            second.until(lambda: "other_rules" in second.log)
-            first.until(lambda: "network resolve" in first.rpc("getnetworkinfo")["warnings"])
+            second.wait_until(lambda: "other_rules" in second.log)
+            first.wait_until(lambda: "network resolve" in first.rpc("getnetworkinfo")["warnings"])
             assert shell("network", "resolve", "--datadir", resolver).code == 0
     assert [each.height for each in parse_spec(read_manifest(Path(resolver)).spec_text).upgrades.adopted] == [3, 200]
 
@@ -209,7 +209,7 @@ def test_administrator_that_is_behind_cannot_withdraw_an_active_upgrade(shell: S
         with Daemon(tmp_path / "anna", connect_only=True).wait_ready() as anna:
             anna.rpc("generatetoaddress", 4, ADDRESS)
             admin.rpc("addnode", anna.p2p, "onetry")
-            admin.until(lambda: "other_rules" in admin.log)
+            admin.wait_until(lambda: "other_rules" in admin.log)
         assert "anna" in shell.fails(1, "network", "publish", "office.toml", "--datadir", "a")
         assert shell("network", "publish", "new.toml", "--datadir", "a").code == 0
 
@@ -236,7 +236,7 @@ def test_revocation_reaches_a_member_on_the_other_side_of_a_hard_fork(shell: She
             anna.rpc("generatetoaddress", 4, ADDRESS)
             assert "0 members" in shell("network", "revoke", "carl", "--datadir", "a").err
             admin.rpc("addnode", anna.p2p, "onetry")
-            admin.until(lambda: "other_rules" in admin.log)
+            admin.wait_until(lambda: "other_rules" in admin.log)
             assert read_manifest(anna.datadir).revoked == {"carl"}
 
 
@@ -248,7 +248,7 @@ def test_warning_about_other_rules_advises_a_restart_and_omits_revoked_members(s
         assert shell("network", "publish", "new.toml", "--datadir", "a").code == 0
         shell.ok("network", "join", invite(shell, "a", admin.p2p), "--datadir", "anna")
         with Daemon(tmp_path / "anna").wait_ready():
-            admin.until(lambda: "peers have new rules" in admin.rpc("getnetworkinfo")["warnings"])
+            admin.wait_until(lambda: "peers have new rules" in admin.rpc("getnetworkinfo")["warnings"])
             assert "get the network's" not in admin.rpc("getnetworkinfo")["warnings"]
         assert shell("network", "revoke", "anna", "--datadir", "a").code == 0
         assert "peers have new rules" not in admin.rpc("getnetworkinfo")["warnings"]

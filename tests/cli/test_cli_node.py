@@ -107,7 +107,7 @@ def test_peers_can_be_added_and_listed(shell: Shell, node: Daemon, tmp_path: Pat
     with Daemon(tmp_path / "other", network="dev").wait_ready() as other:
         assert "is being dialled" in shell.ok("peers", "add", other.p2p).out
         assert "already" in shell.fails(1, "peers", "add", other.p2p)
-        node.until(lambda: bool(node.rpc("getnetworkinfo")["connections"]))
+        node.wait_until(lambda: bool(node.rpc("getnetworkinfo")["connections"]))
         assert other.p2p in shell.ok("peers", "list").out
         assert shell.ok("peers", "list", "--json").json[0]["addr"] == other.p2p
     node.rpc("addnode", other.p2p, "remove")

@@ -84,7 +84,7 @@ def test_network_flag_must_match_the_data_directory(shell: Shell) -> None:
 
 def test_logs_prints_and_follows_the_last_lines(shell: Shell, node: Daemon) -> None:
     # Wait until the start-up banner is in the log.
-    node.until(lambda: "explorer and API" in shell.ok("logs", "-n", "1000").out and node.height >= 0)
+    node.wait_until(lambda: "explorer and API" in shell.ok("logs", "-n", "1000").out and node.height >= 0)
     first = shell.ok("logs", "-n", "1000").out.splitlines()
     assert any("explorer and API: http://" in line for line in first)
     assert shell.ok("logs", "-n", "2").out.splitlines() == first[-2:]
@@ -94,7 +94,7 @@ def test_logs_prints_and_follows_the_last_lines(shell: Shell, node: Daemon) -> N
         node.rpc("generatetoaddress", 1, ALICE)
         terminal.wait_for(node.tip)
         terminal.press("\x03")  # Ctrl-C
-        assert terminal.end() == 0
+        assert terminal.read_until_exit() == 0
 
 
 def test_explorer_prints_its_url_and_opens_it_on_request(
@@ -125,7 +125,7 @@ def test_console_completes_names_and_hides_tracebacks(node: Daemon) -> None:
         terminal.type("node.getblock_count()")
         assert "did you mean 'getblockcount'?" in terminal.wait_for(">>> ")
         terminal.press("\x04")  # Ctrl-D
-        assert terminal.end() == 0
+        assert terminal.read_until_exit() == 0
 
 
 def test_console_runs_a_script_from_standard_input(shell: Shell, node: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -255,17 +255,17 @@ def test_progress_is_shown_on_a_terminal() -> None:
         terminal.wait_for(" of 30, virtual 0:0")
         terminal.wait_for(" events, ")
         terminal.wait_for("all passed")
-        assert terminal.end() == 0
+        assert terminal.read_until_exit() == 0
 
 
 def test_ctrl_c_ends_a_sweep_with_its_processes() -> None:
     with Terminal("sim", "sweep", "race", "--seeds", "1..500", "--set", "blocks=10", "--jobs", "2") as terminal:
-        while terminal.number("run ") < 2:
+        while terminal.read_number("run ") < 2:
             pass
         terminal.type("\x03")
         terminal.wait_for("pychain: interrupted")
-        assert terminal.end() == 1
-        assert "Traceback" not in terminal.seen
+        assert terminal.read_until_exit() == 1
+        assert "Traceback" not in terminal.output
 
 
 def test_workers_exit_when_the_sweep_is_killed() -> None:

@@ -15,7 +15,7 @@ import pychain
 from pychain.sim.sweep.sources import own_code
 from tests.cli.run import Shell
 from tests.cli.terminal import Terminal
-from tests.support.dask_cluster import PATIENCE_S, DaskCluster
+from tests.support.dask_cluster import TIMEOUT_S, DaskCluster
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -76,11 +76,11 @@ def test_cluster_sweep_gives_the_same_table_as_one_process(
     args = ("sim", *SWEEP, "--set", "topology=star-v1", "--plugin", "./star.py")
     assert shell(*args, "--jobs", "1", "--table", "one.csv").code == 0
     with Terminal(*args, "--scheduler", cluster.address, "--table", "many.csv") as terminal:
-        while not terminal.number("run "):  # a fast cluster finishes several runs between two lines
+        while not terminal.read_number("run "):  # a fast cluster finishes several runs between two lines
             pass
         cluster.kill_worker()
         terminal.wait_for("double")
-        assert terminal.end() == 0
+        assert terminal.read_until_exit() == 0
     cluster.add_worker()
     assert Path("many.csv").read_bytes() == Path("one.csv").read_bytes()
 
@@ -115,8 +115,8 @@ def test_ctrl_c_ends_the_runs_on_the_cluster(cluster: DaskCluster) -> None:
         wait_until(lambda: any(client.processing().values()))
         terminal.type("\x03")
         terminal.wait_for("pychain: interrupted")
-        assert terminal.end() == 1
-        assert "Traceback" not in terminal.seen
+        assert terminal.read_until_exit() == 1
+        assert "Traceback" not in terminal.output
         wait_until(lambda: not any(client.run(count_running).values()))
 
 
@@ -164,7 +164,7 @@ def test_sweep_fails_when_it_loses_its_cluster(
             wait_until(lambda: any(client.processing().values()))
         try:
             kill(cluster)
-            _, error = sweep.communicate(timeout=PATIENCE_S)
+            _, error = sweep.communicate(timeout=TIMEOUT_S)
         finally:
             sweep.kill()
     finally:

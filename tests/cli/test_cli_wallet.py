@@ -269,32 +269,32 @@ def test_create_on_a_terminal_confirms_the_recovery_phrase(tmp_path: Path) -> No
         shown = re.sub(r"\x1b\[\d*m", "", terminal.wait_for("To confirm, word "))
         mnemonic = re.findall(r"^ ?\d+ +(\w+)", shown, re.MULTILINE)
         assert len(mnemonic) == 24, shown
-        terminal.type(mnemonic[terminal.number() - 1])
-        terminal.type(mnemonic[terminal.number("To confirm, word ") - 1])
-        assert terminal.end() == 0, terminal.seen
-    assert "typed" not in terminal.seen, "the password must not be echoed"
+        terminal.type(mnemonic[terminal.read_number() - 1])
+        terminal.type(mnemonic[terminal.read_number("To confirm, word ") - 1])
+        assert terminal.read_until_exit() == 0, terminal.output
+    assert "typed" not in terminal.output, "the password must not be echoed"
     # Only the key's 52 characters are compared, because the prefix and the checksum differ between networks.
-    assert address_at(0, " ".join(mnemonic)).removeprefix(SPEC.hrp)[:52] in terminal.seen
+    assert address_at(0, " ".join(mnemonic)).removeprefix(SPEC.hrp)[:52] in terminal.output
 
 
 def test_create_on_dev_skips_the_phrase_confirmation(tmp_path: Path) -> None:
     args = ["wallet", "create", *FAST_KDF, "--network", "dev", "--datadir", str(tmp_path / "node")]
     (tmp_path / "password").write_text("secret")
     with Terminal(*args, "--password-file", str(tmp_path / "password")) as terminal:
-        assert terminal.end() == 0
-    assert "mnemonic" in terminal.seen
+        assert terminal.read_until_exit() == 0
+    assert "mnemonic" in terminal.output
 
 
 def test_phrase_confirmation_retries_and_ctrl_c_creates_no_wallet(tmp_path: Path) -> None:
     args = ["wallet", "create", *FAST_KDF, "--network", "test", "--datadir", str(tmp_path / "node")]
     (tmp_path / "password").write_text("secret")
     with Terminal(*args, "--password-file", str(tmp_path / "password")) as terminal:
-        number = terminal.number("To confirm, word ")
+        number = terminal.read_number("To confirm, word ")
         terminal.type("nonsense")
         terminal.wait_for(f"That is not word {number}.")
-        assert terminal.number("To confirm, word ") == number
+        assert terminal.read_number("To confirm, word ") == number
         assert terminal.interrupt() == 1
-    assert "no wallet was created" in terminal.seen
+    assert "no wallet was created" in terminal.output
     assert not (tmp_path / "node" / "wallets" / "default.json").exists()
 
 
@@ -307,8 +307,8 @@ def test_restore_prompts_again_after_a_mistyped_mnemonic(tmp_path: Path) -> None
         terminal.wait_for("word 3 of 12. Try again.")
         terminal.wait_for("Recovery phrase: ")
         terminal.type(MNEMONIC)
-        assert terminal.end() == 0
-    assert address_at(0) in terminal.seen
+        assert terminal.read_until_exit() == 0
+    assert address_at(0) in terminal.output
 
 
 def test_password_prompt_allows_three_attempts(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -320,8 +320,8 @@ def test_password_prompt_allows_three_attempts(shell: Shell, tmp_path: Path, mon
             for password in typed:
                 terminal.wait_for("Password: ")
                 terminal.type(password)
-            assert terminal.end() == code
-        assert "Wrong password; try again." in terminal.seen
+            assert terminal.read_until_exit() == code
+        assert "Wrong password; try again." in terminal.output
 
 
 def test_backup_file_restores_the_wallet(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -350,8 +350,8 @@ def test_colours_are_used_only_on_a_terminal(shell: Shell, tmp_path: Path) -> No
     args = ["wallet", "list", "--network", "dev", "--datadir", str(tmp_path / "node")]
     assert "\x1b" not in shell.ok("wallet", "list").out
     with Terminal(*args) as terminal:
-        assert terminal.end() == 0
-    assert "\x1b[1m" in terminal.seen
+        assert terminal.read_until_exit() == 0
+    assert "\x1b[1m" in terminal.output
     piped = subprocess.run([sys.executable, "-m", "pychain", *args], capture_output=True, check=True, timeout=120)
     assert b"\x1b" not in piped.stdout
     assert len(piped.stdout.splitlines()) == 2, "each row must be one line"

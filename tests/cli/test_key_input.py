@@ -201,8 +201,8 @@ def test_restore_accepts_rows_pasted_or_typed_in_turn(tmp_path: Path) -> None:
         terminal.press(f"{' '.join(WORDS[:12])}\n{' '.join(WORDS[12:])}")  # the last row has no newline yet
         terminal.wait_for(WORDS[-1])
         terminal.press("\n")
-        assert terminal.end() == 0
-    assert ADDRESS in terminal.seen
+        assert terminal.read_until_exit() == 0
+    assert ADDRESS in terminal.output
     with Terminal(*args, "typed", "--datadir", str(tmp_path / "node")) as terminal:
         for start, expected in ((0, "words, not 8. Try again."), (8, "Try again."), (16, ADDRESS)):
             terminal.wait_for("Recovery phrase: ")

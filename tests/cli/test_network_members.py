@@ -47,10 +47,10 @@ def test_wrong_clock_of_a_member_is_reported_on_both_nodes(
     anna_shell = Shell(capsys, "--datadir", str(tmp_path / "anna"))
     anna_shell.ok("network", "join", invitation)
     with Daemon(tmp_path / "anna").wait_ready() as anna:
-        anna.until(lambda: anna.rpc("getconnectioncount") == 1)
+        anna.wait_until(lambda: anna.rpc("getconnectioncount") == 1)
         anna.rpc("dev_shiftclock", -7200)
-        admin.until(lambda: "(anna) is 2 h behind" in admin.log)
-        anna.until(lambda: anna.rpc("getblockchaininfo")["sync_problem"] == "clock")
+        admin.wait_until(lambda: "(anna) is 2 h behind" in admin.log)
+        anna.wait_until(lambda: anna.rpc("getblockchaininfo")["sync_problem"] == "clock")
 
         rows = {each["name"]: each for each in shell.ok("network", "members", "--json").json["members"]}
         assert (rows["anna"]["online"], rows["anna"]["height"], rows["anna"]["clock_agrees"]) == (True, 0, False)
@@ -63,7 +63,7 @@ def test_wrong_clock_of_a_member_is_reported_on_both_nodes(
         assert anna_shell.ok("status", "--json").json["synced"] is False
         assert "WRONG  peers' clocks" in anna_shell("doctor").out
         assert shell.ok("faucet", PAYEE).err == ""
-    admin.until(lambda: admin.rpc("getconnectioncount") == 0)
+    admin.wait_until(lambda: admin.rpc("getconnectioncount") == 0)
     assert "last seen" in shell.ok("network", "members").out
     paid = shell("faucet", PAYEE)
     assert paid.code == 0
@@ -78,7 +78,7 @@ def test_sending_warns_if_the_only_peer_has_stopped_answering(
     invitation = shell.ok("network", "invite", "dora", "--host", admin.p2p).out.strip()
     Shell(capsys, "--datadir", str(tmp_path / "dora")).ok("network", "join", invitation)
     with Daemon(tmp_path / "dora").wait_ready() as dora:
-        dora.until(lambda: any("pingtime" in peer for peer in dora.rpc("getpeerinfo")))
+        dora.wait_until(lambda: any("pingtime" in peer for peer in dora.rpc("getpeerinfo")))
         dora.process.send_signal(signal.SIGSTOP)
         try:
             admin.rpc("ping")
@@ -86,7 +86,7 @@ def test_sending_warns_if_the_only_peer_has_stopped_answering(
         finally:
             dora.process.send_signal(signal.SIGCONT)
         assert (paid.code, "no peer has received the transfer" in paid.err) == (0, True)
-        admin.until(lambda: "pingwait" not in admin.rpc("getpeerinfo")[0])
+        admin.wait_until(lambda: "pingwait" not in admin.rpc("getpeerinfo")[0])
 
 
 def test_join_consumes_a_whole_pasted_email(shell: Shell, admin: Daemon, tmp_path: Path) -> None:

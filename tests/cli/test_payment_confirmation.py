@@ -22,21 +22,21 @@ def test_send_asks_for_confirmation_on_a_terminal(online: Shell, node: Daemon, m
         for line in (PAYEE, "2.5 coins", "0.01 coins", "2.51 coins", "rent", "7.49 coins"):
             assert line in shown
         terminal.type("n")
-        assert terminal.end() == 1
-    assert "nothing was sent" in terminal.seen
+        assert terminal.read_until_exit() == 1
+    assert "nothing was sent" in terminal.output
     with Terminal(*args, own, "1") as terminal:
         assert "pays the account itself" in terminal.wait_for("Send this payment? [y/N]")
         terminal.type("")
-        assert terminal.end() == 1, "with a warning, Enter means no"
+        assert terminal.read_until_exit() == 1, "with a warning, Enter means no"
     assert node.rpc("getrawmempool") == []
     with Terminal(*pay) as terminal:
         terminal.wait_for("[Y/n]")
         terminal.type("")
-        assert terminal.end() == 0
-    assert [txid in terminal.seen for txid in node.rpc("getrawmempool")] == [True]
+        assert terminal.read_until_exit() == 0
+    assert [txid in terminal.output for txid in node.rpc("getrawmempool")] == [True]
     with Terminal(*pay, "--yes") as terminal:
-        assert terminal.end() == 0
-    assert "?" not in terminal.seen
+        assert terminal.read_until_exit() == 0
+    assert "?" not in terminal.output
     mine(node)
 
 

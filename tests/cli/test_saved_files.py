@@ -23,7 +23,7 @@ from pychain.wallet.keystore import Keystore, OpenWallet
 from pychain.wallet.keystore.contacts import Contacts
 from pychain.wallet.payment import Payment
 from tests.cli.run import Shell
-from tests.stamps.forged import FILE, NETWORK, StampedChain, build
+from tests.stamps.stamped_chain import FILE, NETWORK, StampedChain, build
 
 SPEC = packaged_spec("dev")
 KEY = dev_key(1).public_key
@@ -74,7 +74,7 @@ def readers(
     (tmp_path / "transfer.json").write_bytes(encode_draft(SPEC, Draft(KEY, 0, Payment(KEY, 1, 1, b"rent"))))
     (tmp_path / "file").write_bytes(FILE)
     (tmp_path / "stamps.toml").write_text(chain.network.toml())
-    (tmp_path / "file.proof").write_bytes(encode_proof(chain.single))
+    (tmp_path / "file.proof").write_bytes(encode_proof(chain.file_proof))
     Keystore(tmp_path).create("backup", "", OpenWallet().with_watched("rent", KEY))
 
     def load_csv(name: str) -> object:

@@ -146,7 +146,7 @@ def package_result(spec: ChainSpec, state: specified.State, raw: bytes, *, as_em
     except RuleError as error:
         return error.rule.code
     after.write(changes)
-    return after.held, undo
+    return after.by_key, undo
 
 
 @pytest.mark.parametrize("count", [300, pytest.param(100_000, marks=[pytest.mark.long, pytest.mark.timeout(3600)])])

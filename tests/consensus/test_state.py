@@ -137,19 +137,19 @@ def test_connect_and_undo_match_a_plain_ledger(
     state = Accounts(genesis_accounts(spec))
     earlier_states, undos = [], []
     for height, block in enumerate(blocks, 1):
-        earlier_states.append(dict(state.held))
+        earlier_states.append(dict(state.by_key))
         connection = connect_block(spec, block, height, state, reward_maturing_at(network, blocks, height))
-        assert state.held == earlier_states[-1]  # nothing is written until the caller applies the changes
+        assert state.by_key == earlier_states[-1]  # nothing is written until the caller applies the changes
         state.write(connection.changes)
         assert connection.undo_record == encode_undo(connection.undo)
         undos.append(decode_undo(connection.undo_record))
         assert undos[-1] == connection.undo
-        assert state.held == accounts[height - 1]
-        balances = sum(account.balance for account in state.held.values())
+        assert state.by_key == accounts[height - 1]
+        balances = sum(account.balance for account in state.by_key.values())
         assert balances + immature[height - 1] == supply_at(spec, height)
     for before, undo in zip(reversed(earlier_states), reversed(undos), strict=True):
         state.write(dict(undo))
-        assert state.held == before
+        assert state.by_key == before
 
 
 @given(histories(), st.data())
@@ -182,7 +182,7 @@ def test_invalid_transfer_is_found_in_any_slicing(budget: int) -> None:
     with pytest.raises(RuleError, match="transfer 3 has 3, its account is at 2") as refused:
         deque(slices)  # runs all slices
     assert refused.value.rule is Rule.TX_SEQUENCE
-    assert state.held == genesis_accounts(spec)
+    assert state.by_key == genesis_accounts(spec)
 
 
 def test_undo_lists_each_account_once_in_order_of_first_use() -> None:

@@ -24,7 +24,7 @@ from tests.support.waiting import wait_until
 TIMEOUT_S = 120.0
 """The limit for one call, or for a process to exit. It only catches hangs."""
 
-QUICK = Network(name="quick", spacing_s=1)
+QUICK_NETWORK = Network(name="quick", spacing_s=1)
 """A network on which half of all hashes solve a block, so a node mines as fast as it can connect blocks.
 
 A block may be two hours ahead of the clock, which leaves room for 40,000 blocks.
@@ -140,10 +140,10 @@ class DaemonProcess(DaemonApi):
         return content if content is not None and content["pid"] == self.process.pid else None
 
     def wait_ready(self) -> Self:
-        self.until(lambda: self.ready is not None)
+        self.wait_until(lambda: self.ready is not None)
         return self
 
-    def until(self, condition: Callable[[], object]) -> None:
+    def wait_until(self, condition: Callable[[], object]) -> None:
         """Wait until `condition` is true. Fails with the node's log on timeout, or at once if the node exits."""
 
         def check() -> bool:
@@ -185,11 +185,11 @@ def daemon_command(datadir: Path, prelude: str = "", **flags: Any) -> list[str]:
 class Daemon(DaemonProcess):
     """A node of this checkout, on loopback and free ports."""
 
-    def __init__(self, datadir: Path, prelude: str = "", inside: Sequence[str] = (), **flags: Any) -> None:
+    def __init__(self, datadir: Path, prelude: str = "", prefix: Sequence[str] = (), **flags: Any) -> None:
         """Start the node.
 
         prelude: Python code that the process runs first.
-        inside: the start of a command that executes the node in the same process, such as `ip netns exec NAME`.
+        prefix: the start of a command that executes the node in the same process, such as `ip netns exec NAME`.
         flags: the node's settings.
         """
-        super().__init__(datadir, [*inside, *daemon_command(datadir, prelude, **flags)])
+        super().__init__(datadir, [*prefix, *daemon_command(datadir, prelude, **flags)])

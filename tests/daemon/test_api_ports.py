@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from pychain.client import UnreachableError, endpoint_of
-from tests.api.visitor import Visitor
+from tests.api.visitor import BrowserClient
 from tests.daemon.process import TIMEOUT_S, Daemon
 
 IN_OWN_NAMESPACE = ["unshare", "--net", "--map-root-user"]
@@ -61,20 +61,20 @@ def check_address_change(root: Path) -> None:
         ready = specific.ready or {}
         assert (ready["api_remote"], ready["api_tls_remote"]) == (f"http://{OLD_IP}:4000/", f"https://{OLD_IP}:4001/")
         assert (ready["api"].rpartition(":")[0], ready["api_tls"]) == ("http://127.0.0.1", "https://127.0.0.1:4001")
-        assert Visitor(ready["api_tls_remote"], OLD_IP).get("/web/login").status == 200
-        assert Visitor(ready["api_remote"], OLD_IP).get("/web/login").status == 403
+        assert BrowserClient(ready["api_tls_remote"], OLD_IP).get("/web/login").status == 200
+        assert BrowserClient(ready["api_remote"], OLD_IP).get("/web/login").status == 403
         # A node of version 0.4 writes its LAN address into the ready file, and a client must still accept it.
         (root / ".cookie").write_text("__cookie__:secret")
         (root / "ready.json").write_text(json.dumps({"api": ready["api_remote"]}))
         assert endpoint_of(root).host == OLD_IP
         ip(f"addr del {OLD_IP}/24 dev lan", f"addr add {NEW_IP}/24 dev lan")
         assert f"no longer has the address {OLD_IP}" in specific.rpc("getblockchaininfo")["warnings"]
-        specific.until(
+        specific.wait_until(
             lambda: (specific.ready or {})["api_remote"] is None and "no longer has the address" in specific.log
         )
-        wildcard.until(lambda: (wildcard.ready or {})["api_tls_remote"] == f"https://{NEW_IP}:5001/")
+        wildcard.wait_until(lambda: (wildcard.ready or {})["api_tls_remote"] == f"https://{NEW_IP}:5001/")
         ip(f"addr add {OLD_IP}/24 dev lan")
-        specific.until(lambda: specific.ready == ready)
+        specific.wait_until(lambda: specific.ready == ready)
         assert "address" not in specific.rpc("getblockchaininfo")["warnings"]
         assert (specific.stop(), wildcard.stop()) == (0, 0)
 

@@ -17,7 +17,7 @@ from pychain.daemon.closed.files import read_manifest
 from pychain.testing.closed import Administrator
 from tests.daemon.process import TIMEOUT_S, Daemon, RpcFailedError
 from tests.support import membership, puppet
-from tests.support.membership import Card, flip
+from tests.support.membership import Credential, flip
 from tests.support.wire_client import WireClient
 
 SPEC_TEXT = packaged_text("dev").replace('name = "dev"', 'name = "office"').replace("[node]", "[node]\nplain = true")
@@ -25,7 +25,7 @@ SPEC = parse_spec(SPEC_TEXT)
 GENESIS = SPEC.genesis_hash
 ADMIN = Administrator(SPEC, SPEC_TEXT, seed=1)
 NETWORK_KEY_SEED = ADMIN.key.seed
-ANNA = Card.issue(NETWORK_KEY_SEED, GENESIS, "anna")
+ANNA = Credential.issue(NETWORK_KEY_SEED, GENESIS, "anna")
 IDENTITY = SigningKey(b"k" * 32)
 IDENTITY_KEY = IDENTITY.verify_key.encode()
 HIGH_SERIAL = 2**62
@@ -49,7 +49,7 @@ def connect(node: Daemon, name: str, peer_serial: int = HIGH_SERIAL) -> WireClie
     send its manifest.
     """
     key = SigningKey.generate()
-    member = Card.issue(NETWORK_KEY_SEED, GENESIS, name).member(key.verify_key.encode(), peer_serial)
+    member = Credential.issue(NETWORK_KEY_SEED, GENESIS, name).member(key.verify_key.encode(), peer_serial)
     peer = WireClient(node.p2p, key)
     peer.send(puppet.hello(GENESIS, named={"member": member}))
     assert peer.receive().name == "hello"
@@ -71,8 +71,8 @@ INVALID_CREDENTIALS: dict[str, Any] = {
     "negative serial": ANNA.member(IDENTITY_KEY, -1),
     "another name": ANNA._replace(name="ben").member(IDENTITY_KEY),
     "another identity": ANNA.member(b"o" * 32),
-    "another network key": Card.issue(b"o" * 32, GENESIS, "anna").member(IDENTITY_KEY),
-    "another chain": Card.issue(NETWORK_KEY_SEED, bytes(32), "anna").member(IDENTITY_KEY),
+    "another network key": Credential.issue(b"o" * 32, GENESIS, "anna").member(IDENTITY_KEY),
+    "another chain": Credential.issue(NETWORK_KEY_SEED, bytes(32), "anna").member(IDENTITY_KEY),
 }
 
 
@@ -81,7 +81,7 @@ INVALID_CREDENTIALS: dict[str, Any] = {
 def test_non_member_receives_only_a_not_member_goodbye(node: Daemon, case: str, genesis: bytes) -> None:
     named = {} if INVALID_CREDENTIALS[case] is None else {"member": INVALID_CREDENTIALS[case]}
     with WireClient(node.p2p, IDENTITY) as non_member:
-        non_member.send(puppet.hello(genesis, work=puppet.MOST_WORK, named=named))
+        non_member.send(puppet.hello(genesis, work=puppet.MAX_WORK, named=named))
         (received,) = non_member.messages()
     assert (received.name, received.fields[0]) == ("goodbye", "not_member")
     assert not any(secret in received.fields[1] for secret in ("office", GENESIS[::-1].hex()[:8], "admin"))
@@ -125,14 +125,16 @@ def test_newer_manifest_is_stored_enforced_and_forwarded_unchanged(node: Daemon)
     serial = manifest_serial(node) + 1
     new = signed_manifest(serial, ("carl",), SPEC_TEXT, {"later": b"x"})
     with connect(node, "anna") as anna, connect(node, "ben") as ben, connect(node, "carl") as carl:
-        anna.say("manifest", *new)
-        assert ben.until("manifest").fields == [*new]
+        anna.send_message("manifest", *new)
+        assert ben.receive_until("manifest").fields == [*new]
         last = [received for received in carl.messages() if received.name in ("manifest", "goodbye")]
         assert [received.fields[0] for received in last] == ["revoked"]
     assert read_manifest(node.datadir).serial == manifest_serial(node) == serial
     with WireClient(node.p2p, IDENTITY) as again:
         again.send(
-            puppet.hello(GENESIS, named={"member": Card.issue(NETWORK_KEY_SEED, GENESIS, "carl").member(IDENTITY_KEY)})
+            puppet.hello(
+                GENESIS, named={"member": Credential.issue(NETWORK_KEY_SEED, GENESIS, "carl").member(IDENTITY_KEY)}
+            )
         )
         assert [received.fields[0] for received in again.messages()] == ["revoked"]
 
@@ -149,12 +151,12 @@ def test_old_foreign_and_forged_manifests_have_no_effect(node: Daemon) -> None:
     for message in forged:
         with connect(node, "anna") as anna:
             for each in ignored:
-                anna.say("manifest", *each)
+                anna.send_message("manifest", *each)
             # The pong shows that the ignored manifests did not end the connection.
-            anna.say("ping", 7)
-            assert anna.until("pong").fields == [7]
-            anna.say("manifest", *message)
-            assert anna.until("goodbye").fields[0] == "protocol_error"
+            anna.send_message("ping", 7)
+            assert anna.receive_until("pong").fields == [7]
+            anna.send_message("manifest", *message)
+            assert anna.receive_until("goodbye").fields[0] == "protocol_error"
     for message in [*ignored, *forged, signed_manifest(serial + 1, (), "not a spec"), (body, b"")]:
         with pytest.raises(RpcFailedError, match="manifest"):
             node.rpc("submitmanifest", message[0].hex(), message[1].hex())
@@ -169,10 +171,10 @@ def test_largest_manifest_is_relayed_and_its_spec_awaits_a_restart(node: Daemon)
     with connect(node, "anna") as anna:
         body, signature = signed_manifest(serial, revoked, SPEC_TEXT + "#" * padding)
         assert node.rpc("submitmanifest", body.hex(), signature.hex()) is None
-        assert anna.until("manifest").fields[0] == body
+        assert anna.receive_until("manifest").fields[0] == body
         assert "restart" in node.rpc("getblockchaininfo")["warnings"]
-        anna.say("manifest", *signed_manifest(serial + 1, revoked))
-        node.until(lambda: manifest_serial(node) == serial + 1)
+        anna.send_message("manifest", *signed_manifest(serial + 1, revoked))
+        node.wait_until(lambda: manifest_serial(node) == serial + 1)
         assert "restart" not in node.rpc("getblockchaininfo")["warnings"]
 
 
@@ -180,8 +182,8 @@ def test_largest_manifest_is_relayed_and_its_spec_awaits_a_restart(node: Daemon)
 def test_manifest_with_a_newer_spec_revokes_and_allows_a_restart(tmp_path: Path) -> None:
     ADMIN.write_directory(tmp_path / "node", 1)
     with Daemon(tmp_path / "node").wait_ready() as node, connect(node, "anna") as anna:
-        anna.say("manifest", *signed_manifest(HIGH_SERIAL, ("anna",), f"later = true\n{SPEC_TEXT}"))
-        assert anna.until("goodbye").fields[0] == "revoked"
+        anna.send_message("manifest", *signed_manifest(HIGH_SERIAL, ("anna",), f"later = true\n{SPEC_TEXT}"))
+        assert anna.receive_until("goodbye").fields[0] == "revoked"
     with Daemon(tmp_path / "node").wait_ready() as node:
         assert manifest_serial(node) == HIGH_SERIAL
         assert "update pychain" in node.log
@@ -208,10 +210,10 @@ def test_non_member_with_a_heavier_chain_cannot_move_the_tip(transport: str, nod
     flags |= {"bootstrap": node.ready["multiaddrs"]} if transport == "libp2p" else {"connect": [node.p2p]}
     with Daemon(tmp_path / "stranger", **flags).wait_ready() as non_member:
         non_member.rpc("generatetoaddress", 20, encode_address(SPEC.hrp, bytes(range(32))))
-        node.until(lambda: "disconnected" in non_member.log)
+        node.wait_until(lambda: "disconnected" in non_member.log)
         refused = f"/tcp/{non_member.p2p.rpartition(':')[2]}/p2p/"
         node.rpc("addnode", non_member.p2p, "onetry")
-        node.until(lambda: any(refused in line and "not_member" in line for line in node.log.splitlines()))
-        non_member.until(lambda: "not_member" in non_member.rpc("getnetworkinfo")["warnings"])
+        node.wait_until(lambda: any(refused in line and "not_member" in line for line in node.log.splitlines()))
+        non_member.wait_until(lambda: "not_member" in non_member.rpc("getnetworkinfo")["warnings"])
     assert [tip["height"] for tip in node.rpc("getchaintips")] == [0]
     assert node.rpc("getblockchaininfo")["headers"] == 0

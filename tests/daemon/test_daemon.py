@@ -27,19 +27,19 @@ from pychain.p2p.limits import FRAME_LIMIT_BEFORE_HELLO
 from pychain.p2p.messages import Hello, decode
 from pychain.testing.chainspec.forge import forge, genesis
 from pychain.testing.chainspec.keys import signer
-from tests.daemon.process import QUICK, TIMEOUT_S, Daemon, DaemonProcess, RpcFailedError, daemon_command
+from tests.daemon.process import QUICK_NETWORK, TIMEOUT_S, Daemon, DaemonProcess, RpcFailedError, daemon_command
 from tests.support.puppet import hello
 from tests.support.wire_client import WireClient
 
 DEV_MINER = encode_address("dpyc", bytes(range(32)))
-QUICK_MINER = encode_address(QUICK.hrp, bytes(range(32)))
+QUICK_MINER = encode_address(QUICK_NETWORK.hrp, bytes(range(32)))
 
 
 @pytest.fixture
 def quick_spec(tmp_path: Path) -> str:
     """The path of a chain spec on which blocks need almost no work."""
     path = tmp_path / "quick.toml"
-    path.write_text(QUICK.toml())
+    path.write_text(QUICK_NETWORK.toml())
     return str(path)
 
 
@@ -94,13 +94,13 @@ Node.handle = lambda node, event, now: [] if isinstance(event, Stop) else handle
 """
     with Daemon(tmp_path / "node", prelude, network="dev").wait_ready() as node:
         node.process.send_signal(signal.SIGINT)
-        node.until(lambda: "stopping" in node.log)
+        node.wait_until(lambda: "stopping" in node.log)
         assert node.stop(signal.SIGINT) == -signal.SIGINT
 
 
 def test_identity_and_chain_survive_a_restart(tmp_path: Path, quick_spec: str) -> None:
     with Daemon(tmp_path / "node", network=quick_spec, mine=QUICK_MINER).wait_ready() as node:
-        node.until(lambda: node.height >= 20)
+        node.wait_until(lambda: node.height >= 20)
         assert node.ready is not None
         identity = node.ready["node_id"]
         assert node.stop() == 0
@@ -174,11 +174,11 @@ def test_two_mining_nodes_agree(tmp_path: Path) -> None:
     mining = {"network": "dev", "mine": DEV_MINER, "mine_interval_s": 0.5}
     with Daemon(tmp_path / "a", **mining).wait_ready() as a:
         with Daemon(tmp_path / "b", connect=[a.p2p], **mining).wait_ready() as b:
-            b.until(lambda: b.height >= 4)
-            b.until(lambda: a.tip == b.tip)
+            b.wait_until(lambda: b.height >= 4)
+            b.wait_until(lambda: a.tip == b.tip)
             assert len(b.rpc("getpeerinfo")) == 1
             assert b.stop() == 0
-        a.until(lambda: a.rpc("getpeerinfo") == [])
+        a.wait_until(lambda: a.rpc("getpeerinfo") == [])
         assert a.stop() == 0
         assert "shutting_down" in a.log
 
@@ -187,9 +187,9 @@ def test_new_node_catches_up_and_follows_the_miner(tmp_path: Path, quick_spec: s
     with Daemon(tmp_path / "old", network=quick_spec).wait_ready() as old:
         old.rpc("generatetoaddress", 100, QUICK_MINER)
         with Daemon(tmp_path / "new", network=quick_spec, connect=[old.p2p]).wait_ready() as new:
-            new.until(lambda: new.height == 100)
+            new.wait_until(lambda: new.height == 100)
             old.rpc("generatetoaddress", 20, QUICK_MINER)
-            new.until(lambda: new.height == 120)
+            new.wait_until(lambda: new.height == 120)
             assert new.stop() == 0
         height, tip = logged_tips(new)[-1]
         assert height == 120
@@ -203,7 +203,7 @@ HIDE_C_CORE = "sys.modules['pychain.native._core'] = None"
 def test_missing_c_core_is_reported_in_the_log_and_the_api(tmp_path: Path, quick_spec: str) -> None:
     prelude = f"sys.modules['uvloop'] = None; {HIDE_C_CORE}"
     with Daemon(tmp_path / "node", prelude, network=quick_spec, mine=QUICK_MINER, threads=2).wait_ready() as node:
-        node.until(lambda: node.height >= 5)
+        node.wait_until(lambda: node.height >= 5)
         assert "warning the C core is not available" in node.log
         for method in ("getblockchaininfo", "getnetworkinfo"):
             assert "the C core is not available" in node.rpc(method)["warnings"]
@@ -229,7 +229,7 @@ def test_node_runs_under_low_resource_limits(tmp_path: Path, limit: str, value: 
     prelude = f"import resource; resource.setrlimit(resource.RLIMIT_{limit}, ({value}, {value}))"
     settings = {"network": "dev", "mine": DEV_MINER, "mine_interval_s": 0.1, "threads": 2}
     with Daemon(tmp_path / "node", prelude, **settings).wait_ready() as node:
-        node.until(lambda: node.height >= 5)
+        node.wait_until(lambda: node.height >= 5)
         assert node.stop() == 0
     assert "Traceback" not in node.log
 
@@ -245,7 +245,7 @@ def test_killed_node_restarts_with_every_announced_tip(tmp_path: Path, quick_spe
             tips_before = len(logged_tips(node))
             for height, tip in logged_tips(node.wait_ready())[:tips_before][-20:]:
                 assert node.rpc("getblockhash", height) == tip
-            node.until(lambda count=tips_before: len(logged_tips(node)) > count + 1)  # type: ignore[misc]
+            node.wait_until(lambda count=tips_before: len(logged_tips(node)) > count + 1)  # type: ignore[misc]
             time.sleep(rng.unit() / 4)
             node.kill()
     tips = logged_tips(node)
@@ -259,7 +259,7 @@ def test_full_disk_stops_the_node_and_keeps_its_tip(tmp_path: Path) -> None:
     """A limit on the size of files acts like a full disk. The test submits large blocks, which reach it quickly."""
     limit, per_block, memo = 1_000_000, 100, bytes(500)
     payer = signer("alice")
-    network = replace(QUICK, allocations=((payer.key, 10**9),))
+    network = replace(QUICK_NETWORK, allocations=((payer.key, 10**9),))
     spec = tmp_path / "funded.toml"
     spec.write_text(network.toml())
     prelude = f"import resource; resource.setrlimit(resource.RLIMIT_FSIZE, ({limit}, resource.RLIM_INFINITY))"
@@ -361,7 +361,7 @@ def test_documented_wire_client_completes_the_handshake(tmp_path: Path) -> None:
 
 def test_network_spec_can_allow_plaintext(tmp_path: Path) -> None:
     path = tmp_path / "plain.toml"
-    path.write_text(QUICK.toml() + "[node]\nplain = true\n")
+    path.write_text(QUICK_NETWORK.toml() + "[node]\nplain = true\n")
     with Daemon(tmp_path / "node", network=str(path)).wait_ready() as node:
         with socket.create_connection(host_and_port(node.p2p), timeout=TIMEOUT_S) as client:
             client.sendall(hello(bytes.fromhex(node.tip)[::-1]))

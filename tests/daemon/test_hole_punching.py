@@ -37,13 +37,13 @@ def hosts() -> Iterator[Hosts]:
 def start_node(nat_host: nat.NatHost, directory: Path, **flags: object) -> Daemon:
     listen = [nat_host.address]
     return Daemon(
-        directory / nat_host.name, inside=nat_host.inside, network="dev", listen=listen, p2p_port=PORT, **flags
+        directory / nat_host.name, prefix=nat_host.inside, network="dev", listen=listen, p2p_port=PORT, **flags
     )
 
 
 def wait_for_log(daemon: Daemon, pattern: str) -> str:
     """Wait for a pattern in the node's log. Returns its first group."""
-    daemon.until(lambda: re.search(pattern, daemon.log) is not None)
+    daemon.wait_until(lambda: re.search(pattern, daemon.log) is not None)
     found = re.search(pattern, daemon.log)
     assert found is not None
     return found[1]
@@ -90,7 +90,7 @@ def test_node_detects_whether_it_can_be_dialled(hosts: Hosts, tmp_path: Path, ve
     public, home, _ = hosts
     options = ["relay", "public", f"listen=/ip4/{public.address}/tcp/4001", *(["autonat2"] if version == 2 else [])]
     with (
-        GO.start(*options, inside=public.inside) as server,
+        GO.start(*options, prefix=public.inside) as server,
         start_node(home, tmp_path, bootstrap=[server.address]) as hidden,
         start_node(public, tmp_path, bootstrap=[server.address]) as open_node,
     ):
@@ -105,12 +105,12 @@ def test_go_peer_connects_through_a_go_relay(hosts: Hosts, tmp_path: Path) -> No
     public, home, other = hosts
     listen = f"listen=/ip4/{{}}/tcp/{PORT}"
     with (
-        GO.start("relay", "public", listen.format(public.address), inside=public.inside) as relay,
+        GO.start("relay", "public", listen.format(public.address), prefix=public.inside) as relay,
         start_node(home, tmp_path, relay=[relay.address]) as target,
-        GO.start("punch", listen.format(other.address), inside=other.inside) as caller,
+        GO.start("punch", listen.format(other.address), prefix=other.inside) as caller,
     ):
-        caller.ask("dialled", "dial", wait_for_log(target, RELAY_ADDRESS_PATTERN))
-        assert caller.ask("direct", "direct") == [f"/ip4/{home.outer}/tcp/{PORT}"]
+        caller.send_and_wait("dialled", "dial", wait_for_log(target, RELAY_ADDRESS_PATTERN))
+        assert caller.send_and_wait("direct", "direct") == [f"/ip4/{home.outer}/tcp/{PORT}"]
         assert_becomes_peer(caller)
 
 
@@ -122,15 +122,15 @@ def test_public_js_peer_is_dialled_back(hosts: Hosts, tmp_path: Path) -> None:
     with (
         start_node(public, tmp_path, relay_server=True).wait_ready() as relay,
         start_node(home, tmp_path, relay=[wait_for_log(relay, LISTEN_ADDRESS_PATTERN)]) as target,
-        JS.start(f"listen=/ip4/{public.address}/tcp/4001", inside=public.inside) as caller,
+        JS.start(f"listen=/ip4/{public.address}/tcp/4001", prefix=public.inside) as caller,
     ):
-        caller.ask("dialled", "dial", wait_for_log(target, RELAY_ADDRESS_PATTERN))
-        caller.ask("direct", "direct")
+        caller.send_and_wait("dialled", "dial", wait_for_log(target, RELAY_ADDRESS_PATTERN))
+        caller.send_and_wait("direct", "direct")
         assert_becomes_peer(caller)
 
 
 def assert_becomes_peer(program: Foreign) -> None:
     """Open the stream of the peer protocol, and assert that the node sends its hello."""
     genesis = packaged_spec("dev").genesis_hash
-    (answer,) = program.ask("exchanged", "exchange", PROTOCOL, hello(genesis).hex(), 60)
+    (answer,) = program.send_and_wait("exchanged", "exchange", PROTOCOL, hello(genesis).hex(), 60)
     assert genesis.hex() in answer

@@ -12,7 +12,7 @@ from pychain.base.errors import ConfigError
 from pychain.daemon.settings import load_settings
 from pychain.libp2p.multistream import HEADER, encode_line
 from pychain.libp2p.upgrade import NOISE
-from tests.daemon.process import QUICK, TIMEOUT_S, Daemon
+from tests.daemon.process import QUICK_NETWORK, TIMEOUT_S, Daemon
 from tests.support.wire_client import WireClient
 
 BOOTSTRAP = ["/ip4/192.0.2.7/tcp/4001"]
@@ -21,7 +21,7 @@ BOOTSTRAP = ["/ip4/192.0.2.7/tcp/4001"]
 def write_spec_without_libp2p(tmp_path: Path) -> str:
     """Returns a chain spec that switches libp2p off."""
     path = tmp_path / "quick.toml"
-    path.write_text(QUICK.toml() + "[node]\nlibp2p = false\n")
+    path.write_text(QUICK_NETWORK.toml() + "[node]\nlibp2p = false\n")
     return str(path)
 
 
@@ -42,7 +42,7 @@ def test_node_answers_libp2p_unless_it_is_switched_off(disabled_by: str | None, 
     with Daemon(tmp_path / "node", **flags).wait_ready() as node:
         assert negotiate_libp2p(node) == (encode_line(HEADER) + encode_line(NOISE) if disabled_by is None else b"")
         with WireClient(node.p2p) as peer:  # the node's own protocol works in every case
-            assert peer.until("hello").fields[7] == (disabled_by is None), "the libp2p service bit is wrong"
+            assert peer.receive_until("hello").fields[7] == (disabled_by is None), "the libp2p service bit is wrong"
 
 
 def test_bootstrap_peer_needs_libp2p(tmp_path: Path) -> None:

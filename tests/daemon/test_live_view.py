@@ -189,9 +189,9 @@ def test_terminal_is_restored_when_the_node_stops(tmp_path: Path, end: str | sig
         terminal.wait_for("\x1b[?1049h")  # enters the alternate screen
         terminal.wait_for("explorer")
         if isinstance(end, signal.Signals):
-            terminal.send(end)
+            terminal.send_signal(end)
         else:
             terminal.press("\x03")
         terminal.wait_for("\x1b[?1049l")  # leaves the alternate screen
-        assert terminal.end() == 0
-        assert terminal.seen.endswith(f"stopping at height 0; the log is in {tmp_path}/node/node.log\n")
+        assert terminal.read_until_exit() == 0
+        assert terminal.output.endswith(f"stopping at height 0; the log is in {tmp_path}/node/node.log\n")

@@ -36,12 +36,12 @@ def test_peer_receives_every_transfer_and_stays_connected(tmp_path, count, pause
         Daemon(tmp_path / "peer", network=str(spec)).wait_ready() as peer,
         Daemon(tmp_path / "payer", network=str(spec), connect=[peer.p2p], connect_only=True).wait_ready() as payer,
     ):
-        payer.until(lambda: any(each["state"] == "ready" for each in payer.rpc("getpeerinfo")))
+        payer.wait_until(lambda: any(each["state"] == "ready" for each in payer.rpc("getpeerinfo")))
         if pause_s:
             peer.process.send_signal(signal.SIGSTOP)
         resume_at = time.monotonic() + pause_s
         submit(payer, count)
         time.sleep(max(0, resume_at - time.monotonic()))
         peer.process.send_signal(signal.SIGCONT)
-        peer.until(lambda: peer.rpc("getmempoolinfo")["size"] == count)
+        peer.wait_until(lambda: peer.rpc("getmempoolinfo")["size"] == count)
         assert "disconnected" not in peer.log + payer.log

@@ -41,14 +41,14 @@ def test_commands_run_for_each_tip_and_each_watched_transaction(tmp_path: Path) 
     with Daemon(tmp_path / "node", network="dev", watch=[PAYEE, MINER], **settings).wait_ready() as node:
         paid = Payment(dev_key(1).public_key, 5, 0)
         txid = node.rpc("sendrawtransaction", sign_transfer(dev_key(0), SPEC.genesis_hash, 0, paid).raw.hex())
-        node.until(lambda: read_words(transactions) == [txid])
+        node.wait_until(lambda: read_words(transactions) == [txid])
         (mined,) = node.rpc("generatetoaddress", 1, MINER)
-        node.until(lambda: read_words(blocks) == [mined])
+        node.wait_until(lambda: read_words(blocks) == [mined])
         coinbase = node.rpc("getblock", mined)["tx"][0]
         # The transfer is notified twice: when it enters the mempool, and when it is mined.
-        node.until(lambda: sorted(read_words(transactions)) == sorted([txid, txid, coinbase]))
+        node.wait_until(lambda: sorted(read_words(transactions)) == sorted([txid, txid, coinbase]))
         (unwatched_block,) = node.rpc("generatetoaddress", 1, PAYER)
-        node.until(lambda: read_words(blocks) == [mined, unwatched_block])
+        node.wait_until(lambda: read_words(blocks) == [mined, unwatched_block])
         assert len(read_words(transactions)) == 3
         assert node.stop() == 0
 
@@ -56,7 +56,7 @@ def test_commands_run_for_each_tip_and_each_watched_transaction(tmp_path: Path) 
 def test_failing_command_is_logged(tmp_path: Path) -> None:
     with Daemon(tmp_path / "node", network="dev", blocknotify="exit 3").wait_ready() as node:
         node.rpc("generatetoaddress", 1, MINER)
-        node.until(lambda: "blocknotify: the command `exit 3` failed with exit code 3" in node.log)
+        node.wait_until(lambda: "blocknotify: the command `exit 3` failed with exit code 3" in node.log)
         assert node.stop() == 0
 
 
@@ -66,8 +66,8 @@ def test_hanging_commands_do_not_block_others(tmp_path: Path) -> None:
     short_warning_delay = "from pychain.daemon import notify; notify.SLOW_S = 0.05"
     with Daemon(tmp_path / "node", short_warning_delay, network="dev", **hanging).wait_ready() as node:
         mined = node.rpc("generatetoaddress", 2 * MAX_RUNNING, MINER)
-        node.until(lambda: sorted(read_words(output)) == sorted(mined))
-        node.until(lambda: node.log.count("timed out after 1 s") == len(mined))
+        node.wait_until(lambda: sorted(read_words(output)) == sorted(mined))
+        node.wait_until(lambda: node.log.count("timed out after 1 s") == len(mined))
         assert node.log.count("is still running after 0.05 s") == len(mined)
         assert node.stop() == 0
 
@@ -76,8 +76,8 @@ def test_log_names_the_setting_of_a_hanging_command(tmp_path: Path) -> None:
     hanging = {"blocknotify": "sleep 600", "walletnotify": "sleep 601", "watch": [MINER], "notify_timeout_s": 1}
     with Daemon(tmp_path / "node", network="dev", **hanging).wait_ready() as node:
         node.rpc("generatetoaddress", 1, MINER)
-        node.until(lambda: "blocknotify: the command `sleep 600` timed out after 1 s" in node.log)
-        node.until(lambda: "walletnotify: the command `sleep 601` timed out after 1 s" in node.log)
+        node.wait_until(lambda: "blocknotify: the command `sleep 600` timed out after 1 s" in node.log)
+        node.wait_until(lambda: "walletnotify: the command `sleep 601` timed out after 1 s" in node.log)
         assert "still running after" not in node.log
         assert node.stop() == 0
 

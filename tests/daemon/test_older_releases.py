@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from pychain.wallet.keys import dev_key
-from tests.api.visitor import ADMIN, Office, Visitor, transfer
+from tests.api.visitor import ADMIN, BrowserClient, ClosedNetworkNode, transfer
 from tests.daemon.process import Daemon, DaemonProcess, daemon_command
 
 ROOT = Path(__file__).parents[2]
@@ -74,7 +74,7 @@ def test_release_0_1_learns_that_its_peer_is_newer(start: Start, old_dials: bool
     else:
         old = start("old", RELEASE_0_1)
         current = start("today", connect=[old.p2p])
-    old.until(lambda: "peer said old_protocol: this node runs a newer version" in old.log)
+    old.wait_until(lambda: "peer said old_protocol: this node runs a newer version" in old.log)
     [warning] = current.rpc("getblockchaininfo")["warnings"].split("; ")
     assert "run an older version" in warning
     assert "/pychain:0.1." in warning
@@ -88,9 +88,9 @@ def test_release_0_2_exchanges_blocks_with_the_current_version(start: Start, old
     second = start("second", RELEASE_0_2 if old_dials else None, connect=[first.p2p])
     address = "dpyc14lnfnq3sfzn9h8kxulzsy37mcfjnmu2y0s5z7g4nhqz2j499mcjs84tjsq"
     for node, other in ((first, second), (second, first)):
-        node.until(lambda node=node: node.rpc("getconnectioncount") == 1)  # type: ignore[misc]
+        node.wait_until(lambda node=node: node.rpc("getconnectioncount") == 1)  # type: ignore[misc]
         (mined,) = node.rpc("generatetoaddress", 1, address)
-        other.until(lambda other=other, mined=mined: other.rpc("getbestblockhash") == mined)  # type: ignore[misc]
+        other.wait_until(lambda other=other, mined=mined: other.rpc("getbestblockhash") == mined)  # type: ignore[misc]
         (peer,) = other.rpc("getpeerinfo")
         assert peer["misbehaviour"] == 0
 
@@ -100,11 +100,11 @@ def test_nodes_of_release_0_1_reconnect_after_an_upgrade(start: Start) -> None:
     before = [start("a", RELEASE_0_1), start("b", RELEASE_0_1)]
     ports = [int(node.p2p.rpartition(":")[2]) for node in before]
     before[0].rpc("addnode", before[1].p2p, "onetry")
-    before[0].until(lambda: before[0].rpc("getconnectioncount") == 1)
+    before[0].wait_until(lambda: before[0].rpc("getconnectioncount") == 1)
     for node in before:
         assert node.stop() == 0
     after = [start(name, p2p_port=port) for name, port in zip("ab", ports, strict=True)]
-    after[0].until(lambda: after[0].rpc("getconnectioncount") == 1)
+    after[0].wait_until(lambda: after[0].rpc("getconnectioncount") == 1)
 
 
 @pytest.mark.long
@@ -114,7 +114,9 @@ def test_release_0_2_is_warned_before_an_upgrade_activates(start: Start, tmp_pat
     spec.write_text(f"{packaged}\n[upgrades]\nmax_block_bytes = {{ height = 500, value = 8000000 }}\n")
     current = start("today", network=str(spec))
     old = start("old", RELEASE_0_2, connect=[current.p2p])
-    old.until(lambda: "the rules of this network change at block 500, in 500 blocks: get its new chain spec" in old.log)
+    old.wait_until(
+        lambda: "the rules of this network change at block 500, in 500 blocks: get its new chain spec" in old.log
+    )
     assert current.rpc("getblockcount") == 0
 
 
@@ -127,14 +129,14 @@ def test_named_account_and_its_revocation_are_relayed_by_a_0_4_node(start: Start
     assert "/pychain:0.4." in old.rpc("getnetworkinfo")["subversion"]
     only_old: dict[str, Any] = {"connect": [old.p2p], "connect_only": True}
     with (
-        Office(tmp_path / "admin", **only_old) as admin,
-        Office(tmp_path / "member", web=True, api_open_reads=False, **only_old) as member,
+        ClosedNetworkNode(tmp_path / "admin", **only_old) as admin,
+        ClosedNetworkNode(tmp_path / "member", web=True, api_open_reads=False, **only_old) as member,
     ):
-        visitor = Visitor(member.base)
+        visitor = BrowserClient(member.base)
         admin.name(anna=key)
-        member.process.until(lambda: visitor.log_in(key).status == 200)
+        member.process.wait_until(lambda: visitor.log_in(key).status == 200)
         txid = visitor.call("sendnewtransaction", transfer(key, 0)).json["result"]
-        admin.process.until(lambda: txid in admin.call("getrawmempool"))
+        admin.process.wait_until(lambda: txid in admin.call("getrawmempool"))
         assert (admin.call("getconnectioncount"), member.call("getconnectioncount")) == (1, 1)
         admin.revoke("anna")
-        member.process.until(lambda: visitor.get("/api/v1/status").status == 401)
+        member.process.wait_until(lambda: visitor.get("/api/v1/status").status == 401)

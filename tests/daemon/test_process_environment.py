@@ -33,7 +33,7 @@ def shell_prefix(line: str) -> tuple[str, ...]:
 
 def test_inherited_ignored_signals_do_not_stop_the_node(tmp_path: Path) -> None:
     background = shell_prefix('trap "" INT HUP; exec "$@"')  # like `nohup` or a background job
-    with Daemon(tmp_path / "node", inside=background, network="dev").wait_ready() as node:
+    with Daemon(tmp_path / "node", prefix=background, network="dev").wait_ready() as node:
         node.process.send_signal(signal.SIGINT)
         node.process.send_signal(signal.SIGHUP)
         assert node.height == 0
@@ -59,12 +59,12 @@ LmdbStore.close = lambda store: store._write_lock.acquire() and store._write_loc
 def test_clock_set_back_pauses_mining_with_one_warning(tmp_path: Path) -> None:
     with Daemon(tmp_path / "node", network="dev", mine=MINER, mine_interval_s=0).wait_ready() as node:
         node.rpc("setmocktime", 2_000_000_000)
-        node.until(lambda: node.rpc("getblockheader", node.tip)["mediantime"] > 1_999_000_000)
+        node.wait_until(lambda: node.rpc("getblockheader", node.tip)["mediantime"] > 1_999_000_000)
         node.rpc("setmocktime", 1_990_000_000)
-        node.until(lambda: "mining pauses: the clock is behind the chain" in node.log)
+        node.wait_until(lambda: "mining pauses: the clock is behind the chain" in node.log)
         node.rpc("setmocktime", 2_000_000_100)
         height = node.height
-        node.until(lambda: node.height > height)
+        node.wait_until(lambda: node.height > height)
         assert node.log.count("mining pauses") == 1
         assert node.stop() == 0
 
@@ -75,7 +75,7 @@ def test_node_outlives_its_terminal(tmp_path: Path) -> None:
         terminal.wait_for("explorer")
         terminal.hang_up()
         subprocess.run([*PYCHAIN, "mine", "1", "--datadir", str(datadir)], check=True, capture_output=True)
-        terminal.send(signal.SIGTERM)
+        terminal.send_signal(signal.SIGTERM)
         assert terminal.wait() == 0
     assert "new tip at height 1" in (datadir / "node.log").read_text()
 
@@ -138,10 +138,10 @@ def test_service_manager_is_notified_and_can_rotate_the_log(tmp_path: Path, monk
             log = node.datadir / "node.log"
             log.rename(tmp_path / "rotated")
             node.process.send_signal(signal.SIGHUP)
-            node.until(log.exists)
+            node.wait_until(log.exists)
             node.rpc("generatetoaddress", 1, MINER)
             assert "new tip" in log.read_text()
-            node.until(lambda: env_file.exists() and "PATH=" in env_file.read_text())
+            node.wait_until(lambda: env_file.exists() and "PATH=" in env_file.read_text())
             assert VARIABLE not in env_file.read_text(), "notify commands must not inherit the socket"
             assert node.stop() == 0
             while not (state := manager.recv(1024)).startswith(b"STOPPING=1"):

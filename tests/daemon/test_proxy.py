@@ -15,7 +15,7 @@ import pytest
 from pychain.base.errors import ConfigError
 from pychain.daemon.settings import load_settings
 from pychain.system.proxy import Proxy
-from tests.daemon.process import QUICK, Daemon, RpcFailedError
+from tests.daemon.process import QUICK_NETWORK, Daemon, RpcFailedError
 from tests.support.socks import SocksServer
 from tests.support.waiting import wait_until
 
@@ -82,9 +82,9 @@ def test_onion_services_are_dialled_by_name_and_with_the_login(tmp_path: Path) -
             SocksServer({(ONION, 8): target}, login=("zoe", "pass")) as proxy,
             Daemon(tmp_path / "node", network="dev", connect=[f"{ONION}:8"], proxy=proxy.url).wait_ready() as node,
         ):
-            node.until(lambda: outbound_addresses(node) == [f"{ONION}:8"])
+            node.wait_until(lambda: outbound_addresses(node) == [f"{ONION}:8"])
             assert node.stop() == 0
-        assert set(proxy.asked) == {(ONION, 8)}
+        assert set(proxy.requests) == {(ONION, 8)}
         assert proxy.faults == []
 
 
@@ -93,7 +93,7 @@ def test_each_connection_gets_its_own_proxy_login(tmp_path: Path) -> None:
     with SocksServer({}, isolates=True) as proxy:
         connect = [f"{name}:8" for name in names]
         with Daemon(tmp_path / "node", network="dev", connect=connect, proxy=proxy.url).wait_ready() as node:
-            node.until(lambda: len(proxy.asked) >= 2)
+            node.wait_until(lambda: len(proxy.requests) >= 2)
             assert node.stop() == 0
     assert len(set(proxy.logins)) == len(proxy.logins)
     assert proxy.faults == []
@@ -102,16 +102,16 @@ def test_each_connection_gets_its_own_proxy_login(tmp_path: Path) -> None:
 def test_seed_is_dialled_through_the_proxy(tmp_path: Path) -> None:
     """The node connects to the seed by name, and can then ask it for addresses."""
     spec = tmp_path / "seeded.toml"
-    spec.write_text(QUICK.toml() + '[node]\nseeds = ["seed.invalid:9"]\n')
+    spec.write_text(QUICK_NETWORK.toml() + '[node]\nseeds = ["seed.invalid:9"]\n')
     with Daemon(tmp_path / "seed", network=str(spec)).wait_ready() as seed:
         target = ("127.0.0.1", int(seed.p2p.rpartition(":")[2]))
         with (
             SocksServer({("seed.invalid", 9): target}) as proxy,
             Daemon(tmp_path / "node", network=str(spec), proxy=proxy.url).wait_ready() as node,
         ):
-            node.until(lambda: outbound_addresses(node) == ["seed.invalid:9"])
+            node.wait_until(lambda: outbound_addresses(node) == ["seed.invalid:9"])
             assert node.stop() == 0
-        assert proxy.asked[0] == ("seed.invalid", 9)
+        assert proxy.requests[0] == ("seed.invalid", 9)
         assert proxy.faults == []
 
 
@@ -123,7 +123,7 @@ def test_node_dials_nothing_while_the_proxy_is_down(tmp_path: Path) -> None:
         target.settimeout(0)
         peer = f"127.0.0.1:{target.getsockname()[1]}"
         with Daemon(tmp_path / "node", network="dev", connect=[peer], proxy=closed).wait_ready() as node:
-            node.until(lambda: "nothing is dialled until it is back" in node.log)
+            node.wait_until(lambda: "nothing is dialled until it is back" in node.log)
             assert node.stop() == 0
         with pytest.raises(BlockingIOError):
             target.accept()
@@ -168,5 +168,5 @@ def test_node_connects_through_microsocks(tmp_path: Path, options: tuple[str, ..
     ):
         url = f"socks5://{login}127.0.0.1:{port}"
         with Daemon(tmp_path / "node", network="dev", connect=[other.p2p], proxy=url).wait_ready() as node:
-            node.until(lambda: outbound_addresses(node) == [other.p2p])
+            node.wait_until(lambda: outbound_addresses(node) == [other.p2p])
             assert node.stop() == 0

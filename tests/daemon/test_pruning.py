@@ -117,7 +117,7 @@ def test_pruned_node_follows_the_chain_and_reports_pruned_data(tmp_path: Path) -
         old, new = node.rpc("getblockhash", 5), node.rpc("getblockhash", 140)
         assert node.rpc("getblockheader", old)["height"] == 5
         assert node.rpc("getblock", new)["height"] == 140
-        node.until(lambda: not (node.datadir / "blocks" / "blk00000.dat").exists())
+        node.wait_until(lambda: not (node.datadir / "blocks" / "blk00000.dat").exists())
         with pytest.raises(RpcFailedError, match="can no longer be disconnected"):
             node.rpc("dev_revert", snapshot)
         assert node.rpc("getnetworkinfo")["networkactive"] is True, "the failed revert must change nothing"

@@ -13,7 +13,7 @@ import pytest
 
 from pychain.base.errors import ConfigError
 from pychain.daemon.site_files import MAX_FILE_BYTES, PIECE_BYTES, SiteFiles, check_site
-from tests.api.visitor import Visitor
+from tests.api.visitor import BrowserClient
 from tests.daemon.served import serving
 
 POLICY = (
@@ -44,7 +44,7 @@ def base_url(site: Path) -> Iterator[str]:
 
 def test_path_with_a_slash_serves_the_index_under_the_site_policy(site: Path, base_url: str) -> None:
     write(site / "help" / "index.html", b"help")
-    visitor = Visitor(base_url)
+    visitor = BrowserClient(base_url)
     assert [visitor.get(target).body for target in ("/site/", "/site/?a=b", "/site/help/")] == [
         b"home",
         b"home",
@@ -57,7 +57,7 @@ def test_path_with_a_slash_serves_the_index_under_the_site_policy(site: Path, ba
 
 
 def test_file_is_read_again_for_each_request(site: Path, base_url: str) -> None:
-    visitor = Visitor(base_url)
+    visitor = BrowserClient(base_url)
     etag = visitor.get("/site/").headers["etag"]
     assert visitor.get("/site/", if_none_match=etag).status == 304
     write(site / "index.html", b"HOME")
@@ -68,9 +68,9 @@ def test_pictures_modules_and_unusual_names_are_served(site: Path, base_url: str
     types = {"a.jpg": "image/jpeg", "IMG.JPEG": "image/jpeg", "a.gif": "image/gif", "a.webp": "image/webp"}
     for name, expected in (types | {"a.mjs": "text/javascript; charset=utf-8"}).items():
         write(site / name)
-        assert Visitor(base_url).get(f"/site/{name}").headers["content-type"] == expected
+        assert BrowserClient(base_url).get(f"/site/{name}").headers["content-type"] == expected
     (site / "link.txt").symlink_to(write(site / "café menu.txt"))
-    assert [Visitor(base_url).get(f"/site/{name}").body for name in ("caf%C3%A9%20menu.txt", "link.txt")] == [
+    assert [BrowserClient(base_url).get(f"/site/{name}").body for name in ("caf%C3%A9%20menu.txt", "link.txt")] == [
         b"text"
     ] * 2
 
@@ -103,7 +103,7 @@ def test_hidden_special_oversized_and_outside_files_give_404(site: Path, base_ur
     ]
     names += ["../outside.txt", "..%2foutside.txt", "%2e%2e/site-2/a.txt", str(outside), "up/outside.txt", "/", *links]
     names += ["missing.txt", "a%00.txt", "%ff.txt", "a" * 5_000 + ".txt", "index.html/"]
-    assert {name: Visitor(base_url).get(f"/site/{name}").status for name in names} == dict.fromkeys(names, 404)
+    assert {name: BrowserClient(base_url).get(f"/site/{name}").status for name in names} == dict.fromkeys(names, 404)
 
 
 def test_private_file_is_not_served_and_is_logged_once(
@@ -112,7 +112,7 @@ def test_private_file_is_not_served_and_is_logged_once(
     write(site / "cards.html", mode=0o600)
     write(site / "data" / "invited.json").parent.chmod(0o700)
     for name in ("cards.html", "cards.html", "data/invited.json"):
-        assert Visitor(base_url).get(f"/site/{name}").status == 404
+        assert BrowserClient(base_url).get(f"/site/{name}").status == 404
     first, second = caplog.messages
     assert str(site / "cards.html") in first
     assert str(site / "data") in second
@@ -122,9 +122,9 @@ def test_private_file_is_not_served_and_is_logged_once(
 def test_file_of_any_allowed_size_arrives_whole(site: Path, base_url: str, size: int) -> None:
     content = os.urandom(size)
     write(site / "a.png", content)
-    reply = Visitor(base_url).get("/site/a.png")
+    reply = BrowserClient(base_url).get("/site/a.png")
     assert reply.body == content
-    assert Visitor(base_url).get("/site/a.png", if_none_match=reply.headers["etag"]).status == 304
+    assert BrowserClient(base_url).get("/site/a.png", if_none_match=reply.headers["etag"]).status == 304
 
 
 def test_download_is_aborted_if_the_file_changes_while_it_streams(site: Path, base_url: str) -> None:

@@ -25,7 +25,7 @@ from pychain.client import BlockingClient, Client, UnreachableError
 from pychain.daemon.settings import load_settings
 from pychain.daemon.tls import load_certificate, own_certificate
 from tests.api.node import ApiNode
-from tests.api.visitor import Visitor, trusting_anything
+from tests.api.visitor import BrowserClient, unverified_tls_context
 from tests.cli.run import Shell
 from tests.daemon.process import TIMEOUT_S
 from tests.daemon.served import serving
@@ -172,7 +172,7 @@ def test_socket_counts_against_the_limit_before_its_handshake(tmp_path: Path) ->
             with socket.create_connection(served.tls, TIMEOUT_S) as second:
                 assert is_closed_by_peer(second)
         wait_until(lambda: not served.server.connections)
-        assert Visitor("https://{}:{}".format(*served.tls)).get("/").body == b"tls"
+        assert BrowserClient("https://{}:{}".format(*served.tls)).get("/").body == b"tls"
 
 
 def test_failed_and_silent_handshakes_end_without_a_log_line(
@@ -194,7 +194,7 @@ def test_half_closed_tls_connection_and_open_handshake_end_quietly(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     with socket.socket() as silent, serving(ROUTES, own_certificate(tmp_path, []).context) as served:
-        with trusting_anything().wrap_socket(socket.create_connection(served.tls, TIMEOUT_S)) as client:
+        with unverified_tls_context().wrap_socket(socket.create_connection(served.tls, TIMEOUT_S)) as client:
             client.sendall(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")
             with suppress(OSError):
                 client.unwrap()
@@ -224,10 +224,10 @@ def test_node_shows_its_https_url_and_fingerprint(node: ApiNode, capsys: pytest.
     assert (ready["api_tls_fingerprint"], ready["api_tls_remote"]) == (fingerprint, None)
     assert not ready["api_tls_self_signed"]
     assert not (datadir / "api.crt").exists()
-    node.process.until(lambda: fingerprint in node.process.log)
+    node.process.wait_until(lambda: fingerprint in node.process.log)
     shown = Shell(capsys).ok("explorer", "--datadir", str(datadir)).out
     assert all(text in output for text in (ready["api_tls"], fingerprint) for output in (shown, node.process.log))
-    reply = Visitor(ready["api_tls"]).get("/api/v1/status")
+    reply = BrowserClient(ready["api_tls"]).get("/api/v1/status")
     assert (reply.json["web"], "strict-transport-security" in reply.headers) == (False, False)
 
 
@@ -236,7 +236,7 @@ def test_status_warns_about_an_expired_certificate(tmp_path: Path) -> None:
     expired = own_certificate(tmp_path, [], datetime(2020, 1, 2, tzinfo=UTC))
     flags = {"api_tls_cert": str(tmp_path / "api.crt"), "api_tls_key": str(tmp_path / "api.key")}
     with ApiNode(tmp_path / "node", **flags) as node:
-        assert expired.warnings()[0] in Visitor(node.base).get("/api/v1/status").json["warnings"]
+        assert expired.warnings()[0] in BrowserClient(node.base).get("/api/v1/status").json["warnings"]
 
 
 def test_doctor_checks_the_https_port(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

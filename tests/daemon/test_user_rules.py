@@ -25,7 +25,7 @@ def test_node_mines_under_a_plugin_rule(tmp_path: Path, shell: Shell) -> None:
     network, rules = str(write_network(tmp_path)), str(write_rules(tmp_path))
     chain, datadir = str(tmp_path / "chain.dat"), str(tmp_path / "node")
     with Daemon(tmp_path / "node", network=network, plugins=[rules], mine=MINER).wait_ready() as node:
-        node.until(lambda: node.height >= 6)
+        node.wait_until(lambda: node.height >= 6)
         bits = [node.rpc("getblockheader", node.rpc("getblockhash", height))["bits"] for height in range(1, 7)]
         assert bits == [f"{EASY_BITS:08x}"] * 3 + [LATER_BITS] * 3
         assert node.stop() == 0

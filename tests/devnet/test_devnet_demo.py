@@ -83,8 +83,8 @@ def test_first_up_shows_a_fork_and_its_resolution(tmp_path: Path) -> None:
         for text in ("cut off on purpose", "2 branches", "Demo over"):
             terminal.wait_for(text)
         terminal.press("\x03")  # Ctrl-C
-        assert terminal.number("reorganisations on the way: ") > 0
-        assert terminal.end() == 0
+        assert terminal.read_number("reorganisations on the way: ") > 0
+        assert terminal.read_until_exit() == 0
 
 
 @pytest.mark.wide
@@ -96,7 +96,7 @@ def test_detached_up_reads_the_network_variable_and_warns_about_transfers(
     try:
         with Terminal("devnet", "up", "-n", "2", "--detach", "--transfers", "1", "--dir", str(directory)) as terminal:
             terminal.wait_for("a detached devnet sends no transfers")
-            assert terminal.end() == 0
+            assert terminal.read_until_exit() == 0
         assert require_record(directory).network == "dev"
     finally:
         asyncio.run(stop_devnet(directory))

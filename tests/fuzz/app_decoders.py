@@ -17,7 +17,7 @@ from pychain.base.errors import DecodeError
 from pychain.chain.transaction import MAX_MEMO_BYTES
 from pychain.cli.app.sheets import Row, read_sheet, write_sheet
 from tests.apps.chain import HRP, Chain
-from tests.apps.depot_twin import ACTIONS, draw_memo
+from tests.apps.depot_reference import ACTIONS, draw_memo
 from tests.apps.reference import parse_call
 
 _PREFIX = b"app:depot."

@@ -37,12 +37,12 @@ from pychain.p2p.membership.signing import Change, sign_change
 from pychain.p2p.messages import AppDigest, Hello, Manifest, MemberReport, MemberReports, MessageType, decode, encode
 from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.peer import Peer
-from tests.support.membership import Card, manifest, public, sign
+from tests.support.membership import Credential, manifest, public, sign
 
 SEED = b"n" * 32
 GENESIS = bytes(range(32))
 NETWORK = NetworkId(GENESIS, public(SEED))
-ANNA = Card.issue(SEED, GENESIS, "anna")
+ANNA = Credential.issue(SEED, GENESIS, "anna")
 IDENTITY_KEY = public(b"k" * 32)
 _NOW = Now(0, 1_800_000_000)
 _REPORTS_MAGIC = b"pychain member reports 1\n"
@@ -54,7 +54,7 @@ def invitations(data: bytes) -> None:
     """Any invitation that is found in the text has Anna's credentials, and survives encoding and decoding."""
     text = data.decode(errors="surrogateescape")
     payload = data.ljust(144)
-    with_checksum = Card("anna", payload[:32], payload[32:64], payload[64:80], payload[80:144])
+    with_checksum = Credential("anna", payload[:32], payload[32:64], payload[64:80], payload[80:144])
     for candidate in (
         text,
         ANNA.invitation(text),
@@ -65,7 +65,7 @@ def invitations(data: bytes) -> None:
         with suppress(InvitationError, NewerInvitationError):
             found = find_invitation(candidate)
             assert not is_cut_short
-            assert Card.read(encode_invitation(found)) == ANNA
+            assert Credential.read(encode_invitation(found)) == ANNA
             assert decode_invitation(encode_invitation(found)) == found
 
 

@@ -39,7 +39,7 @@ from pychain.p2p.misbehaviour import Misbehaviour, parse_network
 from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.slots import Anchors
 from pychain.sim.entropy import SeededEntropy
-from tests.api.logins import LoginDesk, login_body
+from tests.api.logins import LoginHarness, login_body
 from tests.fuzz.peer_decoders import split_into_chunks
 from tests.mining.stratum.test_stratum_session import MINER, NOW, SPEC, template
 from tests.p2p.recording import START_S, RecordingWire, at
@@ -198,7 +198,7 @@ def http(data: bytes) -> None:
 
 def logins(data: bytes) -> None:
     """A login needs the account's signature, and a Cookie header is valid only if it has the issued cookie."""
-    desk = LoginDesk()
+    desk = LoginHarness()
     cookie = desk.log_in(desk.challenge())
     assert cookie is not None
     assert not desk.accepts(data) or cookie in data
@@ -207,7 +207,7 @@ def logins(data: bytes) -> None:
 
 
 def login_examples() -> Iterator[bytes]:
-    desk = LoginDesk()
+    desk = LoginHarness()
     challenge = desk.challenge()
     yield login_body(challenge)
     yield b"a=b; %b; c" % (desk.log_in(challenge) or b"")

@@ -18,7 +18,7 @@ from pychain.sim.entropy import SeededEntropy
 from pychain.testing.chainspec.forge import genesis
 from tests.node.test_libp2p_peers import NETWORK
 from tests.support.builder import spec_of
-from tests.support.puppet import grow
+from tests.support.puppet import forge_chain
 
 RULEBOOK = Rulebook(spec_of(NETWORK))
 
@@ -44,7 +44,7 @@ def submit_and_run(ledger: Ledger, raws: list[bytes]) -> list[object]:
 
 
 def test_submitted_chain_is_connected_and_stored() -> None:
-    raws = [block.raw for block in grow(NETWORK, genesis(NETWORK), 250)]
+    raws = [block.raw for block in forge_chain(NETWORK, genesis(NETWORK), 250)]
     store = MemoryStore()
     ledger = Ledger(RULEBOOK, store, SeededEntropy(1, "ledger"))
     events = submit_and_run(ledger, raws)
@@ -57,7 +57,7 @@ def test_submitted_chain_is_connected_and_stored() -> None:
 @pytest.mark.parametrize(("offset", "code"), [(HEADER_BYTES - 1, "high-hash"), (-1, "bad-txnmrklroot")])
 def test_invalid_block_is_reported_and_earlier_blocks_stay(offset: int, code: str) -> None:
     """One bit of the fifth block is flipped, either in its nonce or in its last transaction."""
-    raws = [bytearray(block.raw) for block in grow(NETWORK, genesis(NETWORK), 5)]
+    raws = [bytearray(block.raw) for block in forge_chain(NETWORK, genesis(NETWORK), 5)]
     raws[4][offset] ^= 1
     ledger = Ledger(RULEBOOK, MemoryStore(), SeededEntropy(1, "ledger"))
     refused = [event for event in submit_and_run(ledger, list(map(bytes, raws))) if isinstance(event, BlockRefused)]
@@ -66,7 +66,7 @@ def test_invalid_block_is_reported_and_earlier_blocks_stay(offset: int, code: st
 
 
 def test_damaged_body_is_readable_after_it_is_fetched_again() -> None:
-    blocks = grow(NETWORK, genesis(NETWORK), 3)
+    blocks = forge_chain(NETWORK, genesis(NETWORK), 3)
     store = MemoryStore()
     submit_and_run(Ledger(RULEBOOK, store, SeededEntropy(1, "ledger")), [block.raw for block in blocks])
     ledger = Ledger(RULEBOOK, store, SeededEntropy(2, "ledger"))  # a restarted ledger has no body in memory
@@ -84,7 +84,7 @@ def test_damaged_body_is_readable_after_it_is_fetched_again() -> None:
 
 
 def test_only_the_latest_blocks_stay_in_memory(monkeypatch: pytest.MonkeyPatch) -> None:
-    blocks = grow(NETWORK, genesis(NETWORK), 8)
+    blocks = forge_chain(NETWORK, genesis(NETWORK), 8)
     monkeypatch.setattr("pychain.ledger.bodies.RECENT_BYTES", 3 * (len(blocks[-1].raw) + DECODED_BYTES))
     ledger = Ledger(RULEBOOK, MemoryStore(), SeededEntropy(1, "ledger"))
     for block in blocks:

@@ -21,7 +21,7 @@ from pychain.ledger.overlay import AccountLayer, Overlay
 from pychain.ledger.store import Batch, IndexRecord, Status, TransactionPlace
 from tests.support.blocks import plain_block, unsigned
 from tests.support.examples import examples
-from tests.support.header_index import known
+from tests.support.header_index import indexed_headers
 
 
 def hash_of(block: Block) -> bytes:
@@ -221,7 +221,7 @@ class OverlayMachine(RuleBasedStateMachine):
     @invariant()
     def store_shows_only_acknowledged_commits(self) -> None:
         assert self.store.tip() == self.durable.tip
-        assert {header.hash: status for header, status in known(self.store)} == {
+        assert {header.hash: status for header, status in indexed_headers(self.store)} == {
             block_hash: record.status for block_hash, record in self.durable.index.items()
         }
         for key in KEYS:

@@ -1,6 +1,6 @@
 """The contract of a `WritableStore`, tested with each store in `store_kinds.HARNESSES`.
 
-`commit` makes a batch durable, and `advance` makes the committed batches visible to reads. A `Series` generates
+`commit` makes a batch durable, and `advance` makes the committed batches visible to reads. A `BatchSeries` generates
 numbered batches of one block each. Many tests compare the store with a `MemoryStore` that got the same batches.
 """
 
@@ -26,10 +26,10 @@ from pychain.ledger.store import (
     TransactionPlace,
     WritableStore,
 )
-from tests.daemon.store.batches import Series, assert_same, assert_same_after
+from tests.daemon.store.batches import BatchSeries, assert_same, assert_same_after
 from tests.ledger.store_kinds import HARNESSES, StoreHarness
 from tests.support.blocks import plain_block, unsigned
-from tests.support.header_index import known, packed, unpacked
+from tests.support.header_index import indexed_headers, packed, unpacked
 
 U64_MAX = 2**64 - 1
 
@@ -68,7 +68,7 @@ def header(name: str, parent: bytes = bytes(32)) -> Header:
 
 def test_new_store_is_empty(store: WritableStore) -> None:
     assert store.tip() is None
-    assert known(store) == []
+    assert indexed_headers(store) == []
     assert store.account(digest("a")) == ABSENT
     assert store.undo(digest("a")) is None
     assert store.reward(digest("a")) is None
@@ -96,7 +96,7 @@ def test_each_part_of_a_batch_is_read_back(store: WritableStore, apply: Callable
         )
     )
     assert store.body(block.hash) == block.raw + b"body"
-    assert known(store) == [(block, record.status)]
+    assert indexed_headers(store) == [(block, record.status)]
     assert store.account(digest("a")) == account
     assert store.undo(block.hash) == b"undo"
     assert store.reward(block.hash) == reward
@@ -126,7 +126,7 @@ def test_scan_finds_every_account_once(store: WritableStore, apply: Callable[[Ba
 
 
 def test_only_bodies_are_visible_before_advance(store: WritableStore) -> None:
-    series = Series()
+    series = BatchSeries()
     first, second = series.batch(0), series.batch(1)
     store.commit(first)
     store.advance()
@@ -134,7 +134,7 @@ def test_only_bodies_are_visible_before_advance(store: WritableStore) -> None:
     (block_hash,) = second.bodies
     assert store.body(block_hash) == second.bodies[block_hash]
     assert store.tip() == first.tip
-    assert len(known(store)) == 1
+    assert len(indexed_headers(store)) == 1
     assert store.undo(block_hash) is None
     assert store.reward(block_hash) is None
     assert store.transaction(series.txids(1)[0]) is None
@@ -148,7 +148,7 @@ def test_only_bodies_are_visible_before_advance(store: WritableStore) -> None:
 
 
 def test_advance_shows_several_commits_at_once(store: WritableStore) -> None:
-    series = Series()
+    series = BatchSeries()
     for number in range(12):
         store.commit(series.batch(number))
     assert store.tip() is None
@@ -161,7 +161,7 @@ def test_advance_shows_several_commits_at_once(store: WritableStore) -> None:
 
 
 def test_commit_is_durable_with_or_without_advance(harness: StoreHarness) -> None:
-    series, model = Series(), MemoryStore()
+    series, model = BatchSeries(), MemoryStore()
     for number in range(11):
         harness.store.commit(series.batch(number))
         model.commit(series.batch(number))
@@ -179,7 +179,7 @@ def test_index_lists_parents_first_in_any_commit_order(apply: Callable[[Batch], 
     heights = {256: tops, 255: middles, 254: roots}  # a little-endian key would sort 256 first
     for height, headers in heights.items():
         apply(Batch(index=tuple(IndexRecord.of(one, height, Status.HEADER) for one in headers)))
-    stored_headers = [header for header, _ in known(store)]
+    stored_headers = [header for header, _ in indexed_headers(store)]
     assert [set(stored_headers[:3]), set(stored_headers[3:6]), set(stored_headers[6:])] == [
         set(roots),
         set(middles),
@@ -188,17 +188,17 @@ def test_index_lists_parents_first_in_any_commit_order(apply: Callable[[Batch], 
 
 
 def test_long_index_is_read_back_completely(apply: Callable[[Batch], None], store: WritableStore) -> None:
-    series = Series()
+    series = BatchSeries()
     records = [series.record(number) for number in range(10_000)]
     apply(Batch(index=tuple(reversed(records))))
-    assert known(store) == unpacked(packed(records))
+    assert indexed_headers(store) == unpacked(packed(records))
 
 
 def test_index_record_status_is_replaced(apply: Callable[[Batch], None], store: WritableStore) -> None:
     block = header("block")
     for status in (Status.HEADER, Status.BODY | Status.VERIFIED, Status.BODY | Status.INVALID):
         apply(Batch(index=(IndexRecord.of(block, 9, status),)))
-        assert known(store) == [(block, status)]
+        assert indexed_headers(store) == [(block, status)]
 
 
 def test_absent_account_is_removed(apply: Callable[[Batch], None], store: WritableStore) -> None:
@@ -368,7 +368,7 @@ def test_forgotten_blocks_leave_nothing(harness: StoreHarness, apply: Callable[[
     )
     apply(Batch(forgotten=tuple(records[1:]), index=(records[2],), bodies={added_again.hash: added_again.raw}))
     for _ in range(2):
-        assert known(harness.store) == [(kept, Status.BODY), (added_again, Status.BODY)]
+        assert indexed_headers(harness.store) == [(kept, Status.BODY), (added_again, Status.BODY)]
         assert [harness.store.has_body(each.hash) for each in (kept, forgotten, added_again)] == [True, False, True]
         assert harness.store.undo(forgotten.hash) is None
         assert harness.store.reward(forgotten.hash) is None
@@ -376,7 +376,7 @@ def test_forgotten_blocks_leave_nothing(harness: StoreHarness, apply: Callable[[
 
 
 def test_empty_batch_changes_nothing(harness: StoreHarness, apply: Callable[[Batch], None]) -> None:
-    series, model = Series(), MemoryStore()
+    series, model = BatchSeries(), MemoryStore()
     for batch in (series.batch(0), Batch()):
         model.commit(batch)
         apply(batch)
@@ -397,9 +397,9 @@ def test_body_may_be_stored_again(harness: StoreHarness, apply: Callable[[Batch]
 # --- crashes
 
 
-def commit_series(harness: StoreHarness, last: int) -> tuple[Series, MemoryStore]:
+def commit_series(harness: StoreHarness, last: int) -> tuple[BatchSeries, MemoryStore]:
     """Commit the series up to `last` to the store and to a model. Returns the series and the model."""
-    series, model = Series(), MemoryStore()
+    series, model = BatchSeries(), MemoryStore()
     for number in range(last + 1):
         harness.store.commit(series.batch(number))
         model.commit(series.batch(number))
@@ -430,7 +430,7 @@ def test_crash_during_a_commit_leaves_no_visible_change(harness: StoreHarness, b
     (block_hash,) = interrupted.bodies
     assert harness.store.body(block_hash) in (None, interrupted.bodies[block_hash])
     assert harness.store.tip() == model.tip()
-    assert known(harness.store) == known(model)
+    assert indexed_headers(harness.store) == indexed_headers(model)
     assert harness.store.undo(block_hash) is None
     for number in (6, 7):
         for store in (harness.store, model):
@@ -551,7 +551,7 @@ def test_pruning_removes_the_oldest_bodies_until_the_rest_fits(
         assert heights_with_bodies(store, blocks) == kept
         # These facts must also hold after the store is reopened.
         assert store.pruned_below == kept[0]
-        assert len(known(store)) == 40
+        assert len(indexed_headers(store)) == 40
         assert [store.reward(block.hash) for block in blocks] == [Reward(CAROL, height) for height in range(40)]
         assert len(store.history(ALICE, 99)) == 40
         assert store.tip() == blocks[-1].hash

@@ -29,7 +29,7 @@ from pychain.testing.chainspec.network import EASY_BITS, GENESIS_TIME, Network
 from pychain.testing.chainspec.reference import ReferenceChain
 from tests.ledger.mempool.pool_model import key, transfer
 from tests.support.examples import examples
-from tests.support.operations import operations_of
+from tests.support.operations import count_function_calls
 
 TX_SIZE = 155
 BLOCK_OVERHEAD = 80 + 5 + 46 + 100
@@ -204,7 +204,7 @@ def test_search_in_a_full_block_stops_after_bounded_misses() -> None:
         queues = queues_of([[(10**9, 0)], *[[(number, 200)] for number in range(oversized)]])
         selection = Selection(queues, BLOCK_OVERHEAD + TX_SIZE + 200)
         assert not selection.advance(2 * len(queues))  # this call only ranks the queues
-        operations = operations_of(lambda: selection.advance(UNLIMITED))
+        operations = count_function_calls(lambda: selection.advance(UNLIMITED))
         assert selection.is_complete
         assert len(selection.transfers) == 1
         return operations
@@ -232,7 +232,7 @@ def test_selection_slice_keeps_to_its_budget(shape: tuple[int, int], falling: bo
     selection = Selection(queues, BLOCK_OVERHEAD + 600 * TX_SIZE)
     slices = []
     while not selection.is_complete:
-        slices.append(operations_of(lambda: selection.advance(100)))
+        slices.append(count_function_calls(lambda: selection.advance(100)))
     assert max(slices) <= 20 * (100 + length)
 
 

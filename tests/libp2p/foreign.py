@@ -20,7 +20,7 @@ from typing import IO
 import pytest
 from _pytest.mark import ParameterSet
 
-from tests.support.programs import build_go, download, finished, installed
+from tests.support.programs import build_go, cached_install, download, run_checked
 
 PROGRAMS = Path(__file__).parent / "programs"
 TIMEOUT_S = 120.0
@@ -98,7 +98,7 @@ class Foreign:
                 return words
         return None
 
-    def ask(self, answer: str, *words: object) -> list[str]:
+    def send_and_wait(self, answer: str, *words: object) -> list[str]:
         """Sends the command `words`, waits for the event named `answer`, and returns that event's arguments."""
         self.send_command(*words)
         return self.event(answer)
@@ -129,11 +129,11 @@ class Stack:
 
     def installed(self) -> Path:
         """Installs the stack if necessary, and returns its directory in the user's cache."""
-        return installed(self.name, [PROGRAMS / source for source in self.sources], self.install)
+        return cached_install(self.name, [PROGRAMS / source for source in self.sources], self.install)
 
-    def start(self, *options: str, inside: Sequence[str] = ()) -> Foreign:
-        """Starts the program. `inside` is a command prefix, for example to run it in a network namespace."""
-        return Foreign([*inside, *self.command(self.installed()), *options])
+    def start(self, *options: str, prefix: Sequence[str] = ()) -> Foreign:
+        """Starts the program. `prefix` goes before its command, for example to run it in a network namespace."""
+        return Foreign([*prefix, *self.command(self.installed()), *options])
 
 
 def _install_js(folder: Path) -> None:
@@ -155,7 +155,7 @@ def _install_rust(folder: Path) -> None:
     """Builds on one core, because the build would otherwise occupy all cores for minutes."""
     download(["cargo", "fetch", "--quiet", "--locked"], PROGRAMS / "rust")
     with tempfile.TemporaryDirectory() as built:
-        finished(["cargo", "build", "--quiet", "--locked", "--jobs", "1", "--target-dir", built], PROGRAMS / "rust")
+        run_checked(["cargo", "build", "--quiet", "--locked", "--jobs", "1", "--target-dir", built], PROGRAMS / "rust")
         shutil.copy(Path(built, "debug", "peer"), folder)
 
 

@@ -48,7 +48,7 @@ class Pair:
         """Returns a pair whose ends have the identities 1 and 2, and both support these protocols."""
         return cls(connection(1, True, *protocols, window=window), connection(2, False, *protocols, window=window))
 
-    def carry(self) -> tuple[list[Event], list[Event]]:
+    def deliver_all(self) -> tuple[list[Event], list[Event]]:
         """Delivers bytes both ways until neither end has output. Returns the new events of `one` and of `other`."""
         new: tuple[list[Event], list[Event]] = ([], [])
         while (first := self.one.output()) or (second := self.other.output()):

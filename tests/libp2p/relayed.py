@@ -15,7 +15,7 @@ RELAY = 9
 WALL_S = 1_000_000
 
 
-class Program:
+class RelayedPeer:
     """A client that is connected to the relay."""
 
     def __init__(self, relay: Relay, number: int, network: str = "") -> None:
@@ -25,13 +25,13 @@ class Program:
         self.pair = Pair(connection(number, True, STOP), connection(RELAY, False, HOP))
         self.presented_identity = number
         """The number of the identity that the client uses on relayed connections."""
-        self.listens = ADDRESS
+        self.listen_address = ADDRESS
         """The listen address that the client advertises on relayed connections."""
         self.client = RelayClient(self.pair.one, self._new_relayed_connection)
         self.events: list[RelayEvent] = []
 
     def _new_relayed_connection(self, dialled: bool) -> Connection:
-        return connection(self.presented_identity, dialled, PROTOCOL, address=self.listens)
+        return connection(self.presented_identity, dialled, PROTOCOL, address=self.listen_address)
 
     def events_of(self, kind: type) -> list:  # type: ignore[type-arg]
         return [each for each in self.events if isinstance(each, kind)]
@@ -42,29 +42,29 @@ class Relay:
 
     def __init__(self) -> None:
         self.server = RelayServer(identity(RELAY), (ADDRESS,))
-        self.clients: list[Program] = []
+        self.clients: list[RelayedPeer] = []
         self.now = Now(0, WALL_S)
 
-    def add(self, number: int, network: str = "") -> Program:
+    def add(self, number: int, network: str = "") -> RelayedPeer:
         """Connects a client with the identity `number`. `network` is the subnet by which the relay limits clients."""
-        program = Program(self, number, network)
+        program = RelayedPeer(self, number, network)
         self.clients.append(program)
-        self.carry()
+        self.deliver_all()
         return program
 
     def wait(self, duration_s: int) -> None:
         """Advances the relay's clock."""
         self.now = Now(self.now.mono_ns + seconds(duration_s), self.now.wall_s + duration_s)
         self.server.poll(self.now.mono_ns)
-        self.carry()
+        self.deliver_all()
 
-    def carry(self) -> None:
+    def deliver_all(self) -> None:
         """Passes bytes until no end has output."""
         busy = True
         while busy:
             busy = False
             for program in self.clients:
-                ours, theirs = program.pair.carry()
+                ours, theirs = program.pair.deliver_all()
                 busy = busy or bool(ours or theirs)
                 for event in ours:
                     program.events += program.client.take(event) or ()
@@ -73,13 +73,13 @@ class Relay:
                 program.client.flush()
             busy = busy or bool(self.server.take_touched())
 
-    def leave(self, program: Program) -> None:
+    def leave(self, program: RelayedPeer) -> None:
         """Closes a client's connection to the relay."""
         self.clients.remove(program)
         self.server.closed(program.pair.other)
-        self.carry()
+        self.deliver_all()
 
 
-def ends(program: Program) -> list[Connection]:
+def relayed_connections(program: RelayedPeer) -> list[Connection]:
     """Returns the program's ends of its relayed connections."""
     return [circuit.connection for circuit in program.client.circuits.values()]

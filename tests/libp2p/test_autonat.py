@@ -22,14 +22,14 @@ DIAL_OK, DIAL_ERROR = 200, 100
 )
 def test_dial_request_gets_the_server_result(status: Status, reached: bool | None) -> None:
     pair = Pair.supporting(PROTOCOL)
-    pair.carry()
+    pair.deliver_all()
     client, server = AutonatLink(pair.one), AutonatLink(pair.other)
     client.ask(identity(1).peer_id, (ADDRESS,))
-    (asked,) = [result for event in pair.carry()[1] for result in server.take(event) or ()]
+    (asked,) = [result for event in pair.deliver_all()[1] for result in server.take(event) or ()]
     assert isinstance(asked, DialAsked)
     assert asked.addresses == (ADDRESS,)
     server.answer(asked.stream, status, ADDRESS)
-    assert [result for event in pair.carry()[0] for result in client.take(event) or ()] == [DialTried(reached)]
+    assert [result for event in pair.deliver_all()[0] for result in client.take(event) or ()] == [DialTried(reached)]
 
 
 def test_verdict_needs_several_agreeing_answers() -> None:
@@ -56,11 +56,11 @@ class ScriptedServer:
 
     def __init__(self) -> None:
         self.pair = Pair.supporting(REQUEST, BACK)
-        self.pair.carry()
+        self.pair.deliver_all()
         self.dial_backs = DialBacks()
         self.link = AutonatV2Link(self.pair.one, self.dial_backs)
         self.link.ask((ADDRESS,), NONCE)
-        (asked,) = [event for event in self.pair.carry()[1] if isinstance(event, Received)]
+        (asked,) = [event for event in self.pair.deliver_all()[1] if isinstance(event, Received)]
         self.stream = asked.stream
         request = Fields(Fields(pop_prefixed(bytearray(asked.data), 4096) or b"").blob(1) or b"")
         assert (request.blob(1), request.blob(2)) == (ADDRESS.encode(), NONCE)
@@ -81,14 +81,16 @@ class ScriptedServer:
         """Requests dial data, and returns the number of bytes received."""
         self.pair.other.send(self.stream, add_length_prefix(blob(3, number(2, count))))
         self.results()
-        received = bytearray(b"".join([event.data for event in self.pair.carry()[1] if isinstance(event, Received)]))
+        received = bytearray(
+            b"".join([event.data for event in self.pair.deliver_all()[1] if isinstance(event, Received)])
+        )
         total = 0
         while (message := pop_prefixed(received, 8192)) is not None:
             total += len(Fields(Fields(message).blob(4) or b"").blob(1) or b"")
         return total
 
     def results(self) -> list[DialTried]:
-        return [result for event in self.pair.carry()[0] for result in self.link.take(event) or ()]
+        return [result for event in self.pair.deliver_all()[0] for result in self.link.take(event) or ()]
 
 
 def test_only_the_correct_nonce_proves_a_dial_back() -> None:

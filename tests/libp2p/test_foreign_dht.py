@@ -26,7 +26,7 @@ pytestmark = pytest.mark.timeout(INSTALL_TIMEOUT_S)
 
 async def send_and_wait(program: Foreign, answer: str, *words: object) -> list[str]:
     """Sends the command `words` and waits for the event `answer`, in a thread so that our host can respond."""
-    return await asyncio.to_thread(program.ask, answer, *words)
+    return await asyncio.to_thread(program.send_and_wait, answer, *words)
 
 
 async def search_peer(program: Foreign, peer: object) -> list[str]:
@@ -95,7 +95,7 @@ def test_answer_with_thousands_of_providers_is_used(stack: Stack) -> None:
 
     with stack.start() as program:
         # The program stores 5,000 provider records for the key.
-        program.ask("crowd", "crowd", key_of(THEIR_KEY).hex(), 5000)
+        program.send_and_wait("crowd", "crowd", key_of(THEIR_KEY).hex(), 5000)
         assert asyncio.run(search(program)) == MAX_PROVIDERS
 
 
@@ -104,7 +104,7 @@ def test_nodes_find_each_other_through_a_bootstrap_peer(two_programs: tuple[Fore
     network_key = key_of(network_name(packaged_spec("dev").genesis_hash).encode()).hex()
     with ApiNode(tmp_path / "one", bootstrap=[bootstrap.address]) as one:
         first = one.call("getnetworkinfo")["node_id"]
-        one.process.until(lambda: first in bootstrap.ask("providers", "providers", network_key))
+        one.process.wait_until(lambda: first in bootstrap.send_and_wait("providers", "providers", network_key))
         with ApiNode(tmp_path / "other", bootstrap=[bootstrap.address]) as other:
-            other.process.until(lambda: any(peer["state"] == "ready" for peer in other.call("getpeerinfo")))
+            other.process.wait_until(lambda: any(peer["state"] == "ready" for peer in other.call("getpeerinfo")))
             assert first in {peer.get("peerid") for peer in other.call("getpeerinfo")}

@@ -13,7 +13,7 @@ import pytest
 from pychain.wallet.keys import dev_key
 from tests.api.node import ApiNode
 from tests.libp2p import foreign as stacks
-from tests.support.programs import INSTALL_TIMEOUT_S, build_go, installed
+from tests.support.programs import INSTALL_TIMEOUT_S, build_go, cached_install
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 JS, GO = EXAMPLES / "js-libp2p", EXAMPLES / "go-libp2p"
@@ -31,7 +31,7 @@ def go_program(tmp_path: Path) -> list[str]:
     def build(folder: Path) -> None:
         build_go(GO, folder / "watch")
 
-    return [str(installed("go-example", [GO / "go.sum", *GO.glob("*.go")], build) / "watch")]
+    return [str(cached_install("go-example", [GO / "go.sum", *GO.glob("*.go")], build) / "watch")]
 
 
 @pytest.mark.foreign
@@ -53,7 +53,7 @@ def test_example_prints_blocks_and_submits_a_transaction(program: Callable[[Path
                 read_line = process.stdout.readline
                 assert read_line() == f"joined /pychain/{node.call('getblockhash', 0)}\n"
                 assert read_line() == "submitted the transaction\n"
-                node.process.until(lambda: node.call("getmempoolinfo")["size"] == 1)
+                node.process.wait_until(lambda: node.call("getmempoolinfo")["size"] == 1)
                 (block_hash,) = node.generate(1)
                 assert read_line() == f"block {block_hash} with 1 kB\n"
             finally:

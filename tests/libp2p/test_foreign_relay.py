@@ -40,11 +40,11 @@ def program(stack: Stack, relay: Foreign) -> Iterator[Foreign]:
 
 def test_foreign_peer_reaches_a_node_through_a_foreign_relay(program: Foreign, relay: Foreign, tmp_path: Path) -> None:
     with ApiNode(tmp_path / "node", relay=[relay.address]) as node:
-        node.process.until(lambda: node.call("getnetworkinfo")["relayedaddresses"])
+        node.process.wait_until(lambda: node.call("getnetworkinfo")["relayedaddresses"])
         (address,) = node.call("getnetworkinfo")["relayedaddresses"]
         assert address == circuit_address(relay.address, node.call("getnetworkinfo")["node_id"])
-        program.ask("dialled", "dial", address)
-        program.ask("pong", "ping")
+        program.send_and_wait("dialled", "dial", address)
+        program.send_and_wait("pong", "ping")
 
 
 def test_foreign_peers_connect_through_a_node_as_relay(stack: Stack, program: Foreign, tmp_path: Path) -> None:
@@ -53,5 +53,5 @@ def test_foreign_peers_connect_through_a_node_as_relay(stack: Stack, program: Fo
         (node_address,) = node.process.ready["multiaddrs"]
         with stack.start(f"via={node_address}") as target:
             peer = target.address.rpartition("/")[2]
-            assert program.ask("dialled", "dial", circuit_address(node_address, peer)) == [peer]
-            program.ask("pong", "ping")
+            assert program.send_and_wait("dialled", "dial", circuit_address(node_address, peer)) == [peer]
+            program.send_and_wait("pong", "ping")

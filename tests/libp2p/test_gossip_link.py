@@ -25,7 +25,7 @@ class Listener:
         self.link = GossipLink(self.pair.other, self.router, "host", outbound=False)
 
     def deliver_all(self) -> None:
-        while events := self.pair.carry()[1]:
+        while events := self.pair.deliver_all()[1]:
             for event in events:
                 self.link.take(event, 0)
 
@@ -39,10 +39,10 @@ class Listener:
 
 def test_peer_may_send_before_our_stream_is_open() -> None:
     listener = Listener()
-    handshake_events = listener.pair.carry()[1]
+    handshake_events = listener.pair.deliver_all()[1]
     listener.send_from_peer(add_length_prefix(Rpc(subscriptions=[(TOPIC, True)]).encode()))
     # The link gets the peer's subscription before the events of the handshake.
-    for event in listener.pair.carry()[1] + handshake_events:
+    for event in listener.pair.deliver_all()[1] + handshake_events:
         listener.link.take(event, 0)
     listener.deliver_all()
     assert listener.router.meshes.subscribers(TOPIC) == [identity(1).peer_id]

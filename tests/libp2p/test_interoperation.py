@@ -48,9 +48,9 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiNode]:
 def test_foreign_stack_becomes_a_full_peer_of_a_node(node: ApiNode, foreign: Foreign) -> None:
     assert node.process.ready is not None
     (address,) = node.process.ready["multiaddrs"]
-    foreign.ask("dialled", "dial", address)
+    foreign.send_and_wait("dialled", "dial", address)
     genesis = packaged_spec("dev").genesis_hash
-    (answer,) = foreign.ask("exchanged", "exchange", PROTOCOL, hello(genesis).hex(), 60)
+    (answer,) = foreign.send_and_wait("exchanged", "exchange", PROTOCOL, hello(genesis).hex(), 60)
     assert genesis.hex() in answer
     (peer,) = node.call("getpeerinfo")
     assert (peer["transport"], peer["state"], peer["subver"]) == ("libp2p", "ready", "/puppet/")
@@ -64,9 +64,9 @@ def test_gossipsub_peer_receives_blocks_and_submits_transactions(node: ApiNode, 
     blocks, transactions = topics(packaged_spec("dev").genesis_hash)
     with stack.start() as program:
         for topic in ("x" * 999, blocks, transactions):  # the node ignores the first topic
-            program.ask("subscribed", "subscribe", topic)
-        program.ask("dialled", "dial", address)
-        node.process.until(lambda: any(peer["state"] == "guest" for peer in node.call("getpeerinfo")))
+            program.send_and_wait("subscribed", "subscribe", topic)
+        program.send_and_wait("dialled", "dial", address)
+        node.process.wait_until(lambda: any(peer["state"] == "guest" for peer in node.call("getpeerinfo")))
         headers = []
 
         def receives_a_new_block() -> bool:
@@ -75,9 +75,9 @@ def test_gossipsub_peer_receives_blocks_and_submits_transactions(node: ApiNode, 
             message = program.poll_event("message")
             return message is not None and message[0] == blocks and message[2].startswith(tuple(headers))
 
-        node.process.until(receives_a_new_block)
-        program.ask("published", "publish", transactions, node.transfer(dev_key(0), dev_key(1), 1000, 500))
-        node.process.until(lambda: node.call("getmempoolinfo")["size"] == 1)
+        node.process.wait_until(receives_a_new_block)
+        program.send_and_wait("published", "publish", transactions, node.transfer(dev_key(0), dev_key(1), 1000, 500))
+        node.process.wait_until(lambda: node.call("getmempoolinfo")["size"] == 1)
     node.generate(1)
 
 
@@ -96,7 +96,7 @@ def test_peer_that_reconnects_after_a_dead_link_gets_the_next_block(node: ApiNod
     blocks, _ = topics(packaged_spec("dev").genesis_hash)
     proxies: list[BlackholeProxy] = []
     with ExitStack() as cleanup, stack.start() as program:
-        program.ask("subscribed", "subscribe", blocks)
+        program.send_and_wait("subscribed", "subscribe", blocks)
 
         def has_received(header: str) -> bool:
             return any(line.startswith(f"message {blocks}") and header in line for line in program.drain_events())
@@ -138,5 +138,5 @@ def test_gossip_is_forwarded_between_two_unconnected_stacks(first: Stack, second
 
     with first.start() as one, second.start() as other:
         for program in (one, other):
-            program.ask("subscribed", "subscribe", TOPIC)
+            program.send_and_wait("subscribed", "subscribe", TOPIC)
         asyncio.run(relay(one, other))

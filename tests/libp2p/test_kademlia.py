@@ -219,15 +219,15 @@ class LinkedMembers:
         for end, number in ends:
             address = Multiaddr.parse(f"/ip4/10.0.0.{number}/tcp/4001")
             end.push(About(protocols=(PROTOCOL,), addresses=(address,)))
-        self.carry()
+        self.deliver_all()
 
-    def carry(self) -> None:
+    def deliver_all(self) -> None:
         """Passes bytes and requests over the connection until nothing more happens."""
         while any(tuple(self._step())):
             pass
 
     def _step(self) -> Iterator[bool]:
-        for link, member, events in zip(self.links, self.members, self.pair.carry(), strict=True):
+        for link, member, events in zip(self.links, self.members, self.pair.deliver_all(), strict=True):
             for event in events:
                 link.take(event, 0)
                 yield True
@@ -243,7 +243,7 @@ def test_link_sends_and_answers_requests() -> None:
     search = one.find_peer(identity(2).peer_id)
     other.provide(KEY)
     provider_search = one.find_providers(KEY, 0)
-    linked.carry()
+    linked.deliver_all()
     results = {result.search: result.contacts for result in one.results()}
     assert [each.peer for each in results[search or 0]] == [identity(2).peer_id]
     assert results[provider_search or 0] == ()  # the provider has no address of its own
@@ -260,13 +260,13 @@ def test_long_answer_is_used_and_our_answers_stay_short() -> None:
     (request,) = member.output(0)
     linked.links[0].ask(request)
     theirs = linked.pair.other
-    (ready, *_) = linked.pair.carry()[1]
+    (ready, *_) = linked.pair.deliver_all()[1]
     assert isinstance(ready, StreamReady)
     many = [contact(number) for number in range(9999)]
     answer = b"".join([DhtMessage(Kind.GET_PROVIDERS, providers=(each,)).encode() for each in many])
     assert len(answer) > 8 * limits.MAX_DHT_MESSAGE
     theirs.send(ready.stream, add_length_prefix(answer))
-    linked.carry()
+    linked.deliver_all()
     (result,) = member.results()
     assert result.search == search
     assert [each.peer for each in result.contacts] == [each.peer for each in many[: limits.MAX_PROVIDERS]]
@@ -292,9 +292,9 @@ def test_bad_request_resets_only_its_stream(sent: bytes) -> None:
     stream = end.open(PROTOCOL)
     assert stream is not None
     end.send(stream, sent)
-    events = linked.pair.carry()[1]
+    events = linked.pair.deliver_all()[1]
     for event in events:
         linked.links[1].take(event, 0)
-    assert Reset(stream) in linked.pair.carry()[0]
+    assert Reset(stream) in linked.pair.deliver_all()[0]
     end.ping()
-    assert PingAnswered() in linked.pair.carry()[0]
+    assert PingAnswered() in linked.pair.deliver_all()[0]

@@ -12,20 +12,20 @@ from pychain.libp2p.relay_client import Parted, Refused, Relayed, Reserved
 from pychain.libp2p.relay_messages import HOP, HopKind, HopMessage, Limit, Reservation, Status, StopKind, StopMessage
 from pychain.libp2p.yamux import Received
 from tests.libp2p.pair import ADDRESS, identity
-from tests.libp2p.relayed import RELAY, WALL_S, Program, Relay, ends
+from tests.libp2p.relayed import RELAY, WALL_S, Relay, RelayedPeer, relayed_connections
 
 
-def connect_through(relay: Relay) -> tuple[Program, Program]:
+def connect_through(relay: Relay) -> tuple[RelayedPeer, RelayedPeer]:
     """Connects two clients through the relay. Returns the caller and the target."""
     caller, target = relay.add(1), relay.add(3)
     target.client.reserve()
-    relay.carry()
+    relay.deliver_all()
     caller.client.connect(identity(3).peer_id)
-    relay.carry()
+    relay.deliver_all()
     return caller, target
 
 
-def refusals(program: Program) -> list[str]:
+def refusals(program: RelayedPeer) -> list[str]:
     return [each.reason for each in program.events_of(Refused)]
 
 
@@ -47,10 +47,10 @@ def test_peer_with_a_reservation_is_reached_through_the_relay() -> None:
         events = [event for each in program.events_of(Relayed) for event in each.events]
         assert Connected(identity(other.number).peer_id) in events
         assert any(isinstance(event, Identified) for event in events)
-        (end,) = ends(program)
+        (end,) = relayed_connections(program)
         end.ping()
         program.client.flush()
-        relay.carry()
+        relay.deliver_all()
         assert PingAnswered() in program.events_of(Relayed)[-1].events
     relay.leave(caller)
     assert len(target.events_of(Parted)) == 1
@@ -63,14 +63,14 @@ def test_relay_uses_the_newest_open_connection_of_a_peer() -> None:
     caller, *connections = relay.add(1), relay.add(3), relay.add(3), relay.add(3)
     for program in connections:
         program.client.reserve()
-    relay.carry()
+    relay.deliver_all()
     assert [len(program.events_of(Reserved)) for program in connections] == [1, 1, 1]
     assert relay.server.reservations(relay.now) == 1
     while connections:
         caller.client.connect(identity(3).peer_id)
-        relay.carry()
+        relay.deliver_all()
         *older, newest = connections
-        assert (len(ends(newest)), list(map(ends, older))) == (1, [[]] * len(older))
+        assert (len(relayed_connections(newest)), list(map(relayed_connections, older))) == (1, [[]] * len(older))
         relay.leave(connections.pop())
         assert relay.server.circuits == 0
     assert relay.server.reservations(relay.now) == 0
@@ -79,11 +79,11 @@ def test_relay_uses_the_newest_open_connection_of_a_peer() -> None:
 def test_hole_punching_ends_agree_on_the_dial_time() -> None:
     relay = Relay()
     caller, target = connect_through(relay)
-    punchers = {program: HolePuncher(ends(program)[0], (ADDRESS,)) for program in (caller, target)}
+    punchers = {program: HolePuncher(relayed_connections(program)[0], (ADDRESS,)) for program in (caller, target)}
     for attempt in range(2):
         start_ns = attempt * 1000
         punchers[target].begin(start_ns)
-        punches: dict[Program, list[Punch]] = {caller: [], target: []}
+        punches: dict[RelayedPeer, list[Punch]] = {caller: [], target: []}
         for program in punchers:
             program.events.clear()
         for now_ns in range(start_ns + 100, start_ns + 800, 100):  # each leg takes 100 ns
@@ -93,7 +93,7 @@ def test_hole_punching_ends_agree_on_the_dial_time() -> None:
                     punch = puncher.take(event, now_ns)
                     punches[program] += [] if punch is None else [punch]
                 program.client.flush()
-            relay.carry()
+            relay.deliver_all()
         # Each side must get exactly one instruction to dial, with the other's addresses and a time.
         ((addresses, first_ns),), ((_, second_ns),) = punches.values()
         assert addresses == (ADDRESS,)
@@ -105,12 +105,12 @@ def test_peer_without_a_current_reservation_is_not_reached() -> None:
     relay = Relay()
     caller, target = relay.add(1), relay.add(3)
     caller.client.connect(identity(3).peer_id)
-    relay.carry()
+    relay.deliver_all()
     target.client.reserve()
-    relay.carry()
+    relay.deliver_all()
     relay.wait(limits.RESERVATION_S)
     caller.client.connect(identity(3).peer_id)
-    relay.carry()
+    relay.deliver_all()
     assert refusals(caller) == ["the relay refused: no reservation"] * 2
 
 
@@ -119,10 +119,10 @@ def test_relay_cannot_substitute_another_peer() -> None:
     relay = Relay()
     caller, target = relay.add(1), relay.add(3)
     target.client.reserve()
-    relay.carry()
+    relay.deliver_all()
     target.presented_identity = 5
     caller.client.connect(identity(3).peer_id)
-    relay.carry()
+    relay.deliver_all()
     assert not any(isinstance(event, Identified) for each in caller.events_of(Relayed) for event in each.events)
     assert not caller.client.circuits
 
@@ -136,14 +136,14 @@ def test_circuit_ends_at_its_time_limit_or_byte_limit() -> None:
     assert (relay.server.circuits, len(target.events_of(Parted))) == (0, 1)
 
     caller, target = connect_through(relay := Relay())
-    (end,) = ends(caller)
+    (end,) = relayed_connections(caller)
     for _ in range(limits.CIRCUIT_BYTES // limits.PING_BYTES):
-        if not ends(caller):
+        if not relayed_connections(caller):
             break
         for _ in range(64):
             end.ping()
         caller.client.flush()
-        relay.carry()
+        relay.deliver_all()
     assert (relay.server.circuits, len(target.events_of(Parted))) == (0, 1)
 
 
@@ -152,16 +152,16 @@ def test_reservations_per_network_and_circuits_per_peer_are_limited() -> None:
     same_subnet = [relay.add(10 + number, network="one") for number in range(limits.MAX_RESERVATIONS_OF_NETWORK + 1)]
     for program in same_subnet:
         program.client.reserve()
-    relay.carry()
+    relay.deliver_all()
     assert refusals(same_subnet[-1]) == ["the relay refused: reservation refused"]
     assert relay.server.reservations(relay.now) == limits.MAX_RESERVATIONS_OF_NETWORK
     same_subnet[0].client.reserve()  # this renews its existing reservation
-    relay.carry()
+    relay.deliver_all()
     assert len(same_subnet[0].events_of(Reserved)) == 2
     caller = relay.add(1)
     for program in same_subnet:
         caller.client.connect(identity(program.number).peer_id)
-        relay.carry()
+        relay.deliver_all()
     assert relay.server.circuits == limits.MAX_CIRCUITS_OF_PEER
     relay.leave(same_subnet[0])
     assert relay.server.reservations(relay.now) == limits.MAX_RESERVATIONS_OF_NETWORK - 1
@@ -174,11 +174,11 @@ def test_total_reservations_and_circuits_are_limited(monkeypatch: pytest.MonkeyP
     programs = [relay.add(number) for number in (1, 3, 5)]
     for program in programs:
         program.client.reserve()
-        relay.carry()
+        relay.deliver_all()
     assert [len(program.events_of(Reserved)) for program in programs] == [1, 1, 0]
     for _ in range(2):
         programs[2].client.connect(identity(1).peer_id)
-        relay.carry()
+        relay.deliver_all()
     assert relay.server.circuits == 1
     assert refusals(programs[2])[-1] == "the relay refused: resource limit exceeded"
 
@@ -193,7 +193,7 @@ def test_malformed_request_is_refused(sent: bytes) -> None:
     program = relay.add(1)
     stream = program.pair.one.open(HOP) or 0
     program.pair.one.send(stream, sent)
-    relay.carry()
+    relay.deliver_all()
     (received,) = [
         event.data for event in program.pair.events[0] if isinstance(event, Received) and event.stream == stream
     ]
@@ -205,7 +205,7 @@ def test_flood_of_requests_is_refused() -> None:
     program = relay.add(1)
     for _ in range(limits.RELAY_RATE.burst + 1):
         program.client.reserve()
-        relay.carry()
+        relay.deliver_all()
     assert refusals(program) == ["the relay refused: resource limit exceeded"]
 
 
@@ -213,9 +213,9 @@ def test_client_that_did_not_reserve_refuses_circuits() -> None:
     relay = Relay()
     caller, target = relay.add(1), relay.add(3)
     target.client.reserve()
-    relay.carry()
+    relay.deliver_all()
     target.client.has_reserved = False
     caller.client.connect(identity(3).peer_id)
-    relay.carry()
+    relay.deliver_all()
     assert refusals(caller) == ["the relay refused: connection failed"]
     assert not target.client.circuits

@@ -115,7 +115,7 @@ def test_gossipsub_snippet_receives_a_message_without_io() -> None:
     each_event = loop + rest + "    received.append(event.data)\n"
 
     def deliver_all() -> None:
-        while any(events := pair.carry()):
+        while any(events := pair.deliver_all()):
             for event in events[0]:
                 remote_link.take(event, 0)
             for event in events[1]:
@@ -144,7 +144,7 @@ def test_dht_snippet_finds_a_peer_without_io() -> None:
     local_link = names["links"][target_peer] = KademliaLink(pair.one, names["dht"], DHT, "", 0)
 
     def deliver_all() -> None:
-        while any(events := pair.carry()):
+        while any(events := pair.deliver_all()):
             for link, of_link in zip((local_link, remote_link), events, strict=True):
                 for event in of_link:
                     link.take(event, 0)
@@ -161,12 +161,12 @@ def test_relay_snippet_connects_through_a_relay() -> None:
     relay = Relay()
     target, program = relay.add(3), relay.add(1)
     target.client.reserve()
-    relay.carry()
+    relay.deliver_all()
     names: dict[str, Any] = {"RelayClient": RelayClient, "Connection": Connection, "entropy": SystemEntropy()}
     names |= {"connection": program.pair.one, "identity": identity(1), "about": About(), "peer": identity(3).peer_id}
     exec(RELAY_SNIPPET, names)
     program.client = names["client"]
-    relay.carry()
+    relay.deliver_all()
     assert program.events_of(Reserved)
     events = [event for each in program.events_of(Relayed) for event in each.events]
     assert Connected(identity(3).peer_id) in events

@@ -128,7 +128,7 @@ def test_unresponsive_server_is_not_flooded() -> None:
 
     async def check(miner: PoolMiner, events: EventRecorder) -> None:
         await events.wait("connected")
-        pool.answers = False
+        pool.responds = False
         await pool.shares.get()
         received = 0
         with suppress(TimeoutError):
@@ -168,9 +168,9 @@ def test_miner_reconnects_after_a_lost_connection() -> None:
         assert not miner.tally.connected
         await events.wait("connected", 2)
         await events.wait("share", len(await events.wait("share")) + 5)
-        pool.tell("client.show_message", "see you")
+        pool.broadcast("client.show_message", "see you")
         await events.wait("message")
-        pool.tell("client.reconnect")
+        pool.broadcast("client.reconnect")
         await events.wait("connected", 3)
         assert pool.refused == []
 
@@ -255,7 +255,7 @@ def test_live_view_shows_the_server_rejections_and_escaped_events(monkeypatch: p
         reporter.report("share", "share \x1b[2Jaccepted", {})
         display_task = asyncio.create_task(reporter.display(miner))
         await events.wait("share", 3)
-        pool.excuse = "closed on Fridays"
+        pool.refusal_reason = "closed on Fridays"
         shares = len(await events.wait("share"))
         await events.wait("share", shares + MAX_UNANSWERED)  # shares already in flight were still accepted
         display_task.cancel()
@@ -353,7 +353,7 @@ def test_pool_is_reached_through_a_proxy() -> None:
                 task.cancel()
                 with suppress(asyncio.CancelledError):
                     await task
-                assert socks.asked == [("pool.invalid", 7)]
+                assert socks.requests == [("pool.invalid", 7)]
                 assert socks.faults == []
 
     asyncio.run(run())

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from pychain.native.reference import ed25519
-from tests.support.programs import finished, installed
+from tests.support.programs import cached_install, run_checked
 
 from .ed25519_vectors import EDGE_POINTS, ORDER, P
 from .kernels import ED25519_KERNELS
@@ -79,9 +79,9 @@ def internals(request: pytest.FixtureRequest) -> KernelInternals:
     def build(folder: Path) -> None:
         sources = [HERE / "ed25519_parts.c", *(CSRC / source for source in SOURCES[kernel])]
         which = f"-D{kernel.partition(':')[2].upper()}"
-        finished([str(COMPILER), *FLAGS, which, *map(str, sources), "-o", f"{name}.so"], folder)
+        run_checked([str(COMPILER), *FLAGS, which, *map(str, sources), "-o", f"{name}.so"], folder)
 
-    folder = installed(name, sorted([HERE / "ed25519_parts.c", *CSRC.glob("*.[ch]")]), build)
+    folder = cached_install(name, sorted([HERE / "ed25519_parts.c", *CSRC.glob("*.[ch]")]), build)
     return KernelInternals(kernel, folder / f"{name}.so")
 
 

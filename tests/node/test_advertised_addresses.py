@@ -17,20 +17,20 @@ from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.secure_channel import channels, libp2p_channels
 from tests.libp2p.pair import identity
 from tests.node.test_libp2p_peers import NETWORK, Libp2pClient
-from tests.support.puppet import Stage
+from tests.support.puppet import PeerHarness
 
 PRIVATE_ADDRESS = Multiaddr.parse("/ip4/10.0.1.2/tcp/30700")
 ROUTER_ADDRESS = Multiaddr.parse("/ip4/5.10.0.9/tcp/30700")
 GENESIS = NETWORK.genesis_hash
 
 
-def node_behind_nat(*, external: tuple[NetAddress, ...] = ()) -> Stage:
+def node_behind_nat(*, external: tuple[NetAddress, ...] = ()) -> PeerHarness:
     """Returns a node that knows only its address behind the router."""
     advertised = AdvertisedAddresses(identity(1), (PRIVATE_ADDRESS,), 5)
     about = About(version=network_name(GENESIS), protocols=(PROTOCOL,))
     channel = channels(identity(1), libp2p=libp2p_channels(identity(1), about, advertised))
     bootstrap = Libp2pConfig(identity(1), (PRIVATE_ADDRESS,), whereabouts=advertised)
-    return Stage(
+    return PeerHarness(
         NETWORK,
         config=lambda rulebook: NodeConfig(
             rulebook, listen_port=30700, channel=channel, libp2p=bootstrap, external=external
@@ -58,35 +58,35 @@ def test_inbound_peer_is_sent_the_address_that_it_dialled() -> None:
 
 
 def test_mapped_port_is_signed_and_advertised_at_once() -> None:
-    stage = node_behind_nat()
-    client = InboundClient(stage)
-    stage.feed(PortMapped(30701, "5.10.0.9"))
+    harness = node_behind_nat()
+    client = InboundClient(harness)
+    harness.feed(PortMapped(30701, "5.10.0.9"))
     forwarded = (Multiaddr.parse("/ip4/5.10.0.9/tcp/30701"),)
     assert client.advertised() == (forwarded, forwarded)
-    assert InboundClient(stage, 4).advertised() == (forwarded, forwarded)
+    assert InboundClient(harness, 4).advertised() == (forwarded, forwarded)
 
 
 @pytest.mark.parametrize("host", ["203.0.113.5", "node.example", "pychain" * 8 + ".onion"])
 def test_configured_address_is_advertised_from_the_start(host: str) -> None:
     address = NetAddress(host, 9000)
-    stage = node_behind_nat(external=(address,))
+    harness = node_behind_nat(external=(address,))
     configured = (Multiaddr.parse(str(address)),)
-    assert InboundClient(stage).advertised() == (configured, configured)
+    assert InboundClient(harness).advertised() == (configured, configured)
 
 
 def test_ipv4_peer_also_gets_an_ipv4_address() -> None:
     """Many home networks have both families, and only IPv4 is behind a NAT."""
-    stage = node_behind_nat()
+    harness = node_behind_nat()
     public = NetAddress("2001:db8::7", 30700)
-    stage.feed(Moved((NetAddress("10.0.1.2", 30700), public)))
-    assert InboundClient(stage).advertised() == ((ROUTER_ADDRESS, Multiaddr.parse(str(public))), None)
+    harness.feed(Moved((NetAddress("10.0.1.2", 30700), public)))
+    assert InboundClient(harness).advertised() == ((ROUTER_ADDRESS, Multiaddr.parse(str(public))), None)
 
 
 def test_network_change_replaces_the_advertised_addresses() -> None:
-    stage = node_behind_nat()
-    client = InboundClient(stage)
+    harness = node_behind_nat()
+    client = InboundClient(harness)
     public = NetAddress("203.0.113.8", 30700)
-    stage.feed(Moved((NetAddress("192.168.0.5", 30700), public)))
+    harness.feed(Moved((NetAddress("192.168.0.5", 30700), public)))
     assert client.advertised() == ((Multiaddr.parse(str(public)),),) * 2
 
 

@@ -11,7 +11,7 @@ from pychain.node.effects import VerifyBlocks
 from pychain.p2p import limits
 from pychain.testing.chainspec.forge import genesis
 from tests.node.test_compact_blocks import FULL_BLOCK, NETWORK, TRANSFERS, answer_get_block_txs, push_compact_block, tip
-from tests.support.puppet import BLOCK, COMPACT_BLOCK, Puppet, Stage, grow
+from tests.support.puppet import BLOCK, COMPACT_BLOCK, PeerHarness, Puppet, forge_chain
 
 RETRY_S = limits.tip_patience_ns(NETWORK.spacing_s) / NS
 """The time after which a new block is requested from a second peer as well."""
@@ -20,8 +20,8 @@ TIMEOUT_S = limits.block_timeout_ns(NETWORK.spacing_s) / NS
 
 
 @pytest.fixture
-def stage() -> Stage:
-    return Stage(NETWORK)
+def harness() -> PeerHarness:
+    return PeerHarness(NETWORK)
 
 
 def send_wrong_compact_block(liar: Puppet) -> None:
@@ -70,51 +70,51 @@ def block_request_count(peer: Puppet) -> int:
 
 
 @pytest.mark.parametrize("lie", LIES)
-def test_repeated_lie_of_the_first_source_does_not_restart_the_retry_timer(stage: Stage, lie: Lie) -> None:
-    liar, honest = stage.puppet(inbound=False), stage.chain_puppet([FULL_BLOCK], ready=False)
+def test_repeated_lie_of_the_first_source_does_not_restart_the_retry_timer(harness: PeerHarness, lie: Lie) -> None:
+    liar, honest = harness.connect_peer(inbound=False), harness.connect_chain_peer([FULL_BLOCK], ready=False)
     honest.greet(work=0)
     liar.announce(FULL_BLOCK)
     honest.announce(FULL_BLOCK)
     for _ in range(4):
-        stage.wait(RETRY_S / 4)
-        with stage.together():
+        harness.wait(RETRY_S / 4)
+        with harness.simultaneous_inputs():
             lie(liar)
-    assert tip(stage) == FULL_BLOCK.hash
+    assert tip(harness) == FULL_BLOCK.hash
 
 
 @pytest.mark.parametrize("lie", LIES)
-def test_lie_does_not_cancel_the_request_to_another_peer(stage: Stage, lie: Lie) -> None:
-    liar, honest = stage.puppet(), stage.puppet(inbound=False)
+def test_lie_does_not_cancel_the_request_to_another_peer(harness: PeerHarness, lie: Lie) -> None:
+    liar, honest = harness.connect_peer(), harness.connect_peer(inbound=False)
     liar.announce(FULL_BLOCK)
     honest.announce(FULL_BLOCK)
-    stage.wait(RETRY_S)
+    harness.wait(RETRY_S)
     for _ in range(3):
         lie(liar)
     assert block_request_count(honest) == 1
 
 
 @pytest.mark.parametrize("lie", LIES)
-def test_lie_does_not_discard_the_compact_block_of_another_peer(stage: Stage, lie: Lie) -> None:
-    liar, honest = stage.puppet(), stage.puppet()
+def test_lie_does_not_discard_the_compact_block_of_another_peer(harness: PeerHarness, lie: Lie) -> None:
+    liar, honest = harness.connect_peer(), harness.connect_peer()
     push_compact_block(honest, FULL_BLOCK)
     lie(liar)
     answer_get_block_txs(honest, FULL_BLOCK)
-    assert tip(stage) == FULL_BLOCK.hash
+    assert tip(harness) == FULL_BLOCK.hash
 
 
 @pytest.mark.parametrize("lie", [send_wrong_compact_block, send_wrong_block_txs, send_missing_and_announce_again])
-def test_lie_lowers_the_rank_of_its_sender(stage: Stage, lie: Lie) -> None:
+def test_lie_lowers_the_rank_of_its_sender(harness: PeerHarness, lie: Lie) -> None:
     """The liar is outbound and is asked first. After its lie, the node asks the inbound peer instead."""
-    liar, honest = stage.puppet(inbound=False), stage.puppet()
+    liar, honest = harness.connect_peer(inbound=False), harness.connect_peer()
     liar.announce(FULL_BLOCK)
     honest.announce(FULL_BLOCK)
-    with stage.together():
+    with harness.simultaneous_inputs():
         lie(liar)
     assert (block_request_count(liar), block_request_count(honest)) == (1, 1)
 
 
-def test_wrong_compact_block_does_not_make_other_peers_send_the_full_block(stage: Stage) -> None:
-    liar, honest = stage.puppet(), stage.puppet()
+def test_wrong_compact_block_does_not_make_other_peers_send_the_full_block(harness: PeerHarness) -> None:
+    liar, honest = harness.connect_peer(), harness.connect_peer()
     honest.say("txs", TRANSFERS)
     liar.announce(FULL_BLOCK)
     honest.announce(FULL_BLOCK)
@@ -122,59 +122,59 @@ def test_wrong_compact_block_does_not_make_other_peers_send_the_full_block(stage
     assert honest.wanted(COMPACT_BLOCK) == [FULL_BLOCK.hash]
 
 
-def test_wrong_block_does_not_hide_a_copy_that_arrives_before_its_verification(stage: Stage) -> None:
-    liar, honest = stage.puppet(), stage.puppet()
-    stage.held_back = (VerifyBlocks,)
+def test_wrong_block_does_not_hide_a_copy_that_arrives_before_its_verification(harness: PeerHarness) -> None:
+    liar, honest = harness.connect_peer(), harness.connect_peer()
+    harness.held_back = (VerifyBlocks,)
     liar.announce(FULL_BLOCK)
     send_wrong_block(liar)
     honest.say("block", FULL_BLOCK.raw)
-    stage.release()
-    assert tip(stage) == FULL_BLOCK.hash
+    harness.release()
+    assert tip(harness) == FULL_BLOCK.hash
 
 
 def test_late_wrong_block_in_a_sync_does_not_hide_the_copy_of_another_peer(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pychain.p2p.sync.MAX_FULL_ONLY", 1)  # as if many more requests had timed out
-    stage, blocks = Stage(NETWORK), grow(NETWORK, genesis(NETWORK), 20)
-    liar = stage.chain_puppet(blocks, ready=False)
+    harness, blocks = PeerHarness(NETWORK), forge_chain(NETWORK, genesis(NETWORK), 20)
+    liar = harness.connect_chain_peer(blocks, ready=False)
     liar.silent = {"want"}
     liar.greet()
-    stage.wait(TIMEOUT_S - 1)
-    honest = stage.chain_puppet(blocks, ready=False)
+    harness.wait(TIMEOUT_S - 1)
+    honest = harness.connect_chain_peer(blocks, ready=False)
     honest.silent = {"want"}
     honest.greet()
-    stage.wait(2)
+    harness.wait(2)
     assert blocks[0].hash in honest.wanted(BLOCK) + honest.wanted(COMPACT_BLOCK)
-    stage.held_back = (VerifyBlocks,)
+    harness.held_back = (VerifyBlocks,)
     liar.say("block", blocks[0].raw[:-1])
     honest.serve(blocks[0].hash)
-    stage.release()
-    assert tip(stage) == blocks[0].hash
+    harness.release()
+    assert tip(harness) == blocks[0].hash
 
 
-def test_timeout_of_one_peer_leaves_the_request_to_another_open(stage: Stage) -> None:
-    silent, slow = stage.puppet(), stage.puppet()
+def test_timeout_of_one_peer_leaves_the_request_to_another_open(harness: PeerHarness) -> None:
+    silent, slow = harness.connect_peer(), harness.connect_peer()
     silent.announce(FULL_BLOCK)
     slow.announce(FULL_BLOCK)
-    stage.wait(TIMEOUT_S + RETRY_S / 2)
+    harness.wait(TIMEOUT_S + RETRY_S / 2)
     assert block_request_count(slow) == 1
 
 
-def test_peer_whose_push_found_no_free_slot_is_asked_for_the_block(stage: Stage) -> None:
-    honest = stage.chain_puppet([FULL_BLOCK], ready=False)
+def test_peer_whose_push_found_no_free_slot_is_asked_for_the_block(harness: PeerHarness) -> None:
+    honest = harness.connect_chain_peer([FULL_BLOCK], ready=False)
     honest.greet(work=0)
     # Peers that never deliver the missing transactions fill all slots for this compact block.
     for _ in range(limits.COMPACT_SOURCES):
-        push_compact_block(stage.puppet(), FULL_BLOCK)
+        push_compact_block(harness.connect_peer(), FULL_BLOCK)
     push_compact_block(honest, FULL_BLOCK)
-    stage.wait(limits.COMPACT_TIMEOUT_NS / NS + 2 * RETRY_S)
-    assert tip(stage) == FULL_BLOCK.hash
+    harness.wait(limits.COMPACT_TIMEOUT_NS / NS + 2 * RETRY_S)
+    assert tip(harness) == FULL_BLOCK.hash
 
 
-def test_new_connections_do_not_crowd_out_an_outbound_peer_that_has_failed_once(stage: Stage) -> None:
-    honest = stage.puppet(inbound=False)
+def test_new_connections_do_not_crowd_out_an_outbound_peer_that_has_failed_once(harness: PeerHarness) -> None:
+    honest = harness.connect_peer(inbound=False)
     honest.announce(FULL_BLOCK)
     for _ in range(30):
-        stage.puppet().announce(FULL_BLOCK)
+        harness.connect_peer().announce(FULL_BLOCK)
     send_missing_and_announce_again(honest)
-    stage.wait(RETRY_S)
+    harness.wait(RETRY_S)
     assert block_request_count(honest) == 2

@@ -40,7 +40,7 @@ from tests.libp2p import relayed as relayed_world
 from tests.libp2p.pair import connection, identity
 from tests.node.test_custom_channel import RULEBOOK
 from tests.node.test_libp2p_peers import NETWORK, Libp2pClient, RawPuppet
-from tests.support.puppet import Stage, hello
+from tests.support.puppet import PeerHarness, hello
 
 RELAY, TARGET, CALLER = 1, 2, 3
 PROTOCOLS = (PEERS, DHT, STOP, AUTONAT)
@@ -145,10 +145,10 @@ class AutonatClient(Libp2pClient):
     `answers` has True for a successful dial-back, False for a failed one, and None for a refused request.
     """
 
-    def __init__(self, stage: Stage, number: int = 3) -> None:
+    def __init__(self, harness: PeerHarness, number: int = 3) -> None:
         self.link: AutonatLink | None = None
         self.answers: list[bool | None] = []
-        super().__init__(stage, number, About(protocols=(AUTONAT,)))
+        super().__init__(harness, number, About(protocols=(AUTONAT,)))
 
     def on_event(self, event: Event) -> None:
         if self.link is None:
@@ -158,17 +158,17 @@ class AutonatClient(Libp2pClient):
     def request_dial_back(self, *addresses: str) -> list[Dial]:
         """Request a dial-back. Returns the dials that the node makes for it."""
         assert self.link is not None
-        before = len(self.stage.effects)
+        before = len(self.harness.effects)
         self.link.ask(self.connection.remote or PeerId(""), map(Multiaddr.parse, addresses))
         self.exchange()
-        return [effect for effect in self.stage.effects[before:] if isinstance(effect, Dial)]
+        return [effect for effect in self.harness.effects[before:] if isinstance(effect, Dial)]
 
 
-def autonat_node() -> Stage:
+def autonat_node() -> PeerHarness:
     about = About(protocols=(PEERS, AUTONAT))
     channel = channels(identity(1), libp2p=libp2p_channels(identity(1), about))
     libp2p = Libp2pConfig(identity(1))
-    return Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, channel=channel, libp2p=libp2p))
+    return PeerHarness(NETWORK, config=lambda rulebook: NodeConfig(rulebook, channel=channel, libp2p=libp2p))
 
 
 def test_dial_back_goes_only_to_the_requesting_host() -> None:
@@ -184,7 +184,7 @@ def test_dial_back_goes_only_to_the_requesting_host() -> None:
     assert len(dials) == MAX_DIALLED_BACK
     for dial in dials:
         assert not dial.from_listener, "a dial from the listening port could pass a NAT by accident"
-        client.stage.deliver(DialFailed(dial.endpoint, "refused"))
+        client.harness.deliver(DialFailed(dial.endpoint, "refused"))
     client.exchange()
     assert client.answers == [None, False]
 
@@ -196,9 +196,9 @@ def test_dial_back_requests_are_rate_limited() -> None:
         dials = client.request_dial_back(f"/ip4/{client.wire.address.host}/tcp/{4001 + number}")
         dialled += len(dials)
         for dial in dials:
-            client.stage.deliver(DialFailed(dial.endpoint, "refused"))
+            client.harness.deliver(DialFailed(dial.endpoint, "refused"))
     assert dialled == DIAL_BACK_RATE.burst
-    client.stage.wait(DIAL_BACK_RATE.period_ns / NS + 1)
+    client.harness.wait(DIAL_BACK_RATE.period_ns / NS + 1)
     assert client.request_dial_back(f"/ip4/{client.wire.address.host}/tcp/5001"), "one period refills one token"
 
 
@@ -232,7 +232,7 @@ def test_every_stream_is_served_or_reset_on_each_connection() -> None:
     protocols = (*PROTOCOLS, *GOSSIPSUB, HOP, DIAL_BACK)
     channel = channels(identity(1), libp2p=libp2p_channels(identity(1), About(protocols=protocols)))
     libp2p = Libp2pConfig(identity(1), serves_relay=True)
-    stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, channel=channel, libp2p=libp2p))
+    harness = PeerHarness(NETWORK, config=lambda rulebook: NodeConfig(rulebook, channel=channel, libp2p=libp2p))
     requests = {
         PEERS: hello(NETWORK.genesis_hash, nonce=77),
         HOP: add_length_prefix(HopMessage(HopKind.RESERVE).encode()),
@@ -241,7 +241,7 @@ def test_every_stream_is_served_or_reset_on_each_connection() -> None:
         AUTONAT: add_length_prefix(b""),
         DIAL_BACK: add_length_prefix(b""),
     }
-    clients = [Libp2pClient(stage) for _ in range(3)]
+    clients = [Libp2pClient(harness) for _ in range(3)]
     for client in clients:
         for protocol, message in requests.items():
             stream = client.connection.open(protocol)
@@ -259,13 +259,13 @@ class RelayedNode:
         host = Endpoint(NetAddress("203.0.0.1", 30700), identity(relayed_world.RELAY).peer_id)
         libp2p_channel = libp2p_channels(identity(TARGET), About(protocols=PROTOCOLS))
         libp2p = Libp2pConfig(identity(TARGET), relays=(host,))
-        self.stage = Stage(
+        self.harness = PeerHarness(
             NETWORK,
             config=lambda rulebook: NodeConfig(rulebook, other_channel=libp2p_channel, libp2p=libp2p, listen_port=1),
         )
         self.relay = relayed_world.Relay()
         self.caller = self.relay.add(7)
-        self.wire = self.stage.connect(RawPuppet, inbound=False, ready=False)
+        self.wire = self.harness.connect(RawPuppet, inbound=False, ready=False)
         assert self.wire.address == host.address
         self.relay_connection = connection(relayed_world.RELAY, False, HOP)
         """The relay's end of its connection with the node."""
@@ -273,13 +273,13 @@ class RelayedNode:
 
     def exchange(self) -> None:
         """Exchange bytes until no side has any to send."""
-        self.relay.carry()
+        self.relay.deliver_all()
         while (sent := self.relay_connection.output()) or self.wire.raw:
             self.wire.send(sent)
             received, self.wire.raw = self.wire.raw, b""
             for event in self.relay_connection.receive(received):
                 self.relay.server.take(self.relay_connection, "", event, self.relay.now)
-            self.relay.carry()
+            self.relay.deliver_all()
 
     def open_circuit(self) -> None:
         self.caller.client.connect(identity(TARGET).peer_id)
@@ -289,7 +289,7 @@ class RelayedNode:
 def test_relayed_connection_carries_no_other_protocols() -> None:
     node = RelayedNode()
     node.open_circuit()
-    ((end),) = relayed_world.ends(node.caller)
+    ((end),) = relayed_world.relayed_connections(node.caller)
     assert end.about.protocols == (*SERVICES, DCUTR)
     refused = [end.open(protocol) for protocol in (PEERS, GOSSIPSUB[0], DHT, HOP, STOP, AUTONAT)]
     node.caller.client.flush()
@@ -304,7 +304,7 @@ def test_relayed_connections_are_limited_in_number_and_time() -> None:
         node.open_circuit()
     assert len(node.caller.client.circuits) == MAX_CIRCUITS_OF_RELAYS
     for _ in range(CIRCUIT_S // 10 + 1):
-        node.stage.wait(10)
+        node.harness.wait(10)
         node.exchange()
     assert not node.caller.client.circuits, "the node closes expired circuits even if the relay does not"
 
@@ -313,12 +313,12 @@ def test_hole_punching_dials_are_rate_limited() -> None:
     """Each relayed peer names a public address, which may belong to a third party."""
     node = RelayedNode()
     for number in range(PUNCH_RATE.burst + 2):
-        node.caller.listens = Multiaddr.parse(f"/ip4/198.51.100.1/tcp/{4001 + number}")
+        node.caller.listen_address = Multiaddr.parse(f"/ip4/198.51.100.1/tcp/{4001 + number}")
         node.open_circuit()
         (circuit,) = node.caller.client.circuits.values()
         node.caller.client.part(circuit)
         node.exchange()
-    dials = [effect.endpoint.address.port for effect in node.stage.effects if isinstance(effect, Dial)]
+    dials = [effect.endpoint.address.port for effect in node.harness.effects if isinstance(effect, Dial)]
     # Port 30700 is the relay's.
     assert [port for port in dials if port < 30700] == list(range(4001, 4001 + PUNCH_RATE.burst))
 
@@ -326,7 +326,7 @@ def test_hole_punching_dials_are_rate_limited() -> None:
 def test_hole_punching_dials_few_addresses_per_peer() -> None:
     node = RelayedNode()
     node.open_circuit()
-    (end,) = relayed_world.ends(node.caller)
+    (end,) = relayed_world.relayed_connections(node.caller)
     puncher = HolePuncher(end, [Multiaddr.parse(f"/ip4/198.51.100.1/tcp/{port}") for port in (22, *range(4001, 4100))])
     for event in [event for each in node.caller.events_of(Relayed) for event in each.events]:
         puncher.take(event, 0)
@@ -336,6 +336,6 @@ def test_hole_punching_dials_few_addresses_per_peer() -> None:
         node.exchange()
         for event in [event for each in node.caller.events_of(Relayed) for event in each.events]:
             puncher.take(event, 0)
-    node.stage.wait(1)
-    dials = [effect for effect in node.stage.effects if isinstance(effect, Dial) and effect.as_listener]
+    node.harness.wait(1)
+    dials = [effect for effect in node.harness.effects if isinstance(effect, Dial) and effect.as_listener]
     assert [dial.endpoint.address.port for dial in dials] == list(range(4001, 4001 + MAX_PUNCHED_ADDRESSES))

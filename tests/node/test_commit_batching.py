@@ -12,43 +12,43 @@ from pychain.node.inputs import Stop
 from pychain.node.requests import SubmitBlock
 from pychain.testing.chainspec.forge import Forged, genesis
 from tests.node.test_sync_fetching import NETWORK, blocks_in_flight, height, serve_blocks_in_flight, stalling_peer
-from tests.support.puppet import ChainPuppet, Stage, grow
+from tests.support.puppet import ChainPuppet, PeerHarness, forge_chain
 
 
 @cache
 def chain() -> list[Forged]:
-    return grow(NETWORK, genesis(NETWORK), FAR_BEHIND_BLOCKS + 100)
+    return forge_chain(NETWORK, genesis(NETWORK), FAR_BEHIND_BLOCKS + 100)
 
 
 @pytest.fixture
 def peer() -> ChainPuppet:
     """A peer that has delivered the first 16 blocks of a long chain, and now stalls."""
-    peer = stalling_peer(Stage(NETWORK), chain())
+    peer = stalling_peer(PeerHarness(NETWORK), chain())
     serve_blocks_in_flight(peer)
     assert len(peer.served) == 16
-    assert height(peer.stage) == 0
+    assert height(peer.harness) == 0
     return peer
 
 
 def test_held_blocks_are_committed_after_the_interval_despite_a_stall(peer: ChainPuppet) -> None:
-    peer.stage.wait(INTERVAL_NS / NS)
-    assert height(peer.stage) == 16
+    peer.harness.wait(INTERVAL_NS / NS)
+    assert height(peer.harness) == 16
 
 
 def test_stop_commits_the_held_blocks(peer: ChainPuppet) -> None:
-    peer.stage.feed(Stop())
-    assert peer.stage.stopped is not None
-    assert peer.stage.store.tip() == chain()[15].hash
+    peer.harness.feed(Stop())
+    assert peer.harness.stopped is not None
+    assert peer.harness.store.tip() == chain()[15].hash
 
 
 def test_blocks_near_the_end_of_a_sync_are_committed_at_once(peer: ChainPuppet) -> None:
     """After block 100 the node lacks only `FAR_BEHIND_BLOCKS` blocks, so it stops delaying its commits."""
     for _ in range(100 - 16):
         peer.serve(blocks_in_flight(peer)[0])
-    assert height(peer.stage) == 100
+    assert height(peer.harness) == 100
 
 
 def test_submitted_block_is_committed_at_once_when_no_download_is_running(peer: ChainPuppet) -> None:
     peer.leave()
-    assert peer.stage.ask(SubmitBlock(chain()[16].raw)) is None
-    assert height(peer.stage) == 17
+    assert peer.harness.request(SubmitBlock(chain()[16].raw)) is None
+    assert height(peer.harness) == 17

@@ -21,17 +21,17 @@ class CommitRecordingNode(LoneNode):
         self.batches: list[Batch] = []
         super().__init__(Rulebook(spec_of(NETWORK)), NETWORK.genesis_time + 1_000_000)
 
-    def _carry(self, effect: Effect) -> None:
+    def _execute_effect(self, effect: Effect) -> None:
         if isinstance(effect, Commit):
             self.batches.append(effect.batch)
-        super()._carry(effect)
+        super()._execute_effect(effect)
 
 
 def test_new_block_is_written_in_a_single_batch() -> None:
     node = CommitRecordingNode()
     node.batches.clear()
     block = forge(NETWORK, "first", genesis(NETWORK))
-    assert node.ask(SubmitBlock(block.raw)) is None
+    assert node.request(SubmitBlock(block.raw)) is None
     (batch,) = node.batches
     assert batch.tip == block.hash
     assert list(batch.bodies) == [block.hash]

@@ -46,7 +46,7 @@ class CrashingNode(LoneNode):
             raise MachineCrash
         self.points_before_crash -= 1
 
-    def _carry(self, effect: Effect) -> None:
+    def _execute_effect(self, effect: Effect) -> None:
         self._pass_crash_point()
         if isinstance(effect, Commit):
             self.store.start(effect.batch)
@@ -58,7 +58,7 @@ class CrashingNode(LoneNode):
             return
         if isinstance(effect, Publish) and isinstance(effect.event, NewTip):
             self.announced.append(effect.event.header.hash)
-        super()._carry(effect)
+        super()._execute_effect(effect)
 
 
 def pay(sender: Signer, sequence: int, recipient: Signer, amount: int) -> bytes:
@@ -105,7 +105,7 @@ def run_until_crash(store: MemoryStore, points_before_crash: int, blocks: list[F
     try:
         node = CrashingNode(Rulebook(spec_of(NETWORK)), store, points_before_crash, announced)
         for block in blocks:
-            node.ask(SubmitBlock(block.raw))
+            node.request(SubmitBlock(block.raw))
     except MachineCrash:
         return announced
     return None
@@ -139,7 +139,7 @@ def assert_restart_recovers(store: MemoryStore, announced: list[bytes], blocks: 
     if queries.tip.height:
         assert accounts(node) == reference_accounts(blocks, queries.tip.hash)
     for block in blocks:
-        node.ask(SubmitBlock(block.raw))
+        node.request(SubmitBlock(block.raw))
     assert queries.tip.hash == blocks[-1].hash
     assert accounts(node) == reference_accounts(blocks, blocks[-1].hash)
 
@@ -149,7 +149,7 @@ def test_clean_restart_keeps_the_tip_and_the_accounts() -> None:
     store = MemoryStore()
     node = LoneNode(Rulebook(spec_of(NETWORK)), CLOCK, store)
     for block in blocks:
-        node.ask(SubmitBlock(block.raw))
+        node.request(SubmitBlock(block.raw))
     restarted = LoneNode(Rulebook(spec_of(NETWORK)), CLOCK, store)
     assert restarted.node.queries.tip.hash == node.node.queries.tip.hash
     assert accounts(restarted) == accounts(node)

@@ -22,7 +22,7 @@ from pychain.sim.host import Host
 from pychain.sim.world import World
 from pychain.testing.chainspec.network import Network
 from pychain.wallet.keys import dev_key
-from tests.support.puppet import Stage
+from tests.support.puppet import PeerHarness
 
 RULEBOOK = Rulebook(packaged_spec("dev"))
 DNS_ENDPOINT_WITH_PEER_ID = Endpoint.parse(
@@ -118,23 +118,23 @@ def test_node_without_the_channel_does_not_become_a_peer() -> None:
 NETWORK = Network()
 
 
-def secured_stage() -> Stage:
-    return Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, channel=toy_channel_of("alice")))
+def secured_harness() -> PeerHarness:
+    return PeerHarness(NETWORK, config=lambda rulebook: NodeConfig(rulebook, channel=toy_channel_of("alice")))
 
 
 def test_channel_handshake_has_a_time_limit() -> None:
-    stage = secured_stage()
-    silent = stage.puppet(ready=False)
-    stage.wait(CHANNEL_TIMEOUT_NS / 1e9 - 0.1)
+    harness = secured_harness()
+    silent = harness.connect_peer(ready=False)
+    harness.wait(CHANNEL_TIMEOUT_NS / 1e9 - 0.1)
     assert silent.closed is None
-    stage.wait(0.2)
+    harness.wait(0.2)
     assert silent.closed is not None
     assert "no secure channel within 10 s" in silent.closed
 
 
 def test_channel_handshake_has_a_size_limit() -> None:
-    stage = secured_stage()
-    endless = stage.puppet(ready=False)
+    harness = secured_harness()
+    endless = harness.connect_peer(ready=False)
     endless.send(b"x" * MAX_CHANNEL_HANDSHAKE)
     assert endless.closed is None
     endless.send(b"x")
@@ -143,14 +143,14 @@ def test_channel_handshake_has_a_size_limit() -> None:
 
 @pytest.mark.parametrize("data", [b"\x00\x20", b"GET / HTTP/1.1\r\n\0"])
 def test_invalid_channel_handshake_closes_the_connection(data: bytes) -> None:
-    stage = secured_stage()
-    other = stage.puppet(ready=False)
+    harness = secured_harness()
+    other = harness.connect_peer(ready=False)
     other.send(data)
     assert other.closed is not None
 
 
 def test_dial_keeps_all_parts_of_the_endpoint() -> None:
-    stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, connect=(DNS_ENDPOINT_WITH_PEER_ID,)))
-    assert Dial(DNS_ENDPOINT_WITH_PEER_ID) in stage.effects
-    (kept,) = stage.node.queries.manual_peers()
+    harness = PeerHarness(NETWORK, config=lambda rulebook: NodeConfig(rulebook, connect=(DNS_ENDPOINT_WITH_PEER_ID,)))
+    assert Dial(DNS_ENDPOINT_WITH_PEER_ID) in harness.effects
+    (kept,) = harness.node.queries.manual_peers()
     assert str(kept) == str(DNS_ENDPOINT_WITH_PEER_ID)

@@ -22,7 +22,7 @@ from pychain.sim.world import World
 from tests.libp2p.pair import identity
 from tests.node.test_custom_channel import RULEBOOK
 from tests.node.test_libp2p_peers import NETWORK, Libp2pClient
-from tests.support.puppet import Stage
+from tests.support.puppet import PeerHarness
 
 GENESIS = RULEBOOK.spec.genesis_hash
 ADDRESS = Multiaddr.parse("/ip4/203.0.113.1/tcp/4001")
@@ -84,20 +84,20 @@ def test_bootstrap_peer_with_a_wrong_identity_is_refused() -> None:
 class DhtClient(Libp2pClient):
     """A libp2p peer that supports only the DHT."""
 
-    def __init__(self, stage: Stage, number: int, version: str = "") -> None:
+    def __init__(self, harness: PeerHarness, number: int, version: str = "") -> None:
         self.dht = Kademlia(identity(number).peer_id, Random(number), (ADDRESS,))
         self.link: KademliaLink | None = None
-        super().__init__(stage, number, About(version=version, protocols=(PROTOCOL,), addresses=(ADDRESS,)))
+        super().__init__(harness, number, About(version=version, protocols=(PROTOCOL,), addresses=(ADDRESS,)))
 
     def on_event(self, event: Event) -> None:
         if self.link is None:
             self.link = KademliaLink(self.connection, self.dht, PROTOCOL, "", 0)
-        self.link.take(event, self.stage.mono_ns)
+        self.link.take(event, self.harness.mono_ns)
 
     def run_search(self, search: int | None) -> list[PeerId]:
         """Query only the node. Returns the peers that a search finds."""
         node = identity(1).peer_id
-        while requests := self.dht.output(self.stage.mono_ns):
+        while requests := self.dht.output(self.harness.mono_ns):
             for request in requests:
                 if request.receiver.peer == node and self.link is not None:
                     self.link.ask(request)
@@ -107,36 +107,36 @@ class DhtClient(Libp2pClient):
         return [contact.peer for each in self.dht.results() if each.search == search for contact in each.contacts]
 
 
-def dht_node() -> Stage:
+def dht_node() -> PeerHarness:
     genesis_hash = NETWORK.genesis_hash
     about = About(version=network_name(genesis_hash), protocols=(PEERS, PROTOCOL), addresses=(ADDRESS,))
     channel = channels(identity(1), libp2p=libp2p_channels(identity(1), about))
-    return Stage(
+    return PeerHarness(
         NETWORK, config=lambda rulebook: NodeConfig(rulebook, channel=channel, libp2p=Libp2pConfig(identity(1)))
     )
 
 
 def test_dht_clients_find_nodes_and_each_other() -> None:
-    stage = dht_node()
+    harness = dht_node()
     nodes_key, listeners_key, *_ = [key_of(name.encode()) for name in provided_names(NETWORK.genesis_hash)]
-    peer = Libp2pClient(stage, 3)
+    peer = Libp2pClient(harness, 3)
     peer.open_peer_stream(services=LIBP2P_SERVICE, listen_port=4001)
-    client, other = DhtClient(stage, 4), DhtClient(stage, 5)
+    client, other = DhtClient(harness, 4), DhtClient(harness, 5)
     assert client.run_search(client.dht.find_providers(nodes_key, 0)) == [identity(3).peer_id]
     assert client.run_search(client.dht.find_peer(identity(5).peer_id)) == [identity(5).peer_id]
     # The node stores provider records only for the keys of its own network.
     for key in (listeners_key, key_of(b"something of another network")):
         other.dht.provide(key)
-        other.dht.poll(stage.mono_ns)
+        other.dht.poll(harness.mono_ns)
         other.run_search(None)
         other.dht.withdraw(key)
         expected = [identity(5).peer_id] if key == listeners_key else []
         assert client.run_search(client.dht.find_providers(key, 0)) == expected
-    stage.wait(CHANNEL_TIMEOUT_NS / seconds(1) + 1)
+    harness.wait(CHANNEL_TIMEOUT_NS / seconds(1) + 1)
     assert client.wire.closed is None, "a DHT client counts as a guest"
 
 
 def test_dht_client_of_another_network_is_refused() -> None:
-    stage = dht_node()
-    assert DhtClient(stage, 4, network_name(bytes(32))).wire.closed is not None
-    assert DhtClient(stage, 5, "ipfs/0.1.0").wire.closed is None
+    harness = dht_node()
+    assert DhtClient(harness, 4, network_name(bytes(32))).wire.closed is not None
+    assert DhtClient(harness, 5, "ipfs/0.1.0").wire.closed is None

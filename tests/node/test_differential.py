@@ -11,7 +11,7 @@ from pychain.consensus.specification.chain import OPERATOR
 from pychain.testing.chainspec.network import GENESIS_TIME, Network
 from tests.support.differential import DifferentialDriver
 from tests.support.examples import examples
-from tests.support.faulty_blocks import FUNDS, PEOPLE, Grown, World, grown, root
+from tests.support.faulty_blocks import FUNDS, SIGNERS, DrawnBlock, World, blocks_with_faults, root
 
 CLOCK = GENESIS_TIME + 1000
 QUEUE_POSITIONS = [0] * 9 + [1, 2]
@@ -41,7 +41,7 @@ def networks(draw: st.DrawFn) -> Network:
         initial_subsidy=50,
         halving_interval=3,
         maturity=draw(st.integers(0, 3)),
-        allocations=tuple((person.key, FUNDS) for person in PEOPLE[:2]),
+        allocations=tuple((person.key, FUNDS) for person in SIGNERS[:2]),
     )
 
 
@@ -52,7 +52,7 @@ def test_node_matches_the_reference_on_random_block_trees(network: Network, data
     driver = DifferentialDriver(network.toml(), CLOCK)
     world, blocks = World(network, CLOCK), [root(network)]
     for number in range(data.draw(st.integers(1, 14))):
-        blocks.append(data.draw(grown(world, blocks, number)))
+        blocks.append(data.draw(blocks_with_faults(world, blocks, number)))
     clock = CLOCK
     queue = blocks[1:]
     while queue:
@@ -68,13 +68,13 @@ def test_node_matches_the_reference_on_random_block_trees(network: Network, data
             _submit(driver, block, block.block.raw)
 
 
-def _submit(driver: DifferentialDriver, block: Grown, raw: bytes) -> None:
+def _submit(driver: DifferentialDriver, block: DrawnBlock, raw: bytes) -> None:
     """Submit a block, unless the operator has invalidated it: no rule has an error code for that."""
     known = driver.reference.specification.nodes.get(block.block.hash)
     if known is None or known.failure != OPERATOR:
         driver.submit(raw)
 
 
-def _invalidate_or_reconsider(driver: DifferentialDriver, action: str, block: Grown) -> None:
+def _invalidate_or_reconsider(driver: DifferentialDriver, action: str, block: DrawnBlock) -> None:
     if block.block.hash in driver.reference.specification.nodes:
         driver.invalidate(block.block.hash) if action == "invalidate" else driver.reconsider(block.block.hash)

@@ -20,31 +20,31 @@ from pychain.testing.chainspec.forge import genesis
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
 from pychain.wallet.keys import dev_key
-from tests.support.puppet import Stage, grow
+from tests.support.puppet import PeerHarness, forge_chain
 
 NETWORK = Network(allocations=((signer("alice").key, 10_000_000),))
 ROOT = genesis(NETWORK)
-MAIN = grow(NETWORK, ROOT, 8)
-FORK = grow(NETWORK, MAIN[3], 6, "fork")
+MAIN = forge_chain(NETWORK, ROOT, 8)
+FORK = forge_chain(NETWORK, MAIN[3], 6, "fork")
 """Blocks 5 to 10 of a heavier branch. To follow it, the node must disconnect blocks 5 to 8 of `MAIN`."""
 FINAL_BLOCK_TEXT = "can no longer be disconnected, as its undo record is pruned or damaged"
 ADDRESS = encode_address("dpyc", dev_key(9).public_key)
 
 
-def tip(stage: Stage) -> bytes:
-    return stage.node.queries.tip.hash
+def tip(harness: PeerHarness) -> bytes:
+    return harness.node.queries.tip.hash
 
 
-def node_without_undo_records(*heights: int, record: bytes | None = None) -> Stage:
+def node_without_undo_records(*heights: int, record: bytes | None = None) -> PeerHarness:
     """Returns a restarted node on MAIN whose undo records of some blocks are missing, or are `record`."""
-    stage = Stage(NETWORK)
-    stage.chain_puppet(MAIN).leave()
-    undo = stage.store._visible_rows.undo
+    harness = PeerHarness(NETWORK)
+    harness.connect_chain_peer(MAIN).leave()
+    undo = harness.store._visible_rows.undo
     for height in heights:
         del undo[MAIN[height - 1].hash]
         if record is not None:
             undo[MAIN[height - 1].hash] = record
-    return Stage(NETWORK, store=stage.store)
+    return PeerHarness(NETWORK, store=harness.store)
 
 
 # --- a heavier branch
@@ -55,96 +55,98 @@ def node_without_undo_records(*heights: int, record: bytes | None = None) -> Sta
 def test_heavier_branch_below_a_final_block_is_not_followed(
     lost_heights: tuple[int, ...], record: bytes | None
 ) -> None:
-    stage = node_without_undo_records(*lost_heights, record=record)
-    peer = stage.chain_puppet([*MAIN[:4], *FORK])
-    assert stage.stopped is None
+    harness = node_without_undo_records(*lost_heights, record=record)
+    peer = harness.connect_chain_peer([*MAIN[:4], *FORK])
+    assert harness.stopped is None
     assert not peer.closed
-    assert tip(stage) == MAIN[-1].hash
-    [warning] = stage.node.queries.warnings()
+    assert tip(harness) == MAIN[-1].hash
+    [warning] = harness.node.queries.warnings()
     assert "(block 10, " in warning
     assert FINAL_BLOCK_TEXT in warning
-    assert [event.text for event in stage.events if isinstance(event, Notice) and event.level == "warning"] == [warning]
-    longer = grow(NETWORK, MAIN[-1], 4, "longer")
-    stage.chain_puppet([*MAIN, *longer])
-    assert tip(stage) == longer[-1].hash, "the node still extends its own branch"
-    assert stage.node.queries.warnings() == [], "the active branch is the heaviest now"
+    assert [event.text for event in harness.events if isinstance(event, Notice) and event.level == "warning"] == [
+        warning
+    ]
+    longer = forge_chain(NETWORK, MAIN[-1], 4, "longer")
+    harness.connect_chain_peer([*MAIN, *longer])
+    assert tip(harness) == longer[-1].hash, "the node still extends its own branch"
+    assert harness.node.queries.warnings() == [], "the active branch is the heaviest now"
 
 
 def test_branch_above_the_final_block_is_followed() -> None:
-    stage = node_without_undo_records(1, 2, 3, 4)
-    stage.chain_puppet([*MAIN[:4], *FORK])
-    assert tip(stage) == FORK[-1].hash
-    assert stage.node.queries.warnings() == []
+    harness = node_without_undo_records(1, 2, 3, 4)
+    harness.connect_chain_peer([*MAIN[:4], *FORK])
+    assert tip(harness) == FORK[-1].hash
+    assert harness.node.queries.warnings() == []
 
 
 # --- the operator's requests
 
 
 def test_final_block_cannot_be_invalidated() -> None:
-    stage = node_without_undo_records(1, 2, 3)
+    harness = node_without_undo_records(1, 2, 3)
     for block in MAIN[:3]:
-        answer = stage.ask(InvalidateBlock(block.hash))
+        answer = harness.request(InvalidateBlock(block.hash))
         assert isinstance(answer, Refused)
         assert (answer.code, FINAL_BLOCK_TEXT in answer.text) == ("final", True)
-        assert tip(stage) == MAIN[-1].hash
-    assert stage.ask(InvalidateBlock(MAIN[3].hash)) is None
-    assert tip(stage) == MAIN[2].hash
-    assert stage.ask(ReconsiderBlock(MAIN[3].hash)) is None
-    assert tip(stage) == MAIN[-1].hash
+        assert tip(harness) == MAIN[-1].hash
+    assert harness.request(InvalidateBlock(MAIN[3].hash)) is None
+    assert tip(harness) == MAIN[2].hash
+    assert harness.request(ReconsiderBlock(MAIN[3].hash)) is None
+    assert tip(harness) == MAIN[-1].hash
 
 
 def test_gap_in_undo_records_is_detected_during_the_rewind() -> None:
     """Only the lowest undo record is checked before the rewind begins."""
-    stage = node_without_undo_records(6)
-    answer = stage.ask(InvalidateBlock(MAIN[3].hash))
+    harness = node_without_undo_records(6)
+    answer = harness.request(InvalidateBlock(MAIN[3].hash))
     assert isinstance(answer, Refused)
     assert answer.code == "final"
-    assert tip(stage) == MAIN[-1].hash
-    assert stage.ask(InvalidateBlock(MAIN[6].hash)) is None
-    assert tip(stage) == MAIN[5].hash
+    assert tip(harness) == MAIN[-1].hash
+    assert harness.request(InvalidateBlock(MAIN[6].hash)) is None
+    assert tip(harness) == MAIN[5].hash
 
 
 def test_reconsidered_branch_below_a_final_block_is_not_followed() -> None:
-    stage = Stage(NETWORK)
-    stage.chain_puppet(MAIN).leave()
-    stage.chain_puppet([*MAIN[:4], *FORK]).leave()
-    assert stage.ask(InvalidateBlock(FORK[0].hash)) is None
-    assert tip(stage) == MAIN[-1].hash
-    del stage.store._visible_rows.undo[MAIN[4].hash]
-    stage = Stage(NETWORK, store=stage.store)
-    assert stage.ask(ReconsiderBlock(FORK[0].hash)) is None
-    assert tip(stage) == MAIN[-1].hash
-    assert len(stage.node.queries.warnings()) == 1
+    harness = PeerHarness(NETWORK)
+    harness.connect_chain_peer(MAIN).leave()
+    harness.connect_chain_peer([*MAIN[:4], *FORK]).leave()
+    assert harness.request(InvalidateBlock(FORK[0].hash)) is None
+    assert tip(harness) == MAIN[-1].hash
+    del harness.store._visible_rows.undo[MAIN[4].hash]
+    harness = PeerHarness(NETWORK, store=harness.store)
+    assert harness.request(ReconsiderBlock(FORK[0].hash)) is None
+    assert tip(harness) == MAIN[-1].hash
+    assert len(harness.node.queries.warnings()) == 1
 
 
 def test_invalid_mark_on_a_final_block_is_cleared_at_startup() -> None:
     """An interrupted invalidation leaves the store in this state."""
-    stage = node_without_undo_records(1, 2, 3, 4, 5)
-    store = stage.store
+    harness = node_without_undo_records(1, 2, 3, 4, 5)
+    store = harness.store
     record = next(record for record in store._visible_rows.index.values() if record.hash == MAIN[2].hash)
     marked = IndexRecord(*record[:3], record.status | Status.INVALID)
     store.commit(Batch(index=(marked,)))
     store.advance()
     for _ in range(2):
-        stage = Stage(NETWORK, store=store)
-        stage.chain_puppet(MAIN).leave()
-        assert tip(stage) == MAIN[-1].hash
-        entry = stage.node.queries.entry(MAIN[2].hash)
+        harness = PeerHarness(NETWORK, store=store)
+        harness.connect_chain_peer(MAIN).leave()
+        assert tip(harness) == MAIN[-1].hash
+        entry = harness.node.queries.entry(MAIN[2].hash)
         assert entry is not None
         assert not entry.invalid
 
 
 def test_precious_block_wins_among_tips_of_equal_work() -> None:
-    stage = Stage(NETWORK)
-    stage.chain_puppet(MAIN[:6]).leave()
-    stage.chain_puppet([*MAIN[:4], *FORK[:2]]).leave()
-    assert tip(stage) == MAIN[5].hash, "the tip that was seen first wins"
+    harness = PeerHarness(NETWORK)
+    harness.connect_chain_peer(MAIN[:6]).leave()
+    harness.connect_chain_peer([*MAIN[:4], *FORK[:2]]).leave()
+    assert tip(harness) == MAIN[5].hash, "the tip that was seen first wins"
     for block in (FORK[1], MAIN[5], FORK[1]):
-        assert stage.ask(PreciousBlock(block.hash)) is None
-        assert tip(stage) == block.hash
-    assert stage.ask(PreciousBlock(MAIN[0].hash)) is None
-    assert tip(stage) == FORK[1].hash
-    assert stage.ask(PreciousBlock(bytes(32))) == Refused("not-found", "no such block")
+        assert harness.request(PreciousBlock(block.hash)) is None
+        assert tip(harness) == block.hash
+    assert harness.request(PreciousBlock(MAIN[0].hash)) is None
+    assert tip(harness) == FORK[1].hash
+    assert harness.request(PreciousBlock(bytes(32))) == Refused("not-found", "no such block")
 
 
 # --- in a network

@@ -24,14 +24,14 @@ from pychain.p2p.secure_channel import channels, libp2p_channels
 from pychain.testing.chainspec.forge import Forged, genesis
 from tests.libp2p.pair import identity
 from tests.node.test_libp2p_peers import NETWORK, Libp2pClient
-from tests.support.puppet import Stage, grow
+from tests.support.puppet import PeerHarness, forge_chain
 
 BLOCKS_TOPIC, TXS_TOPIC = topics(NETWORK.genesis_hash)
 
 
-def bridge_node() -> Stage:
+def bridge_node() -> PeerHarness:
     libp2p_channel = libp2p_channels(identity(1), About(agent="test/1", protocols=(PROTOCOL, *PROTOCOLS)))
-    return Stage(
+    return PeerHarness(
         NETWORK,
         config=lambda rulebook: NodeConfig(
             rulebook, channel=channels(identity(1), libp2p=libp2p_channel), libp2p=Libp2pConfig(identity(1))
@@ -42,19 +42,19 @@ def bridge_node() -> Stage:
 class GossipGuest(Libp2pClient):
     """A libp2p peer that supports gossipsub but not the peer protocol."""
 
-    def __init__(self, stage: Stage, number: int = 3, settling_s: int = 3) -> None:
+    def __init__(self, harness: PeerHarness, number: int = 3, settling_s: int = 3) -> None:
         self.router = Gossipsub(identity(number), Random(number), message_id)
         self.link: GossipLink | None = None
         self.arrived: list[Arrived] = []
-        super().__init__(stage, number, About(agent="guest", protocols=PROTOCOLS))
+        super().__init__(harness, number, About(agent="guest", protocols=PROTOCOLS))
         for topic in (BLOCKS_TOPIC, TXS_TOPIC):
-            self.router.subscribe(topic, stage.mono_ns)
+            self.router.subscribe(topic, harness.mono_ns)
         self.wait(settling_s)
 
     def on_event(self, event: Event) -> None:
         if self.link is None:
             self.link = GossipLink(self.connection, self.router, "host", outbound=True)
-        for result in self.link.take(event, self.stage.mono_ns) or ():
+        for result in self.link.take(event, self.harness.mono_ns) or ():
             if isinstance(result, Arrived):
                 self.arrived.append(result)
                 self.router.judge(result.identifier, Verdict.ACCEPT)
@@ -62,9 +62,9 @@ class GossipGuest(Libp2pClient):
     def wait(self, duration_s: int) -> None:
         """Let time pass for the node and for the guest."""
         for _ in range(duration_s):
-            self.router.poll(self.stage.mono_ns)
+            self.router.poll(self.harness.mono_ns)
             self.exchange()
-            self.stage.wait(1)
+            self.harness.wait(1)
         self.exchange()
 
     def exchange(self) -> None:
@@ -76,7 +76,7 @@ class GossipGuest(Libp2pClient):
             super().exchange()
 
     def publish(self, topic: str, data: bytes) -> None:
-        self.router.publish(topic, data, self.stage.mono_ns)
+        self.router.publish(topic, data, self.harness.mono_ns)
         self.exchange()
 
 
@@ -85,12 +85,12 @@ def gossip_message(block: Forged) -> bytes:
 
 
 def test_guest_stays_connected_and_receives_new_blocks() -> None:
-    stage = bridge_node()
-    guest = GossipGuest(stage)
+    harness = bridge_node()
+    guest = GossipGuest(harness)
     guest.wait(CHANNEL_TIMEOUT_NS // seconds(1) + 5)
     assert guest.wire.closed is None
-    (block,) = grow(NETWORK, genesis(NETWORK), 1)
-    stage.deliver(BlockMined(block.raw))
+    (block,) = forge_chain(NETWORK, genesis(NETWORK), 1)
+    harness.deliver(BlockMined(block.raw))
     guest.wait(2)
     assert [(each.topic, each.data) for each in guest.arrived] == [(BLOCKS_TOPIC, gossip_message(block))]
     assert decode_header(guest.arrived[0].data[:80]).hash == block.hash
@@ -100,31 +100,31 @@ def test_reconnected_guest_receives_blocks_whichever_connection_dies() -> None:
     """The guest's link dies without a close, and it reconnects as a new process with the same identity. The node cannot
     know which connection is dead until that connection times out.
     """
-    stage = bridge_node()
-    blocks = iter(grow(NETWORK, genesis(NETWORK), 3))
+    harness = bridge_node()
+    blocks = iter(forge_chain(NETWORK, genesis(NETWORK), 3))
 
     def receives_next_block(guest: GossipGuest) -> bool:
         guest.arrived.clear()
-        stage.deliver(BlockMined(next(blocks).raw))
+        harness.deliver(BlockMined(next(blocks).raw))
         guest.wait(2)
         return len(guest.arrived) == 1
 
-    silent, reconnected = GossipGuest(stage), GossipGuest(stage)
+    silent, reconnected = GossipGuest(harness), GossipGuest(harness)
     assert silent.wire.closed is None
     assert receives_next_block(reconnected)
-    stage.closed(silent.wire, "nobody answers")
+    harness.closed(silent.wire, "nobody answers")
     assert receives_next_block(reconnected)
-    third = GossipGuest(stage)
-    stage.closed(third.wire, "it leaves")
+    third = GossipGuest(harness)
+    harness.closed(third.wire, "it leaves")
     assert receives_next_block(reconnected), "the node falls back to the older connection"
 
 
 def test_published_block_is_connected_and_forwarded_once() -> None:
-    stage = bridge_node()
-    publisher, other = GossipGuest(stage, 3), GossipGuest(stage, 4)
-    (block,) = grow(NETWORK, genesis(NETWORK), 1)
+    harness = bridge_node()
+    publisher, other = GossipGuest(harness, 3), GossipGuest(harness, 4)
+    (block,) = forge_chain(NETWORK, genesis(NETWORK), 1)
     publisher.publish(BLOCKS_TOPIC, gossip_message(block))
-    assert stage.node.queries.tip.hash == block.hash
+    assert harness.node.queries.tip.hash == block.hash
     for _ in range(3):
         publisher.wait(1)
         other.wait(1)
@@ -134,55 +134,55 @@ def test_published_block_is_connected_and_forwarded_once() -> None:
 
 @pytest.mark.parametrize("invalid_part", ["header", "compact block", "garbage"])
 def test_invalid_message_is_not_forwarded_and_lowers_the_score(invalid_part: str) -> None:
-    stage = bridge_node()
-    publisher, other = GossipGuest(stage, 3), GossipGuest(stage, 4)
-    (block,) = grow(NETWORK, genesis(NETWORK), 1)
+    harness = bridge_node()
+    publisher, other = GossipGuest(harness, 3), GossipGuest(harness, 4)
+    (block,) = forge_chain(NETWORK, genesis(NETWORK), 1)
     valid = gossip_message(block)
     publisher.publish(
         BLOCKS_TOPIC, {"header": valid[:68] + bytes(12), "compact block": valid[:-9], "garbage": b"x"}[invalid_part]
     )
     other.wait(2)
     assert other.arrived == []
-    bridge = stage.node._parts.bridge
+    bridge = harness.node._parts.bridge
     assert bridge is not None
     assert bridge._router.scores.score(identity(3).peer_id) < 0
 
 
 @pytest.mark.parametrize("lie", ["wrong body", "no body"])
 def test_wrong_or_missing_body_does_not_hide_the_right_one(lie: str) -> None:
-    stage = bridge_node()
-    liar, honest = GossipGuest(stage, 3), GossipGuest(stage, 4)
-    (block,) = grow(NETWORK, genesis(NETWORK), 1)
+    harness = bridge_node()
+    liar, honest = GossipGuest(harness, 3), GossipGuest(harness, 4)
+    (block,) = forge_chain(NETWORK, genesis(NETWORK), 1)
     wrong = STANDARD.encode(CompactBlock(block.header, 0, b"", (Prefilled(0, b"wrong"),)))
     liar.publish(BLOCKS_TOPIC, block.header + (wrong if lie == "wrong body" else b""))
     honest.publish(BLOCKS_TOPIC, gossip_message(block))
-    assert stage.node.queries.tip.hash == block.hash
+    assert harness.node.queries.tip.hash == block.hash
     assert block.header + wrong not in [each.data for each in honest.arrived]
 
 
 def test_rate_limited_message_is_still_accepted_from_another_guest(monkeypatch: pytest.MonkeyPatch) -> None:
-    stage = bridge_node()
-    flooder, honest = GossipGuest(stage, 3), GossipGuest(stage, 4)
-    (block,) = grow(NETWORK, genesis(NETWORK), 1)
+    harness = bridge_node()
+    flooder, honest = GossipGuest(harness, 3), GossipGuest(harness, 4)
+    (block,) = forge_chain(NETWORK, genesis(NETWORK), 1)
     with monkeypatch.context() as patch:
         patch.setattr(Buckets, "allow", lambda *_: False)
         flooder.publish(BLOCKS_TOPIC, gossip_message(block))
-    assert stage.node.queries.tip.height == 0
+    assert harness.node.queries.tip.height == 0
     honest.publish(BLOCKS_TOPIC, gossip_message(block))
-    assert stage.node.queries.tip.hash == block.hash
+    assert harness.node.queries.tip.hash == block.hash
 
 
 def test_reconnecting_guest_cannot_use_up_the_guest_slots() -> None:
     """All connections have the same identity, so only the newest ones stay open."""
-    stage = bridge_node()
-    guests = [GossipGuest(stage, settling_s=0) for _ in range(MAX_GUESTS + 1)]
+    harness = bridge_node()
+    guests = [GossipGuest(harness, settling_s=0) for _ in range(MAX_GUESTS + 1)]
     assert [guest.wire.closed is None for guest in guests] == [
         guest in guests[-MAX_CONNECTIONS_PER_GUEST:] for guest in guests
     ]
-    assert GossipGuest(stage, 4).wire.closed is None
+    assert GossipGuest(harness, 4).wire.closed is None
 
 
 def test_number_of_guests_is_limited() -> None:
-    stage = bridge_node()
-    guests = [GossipGuest(stage, 10 + number, settling_s=0) for number in range(MAX_GUESTS + 1)]
+    harness = bridge_node()
+    guests = [GossipGuest(harness, 10 + number, settling_s=0) for number in range(MAX_GUESTS + 1)]
     assert [guest.wire.closed is None for guest in guests] == [True] * MAX_GUESTS + [False]

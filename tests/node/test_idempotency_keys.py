@@ -24,7 +24,7 @@ def key(name: object, pool: KeyPool = KeyPool.CALLER, sender: bytes = COLD.key) 
 def submit_with_keys(chain: NodeWithChain, sequences: range, pool: KeyPool = KeyPool.CALLER) -> None:
     for sequence in sequences:
         raw = pay(COLD, sequence)
-        assert chain.stage.ask(SubmitTransfer(raw, True, key(sequence, pool))) == txid(raw)
+        assert chain.harness.request(SubmitTransfer(raw, True, key(sequence, pool))) == txid(raw)
 
 
 def sequences_with_keys(chain: NodeWithChain, count: int) -> list[int]:
@@ -45,9 +45,9 @@ def test_keys_in_pages_and_in_the_log_survive_a_restart(shutdown: str) -> None:
     for first in (0, 4, 8):
         submit_with_keys(chain, range(first, first + 4))
         if shutdown == "crash during a checkpoint":
-            chain.stage.held_back = (Commit,)
+            chain.harness.held_back = (Commit,)
         # The node writes a checkpoint once a minute.
-        chain.stage.wait(61)
+        chain.harness.wait(61)
         chain.restart(shutdown)
     submit_with_keys(chain, range(12, 14))
     chain.restart(shutdown)
@@ -58,7 +58,7 @@ def test_keys_in_pages_and_in_the_log_survive_a_restart(shutdown: str) -> None:
 def test_torn_log_entry_loses_the_key_together_with_its_transfer() -> None:
     chain = NodeWithChain()
     submit_with_keys(chain, range(2))
-    log = chain.stage.store.transfer_log
+    log = chain.harness.store.transfer_log
     [(number, segment)] = log.segments().items()
     log.discard(number + 1)
     log.append(number, segment[:-1])
@@ -71,15 +71,15 @@ def test_key_is_unknown_if_its_transfer_cannot_be_written(monkeypatch: pytest.Mo
         raise StoreError("the disk is full")
 
     chain = NodeWithChain()
-    monkeypatch.setattr(chain.stage.store.transfer_log, "append", fail)
-    assert chain.stage.ask(SubmitTransfer(pay(COLD, 0), True, key(0))).code == "stopping"
+    monkeypatch.setattr(chain.harness.store.transfer_log, "append", fail)
+    assert chain.harness.request(SubmitTransfer(pay(COLD, 0), True, key(0))).code == "stopping"
     assert sequences_with_keys(chain, 1) == []
 
 
 def test_key_of_a_transfer_that_was_pending_already_is_stored() -> None:
     chain = NodeWithChain()
     chain.submit(pay(COLD, 0))
-    chain.stage.ask(SubmitTransfer(pay(COLD, 0), False, key(0)))
+    chain.harness.request(SubmitTransfer(pay(COLD, 0), False, key(0)))
     chain.restart()
     assert (sequences_with_keys(chain, 1), chain.mempool()) == ([0], [pay(COLD, 0)])
 
@@ -93,7 +93,7 @@ def test_pages_of_forgotten_keys_are_deleted_from_the_store(monkeypatch: pytest.
         submit_with_keys(chain, range(first, first + 5), KeyPool.AUTOMATIC)
         chain.restart("stop")
     assert sequences_with_keys(chain, 10) == [6, 7, 8, 9]
-    assert [bool(chain.stage.store.table(f"keys v1 automatic {page}")) for page in range(4)] == [0, 0, 1, 1]
+    assert [bool(chain.harness.store.table(f"keys v1 automatic {page}")) for page in range(4)] == [0, 0, 1, 1]
 
 
 def test_keys_of_reverted_transfers_do_not_return_after_a_crash() -> None:
@@ -101,7 +101,7 @@ def test_keys_of_reverted_transfers_do_not_return_after_a_crash() -> None:
     submit_with_keys(chain, range(3))
     # Transfer 0 is mined, a conflicting transfer replaces transfer 1, and transfer 2 stays pending.
     chain.mine(pay(COLD, 0), pay(COLD, 1, fee=2_000))
-    chain.stage.ask(ForgetUnusedKeys())
+    chain.harness.request(ForgetUnusedKeys())
     chain.restart()
     assert sequences_with_keys(chain, 3) == [0, 2]
 
@@ -113,7 +113,7 @@ def test_damaged_page_loses_only_its_own_keys(body: object) -> None:
     chain = NodeWithChain()
     submit_with_keys(chain, range(7))
     chain.restart("stop")
-    chain.stage.node._ledger.overlay.put_table("keys v1 caller 1", saved.dump(b"pychain key page 1\n", body))
+    chain.harness.node._ledger.overlay.put_table("keys v1 caller 1", saved.dump(b"pychain key page 1\n", body))
     for _ in range(2):
         chain.restart("stop")
         assert sequences_with_keys(chain, 7) == [0, 1, 2, 6]

@@ -31,7 +31,7 @@ from pychain.testing.chainspec.network import Network
 from pychain.wallet.keys import dev_key
 from tests.libp2p.pair import identity
 from tests.node.test_custom_channel import RULEBOOK
-from tests.support.puppet import BLOCK, Puppet, Stage, grow, hello, message
+from tests.support.puppet import BLOCK, PeerHarness, Puppet, forge_chain, hello, message
 
 NETWORK = Network()
 
@@ -69,21 +69,21 @@ def test_libp2p_only_node_is_redialled_with_libp2p() -> None:
 class RawPuppet(Puppet):
     """A connection that buffers the raw bytes that the node sends."""
 
-    def __init__(self, stage: Stage, peer: int, address: NetAddress, inbound: bool) -> None:
-        super().__init__(stage, peer, address, inbound)
+    def __init__(self, harness: PeerHarness, peer: int, address: NetAddress, inbound: bool) -> None:
+        super().__init__(harness, peer, address, inbound)
         self.raw = b""
 
     def receive(self, data: bytes) -> None:
-        self.stage.deliver(BytesDrained(self.peer, len(data)))
+        self.harness.deliver(BytesDrained(self.peer, len(data)))
         self.raw += data
 
 
 class Libp2pClient:
     """A third-party libp2p peer that is connected to a real node."""
 
-    def __init__(self, stage: Stage, number: int = 3, about: About | None = None) -> None:
-        self.stage = stage
-        self.wire = stage.connect(RawPuppet, ready=False)
+    def __init__(self, harness: PeerHarness, number: int = 3, about: About | None = None) -> None:
+        self.harness = harness
+        self.wire = harness.connect(RawPuppet, ready=False)
         about = about or About(agent="stranger")
         self.connection = Connection(identity(number), True, SeededEntropy(number, "stranger"), about)
         self.events: list[Event] = []
@@ -110,19 +110,19 @@ class Libp2pClient:
         return stream
 
 
-def libp2p_node() -> Stage:
-    return Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, channel=config(1).channel))
+def libp2p_node() -> PeerHarness:
+    return PeerHarness(NETWORK, config=lambda rulebook: NodeConfig(rulebook, channel=config(1).channel))
 
 
 def test_third_party_libp2p_client_becomes_a_full_peer() -> None:
-    stage = libp2p_node()
-    client = Libp2pClient(stage)
+    harness = libp2p_node()
+    client = Libp2pClient(harness)
     stream = client.open_peer_stream()
     assert StreamReady(stream, PROTOCOL, False) in client.events
     received = b"".join([event.data for event in client.events if isinstance(event, Received)])
     first = next(FrameReader(4096).feed(received))
     assert isinstance(STANDARD.decode(first), Hello)
-    (peer,) = stage.node.queries.peers()
+    (peer,) = harness.node.queries.peers()
     assert (peer.state, peer.identity) == (PeerState.READY, identity(3).peer_id)
     assert client.connection.about.observed == Multiaddr.parse(str(client.wire.address))
 
@@ -136,25 +136,25 @@ def test_second_peer_protocol_stream_is_reset() -> None:
 
 
 def test_connection_without_the_peer_protocol_times_out() -> None:
-    stage = libp2p_node()
-    client = Libp2pClient(stage)
+    harness = libp2p_node()
+    client = Libp2pClient(harness)
     client.connection.ping()
     client.exchange()
     assert PingAnswered() in client.events
-    stage.wait(CHANNEL_TIMEOUT_NS / 1e9 + 1)
+    harness.wait(CHANNEL_TIMEOUT_NS / 1e9 + 1)
     assert client.wire.closed is not None
     assert "10 s" in client.wire.closed
 
 
 def test_disconnected_libp2p_peer_receives_the_reason() -> None:
     """The reason is sent as yamux's Go Away, which every libp2p implementation understands."""
-    stage = libp2p_node()
-    idle, faulty = Libp2pClient(stage), Libp2pClient(stage, 4)
+    harness = libp2p_node()
+    idle, faulty = Libp2pClient(harness), Libp2pClient(harness, 4)
     stream = faulty.open_peer_stream()
     faulty.events.clear()
     faulty.connection.send(stream, bytes(8))
     faulty.exchange()
-    stage.wait(CHANNEL_TIMEOUT_NS / 1e9 + 1)
+    harness.wait(CHANNEL_TIMEOUT_NS / 1e9 + 1)
     idle.exchange()
     assert (idle.connection.farewell, faulty.connection.farewell) == (GoAway.NORMAL, GoAway.PROTOCOL_ERROR)
     received = b"".join([event.data for event in faulty.events if isinstance(event, Received)])
@@ -172,8 +172,8 @@ def test_closing_the_stream_disconnects_the_peer() -> None:
 
 @pytest.mark.parametrize("flood", ["streams", "pings"])
 def test_flood_of_small_frames_disconnects_the_peer(flood: str) -> None:
-    stage = libp2p_node()
-    client = Libp2pClient(stage)
+    harness = libp2p_node()
+    client = Libp2pClient(harness)
     client.open_peer_stream()
     for _ in range(100 + OVERHEAD_RATE.burst // 20):
         for _ in range(20):
@@ -188,18 +188,18 @@ def test_flood_of_small_frames_disconnects_the_peer(flood: str) -> None:
 
 def test_serving_pauses_when_the_peers_window_is_full() -> None:
     """The peer requests blocks, but never extends yamux's initial window."""
-    stage = libp2p_node()
-    blocks = grow(NETWORK, genesis(NETWORK), 40)
+    harness = libp2p_node()
+    blocks = forge_chain(NETWORK, genesis(NETWORK), 40)
     for block in blocks:
-        stage.deliver(BlockMined(block.raw))
-    client = Libp2pClient(stage)
+        harness.deliver(BlockMined(block.raw))
+    client = Libp2pClient(harness)
     stream = client.open_peer_stream()
     want = message("want", BLOCK, [block.hash for block in blocks])
-    (peer,) = stage.node.queries.peers()
+    (peer,) = harness.node.queries.peers()
     max_buffered = 0
     for _ in range(200):
         client.connection.send(stream, want)
         client.exchange()
         max_buffered = max(max_buffered, peer.channel.held)
-    assert 0 < max_buffered < UNSENT_PAUSE + stage.frame_limit
+    assert 0 < max_buffered < UNSENT_PAUSE + harness.frame_limit
     assert client.wire.closed is None

@@ -22,7 +22,7 @@ from pychain.testing.chainspec.forge import forge, genesis
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
 from pychain.testing.chainspec.wire import sha256d as txid
-from tests.support.puppet import TRANSACTION, Stage, grow
+from tests.support.puppet import TRANSACTION, PeerHarness, forge_chain
 
 COLD, HOT, SHOP, OTHER = map(signer, ("cold", "hot", "shop", "other"))
 NETWORK = Network(allocations=((COLD.key, 10_000_000), (OTHER.key, 10_000_000)))
@@ -46,21 +46,21 @@ class NodeWithChain:
 
     def __init__(self, **limits):
         self.config = lambda rulebook: NodeConfig(rulebook, mempool=MempoolLimits(**limits))
-        self.stage = Stage(NETWORK, config=self.config)
+        self.harness = PeerHarness(NETWORK, config=self.config)
         self.blocks, self.block_count = [ROOT], 0
 
     @property
     def queries(self):
-        return self.stage.node.queries
+        return self.harness.node.queries
 
     def submit(self, *raws):
         for raw in raws:
-            assert self.stage.ask(SubmitTransfer(raw)) == txid(raw)
+            assert self.harness.request(SubmitTransfer(raw)) == txid(raw)
 
     def mine(self, *raws):
         self.block_count += 1
         self.blocks.append(forge(NETWORK, f"block {self.block_count}", self.blocks[-1], list(raws)))
-        self.stage.ask_later(SubmitBlock(self.blocks[-1].raw))
+        self.harness.start_request(SubmitBlock(self.blocks[-1].raw))
 
     def reorganise(self, depth, *raws):
         """Replace the last blocks by a longer branch, whose first block has `raws`."""
@@ -72,9 +72,9 @@ class NodeWithChain:
 
     def restart(self, shutdown="crash"):
         if shutdown == "stop":
-            self.stage.feed(Stop())
-        self.stage.store.crash()
-        self.stage = Stage(NETWORK, store=self.stage.store, config=self.config, wall_s=self.stage.wall_s)
+            self.harness.feed(Stop())
+        self.harness.store.crash()
+        self.harness = PeerHarness(NETWORK, store=self.harness.store, config=self.config, wall_s=self.harness.wall_s)
 
     def mempool(self):
         return [pending.transfer.raw for pending in self.queries.mempool.entries()]
@@ -88,7 +88,7 @@ class NodeWithChain:
         return dropped and dropped.reason
 
     def drop_events(self):
-        return [(each.transfer.raw, each.reason) for each in self.stage.events if isinstance(each, TransferDropped)]
+        return [(each.transfer.raw, each.reason) for each in self.harness.events if isinstance(each, TransferDropped)]
 
     def defer_spending(self):
         """Mine `FUNDING` and `SPENDING`, and disconnect both.
@@ -119,9 +119,9 @@ def test_unfunded_transfer_stays_pending_and_returns_with_its_funding(restart):
     assert txid(SPENDING) in chain.queries.pending
     chain.submit(SPENDING)
     assert chain.pending(HOT) == [SPENDING]
-    listener = chain.stage.puppet()
+    listener = chain.harness.connect_peer()
     chain.mine(FUNDING)
-    chain.stage.wait(30)
+    chain.harness.wait(30)
     assert chain.mempool() == [SPENDING]
     assert listener.all("inv") == [[TRANSACTION, [txid(SPENDING)]]]
 
@@ -193,7 +193,7 @@ def test_third_party_cannot_get_an_unfunded_transfer_dropped(restart, amount, re
     """A third party pays the unfunded account, and then replaces its own payment."""
     chain = NodeWithChain()
     chain.defer_spending()
-    chain.stage.ask(DropTransfer(txid(FUNDING)))
+    chain.harness.request(DropTransfer(txid(FUNDING)))
     if restart:
         chain.restart(restart)
     chain.submit(pay(OTHER, 0, HOT, amount), pay(OTHER, 0, recipient, amount, fee=5000))
@@ -205,7 +205,7 @@ def test_third_party_payment_does_not_mask_missing_funding():
     chain = NodeWithChain()
     chain.defer_spending()
     chain.submit(pay(OTHER, 0, HOT, 900_000))
-    chain.stage.ask(DropTransfer(txid(FUNDING)))
+    chain.harness.request(DropTransfer(txid(FUNDING)))
     chain.submit(pay(OTHER, 0, SHOP, fee=5000))
     assert chain.pending(HOT) == [SPENDING]
 
@@ -217,8 +217,8 @@ def test_conflict_with_reorganised_funding_drops_a_transfer(source):
     chain.submit(SPENDING)
     chain.reorganise(1)
     if source == "a peer":
-        chain.stage.ask(DropTransfer(txid(FUNDING)))
-        chain.stage.puppet().say("txs", [FUNDING])
+        chain.harness.request(DropTransfer(txid(FUNDING)))
+        chain.harness.connect_peer().say("txs", [FUNDING])
     else:
         chain.restart("stop")
     chain.mine(pay(COLD, 0, OTHER))
@@ -246,10 +246,10 @@ def test_replacement_of_a_deferred_transfer_releases_the_later_ones():
 def test_deferred_transfer_is_not_offered_before_the_tip_is_durable():
     chain = NodeWithChain()
     chain.defer_spending()
-    chain.stage.held_back = (Commit,)
+    chain.harness.held_back = (Commit,)
     chain.mine(FUNDING)
     assert chain.mempool() == []
-    chain.stage.release()
+    chain.harness.release()
     assert chain.mempool() == [SPENDING]
 
 
@@ -257,8 +257,8 @@ def test_deferred_transfer_is_replaced_only_by_a_higher_fee():
     chain = NodeWithChain()
     chain.defer_spending()
     chain.mine(pay(OTHER, 0, HOT, 10_000))
-    assert chain.stage.ask(SubmitTransfer(pay(HOT, 0))).code == "insufficient-fee"
-    refused = chain.stage.ask(SubmitTransfer(pay(HOT, 1)))
+    assert chain.harness.request(SubmitTransfer(pay(HOT, 0))).code == "insufficient-fee"
+    refused = chain.harness.request(SubmitTransfer(pay(HOT, 1)))
     assert refused.code == "bad-tx-sequence-gap"
     assert "keeps sequence 0" in refused.text
     chain.submit(pay(HOT, 0, fee=2000))
@@ -283,12 +283,12 @@ def test_disconnected_transfer_of_a_peer_returns_with_its_funding():
 def test_deferred_transfer_expires_after_72_hours(restart):
     chain = NodeWithChain()
     chain.defer_spending()
-    chain.stage.move_clock(chain.stage.wall_s + 71 * HOUR_S)
+    chain.harness.move_clock(chain.harness.wall_s + 71 * HOUR_S)
     if restart:
         chain.restart(restart)
     assert chain.pending(HOT) == [SPENDING]
-    chain.stage.chain_puppet(chain.blocks[1:])
-    chain.stage.move_clock(chain.stage.wall_s + 2 * HOUR_S)
+    chain.harness.connect_chain_peer(chain.blocks[1:])
+    chain.harness.move_clock(chain.harness.wall_s + 2 * HOUR_S)
     assert [chain.drop_reason(raw) for raw in (FUNDING, SPENDING)] == ["expired"] * 2
     assert chain.pending(HOT) == chain.mempool() == []
 
@@ -296,44 +296,44 @@ def test_deferred_transfer_expires_after_72_hours(restart):
 def restarted_after_four_days(*raws):
     chain = NodeWithChain()
     chain.submit(*raws)
-    chain.stage.wall_s += 96 * HOUR_S
+    chain.harness.wall_s += 96 * HOUR_S
     chain.restart()
     return chain
 
 
 def test_expiry_after_a_start_waits_ten_minutes_for_a_peer():
     chain = restarted_after_four_days(FUNDING)
-    chain.stage.wait(599)
+    chain.harness.wait(599)
     assert chain.mempool() == [FUNDING]
-    chain.stage.wait(2)
+    chain.harness.wait(2)
     assert chain.drop_reason(FUNDING) == "expired"
 
 
 @pytest.mark.parametrize("seconds_per_block", [0, 50])
 def test_expiry_after_a_start_waits_for_the_end_of_the_sync(seconds_per_block):
     never_mined = pay(OTHER, 0)
-    chain, blocks = restarted_after_four_days(FUNDING, never_mined), grow(NETWORK, ROOT, 15)
-    peer = chain.stage.chain_puppet([*blocks, forge(NETWORK, "last", blocks[-1], [FUNDING])], ready=False)
+    chain, blocks = restarted_after_four_days(FUNDING, never_mined), forge_chain(NETWORK, ROOT, 15)
+    peer = chain.harness.connect_chain_peer([*blocks, forge(NETWORK, "last", blocks[-1], [FUNDING])], ready=False)
     peer.silent = {"want"}
     peer.greet()
     for block in peer.chain[1:]:
-        chain.stage.wait(seconds_per_block)
+        chain.harness.wait(seconds_per_block)
         peer.serve(block.hash)
-    chain.stage.wait(1)
+    chain.harness.wait(1)
     assert chain.drop_events() == [(never_mined, "expired")]
 
 
 def woken_after_four_days(is_monotonic_clock_stopped, *raws):
     """Returns a node that has slept, and whose only peer has stopped answering in the meantime."""
     chain = NodeWithChain()
-    chain.stage.chain_puppet().silent = {"get_headers"}
-    chain.stage.wait(61)
+    chain.harness.connect_chain_peer().silent = {"get_headers"}
+    chain.harness.wait(61)
     chain.submit(*raws)
     if is_monotonic_clock_stopped:
-        chain.stage.wall_s += 96 * HOUR_S
+        chain.harness.wall_s += 96 * HOUR_S
     else:
-        chain.stage.move_clock(chain.stage.wall_s + 96 * HOUR_S)
-    chain.stage.wait(61)
+        chain.harness.move_clock(chain.harness.wall_s + 96 * HOUR_S)
+    chain.harness.wait(61)
     return chain
 
 
@@ -342,26 +342,26 @@ def test_expiry_after_a_sleep_waits_until_the_node_has_caught_up(is_monotonic_cl
     never_mined = pay(OTHER, 0)
     chain = woken_after_four_days(is_monotonic_clock_stopped, FUNDING, never_mined)
     assert chain.queries.peer_outage() is not None
-    chain.stage.chain_puppet([forge(NETWORK, "mined meanwhile", ROOT, [FUNDING])])
-    chain.stage.wait(1)
+    chain.harness.connect_chain_peer([forge(NETWORK, "mined meanwhile", ROOT, [FUNDING])])
+    chain.harness.wait(1)
     assert (chain.drop_events(), chain.queries.peer_outage()) == ([(never_mined, "expired")], None)
 
 
 def test_expiry_after_a_sleep_waits_ten_minutes_for_a_peer():
     chain = woken_after_four_days(False, FUNDING)
     # The helper has waited 61 s already, so the ten minutes end between these two checks.
-    chain.stage.wait(530)
+    chain.harness.wait(530)
     assert chain.mempool() == [FUNDING]
-    chain.stage.wait(10)
+    chain.harness.wait(10)
     assert chain.drop_reason(FUNDING) == "expired"
 
 
 @pytest.mark.parametrize("origin", ["the API", "a peer"])
 def test_dropped_transfer_does_not_return_from_the_saved_mempool(origin):
     chain, raws = NodeWithChain(), [pay(COLD, sequence) for sequence in range(3)]
-    chain.submit(*raws) if origin == "the API" else chain.stage.puppet().say("txs", raws)
-    chain.stage.wait(SAVE_WAIT_S)
-    assert chain.stage.ask(DropTransfer(txid(raws[1]))) is None
+    chain.submit(*raws) if origin == "the API" else chain.harness.connect_peer().say("txs", raws)
+    chain.harness.wait(SAVE_WAIT_S)
+    assert chain.harness.request(DropTransfer(txid(raws[1]))) is None
     chain.restart()
     chain.mine()
     assert chain.mempool() == raws[:1]
@@ -372,8 +372,8 @@ def test_dropped_transfer_does_not_return_from_the_saved_mempool(origin):
 
 def test_saved_mempool_does_not_replace_a_newer_local_transfer():
     chain, evicted, local = NodeWithChain(max_bytes=TRANSFER_BYTES), pay(COLD, 0, fee=2000), pay(COLD, 0)
-    chain.stage.puppet().say("txs", [evicted])
-    chain.stage.wait(SAVE_WAIT_S)
+    chain.harness.connect_peer().say("txs", [evicted])
+    chain.harness.wait(SAVE_WAIT_S)
     chain.submit(pay(OTHER, 0, fee=3000))
     chain.mine(*chain.mempool())
     chain.submit(local)
@@ -385,15 +385,15 @@ def test_saved_mempool_does_not_replace_a_newer_local_transfer():
 def test_dropped_transfer_is_relayed_for_a_peer_and_then_stays_pending(restart):
     chain = NodeWithChain()
     chain.submit(FUNDING)
-    chain.stage.ask(DropTransfer(txid(FUNDING)))
+    chain.harness.request(DropTransfer(txid(FUNDING)))
     if restart:
         chain.restart(restart)
-    source, listener = chain.stage.puppet(), chain.stage.puppet()
+    source, listener = chain.harness.connect_peer(), chain.harness.connect_peer()
     source.say("inv", TRANSACTION, [txid(FUNDING)])
-    chain.stage.wait(5)
+    chain.harness.wait(5)
     assert source.wanted(TRANSACTION) == [txid(FUNDING)]
     source.say("txs", [FUNDING])
-    chain.stage.wait(30)
+    chain.harness.wait(30)
     assert listener.all("inv") == [[TRANSACTION, [txid(FUNDING)]]]
     chain.restart()
     assert (chain.mempool(), chain.drop_reason(FUNDING)) == ([FUNDING], None)
@@ -404,11 +404,11 @@ def test_dropped_transfer_does_not_return_as_an_orphan():
     chain.mine(FUNDING)
     chain.mine(SPENDING)
     chain.reorganise(2)
-    chain.stage.held_back = (Commit,)  # so that the orphan is not retried before it is submitted
+    chain.harness.held_back = (Commit,)  # so that the orphan is not retried before it is submitted
     chain.mine(FUNDING)
     chain.submit(SPENDING)
-    chain.stage.ask(DropTransfer(txid(SPENDING)))
-    chain.stage.release()
+    chain.harness.request(DropTransfer(txid(SPENDING)))
+    chain.harness.release()
     assert (chain.mempool(), chain.drop_reason(SPENDING)) == ([], "dropped")
 
 
@@ -419,7 +419,7 @@ def test_discarded_transfer_stays_discarded_despite_a_stale_checkpoint(request_)
     chain.mine(FUNDING)
     chain.restart("stop")
     chain.reorganise(1)
-    chain.stage.ask(request_)
+    chain.harness.request(request_)
     reason = chain.drop_reason(FUNDING)
     for _ in range(2):
         chain.restart()
@@ -433,7 +433,7 @@ def test_drop_also_removes_the_later_deferred_transfers():
     chain.reorganise(1)
     # The totals are the number of transfers, and the sum of their amounts and fees.
     assert chain.queries.pending.totals(HOT.key) == (3, 103_002)
-    chain.stage.ask(DropTransfer(txid(later[0])))
+    chain.harness.request(DropTransfer(txid(later[0])))
     assert [chain.drop_reason(raw) for raw in (SPENDING, *later)] == [None, "dropped", "dropped"]
     assert chain.queries.pending.totals(HOT.key) == (1, 101_000)
 
@@ -454,7 +454,7 @@ def test_replaced_transfer_that_was_mined_after_all_is_kept(crashes):
 def test_operator_drops_a_deferred_transfer():
     chain = NodeWithChain()
     chain.defer_spending()
-    assert chain.stage.ask(DropTransfer(txid(SPENDING))) is None
+    assert chain.harness.request(DropTransfer(txid(SPENDING))) is None
     chain.mine(FUNDING)
     assert (chain.mempool(), chain.drop_events()) == ([], [(SPENDING, "dropped")])
 
@@ -462,10 +462,10 @@ def test_operator_drops_a_deferred_transfer():
 def test_dropping_all_transfers_forgets_local_ones_even_after_a_crash():
     chain = NodeWithChain()
     chain.defer_spending()
-    chain.stage.ask(DropTransfers(10))
+    chain.harness.request(DropTransfers(10))
     chain.restart()
     assert chain.pending(HOT) == chain.mempool() == []
-    chain.stage.puppet().say("txs", [FUNDING])
+    chain.harness.connect_peer().say("txs", [FUNDING])
     assert chain.mempool() == [FUNDING]
 
 
@@ -480,7 +480,7 @@ def test_deferred_transfers_count_against_the_limit():
     chain = NodeWithChain(max_bytes=3 * TRANSFER_BYTES)
     chain.defer_spending()
     chain.submit(pay(COLD, 1))
-    refused = chain.stage.ask(SubmitTransfer(pay(COLD, 2)))
+    refused = chain.harness.request(SubmitTransfer(pay(COLD, 2)))
     assert refused.code == "mempool-full"
     assert "max_mempool_bytes" in refused.text
     chain.submit(pay(COLD, 1, fee=2000))
@@ -492,15 +492,15 @@ def test_deferred_transfers_count_against_the_limit():
 @pytest.mark.parametrize("first", ["the API", "a peer", "a peer, behind a forgery"])
 def test_submission_during_the_signature_check_waits_for_it(first):
     chain = NodeWithChain()
-    chain.stage.held_back = (VerifyTransfers,)
+    chain.harness.held_back = (VerifyTransfers,)
     if "forgery" in first:
-        chain.stage.puppet().say("txs", [with_bad_signature(pay(COLD, 0, fee=200))])
+        chain.harness.connect_peer().say("txs", [with_bad_signature(pay(COLD, 0, fee=200))])
     if first != "the API":
-        chain.stage.puppet().say("txs", [FUNDING])
-    requests = [chain.stage.ask_later(SubmitTransfer(FUNDING)) for _ in range(20)]
-    assert not chain.stage.answers
-    chain.stage.release()
-    assert {chain.stage.answers[request] for request in requests} == {txid(FUNDING)}
+        chain.harness.connect_peer().say("txs", [FUNDING])
+    requests = [chain.harness.start_request(SubmitTransfer(FUNDING)) for _ in range(20)]
+    assert not chain.harness.answers
+    chain.harness.release()
+    assert {chain.harness.answers[request] for request in requests} == {txid(FUNDING)}
     chain.restart()
     assert chain.mempool() == [FUNDING]
 
@@ -512,10 +512,10 @@ def with_bad_signature(raw):
 @pytest.mark.parametrize("code", ["bad-tx-signature", "stopping"])
 def test_repeated_submissions_get_the_same_refusal(code):
     chain = NodeWithChain()
-    chain.stage.held_back = (VerifyTransfers,)
-    requests = [chain.stage.ask_later(SubmitTransfer(with_bad_signature(FUNDING))) for _ in range(3)]
-    chain.stage.feed(Stop()) if code == "stopping" else chain.stage.release()
-    assert [chain.stage.answers[request].code for request in requests] == [code] * 3
+    chain.harness.held_back = (VerifyTransfers,)
+    requests = [chain.harness.start_request(SubmitTransfer(with_bad_signature(FUNDING))) for _ in range(3)]
+    chain.harness.feed(Stop()) if code == "stopping" else chain.harness.release()
+    assert [chain.harness.answers[request].code for request in requests] == [code] * 3
 
 
 # --- crashes
@@ -524,9 +524,9 @@ def test_repeated_submissions_get_the_same_refusal(code):
 def test_transfer_whose_block_was_lost_in_a_crash_is_pending():
     chain = NodeWithChain()
     chain.submit(FUNDING)
-    chain.stage.held_back = (Commit,)
-    chain.stage.ask_later(SubmitBlock(forge(NETWORK, "lost", ROOT, [FUNDING]).raw))
-    chain.stage.wait(SAVE_WAIT_S)
+    chain.harness.held_back = (Commit,)
+    chain.harness.start_request(SubmitBlock(forge(NETWORK, "lost", ROOT, [FUNDING]).raw))
+    chain.harness.wait(SAVE_WAIT_S)
     assert chain.mempool() == []
     chain.restart()
     assert (chain.queries.tip.height, chain.mempool()) == (0, [FUNDING])
@@ -534,7 +534,7 @@ def test_transfer_whose_block_was_lost_in_a_crash_is_pending():
 
 def test_relayed_transfer_becomes_local_when_it_is_submitted():
     chain = NodeWithChain()
-    chain.stage.puppet().say("txs", [FUNDING, pay(OTHER, 0)])
+    chain.harness.connect_peer().say("txs", [FUNDING, pay(OTHER, 0)])
     chain.submit(FUNDING)
     chain.restart()
     assert chain.mempool() == [FUNDING]
@@ -542,12 +542,12 @@ def test_relayed_transfer_becomes_local_when_it_is_submitted():
 
 def test_transfers_accepted_together_share_one_log_write(monkeypatch):
     chain, writes = NodeWithChain(), []
-    monkeypatch.setattr(chain.stage.store.transfer_log, "append", lambda segment, data: writes.append(data))
-    chain.stage.held_back = (VerifyTransfers,)
+    monkeypatch.setattr(chain.harness.store.transfer_log, "append", lambda segment, data: writes.append(data))
+    chain.harness.held_back = (VerifyTransfers,)
     for sequence in range(30):
-        chain.stage.ask_later(SubmitTransfer(pay(COLD, sequence)))
-    chain.stage.release()
-    assert len(chain.stage.answers) == 30
+        chain.harness.start_request(SubmitTransfer(pay(COLD, sequence)))
+    chain.harness.release()
+    assert len(chain.harness.answers) == 30
     assert len(writes) == 2, "the first signature is checked at once, and the others together"
 
 
@@ -556,23 +556,23 @@ def test_transfer_that_cannot_be_written_is_refused_and_not_announced(monkeypatc
         raise StoreError("the disk is full")
 
     chain = NodeWithChain()
-    peer = chain.stage.puppet(inbound=False)
-    monkeypatch.setattr(chain.stage.store.transfer_log, "append", fail)
-    assert isinstance(chain.stage.ask(SubmitTransfer(FUNDING)), Refused)
-    assert (chain.stage.stopped.fault, peer.all("inv")) == ("the disk is full", [])
+    peer = chain.harness.connect_peer(inbound=False)
+    monkeypatch.setattr(chain.harness.store.transfer_log, "append", fail)
+    assert isinstance(chain.harness.request(SubmitTransfer(FUNDING)), Refused)
+    assert (chain.harness.stopped.fault, peer.all("inv")) == ("the disk is full", [])
 
 
 @pytest.mark.parametrize("cut", [1, 100, 185])
 def test_truncated_log_keeps_its_complete_records(cut):
     chain, raws = NodeWithChain(), [pay(COLD, sequence) for sequence in range(3)]
     chain.submit(*raws[:2])
-    log = chain.stage.store.transfer_log
+    log = chain.harness.store.transfer_log
     ((number, data),) = log.segments().items()
     log.discard(number + 1)
     log.append(number, data[:-cut])
     chain.restart()
     assert chain.mempool() == raws[:1]
-    assert not [each for each in chain.stage.events if isinstance(each, Notice) and each.level == "warning"]
+    assert not [each for each in chain.harness.events if isinstance(each, Notice) and each.level == "warning"]
     chain.submit(*raws[1:])
     chain.restart()
     assert chain.mempool() == raws
@@ -581,10 +581,10 @@ def test_truncated_log_keeps_its_complete_records(cut):
 def test_damaged_log_is_reported():
     chain = NodeWithChain()
     chain.submit(FUNDING)
-    chain.stage.store.transfer_log.append(0, (5).to_bytes(4, "big") + b"noise")
+    chain.harness.store.transfer_log.append(0, (5).to_bytes(4, "big") + b"noise")
     chain.restart()
     assert chain.mempool() == [FUNDING]
-    assert any(isinstance(each, Notice) and "log of local transfers" in each.text for each in chain.stage.events)
+    assert any(isinstance(each, Notice) and "log of local transfers" in each.text for each in chain.harness.events)
 
 
 def test_checkpoints_keep_the_log_short_and_a_stop_empties_it(monkeypatch):
@@ -593,21 +593,21 @@ def test_checkpoints_keep_the_log_short_and_a_stop_empties_it(monkeypatch):
     for raw in raws:
         chain.submit(raw)
         chain.mine(raw)
-        assert sum(map(len, chain.stage.store.transfer_log.segments().values())) < 2500
+        assert sum(map(len, chain.harness.store.transfer_log.segments().values())) < 2500
     chain.restart()
     chain.reorganise(60)
-    assert len(chain.stage.node._parts.ledger.transfers.local.unmined) == 60
-    chain.stage.feed(Stop())
-    assert chain.stage.store.transfer_log.segments() == {}
+    assert len(chain.harness.node._parts.ledger.transfers.local.unmined) == 60
+    chain.harness.feed(Stop())
+    assert chain.harness.store.transfer_log.segments() == {}
 
 
 def test_log_stays_until_its_checkpoint_is_durable():
     chain = NodeWithChain()
-    chain.stage.held_back = (Commit,)
-    chain.stage.ask_later(SubmitBlock(grow(NETWORK, ROOT, 1)[0].raw))
+    chain.harness.held_back = (Commit,)
+    chain.harness.start_request(SubmitBlock(forge_chain(NETWORK, ROOT, 1)[0].raw))
     chain.submit(FUNDING)
-    chain.stage.wait(SAVE_WAIT_S)
-    chain.stage.step()  # commits the block, so that only the checkpoint's commit is unfinished
+    chain.harness.wait(SAVE_WAIT_S)
+    chain.harness.execute_oldest_held()  # commits the block, so that only the checkpoint's commit is unfinished
     chain.restart()
     assert chain.mempool() == [FUNDING]
 
@@ -620,9 +620,9 @@ def test_reorganisation_missing_from_the_log_is_detected_at_startup():
     chain.restart("stop")
     chain.reorganise(2)
     # Discard every segment of the log.
-    chain.stage.store.transfer_log.discard(2**32)
+    chain.harness.store.transfer_log.discard(2**32)
     chain.restart()
-    chain.stage.wait(1)
+    chain.harness.wait(1)
     assert chain.pending(HOT) == [SPENDING]
 
 
@@ -632,17 +632,17 @@ def test_version_1_table_identifies_the_local_transfers():
         "own": saved.dump(b"pychain own transfers 1\n", [txid(FUNDING)]),
         "mempool": saved.dump(b"pychain mempool 1\n", [FUNDING, pay(OTHER, 0)]),
     }
-    chain.stage.store.commit(Batch(tables=tables))
+    chain.harness.store.commit(Batch(tables=tables))
     chain.restart()
     assert chain.mempool() == [FUNDING, pay(OTHER, 0)]
-    assert list(chain.stage.node._parts.ledger.transfers.local.unmined) == [txid(FUNDING)]
+    assert list(chain.harness.node._parts.ledger.transfers.local.unmined) == [txid(FUNDING)]
 
 
 @pytest.mark.parametrize("content", [[b"short"], 7, [0, [[b"no transfer", 0]], []], [0, [], [[b"hash", 1, []]]]])
 @pytest.mark.parametrize("version", [1, 2])
 def test_malformed_table_raises_decode_error(version, content):
     with pytest.raises(DecodeError):
-        NodeWithChain().stage.node._parts.tables.local.load(
+        NodeWithChain().harness.node._parts.tables.local.load(
             saved.dump(b"pychain own transfers %d\n" % version, content)
         )
 
@@ -678,7 +678,7 @@ class RandomHistory:
         chain, action = self.chain, self.random.choice(["pay"] * 4 + ["mine", "conflict", "undo", "drop", "save"])
         if action == "pay":
             raw, _ = self.sign()
-            if not isinstance(chain.stage.ask(SubmitTransfer(raw)), Refused):
+            if not isinstance(chain.harness.request(SubmitTransfer(raw)), Refused):
                 self.accepted.append(txid(raw))
         elif action == "mine":
             chain.mine(
@@ -690,9 +690,9 @@ class RandomHistory:
         elif action == "undo" and len(chain.blocks) > 1:
             chain.reorganise(self.random.randint(1, min(6, len(chain.blocks) - 1)))
         elif action == "drop" and self.accepted:
-            chain.stage.ask(DropTransfer(self.random.choice(self.accepted)))
+            chain.harness.request(DropTransfer(self.random.choice(self.accepted)))
         elif action == "save":
-            chain.stage.wait(SAVE_WAIT_S)
+            chain.harness.wait(SAVE_WAIT_S)
 
 
 @pytest.mark.parametrize("seed", range(4))
@@ -705,7 +705,7 @@ def test_statuses_are_the_same_after_a_restart(seed):
         assert None not in statuses
         shutdown = history.random.choice(["crash", "crash", "stop"])
         history.chain.restart(shutdown)
-        history.chain.stage.wait(1)
+        history.chain.harness.wait(1)
         assert history.statuses() == statuses
         # A crash may lose a transfer that is not local, and so leave a gap.
         assert shutdown == "crash" or history.obstacles() == obstacles

@@ -23,7 +23,7 @@ from pychain.testing.chainspec.forge import forge, genesis
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
 from pychain.testing.chainspec.wire import sha256d as txid
-from tests.support.puppet import Stage, spec_of
+from tests.support.puppet import PeerHarness, spec_of
 
 PAYER, SHOP = signer("payer"), signer("shop")
 NETWORK = Network(allocations=((PAYER.key, 10**9),), max_block_bytes=4_000_000)
@@ -53,73 +53,73 @@ def submit_all(raws: list[bytes]) -> SubmitTransfers:
     return SubmitTransfers(tuple(map(SubmitTransfer, raws)))
 
 
-def start_node(previous: Stage | None = None) -> Stage:
+def start_node(previous: PeerHarness | None = None) -> PeerHarness:
     """Start a node that fails the test if one turn publishes too many events. It takes over the store of `previous`."""
     limits = MempoolLimits(max_pending_per_account=LONGEST, expiry_s=EXPIRY_S)
     store = None if previous is None else previous.store
-    stage = Stage(NETWORK, store=store, config=lambda rulebook: NodeConfig(rulebook, mempool=limits))
-    handle = stage.node.handle
+    harness = PeerHarness(NETWORK, store=store, config=lambda rulebook: NodeConfig(rulebook, mempool=limits))
+    handle = harness.node.handle
 
     def handle_and_check(incoming, now):
         effects = handle(incoming, now)
         assert len(effects) <= MAX_EFFECTS_PER_TURN
         return effects
 
-    stage.node.handle = handle_and_check
-    return stage
+    harness.node.handle = handle_and_check
+    return harness
 
 
-def template_transfers(stage: Stage) -> list[bytes]:
-    return [transfer.raw for transfer in stage.ask(GetTemplate()).transfers]
+def template_transfers(harness: PeerHarness) -> list[bytes]:
+    return [transfer.raw for transfer in harness.request(GetTemplate()).transfers]
 
 
 @lengths
 @pytest.mark.parametrize(("peers", "order"), [(1, "reversed"), (3, "shuffled")])
 def test_queue_is_accepted_in_any_order(length: int, peers: int, order: str) -> None:
-    stage, raws = start_node(), payments(length)
-    puppets, reordered = [stage.puppet() for _ in range(peers)], raws[::-1]
+    harness, raws = start_node(), payments(length)
+    puppets, reordered = [harness.connect_peer() for _ in range(peers)], raws[::-1]
     if order == "shuffled":
         Random(1).shuffle(reordered)
     for number, batch in enumerate(batches(reordered, 200)):
         puppets[number % peers].say("txs", batch)
-    assert template_transfers(stage) == raws
+    assert template_transfers(harness) == raws
     assert not any(puppet.closed for puppet in puppets)
 
 
 @lengths
 @pytest.mark.parametrize("source", ["api", "peer"])
 def test_queue_survives_a_reorganisation_and_a_restart(length: int, source: str) -> None:
-    stage, raws = start_node(), payments(length)
-    puppet = stage.puppet()
+    harness, raws = start_node(), payments(length)
+    puppet = harness.connect_peer()
     for batch in batches(raws, 1_000):
         if source == "api":
-            assert stage.ask(submit_all(batch)) == [txid(raw) for raw in batch]
+            assert harness.request(submit_all(batch)) == [txid(raw) for raw in batch]
         else:
             puppet.say("txs", batch)
     mined = length // 4
-    stage.ask(SubmitBlock(forge(NETWORK, "mined", ROOT, raws[:mined]).raw))
-    assert template_transfers(stage) == raws[mined:]
+    harness.request(SubmitBlock(forge(NETWORK, "mined", ROOT, raws[:mined]).raw))
+    assert template_transfers(harness) == raws[mined:]
 
     other = forge(NETWORK, "other", ROOT, [])
     for block in (other, forge(NETWORK, "longer", other, [])):
-        stage.ask(SubmitBlock(block.raw))
-    assert template_transfers(stage) == raws
+        harness.request(SubmitBlock(block.raw))
+    assert template_transfers(harness) == raws
 
     # A crash loses the transfers of peers, but not those that were submitted here.
     if source == "peer":
-        stage.feed(Stop())
-    stage.store.crash()
-    assert template_transfers(start_node(stage)) == raws
+        harness.feed(Stop())
+    harness.store.crash()
+    assert template_transfers(start_node(harness)) == raws
 
 
 @lengths
 def test_queue_expires_with_its_first_transfer(length: int) -> None:
-    stage, raws = start_node(), payments(length)
-    stage.ask(submit_all(raws[:1]))
-    stage.wait(EXPIRY_S // 2)
-    stage.ask(submit_all(raws[1:]))
-    stage.wait(EXPIRY_S // 2 + 120)
-    queries = stage.node.queries
+    harness, raws = start_node(), payments(length)
+    harness.request(submit_all(raws[:1]))
+    harness.wait(EXPIRY_S // 2)
+    harness.request(submit_all(raws[1:]))
+    harness.wait(EXPIRY_S // 2 + 120)
+    queries = harness.node.queries
     assert queries.pending.totals(PAYER.key) == (0, 0)
     assert {queries.dropped(txid(raw)).reason for raw in raws} == {"expired"}
 

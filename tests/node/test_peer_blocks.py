@@ -14,12 +14,12 @@ from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.forge import MINER, Forged, forge, genesis
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
-from tests.support.puppet import BLOCK, ChainPuppet, Puppet, Stage, grow
+from tests.support.puppet import BLOCK, ChainPuppet, PeerHarness, Puppet, forge_chain
 
 ALICE, BOB = signer("alice"), signer("bob")
 NETWORK = Network(allocations=((ALICE.key, 1_000_000),))
 ROOT = genesis(NETWORK)
-TRUNK = grow(NETWORK, ROOT, 2)
+TRUNK = forge_chain(NETWORK, ROOT, 2)
 TIP = TRUNK[-1]
 
 
@@ -53,29 +53,29 @@ INVALID_BLOCKS = {
 
 
 @pytest.fixture
-def stage() -> Stage:
+def harness() -> PeerHarness:
     """A node at height 2."""
-    stage = Stage(NETWORK)
-    stage.chain_puppet(TRUNK).leave()
-    assert tip(stage) == TIP.hash
-    return stage
+    harness = PeerHarness(NETWORK)
+    harness.connect_chain_peer(TRUNK).leave()
+    assert tip(harness) == TIP.hash
+    return harness
 
 
-def tip(stage: Stage) -> bytes:
-    return stage.node.queries.tip.hash
+def tip(harness: PeerHarness) -> bytes:
+    return harness.node.queries.tip.hash
 
 
-def misbehaviour_score(stage: Stage, peer: Puppet) -> int:
-    return stage.node.queries.points(peer.peer, stage.now)
+def misbehaviour_score(harness: PeerHarness, peer: Puppet) -> int:
+    return harness.node.queries.points(peer.peer, harness.now)
 
 
-def is_invalid(stage: Stage, block: Forged) -> bool:
-    entry = stage.node.queries.entry(block.hash)
+def is_invalid(harness: PeerHarness, block: Forged) -> bool:
+    entry = harness.node.queries.entry(block.hash)
     return entry is not None and entry.invalid
 
 
-def refusals(stage: Stage) -> list[tuple[bytes, str]]:
-    return [(event.block_hash, event.code) for event in stage.events if isinstance(event, BlockRefused)]
+def refusals(harness: PeerHarness) -> list[tuple[bytes, str]]:
+    return [(event.block_hash, event.code) for event in harness.events if isinstance(event, BlockRefused)]
 
 
 # --- bytes that are not the block's body
@@ -84,52 +84,52 @@ def refusals(stage: Stage) -> list[tuple[bytes, str]]:
 @pytest.mark.parametrize("code", BAD_BODIES)
 @pytest.mark.parametrize("is_requested", [True, False])
 def test_wrong_body_disconnects_its_sender_without_invalidating_the_block(
-    stage: Stage, code: str, is_requested: bool
+    harness: PeerHarness, code: str, is_requested: bool
 ) -> None:
     if is_requested:
-        liar: Puppet = stage.chain_puppet([*TRUNK, FULL_BLOCK], ready=False)
+        liar: Puppet = harness.connect_chain_peer([*TRUNK, FULL_BLOCK], ready=False)
         assert isinstance(liar, ChainPuppet)
         liar.swaps[FULL_BLOCK.hash] = BAD_BODIES[code]
         liar.greet()
     else:
-        liar = stage.puppet()
+        liar = harness.connect_peer()
         liar.say("block", BAD_BODIES[code])
     assert liar.farewell is not None
     assert liar.farewell[0] == "misbehaviour"
     assert code in liar.farewell[1]
-    assert not is_invalid(stage, FULL_BLOCK)
-    assert refusals(stage) == []
-    assert tip(stage) == TIP.hash
+    assert not is_invalid(harness, FULL_BLOCK)
+    assert refusals(harness) == []
+    assert tip(harness) == TIP.hash
 
 
 @pytest.mark.parametrize("code", BAD_BODIES)
-def test_block_is_fetched_from_another_peer_after_a_wrong_body(stage: Stage, code: str) -> None:
-    liar = stage.chain_puppet([*TRUNK, FULL_BLOCK], inbound=False, ready=False)
+def test_block_is_fetched_from_another_peer_after_a_wrong_body(harness: PeerHarness, code: str) -> None:
+    liar = harness.connect_chain_peer([*TRUNK, FULL_BLOCK], inbound=False, ready=False)
     liar.swaps[FULL_BLOCK.hash] = BAD_BODIES[code]
-    stage.held_back = (VerifyBlocks,)
+    harness.held_back = (VerifyBlocks,)
     liar.greet()
-    honest = stage.chain_puppet([*TRUNK, FULL_BLOCK])
+    honest = harness.connect_chain_peer([*TRUNK, FULL_BLOCK])
     assert liar.served == [FULL_BLOCK.hash]
     assert liar.closed
     assert honest.served == [FULL_BLOCK.hash]
-    stage.release()
-    assert tip(stage) == FULL_BLOCK.hash
+    harness.release()
+    assert tip(harness) == FULL_BLOCK.hash
 
 
-def test_wrong_body_does_not_hide_a_submitted_block(stage: Stage) -> None:
+def test_wrong_body_does_not_hide_a_submitted_block(harness: PeerHarness) -> None:
     """A body under verification must not hide the one that an operator submits meanwhile."""
-    stage.held_back = (VerifyBlocks,)
-    liar = stage.puppet()
+    harness.held_back = (VerifyBlocks,)
+    liar = harness.connect_peer()
     liar.say("block", BAD_BODIES["bad-txnmrklroot"])
-    request_id = stage.ask_later(SubmitBlock(FULL_BLOCK.raw))
-    stage.release()
-    assert stage.answers.pop(request_id) is None
-    assert tip(stage) == FULL_BLOCK.hash
+    request_id = harness.start_request(SubmitBlock(FULL_BLOCK.raw))
+    harness.release()
+    assert harness.answers.pop(request_id) is None
+    assert tip(harness) == FULL_BLOCK.hash
     assert liar.closed
 
 
-def test_body_shorter_than_a_header_is_a_protocol_error(stage: Stage) -> None:
-    peer = stage.puppet()
+def test_body_shorter_than_a_header_is_a_protocol_error(harness: PeerHarness) -> None:
+    peer = harness.connect_peer()
     peer.say("block", FULL_BLOCK.raw[:79])
     assert peer.farewell is not None
     assert peer.farewell[0] == "protocol_error"
@@ -139,59 +139,59 @@ def test_body_shorter_than_a_header_is_a_protocol_error(stage: Stage) -> None:
 
 
 @pytest.mark.parametrize("code", INVALID_BLOCKS)
-def test_requested_invalid_block_is_marked_without_penalising_its_sender(stage: Stage, code: str) -> None:
+def test_requested_invalid_block_is_marked_without_penalising_its_sender(harness: PeerHarness, code: str) -> None:
     block = INVALID_BLOCKS[code]
-    peer = stage.chain_puppet([*TRUNK, block])
+    peer = harness.connect_chain_peer([*TRUNK, block])
     assert peer.served == [block.hash]
-    assert misbehaviour_score(stage, peer) == 0
+    assert misbehaviour_score(harness, peer) == 0
     assert peer.closed is None
-    assert is_invalid(stage, block)
-    assert refusals(stage) == [(block.hash, code)]
-    assert tip(stage) == TIP.hash
+    assert is_invalid(harness, block)
+    assert refusals(harness) == [(block.hash, code)]
+    assert tip(harness) == TIP.hash
 
 
 @pytest.mark.parametrize("code", INVALID_BLOCKS)
-def test_invalid_block_is_not_refetched_and_its_children_are_refused(stage: Stage, code: str) -> None:
+def test_invalid_block_is_not_refetched_and_its_children_are_refused(harness: PeerHarness, code: str) -> None:
     block = INVALID_BLOCKS[code]
     child = forge(NETWORK, "child", block)
-    stage.chain_puppet([*TRUNK, block])
-    peer = stage.chain_puppet([*TRUNK, block, child])
+    harness.connect_chain_peer([*TRUNK, block])
+    peer = harness.connect_chain_peer([*TRUNK, block, child])
     assert peer.wanted(BLOCK) == []
-    assert stage.node.queries.entry(child.hash) is None
+    assert harness.node.queries.entry(child.hash) is None
     peer.announce(child)
-    assert misbehaviour_score(stage, peer) >= 5
-    assert tip(stage) == TIP.hash
+    assert misbehaviour_score(harness, peer) >= 5
+    assert tip(harness) == TIP.hash
     honest = forge(NETWORK, "honest", TIP)
-    stage.chain_puppet([*TRUNK, honest, forge(NETWORK, "honest child", honest)])
-    assert stage.node.queries.tip.height == 4
+    harness.connect_chain_peer([*TRUNK, honest, forge(NETWORK, "honest child", honest)])
+    assert harness.node.queries.tip.height == 4
 
 
 @pytest.mark.parametrize("code", INVALID_BLOCKS)
-def test_known_children_become_invalid_with_their_parent(stage: Stage, code: str) -> None:
+def test_known_children_become_invalid_with_their_parent(harness: PeerHarness, code: str) -> None:
     block = INVALID_BLOCKS[code]
-    children = grow(NETWORK, block, 3, "children")
-    peer = stage.chain_puppet([*TRUNK, block, *children])
-    assert is_invalid(stage, block)
-    assert all(is_invalid(stage, child) for child in children)
-    assert tip(stage) == TIP.hash
+    children = forge_chain(NETWORK, block, 3, "children")
+    peer = harness.connect_chain_peer([*TRUNK, block, *children])
+    assert is_invalid(harness, block)
+    assert all(is_invalid(harness, child) for child in children)
+    assert tip(harness) == TIP.hash
     assert peer.closed is None
-    assert stage.node.queries.best_header.hash == TIP.hash
+    assert harness.node.queries.best_header.hash == TIP.hash
 
 
 @pytest.mark.parametrize("code", ["bad-tx-signature", "bad-cb-missing", "bad-cb-multiple"])
-def test_unrequested_block_failing_stateless_checks_disconnects_its_sender(stage: Stage, code: str) -> None:
-    peer = stage.puppet()
+def test_unrequested_block_failing_stateless_checks_disconnects_its_sender(harness: PeerHarness, code: str) -> None:
+    peer = harness.connect_peer()
     peer.say("block", INVALID_BLOCKS[code].raw)
     assert peer.farewell is not None
     assert peer.farewell[0] == "misbehaviour"
-    assert is_invalid(stage, INVALID_BLOCKS[code])
+    assert is_invalid(harness, INVALID_BLOCKS[code])
 
 
 @pytest.mark.parametrize("code", ["bad-cb-amount", "bad-cb-height", "bad-tx-balance", "bad-tx-sequence"])
-def test_unrequested_block_failing_state_checks_disconnects_its_sender(stage: Stage, code: str) -> None:
-    peer = stage.puppet()
+def test_unrequested_block_failing_state_checks_disconnects_its_sender(harness: PeerHarness, code: str) -> None:
+    peer = harness.connect_peer()
     peer.say("block", INVALID_BLOCKS[code].raw)
-    assert is_invalid(stage, INVALID_BLOCKS[code])
+    assert is_invalid(harness, INVALID_BLOCKS[code])
     assert peer.farewell is not None
     assert peer.farewell[0] == "misbehaviour"
 
@@ -199,68 +199,68 @@ def test_unrequested_block_failing_state_checks_disconnects_its_sender(stage: St
 # --- unrequested blocks
 
 
-def test_unrequested_block_with_more_work_is_accepted(stage: Stage) -> None:
-    peer = stage.puppet()
+def test_unrequested_block_with_more_work_is_accepted(harness: PeerHarness) -> None:
+    peer = harness.connect_peer()
     peer.say("block", FULL_BLOCK.raw)
-    assert tip(stage) == FULL_BLOCK.hash
-    assert misbehaviour_score(stage, peer) == 0
+    assert tip(harness) == FULL_BLOCK.hash
+    assert misbehaviour_score(harness, peer) == 0
 
 
-def test_unrequested_block_without_more_work_is_dropped(stage: Stage) -> None:
+def test_unrequested_block_without_more_work_is_dropped(harness: PeerHarness) -> None:
     competing = forge(NETWORK, "competing", ROOT)
-    peer = stage.puppet()
+    peer = harness.connect_peer()
     peer.say("block", competing.raw)
-    assert stage.node.queries.raw_block(entry_of(stage, competing)) is None
-    assert stage.store.body(competing.hash) is None
-    assert misbehaviour_score(stage, peer) == 0, "the header was new"
+    assert harness.node.queries.raw_block(entry_of(harness, competing)) is None
+    assert harness.store.body(competing.hash) is None
+    assert misbehaviour_score(harness, peer) == 0, "the header was new"
     peer.say("block", competing.raw)
-    assert misbehaviour_score(stage, peer) == 2
-    assert stage.store.body(competing.hash) is None
-    assert tip(stage) == TIP.hash
+    assert misbehaviour_score(harness, peer) == 2
+    assert harness.store.body(competing.hash) is None
+    assert tip(harness) == TIP.hash
 
 
-def entry_of(stage: Stage, block: Forged):  # type: ignore[no-untyped-def]
-    entry = stage.node.queries.entry(block.hash)
+def entry_of(harness: PeerHarness, block: Forged):  # type: ignore[no-untyped-def]
+    entry = harness.node.queries.entry(block.hash)
     assert entry is not None
     return entry
 
 
-def test_duplicate_block_is_not_penalised(stage: Stage) -> None:
-    peer = stage.puppet()
+def test_duplicate_block_is_not_penalised(harness: PeerHarness) -> None:
+    peer = harness.connect_peer()
     for block in (ROOT, *TRUNK):
         peer.say("block", block.raw)
-    assert misbehaviour_score(stage, peer) == 0
+    assert misbehaviour_score(harness, peer) == 0
 
 
-def test_unrequested_bodies_do_not_pile_up_behind_busy_workers(stage: Stage) -> None:
+def test_unrequested_bodies_do_not_pile_up_behind_busy_workers(harness: PeerHarness) -> None:
     """At most 64 unrequested bodies wait for verification at a time."""
-    many = grow(NETWORK, TIP, 300, "many")
-    stalling = stage.chain_puppet([*TRUNK, *many], ready=False)
+    many = forge_chain(NETWORK, TIP, 300, "many")
+    stalling = harness.connect_chain_peer([*TRUNK, *many], ready=False)
     stalling.silent = {"want"}
     stalling.greet()
-    stage.held_back = (VerifyBlocks,)
-    peer = stage.puppet()
+    harness.held_back = (VerifyBlocks,)
+    peer = harness.connect_peer()
     for block in many:
         peer.say("block", block.raw)
-    assert len(stage.held) <= 64
-    stage.release()
-    assert stage.node.queries.tip.height >= 2 + 64
+    assert len(harness.held) <= 64
+    harness.release()
+    assert harness.node.queries.tip.height >= 2 + 64
 
 
-def test_unrequested_block_with_unknown_parent_triggers_header_sync(stage: Stage) -> None:
-    more = grow(NETWORK, TIP, 3)
-    peer = stage.chain_puppet([*TRUNK, *more], ready=False)
+def test_unrequested_block_with_unknown_parent_triggers_header_sync(harness: PeerHarness) -> None:
+    more = forge_chain(NETWORK, TIP, 3)
+    peer = harness.connect_chain_peer([*TRUNK, *more], ready=False)
     peer.greet(work=0)
     peer.say("block", more[-1].raw)
-    assert misbehaviour_score(stage, peer) == 5
-    assert tip(stage) == more[-1].hash
+    assert misbehaviour_score(harness, peer) == 5
+    assert tip(harness) == more[-1].hash
 
 
-def test_late_body_is_accepted_after_its_request_timed_out(stage: Stage) -> None:
-    slow = stage.chain_puppet([*TRUNK, FULL_BLOCK], inbound=False, ready=False)
+def test_late_body_is_accepted_after_its_request_timed_out(harness: PeerHarness) -> None:
+    slow = harness.connect_chain_peer([*TRUNK, FULL_BLOCK], inbound=False, ready=False)
     slow.silent = {"want"}
     slow.greet()
-    stage.wait(25)
+    harness.wait(25)
     slow.say("block", FULL_BLOCK.raw)
-    assert misbehaviour_score(stage, slow) == 0
-    assert tip(stage) == FULL_BLOCK.hash
+    assert misbehaviour_score(harness, slow) == 0
+    assert tip(harness) == FULL_BLOCK.hash

@@ -13,26 +13,26 @@ from pychain.testing.chainspec.forge import Forged, forge, genesis
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
 from tests.support.memory import peak_of
-from tests.support.puppet import BLOCK, NO_STOP, TRANSACTION, Puppet, Stage, frame, grow, message
+from tests.support.puppet import BLOCK, NO_STOP, TRANSACTION, PeerHarness, Puppet, forge_chain, frame, message
 
 NETWORK = Network()
 ROOT = genesis(NETWORK)
-CHAIN = grow(NETWORK, ROOT, 300)
+CHAIN = forge_chain(NETWORK, ROOT, 300)
 UNKNOWN_HASHES = [sha256(number.to_bytes(4, "big")).digest() for number in range(20_000)]
 
 
 @pytest.fixture(scope="module")
-def synced_node() -> Stage:
+def synced_node() -> PeerHarness:
     """A node that has the whole chain."""
-    stage = Stage(NETWORK)
-    stage.chain_puppet(CHAIN).leave()
-    return stage
+    harness = PeerHarness(NETWORK)
+    harness.connect_chain_peer(CHAIN).leave()
+    return harness
 
 
 @pytest.fixture
-def stage(synced_node: Stage) -> Stage:
+def harness(synced_node: PeerHarness) -> PeerHarness:
     """A node that was just started on the chain: its bodies are on disk only."""
-    return Stage(NETWORK, store=synced_node.store)
+    return PeerHarness(NETWORK, store=synced_node.store)
 
 
 def batched_messages(name: str, kind: int, hashes: list[bytes]) -> bytes:
@@ -40,8 +40,8 @@ def batched_messages(name: str, kind: int, hashes: list[bytes]) -> bytes:
     return b"".join(message(name, kind, hashes[start : start + 1000]) for start in range(0, len(hashes), 1000))
 
 
-def misbehaviour_score(stage: Stage, peer: Puppet) -> int:
-    return stage.node.queries.points(peer.peer, stage.now)
+def misbehaviour_score(harness: PeerHarness, peer: Puppet) -> int:
+    return harness.node.queries.points(peer.peer, harness.now)
 
 
 # --- rates
@@ -71,9 +71,9 @@ FLOOD_MESSAGES: dict[str, Callable[[int], bytes]] = {
 
 
 @pytest.mark.parametrize("name", FLOOD_MESSAGES)
-def test_flood_of_small_messages_disconnects_the_peer(stage: Stage, name: str) -> None:
+def test_flood_of_small_messages_disconnects_the_peer(harness: PeerHarness, name: str) -> None:
     """A peer that floods any kind of message is disconnected, and nothing of it is kept."""
-    peer = stage.puppet()
+    peer = harness.connect_peer()
     # The limit for all messages together allows a burst of 2,000.
     data = b"".join(FLOOD_MESSAGES[name](number) for number in range(2_100))
     peer.send(data)
@@ -83,22 +83,22 @@ def test_flood_of_small_messages_disconnects_the_peer(stage: Stage, name: str) -
 
 
 @pytest.mark.parametrize("name", ["unknown types", "a known block", "a known header", "inv of a known block"])
-def test_honest_message_rate_is_not_penalised(stage: Stage, name: str) -> None:
-    peer = stage.puppet()
+def test_honest_message_rate_is_not_penalised(harness: PeerHarness, name: str) -> None:
+    peer = harness.connect_peer()
     for second in range(20):
         peer.send(b"".join(FLOOD_MESSAGES[name](number) for number in range(90)))
-        stage.wait(1)
-        assert misbehaviour_score(stage, peer) == 0, second
+        harness.wait(1)
+        assert misbehaviour_score(harness, peer) == 0, second
 
 
-def test_messages_over_the_rate_are_ignored_and_penalised(stage: Stage) -> None:
-    peer = stage.puppet()
+def test_messages_over_the_rate_are_ignored_and_penalised(harness: PeerHarness) -> None:
+    peer = harness.connect_peer()
     for _ in range(70):
         peer.say("ping", 9)
     # A burst of 60 pings is allowed. Each of the other ten costs two points.
     assert len(peer.all("pong")) == 60
-    assert misbehaviour_score(stage, peer) == 2 * 10
-    stage.wait(1)
+    assert misbehaviour_score(harness, peer) == 2 * 10
+    harness.wait(1)
     peer.say("ping", 9)
     assert len(peer.all("pong")) == 61
 
@@ -106,31 +106,31 @@ def test_messages_over_the_rate_are_ignored_and_penalised(stage: Stage) -> None:
 # --- announcements
 
 
-def test_tracked_announcements_are_bounded(stage: Stage) -> None:
+def test_tracked_announcements_are_bounded(harness: PeerHarness) -> None:
     """For one peer, the node requests 256 transactions at a time and tracks at most 5,000."""
-    peer = stage.puppet()
+    peer = harness.connect_peer()
     peer.send(batched_messages("inv", TRANSACTION, UNKNOWN_HASHES[:10_000]))
     assert peer.wanted(TRANSACTION) == UNKNOWN_HASHES[:256]
-    assert len(stage.node._parts.tracker) == 5_000
+    assert len(harness.node._parts.tracker) == 5_000
     more = [sha256(wanted).digest() for wanted in UNKNOWN_HASHES]
     assert peak_of(lambda: peer.send(batched_messages("inv", TRANSACTION, more))) < 4_000_000
-    assert len(stage.node._parts.tracker) == 5_000
+    assert len(harness.node._parts.tracker) == 5_000
     assert peer.closed is None
 
 
-def test_announcement_flood_does_not_block_other_peers(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_announcement_flood_does_not_block_other_peers(harness: PeerHarness, monkeypatch: pytest.MonkeyPatch) -> None:
     """Three peers fill the table of announced transactions. A fourth peer still gets its share."""
     monkeypatch.setattr("pychain.p2p.limits.MAX_OBJECTS_TRACKED", 3_000)
     for start in range(0, 3_000, 1_000):
-        stage.puppet().send(batched_messages("inv", TRANSACTION, UNKNOWN_HASHES[start : start + 1_000]))
-    assert len(stage.node._parts.tracker) == 3_000
-    honest = stage.puppet()
+        harness.connect_peer().send(batched_messages("inv", TRANSACTION, UNKNOWN_HASHES[start : start + 1_000]))
+    assert len(harness.node._parts.tracker) == 3_000
+    honest = harness.connect_peer()
     honest.say("inv", TRANSACTION, [wire.sha256d(b"news")])
     assert honest.wanted(TRANSACTION) == [wire.sha256d(b"news")]
 
 
-def test_unknown_block_announcements_cause_one_header_request_at_a_time(stage: Stage) -> None:
-    peer = stage.puppet()
+def test_unknown_block_announcements_cause_one_header_request_at_a_time(harness: PeerHarness) -> None:
+    peer = harness.connect_peer()
     for block_hash in UNKNOWN_HASHES[:200]:
         peer.say("inv", BLOCK, [block_hash])
     assert len(peer.all("get_headers")) == 1
@@ -140,30 +140,30 @@ def test_unknown_block_announcements_cause_one_header_request_at_a_time(stage: S
 # --- wants
 
 
-def test_wants_for_unknown_objects_get_one_missing_message(stage: Stage) -> None:
-    peer = stage.puppet()
+def test_wants_for_unknown_objects_get_one_missing_message(harness: PeerHarness) -> None:
+    peer = harness.connect_peer()
     for kind in (TRANSACTION, BLOCK):
         peer.say("want", kind, UNKNOWN_HASHES[:1000])
         assert peer.take("missing") == [[kind, UNKNOWN_HASHES[:1000]]]
 
 
-def test_wants_beyond_the_queue_limit_are_answered_as_missing(stage: Stage) -> None:
-    peer = stage.puppet()
-    chain = grow(NETWORK, CHAIN[-1], 4_700)
-    stage.chain_puppet([*CHAIN, *chain]).leave()
+def test_wants_beyond_the_queue_limit_are_answered_as_missing(harness: PeerHarness) -> None:
+    peer = harness.connect_peer()
+    chain = forge_chain(NETWORK, CHAIN[-1], 4_700)
+    harness.connect_chain_peer([*CHAIN, *chain]).leave()
     requested = [block.hash for block in (*CHAIN, *chain)]
-    stage.held_back = (ReadBlocks,)
+    harness.held_back = (ReadBlocks,)
     peer.send(batched_messages("want", BLOCK, requested))
     refused = [block_hash for fields in peer.all("missing") for block_hash in fields[1]]
     # At most 2,000 requested blocks are queued for one peer.
     assert refused == requested[2_000:]
-    stage.release()
+    harness.release()
     assert [wire.sha256d(fields[0][:80]) for fields in peer.all("block")] == requested[:2_000]
     assert peer.closed is None
 
 
-def test_small_blocks_in_memory_are_served_in_portions(synced_node: Stage) -> None:
-    peer = synced_node.puppet()
+def test_small_blocks_in_memory_are_served_in_portions(synced_node: PeerHarness) -> None:
+    peer = synced_node.connect_peer()
     peer.reads = False
     peer.say("want", BLOCK, [block.hash for block in CHAIN])
     served = len(peer.all("block"))
@@ -172,8 +172,8 @@ def test_small_blocks_in_memory_are_served_in_portions(synced_node: Stage) -> No
     assert [fields[0] for fields in peer.all("block")] == [block.raw for block in CHAIN]
 
 
-def test_missing_and_present_blocks_are_answered_in_the_order_asked(stage: Stage) -> None:
-    peer = stage.puppet()
+def test_missing_and_present_blocks_are_answered_in_the_order_asked(harness: PeerHarness) -> None:
+    peer = harness.connect_peer()
     requested = [
         UNKNOWN_HASHES[0],
         CHAIN[0].hash,
@@ -191,14 +191,14 @@ def test_missing_and_present_blocks_are_answered_in_the_order_asked(stage: Stage
     assert [block_hash for hashes in answered for block_hash in hashes] == requested
 
 
-def test_missing_blocks_are_split_over_several_messages(stage: Stage) -> None:
+def test_missing_blocks_are_split_over_several_messages(harness: PeerHarness) -> None:
     """A thousand unknown blocks, twice, queued behind one that is read from disk."""
-    stage.held_back = (ReadBlocks,)
-    peer = stage.puppet()
+    harness.held_back = (ReadBlocks,)
+    peer = harness.connect_peer()
     peer.say("want", BLOCK, [CHAIN[0].hash, *UNKNOWN_HASHES[:999]])
     peer.say("want", BLOCK, UNKNOWN_HASHES[1000:2000])
     assert peer.all("missing") == []
-    stage.release()
+    harness.release()
     assert [len(fields[1]) for fields in peer.all("missing")] == [1000, 999]
 
 
@@ -230,16 +230,16 @@ def large_blocks(count: int) -> list[Forged]:
 def test_block_serving_pauses_until_the_peer_reads() -> None:
     """Serving stops at a megabyte; then each block is sent as the peer makes room for it."""
     blocks = large_blocks(20)
-    stage = Stage(FUNDED_NETWORK)
-    stage.chain_puppet(blocks).leave()
-    peer = stage.puppet()
+    harness = PeerHarness(FUNDED_NETWORK)
+    harness.connect_chain_peer(blocks).leave()
+    peer = harness.connect_peer()
     peer.reads = False
     peer.say("want", BLOCK, [block.hash for block in blocks])
     assert PAUSE_BYTES <= peer.unread < PAUSE_BYTES + 100_000
     served = len(peer.all("block"))
     peer.drain(90_000)
     assert len(peer.all("block")) == served + 1
-    stage.wait(30)
+    harness.wait(30)
     assert len(peer.all("block")) == served + 1
     peer.read()
     assert [fields[0] for fields in peer.all("block")] == [block.raw for block in blocks]
@@ -248,11 +248,11 @@ def test_block_serving_pauses_until_the_peer_reads() -> None:
 
 def test_transactions_are_not_served_to_a_peer_that_does_not_read() -> None:
     blocks = large_blocks(14)
-    stage = Stage(FUNDED_NETWORK)
-    stage.chain_puppet(blocks).leave()
+    harness = PeerHarness(FUNDED_NETWORK)
+    harness.connect_chain_peer(blocks).leave()
     raw = ALICE.transfer(FUNDED_NETWORK.genesis_hash, 14 * 135, ALICE.key, 0, 1000)
-    stage.puppet().say("txs", [raw])
-    peer = stage.puppet()
+    harness.connect_peer().say("txs", [raw])
+    peer = harness.connect_peer()
     peer.reads = False
     peer.say("want", BLOCK, [block.hash for block in blocks])
     peer.say("want", TRANSACTION, [wire.sha256d(raw)])
@@ -264,13 +264,13 @@ def test_transactions_are_not_served_to_a_peer_that_does_not_read() -> None:
 
 def test_header_serving_pauses_until_the_peer_reads() -> None:
     """While the peer does not read, only its last request is kept."""
-    stage = Stage(NETWORK)
-    stage.chain_puppet(grow(NETWORK, ROOT, 2_000)).leave()
-    peer = stage.puppet()
+    harness = PeerHarness(NETWORK)
+    harness.connect_chain_peer(forge_chain(NETWORK, ROOT, 2_000)).leave()
+    peer = harness.connect_peer()
     peer.reads = False
     for _ in range(40):
         peer.say("get_headers", [ROOT.hash], NO_STOP)
-    peer.say("get_headers", [stage.node.queries.tip.hash], NO_STOP)
+    peer.say("get_headers", [harness.node.queries.tip.hash], NO_STOP)
     # One answer with 2,000 headers has about 165,000 bytes.
     assert PAUSE_BYTES <= peer.unread < PAUSE_BYTES + 170_000
     answered = len(peer.all("headers"))
@@ -285,26 +285,26 @@ def test_header_serving_pauses_until_the_peer_reads() -> None:
 def test_stalled_readers_are_disconnected_to_make_room_for_others() -> None:
     """Forty stalled peers would hold 45 MB. The last ones wait, and after two seconds the others are disconnected."""
     blocks = large_blocks(14)
-    stage = Stage(FUNDED_NETWORK)
-    stage.chain_puppet(blocks).leave()
+    harness = PeerHarness(FUNDED_NETWORK)
+    harness.connect_chain_peer(blocks).leave()
     requested = [block.hash for block in blocks]
-    stalled = [stage.puppet() for _ in range(40)]
+    stalled = [harness.connect_peer() for _ in range(40)]
     for peer in stalled:
         peer.reads = False
         peer.say("want", BLOCK, requested)
     assert sum(peer.unread for peer in stalled) < 34 * PAUSE_BYTES
-    honest = stage.puppet()
+    honest = harness.connect_peer()
     honest.say("want", BLOCK, requested)
     assert honest.all("block") == []
-    stage.wait(5)
+    harness.wait(5)
     assert [fields[0] for fields in honest.all("block")] == [block.raw for block in blocks]
     assert all(peer.closed for peer in stalled[:30])
 
 
 def test_reading_peer_gets_every_header_request_answered() -> None:
-    stage = Stage(NETWORK)
-    stage.chain_puppet(grow(NETWORK, ROOT, 2_000)).leave()
-    peer = stage.puppet()
+    harness = PeerHarness(NETWORK)
+    harness.connect_chain_peer(forge_chain(NETWORK, ROOT, 2_000)).leave()
+    peer = harness.connect_peer()
     for _ in range(20):
         peer.say("get_headers", [ROOT.hash], NO_STOP)
     assert [len(fields[0]) for fields in peer.all("headers")] == [2_000] * 20
@@ -318,29 +318,29 @@ def address_entries(count: int, net: str = "198.51") -> list[list[object]]:
     return [[f"/ip4/{net}.{number // 250}.{1 + number % 250}/tcp/30700", seen, 0] for number in range(count)]
 
 
-def test_address_flood_fills_only_part_of_the_table(stage: Stage) -> None:
-    dialled = stage.puppet(inbound=False)
+def test_address_flood_fills_only_part_of_the_table(harness: PeerHarness) -> None:
+    dialled = harness.connect_peer(inbound=False)
     assert dialled.all("get_addrs")
     for _ in range(20):
         dialled.say("addrs", [entry for group in range(100) for entry in address_entries(10, f"198.{group}")])
     # One source fills at most 8 buckets of 16 addresses. The peer's own address is known too.
-    assert 100 <= stage.node.queries.known_addresses() <= 8 * 16 + 1
+    assert 100 <= harness.node.queries.known_addresses() <= 8 * 16 + 1
     assert dialled.closed is None
 
 
-def test_unrequested_addresses_are_limited_to_one_in_ten_seconds(stage: Stage) -> None:
-    peer = stage.puppet()
+def test_unrequested_addresses_are_limited_to_one_in_ten_seconds(harness: PeerHarness) -> None:
+    peer = harness.connect_peer()
     peer.say("addrs", address_entries(1000))
-    assert stage.node.queries.known_addresses() == 1
-    stage.wait(20)
+    assert harness.node.queries.known_addresses() == 1
+    harness.wait(20)
     peer.say("addrs", address_entries(1000, "198.52"))
-    assert stage.node.queries.known_addresses() == 3
+    assert harness.node.queries.known_addresses() == 3
 
 
-def test_get_addrs_is_answered_once_and_only_for_inbound_peers(stage: Stage) -> None:
-    sender = stage.puppet(inbound=False)
+def test_get_addrs_is_answered_once_and_only_for_inbound_peers(harness: PeerHarness) -> None:
+    sender = harness.connect_peer(inbound=False)
     sender.say("addrs", [entry for group in range(10) for entry in address_entries(3, f"198.{group}")])
-    requester = stage.puppet()
+    requester = harness.connect_peer()
     requester.say("get_addrs")
     # The answer has the 30 addresses, and the address of their sender.
     assert [len(fields[0]) for fields in requester.all("addrs")] == [31]
@@ -350,10 +350,10 @@ def test_get_addrs_is_answered_once_and_only_for_inbound_peers(stage: Stage) -> 
     assert sender.all("addrs") == []
 
 
-def test_dns_local_and_malformed_addresses_are_ignored(stage: Stage) -> None:
-    sender = stage.puppet(inbound=False)
-    known = stage.node.queries.known_addresses()
+def test_dns_local_and_malformed_addresses_are_ignored(harness: PeerHarness) -> None:
+    sender = harness.connect_peer(inbound=False)
+    known = harness.node.queries.known_addresses()
     unusable = ["/dns/example.org/tcp/1", "/ip4/0.0.0.0/tcp/1", "/ip4/127.0.0.1/tcp/1", "/ip4/10.0.0.1/tcp/1", "", "?"]
     sender.say("addrs", [[text, 1, 0] for text in unusable])
-    assert stage.node.queries.known_addresses() == known
+    assert harness.node.queries.known_addresses() == known
     assert sender.closed is None

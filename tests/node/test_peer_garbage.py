@@ -21,16 +21,16 @@ from pychain.testing.chainspec.forge import forge, genesis
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
 from tests.support.examples import examples
-from tests.support.networks import audit_books
+from tests.support.networks import assert_accounts_consistent
 from tests.support.puppet import (
     BLOCK,
-    MOST_WORK,
+    MAX_WORK,
     NO_STOP,
     TRANSACTION,
     TYPES,
-    Stage,
+    PeerHarness,
+    forge_chain,
     frame,
-    grow,
     hello,
     message,
 )
@@ -39,11 +39,11 @@ from tests.support.strategies import mutants
 ALICE = signer("alice")
 NETWORK = Network(allocations=((ALICE.key, 10_000_000),))
 ROOT = genesis(NETWORK)
-CHAIN = grow(NETWORK, ROOT, 6)
+CHAIN = forge_chain(NETWORK, ROOT, 6)
 PAYMENT = ALICE.transfer(NETWORK.genesis_hash, 0, ALICE.key, 1, 1000)
 FULL = forge(NETWORK, "full", CHAIN[2], [PAYMENT])
 HASHES = [block.hash for block in CHAIN] + [wire.sha256d(PAYMENT), bytes(32)]
-HELLO = hello(NETWORK.genesis_hash, work=MOST_WORK, nonce=5)
+HELLO = hello(NETWORK.genesis_hash, work=MAX_WORK, nonce=5)
 
 # --- strategies
 
@@ -118,62 +118,62 @@ cuts = st.lists(st.integers(0, 2**16), max_size=5)
 
 
 @pytest.fixture(scope="module")
-def synced_node() -> Stage:
+def synced_node() -> PeerHarness:
     """A node at height 3, for its store."""
-    stage = Stage(NETWORK)
-    stage.chain_puppet(CHAIN[:3]).leave()
-    return stage
+    harness = PeerHarness(NETWORK)
+    harness.connect_chain_peer(CHAIN[:3]).leave()
+    return harness
 
 
-def assert_still_works(stage: Stage) -> None:
+def assert_still_works(harness: PeerHarness) -> None:
     """Assert that the node still serves an honest peer and follows its chain, once the other peers have timed out."""
-    longer = [*CHAIN, *grow(NETWORK, CHAIN[-1], 3, "longer")]
-    honest = stage.chain_puppet(longer, "198.51.100.7", inbound=False)
-    stage.wait(3 * limits.BLOCK_TIMEOUT_MAX_NS / 10**9 + 10)
-    assert stage.stopped is None
+    longer = [*CHAIN, *forge_chain(NETWORK, CHAIN[-1], 3, "longer")]
+    honest = harness.connect_chain_peer(longer, "198.51.100.7", inbound=False)
+    harness.wait(3 * limits.BLOCK_TIMEOUT_MAX_NS / 10**9 + 10)
+    assert harness.stopped is None
     assert honest.closed is None
-    assert stage.node.queries.tip.hash == longer[-1].hash
+    assert harness.node.queries.tip.hash == longer[-1].hash
     honest.say("get_headers", [ROOT.hash], NO_STOP)
     assert honest.all("headers")[-1] == [[block.header for block in longer]]
-    audit_books(stage.node.queries, stage.store)
+    assert_accounts_consistent(harness.node.queries, harness.store)
 
 
-def copy_node(synced_node: Stage) -> Stage:
-    return Stage(NETWORK, store=synced_node.store.copy())
+def copy_node(synced_node: PeerHarness) -> PeerHarness:
+    return PeerHarness(NETWORK, store=synced_node.store.copy())
 
 
 @given(st.lists(st.binary(max_size=300) | malformed | mutants(st.just(HELLO)), max_size=6))
 @settings(max_examples=examples(150))
-def test_node_survives_garbage_before_hello(synced_node: Stage, garbage: list[bytes]) -> None:
-    stage = copy_node(synced_node)
-    peer = stage.puppet(ready=False)
+def test_node_survives_garbage_before_hello(synced_node: PeerHarness, garbage: list[bytes]) -> None:
+    harness = copy_node(synced_node)
+    peer = harness.connect_peer(ready=False)
     for data in garbage:
         peer.send(data)
-    stage.wait(11)
-    assert_still_works(stage)
+    harness.wait(11)
+    assert_still_works(harness)
 
 
 @given(st.lists(any_input, max_size=12), cuts, st.booleans())
 @settings(max_examples=examples(300))
 def test_node_survives_garbage_after_hello(
-    synced_node: Stage, garbage: list[bytes], positions: list[int], inbound: bool
+    synced_node: PeerHarness, garbage: list[bytes], positions: list[int], inbound: bool
 ) -> None:
-    stage = copy_node(synced_node)
-    peer = stage.puppet(inbound=inbound, ready=False)
+    harness = copy_node(synced_node)
+    peer = harness.connect_peer(inbound=inbound, ready=False)
     peer.send(HELLO)
     for data in split_at(b"".join(garbage), positions):
         peer.send(data)
-    assert_still_works(stage)
+    assert_still_works(harness)
 
 
 @given(mutants(st.permutations(SESSION[:-1]).map(lambda order: HELLO + b"".join(order))), cuts)
 @settings(max_examples=examples(200))
-def test_node_survives_a_corrupted_session(synced_node: Stage, session: bytes, positions: list[int]) -> None:
-    stage = copy_node(synced_node)
-    peer = stage.puppet(ready=False)
+def test_node_survives_a_corrupted_session(synced_node: PeerHarness, session: bytes, positions: list[int]) -> None:
+    harness = copy_node(synced_node)
+    peer = harness.connect_peer(ready=False)
     for data in split_at(session, positions):
         peer.send(data)
-    assert_still_works(stage)
+    assert_still_works(harness)
 
 
 @given(
@@ -181,21 +181,21 @@ def test_node_survives_a_corrupted_session(synced_node: Stage, session: bytes, p
 )
 @settings(max_examples=examples(150))
 def test_node_survives_interleaved_garbage_from_several_peers(
-    synced_node: Stage, garbage: list[tuple[int, bytes]], pauses: list[bool]
+    synced_node: PeerHarness, garbage: list[tuple[int, bytes]], pauses: list[bool]
 ) -> None:
-    stage = copy_node(synced_node)
-    peers = [stage.puppet(inbound=number > 0) for number in range(3)]
+    harness = copy_node(synced_node)
+    peers = [harness.connect_peer(inbound=number > 0) for number in range(3)]
     for (number, data), pause in zip(garbage, pauses, strict=False):
         peers[number].send(data)
         if pause:
-            stage.wait(7)
-    assert_still_works(stage)
+            harness.wait(7)
+    assert_still_works(harness)
 
 
-def count_reachable_objects(stage: Stage) -> int:
+def count_reachable_objects(harness: PeerHarness) -> int:
     """Returns the number of objects that the node keeps."""
     seen: set[int] = set()
-    waiting: list[object] = [stage.node]
+    waiting: list[object] = [harness.node]
     # `Random` is skipped too, because it buffers values in advance.
     shared = (type, ModuleType, FunctionType, ChainSpec, Rulebook, MemoryStore, Random)
     while waiting:
@@ -208,19 +208,19 @@ def count_reachable_objects(stage: Stage) -> int:
 
 @given(st.lists(any_input, max_size=12))
 @settings(max_examples=examples(60))
-def test_repeated_garbage_does_not_grow_the_node(synced_node: Stage, garbage: list[bytes]) -> None:
+def test_repeated_garbage_does_not_grow_the_node(synced_node: PeerHarness, garbage: list[bytes]) -> None:
     """Each repetition uses a new connection."""
-    stage = copy_node(synced_node)
+    harness = copy_node(synced_node)
 
     def connect_send_and_leave() -> None:
-        peer = stage.puppet("203.0.113.5", ready=False)
+        peer = harness.connect_peer("203.0.113.5", ready=False)
         peer.send(HELLO + b"".join(garbage))
         peer.leave()
-        stage.wait(25)
+        harness.wait(25)
 
     for _ in range(3):
         connect_send_and_leave()
-    before = count_reachable_objects(stage)
+    before = count_reachable_objects(harness)
     for _ in range(6):
         connect_send_and_leave()
-    assert count_reachable_objects(stage) <= before + 20
+    assert count_reachable_objects(harness) <= before + 20

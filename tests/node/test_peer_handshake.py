@@ -15,7 +15,7 @@ from pychain.testing.chainspec.forge import genesis
 from pychain.testing.chainspec.network import Network
 from tests.support import puppet
 from tests.support.memory import peak_of
-from tests.support.puppet import Puppet, Stage
+from tests.support.puppet import PeerHarness, Puppet
 
 NETWORK = Network()
 ROOT = genesis(NETWORK)
@@ -25,8 +25,8 @@ FRAME_LIMIT_BEFORE_HELLO = 4096
 
 
 @pytest.fixture
-def stage() -> Stage:
-    return Stage(NETWORK)
+def harness() -> PeerHarness:
+    return PeerHarness(NETWORK)
 
 
 def node_nonce(peer: Puppet) -> int:
@@ -34,39 +34,39 @@ def node_nonce(peer: Puppet) -> int:
     return int(peer.all("hello")[0][8])
 
 
-def peer_up_count(stage: Stage) -> int:
-    return sum(isinstance(event, PeerUp) for event in stage.events)
+def peer_up_count(harness: PeerHarness) -> int:
+    return sum(isinstance(event, PeerUp) for event in harness.events)
 
 
-def test_both_sides_send_hello_without_waiting(stage: Stage) -> None:
-    peer = stage.puppet(ready=False)
+def test_both_sides_send_hello_without_waiting(harness: PeerHarness) -> None:
+    peer = harness.connect_peer(ready=False)
     [fields] = peer.all("hello")
     # The fields begin with the protocol version, agent, genesis hash, time, tip height and tip work.
     assert fields[:1] == [1]
-    assert fields[2:6] == [GENESIS_HASH, stage.wall_s, 0, puppet.chain_work([ROOT]).to_bytes(32, "big")]
-    assert peer_up_count(stage) == 0
+    assert fields[2:6] == [GENESIS_HASH, harness.wall_s, 0, puppet.chain_work([ROOT]).to_bytes(32, "big")]
+    assert peer_up_count(harness) == 0
     peer.greet()
-    assert peer_up_count(stage) == 1
+    assert peer_up_count(harness) == 1
     assert peer.all("ping")
 
 
-def test_hello_carries_the_mapped_port(stage: Stage) -> None:
-    stage.feed(PortMapped(40_000))
-    [fields] = stage.puppet(ready=False).all("hello")
+def test_hello_carries_the_mapped_port(harness: PeerHarness) -> None:
+    harness.feed(PortMapped(40_000))
+    [fields] = harness.connect_peer(ready=False).all("hello")
     assert fields[6] == 40_000  # the listening port
 
 
-def test_hello_carries_the_durable_tip(stage: Stage) -> None:
-    blocks = puppet.grow(NETWORK, ROOT, 3)
-    stage.chain_puppet(blocks)
-    [fields] = stage.puppet(ready=False).all("hello")
+def test_hello_carries_the_durable_tip(harness: PeerHarness) -> None:
+    blocks = puppet.forge_chain(NETWORK, ROOT, 3)
+    harness.connect_chain_peer(blocks)
+    [fields] = harness.connect_peer(ready=False).all("hello")
     assert fields[4] == 3  # the tip's height, which is followed by its work
     assert int.from_bytes(fields[5], "big") == puppet.chain_work([ROOT, *blocks])
 
 
-def test_wrong_network_goodbye_names_both_genesis_hashes(stage: Stage) -> None:
+def test_wrong_network_goodbye_names_both_genesis_hashes(harness: PeerHarness) -> None:
     other_genesis_hash = Network(genesis_message="another chain").genesis_hash
-    peer = stage.puppet(ready=False)
+    peer = harness.connect_peer(ready=False)
     peer.send(puppet.hello(other_genesis_hash))
     assert peer.farewell is not None
     code, text = peer.farewell
@@ -74,41 +74,41 @@ def test_wrong_network_goodbye_names_both_genesis_hashes(stage: Stage) -> None:
     assert wire.display_hash(GENESIS_HASH) in text
     assert wire.display_hash(other_genesis_hash) in text
     assert peer.closed
-    assert peer_up_count(stage) == 0
+    assert peer_up_count(harness) == 0
 
 
-def test_wrong_network_is_reported_before_an_old_protocol(stage: Stage) -> None:
-    peer = stage.puppet(ready=False)
+def test_wrong_network_is_reported_before_an_old_protocol(harness: PeerHarness) -> None:
+    peer = harness.connect_peer(ready=False)
     peer.send(puppet.hello(bytes(32), protocol=0))
     assert peer.farewell is not None
     assert peer.farewell[0] == "wrong_network"
 
 
-def test_old_protocol_is_refused_and_a_newer_one_accepted(stage: Stage) -> None:
-    old, new = stage.puppet(ready=False), stage.puppet(ready=False)
+def test_old_protocol_is_refused_and_a_newer_one_accepted(harness: PeerHarness) -> None:
+    old, new = harness.connect_peer(ready=False), harness.connect_peer(ready=False)
     old.greet(protocol=0)
     assert old.farewell == ("old_protocol", "protocol version 0 is too old, 1 or newer is needed")
     new.greet(protocol=7)
     assert new.closed is None
-    assert peer_up_count(stage) == 1
+    assert peer_up_count(harness) == 1
 
 
 def test_self_connection_is_refused_and_not_redialled() -> None:
     own = Endpoint(NetAddress("203.0.113.1", 30700))
-    stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, connect=(own,)))
-    peer = stage.puppet(own.address.host, inbound=False, ready=False)
+    harness = PeerHarness(NETWORK, config=lambda rulebook: NodeConfig(rulebook, connect=(own,)))
+    peer = harness.connect_peer(own.address.host, inbound=False, ready=False)
     peer.greet(nonce=node_nonce(peer))
     assert peer.farewell is not None
     assert peer.farewell[0] == "self_connection"
-    dials = stage.effects.count(Dial(own))
-    stage.wait(600)
-    assert stage.effects.count(Dial(own)) == dials
+    dials = harness.effects.count(Dial(own))
+    harness.wait(600)
+    assert harness.effects.count(Dial(own)) == dials
 
 
-def test_duplicate_dial_keeps_the_first_connection(stage: Stage) -> None:
-    first = stage.puppet("203.0.113.9", inbound=False, ready=False)
+def test_duplicate_dial_keeps_the_first_connection(harness: PeerHarness) -> None:
+    first = harness.connect_peer("203.0.113.9", inbound=False, ready=False)
     first.greet(nonce=77)
-    second = stage.puppet("203.0.113.9", inbound=False, ready=False)
+    second = harness.connect_peer("203.0.113.9", inbound=False, ready=False)
     second.greet(nonce=77)
     assert second.farewell is not None
     assert second.farewell[0] == "duplicate"
@@ -116,12 +116,12 @@ def test_duplicate_dial_keeps_the_first_connection(stage: Stage) -> None:
 
 
 @pytest.mark.parametrize("theirs_is_greater", [False, True])
-def test_simultaneous_dials_keep_one_connection(stage: Stage, theirs_is_greater: bool) -> None:
+def test_simultaneous_dials_keep_one_connection(harness: PeerHarness, theirs_is_greater: bool) -> None:
     """The node closes the connection that was dialled by the side with the greater nonce, whichever came first."""
-    dialled = stage.puppet("203.0.113.9", inbound=False, ready=False)
+    dialled = harness.connect_peer("203.0.113.9", inbound=False, ready=False)
     nonce = node_nonce(dialled) + (1 if theirs_is_greater else -1)
     dialled.greet(nonce=nonce)
-    accepted = stage.puppet("203.0.113.9", inbound=True, ready=False)
+    accepted = harness.connect_peer("203.0.113.9", inbound=True, ready=False)
     accepted.greet(nonce=nonce)
     loser, winner = (accepted, dialled) if theirs_is_greater else (dialled, accepted)
     assert loser.farewell is not None
@@ -129,50 +129,50 @@ def test_simultaneous_dials_keep_one_connection(stage: Stage, theirs_is_greater:
     assert winner.closed is None
 
 
-def test_nonce_copied_by_another_host_disconnects_no_peer(stage: Stage) -> None:
-    first = stage.puppet("203.0.113.9", ready=False)
+def test_nonce_copied_by_another_host_disconnects_no_peer(harness: PeerHarness) -> None:
+    first = harness.connect_peer("203.0.113.9", ready=False)
     first.greet(nonce=77)
-    mimic = stage.puppet("203.0.113.10", ready=False)
+    mimic = harness.connect_peer("203.0.113.10", ready=False)
     mimic.greet(nonce=77)
     assert first.closed is None
     assert mimic.closed is None
 
 
-def test_missing_hello_times_out_after_ten_seconds(stage: Stage) -> None:
-    peer = stage.puppet(ready=False)
-    stage.wait(9.9)
+def test_missing_hello_times_out_after_ten_seconds(harness: PeerHarness) -> None:
+    peer = harness.connect_peer(ready=False)
+    harness.wait(9.9)
     assert peer.closed is None
-    stage.wait(0.2)
+    harness.wait(0.2)
     assert peer.farewell == ("timeout", "no hello within 10 s")
-    assert any(isinstance(event, PeerDown) and event.peer == peer.peer for event in stage.events)
+    assert any(isinstance(event, PeerDown) and event.peer == peer.peer for event in harness.events)
 
 
-def test_slowly_sent_hello_also_times_out_after_ten_seconds(stage: Stage) -> None:
-    peer = stage.puppet(ready=False)
+def test_slowly_sent_hello_also_times_out_after_ten_seconds(harness: PeerHarness) -> None:
+    peer = harness.connect_peer(ready=False)
     for byte in puppet.hello(GENESIS_HASH)[:-1]:
         peer.send(bytes([byte]))
-        stage.wait(0.12)
+        harness.wait(0.12)
     assert peer.farewell is not None
     assert peer.farewell[0] == "timeout"
 
 
-def test_missing_pong_disconnects_the_peer(stage: Stage) -> None:
-    unresponsive = stage.puppet(ready=False)
+def test_missing_pong_disconnects_the_peer(harness: PeerHarness) -> None:
+    unresponsive = harness.connect_peer(ready=False)
     unresponsive.polite = False
     unresponsive.greet()
-    responsive = stage.puppet()
-    stage.wait(44)
+    responsive = harness.connect_peer()
+    harness.wait(44)
     assert unresponsive.closed is None
-    stage.wait(2)
+    harness.wait(2)
     assert unresponsive.farewell == ("timeout", "no pong within 45 s")
-    stage.wait(300)
+    harness.wait(300)
     assert responsive.closed is None
     assert len(responsive.all("ping")) > 10
 
 
 @pytest.mark.parametrize("length", [FRAME_LIMIT_BEFORE_HELLO + 1, 2**31, 2**32 - 1])
-def test_oversized_frame_before_hello_is_refused_at_its_length(stage: Stage, length: int) -> None:
-    peer = stage.puppet(ready=False)
+def test_oversized_frame_before_hello_is_refused_at_its_length(harness: PeerHarness, length: int) -> None:
+    peer = harness.connect_peer(ready=False)
     assert peak_of(lambda: peer.send(length.to_bytes(4, "big"))) < 100_000
     assert peer.farewell is not None
     assert peer.farewell[0] == "protocol_error"
@@ -180,23 +180,23 @@ def test_oversized_frame_before_hello_is_refused_at_its_length(stage: Stage, len
 
 
 @pytest.mark.parametrize("excess", [1, 2**31])
-def test_oversized_frame_after_hello_is_refused_at_its_length(stage: Stage, excess: int) -> None:
-    peer = stage.puppet()
-    assert peak_of(lambda: peer.send((stage.frame_limit + excess).to_bytes(4, "big"))) < 100_000
+def test_oversized_frame_after_hello_is_refused_at_its_length(harness: PeerHarness, excess: int) -> None:
+    peer = harness.connect_peer()
+    assert peak_of(lambda: peer.send((harness.frame_limit + excess).to_bytes(4, "big"))) < 100_000
     assert peer.farewell is not None
     assert peer.farewell[0] == "protocol_error"
     assert peer.closed
 
 
-def test_partial_frame_uses_memory_only_for_received_bytes(stage: Stage) -> None:
-    peer = stage.puppet()
-    peer.send(stage.frame_limit.to_bytes(4, "big"))
+def test_partial_frame_uses_memory_only_for_received_bytes(harness: PeerHarness) -> None:
+    peer = harness.connect_peer()
+    peer.send(harness.frame_limit.to_bytes(4, "big"))
     assert peak_of(lambda: peer.send(bytes([99]) * 1000)) < 100_000
     assert peer.closed is None
 
 
-def test_large_frame_may_directly_follow_hello(stage: Stage) -> None:
-    peer = stage.puppet(ready=False)
+def test_large_frame_may_directly_follow_hello(harness: PeerHarness) -> None:
+    peer = harness.connect_peer(ready=False)
     hashes = [wire.sha256d(bytes([n])) for n in range(200)]
     peer.send(puppet.hello(GENESIS_HASH) + puppet.message("inv", puppet.TRANSACTION, hashes))
     assert peer.closed is None
@@ -204,15 +204,15 @@ def test_large_frame_may_directly_follow_hello(stage: Stage) -> None:
 
 
 @pytest.mark.parametrize("name", sorted(puppet.TYPES.keys() - {"hello", "goodbye"}))
-def test_other_messages_before_hello_are_protocol_errors(stage: Stage, name: str) -> None:
-    peer = stage.puppet(ready=False)
+def test_other_messages_before_hello_are_protocol_errors(harness: PeerHarness, name: str) -> None:
+    peer = harness.connect_peer(ready=False)
     peer.send(WELL_FORMED[name])
     assert peer.farewell is not None
     assert peer.farewell[0] == "protocol_error"
 
 
-def test_unknown_message_is_refused_before_hello_and_ignored_after(stage: Stage) -> None:
-    early, late = stage.puppet(ready=False), stage.puppet()
+def test_unknown_message_is_refused_before_hello_and_ignored_after(harness: PeerHarness) -> None:
+    early, late = harness.connect_peer(ready=False), harness.connect_peer()
     early.send(puppet.frame(bytes([200])))
     assert early.farewell is not None
     assert early.farewell[0] == "protocol_error"
@@ -220,30 +220,30 @@ def test_unknown_message_is_refused_before_hello_and_ignored_after(stage: Stage)
     assert late.closed is None
 
 
-def test_second_hello_is_a_protocol_error(stage: Stage) -> None:
-    peer = stage.puppet()
+def test_second_hello_is_a_protocol_error(harness: PeerHarness) -> None:
+    peer = harness.connect_peer()
     peer.greet()
     assert peer.farewell is not None
     assert peer.farewell[0] == "protocol_error"
 
 
 @pytest.mark.parametrize("ready", [False, True])
-def test_goodbye_closes_the_connection_and_its_reason_is_reported(stage: Stage, ready: bool) -> None:
-    peer = stage.puppet(ready=ready)
+def test_goodbye_closes_the_connection_and_its_reason_is_reported(harness: PeerHarness, ready: bool) -> None:
+    peer = harness.connect_peer(ready=ready)
     peer.say("goodbye", "tea_time", "it is five\no'clock")
     assert peer.closed
     assert peer.farewell is None
-    [down] = [event for event in stage.events if isinstance(event, PeerDown)]
+    [down] = [event for event in harness.events if isinstance(event, PeerDown)]
     assert "tea_time" in down.reason
     assert down.reason.isprintable()
 
 
-def test_bytes_after_a_refused_hello_are_ignored(stage: Stage) -> None:
-    peer = stage.puppet(ready=False)
+def test_bytes_after_a_refused_hello_are_ignored(harness: PeerHarness) -> None:
+    peer = harness.connect_peer(ready=False)
     refused_hello = puppet.hello(GENESIS_HASH, protocol=0)
     peer.send(refused_hello + puppet.hello(GENESIS_HASH) + puppet.message("ping", 5))
     assert not peer.all("pong")
-    assert peer_up_count(stage) == 0
+    assert peer_up_count(harness) == 0
 
 
 WELL_FORMED: dict[str, bytes] = {

@@ -30,8 +30,8 @@ from pychain.testing.chainspec.forge import MINER, forge, genesis
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
 from tests.support.examples import examples
-from tests.support.networks import audit_books
-from tests.support.puppet import Stage, grow
+from tests.support.networks import assert_accounts_consistent
+from tests.support.puppet import PeerHarness, forge_chain
 
 ALICE, BOB = signer("alice"), signer("bob")
 NETWORK = Network(allocations=((ALICE.key, 10_000_000),))
@@ -43,8 +43,8 @@ def pay(sequence: int, fee: int = 1000) -> bytes:
     return ALICE.transfer(NETWORK.genesis_hash, sequence, BOB.key, 1, fee)
 
 
-MAIN = grow(NETWORK, ROOT, 6)
-FORK = grow(NETWORK, MAIN[2], 5, "fork")
+MAIN = forge_chain(NETWORK, ROOT, 6)
+FORK = forge_chain(NETWORK, MAIN[2], 5, "fork")
 INVALID = forge(NETWORK, "greedy", MAIN[-1], claim=1)
 UNSOLVED = forge(NETWORK, "unsolved", MAIN[-1], solved=False)
 FUTURE = forge(NETWORK, "early", MAIN[-1], time=NETWORK.genesis_time + 1_000_000 + NETWORK.max_future_s + 60)
@@ -70,15 +70,15 @@ requests: st.SearchStrategy[Request] = st.one_of(
     st.tuples(st.sampled_from(["203.0.113.0/24", "nonsense"]), st.sampled_from([0, 60])).map(lambda ban: Ban(*ban)),
 )
 
-Step = Callable[[Stage], object]
+Step = Callable[[PeerHarness], object]
 
 
 def request_step(request: Request) -> Step:
-    return lambda stage: stage.ask_later(request)
+    return lambda harness: harness.start_request(request)
 
 
-def hold_back_jobs(stage: Stage) -> None:
-    stage.held_back = JOBS
+def hold_back_jobs(harness: PeerHarness) -> None:
+    harness.held_back = JOBS
 
 
 steps: st.SearchStrategy[Step] = st.one_of(
@@ -86,41 +86,41 @@ steps: st.SearchStrategy[Step] = st.one_of(
     requests.map(request_step),
     requests.map(request_step),
     st.just(hold_back_jobs),
-    st.sampled_from(JOBS).map(lambda kind: lambda stage: stage.release(kind)),
-    st.just(lambda stage: stage.release(newest_first=True)),
-    st.just(lambda stage: stage.wait(1)),
-    st.just(lambda stage: stage.puppet().say("txs", [pay(0), pay(1)])),
-    st.just(lambda stage: stage.chain_puppet(MAIN)),
-    st.just(lambda stage: stage.chain_puppet([*MAIN[:3], *FORK])),
-    st.sampled_from(BLOCKS).map(lambda block: lambda stage: stage.deliver(BlockMined(block.raw))),
+    st.sampled_from(JOBS).map(lambda kind: lambda harness: harness.release(kind)),
+    st.just(lambda harness: harness.release(newest_first=True)),
+    st.just(lambda harness: harness.wait(1)),
+    st.just(lambda harness: harness.connect_peer().say("txs", [pay(0), pay(1)])),
+    st.just(lambda harness: harness.connect_chain_peer(MAIN)),
+    st.just(lambda harness: harness.connect_chain_peer([*MAIN[:3], *FORK])),
+    st.sampled_from(BLOCKS).map(lambda block: lambda harness: harness.deliver(BlockMined(block.raw))),
 )
 
 
-def all_are_answered(stage: Stage) -> bool:
-    """Returns True if every request has an answer. The stage itself checks that none is answered twice."""
-    return sorted(stage.answers) == stage.asked
+def all_are_answered(harness: PeerHarness) -> bool:
+    """Returns True if every request has an answer. The harness itself checks that none is answered twice."""
+    return sorted(harness.answers) == harness.request_ids
 
 
-def assert_store_is_consistent(stage: Stage) -> None:
+def assert_store_is_consistent(harness: PeerHarness) -> None:
     """Assert that the store of a stopped node holds the last announced tip, and that a new node continues from there
     with the right balances.
     """
-    announced = stage.node.queries.tip
-    assert stage.store.tip() == announced.hash
-    restarted = Stage(NETWORK, store=stage.store)
+    announced = harness.node.queries.tip
+    assert harness.store.tip() == announced.hash
+    restarted = PeerHarness(NETWORK, store=harness.store)
     assert restarted.node.queries.tip.work >= announced.work
-    audit_books(restarted.node.queries, stage.store)
+    assert_accounts_consistent(restarted.node.queries, harness.store)
 
 
 @given(st.lists(steps, min_size=3, max_size=25))
 @settings(max_examples=examples(100))
 def test_every_request_is_answered_once_in_normal_operation(history: list[Step]) -> None:
-    stage = Stage(NETWORK)
+    harness = PeerHarness(NETWORK)
     for step in history:
-        step(stage)
-    stage.release()
-    stage.wait(0)
-    assert all_are_answered(stage)
+        step(harness)
+    harness.release()
+    harness.wait(0)
+    assert all_are_answered(harness)
 
 
 @given(st.lists(steps, min_size=3, max_size=25), st.lists(requests, max_size=3), st.booleans(), st.booleans())
@@ -128,41 +128,41 @@ def test_every_request_is_answered_once_in_normal_operation(history: list[Step])
 def test_every_request_is_answered_once_despite_a_stop(
     history: list[Step], late_requests: list[Request], newest_first: bool, are_jobs_held: bool
 ) -> None:
-    stage = Stage(NETWORK, held_back=JOBS if are_jobs_held else ())
+    harness = PeerHarness(NETWORK, held_back=JOBS if are_jobs_held else ())
     for step in history:
-        step(stage)
-    stage.deliver(Stop())
+        step(harness)
+    harness.deliver(Stop())
     for request in late_requests:
-        stage.ask_later(request)
-    stage.release(newest_first=newest_first)
-    assert stage.stopped == Stopped(None)
-    assert all_are_answered(stage)
+        harness.start_request(request)
+    harness.release(newest_first=newest_first)
+    assert harness.stopped == Stopped(None)
+    assert all_are_answered(harness)
     for request in late_requests:
-        stage.ask_later(request)
-    assert all_are_answered(stage)
-    assert all(puppet.closed for puppet in stage.puppets.values())
-    assert_store_is_consistent(stage)
+        harness.start_request(request)
+    assert all_are_answered(harness)
+    assert all(puppet.closed for puppet in harness.puppets.values())
+    assert_store_is_consistent(harness)
 
 
 @given(st.lists(steps, min_size=3, max_size=25), st.lists(requests, max_size=3))
 @settings(max_examples=examples(100))
 def test_every_request_is_answered_once_despite_a_full_disk(history: list[Step], late_requests: list[Request]) -> None:
-    stage = Stage(NETWORK, held_back=JOBS)
+    harness = PeerHarness(NETWORK, held_back=JOBS)
     for step in history:
-        step(stage)
-    commits = [effect for effect in stage.held if isinstance(effect, Commit)]
+        step(harness)
+    commits = [effect for effect in harness.held if isinstance(effect, Commit)]
     if not commits:
-        hold_back_jobs(stage)
-        stage.ask_later(SubmitBlock(forge(NETWORK, "one more", ROOT).raw))
+        hold_back_jobs(harness)
+        harness.start_request(SubmitBlock(forge(NETWORK, "one more", ROOT).raw))
         while not commits:
-            stage.release(VerifyBlocks)
-            commits = [effect for effect in stage.held if isinstance(effect, Commit)]
-    before = stage.node.queries.tip.hash
-    stage.held.clear()
-    stage.deliver(CommitFailed(commits[0].job, "no space left on device"))
-    assert stage.stopped == Stopped("no space left on device")
+            harness.release(VerifyBlocks)
+            commits = [effect for effect in harness.held if isinstance(effect, Commit)]
+    before = harness.node.queries.tip.hash
+    harness.held.clear()
+    harness.deliver(CommitFailed(commits[0].job, "no space left on device"))
+    assert harness.stopped == Stopped("no space left on device")
     for request in late_requests:
-        stage.ask_later(request)
-    assert all_are_answered(stage)
-    assert stage.node.queries.tip.hash == before
-    assert stage.node.deadline() is None
+        harness.start_request(request)
+    assert all_are_answered(harness)
+    assert harness.node.queries.tip.hash == before
+    assert harness.node.deadline() is None

@@ -15,7 +15,7 @@ from pychain.node.requests import Ban, SubmitTransfer
 from pychain.p2p import saved
 from pychain.testing.chainspec.keys import Signer, signer
 from pychain.testing.chainspec.network import Network
-from tests.support.puppet import Stage
+from tests.support.puppet import PeerHarness
 
 ALICE, BOB, CAROL = signer("alice"), signer("bob"), signer("carol")
 NETWORK = Network(allocations=((ALICE.key, 10_000_000), (BOB.key, 10_000_000), (CAROL.key, 10_000_000)))
@@ -41,59 +41,59 @@ def newer_version() -> Iterator[None]:
         yield
 
 
-def run_and_stop(store: MemoryStore, sender: Signer, banned: str) -> Stage:
+def run_and_stop(store: MemoryStore, sender: Signer, banned: str) -> PeerHarness:
     """Run a node that pays, bans a host and connects to an outbound peer, and then stop it."""
-    stage = Stage(NETWORK, store=store)
-    stage.ask(SubmitTransfer(sender.transfer(NETWORK.genesis_hash, 0, BOB.key, 1, 1000)))
-    stage.ask(Ban(banned, 3600))
-    stage.puppet(f"{banned[:2]}.1.1.1", inbound=False)
-    stage.feed(Stop())
-    return stage
+    harness = PeerHarness(NETWORK, store=store)
+    harness.request(SubmitTransfer(sender.transfer(NETWORK.genesis_hash, 0, BOB.key, 1, 1000)))
+    harness.request(Ban(banned, 3600))
+    harness.connect_peer(f"{banned[:2]}.1.1.1", inbound=False)
+    harness.feed(Stop())
+    return harness
 
 
-def restored_state(stage: Stage) -> tuple[set[bytes], set[str], set[str]]:
+def restored_state(harness: PeerHarness) -> tuple[set[bytes], set[str], set[str]]:
     """Returns the senders in the mempool, the banned subnets and the known hosts."""
-    queries = stage.node.queries
+    queries = harness.node.queries
     senders = {pending.transfer.sender for pending in queries.mempool.entries()}
     return (
         senders,
-        {str(ban.network) for ban in queries.bans(stage.now)},
+        {str(ban.network) for ban in queries.bans(harness.now)},
         {known.address.host for known in queries.addresses()},
     )
 
 
-def logged_warnings(stage: Stage) -> list[str]:
-    return [event.text for event in stage.events if isinstance(event, Notice) and event.level == "warning"]
+def logged_warnings(harness: PeerHarness) -> list[str]:
+    return [event.text for event in harness.events if isinstance(event, Notice) and event.level == "warning"]
 
 
 def test_tables_of_a_newer_version_survive_a_downgrade() -> None:
     with newer_version():
         store = run_and_stop(MemoryStore(), ALICE, "60.0.0.1").store
         written = {name: store.table(name) for name in TABLES}
-    stage = Stage(NETWORK, store=store)
-    assert restored_state(stage) == (set(), set(), set())
-    assert logged_warnings(stage) == [
+    harness = PeerHarness(NETWORK, store=store)
+    assert restored_state(harness) == (set(), set(), set())
+    assert logged_warnings(harness) == [
         f"the table '{name}' is kept and starts empty here: a table written by a newer pychain (format {version + 1})"
         for name, version in TABLES.items()
     ]
     downgraded = run_and_stop(store, CAROL, "70.0.0.1")
-    assert restored_state(Stage(NETWORK, store=store)) == ({CAROL.key}, {"70.0.0.1/32"}, {"70.1.1.1"})
+    assert restored_state(PeerHarness(NETWORK, store=store)) == ({CAROL.key}, {"70.0.0.1/32"}, {"70.1.1.1"})
     for name, version in TABLES.items():
         assert store.table(f"{name} {version + 1}") == written[name]
     with newer_version():
-        stage = Stage(NETWORK, store=downgraded.store)
+        harness = PeerHarness(NETWORK, store=downgraded.store)
         both = ({ALICE.key, CAROL.key}, {"60.0.0.1/32", "70.0.0.1/32"}, {"60.1.1.1", "70.1.1.1"})
-        assert (restored_state(stage), logged_warnings(stage)) == (both, [])
-        stage.feed(Stop())
+        assert (restored_state(harness), logged_warnings(harness)) == (both, [])
+        harness.feed(Stop())
         assert not any(store.table(f"{name} {version + 1}") for name, version in TABLES.items())
-        assert restored_state(Stage(NETWORK, store=store)) == both
+        assert restored_state(PeerHarness(NETWORK, store=store)) == both
 
 
 def test_crash_before_the_first_save_keeps_newer_tables() -> None:
     with newer_version():
         store = run_and_stop(MemoryStore(), ALICE, "60.0.0.1").store
         before = {name: store.table(name) for name in TABLES}
-    Stage(NETWORK, store=store)
+    PeerHarness(NETWORK, store=store)
     assert {name: store.table(name) for name in TABLES} == before
 
 
@@ -101,6 +101,6 @@ def test_damaged_tables_are_reported_as_unreadable() -> None:
     store = run_and_stop(MemoryStore(), ALICE, "60.0.0.1").store
     store.commit(Batch(tables=dict.fromkeys(TABLES, b"pychain")))
     store.advance()
-    assert [text.partition(":")[0] for text in logged_warnings(Stage(NETWORK, store=store))] == [
+    assert [text.partition(":")[0] for text in logged_warnings(PeerHarness(NETWORK, store=store))] == [
         f"the table '{name}' is unreadable and starts empty" for name in TABLES
     ]

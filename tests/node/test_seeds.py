@@ -16,7 +16,7 @@ from pychain.p2p.netaddress import NetAddress
 from pychain.testing.chainspec.network import Network
 from tests.support.networks import quick_spec
 from tests.support.node_driver import LoneNode
-from tests.support.puppet import Stage
+from tests.support.puppet import PeerHarness
 
 NETWORK = Network()
 RULEBOOK = Rulebook(quick_spec())
@@ -73,21 +73,21 @@ def test_node_with_manual_peers_or_no_seeds_resolves_nothing(settings: dict[str,
 
 def test_node_with_networking_off_resolves_no_seeds() -> None:
     node = LoneNode(RULEBOOK, START_S, config=CONFIG)
-    node.ask(SetNetworking(False))
+    node.request(SetNetworking(False))
     assert lookups_after(node, 60) == []
-    node.ask(SetNetworking(True))
+    node.request(SetNetworking(True))
     assert lookups_after(node, 60) == SEED_LOOKUPS
 
 
 def test_seeds_are_resolved_only_after_the_last_peer_is_lost() -> None:
-    stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, seeds=SEEDS))
-    puppet = stage.puppet()
-    assert lookups_after(stage, 60) == []
-    stage.closed(puppet, "gone")
-    assert lookups_after(stage, 60) == SEED_LOOKUPS
+    harness = PeerHarness(NETWORK, config=lambda rulebook: NodeConfig(rulebook, seeds=SEEDS))
+    puppet = harness.connect_peer()
+    assert lookups_after(harness, 60) == []
+    harness.closed(puppet, "gone")
+    assert lookups_after(harness, 60) == SEED_LOOKUPS
 
 
 def test_connection_without_hello_does_not_count_as_a_peer() -> None:
-    stage = Stage(NETWORK, config=lambda rulebook: NodeConfig(rulebook, seeds=SEEDS))
-    stage.puppet(ready=False)
-    assert lookups_after(stage, 60) == SEED_LOOKUPS
+    harness = PeerHarness(NETWORK, config=lambda rulebook: NodeConfig(rulebook, seeds=SEEDS))
+    harness.connect_peer(ready=False)
+    assert lookups_after(harness, 60) == SEED_LOOKUPS

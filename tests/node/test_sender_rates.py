@@ -22,7 +22,7 @@ from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
 from tests.node.test_compact_blocks import answer_get_block_txs, push_compact_block
 from tests.support.builder import spec_of
-from tests.support.puppet import BLOCK, Stage, grow
+from tests.support.puppet import BLOCK, PeerHarness, forge_chain
 from tests.support.upgrades import submit, tip
 
 PAYER = signer("payer")
@@ -32,7 +32,7 @@ ROOT = genesis(NETWORK)
 
 @pytest.fixture(scope="module")
 def chain() -> list[Forged]:
-    return grow(NETWORK, ROOT, 6_000)
+    return forge_chain(NETWORK, ROOT, 6_000)
 
 
 @pytest.fixture(autouse=True)
@@ -96,74 +96,74 @@ def test_paused_receiver_sees_no_rate_violation(chain: list[Forged]) -> None:
 
 
 def test_pushing_resumes_once_the_peer_has_the_skipped_headers(chain: list[Forged]) -> None:
-    stage = Stage(NETWORK)
-    listener = stage.puppet()
+    harness = PeerHarness(NETWORK)
+    listener = harness.connect_peer()
     listener.say("push_blocks", True)
     # Twenty blocks at once are announced only by the tip's hash, so the peer lacks their headers.
-    assert stage.ask(LoadBlocks(tuple([block.raw for block in chain[:20]]))) is None
+    assert harness.request(LoadBlocks(tuple([block.raw for block in chain[:20]]))) is None
     assert listener.all("inv") == [[BLOCK, [chain[19].hash]]]
     listener.take("compact_block")
-    submit(stage, chain[20:21])
+    submit(harness, chain[20:21])
     assert listener.take("compact_block") == []
     listener.say("get_headers", [ROOT.hash], bytes(32))
-    submit(stage, chain[21:22])
+    submit(harness, chain[21:22])
     assert [fields[0] for fields in listener.take("compact_block")] == [chain[21].header]
 
 
 def test_block_burst_is_not_pushed_one_by_one(chain: list[Forged]) -> None:
     """A peer that has switched pushing off would count the blocks that are still in transit against its rate limit."""
-    stage = Stage(NETWORK)
-    listener = stage.puppet()
+    harness = PeerHarness(NETWORK)
+    listener = harness.connect_peer()
     listener.say("push_blocks", True)
-    submit(stage, chain[:300])
+    submit(harness, chain[:300])
     assert len(listener.all("compact_block")) == limits.new_blocks_pace(is_dev=False).burst
 
 
 def test_header_requests_stay_within_the_rate(chain: list[Forged]) -> None:
     """Each announcement of an unknown block leads to a request, which this peer answers at once."""
-    stage = Stage(NETWORK)
-    peer = stage.chain_puppet()
+    harness = PeerHarness(NETWORK)
+    peer = harness.connect_chain_peer()
     for block in chain[:200]:
         peer.say("inv", BLOCK, [block.hash])
     assert len(peer.take("get_headers")) <= limits.GET_HEADERS_RATE.burst
     peer.follow(chain[:200])
-    stage.wait(0.1)
-    assert tip(stage) == chain[199].hash, "the last request was delayed, and not dropped"
+    harness.wait(0.1)
+    assert tip(harness) == chain[199].hash, "the last request was delayed, and not dropped"
 
 
 def test_block_transaction_requests_stay_within_the_rate() -> None:
-    stage = Stage(NETWORK)
-    peer, blocks = stage.chain_puppet(), [ROOT]
+    harness = PeerHarness(NETWORK)
+    peer, blocks = harness.connect_chain_peer(), [ROOT]
     for sequence in range(limits.GET_BLOCK_TXS_RATE.burst + 1):
         blocks.append(forge(NETWORK, "b", blocks[-1], [PAYER.transfer(NETWORK.genesis_hash, sequence, ROOT.hash, 1)]))
         peer.follow(blocks[1:])
         push_compact_block(peer, blocks[-1])
         if peer.take("get_block_txs"):
             answer_get_block_txs(peer, blocks[-1])
-    assert tip(stage) == blocks[-1].hash
+    assert tip(harness) == blocks[-1].hash
     assert len(peer.all("get_block_txs")) <= limits.GET_BLOCK_TXS_RATE.burst
 
 
 def test_push_blocks_requests_stay_within_the_rate(chain: list[Forged]) -> None:
-    stage = Stage(NETWORK)
-    peers = [stage.puppet() for _ in range(4)]
+    harness = PeerHarness(NETWORK)
+    peers = [harness.connect_peer() for _ in range(4)]
     for number, block in enumerate(chain[:300]):
         peers[number % 4].say("block", block.raw)
     assert 0 < max(len(peer.all("push_blocks")) for peer in peers) <= limits.PUSH_BLOCKS_RATE.burst
 
 
 def test_operator_pings_stay_within_the_rate() -> None:
-    stage = Stage(NETWORK)
-    peer = stage.puppet()
+    harness = PeerHarness(NETWORK)
+    peer = harness.connect_peer()
     for _ in range(2 * limits.PING_RATE.burst):
-        stage.ask(PingPeers())
+        harness.request(PingPeers())
     assert 1 < len(peer.all("ping")) <= limits.PING_RATE.burst
 
 
 def test_pruned_node_answers_one_request_with_few_messages(chain: list[Forged]) -> None:
-    stage = submit(Stage(NETWORK), chain[:128])
-    stage.store.prune(below=200, keep_bytes=0)
-    peer = Stage(NETWORK, store=stage.store).puppet()
+    harness = submit(PeerHarness(NETWORK), chain[:128])
+    harness.store.prune(below=200, keep_bytes=0)
+    peer = PeerHarness(NETWORK, store=harness.store).connect_peer()
     peer.say("want", BLOCK, [block.hash for block in chain[:128]])
     assert [len(fields[1]) for fields in peer.all("missing")] == [128]
 
@@ -173,13 +173,13 @@ def test_requested_blocks_arriving_after_their_timeout_are_not_penalised(chain: 
 
     The autouse fixture fails the test if the peer is penalised.
     """
-    stage = submit(Stage(NETWORK), chain[:40])
-    other = grow(NETWORK, ROOT, 41, "other")
-    peer = stage.chain_puppet(other, ready=False)
+    harness = submit(PeerHarness(NETWORK), chain[:40])
+    other = forge_chain(NETWORK, ROOT, 41, "other")
+    peer = harness.connect_chain_peer(other, ready=False)
     peer.silent = {"want"}
     peer.greet()
     requested = peer.wanted(BLOCK)
-    stage.wait(limits.block_timeout_ns(NETWORK.spacing_s) / NS)
+    harness.wait(limits.block_timeout_ns(NETWORK.spacing_s) / NS)
     for block_hash in reversed(requested):
         peer.serve(block_hash)
     assert len(requested) == 16

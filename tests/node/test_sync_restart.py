@@ -8,25 +8,25 @@ from pychain.node.effects import Commit
 from pychain.node.inputs import Stop
 from pychain.testing.chainspec.forge import genesis
 from pychain.testing.chainspec.network import Network
-from tests.support.networks import audit_books
-from tests.support.puppet import BLOCK, ChainPuppet, Stage, grow
+from tests.support.networks import assert_accounts_consistent
+from tests.support.puppet import BLOCK, ChainPuppet, PeerHarness, forge_chain
 
 NETWORK = Network()
 ROOT = genesis(NETWORK)
-CHAIN = grow(NETWORK, ROOT, 400)
+CHAIN = forge_chain(NETWORK, ROOT, 400)
 
 
-def tip(stage: Stage) -> bytes:
-    return stage.node.queries.tip.hash
+def tip(harness: PeerHarness) -> bytes:
+    return harness.node.queries.tip.hash
 
 
-def height(stage: Stage) -> int:
-    return stage.node.queries.tip.height
+def height(harness: PeerHarness) -> int:
+    return harness.node.queries.tip.height
 
 
-def serve_and_stall(stage: Stage, count: int) -> ChainPuppet:
+def serve_and_stall(harness: PeerHarness, count: int) -> ChainPuppet:
     """Connect a peer that serves `count` blocks and then stalls."""
-    peer = stage.chain_puppet(CHAIN, ready=False)
+    peer = harness.connect_chain_peer(CHAIN, ready=False)
     peer.silent = {"want"}
     peer.greet()
     while len(peer.served) < count:
@@ -38,96 +38,96 @@ def serve_and_stall(stage: Stage, count: int) -> ChainPuppet:
 
 @pytest.mark.parametrize("count", [1, 16, 100, 399])
 def test_sync_continues_after_a_crash(count: int) -> None:
-    crashed = Stage(NETWORK)
+    crashed = PeerHarness(NETWORK)
     peer_before = serve_and_stall(crashed, count)
     assert height(crashed) == count
     crashed.store.crash()
-    restarted = Stage(NETWORK, store=crashed.store)
+    restarted = PeerHarness(NETWORK, store=crashed.store)
     assert height(restarted) == count
     assert restarted.node.queries.best_header.height == 400, "the headers are kept too"
-    peer_after = restarted.chain_puppet(CHAIN)
+    peer_after = restarted.connect_chain_peer(CHAIN)
     assert tip(restarted) == CHAIN[-1].hash
     assert peer_before.served + peer_after.served == [block.hash for block in CHAIN]
-    audit_books(restarted.node.queries, restarted.store)
+    assert_accounts_consistent(restarted.node.queries, restarted.store)
 
 
 @pytest.mark.parametrize("missing", [1, 5, 399])
 def test_peer_serves_its_part_of_a_known_longer_chain(missing: int) -> None:
     """The peer answers our header request with no headers, because the locator already covers its whole chain."""
-    first = Stage(NETWORK)
+    first = PeerHarness(NETWORK)
     serve_and_stall(first, 0).leave()
     first.store.crash()
-    second = Stage(NETWORK, store=first.store)
+    second = PeerHarness(NETWORK, store=first.store)
     assert second.node.queries.best_header.height == 400
-    second.chain_puppet(CHAIN[:-missing])
+    second.connect_chain_peer(CHAIN[:-missing])
     assert height(second) == 400 - missing
 
 
 def test_uncommitted_blocks_are_fetched_again_after_a_crash() -> None:
-    stage = Stage(NETWORK)
-    serve_and_stall(stage, 50).leave()
-    stage.held_back = (Commit,)
-    serve_and_stall(stage, 30)
-    assert height(stage) == 50
-    stage.store.crash()
-    restarted = Stage(NETWORK, store=stage.store)
+    harness = PeerHarness(NETWORK)
+    serve_and_stall(harness, 50).leave()
+    harness.held_back = (Commit,)
+    serve_and_stall(harness, 30)
+    assert height(harness) == 50
+    harness.store.crash()
+    restarted = PeerHarness(NETWORK, store=harness.store)
     assert height(restarted) == 50
-    peer = restarted.chain_puppet(CHAIN)
+    peer = restarted.connect_chain_peer(CHAIN)
     assert tip(restarted) == CHAIN[-1].hash
     assert peer.served == [block.hash for block in CHAIN[50:]]
 
 
 def test_out_of_order_blocks_survive_a_crash() -> None:
     """Bodies above a gap are on the disk: after a restart only those of the gap are missing."""
-    stage = Stage(NETWORK)
-    peer = serve_and_stall(stage, 0)
+    harness = PeerHarness(NETWORK)
+    peer = serve_and_stall(harness, 0)
     in_flight = peer.wanted(BLOCK)
     for block_hash in in_flight[5:]:
         peer.serve(block_hash)
-    assert height(stage) == 0
-    stage.store.crash()
-    restarted = Stage(NETWORK, store=stage.store)
-    other = restarted.chain_puppet(CHAIN)
+    assert height(harness) == 0
+    harness.store.crash()
+    restarted = PeerHarness(NETWORK, store=harness.store)
+    other = restarted.connect_chain_peer(CHAIN)
     assert tip(restarted) == CHAIN[-1].hash
     assert not set(other.served) & set(in_flight[5:])
     assert set(in_flight[:5]) <= set(other.served)
 
 
 def test_stop_during_a_sync_keeps_every_connected_block() -> None:
-    stage = Stage(NETWORK)
-    stage.held_back = (Commit,)
-    peer = serve_and_stall(stage, 60)
-    stage.deliver(Stop())
-    stage.release()
-    assert stage.stopped is not None
+    harness = PeerHarness(NETWORK)
+    harness.held_back = (Commit,)
+    peer = serve_and_stall(harness, 60)
+    harness.deliver(Stop())
+    harness.release()
+    assert harness.stopped is not None
     assert peer.closed
-    restarted = Stage(NETWORK, store=stage.store)
+    restarted = PeerHarness(NETWORK, store=harness.store)
     assert height(restarted) == 60
-    assert restarted.chain_puppet(CHAIN).served == [block.hash for block in CHAIN[60:]]
+    assert restarted.connect_chain_peer(CHAIN).served == [block.hash for block in CHAIN[60:]]
 
 
 def test_sync_recovers_from_a_crash_at_every_commit() -> None:
     """The crash comes after any number of durable commits, while the next commit is in progress."""
     for commits in range(25):
         commits_left = commits
-        stage = Stage(NETWORK, held_back=(Commit,))
-        peer = stage.chain_puppet(CHAIN[:12], ready=False)
+        harness = PeerHarness(NETWORK, held_back=(Commit,))
+        peer = harness.connect_chain_peer(CHAIN[:12], ready=False)
         peer.silent = {"want"}
         peer.greet()
         for block in CHAIN[:12]:
             peer.serve(block.hash)
             for _ in range(2):
-                if commits_left and stage.held:
-                    stage.step()
+                if commits_left and harness.held:
+                    harness.execute_oldest_held()
                     commits_left -= 1
-        for commit in stage.held:
+        for commit in harness.held:
             assert isinstance(commit, Commit)
-            stage.store.start(commit.batch)
-        announced = stage.node.queries.tip
-        stage.store.crash()
-        restarted = Stage(NETWORK, store=stage.store)
+            harness.store.start(commit.batch)
+        announced = harness.node.queries.tip
+        harness.store.crash()
+        restarted = PeerHarness(NETWORK, store=harness.store)
         assert restarted.node.queries.tip.work >= announced.work
-        restarted.chain_puppet(CHAIN[:12])
+        restarted.connect_chain_peer(CHAIN[:12])
         assert tip(restarted) == CHAIN[11].hash
-        audit_books(restarted.node.queries, restarted.store)
+        assert_accounts_consistent(restarted.node.queries, restarted.store)
     assert announced.height == 12

@@ -15,20 +15,20 @@ from pychain.testing.chainspec.network import Network
 from tests.support.builder import spec_of
 from tests.support.examples import seeds
 from tests.support.networks import audit
-from tests.support.puppet import Stage, grow
+from tests.support.puppet import PeerHarness, forge_chain
 
 NETWORK = Network()
 LENGTH = 3_000
 
 
 @cache
-def long_chain() -> tuple[list[Forged], Stage]:
+def long_chain() -> tuple[list[Forged], PeerHarness]:
     """Returns three thousand blocks, and a node that has them."""
-    blocks = grow(NETWORK, genesis(NETWORK), LENGTH)
-    stage = Stage(NETWORK)
-    stage.chain_puppet(blocks).leave()
-    assert stage.node.queries.tip.height == LENGTH
-    return blocks, stage
+    blocks = forge_chain(NETWORK, genesis(NETWORK), LENGTH)
+    harness = PeerHarness(NETWORK)
+    harness.connect_chain_peer(blocks).leave()
+    assert harness.node.queries.tip.height == LENGTH
+    return blocks, harness
 
 
 def world_with_sources(seed: int, source_count: int) -> tuple[World, list[Host], Host]:

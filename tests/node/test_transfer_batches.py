@@ -17,7 +17,7 @@ from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.forge import genesis
 from pychain.testing.chainspec.keys import Signer, signer
 from pychain.testing.chainspec.network import Network
-from tests.support.puppet import Puppet, Stage, message
+from tests.support.puppet import PeerHarness, Puppet, message
 
 PAYERS = [signer(f"payer {number}") for number in range(60)]
 CAROL = signer("carol")
@@ -42,100 +42,100 @@ def raws() -> list[bytes]:
 
 
 @pytest.fixture
-def stage() -> Stage:
-    return Stage(NETWORK, held_back=(VerifyTransfers,))
+def harness() -> PeerHarness:
+    return PeerHarness(NETWORK, held_back=(VerifyTransfers,))
 
 
-def job_sizes(stage: Stage) -> list[int]:
+def job_sizes(harness: PeerHarness) -> list[int]:
     """Returns the sizes of the pending jobs."""
-    return [len(effect.transfers) for effect in stage.held if isinstance(effect, VerifyTransfers)]
+    return [len(effect.transfers) for effect in harness.held if isinstance(effect, VerifyTransfers)]
 
 
-def mempool_size(stage: Stage) -> int:
-    return len(stage.node.queries.mempool)
+def mempool_size(harness: PeerHarness) -> int:
+    return len(harness.node.queries.mempool)
 
 
-def deliver_together(stage: Stage, sent: list[tuple[Puppet, bytes]]) -> None:
+def deliver_together(harness: PeerHarness, sent: list[tuple[Puppet, bytes]]) -> None:
     """Queue messages from several peers before the node processes any of them."""
-    stage._inbox.extend(BytesReceived(puppet.peer, data) for puppet, data in sent)
-    stage.run()
+    harness._inbox.extend(BytesReceived(puppet.peer, data) for puppet, data in sent)
+    harness.run()
 
 
 # --- jobs
 
 
-def test_transfers_are_batched_only_while_a_job_is_running(stage: Stage) -> None:
-    request_ids = [stage.ask_later(SubmitTransfer(pay(payer, 0))) for payer in PAYERS[:9]]
-    assert job_sizes(stage) == [1]
-    stage.step()
-    assert job_sizes(stage) == [8]
-    stage.release()
-    assert [request in stage.answers for request in request_ids] == [True] * 9
-    assert mempool_size(stage) == 9
+def test_transfers_are_batched_only_while_a_job_is_running(harness: PeerHarness) -> None:
+    request_ids = [harness.start_request(SubmitTransfer(pay(payer, 0))) for payer in PAYERS[:9]]
+    assert job_sizes(harness) == [1]
+    harness.execute_oldest_held()
+    assert job_sizes(harness) == [8]
+    harness.release()
+    assert [request in harness.answers for request in request_ids] == [True] * 9
+    assert mempool_size(harness) == 9
 
 
-def test_large_batch_gets_its_own_job_and_results_stay_ordered(stage: Stage, raws: list[bytes]) -> None:
+def test_large_batch_gets_its_own_job_and_results_stay_ordered(harness: PeerHarness, raws: list[bytes]) -> None:
     """Each account has transfers in both jobs, and the second job finishes first."""
     first, second = (
         AskedTogether(tuple([Asked(number, SubmitTransfer(raws[number])) for number in numbers]))
         for numbers in (range(100), range(100, 200))
     )
-    stage.deliver(first)
-    stage.deliver(second)
-    assert job_sizes(stage) == [100, 100]
-    stage.held.reverse()
-    stage.step()
-    assert (mempool_size(stage), stage.answers) == (0, {})
-    stage.release()
-    assert stage.answers == {number: wire.sha256d(raw) for number, raw in enumerate(raws[:200])}
-    assert mempool_size(stage) == 200
+    harness.deliver(first)
+    harness.deliver(second)
+    assert job_sizes(harness) == [100, 100]
+    harness.held.reverse()
+    harness.execute_oldest_held()
+    assert (mempool_size(harness), harness.answers) == (0, {})
+    harness.release()
+    assert harness.answers == {number: wire.sha256d(raw) for number, raw in enumerate(raws[:200])}
+    assert mempool_size(harness) == 200
 
 
-def test_simultaneous_requests_share_one_job_and_are_all_answered(stage: Stage) -> None:
+def test_simultaneous_requests_share_one_job_and_are_all_answered(harness: PeerHarness) -> None:
     raws = [pay(payer, 0) for payer in PAYERS[:20]]
     raws[7] = raws[7][:-64] + bytes(64)
-    stage.deliver(AskedTogether(tuple([Asked(number, SubmitTransfer(raw)) for number, raw in enumerate(raws)])))
-    assert job_sizes(stage) == [20]
-    stage.release()
-    refused = stage.answers.pop(7)
+    harness.deliver(AskedTogether(tuple([Asked(number, SubmitTransfer(raw)) for number, raw in enumerate(raws)])))
+    assert job_sizes(harness) == [20]
+    harness.release()
+    refused = harness.answers.pop(7)
     assert isinstance(refused, Refused)
     assert refused.code == "bad-tx-signature"
-    assert stage.answers == {number: wire.sha256d(raw) for number, raw in enumerate(raws) if number != 7}
+    assert harness.answers == {number: wire.sha256d(raw) for number, raw in enumerate(raws) if number != 7}
 
 
-def test_simultaneous_requests_are_all_refused_by_a_stopped_node(stage: Stage) -> None:
-    stage.deliver(Stop())
-    stage.deliver(AskedTogether((Asked(1, GetTemplate()), Asked(2, GetTemplate()))))
-    answers = [stage.answers.pop(number) for number in (1, 2)]
+def test_simultaneous_requests_are_all_refused_by_a_stopped_node(harness: PeerHarness) -> None:
+    harness.deliver(Stop())
+    harness.deliver(AskedTogether((Asked(1, GetTemplate()), Asked(2, GetTemplate()))))
+    answers = [harness.answers.pop(number) for number in (1, 2)]
     assert [answer.code for answer in answers if isinstance(answer, Refused)] == ["stopping", "stopping"]
 
 
-def test_job_size_and_unchecked_transfers_are_bounded(stage: Stage, raws: list[bytes]) -> None:
+def test_job_size_and_unchecked_transfers_are_bounded(harness: PeerHarness, raws: list[bytes]) -> None:
     """Over a thousand signatures wait; other arrivals stay queued, and need no turns until there is room."""
-    peer = stage.puppet()
+    peer = harness.connect_peer()
     peer.send(message("txs", raws[:1000]))
-    other = stage.puppet()
+    other = harness.connect_peer()
     other.send(message("txs", raws[1000:2000]))
-    assert len(job_sizes(stage)) == 2
-    intake = stage.node._parts.ledger.transfers
+    assert len(job_sizes(harness)) == 2
+    intake = harness.node._parts.ledger.transfers
     assert MAX_UNCHECKED <= len(intake.raws_in_transit()) < MAX_UNCHECKED + PER_TURN
     assert intake._arrived.count(other.peer) > 0
-    deadline = stage.node.deadline()
-    assert deadline is None or deadline > stage.mono_ns
+    deadline = harness.node.deadline()
+    assert deadline is None or deadline > harness.mono_ns
     for _ in range(4):
-        stage.step()
-        assert max(job_sizes(stage)) <= BATCH
-        assert len(job_sizes(stage)) <= 2
-    stage.release()
-    assert mempool_size(stage) == 2000
+        harness.execute_oldest_held()
+        assert max(job_sizes(harness)) <= BATCH
+        assert len(job_sizes(harness)) <= 2
+    harness.release()
+    assert mempool_size(harness) == 2000
 
 
-def test_forged_signature_in_a_batch_affects_only_its_transfer(stage: Stage, raws: list[bytes]) -> None:
-    honest, liar = stage.puppet(), stage.puppet()
+def test_forged_signature_in_a_batch_affects_only_its_transfer(harness: PeerHarness, raws: list[bytes]) -> None:
+    honest, liar = harness.connect_peer(), harness.connect_peer()
     forged = pay(CAROL, 0)[:-64] + bytes(64)
-    deliver_together(stage, [(honest, message("txs", raws[:400])), (liar, message("txs", [forged]))])
-    stage.release()
-    assert mempool_size(stage) == 400
+    deliver_together(harness, [(honest, message("txs", raws[:400])), (liar, message("txs", [forged]))])
+    harness.release()
+    assert mempool_size(harness) == 400
     assert honest.closed is None
     assert liar.closed is not None
 
@@ -143,36 +143,36 @@ def test_forged_signature_in_a_batch_affects_only_its_transfer(stage: Stage, raw
 # --- fairness
 
 
-def test_flood_does_not_starve_another_peer(stage: Stage, raws: list[bytes]) -> None:
+def test_flood_does_not_starve_another_peer(harness: PeerHarness, raws: list[bytes]) -> None:
     """One peer floods, another sends a single transfer, which is in the mempool after a few jobs."""
-    flooder, honest = stage.puppet(), stage.puppet()
+    flooder, honest = harness.connect_peer(), harness.connect_peer()
     flood = iter([raws[index : index + 500] for index in range(0, len(raws), 500)])
-    deliver_together(stage, [(flooder, message("txs", next(flood))) for _ in range(4)])
+    deliver_together(harness, [(flooder, message("txs", next(flood))) for _ in range(4)])
     honest_transfer = pay(CAROL, 0)
-    stage.deliver(BytesReceived(honest.peer, message("txs", [honest_transfer])))
+    harness.deliver(BytesReceived(honest.peer, message("txs", [honest_transfer])))
     steps = 0
-    while honest_transfer not in [pending.transfer.raw for pending in stage.node.queries.mempool.entries()]:
-        stage.step()
-        deliver_together(stage, [(flooder, message("txs", each)) for each in [next(flood, [])] if each])
+    while honest_transfer not in [pending.transfer.raw for pending in harness.node.queries.mempool.entries()]:
+        harness.execute_oldest_held()
+        deliver_together(harness, [(flooder, message("txs", each)) for each in [next(flood, [])] if each])
         steps += 1
     assert steps <= MAX_UNCHECKED // BATCH + 3
 
 
-def test_flood_does_not_delay_answers_to_other_peers(stage: Stage, raws: list[bytes]) -> None:
-    flooder, honest = stage.puppet(), stage.puppet()
+def test_flood_does_not_delay_answers_to_other_peers(harness: PeerHarness, raws: list[bytes]) -> None:
+    flooder, honest = harness.connect_peer(), harness.connect_peer()
     deliver_together(
-        stage, [(flooder, message("txs", raws[:1000]))] * 3 + [(honest, message("ping", 7))] + [(flooder, b"")]
+        harness, [(flooder, message("txs", raws[:1000]))] * 3 + [(honest, message("ping", 7))] + [(flooder, b"")]
     )
     assert honest.all("pong") == [[7]]
 
 
-def test_turn_handles_a_bounded_number_of_transfers(stage: Stage, raws: list[bytes]) -> None:
+def test_turn_handles_a_bounded_number_of_transfers(harness: PeerHarness, raws: list[bytes]) -> None:
     """However many transfers of however many peers are queued, each input does a bounded piece of work."""
     waiting = [0]
-    stage.watch(lambda: waiting.append(len(stage.node._parts.ledger.transfers.raws_in_transit())))
-    puppets = [stage.puppet() for _ in range(3)]
+    harness.after_each_input(lambda: waiting.append(len(harness.node._parts.ledger.transfers.raws_in_transit())))
+    puppets = [harness.connect_peer() for _ in range(3)]
     deliver_together(
-        stage,
+        harness,
         [
             (puppet, message("txs", raws[index : index + 700]))
             for index, puppet in zip((0, 700, 1400), puppets, strict=True)

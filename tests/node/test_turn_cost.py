@@ -29,8 +29,8 @@ from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.forge import forge, genesis
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
-from tests.support.operations import operations_of
-from tests.support.puppet import NO_STOP, TRANSACTION, Stage, grow, message
+from tests.support.operations import count_function_calls
+from tests.support.puppet import NO_STOP, TRANSACTION, PeerHarness, forge_chain, message
 
 SENDERS = [signer(f"sender {number}") for number in range(200)]
 NETWORK = Network(max_block_bytes=4_000_000, allocations=tuple((sender.key, 10**9) for sender in SENDERS))
@@ -50,21 +50,21 @@ def unsigned_transfers(count: int, first: int = 0) -> list[bytes]:
     return raws
 
 
-class StageWithoutSignatureChecks(Stage):
-    """A stage whose workers accept every signature in a block."""
+class HarnessWithoutSignatureChecks(PeerHarness):
+    """A harness whose workers accept every signature in a block."""
 
-    def _carry(self, effect: Effect) -> None:
+    def _execute_effect(self, effect: Effect) -> None:
         if isinstance(effect, VerifyBlocks):
             self._inbox.append(BlocksVerified(effect.job, tuple(map(decode_block, effect.raws))))
         else:
-            super()._carry(effect)
+            super()._execute_effect(effect)
 
 
 @contextmanager
-def count_calls(stage: Stage) -> Iterator[list[int]]:
+def count_calls(harness: PeerHarness) -> Iterator[list[int]]:
     """Count the Python calls of each turn of the node while the context is open."""
     turns: list[int] = []
-    handle = stage.node.handle
+    handle = harness.node.handle
 
     def on_event(frame: FrameType, event: str, argument: object) -> None:
         if event == "call":
@@ -78,16 +78,16 @@ def count_calls(stage: Stage) -> Iterator[list[int]]:
         finally:
             sys.setprofile(None)
 
-    stage.node.handle = counting  # type: ignore[method-assign]
+    harness.node.handle = counting  # type: ignore[method-assign]
     try:
         yield turns
     finally:
-        stage.node.handle = handle  # type: ignore[method-assign]
+        harness.node.handle = handle  # type: ignore[method-assign]
 
 
-def max_calls_per_turn(stage: Stage, action: Callable[[], object]) -> int:
+def max_calls_per_turn(harness: PeerHarness, action: Callable[[], object]) -> int:
     """Run `action`. Returns the number of Python calls in the node's most expensive turn."""
-    with count_calls(stage) as turns:
+    with count_calls(harness) as turns:
         action()
     return max(turns)
 
@@ -99,17 +99,17 @@ def test_accounts_of_large_blocks_are_read_in_slices(monkeypatch: pytest.MonkeyP
 
     def counting(self: Overlay, keys: bytes) -> bytes:
         read[-1] += len(keys) // 32
-        tips.add(stage.node._ledger.tip.height)
+        tips.add(harness.node._ledger.tip.height)
         return account_rows(self, keys)
 
     monkeypatch.setattr(Overlay, "account_rows", counting)
-    stage = StageWithoutSignatureChecks(NETWORK)
+    harness = HarnessWithoutSignatureChecks(NETWORK)
     first = forge(NETWORK, "large", ROOT, unsigned_transfers(4_000))
     block = forge(NETWORK, "larger", first, unsigned_transfers(20_000, 4_000))
     assert len(block.raw) > 3_000_000
-    stage.watch(lambda: read.append(0))
-    stage.chain_puppet([first, block])
-    assert stage.node.queries.tip.hash == block.hash
+    harness.after_each_input(lambda: read.append(0))
+    harness.connect_chain_peer([first, block])
+    assert harness.node.queries.tip.hash == block.hash
     assert sum(read) >= 24_000
     assert max(read) <= 8_192
     assert tips == {0, 1}
@@ -124,56 +124,56 @@ def test_two_thousand_headers_are_checked_in_slices(monkeypatch: pytest.MonkeyPa
         check_and_append(self, header, branch, wall_s)
 
     monkeypatch.setattr(HeaderIntake, "_check_and_append", counting)
-    stage = Stage(NETWORK)
-    blocks = grow(NETWORK, ROOT, 2_000)
-    stage.watch(lambda: checked.append(0))
-    stage.puppet().announce(*blocks)
-    assert stage.node.queries.best_header.hash == blocks[-1].hash
+    harness = PeerHarness(NETWORK)
+    blocks = forge_chain(NETWORK, ROOT, 2_000)
+    harness.after_each_input(lambda: checked.append(0))
+    harness.connect_peer().announce(*blocks)
+    assert harness.node.queries.best_header.hash == blocks[-1].hash
     assert sum(checked) == 2_000
     assert max(checked) <= 100
 
 
 @pytest.mark.parametrize("count", [2_000, 20_000])
 def test_turn_cost_does_not_grow_with_block_size(count: int) -> None:
-    stage = StageWithoutSignatureChecks(NETWORK)
+    harness = HarnessWithoutSignatureChecks(NETWORK)
     block = forge(NETWORK, "big", ROOT, unsigned_transfers(count))
-    assert max_calls_per_turn(stage, lambda: stage.chain_puppet([block])) < 15_000
-    assert stage.node.queries.tip.hash == block.hash
+    assert max_calls_per_turn(harness, lambda: harness.connect_chain_peer([block])) < 15_000
+    assert harness.node.queries.tip.hash == block.hash
 
 
-def mempool_txids(stage: Stage) -> set[bytes]:
-    return {entry.transfer.txid for entry in stage.node.queries.mempool.entries()}
+def mempool_txids(harness: PeerHarness) -> set[bytes]:
+    return {entry.transfer.txid for entry in harness.node.queries.mempool.entries()}
 
 
 def test_reorganisation_returns_transfers_in_slices_and_loses_none() -> None:
     """Twelve thousand transfers leave the chain, and five thousand are mined again in the same reorganisation."""
     raws = unsigned_transfers(12_000)
-    stage = StageWithoutSignatureChecks(NETWORK)
+    harness = HarnessWithoutSignatureChecks(NETWORK)
     old = [forge(NETWORK, "old 1", ROOT, raws[:6_000])]
     old.append(forge(NETWORK, "old 2", old[0], raws[6_000:]))
-    stage.chain_puppet(old).leave()
+    harness.connect_chain_peer(old).leave()
     new = [forge(NETWORK, "new 1", ROOT, raws[:5_000])]
-    new += grow(NETWORK, new[0], 2, "new")
-    assert max_calls_per_turn(stage, lambda: stage.chain_puppet(new)) < MAX_CALLS_PER_TURN
-    assert stage.node.queries.tip.hash == new[-1].hash
-    assert mempool_txids(stage) == {wire.sha256d(raw) for raw in raws[5_000:12_000]}
+    new += forge_chain(NETWORK, new[0], 2, "new")
+    assert max_calls_per_turn(harness, lambda: harness.connect_chain_peer(new)) < MAX_CALLS_PER_TURN
+    assert harness.node.queries.tip.hash == new[-1].hash
+    assert mempool_txids(harness) == {wire.sha256d(raw) for raw in raws[5_000:12_000]}
 
 
 def test_turn_cost_does_not_grow_with_mempool_size() -> None:
     """Ten thousand pending transfers are mined at once, with fifty peers listening."""
     raws = unsigned_transfers(10_000)
-    stage = StageWithoutSignatureChecks(NETWORK)
+    harness = HarnessWithoutSignatureChecks(NETWORK)
     old = [forge(NETWORK, "old", ROOT, raws)]
-    stage.chain_puppet(old).leave()
-    fork = grow(NETWORK, ROOT, 2, "fork")
-    stage.chain_puppet(fork).leave()
-    assert len(mempool_txids(stage)) == 10_000
+    harness.connect_chain_peer(old).leave()
+    fork = forge_chain(NETWORK, ROOT, 2, "fork")
+    harness.connect_chain_peer(fork).leave()
+    assert len(mempool_txids(harness)) == 10_000
     for _ in range(50):
-        stage.puppet()
+        harness.connect_peer()
     mined_again = forge(NETWORK, "again", fork[-1], raws)
-    assert max_calls_per_turn(stage, lambda: stage.chain_puppet([*fork, mined_again])) < MAX_CALLS_PER_TURN
-    assert stage.node.queries.tip.hash == mined_again.hash
-    assert mempool_txids(stage) == set()
+    assert max_calls_per_turn(harness, lambda: harness.connect_chain_peer([*fork, mined_again])) < MAX_CALLS_PER_TURN
+    assert harness.node.queries.tip.hash == mined_again.hash
+    assert mempool_txids(harness) == set()
 
 
 def test_template_transfers_are_selected_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -186,51 +186,51 @@ def test_template_transfers_are_selected_in_slices(monkeypatch: pytest.MonkeyPat
         return chunks_of(queue, start)
 
     monkeypatch.setattr(template, "chunks_of", counting)
-    stage = StageWithoutSignatureChecks(NETWORK)
-    stage.chain_puppet([forge(NETWORK, "old", ROOT, unsigned_transfers(10_000))]).leave()
-    stage.chain_puppet(grow(NETWORK, ROOT, 2, "fork")).leave()
-    assert len(mempool_txids(stage)) == 10_000
-    stage.watch(lambda: ranked.append(0))
-    assert len(stage.ask(GetTemplate()).transfers) == 10_000
+    harness = HarnessWithoutSignatureChecks(NETWORK)
+    harness.connect_chain_peer([forge(NETWORK, "old", ROOT, unsigned_transfers(10_000))]).leave()
+    harness.connect_chain_peer(forge_chain(NETWORK, ROOT, 2, "fork")).leave()
+    assert len(mempool_txids(harness)) == 10_000
+    harness.after_each_input(lambda: ranked.append(0))
+    assert len(harness.request(GetTemplate()).transfers) == 10_000
     assert sum(ranked) == 10_000
     assert max(ranked) <= 2_500 + 64  # a slice ends only after a whole account's queue
 
 
 @pytest.mark.wide
 def test_deep_reorganisation_is_prepared_in_slices() -> None:
-    stage = Stage(NETWORK)
-    stage.chain_puppet(grow(NETWORK, ROOT, 2_000)).leave()
-    deeper = grow(NETWORK, ROOT, 2_001, "deeper")
-    assert max_calls_per_turn(stage, lambda: stage.chain_puppet(deeper)) < MAX_CALLS_PER_TURN
-    assert stage.node.queries.tip.hash == deeper[-1].hash
+    harness = PeerHarness(NETWORK)
+    harness.connect_chain_peer(forge_chain(NETWORK, ROOT, 2_000)).leave()
+    deeper = forge_chain(NETWORK, ROOT, 2_001, "deeper")
+    assert max_calls_per_turn(harness, lambda: harness.connect_chain_peer(deeper)) < MAX_CALLS_PER_TURN
+    assert harness.node.queries.tip.hash == deeper[-1].hash
 
 
 def test_many_stalling_peers_keep_turns_within_the_budget() -> None:
-    stage = Stage(NETWORK)
-    chain = grow(NETWORK, ROOT, 1_000)
+    harness = PeerHarness(NETWORK)
+    chain = forge_chain(NETWORK, ROOT, 1_000)
 
     def join_and_stall() -> None:
         for _ in range(100):
-            peer = stage.chain_puppet(chain, ready=False)
+            peer = harness.connect_chain_peer(chain, ready=False)
             peer.silent = {"want"}
             peer.greet()
-        stage.wait(21)
+        harness.wait(21)
 
-    assert max_calls_per_turn(stage, join_and_stall) < MAX_CALLS_PER_TURN
+    assert max_calls_per_turn(harness, join_and_stall) < MAX_CALLS_PER_TURN
 
 
 def test_idle_peers_add_no_cost_to_a_turn() -> None:
     """Peers that have our chain and no pending requests cost nothing, neither in `poll` nor in `deadline`."""
-    chain = grow(NETWORK, ROOT, 3)
+    chain = forge_chain(NETWORK, ROOT, 3)
 
     def cost(peer_count: int) -> int:
-        stage = Stage(NETWORK)
+        harness = PeerHarness(NETWORK)
         for _ in range(peer_count):
-            stage.chain_puppet(chain)
-        now = Now(stage.mono_ns, stage.wall_s)
-        stage.node._parts.addresses.add(NetAddress("198.51.100.1", 8333), now)
-        stage.node.handle(Tick(), now)  # this dials the address, and free slots remain
-        return operations_of(lambda: (stage.node.handle(Tick(), now), stage.node.deadline()))
+            harness.connect_chain_peer(chain)
+        now = Now(harness.mono_ns, harness.wall_s)
+        harness.node._parts.addresses.add(NetAddress("198.51.100.1", 8333), now)
+        harness.node.handle(Tick(), now)  # this dials the address, and free slots remain
+        return count_function_calls(lambda: (harness.node.handle(Tick(), now), harness.node.deadline()))
 
     assert cost(100) <= cost(10)
 
@@ -242,25 +242,25 @@ def hash_of(number: int) -> bytes:
 @pytest.mark.wide
 def test_duplicate_announcements_from_many_peers_keep_turns_within_budget() -> None:
     """A hundred peers announce the same two thousand objects, and none delivers any."""
-    stage = Stage(NETWORK)
+    harness = PeerHarness(NETWORK)
     hashes = [hash_of(number) for number in range(2_000)]
     announcement = message("inv", TRANSACTION, hashes[:1000]) + message("inv", TRANSACTION, hashes[1000:])
 
     def announce() -> None:
         for _ in range(100):
-            stage.puppet().send(announcement)
+            harness.connect_peer().send(announcement)
 
-    assert max_calls_per_turn(stage, announce) < MAX_CALLS_PER_TURN
-    assert max_calls_per_turn(stage, lambda: stage.wait(30)) < MAX_CALLS_PER_TURN
+    assert max_calls_per_turn(harness, announce) < MAX_CALLS_PER_TURN
+    assert max_calls_per_turn(harness, lambda: harness.wait(30)) < MAX_CALLS_PER_TURN
 
 
 def test_large_commit_with_many_peers_keeps_turns_within_budget() -> None:
-    stage = Stage(NETWORK, held_back=(Commit,))
+    harness = PeerHarness(NETWORK, held_back=(Commit,))
     for _ in range(100):
-        stage.puppet()
-    stage.chain_puppet(grow(NETWORK, ROOT, 2_000))
-    assert max_calls_per_turn(stage, stage.release) < 15_000
-    assert stage.node.queries.tip.height == 2_000
+        harness.connect_peer()
+    harness.connect_chain_peer(forge_chain(NETWORK, ROOT, 2_000))
+    assert max_calls_per_turn(harness, harness.release) < 15_000
+    assert harness.node.queries.tip.height == 2_000
 
 
 READ_BYTES = 65_536
@@ -285,13 +285,13 @@ def unfunded_transfer(number: int) -> bytes:
 
 @pytest.mark.parametrize("name", FLOODS)
 def test_message_flood_keeps_turns_within_the_budget(name: str) -> None:
-    stage = Stage(NETWORK)
-    stage.chain_puppet(grow(NETWORK, ROOT, 50)).leave()
+    harness = PeerHarness(NETWORK)
+    harness.connect_chain_peer(forge_chain(NETWORK, ROOT, 50)).leave()
     data = FLOODS[name]()
-    peer = stage.puppet()
+    peer = harness.connect_peer()
 
     def flood() -> None:
         for start in range(0, len(data), READ_BYTES):
             peer.send(data[start : start + READ_BYTES])
 
-    assert max_calls_per_turn(stage, flood) < MAX_CALLS_PER_TURN
+    assert max_calls_per_turn(harness, flood) < MAX_CALLS_PER_TURN

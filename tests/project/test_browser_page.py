@@ -11,7 +11,7 @@ import pytest
 
 from tests.integration.explorer.browser import Browser
 from tests.integration.explorer.client_page import script_errors
-from tests.integration.explorer.phone import STORY_PHONE, send_form, tap
+from tests.integration.explorer.phone import LARGE_PHONE, send_form, tap
 from tests.support.machines import STEP, Machine
 from tests.support.nat import internet
 
@@ -21,14 +21,14 @@ PAGE = ROOT / "docs" / "browser.md"
 
 def vote(link: str) -> None:
     with Browser(host=link.split("/")[2].partition(":")[0]) as phone:
-        phone.view(STORY_PHONE)
+        phone.view(LARGE_PHONE)
         phone.pass_warning(link)
         tap(phone, "ballot")
         outcome = send_form(phone, "vote", poll="lunch", option="soup")
         phone.until(lambda: phone.texts(f"{outcome} .badge") == ["done"])
         phone.until(lambda: phone.texts("table[aria-label=counts] td") == ["lunch", "soup", "1"])
         send_form(phone, "vote", option="rice")
-        phone.says("Not sent: you have no vote in this poll")
+        phone.wait_for_text("Not sent: you have no vote in this poll")
         assert script_errors(phone) == []
 
 

@@ -9,7 +9,7 @@ from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
-from tests.support.machines import PATIENCE_S, STEP, Machine
+from tests.support.machines import STEP, TIMEOUT_S, Machine
 from tests.support.nat import internet
 from tests.support.output import Shown
 from tests.support.waiting import wait_until
@@ -18,7 +18,7 @@ PAGE = Path(__file__).parents[2] / "docs" / "private-network.md"
 
 
 def fetch(url: str) -> str:
-    with build_opener(ProxyHandler({})).open(url, timeout=PATIENCE_S) as response:
+    with build_opener(ProxyHandler({})).open(url, timeout=TIMEOUT_S) as response:
         return str(response.read().decode())
 
 

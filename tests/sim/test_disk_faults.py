@@ -22,7 +22,7 @@ from pychain.sim.events import EventHeap
 from pychain.sim.host import Host
 from pychain.sim.world import World
 from pychain.testing.chainspec.keys import dev_signer
-from tests.daemon.store.batches import Series, counter
+from tests.daemon.store.batches import BatchSeries, last_batch_number
 from tests.support.examples import seeds
 from tests.support.networks import HASH_RATE, Payer, audit, end_mining, host_height, line_world, quick_spec
 
@@ -149,7 +149,7 @@ def test_torn_commit_is_applied_completely_or_not_at_all() -> None:
 
     The 60 seeds cover every outcome that such a crash can have.
     """
-    series, outcomes = Series(), Counter[str]()
+    series, outcomes = BatchSeries(), Counter[str]()
     for seed in range(60):
         disk = Disk(EventHeap(), seed, "host")
         disk.store.commit(series.batch(0))
@@ -164,9 +164,9 @@ def test_torn_commit_is_applied_completely_or_not_at_all() -> None:
         disk.store.start(torn)
         disk.tear_next_crash()
         disk.crash()
-        assert counter(disk.store) in (0, 2)
+        assert last_batch_number(disk.store) in (0, 2)
         bodies = [disk.store.has_body(block_hash) for block_hash in torn.bodies]
-        if counter(disk.store) == 0:
+        if last_batch_number(disk.store) == 0:
             assert disk.store.tip() == series.batch(0).tip
             assert disk.store.damaged == ()
             outcomes[f"absent, {sum(bodies)} bodies"] += 1
@@ -187,7 +187,7 @@ def test_torn_commit_is_applied_completely_or_not_at_all() -> None:
 
 
 def test_torn_commit_on_a_full_disk_is_never_applied() -> None:
-    series = Series()
+    series = BatchSeries()
     for seed in range(30):
         disk = Disk(EventHeap(), seed, "host")
         disk.fill()
@@ -213,7 +213,7 @@ def test_fault_schedule_injects_faults_until_it_is_stopped() -> None:
     heap = EventHeap()
     disk = Disk(heap, 7, "host")
     for number in range(5):
-        disk.store.commit(Series().batch(number))
+        disk.store.commit(BatchSeries().batch(number))
     disk.schedule(DiskFaults(damage_s=1, fill_s=1, full_for_s=0.5, slow_s=1, slow_for_s=0.5))
     seen = Counter[str]()
     for _ in range(1_000):

@@ -9,7 +9,7 @@ from pychain.node.requests import SetMining
 from pychain.p2p.limits import MAX_HEADERS
 from pychain.sim.world import World
 from pychain.testing.chainspec.keys import dev_signer
-from tests.support.header_index import known
+from tests.support.header_index import indexed_headers
 from tests.support.networks import quick_spec
 
 
@@ -25,7 +25,7 @@ def test_late_node_catches_up_from_two_peers() -> None:
     late = world.add("late", ["miner", "mirror"])
     world.start()
     world.run_for(0.2)
-    assert len(known(late.store)) == 1, "only genesis may be stored before the chain's work is proven"
+    assert len(indexed_headers(late.store)) == 1, "only genesis may be stored before the chain's work is proven"
     world.run_until(world.agree, 120)
     assert late.node.queries.tip is not None
     served = [peer.received.bytes for peer in late.node.queries.peers()]

@@ -14,7 +14,7 @@ from pychain.stamps.errors import StampError
 from pychain.stamps.headers import MAX_HEADERS, verify_header_chain
 from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.network import EASY_BITS, GENESIS_TIME, Network
-from tests.stamps.forged import BLOCK, BLOCKS, NOW, StampedChain
+from tests.stamps.stamped_chain import BLOCK, BLOCKS, NOW, StampedChain
 from tests.support.builder import ChainBuilder, HeaderBranch
 
 

@@ -22,7 +22,7 @@ from pychain.stamps.memo import Kind, Stamp
 from pychain.stamps.proof import MAX_PROOF_BYTES, Proof, decode_proof, encode_proof
 from pychain.stamps.tree import Side, Step, root_and_paths
 from pychain.testing.chainspec.keys import signer
-from tests.stamps.forged import (
+from tests.stamps.stamped_chain import (
     ALICE,
     BLOCK,
     BLOCKS,
@@ -54,7 +54,7 @@ def verification_error(chain: StampedChain, proof: Proof, digest: bytes = DIGEST
 
 
 def test_proof_of_one_file_verifies(chain: StampedChain) -> None:
-    stamped, inclusion = verify(chain, decode_proof(encode_proof(chain.single)), DIGEST)
+    stamped, inclusion = verify(chain, decode_proof(encode_proof(chain.file_proof)), DIGEST)
     assert stamped.transfer.sender == ALICE.key
     assert stamped.header == inclusion.header == chain.blocks[BLOCK - 1].header
     assert (inclusion.height, inclusion.confirmations) == (BLOCK, BLOCKS - BLOCK + 1)
@@ -62,18 +62,18 @@ def test_proof_of_one_file_verifies(chain: StampedChain) -> None:
 
 @pytest.mark.parametrize("file_index", range(len(DIGESTS)))
 def test_proof_of_each_file_in_a_tree_verifies(chain: StampedChain, file_index: int) -> None:
-    stamped, _ = verify(chain, decode_proof(encode_proof(chain.many[file_index])), DIGESTS[file_index])
+    stamped, _ = verify(chain, decode_proof(encode_proof(chain.tree_proofs[file_index])), DIGESTS[file_index])
     assert stamped.transfer == chain.blocks[BLOCK - 1].transactions[4]
 
 
 def test_proof_without_headers_is_checked_up_to_its_block(chain: StampedChain) -> None:
-    short = decode_proof(encode_proof(replace(chain.single, headers=None)))
+    short = decode_proof(encode_proof(replace(chain.file_proof, headers=None)))
     assert check_content(chain.rulebook.spec, short, DIGEST).header == chain.blocks[BLOCK - 1].header
     assert "carries no headers" in verification_error(chain, short)
 
 
 def test_proof_that_ends_at_its_block_has_one_confirmation(chain: StampedChain) -> None:
-    fewer = replace(chain.single, headers=chain.headers[: BLOCK * 80])
+    fewer = replace(chain.file_proof, headers=chain.headers[: BLOCK * 80])
     _, inclusion = verify(chain, fewer, DIGEST)
     assert inclusion.confirmations == 1
 
@@ -83,7 +83,7 @@ def test_proof_that_ends_at_its_block_has_one_confirmation(chain: StampedChain) 
 
 def test_bit_flip_in_any_byte_is_detected(chain: StampedChain) -> None:
     """A change that JSON ignores, such as different whitespace, gives the same proof. Any other change is refused."""
-    data = encode_proof(chain.single)
+    data = encode_proof(chain.file_proof)
     accepted = []
     for position in range(len(data)):
         flipped = bytearray(data)
@@ -93,7 +93,7 @@ def test_bit_flip_in_any_byte_is_detected(chain: StampedChain) -> None:
             verify(chain, proof, DIGEST)
         except StampError:
             continue
-        if proof != chain.single:
+        if proof != chain.file_proof:
             accepted.append((position, data[position], flipped[position]))
     assert accepted == []
 
@@ -102,19 +102,19 @@ def test_bit_flip_in_any_byte_is_detected(chain: StampedChain) -> None:
 @given(data=st.data())
 def test_changed_byte_in_a_tree_proof_is_detected(chain: StampedChain, data: st.DataObject) -> None:
     file_index = data.draw(st.integers(0, len(DIGESTS) - 1))
-    corrupted = bytearray(encode_proof(chain.many[file_index]))
+    corrupted = bytearray(encode_proof(chain.tree_proofs[file_index]))
     corrupted[data.draw(st.integers(0, len(corrupted) - 1))] = data.draw(st.integers(0, 255))
     try:
         proof = decode_proof(bytes(corrupted))
         verify(chain, proof, DIGESTS[file_index])
     except StampError:
         return
-    assert proof == chain.many[file_index]
+    assert proof == chain.tree_proofs[file_index]
 
 
 @given(cut=st.integers(0, 6000))
 def test_truncated_proof_is_refused(chain: StampedChain, cut: int) -> None:
-    data = encode_proof(chain.single)
+    data = encode_proof(chain.file_proof)
     with pytest.raises(StampError, match="not a stamp's proof"):
         decode_proof(data[: min(cut, len(data) - 2)])
 
@@ -163,7 +163,7 @@ def proof_json(proof: Proof) -> dict[str, Any]:
 )
 def test_malformed_fields_are_refused(chain: StampedChain, change: dict[str, Any]) -> None:
     with pytest.raises(StampError, match="not a stamp's proof"):
-        decode_proof(msgspec.json.encode(proof_json(chain.single) | change))
+        decode_proof(msgspec.json.encode(proof_json(chain.file_proof) | change))
 
 
 # --- changed fields
@@ -171,10 +171,10 @@ def test_malformed_fields_are_refused(chain: StampedChain, change: dict[str, Any
 
 def test_proof_of_another_file_is_refused(chain: StampedChain) -> None:
     other = sha256(b"another contract").digest()
-    assert "the proof is of another file" in verification_error(chain, chain.single, other)
-    assert "does not match this file" in verification_error(chain, replace(chain.single, digest=other), other)
+    assert "the proof is of another file" in verification_error(chain, chain.file_proof, other)
+    assert "does not match this file" in verification_error(chain, replace(chain.file_proof, digest=other), other)
     assert "does not match this file" in verification_error(
-        chain, replace(chain.many[0], digest=DIGESTS[1]), DIGESTS[1]
+        chain, replace(chain.tree_proofs[0], digest=DIGESTS[1]), DIGESTS[1]
     )
 
 
@@ -182,8 +182,8 @@ def test_proof_of_another_network_is_refused(chain: StampedChain) -> None:
     """The proof names its genesis; with that changed, its headers do not connect and its signature fails."""
     other = ChainBuilder(replace(NETWORK, genesis_message="another")).rulebook
     with pytest.raises(StampError, match=r"is of the chain of genesis \w{64}, not of the network 'stamps'"):
-        check_offline(other, chain.single, DIGEST, NOW)
-    renamed = replace(chain.single, genesis_hash=other.spec.genesis_hash)
+        check_offline(other, chain.file_proof, DIGEST, NOW)
+    renamed = replace(chain.file_proof, genesis_hash=other.spec.genesis_hash)
     with pytest.raises(StampError, match="signature is not valid on this network"):
         check_offline(other, renamed, DIGEST, NOW)
 
@@ -191,9 +191,9 @@ def test_proof_of_another_network_is_refused(chain: StampedChain) -> None:
 def test_proof_from_a_fabricated_chain_is_refused(chain: StampedChain) -> None:
     """The same stamp on an easier chain: its headers are not the network's."""
     easy = build(replace(NETWORK, genesis_bits=0x207FFFFF), BLOCKS)
-    forged = replace(chain.single, headers=easy.headers, header=easy.blocks[BLOCK - 1].header.raw)
+    forged = replace(chain.file_proof, headers=easy.headers, header=easy.blocks[BLOCK - 1].header.raw)
     assert "does not lead" in verification_error(chain, forged)
-    relabelled = replace(easy.single, genesis_hash=NETWORK.genesis_hash)
+    relabelled = replace(easy.file_proof, genesis_hash=NETWORK.genesis_hash)
     assert "signature is not valid" in verification_error(chain, relabelled)
 
 
@@ -202,15 +202,19 @@ def test_block_that_is_not_in_the_chain_is_refused(chain: StampedChain) -> None:
     block = chain.blocks[BLOCK - 1]
     header = bytearray(block.header.raw)
     header[76] ^= 1  # the nonce
-    assert f"not the one at height {BLOCK}" in verification_error(chain, replace(chain.single, header=bytes(header)))
-    assert f"not the one at height {BLOCK + 1}" in verification_error(chain, replace(chain.single, height=BLOCK + 1))
+    assert f"not the one at height {BLOCK}" in verification_error(
+        chain, replace(chain.file_proof, header=bytes(header))
+    )
+    assert f"not the one at height {BLOCK + 1}" in verification_error(
+        chain, replace(chain.file_proof, height=BLOCK + 1)
+    )
     for height in (0, BLOCKS + 1, 2**32):
-        assert f"not the one at height {height}" in verification_error(chain, replace(chain.single, height=height))
+        assert f"not the one at height {height}" in verification_error(chain, replace(chain.file_proof, height=height))
 
 
 @pytest.mark.parametrize("cut", range(1, BLOCKS - BLOCK + 3))
 def test_truncated_chain_loses_confirmations_or_is_refused(chain: StampedChain, cut: int) -> None:
-    shorter = replace(chain.single, headers=chain.headers[: -80 * cut])
+    shorter = replace(chain.file_proof, headers=chain.headers[: -80 * cut])
     if cut <= BLOCKS - BLOCK:
         assert verify(chain, shorter, DIGEST)[1].confirmations == BLOCKS - BLOCK + 1 - cut
     else:
@@ -221,9 +225,9 @@ def test_inner_merkle_node_does_not_pass_as_a_transaction(chain: StampedChain) -
     """CVE-2017-12842: the two ids under a node are 64 bytes that hash to it, one level further up."""
     transactions = chain.blocks[BLOCK - 1].transactions
     node = transactions[2].txid + transactions[3].txid
-    branch = chain.single.branch[1:]
+    branch = chain.file_proof.branch[1:]
     assert fold_branch(native.sha256d(node), 1, branch) == chain.blocks[BLOCK - 1].header.merkle_root
-    forged = replace(chain.single, transaction=node, index=1, branch=branch)
+    forged = replace(chain.file_proof, transaction=node, index=1, branch=branch)
     assert "the proof's transaction is not a transfer" in verification_error(chain, forged)
 
 
@@ -234,7 +238,7 @@ def test_transfer_is_longer_than_an_inner_merkle_node() -> None:
 
 
 def test_wrong_position_in_the_block_is_refused(chain: StampedChain) -> None:
-    file_proof, tree_proof = chain.single, chain.many[0]
+    file_proof, tree_proof = chain.file_proof, chain.tree_proofs[0]
     for index in (1, 3, 4, 5, 6, 7):
         assert "does not lead" in verification_error(chain, replace(file_proof, index=index))
     assert "where a block has its coinbase" in verification_error(chain, replace(file_proof, index=0))
@@ -244,11 +248,11 @@ def test_wrong_position_in_the_block_is_refused(chain: StampedChain) -> None:
 
 
 def test_branch_of_the_wrong_length_is_refused(chain: StampedChain) -> None:
-    branch = chain.single.branch
-    assert "does not lead" in verification_error(chain, replace(chain.single, branch=branch[:-1], index=2))
-    assert "does not lead" in verification_error(chain, replace(chain.single, branch=(*branch, branch[-1])))
-    assert "is deeper than any block's" in verification_error(chain, replace(chain.single, branch=branch * 4))
-    without_branch = replace(chain.single, branch=(), index=0)
+    branch = chain.file_proof.branch
+    assert "does not lead" in verification_error(chain, replace(chain.file_proof, branch=branch[:-1], index=2))
+    assert "does not lead" in verification_error(chain, replace(chain.file_proof, branch=(*branch, branch[-1])))
+    assert "is deeper than any block's" in verification_error(chain, replace(chain.file_proof, branch=branch * 4))
+    without_branch = replace(chain.file_proof, branch=(), index=0)
     assert "where a block has its coinbase" in verification_error(chain, without_branch)
 
 
@@ -272,7 +276,7 @@ def test_file_stamp_and_tree_stamp_are_not_interchangeable(chain: StampedChain) 
 
 
 def test_changed_tree_path_is_refused(chain: StampedChain) -> None:
-    proof = chain.many[1]
+    proof = chain.tree_proofs[1]
     assert proof.path is not None
     for path in (
         proof.path[:-1],
@@ -300,12 +304,12 @@ def test_forged_sender_is_refused(chain: StampedChain) -> None:
 
 
 def test_trailing_bytes_after_the_transaction_are_refused(chain: StampedChain) -> None:
-    longer = replace(chain.single, transaction=chain.single.transaction + b"\0")
+    longer = replace(chain.file_proof, transaction=chain.file_proof.transaction + b"\0")
     assert "not a transfer: bad-tx-encoding" in verification_error(chain, longer)
 
 
 def test_hashes_are_written_as_explorers_show_them(chain: StampedChain) -> None:
-    fields = proof_json(chain.single)
+    fields = proof_json(chain.file_proof)
     assert fields["genesis"] == hash_hex(NETWORK.genesis_hash)
     assert fields["branch"][0] == hash_hex(chain.blocks[BLOCK - 1].transactions[3].txid)
     assert fields["sha256"] == DIGEST.hex()

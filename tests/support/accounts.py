@@ -11,10 +11,10 @@ class Accounts:
     """The states of all accounts that are not absent."""
 
     def __init__(self, accounts: dict[bytes, Account]) -> None:
-        self.held = accounts
+        self.by_key = accounts
 
     def account(self, key: bytes) -> Account:
-        return self.held.get(key, ABSENT)
+        return self.by_key.get(key, ABSENT)
 
     def accounts(self, keys: Sequence[bytes]) -> list[Account]:
         return [self.account(key) for key in keys]
@@ -22,6 +22,6 @@ class Accounts:
     def write(self, changes: dict[bytes, Account]) -> None:
         for key, account in changes.items():
             if account == ABSENT:
-                self.held.pop(key, None)
+                self.by_key.pop(key, None)
             else:
-                self.held[key] = account
+                self.by_key[key] = account

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from tests.support.waiting import wait_until
 
-PATIENCE_S = 120.0
+TIMEOUT_S = 120.0
 PROGRAM = """
 from pychain.system.processes import stop_on_eof
 stop_on_eof()
@@ -47,7 +47,7 @@ class DaskCluster:
         name = f"worker{next(self._numbers)}"
         options = ("--nthreads", "1", "--no-nanny", "--local-directory", str(self._folder))
         self._workers.append(self._start("worker", self.address, "--name", name, *options))
-        with Client(self.address, timeout=PATIENCE_S, set_as_default=False) as client:
+        with Client(self.address, timeout=TIMEOUT_S, set_as_default=False) as client:
             wait_until(
                 lambda: name in [worker["name"] for worker in client.scheduler_info()["workers"].values()],
                 self._read_log,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import tempfile
 from pathlib import Path
 
-from tests.support.programs import download, finished
+from tests.support.programs import download, run_checked
 
 NEEDS = ("apt-get", "dpkg-deb")
 _SOURCE = """Types: deb
@@ -33,7 +33,7 @@ def unpack(directory: Path, suite: str, *packages: str) -> None:
         download([*command, "update"], apt)
         download([*command, "download", *packages], apt)
         for package in sorted(apt.glob("*.deb")):
-            finished(["dpkg-deb", "--extract", str(package), str(directory)], apt)
+            run_checked(["dpkg-deb", "--extract", str(package), str(directory)], apt)
 
 
 def command(directory: Path, program: str) -> list[str]:

@@ -20,11 +20,11 @@ from pychain.testing.chainspec.forge import FEES, MINER, Forged, forge, genesis
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
 
-PEOPLE = [signer(name) for name in ("alice", "bob", "carol")]
+SIGNERS = [signer(name) for name in ("alice", "bob", "carol")]
 FUNDS = 1000
 HARDER_BITS = 0x201FFFFF
 
-Fault = Callable[["Grown", "World", list[bytes]], dict[str, Any]]
+Fault = Callable[["DrawnBlock", "World", list[bytes]], dict[str, Any]]
 """Takes the parent, the world and the transfers, and returns the arguments of `forge` that cause the fault."""
 
 
@@ -37,7 +37,7 @@ class World:
         self.clock = clock
 
 
-class Grown:
+class DrawnBlock:
     """A forged block and the state of its branch.
 
     headers: the headers of the branch, ending with this block's.
@@ -59,16 +59,16 @@ class Grown:
         return f"<{self.about}>"
 
 
-def root(network: Network) -> Grown:
+def root(network: Network) -> DrawnBlock:
     block = genesis(network)
-    return Grown(block, (read_header(Reader(block.header)),), {}, block.raw, block.name)
+    return DrawnBlock(block, (read_header(Reader(block.header)),), {}, block.raw, block.name)
 
 
 def _draw_transfers(draw: st.DrawFn, network: Network, sequences: dict[bytes, int]) -> list[bytes]:
     """Draw signed transfers with correct sequences. Their senders may lack the funds."""
     raws = []
     for _ in range(draw(st.integers(0, 2))):
-        sender, recipient = draw(st.sampled_from(PEOPLE[:2])), draw(st.sampled_from(PEOPLE))
+        sender, recipient = draw(st.sampled_from(SIGNERS[:2])), draw(st.sampled_from(SIGNERS))
         amount, fee = draw(st.integers(0, FUNDS // 4)), draw(st.integers(0, 5))
         sequence = sequences.get(sender.key, 0)
         raws.append(sender.transfer(network.genesis_hash, sequence, recipient.key, amount, fee))
@@ -77,14 +77,14 @@ def _draw_transfers(draw: st.DrawFn, network: Network, sequences: dict[bytes, in
 
 
 def _pay(network: Network, sequence: int, amount: int, fee: int = 0, memo: bytes = b"") -> bytes:
-    return PEOPLE[0].transfer(network.genesis_hash, sequence, PEOPLE[1].key, amount, fee, memo)
+    return SIGNERS[0].transfer(network.genesis_hash, sequence, SIGNERS[1].key, amount, fee, memo)
 
 
 def _with_transfer(make: Callable[[Network, int], bytes]) -> Fault:
     """Returns a fault that appends one transfer. `make` builds it from the network and the sender's next sequence."""
 
-    def fault(parent: Grown, world: World, transfers: list[bytes]) -> dict[str, Any]:
-        key = PEOPLE[0].key
+    def fault(parent: DrawnBlock, world: World, transfers: list[bytes]) -> dict[str, Any]:
+        key = SIGNERS[0].key
         earlier = sum(transfer[1:33] == key for transfer in transfers)
         return {"transfers": [*transfers, make(world.network, parent.sequences.get(key, 0) + earlier)]}
 
@@ -98,7 +98,7 @@ def _with_arguments(arguments: dict[str, Any]) -> Fault:
 def _wrong_reward(change: int) -> Fault:
     """Returns a fault in which the coinbase claims `change` more than the subsidy and the fees."""
 
-    def fault(parent: Grown, world: World, transfers: list[bytes]) -> dict[str, Any]:
+    def fault(parent: DrawnBlock, world: World, transfers: list[bytes]) -> dict[str, Any]:
         fees = sum(int.from_bytes(transfer[FEES[transfer[0]]], "little") for transfer in transfers)
         return {"claim": world.network.subsidy(parent.block.height + 1) + fees + change}
 
@@ -106,7 +106,7 @@ def _wrong_reward(change: int) -> Fault:
 
 
 def _with_coinbases(count: int) -> Fault:
-    def fault(parent: Grown, world: World, transfers: list[bytes]) -> dict[str, Any]:
+    def fault(parent: DrawnBlock, world: World, transfers: list[bytes]) -> dict[str, Any]:
         height = parent.block.height + 1
         rewards = [wire.coinbase(height, MINER, 0, bytes([number]) * 32) for number in range(count)]
         return {"transactions": [*rewards, *(transfers or [_pay(world.network, 0, 1)])]}
@@ -159,7 +159,7 @@ def _other_bits(expected: int) -> int:
 
 
 @st.composite
-def grown(draw: st.DrawFn, world: World, parents: Sequence[Grown], number: int) -> Grown:
+def blocks_with_faults(draw: st.DrawFn, world: World, parents: Sequence[DrawnBlock], number: int) -> DrawnBlock:
     """Draw a block on one of the last `parents`.
 
     Most blocks extend the very last one, are valid, and are sent intact.
@@ -171,7 +171,7 @@ def grown(draw: st.DrawFn, world: World, parents: Sequence[Grown], number: int) 
     earliest = max(parent.block.time + 1, world.network.start_time)
     choices: dict[str, Any] = {
         "transfers": transfers,
-        "miner": draw(st.sampled_from(PEOPLE)).key,
+        "miner": draw(st.sampled_from(SIGNERS)).key,
         "time": earliest + draw(st.integers(0, 3 * world.network.spacing_s)),
         "bits": next_bits(world.specified, parent.headers),
     }
@@ -180,4 +180,4 @@ def grown(draw: st.DrawFn, world: World, parents: Sequence[Grown], number: int) 
     body = draw(st.sampled_from(["its own"] * 5 * len(BODIES) + sorted(BODIES)))
     header = read_header(Reader(block.header))
     about = f"{block.name} on {parent.block.name}, fault: {fault}, body: {body}"
-    return Grown(block, (*parent.headers, header), sequences, BODIES[body](block), about)
+    return DrawnBlock(block, (*parent.headers, header), sequences, BODIES[body](block), about)

@@ -8,7 +8,7 @@ from pychain.chain.header import HEADER_BYTES, Header, decode_header
 from pychain.ledger.store import IndexRecord, IndexSlice, Status, Store
 
 
-def known(store: Store) -> list[tuple[Header, Status]]:
+def indexed_headers(store: Store) -> list[tuple[Header, Status]]:
     """Returns every header of a store with its status, in the store's order."""
     return [pair for part in store.index() for pair in unpacked(part)]
 

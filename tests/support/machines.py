@@ -16,7 +16,7 @@ from tests.support.nat import NatHost
 
 STEP = re.compile(r"```sh by-hand\n# (\w+)\n(.*?)```\n(?:\n```text\n(.*?)```)?", re.DOTALL)
 """Matches a block's user, its commands, and the output that the page shows."""
-PATIENCE_S = 120
+TIMEOUT_S = 120
 
 
 class Machine:
@@ -54,7 +54,7 @@ class Machine:
         """Run a `pychain node` command until its node is ready. The node's log is next to the home directory."""
         node = DaemonProcess(self._home, self._command(f"{line} --allow-slow"), env=self._environment)
         # The command chooses its data directory, somewhere below the home directory.
-        self._stack.enter_context(node).until(lambda: any(self._home.rglob("ready.json")))
+        self._stack.enter_context(node).wait_until(lambda: any(self._home.rglob("ready.json")))
 
     def count_peers(self) -> int:
         return int(self.run("pychain getconnectioncount --network office"))

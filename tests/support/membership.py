@@ -23,7 +23,7 @@ def member_seed(secret: bytes) -> bytes:
     return sha256(b"pychain/member-key/v1" + secret).digest()
 
 
-class Card(NamedTuple):
+class Credential(NamedTuple):
     """The contents of an invitation, without its address."""
 
     name: str
@@ -33,12 +33,12 @@ class Card(NamedTuple):
     certificate: bytes
 
     @classmethod
-    def issue(cls, network_seed: bytes, genesis: bytes, name: str, secret: bytes = bytes(16)) -> Card:
+    def issue(cls, network_seed: bytes, genesis: bytes, name: str, secret: bytes = bytes(16)) -> Credential:
         certified = b"pychain/certificate/v1" + genesis + public(member_seed(secret)) + name.encode()
         return cls(name, genesis, public(network_seed), secret, sign(network_seed, certified))
 
     @classmethod
-    def read(cls, invitation: str) -> Card:
+    def read(cls, invitation: str) -> Credential:
         data = b32decode(invitation.rpartition("/")[2].upper())
         name = invitation.removeprefix("pychain:").partition("@")[0]
         return cls(name, data[:32], data[32:64], data[64:80], data[80:144])

@@ -15,11 +15,11 @@ from tests.support.waiting import TIMEOUT_S, wait_until
 class NatNode:
     """A node in the network namespace of a `NatHost`."""
 
-    def __init__(self, place: NatHost, directory: Path, prelude: str = "", **flags: Any) -> None:
+    def __init__(self, host: NatHost, directory: Path, prelude: str = "", **flags: Any) -> None:
         """`prelude` and `flags` are passed to `Daemon`."""
-        self.place = place
+        self.host = host
         flags = {"network": "dev", "listen": ["0.0.0.0", "::"], "p2p_port": PORT} | flags
-        self.daemon = Daemon(directory / place.name, prelude, place.inside, **flags)
+        self.daemon = Daemon(directory / host.name, prelude, host.inside, **flags)
 
     def __enter__(self) -> NatNode:
         with ExitStack() as stack:
@@ -32,12 +32,12 @@ class NatNode:
         self.daemon.kill()
 
     def rpc(self, method: str, *params: Any) -> Any:
-        return self.place.call(self.daemon.rpc, method, *params)
+        return self.host.call(self.daemon.rpc, method, *params)
 
     @property
     def multiaddr(self) -> str:
         """The node's external address, with its peer id."""
-        return f"/ip4/{self.place.outer}/tcp/{PORT}/p2p/{self.rpc('getnetworkinfo')['node_id']}"
+        return f"/ip4/{self.host.outer}/tcp/{PORT}/p2p/{self.rpc('getnetworkinfo')['node_id']}"
 
     @property
     def peers(self) -> set[str]:

@@ -96,10 +96,10 @@ def host_height(host: Host) -> int:
 
 
 def audit(host: Host) -> None:
-    """Assert that a host's accounts are consistent, as in `audit_books`."""
-    audit_books(host.node.queries, host.store)
+    """Assert that a host's accounts are consistent, as in `assert_accounts_consistent`."""
+    assert_accounts_consistent(host.node.queries, host.store)
 
 
-def audit_books(queries: Queries, store: MemoryStore) -> None:
+def assert_accounts_consistent(queries: Queries, store: MemoryStore) -> None:
     """Assert that balances and immature rewards add up to the supply, and that a replay gives the same accounts."""
     assert list(audit_accounts(queries, store)) == []

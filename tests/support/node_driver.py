@@ -78,9 +78,9 @@ class LoneNode:
                     return
                 incoming = Tick()
             for effect in self.node.handle(incoming, Now(self.mono_ns, self.wall_s)):
-                self._carry(effect)
+                self._execute_effect(effect)
 
-    def ask(self, request: Request) -> Answer:
+    def request(self, request: Request) -> Answer:
         """Returns the node's answer to a request. Raises KeyError if the node does not answer at once."""
         self._requests += 1
         self.feed(Asked(self._requests, request))
@@ -92,7 +92,7 @@ class LoneNode:
         self.wall_s = wall_s
         self.feed(Tick())
 
-    def _carry(self, effect: Effect) -> None:
+    def _execute_effect(self, effect: Effect) -> None:
         """Execute an effect, and queue its result as the node's next input."""
         match effect:
             case Commit():
@@ -129,7 +129,7 @@ class NodeDriver:
         self._runtime = LoneNode(Rulebook(parse_spec(spec_toml)), wall_s)
 
     def submit(self, raw: bytes) -> Verdict:
-        answer = self._runtime.ask(SubmitBlock(raw))
+        answer = self._runtime.request(SubmitBlock(raw))
         if answer == "duplicate-invalid":
             block_hash = native.sha256d(raw[:80])
             codes = [e.code for e in self._runtime.events if isinstance(e, BlockRefused) and e.block_hash == block_hash]
@@ -169,7 +169,7 @@ class NodeDriver:
         self._runtime.move_clock(wall_s)
 
     def invalidate(self, block_hash: bytes) -> None:
-        assert self._runtime.ask(InvalidateBlock(block_hash)) is None
+        assert self._runtime.request(InvalidateBlock(block_hash)) is None
 
     def reconsider(self, block_hash: bytes) -> None:
-        assert self._runtime.ask(ReconsiderBlock(block_hash)) is None
+        assert self._runtime.request(ReconsiderBlock(block_hash)) is None

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from types import FrameType
 
 
-def operations_of(call: Callable[[], object]) -> int:
+def count_function_calls(call: Callable[[], object]) -> int:
     """Returns the number of function calls during `call`."""
     count = 0
 

@@ -54,7 +54,7 @@ class DownloadError(Exception):
     """A third-party program could not be downloaded."""
 
 
-def need(*programs: str) -> None:
+def skip_unless_installed(*programs: str) -> None:
     """Skip the test if one of `programs` is not installed. The run's summary lists each missing program once."""
     for program in programs:
         package, tested = PROGRAMS[program]
@@ -68,7 +68,7 @@ def need_linux(what: str) -> None:
         pytest.skip(f"this test needs Linux for {what}")
 
 
-def installed(name: str, sources: Iterable[Path], install: Callable[[Path], None]) -> Path:
+def cached_install(name: str, sources: Iterable[Path], install: Callable[[Path], None]) -> Path:
     """Returns a directory in the user's cache that `install` has filled.
 
     There is one directory for each state of `sources` and each Python version. The first caller fills it, while other
@@ -99,7 +99,7 @@ def installed(name: str, sources: Iterable[Path], install: Callable[[Path], None
     return target
 
 
-def finished(command: Sequence[str], directory: Path, timeout_s: float = INSTALL_TIMEOUT_S) -> str:
+def run_checked(command: Sequence[str], directory: Path, timeout_s: float = INSTALL_TIMEOUT_S) -> str:
     """Run a command that must succeed, and return its output."""
     done = subprocess.run(command, cwd=directory, capture_output=True, check=False, text=True, timeout=timeout_s)
     assert done.returncode == 0, f"{command}: {done.stdout[-2000:]}{done.stderr[-2000:]}"
@@ -109,7 +109,7 @@ def finished(command: Sequence[str], directory: Path, timeout_s: float = INSTALL
 def download(command: Sequence[str], directory: Path) -> None:
     """Run a package manager's command that only fetches third-party packages. Raises DownloadError if it fails.
 
-    Our own programs are built with `finished`, so that a mistake in them fails the test.
+    Our own programs are built with `run_checked`, so that a mistake in them fails the test.
     """
     try:
         done = subprocess.run(
@@ -125,4 +125,4 @@ def download(command: Sequence[str], directory: Path) -> None:
 def build_go(source: Path, program: Path) -> None:
     """Fetch the modules of a Go program, and build it."""
     download(["go", "mod", "download"], source)
-    finished(["go", "build", "-o", str(program), "."], source)
+    run_checked(["go", "build", "-o", str(program), "."], source)

@@ -1,6 +1,6 @@
 """Connects one node to scripted peers (`pychain.testing.puppet`), which can send any bytes.
 
-A `Stage` delivers the bytes and keeps virtual time. It can also delay the node's jobs, such as verifying blocks,
+A `PeerHarness` delivers the bytes and keeps virtual time. It can also delay the node's jobs, such as verifying blocks,
 committing, and reading bodies from the disk.
 """
 
@@ -37,10 +37,10 @@ from tests.support.builder import spec_of
 from tests.support.node_driver import LoneNode
 
 NO_STOP = bytes(32)
-MOST_WORK = 2**256 - 1
+MAX_WORK = 2**256 - 1
 
 
-def grow(network: Network, parent: Forged, count: int, name: str = "main") -> list[Forged]:
+def forge_chain(network: Network, parent: Forged, count: int, name: str = "main") -> list[Forged]:
     """Returns a chain of `count` empty blocks on `parent`. Each `name` gives another branch."""
     blocks: list[Forged] = []
     for number in range(count):
@@ -52,11 +52,11 @@ _P = TypeVar("_P", bound="Puppet")
 
 
 class Puppet(plain.Puppet):
-    """One scripted peer, connected to the node of a `Stage`."""
+    """One scripted peer, connected to the node of a `PeerHarness`."""
 
-    def __init__(self, stage: Stage, peer: int, address: NetAddress, inbound: bool) -> None:
-        super().__init__(genesis(stage.network), stage.frame_limit, 1000 + peer)
-        self.stage = stage
+    def __init__(self, harness: PeerHarness, peer: int, address: NetAddress, inbound: bool) -> None:
+        super().__init__(genesis(harness.network), harness.frame_limit, 1000 + peer)
+        self.harness = harness
         self.peer = peer
         self.address = address
         self.inbound = inbound
@@ -66,11 +66,11 @@ class Puppet(plain.Puppet):
 
     def send(self, data: bytes) -> None:
         if self.closed is None:
-            self.stage.deliver(BytesReceived(self.peer, data))
+            self.harness.deliver(BytesReceived(self.peer, data))
 
     def leave(self) -> None:
         """Break the connection."""
-        self.stage.closed(self, "reset by peer")
+        self.harness.closed(self, "reset by peer")
 
     def read(self) -> None:
         """Read all unread bytes, and keep reading from now on."""
@@ -81,25 +81,25 @@ class Puppet(plain.Puppet):
         """Read `count` of the unread bytes."""
         self.unread -= count
         if count and self.closed is None:
-            self.stage.deliver(BytesDrained(self.peer, count))
+            self.harness.deliver(BytesDrained(self.peer, count))
 
     def receive(self, data: bytes) -> None:
         if self.reads:
-            self.stage.deliver(BytesDrained(self.peer, len(data)))
+            self.harness.deliver(BytesDrained(self.peer, len(data)))
         else:
             self.unread += len(data)
         super().receive(data)
 
 
 class ChainPuppet(plain.ChainPuppet, Puppet):
-    """A scripted peer that serves a chain to the node of a `Stage`."""
+    """A scripted peer that serves a chain to the node of a `PeerHarness`."""
 
 
-class Stage(LoneNode):
+class PeerHarness(LoneNode):
     """A test harness with one real node, its scripted peers (puppets), and a virtual clock.
 
     held_back: the types of effects that are kept in `held` until `release`, instead of being executed.
-    asked: the ids of the requests that `ask_later` has made.
+    request_ids: the ids of the requests that `start_request` has made.
     """
 
     def __init__(
@@ -117,7 +117,7 @@ class Stage(LoneNode):
         self.puppets: dict[int, Puppet] = {}
         self.held_back = held_back
         self.held: list[Effect] = []
-        self.asked: list[int] = []
+        self.request_ids: list[int] = []
         self._ids = count(1)
         self._running = False
         rulebook = Rulebook(spec_of(network))
@@ -130,11 +130,11 @@ class Stage(LoneNode):
 
     # --- peers
 
-    def puppet(self, host: str | None = None, *, inbound: bool = True, ready: bool = True) -> Puppet:
+    def connect_peer(self, host: str | None = None, *, inbound: bool = True, ready: bool = True) -> Puppet:
         """Connect a scripted peer. With `ready`, it completes the handshake."""
         return self.connect(Puppet, host, inbound=inbound, ready=ready)
 
-    def chain_puppet(
+    def connect_chain_peer(
         self, blocks: Sequence[Forged] = (), host: str | None = None, *, inbound: bool = True, ready: bool = True
     ) -> ChainPuppet:
         """Connect a peer that serves `blocks`."""
@@ -180,20 +180,20 @@ class Stage(LoneNode):
             self._running = False
 
     @contextmanager
-    def together(self) -> Iterator[None]:
+    def simultaneous_inputs(self) -> Iterator[None]:
         """Queue what puppets send inside the `with` block, so that it all arrives at the same time."""
         self._running = True
         yield
         self.run()
 
-    def ask_later(self, request: Request) -> int:
+    def start_request(self, request: Request) -> int:
         """Make a request; its answer is put into `answers` under the returned id."""
         self._requests += 1
-        self.asked.append(self._requests)
+        self.request_ids.append(self._requests)
         self.deliver(Asked(self._requests, request))
         return self._requests
 
-    def watch(self, after_each: Callable[[], None]) -> None:
+    def after_each_input(self, after_each: Callable[[], None]) -> None:
         """Call `after_each` after every input that the node handles from now on."""
         handle = self.node.handle
 
@@ -224,16 +224,16 @@ class Stage(LoneNode):
         ready = [effect for effect in self.held if isinstance(effect, kinds)]
         self.held = [effect for effect in self.held if not isinstance(effect, kinds)]
         for effect in reversed(ready) if newest_first else ready:
-            self._carry(effect)
+            self._execute_effect(effect)
         self.run()
 
-    def step(self) -> None:
+    def execute_oldest_held(self) -> None:
         """Execute the oldest held effect. The effects that follow from it are held again."""
         oldest = self.held.pop(0)
-        super()._carry(oldest)
+        super()._execute_effect(oldest)
         self.run()
 
-    def _carry(self, effect: Effect) -> None:
+    def _execute_effect(self, effect: Effect) -> None:
         if isinstance(effect, self.held_back):
             self.held.append(effect)
             return
@@ -245,4 +245,4 @@ class Stage(LoneNode):
             case HangUp():
                 self.closed(self.puppets[effect.peer], effect.reason)
             case _:
-                super()._carry(effect)
+                super()._execute_effect(effect)

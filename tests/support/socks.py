@@ -23,16 +23,16 @@ _HOST_UNREACHABLE: Final = 4
 class SocksServer:
     """Listens on a free loopback port inside a `with` block.
 
-    places: maps each requested host and port to the address to connect to.
+    destinations: maps each requested host and port to the address to connect to.
     login: the user and password that it requires.
     isolates: whether it accepts any login, as Tor does.
     """
 
-    places: Mapping[tuple[str, int], tuple[str, int]]
+    destinations: Mapping[tuple[str, int], tuple[str, int]]
     login: tuple[str, str] | None = None
     isolates: bool = False
     logins: list[tuple[str, str]] = field(default_factory=list)
-    asked: list[tuple[str, int]] = field(default_factory=list)
+    requests: list[tuple[str, int]] = field(default_factory=list)
     """The requested names and addresses, in order. An address is in brackets."""
     faults: list[str] = field(default_factory=list)
     """The protocol violations and wrong logins of clients."""
@@ -69,7 +69,7 @@ class SocksServer:
         with suppress(OSError):
             try:
                 self._negotiate_method(client)
-                destination = self.places.get(self._read_request(client))
+                destination = self.destinations.get(self._read_request(client))
             except ValueError as fault:
                 self.faults.append(str(fault))
                 client.close()
@@ -111,8 +111,8 @@ class SocksServer:
             host = _read(client, *_read(client, 1)).decode("ascii")
         else:
             host = f"[{ip_address(_read(client, 4 if kind == _IPV4 else 16))}]"
-        self.asked.append((host, int.from_bytes(_read(client, 2), "big")))
-        return self.asked[-1]
+        self.requests.append((host, int.from_bytes(_read(client, 2), "big")))
+        return self.requests[-1]
 
 
 def _read(stream: socket.socket, size: int) -> bytes:

@@ -48,7 +48,7 @@ class Work:
     difficulty: float
 
     @classmethod
-    def told(cls, params: list[Any], difficulty: float) -> Work:
+    def from_notify(cls, params: list[Any], difficulty: float) -> Work:
         """Parse the parameters of a `mining.notify`."""
         job_id, prev_hash, coinb1, coinb2, branch, version, bits, time, clean = params
         words = bytes.fromhex(prev_hash)
@@ -89,7 +89,7 @@ class Work:
 
 
 @dataclass(frozen=True)
-class Found:
+class Solution:
     """A solution: its hash, and the parameters of `mining.submit` that follow the user name."""
 
     hash: bytes
@@ -111,7 +111,7 @@ class MinerClient:
         self.difficulty = 1.0
         self.mask = 0
         self.work: Work | None = None
-        self.told: list[tuple[str, list[Any]]] = []
+        self.notifications: list[tuple[str, list[Any]]] = []
         """The notifications received, in order."""
 
     def request(self, method: str, *params: Any) -> tuple[int, bytes]:
@@ -119,16 +119,16 @@ class MinerClient:
         call_id = next(self._ids)
         return call_id, json.dumps({"id": call_id, "method": method, "params": params}).encode() + b"\n"
 
-    def take(self, line: bytes) -> dict[str, Any]:
+    def handle_line(self, line: bytes) -> dict[str, Any]:
         """Handle a line from the server: record it if it is a notification, and return the message."""
         message: dict[str, Any] = json.loads(line)
         if "method" in message:
             assert message["id"] is None
-            self.told.append((message["method"], message["params"]))
+            self.notifications.append((message["method"], message["params"]))
             if message["method"] == "mining.set_difficulty":
                 [self.difficulty] = message["params"]
             elif message["method"] == "mining.notify":
-                self.work = Work.told(message["params"], self.difficulty)
+                self.work = Work.from_notify(message["params"], self.difficulty)
         return message
 
     def subscribed(self, result: list[Any]) -> None:
@@ -137,7 +137,7 @@ class MinerClient:
         assert [name for name, _ in subscriptions] == ["mining.set_difficulty", "mining.notify"]
         self.extranonce1 = bytes.fromhex(extranonce1)
 
-    def search(self, target: int | None = None, above: int = -1, rolled: int | None = None) -> Found:
+    def search(self, target: int | None = None, above: int = -1, rolled: int | None = None) -> Solution:
         """Search the current job for a hash that is above `above` and at most `target`, by default the share target.
 
         rolled: the version bits to mine with, which must be inside the mask.
@@ -152,7 +152,7 @@ class MinerClient:
             block_hash = sha256d(head + struct.pack("<I", nonce))
             if above < int.from_bytes(block_hash, "little") <= limit:
                 params = [work.job_id, extranonce2.hex(), f"{work.time:08x}", f"{nonce:08x}"]
-                return Found(block_hash, params if rolled is None else [*params, f"{rolled:08x}"])
+                return Solution(block_hash, params if rolled is None else [*params, f"{rolled:08x}"])
         raise AssertionError("no nonce")
 
 
@@ -194,12 +194,12 @@ class Miner:
         """Returns the result of a call. Raises StratumError if the server rejects it."""
         call_id, line = self.client.request(method, *params)
         self.send(line)
-        return self.answer(call_id)
+        return self.wait_for_result(call_id)
 
-    def answer(self, call_id: int) -> Any:
+    def wait_for_result(self, call_id: int) -> Any:
         """Wait for the response to a call, and return its result. Raises StratumError if it is an error."""
         while True:
-            message = self.client.take(self.read_line())
+            message = self.client.handle_line(self.read_line())
             if message["id"] == call_id:
                 if message["error"] is not None:
                     assert message["result"] is False
@@ -219,10 +219,10 @@ class Miner:
     def wait_work(self, after: Work | None = None) -> Work:
         """Wait until there is a job other than `after`, and return it."""
         while self.client.work is None or self.client.work is after:
-            self.client.take(self.read_line())
+            self.client.handle_line(self.read_line())
         return self.client.work
 
-    def submit(self, found: Found) -> bool:
+    def submit(self, found: Solution) -> bool:
         accepted: bool = self.call("mining.submit", self.user, *found.params)
         assert accepted is True
         return accepted

@@ -35,9 +35,9 @@ class Pool:
         self.mask = mask
         self.users = users
         self.connections = 0
-        self.answers = True
+        self.responds = True
         """Whether the pool responds to calls."""
-        self.excuse: str | None = None
+        self.refusal_reason: str | None = None
         """If set, the reason for which every share is refused."""
         self.shares: asyncio.Queue[tuple[bytes, int]] = asyncio.Queue()
         """The hash and version of each accepted share."""
@@ -78,17 +78,17 @@ class Pool:
             "65a00000",
             clean,
         ]
-        self._jobs[params[0]] = Work.told(params, self.difficulty)
+        self._jobs[params[0]] = Work.from_notify(params, self.difficulty)
         for each in self._writers if writer is None else [writer]:
-            self.say(each, {"id": None, "method": "mining.set_difficulty", "params": [self.difficulty]})
-            self.say(each, {"id": None, "method": "mining.notify", "params": params})
+            self.send(each, {"id": None, "method": "mining.set_difficulty", "params": [self.difficulty]})
+            self.send(each, {"id": None, "method": "mining.notify", "params": params})
 
-    def tell(self, method: str, *params: Any) -> None:
+    def broadcast(self, method: str, *params: Any) -> None:
         """Send a notification to all miners."""
         for writer in self._writers:
-            self.say(writer, {"id": None, "method": method, "params": params})
+            self.send(writer, {"id": None, "method": method, "params": params})
 
-    def say(self, writer: asyncio.StreamWriter, message: dict[str, Any]) -> None:
+    def send(self, writer: asyncio.StreamWriter, message: dict[str, Any]) -> None:
         writer.write(json.dumps(message).encode() + b"\n")
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -101,8 +101,8 @@ class Pool:
                 if call["method"] == "mining.configure" and self.mask is None:
                     break
                 result, error = self._handle_call(call["method"], call["params"], extranonce1)
-                if self.answers:
-                    self.say(writer, {"id": call["id"], "result": result, "error": error})
+                if self.responds:
+                    self.send(writer, {"id": call["id"], "result": result, "error": error})
                 if call["method"] == "mining.authorize" and result:
                     self.notify(bytes(range(32)), writer=writer)
         except ConnectionError:
@@ -129,8 +129,8 @@ class Pool:
 
     def _validate_share(self, params: list[str], extranonce1: bytes) -> str | None:
         """Returns the reason for refusing a share, or None after accepting it."""
-        if self.excuse is not None:
-            return self.excuse
+        if self.refusal_reason is not None:
+            return self.refusal_reason
         _, job_id, extranonce2, time, nonce, *rolled = params
         work = self._jobs.get(job_id)
         if work is None or len(extranonce2) != 2 * EXTRANONCE2_SIZE or len(rolled) != (self.mask is not None):

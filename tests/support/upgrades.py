@@ -13,7 +13,7 @@ from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.forge import Forged, forge, genesis
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
-from tests.support.puppet import Stage
+from tests.support.puppet import PeerHarness
 
 PAYER = signer("payer")
 PLAIN = Network(max_block_bytes=50_000, allocations=((PAYER.key, 10**9),))
@@ -43,25 +43,25 @@ def shared_payment(locked_until: int = 0) -> bytes:
     return body + (1).to_bytes(2, "little") + PAYER.sign(wire.shared_signing_message(PLAIN.genesis_hash, body))
 
 
-def submit(stage: Stage, blocks: Iterable[Forged]) -> Stage:
-    """Submit valid blocks to the node, and return the stage."""
+def submit(harness: PeerHarness, blocks: Iterable[Forged]) -> PeerHarness:
+    """Submit valid blocks to the node, and return the harness."""
     for block in blocks:
-        assert stage.ask(SubmitBlock(block.raw)) in (None, "inconclusive"), block.name
-    return stage
+        assert harness.request(SubmitBlock(block.raw)) in (None, "inconclusive"), block.name
+    return harness
 
 
-def restarted(stage: Stage, network: Network) -> Stage:
+def restarted(harness: PeerHarness, network: Network) -> PeerHarness:
     """Returns a node with another spec on a copy of the store."""
-    return Stage(network, store=stage.store.copy())
+    return PeerHarness(network, store=harness.store.copy())
 
 
-def tip(stage: Stage) -> bytes:
-    return stage.node.queries.tip.hash
+def tip(harness: PeerHarness) -> bytes:
+    return harness.node.queries.tip.hash
 
 
-def warnings(stage: Stage) -> list[str]:
-    return stage.node.queries.warnings()
+def warnings(harness: PeerHarness) -> list[str]:
+    return harness.node.queries.warnings()
 
 
-def logged_warnings(stage: Stage) -> list[str]:
-    return [event.text for event in stage.events if isinstance(event, Notice) and event.level == "warning"]
+def logged_warnings(harness: PeerHarness) -> list[str]:
+    return [event.text for event in harness.events if isinstance(event, Notice) and event.level == "warning"]

@@ -81,7 +81,7 @@ class WireClient:
         sealed = bytes(self._noise.encrypt(data))
         return len(sealed).to_bytes(2, "big") + sealed
 
-    def say(self, name: str, *fields: object) -> None:
+    def send_message(self, name: str, *fields: object) -> None:
         """Send a message of the type `name`, with its fields in the order of docs/wire.md."""
         self.send(message(name, *fields))
 
@@ -97,7 +97,7 @@ class WireClient:
     def _read_plaintext(self) -> bytes:
         return bytes(self._noise.decrypt(self._read()))
 
-    def until(self, name: str) -> ReceivedMessage:
+    def receive_until(self, name: str) -> ReceivedMessage:
         """Returns the next message of type `name`. Skips other messages, and answers pings."""
         return next(received for received in self.messages() if received.name == name)
 
@@ -110,7 +110,7 @@ class WireClient:
                 return
             if received.name == "ping":
                 with suppress(ConnectionError):  # messages that the node sent before closing can still be read
-                    self.say("pong", *received.fields)
+                    self.send_message("pong", *received.fields)
             yield received
 
 

@@ -89,7 +89,7 @@ def test_call_that_cannot_finish_stalls_only_its_application(node: Daemon, how: 
     before = node.height
     txid = node.rpc("dev_callapp", "trouble", "act", {"how": how})
     first, *_ = mine(node, 3)
-    node.until(lambda: app_status(node)["state"] == "stalled")
+    node.wait_until(lambda: app_status(node)["state"] == "stalled")
     stalled = app_status(node)
     assert stalled["height"] == before
     assert txid in stalled["error"]
@@ -130,7 +130,7 @@ def test_child_has_a_fixed_hash_seed_and_logs_its_output(node: Daemon) -> None:
     command = [sys.executable, "-S", "-c", "print(hash('announced'))"]
     expected = int(subprocess.check_output(command, env={**os.environ, "PYTHONHASHSEED": "0"}))
     assert node.rpc("viewapp", "trouble", "show", {"how": "announced"})["result"] == expected
-    node.until(lambda: "trouble.py: behaved as announced" in node.log)
+    node.wait_until(lambda: "trouble.py: behaved as announced" in node.log)
 
 
 @pytest.mark.wide
@@ -164,9 +164,9 @@ def test_development_node_watches_a_whole_version_directory(tmp_path: Path) -> N
     directory = write_registry(tmp_path / "registry", {1: FIRST})
     with start_node(tmp_path / "node", directory) as node:
         (directory / "registry@09.py").write_text(SECOND)
-        node.until(lambda: "registry@09.py" in (app_status(node)["error"] or ""))
+        node.wait_until(lambda: "registry@09.py" in (app_status(node)["error"] or ""))
         (directory / "registry@09.py").rename(directory / "registry@9.py")
-        node.until(lambda: [each["height"] for each in app_status(node)["versions"]] == [1, 9])
+        node.wait_until(lambda: [each["height"] for each in app_status(node)["versions"]] == [1, 9])
         assert app_status(node)["error"] is None
 
 
@@ -182,7 +182,7 @@ def test_application_cannot_start_on_a_pruned_data_directory(tmp_path: Path) -> 
     with Daemon(tmp_path / "node", SMALL_DISK_LIMITS, network="dev", prune_mb=1).wait_ready() as node:
         for count in (200, 200, 1, 20):
             mine(node, count)
-        node.until(lambda: node.rpc("getblockchaininfo")["pruneheight"] > 0)
+        node.wait_until(lambda: node.rpc("getblockchaininfo")["pruneheight"] > 0)
         assert node.stop() == 0
     with Daemon(tmp_path / "node", network="dev", apps=[BALLOT]) as node:
         assert node.wait() != 0
@@ -195,7 +195,7 @@ def test_busy_child_ends_with_a_killed_node(tmp_path: Path) -> None:
         node.rpc("dev_callapp", "trouble", "act", {"how": "busy"})
         node.rpc("dev_callapp", "trouble", "act", {"how": "native"})
         mine(node)
-        node.until(lambda: "behaved as busy" in node.log)
+        node.wait_until(lambda: "behaved as busy" in node.log)
         (child,) = app_processes(node)
         os.kill(child, signal.SIGSTOP)  # so that its own time limit cannot end it
     wait_until(lambda: not is_running(child), "the child outlived its node")
@@ -231,7 +231,7 @@ def test_changed_file_rebuilds_the_tables(tmp_path: Path) -> None:
     def change(node: Daemon, text: str) -> Any:
         before = app_status(node)["file_sha256"]
         file.write_text(text)
-        node.until(lambda: app_status(node)["file_sha256"] != before and app_status(node)["state"] == "ready")
+        node.wait_until(lambda: app_status(node)["file_sha256"] != before and app_status(node)["state"] == "ready")
         return app_status(node)
 
     with start_node(tmp_path / "node", file) as node:
@@ -239,10 +239,10 @@ def test_changed_file_rebuilds_the_tables(tmp_path: Path) -> None:
         mine(node)
         assert assert_equals_replay(node.rpc, str(file)) == 1
         file.write_text("import os\nos.nothing\n")
-        node.until(lambda: f"{file}:2: " in (app_status(node)["error"] or ""))
+        node.wait_until(lambda: f"{file}:2: " in (app_status(node)["error"] or ""))
         assert node.rpc("viewapp", "trouble", "join", {"name": "", "view": [1]})["result"] == "a"
         file.write_text("print('looping')\nwhile True:\n    pass\n")
-        node.until(lambda: "looping" in node.log)
+        node.wait_until(lambda: "looping" in node.log)
 
         changed = change(node, source.replace("] = text", "] = text.upper()"))
         assert (changed["history_changed"], changed["error"]) == (True, None)

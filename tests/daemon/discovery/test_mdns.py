@@ -20,8 +20,8 @@ def test_two_nodes_find_each_other(tmp_path: Path) -> None:
     ):
         one.wait_ready()
         two.wait_ready()
-        one.until(lambda: bool(one.rpc("getpeerinfo")))
-        two.until(lambda: bool(two.rpc("getpeerinfo")))
+        one.wait_until(lambda: bool(one.rpc("getpeerinfo")))
+        two.wait_until(lambda: bool(two.rpc("getpeerinfo")))
         assert one.stop() == two.stop() == 0
 
 

@@ -12,7 +12,7 @@ import pytest
 from tests.support.debian import NEEDS, command, unpack
 from tests.support.nat import NatHost, internet
 from tests.support.nat_nodes import NatNode
-from tests.support.programs import INSTALL_TIMEOUT_S, installed
+from tests.support.programs import INSTALL_TIMEOUT_S, cached_install
 
 CHAINS = """
 table inet filter
@@ -49,7 +49,7 @@ def install(directory: Path) -> None:
 @contextmanager
 def running_miniupnpd(host: NatHost, directory: Path, pcp: str) -> Iterator[None]:
     """Run miniupnpd on the router of `host`. `pcp` is `no` for a router that supports only UPnP."""
-    program = command(installed("debian-miniupnpd", [Path(__file__)], install), "usr/sbin/miniupnpd")
+    program = command(cached_install("debian-miniupnpd", [Path(__file__)], install), "usr/sbin/miniupnpd")
     settings = directory / "miniupnpd.conf"
     settings.write_text(SETTINGS.format(pcp=pcp))
     inside = ["ip", "netns", "exec", host.router]

@@ -19,7 +19,7 @@ from pychain.chain.transaction import Transfer
 from pychain.consensus.state import ABSENT, Account, Reward
 from pychain.ledger.store import Batch, IndexRecord, Status, Store, WritableStore
 from tests.support.blocks import block_under, unsigned
-from tests.support.header_index import known
+from tests.support.header_index import indexed_headers
 
 GENESIS = sha256(b"the genesis of the store's tests").digest()
 ACCOUNTS = tuple(sha256(b"account %d" % number).digest() for number in range(300))
@@ -32,7 +32,7 @@ _READ_HISTORIES = 4
 _KNOWN = Status.BODY | Status.VERIFIED | Status.CONNECTED
 
 
-class Series:
+class BatchSeries:
     """Builds the batches 0, 1, 2, ..., and the blocks, bodies and transactions in them."""
 
     def __init__(self) -> None:
@@ -105,13 +105,13 @@ def _is_fork(number: int) -> bool:
     return number > 0 and number % 5 == 0
 
 
-def counter(store: Store) -> int:
+def last_batch_number(store: Store) -> int:
     """Returns the number of the last batch that the store shows, -1 before the first."""
     table = store.table(COUNTER)
     return -1 if table is None else int(table)
 
 
-def assert_same_after(store: WritableStore, model: WritableStore, series: Series, number: int) -> None:
+def assert_same_after(store: WritableStore, model: WritableStore, series: BatchSeries, number: int) -> None:
     """Commit one more batch to both stores, and assert that they agree on all data."""
     for each in (store, model):
         each.commit(series.batch(number))
@@ -119,13 +119,13 @@ def assert_same_after(store: WritableStore, model: WritableStore, series: Series
     assert_same(store, model, series)
 
 
-def assert_same(store: WritableStore, model: WritableStore, series: Series, first: int = 0) -> None:
+def assert_same(store: WritableStore, model: WritableStore, series: BatchSeries, first: int = 0) -> None:
     """Asserts that both stores give the same results for all data of the batches from `first` on. This includes the
     next batch, which neither store may have.
     """
-    last = counter(model)
+    last = last_batch_number(model)
     assert store.tip() == model.tip()
-    assert known(store) == known(model)
+    assert indexed_headers(store) == indexed_headers(model)
     for key in ACCOUNTS:
         assert store.account(key) == model.account(key)
     for number in range(first, last + 2):

@@ -25,8 +25,8 @@ from pychain.daemon.store.records import LOCATION_RECORD_BYTES
 from pychain.daemon.store.sweep import Pace
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.store import Batch, StoreError, StoreFullError
-from tests.daemon.store.batches import GENESIS, Series, assert_same, counter
-from tests.support.header_index import known
+from tests.daemon.store.batches import GENESIS, BatchSeries, assert_same, last_batch_number
+from tests.support.header_index import indexed_headers
 
 ROOT = Path(__file__).parents[3]
 CRASHED = 86
@@ -74,8 +74,8 @@ def use_tiny_steps() -> None:
 def keep_committing(directory: str) -> None:
     """Commit batch after batch, and print each number once its commit has returned. Steps of sweeps come in between."""
     use_tiny_steps()
-    store, series = LmdbStore(Path(directory), GENESIS), Series()
-    number = counter(store)
+    store, series = LmdbStore(Path(directory), GENESIS), BatchSeries()
+    number = last_batch_number(store)
     while True:
         number += 1
         store.commit(series.batch(number))
@@ -97,8 +97,8 @@ def keep_forking(directory: str) -> None:
 
 def crash(directory: str, crash_point: str) -> None:
     """Makes one more commit, and exits abruptly at the crash point. Each body has its own file."""
-    store, series = LmdbStore(Path(directory), GENESIS, roll_bytes=1), Series()
-    batch = series.batch(counter(store) + 1)
+    store, series = LmdbStore(Path(directory), GENESIS, roll_bytes=1), BatchSeries()
+    batch = series.batch(last_batch_number(store) + 1)
 
     def die(*_: object) -> None:
         os._exit(CRASHED)
@@ -130,7 +130,7 @@ def crash(directory: str, crash_point: str) -> None:
 def die_in_sweeps(directory: str) -> None:
     """Die before and after each write of a sweep and its merges, each time on a copy, and check what is left."""
     use_tiny_steps()
-    series, last, whole = Series(), 17, Path(directory) / "whole"
+    series, last, whole = BatchSeries(), 17, Path(directory) / "whole"
     model, model_after = MemoryStore(), MemoryStore()
     if os.fork() == 0:
         store = LmdbStore(whole, GENESIS)
@@ -184,7 +184,7 @@ def _sweep_and_die(directory: Path, writes: int) -> None:
 
 def fill(directory: str, filled: str) -> None:
     """Commit until there is no room (a limit on file sizes, unless the disk is full first) and report."""
-    store, series = LmdbStore(Path(directory), GENESIS), Series()
+    store, series = LmdbStore(Path(directory), GENESIS), BatchSeries()
     if filled != "the disk":
         for number in range(20):
             store.commit(series.batch(number))
@@ -199,7 +199,7 @@ def fill_and_recover(directory: str) -> None:
     path = Path(directory)
     ballast = path / "ballast"
     ballast.write_bytes(bytes(2 * _MIB))
-    store, series, model = LmdbStore(path, GENESIS), Series(), MemoryStore()
+    store, series, model = LmdbStore(path, GENESIS), BatchSeries(), MemoryStore()
     report = _commit_until_full(store, series, "the disk")
     last = report["committed"]
     for number in range(last + 1):
@@ -220,8 +220,8 @@ def fill_and_recover(directory: str) -> None:
     print(json.dumps(report))
 
 
-def _commit_until_full(store: LmdbStore, series: Series, filled: str) -> dict[str, Any]:
-    number = counter(store)
+def _commit_until_full(store: LmdbStore, series: BatchSeries, filled: str) -> dict[str, Any]:
+    number = last_batch_number(store)
     while True:
         batch = series.batch(number + 1)
         if filled == "accounts":
@@ -240,7 +240,7 @@ def _commit_until_full(store: LmdbStore, series: Series, filled: str) -> dict[st
         store.commit(Batch(tables={"more": b"x"}))
     except StoreError as error:
         refused = str(error)
-    return {"committed": number, "error": message, "next_error": refused, "visible": counter(store)}
+    return {"committed": number, "error": message, "next_error": refused, "visible": last_batch_number(store)}
 
 
 def exhaust_address_space(directory: str) -> None:
@@ -264,13 +264,13 @@ def exhaust_address_space(directory: str) -> None:
 def read_only(directory: str) -> None:
     """Open the store that the parent writes; for each line read, advance and print the visible batch."""
     store = LmdbStore(Path(directory), GENESIS, read_only=True, map_bytes=_MIB)
-    series = Series()
+    series = BatchSeries()
     for _ in sys.stdin:
         store.advance()
-        number = counter(store)
+        number = last_batch_number(store)
         body = store.body(series.record(number).hash)
         assert body == series.body(number)
-        assert len(known(store)) == number + 1
+        assert len(indexed_headers(store)) == number + 1
         os.write(sys.stdout.fileno(), b"%d\n" % number)
     try:
         store.commit(Batch(tip=bytes(32)))

@@ -18,7 +18,7 @@ from pychain.daemon.store.block_files import BlockFiles
 from pychain.daemon.store.environment import Environment
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.store import Batch
-from tests.daemon.store.batches import GENESIS, Series, assert_same, counter
+from tests.daemon.store.batches import GENESIS, BatchSeries, assert_same, last_batch_number
 from tests.daemon.store.children import CRASH_POINTS, CRASHED, ROOT, command, run, run_for_report
 
 ROUNDS, LONG_ROUNDS = 30, 1_000
@@ -31,20 +31,20 @@ class Model:
     """The memory store at any batch of the series."""
 
     def __init__(self) -> None:
-        self.series = Series()
+        self.series = BatchSeries()
         self.store = MemoryStore()
 
     def at(self, number: int) -> MemoryStore:
         """Returns the model as batch `number` leaves it; it only moves forward."""
-        for following in range(counter(self.store) + 1, number + 1):
+        for following in range(last_batch_number(self.store) + 1, number + 1):
             self.store.commit(self.series.batch(following))
             self.store.advance()
         return self.store
 
 
 def commit_up_to(directory: Path, last: int, **options: int) -> None:
-    store, series = LmdbStore(directory, GENESIS, **options), Series()
-    for number in range(counter(store) + 1, last + 1):
+    store, series = LmdbStore(directory, GENESIS, **options), BatchSeries()
+    for number in range(last_batch_number(store) + 1, last + 1):
         store.commit(series.batch(number))
     store.close()
 
@@ -87,7 +87,7 @@ def test_crash_at_any_point_of_a_commit_leaves_a_consistent_store(
         store = LmdbStore(tmp_path, GENESIS, roll_bytes=1)
         store.advance()
         assert store.damaged == ()
-        assert counter(store) == number
+        assert last_batch_number(store) == number
         assert sum(path.stat().st_size for path in (tmp_path / "blocks").iterdir()) == sum(
             RECORD_HEAD_BYTES + len(model.series.body(stored)) for stored in range(number + 1)
         ), "something is left of the interrupted commit"
@@ -102,7 +102,7 @@ def test_crash_at_any_point_of_a_sweep_leaves_a_consistent_store(tmp_path: Path)
 
 def test_bodies_are_synced_before_the_index_commit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Recovery from a power failure depends on this order of system calls."""
-    store, series = LmdbStore(tmp_path, GENESIS, roll_bytes=1), Series()
+    store, series = LmdbStore(tmp_path, GENESIS, roll_bytes=1), BatchSeries()
     calls: list[str] = []
 
     def record(owner: object, name: str) -> None:
@@ -190,7 +190,7 @@ def check_after_kill(directory: Path, model: Model, reported: int, last_checked:
     batches before `last_checked`.
     """
     store = LmdbStore(directory, GENESIS)
-    number = counter(store)
+    number = last_batch_number(store)
     assert number in (reported, reported + 1)
     assert store.damaged == ()
     assert_same(store, model.at(number), model.series, last_checked)

@@ -9,7 +9,7 @@ from pychain.daemon.store import LmdbStore
 from pychain.daemon.store.deferred import MAX_DEFERRED_BYTES
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.store import Batch, DamagedStoreError
-from tests.daemon.store.batches import GENESIS, Series, assert_same
+from tests.daemon.store.batches import GENESIS, BatchSeries, assert_same
 from tests.daemon.store.test_lmdb_store import edit_row, flip_last_bit
 
 
@@ -33,7 +33,7 @@ def store(tmp_path):
 
 @pytest.mark.parametrize("read_only", [False, True])
 def test_deferred_commits_survive_a_kill(store, tmp_path, read_only):
-    series, model = Series(), MemoryStore()
+    series, model = BatchSeries(), MemoryStore()
     for number in range(9):  # batch 5 disconnects a block, so it and the batches before it are in their tables
         store.commit(series.batch(number))
         model.commit(series.batch(number))
@@ -62,7 +62,7 @@ def test_large_commit_is_not_hidden_by_an_older_deferred_row(store):
 
 
 def test_flipped_bit_in_a_deferred_row_is_reported_as_damage(store, tmp_path):
-    store.commit(Series().batch(0))
+    store.commit(BatchSeries().batch(0))
     killed = copy_as_after_a_kill(tmp_path / "node", "killed")
     edit_row(killed, "deferred", flip_last_bit)
     with pytest.raises(DamagedStoreError, match="a deferred row is damaged"):
@@ -70,7 +70,7 @@ def test_flipped_bit_in_a_deferred_row_is_reported_as_damage(store, tmp_path):
 
 
 def test_idle_node_does_not_sweep_after_each_block(store):
-    store.commit(Series().batch(0))
+    store.commit(BatchSeries().batch(0))
     store.advance()
     while store.tend(quiet=True):
         pass

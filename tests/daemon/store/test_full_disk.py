@@ -14,7 +14,7 @@ import pytest
 from pychain.daemon.store import LmdbStore
 from pychain.daemon.store.environment import SMALL_MAP_BYTES
 from pychain.ledger.memory_store import MemoryStore
-from tests.daemon.store.batches import GENESIS, Series, assert_same, counter
+from tests.daemon.store.batches import GENESIS, BatchSeries, assert_same, last_batch_number
 from tests.daemon.store.children import run_for_report
 
 DISK_MIB = 7
@@ -32,8 +32,8 @@ def test_file_size_limit_fails_the_commit_and_keeps_the_store(tmp_path: Path, fi
     assert re.fullmatch(pattern, report["error"])
     assert report["next_error"] == report["error"]
     assert report["visible"] == report["committed"]
-    store, series = LmdbStore(tmp_path, GENESIS), Series()
-    assert counter(store) == report["committed"]
+    store, series = LmdbStore(tmp_path, GENESIS), BatchSeries()
+    assert last_batch_number(store) == report["committed"]
     if filled == "bodies":
         model = MemoryStore()
         for number in range(report["committed"] + 1):
@@ -42,7 +42,7 @@ def test_file_size_limit_fails_the_commit_and_keeps_the_store(tmp_path: Path, fi
         assert_same(store, model, series)
     store.commit(series.batch(report["committed"] + 1))
     store.advance()
-    assert counter(store) == report["committed"] + 1
+    assert last_batch_number(store) == report["committed"] + 1
     store.close()
 
 

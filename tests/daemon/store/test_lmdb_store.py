@@ -25,7 +25,7 @@ from pychain.daemon.store.schema import SCHEMA
 from pychain.daemon.store.sweep import Pace
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.store import Batch, DamagedStoreError, StoreError
-from tests.daemon.store.batches import ACCOUNTS, GENESIS, Series, assert_same, counter
+from tests.daemon.store.batches import ACCOUNTS, GENESIS, BatchSeries, assert_same, last_batch_number
 from tests.daemon.store.children import ROOT, command
 from tests.support.blocks import plain_block, unsigned
 from tests.support.examples import examples
@@ -37,7 +37,7 @@ LAST_BATCH = 11
 @pytest.fixture
 def store_directory(tmp_path: Path) -> Path:
     """The directory of a store at batch `LAST_BATCH`."""
-    store, series = LmdbStore(tmp_path, GENESIS), Series()
+    store, series = LmdbStore(tmp_path, GENESIS), BatchSeries()
     for number in range(LAST_BATCH + 1):
         store.commit(series.batch(number))
     store.close()
@@ -121,7 +121,7 @@ def test_file_in_place_of_a_directory_gives_a_clear_error(tmp_path: Path, name: 
 
 @pytest.mark.parametrize("database", ["headers", "undo", "tables"])
 def test_flipped_bit_in_a_checksummed_row_is_reported_as_damage(store_directory: Path, database: str) -> None:
-    series = Series()
+    series = BatchSeries()
     first_undo = min(series.record(number).hash for number in range(LAST_BATCH + 1))
     edit_row(store_directory, database, lambda key, row: bytes((row[0] ^ 1,)) + row[1:])
     store = LmdbStore(store_directory, GENESIS)
@@ -183,7 +183,7 @@ def test_concurrent_commits_and_reads_agree_while_the_map_grows(
     thread.
     """
     monkeypatch.setattr("pychain.daemon.store.lmdb_store.QUIET_SWEEP_BYTES", 1)
-    store, series, model, last = LmdbStore(tmp_path, GENESIS, map_bytes=MIB), Series(), MemoryStore(), 20
+    store, series, model, last = LmdbStore(tmp_path, GENESIS, map_bytes=MIB), BatchSeries(), MemoryStore(), 20
     batches = [series.batch(number) for number in range(last + 1)]
     committed, stop = [-1], threading.Event()
 
@@ -201,12 +201,12 @@ def test_concurrent_commits_and_reads_agree_while_the_map_grows(
         for number, batch in enumerate(batches):
             done = threads.submit(store.commit, batch)
             while not done.done():
-                assert counter(store) == number - 1
+                assert last_batch_number(store) == number - 1
                 assert store.tip() == model.tip()
                 assert [store.account(key) for key in batch.accounts] == [model.account(key) for key in batch.accounts]
             done.result()
             committed[0] = number
-            assert counter(store) == number - 1
+            assert last_batch_number(store) == number - 1
             threads.submit(store.tend, number % 3 == 0)
             threads.submit(store.prefetch, ACCOUNTS)
             store.advance()
@@ -223,7 +223,7 @@ def test_concurrent_commits_and_reads_agree_while_the_map_grows(
 
 def test_second_process_can_read_while_the_store_is_written(tmp_path: Path) -> None:
     """The reader's map is smaller than the written data, so it must grow."""
-    store, series = LmdbStore(tmp_path, GENESIS, map_bytes=MIB), Series()
+    store, series = LmdbStore(tmp_path, GENESIS, map_bytes=MIB), BatchSeries()
     store.commit(series.batch(0))
     with subprocess.Popen(
         command("read_only", tmp_path), cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
@@ -250,7 +250,7 @@ def test_commit_after_close_is_refused(tmp_path: Path) -> None:
 
 def test_unswept_journal_is_replayed_on_opening(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pychain.daemon.store.lmdb_store.CLOSE_S", 0)
-    store, model, series = LmdbStore(tmp_path, GENESIS), MemoryStore(), Series()
+    store, model, series = LmdbStore(tmp_path, GENESIS), MemoryStore(), BatchSeries()
     for number in range(LAST_BATCH + 1):
         store.commit(series.batch(number))
         model.commit(series.batch(number))

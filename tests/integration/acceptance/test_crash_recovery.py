@@ -125,7 +125,7 @@ def kill_at_random_time(node: Daemon, rng: random.Random, *, starting: bool) -> 
         time.sleep(rng.uniform(0, MAX_KILL_AFTER_START_S))
     else:
         before = node.log.count(NEW_TIP)
-        node.until(lambda: node.log.count(NEW_TIP) > before)
+        node.wait_until(lambda: node.log.count(NEW_TIP) > before)
         time.sleep(rng.uniform(0, MAX_KILL_AFTER_TIP_S))
     assert node.process.poll() is None, f"the node ended by itself:\n{node.log}"
     node.kill()
@@ -164,7 +164,7 @@ def test_node_recovers_from_kills_at_random_moments(tmp_path: Path, kills: int) 
 
 def assert_catches_up(node: Daemon, source: Daemon, tip: ModelBlock) -> None:
     """Asserts that the node catches up, reports the correct accounts, and stops cleanly."""
-    node.until(lambda: node.tip == source.tip)
+    node.wait_until(lambda: node.tip == source.tip)
     assert node.tip == tip.block.hash[::-1].hex()
     for key in KEYS:
         account = node.rpc("getaccount", encode_address(NETWORK.hrp, key))

@@ -53,15 +53,15 @@ def test_cloud_nodes_find_each_other_through_one_bootstrap_server(
     public = net.public()
     if kind == "go":
         options = "public", f"listen=/ip4/{public.address}/tcp/4001"
-        server = stack.enter_context(GO.start(*options, inside=public.inside)).address
+        server = stack.enter_context(GO.start(*options, prefix=public.inside)).address
     else:
         server = start_nodes(stack, NatNode(public, tmp_path))[0].multiaddr
     clouds = [NatNode(net.behind(Router.CLOUD), tmp_path, bootstrap=[server]) for _ in range(2)]
     one, other = start_nodes(stack, *clouds)
-    one.until("the cloud nodes are connected", lambda: one.place.outer in other.peers or other.place.outer in one.peers)
+    one.until("the cloud nodes are connected", lambda: one.host.outer in other.peers or other.host.outer in one.peers)
     (third,) = start_nodes(stack, NatNode(net.behind(), tmp_path, connect=[one.multiaddr]))
     third.until(
-        "the third node is connected to both cloud nodes", lambda: third.peers >= {one.place.outer, other.place.outer}
+        "the third node is connected to both cloud nodes", lambda: third.peers >= {one.host.outer, other.host.outer}
     )
 
 
@@ -93,21 +93,21 @@ def test_nodes_recover_from_outages_sleep_and_address_changes(net: Internet, sta
 
     wait_until_all_follow()
     for node in (home, cloud):
-        node.until("the node advertises its public address", lambda node=node: node.place.outer in node.advertised)  # type: ignore[misc]
+        node.until("the node advertises its public address", lambda node=node: node.host.outer in node.advertised)  # type: ignore[misc]
 
-    before = cloud.place.outer
-    home.place.cut()
+    before = cloud.host.outer
+    home.host.cut()
     sleeper.daemon.process.send_signal(signal.SIGSTOP)
-    cloud.place.move("5.200.0.1")
+    cloud.host.move("5.200.0.1")
     cloud.until("the cloud's node follows", lambda: miner.height <= cloud.height + 1)
     cloud.until(
         "the node advertises only its new address",
-        lambda: cloud.place.outer in cloud.advertised and before not in cloud.advertised,
+        lambda: cloud.host.outer in cloud.advertised and before not in cloud.advertised,
         OUTAGE_S,
     )
     time.sleep(OUTAGE_S)
     assert home.height < miner.height - 10
-    home.place.restore()
+    home.host.restore()
     sleeper.daemon.process.send_signal(signal.SIGCONT)
     wait_until_all_follow()
     assert all(not node.rpc("listbanned") for node in (miner, *nodes.values()))

@@ -41,18 +41,18 @@ def test_corrupt_blocks_are_reported_and_repaired_from_a_peer(tmp_path: Path) ->
         hashes = [healthy.rpc("getblockhash", height) for height in DAMAGED_HEIGHTS]
         raws = [bytes.fromhex(healthy.rpc("getblock", block_hash, 0)) for block_hash in hashes]
         with Daemon(tmp_path / "node", network="dev", connect=[healthy.p2p]).wait_ready() as node:
-            node.until(lambda: node.height == CHAIN_LENGTH)
+            node.wait_until(lambda: node.height == CHAIN_LENGTH)
             assert node.stop() == 0
         for raw in raws:
             flip_bit(tmp_path / "node" / "blocks" / "blk00000.dat", raw)
 
         with Daemon(tmp_path / "node", network="dev", connect_only=True).wait_ready() as node:
-            node.until(lambda: f"block {DAMAGED_HEIGHTS[-1]} ({hashes[-1]}) is damaged on the disk" in node.log)
+            node.wait_until(lambda: f"block {DAMAGED_HEIGHTS[-1]} ({hashes[-1]}) is damaged on the disk" in node.log)
             assert node.rpc("verifychain", 1, CHAIN_LENGTH) is False
             with pytest.raises(RpcFailedError, match="damaged"):
                 node.rpc("getblock", hashes[0], 0)
             node.rpc("addnode", healthy.p2p, "add")
-            node.until(lambda: node.rpc("verifychain", 1, CHAIN_LENGTH) is True)
+            node.wait_until(lambda: node.rpc("verifychain", 1, CHAIN_LENGTH) is True)
             assert node.rpc("getblock", hashes[0], 0) == raws[0].hex()
             assert node.tip == healthy.tip
             assert node.stop() == 0

@@ -9,7 +9,7 @@ import pytest
 
 from pychain.testing.chainspec.forge import forge, genesis
 from tests.integration.adversary.victim import NETWORK, Victim
-from tests.support.puppet import BLOCK, grow, hello
+from tests.support.puppet import BLOCK, forge_chain, hello
 from tests.support.wire_client import WireClient
 
 SOURCES = tuple(f"127.0.{group}.1" for group in range(8))
@@ -34,17 +34,17 @@ def test_false_peer_time_does_not_affect_validation(victim: Victim, time: int) -
         for source in SOURCES:
             liar = stack.enter_context(WireClient(victim.daemon.p2p, source=source))
             liar.send(hello(NETWORK.genesis_hash, nonce=next(_NONCES), time=time))
-            liar.until("hello")
+            liar.receive_until("hello")
         victim.assert_healthy()
 
 
 def test_node_survives_low_work_headers_from_silent_peers(victim: Victim) -> None:
     """`tests/node/test_withheld_blocks.py` covers headers with more work."""
-    branch = grow(NETWORK, genesis(NETWORK), victim.tip.height, "low")
+    branch = forge_chain(NETWORK, genesis(NETWORK), victim.tip.height, "low")
     with ExitStack() as stack:
         for source in SOURCES:
             silent = stack.enter_context(victim.connect_peer(source))
-            silent.say("headers", [block.header for block in branch])
+            silent.send_message("headers", [block.header for block in branch])
         victim.assert_healthy()
 
 
@@ -53,13 +53,13 @@ def test_withheld_block_is_fetched_from_another_peer(victim: Victim) -> None:
     block = forge(NETWORK, "withheld", victim.tip)
     with ExitStack() as stack:
         for source in SOURCES:
-            stack.enter_context(victim.connect_peer(source)).say("headers", [block.header])
+            stack.enter_context(victim.connect_peer(source)).send_message("headers", [block.header])
         honest = stack.enter_context(victim.connect_peer("127.0.0.9"))
-        honest.say("headers", [block.header])
-        while honest.until("want").fields != [BLOCK, [block.hash]]:
+        honest.send_message("headers", [block.header])
+        while honest.receive_until("want").fields != [BLOCK, [block.hash]]:
             pass
-        honest.say("block", block.raw)
-        victim.daemon.until(lambda: victim.daemon.rpc("getbestblockhash") == block.hash[::-1].hex())
+        honest.send_message("block", block.raw)
+        victim.daemon.wait_until(lambda: victim.daemon.rpc("getbestblockhash") == block.hash[::-1].hex())
         victim.tip = block
         victim.assert_healthy()
 
@@ -71,7 +71,7 @@ def test_node_survives_invalid_blocks(victim: Victim) -> None:
             peer = stack.enter_context(victim.connect_peer(source))
             invalid_block = forge(NETWORK, f"greedy {number}", victim.tip, claim=2**60)
             with suppress(ConnectionError):
-                peer.say("block", invalid_block.raw)
+                peer.send_message("block", invalid_block.raw)
         victim.assert_healthy()
 
 

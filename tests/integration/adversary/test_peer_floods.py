@@ -25,7 +25,7 @@ def test_node_survives_peers_that_request_blocks_and_never_read(victim: Victim) 
     block_hashes = [block.hash for block in victim.blocks]
     with ExitStack() as stack:
         for _ in range(INBOUND_SLOTS):
-            stack.enter_context(victim.connect_peer()).say("want", BLOCK, block_hashes)
+            stack.enter_context(victim.connect_peer()).send_message("want", BLOCK, block_hashes)
         victim.assert_healthy()
 
 
@@ -34,9 +34,9 @@ def test_node_survives_repeated_requests_for_one_block(victim: Victim) -> None:
     with ExitStack() as stack:
         for _ in range(8):
             peer = stack.enter_context(victim.connect_peer())
-            peer.say("want", BLOCK, [victim.blocks[0].hash] * 64)
+            peer.send_message("want", BLOCK, [victim.blocks[0].hash] * 64)
             for _ in range(64):
-                peer.say("want", BLOCK, [victim.blocks[0].hash])
+                peer.send_message("want", BLOCK, [victim.blocks[0].hash])
         victim.assert_healthy()
 
 
@@ -46,7 +46,7 @@ def test_node_survives_a_flood_of_header_requests(victim: Victim) -> None:
             peer = stack.enter_context(victim.connect_peer())
             for _ in range(1000):
                 with suppress(ConnectionError):
-                    peer.say("get_headers", [genesis(NETWORK).hash] * 101, NO_STOP)
+                    peer.send_message("get_headers", [genesis(NETWORK).hash] * 101, NO_STOP)
         victim.assert_healthy()
 
 
@@ -64,7 +64,7 @@ def test_node_survives_unsolicited_large_blocks(victim: Victim) -> None:
     with ExitStack() as stack:
         for _ in range(20):
             with suppress(ConnectionError):
-                stack.enter_context(victim.connect_peer()).say("block", victim.blocks[0].raw)
+                stack.enter_context(victim.connect_peer()).send_message("block", victim.blocks[0].raw)
         victim.assert_healthy()
 
 
@@ -77,7 +77,7 @@ def test_node_survives_a_flood_of_orphan_blocks(victim: Victim) -> None:
         for peer in peers:
             with suppress(ConnectionError):
                 for _ in range(40):
-                    peer.say("block", body)
+                    peer.send_message("block", body)
         victim.assert_healthy()
 
 
@@ -103,7 +103,7 @@ def test_node_survives_rapid_connects_and_disconnects(victim: Victim, tmp_path_f
             with suppress(ConnectionError), socket.create_connection(p2p_address(victim), 60) as connection:
                 connection.sendall(b"GET / HTTP/1.1\r\n\r\n" if number % 2 else b"\x00")
         victim.assert_healthy()
-        victim.daemon.until(lambda: outbound_peer.height == victim.daemon.height)
+        victim.daemon.wait_until(lambda: outbound_peer.height == victim.daemon.height)
 
 
 def test_node_survives_a_flood_of_unknown_message_types(victim: Victim) -> None:

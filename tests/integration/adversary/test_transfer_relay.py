@@ -42,7 +42,7 @@ def pending_txid(victim: Victim):
 
 def assert_announced_to_new_peer(victim: Victim, txid: bytes) -> None:
     with victim.connect_peer("127.0.0.9") as honest:
-        while txid not in honest.until("inv").fields[1]:
+        while txid not in honest.receive_until("inv").fields[1]:
             pass
 
 
@@ -58,7 +58,7 @@ def test_unread_mempool_requests_do_not_block_relay(victim: Victim, pending_txid
 def test_flood_of_recovery_messages_closes_the_connection(victim: Victim, pending_txid: bytes, flood: bytes) -> None:
     with victim.connect_peer(named=RECOVERY) as flooder:
         flooder.send(flood * 400)
-        assert flooder.until("goodbye").fields[0] == "misbehaviour"
+        assert flooder.receive_until("goodbye").fields[0] == "misbehaviour"
     assert_announced_to_new_peer(victim, pending_txid)
     victim.assert_healthy()
 
@@ -70,8 +70,8 @@ def test_undelivered_announcements_do_not_block_relay(victim: Victim, pending_tx
     with ExitStack() as stack:
         liars = [stack.enter_context(victim.connect_peer(named=RECOVERY)) for _ in range(8)]
         for liar, _ in itertools.product(liars, range(6)):
-            liar.say("inv", TRANSACTION, [sha256d(b"%d" % next(_UNIQUE)) for _ in range(1000)])
-        liars[0].until("get_mempool")
+            liar.send_message("inv", TRANSACTION, [sha256d(b"%d" % next(_UNIQUE)) for _ in range(1000)])
+        liars[0].receive_until("get_mempool")
         assert_announced_to_new_peer(victim, pending_txid)
         victim.assert_healthy()
 
@@ -83,13 +83,13 @@ def test_orphan_flood_does_not_evict_an_honest_orphan(victim: Victim, pending_tx
     first, second = next_transfer(victim), next_transfer(victim, ahead=1)
     with ExitStack() as stack:
         honest = stack.enter_context(victim.connect_peer("127.0.0.9"))
-        honest.say("txs", [second])
+        honest.send_message("txs", [second])
         for _ in range(20):
             forger = stack.enter_context(victim.connect_peer(named=RECOVERY))
             with suppress(ConnectionError):
-                forger.say("txs", [unfunded_transfer() for _ in range(400)])
-        forger.until("get_mempool")  # the node has now processed the orphans
-        honest.say("txs", [first])
+                forger.send_message("txs", [unfunded_transfer() for _ in range(400)])
+        forger.receive_until("get_mempool")  # the node has now processed the orphans
+        honest.send_message("txs", [first])
         assert_announced_to_new_peer(victim, sha256d(second))
         victim.assert_healthy()
 
@@ -97,20 +97,20 @@ def test_orphan_flood_does_not_evict_an_honest_orphan(victim: Victim, pending_tx
 def test_flood_of_fast_link_messages_closes_the_connection(victim: Victim, pending_txid: bytes) -> None:
     with victim.connect_peer(named=FAST_LINKS) as flooder:
         flooder.send(message("fast_link") * 400)
-        assert flooder.until("goodbye").fields[0] == "misbehaviour"
+        assert flooder.receive_until("goodbye").fields[0] == "misbehaviour"
     assert_announced_to_new_peer(victim, pending_txid)
 
 
 def test_idle_fast_links_do_not_block_pushes_to_honest_peers(victim: Victim, pending_txid: bytes) -> None:
     with ExitStack() as stack:
         for _ in range(40):
-            stack.enter_context(victim.connect_peer(named=FAST_LINKS)).say("fast_link")
+            stack.enter_context(victim.connect_peer(named=FAST_LINKS)).send_message("fast_link")
         honest = stack.enter_context(victim.connect_peer("127.0.0.9", named=FAST_LINKS))
-        honest.say("fast_link")
-        assert honest.until("inv").fields[1] == [pending_txid]
+        honest.send_message("fast_link")
+        assert honest.receive_until("inv").fields[1] == [pending_txid]
         raw = next_transfer(victim)
         victim.daemon.rpc("sendrawtransaction", raw.hex())
-        assert honest.until("txs").fields[0] == [raw]
+        assert honest.receive_until("txs").fields[0] == [raw]
         victim.assert_healthy()
 
 
@@ -124,14 +124,14 @@ def test_flood_of_pushes_does_not_block_the_push_of_an_honest_peer(victim: Victi
             pushes = [message("txs", [known] * 8) + message("txs", [unfunded_transfer()]) for _ in range(300)]
             flooder.send(message("fast_link") + b"".join(pushes))
         raw = next_transfer(victim)
-        stack.enter_context(victim.connect_peer("127.0.0.9", named=FAST_LINKS)).say("txs", [raw])
+        stack.enter_context(victim.connect_peer("127.0.0.9", named=FAST_LINKS)).send_message("txs", [raw])
         assert_announced_to_new_peer(victim, sha256d(raw))
         victim.assert_healthy()
 
 
 def test_push_with_a_forged_signature_closes_the_connection(victim: Victim, pending_txid: bytes) -> None:
     with victim.connect_peer(named=FAST_LINKS) as forger:
-        forger.say("fast_link")
-        forger.say("txs", [next_transfer(victim)[:-64] + bytes(64)])
-        assert forger.until("goodbye").fields[0] == "misbehaviour"
+        forger.send_message("fast_link")
+        forger.send_message("txs", [next_transfer(victim)[:-64] + bytes(64)])
+        assert forger.receive_until("goodbye").fields[0] == "misbehaviour"
     assert victim.daemon.rpc("getrawmempool") == [pending_txid[::-1].hex()]

@@ -69,24 +69,24 @@ class Victim:
         """Connects a peer from the IP address `source`. The peer sends a hello with these fields."""
         peer = self._client_class(self.daemon.p2p, source=source)
         peer.send(hello(NETWORK.genesis_hash, nonce=next(_NONCES), **fields))
-        peer.until("hello")
+        peer.receive_until("hello")
         return peer
 
     def assert_serves_a_block(self) -> None:
         """Asserts that a new peer from a separate address can download a large block."""
         with self.connect_peer("127.0.0.9") as honest:
-            honest.say("want", BLOCK, [self.blocks[0].hash])
-            assert honest.until("block").fields[0] == self.blocks[0].raw
+            honest.send_message("want", BLOCK, [self.blocks[0].hash])
+            assert honest.receive_until("block").fields[0] == self.blocks[0].raw
 
     def assert_healthy(self) -> None:
         """Asserts that an honest peer receives a new tip and a large block, and that memory stayed within its limit."""
         with self.connect_peer("127.0.0.9") as honest:
             self.tip = forge(NETWORK, f"news {next(self._block_numbers)}", self.tip)
             assert self.daemon.rpc("submitblock", self.tip.raw.hex()) is None
-            while honest.until("headers").fields[0] != [self.tip.header]:
+            while honest.receive_until("headers").fields[0] != [self.tip.header]:
                 pass
-            honest.say("want", BLOCK, [self.blocks[0].hash])
-            assert honest.until("block").fields[0] == self.blocks[0].raw
+            honest.send_message("want", BLOCK, [self.blocks[0].hash])
+            assert honest.receive_until("block").fields[0] == self.blocks[0].raw
         assert self.extra_memory < MAX_EXTRA_MEMORY, f"{self.extra_memory / MIB:.0f} MiB above the idle level"
 
 

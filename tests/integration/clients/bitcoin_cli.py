@@ -19,7 +19,7 @@ from tests.daemon.process import TIMEOUT_S
 from tests.integration.clients.report import Step
 from tests.integration.clients.rpc_programs import verify_call
 from tests.support.debian import command, unpack
-from tests.support.programs import installed
+from tests.support.programs import cached_install
 
 PACKAGES = (
     "bitcoin-knots",
@@ -39,7 +39,7 @@ def install(directory: Path) -> None:
 
 def cli_command() -> list[str]:
     """Returns the command that runs `bitcoin-cli` with the libraries that it was built for."""
-    return command(installed("debian-bitcoin-cli", [Path(__file__)], install), "usr/bin/bitcoin-cli")
+    return command(cached_install("debian-bitcoin-cli", [Path(__file__)], install), "usr/bin/bitcoin-cli")
 
 
 class BitcoinCli:
@@ -110,7 +110,7 @@ def run(node: ApiNode, number: int) -> Iterator[Step]:
         )
         for area, method, *params in calls:
             yield cli.call(area, method, *params)
-        peer.process.until(lambda: "pingtime" in peer.call("getpeerinfo")[0])
+        peer.process.wait_until(lambda: "pingtime" in peer.call("getpeerinfo")[0])
         yield from check_cli_options(node, cli, BitcoinCli(peer, "[::1]", Path(name)))
 
 

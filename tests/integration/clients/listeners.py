@@ -17,7 +17,7 @@ from pathlib import Path
 from random import Random
 
 from tests.integration.clients.rpc_programs import PROGRAMS, go_command, node_command
-from tests.support.programs import download, installed
+from tests.support.programs import cached_install, download
 
 EVENTS = PROGRAMS / "events"
 ROOT = Path(__file__).parents[3]
@@ -37,7 +37,7 @@ def _python(name: str) -> list[str]:
             [sys.executable, "-m", "pip", "install", "-q", "--target", str(directory), "-r", str(requirements)], EVENTS
         )
 
-    directory = installed("py-events", [requirements], install)
+    directory = cached_install("py-events", [requirements], install)
     return ["env", f"PYTHONPATH={directory}", sys.executable, "-S", str(EVENTS / name)]
 
 

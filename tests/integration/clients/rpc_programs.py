@@ -20,7 +20,7 @@ from pychain.wallet.keys import dev_key
 from tests.api.node import ApiError, ApiNode, address
 from tests.daemon.process import TIMEOUT_S
 from tests.integration.clients.report import Run, Step
-from tests.support.programs import build_go, download, finished, installed
+from tests.support.programs import build_go, cached_install, download, run_checked
 
 PROGRAMS = Path(__file__).parent / "programs"
 
@@ -57,7 +57,7 @@ def node_command(name: str) -> list[str]:
         shutil.copytree(PROGRAMS / "node", directory, dirs_exist_ok=True)
         download(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--loglevel=error"], directory)
 
-    return ["node", str(installed("js-clients", sorted((PROGRAMS / "node").iterdir()), install) / name)]
+    return ["node", str(cached_install("js-clients", sorted((PROGRAMS / "node").iterdir()), install) / name)]
 
 
 def go(name: str) -> Run:
@@ -71,7 +71,7 @@ def go_command(name: str) -> list[str]:
     def install(directory: Path) -> None:
         build_go(PROGRAMS / name, directory / name)
 
-    return [str(installed(f"go-{name}", sorted((PROGRAMS / name).iterdir()), install) / name)]
+    return [str(cached_install(f"go-{name}", sorted((PROGRAMS / name).iterdir()), install) / name)]
 
 
 def java(name: str) -> Run:
@@ -85,7 +85,7 @@ def run_and_verify(command: list[str], node: ApiNode, number: int) -> Iterator[S
     host, port = node.base.removeprefix("http://").split(":")
     transfer = node.transfer(dev_key(number), dev_key(9), 1000, 500)
     arguments = [host, port, user, password, address(dev_key(9)), transfer]
-    for line in finished([*command, *arguments], PROGRAMS, 2 * TIMEOUT_S).splitlines():
+    for line in run_checked([*command, *arguments], PROGRAMS, 2 * TIMEOUT_S).splitlines():
         yield verify_call(node, json.loads(line))
 
 

@@ -156,7 +156,7 @@ class Browser:
         wait = WebDriverWait(self.driver, TIMEOUT_S, 0.02, ignored_exceptions=(StaleElementReferenceException,))
         return wait.until(lambda _: condition(), f"the condition never became true. The page shows: {self.text[:2000]}")
 
-    def says(self, text: str) -> None:
+    def wait_for_text(self, text: str) -> None:
         """Wait until the page contains a text."""
         self.until(lambda: text in self.text)
 

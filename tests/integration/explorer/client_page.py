@@ -10,7 +10,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
-from tests.api.visitor import Visitor
+from tests.api.visitor import BrowserClient
 from tests.api.web import Reply
 from tests.integration.explorer.browser import Browser
 
@@ -58,7 +58,7 @@ class LossyProxy(ThreadingHTTPServer):
 
     def __init__(self, node_base: str) -> None:
         super().__init__(("127.0.0.1", 0), _Forwarder)
-        self.node = Visitor(node_base)
+        self.node = BrowserClient(node_base)
         self.base = f"http://localhost:{self.server_port}"
         self.interceptors: list[Interceptor] = []
         self.submissions: list[dict[str, Any]] = []

@@ -7,14 +7,14 @@ from typing import Any
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 
-from tests.api.visitor import Office
+from tests.api.visitor import ClosedNetworkNode
 from tests.cli.run import Shell
 from tests.integration.explorer.browser import Browser, Screen
 
-STORY_PHONE = Screen(390, 844, mobile=True)
+LARGE_PHONE = Screen(390, 844, mobile=True)
 
 
-def secure_base(node: Office, host: str) -> str:
+def secure_base(node: ClosedNetworkNode, host: str) -> str:
     """Returns the node's HTTPS URL under this host name."""
     assert node.process.ready is not None
     return str(node.process.ready["api_tls"].replace("127.0.0.1", host))

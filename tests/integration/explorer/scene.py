@@ -98,7 +98,7 @@ class Scene:
         self.mine(2, KEYS[1])
         if header_only:
             _announce(self.network, self.node.p2p, self.rival.rpc("getblockheader", late, False))
-            self.node.until(lambda: late in [tip["hash"] for tip in self.node.rpc("getchaintips")])
+            self.node.wait_until(lambda: late in [tip["hash"] for tip in self.node.rpc("getchaintips")])
         else:
             submit_blocks([late], self.rival, self.node)
 
@@ -118,9 +118,9 @@ def _announce(network: Network, p2p: str, header: str) -> None:
     """Connect as a peer, announce a header, and disconnect."""
     with WireClient(p2p) as peer:
         peer.send(hello(network.genesis_hash, time=int(time.time())))
-        peer.say("headers", [bytes.fromhex(header)])
-        peer.say("ping", 1)
-        peer.until("pong")
+        peer.send_message("headers", [bytes.fromhex(header)])
+        peer.send_message("ping", 1)
+        peer.receive_until("pong")
 
 
 @contextmanager
@@ -158,7 +158,7 @@ def scene(directory: Path) -> Iterator[Scene]:
             stack.enter_context(Daemon(directory / name, network=str(spec), **others).wait_ready())
         listening = stack.enter_context(Daemon(directory / "fourth", network=str(spec)).wait_ready())
         shown.rpc("addnode", listening.p2p, "add")
-        shown.until(lambda: shown.rpc("getnetworkinfo")["connections"] == 3)
+        shown.wait_until(lambda: shown.rpc("getnetworkinfo")["connections"] == 3)
         stack.enter_context(_miner(network_scene))
         yield network_scene
 

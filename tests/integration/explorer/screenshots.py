@@ -59,7 +59,7 @@ def take_screenshots(directory: Path, names: list[str]) -> None:
             for screen, size in SCREENS.items():
                 browser.view(size)
                 browser.open(route)
-                browser.says(text)
+                browser.wait_for_text(text)
                 for scheme in SCHEMES:
                     browser.view(size, scheme)
                     browser.screenshot(directory / f"{name}-{screen}-{scheme}.png", size)

@@ -11,7 +11,7 @@ from pychain.api.http.guard import credential
 from pychain.wallet.keys import dev_key
 from pychain.wallet.mnemonic import mnemonic_of
 from tests.api.node import address
-from tests.api.visitor import BALLOT, Office, basic
+from tests.api.visitor import BALLOT, ClosedNetworkNode, basic
 from tests.cli.run import Shell
 from tests.integration.explorer.browser import Browser
 from tests.integration.explorer.client_page import empty_site, lossy_proxy, run_script, script_errors
@@ -20,16 +20,16 @@ FLAGS = {"apps": [BALLOT], "web_views": ["ballot.result"], "api_open_reads": Fal
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Office]:
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClosedNetworkNode]:
     root = tmp_path_factory.mktemp("accounts")
     site, readers = empty_site(root / "site"), [f"projector:{credential('lamp')}"]
-    with Office(root / "node", web_dir=site, api_tls_port=0, api_readers=readers, **FLAGS) as started:
+    with ClosedNetworkNode(root / "node", web_dir=site, api_tls_port=0, api_readers=readers, **FLAGS) as started:
         started.name(anna=dev_key(1), ben=dev_key(2))
         yield started
 
 
 @pytest.fixture
-def page(chromium: Browser, node: Office) -> Iterator[Browser]:
+def page(chromium: Browser, node: ClosedNetworkNode) -> Iterator[Browser]:
     chromium.driver.get(f"{node.base}/site/")
     chromium.driver.delete_all_cookies()
     yield chromium
@@ -37,7 +37,7 @@ def page(chromium: Browser, node: Office) -> Iterator[Browser]:
     assert script_errors(chromium) == []
 
 
-def test_named_account_calls_and_reads_an_application_by_https(page: Browser, node: Office) -> None:
+def test_named_account_calls_and_reads_an_application_by_https(page: Browser, node: ClosedNetworkNode) -> None:
     assert node.process.ready is not None
     page.pass_warning(node.process.ready["api_tls"].replace("127.0.0.1", "office.test") + "/site/")
     node.call("dev_automine", 0.05)
@@ -73,7 +73,7 @@ def test_named_account_calls_and_reads_an_application_by_https(page: Browser, no
     assert (results["late"]["name"], results["misspelt"]["code"]) == ("NodeError", -5)
 
 
-def test_page_over_plain_http_cannot_create_a_key(page: Browser, node: Office) -> None:
+def test_page_over_plain_http_cannot_create_a_key(page: Browser, node: ClosedNetworkNode) -> None:
     """Browsers offer WebCrypto only to secure origins."""
     page.driver.get(node.base.replace("127.0.0.1", "plain.test") + "/site/")
     assert run_script(page, "return failure(devKey(0))")["name"] == "NotSupportedError"
@@ -96,7 +96,7 @@ def test_outsider_and_unnamed_key_can_read_only_the_public_view(page: Browser) -
     assert f"pychain network name NAME {address(dev_key(5))}" in unnamed[4]
 
 
-def test_client_logs_in_again_after_a_401_until_its_key_is_revoked(page: Browser, node: Office) -> None:
+def test_client_logs_in_again_after_a_401_until_its_key_is_revoked(page: Browser, node: ClosedNetworkNode) -> None:
     run_script(page, "window.node = await connect({ key: await devKey(2) })")
     assert run_script(page, '(await import("/web/keys.js")).forgetKey(); return document.cookie') == ""
     assert run_script(page, 'return (await node.get("status")).closed')
@@ -105,7 +105,9 @@ def test_client_logs_in_again_after_a_401_until_its_key_is_revoked(page: Browser
     assert [error["message"].partition(":")[0] for error in errors] == ["unknown-sender"] * 2
 
 
-def test_client_with_a_key_and_a_read_only_password_logs_in_again_to_send(page: Browser, node: Office) -> None:
+def test_client_with_a_key_and_a_read_only_password_logs_in_again_to_send(
+    page: Browser, node: ClosedNetworkNode
+) -> None:
     script = """
         const send = fetch;
         window.fetch = (url, all = {}) => send(url, { ...all, headers: { ...all.headers, Authorization: args[0] } });
@@ -130,7 +132,7 @@ def test_subscribers_share_a_stream_that_survives_a_restart(page: Browser, tmp_p
         window.stop = calls.map((_, index) => node.onChange(() => calls[index]++));
         return [...calls];
     """
-    with Office(tmp_path / "node", web_dir=site, api_open_reads=False) as first:
+    with ClosedNetworkNode(tmp_path / "node", web_dir=site, api_open_reads=False) as first:
         first.name(anna=dev_key(1))
         page.driver.get(f"{first.base}/site/")
         assert run_script(page, script) == [1, 1]
@@ -140,7 +142,7 @@ def test_subscribers_share_a_stream_that_survives_a_restart(page: Browser, tmp_p
         page.js("stop[0]()")
         assert sum("/events" in url and first.base in url for url in page.requests()) == 1
     port = int(first.base.rpartition(":")[2])
-    with Office(tmp_path / "node", web_dir=site, api_open_reads=False, api_port=port) as second:
+    with ClosedNetworkNode(tmp_path / "node", web_dir=site, api_open_reads=False, api_port=port) as second:
         page.until(lambda: page.js("return calls") == [3, 4])
         second.generate(1)
         page.until(lambda: page.js("return calls") == [3, 5])
@@ -161,7 +163,7 @@ def test_link_restores_the_same_account_in_the_browser_and_in_a_wallet(
     """
     shell = Shell(capsys, "--datadir", str(tmp_path / "node"))
     with (
-        Office(tmp_path / "node", web_dir=empty_site(tmp_path / "site"), **FLAGS) as node,
+        ClosedNetworkNode(tmp_path / "node", web_dir=empty_site(tmp_path / "site"), **FLAGS) as node,
         lossy_proxy(node.base) as proxy,
     ):
         (link,) = shell("network", "link", "voter1", "--url", proxy.base, "--json").json["links"]

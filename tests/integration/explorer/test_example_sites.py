@@ -15,11 +15,11 @@ from pychain.wallet.derivation import account_key
 from pychain.wallet.keys import dev_key
 from pychain.wallet.mnemonic import mnemonic_of, seed_of
 from tests.api.node import address
-from tests.api.visitor import Office
+from tests.api.visitor import ClosedNetworkNode
 from tests.daemon.process import TIMEOUT_S
 from tests.integration.explorer.browser import Browser
 from tests.integration.explorer.client_page import script_errors
-from tests.integration.explorer.phone import STORY_PHONE
+from tests.integration.explorer.phone import LARGE_PHONE
 
 ROOT = Path(__file__).parents[3]
 BALLOT, CERTIFICATES = ROOT / "examples" / "ballot", ROOT / "examples" / "certificates"
@@ -29,7 +29,7 @@ HTML_OPTION = "<b>rice</b>"
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Office]:
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClosedNetworkNode]:
     root = tmp_path_factory.mktemp("examples")
     site = shutil.copytree(BALLOT / "site", root / "site")
     manual = (ROOT / "docs" / "browser.md").read_text("utf-8")
@@ -39,7 +39,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Office]:
         file.chmod(0o644)
     apps = [str(BALLOT / "ballot.py"), str(CERTIFICATES / "certificates.py")]
     flags = {"web_dir": str(site), "web_views": ["certificates.verify"], "api_open_reads": False}
-    with Office(root / "node", apps=apps, **flags) as started:
+    with ClosedNetworkNode(root / "node", apps=apps, **flags) as started:
         started.name(voter=VOTER)
         for poll in ("dinner", "lunch"):
             started.call("dev_callapp", "ballot", "open", {"poll": poll, "options": [HTML_OPTION, "soup"]})
@@ -49,9 +49,9 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Office]:
 
 
 @pytest.fixture
-def phone(chromium: Browser, node: Office) -> Iterator[Browser]:
+def phone(chromium: Browser, node: ClosedNetworkNode) -> Iterator[Browser]:
     chromium.base = node.base
-    chromium.view(STORY_PHONE)
+    chromium.view(LARGE_PHONE)
     chromium.clear_site_data()
     chromium.driver.execute_cdp_cmd("Network.clearBrowserCookies", {})
     yield chromium
@@ -64,7 +64,7 @@ def vote_for_first_option(phone: Browser) -> None:
     WebDriverWait(phone.driver, TIMEOUT_S).until(alert_is_present()).accept()
 
 
-def test_ballot_site_counts_one_vote_and_shows_options_as_text(phone: Browser, node: Office) -> None:
+def test_ballot_site_counts_one_vote_and_shows_options_as_text(phone: Browser, node: ClosedNetworkNode) -> None:
     phone.driver.get(f"{node.base}/site/")
     phone.until(lambda: phone.texts("#message") == ["Open the link on your card to see the polls."])
     phone.driver.get(f"{node.base}/#/key/{SECRET.hex()}")
@@ -77,19 +77,19 @@ def test_ballot_site_counts_one_vote_and_shows_options_as_text(phone: Browser, n
     phone.until(lambda: phone.texts("#message") == ["Not sent: you have no vote in this poll"])
 
 
-def test_example_page_in_the_manual_casts_a_vote(phone: Browser, node: Office) -> None:
+def test_example_page_in_the_manual_casts_a_vote(phone: Browser, node: ClosedNetworkNode) -> None:
     phone.driver.get(f"{node.base}/#/key/{SECRET.hex()}")
     phone.until(lambda: phone.texts("#voter") == ["voter"])
     phone.driver.get(f"{node.base}/site/manual.html")
     wait = WebDriverWait(phone.driver, TIMEOUT_S, 0.02)
     wait.until(lambda _: phone.texts("output") == ["{}"])
     phone.find("button")[0].click()
-    node.process.until(lambda: bool(node.call("getrawmempool")))
+    node.process.wait_until(lambda: bool(node.call("getrawmempool")))
     node.generate(1)
     wait.until(lambda _: phone.texts("output") == ['{"soup":1}'])
 
 
-def test_outsider_verifies_a_certificate_by_the_link_of_the_readme(phone: Browser, node: Office) -> None:
+def test_outsider_verifies_a_certificate_by_the_link_of_the_readme(phone: Browser, node: ClosedNetworkNode) -> None:
     digest = "ab" * 32
     node.call("dev_callapp", "certificates", "issue", {"digest": digest, "title": "Diploma"})
     node.generate(1)

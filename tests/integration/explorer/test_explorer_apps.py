@@ -53,7 +53,7 @@ def test_form_sends_a_call_and_shows_its_receipt(node: ApiNode, browser: Browser
     with same_document(browser):
         item = fill_form(browser, "sign", title="first", text="hello", tags="[oops")
         submit(browser, item)
-        browser.says("Not sent: tags must be JSON")
+        browser.wait_for_text("Not sent: tags must be JSON")
         fill_form(browser, "sign", tags='["a", "b"]')
         Select(browser.one(f"{item} [data-sender]")).select_by_value("3")
         submit(browser, item)
@@ -79,7 +79,7 @@ def test_integers_keep_all_64_bits(node: ApiNode, browser: Browser) -> None:
     submit(browser, item)
     browser.one(f"{item} .outcome button").click()
     browser.until(lambda: browser.texts("table[aria-label=scores] td") == ["big", address(dev_key(0)), str(-MAX_INT64)])
-    browser.says(f"score={MAX_INT64}")
+    browser.wait_for_text(f"score={MAX_INT64}")
 
 
 def test_failed_call_shows_its_traceback(node: ApiNode, browser: Browser) -> None:
@@ -111,7 +111,7 @@ def test_hostile_call_arguments_are_shown_as_text_on_every_page(node: ApiNode, b
     }
     for route, text in pages.items():
         browser.open(route)
-        browser.says(text)
+        browser.wait_for_text(text)
         assert "\u202e" not in browser.text
         assert_no_injection(browser)
         assert browser.js(UNLABELLED_ELEMENTS_JS) == []
@@ -136,7 +136,7 @@ def test_only_well_formed_call_memos_without_an_amount_are_decoded(node: ApiNode
     browser.open(f"/tx/{malformed}")
     browser.until(lambda: page_facts(browser).get("Reason", "").startswith("bad-call"))
     browser.go(f"/tx/{unknown_app}")
-    browser.says("this node does not run this application")
+    browser.wait_for_text("this node does not run this application")
     assert page_facts(browser)["Arguments"] == "__proto__ = 1"
     browser.go(f"/tx/{payment}")
     browser.until(lambda: browser.texts("h1") == ["Transfer"])
@@ -160,10 +160,10 @@ def test_stalled_application_shows_its_error_and_no_stale_tables(chromium: Brows
     with ApiNode(tmp_path / "node", apps=[str(tmp_path / "stalling.py")]) as node:
         chromium.base = node.base
         chromium.open("/app/stalling")
-        chromium.says("No call has been mined yet")
+        chromium.wait_for_text("No call has been mined yet")
         txid = node.call("dev_callapp", "stalling", "stall", {})
         node.generate(1)
-        chromium.says("The application is stalled")
+        chromium.wait_for_text("The application is stalled")
         assert txid in chromium.texts(".warning")[0]
         chromium.go(f"/tx/{txid}")
         chromium.until(lambda: page_facts(chromium).get("Status", "").startswith("unknown"))

@@ -23,8 +23,8 @@ def test_single_busy_block_appears_in_charts_and_latest_transfers(node: ApiNode,
     keys = "return [...document.querySelectorAll('#latest-transfers li')].map(each => each.dataset.key)"
     browser.until(lambda: browser.js(keys) == txids[:2:-1])  # the newest eight
     browser.go("/charts")
-    browser.says("Blocks 1 to 602.")
-    browser.says("dotted: their maximum")
+    browser.wait_for_text("Blocks 1 to 602.")
+    browser.wait_for_text("dotted: their maximum")
     labels = browser.texts("section:nth-of-type(2) .chart text")
     assert max(float(label) for label in labels if label.replace(".", "").isdecimal() and float(label) < 50) >= 12
 
@@ -35,10 +35,10 @@ def test_multisig_account_shows_its_policy_after_its_first_payment(node: ApiNode
     node.call("dev_fund", account, 1_000_000)
     browser.view(SMALL_PHONE)
     browser.open(f"/account/{account}")
-    browser.says("History")
+    browser.wait_for_text("History")
     assert "multisig" not in browser.text
     txid = node.call("sendrawtransaction", multisig.spend(SPEC.genesis_hash, 5, 1_000))
-    browser.says("multisig, 2 spending paths")
+    browser.wait_for_text("multisig, 2 spending paths")
     node.call("generatetoaddress", 300, account)  # The rewards push the transfer far back in the history.
     for route in (f"/account/{account}", f"/tx/{txid}"):
         browser.open(route)
@@ -52,14 +52,14 @@ def test_multisig_account_shows_its_policy_after_its_first_payment(node: ApiNode
 def test_overview_shows_the_mining_mode(node: ApiNode, browser: Browser) -> None:
     node.call("dev_automine", 1_000)
     browser.open()
-    browser.says("automatic blocks: every 16 min 40 s")
+    browser.wait_for_text("automatic blocks: every 16 min 40 s")
     node.call("dev_automine", "off")
     browser.open()
-    browser.says("only on request")
+    browser.wait_for_text("only on request")
     node.call("setmining", address(dev_key(0)))
     try:
         browser.open()
-        browser.says("this node mines")
+        browser.wait_for_text("this node mines")
     finally:
         node.call("setmining", None)
 

@@ -25,21 +25,21 @@ def test_buttons_mine_fund_and_move_the_clock(node: ApiNode, browser: Browser) -
     browser.open()
     with same_document(browser):
         click_control(browser, "Mine 10")
-        browser.says("Mined 10 blocks.")
+        browser.wait_for_text("Mined 10 blocks.")
         browser.until(lambda: browser.texts(".tile .value")[0] == str(height + 10))
         assert browser.texts("#pulse-text") == [str(height + 10)]
         browser.one(".controls input[name=address]").send_keys(customer)
         browser.one(".controls input[name=coins]").clear()
         browser.one(".controls input[name=coins]").send_keys("2.5")
         click_control(browser, "Fund")
-        browser.says("Sent 2.5 coins.")
+        browser.wait_for_text("Sent 2.5 coins.")
         assert node.call("getaccount", customer)["balance"] == 250_000_000
         click_control(browser, "+1 h")
-        browser.says("The node's clock is 1 h ahead.")
+        browser.wait_for_text("The node's clock is 1 h ahead.")
         click_control(browser, "Reset clock")
-        browser.says("The node's clock is reset.")
+        browser.wait_for_text("The node's clock is reset.")
         Select(browser.one(".controls select")).select_by_value("transaction")
-        browser.says("automatic blocks: for each transfer")
+        browser.wait_for_text("automatic blocks: for each transfer")
         assert node.call("dev_automine", "off")["mode"] == "off"
     assert browser.js("return document.title") == "Overview · node · pychain"
 
@@ -48,7 +48,7 @@ def test_drop_button_removes_a_pending_transfer(node: ApiNode, browser: Browser)
     txid = node.call("sendrawtransaction", node.transfer(dev_key(3), dev_key(1), 5, 100))
     browser.visit(f"/tx/{txid}")
     click_control(browser, "Drop it")
-    browser.says("It left the mempool (dropped)")
+    browser.wait_for_text("It left the mempool (dropped)")
     assert node.call("getrawmempool") == []
 
 
@@ -116,7 +116,7 @@ DISPLAYED_HEIGHTS_JS = """return [
 
 def test_all_displayed_heights_agree_while_blocks_arrive(node: ApiNode, browser: Browser) -> None:
     browser.open()
-    browser.says("Between blocks")
+    browser.wait_for_text("Between blocks")
     node.call("dev_automine", 0.3)
     seen = {}
     while len(seen) < 8:

@@ -50,7 +50,7 @@ def test_reorganisation_redraws_the_tree(node: ApiNode, browser: Browser) -> Non
         assert [positions[key][0] for key in old] == [positions[key][0] for key in new[:2]], (
             "equal heights must share a column"
         )
-        browser.says("2 blocks above")
+        browser.wait_for_text("2 blocks above")
         assert browser.texts("table tbody .badge")[:2] == ["active", "stale"]
 
 
@@ -63,7 +63,7 @@ def _position_in_tree(browser: Browser, block_hash: str) -> tuple[float, float]:
 def test_mempool_page_fills_and_empties(node: ApiNode, browser: Browser) -> None:
     node.generate(1)
     browser.open("/mempool")
-    browser.says("The mempool is empty")
+    browser.wait_for_text("The mempool is empty")
     with same_document(browser):
         fees = (1_000, 1_000, 40_000)
         sent = [
@@ -76,22 +76,22 @@ def test_mempool_page_fills_and_empties(node: ApiNode, browser: Browser) -> None
         )
         assert [text.split(" ")[0] for text in browser.texts(".bands .much")] == ["1", "2"]
         node.generate(1)
-        browser.says("The mempool is empty")
+        browser.wait_for_text("The mempool is empty")
 
 
 def test_account_page_follows_its_transfers(node: ApiNode, browser: Browser) -> None:
     browser.open(f"/account/{address(dev_key(5))}")
-    browser.says("none pending")
+    browser.wait_for_text("none pending")
     with same_document(browser):
         txid = node.call("sendrawtransaction", node.transfer(dev_key(5), dev_key(6), 250_000_000))
-        browser.says("1 transfer pending")
+        browser.wait_for_text("1 transfer pending")
         node.generate(1)
         browser.until(lambda: browser.texts(f"tr[data-key='{txid}'] td.amount") == ["\u22122.5"])
 
 
 def test_peers_page_shows_a_new_peer(node: ApiNode, browser: Browser, tmp_path: Path) -> None:
     browser.open("/peers")
-    browser.says("No peers")
+    browser.wait_for_text("No peers")
     assert node.process.ready is not None
     with same_document(browser), ApiNode(tmp_path / "peer", connect=[node.process.ready["p2p"]]):
         browser.until(lambda: browser.texts("tbody td.agent") == [f"/pychain:{__version__}/"])
@@ -103,7 +103,7 @@ def test_peers_page_shows_a_new_peer(node: ApiNode, browser: Browser, tmp_path: 
 def test_mining_page_lists_a_stratum_worker(node: ApiNode, browser: Browser) -> None:
     assert node.process.ready is not None
     browser.open("/mining")
-    browser.says("Nobody mines here yet")
+    browser.wait_for_text("Nobody mines here yet")
     user = f"{address(dev_key(3))}.attic"
     with same_document(browser), Miner(node.process.ready["stratum"], user) as miner:
         miner.call("mining.subscribe", "<b>miner</b>/1.0")
@@ -146,12 +146,12 @@ def test_sync_is_shown_with_its_progress_and_warnings_in_full(browser: Browser) 
     added = browser.driver.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": FAKE_SYNC_JS})
     try:
         browser.open()
-        browser.says("Syncing, 43.2%")
-        browser.says("43,210 of 100,000 blocks, about 3 min 20 s left")
+        browser.wait_for_text("Syncing, 43.2%")
+        browser.wait_for_text("43,210 of 100,000 blocks, about 3 min 20 s left")
         assert browser.js("return document.querySelector('progress').value") == 0.4321
         assert browser.texts(".warning") == ["update this node", "its clock is wrong"]
     finally:
         browser.driver.execute_cdp_cmd("Page.removeScriptToEvaluateOnNewDocument", added)
     browser.open()
-    browser.says("Latest blocks")
+    browser.wait_for_text("Latest blocks")
     assert browser.find("progress") == []

@@ -33,7 +33,7 @@ def test_members_and_warnings_appear_without_a_reload(
             chromium.open()
             with same_document(chromium):
                 anna.rpc("dev_shiftclock", 7200)
-                chromium.says("clock is 2 h behind")
+                chromium.wait_for_text("clock is 2 h behind")
                 anna.rpc("dev_shiftclock", 0)
                 chromium.until(lambda: not chromium.find(".warning"))
         chromium.driver.get("about:blank")

@@ -42,7 +42,7 @@ def test_block_page_shows_miner_fees_and_source_links(node: ApiNode, browser: Br
     node.call("sendrawtransaction", node.transfer(dev_key(0), dev_key(1), 5, 25_000_000), 0)
     (mined,) = node.generate(1, dev_key(6))
     browser.visit(f"/block/{mined}")
-    browser.says("coins, fees included")
+    browser.wait_for_text("coins, fees included")
     assert browser.texts(".tile .value")[2] == "0.25"
     assert page_facts(browser)["Mined by"] == address(dev_key(6))
     links = browser.js("return [...document.querySelectorAll('.sources a')].map(each => each.getAttribute('href'))")
@@ -54,25 +54,25 @@ def test_replaced_transfer_links_to_its_replacement(node: ApiNode, browser: Brow
     sequence = node.call("getaccount", address(dev_key(2)))["pending_sequence"]
     old = node.call("sendrawtransaction", node.transfer(dev_key(2), dev_key(1), 5, 100))
     browser.visit(f"/tx/{old}")
-    browser.says("probably in the next block")
+    browser.wait_for_text("probably in the next block")
     with same_document(browser):
         new = node.call("sendrawtransaction", node.transfer(dev_key(2), dev_key(1), 5, 9_000, sequence=sequence))
-        browser.says("Its sender replaced it")
+        browser.wait_for_text("Its sender replaced it")
         browser.one(".facts a").click()
         browser.until(lambda: page_facts(browser).get("Transaction id") == new)
         node.generate(1)
         browser.until(lambda: "position 1" in page_facts(browser).get("Block", ""))
         node.generate(1)
-        browser.says("2 confirmations")
+        browser.wait_for_text("2 confirmations")
 
 
 def test_search_page_opens_the_block_once_it_is_mined(node: ApiNode, browser: Browser) -> None:
     height = node.call("getblockcount") + 2
     browser.open(f"/search?q={height}")
-    browser.says("Nothing found")
+    browser.wait_for_text("Nothing found")
     with same_document(browser):
         node.generate(1)
-        browser.says("Nothing found")
+        browser.wait_for_text("Nothing found")
         node.generate(1)
         browser.until(lambda: browser.texts("h1") == [f"Block {height}"])
 
@@ -86,7 +86,7 @@ def test_enter_repeats_an_identical_search(node: ApiNode, browser: Browser) -> N
         field = browser.one("#search input")
         field.clear()
         field.send_keys("zz", Keys.ENTER)
-        browser.says("Nothing found")
+        browser.wait_for_text("Nothing found")
         browser.until(lambda times=times: browser.js(count_requests_js) == times)
 
 
@@ -95,7 +95,7 @@ def test_forks_page_shows_earlier_reorganisations(node: ApiNode, browser: Browse
     node.call("invalidateblock", disconnected)
     node.generate(2, dev_key(8))
     browser.open("/forks")
-    browser.says("1 block above")
+    browser.wait_for_text("1 block above")
     assert browser.find(f".feed a[href='#/block/{disconnected}']")
 
 
@@ -114,14 +114,14 @@ def test_richest_account_links_to_a_page_with_its_qr_code(node: ApiNode, browser
 def test_account_page_shows_incoming_pending_payments(node: ApiNode, browser: Browser) -> None:
     payee = address(dev_key(8))
     browser.visit(f"/account/{payee.upper()}")
-    browser.says("nothing pending")
+    browser.wait_for_text("nothing pending")
     with same_document(browser):
         txid = node.call("sendrawtransaction", node.transfer(dev_key(7), dev_key(8), 150_000_000))
-        browser.says("not mined yet")
+        browser.wait_for_text("not mined yet")
         assert "1.5" in browser.texts(".tile .value")
         assert browser.texts(f"tr[data-key='{txid}'] td[data-label=Block]") == ["pending"]
         node.generate(1)
-        browser.says("nothing pending")
+        browser.wait_for_text("nothing pending")
 
 
 def test_tap_expands_a_shortened_hash(node: ApiNode, browser: Browser) -> None:
@@ -135,7 +135,7 @@ def test_tap_expands_a_shortened_hash(node: ApiNode, browser: Browser) -> None:
     hash_element.click()
     browser.until(lambda: not browser.js(is_clipped_js, hash_element))
     (mined,) = node.generate(1)
-    browser.says(f"{node.call('getblockcount') + 1} confirmations")
+    browser.wait_for_text(f"{node.call('getblockcount') + 1} confirmations")
     assert not browser.js(is_clipped_js, hash_element)
     assert browser.overflow <= 0
     assert mined

@@ -52,7 +52,7 @@ def test_page_fits_every_screen_and_labels_its_elements(
     route, text = routes[name]
     browser.view(SMALL_PHONE)
     browser.visit(route)
-    browser.says(text)
+    browser.wait_for_text(text)
     for screen in (SMALL_PHONE, PHONE, TABLET, DESKTOP, PROJECTOR):
         browser.view(screen)
         browser.until(lambda: browser.overflow <= 0 and browser.js(CLIPPED_TABLES_JS) == 0)
@@ -78,7 +78,7 @@ def test_text_contrast_meets_wcag_aa(routes: dict[str, tuple[str, str]], browser
     for name in ("overview", "forks", "mempool", "replaced"):
         route, text = routes[name]
         browser.visit(route)
-        browser.says(text)
+        browser.wait_for_text(text)
         found = browser.js(TEXT_CONTRASTS_JS)
         assert len(found) > 20
         assert [each for each in found if each["contrast"] < MIN_CONTRAST] == []

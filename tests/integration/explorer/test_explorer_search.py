@@ -54,7 +54,7 @@ def test_stale_block_is_marked_as_inactive(node: ApiNode, browser: Browser) -> N
     node.call("invalidateblock", stale)
     node.generate(2, dev_key(8))
     browser.visit(f"/block/{stale}")
-    browser.says("not in the active chain")
+    browser.wait_for_text("not in the active chain")
 
 
 def test_account_history_is_paged(node: ApiNode, browser: Browser) -> None:
@@ -93,13 +93,13 @@ def test_large_block_is_paged(node: ApiNode, browser: Browser, count: int) -> No
     transfers = [sign_transfer(sender, SPEC.genesis_hash, first + each, Payment(to, 1 + each)) for each in range(count)]
     block = node.call("generateblock", address(sender), [each.raw.hex() for each in transfers])
     browser.visit(f"/block/{block['hash']}")
-    browser.says(f"1 to 50 of {count + 1:,}")
+    browser.wait_for_text(f"1 to 50 of {count + 1:,}")
     assert len(browser.find("tbody tr")) == PAGE_SIZE
     browser.one(".pager a[rel=next]").click()
-    browser.says(f"51 to 100 of {count + 1:,}")
+    browser.wait_for_text(f"51 to 100 of {count + 1:,}")
     assert browser.texts("td.amount")[0] == "0.0000005"
     browser.go(f"/block/{block['hash']}?offset={count}")
-    browser.says(f"{count + 1:,} to {count + 1:,} of {count + 1:,}")
+    browser.wait_for_text(f"{count + 1:,} to {count + 1:,} of {count + 1:,}")
     assert not browser.find(".pager a[rel=next]")
 
 
@@ -107,8 +107,8 @@ def test_unknown_transaction_block_or_route_shows_a_message(node: ApiNode, chrom
     """This does not use the fixture `browser`, because the 404 responses appear as console errors."""
     chromium.base = node.base
     chromium.visit(f"/tx/{'00' * 32}")
-    chromium.says("Nothing here")
+    chromium.wait_for_text("Nothing here")
     chromium.go("/nowhere")
-    chromium.says("There is no such page")
+    chromium.wait_for_text("There is no such page")
     chromium.go("/block/77777777")
-    chromium.says("Nothing here")
+    chromium.wait_for_text("Nothing here")

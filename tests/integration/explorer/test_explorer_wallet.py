@@ -14,12 +14,12 @@ import pytest
 
 from pychain.api.http.guard import credential
 from tests.api.node import ApiNode
-from tests.api.visitor import BALLOT, Office
+from tests.api.visitor import BALLOT, ClosedNetworkNode
 from tests.cli.run import Shell
 from tests.integration.explorer.browser import DESKTOP, SMALL_PHONE, Browser
 from tests.integration.explorer.client_page import empty_site, run_script, script_errors
 from tests.integration.explorer.phone import (
-    STORY_PHONE,
+    LARGE_PHONE,
     make_links,
     secure_base,
     send_form,
@@ -28,7 +28,7 @@ from tests.integration.explorer.phone import (
     type_into,
     wait_for_route,
 )
-from tests.support.programs import finished
+from tests.support.programs import run_checked
 
 FLAGS = {
     "apps": [BALLOT],
@@ -43,21 +43,21 @@ HOSTS = (f"phone{number}.test" for number in count())
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Office]:
-    with Office(tmp_path_factory.mktemp("wallet") / "node", **FLAGS) as started:
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClosedNetworkNode]:
+    with ClosedNetworkNode(tmp_path_factory.mktemp("wallet") / "node", **FLAGS) as started:
         yield started
 
 
 @pytest.fixture
-def shell(node: Office, capsys: pytest.CaptureFixture[str]) -> Shell:
+def shell(node: ClosedNetworkNode, capsys: pytest.CaptureFixture[str]) -> Shell:
     return Shell(capsys, "--datadir", str(node.process.datadir))
 
 
 @pytest.fixture
-def phone(chromium: Browser, node: Office) -> Iterator[Browser]:
+def phone(chromium: Browser, node: ClosedNetworkNode) -> Iterator[Browser]:
     """A phone's browser. The test fails if a page requested another host or had an uncaught error."""
     chromium.base = secure_base(node, next(HOSTS))
-    chromium.view(STORY_PHONE)
+    chromium.view(LARGE_PHONE)
     chromium.clear_site_data()
     yield chromium
     chromium.driver.get("about:blank")
@@ -74,18 +74,18 @@ def open_link(phone: Browser, shell: Shell, name: str) -> dict[str, str]:
     return link
 
 
-def call_ballot(node: Office, action: str, **arguments: object) -> None:
+def call_ballot(node: ClosedNetworkNode, action: str, **arguments: object) -> None:
     node.call("dev_callapp", "ballot", action, arguments)
 
 
-def test_voter_opens_a_link_and_votes_once(phone: Browser, node: Office, shell: Shell) -> None:
+def test_voter_opens_a_link_and_votes_once(phone: Browser, node: ClosedNetworkNode, shell: Shell) -> None:
     link = open_link(phone, shell, "voter1")
     # The last 32 characters of a link are the secret.
     assert link["link"][-32:] not in phone.driver.current_url
     assert phone.texts("#wallet") == ["voter1"]
     tap(phone, "ballot")
     send_form(phone, "open", poll="lunch", options=json.dumps(["soup", XSS_PAYLOAD]))
-    phone.says("pending")
+    phone.wait_for_text("pending")
     admitted = send_form(phone, "admit", poll="lunch", voter="voter1")
     phone.until(lambda: phone.texts(f"{admitted} .badge") == ["pending"])
     outcome = send_form(phone, "vote", poll="lunch", option=XSS_PAYLOAD)
@@ -99,7 +99,7 @@ def test_voter_opens_a_link_and_votes_once(phone: Browser, node: Office, shell: 
         "return [...document.querySelector('[data-parameter=voter]').list.options].map(o => o.value)"
     )
     send_form(phone, "vote", option="soup")
-    phone.says("Not sent: you have no vote in this poll")
+    phone.wait_for_text("Not sent: you have no vote in this poll")
     assert (phone.js("return window.harmed"), phone.overflow) == (None, 0)
     send_form(phone, "result", poll="lunch")
     tap(phone, "Link to this view")
@@ -107,7 +107,7 @@ def test_voter_opens_a_link_and_votes_once(phone: Browser, node: Office, shell: 
     assert phone.texts("main dt, main dd") == [XSS_PAYLOAD, "1", "poll", "lunch"]
 
 
-def test_thirty_keys_vote_at_once(phone: Browser, node: Office, shell: Shell) -> None:
+def test_thirty_keys_vote_at_once(phone: Browser, node: ClosedNetworkNode, shell: Shell) -> None:
     links = make_links(shell, phone.base, *[f"pupil{number}" for number in range(30)])
     call_ballot(node, "open", poll="trip", options=["zoo"])
     for link in links:
@@ -133,11 +133,13 @@ def test_qr_codes_of_the_sheet_decode_to_the_links(chromium: Browser, shell: She
     chromium.view(DESKTOP)
     chromium.driver.get(sheet.as_uri())
     chromium.screenshot(picture, DESKTOP)
-    scanned = finished(["zbarimg", "--quiet", "--raw", "--nodbus", str(picture)], tmp_path)
+    scanned = run_checked(["zbarimg", "--quiet", "--raw", "--nodbus", str(picture)], tmp_path)
     assert sorted(scanned.split()) == sorted(each["link"] for each in result.json["links"])
 
 
-def test_payment_needs_a_confirmation_with_recipient_amount_and_fee(phone: Browser, node: Office, shell: Shell) -> None:
+def test_payment_needs_a_confirmation_with_recipient_amount_and_fee(
+    phone: Browser, node: ClosedNetworkNode, shell: Shell
+) -> None:
     (payee,) = make_links(shell, phone.base, "payee")
     payer = open_link(phone, shell, "payer")
     node.call("dev_fund", payer["address"], 5 * 10**8)
@@ -146,17 +148,17 @@ def test_payment_needs_a_confirmation_with_recipient_amount_and_fee(phone: Brows
     phone.until(lambda: phone.texts(".tile .value")[:1] == ["5"] and phone.js("return document.images[0].naturalWidth"))
     type_into(phone, "[name=amount]", "1,5")
     type_into(phone, "[name=to]", "nobody\n")
-    phone.says('Not sent: "nobody" is neither a name nor an address')
+    phone.wait_for_text('Not sent: "nobody" is neither a name nor an address')
     type_into(phone, "[name=to]", "Payee\n")
     tap(phone, "Cancel")
     tap(phone, "Pay")
     phone.until(lambda: phone.texts(".outcome dd") == [f"payee {payee['address']}", "1.5 coins", "0 coins"])
-    for screen in (SMALL_PHONE, DESKTOP, STORY_PHONE):
+    for screen in (SMALL_PHONE, DESKTOP, LARGE_PHONE):
         phone.view(screen)
         phone.until(lambda: phone.overflow <= 0)
     assert node.call("getrawmempool") == []
     tap(phone, "Confirm and send")
-    phone.says("Sent 1.5 coins to")
+    phone.wait_for_text("Sent 1.5 coins to")
     node.generate(1)
     assert node.call("getaccount", payee["address"])["balance"] == 150_000_000
     phone.until(lambda: phone.texts(".tile .value")[:1] == ["3.5"])
@@ -170,11 +172,11 @@ def test_second_link_replaces_the_stored_key_only_after_confirmation(phone: Brow
     phone.until(lambda: phone.texts("main dd .hex") == [first["address"], second["address"]])
     assert phone.texts("main dd strong") == ["first", "second"]
     tap(phone, "Keep the stored key")
-    phone.says("Show recovery phrase")
+    phone.wait_for_text("Show recovery phrase")
     assert (stored_key(phone), phone.texts("#wallet")) == (before, ["first"])
     phone.js("""localStorage["pychain.key"] = '{"version": 2}'""")
     phone.driver.refresh()
-    phone.says("version 2")
+    phone.wait_for_text("version 2")
     phone.driver.get(second["link"])
     tap(phone, "Replace it")
     wait_for_route(phone, "/apps")
@@ -182,7 +184,7 @@ def test_second_link_replaces_the_stored_key_only_after_confirmation(phone: Brow
 
 
 def test_forgotten_key_cannot_read_and_its_link_restores_it_at_another_address(
-    phone: Browser, node: Office, shell: Shell
+    phone: Browser, node: ClosedNetworkNode, shell: Shell
 ) -> None:
     link = open_link(phone, shell, "forgetful")
     phone.go("/wallet")
@@ -191,23 +193,23 @@ def test_forgotten_key_cannot_read_and_its_link_restores_it_at_another_address(
     tap(phone, "Forget this key")
     assert stored_key(phone) is not None
     tap(phone, "Yes, forget it")
-    phone.says("This browser has no key")
+    phone.wait_for_text("This browser has no key")
     phone.one("#pulse[data-state=locked]")
     assert (stored_key(phone), phone.js("return document.cookie")) == (None, "")
     phone.go("/blocks")
     wait_for_route(phone, "/wallet")
     phone.pass_warning(secure_base(node, next(HOSTS)) + "/")
     type_into(phone, "[name=secret]", "abandon abandon\n")
-    phone.says("not 2")
+    phone.wait_for_text("not 2")
     type_into(phone, "[name=secret]", link["link"] + "\n")
-    phone.says(link["address"])
+    phone.wait_for_text(link["address"])
     phone.one("#pulse[data-state=live]")
 
 
 def test_created_key_shows_the_command_and_works_once_it_has_a_name(phone: Browser, shell: Shell) -> None:
     phone.pass_warning(f"{phone.base}/")
     tap(phone, "Create a key")
-    phone.says("pychain network name NAME ")
+    phone.wait_for_text("pychain network name NAME ")
     created = phone.texts(".panel .hex")[0].split()[-1]
     assert shell("network", "name", "newcomer", created).code == 0
     phone.until(lambda: phone.find("[name=to]") and phone.texts("#wallet") == ["newcomer"])
@@ -217,11 +219,11 @@ def test_created_key_shows_the_command_and_works_once_it_has_a_name(phone: Brows
         ("/search?q=newcomer", created),
     ):
         phone.go(route)
-        phone.says(shown)
+        phone.wait_for_text(shown)
         assert "Stratum" not in phone.text
     assert shell("network", "revoke", "newcomer").code == 0
     wait_for_route(phone, "/wallet")
-    phone.says("This key has no name")
+    phone.wait_for_text("This key has no name")
 
 
 def test_api_user_can_open_the_explorer(phone: Browser) -> None:
@@ -236,13 +238,13 @@ def test_api_user_can_open_the_explorer(phone: Browser) -> None:
         arguments[0].click();
     """
     phone.js(script, button)
-    phone.says("Known addresses")
+    phone.wait_for_text("Known addresses")
     phone.driver.refresh()
-    phone.says("Known addresses")
+    phone.wait_for_text("Known addresses")
     phone.one("#pulse[data-state=live]")
 
 
-def test_outsider_can_open_only_a_public_view(phone: Browser, node: Office) -> None:
+def test_outsider_can_open_only_a_public_view(phone: Browser, node: ClosedNetworkNode) -> None:
     phone.driver.get(node.base.replace("127.0.0.1", "outside.test") + "/#/app/ballot/result?poll=a?b%26c")
     phone.one("#pulse[data-state=locked]")
     phone.until(lambda: phone.texts("main dd") == ["a?b&c"])
@@ -250,11 +252,13 @@ def test_outsider_can_open_only_a_public_view(phone: Browser, node: Office) -> N
     wait_for_route(phone, "/wallet")
 
 
-def test_link_over_plain_http_stores_nothing_and_leads_to_https(phone: Browser, node: Office, shell: Shell) -> None:
+def test_link_over_plain_http_stores_nothing_and_leads_to_https(
+    phone: Browser, node: ClosedNetworkNode, shell: Shell
+) -> None:
     (link,) = make_links(shell, phone.base, "careless")
     port = node.base.rpartition(":")[2]
     phone.driver.get(link["link"].replace("https", "http").replace(phone.base.rpartition(":")[2], port, 1))
-    phone.says("This page needs a secure connection")
+    phone.wait_for_text("This page needs a secure connection")
     assert (phone.one("main a").get_attribute("href"), stored_key(phone)) == (link["link"], None)
 
 
@@ -274,10 +278,10 @@ def test_browser_without_ed25519_or_storage_shows_the_cause(
 ) -> None:
     (link,) = make_links(shell, phone.base, message.replace(" ", "-"))
     phone.pass_warning(f"{phone.base}/#/wallet")
-    phone.says("This browser has no key")
+    phone.wait_for_text("This browser has no key")
     phone.js(defect)
     phone.driver.get(link["link"])
-    phone.says(message)
+    phone.wait_for_text(message)
     assert stored_key(phone) is None
     assert (link["address"] in phone.text) == (message == "refuses to store")
 
@@ -285,7 +289,7 @@ def test_browser_without_ed25519_or_storage_shows_the_cause(
 def test_refused_cookie_is_reported_and_not_mistaken_for_an_unnamed_key(phone: Browser, shell: Shell) -> None:
     (link,) = make_links(shell, phone.base, "no-cookies")
     phone.pass_warning(f"{phone.base}/#/wallet")
-    phone.says("This browser has no key")
+    phone.wait_for_text("This browser has no key")
     phone.js("const send = fetch; window.fetch = (url, options) => send(url, { ...options, credentials: 'omit' })")
     phone.driver.get(link["link"])
     phone.until(lambda: phone.find(".warning") or "no name" in phone.text)
@@ -295,18 +299,18 @@ def test_refused_cookie_is_reported_and_not_mistaken_for_an_unnamed_key(phone: B
 def test_open_network_without_open_reads_asks_for_a_password_and_not_for_a_name(phone: Browser, tmp_path: Path) -> None:
     with ApiNode(tmp_path / "node", web=True, api_open_reads=False) as node:
         phone.driver.get(f"{node.base}/#/key/{'0' * 32}")
-        phone.says("Forget this key")
+        phone.wait_for_text("Forget this key")
         assert ("only to API users" in phone.text, "pychain network name" in phone.text) == (True, False)
 
 
 def test_page_updates_after_a_restart_and_reloads_without_a_warning(
     phone: Browser, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    with Office(tmp_path / "node", **FLAGS) as first:
+    with ClosedNetworkNode(tmp_path / "node", **FLAGS) as first:
         phone.base = secure_base(first, next(HOSTS))
         open_link(phone, Shell(capsys, "--datadir", str(tmp_path / "node")), "patient")
     phone.one("#pulse[data-state=away]")
-    with Office(tmp_path / "node", **FLAGS | {"api_tls_port": int(phone.base.rpartition(":")[2])}) as second:
+    with ClosedNetworkNode(tmp_path / "node", **FLAGS | {"api_tls_port": int(phone.base.rpartition(":")[2])}) as second:
         second.generate(7)
         phone.until(lambda: phone.texts("#pulse-text") == ["7"])
         phone.driver.refresh()
@@ -316,7 +320,7 @@ def test_page_updates_after_a_restart_and_reloads_without_a_warning(
 def test_link_redirects_to_the_site_whose_policy_blocks_injected_scripts(
     phone: Browser, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    with Office(tmp_path / "node", web_dir=empty_site(tmp_path / "site"), **FLAGS) as node:
+    with ClosedNetworkNode(tmp_path / "node", web_dir=empty_site(tmp_path / "site"), **FLAGS) as node:
         base = secure_base(node, next(HOSTS))
         (link,) = make_links(Shell(capsys, "--datadir", str(tmp_path / "node")), base, "visitor")
         phone.pass_warning(link["link"])

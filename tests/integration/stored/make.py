@@ -409,7 +409,7 @@ def make(program: Path, target: Path) -> None:
         with release.node("node") as node, release.node("other") as other:
             write_chain(release, node)
             node.rpc("addnode", other.p2p, "add")
-            node.until(lambda: node.rpc("getconnectioncount"))
+            node.wait_until(lambda: node.rpc("getconnectioncount"))
             answers = {
                 "version": release.try_run("--version"),
                 "time": START + 500,

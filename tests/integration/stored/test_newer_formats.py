@@ -20,7 +20,7 @@ from pychain.wallet.keys import dev_key
 from tests.cli.run import Shell
 from tests.node.test_saved_tables import TABLES
 from tests.support.document import Document
-from tests.support.puppet import grow
+from tests.support.puppet import forge_chain
 
 FORMATS = {
     name: int(version) for name, version, *_ in Document("operations/README.md").rows("Formats", "format", "version")
@@ -80,7 +80,7 @@ def test_chain_import_stops_at_the_first_block_with_newer_rules(
 ) -> None:
     """The file format needs no version, because validation refuses such a block."""
     network = Network()
-    good = grow(network, genesis(network), 2)
+    good = forge_chain(network, genesis(network), 2)
     coinbase = wire.coinbase(3, MINER, network.subsidy(3), bytes(32))
     newer_block = forge(network, "type 9", good[-1], transactions=[coinbase, wire.later(9, bytes(300))])
     with (tmp_path / "chain.dat").open("wb") as file:

@@ -51,7 +51,7 @@ def test_data_of_0_4_has_each_of_its_new_formats(tmp_path):
 def test_administrator_keeps_its_tables_revocations_and_logged_payment(answers, tmp_path, capsys):
     shell = Shell(capsys, "--datadir", "node", "--json")
     with start_node(tmp_path, "node", apps=["ballot.py"]).wait_ready() as node:
-        node.until(lambda: node.rpc("getapp", "ballot")["digest"] == answers["digest"])
+        node.wait_until(lambda: node.rpc("getapp", "ballot")["digest"] == answers["digest"])
         assert node.rpc("getapp", "ballot")["history_changed"] is False
         for (method, *params), recorded in answers["asked"]:
             assert list(differences(recorded, node.rpc(method, *params), method)) == []
@@ -70,7 +70,7 @@ def test_stored_member_connects_and_only_the_unrevoked_invitation_works(answers,
     with start_node(tmp_path, "node").wait_ready() as administrator:
         address = administrator.ready["p2p"]
         with start_node(tmp_path, "anna", connect=[address]).wait_ready() as anna:
-            anna.until(lambda: anna.rpc("getrawmempool") == [answers["sweep"]["txid"]])
+            anna.wait_until(lambda: anna.rpc("getrawmempool") == [answers["sweep"]["txid"]])
         join = ("network", "join", "--host", address, "--invitation-file")
         assert Shell(capsys, "--datadir", "laptop", "--json").ok(*join, "anna.txt").json["member"] == "anna"
         assert "revoked" in Shell(capsys, "--datadir", "stolen")(*join, "eve.txt").err

@@ -13,7 +13,7 @@ from pychain.chain.transaction import TRANSFER_BYTES
 from pychain.ledger.mempool import Mempool, MempoolLimits, Policy
 from tests.ledger.mempool.pool_model import FakeChain, key, transfer
 from tests.ledger.mempool.pool_steps import MAX_MEMO, RICH, UNLIMITED, admit, connect, rejection_reason
-from tests.support.operations import operations_of
+from tests.support.operations import count_function_calls
 
 A, B, POOR = key(1), key(2), key(4)
 
@@ -35,7 +35,7 @@ def test_admission_costs_the_same_in_a_large_pool(full: bool) -> None:
     def highest_cost(accounts: int) -> int:
         pool, _, _ = filled_pool(accounts, 2, 2 * accounts * TRANSFER_BYTES if full else 10**9)
         new_transfers = [transfer(A, place, 9_999) for place in range(40)]
-        return max(operations_of(partial(admit, pool, new)) for new in new_transfers)
+        return max(count_function_calls(partial(admit, pool, new)) for new in new_transfers)
 
     assert highest_cost(2_000) <= highest_cost(50) + 40
 
@@ -44,7 +44,7 @@ def test_repeated_rejections_in_a_full_pool_do_not_get_slower() -> None:
     pool, _, _ = filled_pool(50, 2)
     pool.limits = MempoolLimits(pool.bytes, 0)
     reject = partial(rejection_reason, pool, transfer(A, 0, 120, memo=MAX_MEMO))
-    costs = [operations_of(reject) for _ in range(500)]
+    costs = [count_function_calls(reject) for _ in range(500)]
     assert costs[-1] <= costs[0]
 
 

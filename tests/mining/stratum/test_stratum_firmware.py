@@ -58,7 +58,7 @@ class Device:
         message = json.loads(self.lines.readline())
         match message:
             case {"method": "mining.notify", "params": params}:
-                self.jobs.append(Work.told(params, self.difficulty))
+                self.jobs.append(Work.from_notify(params, self.difficulty))
             case {"method": "mining.set_difficulty", "params": [difficulty]}:
                 self.difficulty = difficulty
             case {"result": [_, extranonce1, size], "id": _}:

@@ -130,7 +130,7 @@ def test_difficulty_must_be_a_number_in_range() -> None:
 def test_job_round_trips_and_matches_an_independent_parser(job: Job) -> None:
     params = json.loads(json.dumps(job.params()))
     assert Job.from_params(params) == job
-    work = Work.told(params, 1.0)
+    work = Work.from_notify(params, 1.0)
     one, other = b"\x01\x02\x03\x04", b"\x05\x06\x07\x08"
     root = job.merkle_root(one + other)
     assert job.header(root, job.version, 77, 99) == work.header(one, other, 77, 99, work.version)

@@ -38,7 +38,7 @@ from pychain.wallet.payment import Payment, sign_transfer
 from tests.mining.stratum.error_codes import DUPLICATE, LOW_DIFFICULTY, NOT_SUBSCRIBED, OTHER_ERROR, STALE, UNAUTHORIZED
 from tests.support.builder import spec_of
 from tests.support.examples import examples
-from tests.support.stratum import Found, MinerClient, StratumError
+from tests.support.stratum import MinerClient, Solution, StratumError
 
 SPEC = spec_of(Network())
 MINER, OTHER = (encode_address(SPEC.hrp, dev_key(number).public_key) for number in (1, 2))
@@ -93,7 +93,7 @@ class MinerHarness:
             else:
                 self.close_reasons.append(effect.reason)
         assert all(line.endswith(b"\n") and line.count(b"\n") == 1 for line in lines)
-        return [self.client.take(line) for line in lines]
+        return [self.client.handle_line(line) for line in lines]
 
     def send_line(self, line: bytes) -> list[dict[str, Any]]:
         return self.apply_effects(self.session.receive(line, self.now))
@@ -122,10 +122,10 @@ class MinerHarness:
         self.apply_effects(self.session.send_current_work(self.now))
         return self
 
-    def submit(self, found: Found, user: str = MINER) -> Any:
+    def submit(self, found: Solution, user: str = MINER) -> Any:
         return self.call("mining.submit", user, *found.params)
 
-    def share_error(self, found: Found, user: str = MINER) -> int:
+    def share_error(self, found: Solution, user: str = MINER) -> int:
         """Submits a share that must be rejected, and returns the error code."""
         return self.call_error("mining.submit", user, *found.params)
 
@@ -156,14 +156,14 @@ def test_work_is_sent_after_subscribe_and_authorize_in_any_order(authorize_first
     if authorize_first:
         assert miner.call("mining.authorize", MINER) is True
         assert miner.call_error(*share) == NOT_SUBSCRIBED
-        assert miner.client.told == []
+        assert miner.client.notifications == []
         miner.client.subscribed(miner.call("mining.subscribe"))
     else:
         miner.client.subscribed(miner.call("mining.subscribe"))
         assert miner.call_error(*share) == UNAUTHORIZED
-        assert miner.client.told == []
+        assert miner.client.notifications == []
         assert miner.call("mining.authorize", MINER) is True
-    assert [method for method, _ in miner.client.told] == ["mining.set_difficulty", "mining.notify"]
+    assert [method for method, _ in miner.client.notifications] == ["mining.set_difficulty", "mining.notify"]
     assert miner.call_error(*share) == STALE, "a share for an unknown job must be stale"
 
 
@@ -363,7 +363,7 @@ def test_oldest_job_is_dropped_first() -> None:
     assert miner.submit(first) is True
     miner.set_new_template(template())
     assert miner.share_error(first) == STALE
-    ids = [params[0] for method, params in miner.client.told if method == "mining.notify"]
+    ids = [params[0] for method, params in miner.client.notifications if method == "mining.notify"]
     assert len(set(ids)) == len(ids) == MAX_SENT_JOBS + 1
     assert all(int(job_id, 16) > 0 for job_id in ids)
 
@@ -546,7 +546,7 @@ def test_difficulty_is_sent_before_its_job() -> None:
     miner = logged_in_miner(password="x")
     assert miner.client.difficulty == START_DIFFICULTY
     miner.call("mining.suggest_difficulty", 2.0**-20)
-    assert [method for method, _ in miner.client.told[-2:]] == ["mining.set_difficulty", "mining.notify"]
+    assert [method for method, _ in miner.client.notifications[-2:]] == ["mining.set_difficulty", "mining.notify"]
     assert miner.client.work is not None
     assert (miner.client.work.difficulty, miner.client.work.clean) == (2.0**-20, False)
     assert miner.call_error("mining.suggest_difficulty", "hard") == OTHER_ERROR
@@ -567,8 +567,8 @@ def test_whole_difficulties_are_written_without_a_fraction() -> None:
     miner = MinerHarness()
     miner.jobs.set_template(template(bits=bits_from_target(2**180)))
     miner.log_in(password="d=1024")
-    assert miner.client.told[0] == ("mining.set_difficulty", [1024])
-    assert isinstance(miner.client.told[0][1][0], int)
+    assert miner.client.notifications[0] == ("mining.set_difficulty", [1024])
+    assert isinstance(miner.client.notifications[0][1][0], int)
 
 
 @pytest.mark.parametrize("password", ["d=0.5", "D=0.5", "x,d=.5", "x d=0.5", "x; diff=0.5;y"])

@@ -85,7 +85,7 @@ class SocketMiner:
         call_id, line = self.client.request(method, *params)
         self.writer.write(line)
         while True:
-            message = self.client.take(await self.reader.readuntil())
+            message = self.client.handle_line(await self.reader.readuntil())
             if message["id"] == call_id:
                 return message["result"]
 
@@ -97,7 +97,7 @@ class SocketMiner:
     async def wait_for_job(self, after: Work | None = None) -> Work:
         """Returns the current job. Waits if there is none, or if it is still `after`."""
         while self.client.work is None or self.client.work is after:
-            self.client.take(await self.reader.readuntil())
+            self.client.handle_line(await self.reader.readuntil())
         return self.client.work
 
     async def wait_closed(self) -> bool:
@@ -209,7 +209,7 @@ def test_block_is_submitted_and_the_next_job_precedes_its_answer(
             miner.writer.write(line)
             await async_wait_until(lambda: node.submitted)
             node.move_tip(found.hash)
-            while (message := miner.client.take(await miner.reader.readuntil()))["id"] != call_id:
+            while (message := miner.client.handle_line(await miner.reader.readuntil()))["id"] != call_id:
                 assert message["id"] is None
             assert message["result"] is True
             assert miner.client.work is not None
@@ -269,7 +269,7 @@ def test_flood_is_throttled_without_loss_and_others_are_served(run: Run[None], m
         calls = [client.client.request("mining.extranonce.subscribe") for _ in range(40)]
         client.writer.write(b"".join(line for _, line in calls))
         for call_id, _ in calls:
-            assert client.client.take(await client.reader.readuntil())["id"] == call_id
+            assert client.client.handle_line(await client.reader.readuntil())["id"] == call_id
 
     async def check() -> None:
         async with running_server(FakeNode()) as connect:

@@ -11,12 +11,12 @@ from pychain.p2p.membership.invitation import Invitation, InvitationError, decod
 from pychain.p2p.membership.manifest import ManifestError, sign_manifest, verify_manifest
 from pychain.p2p.messages import Manifest
 from pychain.p2p.netaddress import NetAddress
-from tests.support.membership import Card, flip, manifest
+from tests.support.membership import Credential, flip, manifest
 
 GENESIS = bytes(range(32))
 KEY = NetworkKey(b"n" * 32, b"i" * 32)
 ANNA = KEY.certify(GENESIS, "anna")
-REFERENCE = Card.issue(KEY.seed, GENESIS, "anna", ANNA.secret)
+REFERENCE = Credential.issue(KEY.seed, GENESIS, "anna", ANNA.secret)
 """Anna's certificate, as the second implementation builds it."""
 INVITATION_TEXT = REFERENCE.invitation("192.0.2.1:20000")
 
@@ -74,7 +74,7 @@ def test_invitation_with_one_wrong_character_is_refused() -> None:
         REFERENCE.invitation("0.0.0.0:1"),
         REFERENCE._replace(name="ben").invitation("192.0.2.1:1"),
         REFERENCE._replace(secret=bytes(16)).invitation("192.0.2.1:1"),
-        Card.issue(KEY.seed, GENESIS, "-anna").invitation("192.0.2.1:1"),
+        Credential.issue(KEY.seed, GENESIS, "-anna").invitation("192.0.2.1:1"),
     ],
     ids=["empty", "code", "two", "long", "no port", "no host", "other name", "other secret", "invalid name"],
 )

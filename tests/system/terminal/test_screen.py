@@ -64,7 +64,7 @@ def test_screen_follows_resizes_and_resumes_after_ctrl_z() -> None:
         terminal.wait_for(LEAVE_ALT_SCREEN)
         terminal.wait_for("KeyboardInterrupt")
         terminal.type("exit")
-        terminal.end()
+        terminal.read_until_exit()
 
 
 def test_unknown_terminal_size_defaults_to_80_by_24(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -82,24 +82,24 @@ def test_unknown_terminal_size_defaults_to_80_by_24(monkeypatch: pytest.MonkeyPa
 def test_screen_is_restored_when_a_signal_ends_the_program(number: signal.Signals) -> None:
     with Terminal(program=PROGRAM) as terminal:
         terminal.wait_for(ENTER_ALT_SCREEN)
-        terminal.send(number)
-        assert terminal.end() == -number
-        assert terminal.seen.endswith(LEAVE_ALT_SCREEN)
+        terminal.send_signal(number)
+        assert terminal.read_until_exit() == -number
+        assert terminal.output.endswith(LEAVE_ALT_SCREEN)
 
 
 def test_screen_is_restored_after_ctrl_c_during_the_first_frame() -> None:
     with Terminal(program=[sys.executable, "-c", INTERRUPTED_PROGRAM]) as terminal:
         terminal.wait_for(ENTER_ALT_SCREEN)
         terminal.wait_for(LEAVE_ALT_SCREEN)
-        assert terminal.end() == -signal.SIGINT
+        assert terminal.read_until_exit() == -signal.SIGINT
 
 
 def test_paused_terminal_does_not_block_termination() -> None:
     with Terminal(program=PROGRAM) as terminal:
         terminal.wait_for(ENTER_ALT_SCREEN)
         terminal.press(CTRL_S)
-        terminal.send(signal.SIGTERM)
-        assert terminal.end() == -signal.SIGTERM
+        terminal.send_signal(signal.SIGTERM)
+        assert terminal.read_until_exit() == -signal.SIGTERM
 
 
 def test_view_is_drawn_only_on_a_capable_terminal(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -52,15 +52,15 @@ def browser(chromium: Browser) -> Iterator[Browser]:
 def test_single_file_shows_a_whole_run(browser: Browser, page: str) -> None:
     browser.driver.get(page)
     browser.js(SCRUB, 0.5)
-    browser.says("Nodes by tip")
+    browser.wait_for_text("Nodes by tip")
     assert len(browser.find(".branches li")) == 2
     browser.js(SCRUB, 1)
-    browser.says("All nodes agree")
+    browser.wait_for_text("All nodes agree")
     browser.js(CLICK_TIP)
-    browser.says("all after")
+    browser.wait_for_text("all after")
     assert len(browser.find(".spread li")) == 5
     browser.one("#close").click()
-    browser.says("All nodes agree")
+    browser.wait_for_text("All nodes agree")
     assert [url for url in browser.requests() if not url.startswith(("data:", "about:"))] == [page]
 
 
@@ -91,7 +91,7 @@ def test_page_fits_a_phone_screen(browser: Browser, page: str) -> None:
     browser.view(PHONE)
     browser.driver.get(page)
     browser.js(SCRUB, 0.5)
-    browser.says("Nodes by tip")
+    browser.wait_for_text("Nodes by tip")
     assert browser.overflow == 0
     box = "return document.querySelector(arguments[0]).getBoundingClientRect().toJSON()"
     tree, controls = browser.js(box, "#tree"), browser.js(box, "footer")
@@ -108,12 +108,12 @@ def test_page_follows_a_live_network(browser: Browser) -> None:
     loop.run(site.start())
     try:
         browser.driver.get(site.url)
-        browser.says("No blocks yet")
+        browser.wait_for_text("No blocks yet")
         for node in range(3):
             recording.add(TipChanged(1, node, recording.block(1, "aa", 1, "00"), 0))
         recording.add(LinkChanged(3, 0, 1, "cut"))
-        browser.says("All nodes agree")
-        browser.says("node0, node1, node2")
+        browser.wait_for_text("All nodes agree")
+        browser.wait_for_text("node0, node1, node2")
         browser.driver.get("about:blank")
     finally:
         loop.run(site.close())

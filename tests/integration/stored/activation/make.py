@@ -19,7 +19,7 @@ from pychain.testing.chainspec.forge import Forged, forge
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
 from tests.integration.stored.make import Release
-from tests.support.puppet import grow
+from tests.support.puppet import forge_chain
 from tests.support.upgrades import PAYER, PLAIN, SHARED_FROM_THE_START, funding_block, shared_payment, upgraded
 
 ARCHIVE = Path(__file__).with_name("stores.tar.gz")
@@ -27,14 +27,14 @@ HEIGHT = 30
 ACTIVATION = {"height": HEIGHT, "shared_accounts": True}
 SPEC_OF_0_2, SPEC_OF_0_3, SPEC_OF_TODAY = PLAIN, upgraded(ACTIVATION), upgraded(SHARED_FROM_THE_START, ACTIVATION)
 SHOP, SHOP_BALANCE = signer("shop").key, 1_700
-TRUNK = [funding_block(), *grow(PLAIN, funding_block(), HEIGHT - 2)]
+TRUNK = [funding_block(), *forge_chain(PLAIN, funding_block(), HEIGHT - 2)]
 
 
 def _chain(network: Network, name: str, payments: Sequence[bytes]) -> list[Forged]:
     """Returns 60 blocks, with payments in block 41."""
-    before = grow(network, TRUNK[-1], 11, name)
+    before = forge_chain(network, TRUNK[-1], 11, name)
     paid = forge(network, "paid", before[-1], [PAYER.transfer(PLAIN.genesis_hash, 1, SHOP, SHOP_BALANCE), *payments])
-    return [*TRUNK, *before, paid, *grow(network, paid, 19, f"{name}, later")]
+    return [*TRUNK, *before, paid, *forge_chain(network, paid, 19, f"{name}, later")]
 
 
 CHAIN_OF_0_2 = _chain(SPEC_OF_0_2, "unmarked", [])
@@ -49,7 +49,7 @@ def _store(release: Release, name: str, network: Network, blocks: Sequence[Forge
     with release.node(name) as node:
         for block in blocks:
             assert node.rpc("submitblock", block.raw.hex()) is None
-        node.until(lambda: node.height == height)
+        node.wait_until(lambda: node.height == height)
 
 
 def make(program_of_0_2: Path, program_of_0_3: Path) -> None:

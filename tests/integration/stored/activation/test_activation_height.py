@@ -50,7 +50,7 @@ def start_node(tmp_path: Path) -> Iterator[StartNode]:
 def test_stored_chain_is_intact_and_can_be_extended(start_node: StartNode, name: str, chain: list[Forged]) -> None:
     """ "cut" is the directory of 0.2 after 0.3 opened it and disconnected the blocks from the activation height on."""
     node = start_node(name)
-    node.until(lambda: node.rpc("getbestblockhash") == hash_hex(chain[-1].hash))
+    node.wait_until(lambda: node.rpc("getbestblockhash") == hash_hex(chain[-1].hash))
     assert node.rpc("getaccount", encode_address(SPEC_OF_TODAY.hrp, SHOP))["balance"] == SHOP_BALANCE
     assert node.rpc("verifychain", 4, 0)
     assert "pychain 0.3" not in node.rpc("getblockchaininfo")["warnings"]

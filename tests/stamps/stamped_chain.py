@@ -66,12 +66,12 @@ class StampedChain:
         )
 
     @cached_property
-    def single(self) -> Proof:
+    def file_proof(self) -> Proof:
         """The proof of `FILE`, which has its own stamp."""
         return self.proof(2, DIGEST, None)
 
     @cached_property
-    def many(self) -> list[Proof]:
+    def tree_proofs(self) -> list[Proof]:
         """The proofs of `FILES`, which share one stamp. It is the last of an odd number of transactions."""
         return [self.proof(4, digest, path) for digest, path in zip(DIGESTS, root_and_paths(DIGESTS)[1], strict=True)]
 
